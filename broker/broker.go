@@ -13,6 +13,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,12 +23,13 @@ import (
 
 // Broker is a running NATS server.
 type Broker struct {
-	server  *server.Server
-	log     *logger
-	auth    *authenticator // nil: everybody may do everything
-	watcher *watcher       // nil before the server is ready
-	dialing dialing
-	close   sync.Once
+	server   *server.Server
+	settings settings
+	log      *logger
+	auth     *authenticator // nil: everybody may do everything
+	watcher  *watcher       // nil before the server is ready
+	resting  atomic.Bool    // a leaf does not look for a hub
+	close    sync.Once
 }
 
 const readyWithin = 10 * time.Second
@@ -43,6 +45,9 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	if o.Authenticate != nil {
 		auth = newAuthenticator(o.Authenticate)
 		opts.CustomClientAuthentication, opts.AlwaysEnableNonce = auth, true
+		if err := keepUsers(opts); err != nil {
+			return nil, err
+		}
 	}
 	s, err := server.NewServer(opts)
 	if err != nil {
@@ -52,12 +57,12 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	log := newLogger(o.Logger)
 	s.SetLoggerV2(log, false, false, false)
 	s.Start()
-	b := &Broker{server: s, log: log, auth: auth, dialing: dialing{opts: opts}}
+	b := &Broker{server: s, log: log, auth: auth, settings: settings{opts: opts}}
 	if err := b.ready(ctx); err != nil {
 		b.Close()
 		return nil, fmt.Errorf("start nats server %s: %w", o.Name, err)
 	}
-	b.watcher = watch(s, log.log, o.PollEvery)
+	b.watcher = watch(b, o.PollEvery)
 	return b, nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/broker"
+	"dht/nodes/nodetest/needs"
 )
 
 // open starts a server on free ports and stops it with the test.
@@ -128,7 +129,7 @@ func crosses(t *testing.T, from, to *broker.Broker, subject string) {
 
 // TestRoutes_ToItself: a server may be given its own address among those of others.
 func TestRoutes_ToItself(t *testing.T) {
-	first, second := free(t), free(t)
+	first, second := needs.Addr(t), needs.Addr(t)
 	a := open(t, broker.Options{Name: "a", Cluster: "c", Route: first, Routes: []string{first, second}})
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Route: second, Routes: []string{first, second}})
 	for _, s := range []*broker.Broker{a, b} {

@@ -88,9 +88,9 @@ func pendingOf(readers map[uint64]reader) (all int64) {
 	return all
 }
 
-// watcher holds what waits for all clients together under its bound.
+// watcher holds what waits for all clients together under its bound, and looks for joined servers that hang.
 type watcher struct {
-	server    *server.Server
+	broker    *Broker
 	log       *slog.Logger
 	pollEvery time.Duration // while little waits
 	collected chan struct{} // holds a token when garbage was collected
@@ -100,11 +100,15 @@ type watcher struct {
 
 	said   time.Time // when the log has named those who were cut off
 	unsaid int       // how many were since
+
+	heard    map[uint64]heard // by route
+	listened time.Time        // when that was
+	hasty    bool             // whether routes are given up soon
 }
 
-func watch(s *server.Server, log *slog.Logger, pollEvery time.Duration) *watcher {
+func watch(b *Broker, pollEvery time.Duration) *watcher {
 	ctx, stop := context.WithCancel(context.Background())
-	w := &watcher{server: s, log: log, pollEvery: cmp.Or(pollEvery, time.Second), collected: make(chan struct{}, 1),
+	w := &watcher{broker: b, log: b.log.log, pollEvery: cmp.Or(pollEvery, time.Second), collected: make(chan struct{}, 1),
 		stop: stop}
 	w.hearCollections(ctx)
 	w.wait.Go(func() { w.run(ctx) })
@@ -120,12 +124,12 @@ func (w *watcher) close() {
 // megabytes may come together in between, but not without a collection of garbage.
 func (w *watcher) run(ctx context.Context) {
 	for {
-		gap := lookOften + lookMore*time.Duration(w.server.NumClients())
-		next, collected := max(gap, time.Until(time.Now().Truncate(w.pollEvery).Add(w.pollEvery))), w.collected
+		gap := lookOften + lookMore*time.Duration(w.broker.server.NumClients())
+		looked := time.Now()
+		next, collected := max(gap, w.pollEvery-looked.Sub(looked.Truncate(w.pollEvery))), w.collected
 		if pendingOf(w.readers) > littlePending {
 			next, collected = gap, nil
 		}
-		looked := time.Now()
 		select {
 		case <-ctx.Done():
 			return
@@ -135,7 +139,9 @@ func (w *watcher) run(ctx context.Context) {
 				return
 			}
 		}
-		w.look(time.Now())
+		now := time.Now()
+		w.look(now)
+		w.listen(now)
 	}
 }
 
@@ -149,10 +155,10 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 func (w *watcher) look(now time.Time) {
-	readers := readersOf(w.server)
+	readers := readersOf(w.broker.server)
 	follow(w.readers, readers)
 	for _, id := range tooDeaf(readers) {
-		if err := w.server.DisconnectClientByID(id); err == nil { // else it has gone by itself
+		if err := w.broker.server.DisconnectClientByID(id); err == nil { // else it has gone by itself
 			w.unsaid++
 		}
 		delete(readers, id)

@@ -1,7 +1,7 @@
 package broker_test
 
 import (
-	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -10,15 +10,17 @@ import (
 
 	"dht/broker"
 	"dht/configs/certs"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestLeaf_Moves: a leaf's clients are heard at its hub, also by WebSocket. When that is gone it finds another one.
 func TestLeaf_Moves(t *testing.T) {
+	t.Parallel()
 	nodes := certificates(t)
 	for _, scheme := range []string{"", "ws://"} {
 		hubs, addresses := map[string]*broker.Broker{}, []string(nil)
 		for _, name := range []string{"first", "second"} {
-			addresses = append(addresses, scheme+free(t))
+			addresses = append(addresses, scheme+needs.Addr(t))
 			hub := open(t, broker.Options{Name: name, Hub: addresses[len(addresses)-1], Nodes: nodes.Nodes(),
 				Authenticate: accounts("")})
 			if _, err := connect(t, hub, hub.InProcess()).Subscribe("ask", func(m *nats.Msg) {
@@ -44,7 +46,7 @@ func TestLeaf_Moves(t *testing.T) {
 // TestLeaf_Refused: who has no certificate of a node is no leaf.
 func TestLeaf_Refused(t *testing.T) {
 	nodes, others := certificates(t), certificates(t)
-	addr := free(t)
+	addr := needs.Addr(t)
 	hub := open(t, broker.Options{Name: "hub", Hub: addr, Nodes: nodes.Nodes(), Authenticate: accounts("")})
 	open(t, broker.Options{Name: "plain", Hubs: []string{addr}})
 	open(t, broker.Options{Name: "other", Hubs: []string{addr}, Nodes: others.Nodes()})
@@ -53,6 +55,21 @@ func TestLeaf_Refused(t *testing.T) {
 	if got := strings.Join(hub.Joined(), " "); got != "friend" {
 		t.Errorf("joined are %s", got)
 	}
+}
+
+// TestHub_PagesAreRefused: a hub is for leaves, also where it wants no certificate; what a browser shows may not use it.
+func TestHub_PagesAreRefused(t *testing.T) {
+	addr := needs.Addr(t)
+	open(t, broker.Options{Name: "hub", Hub: "ws://" + addr})
+	for _, page := range []string{"https://elsewhere.example", "http://" + addr, "null"} {
+		nc, err := nats.Connect("ws://"+addr, nats.WebSocketConnectionHeaders(http.Header{"Origin": {page}}))
+		if err == nil {
+			nc.Close()
+			t.Errorf("a page of %s may use the bus", page)
+		}
+	}
+	leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{"ws://" + addr}})
+	awaitJoined(leaf)
 }
 
 func certificates(t *testing.T) *certs.Files {
@@ -70,17 +87,6 @@ func certificates(t *testing.T) *certs.Files {
 		t.Fatal(err)
 	}
 	return files
-}
-
-// free is an address on which nobody listens.
-func free(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // answer asks until somebody answers.
@@ -101,9 +107,10 @@ func TestBroker_Dial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	nodes, addr := certificates(t), free(t)
+	t.Parallel()
+	nodes, addr := certificates(t), needs.Addr(t)
 	leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{addr}, Nodes: nodes.Nodes(), Authenticate: accounts("")})
-	nc := connect(t, leaf, leaf.InProcess())
+	nc, bob := connect(t, leaf, leaf.InProcess()), connect(t, leaf, nats.UserInfo("bob", "secret"))
 	dial := func(on bool) {
 		t.Helper()
 		for range 2 {
@@ -131,8 +138,11 @@ func TestBroker_Dial(t *testing.T) {
 			t.Errorf("it rests, and is joined to %s", got)
 		}
 	}
-	if nc.Stats().Reconnects > 0 {
-		t.Errorf("its client was sent away %d times", nc.Stats().Reconnects)
+	if err := bob.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	if n, bobs := nc.Stats().Reconnects, bob.Stats().Reconnects; n+bobs > 0 {
+		t.Errorf("its client was sent away %d times, and bob %d times", n, bobs)
 	}
 }
 

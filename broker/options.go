@@ -41,13 +41,13 @@ type Storage struct {
 }
 
 const (
-	// A hung peer holds its route for 3 to 6 s, instead of 90; more pings would wake both ends, and
-	// a phone's radio, more often.
+	// More pings would wake both ends, and a phone's radio, more often.
 	routePing    = 3 * time.Second
-	routePings   = 1
 	routeRetries = 1 << 30 // for ever: otherwise a healed partition stays cut
-	// For routes it stays what nats-server has: a peer that hangs is found by pings.
-	routeWrites = server.DEFAULT_FLUSH_DEADLINE
+	// slowWrites is how long what waits for somebody may take to leave, where a write that has begun cannot be done in
+	// parts: over TLS one that was cut off ends the connection. 64 MB want 2 MB/s. Joined servers have it in plain,
+	// too: a phone's radio may stand still for a while.
+	slowWrites = 30 * time.Second
 	// Clients that are idle must not take the process's last files, which the journal
 	// and whoever asks for its health want, too.
 	mostClients  = 64 << 10
@@ -84,6 +84,9 @@ func (o Options) server() (*server.Options, error) {
 		return nil, fmt.Errorf("listen address of nats server %s: %w", o.Name, err)
 	}
 	opts.ClientAdvertise = o.advertised(opts.Host, opts.Port)
+	if o.TLS != nil {
+		opts.WriteDeadline = slowWrites
+	}
 	if err := o.setLeaves(opts); err != nil {
 		return nil, err
 	}
@@ -118,8 +121,8 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 		ConnectBackoff: true,
 		PoolSize:       -1, // one connection: of three only one would carry anything, and that may come last
 		PingInterval:   routePing,
-		MaxPingsOut:    routePings,
-		WriteDeadline:  routeWrites,
+		MaxPingsOut:    patientPings,
+		WriteDeadline:  slowWrites,
 		TLSConfig:      o.Nodes,
 		TLSTimeout:     tlsWithin,
 	}
@@ -133,8 +136,13 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 	return nil
 }
 
+// noPage is where a page comes from that may open a WebSocket: there is none. By default any page may that a browser on
+// this machine, or near it, shows.
+const noPage = "https://no-page.invalid"
+
 // setLeaves lets leaves join, or makes the server one.
 func (o Options) setLeaves(opts *server.Options) (err error) {
+	opts.LeafNode.WriteDeadline = slowWrites
 	if len(o.Hubs) > 0 {
 		opts.LeafNode.ReconnectInterval = leafDials
 		opts.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: o.hubs(), TLS: o.Nodes != nil, TLSConfig: o.Nodes,
@@ -150,7 +158,7 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 		return fmt.Errorf("hub address of nats server %s: %w", o.Name, err)
 	case overWebSocket:
 		opts.Websocket = server.WebsocketOpts{Host: host, Port: port, Advertise: o.advertised(host, port),
-			NoTLS: o.Nodes == nil, TLSConfig: o.Nodes}
+			NoTLS: o.Nodes == nil, TLSConfig: o.Nodes, AllowedOrigins: []string{noPage}}
 		// Leaves come by it only where there is an address for them, too.
 		opts.LeafNode.Host, opts.LeafNode.Port = "127.0.0.1", server.RANDOM_PORT
 	default:

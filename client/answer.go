@@ -55,15 +55,6 @@ func answersIn(reply []byte, node string, op events.Op, n int) (list []events.An
 	return list, ok && list[0].Node == node
 }
 
-// sharedAnswers is [readAnswers] for several callers: the refusal of a whole message is the answer to each.
-func sharedAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []events.Answer, ok bool) {
-	list, ok = readAnswers(list, reply, op, n)
-	for ok && len(list) < n {
-		list = append(list, list[0])
-	}
-	return list, ok
-}
-
 // pageIn is what one node lists: keys, and its last word. The keys are in order
 // behind the one that was asked for, or a listing would go round in circles; and
 // only a last word that says whether there is more makes it whole.

@@ -35,23 +35,21 @@ func privateInbox(o *nats.Options) error {
 	return nil
 }
 
-// dial connects to the entry node, and authenticates.
-func (t *tcpTransport) dial() (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, t.timeout)
-	defer cancel()
-	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "tcp", t.addr)
+// dial connects to the node that listens on addr, and authenticates where there is a user.
+func (d *nodeDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	var network net.Dialer
+	conn, err := network.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	plain := conn
-	if t.tls != nil {
-		encrypted := tls.Client(conn, named(t.tls, t.addr))
+	if d.tls != nil {
+		encrypted := tls.Client(conn, named(d.tls, addr))
 		conn, err = encrypted, encrypted.HandshakeContext(ctx)
 	}
-	if err == nil && t.user != "" {
-		err = t.authenticate(conn)
+	if err == nil && d.user != "" {
+		err = authenticate(conn, d.user, d.password)
 	}
 	if err != nil {
 		_ = plain.Close()
@@ -69,13 +67,13 @@ func named(config *tls.Config, addr string) *tls.Config {
 	return config
 }
 
-func (t *tcpTransport) authenticate(conn net.Conn) error {
-	reply, err := resp.Once(conn, []byte("AUTH"), []byte(t.user), []byte(t.password))
+func authenticate(conn net.Conn, user, password string) error {
+	reply, err := resp.Once(conn, []byte("AUTH"), []byte(user), []byte(password))
 	switch {
 	case err != nil || reply.Kind != '-':
 		return err
 	case bytes.HasPrefix(reply.Text, []byte(events.ErrBusy.RESPWord())):
 		return fmt.Errorf("%w: too many clients log in to the node at once", events.ErrBusy)
 	}
-	return fmt.Errorf("%w: the node does not let %s in", events.ErrRefused, t.user)
+	return fmt.Errorf("%w: the node does not let %s in", events.ErrRefused, user)
 }

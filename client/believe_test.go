@@ -60,7 +60,7 @@ func TestClient_OneAnswerDoesNotMoveTheClock(t *testing.T) {
 			for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet} {
 				p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
 				p.forge = once(op, string(events.AppendAnswers(nil, forged)))
-				cl := client.New(p, client.Options{})
+				cl := opened(t, p, client.Options{})
 				switch op { // whether that succeeds, the forged answer may decide
 				case events.OpPut:
 					_, _ = cl.Put(t.Context(), []byte("l1"), nil)
@@ -130,7 +130,7 @@ func TestClient_OneInfoDoesNotDecide(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: once(events.OpInfo, forged)}
-			cl := client.New(p, client.Options{})
+			cl := opened(t, p, client.Options{})
 			put, err := cl.Put(t.Context(), []byte("a1"), []byte("v"))
 			if off := time.Since(put.Version.Time()); err != nil || put.Node != "android" || off.Abs() > 500*time.Millisecond {
 				t.Errorf("put: %+v, %v off, %v", put, off, err)
@@ -164,7 +164,7 @@ func TestClient_ComesBackFromAForgedMap(t *testing.T) {
 				}
 				return nil
 			}
-			cl := client.New(p, client.Options{})
+			cl := opened(t, p, client.Options{})
 			if m, err := cl.Map(t.Context()); err != nil || m.Epoch() != 99 {
 				t.Fatalf("the client is not deceived: %v, %v", m, err)
 			}
@@ -185,7 +185,7 @@ func oneNodeHasTheOldMap(t *testing.T) {
 	law := example(2, 1)
 	law.Nodes = slices.Insert(law.Nodes, 2, events.Member{Name: "tablet", Rule: "sha256 % 4 == 0"})
 	before, after := nodetest.NewCluster(t, example(1, 1)), nodetest.NewCluster(t, law)
-	writer := client.New(&inProcess{Cluster: after}, client.Options{})
+	writer := opened(t, &inProcess{Cluster: after}, client.Options{})
 	for i := range 500 {
 		if _, err := writer.Put(t.Context(), fmt.Append(nil, i), fmt.Append(nil, "value ", i)); err != nil {
 			t.Fatal(err)
@@ -195,12 +195,12 @@ func oneNodeHasTheOldMap(t *testing.T) {
 		mixed := &inProcess{Cluster: after, other: map[string]*nodes.Node{last: before.Nodes[last]}}
 		all := &inProcess{Cluster: after, other: before.Nodes, silent: "tablet"}
 		soon := client.Options{Timeout: 500 * time.Millisecond} // the node will never follow
-		old := client.New(all, soon)                            // it has the old map
+		old := opened(t, all, soon)                             // it has the old map
 		if m, err := old.Map(t.Context()); err != nil || m.Epoch() != 1 {
 			t.Fatalf("%v, %v", m, err)
 		}
 		all.other, all.silent = mixed.other, ""
-		for name, cl := range map[string]*client.Client{"new": client.New(mixed, soon), "old": old} {
+		for name, cl := range map[string]*client.Client{"new": opened(t, mixed, soon), "old": old} {
 			var found, stale atomic.Int64
 			var wait sync.WaitGroup
 			for i := range 500 {

@@ -20,6 +20,14 @@ func BenchmarkClient(b *testing.B) {
 	putAndGet(b, c.client(func(o *client.Options) { o.Timeout = 10 * time.Second }))
 }
 
+// BenchmarkStraight is the same over a connection to each node.
+func BenchmarkStraight(b *testing.B) {
+	c := newClusterOver(b, example(1, 1))
+	cl := c.client()
+	c.eachUp(cl)
+	putAndGet(b, cl)
+}
+
 // BenchmarkShared is the same without the bus and without disks: the client, and what three nodes decide.
 func BenchmarkShared(b *testing.B) {
 	cl := client.New(&inProcess{Cluster: nodetest.NewCluster(b, nodetest.Three(1, 1))}, client.Options{})

@@ -22,6 +22,7 @@ func TestClient_PutGetDelete(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	ctx := t.Context()
@@ -56,6 +57,7 @@ func TestClient_Share(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	shared := cl.Share(client.Options{})
@@ -72,6 +74,7 @@ func TestClient_RefusesBadInputAndLosesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	for name, tt := range map[string]struct {
@@ -155,7 +158,7 @@ func TestClient_AllAnswersButOne(t *testing.T) {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "android"}
 		put := func(want time.Duration) {
 			t.Helper()
-			cl := client.New(p, client.Options{Timeout: 8 * time.Second})
+			cl := opened(t, p, client.Options{Timeout: 8 * time.Second})
 			if _, err := cl.Map(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -181,14 +184,23 @@ func TestClient_AnyNodeMayDie(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	for _, victim := range []string{"linux", "mac", "android"} {
 		cl := c.client(func(o *client.Options) { o.Servers = []string{c.up[victim].NATSAddr()} })
 		c.put(cl, "before", "x") // the client learns of the other servers
 		c.kill(victim)
 		for _, survivor := range []string{"linux", "mac", "android"} {
-			if survivor != victim {
-				c.put(cl, c.keyOf(survivor, 3), "x")
+			if survivor == victim {
+				continue
+			}
+			key := []byte(c.keyOf(survivor, 3))
+			_, err := cl.Put(t.Context(), key, []byte("x"))
+			if errors.Is(err, events.ErrUnknown) { // it was on its way by the server that died, and is put again
+				_, err = cl.Put(t.Context(), key, []byte("x"))
+			}
+			if err != nil {
+				t.Errorf("put %q: %v", key, err)
 			}
 		}
 		c.start(victim)
@@ -226,6 +238,7 @@ func TestClient_NodesWithDifferentClocks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	c.kill("mac")
 	c.skew["mac"] = time.Hour
@@ -249,6 +262,7 @@ func TestClient_ManyWritersOfOneKey(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	var writers sync.WaitGroup
 	for i := range 8 {
@@ -297,6 +311,7 @@ func TestClient_LastWriterWinsOverAFastClock(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	fast := c.client(func(o *client.Options) { o.Now = func() time.Time { return time.Now().Add(400 * time.Millisecond) } })
 	right := c.client()
@@ -311,6 +326,7 @@ func TestClient_TTL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Now = c.now })
 	c.put(cl, "k", "x", client.TTL(time.Hour))
@@ -366,6 +382,7 @@ func TestClient_NewRules(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	const keys = 60
@@ -442,6 +459,7 @@ func TestClient_RulesThereAndBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	const keys = 24
@@ -492,6 +510,7 @@ func TestClient_FollowsANewMap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	cl := c.client()
 	c.put(cl, "k", "x")
@@ -517,6 +536,7 @@ func TestClient_EveryMatch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, events.EveryMatch))
 	cl := c.client()
 	c.eachUp(cl)
@@ -568,6 +588,7 @@ func TestClient_Scatter(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	c.eachUp(cl)
@@ -610,6 +631,7 @@ func TestClient_LoadAndDumpKeepEverything(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	c.eachUp(cl)
@@ -669,6 +691,7 @@ func TestNode_SecondOfANameIsRefused(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	cl := c.client()
 	key := c.keyOf("linux", 1)
@@ -685,6 +708,7 @@ func TestNode_AnotherMapAtTheSameEpochIsRefused(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	c.kill("mac")
 	c.law.Nodes[1].Rule = "sha1 % 4 == 0"

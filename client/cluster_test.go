@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,6 +20,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 )
 
@@ -93,12 +93,7 @@ func newClusterOver(t testing.TB, law events.Cluster) *cluster {
 	c := &cluster{t: t, folder: t.TempDir(), law: law, skew: map[string]time.Duration{}, up: map[string]*host.Node{},
 		routes: map[string]string{}, tcp: map[string]string{}}
 	for _, n := range law.Nodes {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		c.tcp[n.Name] = l.Addr().String()
-		_ = l.Close()
+		c.tcp[n.Name] = needs.Addr(t)
 	}
 	c.begin()
 	return c
@@ -258,14 +253,16 @@ func (c *cluster) client(change ...func(*client.Options)) *client.Client {
 	return cl
 }
 
-// eachUp waits until every node that was started answers cl.
+// eachUp waits until every node that was started answers cl, and the others have heard it: any of them may be
+// asked to finish a request.
 func (c *cluster) eachUp(cl *client.Client) {
 	c.t.Helper()
 	c.until(func() bool {
 		status, err := cl.Status(c.t.Context())
 		up := 0
 		for _, n := range status {
-			if n.Up {
+			missesIt := func(other client.NodeStatus) bool { return other.Up && slices.Contains(other.Info.Down, n.Name) }
+			if n.Up && (n.Info.Filling || !slices.ContainsFunc(status, missesIt)) {
 				up++
 			}
 		}

@@ -92,6 +92,7 @@ func TestClient_Conditions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 2, 3} {
 		t.Run(fmt.Sprintf("bus, copies = %s", copies), func(t *testing.T) {
 			c := newCluster(t, example(1, copies))
@@ -113,6 +114,7 @@ func TestClient_ConditionsAreOneStep(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { oneWins(t, newCluster(t, example(1, copies))) })
 	}
@@ -155,6 +157,7 @@ func TestClient_ConditionsAfterNewRules(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	law := example(1, 1)
 	c := newCluster(t, law)
 	cl := c.client()
@@ -188,6 +191,7 @@ func TestClient_ConditionsAtEveryMatch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	law := example(1, events.EveryMatch)
 	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "k"`, `prefix "ke"`
 	c := newCluster(t, law)
@@ -207,13 +211,14 @@ func TestClient_ConditionsAreNotSentAgain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	observer := c.connect()
 	heard, err := observer.SubscribeSync("dht.update")
 	if err := errors.Join(err, observer.Flush()); err != nil {
 		t.Fatal(err)
 	}
-	cl := c.client(func(o *client.Options) { o.Timeout = 400 * time.Millisecond })
+	cl := c.client(func(o *client.Options) { o.Timeout, o.Route = 400*time.Millisecond, client.RouteBroadcast })
 	key := []byte(c.keyOf("mac", 1))
 	if _, err := cl.Get(t.Context(), key); !errors.Is(err, events.ErrNotFound) {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ func TestScatter_Copies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for copies, each := range map[events.Copies]int{2: 200, 3: 300} {
 		c := newCluster(t, example(1, copies))
 		cl := c.client()
@@ -56,6 +57,7 @@ func TestScatter_NodeGoesDownHalfWay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second })
 	c.eachUp(cl)
@@ -84,6 +86,7 @@ func TestCopies_Survive(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, tt := range []struct {
 		copies     events.Copies
 		away, lost bool // all keys are there all the same
@@ -130,6 +133,7 @@ func TestCopies_WhileOneIsFilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	law := example(1, 3)
 	law.Nodes = append(law.Nodes, events.Member{Name: "pi", Rule: `prefix "pi/"`})
 	c := newCluster(t, law)
@@ -163,6 +167,7 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	const keys = 20
 	c := newCluster(t, example(1, 3))
 	cl := c.client()
@@ -201,6 +206,7 @@ func TestCopies_Raised(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	s, err := cl.Scatter(t.Context(), 100, func() {})

@@ -17,9 +17,14 @@ import (
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		d := dumper{client: c, ctx: ctx, everything: node != "", yield: yield}
-		if m, err := c.Map(ctx); node == "" && err == nil {
-			d.everything = m.Copies() > 1 // that it takes: enough owners agree
-			d.copies(m, prefix)
+		if node == "" {
+			l, err := c.newLister(ctx)
+			if err != nil {
+				yield(Item{}, err)
+				return
+			}
+			d.everything = l.m.Copies() > 1 // that it takes: enough owners agree
+			d.copies(l, prefix)
 			return
 		}
 		for k, err := range c.Keys(ctx, node, prefix) {
@@ -97,6 +102,8 @@ func (d *dumper) ask(batch []Key) bool {
 // item yields one key's value. A key that is gone by now is left out.
 func (d *dumper) item(k Key, a events.Answer) bool {
 	switch {
+	case a.Code == events.ErrBusy: // a transaction has locked it: a get waits for that
+		return d.found(k.Key)
 	case a.Code != "":
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
 	case a.Status == events.StatusAbsent, a.Status == events.StatusDeleted, a.Status == events.StatusNotStored:
@@ -104,9 +111,9 @@ func (d *dumper) item(k Key, a events.Answer) bool {
 	case a.Status != events.StatusFound:
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
 	case !d.everything && (a.Owner == 0 || len(a.AlsoAsk) > 0): // somebody may know better
-		return d.found(k)
+		return d.found(k.Key)
 	}
-	return d.yield(Item{k.Key, a.Value, a.Version, a.Expires, a.Node}, nil)
+	return d.yield(Item{Key: k.Key, Value: a.Value, Version: a.Version, Expires: a.Expires, Node: a.Node}, nil)
 }
 
 // values gets keys that one node listed: as many answers as keys, or an error.

@@ -17,6 +17,7 @@ func TestClient_DumpOfCopies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	cl := c.client()
 	c.eachUp(cl)

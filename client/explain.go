@@ -69,9 +69,8 @@ func (c *Client) look(ctx context.Context, m *placement.Map, key []byte) (Result
 	tally := quorum.New(quorum.Question{Op: events.OpGet, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: true,
 		Need: quorum.Needed(events.LevelQuorum, len(owners))})
 	r := events.Request{Key: key, Map: m.ID()}
-	q := c.question(&quorum.Ask{Op: events.OpGet, Request: &r}, tally, options{all: true})
-	defer q.end()
-	_, err := c.sendAlone(ctx, q)
+	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r}, tally, &options{all: true})
+	_, err := c.send(ctx, q)
 	outcome := tally.Outcome()
 	if err == nil {
 		err = outcome.Err

@@ -1,8 +1,10 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,6 +20,7 @@ func TestClient_GoneBeforeItAsked(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	overBus := c.client()
 	c.eachUp(overBus)
@@ -29,8 +32,8 @@ func TestClient_GoneBeforeItAsked(t *testing.T) {
 	heard := make(chan string, 100)
 	for _, subject := range []string{"dht.*", "dht.node.>"} { // and not what nodes say to each other
 		if _, err := conn.Subscribe(subject, func(m *nats.Msg) {
-			if m.Subject != "dht.info" {
-				heard <- m.Subject
+			if bytes.Contains(m.Data, []byte("gone")) || strings.HasSuffix(m.Subject, ".put") {
+				heard <- m.Subject + " " + string(m.Data)
 			}
 		}); err != nil {
 			t.Fatal(err)
@@ -53,8 +56,10 @@ func TestClient_GoneBeforeItAsked(t *testing.T) {
 		})
 	}
 	c.put(overBus, "k", "v") // what had been sent before would be heard by now
-	if subject := <-heard; subject != "dht.put" || len(heard) > 0 {
-		t.Errorf("heard were %s and %d more", subject, len(heard))
+	for len(heard) > 0 {     // one node may have handed it on to another
+		if message := <-heard; strings.Contains(message, "gone") {
+			t.Errorf("heard was %s", message)
+		}
 	}
 }
 
@@ -122,7 +127,7 @@ func TestClient_GoneWhileItAsked(t *testing.T) {
 	cause := errors.New("the user went home")
 	for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet, events.OpKeys} {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-		fill(t, client.New(p, client.Options{}))
+		fill(t, opened(t, p, client.Options{}))
 		p.silent = "linux"
 		ctx, cancel := context.WithCancelCause(t.Context())
 		p.forge = func(asked events.Op, _ string) []string {
@@ -131,7 +136,7 @@ func TestClient_GoneWhileItAsked(t *testing.T) {
 			}
 			return nil
 		}
-		cl := client.New(p, client.Options{Timeout: time.Minute})
+		cl := opened(t, p, client.Options{Timeout: time.Minute})
 		if _, err := cl.Map(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -171,7 +176,7 @@ func TestClient_GoneWhileItAsked(t *testing.T) {
 // nobody answered until then is true as well.
 func TestClient_DeadlineOfTheCaller(t *testing.T) {
 	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
-	cl := client.New(p, client.Options{Timeout: time.Minute})
+	cl := opened(t, p, client.Options{Timeout: time.Minute})
 	for call, ask := range map[events.Code]func(context.Context) error{
 		events.ErrOwnerOffline: func(ctx context.Context) error { _, err := cl.Get(ctx, []byte("l1")); return err },
 		events.ErrUnknown:      func(ctx context.Context) error { _, err := cl.Put(ctx, []byte("l1"), nil); return err },

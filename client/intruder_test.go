@@ -29,6 +29,13 @@ type inProcess struct {
 	sent []events.Op
 }
 
+// opened is a client that is closed when the test ends.
+func opened(t *testing.T, by client.Transport, o client.Options) *client.Client {
+	cl := client.New(by, o)
+	t.Cleanup(func() { cl.Close() })
+	return cl
+}
+
 func (p *inProcess) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
 	if ctx.Err() != nil {
 		return 0, fmt.Errorf("%w: %w", events.ErrUnreachable, ctx.Err())
@@ -105,7 +112,7 @@ func TestClient_WhoeverElseAnswersChangesNothing(t *testing.T) {
 	for name, replies := range intruders {
 		t.Run(name, func(t *testing.T) {
 			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: func(events.Op, string) []string { return replies }}
-			cl := client.New(p, client.Options{})
+			cl := opened(t, p, client.Options{})
 			fill(t, cl)
 			checkAll(t, cl)
 		})
@@ -116,7 +123,7 @@ func TestClient_WhoeverElseAnswersChangesNothing(t *testing.T) {
 // of another one come first.
 func TestClient_AnswersOfOthersChangeNothing(t *testing.T) {
 	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-	cl := client.New(p, client.Options{})
+	cl := opened(t, p, client.Options{})
 	fill(t, cl)
 	p.forge = func(op events.Op, to string) []string {
 		switch {
@@ -226,7 +233,7 @@ func TestClient_WhoIsSilentIsSaid(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-				cl := client.New(p, client.Options{})
+				cl := opened(t, p, client.Options{})
 				fill(t, cl)
 				p.silent, p.forge = "linux", func(events.Op, string) []string { return replies }
 				checkLinuxIsSilent(t, cl)

@@ -6,11 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"iter"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf16"
 	"unicode/utf8"
 
@@ -24,6 +23,8 @@ type Item struct {
 	Version events.Version
 	Expires int64 // unix milliseconds; 0 is never
 	Node    string
+
+	ttl time.Duration // from the file, where that has no date: Expires then rests on this machine's clock
 }
 
 // itemJSON is an Item as it is written: bytes that are not UTF-8 stand as
@@ -63,61 +64,17 @@ func (i *Item) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// ReadItems reads what [Client.Dump] yields, one JSON object a key; or plain
-// dictionaries, JSON objects of texts: {"key":"value", …}. An object that has a
-// key or key64 is a dump's, and has nothing that a dump's has not; any other is a
-// dictionary. Nothing is yielded of an object that is neither. Errors name the
-// line and are [events.ErrBadRequest].
-func ReadItems(r io.Reader) iter.Seq2[Item, error] { return read(r, itemsOf) }
-
-// ReadObjects reads JSON objects, and yields each as it is written, under the key
-// that stands in its field of that name: a text, or a number as it is written.
-// Errors are those of [ReadItems].
-func ReadObjects(r io.Reader, name string) iter.Seq2[Item, error] {
-	return read(r, func(raw []byte) ([]Item, error) {
-		fields, err := fieldsOf(raw)
-		if err != nil {
-			return nil, err
-		}
-		for _, f := range fields {
-			if f.name == name {
-				return wholeObject(f, raw)
-			}
-		}
-		return nil, fmt.Errorf("it has no %q, which is to be its key", name)
-	})
-}
-
-func read(r io.Reader, parse func(raw []byte) ([]Item, error)) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		for in := newObjects(r); ; {
-			raw, err := in.next()
-			if errors.Is(err, io.EOF) {
-				return
-			}
-			var items []Item
-			if err == nil {
-				items, err = parse(raw)
-			}
-			if in.broken != nil {
-				yield(Item{}, fmt.Errorf("read line %d: %w", in.line, in.broken))
-				return
-			}
-			if err != nil {
-				yield(Item{}, fmt.Errorf("%w: line %d: %w", events.ErrBadRequest, in.begun, err))
-				return
-			}
-			for _, item := range items {
-				if !yield(item, nil) {
-					return
-				}
-			}
-		}
+// wholeObject is an object as it is written, under what its field called name holds.
+func wholeObject(name string, raw []byte) ([]Item, error) {
+	fields, err := fieldsOf(raw)
+	if err != nil {
+		return nil, err
 	}
-}
-
-func wholeObject(key field, raw []byte) ([]Item, error) {
-	item := Item{Key: key.value, Value: raw}
+	at := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
+	if at < 0 {
+		return nil, fmt.Errorf("it has no %q, which is to be its key", name)
+	}
+	item, key := Item{Key: fields[at].value, Value: raw}, fields[at]
 	switch key.kind() {
 	case "a text":
 		text, err := key.text()
@@ -127,49 +84,9 @@ func wholeObject(key field, raw []byte) ([]Item, error) {
 		item.Key = []byte(text)
 	case "a number":
 	default:
-		return nil, fmt.Errorf("%q is to be its key, and is %s", key.name, key.kind())
+		return nil, fmt.Errorf("%q is to be its key, and is %s", name, key.kind())
 	}
 	return []Item{item}, checkItem(item)
-}
-
-func itemsOf(raw []byte) ([]Item, error) {
-	fields, err := fieldsOf(raw)
-	if err == nil {
-		err = checkText(raw)
-	}
-	if err != nil {
-		return nil, err
-	}
-	for _, f := range fields {
-		switch {
-		case f.name == "key" || f.name == "key64":
-			item, err := entryOf(fields)
-			return []Item{item}, err
-		case strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64"):
-			return nil, fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
-				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name)
-		}
-	}
-	return dictionaryOf(fields)
-}
-
-func dictionaryOf(fields []field) (items []Item, err error) {
-	for _, f := range fields {
-		if !f.is('"') {
-			return nil, fmt.Errorf("the value of %q is %s, not a text; --key FIELD stores whole objects",
-				f.name, f.kind())
-		}
-		text, err := f.text()
-		if err != nil {
-			return nil, err
-		}
-		item := Item{Key: []byte(f.name), Value: []byte(text)}
-		if err := checkItem(item); err != nil {
-			return nil, err
-		}
-		items = append(items, item)
-	}
-	return items, nil
 }
 
 // entryOf is a line of a dump.
@@ -187,6 +104,8 @@ func entryOf(fields []field) (item Item, err error) {
 		return item, errors.New("it has key and key64: one of them")
 	case has("value") && has("value64"):
 		return item, errors.New("it has value and value64: one of them")
+	case item.Version.IsZero() && item.Expires >= 1e14: // the year 5138, but a dump's are as they were put
+		return item, fmt.Errorf("expires is milliseconds since 1970, and %d looks like a smaller unit", item.Expires)
 	case !has("value") && !has("value64"):
 		return item, errors.New("it has a key, and no value or value64; \"value\":\"\" is the empty one")
 	}
@@ -208,15 +127,25 @@ func (i *Item) take(f field) (err error) {
 			err = fmt.Errorf("version %q is none", text)
 		}
 	case "expires":
-		if i.Expires, err = strconv.ParseInt(string(f.value), 10, 64); err != nil || i.Expires < 0 {
-			err = fmt.Errorf("expires is milliseconds since 1970, as a number, not %s", f.value)
-		}
+		i.Expires, err = milliseconds(f.value)
 	case "crc", "synced", "deleted", "dropped":
 		err = fmt.Errorf("%q is no field of a dump; dht dump --data FOLDER prints a node's folder as one", f.name)
 	default:
 		err = fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary; --key FIELD stores whole objects", f.name)
 	}
 	return err
+}
+
+// milliseconds refuses what is seconds: from 2001 on those are as many as the milliseconds of some weeks in 1970.
+func milliseconds(text []byte) (int64, error) {
+	n, err := strconv.ParseInt(string(text), 10, 64)
+	switch {
+	case err != nil || n < 0:
+		return 0, fmt.Errorf("expires is milliseconds since 1970, as a number, not %s", text)
+	case n >= 1e9 && n < 1e11:
+		return 0, fmt.Errorf("expires is milliseconds since 1970, and %d looks like seconds: write %[1]d000", n)
+	}
+	return n, nil
 }
 
 // bytes are a text's, or what it means in base64 where the field's name says so.

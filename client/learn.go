@@ -27,7 +27,7 @@ func (c *Client) learn(o quorum.Outcome, m *placement.Map, next *options) bool {
 		c.doubt(m)
 		return true
 	case errors.Is(o.Err, events.ErrOwnerOffline), errors.Is(o.Err, events.ErrUnknown):
-		if isDoubtful(o.Answers, next.addressed) {
+		if isDoubtful(o.Answers) {
 			c.doubt(m)
 		}
 		return m.Copies() > 1 && errors.As(o.Err, new(*unreached)) // another owner can coordinate
@@ -36,10 +36,9 @@ func (c *Client) learn(o quorum.Outcome, m *placement.Map, next *options) bool {
 }
 
 // isDoubtful reports whether nobody answers by a map, or somebody by another one:
-// perhaps it is the map that keeps its owners silent. Where nobody but the owners was asked, the next
-// request goes to all nodes, and shows it.
-func isDoubtful(answers []events.Answer, addressed bool) bool {
-	all := !addressed
+// perhaps it is the map that keeps its owners silent.
+func isDoubtful(answers []events.Answer) bool {
+	all := true
 	for _, a := range answers {
 		if a.Status == events.StatusStaleMap {
 			return true
@@ -116,19 +115,19 @@ func (c *Client) learnMap() (*placement.Map, error) {
 	if stale {
 		within /= 4
 	}
-	h := c.newHearing()
+	d := c.newDiscovery()
 	enough := func() bool {
 		if stale {
-			return len(h.infos) >= len(h.newest().Cluster.Nodes)
+			return len(d.infos) >= len(d.newest().Cluster.Nodes)
 		}
-		return h.round > 0 || h.agreed()
+		return d.round > 0 || d.agreed()
 	}
 	until := time.Now().Add(within)
 	for left := within; ; left = time.Until(until) {
-		if err := c.hear(c.ctx, h, left, enough); err != nil {
+		if err := c.discover(c.ctx, d, left, enough); err != nil {
 			return nil, err
 		}
-		if m, err := c.adopt(c.ctx, h); m != nil || err != nil {
+		if m, err := c.adopt(c.ctx, d); m != nil || err != nil {
 			return m, err
 		}
 		if time.Until(until) <= 0 {
@@ -141,20 +140,21 @@ func (c *Client) learnMap() (*placement.Map, error) {
 // stand alone: else that node has to say it again, asked by its own name. It
 // returns nil, and forgets what was heard, when nobody does. An error says that
 // the client may not ask a node.
-func (c *Client) adopt(ctx context.Context, h *hearing) (*placement.Map, error) {
-	for _, info := range h.candidates() {
-		if h.backers(info.Map) < 2 {
-			switch confirmed, err := c.confirm(ctx, h, info); {
+func (c *Client) adopt(ctx context.Context, d *discovery) (*placement.Map, error) {
+	for _, info := range d.candidates() {
+		if d.backers(info.Map) < 2 {
+			switch confirmed, err := c.confirm(ctx, d, info); {
 			case errors.Is(err, events.ErrRefused):
 				return nil, err
 			case err != nil || !confirmed:
-				h.disown(info)
+				d.disown(info)
 				continue
 			}
 		}
-		c.agreeOnTime(h)
-		m := h.maps[info.Map]
-		c.hearAll(m, h.infos)
+		c.agreeOnTime(d)
+		c.learnDate(d)
+		m := d.maps[info.Map]
+		c.hearAll(m, d.infos)
 		c.keep(m)
 		return m, nil
 	}
@@ -172,7 +172,7 @@ func (c *Client) keep(m *placement.Map) {
 }
 
 // confirm asks the one node that named a map for it, by the node's own name.
-func (c *Client) confirm(ctx context.Context, h *hearing, named events.Info) (confirmed bool, err error) {
+func (c *Client) confirm(ctx context.Context, d *discovery, named events.Info) (confirmed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout/4)
 	defer cancel()
 	_, err = c.transport.Ask(ctx, named.Node, message(events.OpInfo, nil), func(reply []byte) bool {
@@ -181,7 +181,7 @@ func (c *Client) confirm(ctx context.Context, h *hearing, named events.Info) (co
 			return false
 		}
 		confirmed = info.Map == named.Map
-		h.note(info, m)
+		d.note(info, m)
 		return true
 	})
 	return confirmed, err
@@ -193,9 +193,35 @@ const clockOff = 250 * time.Millisecond
 
 // agreeOnTime takes the nodes' time when this clock is far off by more than one
 // message, by as little as any of them says.
-func (c *Client) agreeOnTime(h *hearing) {
-	least := slices.MinFunc(h.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
-	if len(h.offsets) >= 2 && least.Abs() > clockOff {
+func (c *Client) agreeOnTime(d *discovery) {
+	least := slices.MinFunc(d.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
+	if len(d.offsets) >= 2 && least.Abs() > clockOff {
 		c.clock.Sync(c.clock.Now().Add(least))
 	}
+}
+
+// learnDate takes the date by which the nodes let values end. Nodes of earlier versions go by their clocks.
+func (c *Client) learnDate(d *discovery) {
+	dates := make([]time.Time, len(d.infos))
+	for i := range d.infos {
+		info := &d.infos[i]
+		dates[i] = time.UnixMilli(cmp.Or(info.Date, info.Time)).Add(time.Since(d.between[info.Node][1]))
+	}
+	calendar := events.NewCalendar(time.Now)
+	calendar.Begin(dates, time.Time{})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.calendar = calendar
+}
+
+// date is the time by which values end in the cluster: this machine's clock may be wrong. If no node answers it is
+// 1970, so that nothing counts as ended and the next request reports the failure.
+func (c *Client) date(ctx context.Context) time.Time {
+	_, _ = c.currentMap(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.calendar == nil {
+		return time.UnixMilli(0)
+	}
+	return c.calendar.Now()
 }

@@ -16,13 +16,15 @@ import (
 // Key is one key that a node keeps.
 type Key struct {
 	events.KeyInfo
-	Node string
+	Node  string
+	Nodes []string // all that have it, where each key is listed once: Node, the other owners, then others
 }
 
 // Keys lists the live keys with prefix that the node called node keeps, in byte
 // order, misplaced ones included; of every node in map order when node is
 // empty. A node that does not answer ends its part with
 // [events.ErrOwnerOffline]; what the others have is listed all the same.
+// [Client.List] lists each key of the cluster once.
 func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		names, err := c.nodes(ctx, node)
@@ -64,8 +66,7 @@ func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield
 			return yield(Key{}, err) && ctx.Err() == nil
 		}
 		for _, a := range keys {
-			info := events.KeyInfo{Key: a.Key, Version: a.Version, Expires: a.Expires, Bytes: a.Bytes}
-			if !yield(Key{info, node}, nil) {
+			if !yield(Key{KeyInfo: infoOfKey(&a), Node: node}, nil) {
 				return false
 			}
 			r.After = a.Key
@@ -127,36 +128,38 @@ type NodeStatus struct {
 // and so are, without much waiting, those that all who answer hold for down or have
 // lost their routes to; that nobody answers is [events.ErrUnreachable].
 func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
-	m, err := c.Map(ctx)
-	if err != nil {
-		return nil, err
-	}
+	m, _ := c.known()
 	overBus := busOf(c.transport) != nil
-	h := c.newHearing()
+	d := c.newDiscovery()
+	isDown := func(name string) bool {
+		return d.round > 0 && heldForDown(d.infos, name) || lostToAll(d.infos, name, overBus)
+	}
 	enough := func() bool {
-		return accounted(m, h.infos, func(name string) bool {
-			return h.round > 0 && heldForDown(h.infos, name) || lostToAll(h.infos, name, overBus)
+		nodes := d.newest().Cluster.Nodes
+		if m != nil {
+			nodes = m.Cluster().Nodes
+		}
+		return !slices.ContainsFunc(nodes, func(n events.Member) bool {
+			return infoOf(d.infos, n.Name) == nil && !isDown(n.Name)
 		})
 	}
-	if err := c.hear(ctx, h, c.timeout, enough); err != nil {
+	if err := c.discover(ctx, d, c.timeout, enough); err != nil {
 		return nil, err
 	}
-	if newest := h.newest(); newest.Map.Epoch > m.Epoch() && newest.Cluster.Name == m.Name() {
-		adopted, err := c.adopt(ctx, h)
+	if newest := d.newest(); m == nil || newest.Map.Epoch > m.Epoch() && newest.Cluster.Name == m.Name() {
+		adopted, err := c.adopt(ctx, d)
 		if err != nil {
 			return nil, err
 		}
 		m = cmp.Or(adopted, m)
 	}
-	return h.statusOf(m), nil
-}
-
-// accounted reports whether each node of m has answered, or is down.
-func accounted(m *placement.Map, infos []events.Info, down func(name string) bool) bool {
-	return !slices.ContainsFunc(m.Names(nil), func(name string) bool {
-		answered := slices.ContainsFunc(infos, func(i events.Info) bool { return i.Node == name })
-		return !answered && !down(name)
-	})
+	if m != nil {
+		return d.statusOf(m), nil
+	}
+	if _, err := c.Map(ctx); err != nil { // nobody stands by the map that was named
+		return nil, err
+	}
+	return c.Status(ctx)
 }
 
 // lostToAll reports whether nobody who answered has a way to a node.
@@ -180,14 +183,14 @@ func lost(links []events.Link, name string, overBus bool) (route bool) {
 	return route
 }
 
-func (h *hearing) statusOf(m *placement.Map) (list []NodeStatus) {
+func (d *discovery) statusOf(m *placement.Map) (list []NodeStatus) {
 	for _, share := range m.Shares().Nodes {
 		expected, _ := share.Share.Float64()
 		s := NodeStatus{Name: share.Name, Rule: share.Rule, Expected: expected, Prefix: share.Prefix}
-		for _, info := range h.infos {
+		for _, info := range d.infos {
 			if info.Node == s.Name && info.Cluster.Name == m.Name() {
 				s.Up, s.Info = true, info
-				s.Asked, s.Heard = h.between[s.Name][0], h.between[s.Name][1]
+				s.Asked, s.Heard = d.between[s.Name][0], d.between[s.Name][1]
 			}
 		}
 		list = append(list, s)

@@ -63,6 +63,9 @@ func (c *Client) hearAll(m *placement.Map, infos []events.Info) {
 			c.presence.Gone(name, now, now)
 		}
 	}
+	if c.router != nil {
+		c.router.hear(infos)
+	}
 	if bus := busOf(c.transport); bus != nil && !c.noBeats {
 		bus.hearBeats(c.hearBeat)
 	}
@@ -88,7 +91,7 @@ func heldForDown(infos []events.Info, name string) bool {
 // changes nothing, and shows whether they are there after all. Its error says that they
 // are not.
 func (c *Client) offline(ctx context.Context, m *placement.Map, key []byte) quorum.Outcome {
-	o, _ := c.ask(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{broadcast: true})
+	o, _ := c.ask(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{})
 	if !errors.Is(o.Err, events.ErrOwnerOffline) {
 		return quorum.Outcome{}
 	}

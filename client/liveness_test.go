@@ -76,6 +76,7 @@ func TestClient_WrongAboutWhoIsDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl, conn, key := c.client(), c.connect(), c.keyOf("linux", 1)
 	c.eachUp(cl)

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"hash/maphash"
 	"iter"
 	"sync"
 
@@ -15,16 +16,37 @@ const (
 	loadRoom    = 2 << 20        // bytes of those
 )
 
-// Load puts every item anew, many at once, items of one key in their order. It
-// calls done after each, from one goroutine at a time, and returns how many were
-// put. The first error ends it, when those under way have had their answers, and
-// so does ctx; whatever was put stays. The error says how many others may or may
-// not have been put.
-func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done func()) (loaded int, err error) {
-	l := loader{client: c, busy: map[string]struct{}{}, done: done}
+// Load is [Client.LoadItems] for those who want to know how many items were put.
+func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done func()) (put int, err error) {
+	loaded, err := c.LoadItems(ctx, items, done)
+	return loaded.Keys + loaded.Again, err
+}
+
+// Loaded is what became of items.
+type Loaded struct {
+	Keys  int // that were put
+	Again int // items that were put in the place of another one, for they have its key
+	Ended int // items that had ended before, and were not put
+}
+
+// LoadItems puts every item anew, many at once, items of one key in their order.
+// It calls done after each, from one goroutine at a time. The first error ends it,
+// when those under way have had their answers, and so does ctx; whatever was put
+// stays. The error says how many others may or may not have been put.
+func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
+	l := loader{client: c, busy: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}}
+	var err error
 	l.changed.L = &l.mu
 	for item, readErr := range items {
-		if err = readErr; err != nil || !l.add(ctx, item) {
+		if err = readErr; err != nil {
+			break
+		}
+		if item.ttl > 0 {
+			item.Expires = c.date(ctx).Add(item.ttl).UnixMilli()
+		}
+		if item.Expires != 0 && item.Expires <= c.date(ctx).UnixMilli() {
+			l.ended++
+		} else if !l.add(ctx, item) {
 			break
 		}
 	}
@@ -38,7 +60,7 @@ func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done fu
 	if err != nil && l.unknown > 0 {
 		err = fmt.Errorf("%w; %d more may be in or not", err, l.unknown)
 	}
-	return l.loaded, err
+	return Loaded{Keys: len(l.known), Again: l.put - len(l.known), Ended: l.ended}, err
 }
 
 // loader puts what was read as soon as it can: what comes while others are under way goes together.
@@ -46,6 +68,8 @@ type loader struct {
 	client  *Client
 	done    func()
 	workers sync.WaitGroup
+	seed    maphash.Seed
+	ended   int // items
 
 	mu      sync.Mutex          // guards what follows, and is held while done runs
 	changed sync.Cond           // some were put
@@ -53,8 +77,9 @@ type loader struct {
 	bytes   int                 // of those, and their values
 	waiting []Item
 	working int
-	loaded  int
-	unknown int // what became of them
+	put     int
+	known   map[uint64]struct{} // hashes of the keys that were put
+	unknown int                 // what became of them
 	failed  error
 }
 
@@ -87,7 +112,7 @@ func (l *loader) add(ctx context.Context, item Item) bool {
 // work puts what waits, as long as there is something.
 func (l *loader) work(ctx context.Context) {
 	for items := l.next(ctx, nil); len(items) > 0; items = l.next(ctx, items) {
-		results := l.client.PutMany(ctx, items, func(o *options) { o.loaded = true })
+		results := l.client.PutMany(ctx, items)
 		l.mu.Lock()
 		for i := range results {
 			l.note(ctx, &items[i], results[i].Err)
@@ -117,7 +142,8 @@ func (l *loader) note(ctx context.Context, item *Item, err error) {
 	delete(l.busy, string(item.Key))
 	l.bytes -= len(item.Key) + len(item.Value)
 	if err == nil {
-		l.loaded++
+		l.put++
+		l.known[maphash.Bytes(l.seed, item.Key)] = struct{}{}
 		l.done()
 		return
 	}

@@ -59,7 +59,7 @@ func TestClient_LoadCountsWhatIsIn(t *testing.T) {
 		s.together.Add(atOnce)
 		odd := strings.Fields(names)
 		steps := 0
-		cl := client.New(s, client.Options{Unshared: true})
+		cl := opened(t, s, client.Options{Unshared: true})
 		loaded, err := cl.Load(t.Context(), numbered(atOnce, odd), func() { steps++ })
 		if loaded != atOnce-len(odd) || loaded != s.stored || steps != loaded {
 			t.Errorf("%s: %d are loaded, %d steps; the node stored %d", names, loaded, steps, s.stored)
@@ -72,6 +72,10 @@ func TestClient_LoadCountsWhatIsIn(t *testing.T) {
 
 // Items of one key are put in their order, however many are under way.
 func TestClient_LoadKeepsOrder(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	c.eachUp(cl)

@@ -27,16 +27,16 @@ type Leaving struct {
 // Moving asks every node how far it is, those too that have left the map. Clients need not
 // wait for the end of a change: they are served meanwhile.
 func (c *Client) Moving(ctx context.Context) (Moving, error) {
-	h := c.newHearing()
-	err := c.hear(ctx, h, c.timeout, func() bool {
-		return !slices.ContainsFunc(involved(h.newest()), func(name string) bool {
-			return infoOf(h.infos, name) == nil && !(h.round > 0 && heldForDown(h.infos, name))
+	d := c.newDiscovery()
+	err := c.discover(ctx, d, c.timeout, func() bool {
+		return !slices.ContainsFunc(involved(d.newest()), func(name string) bool {
+			return infoOf(d.infos, name) == nil && !(d.round > 0 && heldForDown(d.infos, name))
 		})
 	})
 	if err != nil {
 		return Moving{}, err
 	}
-	return movingIn(h.newest(), h.infos), nil
+	return movingIn(d.newest(), d.infos), nil
 }
 
 // movingIn is how far nodes are with the change to the newest map, by what they say.
@@ -77,23 +77,23 @@ type holding struct {
 	bytes                        int64
 }
 
-func (h *holding) add(i *events.Info) {
-	h.keys, h.misplaced, h.bytes = h.keys+i.Keys, h.misplaced+i.Misplaced, h.bytes+i.Bytes
-	h.first, h.left = h.first+i.Repair.First, h.left+i.Repair.Left
+func (d *holding) add(i *events.Info) {
+	d.keys, d.misplaced, d.bytes = d.keys+i.Keys, d.misplaced+i.Misplaced, d.bytes+i.Bytes
+	d.first, d.left = d.first+i.Repair.First, d.left+i.Repair.Left
 }
 
 // toMove is how many copies have yet to come to where they belong, and how many had in all. Where a
 // key has one owner, or each of them acts alone, who holds it says so; where it has several, they
 // look for what they lack, and only what they should hold in the end tells how much that is.
-func (h *holding) toMove(before, copies events.Copies) (keys, total int) {
+func (d *holding) toMove(before, copies events.Copies) (keys, total int) {
 	if copies < 2 {
-		return h.left, max(h.left, h.misplaced)
+		return d.left, max(d.left, d.misplaced)
 	}
-	there := h.keys - h.misplaced
-	if keys = max(0, h.first*int(copies)-there); before < 1 {
+	there := d.keys - d.misplaced
+	if keys = max(0, d.first*int(copies)-there); before < 1 {
 		return keys, keys
 	}
-	return keys, max(keys, h.first*int(copies-before)+h.misplaced)
+	return keys, max(keys, d.first*int(copies-before)+d.misplaced)
 }
 
 // involved are the nodes of a map and of those before it that are not over, but for those that

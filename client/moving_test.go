@@ -10,6 +10,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest"
 	"dht/nodes/placement"
 )
 
@@ -33,7 +34,7 @@ func TestClient_Apply(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, test.before)
 			cl := c.client()
-			for i := range 300 {
+			for i := range moving {
 				c.put(cl, fmt.Sprint("key ", i), "x")
 			}
 			if err := cl.Apply(t.Context(), test.after); err != nil {
@@ -43,7 +44,7 @@ func TestClient_Apply(t *testing.T) {
 			if most != test.most {
 				t.Errorf("%d copies were said to move, want %d", most, test.most)
 			}
-			holds(t, cl, test.after, 300)
+			holds(t, cl, test.after, moving)
 		})
 	}
 }
@@ -57,12 +58,16 @@ func mapOf(t *testing.T, law events.Cluster) *placement.Map {
 	return m
 }
 
-// moved waits until a change is over, and returns how many copies there were to move.
+// moving is how many keys are there while they move.
+const moving = 300
+
+// moved waits until a change is over, and returns how many copies there were to move. Meanwhile every key is listed,
+// and once.
 func moved(t *testing.T, cl *client.Client, to events.Cluster) (most int) {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for {
+	for looks := 0; ; {
 		change, err := cl.Moving(t.Context())
 		switch {
 		case err != nil:
@@ -73,6 +78,11 @@ func moved(t *testing.T, cl *client.Client, to events.Cluster) (most int) {
 			return most
 		}
 		most = max(most, change.Total)
+		if looks++; looks%20 == 1 { // others are at work on this machine
+			if keys, err := listOnce(t, cl, ""); err != nil || len(keys) != moving {
+				t.Errorf("meanwhile %d keys are listed, %v; want %d", len(keys), err, moving)
+			}
+		}
 		<-tick.C
 	}
 }
@@ -97,6 +107,7 @@ func holds(t *testing.T, cl *client.Client, by events.Cluster, keys int) {
 
 // TestClient_ApplyOnce: one map follows another, and of two that would only one does.
 func TestClient_ApplyOnce(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	if err := cl.Apply(t.Context(), example(3, 1)); !errors.Is(err, events.ErrStaleMap) {
@@ -124,5 +135,23 @@ func TestClient_ApplyOnce(t *testing.T) {
 	}
 	if m, err := cl.Map(t.Context()); err != nil || m.ID() != mapOf(t, rivals[winner]).ID() {
 		t.Errorf("in force is %v, %v", m, err)
+	}
+}
+
+// TestClient_StatusAsksOnce: how the nodes are, the map that they go by and whether one is on its way is in one answer
+// of each.
+func TestClient_StatusAsksOnce(t *testing.T) {
+	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+	cl := opened(t, p, client.Options{})
+	status, err := cl.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := cl.Map(t.Context())
+	if err != nil || len(status) != 3 || !status[2].Up || m.ID() != p.Map.ID() {
+		t.Errorf("status: %+v of map %v, %v", status, m, err)
+	}
+	if want := []events.Op{events.OpInfo}; !slices.Equal(p.sent, want) {
+		t.Errorf("the nodes were asked for %v, want %v", p.sent, want)
 	}
 }

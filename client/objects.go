@@ -3,14 +3,9 @@ package client
 import (
 	"bufio"
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
-	"unicode/utf8"
-
-	"dht/events"
 )
 
 // maxObject bounds one object of a file that is loaded: an entry with the longest
@@ -18,24 +13,45 @@ import (
 const maxObject = 16 << 20
 
 // objects cuts a stream into JSON objects without a look into them: by braces
-// that are not within a text.
+// that are not within a text. They may be the elements of an array.
 type objects struct {
-	in     *bufio.Reader
-	line   int   // where in is
-	begun  int   // the line on which the last object begins
-	broken error // why in cannot be read
+	in    *bufio.Reader
+	parse parser
+	line  int   // where in is
+	begun int   // the line on which the last object begins
+	array array // where in one it is
 }
 
-func newObjects(r io.Reader) *objects { return &objects{in: bufio.NewReader(r), line: 1} }
+// array is what may follow in a JSON array.
+type array int
 
-// next is the next object, io.EOF behind the last one. Errors do not name the
-// line, which is begun.
-func (o *objects) next() ([]byte, error) {
-	if err := o.skipBlanks(); err != nil {
+const (
+	outside array = iota
+	opened        // an element, or the end
+	behind        // a comma, or the end: an element was there
+	comma         // an element
+)
+
+func (o *objects) place() int { return max(o.begun, 1) }
+
+// waits reports whether another object follows, as far as that can be said without waiting for it.
+func (o *objects) waits() bool {
+	some, _ := o.in.Peek(o.in.Buffered())
+	return o.array != outside || len(bytes.Trim(some, " \t\r\n")) > 0
+}
+
+func (o *objects) next() ([]Item, error) {
+	raw, err := o.cut()
+	if err != nil {
 		return nil, err
 	}
-	o.begun = o.line
-	if err := o.foreign(); err != nil {
+	return o.parse(raw)
+}
+
+// cut is the next object, io.EOF behind the last one. Errors do not name the
+// line, which is begun.
+func (o *objects) cut() ([]byte, error) {
+	if err := o.find(); err != nil {
 		return nil, err
 	}
 	var raw []byte
@@ -61,12 +77,54 @@ func (o *objects) next() ([]byte, error) {
 	}
 }
 
+// find goes on to where an object begins.
+func (o *objects) find() error {
+	for {
+		c, err := o.skipBlanks()
+		o.begun = o.line
+		if errors.Is(err, io.EOF) && o.array != outside {
+			return errors.New("the file ends within its array: ] is missing")
+		} else if err != nil {
+			return err
+		}
+		switch {
+		case c == '{' && o.array == behind:
+			return errors.New("a comma is missing before this object")
+		case c == '{':
+			if o.array != outside {
+				o.array = behind
+			}
+			return nil
+		case c == '[' && o.array == outside:
+			o.array = opened
+		case c == ',' && o.array == behind:
+			o.array = comma
+		case c == ']' && (o.array == opened || o.array == behind):
+			o.array = outside
+		case c == ']' && o.array == comma:
+			return errors.New("a comma stands before ]: take it out")
+		case c == ',':
+			return errors.New("a comma stands between objects that are in no array: take it out, or write [ before the " +
+				"first and ] behind the last")
+		default:
+			return o.foreign()
+		}
+		_, _ = o.in.Discard(1)
+	}
+}
+
+// foreign says what stands where an object is to begin.
+func (o *objects) foreign() error {
+	head, _ := o.in.Peek(o.in.Buffered())
+	if o.array != outside {
+		return fmt.Errorf("an array is to have objects, and here is %s", shown(head))
+	}
+	return notItems(head)
+}
+
 // buffered is what comes next, as far as it is there; at least one byte.
 func (o *objects) buffered() ([]byte, error) {
 	if _, err := o.in.Peek(1); err != nil {
-		if !errors.Is(err, io.EOF) {
-			o.broken = err
-		}
 		return nil, err
 	}
 	return o.in.Peek(o.in.Buffered())
@@ -102,174 +160,25 @@ func (b *braces) pass(some []byte) (n int, whole bool, err error) {
 	return len(some), false, nil
 }
 
-// byteOrderMark is written in front of UTF-8 by editors that know only UTF-16; it
-// stands inside when such files were put together.
+// byteOrderMark stands inside a text when files that begin with it were put together.
 const byteOrderMark = "\ufeff"
 
-func (o *objects) skipBlanks() error {
+// skipBlanks returns the first byte behind them.
+func (o *objects) skipBlanks() (byte, error) {
 	for {
 		if mark, _ := o.in.Peek(len(byteOrderMark)); string(mark) == byteOrderMark {
 			_, _ = o.in.Discard(len(byteOrderMark))
 		}
 		some, err := o.buffered()
 		if err != nil {
-			return err
+			return 0, err
 		}
-		if !strings.ContainsRune(" \t\r\n", rune(some[0])) {
-			return nil
+		if !isBlank(some[0]) {
+			return some[0], nil
 		}
 		if some[0] == '\n' {
 			o.line++
 		}
 		_, _ = o.in.Discard(1)
 	}
-}
-
-// foreign says what to do with a file that is something else.
-func (o *objects) foreign() error {
-	head, _ := o.in.Peek(6)
-	for _, f := range []struct{ begins, what string }{
-		{"\x1f\x8b", "this is compressed by gzip: gunzip -c FILE | dht load -"},
-		{"\x28\xb5\x2f\xfd", "this is compressed by zstd: zstd -dc FILE | dht load -"},
-		{"\xfd7zXZ\x00", "this is compressed by xz: xz -dc FILE | dht load -"},
-		{"BZh", "this is compressed by bzip2: bzip2 -dc FILE | dht load -"},
-		{"PK\x03\x04", "this is a zip archive: unzip -p FILE | dht load -"},
-		{"\xff\xfe", "this is UTF-16: iconv -f UTF-16 -t UTF-8 FILE | dht load -"},
-		{"\xfe\xff", "this is UTF-16: iconv -f UTF-16 -t UTF-8 FILE | dht load -"},
-		{"{\x00", "this is UTF-16: iconv -f UTF-16LE -t UTF-8 FILE | dht load -"},
-		{"[\x00", "this is UTF-16: iconv -f UTF-16LE -t UTF-8 FILE | dht load -"},
-		{"\x00{", "this is UTF-16: iconv -f UTF-16BE -t UTF-8 FILE | dht load -"},
-		{"\x00[", "this is UTF-16: iconv -f UTF-16BE -t UTF-8 FILE | dht load -"},
-		{"[", "this is a JSON array, and one object a line is wanted: jq -c '.[]' FILE | dht load -"},
-		{"{", ""},
-	} {
-		if !bytes.HasPrefix(head, []byte(f.begins)) {
-			continue
-		}
-		if f.what == "" {
-			return nil
-		}
-		return errors.New(f.what)
-	}
-	_, n := utf8.DecodeRune(head)
-	return fmt.Errorf("a JSON object begins with {, not with %q", head[:n])
-}
-
-// field is one of an object's, its value as it is written.
-type field struct {
-	name  string
-	value json.RawMessage
-}
-
-func (f field) is(kind byte) bool { return len(f.value) > 0 && f.value[0] == kind }
-
-// kind is what a value that is no text is called.
-func (f field) kind() string {
-	switch f.value[0] {
-	case '{':
-		return "an object"
-	case '[':
-		return "an array"
-	case 't', 'f':
-		return "true or false"
-	case 'n':
-		return "null"
-	case '"':
-		return "a text"
-	}
-	return "a number"
-}
-
-// fieldsOf are an object's fields in their order. It refuses what JSON parsers
-// read in several ways: a name that is there twice, and bytes that are not UTF-8.
-func fieldsOf(raw []byte) (fields []field, err error) {
-	if !utf8.Valid(raw) {
-		return nil, errors.New("it is not UTF-8: write such keys and values as base64 (key64, value64)")
-	}
-	if !json.Valid(raw) {
-		return nil, syntaxError(raw)
-	}
-	seen := map[string]bool{}
-	for i := nextToken(raw, 1); raw[i] != '}'; i = nextToken(raw, i) {
-		if raw[i] == ',' {
-			i = nextToken(raw, i+1)
-		}
-		end := endOfValue(raw, i)
-		name, err := unquoted(raw[i:end])
-		if err != nil {
-			return nil, err
-		}
-		i = nextToken(raw, nextToken(raw, end)+1) // behind the colon
-		end = endOfValue(raw, i)
-		if seen[name] {
-			return nil, fmt.Errorf("%q is there twice", name)
-		}
-		seen[name] = true
-		fields = append(fields, field{name, raw[i:end]})
-		i = end
-	}
-	return fields, nil
-}
-
-func syntaxError(raw []byte) error {
-	var syntax *json.SyntaxError
-	if err := json.Unmarshal(raw, new(json.RawMessage)); errors.As(err, &syntax) {
-		return fmt.Errorf("it is no JSON: look at byte %d of the object", syntax.Offset)
-	}
-	return errors.New("it is no JSON")
-}
-
-// nextToken is where in valid JSON the blanks at i end.
-func nextToken(raw []byte, i int) int {
-	for raw[i] == ' ' || raw[i] == '\t' || raw[i] == '\r' || raw[i] == '\n' {
-		i++
-	}
-	return i
-}
-
-// endOfValue is where in valid JSON the value ends that begins at i.
-func endOfValue(raw []byte, i int) int {
-	for depth := 0; ; i++ {
-		switch raw[i] {
-		case '"':
-			i = endOfText(raw, i) - 1
-		case '{', '[':
-			depth++
-		case '}', ']':
-			depth--
-		default: // a number or a word, of which only the last letter ends it
-			if next := raw[i+1]; next != ',' && next != '}' && next != ']' && nextToken(raw, i+1) == i+1 {
-				continue
-			}
-		}
-		if depth == 0 {
-			return i + 1
-		}
-	}
-}
-
-func endOfText(raw []byte, i int) int {
-	for i++; raw[i] != '"'; i++ {
-		if raw[i] == '\\' {
-			i++
-		}
-	}
-	return i + 1
-}
-
-func unquoted(raw []byte) (text string, err error) {
-	if bytes.IndexByte(raw, '\\') < 0 {
-		return string(raw[1 : len(raw)-1]), nil
-	}
-	return text, json.Unmarshal(raw, &text)
-}
-
-func checkItem(i Item) error {
-	switch {
-	case len(i.Key) == 0 || len(i.Key) > events.MaxKey:
-		return fmt.Errorf("a key is 1 to %d bytes long, this one %d", events.MaxKey, len(i.Key))
-	case len(i.Value) > events.MaxValue:
-		return fmt.Errorf("the value of %q is %d bytes long, and %d is the most", i.Key, len(i.Value), events.MaxValue)
-	}
-	return nil
 }

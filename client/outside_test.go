@@ -38,6 +38,7 @@ func TestClient_JetStreamOnEverything(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOn(t, example(1, 1), outside(t, server.Options{JetStream: true}))
 	conn, err := nats.Connect(c.outside)
 	if err != nil {
@@ -144,6 +145,7 @@ func TestClient_DumpOfManyLongKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	c.eachUp(cl)

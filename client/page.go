@@ -16,11 +16,12 @@ type Listing struct {
 	Prefix []byte // of the keys
 	After  []byte // only keys behind this one
 	Limit  int    // at most so many, but for a key that several nodes hold
+	Once   bool   // each key of the cluster once, as [Client.List] does, whatever Node says
 }
 
 // Page is a part of a listing.
 type Page struct {
-	Keys   []Key   // in byte order; a key that several nodes hold is there once for each
+	Keys   []Key   // in byte order; a key that several nodes hold is there once for each, unless Once was asked for
 	More   bool    // behind the last one
 	Faults []Fault // of nodes whose keys are not all there
 }
@@ -34,6 +35,9 @@ type Fault struct {
 // Page lists one page of keys, of all nodes at once. A node that does not answer
 // is a fault in the page; it is an error where that node alone is asked.
 func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
+	if l.Once {
+		return c.pageOnce(ctx, l)
+	}
 	names, err := c.nodes(ctx, l.Node)
 	if err != nil {
 		return Page{}, err
@@ -64,9 +68,8 @@ func (c *Client) pageOf(ctx context.Context, node string, l Listing) (p Page) {
 	if err != nil {
 		return Page{Faults: []Fault{{node, err}}}
 	}
-	for _, a := range list {
-		info := events.KeyInfo{Key: a.Key, Version: a.Version, Expires: a.Expires, Bytes: a.Bytes}
-		p.Keys = append(p.Keys, Key{info, node})
+	for i := range list {
+		p.Keys = append(p.Keys, Key{KeyInfo: infoOfKey(&list[i]), Node: node})
 	}
 	p.More = last.More
 	if last.Code != "" {

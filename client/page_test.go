@@ -17,6 +17,7 @@ func TestClient_Page(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, events.EveryMatch))
 	cl := c.client()
 	c.eachUp(cl)
@@ -58,6 +59,7 @@ func TestClient_PageWithoutNode(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	c.put(c.client(), c.keyOf("linux", 1), "v")
 	c.kill("mac")

@@ -42,15 +42,15 @@ func (t *busTransport) onError(err error) {
 	if refusal == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	all := v.Subscribe && v.Subject == t.prefix+"*"
+	all := v.Subscribe && v.Subject == t.inbox.Subject()
 	if all {
+		t.mu.Lock()
 		t.denied = denial{refusal, t.conn.Stats().Reconnects}
+		t.mu.Unlock()
 	}
-	for _, c := range t.calls {
-		if all || !v.Subscribe && v.Subject == c.subject {
-			c.refuse(refusal)
+	for _, call := range t.inbox.Pending() {
+		if all || !v.Subscribe && v.Subject == call.Subject {
+			call.End(refusal)
 		}
 	}
 }

@@ -40,6 +40,7 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	put := func(ctx context.Context, c *client.Client, _ *nats.Conn) error {
 		_, err := c.Put(ctx, []byte("k"), []byte("v"))
 		return err
@@ -98,6 +99,7 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 			o := guarded(t, &server.Permissions{Publish: &server.SubjectPermission{Allow: []string{">"}, Deny: tt.pub},
 				Subscribe: &server.SubjectPermission{Allow: []string{">"}, Deny: tt.sub}})
 			hosttest.Cluster(t, one(), o.Servers[0], nats.UserInfo("node", "secret"))
+			o.Route = client.RouteBroadcast
 			c, err := client.Connect(o)
 			if err != nil {
 				t.Fatal(err)

@@ -104,11 +104,16 @@ type KeyReport struct {
 	Version events.Version `json:"version"`
 	Expires int64          `json:"expires,omitempty"` // unix milliseconds
 	Bytes   int64          `json:"bytes"`             // of the value
+	Nodes   []string       `json:"nodes,omitempty"`   // all that have it, where several do
 }
 
 // Report says where a key is.
 func (k Key) Report() KeyReport {
-	return KeyReport{TextOf(k.Key), k.Node, k.Version, k.Expires, k.Bytes}
+	r := KeyReport{TextOf(k.Key), k.Node, k.Version, k.Expires, k.Bytes, nil}
+	if len(k.Nodes) > 1 {
+		r.Nodes = k.Nodes
+	}
+	return r
 }
 
 // ChangeReport is one change of a key.
@@ -120,9 +125,16 @@ type ChangeReport struct {
 	Version events.Version `json:"version"`
 	Expires int64          `json:"expires,omitempty"` // unix milliseconds
 	Bytes   int64          `json:"bytes"`             // of the value
+	Value   *string        `json:"value,omitempty"`   // where values are wanted; value64 stands for it when it is not UTF-8
+	Value64 []byte         `json:"value64,omitempty"`
 }
 
 // Report is the change as JSON.
 func (c Change) Report() ChangeReport {
-	return ChangeReport{c.ID.Time().UTC(), c.Type, TextOf(c.Key), c.Node, c.Version, c.Expires, c.Bytes}
+	r := ChangeReport{Time: c.ID.Time().UTC(), Event: c.Type, KeyText: TextOf(c.Key), Node: c.Node, Version: c.Version,
+		Expires: c.Expires, Bytes: c.Bytes}
+	if c.Value != nil {
+		r.Value, r.Value64 = textOrBytes(c.Value)
+	}
+	return r
 }

@@ -110,12 +110,12 @@ func TestClient_ResentWriteIsNotStampedAnew(t *testing.T) {
 	}
 	for name, refusal := range refusals {
 		s := &scripted{sent: 2, answer: refusal}
-		cl := client.New(s, client.Options{})
+		cl := opened(t, s, client.Options{})
 		if _, err := cl.Put(t.Context(), []byte("k"), nil); !errors.Is(err, events.ErrUnknown) || s.asked != 1 {
 			t.Errorf("%s: %v after %d requests, want unknown after one", name, err, s.asked)
 		}
 		s = &scripted{sent: 2, answer: refusal}
-		if _, err := client.New(s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
+		if _, err := opened(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
 			t.Errorf("%s: a get is %v", name, err)
 		}
 	}
@@ -136,7 +136,7 @@ func (c *interrupted) Ask(ctx context.Context, to string, m client.Message, take
 func TestClient_DeletedAndCutOff(t *testing.T) {
 	c := &interrupted{scripted{sent: 1, answer: events.Answer{Node: "linux", Status: events.StatusAbsent, Owner: 1,
 		AlsoAsk: []string{"mac"}}}}
-	if _, err := client.New(c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
+	if _, err := opened(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
 		t.Errorf("%v, want unknown", err)
 	}
 }
@@ -180,7 +180,7 @@ func TestClient_PartlyDone(t *testing.T) {
 			{Node: "mac", Status: events.StatusSuperseded, Version: later}}, busy}, events.ErrUnknown},
 	} {
 		o := &twoOwners{oneSilent: oneSilent{law: m}, rounds: tt.rounds}
-		_, err := client.New(o, client.Options{}).Put(t.Context(), []byte("k"), nil)
+		_, err := opened(t, o, client.Options{}).Put(t.Context(), []byte("k"), nil)
 		if !errors.Is(err, tt.want) || len(o.rounds) > 0 {
 			t.Errorf("%v, want %v; %d rounds are left", err, tt.want, len(o.rounds))
 		}
@@ -193,13 +193,14 @@ func TestClient_CoordinatorIsAskedAgain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOn(t, example(1, 3), standalone(t).URL())
 	observer := c.connect()
 	heard, err := observer.SubscribeSync("dht.update")
 	if err := errors.Join(err, observer.Flush()); err != nil {
 		t.Fatal(err)
 	}
-	cl := c.client(func(o *client.Options) { o.Timeout = time.Second })
+	cl := c.client(func(o *client.Options) { o.Timeout, o.Route = time.Second, client.RouteBroadcast })
 	key := []byte(c.keyOf("mac", 1))
 	if _, _, err := cl.Add(t.Context(), key, 1); err != nil {
 		t.Fatal(err)

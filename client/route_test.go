@@ -46,6 +46,7 @@ func TestClient_LoadAsksOwners(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterOver(t, example(1, 1))
 	cl := c.client()
 	c.eachUp(cl)
@@ -53,8 +54,9 @@ func TestClient_LoadAsksOwners(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	all := c.client(func(o *client.Options) { o.Route = client.RouteBroadcast })
 	for err = nats.ErrTimeout; errors.Is(err, nats.ErrTimeout); { // until the servers know who listens
-		if _, err := cl.Put(t.Context(), []byte("one"), nil); err != nil {
+		if _, err := all.Put(t.Context(), []byte("one"), nil); err != nil {
 			t.Fatal(err)
 		}
 		_, err = heard.NextMsg(time.Second)

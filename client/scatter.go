@@ -76,7 +76,7 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 	if err != nil {
 		return s, err
 	}
-	said := c.census(ctx, m, s.Tried)
+	said := c.locate(ctx, m, s.Tried)
 	for i := range trials {
 		s.check(m, &trials[i], func(node string) events.Status { return said[node][i] })
 	}

@@ -3,58 +3,60 @@ package client
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"os"
 	"strings"
 	"sync"
 	"time"
 
 	"dht/events"
+	"dht/nodes/tcp/mux"
 	"dht/nodes/tcp/resp"
 )
 
-// tcpTransport asks over TCP, all through one node: it answers for itself and
-// hands on, one hop, what is for the others. Each node asked has a connection of
-// its own to that entry node, so that one that is silent holds up no other.
+// tcpTransport asks over one connection to one node, the entry node: it answers for itself, and hands on, one
+// hop, what is for the others.
 type tcpTransport struct {
-	addr     string
-	cluster  string // that the entry node must be of; empty: any
-	timeout  time.Duration
-	tls      *tls.Config // nil: in plain
-	user     string      // empty: nobody asks who it is
-	password string
-	ctx      context.Context // ends with Close
-	cancel   context.CancelFunc
-	wait     sync.WaitGroup // for the pipes
+	addr    string
+	cluster string // that the entry node must be of; empty: any
+	timeout time.Duration
+	dialer  nodeDialer
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	wait    sync.WaitGroup // for the connections
 
-	mu    sync.Mutex // guards what follows
-	pipes map[string]*resp.Pipe
-	names []string // of the map's nodes, as the entry node said last
+	mu   sync.Mutex // guards what follows
+	conn *entryConn // nil: there is none
 }
 
 var _ Transport = (*tcpTransport)(nil)
 
-// entry is the name of the entry node, whatever it is called.
-const entry = ""
+// entryConn is a connection to the entry node. What follows met may be read when that is closed.
+type entryConn struct {
+	*mux.Conn
+	met      chan struct{} // closed when the node has said who it is, or cannot be reached
+	err      error         // why it cannot
+	names    []string      // of the map's nodes
+	outcomes bool          // it brings requests to their ends
+}
 
-// grace is how much longer than its requests a connection lives on which no
-// reply comes: whoever asked has given up by then, and a reply that was on its way
-// does no harm.
-const grace = 500 * time.Millisecond
-
-var errClosed = errors.New("the client is closed")
+var (
+	errClosed = errors.New("the client is closed")
+	errCut    = errors.New("the connection was cut")
+)
 
 // ConnectTCP reaches the cluster through the one node that listens on addr,
 // host:port, or returns [events.ErrUnreachable], or [events.ErrWrongCluster]. Of the
-// options, Timeout, Level, Now, Cluster, Met, TLS, User and Password count. As long as that node is up the
+// options, Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route count. As long as that node is up the
 // client gives the same results as one on the bus.
 func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	if err := ended(ctx); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout, tls: o.TLS, user: o.User,
-		password: o.Password, pipes: map[string]*resp.Pipe{}}
+	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout,
+		dialer: nodeDialer{tls: o.TLS, user: o.User, password: o.Password}}
 	if t.timeout <= 0 {
 		t.timeout = DefaultTimeout
 	}
@@ -62,12 +64,9 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
-	if _, err := t.members(ctx); err != nil {
+	if _, err := t.meet(ctx); err != nil {
 		_ = t.Close()
 		return nil, orEnded(caller, err)
-	}
-	if o.Route == RouteAuto { // a broadcast is as many messages as there are nodes
-		o.Route = RouteAddressed
 	}
 	return New(t, o), nil
 }
@@ -75,38 +74,37 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 // Ask sends message to one node, or one copy of it to each, through the entry
 // node. Nothing that writes is sent twice.
 func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
+	conn, err := t.meet(ctx)
+	if err != nil {
+		return 0, err
+	}
 	names := []string{to}
 	if to == "" {
-		if names, err = t.members(ctx); err != nil {
-			return 0, err
-		}
+		names = conn.names
 	}
 	text := m.Text()
 	if ctx.Err() != nil { // nobody waits for it any more
 		m.unsent(0)
 		return 0, errOver
 	}
-	results := make(chan result, len(names))
+	replies := make(chan result, len(names))
 	for _, name := range names {
-		t.send(name, m.Op, text, func(r result) {
-			r.node = name
-			results <- r
-		})
+		t.send(conn, mux.Request{Op: m.Op, Message: text, Node: name, Until: time.Now().Add(t.timeout + grace)}, replies)
 	}
 	unsent := 0
 	for range names {
 		select {
-		case r := <-results:
+		case r := <-replies:
 			r.report(m)
 			switch {
-			case r.unsent():
+			case r.isUnsent():
 				if unsent++; unsent == len(names) {
 					m.unsent(0)
 					return 0, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, r.err)
 				}
-			case r.refused() != nil:
-				return 1, r.refused()
-			case r.err == nil && r.reply.Kind == '$' && take(r.reply.Text):
+			case errors.Is(r.err, events.ErrRefused):
+				return 1, r.err
+			case r.err == nil && take(r.text):
 				return 1, nil
 			}
 		case <-ctx.Done():
@@ -116,170 +114,197 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 	return 1, nil
 }
 
-// result is a reply, or why there is none.
+// grace is how much longer than its requests a connection waits for replies: whoever asked has given up by then, and a
+// reply that was on its way does no harm.
+const grace = 500 * time.Millisecond
+
+// send asks a node. What only reads is sent once more where the connection ends before the reply has come: the entry
+// node was started anew, and that was not seen yet.
+func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- result) {
+	ask := func(conn *entryConn, take func(result)) {
+		_, err := conn.Send(r, receiver(func(text []byte, err error) { take(resultOfReply(r.Node, text, err)) }))
+		if err != nil {
+			take(result{node: r.Node, err: err})
+		}
+	}
+	ask(conn, func(first result) {
+		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
+			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
+			ask(t.connection(), func(second result) { replies <- second })
+			return
+		}
+		replies <- first
+	})
+}
+
+// receiver takes a reply.
+type receiver func(text []byte, err error)
+
+// Receive implements [mux.Receiver].
+func (r receiver) Receive(text []byte, err error) { r(text, err) }
+
+// result is what a node has replied, or why it has not.
 type result struct {
-	node  string
-	reply resp.Reply
-	err   error
+	node string
+	text []byte
+	err  error
+}
+
+// resultOfReply tells a node's reply from what the entry node says in its place.
+func resultOfReply(node string, text []byte, err error) result {
+	r := result{node: node, text: bytes.Clone(text), err: err}
+	if refused := (*mux.Refusal)(nil); errors.As(err, &refused) { // by a node of an earlier version
+		r.err = refusalIn(refused.Text)
+		return r
+	}
+	var a events.Answer
+	if _, unreadable := events.NextAnswer(r.text, &a); err == nil && unreadable == nil && a.Code != "" && a.Node != node {
+		r.text, r.err = nil, fmt.Errorf("%w: %s", a.Code, strings.TrimPrefix(a.Error, a.Code.Error()+": "))
+	}
+	return r
+}
+
+// refusalIn is what an entry node of an earlier version says in place of a reply.
+func refusalIn(text string) error {
+	word, why, _ := strings.Cut(text, " ")
+	switch word {
+	case events.ErrRefused.RESPWord():
+		return fmt.Errorf("%w: %s", events.ErrRefused, why)
+	case events.ErrOwnerOffline.RESPWord():
+		return fmt.Errorf("%w: %s", events.ErrOwnerOffline, why)
+	case "NOAUTH":
+		return fmt.Errorf("%w: say who you are, by a user and a password", events.ErrRefused)
+	}
+	return fmt.Errorf("%w: it answers %q", events.ErrInternal, text)
 }
 
 // report says whether the node was reached, as far as the entry node has found that out.
 func (r result) report(m Message) {
-	why, offline := bytes.CutPrefix(r.reply.Text, []byte(events.ErrOwnerOffline.RESPWord()+" "))
 	switch {
-	case m.Reached == nil || r.err != nil:
-	case r.reply.Kind == '$':
+	case m.Reached == nil:
+	case r.err == nil:
 		m.Reached(r.node, nil)
-	case r.reply.Kind == '-' && offline:
-		m.Reached(r.node, fmt.Errorf("%w: %s", events.ErrOwnerOffline, why))
+	case errors.Is(r.err, events.ErrOwnerOffline):
+		m.Reached(r.node, r.err)
 	}
 }
 
-// refused is why the entry node does not let this client ask; nil where it does.
-func (r result) refused() error {
-	if r.err != nil || r.reply.Kind != '-' {
-		return nil
-	}
-	word, why, _ := strings.Cut(string(r.reply.Text), " ")
-	switch word {
-	case events.ErrRefused.RESPWord():
-		return fmt.Errorf("%w: %s", events.ErrRefused, why)
-	case "NOAUTH":
-		return fmt.Errorf("%w: say who you are, by a user and a password", events.ErrRefused)
-	}
-	return nil
-}
-
-func (r result) unsent() bool {
-	var failed *resp.PipeError
+func (r result) isUnsent() bool {
+	failed := (*mux.Error)(nil)
 	return errors.As(r.err, &failed) && !failed.Sent
 }
 
-// cut reports whether the connection ended when the request had been sent.
-func (r result) cut() bool {
-	var failed *resp.PipeError
-	return errors.As(r.err, &failed) && failed.Sent && !errors.Is(r.err, resp.ErrOverdue)
-}
-
-// members are the names of the map's nodes. The entry node is asked as long as
-// it has not said.
-func (t *tcpTransport) members(ctx context.Context) ([]string, error) {
-	t.mu.Lock()
-	names := t.names
-	t.mu.Unlock()
-	if names != nil {
-		return names, nil
-	}
-	results := make(chan result, 1)
-	t.send(entry, events.OpInfo, nil, func(r result) { results <- r })
-	select {
-	case r := <-results:
-		return t.learn(r)
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, resp.ErrOverdue)
-	}
-}
-
-// learn takes the entry node's word for who the nodes are.
-func (t *tcpTransport) learn(r result) ([]string, error) {
-	if err := r.refused(); err != nil {
-		return nil, err
-	}
-	if errors.Is(r.err, events.ErrRefused) {
-		return nil, r.err
-	}
-	if r.err == nil && r.reply.Kind != '$' {
-		r.err = fmt.Errorf("it answers %q", r.reply.Text)
-	}
-	var info events.Info
-	if r.err == nil {
-		info, r.err = events.DecodeInfo(r.reply.Text)
-	}
-	if r.err != nil {
-		return nil, fmt.Errorf("%w from a node at %s: %w", events.ErrUnreachable, t.addr, r.err)
-	}
-	if name := info.Cluster.Name; t.cluster != "" && name != t.cluster {
-		return nil, fmt.Errorf("%w: the node at %s is of cluster %q, not of %q",
-			events.ErrWrongCluster, t.addr, name, t.cluster)
-	}
-	var names []string
-	for _, member := range info.Cluster.Nodes {
-		names = append(names, member.Name)
-	}
+// connection is that to the entry node. Where there is none one begins: what is sent waits for it.
+func (t *tcpTransport) connection() *entryConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.names = names
-	return names, nil
-}
-
-// send asks one node. done is called once, maybe before send returns, and must
-// not block. What only reads is sent once more where the connection ends before the
-// reply has come: the entry node was started anew, and that was not seen yet.
-func (t *tcpTransport) send(name string, op events.Op, message []byte, done func(result)) {
-	args := [][]byte{[]byte("DHT"), []byte("NODE"), []byte(name), []byte(op), message}
-	if name == entry {
-		args = [][]byte{[]byte("DHT"), []byte(op), message}
+	if t.conn != nil {
+		return t.conn
 	}
-	until := time.Now().Add(t.timeout + grace)
-	t.ask(name, until, args, func(r result) {
-		if r.cut() && !op.Writes() {
-			t.ask(name, until, args, done)
-			return
-		}
-		done(r)
-	})
-}
-
-func (t *tcpTransport) ask(name string, until time.Time, args [][]byte, done func(result)) {
-	reply := func(r resp.Reply, err error) { done(result{reply: r, err: err}) }
-	for {
-		pipe, err := t.pipe(name)
-		if err != nil {
-			done(result{err: &resp.PipeError{Cause: err}})
-			return
-		}
-		if pipe.Send(until, reply, args...) {
-			return
-		}
-		t.lost(name, pipe)
-	}
-}
-
-// pipe returns the connection that leads to a node, beginning one where there
-// is none.
-func (t *tcpTransport) pipe(name string) (*resp.Pipe, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	conn := &entryConn{Conn: mux.New(), met: make(chan struct{})}
 	if t.ctx.Err() != nil {
-		return nil, errClosed
+		conn.err = errClosed
+		close(conn.met)
+		conn.Fail(errClosed)
+		return conn
 	}
-	if t.pipes[name] == nil {
-		pipe := resp.NewPipe()
-		t.pipes[name] = pipe
-		t.wait.Go(func() { t.run(name, pipe) })
-	}
-	return t.pipes[name], nil
+	t.conn = conn
+	t.wait.Go(func() { t.run(conn) })
+	return conn
 }
 
-func (t *tcpTransport) run(name string, pipe *resp.Pipe) {
-	defer context.AfterFunc(t.ctx, func() { pipe.Fail(errClosed) })()
-	defer t.lost(name, pipe)
-	conn, err := t.dial()
+// run makes a connection and serves it until it ends.
+func (t *tcpTransport) run(conn *entryConn) {
+	defer context.AfterFunc(t.ctx, func() { conn.Fail(errClosed) })()
+	wire, ordered, err := t.dial(conn)
+	if errors.Is(err, errCut) { // the node was started anew
+		wire, ordered, err = t.dial(conn)
+	}
 	if err != nil {
-		pipe.Fail(err)
+		t.lost(conn)
+		conn.err = err
+		close(conn.met)
+		conn.Fail(err)
 		return
 	}
-	pipe.Run(conn)
+	close(conn.met)
+	_ = conn.Run(wire, ordered)
+	t.lost(conn)
 }
 
-// lost forgets a connection that has failed; the entry node may come back with
-// another map.
-func (t *tcpTransport) lost(name string, pipe *resp.Pipe) {
+func (t *tcpTransport) lost(conn *entryConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.pipes[name] == pipe {
-		delete(t.pipes, name)
-		t.names = nil
+	if t.conn == conn {
+		t.conn = nil
+	}
+}
+
+// dial connects to the entry node, and learns who the nodes are. ordered says that it is of a version before numbers.
+func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err error) {
+	ctx, cancel := context.WithTimeout(t.ctx, t.timeout)
+	defer cancel()
+	wire, err := t.dialer.dial(ctx, t.addr)
+	if err != nil {
+		return nil, false, t.unreachable(err)
+	}
+	defer context.AfterFunc(ctx, func() { _ = wire.SetDeadline(time.Unix(1, 0)) })()
+	info, err := t.ask(wire)
+	if err == nil {
+		hello := mux.Hello{Cluster: info.Cluster.Name, To: info.Node, Map: info.Map, Numbered: true}
+		var answer mux.Hello
+		answer, err = hello.Greet(wire)
+		ordered = !answer.Numbered
+	}
+	if err != nil {
+		_ = wire.Close()
+		return nil, false, t.unreachable(err)
+	}
+	for _, member := range info.Cluster.Nodes {
+		conn.names = append(conn.names, member.Name)
+	}
+	conn.outcomes = info.Outcomes && !ordered
+	return wire, ordered, wire.SetDeadline(time.Time{})
+}
+
+// ask is what the entry node says of itself.
+func (t *tcpTransport) ask(wire net.Conn) (info events.Info, err error) {
+	reply, err := resp.Once(wire, []byte("DHT"), []byte(events.OpInfo))
+	switch {
+	case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
+		return info, fmt.Errorf("%w: %w", errCut, err)
+	case err != nil:
+		return info, err
+	case reply.Kind == '-':
+		return info, refusalIn(string(reply.Text))
+	case reply.Kind != '$':
+		return info, fmt.Errorf("it answers %q", reply.Text)
+	}
+	if info, err = events.DecodeInfo(reply.Text); err != nil {
+		return info, err
+	}
+	if name := info.Cluster.Name; t.cluster != "" && name != t.cluster {
+		return info, fmt.Errorf("%w: the node at %s is of cluster %q, not of %q", events.ErrWrongCluster, t.addr, name, t.cluster)
+	}
+	return info, nil
+}
+
+// unreachable is why the entry node cannot be asked.
+func (t *tcpTransport) unreachable(err error) error {
+	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrWrongCluster) {
+		return err
+	}
+	return fmt.Errorf("%w from a node at %s: %w", events.ErrUnreachable, t.addr, err)
+}
+
+// meet is the connection to the entry node, when that has said who it is.
+func (t *tcpTransport) meet(ctx context.Context) (*entryConn, error) {
+	conn := t.connection()
+	select {
+	case <-conn.met:
+		return conn, conn.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, mux.ErrOverdue)
 	}
 }
 

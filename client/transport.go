@@ -1,11 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes/bus/inbox"
 )
 
 // Transport carries messages to nodes and brings their replies back.
@@ -67,41 +67,24 @@ func message(op events.Op, text []byte) Message {
 	return Message{Op: op, Text: same, Again: same}
 }
 
-// busTransport asks over NATS: one subscription on a wildcard inbox serves all
-// calls, an id in the last token says which one a reply is for. (A subscription
-// for each request costs eight times the latency and 525 KB.)
+// busTransport asks over NATS.
 type busTransport struct {
 	conn     *nats.Conn
 	owned    bool // the connection was made here
 	subjects events.Subjects
-	sub      *nats.Subscription
-	prefix   string // of the inbox, with its last dot
+	inbox    *inbox.Inbox
 	closed   chan struct{}
 	close    sync.Once
 	own      atomic.Bool   // the user has subjects of its own, see [events.Subjects.Of]
 	asOf     atomic.Uint64 // how many reconnects there were when that was looked at
 
-	mu     sync.Mutex // guards what follows
-	calls  map[uint64]*call
-	last   uint64
+	mu     sync.Mutex         // guards what follows
+	moved  chan struct{}      // closed and replaced when the connection has found another server
 	denied denial             // of the inbox: no reply can come
 	beats  *nats.Subscription // nil before they are heard
 }
 
 var _ Transport = (*busTransport)(nil)
-
-// call waits for replies to one message.
-type call struct {
-	subject string
-	trial   bool          // whether there is such a subject shows by somebody listening
-	over    chan struct{} // closed when no more replies are waited for
-	moved   chan struct{} // holds a token when the connection has found another server
-
-	mu     sync.Mutex // guards what follows; held while take runs
-	take   func([]byte) bool
-	closed bool
-	err    error // why the bus lets no reply come
-}
 
 // errOver says that there was no time left to ask.
 var errOver = fmt.Errorf("%w: the time for it was over before it was sent", events.ErrUnreachable)
@@ -111,13 +94,12 @@ var errOver = fmt.Errorf("%w: the time for it was over before it was sent", even
 const retryEvery = 20 * time.Millisecond
 
 func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*busTransport, error) {
-	t := &busTransport{conn: conn, owned: owned, subjects: subjects, calls: map[uint64]*call{},
-		closed: make(chan struct{})}
-	t.prefix = events.NewInbox(conn.Opts.InboxPrefix) + "."
-	var err error
-	if t.sub, err = conn.Subscribe(t.prefix+"*", t.receive); err != nil {
-		return nil, fmt.Errorf("subscribe to an inbox: %w", err)
+	replies, err := inbox.New(conn)
+	if err != nil {
+		return nil, err
 	}
+	t := &busTransport{conn: conn, owned: owned, subjects: subjects, inbox: replies, closed: make(chan struct{}),
+		moved: make(chan struct{})}
 	before := conn.ErrorHandler()
 	conn.SetErrorHandler(func(conn *nats.Conn, sub *nats.Subscription, err error) {
 		t.onError(err)
@@ -139,78 +121,49 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 func (t *busTransport) onMove() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, c := range t.calls {
-		select {
-		case c.moved <- struct{}{}:
-		default:
-		}
-	}
+	close(t.moved)
+	t.moved = make(chan struct{})
 }
 
-func (t *busTransport) receive(m *nats.Msg) {
-	id, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, t.prefix), 36, 64)
-	if err != nil {
-		return
-	}
+// nextMove is closed when the connection has found another server.
+func (t *busTransport) nextMove() <-chan struct{} {
 	t.mu.Lock()
-	c := t.calls[id]
-	t.mu.Unlock()
-	switch {
-	case c == nil:
-	case len(m.Data) > 0:
-		c.reply(m.Data)
-	// An empty message says that nobody listens on the server asked. Nothing else rests on that: one silent
-	// observer of dht.> keeps it from being sent.
-	case c.trial:
-		c.refuse(errNobody)
-	}
+	defer t.mu.Unlock()
+	return t.moved
 }
 
 // errNobody is that a user has no subjects of its own.
 var errNobody = fmt.Errorf("%w: nobody listens there", events.ErrRefused)
 
-func (c *call) reply(data []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.closed && c.take(data) {
-		c.closed = true
-		close(c.over)
+// open makes a request pending; done delivers how it has ended. Only a trial ends because nobody listens. Nothing else
+// can rest on that word of a server: one silent observer of dht.> keeps it from being sent.
+func (t *busTransport) open(subject string, take func([]byte) bool, trial bool) (*inbox.Call, <-chan error, error) {
+	done, refusal := make(chan error, 1), error(nil)
+	call, err := t.inbox.Open(inbox.Request{Subject: subject,
+		Take: func(reply []byte) bool {
+			if len(reply) > 0 {
+				return take(reply)
+			}
+			if trial {
+				refusal = errNobody
+			}
+			return trial
+		},
+		Done: func(err error) { done <- cmp.Or(err, refusal) }})
+	if err != nil {
+		return nil, nil, noServer(err)
 	}
-}
-
-// refuse ends the wait: no reply can come.
-func (c *call) refuse(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.closed {
-		c.closed, c.err = true, err
-		close(c.over)
-	}
-}
-
-func (c *call) end() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.closed = true
-}
-
-func (t *busTransport) open(subject string, take func([]byte) bool, trial bool) (id uint64, c *call) {
-	c = &call{subject: subject, trial: trial, over: make(chan struct{}), moved: make(chan struct{}, 1), take: take}
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.last++
-	t.calls[t.last] = c
-	if t.denied.err != nil && t.denied.reconnects == t.conn.Stats().Reconnects {
-		c.refuse(t.denied.err)
-	}
-	return t.last, c
-}
-
-func (t *busTransport) forget(id uint64, c *call) {
-	t.mu.Lock()
-	delete(t.calls, id)
+	denied := t.denied
 	t.mu.Unlock()
-	c.end()
+	if denied.err != nil && denied.reconnects == t.conn.Stats().Reconnects {
+		call.End(denied.err)
+	}
+	return call, done, nil
+}
+
+func noServer(why error) error {
+	return fmt.Errorf("%w: no NATS server can be reached: %v", events.ErrUnreachable, why)
 }
 
 // names are the subjects on which this client asks, and hears of changes.
@@ -250,17 +203,15 @@ func (t *busTransport) ask(ctx context.Context, to string, m Message, take func(
 	if to != "" {
 		subject = t.names().Node(to, m.Op)
 	}
-	id, c := t.open(subject, take, trial)
-	defer t.forget(id, c)
-	msg := &nats.Msg{Subject: subject, Reply: t.prefix + strconv.FormatUint(id, 36)}
-
-	again, moved := time.NewTimer(halfOf(ctx)), c.moved
-	defer again.Stop()
-	if m.Again == nil {
-		moved = nil
+	call, done, err := t.open(subject, take, trial)
+	if err != nil {
+		return 0, err
 	}
+	defer call.End(nil)
+	again := time.NewTimer(halfOf(ctx))
+	defer again.Stop()
 	for {
-		msg.Data = m.next(sent)
+		text, moved := m.next(sent), t.nextMove()
 		switch over := ctx.Err() != nil; {
 		case over && sent == 0: // nobody waits for it any more
 			m.unsent(sent)
@@ -268,34 +219,35 @@ func (t *busTransport) ask(ctx context.Context, to string, m Message, take func(
 		case over:
 			return sent, nil
 		}
-		err := t.conn.PublishMsg(msg)
+		err := call.Send(text)
 		if err != nil {
 			m.unsent(sent)
 		}
 		switch {
 		case errors.Is(err, nats.ErrMaxPayload):
 			return sent, fmt.Errorf("%w: the message has %d bytes, the bus carries %d",
-				events.ErrTooLarge, len(msg.Data), t.conn.MaxPayload())
+				events.ErrTooLarge, len(text), t.conn.MaxPayload())
 		case err != nil:
 			again.Reset(retryEvery)
 		default:
 			if sent++; m.Again == nil {
 				again.Stop()
+				moved = nil
 			}
 		}
 		select {
-		case <-c.over:
-			return sent, c.err
+		case err = <-done:
+			if !errors.Is(err, inbox.ErrClosed) {
+				return sent, err
+			}
 		case <-again.C:
 			continue
 		case <-moved:
 			continue
-		case <-t.closed:
-			err = nats.ErrConnectionClosed
 		case <-ctx.Done():
 		}
 		if sent == 0 {
-			return 0, fmt.Errorf("%w: no NATS server can be reached: %v", events.ErrUnreachable, err)
+			return 0, noServer(err)
 		}
 		return sent, nil
 	}
@@ -316,13 +268,14 @@ func (t *busTransport) MaxMessage() int { return int(t.conn.MaxPayload()) }
 func (t *busTransport) Close() (err error) {
 	t.close.Do(func() {
 		close(t.closed)
-		if t.owned {
+		if err = t.inbox.Close(); t.owned {
 			t.conn.Close()
+			err = nil
 			return
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if err = t.sub.Unsubscribe(); t.beats != nil {
+		if t.beats != nil {
 			err = errors.Join(err, t.beats.Unsubscribe())
 		}
 		if errors.Is(err, nats.ErrConnectionClosed) {

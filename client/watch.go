@@ -24,6 +24,9 @@ type Change struct {
 	Version events.Version // of the record
 	Bytes   int64          // put, expire: of the value
 	Expires int64          // unix milliseconds; 0 is never
+	// Value is what was put, where [WatchOptions] want it: the one of this change, never a newer one. It is nil where it
+	// is longer than wanted, and where it was replaced before it could be told.
+	Value []byte
 }
 
 // LostError says that changes happened, or may have, that [Client.Watch] does not
@@ -44,14 +47,27 @@ func (e *LostError) Error() string {
 // are lost.
 const watchQueue = 16_384
 
-// Watch yields the changes of keys with prefix, from when it returns until ctx or
+// WatchOptions say what [Client.WatchWith] yields.
+type WatchOptions struct {
+	Prefix []byte // of the keys
+	// Values wants the value of each put that has at most so many bytes, up to [events.MaxValue]; 0: none. The longer
+	// they may be, the fewer changes can wait for whoever watches.
+	Values int
+}
+
+// Watch is [Client.WatchWith] of the changes of keys with prefix, without values.
+func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, error], error) {
+	return c.WatchWith(ctx, WatchOptions{Prefix: prefix})
+}
+
+// WatchWith yields the changes of keys, from when it returns until ctx or
 // the client ends, or the loop over them does; one loop can be run. Of each key
 // a node's changes come in their order. What is lost on the way is yielded as a
 // [*LostError], after which the loop goes on. Any other error ends it:
-// [events.ErrUnreachable] when the client was closed. Watch itself fails with
-// [ErrNoBus], [events.ErrUnreachable] or, when that ends first, why ctx did.
-func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, error], error) {
-	bus := busOf(c.transport)
+// [events.ErrUnreachable] when the client was closed. WatchWith itself fails with
+// [ErrNoBus], [events.ErrUnreachable], [events.ErrRefused] or, when that ends first, why ctx did.
+func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
+	bus, prefix := busOf(c.transport), o.Prefix
 	if bus == nil {
 		return nil, fmt.Errorf("watch %q: %w", prefix, ErrNoBus)
 	}
@@ -63,15 +79,18 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 	if err := ended(ctx); err != nil {
 		return nil, fmt.Errorf("watch %q: %w", prefix, err)
 	}
-	w := &watch{bus: bus, prefix: bytes.Clone(prefix), messages: make(chan *nats.Msg, watchQueue),
-		once: NewOnce()}
+	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(), values: min(o.Values, events.MaxValue)}
+	w.messages = make(chan *nats.Msg, w.queue())
 	// All events, for any may say that others were lost.
 	var err error
 	if w.sub, err = bus.conn.ChanSubscribe(bus.names().Events(), w.messages); err == nil {
 		w.status = bus.conn.StatusChanged(nats.CONNECTED, nats.CLOSED)
 		within, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		if err = Subscribed(within, bus.conn, bus.names().Events()); err != nil || ctx.Err() != nil {
+		if err = Subscribed(within, bus.conn, bus.names().Events()); err == nil && w.values > 0 {
+			err = w.follow(ctx, within)
+		}
+		if err != nil || ctx.Err() != nil {
 			w.end()
 		}
 	}
@@ -103,6 +122,7 @@ func busOf(t Transport) *busTransport {
 
 // watch hands on events as they come.
 type watch struct {
+	client   *Client
 	bus      *busTransport
 	prefix   []byte
 	messages chan *nats.Msg
@@ -110,12 +130,23 @@ type watch struct {
 	status   chan nats.Status
 	dropped  int // messages, as last seen
 	once     *Once
+
+	values int                // bytes that a value may have; 0: none is wanted
+	inbox  string             // where changes come with their values
+	valued *nats.Subscription // to that; nil without values
+	leave  context.CancelFunc // asks the nodes for them no longer; nil without
 }
 
 // end is idempotent. Unsubscribing fails on a connection that is closed, and has
 // ended there too.
 func (w *watch) end() {
 	_ = w.sub.Unsubscribe()
+	if w.valued != nil {
+		_ = w.valued.Unsubscribe()
+	}
+	if w.leave != nil {
+		w.leave()
+	}
 	w.bus.conn.RemoveStatusListener(w.status)
 }
 
@@ -139,7 +170,7 @@ func (w *watch) run(ctx context.Context, yield func(Change, error) bool) {
 				return
 			}
 		case m := <-w.messages:
-			if !w.deliver(m, yield) {
+			if !w.deliver(ctx, m, yield) {
 				return
 			}
 		}
@@ -147,16 +178,16 @@ func (w *watch) run(ctx context.Context, yield func(Change, error) bool) {
 }
 
 // deliver yields what a message reports, and what was lost.
-func (w *watch) deliver(m *nats.Msg, yield func(Change, error) bool) bool {
-	if dropped, err := w.sub.Dropped(); err == nil && dropped > w.dropped {
+func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, error) bool) bool {
+	if dropped := w.allDropped(); dropped > w.dropped {
 		lost := &LostError{Events: int64(dropped - w.dropped), Why: "whoever watches is too slow"}
 		w.dropped = dropped
 		if !yield(Change{}, lost) {
 			return false
 		}
 	}
-	e, err := events.DecodeEvent(m.Data)
-	if err != nil || m.Subject != w.bus.names().Event(e.Node, e.Type) {
+	e, ok := w.eventIn(m)
+	if !ok {
 		return true // somebody else's
 	}
 	if e.Lost > 0 && e.Type != events.EventLost && !yield(Change{},
@@ -166,7 +197,7 @@ func (w *watch) deliver(m *nats.Msg, yield func(Change, error) bool) bool {
 	switch e.Type {
 	case events.EventPut, events.EventDelete, events.EventExpire:
 		if bytes.HasPrefix(e.Key, w.prefix) && w.once.IsNew(&e) {
-			return yield(Change{e.ID, e.Type, e.Key, e.Node, e.Version, e.Bytes, e.Expires}, nil)
+			return yield(Change{e.ID, e.Type, e.Key, e.Node, e.Version, e.Bytes, e.Expires, w.valueOf(ctx, &e)}, nil)
 		}
 	}
 	return true

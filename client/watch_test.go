@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,6 +65,7 @@ func TestClient_WatchSeveralOwners(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, copies := range []events.Copies{3, events.EveryMatch} {
 		c := newCluster(t, events.Cluster{Name: "three", Epoch: 1, Copies: copies, Nodes: []events.Member{
 			{Name: "linux", Rule: `prefix "k"`}, {Name: "mac", Rule: `prefix "k"`}, {Name: "android", Rule: "otherwise"}}})
@@ -126,6 +128,7 @@ func TestClient_WatchCountsWhatIsLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, one())
 	silent := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 	cl := c.client(func(o *client.Options) { o.NATS = append(o.NATS, silent) })
@@ -227,6 +230,7 @@ func TestClient_WatchReconnects(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Servers = []string{c.up["linux"].NATSAddr()} })
 	c.eachUp(cl)
@@ -283,5 +287,54 @@ func TestClient_WatchOfForgedEvents(t *testing.T) {
 	c.put(cl, "k", "v")
 	if got, err := next(); err != nil || string(got.Key) != "k" || got.Type != events.EventPut {
 		t.Errorf("the first change is %+v, %v", got, err)
+	}
+}
+
+// The value that comes with a change is that of the change, however soon it is replaced; without being asked for none
+// comes, nor one that is longer than wanted.
+func TestClient_WatchValues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		c := newCluster(t, example(1, copies))
+		cl := c.client()
+		c.eachUp(cl)
+		changes, err := cl.WatchWith(t.Context(), client.WatchOptions{Prefix: []byte("eu/"), Values: 100})
+		if err != nil {
+			t.Fatal(err)
+		}
+		plain, stop := c.watch(cl.Share(client.Options{}), "eu/")
+		defer stop()
+		next, end := iter.Pull2(changes)
+		defer end()
+		const puts = 200
+		for i := range puts {
+			c.put(cl, "us/a", "other")
+			c.put(cl, "eu/a", fmt.Sprint("value ", i))
+		}
+		c.put(cl, "eu/a", "")
+		c.put(cl, "eu/a", strings.Repeat("x", 101))
+		for i := range puts + 2 {
+			want := fmt.Sprintf("%q", fmt.Sprint("value ", i))
+			if i == puts {
+				want = `""`
+			} else if i > puts {
+				want = "nil"
+			}
+			got, err, _ := next()
+			text := "nil"
+			if got.Value != nil {
+				text = fmt.Sprintf("%q", got.Value)
+			}
+			if err != nil || text != want || string(got.Key) != "eu/a" {
+				t.Fatalf("copies = %v: change %d is %s of %q, %v; want %s", copies, i, text, got.Key, err, want)
+			}
+			if without, err := plain(); err != nil || without.Value != nil {
+				t.Errorf("a value that was not asked for: %q, %v", without.Value, err)
+			}
+		}
+		c.stop()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // Listen is one address on which a node listens.
@@ -71,7 +72,7 @@ func Loopback(addr string) bool {
 // CheckAddress says what is wrong with a host:port. The host may be left out.
 func CheckAddress(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
-	if err != nil || strings.ContainsAny(host, " /@") {
+	if err != nil || strings.ContainsAny(host, "/@") || strings.ContainsFunc(host, isUnseen) {
 		return fmt.Errorf("is not host:port")
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
@@ -85,8 +86,11 @@ func isHost(host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return !ip.IsUnspecified()
 	}
-	return !strings.ContainsAny(host, ":/@[] ")
+	return !strings.ContainsAny(host, ":/@[]") && !strings.ContainsFunc(host, isUnseen)
 }
+
+// isUnseen reports whether people do not see a letter, as a no-break space that was copied with an address.
+func isUnseen(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
 
 // anyPort reports whether the system may choose the port: where nobody has to find
 // it by this file, which is the other nodes' only way to tcp.

@@ -37,6 +37,12 @@ func (c *Config) check() error {
 		return fmt.Errorf("%w: users need tls, by which nodes know each other: write tls = \"tls\", and say dht certs",
 			events.ErrConfig)
 	}
+	if c.RedisView != "" && c.RedisView != NodeView && c.RedisView != "cluster" {
+		return fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView)
+	}
+	if err := c.checkPaths(); err != nil {
+		return err
+	}
 	if err := c.checkJournals(); err != nil {
 		return err
 	}

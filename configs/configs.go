@@ -11,11 +11,7 @@ import (
 	"cmp"
 	_ "embed"
 	"fmt"
-	"path/filepath"
 	"strings"
-
-	"github.com/adrg/xdg"
-	"github.com/dustin/go-humanize"
 
 	"dht/events"
 	"dht/nodes/placement"
@@ -45,6 +41,9 @@ type Config struct {
 	// HTTPHosts are names by which browsers reach the nodes' pages, beside those that nobody else can have: a
 	// reverse proxy's, for one.
 	HTTPHosts []string
+	// RedisView is whose keys KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB mean: those of the cluster, or with [NodeView]
+	// of the node that is asked.
+	RedisView string
 	Nodes     []Node
 
 	nameLine, epochLine int // in File
@@ -81,6 +80,7 @@ type file struct {
 	TLS      string            `toml:"tls,omitempty"`
 	Users    string            `toml:"users,omitempty"`
 	Hosts    []string          `toml:"http_hosts,omitempty"`
+	View     string            `toml:"redis_view,omitempty"`
 	Nodes    []Node            `toml:"node"`
 }
 
@@ -91,6 +91,7 @@ func Load(path string) (*Config, error) {
 	if path == "" {
 		return Parse(Default, three)
 	}
+	path = orAtHome(path, path) // of a flag or a variable that no shell has seen
 	text, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: read cluster file: %w", events.ErrConfig, err)
@@ -99,15 +100,15 @@ func Load(path string) (*Config, error) {
 }
 
 // Parse is [Load] for a file that has been read; name is for its errors.
-func Parse(name string, text []byte) (*Config, error) {
+func Parse(name string, saved []byte) (*Config, error) {
 	f := file{Copies: int64(1)}
-	if err := decode(name, text, &f); err != nil {
+	text, err := decode(name, saved, &f)
+	if err != nil {
 		return nil, err
 	}
 	c := &Config{File: name, Name: f.Name, Epoch: f.Epoch, Prefix: f.Prefix, NATS: f.NATS, Journal: f.Journal,
-		Replicas: f.Replicas, Lost: f.Lost, TLS: f.TLS, Users: f.Users, HTTPHosts: f.Hosts, Nodes: f.Nodes,
+		Replicas: f.Replicas, Lost: f.Lost, TLS: f.TLS, Users: f.Users, HTTPHosts: f.Hosts, RedisView: f.View, Nodes: f.Nodes,
 		nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
-	var err error
 	if c.Copies, err = events.ParseCopies(f.Copies); err == nil {
 		c.Memory, err = parseMemory(f.Memory)
 	}
@@ -120,20 +121,11 @@ func Parse(name string, text []byte) (*Config, error) {
 	return c, nil
 }
 
-// parseMemory reads "64MB" (10^6 bytes each) or "64MiB".
-func parseMemory(text string) (int64, error) {
-	if text == "" {
-		return 0, nil
-	}
-	n, err := humanize.ParseBytes(text)
-	if err != nil || n < 1<<20 || n > 1<<50 {
-		return 0, fmt.Errorf("%w: memory = %q: write a size of at least 1MiB, as in \"64MB\"", events.ErrConfig, text)
-	}
-	return int64(n), nil
-}
-
 // InJetStream is where a journal is that is no folder: in a stream of the cluster file's NATS servers.
 const InJetStream = "jetstream"
+
+// NodeView makes each node list its own keys to Redis clients.
+const NodeView = "node"
 
 // InStream reports whether node n keeps its records in a JetStream stream.
 func (c *Config) InStream(n Node) bool { return cmp.Or(n.Journal, c.Journal) == InJetStream }
@@ -202,35 +194,12 @@ func (c *Config) Servers() []string {
 	return servers
 }
 
-// DataFolder is where node n keeps its keys.
-func (c *Config) DataFolder(n Node) string {
-	switch {
-	case n.Data == "":
-		return filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
-	}
-	return c.path(n.Data)
-}
-
-// TLSFolder is where the cluster's certificates are; empty where it has none.
-func (c *Config) TLSFolder() string { return c.path(c.TLS) }
-
-// UsersFile says who may do what; empty where everybody may do everything.
-func (c *Config) UsersFile() string { return c.path(c.Users) }
-
 // PageURL leads to the page of the node whose http address is addr.
 func (c *Config) PageURL(addr string) string {
 	if c.TLS != "" {
 		return "https://" + addr + "/"
 	}
 	return "http://" + addr + "/"
-}
-
-// path is a file that the cluster file names, seen from here.
-func (c *Config) path(name string) string {
-	if name == "" || filepath.IsAbs(name) || c.File == Default {
-		return name
-	}
-	return filepath.Join(filepath.Dir(c.File), name)
 }
 
 // Secured reports whether all connections are encrypted, and need a password or a certificate.

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/adrg/xdg"
+
 	"dht/configs"
 	"dht/events"
 )
@@ -76,7 +78,8 @@ func TestParse_Refuses(t *testing.T) {
 		"Name = \"x\"\nepoch = 1" + node:                                                             `x.toml:1: config: unknown key "Name"`,
 		"name = \"x\"\nName = \"y\"\nepoch = 1" + node:                                               `x.toml:2: config: unknown key "Name"`,
 		"name = \"x\"\nepoch = 1" + node + "Bus = \"127.0.0.1:2\"":                                   `x.toml:7: config: unknown key "Bus"`,
-		"\xff\xfen\x00":                                                                                                   "x.toml: config: this is UTF-16: save it as UTF-8",
+		"\xff\xfen\x00":                                                                                                   "x.toml:1:1: config: expected '=' after key",
+		"name = \"Z\xfcrich\"":                                                                                            `x.toml:1: it is not UTF-8, but perhaps windows-1252, where it says "Zürich": save it as UTF-8`,
 		"name = 1\nepoch = 1" + node:                                                                                      "x.toml:1:8: config: name is a text, in quotes",
 		"name = \"x\"\nepoch = 1.5" + node:                                                                                "x.toml:2:9: config: epoch is a whole number, at least 1",
 		"name = \"x\"\nepoch = -1" + node:                                                                                 "x.toml:2:9: config: epoch is a whole number, at least 1",
@@ -99,10 +102,17 @@ func TestParse_Refuses(t *testing.T) {
 		"name = \"x\"\nepoch = 1" + node + "journal = \"disk\"":                                                           `journal = "disk": write "folder" or "jetstream"`,
 		"name = \"x\"\nepoch = 1\nreplicas = 3" + node:                                                                    `replicas = 3 is for journal = "jetstream"`,
 		"name = \"x\"\nepoch = 1\nreplicas = 6" + node:                                                                    `replicas = 6: a stream has 1 to 5`,
+		"name = \"x\"\nepoch = 1\nredis_view = \"all\"" + node:                                                            `redis_view = "all": write "cluster" or "node"`,
 		"name = \"x\"\nepoch = 1" + node + node:                                                                           `two nodes are named "a"`,
 
 		file + "advertise = \"10.0.0.5:1\"":       `advertise = "10.0.0.5:1" is no host that others can dial`,
 		file + "advertise = \"0.0.0.0\"":          `advertise = "0.0.0.0" is no host that others can dial`,
+		file + `data = "D:\backup\new"`:           `in "…" a backslash begins an escape: write data = 'D:\backup\new'`,
+		file + `data = "D:\data"`:                 `in "…" a backslash begins an escape: write a path in single quotes`,
+		file + `data = "$HOME/dht"`:               `data = "$HOME/dht": write the whole path, or ~/ for the home folder`,
+		file + `data = "~bob/dht"`:                `write the whole path`,
+		file + `data = '%APPDATA%\dht'`:           `write the whole path`,
+		file + "tcp = \"127.0.0.1\u00a0:1\"":      `is not host:port`,
 		file + "leaf = \"yes\"":                   `leaf is true or false`,
 		file + "leaf = true":                      `a is a leaf, which only dials out: give another node`,
 		file + "leaf = true\nhub = \"1.2.3.4:5\"": `a leaf only dials out: leave out`,
@@ -206,7 +216,8 @@ func TestConfig_Save(t *testing.T) {
 		Nodes: []events.Member{{Name: "away", Rule: `prefix "it's"`}, {Name: "a", Rule: "otherwise"}}}
 	at := map[string]events.Addresses{"a": {TCP: "127.0.0.1:1", Bus: "127.0.0.1:2", Route: "127.0.0.1:3"}}
 	saved := configs.Config{File: filepath.Join(t.TempDir(), "x.toml"), Name: "x", Memory: 64_000_000,
-		NATS: []string{"nats://host:4222"}, Journal: configs.InJetStream, Replicas: 3}.Under(m, at)
+		NATS: []string{"nats://host:4222"}, Journal: configs.InJetStream, Replicas: 3,
+		RedisView: configs.NodeView}.Under(m, at)
 	if err := saved.Save(); err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +226,7 @@ func TestConfig_Save(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(c.Cluster(), m) || !slices.Equal(c.Nodes, saved.Nodes) || c.Memory != saved.Memory ||
-		c.Journal != saved.Journal || c.Replicas != saved.Replicas {
+		c.Journal != saved.Journal || c.Replicas != saved.Replicas || c.RedisView != saved.RedisView {
 		t.Errorf("saved %+v\nread %+v", saved, c)
 	}
 	if again := c.Under(m, at); !reflect.DeepEqual(again, c) {
@@ -246,7 +257,8 @@ journal = "folder"`))
 
 func TestParse_Memory(t *testing.T) {
 	node := "\n[[node]]\nname = \"a\"\nrule = \"otherwise\"\nbus = \"127.0.0.1:1\"\n"
-	for text, want := range map[string]int64{"64MB": 64_000_000, "64MiB": 64 << 20, "1 GiB": 1 << 30, "": 0, "64": -1, "much": -1, "-1MB": -1} {
+	for text, want := range map[string]int64{"64MB": 64_000_000, "64MiB": 64 << 20, "1 GiB": 1 << 30, "1.5 GB": 1_500_000_000, "1.5\u00a0GB": 1_500_000_000, "1,000,000 kB": 1_000_000_000, "": 0,
+		"1,5 GB": -1, "1,500 GB": -1, "1.500 MB": -1, "64": -1, "much": -1, "-1MB": -1} {
 		c, err := configs.Parse("x.toml", []byte("name = \"x\"\nepoch = 1\nmemory = \""+text+"\""+node))
 		if want < 0 {
 			if !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "memory = ") {
@@ -271,6 +283,25 @@ func TestConfig_DataFolder(t *testing.T) {
 		if got := c.DataFolder(configs.Node{Name: "a", Data: data}); !strings.HasSuffix(got, want) {
 			t.Errorf("data = %q is %s, want …%s", data, got, want)
 		}
+	}
+}
+
+// TestConfig_Home: ~/ is the home folder, unless there is a folder of that name, which may have keys.
+func TestConfig_Home(t *testing.T) {
+	folder := t.TempDir()
+	c := &configs.Config{File: filepath.Join(folder, "x.toml"), Name: "x", Users: "~/users.toml"}
+	if got := c.DataFolder(configs.Node{Data: "~/d"}); got != filepath.Join(xdg.Home, "d") {
+		t.Errorf("it is %s", got)
+	}
+	if got := c.UsersFile(); got != filepath.Join(xdg.Home, "users.toml") {
+		t.Errorf("users are in %s", got)
+	}
+	kept := filepath.Join(folder, "~", "d")
+	if err := os.MkdirAll(kept, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if got := c.DataFolder(configs.Node{Data: "~/d"}); got != kept {
+		t.Errorf("keys are in %s, and it is %s", kept, got)
 	}
 }
 

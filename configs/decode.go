@@ -4,27 +4,31 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
 
 	"dht/events"
+	"dht/events/textfile"
 )
 
-// decode reads TOML. Errors name file and line, and what is wanted there.
-func decode(name string, text []byte, f *file) error {
-	text = bytes.TrimPrefix(text, []byte("\ufeff")) // editors for UTF-16 write it
-	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-		return fmt.Errorf("%s: %w: this is UTF-16: save it as UTF-8", name, events.ErrConfig)
+// decode reads TOML as people save it, and returns it as text. Errors name file and line, and what is wanted there.
+func decode(name string, saved []byte, into any) (text []byte, err error) {
+	if text, err = textOf(name, saved); err != nil {
+		return nil, fmt.Errorf("%w: %w", events.ErrConfig, err)
 	}
-	decoder := toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields()
-	if err := decoder.Decode(f); err != nil {
-		return decodeError(name, err)
+	if err := toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(into); err != nil {
+		return nil, decodeError(name, text, err)
 	}
-	return otherCase(name, text)
+	return text, otherCase(name, text)
 }
 
-func decodeError(name string, err error) error {
+func decodeError(name string, text []byte, err error) error {
 	var unknown *toml.StrictMissingError
 	if errors.As(err, &unknown) && len(unknown.Errors) > 0 {
 		first := &unknown.Errors[0]
@@ -34,21 +38,42 @@ func decodeError(name string, err error) error {
 	var wrong *toml.DecodeError
 	if errors.As(err, &wrong) {
 		line, column := wrong.Position()
-		return fmt.Errorf("%s:%d:%d: %w: %s", name, line, column, events.ErrConfig, whatIsWrong(wrong))
+		return fmt.Errorf("%s:%d:%d: %w: %s", name, line, column, events.ErrConfig, whatIsWrong(wrong, at(text, line, column)))
 	}
 	return fmt.Errorf("%s: %w: %w", name, events.ErrConfig, err)
+}
+
+// at is the letter that begins at a byte of a line, both counted from 1.
+func at(text []byte, line, column int) rune {
+	for number := 1; number < line; number++ {
+		_, text, _ = bytes.Cut(text, []byte("\n"))
+	}
+	letter, _ := utf8.DecodeRune(text[min(max(column-1, 0), len(text)):])
+	return letter
 }
 
 func unknownKey(name string, line int, key string) error {
 	return fmt.Errorf("%s:%d: %w: unknown key %q", name, line, events.ErrConfig, key)
 }
 
+// oneByte is how the library shows a letter of several: by its first.
+var oneByte = regexp.MustCompile(`U\+00[89A-F][0-9A-F] '.'`)
+
 // whatIsWrong is the library's word on syntax, and ours on values, for which it
-// names the program's own types.
-func whatIsWrong(e *toml.DecodeError) string {
+// names the program's own types, and on letters that look like others.
+func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	text := strings.TrimPrefix(e.Error(), "toml: ")
-	if !strings.Contains(text, "cannot ") {
-		return text
+	switch meant := textfile.Meant(letter); {
+	case meant != "":
+		return meant
+	case letter == '`':
+		return "this is the fence of a text that was copied: take it out"
+	case letter == '/':
+		return "a comment begins with #"
+	case strings.Contains(text, "escape"):
+		return `in "…" a backslash begins an escape: write a path in single quotes, 'C:\data'`
+	case !strings.Contains(text, "cannot "):
+		return oneByte.ReplaceAllString(text, strconv.QuoteRune(letter))
 	}
 	key := strings.Join(e.Key(), ".")
 	switch key {
@@ -58,6 +83,8 @@ func whatIsWrong(e *toml.DecodeError) string {
 		return `nats is a list of texts, ["nats://host:4222"]`
 	case "http_hosts":
 		return `http_hosts is a list of names, ["dht.example"]`
+	case "user.keys":
+		return `keys is a list of texts, ["alice/"]`
 	case "node.leaf":
 		return "leaf is true or false"
 	case "node":
@@ -73,10 +100,10 @@ func whatIsWrong(e *toml.DecodeError) string {
 func otherCase(name string, text []byte) error {
 	var all map[string]any
 	if err := toml.Unmarshal(text, &all); err != nil {
-		return decodeError(name, err)
+		return decodeError(name, text, err)
 	}
-	for _, table := range append(tables(all["node"]), all) {
-		for key := range table {
+	for _, table := range tables(all) {
+		for _, key := range slices.Sorted(maps.Keys(table)) {
 			if key != strings.ToLower(key) {
 				return unknownKey(name, lineOf(text, key), key)
 			}
@@ -85,10 +112,14 @@ func otherCase(name string, text []byte) error {
 	return nil
 }
 
+// tables are v, if it is one, and those within.
 func tables(v any) (list []map[string]any) {
 	switch v := v.(type) {
 	case map[string]any:
-		return append(list, v)
+		list = append(list, v)
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			list = append(list, tables(v[key])...)
+		}
 	case []any:
 		for _, one := range v {
 			list = append(list, tables(one)...)

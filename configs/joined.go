@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 
@@ -92,16 +93,7 @@ func (c *Config) Listening(n Node, host string, place int) Node {
 
 // Save writes the file to c.File. A crash leaves the old one or the new one.
 func (c *Config) Save() error {
-	f := file{Name: c.Name, Epoch: c.Epoch, Copies: int(c.Copies), Prefix: c.Prefix, NATS: c.NATS,
-		Journal: c.Journal, Replicas: c.Replicas, Lost: c.Lost, TLS: c.TLS, Users: c.Users, Hosts: c.HTTPHosts,
-		Nodes: c.Nodes}
-	if c.Copies == events.EveryMatch {
-		f.Copies = c.Copies.String()
-	}
-	if c.Memory > 0 {
-		f.Memory = strconv.FormatInt(c.Memory, 10) + "B"
-	}
-	text, err := toml.Marshal(f)
+	text, err := c.Text()
 	if err == nil {
 		err = WriteFile(c.File, text)
 	}
@@ -109,6 +101,20 @@ func (c *Config) Save() error {
 		return fmt.Errorf("write cluster file: %w", err)
 	}
 	return nil
+}
+
+// Text is the file that says the same.
+func (c *Config) Text() ([]byte, error) {
+	f := file{Name: c.Name, Epoch: c.Epoch, Copies: int(c.Copies), Prefix: c.Prefix, NATS: c.NATS,
+		Journal: c.Journal, Replicas: c.Replicas, Lost: c.Lost, TLS: c.TLS, Users: c.Users, Hosts: c.HTTPHosts, View: c.RedisView,
+		Nodes: c.Nodes}
+	if c.Copies == events.EveryMatch {
+		f.Copies = c.Copies.String()
+	}
+	if c.Memory > 0 {
+		f.Memory = strconv.FormatInt(c.Memory, 10) + "B"
+	}
+	return toml.Marshal(f)
 }
 
 // WriteFile replaces a file that only its owner may read. A crash leaves the old one or the new one.
@@ -122,5 +128,12 @@ func WriteFile(path string, text []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return InWords(next, err)
 	}
-	return os.Rename(next, path)
+	if err := os.Rename(next, path); err != nil || runtime.GOOS == "windows" { // which syncs no folders
+		return err
+	}
+	folder, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return InWords(path, err)
+	}
+	return errors.Join(folder.Sync(), folder.Close())
 }

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"syscall"
+
+	"dht/events/textfile"
 )
 
 // MaxFile is how long a cluster file, or a file that one names, may be.
@@ -36,6 +38,27 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, InWords(path, err)
 	case len(text) > MaxFile:
 		return nil, fmt.Errorf("%s is longer than 1 MiB, which is the most", path)
+	}
+	return text, nil
+}
+
+// ReadText reads a small text that people write: with a byte order mark, as UTF-16 or compressed by gzip it is the
+// same. The error names the line that is not UTF-8.
+func ReadText(path string) ([]byte, error) {
+	saved, err := ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return textOf(path, saved)
+}
+
+func textOf(name string, saved []byte) ([]byte, error) {
+	text, err := textfile.All(saved, MaxFile)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	if line, err := textfile.CheckUTF8(text); err != nil {
+		return nil, fmt.Errorf("%s:%d: %w: save it as UTF-8", name, line, err)
 	}
 	return text, nil
 }

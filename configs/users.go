@@ -1,13 +1,13 @@
 package configs
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/pelletier/go-toml/v2"
 
@@ -36,8 +36,8 @@ func LoadUsers(path string) (list []access.Account, err error) {
 		return nil, fmt.Errorf("%w: read the file of users: %w", events.ErrConfig, err)
 	}
 	var f userFile
-	if err := toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(&f); err != nil {
-		return nil, decodeError(path, err)
+	if _, err := decode(path, text, &f); err != nil {
+		return nil, err
 	}
 	for _, u := range f.Users {
 		if err := u.check(); err != nil {
@@ -103,17 +103,18 @@ func (c *Config) LoginFile() string { return filepath.Join(filepath.Dir(c.File),
 
 // LoadLogin reads a user's name and password from the first line of a file; both are empty where there is none.
 func LoadLogin(path string) (name, password string, err error) {
-	text, err := ReadFile(path)
+	text, err := ReadText(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", "", nil
 	case err != nil:
 		return "", "", fmt.Errorf("%w: read who you are: %w", events.ErrConfig, err)
 	}
-	line, _, _ := strings.Cut(string(text), "\n")
-	name, password, found := strings.Cut(strings.TrimSpace(line), " ")
-	if !found {
+	line, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
+	line = strings.TrimSpace(line)
+	end := strings.IndexFunc(line, unicode.IsSpace)
+	if end < 0 {
 		return "", "", fmt.Errorf("%w: %s is to hold one line, USER PASSWORD", events.ErrConfig, path)
 	}
-	return name, strings.TrimSpace(password), nil
+	return line[:end], strings.TrimSpace(line[end:]), nil
 }

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"dht/configs"
 	"dht/events"
@@ -66,6 +67,8 @@ func TestLoadUsers_Refuses(t *testing.T) {
 		alice + "\"reader\"\npassword = \"secret\"":                              "not hashed",
 		alice + "\"reader\"\nkeys = [\"\"]\npassword = \"" + hash + "\"":         "which are all",
 		alice + "\"reader\"\nkeys = []\npassword = \"" + hash + "\"":             "which are all",
+		alice + "\"reader\"\nRole = \"admin\"\nnkey = \"U\"":                     `users.toml:4: config: unknown key "Role"`,
+		alice + "\"reader\"\nkeys = \"a/\"\nnkey = \"U\"":                        `users.toml:4:8: config: keys is a list of texts, ["alice/"]`,
 		strings.Repeat(alice+"\"reader\"\nnkey = \"U\"\n", 2):                    `two users are named "a"`,
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -110,8 +113,12 @@ func FuzzLoadUsers(f *testing.F) {
 func FuzzLoadLogin(f *testing.F) {
 	f.Add("admin SECRET\n")
 	f.Add(" admin  SE CRET \r\nmore")
+	f.Add("admin \nSECRET")
 	path := filepath.Join(f.TempDir(), "login")
 	f.Fuzz(func(t *testing.T, text string) {
+		if strings.ContainsAny(text, "\x00\ufffd\r") || !utf8.ValidString(text) {
+			t.Skip("as a text it may be another one")
+		}
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

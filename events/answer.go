@@ -29,13 +29,15 @@ type Answer struct {
 	To     string  // left: the node that coordinates
 	Next   bool    // accept: the request's Next is promised, too
 
-	Reason  string   // not-stored: why this node is no owner
-	Owners  []string // not-stored: who is; of a coordinator: who has stored it by now
-	AlsoAsk []string // get, update, delete; from an owner: nodes that may know something newer, from an earlier map
-	Enough  int      // get: so many of AlsoAsk know it if anybody does; 0: all of them are to be asked
-	Error   string   // error: in words
-	Code    Code     // error: the condition
-	Time    int64    // clock-ahead, late: the node's clock, unix milliseconds
+	Reason string   // not-stored: why this node is no owner
+	Owners []string // not-stored: who is; of a coordinator: who has stored it by now
+	// AlsoAsk are nodes that may know something newer, from an earlier map. get, update, delete: from an owner; keys:
+	// that may hold some.
+	AlsoAsk []string
+	Enough  int    // get: so many of AlsoAsk know it if anybody does; 0: all of them are to be asked
+	Error   string // error: in words
+	Code    Code   // error: the condition
+	Time    int64  // clock-ahead, late: the node's clock, unix milliseconds
 
 	Key   []byte // keys
 	Bytes int64  // keys: of the value; get, prepare: of one that is not given: no room, or only the head was asked for
@@ -48,6 +50,9 @@ func (a *Answer) Name(r *Record) {
 		a.Ballot = r.Version
 	}
 }
+
+// HasEnded reports whether the answer to a get says that a value stands whose time has come. A tombstone has none.
+func (a *Answer) HasEnded() bool { return a.Status == StatusDeleted && a.Expires != 0 }
 
 // Under is the version under which the record is stored that an owner has named: it says
 // whether two owners have the same, and whose is newer.
@@ -188,7 +193,7 @@ func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 	case "owner":
 		var n int64
 		n, err = s.Integer()
-		a.Owner = int(n)
+		a.Owner = whole(n)
 	case "key", "key64":
 		a.Key, err = s.bytes(name)
 	case "version":
@@ -208,7 +213,7 @@ func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 	case "enough":
 		var n int64
 		n, err = s.Integer()
-		a.Enough = int(n)
+		a.Enough = whole(n)
 	case "error":
 		err = s.word(&a.Error)
 	case "code":

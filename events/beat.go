@@ -39,6 +39,12 @@ type Beat struct {
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"` // until the next one
 	Clean        bool         `json:"clean,omitempty"`         // no record held, not even a tombstone, is another node's
 	Going        bool         `json:"going,omitempty"`         // it closes: this is its last one
+	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
+	Date         int64        `json:"date,omitempty"`          // by which its values end, see [Calendar]
+
+	// Newest is of all records that it holds. The others remember that: a node that comes back with less has got an
+	// older folder.
+	Newest Version `json:"newest,omitzero"`
 
 	// Filling says that it takes part in nothing: its folder is new, and it has yet to take over what the others
 	// hold, or another process is this node, too.

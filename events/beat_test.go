@@ -2,6 +2,7 @@ package events_test
 
 import (
 	"errors"
+	"math"
 	"testing"
 	"time"
 
@@ -30,8 +31,8 @@ func TestUntilBeat(t *testing.T) {
 // TestBeatInterval: a leaf beats with the tenth second, and nobody more seldom, whatever he says.
 func TestBeatInterval(t *testing.T) {
 	at := time.Unix(1_790_000_003, 0)
-	for r, want := range map[events.BeatInterval]time.Duration{-1 << 62: time.Second, 0: time.Second, 1: time.Second,
-		5: 2 * time.Second, events.LeafInterval: 7 * time.Second, 11: 7 * time.Second, 1 << 62: 7 * time.Second} {
+	for r, want := range map[events.BeatInterval]time.Duration{math.MinInt: time.Second, 0: time.Second, 1: time.Second,
+		5: 2 * time.Second, events.LeafInterval: 7 * time.Second, 11: 7 * time.Second, math.MaxInt: 7 * time.Second} {
 		if got := r.UntilBeat(at); got != want {
 			t.Errorf("with interval %d the next beat comes after %v, want %v", r, got, want)
 		}

@@ -50,7 +50,7 @@ var conditions = [...]condition{
 	{ErrLate, "too late", StatusError, exitRefused, httpConflict, "LATE"},
 	{ErrStaleMap, "another cluster map is in force", StatusStaleMap, exitRefused, httpConflict, "STALEMAP"},
 	{ErrBusy, "busy", StatusBusy, exitRefused, httpUnavailable, "TRYAGAIN"},
-	{ErrReadOnly, "node is read-only: its disk is full", StatusReadOnly, exitRefused, httpUnavailable, "READONLY"},
+	{ErrReadOnly, "node is read-only: its disk takes no writes", StatusReadOnly, exitRefused, httpUnavailable, "READONLY"},
 	{ErrStopped, "node has stopped writing", StatusError, exitFailure, httpUnavailable, "STOPPED"},
 	{ErrNameTaken, "name already taken", StatusError, exitFailure, httpInternal, "NAMETAKEN"},
 	{ErrWrongFolder, "wrong data folder", StatusError, exitFailure, httpInternal, "WRONGFOLDER"},

@@ -28,7 +28,7 @@ clock-ahead    4   409  CLOCKAHEAD    error       clock ahead of the node's
 late           4   409  LATE          error       too late
 stale-map      4   409  STALEMAP      stale-map   another cluster map is in force
 busy           4   503  TRYAGAIN      busy        busy
-readonly       4   503  READONLY      readonly    node is read-only: its disk is full
+readonly       4   503  READONLY      readonly    node is read-only: its disk takes no writes
 stopped        1   503  STOPPED       error       node has stopped writing
 name-taken     1   500  NAMETAKEN     error       name already taken
 wrong-folder   1   500  WRONGFOLDER   error       wrong data folder

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -96,6 +97,9 @@ func (s *scanner) natural() (int64, error) {
 	}
 	return n, err
 }
+
+// whole is n as far as an int goes, which on some machines is 32 bits: more is as much as there can be there.
+func whole(n int64) int { return int(max(math.MinInt, min(n, math.MaxInt))) }
 
 // bytes reads a field that stands as text under its name, or as base64 under
 // its name with "64" behind.

@@ -19,7 +19,7 @@ var (
 
 func TestRequests_RoundTrip(t *testing.T) {
 	want := []events.Request{
-		{Key: []byte("greeting"), Value: []byte("hello\n{}"), Version: version, Expires: 1790000000000, Map: mapID, Deadline: 1790000002000},
+		{Key: []byte("greeting"), Value: []byte("hello\n{}"), Version: version, Expires: 1790000000000, Map: mapID, Left: 2000},
 		{Key: []byte("quote\"back\\slash\nline\x01é日本"), Level: events.LevelQuorum},
 		{Key: []byte{0xff, 0xfe}, Value: bytes.Repeat([]byte{0}, 1000)},
 		{Prefix: []byte("eu/"), After: []byte{0x80}, Limit: 10},
@@ -230,7 +230,7 @@ func FuzzDecodeAnswers(f *testing.F) {
 
 func BenchmarkEntry(b *testing.B) {
 	value := bytes.Repeat([]byte("v"), 100)
-	req := events.Request{Key: []byte("key:000000123456"), Value: value, Version: version, Map: mapID, Deadline: 1790000002000}
+	req := events.Request{Key: []byte("key:000000123456"), Value: value, Version: version, Map: mapID, Left: 2000}
 	buf := make([]byte, 0, 1024)
 	var got events.Request
 	b.ReportAllocs()

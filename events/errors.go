@@ -22,7 +22,7 @@ const (
 	ErrLate         Code = "late"          // the deadline has passed, or the stamp is too old
 	ErrStaleMap     Code = "stale-map"     // another cluster map is in force
 	ErrBusy         Code = "busy"          // too much in flight
-	ErrReadOnly     Code = "readonly"      // the disk is full
+	ErrReadOnly     Code = "readonly"      // the disk is full, or cannot be written to
 	ErrStopped      Code = "stopped"       // the node writes no more: its disk failed, its folder was moved, or it is closing
 	ErrNameTaken    Code = "name-taken"    // another process has this node's name
 	ErrWrongFolder  Code = "wrong-folder"  // the data folder belongs to something else

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -57,6 +58,9 @@ type Event struct {
 	Owners  []string      // answer: who has stored it by now, as the coordinator of a write at several copies knows
 	Request []byte        // put, delete, answer: the id of the request, see [Request] and [ReplyID]
 	Lost    int64         // how many events of this node were not published since the one before, see [EventLost]
+	// Value is what was put. It is no part of the JSON: those alone get it who ask for it, see [Request.Values], in a
+	// message that has it behind the JSON and a line feed.
+	Value []byte
 }
 
 // About says that the event is about r.
@@ -119,6 +123,21 @@ func (e *Event) AppendTo(dst []byte) []byte {
 }
 
 const specVersion = "1.0"
+
+// ValuesToken is the last token of the subject where changes come with their values; the others are those of the
+// subject on which an answer was wanted, see [Request.Values].
+const ValuesToken = ".values"
+
+// DecodeChange reads an event with its value.
+func DecodeChange(b []byte) (Event, error) {
+	text, value, found := bytes.Cut(b, []byte("\n"))
+	if !found {
+		return Event{}, fmt.Errorf("%w: decode event: it has no value", ErrBadRequest)
+	}
+	e, err := DecodeEvent(text)
+	e.Value = value
+	return e, err
+}
 
 // DecodeEvent reads what [Event.AppendTo] wrote. Every failure is
 // [ErrBadRequest].

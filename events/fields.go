@@ -3,6 +3,7 @@ package events
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"math/bits"
 )
 
@@ -42,17 +43,23 @@ const (
 	fieldUpTo
 	fieldQuiet
 	fieldWritten
+	fieldScan
+	fieldLeft
+	fieldTTL
+	fieldOutcome
+	fieldValues
+	fieldRaw
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
-	"deleted", "upto", "quiet", "written"}
+	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents"}
 
 // fields is a set of them.
-type fields uint32
+type fields uint64
 
 // first is the name of one of them.
-func (set fields) first() string { return fieldNames[bits.TrailingZeros32(uint32(set))] }
+func (set fields) first() string { return fieldNames[bits.TrailingZeros64(uint64(set))] }
 
 func fieldNamed(name []byte) field {
 	switch string(name) {
@@ -119,6 +126,18 @@ func votingField(name []byte) field {
 		return fieldQuiet
 	case "written":
 		return fieldWritten
+	case "scan":
+		return fieldScan
+	case "x-left": // so that earlier versions pass over it
+		return fieldLeft
+	case "x-ttl":
+		return fieldTTL
+	case "x-outcome": // so that earlier versions pass over it
+		return fieldOutcome
+	case "x-values":
+		return fieldValues
+	case "x-intents":
+		return fieldRaw
 	}
 	return fieldUnknown
 }
@@ -126,8 +145,8 @@ func votingField(name []byte) field {
 // taken is what an operation takes, of updates the kind u.
 func taken(op Op, u Update) fields {
 	const (
-		always = 1<<fieldMap | 1<<fieldDeadline | 1<<fieldID | 1<<fieldSent | 1<<fieldBrief | 1<<fieldSize
-		keyed  = always | 1<<fieldKey | 1<<fieldLevel | 1<<fieldTo
+		always = 1<<fieldMap | 1<<fieldDeadline | 1<<fieldLeft | 1<<fieldID | 1<<fieldSent | 1<<fieldBrief | 1<<fieldSize
+		keyed  = always | 1<<fieldKey | 1<<fieldLevel | 1<<fieldTo | 1<<fieldOutcome
 		writes = keyed | 1<<fieldQuiet
 		ranged = always | 1<<fieldAfter | 1<<fieldUpTo | 1<<fieldTo
 	)
@@ -136,13 +155,13 @@ func taken(op Op, u Update) fields {
 	}
 	switch op {
 	case OpPut:
-		return writes | 1<<fieldValue | 1<<fieldVersion | 1<<fieldExpires
+		return writes | 1<<fieldValue | 1<<fieldVersion | 1<<fieldExpires | 1<<fieldTTL
 	case OpGet:
-		return keyed | 1<<fieldHead | 1<<fieldLimit
+		return keyed | 1<<fieldHead | 1<<fieldLimit | 1<<fieldRaw
 	case OpDelete:
 		return writes | 1<<fieldVersion
 	case OpKeys:
-		return always | 1<<fieldPrefix | 1<<fieldAfter | 1<<fieldLimit
+		return always | 1<<fieldPrefix | 1<<fieldAfter | 1<<fieldLimit | 1<<fieldScan | 1<<fieldHead | 1<<fieldValues
 	case OpWatch:
 		return always | 1<<fieldLimit
 	case OpInfo:
@@ -150,12 +169,12 @@ func taken(op Op, u Update) fields {
 	case OpApply:
 		return always | 1<<fieldValue
 	case OpUpdate:
-		return writes | 1<<fieldUpdate | takenByUpdate(u)
+		return writes | 1<<fieldUpdate | 1<<fieldRaw | takenByUpdate(u)
 	case OpPrepare:
 		return always | 1<<fieldKey | 1<<fieldVersion | 1<<fieldHead | 1<<fieldLimit
 	case OpAccept:
 		return always | 1<<fieldKey | 1<<fieldVersion | 1<<fieldValue | 1<<fieldExpires | 1<<fieldDeleted |
-			1<<fieldNext | 1<<fieldWritten
+			1<<fieldNext | 1<<fieldWritten | 1<<fieldRaw
 	case OpRecords:
 		return ranged | 1<<fieldVersion
 	case OpDigest:
@@ -170,19 +189,21 @@ func takenByUpdate(u Update) fields {
 	const usual = 1<<fieldIf | 1<<fieldBefore | 1<<fieldOld | 1<<fieldAlsoAsked
 	switch u {
 	case UpdateSet:
-		return usual | 1<<fieldValue | 1<<fieldExpires | 1<<fieldKeep
+		return usual | 1<<fieldValue | 1<<fieldExpires | 1<<fieldTTL | 1<<fieldKeep
 	case UpdateAdd:
 		return 1<<fieldIf | 1<<fieldBefore | 1<<fieldAlsoAsked | 1<<fieldValue
 	case UpdateAppend:
 		return usual | 1<<fieldValue
 	case UpdateTouch:
-		return usual | 1<<fieldExpires
+		return usual | 1<<fieldExpires | 1<<fieldTTL
 	case UpdateDelete:
 		return usual
 	case UpdateRename:
 		return usual | 1<<fieldOther
 	case UpdateRead:
 		return 1<<fieldHead | 1<<fieldLimit
+	case UpdateStep:
+		return 1 << fieldValue
 	case UpdateInstall:
 		return 1<<fieldValue | 1<<fieldVersion | 1<<fieldExpires | 1<<fieldWritten
 	}
@@ -237,7 +258,11 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	case fieldMap:
 		r.Map, err = s.mapID()
 	case fieldDeadline:
-		r.Deadline, err = s.natural()
+		err = s.Skip() // a moment by a clock that may be wrong, of earlier versions
+	case fieldLeft:
+		r.Left, err = s.natural()
+	case fieldTTL:
+		r.TTL, err = s.natural()
 	case fieldID:
 		if r.ID, err = s.bytes(name); err == nil && (len(r.ID) == 0 || len(r.ID) > MaxID) {
 			err = fmt.Errorf("%w: an id is 1 to %d bytes long, this one %d", ErrBadRequest, MaxID, len(r.ID))
@@ -248,6 +273,8 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 		r.Brief, err = s.Boolean()
 	case fieldQuiet:
 		r.Quiet, err = s.Boolean()
+	case fieldOutcome:
+		r.Outcome, err = s.Boolean()
 	case fieldPrefix:
 		r.Prefix, err = s.bytes(name)
 	case fieldAfter:
@@ -255,19 +282,21 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	case fieldLimit:
 		var n int64
 		n, err = s.natural()
-		r.Limit = int(n)
+		r.Limit = whole(n)
+	case fieldScan:
+		var n int64
+		if n, err = s.natural(); n > math.MaxUint32 {
+			err = fmt.Errorf("%w: there is no place %d", ErrBadRequest, n)
+		}
+		r.Scan = uint32(n)
 	case fieldHead:
 		r.Head, err = s.Boolean()
+	case fieldValues:
+		var n int64
+		n, err = s.natural()
+		r.Values = int32(min(n, MaxValue))
 	case fieldTo:
 		err = s.word(&r.To)
-	case fieldNext:
-		r.Next, err = s.version()
-	case fieldDeleted:
-		r.Deleted, err = s.Boolean()
-	case fieldWritten:
-		r.Written, err = s.version()
-	case fieldUpTo:
-		r.UpTo, err = s.bytes(name)
 	case fieldValue, fieldSize:
 		err = in.body.field(s, name)
 	default:
@@ -276,7 +305,7 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	return err
 }
 
-// readUpdate reads what only updates have.
+// readUpdate reads what only updates and the requests of nodes have.
 func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 	r, s := in.r, &in.s
 	var t []byte
@@ -295,6 +324,16 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.Old, err = s.Boolean()
 	case fieldOther:
 		r.Other, err = s.bytes(name)
+	case fieldNext:
+		r.Next, err = s.version()
+	case fieldDeleted:
+		r.Deleted, err = s.Boolean()
+	case fieldWritten:
+		r.Written, err = s.version()
+	case fieldUpTo:
+		r.UpTo, err = s.bytes(name)
+	case fieldRaw:
+		r.Raw, err = s.Boolean()
 	case fieldAlsoAsked:
 		r.AlsoAsked, err = s.Boolean()
 	}
@@ -305,6 +344,9 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 // would not be done.
 func (in *requestReader) check(op Op) error {
 	alien := in.seen &^ taken(op, in.r.Update)
+	if op == OpUpdate && in.r.Raw {
+		alien &^= 1 << fieldWritten
+	}
 	switch {
 	case alien != 0 && in.r.Update != "" && op == OpUpdate:
 		return fmt.Errorf("%w: field %q: update %s takes none", ErrBadRequest, alien.first(), in.r.Update)

@@ -30,7 +30,7 @@ func TestDecodeRequests_RefusesByName(t *testing.T) {
 		`{"key":"a","expires":01}`:                           "expires",
 		`{"key":"a","expires":true}`:                         "expires",
 		`{"key":"a","expires":99999999999999999999}`:         "expires",
-		`{"key":"a","deadline":-1}`:                          "deadline",
+		`{"key":"a","x-left":-1}`:                            "x-left",
 		`{"key":"a","sent":-1}`:                              "sent",
 		`{"key":"a","sent":"now"}`:                           "sent",
 		`{"key":"a","limit":-1}`:                             "limit",
@@ -56,6 +56,9 @@ func TestDecodeRequests_RefusesByName(t *testing.T) {
 		if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), fmt.Sprintf("field %q", field)) || reqs != nil || len(err.Error()) > 300 {
 			t.Errorf("%.80s: %v, want field %q named", head, err, field)
 		}
+	}
+	if reqs, err := events.DecodeRequests([]byte(`{"key":"a","deadline":-1}`)); err != nil || len(reqs) != 1 {
+		t.Errorf("a moment by somebody's clock is looked at: %v", err)
 	}
 	long := `{"` + strings.Repeat("n", 10_000) + `":1}`
 	if _, err := events.DecodeRequests([]byte(long)); !errors.Is(err, events.ErrBadRequest) || len(err.Error()) > 300 {

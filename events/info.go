@@ -21,19 +21,27 @@ type Info struct {
 	Filling      bool         `json:"filling,omitempty"` // see [Beat], as for what follows
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"`
 	Newest       Version      `json:"newest,omitzero"` // of all records it holds
-	Bytes        int64        `json:"bytes"`
-	Started      time.Time    `json:"started"`
-	UptimeMS     int64        `json:"uptime_ms"`         // by the node's own clock
-	Time         int64        `json:"time"`              // the node's clock, unix milliseconds
-	Unready      string       `json:"unready,omitempty"` // why it serves nothing now, or reads only
-	Build        string       `json:"build"`
-	OS           string       `json:"os"`
+	// Remembers is what other nodes have said to hold, see [Beat.Newest].
+	Remembers  map[string]Version `json:"remembers,omitempty"`
+	Bytes      int64              `json:"bytes"`
+	Started    time.Time          `json:"started"`
+	UptimeMS   int64              `json:"uptime_ms"`              // by the node's own clock
+	Time       int64              `json:"time"`                   // the node's clock, unix milliseconds
+	Date       int64              `json:"date,omitempty"`         // by which its values end, see [Calendar]
+	ClockOffMS int64              `json:"clock_off_ms,omitempty"` // how far its clock is ahead of the other nodes'
+	Unready    string             `json:"unready,omitempty"`      // why it serves nothing now, or reads only
+	Build      string             `json:"build"`
+	OS         string             `json:"os"`
+	Outcomes   bool               `json:"outcomes,omitempty"` // it brings requests to their ends, see [Request.Outcome]
+	Intents    bool               `json:"intents,omitempty"`  // it knows them, see [Record.IsIntent]
 	Load
 	Links     []Link    `json:"links,omitempty"`
 	Down      []string  `json:"down,omitempty"` // nodes of the map that it does not hear, in map order
 	Addresses Addresses `json:"addresses,omitzero"`
 	Repair    Repair    `json:"repair,omitzero"`
 	Stream    *Stream   `json:"stream,omitempty"` // nil: its journal is in a folder
+	// CertificateEnds is when others do not take the node's certificate any more; zero: it has none.
+	CertificateEnds time.Time `json:"certificate_ends,omitzero"`
 }
 
 // ChangeOver reports whether the node knows that nobody holds a record by an earlier map. Before
@@ -108,7 +116,28 @@ type Cluster struct {
 	// Lost are nodes that were given up, with the epoch by which they were: what they hold from
 	// before counts for nothing, and must not come back.
 	Lost map[string]uint64 `json:"lost,omitempty"`
+	// Changes are the last ones that led to this map, the newest last. They tell who edits an old cluster file what has
+	// changed since, and are no part of what the map is.
+	Changes []MapChange `json:"changes,omitempty"`
 }
+
+// MapChange is something that a map has changed of the one before it.
+type MapChange struct {
+	Epoch uint64        `json:"epoch"` // of the map
+	Kind  MapChangeKind `json:"kind"`
+	Node  string        `json:"node,omitempty"` // empty: the copies
+}
+
+// MapChangeKind says what has changed.
+type MapChangeKind string
+
+// What changes.
+const (
+	NodeJoined    MapChangeKind = "joined"
+	NodeLeft      MapChangeKind = "left"
+	ChangedRule   MapChangeKind = "rule"
+	ChangedCopies MapChangeKind = "copies"
+)
 
 // Member is one node of a cluster map.
 type Member struct {

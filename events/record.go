@@ -46,11 +46,21 @@ func (r Record) Under(v Version) Record {
 	return r
 }
 
+// IntentExpires is the Expires of an intent. No value ends at this moment, which is 240 million years away.
+const IntentExpires int64 = 0x696e74656e747321
+
+// IsIntent reports whether the record holds no value, but what a transaction of several keys is about to write. Stores
+// and repair treat it as any other record. Only a request that is [Request.Raw] reads or replaces it.
+func (r *Record) IsIntent() bool { return r.Expires == IntentExpires && !r.Deleted }
+
 // Live reports whether the record holds a value at time now. An expired record
 // counts as a tombstone of the same version.
 func (r *Record) Live(now time.Time) bool {
 	return r.Known() && !r.Deleted && (r.Expires == 0 || r.Expires > now.UnixMilli())
 }
+
+// HasEnded reports whether the record holds a value whose time has come.
+func (r *Record) HasEnded(now time.Time) bool { return r.Known() && !r.Deleted && !r.Live(now) }
 
 // Gone reports whether r only hides older records of its key, and may be forgotten where all
 // versions up to v may.

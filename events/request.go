@@ -3,6 +3,7 @@ package events
 import (
 	"bytes"
 	"fmt"
+	"time"
 )
 
 // Request is one entry of a request. Its slices alias the message it was read
@@ -11,7 +12,7 @@ import (
 //	put     Key, Value, Version, Expires, Level
 //	get     Key, Level, Head; Limit of a message's first entry
 //	delete  Key, Version, Level
-//	keys    Prefix, After, Limit
+//	keys    Prefix, After or Scan, Limit, Head, Values
 //	update  Key, Value, Expires, and what [Update] says
 //	watch   Limit
 //	prepare Key, Version, Head, Limit
@@ -19,22 +20,26 @@ import (
 //	records After, UpTo, Version; To is the node that asks
 //	digest  After, UpTo, Value, Version; To is the node that asks
 //
-// and Map, Deadline, ID, Sent and Brief for each. A field that the operation does
+// and Map, Left, ID, Sent and Brief for each. A field that the operation does
 // not take is refused by name, and so is one that nobody knows, unless its name
 // begins with "x-": the sender had something in mind that would not be done.
 type Request struct {
 	Key   []byte
 	Value []byte
 	To    string // put, delete, update, get: the node that coordinates; empty: the first owner
-	// Version that is zero lets the first owner stamp. Of prepare it is what is to be promised;
-	// records lists only newer ones, and digest only newer tombstones.
-	Version  Version
-	Expires  int64 // unix milliseconds; 0 is never
-	Level    Level
-	Map      MapID  // the cluster map the sender believes in; zero is any
-	Deadline int64  // unix milliseconds; a node answers later requests "late"; 0 is none
+	// Version is what prepare wants promised; records lists only newer ones, and digest only newer
+	// tombstones. That of a put or delete is not looked at: who decides it stamps it. Nodes of earlier
+	// versions want one.
+	Version Version
+	Expires int64 // unix milliseconds; 0 is never
+	TTL     int64 // milliseconds from when the write is stamped; counts instead of Expires, which earlier versions want
+	Level   Level
+	Map     MapID // the cluster map the sender believes in; zero is any
+	// Deadline is not looked at: it was a moment by a clock that may be wrong. Left has taken its place.
+	Deadline int64
+	Left     int64  // milliseconds that its sender still waits, from when it is received; 0: he does not say
 	ID       []byte // names the request, when it is sent again, too; at most [MaxID] bytes
-	Sent     int64  // unix milliseconds, of its first sending, when it is sent again; 0: it is not
+	Sent     int64  // not 0 when it was sent before. Nodes of earlier versions want to know when, in unix milliseconds
 
 	Prefix []byte // keys: only keys that begin so
 	After  []byte // keys, records, digest: only keys behind this one
@@ -52,14 +57,19 @@ type Request struct {
 
 	// The flags and small numbers stand together: a connection copies each request
 	// a few times, and four bytes here and there made it a tenth longer.
+	Outcome   bool    // the node brings it to its end, whoever owns the key, and answers with what became of it
 	Brief     bool    // the answer may leave out reasons and owners
 	Quiet     bool    // put, delete, update: who leaves it to others does not answer on the bus
-	Head      bool    // get: the answer gives the value's bytes, not the value
+	Head      bool    // get: the answer gives the value's bytes, not the value; keys: how many there are, not which
 	Keep      bool    // update: it keeps its expiry
 	Old       bool    // update: the answer gives the value that stood before
 	Deleted   bool    // accept: the record is a tombstone
-	Written   Version // accept, install: see [Record]
+	Written   Version // accept, install, raw update: see [Record]
 	AlsoAsked bool    // update, accept by repair: no other node knows anything newer
+
+	// Raw lets a get or update treat an intent as a value, see [Record.IsIntent]. A raw accept restores a record, and
+	// so causes no event. It is what nodes ask of each other.
+	Raw bool
 
 	// Repair says that the node asks itself, to have what it should. It never travels.
 	Repair bool
@@ -75,7 +85,25 @@ type Request struct {
 	// request, where its caller has found it out; 0 leaves that to the node. It never
 	// travels.
 	Owner int32
+
+	// Values wants more than what keys lists: for the next [WatchFor] their changes are sent to who asks, with values of
+	// so many bytes at most. Nodes of earlier versions pass over it.
+	Values int32
+
+	// Scan lists keys in the order of [ScanPlace], from there on; 0 is the order of their bytes.
+	Scan uint32
 }
+
+// Resend marks a write that is sent again, so long after it was first sent at that time in unix milliseconds. Its time
+// to live has begun by then: where several owners decide apart, it must not end later at those that get it only now.
+func (r *Request) Resend(first int64, after time.Duration) {
+	if r.Sent = first; r.TTL > 0 {
+		r.TTL = max(1, r.TTL-after.Milliseconds())
+	}
+}
+
+// Restores reports whether an update puts back what stood before an intent. Readers see the same version as before.
+func (r *Request) Restores() bool { return r.Raw && !r.Written.IsZero() }
 
 // AppendRequests appends the message that asks for all of reqs.
 func AppendRequests(dst []byte, reqs ...Request) []byte {
@@ -89,16 +117,19 @@ func AppendRequests(dst []byte, reqs ...Request) []byte {
 func (r *Request) AppendTo(dst []byte, last bool) []byte {
 	h := head{buf: dst, sep: '{'}
 	h.bytes("key", r.Key)
-	if len(r.Prefix)|len(r.After)|len(r.UpTo)|r.Limit != 0 {
+	if len(r.Prefix)|len(r.After)|len(r.UpTo)|r.Limit|int(r.Scan)|int(r.Values) != 0 {
 		h.bytes("prefix", r.Prefix)
 		h.bytes("after", r.After)
 		h.bytes("upto", r.UpTo)
+		h.integer("scan", int64(r.Scan))
 		h.integer("limit", int64(r.Limit))
+		h.integer("x-values", int64(r.Values))
 	}
 	h.text("to", r.To)
 	h.flag("head", r.Head)
 	h.version(r.Version)
 	h.integer("expires", r.Expires)
+	h.integer("x-ttl", r.TTL)
 	if r.Deleted || !r.Next.IsZero() {
 		h.flag("deleted", r.Deleted)
 		h.versionNamed("next", r.Next)
@@ -106,7 +137,7 @@ func (r *Request) AppendTo(dst []byte, last bool) []byte {
 	h.versionNamed("written", r.Written)
 	h.text("level", string(r.Level))
 	h.mapID(r.Map)
-	h.integer("deadline", r.Deadline)
+	h.integer("x-left", r.Left)
 	if len(r.ID) > 0 || r.Sent != 0 || r.Brief || r.Quiet {
 		h.bytes("id", r.ID)
 		h.integer("sent", r.Sent)
@@ -116,6 +147,8 @@ func (r *Request) AppendTo(dst []byte, last bool) []byte {
 	if r.Update != "" || r.If != "" || r.Keep || r.Old || r.AlsoAsked || len(r.Other) > 0 {
 		r.appendUpdate(&h)
 	}
+	h.flag("x-intents", r.Raw)
+	h.flag("x-outcome", r.Outcome)
 	return h.end(r.Value, last)
 }
 
@@ -142,10 +175,14 @@ func DecodeRequests(msg []byte) ([]Request, error) { return DecodeRequestsOf("",
 // DecodeRequestsOf is [DecodeRequests] of a message that asks for op: it refuses
 // fields that op does not take.
 func DecodeRequestsOf(op Op, msg []byte) (reqs []Request, err error) {
-	if len(msg) == 0 {
-		return []Request{{}}, nil
+	return DecodeRequestsInto(make([]Request, 0, min(1+bytes.Count(msg, []byte("\n")), MaxEntries)), op, msg)
+}
+
+// DecodeRequestsInto is [DecodeRequestsOf] that uses the memory of buffer.
+func DecodeRequestsInto(buffer []Request, op Op, msg []byte) (reqs []Request, err error) {
+	if reqs = buffer[:0]; len(msg) == 0 {
+		return append(reqs, Request{}), nil
 	}
-	reqs = make([]Request, 0, min(1+bytes.Count(msg, []byte("\n")), MaxEntries))
 	for len(msg) > 0 {
 		if len(reqs) == MaxEntries {
 			return nil, fmt.Errorf("%w: a message may have %d entries", ErrTooLarge, MaxEntries)

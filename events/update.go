@@ -1,5 +1,7 @@
 package events
 
+import "fmt"
+
 // Update says what an [OpUpdate] makes of the record that stands. An update is
 // one atomic step: at the key's only owner, or of its coordinator where there are
 // several copies. Where owners keep a key each by itself ([EveryMatch]) they refuse
@@ -29,7 +31,25 @@ const (
 	// UpdateInstall makes exactly this record, Version included, stand, unless a newer
 	// one does. One that has expired is as good as a tombstone.
 	UpdateInstall Update = "adopt"
+	// UpdateStep does all that Value says, or nothing: a message of updates, which set or delete a key, or read it to
+	// check what stands. One node must be the only owner of all their keys. It is what nodes ask of each other.
+	UpdateStep Update = "step"
 )
+
+// MaxStep is how many bytes the updates of an [UpdateStep] may have.
+const MaxStep = 8 << 20
+
+// CheckValue refuses a request whose value is too long.
+func (r *Request) CheckValue() error {
+	most := MaxValue
+	if r.Update == UpdateStep {
+		most = MaxStep
+	}
+	if len(r.Value) > most {
+		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d", ErrTooLarge, most, len(r.Value))
+	}
+	return nil
+}
 
 // Condition says what must hold of the record for an update to be done. It is
 // checked in the same step.

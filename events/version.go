@@ -96,11 +96,11 @@ func newVersion(tick, random uint64) (v Version) {
 	return v
 }
 
-// Bounds on what a clock takes from outside: a message must not move it far.
+// Bounds on the clocks of clients: nodes of earlier versions refuse what they stamp outside of them.
 const (
-	// MaxAhead is how far a version may be ahead of a node's clock.
+	// MaxAhead is how far a version may be ahead of such a node's clock.
 	MaxAhead = 500 * time.Millisecond
-	// MaxAge is how long ago a version may have been stamped.
+	// MaxAge is how long ago it may have been stamped.
 	MaxAge = time.Minute
 	// MaxSkew is how far a client's clock may be off: it takes a node's time, but
 	// not one that is further away than this from its machine's.
@@ -119,13 +119,17 @@ func (v Version) Earlier(n int) Version {
 	return v
 }
 
-// lastTick is the last that a version can hold.
-const lastTick = 1<<(48+counterBits) - 1
+const (
+	// lastTick is the last that a version can hold.
+	lastTick = 1<<(48+counterBits) - 1
+	// lastTaken is the last that a clock takes from outside, of the year 6429: what is later somebody has made
+	// up. So no message uses the versions up.
+	lastTaken = lastTick / 2
+)
 
-// Clock stamps versions. It never runs behind the wall clock nor behind any
-// version observed; a full counter moves its milliseconds on (Kulkarni et al.,
-// "Logical Physical Clocks", 2014). What comes from outside moves it no further
-// than [MaxAhead] before the wall clock. Safe for concurrent use.
+// Clock stamps versions. Their order is a counter that all nodes continue: the next one is the wall clock's
+// time, or right behind the newest version known where that is later (Kulkarni et al., "Logical Physical
+// Clocks", 2014). So it waits for no clock, and none that is wrong gates anything. Safe for concurrent use.
 type Clock struct {
 	wall   func() time.Time
 	random func() uint64
@@ -161,20 +165,23 @@ func (c *Clock) NextAt(now time.Time) Version {
 	}
 }
 
-// NextAfter is [Clock.Next], but later than v, too, however far ahead that is: a
-// record from a time when this machine's clock was wrong must not hide what
-// replaces it. Such a v does not move the clock. It is [ErrClockAhead] that there
-// is nothing later than v.
+// EventID names something that happens now. People read its time, so it goes by the wall clock where a wrong clock
+// has left the counter far ahead.
+func (c *Clock) EventID(now time.Time) Version {
+	if wall := tickAt(now); c.last.Load() > wall+1000<<counterBits {
+		return newVersion(wall, c.random())
+	}
+	return c.NextAt(now)
+}
+
+// NextAfter is [Clock.Next], but later than v, too, even where that is made up, see
+// [Clock.Admit]. It is [ErrClockAhead] that there is nothing later than v.
 func (c *Clock) NextAfter(v Version) (Version, error) {
-	now := c.Now()
-	next := c.NextAt(now)
 	switch {
-	case next.Compare(v) > 0:
-		return next, nil
+	case c.Admit(time.Time{}, v) == nil:
+		return c.Next(), nil
 	case v.tick() >= lastTick:
 		return Version{}, fmt.Errorf("%w: no version is later than %s", ErrClockAhead, v)
-	case c.Admit(now, v) == nil:
-		return c.NextAt(now), nil
 	}
 	return newVersion(v.tick()+1, c.random()), nil
 }
@@ -184,12 +191,11 @@ func tickAt(t time.Time) uint64 {
 	return uint64(min(max(t.UnixMilli(), 0), lastTick>>counterBits)) << counterBits
 }
 
-// Admit moves the clock past v, which comes from outside. A version that is more
-// than [MaxAhead] ahead of now, which is what [Clock.Now] returned, is
-// [ErrClockAhead], and moves nothing.
-func (c *Clock) Admit(now time.Time, v Version) error {
-	if ahead := v.Time().Sub(now); ahead > MaxAhead {
-		return fmt.Errorf("%w: %s was stamped %v ahead", ErrClockAhead, v, ahead.Round(time.Millisecond))
+// Admit moves the clock past v, which comes from outside. One that no clock stamps for thousands of years is
+// [ErrClockAhead], and moves nothing. The time is not looked at: once it bounded how far ahead v might be.
+func (c *Clock) Admit(_ time.Time, v Version) error {
+	if v.tick() > lastTaken {
+		return fmt.Errorf("%w: no clock has stamped %s yet", ErrClockAhead, v)
 	}
 	c.Observe(v)
 	return nil

@@ -58,45 +58,34 @@ func TestClock_NeverBehindWhatItObserved(t *testing.T) {
 	}
 }
 
-// TestClock_AdmitsNothingFarAhead: what comes from outside moves a clock by
-// [events.MaxAhead] at most, however often it comes.
-func TestClock_AdmitsNothingFarAhead(t *testing.T) {
-	for _, ahead := range []time.Duration{events.MaxAhead + time.Millisecond, time.Hour, 200 * 365 * 24 * time.Hour} {
-		clock := events.NewClock(fixed(1000))
-		for range 5 {
-			near := events.NewClock(fixed(1000 + events.MaxAhead.Milliseconds())).Next()
-			if err := clock.Admit(clock.Now(), near); err != nil {
-				t.Fatal(err)
-			}
-			v := events.NewClock(fixed(1000 + ahead.Milliseconds())).Next()
-			if err := clock.Admit(clock.Now(), v); !errors.Is(err, events.ErrClockAhead) {
-				t.Errorf("%v ahead: %v", ahead, err)
-			}
-		}
-		if next := clock.Next().Time().UnixMilli(); next > 1000+events.MaxAhead.Milliseconds() {
-			t.Errorf("the clock stands at %d ms", next)
-		}
-	}
-}
-
-// TestClock_NextAfter stamps later than any version, without going there.
-func TestClock_NextAfter(t *testing.T) {
-	clock := events.NewClock(fixed(1000))
-	for _, at := range []int64{0, 1000, 1400, 9_000_000, 1<<48 - 2} {
+// TestClock_GoesOnFromAnyOther: a version stamped by a clock that is wrong by decades is continued, and the wall clock
+// waited for by nobody. What no clock stamps for thousands of years is made up: it moves nothing, and so uses nothing up.
+func TestClock_GoesOnFromAnyOther(t *testing.T) {
+	const wall = 1_790_000_000_000
+	clock, last := events.NewClock(fixed(wall)), events.Version{}
+	for _, at := range []int64{0, wall, wall + 400, 4_102_444_800_000, wall - 1} {
 		v := events.NewClock(fixed(at)).Next()
 		next, err := clock.NextAfter(v)
-		if err != nil || next.Compare(v) <= 0 || uuid.UUID(next).Version() != 7 {
-			t.Errorf("after %s comes %s, %v", v, next, err)
+		if err != nil || next.Compare(v) <= 0 || next.Compare(last) <= 0 || uuid.UUID(next).Version() != 7 {
+			t.Errorf("after %s and %s comes %s, %v", v, last, next, err)
 		}
+		last = next
 	}
-	if got := clock.Next().Time().UnixMilli(); got > 1500 {
-		t.Errorf("the clock stands at %d ms", got)
+	madeUp := events.NewClock(fixed(1<<47 + 1)).Next()
+	if err := clock.Admit(time.Time{}, madeUp); !errors.Is(err, events.ErrClockAhead) {
+		t.Errorf("%s is taken: %v", madeUp, err)
 	}
-	last, err := events.ParseVersion([]byte("ffffffff-ffff-7fff-bfff-ffffffffffff"))
+	if next, err := clock.NextAfter(madeUp); err != nil || next.Compare(madeUp) <= 0 {
+		t.Errorf("what replaces %s is stamped %s, %v", madeUp, next, err)
+	}
+	if next := clock.Next(); next.Time() != last.Time() {
+		t.Errorf("after %s the clock stamps %s", madeUp, next)
+	}
+	end, err := events.ParseVersion([]byte("ffffffff-ffff-7fff-bfff-ffffffffffff"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v, err := clock.NextAfter(last); !errors.Is(err, events.ErrClockAhead) {
+	if v, err := clock.NextAfter(end); !errors.Is(err, events.ErrClockAhead) {
 		t.Errorf("after the last version comes %s, %v", v, err)
 	}
 }
@@ -185,5 +174,17 @@ func TestSubjects(t *testing.T) {
 		if got := fmt.Sprintf("%s/%s/%v", node, op, ok); got != want {
 			t.Errorf("Op(%s) = %s, want %s", subject, got, want)
 		}
+	}
+}
+
+func TestClock_EventsKeepTheirTime(t *testing.T) {
+	now := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
+	c := events.NewClock(func() time.Time { return now })
+	if first, second := c.EventID(now), c.EventID(now); first.Compare(second) >= 0 {
+		t.Errorf("%s is followed by %s", first, second)
+	}
+	c.Observe(events.LastAt(now.AddDate(73, 0, 0)))
+	if first, second := c.EventID(now), c.EventID(now); !first.Time().Equal(now) || first == second {
+		t.Errorf("after a clock was wrong: %s of %v, then %s", first, first.Time(), second)
 	}
 }

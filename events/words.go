@@ -15,7 +15,7 @@ const (
 	OpKeys   Op = "keys"
 	OpInfo   Op = "info"
 	OpUpdate Op = "update" // a write that depends on what stands, see [Update]
-	OpApply  Op = "apply"  // the cluster map in Value is to follow; one node is asked for it, not all
+	OpApply  Op = "apply"  // one node is to put the cluster map in Value to the vote; without a value: Map has won
 	OpWatch  Op = "watch"  // like info; and for the next [WatchFor] the node publishes each answer that it gives
 
 	// What only nodes ask of nodes, see [PeerOps].
@@ -67,7 +67,7 @@ const (
 	StatusCorrupt    Status = "corrupt"    // get: damage on disk hides the value
 	StatusStaleMap   Status = "stale-map"  // the sender believes in another cluster map
 	StatusBusy       Status = "busy"       // too much in flight; nothing was done
-	StatusReadOnly   Status = "readonly"   // the disk is full; nothing was done
+	StatusReadOnly   Status = "readonly"   // the disk takes no writes; nothing was done
 	StatusError      Status = "error"      // see the answer's code and error text
 	StatusListed     Status = "listed"     // never on the wire: the word under which listings are counted
 	StatusSilent     Status = "silent"     // never on the wire: a client's word for no answer

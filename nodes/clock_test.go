@@ -7,34 +7,23 @@ import (
 	"dht/events"
 )
 
-// far are versions that no right clock stamps.
-func far(t *testing.T, b *bench) []events.Version {
+// madeUp are versions that no clock stamps for thousands of years.
+func madeUp(t *testing.T) []events.Version {
 	t.Helper()
 	last, err := events.ParseVersion([]byte("ffffffff-ffff-7fff-bfff-ffffffffffff"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return []events.Version{last, b.stampedAt(time.Hour), b.stampedAt(events.MaxAhead + time.Millisecond)}
+	return []events.Version{last, events.NewClock(func() time.Time { return time.UnixMilli(1<<47 + 1) }).Next()}
 }
 
-// TestNode_NothingFromOutsideMovesItsClockFar: what is stamped afterwards is of
-// now, and stands after a restart.
-func TestNode_NothingFromOutsideMovesItsClockFar(t *testing.T) {
+// TestNode_NothingMadeUpMovesItsClock: what is stamped afterwards is of now, and stands after a restart.
+func TestNode_NothingMadeUpMovesItsClock(t *testing.T) {
 	for carrier, send := range map[string]func(*bench, events.Version){
-		"put": func(b *bench, v events.Version) {
-			b.want(b.put("l1", "x", v), events.StatusError, events.ErrClockAhead)
-		},
-		"delete": func(b *bench, v events.Version) {
-			b.want(b.one(events.OpDelete, events.Request{Key: []byte("l1"), Version: v}),
-				events.StatusError, events.ErrClockAhead)
-		},
+		"put": func(b *bench, v events.Version) { b.want(b.put("l1", "x", v), events.StatusStored, "") },
 		"install": func(b *bench, v events.Version) {
-			a := b.one(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("x"), Version: v,
-				Update: events.UpdateInstall})
-			b.want(a, events.StatusError, events.ErrClockAhead)
-			if a.Time != b.now.UnixMilli() {
-				b.t.Errorf("the refusal gives time %d, want %d", a.Time, b.now.UnixMilli())
-			}
+			b.want(b.one(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("x"), Version: v,
+				Update: events.UpdateInstall}), events.StatusError, events.ErrClockAhead)
 		},
 		"info": func(b *bench, v events.Version) {
 			info := newBench(b.t, "mac", cluster(2, 1)).Info()
@@ -45,60 +34,48 @@ func TestNode_NothingFromOutsideMovesItsClockFar(t *testing.T) {
 		},
 	} {
 		b := newBench(t, "linux", cluster(2, 1))
-		for i := range far(t, b) {
-			v := far(t, b)[i] // by the time it is by now
+		for _, v := range madeUp(t) {
 			send(b, v)
-			add := events.Request{Key: []byte("l2"), Value: []byte("1"), Update: events.UpdateAdd, AlsoAsked: true}
-			for range 3 {
-				sum := b.one(events.OpUpdate, add)
-				b.want(sum, events.StatusStored, "")
-				if off := sum.Version.Time().Sub(b.now); off > events.MaxAhead {
-					t.Errorf("%s of %s: the next version is %v ahead", carrier, v, off)
-				}
+			a := b.put("l2", "x", events.Version{})
+			if b.want(a, events.StatusStored, ""); a.Version.Time().After(b.now) {
+				t.Errorf("%s of %s: the next version is %s", carrier, v, a.Version)
 			}
-			b.now = b.now.Add(time.Millisecond)
-			b.want(b.put("l3", "x", b.stampedAt(events.MaxAhead)), events.StatusStored, "")
 			b.restart("linux", cluster(2, 1))
-		}
-		if got := b.one(events.OpGet, key("l2")); string(got.Value) != "9" {
-			t.Errorf("%s: of nine sums %q stands", carrier, got.Value)
 		}
 	}
 }
 
-// TestNode_OwnRecordsAheadOfItsClock: the clock was wrong and has been set back.
-// What is stamped anew is of now; what replaces such a record is later than it.
-func TestNode_OwnRecordsAheadOfItsClock(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
-	right := b.now
-	b.now = b.now.Add(time.Hour)
-	for _, k := range []string{"l1", "l2", "l3", "l4"} {
-		b.put(k, "1", events.Version{})
-	}
-	ahead := b.one(events.OpGet, key("l1")).Version
-	b.now = right
-	b.restart("linux", cluster(1, 1))
-	if v := b.put("l9", "new", events.Version{}).Version; v.Time().After(right.Add(events.MaxAhead)) {
-		t.Errorf("a new key is stamped %v", v.Time())
-	}
-	b.want(b.put("l1", "2", b.stampedAt(0)), events.StatusSuperseded, "")
-	b.want(b.put("l1", "2", events.Version{}), events.StatusStored, "")
-	b.want(b.one(events.OpUpdate, events.Request{Key: []byte("l2"), Value: []byte("1"), Update: events.UpdateAdd}),
-		events.StatusStored, "")
-	b.want(b.one(events.OpUpdate, events.Request{Key: []byte("l3"), Other: []byte("l4"), Update: events.UpdateRename}),
-		events.StatusStored, "")
-	b.want(b.one(events.OpDelete, key("l2")), events.StatusDeleted, "")
-	b.restart("linux", cluster(1, 1))
-	for k, want := range map[string]events.Status{"l1": events.StatusFound, "l2": events.StatusDeleted,
-		"l3": events.StatusDeleted, "l4": events.StatusFound} {
-		a := b.one(events.OpGet, key(k))
-		b.want(a, want, "")
-		if a.Version.Compare(ahead) <= 0 {
-			t.Errorf("%s stands as %s, not later than %s", k, a.Version, ahead)
+// TestNode_ItsClockWasWrong by an hour, or by decades, and was set right: nothing waits for it, and what is written
+// stands above what was there, also after restarts.
+func TestNode_ItsClockWasWrong(t *testing.T) {
+	for _, off := range []time.Duration{time.Hour, 73 * 365 * 24 * time.Hour, -50 * 365 * 24 * time.Hour} {
+		b := newBench(t, "linux", cluster(1, 1))
+		right := b.now
+		b.now = b.now.Add(off)
+		for _, k := range []string{"l1", "l2", "l3", "l4"} {
+			b.put(k, "1", events.Version{})
 		}
-	}
-	if got := b.one(events.OpGet, key("l1")); string(got.Value) != "2" {
-		t.Errorf("l1 is %q", got.Value)
+		before := b.one(events.OpGet, key("l1")).Version
+		b.now = right
+		b.restart("linux", cluster(1, 1))
+		b.want(b.put("l1", "2", b.stampedAt(0)), events.StatusStored, "")
+		b.want(b.one(events.OpUpdate, events.Request{Key: []byte("l2"), Value: []byte("1"), Update: events.UpdateAdd}),
+			events.StatusStored, "")
+		b.want(b.one(events.OpUpdate, events.Request{Key: []byte("l3"), Other: []byte("l4"), Update: events.UpdateRename}),
+			events.StatusStored, "")
+		b.want(b.one(events.OpDelete, key("l2")), events.StatusDeleted, "")
+		b.restart("linux", cluster(1, 1))
+		for k, want := range map[string]events.Status{"l1": events.StatusFound, "l2": events.StatusDeleted,
+			"l3": events.StatusDeleted, "l4": events.StatusFound} {
+			a := b.one(events.OpGet, key(k))
+			b.want(a, want, "")
+			if a.Version.Compare(before) <= 0 {
+				t.Errorf("off by %v: %s stands as %s, not later than %s", off, k, a.Version, before)
+			}
+		}
+		if got := b.one(events.OpGet, key("l1")); string(got.Value) != "2" {
+			t.Errorf("off by %v: l1 is %q", off, got.Value)
+		}
 	}
 }
 
@@ -106,7 +83,7 @@ func TestNode_OwnRecordsAheadOfItsClock(t *testing.T) {
 // it would wrap to the oldest of all.
 func TestNode_TheLastVersionOfAll(t *testing.T) {
 	b := newBench(t, "linux", cluster(1, 1))
-	poisoned := events.Record{Key: []byte("l1"), Value: []byte("1"), Version: far(t, b)[0]}
+	poisoned := events.Record{Key: []byte("l1"), Value: []byte("1"), Version: madeUp(t)[0]}
 	done := make(chan error, 1)
 	decide := func(events.Record) (events.Record, bool) { return poisoned, true }
 	b.store.Apply([]events.Change{{Key: poisoned.Key, Decide: decide}},
@@ -135,9 +112,11 @@ func TestNode_TheLastVersionOfAll(t *testing.T) {
 func TestNode_HearsMembersOnly(t *testing.T) {
 	b := newBench(t, "linux", cluster(2, 1))
 	info := newBench(t, "mac", cluster(2, 1)).Info()
-	info.Node, info.Clean, info.Newest = "toaster", false, b.stampedAt(events.MaxAhead)
+	info.Node, info.Clean, info.Newest = "toaster", false, b.stampedAt(time.Hour)
 	if err := b.Heard(info, events.PathNATS); err != nil {
 		t.Error(err)
 	}
-	b.want(b.put("l1", "x", b.stampedAt(0)), events.StatusStored, "")
+	if a := b.put("l1", "x", events.Version{}); a.Version.Compare(info.Newest) > 0 {
+		t.Errorf("a node that nobody knows has moved the clock to %s", a.Version)
+	}
 }

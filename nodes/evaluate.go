@@ -14,6 +14,8 @@ import (
 func Evaluate(op events.Op, r *events.Request, current events.Record, v events.Version, now time.Time) (
 	next events.Record, a events.Answer, err error) {
 	switch {
+	case isLocked(r, &current):
+		return events.Record{}, a, errLocked
 	case r.Update == events.UpdateRead: // it stands among writes of any kind
 		a = found(r, &current, now)
 		if size := len(a.Value); r.Limit > 0 && size > r.Limit {
@@ -21,16 +23,12 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 			err = errNoRoom(size)
 		}
 		return events.Record{}, a, err
-	case op == events.OpPut:
-		next = events.Record{Value: r.Value, Expires: r.Expires, Version: v}
-		a.Status, a.Version = events.StatusStored, v
+	case op == events.OpPut, op == events.OpDelete:
+		next, a.Status = overwrite(op, r, v, current.Live(now))
+		if a.Version = v; a.Status == events.StatusAbsent {
+			next, a.Version = events.Record{}, current.Version
+		}
 		return next, a, nil
-	case op == events.OpDelete && !current.Live(now):
-		a.Status, a.Version = events.StatusAbsent, current.Version
-		return events.Record{}, a, nil
-	case op == events.OpDelete:
-		a.Status, a.Version = events.StatusDeleted, v
-		return events.Record{Version: v, Deleted: true}, a, nil
 	case op == events.OpGet:
 		return events.Record{}, found(r, &current, now), nil
 	}
@@ -46,6 +44,18 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 	}
 	stamp(&a, r, &next, v)
 	return next, a, nil
+}
+
+// overwrite decides a put or delete, for an owner and for a coordinator: the last write wins. It returns the record
+// of version v that replaces the key's. Only a delete asks whether the key has a value.
+func overwrite(op events.Op, r *events.Request, v events.Version, live bool) (events.Record, events.Status) {
+	switch {
+	case op == events.OpPut:
+		return events.Record{Key: r.Key, Value: r.Value, Expires: r.Expires, Version: v}, events.StatusStored
+	case live:
+		return events.Record{Key: r.Key, Version: v, Deleted: true}, events.StatusDeleted
+	}
+	return events.Record{Key: r.Key, Version: v, Deleted: true}, events.StatusAbsent
 }
 
 // found answers a get by the record.
@@ -80,8 +90,8 @@ func Updatable(r *events.Request) error {
 	if err := sensible(r); err != nil {
 		return err
 	}
-	if r.Update == events.UpdateInstall {
-		return fmt.Errorf("%w: no record can be installed where keys have several copies", events.ErrBadRequest)
+	if r.Update == events.UpdateInstall || r.Update == events.UpdateStep {
+		return fmt.Errorf("%w: no %s where keys have several copies", events.ErrBadRequest, r.Update)
 	}
 	return nil
 }

@@ -53,15 +53,16 @@ func (n *Node) Attend(info events.Info) bool {
 
 // goBy makes m the map in force. The mutex is held.
 func (n *Node) goBy(m *placement.Map, earlier []*placement.Map) error {
+	// Who asks by the new map sees all that was decided by the one before, and nothing is
+	// decided by that any more. That comes first: the store forgets what this node has voted for.
+	before := n.decides.Swap(m)
 	if err := n.Store.SetMaps(m.ID(), clusters(m, earlier)); err != nil {
+		n.decides.Store(before)
 		return fmt.Errorf("follow map %s: %w", m.ID(), err)
 	}
-	n.Store.Forget(time.Time{}) // others may hold older records of what is deleted from now on
-	// Who asks by the new map sees all that was decided by the one before, and nothing is
-	// decided by that any more.
-	n.decides.Store(m)
+	n.Store.Forget(events.Version{}) // others may hold older records of what is deleted from now on
 	n.barrier()
-	n.beatsFastUntil.Store(n.Clock.Now().Add(beatFastFor).UnixMilli())
+	n.beatsFastUntil.Store(int64(n.Clock.Now().Sub(n.started) + beatFastFor))
 	over := n.at.Load().over
 	n.members.SetMap(m, earlier, false) // first: who answers by m names whom else to ask
 	n.at.Store(n.snapshotOf(m))

@@ -1,6 +1,7 @@
 package nodes_test
 
 import (
+	"encoding/json"
 	"sync"
 	"testing"
 
@@ -119,6 +120,44 @@ func TestNode_DecidesNothingByTheMapBefore(t *testing.T) {
 	}
 	if asked != len(updates) {
 		t.Errorf("%d requests were answered while the node began to follow, want %d", asked, len(updates))
+	}
+}
+
+// onceMapped is a store that calls during when it has another map, and the node does not go by that yet.
+type onceMapped struct {
+	nodes.Store
+	during func()
+}
+
+func (s *onceMapped) SetMaps(m events.MapID, all []events.Cluster) error {
+	err := s.Store.SetMaps(m, all)
+	s.during()
+	return err
+}
+
+// TestNode_VotesForNoSecondMap: what a node has voted for is forgotten as it begins to follow that. It
+// must not promise another coordinator then, by the map before, that it has voted for nothing.
+func TestNode_VotesForNoSecondMap(t *testing.T) {
+	mac := newBench(t, "mac", cluster(1, 1))
+	before := mac.Map().ID()
+	m, err := placement.New(cluster(2, 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	value, err := json.Marshal(m.Cluster())
+	if err != nil {
+		t.Fatal(err)
+	}
+	vote := events.Request{Map: before, Version: mac.Clock.Next(), Value: value}
+	mac.want(mac.one(events.OpAccept, vote), events.StatusStored, "")
+	asked := false
+	mac.Store = &onceMapped{mac.Store, func() {
+		asked = true
+		mac.want(mac.do(events.OpPrepare, events.Request{Map: before, Version: mac.Clock.Next()})[0],
+			events.StatusStaleMap, events.ErrStaleMap)
+	}}
+	if err := mac.Follow(m, []*placement.Map{}); err != nil || !asked {
+		t.Error(asked, err)
 	}
 }
 

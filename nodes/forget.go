@@ -1,23 +1,18 @@
 package nodes
 
-import (
-	"time"
+import "dht/events"
 
-	"dht/events"
-)
-
-// Forget lets tombstones go that were stamped before t, where keys have several copies:
-// each node holds them or something newer, and nothing older is on its way to any. What is
-// as old is promised to nobody any more, so that it could not take their place.
-func (n *Node) Forget(t time.Time) {
-	n.promises.cover(t, func(err error) {
+// Forget lets tombstones up to v go, where keys have several copies: each node holds them or
+// something newer, and nothing older is on its way to any. What is as old is promised to nobody
+// any more, so that it could not take their place.
+func (n *Node) Forget(v events.Version) {
+	n.promises.cover(v, func(err error) {
 		if err != nil {
 			return // the next time will do
 		}
-		v := events.LastAt(t)
 		n.promises.raise(v)
 		n.forgotten.Store(&v)
-		n.Store.Forget(t)
+		n.Store.Forget(v)
 	})
 }
 
@@ -27,4 +22,14 @@ func (n *Node) Forgotten() (v events.Version) {
 		v = *f
 	}
 	return v
+}
+
+// Passed is how far the node's clock has come for good: it stamps nothing as old any more, also after a crash.
+func (n *Node) Passed() events.Version {
+	now := n.Clock.Next()
+	n.promises.cover(now, func(error) {}) // so that it is further the next time
+	if mark := n.promises.mark(); mark.Compare(now) < 0 {
+		return mark
+	}
+	return now
 }

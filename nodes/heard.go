@@ -3,6 +3,7 @@ package nodes
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -31,6 +32,8 @@ func (n *Node) Heard(info events.Info, path events.LinkPath) error {
 		n.Yield(info)
 		switch conflict = n.members.Conflict(info); { // it may follow the other one's map by now
 		case conflict == nil:
+		case errors.Is(conflict, members.ErrOlder):
+			return conflict
 		case !errors.Is(conflict, members.ErrNewerMap) && n.members.Younger(info, now):
 			return conflict
 		default:
@@ -44,10 +47,9 @@ func (n *Node) Heard(info events.Info, path events.LinkPath) error {
 	if info.Map != inForce.ID() {
 		n.mismatch(info.Map, info.Node)
 	}
-	// What is stamped here must stand against what a member that is not clean still
-	// holds; but one whose clock is wrong does not move this node's.
-	if !info.Clean && slices.Contains(n.members.View().Names(), info.Node) && n.Clock.Admit(now, info.Newest) != nil {
-		info.Newest = events.Version{}
+	// What is stamped here must stand against what another member still holds.
+	if slices.Contains(n.members.View().Names(), info.Node) {
+		_ = n.Clock.Admit(time.Time{}, info.Newest)
 	}
 	n.members.Hear(info, path, now)
 	n.learnEarlier(info)
@@ -88,7 +90,7 @@ func (n *Node) learnEarlier(info events.Info) {
 func (n *Node) Yield(info events.Info) {
 	switch n.members.Yield(info, n.Clock.Now()) {
 	case members.Doubted:
-		if !n.hasAccepted(info.Map) || n.followInfo(info) != nil {
+		if n.accepted(info.Map) == nil || n.followInfo(info) != nil {
 			n.mismatch(info.Map, info.Node)
 		}
 	case members.Superseded:
@@ -110,7 +112,7 @@ func (n *Node) followInfo(info events.Info) error {
 	if err != nil {
 		return err
 	}
-	_ = n.Clock.Admit(n.Clock.Now(), info.Newest) // what is written by the new map stands against that
+	_ = n.Clock.Admit(time.Time{}, info.Newest) // what is written by the new map stands against that
 	return n.Follow(m, earlier)
 }
 
@@ -145,6 +147,6 @@ func (n *snapshot) doubt(v *members.View, now time.Time) error {
 // keys deleted. Where keys have several copies that takes more, see package repair.
 func (n *Node) forgetIfClean() {
 	if s := n.at.Load(); !s.replicated() && n.members.View().Over() {
-		n.Store.Forget(time.UnixMilli(1<<48 - 1)) // later than every version
+		n.Store.Forget(events.LastAt(time.UnixMilli(math.MaxInt64)))
 	}
 }

@@ -19,10 +19,12 @@ func (inline) Apply(changes []events.Change, done func(error)) {
 }
 
 func (inline) Scan([]byte, int) ([]events.Record, bool, error) { return nil, false, nil }
-func (inline) Forget(time.Time)                                {}
+func (inline) Forget(events.Version)                           {}
 func (inline) Stats() events.StoreStats                        { return events.StoreStats{} }
 func (inline) Newest() events.Version                          { return events.Version{} }
+func (inline) Remembered() map[string]events.Version           { return nil }
 func (inline) Reserved() events.Version                        { return events.Version{} }
+func (inline) Ended() time.Time                                { return time.Time{} }
 func (inline) New() bool                                       { return false }
 func (inline) Maps() []events.Cluster                          { return nil }
 func (inline) SetMaps(events.MapID, []events.Cluster) error    { return nil }

@@ -20,8 +20,7 @@ func (b *batch) voteNext(r *events.Request) {
 	}
 	b.answers[0] = n.answer("")
 	b.answers[0].Owner = n.index + 1
-	newest := later(r.Version, r.Next).Time()
-	n.promises.cover(newest, func(err error) {
+	n.promises.cover(later(r.Version, r.Next), func(err error) {
 		if err != nil {
 			b.answers[0] = n.Refuse(err)
 			b.answer()
@@ -53,15 +52,15 @@ func (n *snapshot) votesNext(b *batch, r *events.Request) error {
 	if r.Map == (events.MapID{}) || n.index < 0 {
 		return fmt.Errorf("%w: which map follows only its own nodes decide, by its name", events.ErrBadRequest)
 	}
-	if err := n.current(b.op, r, b.begun); err != nil {
+	if err := n.current(b.op, r); err != nil {
 		return err
 	}
-	return n.timely(b.begun, r)
+	return n.follows(r)
 }
 
-// hasAccepted reports whether this node has voted for a map to follow: whoever goes by it knows
-// that enough others have, too. It waits for the disk.
-func (n *Node) hasAccepted(m events.MapID) bool {
+// accepted returns the map called id if this node has voted for it to follow, otherwise nil. Whoever goes by that map
+// knows that enough others have voted for it, too. It waits for the disk.
+func (n *Node) accepted(id events.MapID) *placement.Map {
 	var accepted events.Cluster
 	done := make(chan struct{})
 	n.Store.Next(func(current events.Record) (events.Record, bool) {
@@ -70,5 +69,20 @@ func (n *Node) hasAccepted(m events.MapID) bool {
 	}, func(error) { close(done) })
 	<-done
 	next, err := placement.Parse(accepted)
-	return err == nil && next.ID() == m
+	if err != nil || next.ID() != id {
+		return nil
+	}
+	return next
+}
+
+// Commit follows the map called id, which has won the vote. A node that has not voted for it refuses, and learns
+// the map from the next beat of another node. It waits for the disk.
+func (n *Node) Commit(id events.MapID) error {
+	if next := n.accepted(id); next != nil {
+		return n.Follow(next, []*placement.Map{})
+	}
+	if n.Map().ID() != id {
+		return fmt.Errorf("%w: %s has not voted for map %s", events.ErrStaleMap, n.Name, id)
+	}
+	return nil
 }

@@ -7,10 +7,8 @@
 package nodes
 
 import (
-	"cmp"
 	"fmt"
 	"math"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,23 +38,34 @@ type Store interface {
 	// says whether limit cut the listing. With [events.ErrCorrupt] come the
 	// keys that are certain.
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
+	// Scanned returns live keys with prefix in the order of [events.ScanPlace], from there on, at least
+	// limit of them where there are as many: keys of one place stay together. more says whether others follow.
+	Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
 	// Scan returns everything recorded behind after, tombstones and what has expired
 	// included, without values, in byte order; more says whether limit cut it. No
 	// lock is held between two calls. With [events.ErrCorrupt] comes what is certain.
 	Scan(after []byte, limit int) (records []events.Record, more bool, err error)
-	// Forget says that tombstones stamped before t may go: no other node holds
-	// an older record of their keys. The last word counts; without it they stay. It must not block.
-	Forget(t time.Time)
+	// Forget says that tombstones up to v may go: no other node holds an older
+	// record of their keys. The last word counts; without it they stay. It must not block.
+	Forget(v events.Version)
 	// Stats counts live keys.
 	Stats() events.StoreStats
 	// Newest is the newest version ever recorded.
 	Newest() events.Version
+	// End makes it durable that values have ended up to t. done is as that of Reserve, and may be called at once.
+	End(t time.Time, done func(error))
+	// Ended is up to when that is so: at least as late as what End was called with before.
+	Ended() time.Time
 	// Reserve makes it durable that the node may have stamped and promised versions up
 	// to v, which replaces what was reserved before, be it later or earlier. done is called
 	// once, when that is durable or with the error because of which it may not be; it must not block.
 	Reserve(v events.Version, done func(error))
 	// Reserved is what stood when the store was opened, or was reserved since.
 	Reserved() events.Version
+	// Remember makes it durable which newest versions other nodes have said to hold. done is as that of Reserve.
+	Remember(newest map[string]events.Version, done func(error))
+	// Remembered is what was remembered last.
+	Remembered() map[string]events.Version
 	// New reports whether the folder was empty when it was first opened, and [Store.Filled] was not
 	// called since, over restarts: what it once held may have been lost with a disk.
 	New() bool
@@ -84,7 +93,9 @@ type Options struct {
 	Name  string // of this node in Map; others know it by nothing else
 	Store Store
 	Clock *events.Clock
-	Build string // shown in [events.Info]
+	// Calendar says when values end; nil: one over Clock, which has begun. See [Node.Begin].
+	Calendar *events.Calendar
+	Build    string // shown in [events.Info]
 	// Notify gets each durable change before the reply, and what is wrong; it adds
 	// where that happened, and when, where the ID is zero. It is called from any
 	// goroutine and must neither block nor keep the event's slices. May be nil.
@@ -100,21 +111,15 @@ type Options struct {
 	Links func() []events.Link
 	// Stream says how the stream is in which the journal is, for [events.Info], and that a lease says which process
 	// is the node. nil: the journal is in a folder.
-	Stream       func() *events.Stream
-	Addresses    events.Addresses    // where others reach the node
-	BeatInterval events.BeatInterval // between two words that it is up
+	Stream func() *events.Stream
+	// CertificateEnds is for [events.Info]. May be nil.
+	CertificateEnds func() time.Time
+	Addresses       events.Addresses    // where others reach the node
+	BeatInterval    events.BeatInterval // between two words that it is up
 }
 
-// Limits on time: a version outside them says that some clock is wrong.
-const (
-	// MaxAhead is how far a version may be ahead of the node's clock.
-	MaxAhead = events.MaxAhead
-	// MaxAge is how long ago a version may have been stamped.
-	MaxAge = events.MaxAge
-	// maxInFlight bounds the writes that wait for the disk, of those who cannot be
-	// held back.
-	maxInFlight = 16_384
-)
+// maxInFlight bounds the writes that wait for the disk, of those who cannot be held back.
+const maxInFlight = 16_384
 
 // Node keeps the keys that the rules give it. Safe for concurrent use.
 type Node struct {
@@ -128,14 +133,17 @@ type Node struct {
 	members        *members.Table
 	meter          meter
 	promises       *promises
+	intents        intents
 	refilling      atomic.Bool
+	refilled       atomic.Pointer[events.Version] // when it was, in this run; nil: it was not
 	batches        sync.Pool                      // of *batch, answered
 	readings       sync.Pool                      // of *reading, answered
 	forgotten      atomic.Pointer[events.Version] // tombstones up to here
 	behind         atomic.Pointer[string]         // why the node cannot go by the map in force
 	rival          atomic.Pointer[rival]          // nil: there was none
 	repaired       atomic.Pointer[events.MapID]   // by this map the owners have what is recorded here
-	beatsFastUntil atomic.Int64                   // in unix milliseconds, see beatFastFor
+	remembered     atomic.Int64                   // when it wrote down how far the others are, in nanoseconds since started
+	beatsFastUntil atomic.Int64                   // in nanoseconds since started, see beatFastFor
 	repair         struct{ left, done, bytes atomic.Int64 }
 }
 
@@ -150,21 +158,34 @@ func New(o Options) (*Node, error) {
 	if o.Health == nil {
 		o.Health = func() error { return nil }
 	}
+	if o.CertificateEnds == nil {
+		o.CertificateEnds = func() time.Time { return time.Time{} }
+	}
 	if o.Links == nil {
 		o.Links = func() []events.Link { return nil }
 	}
-	// What was stored while this machine's clock was wrong does not move it: what
-	// replaces such a record is stamped after it, see stamp.
-	_ = o.Clock.Admit(o.Clock.Now(), o.Store.Newest())
+	if o.Calendar == nil {
+		o.Calendar = events.NewCalendar(o.Clock.Now)
+		o.Calendar.Begin(nil, o.Store.Ended())
+	}
+	// The clock goes on from what an earlier life may have stamped. What damage has made up stands, and
+	// what replaces it is stamped after it, see [events.Clock.NextAfter].
+	for _, v := range []events.Version{o.Store.Newest(), o.Store.Reserved()} {
+		_ = o.Clock.Admit(time.Time{}, v)
+	}
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now()}
-	n.promises = newPromises(o.Store)
+	n.promises, n.intents.since = newPromises(o.Store), map[string]time.Time{}
 	if n.refilling.Store(o.Map.Copies() > 1 && o.Store.New()); !n.Refilling() && o.Store.New() {
 		if err := o.Store.Filled(); err != nil { // the only copy is what there is
 			return nil, fmt.Errorf("begin the records of %s: %w", o.Name, err)
 		}
 	}
-	n.members = members.New(members.Self{Name: o.Name, Run: n.id, Started: n.started,
-		Leased: o.Stream != nil, BeatInterval: o.BeatInterval}, o.Map, o.Earlier)
+	self := members.Self{Name: o.Name, Run: n.id, Started: n.started, Leased: o.Stream != nil, BeatInterval: o.BeatInterval,
+		Remembered: o.Store.Remembered()}
+	if !n.Refilling() && o.Stream == nil {
+		self.Newest = o.Store.Newest
+	}
+	n.members = members.New(self, o.Map, o.Earlier)
 	n.at.Store(n.snapshotOf(o.Map))
 	n.decides.Store(o.Map)
 	if n.at.Load().index < 0 && o.Earlier == nil { // one that has left, or waits for a place, knows them
@@ -212,6 +233,10 @@ func (n *snapshot) do(op events.Op, reqs []events.Request, room []events.Answer,
 	}
 	answers := n.read(op, reqs, room, begun)
 	n.answered(op, reqs, answers, begun)
+	if op == events.OpGet && n.tellsEnd(answers) {
+		n.ended(func() { reply(answers) })
+		return
+	}
 	reply(answers)
 }
 
@@ -234,15 +259,12 @@ func (n *Node) answered(op events.Op, reqs []events.Request, answers []events.An
 	n.Observe(op, reqs, answers, took)
 }
 
-// Refuse makes err an answer: its code, its words, and the node's time, by
-// which a client with a wrong clock can go on.
+// Refuse makes err an answer: its code, its words, and the node's time.
 func (n *Node) Refuse(err error) events.Answer { return n.at.Load().Refuse(err) }
 
 // Admit says why a request for op must not be carried out by this node or any other:
-// it is malformed, of another time or of another map.
-func (n *Node) Admit(op events.Op, r *events.Request) error {
-	return n.at.Load().admit(op, r, n.Clock.Now())
-}
+// it is malformed or of another map.
+func (n *Node) Admit(op events.Op, r *events.Request) error { return n.at.Load().admit(op, r) }
 
 // Answered counts answers that were found out elsewhere, by a coordinator, and has them
 // observed.
@@ -284,33 +306,29 @@ func (n *snapshot) notStored(v placement.Verdict, r *events.Request) events.Answ
 }
 
 // admit refuses requests that must not be carried out, whoever owns the key.
-func (n *snapshot) admit(op events.Op, r *events.Request, now time.Time) error {
+func (n *snapshot) admit(op events.Op, r *events.Request) error {
 	if err := events.CheckKey(r.Key); err != nil {
 		return err
 	}
 	if r.Expires < 0 {
 		return fmt.Errorf("%w: expires %d is before 1970", events.ErrBadRequest, r.Expires)
 	}
-	if len(r.Value) > events.MaxValue {
-		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
-			events.ErrTooLarge, events.MaxValue, len(r.Value))
+	if err := r.CheckValue(); err != nil {
+		return err
 	}
-	if err := n.current(op, r, now); err != nil || r.To == "" || n.Map.Index(r.To) >= 0 {
+	if err := n.current(op, r); err != nil || r.To == "" || n.Map.Index(r.To) >= 0 {
 		return err
 	}
 	return fmt.Errorf("%w: field \"to\": the map has no node %q to coordinate; rename's new key is \"other\"",
 		events.ErrBadRequest, r.To)
 }
 
-// current refuses requests of another time or another map, and what came as a
-// value where none belongs: it is the next entry of a message without sizes.
-func (n *snapshot) current(op events.Op, r *events.Request, now time.Time) error {
+// current refuses requests of another map, and what came as a value where none
+// belongs: it is the next entry of a message without sizes.
+func (n *snapshot) current(op events.Op, r *events.Request) error {
 	if len(r.Value) > 0 && (op == events.OpGet || op == events.OpDelete || op.Lists()) {
 		return fmt.Errorf("%w: a %s carries no value; in a message of several entries each one but the last needs its size",
 			events.ErrBadRequest, op)
-	}
-	if r.Deadline != 0 && now.UnixMilli() > r.Deadline {
-		return fmt.Errorf("%w: the deadline has passed by the clock of %s", events.ErrLate, n.Name)
 	}
 	if r.Map != (events.MapID{}) && r.Map != n.Map.ID() {
 		n.mismatch(r.Map, "a "+string(op))
@@ -334,66 +352,4 @@ func (n *snapshot) Ready() error {
 		return fmt.Errorf("%w: it is %s, and %s cannot go by it: %s", events.ErrStaleMap, newer, n.Name, *why)
 	}
 	return fmt.Errorf("%w: it is %s, and %s is about to follow it", events.ErrStaleMap, newer, n.Name)
-}
-
-// rule is for [events.Info]; empty where the node has no place in the map.
-func (n *snapshot) rule() string {
-	if n.index < 0 {
-		return ""
-	}
-	return n.Map.NodeRule(n.index).String()
-}
-
-// unready is for [events.Info].
-func (n *snapshot) unready() string {
-	if err := cmp.Or(n.Ready(), n.Health()); err != nil {
-		return err.Error()
-	}
-	return ""
-}
-
-func (n *snapshot) Info() events.Info {
-	stats := n.Store.Stats()
-	return events.Info{
-		Node:         n.Name,
-		ID:           n.id,
-		Rule:         n.rule(),
-		Map:          n.Map.ID(),
-		Cluster:      n.Map.Cluster(),
-		Earlier:      n.members.View().EarlierClusters(),
-		Keys:         stats.Keys,
-		Misplaced:    max(0, n.misplaced-int(n.dropped.Load())),
-		Clean:        n.clean,
-		Filling:      n.abstains() != nil,
-		BeatInterval: n.BeatInterval,
-		Newest:       n.Store.Newest(),
-		Bytes:        stats.Bytes,
-		Started:      n.started.UTC(),
-		UptimeMS:     n.Clock.Now().Sub(n.started).Milliseconds(),
-		Time:         n.Clock.Now().UnixMilli(),
-		Unready:      n.unready(),
-		Build:        n.Build,
-		OS:           runtime.GOOS,
-		Load:         n.meter.load(),
-		Links:        n.Links(),
-		Repair:       n.repairs(),
-		Down:         n.members.Down(n.Clock.Now()),
-		Addresses:    n.Addresses,
-		Stream:       n.streamed(),
-	}
-}
-
-func (n *Node) streamed() *events.Stream {
-	if n.Stream == nil {
-		return nil
-	}
-	return n.Stream()
-}
-
-func (n *snapshot) repairs() events.Repair {
-	r := events.Repair{Left: int(n.repair.left.Load()), Done: int(n.repair.done.Load()), Bytes: n.repair.bytes.Load()}
-	if n.before() != nil {
-		r.First = n.first
-	}
-	return r
 }

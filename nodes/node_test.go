@@ -95,15 +95,14 @@ func key(k string) events.Request { return events.Request{Key: []byte(k)} }
 func TestNode_PutGetDelete(t *testing.T) {
 	b := newBench(t, "linux", cluster(1, 1))
 	b.want(b.one(events.OpGet, key("l1")), events.StatusAbsent, "")
-	v := b.stampedAt(0)
-	stored := b.put("l1", "hello", v)
+	stored := b.put("l1", "hello", events.Version{})
 	b.want(stored, events.StatusStored, "")
-	if stored.Version != v || stored.Owner != 1 {
+	if stored.Version.IsZero() || stored.Owner != 1 {
 		t.Errorf("stored as %+v", stored)
 	}
 	found := b.one(events.OpGet, key("l1"))
 	b.want(found, events.StatusFound, "")
-	if string(found.Value) != "hello" || found.Version != v {
+	if string(found.Value) != "hello" || found.Version != stored.Version {
 		t.Errorf("found %+v", found)
 	}
 	b.want(b.one(events.OpDelete, key("l1")), events.StatusDeleted, "")
@@ -128,43 +127,23 @@ func TestNode_RefusesWhatItDoesNotOwn(t *testing.T) {
 	}
 }
 
-func TestNode_LastVersionWins(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
-	older, newer := b.stampedAt(-time.Second), b.stampedAt(0)
-	b.want(b.put("l1", "new", newer), events.StatusStored, "")
-	b.want(b.put("l1", "new", newer), events.StatusStored, "") // a retry
-	superseded := b.put("l1", "old", older)
-	b.want(superseded, events.StatusSuperseded, "")
-	if superseded.Version != newer {
-		t.Errorf("superseded by %s, want %s", superseded.Version, newer)
+// TestNode_StampsAboveWhatOthersHold: what a new owner writes stands above all that was left elsewhere by an earlier
+// map, however far ahead the other node's clock was.
+func TestNode_StampsAboveWhatOthersHold(t *testing.T) {
+	b := newBench(t, "linux", cluster(2, 1))
+	left := newBench(t, "mac", cluster(1, 1))
+	left.now = left.now.Add(1000 * time.Hour)
+	newest := left.put("m1", "x", events.Version{}).Version
+	swapped := cluster(2, 1)
+	swapped.Nodes[1].Rule = `prefix "n"`
+	left.restart("mac", swapped)
+	b.restart("linux", swapped)
+	if err := b.Heard(left.Info(), events.PathNATS); err != nil {
+		t.Fatal(err)
 	}
-	b.want(b.one(events.OpDelete, events.Request{Key: []byte("l1"), Version: older}), events.StatusSuperseded, "")
-	if got := b.one(events.OpGet, key("l1")); string(got.Value) != "new" {
-		t.Errorf("value is %q", got.Value)
+	if a := b.put("l1", "x", b.stampedAt(0)); a.Status != events.StatusStored || a.Version.Compare(newest) <= 0 {
+		t.Errorf("written after %s: %+v", newest, a)
 	}
-	if len(b.notified) != 1 {
-		t.Errorf("notified of %v, want one put", b.notified)
-	}
-	stamped := b.put("l1", "stamped by the node", events.Version{})
-	b.want(stamped, events.StatusStored, "")
-	if stamped.Version.Compare(newer) <= 0 {
-		t.Error("the node's own version is behind one that it has seen")
-	}
-}
-
-func TestNode_RefusesForeignClocks(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
-	b.want(b.put("l1", "", b.stampedAt(nodes.MaxAhead)), events.StatusStored, "")
-	ahead := b.put("l1", "", b.stampedAt(nodes.MaxAhead+time.Millisecond))
-	b.want(ahead, events.StatusError, events.ErrClockAhead)
-	if ahead.Time != b.now.UnixMilli() {
-		t.Errorf("the refusal gives time %d, want %d", ahead.Time, b.now.UnixMilli())
-	}
-	b.want(b.put("l2", "", b.stampedAt(-nodes.MaxAge)), events.StatusStored, "")
-	b.want(b.put("l3", "", b.stampedAt(-nodes.MaxAge-time.Millisecond)), events.StatusError, events.ErrLate)
-	late := key("l1")
-	late.Deadline = b.now.UnixMilli() - 1
-	b.want(b.one(events.OpGet, late), events.StatusError, events.ErrLate)
 }
 
 func TestNode_RefusesMalformed(t *testing.T) {
@@ -330,32 +309,6 @@ func TestNode_MisplacedTombstonesCount(t *testing.T) {
 	b.want(a, events.StatusDeleted, "")
 	if a.Owner != 0 || a.Version.IsZero() {
 		t.Errorf("the tombstone is given as %+v", a)
-	}
-}
-
-// TestNode_WritesStandAgainstWhatOthersMayHold: a new owner takes no version that
-// a record left elsewhere by an earlier map would hide.
-func TestNode_WritesStandAgainstWhatOthersMayHold(t *testing.T) {
-	b := newBench(t, "linux", cluster(2, 1))
-	left := newBench(t, "mac", cluster(1, 1))
-	left.now = left.now.Add(300 * time.Millisecond)
-	newest := left.put("m1", "x", left.stampedAt(0)).Version
-	swapped := cluster(2, 1)
-	swapped.Nodes[1].Rule = `prefix "n"`
-	left.restart("mac", swapped)
-	b.restart("linux", swapped)
-	if err := b.Heard(left.Info(), events.PathNATS); err != nil {
-		t.Fatal(err)
-	}
-	a := b.put("l1", "hidden", b.stampedAt(0))
-	b.want(a, events.StatusSuperseded, "")
-	if a.Version != newest {
-		t.Errorf("superseded by %s, want %s", a.Version, newest)
-	}
-	b.want(b.put("l1", "stands", b.stampedAt(400*time.Millisecond)), events.StatusStored, "")
-	if a := b.put("l1", "stamped here", events.Version{}); a.Status != events.StatusStored ||
-		a.Version.Compare(newest) <= 0 {
-		t.Errorf("stamped by the node: %+v", a)
 	}
 }
 

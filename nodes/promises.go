@@ -1,7 +1,6 @@
 package nodes
 
 import (
-	"fmt"
 	"sync"
 	"time"
 
@@ -10,7 +9,8 @@ import (
 
 // promises are what the node has promised to coordinators, at several copies: to store
 // nothing for a key that is older. They live in memory. What they never exceed is
-// durable, reserved a little ahead; after a crash all keys are promised up to there.
+// durable, reserved a little ahead; after a crash all keys are promised up to there, and who
+// asks for less is told, and stamps above.
 type promises struct {
 	store Store
 
@@ -18,15 +18,14 @@ type promises struct {
 	floor    events.Version            // promised for every key
 	keys     map[string]events.Version // what was promised for them, above the floor
 	newest   events.Version            // of all promises
-	reserved time.Time                 // how far versions may be promised
-	asked    time.Time                 // how far that is being moved; zero: it is not
+	reserved events.Version            // how far versions may be promised
+	asked    events.Version            // how far that is being moved; zero: it is not
 	waiting  []cover
-	closed   bool
 }
 
-// cover waits until versions up to a moment may be promised.
+// cover waits until versions up to one may be promised.
 type cover struct {
-	until time.Time
+	until events.Version
 	then  func(error)
 }
 
@@ -34,8 +33,7 @@ const (
 	// mostPromises bounds the memory that promises take. Where there are more, the floor
 	// rises above them all: coordinators whose stamps are older have to stamp anew.
 	mostPromises = 65_536
-	// reserveAhead is how far ahead of what is promised the durable mark is moved: it is
-	// also what a node waits for after a crash.
+	// reserveAhead is how far ahead of what is promised the durable mark is moved.
 	reserveAhead = 500 * time.Millisecond
 )
 
@@ -44,7 +42,7 @@ func newPromises(s Store) *promises {
 	if s.New() { // it has promised nothing, and is to take records of any age
 		floor = events.Version{}
 	}
-	return &promises{store: s, floor: floor, newest: floor, reserved: floor.Time(), keys: map[string]events.Version{}}
+	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[string]events.Version{}}
 }
 
 // Promised is the newest version for which the node has promised to store nothing older
@@ -69,9 +67,7 @@ func (p *promises) none() bool {
 func (p *promises) give(key []byte, v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if v.Compare(p.newest) > 0 {
-		p.newest = v
-	}
+	p.newest = later(p.newest, v)
 	if len(p.keys) >= mostPromises {
 		p.floor = p.newest
 		clear(p.keys)
@@ -85,34 +81,31 @@ func (p *promises) give(key []byte, v events.Version) {
 func (p *promises) raise(v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if v.Compare(p.floor) > 0 {
-		p.floor = v
-	}
-	if v.Compare(p.newest) > 0 {
-		p.newest = v
-	}
+	p.floor, p.newest = later(p.floor, v), later(p.newest, v)
+}
+
+// mark is how far versions may be promised.
+func (p *promises) mark() events.Version {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.reserved
 }
 
 // cover calls then when versions up to v may be promised: mostly at once.
-func (p *promises) cover(v time.Time, then func(error)) {
+func (p *promises) cover(v events.Version, then func(error)) {
 	p.mu.Lock()
-	if p.closed {
-		p.mu.Unlock()
-		then(events.ErrStopped)
-		return
-	}
-	covered := !v.After(p.reserved)
+	covered := v.Compare(p.reserved) <= 0
 	if !covered {
 		p.waiting = append(p.waiting, cover{v, then})
 	}
-	move := p.asked.IsZero() && v.Add(reserveAhead/2).After(p.reserved)
+	move := p.asked.IsZero() && v.Time().Add(reserveAhead/2).After(p.reserved.Time())
 	if move {
-		p.asked = v.Add(reserveAhead)
+		p.asked = events.LastAt(v.Time().Add(reserveAhead))
 	}
 	to := p.asked
 	p.mu.Unlock()
 	if move {
-		p.store.Reserve(events.LastAt(to), func(err error) { p.moved(to, err) })
+		p.store.Reserve(to, func(err error) { p.moved(to, err) })
 	}
 	if covered {
 		then(nil)
@@ -120,50 +113,19 @@ func (p *promises) cover(v time.Time, then func(error)) {
 }
 
 // moved takes note that the durable mark is at to, and lets those go on that waited.
-func (p *promises) moved(to time.Time, err error) {
+func (p *promises) moved(to events.Version, err error) {
 	p.mu.Lock()
 	waiting := p.waiting
-	p.waiting, p.asked = nil, time.Time{}
+	p.waiting, p.asked = nil, events.Version{}
 	if err == nil {
-		p.reserved = to
-	}
-	if p.closed { // what they are about to promise would be forgotten
-		err = events.ErrStopped
+		p.reserved = later(p.reserved, to)
 	}
 	p.mu.Unlock()
 	for _, w := range waiting {
-		if err != nil || !w.until.After(to) {
+		if err != nil || w.until.Compare(to) <= 0 {
 			w.then(err)
 		} else {
 			p.cover(w.until, w.then)
 		}
 	}
-}
-
-// Resumes is when the node may take part where keys have several copies: it answers
-// nothing until its clock has passed what it may have promised before a crash.
-func (n *Node) Resumes() time.Time {
-	if !n.at.Load().replicated() {
-		return time.Time{}
-	}
-	return n.Store.Reserved().Time().Add(time.Millisecond)
-}
-
-// Close gives no more promises, and makes what was given the durable mark, so that the
-// next start waits for nothing. Nobody may ask the node any more. It is idempotent.
-func (n *Node) Close() error {
-	p := n.promises
-	p.mu.Lock()
-	closed, newest := p.closed, p.newest
-	p.closed = true
-	p.mu.Unlock()
-	if closed || !n.at.Load().replicated() || newest == p.store.Reserved() {
-		return nil
-	}
-	done := make(chan error, 1)
-	p.store.Reserve(newest, func(err error) { done <- err })
-	if err := <-done; err != nil {
-		return fmt.Errorf("remember what %s has promised: %w", n.Name, err)
-	}
-	return nil
 }

@@ -39,11 +39,12 @@ func (n *snapshot) list(op events.Op, r *events.Request) []events.Answer {
 // get answers from what is stored here. What the answers have no room for is not
 // read.
 func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Time) []events.Answer {
+	date := n.Calendar.At(now)
 	answers := answersIn(room, len(reqs))
 	if limit := reqs[0].Limit; len(reqs) == 1 && !reqs[0].Head && (limit == 0 || limit >= events.MaxValue) {
 		if verdict, may := n.mayKnow(&reqs[0], &answers[0], now); may {
 			record, err := n.Store.Get(reqs[0].Key)
-			answers[0] = n.known(&record, err, &reqs[0], verdict, now)
+			answers[0] = n.known(&record, err, &reqs[0], verdict, now, date)
 		}
 		return answers
 	}
@@ -51,7 +52,7 @@ func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Tim
 	if !ok {
 		r = &reading{}
 	}
-	r.node, r.reqs, r.answers, r.now, r.room = n, reqs, answers, now, math.MaxInt
+	r.node, r.reqs, r.answers, r.now, r.date, r.room = n, reqs, answers, now, date, math.MaxInt
 	if reqs[0].Limit > 0 {
 		r.room = reqs[0].Limit
 	}
@@ -82,6 +83,7 @@ type reading struct {
 	asked   []lookup // the same
 	room    int      // for values
 	now     time.Time
+	date    time.Time // by which values end
 }
 
 func (g *reading) free() {
@@ -111,7 +113,7 @@ func (g *reading) take(k, size int) bool {
 func (g *reading) each(k int, record events.Record, err error) {
 	q := &g.asked[k]
 	r, a := &g.reqs[q.entry], &g.answers[q.entry]
-	*a = g.node.known(&record, err, r, q.verdict, g.now)
+	*a = g.node.known(&record, err, r, q.verdict, g.now, g.date)
 	if a.Status == events.StatusFound && (r.Head || q.left) {
 		g.node.leaveOut(a, q.size, r)
 	}
@@ -137,7 +139,7 @@ func errNoRoom(size int) error {
 // otherwise it gives the answer. A node that is no owner still says what it
 // knows of a key, deleted or not: an earlier map may have put it there.
 func (n *snapshot) mayKnow(r *events.Request, a *events.Answer, now time.Time) (v placement.Verdict, may bool) {
-	if err := n.admit(events.OpGet, r, now); err != nil {
+	if err := n.admit(events.OpGet, r); err != nil {
 		*a = n.Refuse(err)
 		return v, false
 	}
@@ -151,28 +153,30 @@ func (n *snapshot) mayKnow(r *events.Request, a *events.Answer, now time.Time) (
 
 // known answers what the store knows of the key asked for.
 func (n *snapshot) known(record *events.Record, err error, r *events.Request, v placement.Verdict,
-	now time.Time) events.Answer {
+	now, date time.Time) events.Answer {
 	switch {
 	case err != nil:
 		return n.Refuse(fmt.Errorf("get %q: %w", r.Key, err))
 	case v.Owner == 0 && !record.Known():
 		return n.notStored(v, r)
+	case isLocked(r, record):
+		return n.Refuse(errLocked)
 	}
-	return n.recorded(record, r.Key, v.Owner, now)
+	return n.recorded(record, r.Key, v.Owner, now, date)
 }
 
 // recorded answers what stands here. An owner names the nodes that may know
 // something newer: rules that change, and change back, leave an old record at
 // an owner and a newer one elsewhere.
-func (n *snapshot) recorded(r *events.Record, key []byte, owner int, now time.Time) events.Answer {
+func (n *snapshot) recorded(r *events.Record, key []byte, owner int, now, date time.Time) events.Answer {
 	a := n.answer(events.StatusAbsent)
 	a.Owner = owner
 	a.Name(r)
 	switch {
-	case r.Live(now):
+	case r.Live(date):
 		a.Status, a.Value, a.Expires = events.StatusFound, r.Value, r.Expires
-	case r.Known(): // an expired record counts as a tombstone
-		a.Status = events.StatusDeleted
+	case r.Known(): // an expired record counts as a tombstone, see [events.Answer.HasEnded]
+		a.Status, a.Expires = events.StatusDeleted, r.Expires
 	}
 	if owner == 0 {
 		return a
@@ -206,7 +210,9 @@ func (b *batch) read(i int, r *events.Request) {
 		if current.Corrupt {
 			err = fmt.Errorf("%w: damage hides what stands", events.ErrCorrupt)
 		}
-		*a = b.node.known(&current, err, r, verdict, b.node.Clock.Now())
+		now := b.node.Clock.Now()
+		*a = b.node.known(&current, err, r, verdict, now, b.node.Calendar.At(now))
+		b.ended = b.ended || a.HasEnded()
 		switch size := len(current.Value); {
 		case a.Status != events.StatusFound:
 		case r.Head || r.Limit > 0 && size > r.Limit:
@@ -227,28 +233,60 @@ const (
 // keys lists what is stored here, misplaced keys included; where damage hides
 // some, the last answer says so and the others are those that are certain.
 func (n *snapshot) keys(r *events.Request) []events.Answer {
-	if err := n.current(events.OpKeys, r, n.Clock.Now()); err != nil {
+	if err := n.current(events.OpKeys, r); err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
 	limit := maxListKeys
 	if r.Limit > 0 && r.Limit < limit {
 		limit = r.Limit
 	}
-	keys, more, err := n.Store.List(r.Prefix, r.After, limit)
+	if r.Head {
+		return []events.Answer{n.countKeys(r)}
+	}
+	keys, more, err := n.listed(r, limit)
 	last := n.answer("")
+	last.AlsoAsk = n.members.View().Unclean
 	if err != nil {
 		last = n.Refuse(fmt.Errorf("list keys: %w", err))
 	}
 	fit := fitting(keys, cmp.Or(int(r.Room), listRoom)-len(events.AppendAnswers(nil, last)))
+	for fit < len(keys) && fit > 0 && r.Scan > 0 && events.ScanPlace(keys[fit].Key) == events.ScanPlace(keys[fit-1].Key) {
+		fit-- // keys of one place stay together
+	}
 	if fit == 0 && len(keys) > 0 {
 		last = n.Refuse(fmt.Errorf("%w: the next key does not fit an answer of %d bytes", events.ErrTooLarge, r.Room))
 	}
 	answers := make([]events.Answer, 0, fit+1)
 	for _, k := range keys[:fit] {
+		if k.Expires == events.IntentExpires { // its size and end are not decided yet
+			k.Expires, k.Bytes = 0, 0
+		}
 		answers = append(answers, events.Answer{Key: k.Key, Version: k.Version, Expires: k.Expires, Bytes: k.Bytes})
 	}
 	last.More = more || fit < len(keys)
 	return append(answers, last)
+}
+
+// listed is a page of the live keys here, in the order that is asked for.
+func (n *snapshot) listed(r *events.Request, limit int) (keys []events.KeyInfo, more bool, err error) {
+	switch {
+	case r.Scan == 0:
+		return n.Store.List(r.Prefix, r.After, limit)
+	case len(r.After) > 0:
+		return nil, false, fmt.Errorf("%w: fields \"after\" and \"scan\" are places in different orders: say one",
+			events.ErrBadRequest)
+	}
+	return n.Store.Scanned(r.Prefix, r.Scan, limit)
+}
+
+// countKeys answers how many live keys are stored here, as its bytes.
+func (n *snapshot) countKeys(r *events.Request) events.Answer {
+	if len(r.Prefix)|len(r.After)|int(r.Scan) != 0 {
+		return n.Refuse(fmt.Errorf("%w: field \"head\": only all keys are counted", events.ErrBadRequest))
+	}
+	a := n.answer("")
+	a.Bytes = int64(n.Store.Stats().Keys)
+	return a
 }
 
 // fitting is how many of keys, as they are written, fit into room bytes.

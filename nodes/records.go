@@ -68,7 +68,7 @@ func Both(a, b int) func(owners []int) bool {
 // bytes long. Tombstones up to gone, which one of the two may have forgotten, are left out.
 func (n *Node) Digest(with int, after, upTo []byte, most int, gone events.Version) (
 	sum, last []byte, more bool, err error) {
-	all, now := sha256.New(), n.Clock.Now()
+	all, now := sha256.New(), n.Date()
 	last, more, err = n.Walk(after, upTo, most, Both(with, n.Map().Index(n.Name)), func(r *events.Record) bool {
 		if !r.Gone(gone, now) {
 			_, _ = all.Write(r.Version[:])
@@ -98,7 +98,7 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("drop records that belong elsewhere: %w", err)
 	}
-	if s, now := n.at.Load(), n.Clock.Now(); s.Map == m {
+	if s, now := n.at.Load(), n.Date(); s.Map == m {
 		for i := range records {
 			if records[i].Live(now) {
 				s.dropped.Add(1)
@@ -130,7 +130,8 @@ func (n *Node) Clean() bool { return n.at.Load().clean }
 func (n *Node) Repaired(m events.MapID) { n.repaired.Store(&m) }
 
 // sameRecords answers an asker's digest of what both own: unchanged when this node's is
-// the same, else found; and up to where this node may have forgotten tombstones.
+// the same, else found; up to where this node may have forgotten tombstones; and, as before,
+// how far its clock has come for good.
 func (n *snapshot) sameRecords(r *events.Request) []events.Answer {
 	asker, err := n.asker(events.OpDigest, r)
 	if err != nil {
@@ -145,7 +146,7 @@ func (n *snapshot) sameRecords(r *events.Request) []events.Answer {
 	if !more && bytes.Equal(sum, r.Value) {
 		a.Status = events.StatusUnchanged
 	}
-	a.Version = forgotten
+	a.Version, a.Before = forgotten, n.Passed()
 	return []events.Answer{a}
 }
 
@@ -157,8 +158,9 @@ const (
 )
 
 // records lists the heads of what is recorded here of keys that the asker owns, and is
-// newer than the request's version. The last answer says how far that goes, as its key; and
-// absent as long as this node has promised nothing to anybody.
+// newer than the request's version. The last answer says how far that goes, as its key; how far
+// this node's clock has come, as before; when it was refilled, as its version; and absent as long as it has promised
+// nothing to anybody.
 func (n *snapshot) records(r *events.Request) []events.Answer {
 	asker, err := n.asker(events.OpRecords, r)
 	if err != nil {
@@ -181,7 +183,10 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 	if err != nil {
 		last = n.Refuse(err)
 	}
-	last.Key, last.More = upTo, more
+	last.Key, last.More, last.Before = upTo, more, n.Clock.Next()
+	if at := n.refilled.Load(); at != nil {
+		last.Version = *at
+	}
 	if last.Code == "" && n.promises.none() {
 		last.Status = events.StatusAbsent
 	}
@@ -190,7 +195,7 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 
 // asker is the index of the node that asks for records.
 func (n *snapshot) asker(op events.Op, r *events.Request) (int, error) {
-	if err := n.current(op, r, n.Clock.Now()); err != nil {
+	if err := n.current(op, r); err != nil {
 		return 0, err
 	}
 	asker := n.Map.Index(r.To)

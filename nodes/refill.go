@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"fmt"
+	"time"
 
 	"dht/events"
 )
@@ -13,21 +14,23 @@ import (
 // Refilling reports whether the node waits for what the others hold.
 func (n *Node) Refilling() bool { return n.refilling.Load() }
 
-// Refilled lets the node take part. lost says that it may have given its word in an earlier
-// life: nothing that could have been promised then is promised or stored any more.
-func (n *Node) Refilled(lost bool) error {
-	if lost {
-		latest := events.LastAt(n.Clock.Now().Add(events.MaxAhead))
+// Refilled lets the node take part. It may have given its word up to a version in an earlier
+// life, unless that is zero: nothing as old is promised or stored any more.
+func (n *Node) Refilled(promised events.Version) error {
+	if !promised.IsZero() {
 		covered := make(chan error, 1)
-		n.promises.cover(latest.Time(), func(err error) { covered <- err })
+		n.promises.cover(promised, func(err error) { covered <- err })
 		if err := <-covered; err != nil {
 			return fmt.Errorf("remember what %s may have promised: %w", n.Name, err)
 		}
-		n.promises.raise(latest)
+		n.promises.raise(promised)
+		_ = n.Clock.Admit(time.Time{}, promised)
 	}
 	if err := n.Store.Filled(); err != nil {
 		return fmt.Errorf("remember that %s has its records: %w", n.Name, err)
 	}
+	now := n.Clock.Next()
+	n.refilled.Store(&now)
 	n.refilling.Store(false)
 	return nil
 }

@@ -71,7 +71,7 @@ func (n *snapshot) replaced() error {
 // survey finds what an earlier map has left here. That never grows: a node that
 // is no owner never stores a put.
 func (n *snapshot) survey(rest func() error) error {
-	now, before := n.Clock.Now(), n.before()
+	now, before := n.Date(), n.before()
 	for after, more := []byte(nil), true; more; {
 		records, left, err := n.Store.Scan(after, surveyPage)
 		if errors.Is(err, events.ErrCorrupt) { // it still serves what is certain
@@ -81,6 +81,7 @@ func (n *snapshot) survey(rest func() error) error {
 		}
 		for i := range records {
 			n.count(&records[i], now)
+			n.noteIntent(&records[i])
 			if before != nil && records[i].Live(now) && before.Ordinal(before.Index(n.Name), records[i].Key) == 1 {
 				n.first++
 			}

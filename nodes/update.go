@@ -22,6 +22,10 @@ func (b *batch) update(i int, r *events.Request) {
 		b.rename(i, r)
 		return
 	}
+	if r.Update == events.UpdateStep {
+		b.step(i, r)
+		return
+	}
 	if r.Update == events.UpdateRead {
 		b.read(i, r)
 		return
@@ -34,7 +38,7 @@ func (b *batch) update(i int, r *events.Request) {
 // sensible refuses an update that nobody could carry out.
 func sensible(r *events.Request) error {
 	if !slices.Contains([]events.Update{events.UpdateSet, events.UpdateAdd, events.UpdateAppend, events.UpdateTouch,
-		events.UpdateDelete, events.UpdateRename, events.UpdateRead, events.UpdateInstall}, r.Update) {
+		events.UpdateDelete, events.UpdateRename, events.UpdateRead, events.UpdateInstall, events.UpdateStep}, r.Update) {
 		return fmt.Errorf("%w: no update %q", events.ErrBadRequest, r.Update)
 	}
 	if !slices.Contains([]events.Condition{"", events.IfAbsent, events.IfPresent, events.IfExpiring, events.IfLasting,
@@ -54,8 +58,13 @@ func sensible(r *events.Request) error {
 // updatable refuses what could not be one atomic step, or makes no sense.
 func (n *snapshot) updatable(r *events.Request) error {
 	// What is read, or installed as it is, no other owner contradicts.
-	if err := sensible(r); err != nil || r.Update == events.UpdateRead || r.Update == events.UpdateInstall {
+	switch err := sensible(r); {
+	case err != nil || r.Update == events.UpdateRead:
 		return err
+	case r.Update == events.UpdateInstall:
+		return n.Clock.Admit(time.Time{}, r.Version)
+	case r.Raw && r.If == events.IfVersion && r.Update != events.UpdateRename: // each owner ends an intent alike
+		return nil
 	}
 	if err := n.soleOwner(r.Key); err != nil || r.Update != events.UpdateRename {
 		return err
@@ -100,10 +109,11 @@ func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (e
 		if a.Status == events.StatusStored {
 			a.Version = r.Version
 		}
-		return events.Record{Key: r.Key, Value: r.Value, Version: r.Version, Written: r.Written, Expires: r.Expires},
-			a.Status == events.StatusStored
+		installed := events.Record{Key: r.Key, Value: r.Value, Version: r.Version, Written: r.Written, Expires: r.Expires}
+		n.noteIntent(&installed)
+		return installed, a.Status == events.StatusStored
 	}
-	next, err := updated(current, r, n.Clock.Now())
+	next, err := updated(current, r, n.Date())
 	if err != nil {
 		*a = b.refuse(a.Owner, err)
 		return events.Record{}, false
@@ -113,7 +123,7 @@ func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (e
 		return events.Record{}, false
 	}
 	stamp(a, r, &next, version)
-	b.written = append(b.written, written{next, r.ID})
+	b.wrote(&next, r, r.Restores())
 	return next, true
 }
 
@@ -138,11 +148,11 @@ func (b *batch) refuse(owner int, err error) events.Answer {
 // sees says what stands in the answer, and reports whether the update is to be
 // done.
 func (b *batch) sees(a *events.Answer, r *events.Request, current *events.Record) bool {
-	if b.isReplaced(a) {
+	if b.isReplaced(a) || r.Update != events.UpdateInstall && b.isLocked(a, r, current) {
 		return false
 	}
 	n := b.node
-	now := n.Clock.Now()
+	now := n.Date()
 	if current.Corrupt {
 		*a = b.refuse(a.Owner, fmt.Errorf("%w: what stands under %q cannot be read: put it anew",
 			events.ErrCorrupt, r.Key))
@@ -154,6 +164,7 @@ func (b *batch) sees(a *events.Answer, r *events.Request, current *events.Record
 			return false
 		}
 	}
+	b.ended = b.ended || current.HasEnded(now)
 	if err := standing(a, r, current, now); err != nil {
 		*a = b.refuse(a.Owner, err)
 		return false
@@ -188,7 +199,8 @@ func verdict(current *events.Record, live bool, r *events.Request, now time.Time
 	needs := r.If
 	switch r.Update {
 	case events.UpdateInstall:
-		if current.Version.Compare(r.Version) >= 0 {
+		isOver := r.Expires == 1 && current.Version == r.Version && live // by the calendar of who held it before
+		if current.Version.Compare(r.Version) >= 0 && !isOver {
 			return events.StatusUnchanged
 		}
 		return events.StatusStored
@@ -244,6 +256,10 @@ func updated(current events.Record, r *events.Request, now time.Time) (next even
 		next.Expires = current.Expires
 	}
 	switch r.Update {
+	case events.UpdateSet:
+		if r.Restores() {
+			next.Written = r.Written
+		}
 	case events.UpdateAdd:
 		next.Expires = current.Expires
 		next.Value, err = sum(current, r.Value)
@@ -301,7 +317,7 @@ func (b *batch) rename(i int, r *events.Request) {
 		return events.Record{}, false
 	}
 	write := func(current events.Record) (events.Record, bool) {
-		if done {
+		if done = done && !b.isLocked(&b.answers[i], r, &current); done {
 			moved.Version, done = b.stamp(i, &current)
 		}
 		if done {

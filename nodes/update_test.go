@@ -175,3 +175,35 @@ func TestUpdate_IsOneStep(t *testing.T) {
 		t.Errorf("counted to %s with %d different sums, want %d", a.Value, len(sums), callers*each)
 	}
 }
+
+// A step does all its updates, or none.
+func TestUpdate_Step(t *testing.T) {
+	b := newBench(t, "linux", cluster(1, 1))
+	ask := func(updates ...events.Request) events.Answer {
+		return b.one(events.OpUpdate, events.Request{Key: updates[0].Key, Update: events.UpdateStep,
+			Value: events.AppendRequests(nil, updates...)})
+	}
+	set := func(key, value string) events.Request {
+		return events.Request{Key: []byte(key), Value: []byte(value), Update: events.UpdateSet, If: events.IfAbsent}
+	}
+	for _, c := range []struct {
+		updates []events.Request
+		status  events.Status
+		code    events.Code
+	}{
+		{[]events.Request{set("l1", "1"), set("l2", "2")}, events.StatusStored, ""},
+		{[]events.Request{set("l3", "3"), set("l2", "3")}, events.StatusUnchanged, ""},
+		{[]events.Request{set("l3", "3"), {Key: []byte("l2"), Update: events.UpdateRead, If: events.IfAbsent}},
+			events.StatusUnchanged, ""},
+		{[]events.Request{set("l3", "3"), set("m1", "3")}, events.StatusError, events.ErrRefused},
+		{[]events.Request{set("l3", "3"), {Key: []byte("l2"), Update: events.UpdateAppend, Value: []byte("x")}},
+			events.StatusError, events.ErrBadRequest},
+	} {
+		if a := ask(c.updates...); a.Status != c.status || a.Code != c.code {
+			t.Errorf("%q is answered %s %s %s", c.updates[1].Key, a.Status, a.Code, a.Error)
+		}
+		if a := b.one(events.OpGet, events.Request{Key: []byte("l3")}); a.Status != events.StatusAbsent {
+			t.Errorf("half of a step is done: %s", a.Status)
+		}
+	}
+}

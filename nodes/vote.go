@@ -17,21 +17,17 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, re
 		b.voteNext(&reqs[0])
 		return
 	}
-	newest := time.Time{}
+	var newest events.Version
 	for i := range reqs {
 		r := &reqs[i]
-		if err := n.votes(begun, r); err != nil {
+		if err := n.votes(r); err != nil {
 			b.answers[i] = n.Refuse(err)
 			continue
 		}
 		b.answers[i] = n.answer("")
 		b.answers[i].Owner = n.judge(r).Owner
 		b.add(i, events.Change{Key: r.Key, Blind: op == events.OpAccept || r.Head, Decide: b.ballot(i, r)})
-		for _, v := range []events.Version{r.Version, r.Next} {
-			if t := v.Time(); t.After(newest) {
-				newest = t
-			}
-		}
+		newest = later(newest, later(r.Version, r.Next))
 	}
 	if len(b.changes) == 0 {
 		b.answer()
@@ -46,28 +42,23 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, re
 	})
 }
 
-// votes refuses ballots of another map or another time.
-func (n *snapshot) votes(now time.Time, r *events.Request) error {
-	if err := n.admit(events.OpAccept, r, now); err != nil {
+// votes refuses ballots of another map.
+func (n *snapshot) votes(r *events.Request) error {
+	if err := n.admit(events.OpAccept, r); err != nil {
 		return err
 	}
 	if !n.replicated() {
 		return fmt.Errorf("%w: at copies = %s nobody coordinates", events.ErrBadRequest, n.Map.Copies())
 	}
-	return n.timely(now, r)
+	return n.follows(r)
 }
 
-// timely refuses ballots that some wrong clock has stamped.
-func (n *snapshot) timely(now time.Time, r *events.Request) error {
+// follows lets the clock go on from a ballot.
+func (n *snapshot) follows(r *events.Request) error {
 	if r.Version.IsZero() {
 		return fmt.Errorf("%w: a ballot has a version", events.ErrBadRequest)
 	}
-	for _, v := range []events.Version{r.Version, r.Next} {
-		if err := n.Clock.Admit(now, v); err != nil {
-			return err
-		}
-	}
-	return nil
+	return n.Clock.Admit(time.Time{}, later(r.Version, r.Next))
 }
 
 // ballot returns how one entry is decided.
@@ -152,7 +143,7 @@ func (b *batch) accept(a *events.Answer, r *events.Request, current *events.Reco
 	}
 	next := events.Record{Key: r.Key, Value: r.Value, Version: r.Version, Written: r.Written, Expires: r.Expires,
 		Deleted: r.Deleted}
-	b.written = append(b.written, written{next, r.ID})
+	b.wrote(&next, r, r.Raw)
 	return next, true
 }
 

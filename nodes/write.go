@@ -1,7 +1,6 @@
 package nodes
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -36,6 +35,7 @@ type batch struct {
 	reqs    []events.Request
 	begun   time.Time
 	bounded bool // counted in flight
+	ended   bool // some answer rests on a value whose time has come
 	answers []events.Answer
 	changes []events.Change
 	written []written // what finish notifies of
@@ -77,7 +77,7 @@ type written struct {
 // entry answers one entry at once, or adds its change.
 func (b *batch) entry(i int, r *events.Request) {
 	n := b.node
-	if err := n.admit(b.op, r, b.begun); err != nil {
+	if err := n.admit(b.op, r); err != nil {
 		b.answers[i] = n.Refuse(err)
 		return
 	}
@@ -90,10 +90,11 @@ func (b *batch) entry(i int, r *events.Request) {
 		b.answers[i] = n.leave(r, verdict.Owner)
 		return
 	}
-	if err := cmp.Or(n.checkStamp(b.begun, r), n.overlap(r, b.begun)); err != nil {
+	if err := n.overlap(r, b.begun); err != nil {
 		b.answers[i] = n.Refuse(err)
 		return
 	}
+	r.Expires = n.Expires(r)
 	b.answers[i] = n.answer("")
 	b.answers[i].Owner = verdict.Owner
 	if b.op == events.OpUpdate || r.Update == events.UpdateRead { // reads stand among writes of any kind
@@ -109,27 +110,8 @@ func (b *batch) add(i int, c events.Change) {
 	b.changes = append(b.changes, c)
 }
 
-// checkStamp refuses a version that another clock stamped, when it is of
-// another time. What is installed may be old: somebody took it once.
-func (n *snapshot) checkStamp(now time.Time, r *events.Request) error {
-	if r.Version.IsZero() {
-		return nil
-	}
-	ahead := r.Version.Time().Sub(now)
-	if n.Clock.Admit(now, r.Version) != nil {
-		return fmt.Errorf("%w: the version was stamped %v ahead of the clock of %s",
-			events.ErrClockAhead, ahead.Round(time.Millisecond), n.Name)
-	}
-	if ahead < -MaxAge && r.Update != events.UpdateInstall {
-		return fmt.Errorf("%w: the version was stamped %v ago by the clock of %s",
-			events.ErrLate, -ahead.Round(time.Millisecond), n.Name)
-	}
-	return nil
-}
-
-// stamp gives a version to a write of entry i that has none: the first owner does
-// that for a client that does not, at every-match each owner for itself. It is
-// stamped as it is decided, later than what stands, and so never superseded.
+// stamp gives a version to a write of entry i as it is decided, later than what stands: whoever decides a
+// write stamps it, at every-match each owner for itself. One that its sender has stamped is not looked at.
 // Where nothing is later the answer says so, and nothing may be written.
 func (b *batch) stamp(i int, current *events.Record) (v events.Version, ok bool) {
 	v, err := b.node.Clock.NextAfter(current.Version)
@@ -139,54 +121,40 @@ func (b *batch) stamp(i int, current *events.Record) (v events.Version, ok bool)
 	return v, err == nil
 }
 
-// decide returns how one entry is decided by what stands: last version wins, and an
-// equal version is the same write again.
+// decide returns how the store is to decide a put or delete.
 func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Record, bool) {
 	return func(current events.Record) (events.Record, bool) {
-		a, version, ok := &b.answers[i], r.Version, true
-		if b.isReplaced(a) {
+		a := &b.answers[i]
+		if b.isReplaced(a) || b.isLocked(a, r, &current) {
 			return events.Record{}, false
 		}
-		if version.IsZero() {
-			if version, ok = b.stamp(i, &current); !ok {
-				return events.Record{}, false
-			}
-		}
-		a.Version = version
-		next := events.Record{Key: r.Key, Version: version}
-		if b.op == events.OpDelete {
-			next.Deleted = true
-			a.Status = events.StatusDeleted
-		} else {
-			next.Value, next.Expires = r.Value, r.Expires
-			a.Status = events.StatusStored
-		}
-		if above := b.node.members.View().Above(); version.Compare(above) <= 0 && version.Compare(current.Version) > 0 {
-			a.Status, a.Version = events.StatusSuperseded, above
+		version, ok := b.stamp(i, &current)
+		if !ok {
 			return events.Record{}, false
 		}
-		switch order := current.Version.Compare(version); {
-		case order > 0 || order == 0 && current.Corrupt:
-			a.Status, a.Version = events.StatusSuperseded, current.Version
-			return events.Record{}, false
-		case order == 0:
-			return events.Record{}, false
-		case next.Deleted && !current.Corrupt:
-			// A node that is not clean may hold something newer from an earlier map: the key,
-			// which only a newer tombstone hides, or a tombstone of what stands here.
-			// And another owner may name one, where there are several.
-			a.AlsoAsk = b.node.members.View().AlsoAsk(r.Key)
-			if len(a.AlsoAsk) > 0 || b.node.Map.Copies() == events.EveryMatch {
-				a.Before = current.Version
-			}
-			if !current.Live(b.node.Clock.Now()) {
-				a.Status = events.StatusAbsent
-				return next, len(a.AlsoAsk) > 0
-			}
+		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.deletes(a, r.Key, &current))
+		if a.Version, a.Status = version, status; status == events.StatusAbsent {
+			return next, len(a.AlsoAsk) > 0
 		}
 		b.written = append(b.written, written{next, r.ID})
 		return next, true
 	}
+}
+
+// deletes reports whether a delete finds a value here, and says in the answer who else may have one. A node that is
+// not clean may hold something newer from an earlier map: the key, which only a newer tombstone hides, or a tombstone
+// of what stands here. So may another owner at every-match.
+func (b *batch) deletes(a *events.Answer, key []byte, current *events.Record) bool {
+	if current.Corrupt {
+		return true
+	}
+	a.AlsoAsk = b.node.members.View().AlsoAsk(key)
+	if len(a.AlsoAsk) > 0 || b.node.Map.Copies() == events.EveryMatch {
+		a.Before = current.Version
+	}
+	date := b.node.Date()
+	b.ended = b.ended || current.HasEnded(date)
+	return current.Live(date)
 }
 
 // isReplaced refuses, instead of deciding, what came by a map that is not in force any more.
@@ -196,6 +164,22 @@ func (b *batch) isReplaced(a *events.Answer) bool {
 		*a = b.refuse(a.Owner, err)
 	}
 	return err != nil
+}
+
+// isLocked refuses to write over an intent, which is left from a map with several copies.
+func (b *batch) isLocked(a *events.Answer, r *events.Request, current *events.Record) bool {
+	locked := isLocked(r, current)
+	if locked {
+		*a = b.refuse(a.Owner, errLocked)
+	}
+	return locked
+}
+
+// wrote notes a record for the events. An intent changes nothing for watchers, nor does a restored record.
+func (b *batch) wrote(next *events.Record, r *events.Request, restored bool) {
+	if b.node.noteIntent(next); !next.IsIntent() && !restored {
+		b.written = append(b.written, written{*next, r.ID})
+	}
 }
 
 // finish replies when the store has done, or failed.
@@ -219,7 +203,11 @@ func (b *batch) finish(err error) {
 		if r.Deleted {
 			t = events.EventDelete
 		}
-		b.node.Notify(events.Event{ID: clock.NextAt(now), Type: t, Request: r.request}.About(r.Record))
+		b.node.Notify(events.Event{ID: clock.EventID(now), Type: t, Request: r.request, Value: r.Value}.About(r.Record))
+	}
+	if b.ended {
+		b.node.ended(b.answer)
+		return
 	}
 	b.answer() // last: the records lie in a buffer that is used again after it
 }

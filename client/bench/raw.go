@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"dht/client"
 	"dht/events"
 )
 
@@ -49,7 +50,9 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	key, through := k.names[0], Cluster{b.Client}
+	everybody := b.Client.Share(client.Options{Route: client.RouteBroadcast, Timeout: b.Timeout})
+	defer everybody.Close()
+	key, through := k.names[0], Cluster{everybody}
 	put, err := b.listen(ctx, Put, key, func() error { return through.Put(ctx, key, k.value) })
 	if err != nil {
 		return nil, nil, err

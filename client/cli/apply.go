@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -19,6 +20,9 @@ type changing struct {
 	dryRun   bool // only show it
 	now      bool // though another one is on its way
 	loseKeys bool // those that only a node has which is down
+
+	ifEpoch uint64          // only while this one is in force; 0 is any
+	file    *configs.Config // that somebody has edited; nil where the change starts from the map in force
 }
 
 func (o *changing) flags(cmd *cobra.Command) {
@@ -26,6 +30,8 @@ func (o *changing) flags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "only show what would change")
 	cmd.Flags().BoolVar(&o.now, "now", false, "do not wait until another change is over")
 	cmd.Flags().BoolVar(&o.loseKeys, "lose-keys", false, "give up keys that only a node has which is down and leaves")
+	cmd.Flags().Uint64Var(&o.ifEpoch, "if-epoch", 0,
+		"refuse it unless the epoch in force is `N`, so that no other change is undone")
 }
 
 func (a *app) applyCommand() *cobra.Command {
@@ -35,7 +41,8 @@ func (a *app) applyCommand() *cobra.Command {
 		Short: "Change the nodes, rules or copies of a running cluster",
 		Long: "Let a running cluster go by the nodes, rules and copies of a cluster file. It shows what moves, and asks;\n" +
 			"then the nodes bring their keys to whom they belong, while they serve. The epoch is raised by itself,\n" +
-			"whatever the file says.\n" +
+			"whatever the file says. Where it is lower there than in force, others may have changed the cluster since: what\n" +
+			"that would undo is said, and asked for by itself. dht rules --live prints a file with what is in force, to edit.\n" +
 			"Ctrl-C ends the watching, not the change; to apply the same file again is safe. Start a new machine before: it\n" +
 			"waits until it has a place. Keep one that leaves running until its keys are gone.\n" +
 			"Without -c it reaches the cluster as FILE says.",
@@ -47,7 +54,10 @@ func (a *app) applyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.config = cmp.Or(a.config, args[0]) // whose nodes run at its addresses already, but for new ones
+			if !a.isSaid() || a.isExample() {
+				a.config = args[0] // whose nodes run at its addresses already, but for new ones
+			}
+			o.file = config
 			return a.change(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
 				if _, err := config.Map(); err != nil { // which names the file
 					return events.Cluster{}, err
@@ -95,10 +105,52 @@ func (a *app) change(ctx context.Context, o changing,
 	if after, err = giveUp(nodes, before, after, o.loseKeys); err != nil {
 		return err
 	}
-	if err := a.foresee(ctx, c, nodes, before, after); err != nil || o.dryRun {
+	if err := a.foresee(ctx, c, nodes, before, after); err != nil {
+		return err
+	}
+	if err := a.undo(ctx, o, before, after); err != nil || o.dryRun {
 		return err
 	}
 	return a.goBy(ctx, c, before, after, o.yes)
+}
+
+// undo says which changes a file takes back that was written before them, and asks whether it may.
+func (a *app) undo(ctx context.Context, o changing, before, after *placement.Map) error {
+	if o.file == nil {
+		return nil
+	}
+	undone := before.Undone(after, o.file.Epoch)
+	if len(undone) == 0 {
+		return nil
+	}
+	for _, c := range undone {
+		when := fmt.Sprintf("since, at epoch %d", c.Epoch)
+		if c.Epoch == 0 {
+			when = "perhaps since"
+		}
+		a.note("%s %s: %s, of epoch %d, would undo that.", a.err.Warn(changeText(c, before)), when, o.file.File, o.file.Epoch)
+	}
+	if o.yes || o.dryRun {
+		return nil
+	}
+	if sure, err := a.ask(ctx, "undo it? [y/N] "); err != nil || !sure {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; dht rules --live prints what is in force, to edit",
+			events.ErrRefused))
+	}
+	return nil
+}
+
+// changeText says what led to the map in force.
+func changeText(c events.MapChange, m *placement.Map) string {
+	switch c.Kind {
+	case events.NodeJoined:
+		return c.Node + " joined"
+	case events.NodeLeft:
+		return c.Node + " left"
+	case events.ChangedRule:
+		return fmt.Sprintf("the rule of %s became %s", c.Node, m.NodeRule(m.Index(c.Node)))
+	}
+	return "copies became " + m.Copies().String()
 }
 
 // foresee shows what a change would move, of what the nodes hold now.
@@ -124,7 +176,11 @@ func (a *app) inTurn(ctx context.Context, c *client.Client, o changing,
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		if after, err = next(cluster, before); err != nil || after == nil || !waits {
+		after, err = next(cluster, before)
+		if after != nil && o.ifEpoch != 0 && before.Epoch() != o.ifEpoch {
+			err = fmt.Errorf("%w, of epoch %d: nothing was changed", events.ErrStaleMap, before.Epoch())
+		}
+		if err != nil || after == nil || !waits || !slices.ContainsFunc(nodes, isChanging) {
 			return nodes, before, after, err
 		}
 		change, err := c.Moving(ctx)
@@ -137,6 +193,9 @@ func (a *app) inTurn(ctx context.Context, c *client.Client, o changing,
 		}
 	}
 }
+
+// isChanging reports whether a node says that the last change of the map is not over.
+func isChanging(n client.NodeStatus) bool { return n.Up && !(n.Info.Clean && n.Info.ChangeOver()) }
 
 // goBy asks, and has the nodes go by another map.
 func (a *app) goBy(ctx context.Context, c *client.Client, before, after *placement.Map, sure bool) error {

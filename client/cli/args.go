@@ -41,6 +41,7 @@ func saysHow(args cobra.PositionalArgs) cobra.PositionalArgs {
 // as if it had been asked to.
 func helpOnWhatIs(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
+	called(root, "help").SuggestFor = []string{"docs", "man", "manual", "doc"}
 	called(root, "help").Args = func(_ *cobra.Command, words []string) error {
 		if found, _, _ := root.Find(words); found == root {
 			return knownCommand(root, words)

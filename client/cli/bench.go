@@ -54,6 +54,7 @@ func (a *app) benchCommand() *cobra.Command {
 				return fmt.Errorf("%w--raw measures the bus, not --tcp", errUsage)
 			}
 			err := b.check()
+			a.many = true
 			if b.route != "auto" {
 				a.route = client.Route(b.route)
 			}
@@ -106,7 +107,7 @@ func (b *benchmark) check() error {
 		return fmt.Errorf("%w--route %s: it is broadcast, addressed or auto", errUsage, b.route)
 	}
 	for _, name := range b.against {
-		if err := checkRival(name); err != nil {
+		if err := checkStore(name); err != nil {
 			return err
 		}
 	}

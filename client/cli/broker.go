@@ -22,7 +22,8 @@ func (a *app) brokerCommand() *cobra.Command {
 		Short:   "Run one NATS server alone, for nodes whose file names it with nats = […]",
 		Example: "  dht broker --listen 127.0.0.1:4222\n  dht broker --jetstream /var/lib/streams",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			defer func() { err = untilMended(err) }()
 			if err := configs.CheckAddress(listen); err != nil && !strings.HasSuffix(listen, ":0") { // any free port
 				return fmt.Errorf("%w--listen %s %w", errUsage, listen, err)
 			}

@@ -5,6 +5,7 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -23,6 +25,9 @@ import (
 // exitDone is the exit status of a command that did its work. Package events says
 // which status a failure has.
 const exitDone = 0
+
+// exitStays is that of a node or broker which would fail again: EX_CONFIG of sysexits.h.
+const exitStays = 78
 
 // Main runs the program on the process's arguments and returns its exit status.
 // The first interrupt ends a command gently, a second one at once.
@@ -111,7 +116,8 @@ func (a *app) complain(ctx context.Context, err error) {
 		}{plainly(err), code})
 	case a.quiet && errors.Is(err, events.ErrNotFound):
 	default:
-		fmt.Fprintf(a.err, "dht: %s\n", term.Escaped(plainly(err), "\n"))
+		text := strings.Replace(plainly(err), "is the cluster up?", "is the cluster up? dht doctor says what is wrong", 1)
+		fmt.Fprintf(a.err, "dht: %s\n", term.Escaped(text, "\n"))
 	}
 }
 
@@ -131,7 +137,23 @@ func codeOf(err error) events.Code {
 	return code
 }
 
+// stays is an error of a service that no new start will mend.
+type stays struct{ error }
+
+func (s stays) Unwrap() error { return s.error }
+
+// untilMended marks what somebody has to mend before a node can run: the unit file does not start it again.
+func untilMended(err error) error {
+	if errors.Is(err, events.ErrConfig) || errors.Is(err, events.ErrWrongFolder) || errors.Is(err, events.ErrWrongCluster) {
+		return stays{err}
+	}
+	return err
+}
+
 func exitStatus(ctx context.Context, err error) int {
+	if errors.As(err, new(stays)) && ctx.Err() == nil {
+		return exitStays
+	}
 	if status := exited(0); errors.As(err, &status) {
 		return int(status)
 	}
@@ -147,7 +169,8 @@ func exitStatus(ctx context.Context, err error) int {
 type app struct {
 	in       io.Reader
 	out, err *term.Terminal
-	started  bool // the command line was understood
+	started  bool          // the command line was understood
+	replies  *bufio.Reader // to what was asked; nil before the first question
 	global
 }
 
@@ -160,7 +183,9 @@ func (a *app) root(groups []group) *cobra.Command {
 		Example: "  dht demo                    the whole experiment in one process\n" +
 			"  dht up                      three nodes on this machine\n" +
 			"  dht put greeting hello      from another terminal\n" +
-			"  dht shell                   the same at a prompt",
+			"  dht shell                   the same at a prompt\n" +
+			"  dht help put                what a command does, with examples\n" +
+			"  dht doctor                  what is wrong on this machine, and what to do",
 		Version:                    version(),
 		SilenceUsage:               true,
 		SilenceErrors:              true,

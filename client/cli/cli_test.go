@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -13,7 +12,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -21,10 +19,18 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"dht/client/cli"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestMain lets the test binary be dht itself, and the NATS server of configs/deploy: tests start it as a process.
+//
+// A cluster file of this machine is none of theirs.
 func TestMain(m *testing.M) {
+	if name := filepath.Base(os.Args[0]); strings.TrimSuffix(name, ".exe") != "dht" && os.Getenv("DHT_CONFIG") == "" {
+		if err := os.Setenv("DHT_CONFIG", "example"); err != nil {
+			panic(err)
+		}
+	}
 	testscript.Main(m, map[string]func(){"dht": func() { os.Exit(cli.Main()) }, "nats-server": natsServer})
 }
 
@@ -32,12 +38,12 @@ func TestMain(m *testing.M) {
 // cluster file three.toml; see setup for what a script finds.
 func TestScripts(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs other programs")
+		t.Skip("takes long")
 	}
 	receiveHangups(t)
 	testscript.Run(t, testscript.Params{
 		Dir:   filepath.Join("testdata", "script"),
-		Setup: setup,
+		Setup: func(env *testscript.Env) error { return setup(t, env) },
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits":   exits,
 			"ready":   ready,
@@ -49,6 +55,7 @@ func TestScripts(t *testing.T) {
 			"subst":   substitute,
 			"during":  during,
 			"sees":    sees,
+			"needs":   needsPrograms,
 		},
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
@@ -65,46 +72,31 @@ func receiveHangups(t *testing.T) {
 
 // setup writes three.toml on free ports and makes it the default cluster file;
 // $PORT1 … $PORT12 are free too.
-func setup(env *testscript.Env) error {
-	ports, err := freePorts(12)
-	if err != nil {
-		return err
-	}
-	for i, port := range ports {
-		env.Setenv(fmt.Sprint("PORT", i+1), strconv.Itoa(port))
+func setup(t *testing.T, env *testscript.Env) error {
+	const ports = 12
+	first := needs.Ports(t, ports)
+	for i := range ports {
+		env.Setenv(fmt.Sprint("PORT", i+1), strconv.Itoa(first+i))
 	}
 	text := "name = \"three\"\nepoch = 1\ncopies = 1\n"
 	for i, n := range [][2]string{{"linux", "md5 % 2 == 0"}, {"mac", "sha1 % 3 == 0"}, {"android", "otherwise"}} {
-		text += fmt.Sprintf("[[node]]\nname = %q\nrule = %q\nbus = \"127.0.0.1:%d\"\nroute = \"127.0.0.1:%d\"\n", n[0], n[1], ports[i], ports[i+3])
+		text += fmt.Sprintf("[[node]]\nname = %q\nrule = %q\nbus = \"127.0.0.1:%d\"\nroute = \"127.0.0.1:%d\"\n",
+			n[0], n[1], first+i, first+i+3)
 	}
 	env.Setenv("DHT_CONFIG", filepath.Join(env.WorkDir, "three.toml"))
 	env.Setenv("XDG_DATA_HOME", filepath.Join(env.WorkDir, "data"))
 	env.Setenv("HOME", env.WorkDir)
+	env.Values[testItself{}] = env.T()
 	env.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise every race-built process ends a second late
 	return os.WriteFile(filepath.Join(env.WorkDir, "three.toml"), []byte(text), 0o600)
 }
 
-// lastPort is where freePorts goes on. It begins anywhere, for other test
-// processes do the same.
-var lastPort atomic.Int64
+// testItself is where a script's environment has the test that it is.
+type testItself struct{}
 
-// freePorts are below those that outgoing connections get, so that a node which
-// starts later, or again, finds them free still; no two callers get the same.
-func freePorts(n int) (ports []int, err error) {
-	const first, many = 10_000, 20_000
-	lastPort.CompareAndSwap(0, rand.Int64N(many))
-	for tries := 0; len(ports) < n; tries++ {
-		port := first + int(lastPort.Add(1)%many)
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
-		switch {
-		case err == nil:
-			l.Close()
-			ports = append(ports, port)
-		case tries == many:
-			return nil, err
-		}
-	}
-	return ports, nil
+// needs PROGRAM… skips the script where one of them is not installed.
+func needsPrograms(ts *testscript.TestScript, _ bool, names []string) {
+	needs.Programs(ts.Value(testItself{}).(testscript.T), names...)
 }
 
 // exits STATUS COMMAND… runs a command that must end with the status; stdout and

@@ -25,17 +25,17 @@ const itself = "dht"
 
 // contenders starts what is to be measured. Whatever it returns is to be closed, though it fails.
 func (a *app) contenders(ctx context.Context, b benchmark, keys *bench.Keys) (list []contender, err error) {
-	if b.raw {
-		list, err = a.withRaw(ctx, keys)
-	} else {
-		list, err = a.cluster(ctx)
+	if list, err = a.cluster(ctx); err == nil && b.raw {
+		var raw contender
+		raw, err = a.startRaw(ctx, keys)
+		list = append(list, raw)
 	}
 	for _, name := range b.against {
 		if err != nil {
 			return list, err
 		}
 		var others []contender
-		others, err = a.rivals(ctx, name)
+		others, err = a.otherStores(ctx, name)
 		list = append(list, others...)
 	}
 	return list, err
@@ -48,20 +48,6 @@ func (a *app) cluster(ctx context.Context) ([]contender, error) {
 	}
 	route, err := a.routeOf(ctx, c)
 	return []contender{{name: itself, route: route, store: bench.Cluster{Client: c}, close: c.Close}}, err
-}
-
-func (a *app) withRaw(ctx context.Context, keys *bench.Keys) ([]contender, error) {
-	bus, err := a.bus()
-	if err != nil {
-		return nil, err
-	}
-	ours := contender{name: itself, store: bench.Cluster{Client: bus.Client},
-		close: func() error { defer bus.Conn.Close(); return bus.Client.Close() }}
-	if ours.route, err = a.routeOf(ctx, bus.Client); err != nil {
-		return []contender{ours}, err
-	}
-	raw, err := a.startRaw(ctx, bus, keys)
-	return []contender{ours, raw}, err
 }
 
 // closeAll closes the last first: it may use what the first has opened.
@@ -123,12 +109,17 @@ func (a *app) bus() (*bench.Bus, error) {
 }
 
 // startRaw starts a process in the place of each node.
-func (a *app) startRaw(ctx context.Context, bus *bench.Bus, keys *bench.Keys) (c contender, err error) {
+func (a *app) startRaw(ctx context.Context, keys *bench.Keys) (c contender, err error) {
+	bus, err := a.bus()
+	if err != nil {
+		return c, err
+	}
+	c.close = func() error { defer bus.Conn.Close(); return bus.Client.Close() }
 	raw, responders, err := bench.NewRaw(ctx, bus, keys)
 	if err != nil {
 		return c, err
 	}
-	stops := []func() error{raw.Close}
+	stops := []func() error{raw.Close, c.close}
 	c = contender{name: "raw", route: broadcast, store: raw, ends: true, close: func() (err error) {
 		for _, stop := range stops {
 			err = errors.Join(err, stop())

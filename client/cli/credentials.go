@@ -69,9 +69,17 @@ func checkCredentials() error {
 		if path == "" {
 			continue
 		}
-		text, err := configs.ReadFile(path)
-		if err == nil && !bytes.Contains(text, []byte(f.holds)) {
+		saved, err := configs.ReadFile(path)
+		var text []byte
+		if err == nil {
+			text, err = configs.ReadText(path)
+		}
+		switch {
+		case err != nil:
+		case !bytes.Contains(text, []byte(f.holds)):
 			err = fmt.Errorf("%s holds no %s", path, f.what)
+		case !bytes.Equal(saved, text): // the library takes it as it is
+			err = fmt.Errorf("%s is to be plain text: save it as UTF-8, without a byte order mark", path)
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %s: %w", events.ErrConfig, f.variable, err)

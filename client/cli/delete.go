@@ -97,15 +97,13 @@ func (a *app) mayAsk() bool { return a.onTerminal() && a.err.Live() && !a.json &
 func (a *app) deletePrefix(ctx context.Context, c *client.Client, prefix string, yes bool) error {
 	var keys []string
 	var faults error
-	for k, err := range c.Keys(ctx, "", []byte(prefix)) {
+	for k, err := range c.List(ctx, []byte(prefix)) {
 		if err != nil {
 			faults = errors.Join(faults, err)
 			continue
 		}
 		keys = append(keys, string(k.Key))
 	}
-	slices.Sort(keys)
-	keys = slices.Compact(keys) // several nodes may hold a key
 	if len(keys) > 0 && !yes {
 		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
 		sure, err := a.ask(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", plural(len(keys), "key"), first, last))
@@ -122,7 +120,10 @@ func (a *app) deletePrefix(ctx context.Context, c *client.Client, prefix string,
 // ask waits for a line on the terminal.
 func (a *app) ask(ctx context.Context, question string) (yes bool, err error) {
 	fmt.Fprint(a.err, question)
-	line, err := bufio.NewReader(piped(ctx, a.openStdin)).ReadString('\n')
+	if a.replies == nil { // one for all questions: the first would go on reading
+		a.replies = bufio.NewReader(piped(ctx, a.openStdin))
+	}
+	line, err := a.replies.ReadString('\n')
 	if ctx.Err() != nil {
 		return false, context.Cause(ctx)
 	}

@@ -220,7 +220,8 @@ func (a *app) startCluster(ctx context.Context, folder string, copies events.Cop
 			return nil, err
 		}
 	}
-	c.Client, err = client.Connect(client.Options{Servers: []string{c.nodes[0].NATSAddr()}, Timeout: a.timeout})
+	c.Client, err = client.Connect(client.Options{Servers: []string{c.nodes[0].NATSAddr()}, Timeout: a.timeout,
+		Route: client.RouteBroadcast})
 	return c, err
 }
 

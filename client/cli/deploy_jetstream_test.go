@@ -40,6 +40,7 @@ func TestDeployJetStream_Compose(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	d := deploy(t, composed(t, inJetStream))
 	var before map[string]events.Stream
 	d.eventually("one process of each node is active, and one stands by", func() bool {

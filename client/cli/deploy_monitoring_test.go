@@ -9,13 +9,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // TestDeploy_Alerts lets Prometheus' own tool check prometheus.yaml and alerts.yaml, and run the latter's tests.
 func TestDeploy_Alerts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs promtool")
-	}
+	t.Parallel()
+	needs.Programs(t, "promtool")
 	for _, args := range [][]string{{"check", "config", "prometheus.yaml"}, {"test", "rules", "alerts_test.yaml"}} {
 		cmd := exec.Command("promtool", args...)
 		cmd.Dir = repository(t, "configs/deploy")
@@ -28,9 +29,8 @@ func TestDeploy_Alerts(t *testing.T) {
 // TestDeploy_Prometheus runs Prometheus by prometheus.yaml beside the nodes of compose.yaml: each panel of grafana.json
 // shows something, the alerts rest on metrics that there are, and one of them notices a node that is killed.
 func TestDeploy_Prometheus(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs prometheus")
-	}
+	t.Parallel()
+	needs.Programs(t, "prometheus")
 	d := deploy(t, composed(t, "configs/deploy"))
 	p := d.prometheus()
 	d.eventually("three nodes are ready", func() bool { return d.count("/readyz") == 3 })

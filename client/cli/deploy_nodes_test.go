@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // TestDeploy_Nodes runs the three nodes of each example, without containers or systemd: each is a process with the
@@ -17,6 +19,7 @@ func TestDeploy_Nodes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	t.Run("compose", func(t *testing.T) { deploy(t, composed(t, "configs/deploy")).outlivesOne() })
 	t.Run("kubernetes", func(t *testing.T) { deploy(t, readStateful(t).pods(t)).outlivesOne() })
 	t.Run("systemd", func(t *testing.T) {
@@ -107,14 +110,27 @@ func (u unit) reload(t *testing.T, p process) {
 	}
 }
 
+// TestDeploy_UnitEnds holds that a mistake which stays until somebody mends it is not tried again and again.
+func TestDeploy_UnitEnds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs another program")
+	}
+	never := strings.Fields(strings.Join(readUnit(t)["RestartPreventExitStatus"], " "))
+	for _, args := range [][]string{{"node", "toaster"}, {"node", "--wrong"}} {
+		cmd := exec.Command("dht", args...)
+		out, err := cmd.CombinedOutput()
+		if err == nil || !slices.Contains(never, strconv.Itoa(cmd.ProcessState.ExitCode())) {
+			t.Errorf("dht %v ends with %v, and is started again: %s", args, err, out)
+		}
+	}
+}
+
 // mostExposure is how much systemd-analyze security may find to say against the unit, from 0 to 100.
 const mostExposure = "15"
 
 // TestDeploy_Unit lets systemd read the unit, with this test's binary in the place of the one that is installed.
 func TestDeploy_Unit(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs systemd-analyze")
-	}
+	needs.Programs(t, "systemd-analyze")
 	dht, err := exec.LookPath("dht")
 	if err != nil {
 		t.Fatal(err)

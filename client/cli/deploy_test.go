@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"dht/configs"
+	"dht/nodes/nodetest/needs"
 )
 
 // container is what a file of configs/deploy says of one, or of a host: its tests run it as a process.
@@ -163,11 +164,8 @@ func (d *deployment) reached(host, text string) string {
 			found = host + ":" + port
 		}
 		if d.addresses[found] == "" {
-			free, err := freePorts(1)
-			if err != nil {
-				d.t.Fatal(err)
-			}
-			here := fmt.Sprint("127.0.0.1:", free[0])
+			free := needs.Ports(d.t, 1)
+			here := fmt.Sprint("127.0.0.1:", free)
 			d.addresses[found], d.addresses[here] = here, here
 		}
 		return d.addresses[found]

@@ -68,6 +68,9 @@ func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 
 // noDNS reports whether nobody has said which server knows names, where Go cannot find it out.
 func (g *global) noDNS() bool {
+	if runtime.GOOS == "windows" || runtime.GOOS == "darwin" { // there Go asks the system, as other programs do
+		return false
+	}
 	_, err := os.Stat(resolvers)
-	return g.dns == "" && runtime.GOOS != "windows" && errors.Is(err, os.ErrNotExist)
+	return g.dns == "" && errors.Is(err, os.ErrNotExist)
 }

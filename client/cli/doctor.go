@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -51,7 +52,7 @@ func (w inWords) Unwrap() error { return w.error }
 // examine runs the checks, for the node that args name or those that are here. Without a cluster file that can be
 // read there is little to check.
 func (a *app) examine(ctx context.Context, args []string) ([]doctor.Finding, error) {
-	if a.config == "" && len(args) == 1 { // a node that has joined without a cluster file has one of its own
+	if a.isExample() && len(args) == 1 { // a node that has joined without a cluster file has one of its own
 		if kept, err := configs.FindKept(args[0], ""); err == nil {
 			a.config = kept
 		}
@@ -73,6 +74,9 @@ func (a *app) examine(ctx context.Context, args []string) ([]doctor.Finding, err
 		m.Nodes = a.here(ctx, c)
 	}
 	if m.Status, err = a.nodes(ctx); err != nil {
+		if known := (advised{}); errors.As(err, &known) {
+			err = known.error
+		}
 		m.Silence = inWords{err}
 	}
 	return m.Examine(ctx), nil

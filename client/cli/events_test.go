@@ -39,6 +39,7 @@ func TestEvents_OfARealNode(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	w := newWatched(t)
 	w.start()
 	w.await(events.EventUp, "")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -159,18 +160,27 @@ func silence(e client.Explanation, owns bool) string {
 
 // holding says what a node has of the key.
 func holding(e client.Explanation, a events.Answer, owns bool) string {
-	written := a.Version.Time().Format("2006-01-02 15:04:05.000")
+	written := writtenAt(a.Version, time.Now())
 	switch behind := e.Behind(a.Node); {
 	case behind && a.Version.IsZero():
 		return "does not have it yet"
 	case behind:
-		return "has an older version, written " + written
+		return "has an older version, " + written
 	case a.Status == events.StatusDeleted:
 		return "it was deleted, or has expired"
 	case a.Status == events.StatusAbsent:
 		return "it owns the key, and nothing is stored"
 	case !owns:
-		return plural(len(a.Value), "byte") + ", written " + written + ", kept from before the rules changed"
+		return plural(len(a.Value), "byte") + ", " + written + ", kept from before the rules changed"
 	}
-	return plural(len(a.Value), "byte") + ", written " + written
+	return plural(len(a.Value), "byte") + ", " + written
+}
+
+// writtenAt is when a version was written, as far as that is known: versions go on from the newest one, so they are
+// ahead of the time for long where some clock once was.
+func writtenAt(v events.Version, now time.Time) string {
+	if v.Time().Sub(now) > time.Minute {
+		return "written at an unknown time, as a clock was wrong"
+	}
+	return "written " + v.Time().Format("2006-01-02 15:04:05.000")
 }

@@ -16,27 +16,21 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // TestForeman runs the repository's Procfile under Debian's foreman.
 func TestForeman(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs other programs")
-	}
-	foreman, err := exec.LookPath("foreman")
-	if err != nil {
-		t.Fatal("foreman is not installed: apt-get install ruby-foreman")
-	}
+	t.Parallel()
+	needs.Programs(t, "foreman")
 	w := newWorkplace(t)
 	if err := os.Symlink(repository(t, "Procfile"), filepath.Join(w.folder, "Procfile")); err != nil {
 		t.Fatal(err)
 	}
-	ports, err := freePorts(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	port := needs.Ports(t, 1)
 	var out bytes.Buffer
-	cmd := exec.Command(foreman, "start", "--port", strconv.Itoa(ports[0]))
+	cmd := exec.Command("foreman", "start", "--port", strconv.Itoa(port))
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = w.folder, w.env, &out, &out
 	cmd.WaitDelay = 20 * time.Second
 	if err := cmd.Start(); err != nil {
@@ -48,7 +42,7 @@ func TestForeman(t *testing.T) {
 	if got := w.dht("get", "greeting"); got != "hello" {
 		t.Errorf("get greeting: %q", got)
 	}
-	if conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", ports[0])); err == nil {
+	if conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 		conn.Close()
 		t.Error("a node listens on foreman's PORT")
 	}

@@ -23,7 +23,8 @@ import (
 // global holds the flags that every command takes. Flags win over the
 // environment, the environment over the cluster file.
 type global struct {
-	config  string
+	config  string // FILE; empty is the example
+	found   string // the cluster file that config is where nobody has named one
 	servers []string
 	tcp     string
 	json    bool
@@ -31,6 +32,7 @@ type global struct {
 	timeout time.Duration
 	level   string
 	dns     string
+	many    bool                 // the command asks for very many keys
 	route   client.Route         // for dht bench, as is what follows
 	apart   bool                 // callers share no messages
 	session *session             // of a shell, whose lines share one connection
@@ -39,13 +41,15 @@ type global struct {
 
 // defaults are the flags when none is given.
 func defaults() global {
-	return global{config: os.Getenv("DHT_CONFIG"), dns: os.Getenv(dnsVariable), timeout: client.DefaultTimeout}
+	g := global{config: os.Getenv("DHT_CONFIG"), dns: os.Getenv(dnsVariable), timeout: client.DefaultTimeout}
+	g.locate()
+	return g
 }
 
 // register makes what g holds the default of each flag.
 func (g *global) register(f *pflag.FlagSet) {
 	f.StringVarP(&g.config, "config", "c", g.config,
-		"cluster `FILE`; without one, three nodes on this machine (DHT_CONFIG)")
+		"cluster `FILE`; without one that of this user or machine, else three nodes here, which is -c example (DHT_CONFIG)")
 	f.VarP(&serverList{list: &g.servers}, "server", "s", "NATS `URL` to connect to; may be repeated (NATS_URL)")
 	f.StringVar(&g.tcp, "tcp", g.tcp, "talk to the node at `ADDR` over TCP instead of the bus")
 	f.BoolVar(&g.json, "json", g.json, "print JSON; errors too")
@@ -110,20 +114,18 @@ func (g *global) busOnly(cmd *cobra.Command) error {
 	return nil
 }
 
-func (g *global) load() (*configs.Config, error) { return configs.Load(g.config) }
-
 // client reaches the cluster as the flags, the environment and the cluster file
 // say.
 func (g *global) client(ctx context.Context) (*client.Client, error) {
 	if g.session.reaches(g) {
 		return g.session.share(ctx, client.Options{Timeout: g.timeout, Level: events.Level(g.level),
-			Route: g.route, Unshared: g.apart})
+			Route: g.routeOf(), Unshared: g.apart})
 	}
 	return g.connect(ctx)
 }
 
 func (g *global) connect(ctx context.Context) (*client.Client, error) {
-	c, err := g.load()
+	c, err := g.loadForClient()
 	if err != nil {
 		return nil, err
 	}
@@ -138,10 +140,7 @@ func (g *global) connect(ctx context.Context) (*client.Client, error) {
 		return connectAny(ctx, c, o)
 	}
 	reached, err := client.Connect(o)
-	if errors.Is(err, events.ErrUnreachable) && g.config == "" && !g.serversNamed() {
-		err = fmt.Errorf("%w; dht up starts three nodes on this machine", err)
-	}
-	return reached, err
+	return reached, g.advise(err)
 }
 
 // anyPath is client, but goes over TCP too when the bus of the cluster file
@@ -190,6 +189,15 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (reach
 	return nil, err
 }
 
+// routeOf is whom requests are sent to: everybody hears those that a person types, so that each node can be seen to
+// decide. What sends very many goes straight to one node each.
+func (g *global) routeOf() client.Route {
+	if g.route == client.RouteAuto && !g.many && g.tcp == "" {
+		return client.RouteBroadcast
+	}
+	return g.route
+}
+
 // clientOptions say how to reach the cluster of a file, and who the user is there.
 func (g *global) clientOptions(c *configs.Config) (client.Options, error) {
 	servers := g.servers
@@ -200,12 +208,12 @@ func (g *global) clientOptions(c *configs.Config) (client.Options, error) {
 		servers = c.Servers()
 	}
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.timeout,
-		Level: events.Level(g.level), Route: g.route, Unshared: g.apart}
+		Level: events.Level(g.level), Route: g.routeOf(), Unshared: g.apart}
 	if err := identify(c, &o); err != nil {
 		return o, err
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.timeout, time.Second)))
-	if g.config != "" {
+	if c.File != configs.Default {
 		o.Cluster = c.Name
 		return o, nil
 	}

@@ -79,7 +79,7 @@ func TestComplain_Hostile(t *testing.T) {
 func TestTextLogger_Hostile(t *testing.T) {
 	for _, noColour := range []bool{false, true} {
 		var out bytes.Buffer
-		log := textLogger(&out, slog.LevelInfo, noColour)
+		log := textLogger(&out, slog.LevelInfo, noColour, timeOfDay)
 		log.Warn("heard: "+hostile, "key", hostile, "err", errors.New(hostile), "damage", fmt.Sprintf("%q", hostile), "n", 7)
 		if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) || !strings.Contains(out.String(), "␛]0;title") {
 			t.Errorf("a terminal would obey %q", &out)

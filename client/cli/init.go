@@ -23,7 +23,9 @@ func (a *app) initCommand() *cobra.Command {
 		Short: "Write the files of a cluster over several machines: nodes, certificates, users",
 		Long: "Write the files of a cluster over several machines: the cluster file, certificates, an admin's password,\n" +
 			"and a folder for each machine, ready to be copied there. HOST is the name or address by which the others\n" +
-			"reach that machine. A NODE without one only dials out, as a phone does, or a laptop behind somebody's router.\n\n" +
+			"reach that machine. A NODE without one only dials out, as a phone does, or a laptop behind somebody's router.\n" +
+			"Commands on this machine find the cluster without -c, unless they find another one: " + configs.UserFile() + "\n" +
+			"leads there.\n\n" +
 			"Where the cluster has its files already, the nodes are added to them.",
 		Example: "  dht init home linux=10.0.0.5 mac=mac.local phone\n  scp -r home/hosts/linux 10.0.0.5:dht",
 		Args:    cobra.MinimumNArgs(2),
@@ -118,7 +120,28 @@ func (a *app) sayNext(c *configs.Config, nodes []configs.Node, then string) erro
 	a.out.Table([]string{"NODE", "COPY"}, rows)
 	fmt.Fprintf(a.out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
 		filepath.Base(c.File), then, c.File)
+	a.makeFound(c.File)
 	return nil
+}
+
+// makeFound lets commands of this user find a cluster file by themselves, unless they find another one.
+func (a *app) makeFound(file string) {
+	whole, err := filepath.Abs(file)
+	if err == nil {
+		whole, err = filepath.EvalSymlinks(whole)
+	}
+	found := ""
+	if err == nil {
+		found, err = configs.MakeFound(whole)
+	}
+	switch {
+	case err != nil:
+		a.note("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", plainly(err), whole)
+	case found == whole:
+		a.note("Your commands here find it without -c, by %s.", configs.UserFile())
+	default:
+		a.note("Without -c your commands here go to the cluster of %s.", found)
+	}
 }
 
 func (a *app) certsCommand() *cobra.Command {
@@ -155,7 +178,7 @@ func (a *app) changeFiles(change func(*configs.Config) error) error {
 	if err != nil {
 		return err
 	}
-	if a.config == "" {
+	if a.isExample() {
 		return fmt.Errorf("%w: say which cluster, as in -c home/cluster.toml; dht init makes one", events.ErrConfig)
 	}
 	if err := change(c); err != nil {

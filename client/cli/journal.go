@@ -61,7 +61,9 @@ func (a *app) copyJournal(ctx context.Context, name string, toStream bool) (err 
 		return err
 	}
 	o := store.Options{Owner: store.Owner{Cluster: config.Name, Node: name, Map: m.ID()}, Map: m.Cluster()}
-	folder, err := store.Open(config.DataFolder(node), o)
+	inFolder := o
+	inFolder.ReadOnly = toStream
+	folder, err := store.Open(config.DataFolder(node), inFolder)
 	if err != nil {
 		return err
 	}

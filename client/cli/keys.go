@@ -25,16 +25,18 @@ func (l *listing) register(a *app, cmd *cobra.Command) {
 func (a *app) keysCommand() *cobra.Command {
 	var l listing
 	cmd := &cobra.Command{
-		Use:               "keys [NODE]",
-		SuggestFor:        []string{"ls", "list", "scan"},
-		Short:             "List keys and the node that keeps each",
-		Long:              "List keys, one line each: node, key, bytes of the value. With a node silent, what the others have is listed, and the exit status is 5.",
-		Example:           "  dht keys\n  dht keys linux\n  dht keys --prefix user/ --json",
+		Use:        "keys [NODE | PREFIX]",
+		SuggestFor: []string{"ls", "list", "scan"},
+		Short:      "List keys and the nodes that keep each",
+		Long: "List the keys of the cluster, one line each: its nodes, the key, bytes of the value. With the name of a node, list\n" +
+			"what that node keeps; any other word is what the keys begin with. All keys are there as long as more than half of\n" +
+			"the owners of each answer. Otherwise what the others have is listed, and the exit status is 5.",
+		Example:           "  dht keys\n  dht keys linux\n  dht keys user/\n  dht keys --prefix user/ --json",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: completeFirst(a.completeNode),
 		RunE: a.onCluster(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			if len(args) == 1 {
-				l.node = args[0]
+			if err := l.take(cmd.Context(), c, args); err != nil {
+				return err
 			}
 			return a.keys(cmd.Context(), c, l)
 		}),
@@ -43,9 +45,32 @@ func (a *app) keysCommand() *cobra.Command {
 	return cmd
 }
 
+// take takes the argument: a node of the cluster, else a prefix.
+func (l *listing) take(ctx context.Context, c *client.Client, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	m, err := c.Map(ctx)
+	switch {
+	case err != nil:
+		return err
+	case m.Index(args[0]) >= 0:
+		l.node = args[0]
+	case l.prefix != "":
+		return fmt.Errorf("%w%q is no node, and --prefix says already what the keys begin with", errUsage, args[0])
+	default:
+		l.prefix = args[0]
+	}
+	return nil
+}
+
 func (a *app) keys(ctx context.Context, c *client.Client, l listing) error {
+	list := c.List(ctx, []byte(l.prefix))
+	if l.node != "" {
+		list = c.Keys(ctx, l.node, []byte(l.prefix))
+	}
 	var faults error
-	for k, err := range c.Keys(ctx, l.node, []byte(l.prefix)) {
+	for k, err := range list {
 		switch {
 		case errors.Is(err, events.ErrRefused): // as it is by every other node
 			return err
@@ -55,7 +80,11 @@ func (a *app) keys(ctx context.Context, c *client.Client, l listing) error {
 		case a.json:
 			err = a.printJSON(k.Report())
 		default:
-			_, err = fmt.Fprintf(a.out, "%s\t%s\t%d\n", term.Visible(k.Node), term.Legible(k.Key), k.Bytes)
+			nodes := k.Node
+			if len(k.Nodes) > 1 {
+				nodes = strings.Join(k.Nodes, ",")
+			}
+			_, err = fmt.Fprintf(a.out, "%s\t%s\t%d\n", term.Visible(nodes), term.Legible(k.Key), k.Bytes)
 		}
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestKillNine kills a real node process under load, over and over, at random
@@ -66,14 +67,11 @@ const (
 func newKiller(t *testing.T) *killer {
 	t.Helper()
 	folder := t.TempDir()
-	ports, err := freePorts(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	port := needs.Ports(t, 2)
 	k := &killer{t: t, acked: map[string]int{}, pending: map[string]int{},
-		server: fmt.Sprint("nats://127.0.0.1:", ports[0]),
+		server: fmt.Sprint("nats://127.0.0.1:", port),
 		config: filepath.Join(folder, "one.toml"), self: filepath.Join(folder, "dht")}
-	text := fmt.Sprintf("name = \"one\"\nepoch = 1\n[[node]]\nname = \"one\"\nrule = \"otherwise\"\nbus = \"127.0.0.1:%d\"\ndata = \"data\"\n", ports[0])
+	text := fmt.Sprintf("name = \"one\"\nepoch = 1\n[[node]]\nname = \"one\"\nrule = \"otherwise\"\nbus = \"127.0.0.1:%d\"\ndata = \"data\"\n", port)
 	if err := os.WriteFile(k.config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

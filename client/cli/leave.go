@@ -48,7 +48,7 @@ func (a *app) drainCommand() *cobra.Command {
 
 // remindOfFile says that the cluster file still names a node that has left: dht apply would bring it back.
 func (a *app) remindOfFile(node string) {
-	if a.config == "" {
+	if a.isExample() {
 		return
 	}
 	if c, err := a.load(); err == nil {

@@ -17,9 +17,26 @@ import (
 // logging holds the flags of commands that run until they are stopped.
 type logging struct{ level string }
 
-// logText in the environment asks for lines for people though stderr is no
-// terminal: dht up, which shows them to one, sets it.
-const logText = "DHT_LOG=text"
+// logVariable in the environment asks for lines for people though stderr is no
+// terminal. dht up sets it.
+const (
+	logVariable = "DHT_LOG"
+	logToFile   = "text"     // with dates
+	logToScreen = "terminal" // a process between shows them to one
+)
+
+const (
+	timeOfDay   = "15:04:05"
+	dateAndTime = "2006-01-02 15:04:05"
+)
+
+// logFormat is what dht up asks its nodes for.
+func (a *app) logFormat() string {
+	if a.err.Live() || os.Getenv(logVariable) == logToScreen {
+		return logVariable + "=" + logToScreen
+	}
+	return logVariable + "=" + logToFile
+}
 
 func (l *logging) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.level, "log-level", "info", "log `LEVEL` and above: debug, info, warn or error")
@@ -33,15 +50,19 @@ func (l *logging) logger(a *app) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, fmt.Errorf("%w--log-level %s: use debug, info, warn or error", errUsage, l.level)
 	}
-	if !a.err.Live() && "DHT_LOG="+os.Getenv("DHT_LOG") != logText {
+	format, when := os.Getenv(logVariable), timeOfDay
+	if !a.err.Live() && format != logToFile && format != logToScreen {
 		return slog.New(newSeldom(slog.NewJSONHandler(a.err, &slog.HandlerOptions{Level: level}), time.Now)), nil
 	}
+	if !a.err.Live() && format == logToFile {
+		when = dateAndTime
+	}
 	noColour := !a.err.Live() || os.Getenv("NO_COLOR") != ""
-	return slog.New(newSeldom(textLogger(a.err, level, noColour).Handler(), time.Now)), nil
+	return slog.New(newSeldom(textLogger(a.err, level, noColour, when).Handler(), time.Now)), nil
 }
 
-func textLogger(w io.Writer, level slog.Level, noColour bool) *slog.Logger {
-	return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: "15:04:05", NoColor: noColour,
+func textLogger(w io.Writer, level slog.Level, noColour bool, when string) *slog.Logger {
+	return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: when, NoColor: noColour,
 		ReplaceAttr: withoutEscapes}))
 }
 

@@ -8,11 +8,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"dht/client/cli/host"
 	"dht/events"
+	"dht/nodes/members"
 )
 
 // insecureVariable says --insecure to every node that dht up starts.
@@ -34,6 +36,7 @@ func (a *app) nodeCommand() *cobra.Command {
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeFirst(a.completeOwnNode),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			defer func() { err = untilMended(adviseNode(err, args[0])) }()
 			if err := join.check(cmd); err != nil {
 				return err
 			}
@@ -68,7 +71,7 @@ func (a *app) nodeCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&how.NoBus, "no-bus", false, "answer over TCP only, without NATS")
-	cmd.Flags().BoolVar(&how.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of this node")
+	cmd.Flags().BoolVar(&how.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
 	cmd.Flags().BoolVar(&how.Insecure, "insecure", os.Getenv(insecureVariable) != "",
 		"listen where other machines can reach, without TLS or users ("+insecureVariable+")")
 	cmd.Flags().BoolVar(&how.Standby, "standby", false, "wait until the process that is this node has gone, and take over")
@@ -77,6 +80,14 @@ func (a *app) nodeCommand() *cobra.Command {
 	join.flags(cmd)
 	logs.register(cmd)
 	return cmd
+}
+
+// adviseNode names what finds out who has the ports of a node.
+func adviseNode(err error, node string) error {
+	if err == nil || !strings.Contains(err.Error(), "address already in use") {
+		return err
+	}
+	return advised{err, "dht doctor " + node + " looks at all its ports"}
 }
 
 // keepIn takes the folder that --data names, if any.
@@ -91,8 +102,26 @@ func keepIn(data string, how *host.Options) error {
 	return nil
 }
 
-// runNode runs a node until ctx ends. When reload says so it reads its certificate and its users anew.
+// runNode runs a node until ctx ends. Where its folder is an older copy it begins with an empty one, as after a lost
+// disk: the other nodes hold what was written since.
 func runNode(ctx context.Context, how host.Options, join joining, reload <-chan struct{}) error {
+	err := runFolder(ctx, how, join, reload)
+	if !errors.Is(err, members.ErrOlder) {
+		return err
+	}
+	kept, failed := host.SetAside(how.Config, how.Node)
+	if failed != nil {
+		return errors.Join(err, failed)
+	}
+	how.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",
+		"because", err, "kept as", kept)
+	how.Older = kept
+	return runFolder(ctx, how, join, reload)
+}
+
+// runFolder runs a node over its folder until ctx ends. When reload says so it reads its certificate and its users
+// anew.
+func runFolder(ctx context.Context, how host.Options, join joining, reload <-chan struct{}) error {
 	r, err := host.Open(ctx, how)
 	if err != nil {
 		return err

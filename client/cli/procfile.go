@@ -10,9 +10,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
+	"dht/client/cli/shell"
 	"dht/configs"
 	"dht/events"
+	"dht/events/textfile"
 )
 
 // process is one line of a Procfile.
@@ -26,7 +29,7 @@ var processLine = regexp.MustCompile(`^([A-Za-z0-9_-]+):\s*(\S.*)$`)
 // readProcfile reads a Procfile as foreman and its kin do: "name: command"
 // lines, blank lines and # comments. Each process gets env, and a PORT.
 func readProcfile(path string, env map[string]string) (list []process, err error) {
-	text, err := configs.ReadFile(path)
+	text, err := configs.ReadText(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: read Procfile: %w", events.ErrConfig, err)
 	}
@@ -35,21 +38,45 @@ func readProcfile(path string, env map[string]string) (list []process, err error
 		return nil, err
 	}
 	number := 0
-	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
+	for line := range strings.Lines(string(text)) {
 		number++
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
 		parts := processLine.FindStringSubmatch(line)
 		if parts == nil {
-			return nil, fmt.Errorf("%w: %s:%d: %q is not \"name: command\"", events.ErrConfig, path, number, line)
+			return nil, fmt.Errorf("%w: %s:%d: %q is not \"name: command\"%s", events.ErrConfig, path, number, line,
+				because(line))
 		}
-		list = append(list, process{parts[1], parts[2], withPort(env, port+100*len(list))})
+		command := strings.TrimSpace(parts[2])
+		if err := checkCommand(command); err != nil {
+			return nil, fmt.Errorf("%w: %s:%d: %w", events.ErrConfig, path, number, err)
+		}
+		list = append(list, process{parts[1], command, withPort(env, port+100*len(list))})
 	}
 	if len(list) == 0 {
 		return nil, fmt.Errorf("%w: %s has no \"name: command\" line", events.ErrConfig, path)
 	}
 	return list, nil
+}
+
+// because names a letter that is not what it looks like.
+func because(line string) string {
+	if meant := textfile.FirstMeant(line); meant != "" {
+		return ": " + meant
+	}
+	return ""
+}
+
+// checkCommand refuses letters that a shell takes for parts of a word, and nobody who writes them does.
+func checkCommand(command string) error {
+	words, _, _ := shell.Split(command)
+	for _, w := range words {
+		if blank, _ := utf8.DecodeLastRuneInString(command[:w.From]); textfile.Meant(blank) != "" {
+			return errors.New(textfile.Meant(blank))
+		}
+	}
+	return curlyQuote(command, words)
 }
 
 // basePort is the first process's PORT.
@@ -72,39 +99,60 @@ func withPort(env map[string]string, port int) (list []string) {
 }
 
 var (
-	variable = regexp.MustCompile(`^([A-Za-z_0-9]+)=(.*)$`)
+	variable = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_0-9]+)\s*=\s*(.*)$`)
+	setsOne  = regexp.MustCompile(`=|^\S+:\s`) // in a line that is no comment
 	escape   = regexp.MustCompile(`\\(.)`)
 )
 
-// readEnvironment reads NAME=VALUE lines, where there is such a file, as foreman
-// does: '…' is taken as it is, in "…" a backslash is taken off, and what is
-// neither is a comment.
+// readEnvironment reads NAME=VALUE lines, where there is such a file, as foreman and shells do: '…' is taken as it is,
+// in "…" a backslash is taken off, and what is neither is a comment. A line that the two read in different ways is
+// refused.
 func readEnvironment(path string) (map[string]string, error) {
-	text, err := configs.ReadFile(path)
+	text, err := configs.ReadText(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: read environment: %w", events.ErrConfig, err)
 	}
-	env := map[string]string{}
+	env, number := map[string]string{}, 0
 	for line := range strings.Lines(string(text)) {
-		parts := variable.FindStringSubmatch(strings.TrimRight(line, "\r\n"))
-		if parts == nil {
+		number++
+		line = strings.TrimSpace(line)
+		parts := variable.FindStringSubmatch(line)
+		switch {
+		case strings.HasPrefix(line, "#"), parts == nil && !setsOne.MatchString(line):
 			continue
+		case parts == nil:
+			err = fmt.Errorf("%q is not NAME=VALUE%s", line, because(line))
+		default:
+			env[parts[1]], err = valueOf(parts[2])
 		}
-		value := parts[2]
-		if n := len(value); n >= 2 && value[0] == value[n-1] {
-			switch value[0] {
-			case '\'':
-				value = value[1 : n-1]
-			case '"':
-				value = escape.ReplaceAllString(value[1:n-1], "$1")
-			}
+		if err != nil {
+			return nil, fmt.Errorf("%w: %s:%d: %w", events.ErrConfig, path, number, err)
 		}
-		env[parts[1]] = value
 	}
 	return env, nil
+}
+
+// valueOf is what the text behind NAME= stands for.
+func valueOf(text string) (string, error) {
+	first, _ := utf8.DecodeRuneInString(text)
+	quoted := len(text) >= 2 && text[0] == text[len(text)-1]
+	switch {
+	case quoted && first == '\'':
+		return text[1 : len(text)-1], nil
+	case quoted && first == '"':
+		return escape.ReplaceAllString(text[1:len(text)-1], "$1"), nil
+	case first == '\'', first == '"':
+		return "", errors.New("the quote is not closed, or something stands behind it")
+	case textfile.Meant(first) != "":
+		return "", errors.New(textfile.Meant(first))
+	case strings.Contains(text, " #"):
+		return "", errors.New("# may begin a comment or be part of the value: write the comment on a line of its own, or quotes " +
+			"around the value")
+	}
+	return text, nil
 }
 
 // choose keeps the processes called names, all of them when there are none.

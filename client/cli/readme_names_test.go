@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -52,21 +53,37 @@ func testNames(t *testing.T) map[string]bool {
 	return known
 }
 
-// TestReadme_Links wants a file or folder behind every link into this tree.
+// TestReadme_Links wants a file or folder behind every link into this tree, and the heading that it names.
 func TestReadme_Links(t *testing.T) {
-	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
+	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]*))?\)`)
 	found := 0
 	for _, path := range readmes(t) {
 		for _, l := range link.FindAllStringSubmatch(contents(t, path), -1) {
 			found++
-			if _, err := os.Stat(filepath.Join(filepath.Dir(path), l[1])); err != nil {
+			to := filepath.Join(filepath.Dir(path), l[1])
+			if l[1] == "" {
+				to = path
+			}
+			if _, err := os.Stat(to); err != nil {
 				t.Errorf("%s: %v", path, err)
+			} else if l[2] != "" && !slices.Contains(headings(t, to), l[2]) {
+				t.Errorf("%s: %s has no heading #%s", path, to, l[2])
 			}
 		}
 	}
 	if found < 30 {
 		t.Errorf("only %d links found", found)
 	}
+}
+
+// headings are those of a page, as links name them.
+func headings(t *testing.T, page string) (list []string) {
+	t.Helper()
+	heading, dropped := regexp.MustCompile(`(?m)^#+ (.+)$`), regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
+	for _, h := range heading.FindAllStringSubmatch(contents(t, page), -1) {
+		list = append(list, strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
+	}
+	return list
 }
 
 // TestReadme_NamesEveryPackage wants a row for each package in the table of them.

@@ -15,16 +15,17 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
-// TestReadme runs every command of the console blocks of every README, in order,
+// TestReadme runs every command of the console blocks of every page, in order,
 // on one cluster that the first one starts, and holds what they print to what the
 // README shows: letter for letter, but for numbers, hashes, bars and what it leaves out with "…".
 // A cluster that another block starts is there for that block.
 func TestReadme(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs redis-cli and curl")
-	}
+	t.Parallel()
+	needs.Programs(t, "curl", "redis-cli")
 	r := newReader(t)
 	commands := 0
 	for _, path := range readmes(t) {
@@ -44,10 +45,14 @@ func TestReadme(t *testing.T) {
 }
 
 // TestReadme_GoIsCompiled looks the Go lines of a README up in its folder's examples, which are.
+// A whole program is built by TestReadme_OtherModule.
 func TestReadme_GoIsCompiled(t *testing.T) {
 	found := 0
 	for _, path := range readmes(t) {
 		for _, block := range blocks(t, path, "go") {
+			if strings.HasPrefix(block, "package main") {
+				continue
+			}
 			found++
 			example, err := os.ReadFile(filepath.Join(filepath.Dir(path), "example_test.go"))
 			if err != nil {
@@ -92,7 +97,7 @@ func TestReadme_EveryFolder(t *testing.T) {
 	}
 }
 
-// readmes are all files of that name, the first one first.
+// readmes are all pages, the first one first.
 func readmes(t *testing.T) (paths []string) {
 	t.Helper()
 	root := repository(t, ".")
@@ -104,7 +109,7 @@ func readmes(t *testing.T) (paths []string) {
 			return filepath.SkipDir
 		case entry.Name() == "README.md" && filepath.Dir(path) == root:
 			paths = slices.Insert(paths, 0, path)
-		case entry.Name() == "README.md":
+		case filepath.Ext(path) == ".md":
 			paths = append(paths, path)
 		}
 		return nil
@@ -190,7 +195,7 @@ cd '`+root+`' && exec '`+realGo+`' "$@"
 	r := &reader{t: t, folder: folder, ports: ports, env: append(os.Environ(),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"),
 		"XDG_DATA_HOME="+filepath.Join(folder, "data"),
-		"DHT_CONFIG="+config, "GORACE=atexit_sleep_ms=0")}
+		"DHT_CONFIG="+config, "DHT_LOG=terminal", "GORACE=atexit_sleep_ms=0")}
 	t.Cleanup(r.stop)
 	return r
 }
@@ -212,13 +217,10 @@ func clusterFiles(t *testing.T, folder string) (path string, ports *strings.Repl
 		t.Fatal(err)
 	}
 	used := regexp.MustCompile(`127\.0\.0\.1:(\d+)`).FindAllStringSubmatch(string(text), -1)
-	free, err := freePorts(len(used))
-	if err != nil {
-		t.Fatal(err)
-	}
+	free := needs.Ports(t, len(used))
 	var pairs []string
 	for i, address := range used {
-		pairs = append(pairs, address[1], fmt.Sprint(free[i]))
+		pairs = append(pairs, address[1], fmt.Sprint(free+i))
 	}
 	ports = strings.NewReplacer(pairs...)
 	files, err := filepath.Glob(repository(t, "configs/*.toml"))
@@ -271,6 +273,9 @@ func (r *reader) start(c shown) {
 	lines := bufio.NewScanner(out)
 	for r.upOut = ""; lines.Scan() && !strings.HasPrefix(lines.Text(), "Ready."); {
 		r.upOut += lines.Text() + "\n"
+	}
+	if err := lines.Err(); err != nil {
+		r.t.Fatal(err)
 	}
 	r.upOut += lines.Text()
 	r.rest.Go(func() { _, _ = io.Copy(io.Discard, out) })

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"math/big"
 	"strings"
@@ -33,7 +34,7 @@ type rulesJSON struct {
 }
 
 func (a *app) rulesCommand() *cobra.Command {
-	against := ""
+	against, live := "", false
 	cmd := &cobra.Command{
 		Use:   "rules [FILE]",
 		Short: "Check a cluster file: what share each node keeps, overlaps, gaps",
@@ -46,12 +47,18 @@ func (a *app) rulesCommand() *cobra.Command {
 		Example:           "  dht rules\n  dht rules configs/three.toml\n  dht rules new.toml --against old.toml",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: completeFirst(completeFile("toml")),
-		RunE: func(_ *cobra.Command, args []string) error {
-			file := a.config
-			if len(args) == 1 {
-				file = args[0]
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if live {
+				if len(args) > 0 || against != "" {
+					return fmt.Errorf("%w--live asks the nodes: leave out FILE and --against", errUsage)
+				}
+				return a.live(cmd.Context())
 			}
-			config, err := configs.Load(file)
+			load := a.load
+			if len(args) == 1 {
+				load = func() (*configs.Config, error) { return configs.Load(args[0]) }
+			}
+			config, err := load()
 			if err != nil {
 				return err
 			}
@@ -67,7 +74,42 @@ func (a *app) rulesCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&against, "against", "", "show what would change where the cluster file `OTHER` is in force")
 	_ = cmd.MarkFlagFilename("against", "toml")
+	cmd.Flags().BoolVar(&live, "live", false, "print a cluster file with what is in force")
 	return cmd
+}
+
+// live prints a cluster file with the map in force. What is no part of that is as the cluster file here has it, and the
+// addresses of nodes that are not in it as they say.
+func (a *app) live(ctx context.Context) error {
+	c, err := a.anyPath(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	m, err := c.Map(ctx)
+	if err != nil {
+		return err
+	}
+	known, err := a.load()
+	if err != nil {
+		return err
+	}
+	if known.Name != m.Name() {
+		known = &configs.Config{Name: m.Name(), Prefix: known.Prefix}
+	}
+	at := addresses(nodes)
+	for _, n := range known.Nodes {
+		delete(at, n.Name)
+	}
+	text, err := known.Under(m.Cluster(), at).Text()
+	if err == nil {
+		_, err = a.out.Write(text)
+	}
+	return err
 }
 
 func (a *app) rules(config *configs.Config, m *placement.Map) error {

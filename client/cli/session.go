@@ -27,7 +27,9 @@ func (s *session) share(ctx context.Context, o client.Options) (*client.Client, 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.connected == nil {
-		c, err := s.connect(ctx)
+		g := s.global
+		g.many = true // some lines may be
+		c, err := g.connect(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	xterm "golang.org/x/term"
@@ -18,10 +19,12 @@ import (
 	"dht/client/cli/shell"
 	"dht/client/cli/term"
 	"dht/events"
+	"dht/events/textfile"
 )
 
 func (a *app) shellCommand() *cobra.Command {
-	return &cobra.Command{
+	encoding := ""
+	cmd := &cobra.Command{
 		Use:   "shell",
 		Short: "Put, get, delete, look and explain at a prompt, over one connection",
 		Long: "The commands at a prompt, with the same flags and words, over one connection. Up and down go through earlier\n" +
@@ -39,9 +42,15 @@ func (a *app) shellCommand() *cobra.Command {
 			if in, ok := a.in.(*os.File); ok && xterm.IsTerminal(int(in.Fd())) && a.out.Live() {
 				return s.converse(cmd.Context())
 			}
-			return s.script(cmd.Context())
+			text, err := textfile.NewReader(a.stdin(cmd.Context(), "commands"), encoding)
+			if err != nil {
+				return fmt.Errorf("%w--encoding: %w", errUsage, err)
+			}
+			return s.script(cmd.Context(), text)
 		},
 	}
+	registerEncoding(cmd, &encoding)
+	return cmd
 }
 
 // interpreter runs lines, each as if it had been given to dht.
@@ -72,9 +81,7 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 		return "", nil
 	}
 	a := s.line()
-	if !closed {
-		err = fmt.Errorf("%wa quote is not closed", errUsage)
-	} else {
+	if err = checkLine(line, words, closed); err == nil {
 		var cmd *cobra.Command
 		if cmd, err = a.execute(ctx, s.verbs(a), args); a.started {
 			kept = keep(line, cmd)
@@ -88,6 +95,28 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 		s.session.drop()
 	}
 	return kept, reported{err}
+}
+
+// checkLine refuses what would be taken for other words than it was meant for.
+func checkLine(line string, words []shell.Word, closed bool) error {
+	if _, err := textfile.CheckUTF8([]byte(line)); err != nil {
+		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", errUsage, err)
+	}
+	if !closed {
+		return fmt.Errorf("%wa quote is not closed", errUsage)
+	}
+	return curlyQuote(line, words)
+}
+
+// curlyQuote refuses a word that begins with a quote which is none here: text editors write “ for ".
+func curlyQuote(line string, words []shell.Word) error {
+	for _, w := range words {
+		if first, _ := utf8.DecodeRuneInString(line[w.From:]); strings.ContainsRune("“”„«‘", first) {
+			return fmt.Errorf("%w%s; as a part of the text write it in quotes: %s", errUsage, textfile.Meant(first),
+				shell.InQuotes(w.Text))
+		}
+	}
+	return nil
 }
 
 // line is the app for one line, with the flags that dht shell was given.
@@ -164,9 +193,9 @@ func (a *app) menuLine(what, says string) {
 	fmt.Fprintf(a.out, "  %s %s\n", a.out.Bold(fmt.Sprintf("%-18s", what)), says)
 }
 
-// script runs the lines of stdin, all of them: its error is the first one.
-func (s *interpreter) script(ctx context.Context) (first error) {
-	lines := bufio.NewScanner(s.stdin(ctx, "commands"))
+// script runs the lines of a text, all of them: its error is the first one.
+func (s *interpreter) script(ctx context.Context, text io.Reader) (first error) {
+	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, 4*events.MaxValue)
 	for number := 1; !s.left && lines.Scan(); number++ {
 		_, err := s.run(ctx, strings.TrimPrefix(lines.Text(), "\ufeff"), fmt.Sprintf("line %d: ", number))

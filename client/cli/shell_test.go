@@ -154,7 +154,7 @@ func (w *workplace) ready() {
 	w.t.Helper()
 	for limit := time.Now().Add(30 * time.Second); ; {
 		out, _ := w.command("status", "--json", "--timeout", "500ms").Output()
-		if strings.Count(string(out), `"up":true`) == 3 {
+		if strings.Count(string(out), `"up":true`) == 3 && !strings.Contains(string(out), `"unready":`) {
 			return
 		}
 		if time.Now().After(limit) {

@@ -3,6 +3,8 @@
 package cli_test
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -15,6 +17,7 @@ func TestTerminal_Looks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	for _, args := range [][]string{{"rules"}, {"scatter", "--count", "1000"}, {"demo"}} {
 		plain := c.shows("NO_COLOR=1", args...)
@@ -65,6 +68,7 @@ func TestTerminal_Values(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	const value = "one\n\ttwo\x1b]0;title\a\xff\r\n"
 	c.dht("put", "odd", value)
@@ -85,6 +89,7 @@ func TestTerminal_Dump(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	c.dht("put", "a", "1")
 	c.dht("put", "b", "2")
@@ -101,6 +106,7 @@ func TestTerminal_PutWaitsForNobody(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	c.dht("put", "k", "kept")
 	for _, flag := range []string{"--json", "-q"} {
@@ -124,6 +130,7 @@ func TestTerminal_DeleteAsks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	c.dht("put", "user/a", "1")
 	c.dht("put", "user/b", "2")
@@ -146,5 +153,38 @@ func TestTerminal_DeleteAsks(t *testing.T) {
 	s.ends(0)
 	if got := c.dht("keys"); got != "" {
 		t.Errorf("there is still %s", got)
+	}
+}
+
+// TestTerminal_ApplyAsks holds that a change which others have made is undone only by a yes of its own.
+func TestTerminal_ApplyAsks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	first := filepath.Join(c.folder, "first.toml")
+	if err := os.WriteFile(first, []byte(c.dht("rules", "--live")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	changed := strings.Replace(c.dht("rules", "--live"), "sha1 % 3 == 0", "sha1 % 4 == 0", 1)
+	second := filepath.Join(c.folder, "second.toml")
+	if err := os.WriteFile(second, []byte(changed), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.dht("apply", second, "--yes")
+	s := c.at("NO_COLOR=1", "apply", first)
+	s.expect("the rule of mac became sha1 % 4 == 0 since, at epoch 2")
+	s.expect("undo it? [y/N]")
+	s.types("\r")
+	s.ends(4)
+	s = c.at("NO_COLOR=1", "apply", first)
+	s.expect("undo it? [y/N]")
+	s.types("y\r")
+	s.expect("change the cluster? [y/N]")
+	s.types("y\r")
+	s.ends(0)
+	if got := c.dht("rules", "--live"); !strings.Contains(got, "epoch = 3\n") || !strings.Contains(got, "sha1 % 3 == 0") {
+		t.Errorf("in force is %s", got)
 	}
 }

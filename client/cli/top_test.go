@@ -18,6 +18,7 @@ func TestTop(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	c.dht("put", "greeting", "hello")
 	s := c.at("TERM=xterm-256color", "top", "--every", "200ms")

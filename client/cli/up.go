@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -59,7 +60,7 @@ func (a *app) upCommand() *cobra.Command {
 }
 
 func (a *app) processes(ctx context.Context, procfile string, names []string) (list []process, err error) {
-	if procfile == "" && a.config == "" {
+	if procfile == "" && !a.isSaid() {
 		if _, err := os.Stat("Procfile"); err == nil {
 			procfile = "Procfile"
 		}
@@ -86,7 +87,7 @@ func (a *app) procfile(path string) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if file := env["DHT_CONFIG"]; a.config == "" {
+	if file := env["DHT_CONFIG"]; file != "" && !a.isSaid() {
 		a.config = file
 	}
 	_, err = a.load() // one error here, rather than one of each node
@@ -113,11 +114,22 @@ func (a *app) everyNode(ctx context.Context, chosen bool) (list []process, err e
 	return list, nil
 }
 
+// simple is a command without anything that only a shell understands.
+var simple = regexp.MustCompile(`^[\w./-]+( [\w./:=@%,+-]+)*$`)
+
 // killAfter is how long a process has to end after SIGTERM.
 const killAfter = 5 * time.Second
 
 // up runs processes until ctx ends or all have ended. It fails when one did.
 func (a *app) up(ctx context.Context, list []process) error {
+	forget, err := a.besideOthers(ctx, list)
+	if err != nil {
+		return err
+	}
+	defer forget()
+	if err := keepTogether(); err != nil {
+		return err
+	}
 	env, remove, err := a.environment()
 	if err != nil {
 		return err
@@ -156,18 +168,18 @@ func (a *app) environment() (env []string, remove func(), err error) {
 	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
 		if folder, err = os.MkdirTemp("", "dht-up-"); err == nil {
 			remove = func() { _ = os.RemoveAll(folder) }
-			err = os.Symlink(self, filepath.Join(folder, "dht"))
+			err = callDHT(self, folder)
 		}
 		if err != nil {
 			return nil, remove, fmt.Errorf("make dht known to the Procfile: %w", err)
 		}
 	}
-	env = append(os.Environ(), logText, "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
+	env = append(os.Environ(), a.logFormat(), "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
 	if a.dns != "" {
 		env = append(env, dnsVariable+"="+a.dns)
 	}
-	if a.config == "" {
-		return env, remove, nil
+	if a.isExample() {
+		return append(env, "DHT_CONFIG="+example), remove, nil
 	}
 	config, err := filepath.Abs(a.config)
 	if err != nil {
@@ -201,7 +213,7 @@ func (a *app) typed(command string) string {
 	if !ours {
 		return command
 	}
-	if a.config != os.Getenv("DHT_CONFIG") {
+	if a.config != os.Getenv("DHT_CONFIG") && a.isSaid() {
 		rest = "-c " + a.config + " " + rest
 	}
 	if self, _ := os.Executable(); strings.Contains(self, "go-build") {

@@ -4,13 +4,11 @@ package cli
 
 import (
 	"context"
+	"os"
 	"os/exec"
-	"regexp"
+	"path/filepath"
 	"syscall"
 )
-
-// simple is a command without anything that only a shell understands.
-var simple = regexp.MustCompile(`^[\w./-]+( [\w./:=@%,+-]+)*$`)
 
 // systemShell is a command as the system's shell runs it, in a process group of its
 // own: an interrupt at the terminal reaches dht up alone, which then ends the
@@ -24,6 +22,12 @@ func systemShell(ctx context.Context, command string) *exec.Cmd {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	return cmd
 }
+
+// keepTogether does nothing: see groupOfItsOwn.
+func keepTogether() error { return nil }
+
+// callDHT makes this program known in a folder as dht.
+func callDHT(self, folder string) error { return os.Symlink(self, filepath.Join(folder, "dht")) }
 
 // endGroup kills what a command that has ended left running.
 func endGroup(cmd *exec.Cmd) {

@@ -11,6 +11,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/textfile"
 	"dht/nodes/access"
 )
 
@@ -82,7 +83,11 @@ func (a *app) newPassword(ctx context.Context, own bool) (password, hash string,
 	if !own {
 		return access.NewPassword()
 	}
-	text, err := io.ReadAll(io.LimitReader(a.stdin(ctx, "the password"), 1<<10))
+	in, err := textfile.NewReader(a.stdin(ctx, "the password"), "") // PowerShell writes a byte order mark before it
+	if err != nil {
+		return "", "", err
+	}
+	text, err := io.ReadAll(io.LimitReader(in, 1<<10))
 	if err != nil {
 		return "", "", fmt.Errorf("read the password from stdin: %w", err)
 	}

@@ -8,31 +8,41 @@ import (
 	"github.com/spf13/cobra"
 
 	"dht/client"
+	"dht/client/cli/term"
 	"dht/client/monitor"
 )
 
 func (a *app) watchCommand() *cobra.Command {
 	var limit lasting
+	var values bool
 	cmd := &cobra.Command{
 		Use:   "watch [PREFIX]",
 		Short: "Print changes of keys as they happen",
 		Long: "Print a line for each put, delete and expiry of a key that begins with PREFIX, of every key without one, until\n" +
-			"interrupted. What could not be shown is said.",
-		Example: "  dht watch user/\n  dht watch config/ --json | jq -r --unbuffered .key",
+			"interrupted. What could not be shown is said. With --values each put has its value, up to 64 KiB: the one of that\n" +
+			"change, never a newer one.",
+		Example: "  dht watch user/\n  dht watch user/ --values\n  dht watch config/ --json | jq -r --unbuffered .key",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			prefix := ""
+			var o client.WatchOptions
 			if len(args) == 1 {
-				prefix = args[0]
+				o.Prefix = []byte(args[0])
 			}
-			return limit.run(cmd, func(ctx context.Context) error { return a.watch(ctx, prefix) })
+			if values {
+				o.Values = longestShown
+			}
+			return limit.run(cmd, func(ctx context.Context) error { return a.watch(ctx, o) })
 		},
 	}
 	limit.register(cmd)
+	cmd.Flags().BoolVar(&values, "values", false, "with the value of each put")
 	return cmd
 }
 
-func (a *app) watch(ctx context.Context, prefix string) error {
+// longestShown is how long a value may be that comes with its change.
+const longestShown = 64 << 10
+
+func (a *app) watch(ctx context.Context, o client.WatchOptions) error {
 	_, options, err := a.listening("watch", "")
 	if err != nil {
 		return err
@@ -42,7 +52,7 @@ func (a *app) watch(ctx context.Context, prefix string) error {
 		return err
 	}
 	defer c.Close()
-	changes, err := c.Watch(ctx, []byte(prefix))
+	changes, err := c.WatchWith(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -57,7 +67,7 @@ func (a *app) watch(ctx context.Context, prefix string) error {
 			err = a.printJSON(change.Report())
 		default:
 			err = a.showLine(monitor.Line{Time: change.ID.Time(), Event: change.Type, Node: change.Node, Key: change.Key,
-				Bytes: change.Bytes})
+				Bytes: change.Bytes, Detail: term.Legible(change.Value)})
 		}
 		if err != nil {
 			return err

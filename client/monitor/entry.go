@@ -54,7 +54,7 @@ func (e *entry) hasAnswer(node string) bool {
 func (e *entry) complete(nodes []string, silence bool) Line {
 	line, rest := e.line, slices.Clone(e.answers)
 	line.Took = e.result.Took
-	line.Version = cmp.Or(line.Version, e.result.Version)
+	line.Version = cmp.Or(e.result.Version, line.Version) // its owner stamps it, whatever its sender has
 	line.Bytes = cmp.Or(line.Bytes, e.result.Bytes)
 	line.Expires = cmp.Or(line.Expires, e.result.Expires)
 	for _, name := range nodes {

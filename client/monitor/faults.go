@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"dht/events"
 )
@@ -27,7 +28,9 @@ func Faults(cards []Card) (list []string) {
 			list = append(list, fmt.Sprintf("%s is not ready: %s.", c.Name, c.Unready))
 		}
 	}
-	list = append(append(list, brokenLinks(cards, down)...), streamFaults(cards)...)
+	list = append(append(list, endings(cards, time.Now())...), wrongClocks(cards)...)
+	list = append(list, brokenLinks(cards, down)...)
+	list = append(list, streamFaults(cards)...)
 	for _, c := range cards {
 		left := c.Repair.Left
 		switch moves := fmt.Sprintf("%s brings %d keys to other nodes, whose they are by now", c.Name, c.Misplaced); {
@@ -41,6 +44,25 @@ func Faults(cards []Card) (list []string) {
 	}
 	list = append(list, unlike(cards, "another cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
 	return append(list, unlike(cards, "another build", release)...)
+}
+
+// EndsSoon is how long before its end a certificate is spoken of.
+const EndsSoon = 30 * 24 * time.Hour
+
+// endings says which nodes will not be reached any more, or are not, since their certificates end.
+func endings(cards []Card, now time.Time) (list []string) {
+	for _, c := range cards {
+		left := c.CertificateEnds.Sub(now)
+		switch day := c.CertificateEnds.Format(time.DateOnly); {
+		case c.CertificateEnds.IsZero() || left > EndsSoon:
+		case left <= 0:
+			list = append(list, fmt.Sprintf("The certificate of %s ended on %s: dht certs makes a new one.", c.Name, day))
+		default:
+			list = append(list, fmt.Sprintf("The certificate of %s ends on %s, in %d days: dht certs makes a new one.",
+				c.Name, day, int(left.Hours()/24)))
+		}
+	}
+	return list
 }
 
 // absence says what it means that nodes are down.

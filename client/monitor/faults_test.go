@@ -3,6 +3,7 @@ package monitor_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"dht/client/monitor"
 	"dht/events"
@@ -30,6 +31,14 @@ func TestFaults(t *testing.T) {
 		change func(linux, mac, android *monitor.Card)
 		want   []string
 	}{
+		{"certificates end", func(linux, mac, android *monitor.Card) {
+			linux.CertificateEnds = time.Date(2001, 2, 3, 0, 0, 0, 0, time.UTC)
+			mac.CertificateEnds = time.Now().Add(monitor.EndsSoon + time.Hour)
+		}, []string{"The certificate of linux ended on 2001-02-03: dht certs makes a new one."}},
+		{"clocks are off", func(linux, mac, android *monitor.Card) {
+			linux.ClockOffMS, mac.ClockOffMS, android.ClockOffMS = 7_200_003, 900, -73*365*24*3_600_000
+		}, []string{"The clock of linux is 2h0m0s ahead of the other nodes': " + monitor.SetClock + ".",
+			"The clock of android is 26645 days behind the other nodes': " + monitor.SetClock + "."}},
 		{"all is well", func(linux, mac, _ *monitor.Card) {
 			linux.Links, mac.Links = link("mac", events.PathRoute, events.LinkUp), link("linux", events.PathTCP, events.LinkIdle)
 		}, nil},

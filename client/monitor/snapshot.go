@@ -29,6 +29,9 @@ type Card struct {
 	Links     []events.Link  `json:"links,omitempty"`
 	Stream    *events.Stream `json:"stream,omitempty"` // nil: its journal is in a folder
 
+	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // zero: it has none
+	ClockOffMS      int64     `json:"clock_off_ms,omitempty"`    // how far its clock is ahead of the other nodes'
+
 	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since its start
 
 	// Since the snapshot before; since the node's start in the first one. A request counts
@@ -110,8 +113,9 @@ func (s Snapshot) Sum() Sum {
 // the requests between took.
 func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Keys, c.Misplaced, c.Bytes = now.Keys, now.Misplaced, now.Bytes
-	c.Unready, c.OS, c.Build, c.UptimeMS, c.Map, c.Links, c.Stream =
-		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream
+	c.Unready, c.OS, c.Build, c.UptimeMS, c.Map, c.Links, c.Stream, c.CertificateEnds =
+		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream, now.CertificateEnds
+	c.ClockOffMS = now.ClockOffMS
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
 	since := now.UptimeMS
 	if now.ID == before.ID { // the same run of the process

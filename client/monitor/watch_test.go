@@ -38,7 +38,8 @@ func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, broker: b}
 	hosttest.Cluster(t, events.Cluster{Name: "two", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}}, b.URL())
-	if c.client, err = client.Connect(client.Options{Servers: []string{b.URL()}, Timeout: 10 * time.Second}); err != nil {
+	if c.client, err = client.Connect(client.Options{Servers: []string{b.URL()}, Timeout: 10 * time.Second,
+		Route: client.RouteBroadcast}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.client.Close() })

@@ -13,6 +13,8 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"time"
 )
@@ -134,11 +136,24 @@ func (a *Authority) make(template *x509.Certificate, certificateFile, keyFile st
 	return tls.X509KeyPair(certificate, secret)
 }
 
-// replace writes a file that is whole whenever somebody reads it.
+// replace writes a file that is whole whenever somebody reads it, and durable before another one is written: a
+// certificate is of no use without its key.
 func replace(path string, text []byte, mode os.FileMode) error {
 	next := path + ".new"
-	if err := os.WriteFile(next, text, mode); err != nil {
+	f, err := os.OpenFile(next, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, mode)
+	if err != nil {
 		return err
 	}
-	return os.Rename(next, path)
+	_, err = f.Write(text)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(next, path); err != nil || runtime.GOOS == "windows" { // which syncs no folders
+		return err
+	}
+	folder, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(folder.Sync(), folder.Close())
 }

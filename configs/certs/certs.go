@@ -9,6 +9,7 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -27,6 +28,7 @@ const (
 type Files struct {
 	folder, node string
 	authority    *x509.CertPool
+	ends         time.Time // that of the authority, or of the first one that does where there are several
 
 	mu      sync.Mutex // guards what follows
 	pair    *tls.Certificate
@@ -47,6 +49,7 @@ func Open(folder, node string) (*Files, error) {
 	if !f.authority.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("read the cluster's authority: %s holds no certificate in PEM", f.path(authorityFile))
 	}
+	f.ends = endOf(text)
 	if node == "" {
 		return f, nil
 	}
@@ -54,6 +57,26 @@ func Open(folder, node string) (*Files, error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// endOf is when the first of the certificates in text ends.
+func endOf(text []byte) (end time.Time) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err == nil && (end.IsZero() || c.NotAfter.Before(end)) {
+			end = c.NotAfter
+		}
+	}
+	return end
+}
+
+// Ends is when others do not take the node's certificate any more, unless a newer one is written before.
+func (f *Files) Ends() time.Time {
+	pair, err := f.certificate()
+	if err == nil && pair != nil && pair.Leaf.NotAfter.Before(f.ends) {
+		return pair.Leaf.NotAfter
+	}
+	return f.ends
 }
 
 func (f *Files) path(name string) string { return filepath.Join(f.folder, name) }

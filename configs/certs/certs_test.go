@@ -135,6 +135,17 @@ func TestFiles_Renewed(t *testing.T) {
 	serial() // by the one before
 }
 
+// TestFiles_Ends: a node's certificate ends long before the authority, and a client has none of its own.
+func TestFiles_Ends(t *testing.T) {
+	folder := folder(t, "linux")
+	for node, years := range map[string]time.Duration{"linux": 1, "": 9} {
+		const year = 365 * 24 * time.Hour
+		if left := time.Until(open(t, folder, node).Ends()); left < years*year || left > (years+2)*year {
+			t.Errorf("%q ends in %v", node, left)
+		}
+	}
+}
+
 func TestOpen_Refuses(t *testing.T) {
 	home := folder(t, "linux", "mac")
 	rename := func(from, to string) {

@@ -51,6 +51,24 @@ groups:
           description: >-
             Suspect the disk. Stop the node and say `dht fsck`, which names what is damaged; with `--repair` it is moved
             aside. Where keys have several copies the other nodes bring back what was lost.
+      - alert: DhtCertificateEnds
+        expr: dht_certificate_end_seconds - time() < 30 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
+          description: >-
+            Say `dht certs` on the machine on which the cluster was made, and copy what it writes to the nodes, which read
+            it by themselves. After the end nobody reaches the node any more.
+      - alert: DhtClockOff
+        expr: dht_clock_off_seconds > 1 or dht_clock_off_seconds < -1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead of the other nodes'"
+          description: >-
+            Below 0 it is behind. Let the machine take the time from the network (NTP). The node serves meanwhile, but
+            people read wrong times, and values may end early or late.
       - alert: DhtMapsDiffer
         expr: count by (job, cluster) (count by (job, cluster, map) (dht_map_info)) > 1
         for: 10m

@@ -11,6 +11,9 @@ tests:
       - {series: 'dht_start_time_seconds{job="dht", instance="north"}', values: "100x120"}
       - {series: 'dht_ready{job="dht", instance="north", reason=""}', values: "1x120"}
       - {series: 'dht_damaged_places{job="dht", instance="north"}', values: "0x120"}
+      - {series: 'dht_certificate_end_seconds{job="dht", instance="north"}', values: "100000000000x120"}
+      - {series: 'dht_certificate_end_seconds{job="dht", instance="east"}', values: "2600000x120"} # in 30.1 days
+      - {series: 'dht_clock_off_seconds{job="dht", instance="north"}', values: "0.2x50 7200x2 -0.2x66"} # set right soon
       - {series: 'dht_map_info{job="dht", instance="north", cluster="a", map="1-a"}', values: "1x120"}
       - {series: 'dht_map_info{job="dht", instance="east", cluster="a", map="1-a"}', values: "1x120"}
       - {series: 'dht_map_info{job="dht", instance="other", cluster="b", map="2-b"}', values: "1x120"}
@@ -33,6 +36,9 @@ tests:
       - {series: 'dht_ready{job="dht", instance="north", reason="readonly"}', values: "0x120"}
       - {series: 'dht_ready{job="dht", instance="east", reason="busy"}', values: "0x120"}
       - {series: 'dht_damaged_places{job="dht", instance="north"}', values: "1x120"}
+      - {series: 'dht_certificate_end_seconds{job="dht", instance="north"}', values: "2500000x120"} # in 29 days
+      - {series: 'dht_clock_off_seconds{job="dht", instance="north"}', values: "7200x120"}
+      - {series: 'dht_clock_off_seconds{job="dht", instance="east"}', values: "-3x120"}
       - {series: 'dht_map_info{job="dht", instance="north", cluster="a", map="1-a"}', values: "1x120"}
       - {series: 'dht_map_info{job="dht", instance="east", cluster="a", map="2-b"}', values: "1x120"}
       - {series: 'dht_misplaced_keys{job="dht", instance="north"}', values: "9x120"}
@@ -53,6 +59,8 @@ tests:
           - {labels: '{alertname="DhtReadOnly"}', value: 1}
           - {labels: '{alertname="DhtNotReady"}', value: 1}
           - {labels: '{alertname="DhtDamaged"}', value: 2}
+          - {labels: '{alertname="DhtCertificateEnds"}', value: 1}
+          - {labels: '{alertname="DhtClockOff"}', value: 2}
           - {labels: '{alertname="DhtMapsDiffer"}', value: 1}
           - {labels: '{alertname="DhtKeysMisplaced"}', value: 1}
           - {labels: '{alertname="DhtCopiesMissing"}', value: 1}

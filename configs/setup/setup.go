@@ -79,7 +79,7 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 // Add writes further nodes into a cluster's file, and makes their certificates and folders. Running nodes go by the
 // file when it is applied.
 func Add(c *configs.Config, hosts []Host) (*configs.Config, error) {
-	text, err := configs.ReadFile(c.File)
+	text, err := configs.ReadText(c.File)
 	if err != nil {
 		return nil, err
 	}

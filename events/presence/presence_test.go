@@ -1,6 +1,7 @@
 package presence_test
 
 import (
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -94,7 +95,7 @@ func TestNodes_Down(t *testing.T) {
 		"it beats seldom": {[]word{hearsSeldom(0, mac, events.LeafInterval), goesOn(29_000)}, 29_999, "android"},
 		"it beats seldom, and is silent for 30 s": {[]word{hearsSeldom(0, mac, events.LeafInterval), goesOn(29_000)}, 30_000,
 			"mac android"},
-		"it says that it never beats": {[]word{hearsSeldom(0, mac, 1<<62), goesOn(29_000)}, 30_000, "mac android"},
+		"it says that it never beats": {[]word{hearsSeldom(0, mac, math.MaxInt), goesOn(29_000)}, 30_000, "mac android"},
 		"it beats often again": {[]word{hearsSeldom(0, mac, events.LeafInterval), hears(1000, mac, first),
 			listens(3000)}, 4000, "mac android"},
 

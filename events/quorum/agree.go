@@ -54,16 +54,18 @@ func (t *Tally) knowsNothingNewer(node string, a *events.Answer) bool {
 // alike counts the owners that hold the same record as a says.
 func (t *Tally) alike(a *events.Answer) (n int) {
 	for _, owner := range t.q.Owners {
-		if b := t.answer(owner); recorded(b) && b.Under() == a.Under() {
+		if b := t.answer(owner); recorded(b) && b.Under() == a.Under() && (b.Status == events.StatusFound) == (a.Status == events.StatusFound) {
 			n++
 		}
 	}
 	return n
 }
 
-// recorded reports whether an answer says what an owner holds.
+// recorded reports whether an answer says what an owner holds. Of a value whose time has come nobody hears before its
+// coordinator has written that it has ended.
 func recorded(a *events.Answer) bool {
-	return a.Status == events.StatusFound || a.Status == events.StatusDeleted || a.Status == events.StatusAbsent
+	return a.Status == events.StatusFound || a.Status == events.StatusDeleted && !a.HasEnded() ||
+		a.Status == events.StatusAbsent
 }
 
 // mayAgree reports whether answers that are still to come can make enough owners agree.

@@ -22,7 +22,7 @@ type Ask struct {
 //
 //	for o, more := quorum.Begin(q, r), true; more; more = o.Next() { … }
 //
-// All that is asked has the map and the deadline of the first request. It is not
+// All that is asked has the map of the first request, and the time that its sender has left. It is not
 // safe for concurrent use.
 type Operation struct {
 	q       Question
@@ -109,8 +109,8 @@ func (o *Operation) afterRequest() bool {
 		return false
 	}
 	o.first = &first
-	r := events.Request{Key: o.request.Key, Map: o.request.Map, Deadline: o.request.Deadline,
-		Head: o.q.Op == events.OpDelete}
+	r := events.Request{Key: o.request.Key, Map: o.request.Map, Left: o.request.Left,
+		Head: o.q.Op == events.OpDelete, Raw: o.request.Raw}
 	nodes := slices.Clone(o.q.Owners)
 	for _, name := range named {
 		if !slices.Contains(nodes, name) {
@@ -168,7 +168,7 @@ func (o *Operation) afterNewest() bool {
 	}
 	record := newest.Record()
 	r := events.Request{Key: o.request.Key, Update: events.UpdateInstall, Value: record.Value, Version: record.Version,
-		Written: record.Written, Expires: record.Expires, Map: o.request.Map, Deadline: o.request.Deadline}
+		Written: record.Written, Expires: record.Expires, Map: o.request.Map, Left: o.request.Left, Raw: o.request.Raw}
 	return o.begin(stepInstall, Ask{events.OpUpdate, &r, o.q.Owners})
 }
 

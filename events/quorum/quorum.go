@@ -226,7 +226,7 @@ func (t *Tally) judgeWrite() (o Outcome) {
 		a := t.answer(owner)
 		switch a.Status {
 		case events.StatusStored, events.StatusDeleted, events.StatusAbsent, events.StatusUnchanged:
-			if o.Status == "" || deletedNewer(a, &o.Winner) {
+			if o.Status == "" || storedNewer(a, &o.Winner) || deletedNewer(a, &o.Winner) {
 				o.Status, o.Winner = a.Status, *a
 			}
 		case events.StatusSilent:
@@ -244,6 +244,11 @@ func (t *Tally) judgeWrite() (o Outcome) {
 			events.ErrUnknown, list(silent), t.q.Op)
 	}
 	return o
+}
+
+// storedNewer reports whether an owner has stamped later than another one: a get returns what it has.
+func storedNewer(a, other *events.Answer) bool {
+	return a.Status == events.StatusStored && a.Version.Compare(other.Version) > 0
 }
 
 // deletedNewer reports whether what an owner had until a delete is newer than what another one had: an
@@ -275,7 +280,9 @@ func (t *Tally) judgeGet() (o Outcome) {
 		a := t.answer(at(i, t.q.Owners, asked))
 		switch a.Status {
 		case events.StatusFound, events.StatusDeleted:
-			if o.Status == "" || a.Under().Compare(o.Winner.Under()) > 0 {
+			order := a.Under().Compare(o.Winner.Under())
+			// Of what has ended for one of them somebody may have heard so.
+			if o.Status == "" || order > 0 || order == 0 && a.Status == events.StatusDeleted {
 				o.Status, o.Winner = a.Status, *a
 			}
 		case events.StatusAbsent, events.StatusNotStored, events.StatusSilent:

@@ -42,6 +42,7 @@ type Write struct {
 	ballot events.Version // of this phase
 	newest events.Record  // of those that voted for it
 	lacks  bool           // nobody has given its value yet
+	ended  bool           // some node says that its time has come
 
 	attempts []events.Version // records that may stand somewhere, the oldest first
 	heard    events.Version
@@ -105,13 +106,13 @@ func (w *Write) begin(p Phase, b events.Version) {
 
 // Read asks what is recorded, and for no promise.
 func (w *Write) Read() {
-	w.newest, w.lacks = events.Record{}, false
+	w.newest, w.lacks, w.ended = events.Record{}, false, false
 	w.begin(Reading, events.Version{})
 }
 
 // Prepare begins a round with ballot b, which is above [Write.Heard].
 func (w *Write) Prepare(b events.Version) {
-	w.newest, w.lacks = events.Record{}, false
+	w.newest, w.lacks, w.ended = events.Record{}, false, false
 	w.begin(Preparing, b)
 }
 
@@ -184,12 +185,26 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 	v.verdict, v.next = w.judge(a), a.Next
 	if v.verdict == Won && p != Accepting {
 		v.version = version
-		lacks := a.Bytes > int64(len(a.Value))
-		if order := version.Compare(w.newest.Version); order > 0 || order == 0 && w.lacks && !lacks {
-			w.newest, w.lacks = a.Record(), lacks
-		}
+		w.take(a)
 	}
 }
+
+// take notes the record that a node has, if it is the newest.
+func (w *Write) take(a *events.Answer) {
+	record, lacks := a.Record(), a.Bytes > int64(len(a.Value))
+	order := record.Version.Compare(w.newest.Version)
+	if order < 0 || !record.Known() {
+		return
+	}
+	w.ended = a.HasEnded() || order == 0 && (w.ended || record.Deleted != w.newest.Deleted)
+	if order > 0 || w.lacks && !lacks {
+		w.newest, w.lacks = record, lacks
+	}
+}
+
+// Ended reports whether a node has said that the time of the newest record has come: by its calendar, or as it has
+// nothing but a tombstone left of it. Then it has come for all.
+func (w *Write) Ended() bool { return w.ended }
 
 // judge says whether an answer is a vote for the phase.
 func (w *Write) judge(a *events.Answer) Verdict {

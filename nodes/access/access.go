@@ -167,6 +167,8 @@ func (u *User) Check(op events.Op, reqs []events.Request) error {
 		switch {
 		case op == events.OpKeys:
 			r.Prefix, err = u.MayList(r.Prefix)
+		case r.Update == events.UpdateStep || r.Raw: // both name other keys in their values
+			err = fmt.Errorf("%w: only nodes ask for a step or an intent", events.ErrRefused)
 		case len(r.Key) > 0:
 			err = u.MayUse(op, r.Key)
 		}

@@ -14,6 +14,12 @@ func (u *User) Subjects(s events.Subjects) (publish, subscribe []string) {
 		return []string{">"}, []string{">"}
 	}
 	subscribe = []string{Inbox(u.Name) + ".>", s.Beats()}
+	if len(u.Keys) == 0 && u.May(events.OpGet) == nil {
+		subscribe = append(subscribe, s.Channels())
+	}
+	if len(u.Keys) == 0 && u.May(events.OpPut) == nil {
+		publish = append(publish, s.Channels())
+	}
 	if len(u.Keys) > 0 { // keys stand in messages, where no server looks: nodes do, and see by the subject who asks
 		s = s.Of(u.Name)
 	}

@@ -60,7 +60,11 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 	}
 	want := events.Beat{Node: "mac", Run: mac.Info().ID, Map: mac.Map().ID(), Clean: true}
 	for range 2 {
-		if got := await(t, "a beat", heard); got != want {
+		got := await(t, "a beat", heard)
+		if off := time.Since(time.UnixMilli(got.Time)); off.Abs() > time.Minute || got.Date == 0 {
+			t.Errorf("its clock shows %d, and values end by %d", got.Time, got.Date)
+		}
+		if got.Time, got.Date = 0, 0; got != want {
 			t.Errorf("it says %+v, want %+v", got, want)
 		}
 	}
@@ -116,6 +120,7 @@ func TestServer_HearsayTakesNobodyDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, linux, mac, _ := pair(t)
 	b := mac.Beat()
 	b.Going = true

@@ -33,6 +33,8 @@ type Options struct {
 	// must neither block nor keep anything. May be nil.
 	Heard  func(op events.Op, reqs []events.Request)
 	Rounds *coordinator.Rounds // run the writes that this node coordinates
+	// Coordinator brings to their ends the requests that want that. nil: this node does not do it.
+	Coordinator *coordinator.Coordinator
 	// Interest reports whether anybody listens to a subject. Without it every event
 	// is sent: what a bus says to that anybody could say.
 	Interest func(subject string) bool
@@ -99,6 +101,7 @@ func (s *Server) Serve(ctx context.Context) error {
 		h.close()
 		return err
 	}
+	s.node.Begin()
 	s.wait.Go(s.send)
 	if err := s.begin(ctx, h); err != nil {
 		h.close()
@@ -207,7 +210,7 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	if s.InDoubt() {
 		return
 	}
-	s.identify(reqs, m.Reply)
+	name := s.identify(reqs, m.Reply)
 	for i, room := 0, int32(min(s.conn.MaxPayload(), math.MaxInt32)); i < len(reqs); i++ {
 		reqs[i].Room = room
 	}
@@ -216,6 +219,13 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	}
 	if s.Heard != nil {
 		s.Heard(op, reqs)
+	}
+	if reqs[0].Values > 0 {
+		s.publisher.follow(m, &reqs[0])
+	}
+	if reqs[0].Outcome && s.Coordinator != nil {
+		s.finish(op, reqs, m)
+		return
 	}
 	if op.Writes() && s.leaves(reqs) {
 		return
@@ -230,11 +240,24 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		part = func(answers []events.Answer) { s.post(func() { s.respond(m, answers) }) }
 	}
 	s.writes.Add(1)
-	s.Rounds.DoInParts(op, reqs, part, func(answers []events.Answer) {
+	s.Rounds.DoInParts(op, reqs, name, part, func(answers []events.Answer) {
 		if quiet(reqs, answers) {
 			s.writes.Done()
 			return
 		}
+		s.post(func() {
+			defer s.writes.Done()
+			s.respond(m, answers)
+		})
+	})
+}
+
+// finish has requests brought to their ends. Each answer is sent soon after it is there.
+func (s *Server) finish(op events.Op, reqs []events.Request, m *nats.Msg) {
+	s.writes.Add(1)
+	s.Coordinator.DoAll(op, reqs, func(answers []events.Answer) {
+		s.post(func() { s.respond(m, answers) })
+	}, func(answers []events.Answer) {
 		s.post(func() {
 			defer s.writes.Done()
 			s.respond(m, answers)

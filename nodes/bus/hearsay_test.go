@@ -168,6 +168,7 @@ func TestServer_OfTwoAtOnceOneStays(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, law := one(t)
 	const many = 3
 	left := make(chan error, many)
@@ -211,6 +212,7 @@ func TestServer_HearsayMutesNobody(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, _ := one(t)
 	c := events.Cluster{Name: "two", Epoch: 1, Copies: 1,
 		Nodes: []events.Member{{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}}

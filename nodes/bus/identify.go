@@ -1,13 +1,24 @@
 package bus
 
-import "dht/events"
+import (
+	"strings"
+
+	"dht/events"
+)
 
 // identify gives requests the id by which events of all nodes name them, where
 // their sender gave none, and by which a coordinator runs none twice. Where keys have
-// one copy it costs nothing while nobody watches.
-func (s *Server) identify(reqs []events.Request, reply string) {
+// one copy that costs nothing while nobody watches: then the owner knows a message whose requests have no ids of
+// their own by its name, which is returned.
+func (s *Server) identify(reqs []events.Request, reply string) (name string) {
+	name = ownTokens(reply)
+	for i := range reqs {
+		if len(reqs[i].ID) > 0 {
+			name = ""
+		}
+	}
 	if !s.publisher.watch.on.Load() && s.node.Map().Copies() < 2 {
-		return
+		return name
 	}
 	id := events.ReplyID(reply)
 	for i := range reqs {
@@ -15,4 +26,11 @@ func (s *Server) identify(reqs []events.Request, reply string) {
 			reqs[i].ID = id
 		}
 	}
+	return name
+}
+
+// ownTokens are the last two of a reply subject, which are the sender's own: see [events.ReplyID].
+func ownTokens(reply string) string {
+	last := max(0, strings.LastIndexByte(reply, '.'))
+	return reply[strings.LastIndexByte(reply[:last], '.')+1:]
 }

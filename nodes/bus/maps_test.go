@@ -15,6 +15,7 @@ func TestServer_FollowsANewerMap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, c := openBroker(t), nodetest.Three(1, 1)
 	older := mapOf(t, c)
 	serve(t, b, older, "mac")
@@ -36,6 +37,7 @@ func TestServer_WaitsForAPlace(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, c := openBroker(t), nodetest.Three(1, 1)
 	older := mapOf(t, c)
 	c.Epoch, c.Nodes = 2, []events.Member{c.Nodes[0], c.Nodes[1], {Name: "pi", Rule: `prefix "p"`}, c.Nodes[2]}

@@ -4,14 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes/bus/inbox"
 	"dht/nodes/coordinator"
 )
 
@@ -26,13 +25,7 @@ type Peers struct {
 	subjects events.Subjects
 	clock    *events.Clock
 	timeout  time.Duration
-	sub      *nats.Subscription
-	inbox    string // of all messages, with its last dot; nobody can guess it
-
-	mu      sync.Mutex // guards what follows
-	last    uint64
-	waiting map[uint64]*message
-	closed  bool
+	inbox    *inbox.Inbox
 }
 
 // NewPeers returns peers that have timeout to answer; 0 is 2 s. The caller closes
@@ -41,39 +34,21 @@ func NewPeers(conn *nats.Conn, subjects events.Subjects, clock *events.Clock, ti
 	if timeout <= 0 {
 		timeout = 2 * time.Second
 	}
-	p := &Peers{Unanswered: func(string, time.Time) {}, conn: conn, subjects: subjects, clock: clock, timeout: timeout,
-		waiting: map[uint64]*message{}, inbox: events.NewInbox(conn.Opts.InboxPrefix) + "."}
-	var err error
-	if p.sub, err = conn.Subscribe(p.inbox+"*", p.receive); err != nil {
-		return nil, fmt.Errorf("subscribe to an inbox: %w", err)
+	replies, err := inbox.New(conn)
+	if err != nil {
+		return nil, err
 	}
-	return p, nil
+	return &Peers{Unanswered: func(string, time.Time) {}, conn: conn, subjects: subjects, clock: clock,
+		timeout: timeout, inbox: replies}, nil
 }
 
 // Peer is the node called name.
 func (p *Peers) Peer(name string) *Peer { return &Peer{peers: p, name: name} }
 
-var (
-	errOverdue = errors.New("no answer in time")
-	errClosing = errors.New("this node is closing")
-	errNoBus   = errors.New("no NATS server can be reached")
-)
+var errNoBus = errors.New("no NATS server can be reached")
 
 // Close ends what is under way. It is idempotent.
-func (p *Peers) Close() error {
-	p.mu.Lock()
-	all := p.waiting
-	p.waiting, p.closed = map[uint64]*message{}, true
-	p.mu.Unlock()
-	for _, m := range all {
-		m.end(reply{}, &coordinator.NoAnswer{Sent: true, Cause: errClosing})
-	}
-	if err := p.sub.Unsubscribe(); err != nil && !errors.Is(err, nats.ErrConnectionClosed) &&
-		!errors.Is(err, nats.ErrBadSubscription) {
-		return fmt.Errorf("close peers: %w", err)
-	}
-	return nil
-}
+func (p *Peers) Close() error { return p.inbox.Close() }
 
 // Peer is one of them. The bus hands over messages of one kind in their order, and
 // those of several kinds in any: a write waits as long as writes of another kind are
@@ -95,7 +70,7 @@ type message struct {
 	text   []byte
 	n      int           // requests; 0 where it is forwarded, and its reply with it
 	within time.Duration // the peer has to answer
-	until  *time.Timer
+	raw    bool          // its requests are
 	done   func(reply, error)
 }
 
@@ -109,16 +84,15 @@ type reply struct {
 // Send implements [coordinator.Peer]. What the bus cannot carry at once goes in
 // several messages.
 func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	deadline := p.peers.clock.Now().Add(p.peers.timeout).UnixMilli()
 	for i := range reqs {
-		reqs[i].Deadline = deadline
+		reqs[i].Left = p.peers.timeout.Milliseconds()
 	}
 	room := int(p.peers.conn.MaxPayload())
 	parts := split(reqs, room)
 	all := join(len(parts), done)
 	for i, part := range parts {
 		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part), within: p.peers.timeout,
-			done: func(r reply, err error) { all(i, r.answers, err) }}
+			raw: part[0].Raw, done: func(r reply, err error) { all(i, r.answers, err) }}
 		if len(m.text) > room {
 			all(i, []events.Answer{p.tooLarge(len(m.text), room)}, nil)
 			continue
@@ -193,8 +167,8 @@ func join(parts int, done func([]events.Answer, error)) func(i int, answers []ev
 }
 
 // ordered reports whether a message waits for writes of another kind, and they for it.
-// One that may take longer than usual holds up nobody.
-func (m *message) ordered() bool { return m.op.Writes() && m.within <= m.peer.peers.timeout }
+// One that may take longer than usual holds up nobody. A raw one may end an intent that the others wait for.
+func (m *message) ordered() bool { return m.op.Writes() && !m.raw && m.within <= m.peer.peers.timeout }
 
 // queueUp sends a message, or lets it wait for writes of another kind.
 func (p *Peer) queueUp(m *message) {
@@ -248,52 +222,39 @@ func (p *Peers) publish(m *message) {
 		m.end(reply{}, &coordinator.NoAnswer{Cause: errNoBus})
 		return
 	}
-	p.mu.Lock()
-	if p.closed {
-		p.mu.Unlock()
-		m.end(reply{}, &coordinator.NoAnswer{Cause: errClosing})
-		return
-	}
-	p.last++
-	id := p.last
-	p.waiting[id] = m
-	overdue := &coordinator.NoAnswer{Sent: true, Overdue: true, Cause: errOverdue}
-	asked := p.clock.Now()
-	m.until = time.AfterFunc(m.within, func() {
-		p.Unanswered(m.peer.name, asked)
-		p.answer(id, reply{}, overdue)
-	})
-	p.mu.Unlock()
-	subject, inbox := p.subjects.Node(m.peer.name, m.op), p.inbox+strconv.FormatUint(id, 36)
+	subject := p.subjects.Node(m.peer.name, m.op)
 	if m.op.Peer() {
 		subject = p.subjects.Peer(m.peer.name, m.op)
 	}
-	if err := p.conn.PublishRequest(subject, inbox, m.text); err != nil {
-		p.answer(id, reply{}, &coordinator.NoAnswer{Cause: err})
+	var got reply
+	asked := p.clock.Now()
+	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.within,
+		Take: func(text []byte) (ok bool) { got, ok = m.read(text); return ok },
+		Done: func(err error) {
+			if err == nil {
+				m.end(got, nil)
+				return
+			}
+			overdue := errors.Is(err, inbox.ErrOverdue)
+			if overdue {
+				p.Unanswered(m.peer.name, asked)
+			}
+			sent := overdue || errors.Is(err, inbox.ErrClosed)
+			m.end(reply{}, &coordinator.NoAnswer{Sent: sent, Overdue: overdue, Cause: err})
+		}})
+	if err != nil {
+		m.end(reply{}, &coordinator.NoAnswer{Cause: err})
+	} else if err := call.Send(m.text); err != nil {
+		call.End(err)
 	}
 }
 
-// receive takes what comes to the inbox. Whoever hears a message may reply to it: an
-// answer counts only when it is the peer's, and of the shape that was asked for. That
-// nobody listens (an empty message) could be said by anybody.
-func (p *Peers) receive(msg *nats.Msg) {
-	id, err := strconv.ParseUint(strings.TrimPrefix(msg.Subject, p.inbox), 36, 64)
-	if err != nil || len(msg.Data) == 0 {
-		return
-	}
-	p.mu.Lock()
-	m := p.waiting[id]
-	p.mu.Unlock()
-	if m == nil {
-		return
-	}
-	if r, ok := m.read(msg.Data); ok {
-		p.answer(id, r, nil)
-	}
-}
-
-// read takes a reply, if it is the peer's.
+// read takes a reply. Whoever hears a message may reply to it, so a reply counts only if it is the peer's and has the
+// shape that was asked for. Anybody could say that nobody listens, too.
 func (m *message) read(text []byte) (r reply, ok bool) {
+	if len(text) == 0 {
+		return r, false
+	}
 	if m.n == 0 {
 		return reply{text: text}, authorOf(text) == m.peer.name
 	}
@@ -313,22 +274,8 @@ func authorOf(text []byte) string {
 	return answers[len(answers)-1].Node // of a listing only the last entry names it
 }
 
-// answer ends the wait for a message, once.
-func (p *Peers) answer(id uint64, r reply, err error) {
-	p.mu.Lock()
-	m := p.waiting[id]
-	delete(p.waiting, id)
-	p.mu.Unlock()
-	if m != nil {
-		m.end(r, err)
-	}
-}
-
 // end is called once for each message that was queued.
 func (m *message) end(r reply, err error) {
-	if m.until != nil {
-		m.until.Stop()
-	}
 	m.done(r, err)
 	if m.ordered() {
 		m.peer.next(err)

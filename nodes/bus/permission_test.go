@@ -60,6 +60,7 @@ func TestServer_NamesWhatItMayNot(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, tt := range []struct {
 		what            string
 		pub, sub        *server.SubjectPermission
@@ -103,6 +104,7 @@ func TestServer_NotReadyWhileDenied(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	s, reload := guarded(t, &server.Permissions{Publish: all(), Subscribe: all()})
 	node := serveOn(t, login(t, s), onlyLinux(t), "linux")
 	if err := node.Ready(); err != nil {

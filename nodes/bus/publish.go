@@ -13,7 +13,7 @@ import (
 // not block.
 func (p *Publisher) Notify(e events.Event) {
 	if e.ID.IsZero() {
-		e.ID = p.clock.Next()
+		e.ID = p.clock.EventID(p.clock.Now())
 	}
 	e.Node, e.Source = p.node, p.source
 	p.add(e)
@@ -46,7 +46,7 @@ func (p *Publisher) Observe(op events.Op, reqs []events.Request, answers []event
 func (p *Publisher) publishLoss(n int64) { p.Notify(events.Event{Type: events.EventLost, Lost: n}) }
 
 func answered(op events.Op, r *events.Request, a *events.Answer, took time.Duration) events.Event {
-	e := events.Event{Type: events.EventAnswer, Op: op, Key: r.Key, Version: r.Version, Expires: a.Expires,
+	e := events.Event{Type: events.EventAnswer, Op: op, Key: r.Key, Version: a.Version, Expires: a.Expires,
 		Status: a.Status, Took: took, Detail: a.Reason, Request: r.ID}
 	switch {
 	case op == events.OpKeys:
@@ -58,9 +58,6 @@ func answered(op events.Op, r *events.Request, a *events.Answer, took time.Durat
 		}
 	default:
 		e.Bytes = int64(len(a.Value))
-	}
-	if e.Version.IsZero() {
-		e.Version = a.Version
 	}
 	if a.Error != "" {
 		e.Detail = a.Error

@@ -106,11 +106,18 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 		t.Errorf("linux is said to have answered %q", seen["linux"])
 	}
 	gather(t, conn, "dht.put", `{"key":"lamp","value":"hello","version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`, 3)
-	for range 3 { // all refuse: the version is of another time, or the key not theirs
-		_, e := heard.next()
-		if e.Op != events.OpPut || e.Version.String() != "01a202b6-40f4-7000-af03-6a614a4431ec" || e.Bytes != 5 ||
-			e.Detail == "" {
+	var stored, answered events.Version // as its owner has stamped it
+	for range 4 {
+		switch _, e := heard.next(); {
+		case e.Type == events.EventPut:
+			stored = e.Version
+		case e.Op != events.OpPut || e.Bytes != 5 || (e.Status == events.StatusStored) != (e.Detail == ""):
 			t.Errorf("heard of %+v", e)
+		case e.Status == events.StatusStored:
+			answered = e.Version
 		}
+	}
+	if stored.IsZero() || stored != answered {
+		t.Errorf("stored as %s, answered as %s", stored, answered)
 	}
 }

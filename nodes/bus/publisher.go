@@ -40,6 +40,8 @@ type Publisher struct {
 	mu    sync.Mutex // guards what follows
 	waits backlog
 	lost  int64 // events that were not published since the last one that was
+
+	followers followers
 }
 
 // backlog is what waits to be sent. The events' keys and requests are copies, one
@@ -100,6 +102,9 @@ func (p *Publisher) add(e events.Event) {
 	w.keys = append(w.keys, e.Key...)
 	mid := len(w.keys)
 	w.keys = append(w.keys, e.Request...)
+	if e.Value != nil {
+		e.Value = p.followers.keep(&e)
+	}
 	e.Key, e.Request = w.keys[begin:mid:mid], w.keys[mid:]
 	w.events = append(w.events, e)
 	switch len(w.events) {
@@ -171,6 +176,9 @@ func (p *Publisher) send(taken []events.Event) (heard bool) {
 	lost, unsent := int64(0), int64(0)
 	for i := range taken {
 		e := &taken[i]
+		if e.Value != nil { // first: whoever wants it passes over the second word of a change
+			heard = p.tell(e) || heard
+		}
 		heard = p.share(e) || heard
 		if !p.somebody(e.Type) {
 			unsent += e.Lost

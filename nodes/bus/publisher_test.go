@@ -82,6 +82,7 @@ func TestServer_PublishesWhatWasLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, m := one(t)
 	var g gate
 	conn, err := nats.Connect(b.URL(), nats.SetCustomDialer(&g))

@@ -97,7 +97,9 @@ func tooLarge(size int64, entries, limit int) error {
 }
 
 func (s *Server) respondInfo(m *nats.Msg) {
-	message, err := events.EncodeInfo(s.node.Info())
+	info := s.node.Info()
+	info.Outcomes = s.Coordinator != nil
+	message, err := events.EncodeInfo(info)
 	if err == nil {
 		err = m.Respond(message)
 	}

@@ -50,6 +50,17 @@ func isRefusal(err error) bool {
 	return events.CodeOf(err) == events.ErrStaleMap && !errors.As(err, &none)
 }
 
+// isUnsent reports whether a write has not reached the node that was to coordinate it, and another
+// one can.
+func (b *Batch) isUnsent(q *question) bool {
+	if q.req.To == "" {
+		return false
+	}
+	none := (*NoAnswer)(nil)
+	return errors.As(b.slots[q.first].group.err, &none) && !none.Sent &&
+		b.shared.coordinators(b.roster.m, q.req.Key)[0] != q.req.To
+}
+
 // mayAskAgain waits a moment where question i was refused by the map that is in force here:
 // another node has yet to follow it, or this one a newer one.
 func (b *Batch) mayAskAgain(i int) bool {
@@ -66,14 +77,14 @@ func (b *Batch) mayAskAgain(i int) bool {
 	return b.shared.Context.Err() == nil && clock.Now().Before(b.lookUntil)
 }
 
-// refused reports whether a question was refused for its map, by all that were to do it.
+// refused reports whether a question was refused for its map, by all that were to do it, or never sent.
 func (b *Batch) refused(q *question) bool {
 	some, all := false, true
 	for _, at := range b.slots[q.first : q.first+q.n] {
 		stale := at.index < len(at.group.answers) && at.group.answers[at.index].Status == events.StatusStaleMap
 		some, all = some || stale, all && stale
 	}
-	return q.owned && some && (all || q.op == events.OpGet)
+	return q.owned && some && (all || q.op == events.OpGet) || b.isUnsent(q)
 }
 
 // inTurn reports whether what was asked about a key has to have its outcome first, while the

@@ -50,15 +50,20 @@ func (r *run) resend() {
 	}
 	r.times++
 	a := r.asked
-	if a.nodes = r.write.Missing(); r.times == 1 && a.phase == quorum.Preparing && !r.moved {
-		a.nodes = r.enough(a.nodes)
-	}
-	r.ask = &a
 	wait := sendAgain + time.Duration(len(a.r.Value))*time.Microsecond // a long value may take long
 	if short {
 		wait = downFor
 	}
+	if a.nodes = r.write.Missing(); r.times == 1 && a.phase == quorum.Preparing && !r.moved {
+		a.nodes = r.enough(a.nodes)
+	}
+	r.ask = &a
 	r.after(wait, r.resend)
+}
+
+// isUp reports whether a node seems to be up, and answers requests of a kind.
+func (c *Rounds) isUp(name string, k kind, now time.Time) bool {
+	return name == c.Node.Name || c.Node.Members().Up(name, now) && !c.router.silence(name).turns(k)
 }
 
 // reaches reports whether enough owners seem to be up. That may be wrong: all are asked in any case, but not
@@ -84,7 +89,7 @@ func (r *run) enough(nodes []string) []string {
 		switch {
 		case name == c.Node.Name:
 			left--
-		case left == 0 || !c.Node.Members().Up(name, now):
+		case left == 0 || !c.isUp(name, kindPrepare, now):
 			continue
 		default:
 			left--
@@ -138,7 +143,7 @@ func (a *ask) send() {
 				q.Limit = longValue
 			}
 		}
-		c.ask(node, a.op, q, func(answer events.Answer, err error) {
+		c.ask(node, &entry{op: a.op, request: q, late: a.others, done: func(answer events.Answer, err error) {
 			if err != nil {
 				answer = events.Answer{Status: events.StatusSilent}
 			}
@@ -147,8 +152,18 @@ func (a *ask) send() {
 				c.Missed(a.r.Key)
 			}
 			a.run.heard(a, &answer)
-		})
+		}})
 	}
+}
+
+// others asks all owners where one is silent and only as many as must promise were asked.
+func (a *ask) others() {
+	r, g := a.run, a.run.register
+	g.mu.Lock()
+	if g.run == r && !r.over && r.times == 1 && a.phase == quorum.Preparing && a.ballot == r.write.Ballot() {
+		r.resend()
+	}
+	g.unlock()
 }
 
 // heard takes what an owner answers.

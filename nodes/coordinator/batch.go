@@ -28,9 +28,9 @@ type Batch struct {
 	used      []*group // sent or open
 	spare     []*group
 	left      atomic.Int32  // groups without answers, and one until Wait
-	wake      chan struct{} // holds a token when left has come to zero while Wait waits
+	wake      chan struct{} // holds a token when left has come to zero, now or before
 	failed    atomic.Bool   // some group has no answers
-	silent    []silent      // who did not answer in time something of what came together
+	silent    []overdue     // who did not answer in time something of what came together
 
 	expected   int  // bytes of values that come back behind writes
 	taken      int  // of the room for values, in units of groupRoom
@@ -65,21 +65,26 @@ type slot struct {
 
 // group is one message to one node.
 type group struct {
-	batch   *Batch
-	node    *node
-	index   int // of the node
-	op      events.Op
-	reqs    []events.Request
-	bytes   int
-	values  int                    // that may come back and cannot be asked for again
-	weight  int64                  // of the room for writes
-	await   func(done func(error)) // asks instead, see [Batch.Await]
-	answers []events.Answer
-	room    []events.Answer // empty, for those of this node
-	err     error           // no answers came: maybe a *[NoAnswer]
-	replied func([]events.Answer)
-	heard   func([]events.Answer, error)
-	awaited func(error)
+	batch    *Batch
+	node     *node
+	index    int // of the node
+	op       events.Op
+	reqs     []events.Request
+	bytes    int
+	values   int                    // that may come back and cannot be asked for again
+	weight   int64                  // of the room for writes
+	await    func(done func(error)) // asks instead, see [Batch.Await]
+	answers  []events.Answer
+	room     []events.Answer // empty, for those of this node
+	err      error           // no answers came: maybe a *[NoAnswer]
+	sent     time.Time       // to another node
+	sole     bool            // nobody else can be asked for some of it
+	over     atomic.Bool     // it is answered, or not waited for any more
+	answered atomic.Bool     // and may be read
+	silent   bool            // it was not answered, and may be later
+	replied  func([]events.Answer)
+	heard    func([]events.Answer, error)
+	awaited  func(error)
 }
 
 const (
@@ -127,12 +132,9 @@ func (b *Batch) ask(i int) {
 	q, by := &b.questions[i], b.roster
 	q.req.Map, q.req.To = by.m.ID(), "" // by another map nobody may have to coordinate it
 	op, r, owners := q.op, q.req, by.m.Owners(q.req.Key, room[:0])
-	copies := by.m.Copies() > 1
-	if copies {
-		owners = b.shared.preferred(by.m, owners)
-	}
-	remote := len(owners) > 1 || owners[0] != by.self
+	copies, remote := by.m.Copies() > 1, len(owners) > 1 || owners[0] != by.self
 	if copies { // a write must not overtake reads at the others
+		owners = b.shared.preferred(by.m, owners, kindOf(op, &r))
 		remote = op != events.OpGet || owners[0] != by.self
 	}
 	op = b.order(i, op, &r, remote)
@@ -140,6 +142,9 @@ func (b *Batch) ask(i int) {
 	case b.roster != by: // what was asked earlier had to be asked again
 		b.ask(i)
 		return
+	case copies && op != events.OpGet:
+		owners = b.coordinator(i, owners)
+		fallthrough
 	case copies:
 		b.askCopies(q, op, r, owners)
 		return
@@ -147,7 +152,9 @@ func (b *Batch) ask(i int) {
 	q.first, q.n = len(b.slots), len(owners)
 	for i, node := range owners {
 		r.Owner = int32(i + 1)
-		b.slots = append(b.slots, b.enqueue(node, op, &r))
+		at := b.enqueue(node, op, &r)
+		at.group.sole = at.group.sole || len(owners) == 1
+		b.slots = append(b.slots, at)
 	}
 }
 
@@ -279,16 +286,17 @@ func (b *Batch) send(g *group) {
 	switch {
 	case g.op.Writes() && !b.letWrite(g):
 		g.heard(nil, &NoAnswer{Cause: errClosing})
-	case g.node.peer == nil:
+	case g.index == b.roster.self:
 		g.room = slices.Grow(g.room, len(g.reqs))
 		b.shared.Rounds.Carry(g.op, g.reqs, g.room, g.replied)
 	case b.isSilent(g):
 		g.heard(nil, &NoAnswer{Cause: errSilent})
-	case b.isDown(g.node.name):
+	case b.shared.isDown(g.node.name):
 		g.heard(nil, &NoAnswer{Cause: errDown})
 	case g.await != nil:
 		g.await(g.awaited)
 	default:
+		g.sent = b.shared.Node.Clock.Now()
 		g.node.peer.Send(g.op, g.reqs, g.heard)
 	}
 }
@@ -300,25 +308,36 @@ func (g *group) setAwaited(err error) { g.setHeard(nil, err) }
 
 // setHeard takes what a node answers.
 func (g *group) setHeard(answers []events.Answer, err error) {
+	if g.op == events.OpGet && !g.sent.IsZero() {
+		g.node.heard(kindGet, g.sent, err)
+	}
+	if !g.over.CompareAndSwap(false, true) {
+		return
+	}
 	if g.answers = answers; err != nil {
 		g.err = err
 		g.batch.failed.Store(true)
 	}
+	g.answered.Store(true)
 	g.wrote()
 	if b := g.batch; b.left.Add(-1) == 0 {
-		b.wake <- struct{}{}
+		select {
+		case b.wake <- struct{}{}:
+		default:
+		}
 	}
 }
 
-// Wait sends what is open and waits until all is answered.
+// Wait sends what is open and waits until all is answered, or others have to be asked.
 func (b *Batch) Wait() {
 	for _, g := range b.open {
 		if g != nil {
 			b.send(g)
 		}
 	}
-	if b.left.Add(-1) > 0 {
-		b.shared.Await(b.wake, 0)
+	for b.left.Add(-1); b.left.Load() > 0; {
+		b.shared.Await(b.wake, b.patience())
+		b.leaveSilent()
 	}
 	b.left.Store(1)
 	b.noteSilence()
@@ -347,11 +366,14 @@ func (b *Batch) Forget(from, to int) {
 // be answered.
 func (b *Batch) Reset() {
 	for _, g := range b.used {
+		if g.silent { // it may be answered yet
+			continue
+		}
 		clear(g.reqs)
 		clear(g.room[:min(len(g.answers), cap(g.room))])
 		*g = group{batch: b, reqs: g.reqs[:0], room: g.room, replied: g.replied, heard: g.heard, awaited: g.awaited}
+		b.spare = append(b.spare, g)
 	}
-	b.spare = append(b.spare, b.used...)
 	clear(b.used)
 	clear(b.questions)
 	clear(b.slots)

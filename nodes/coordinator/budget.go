@@ -160,6 +160,7 @@ func (b *Batch) fetch(q *question) error {
 		}
 		b.fetching = true
 		*at = b.enqueue(b.roster.index(at.group.node.name), events.OpGet, &q.req)
+		at.group.sole = at.group.sole || q.n == 1 && q.need == 0
 		b.Wait()
 		b.fetching = false
 	}

@@ -23,29 +23,52 @@ func ownersOf(m *placement.Map, key []byte) []string {
 // Apply answers a message that asks for another cluster map, see [events.OpApply]. It waits until
 // that is decided; one is at a time.
 func (c *Rounds) Apply(message []byte) events.Answer {
-	var next events.Cluster
 	reqs, err := events.DecodeRequestsOf(events.OpApply, message)
-	if err == nil {
-		if err = json.Unmarshal(reqs[0].Value, &next); err != nil {
-			err = fmt.Errorf("%w: the value is no cluster map: %v", events.ErrBadRequest, err)
-		}
-	}
-	switch {
-	case err != nil:
-		return c.Node.Refuse(err)
-	case !c.applying.CompareAndSwap(false, true):
-		return c.Node.Refuse(fmt.Errorf("%w: %s is just asked for another map", events.ErrBusy, c.Node.Name))
-	}
-	defer c.applying.Store(false)
-	m, err := c.Change(next)
 	if err != nil {
 		return c.Node.Refuse(err)
 	}
-	return events.Answer{Node: c.Node.Name, Status: events.StatusStored, Map: m.ID()}
+	decided := reqs[0].Map
+	if len(reqs[0].Value) == 0 && decided != (events.MapID{}) {
+		err = c.Node.Commit(decided)
+	} else {
+		decided, err = c.propose(reqs[0].Value)
+	}
+	if err != nil {
+		return c.Node.Refuse(err)
+	}
+	return events.Answer{Node: c.Node.Name, Status: events.StatusStored, Map: decided}
+}
+
+// propose puts a cluster map to the vote, and announces the one that wins.
+func (c *Rounds) propose(value []byte) (events.MapID, error) {
+	var next events.Cluster
+	if err := json.Unmarshal(value, &next); err != nil {
+		return events.MapID{}, fmt.Errorf("%w: the value is no cluster map: %v", events.ErrBadRequest, err)
+	}
+	if !c.applying.CompareAndSwap(false, true) {
+		return events.MapID{}, fmt.Errorf("%w: %s is just asked for another map", events.ErrBusy, c.Node.Name)
+	}
+	defer c.applying.Store(false)
+	before := c.Node.Map()
+	m, err := c.Change(next)
+	if m.ID() != before.ID() {
+		c.announce(m.ID(), before.Names(nil))
+	}
+	return m.ID(), err
+}
+
+// announce tells the voters which map has won. Nobody waits for their answers: a node that misses this learns the map
+// from the next beat.
+func (c *Rounds) announce(decided events.MapID, voters []string) {
+	for _, name := range voters {
+		if name != c.Node.Name {
+			c.Peer(name).Send(events.OpApply, []events.Request{{Map: decided}}, func([]events.Answer, error) {})
+		}
+	}
 }
 
 // Change has the nodes decide that next follows the cluster map in force, and then lets this
-// node go by it: the others hear of that. More than half of them must be up. It waits, and
+// node go by it. More than half of them must be up. It waits, and
 // returns the map that is in force then: another one with [events.ErrSuperseded] where
 // somebody else's was decided first. An error of [events.ErrUnknown] says that it may yet be
 // decided; to ask again for the same is safe.
@@ -64,7 +87,7 @@ func (c *Rounds) Change(next events.Cluster) (*placement.Map, error) {
 	if err := follows(wanted, m); err != nil {
 		return m, err
 	}
-	decided, err := c.decide(m, wanted)
+	decided, err := c.decide(m, wanted.After(m))
 	if err != nil {
 		return m, err
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/coordinator"
@@ -137,12 +138,54 @@ func TestRounds_SentAgainAtOneCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	add.Sent = r.Now().Add(2 * events.MaxAhead).UnixMilli() // the node has just started
+	add.Sent = 1
 	if got := r.do(t, "linux", events.OpUpdate, add); want.Status != events.StatusStored || got.Version != want.Version {
 		t.Errorf("%+v, and again %+v", want, got)
 	}
 	add.ID = []byte("other")
+	if got := r.do(t, "linux", events.OpUpdate, add); got.Code != events.ErrUnknown {
+		t.Errorf("what an earlier life of the node may have heard of: %+v", got)
+	}
+	r.Advance(time.Minute)
 	if got := r.do(t, "linux", events.OpUpdate, add); got.Code != events.ErrStaleMap {
 		t.Errorf("what was never heard of: %+v", got)
+	}
+}
+
+// voter is a node that takes announcements, too.
+type voter struct {
+	direct
+	rounds *coordinator.Rounds
+}
+
+func (v voter) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+	if op == events.OpApply {
+		done([]events.Answer{v.rounds.Apply(events.AppendRequests(nil, reqs...))}, nil)
+		return
+	}
+	v.direct.Send(op, reqs, done)
+}
+
+// TestRounds_VotersFollow has no beats. A node that has voted follows the map; one that has not takes nobody's word.
+func TestRounds_VotersFollow(t *testing.T) {
+	r := newReplicas(t, 1)
+	rounds := r.Rounds("linux", func(name string) coordinator.Peer {
+		missesVote := new(atomic.Bool)
+		missesVote.Store(name == "android")
+		return voter{direct{r.Nodes[name], missesVote}, r.rounds[name]}
+	})
+	next := r.Map.Cluster()
+	next.Epoch, next.Nodes[1].Rule = 2, "otherwise"
+	value, err := json.Marshal(next)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a := rounds.Apply(events.AppendRequests(nil, events.Request{Value: value})); a.Status != events.StatusStored {
+		t.Fatalf("apply: %+v", a)
+	}
+	for name, want := range map[string]uint64{"linux": 2, "mac": 2, "android": 1} {
+		if got := r.Nodes[name].Map().Epoch(); got != want {
+			t.Errorf("%s is at epoch %d, want %d", name, got, want)
+		}
 	}
 }

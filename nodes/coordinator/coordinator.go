@@ -58,9 +58,7 @@ type Coordinator struct {
 	Options
 	budget *budget
 	last   atomic.Pointer[roster]
-
-	mu    sync.Mutex       // guards what follows
-	nodes map[string]*node // of the last roster
+	spare  sync.Pool // of *here
 }
 
 // New returns a coordinator.
@@ -120,9 +118,8 @@ func Admissible(r *events.Request) error {
 			return err
 		}
 	}
-	if len(r.Value) > events.MaxValue {
-		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
-			events.ErrTooLarge, events.MaxValue, len(r.Value))
+	if err := r.CheckValue(); err != nil {
+		return err
 	}
 	return events.CheckKey(r.Key)
 }

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"hash/maphash"
 	"slices"
 
 	"dht/events"
@@ -26,10 +27,10 @@ func (b *Batch) askCopies(q *question, op events.Op, r events.Request, owners []
 		q.req.To = r.To
 	}
 	for i, node := range owners[:q.n] {
-		if i > 0 { // one value is enough
-			r.Head = true
-		}
-		b.slots = append(b.slots, b.enqueue(node, op, &r))
+		r.Head = r.Head || i > 0 // one value is enough
+		at := b.enqueue(node, op, &r)
+		at.group.sole = at.group.sole || q.need == len(owners)
+		b.slots = append(b.slots, at)
 	}
 }
 
@@ -45,24 +46,61 @@ func (b *Batch) agreed(q *question) *events.Answer {
 		if first == nil {
 			first = a
 		}
-		if !plain(a) || a.Under() != first.Under() {
+		if !plain(a) || a.HasEnded() || a.Under() != first.Under() {
 			return nil
 		}
 	}
 	return first
 }
 
-// coordinators are the owners of a key in the order in which they are to coordinate it.
-func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
-	return m.Names(c.preferred(m, m.Owners(key, nil)))
+// coordinator puts the owner in front that is to coordinate the write of question i: the first one that
+// is there, or the one that this pipeline has asked to write the key before, and which may be at it.
+func (b *Batch) coordinator(i int, owners []int) []int {
+	hash := maphash.Bytes(hashSeed, b.questions[i].req.Key)
+	for _, t := range b.keys {
+		if t.hash != hash || !t.write || t.question >= i {
+			continue
+		}
+		if at := slices.Index(owners, b.roster.index(b.questions[t.question].req.To)); at >= 0 {
+			owners[0], owners[at] = owners[at], owners[0]
+			return owners
+		}
+	}
+	for range owners {
+		owners = b.shared.preferred(b.roster.m, owners, kindWrite)
+		if b.isThere(b.roster.nodes[owners[0]]) {
+			break
+		}
+	}
+	return owners
 }
 
-// preferred puts the owners that are up in front, in their order: the first one
-// coordinates.
-func (c *Coordinator) preferred(m *placement.Map, owners []int) []int {
+// isThere reports whether a node answers; it is asked, unless it has answered just now.
+func (b *Batch) isThere(n *node) bool {
+	if n.isThere() {
+		return true
+	}
+	answered := make(chan struct{}, 1)
+	var err error
+	n.reach(func(why error) {
+		err = why
+		answered <- struct{}{}
+	})
+	b.shared.Await(answered, 0)
+	return err == nil
+}
+
+// coordinators are the owners of a key in the order in which they are to coordinate it.
+func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
+	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
+}
+
+// preferred puts the owners that are up in front, in their order, for requests of a kind: the first
+// one coordinates.
+func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 	up, now := 0, c.Node.Clock.Now()
 	for i, owner := range owners {
-		if !c.Node.Members().Up(m.NodeName(owner), now) {
+		if !c.Rounds.isUp(m.NodeName(owner), k, now) {
 			continue
 		}
 		copy(owners[up+1:i+1], owners[up:i])

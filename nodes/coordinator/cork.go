@@ -5,9 +5,9 @@ import "sync"
 // cork holds back requests while several are made in one go, so that they share messages. Safe
 // for concurrent use; the zero value holds nothing.
 type cork struct {
-	mu   sync.Mutex // guards what follows
-	held int        // how many go on making requests
-	ways []*way     // on which some wait
+	mu     sync.Mutex // guards what follows
+	held   int        // how many go on making requests
+	queues []*queue   // in which some wait
 }
 
 // during lets what f asks for share messages, which leave when f has returned.
@@ -18,23 +18,23 @@ func (c *cork) during(f func()) {
 	f()
 	c.mu.Lock()
 	c.held--
-	ways := c.ways
-	c.ways = nil
+	queues := c.queues
+	c.queues = nil
 	c.mu.Unlock()
-	for _, w := range ways {
-		w.goOn()
+	for _, q := range queues {
+		q.goOn()
 	}
 }
 
-// keeps reports whether what waits on w, whose mutex is held, leaves later.
-func (c *cork) keeps(w *way) bool {
+// keeps reports whether what waits in q, whose mutex is held, leaves later.
+func (c *cork) keeps(q *queue) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.held == 0 {
 		return false
 	}
-	if last := len(c.ways) - 1; last < 0 || c.ways[last] != w {
-		c.ways = append(c.ways, w)
+	if last := len(c.queues) - 1; last < 0 || c.queues[last] != q {
+		c.queues = append(c.queues, q)
 	}
 	return true
 }

@@ -22,7 +22,7 @@ func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
 		{Key: []byte("l"), To: "android"}, // linux's, too
 	}
 	parts, whole := make(chan []events.Answer, 100), make(chan []events.Answer, 1)
-	rounds.DoInParts(events.OpPut, reqs, func(a []events.Answer) { parts <- a }, func(a []events.Answer) { whole <- a })
+	rounds.DoInParts(events.OpPut, reqs, "", func(a []events.Answer) { parts <- a }, func(a []events.Answer) { whole <- a })
 	select {
 	case a := <-parts:
 		if a[0].Status != events.StatusLeft || a[0].To != "android" || a[1].Status != events.StatusStored {

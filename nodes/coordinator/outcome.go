@@ -1,11 +1,10 @@
 package coordinator
 
 import (
-	"errors"
 	"fmt"
+	"slices"
 
 	"dht/events"
-	"dht/events/quorum"
 )
 
 // Outcome is what the owners' answers to question i amount to, asking more where
@@ -13,7 +12,7 @@ import (
 // none. The answer is the one that the outcome rests on, that of an error too.
 func (b *Batch) Outcome(i int) (events.Answer, error) {
 	a, err := b.outcome(&b.questions[i])
-	for err != nil && isRefusal(err) && b.again(i) {
+	for err != nil && (isRefusal(err) || b.isUnsent(&b.questions[i])) && b.again(i) {
 		a, err = b.outcome(&b.questions[i])
 	}
 	return a, err
@@ -31,8 +30,9 @@ func (b *Batch) outcome(q *question) (events.Answer, error) {
 		}
 	}
 	if q.n == 1 { // and mostly that is all
-		if g := b.slots[q.first].group; g.err == nil && plain(&g.answers[b.slots[q.first].index]) {
-			return g.answers[b.slots[q.first].index], nil
+		at := b.slots[q.first]
+		if g := at.group; g.err == nil && plain(&g.answers[at.index]) {
+			return g.answers[at.index], nil
 		}
 	}
 	return b.decide(q)
@@ -47,57 +47,31 @@ func plain(a *events.Answer) bool {
 	return false
 }
 
-// decide lets quorum say what the answers amount to, and what to ask next.
-func (b *Batch) decide(q *question) (events.Answer, error) {
-	owners := make([]string, q.n)
-	for i, at := range b.slots[q.first : q.first+q.n] {
-		owners[i] = at.group.node.name
+// decide lets the engine find out what the answers amount to.
+func (b *Batch) decide(q *question) (a events.Answer, err error) {
+	done := make(chan struct{}, 1)
+	p := b.shared.newPending(q.op, q.req, 0, func(answer events.Answer, why error) {
+		a, err = answer, why
+		done <- struct{}{}
+	})
+	p.once, p.m, p.need, p.missing = true, b.roster.m, q.need, q.n
+	asked := b.slots[q.first : q.first+q.n]
+	for _, at := range asked {
+		p.owners = append(p.owners, at.group.node.name)
 	}
-	asked := quorum.Question{Op: q.op, Nodes: b.roster.names, Owners: owners, Map: q.req.Map}
 	if q.need > 0 {
-		asked.Need, asked.Coordinators = q.need, b.shared.coordinators(b.roster.m, q.req.Key)
-	}
-	o := quorum.Begin(asked, q.req)
-	for i, at := range b.slots[q.first : q.first+q.n] {
-		b.hand(o, owners[i], at)
-	}
-	for o.Next() {
-		b.askMore(o)
-	}
-	outcome := o.Outcome()
-	if errors.Is(outcome.Err, events.ErrNotFound) {
-		return outcome.Winner, nil
-	}
-	return outcome.Winner, outcome.Err
-}
-
-// askMore asks what an operation wants to know, and waits.
-func (b *Batch) askMore(o *quorum.Operation) {
-	b.fetching = true // alone, and so with all the room there is
-	defer func() { b.fetching = false }()
-	ask := o.Ask()
-	slots := make([]slot, len(ask.Nodes))
-	for i, name := range ask.Nodes {
-		if node := b.roster.index(name); node >= 0 {
-			slots[i] = b.enqueue(node, ask.Op, ask.Request)
+		for _, name := range b.shared.coordinators(p.m, q.req.Key) {
+			if !slices.Contains(p.owners, name) { // it can take the place of who is silent
+				p.owners = append(p.owners, name)
+			}
 		}
 	}
-	b.Wait()
-	for i, name := range ask.Nodes {
-		if slots[i].group != nil {
-			b.hand(o, name, slots[i])
-		}
+	for _, at := range asked {
+		answer, failed := at.answer()
+		p.take(said{at.group.node.name, answer, failed})
 	}
-}
-
-// hand gives an operation what one node has answered, or why it has not.
-func (b *Batch) hand(o *quorum.Operation, node string, at slot) {
-	a, err := at.answer()
-	if err != nil {
-		o.Tally().NoAnswer(node, Silence(node, o.Ask().Op, err))
-		return
-	}
-	o.Tally().Add(a)
+	b.shared.Await(done, 0)
+	return a, err
 }
 
 // Failure is why what question i waits for has failed, see [Batch.Await].

@@ -2,104 +2,178 @@ package coordinator
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"dht/events"
 )
 
-// outcomes remember what became of writes by their ids, so that none is run twice:
-// whoever sends one again gets the same answer. What is older than a sender would send
-// again is forgotten; and where there is too much of it, the oldest. A write that was
-// sent for the first time before that, or before this life of the node, may have been
-// run already: then nobody can say. Safe for concurrent use.
+// outcomes remember what became of writes by their ids, so that none is run twice: whoever sends one again gets
+// the same answers. What is older than a sender would send again is forgotten, and what began first where there is
+// too much. Of what was sent before, and is not known here, nobody can say what became as long as that may have been
+// forgotten, or done by an earlier life of the node. Safe for concurrent use.
 type outcomes struct {
 	refuse func(error) events.Answer
+	after  func(d time.Duration, f func()) (stop func() bool)
+	now    func() time.Time
 
-	mu    sync.Mutex // guards what follows
-	since time.Time  // of what was sent first before that an outcome may be missing
-	byID  map[string]*outcome
-	order []*outcome // as they began
-	bytes int        // of values in answers
+	mu     sync.Mutex // guards what follows
+	unsure time.Time  // until then something may have been forgotten that is sent again
+	young  generation
+	old    generation // which began before
+	waits  bool       // for the next one
 }
 
-// outcome is the answer to one write, or who waits for it.
+// generation are outcomes that are forgotten together.
+type generation struct {
+	byID  map[string]*outcome
+	begun time.Time // of the first
+	bytes int       // that they take, about
+}
+
+// outcome is the answers to some writes, or who waits for them.
 type outcome struct {
-	id      string
-	begun   time.Time
-	answer  events.Answer
+	answers []events.Answer
+	brief   []brief // instead of them, where they say nothing more
+	by      events.Answer
 	done    bool
-	waiting []func(events.Answer)
+	waiting []func([]events.Answer)
+}
+
+// brief is what most answers to writes say.
+type brief struct {
+	version events.Version
+	status  events.Status
+	owner   int
 }
 
 const (
 	// rememberFor is longer than anybody sends a write again after its first sending.
-	rememberFor   = 10 * time.Second
-	mostOutcomes  = 131_072
-	mostKeptBytes = 16 << 20
+	rememberFor = 10 * time.Second
+	// mostKept is how many bytes the outcomes of one generation take.
+	mostKept     = 32 << 20
+	outcomeBytes = 200 // one without its answers
+	answerBytes  = 400 // one without its value
+	briefBytes   = 40
 )
 
-// newOutcomes remembers from now on. Clocks may differ by [events.MaxAhead].
-func newOutcomes(now time.Time, refuse func(error) events.Answer) *outcomes {
-	return &outcomes{refuse: refuse, since: now.Add(events.MaxAhead), byID: map[string]*outcome{}}
+func newOutcomes(o RoundsOptions) *outcomes {
+	begun := o.Node.Clock.Now()
+	return &outcomes{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now, unsure: begun.Add(rememberFor),
+		young: generation{byID: map[string]*outcome{}, begun: begun}}
 }
 
-// begin reports whether the write is to be run; its answer is then given to what is
-// returned. Otherwise reply gets the answer of the first time. sent is when it was sent
-// first, if it is sent again: unix milliseconds.
-func (o *outcomes) begin(id string, sent int64, now time.Time, reply func(events.Answer)) (
-	func(events.Answer), bool) {
+// begin reports whether n writes are to be run; their answers are then given to what is returned. Otherwise reply
+// gets those of the first time. again says that they were sent before.
+func (o *outcomes) begin(id string, n int, again bool, reply func([]events.Answer)) (func([]events.Answer), bool) {
 	o.mu.Lock()
-	known := o.byID[id]
+	known := o.find(id)
 	switch {
 	case known != nil && known.done:
 		o.mu.Unlock()
-		reply(known.answer)
+		reply(known.list())
 		return nil, false
 	case known != nil:
 		known.waiting = append(known.waiting, reply)
 		o.mu.Unlock()
 		return nil, false
-	case sent != 0 && time.UnixMilli(sent).Before(o.since):
+	case again && o.now().Before(o.unsure):
 		o.mu.Unlock()
-		reply(o.refuse(fmt.Errorf("%w: it was sent before, and what became of it then is not known", events.ErrUnknown)))
+		err := fmt.Errorf("%w: it was sent before, and what became of it then is not known", events.ErrUnknown)
+		reply(slices.Repeat([]events.Answer{o.refuse(err)}, n))
 		return nil, false
 	}
 	defer o.mu.Unlock()
-	o.forget(now)
-	n := &outcome{id: id, begun: now, waiting: []func(events.Answer){reply}}
-	o.byID[n.id] = n
-	o.order = append(o.order, n)
-	return func(a events.Answer) { o.end(n, a) }, true
+	begun := &outcome{}
+	o.add(id, begun)
+	return func(answers []events.Answer) { o.end(begun, answers, reply) }, true
 }
 
-func (o *outcomes) end(n *outcome, a events.Answer) {
+func (o *outcomes) find(id string) *outcome {
+	if known := o.young.byID[id]; known != nil {
+		return known
+	}
+	return o.old.byID[id]
+}
+
+func (o *outcomes) add(id string, n *outcome) {
+	if o.young.bytes > mostKept {
+		o.turn()
+	}
+	o.young.byID[id] = n
+	o.young.bytes += len(id) + outcomeBytes
+	if !o.waits {
+		o.waits = true
+		o.after(rememberFor, o.age)
+	}
+}
+
+// age forgets what is old, also when nobody writes any more.
+func (o *outcomes) age() {
 	o.mu.Lock()
-	n.answer, n.done = a, true
-	o.bytes += len(a.Value)
+	defer o.mu.Unlock()
+	if o.turn(); len(o.old.byID) > 0 {
+		o.after(rememberFor, o.age)
+	} else {
+		o.waits = false
+	}
+}
+
+// turn forgets the older generation, and begins another one. mu must be held.
+func (o *outcomes) turn() {
+	now := o.now()
+	if until := o.young.begun.Add(rememberFor); len(o.old.byID) > 0 && until.After(o.unsure) {
+		o.unsure = until
+	}
+	o.old, o.young = o.young, generation{byID: map[string]*outcome{}, begun: now}
+}
+
+func (o *outcomes) end(n *outcome, answers []events.Answer, reply func([]events.Answer)) {
+	o.mu.Lock()
+	o.young.bytes += n.keep(answers)
+	n.done = true
 	waiting := n.waiting
 	n.waiting = nil
 	o.mu.Unlock()
-	for _, reply := range waiting {
-		reply(a)
+	for _, other := range waiting {
+		other(n.list())
 	}
+	reply(answers) // last: they may lie in a buffer that is used again after it
 }
 
-// forget drops what is old, or too much. mu must be held.
-func (o *outcomes) forget(now time.Time) {
-	for len(o.order) > 0 {
-		first := o.order[0]
-		old := now.Sub(first.begun) > rememberFor
-		if !first.done || !old && len(o.order) < mostOutcomes && o.bytes < mostKeptBytes {
-			return
+// keep remembers answers, and returns how many bytes that takes.
+func (n *outcome) keep(answers []events.Answer) (bytes int) {
+	n.by = events.Answer{Node: answers[0].Node, Map: answers[0].Map}
+	if slices.ContainsFunc(answers, n.saysMore) {
+		n.answers = slices.Clone(answers)
+		for i := range answers {
+			n.answers[i].Value = slices.Clone(answers[i].Value)
+			bytes += answerBytes + len(answers[i].Value)
 		}
-		if sent := first.begun.Add(events.MaxAhead); sent.After(o.since) {
-			o.since = sent
-		}
-		o.bytes -= len(first.answer.Value)
-		o.order[0], o.order = nil, o.order[1:]
-		if o.byID[first.id] == first {
-			delete(o.byID, first.id)
-		}
+		return bytes
 	}
+	n.brief = make([]brief, len(answers))
+	for i := range answers {
+		a := &answers[i]
+		n.brief[i] = brief{a.Version, a.Status, a.Owner}
+	}
+	return len(answers) * briefBytes
+}
+
+func (n *outcome) saysMore(a events.Answer) bool {
+	return len(a.Value)+len(a.AlsoAsk)+len(a.Owners) > 0 || a.Code != "" || a.Reason != "" || a.To != "" ||
+		a.Bytes != 0 || a.Expires != 0 || !a.Before.IsZero() || a.Map != n.by.Map
+}
+
+// list is the answers, for somebody else.
+func (n *outcome) list() []events.Answer {
+	if n.answers != nil {
+		return slices.Clone(n.answers)
+	}
+	answers := slices.Repeat([]events.Answer{n.by}, len(n.brief))
+	for i, b := range n.brief {
+		answers[i].Version, answers[i].Status, answers[i].Owner = b.version, b.status, b.owner
+	}
+	return answers
 }

@@ -48,19 +48,21 @@ type register struct {
 	waiting []*request
 	run     *run // nil: nothing is under way
 	lead    lead
+	blocker blocker
 }
 
 // lead is what lets the next write of a key do without a round of promises: the owners
 // have given theirs with the last one.
 type lead struct {
 	stamp  events.Version // that was promised; zero: none
-	record events.Record  // that stands
-	head   bool           // its value is too long to be kept
+	since  time.Time
+	record events.Record // that stands
+	head   bool          // its value is too long to be kept
 	by     events.MapID
 }
 
 // isFresh reports whether the stamp still says when a record is written that gets it now.
-func (l *lead) isFresh(now time.Time) bool { return now.Sub(l.stamp.Time()) < leadHolds }
+func (l *lead) isFresh(now time.Time) bool { return now.Sub(l.since) < leadHolds }
 
 const (
 	mostFolded = 256
@@ -83,6 +85,7 @@ func (g *register) unlock() {
 	}
 	if ended != nil {
 		g.run = nil
+		g.requeue(ended)
 	}
 	if g.run == nil && len(g.waiting) > 0 {
 		g.run = g.begin()
@@ -106,8 +109,11 @@ func (g *register) unlock() {
 
 // begin folds what waits into one write, as far as it is of one level.
 func (g *register) begin() *run {
+	if g.blocker.paused || g.waiting[0].r.Raw {
+		return g.beginRaw()
+	}
 	n := 1
-	for n < len(g.waiting) && n < mostFolded && g.waiting[n].r.Level == g.waiting[0].r.Level {
+	for n < min(len(g.waiting), mostFolded) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
 		n++
 	}
 	requests := g.waiting[:n:n]

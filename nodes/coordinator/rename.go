@@ -67,12 +67,12 @@ func (n *rename) write(stands events.Answer) {
 		return
 	}
 	put.To, put.Map = to, n.m.ID()
-	n.rounds.ask(to, events.OpPut, put, func(a events.Answer, err error) {
+	n.rounds.ask(to, &entry{op: events.OpPut, request: put, done: func(a events.Answer, err error) {
 		if err != nil {
 			a = n.rounds.Node.Refuse(Silence(to, events.OpPut, err))
 		}
 		n.remove(a)
-	})
+	}})
 }
 
 // remove deletes the old key, unless it was changed meanwhile.

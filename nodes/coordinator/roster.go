@@ -3,17 +3,8 @@ package coordinator
 import (
 	"slices"
 
-	"golang.org/x/sync/semaphore"
-
 	"dht/nodes/placement"
 )
-
-// node is one that may be asked, whatever cluster maps it is in.
-type node struct {
-	name   string
-	peer   Peer                // nil: this node itself
-	writes *semaphore.Weighted // room for those that it has waiting, of all batches
-}
 
 // roster is the nodes by one cluster map: in its order, and behind them those of earlier
 // maps that may still hold records. It never changes.
@@ -33,23 +24,12 @@ func (c *Coordinator) roster() *roster {
 	if r := c.last.Load(); r != nil && r.m == members.View().Map {
 		return r
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	view, known := members.View(), map[string]*node{}
+	view := members.View()
 	r := &roster{m: view.Map, names: view.Names()}
 	for _, name := range r.names {
-		n := c.nodes[name]
-		if n == nil {
-			n = &node{name: name, writes: semaphore.NewWeighted(writesRoom)}
-			if name != c.Node.Name {
-				n.peer = c.Peer(name)
-			}
-		}
-		known[name] = n
-		r.nodes = append(r.nodes, n)
+		r.nodes = append(r.nodes, c.Rounds.router.node(name))
 	}
 	r.self = r.index(c.Node.Name)
-	c.nodes = known // whoever has left is not asked any more
 	c.last.Store(r)
 	return r
 }

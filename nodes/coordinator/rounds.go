@@ -3,10 +3,9 @@ package coordinator
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,20 +40,14 @@ type Rounds struct {
 	RoundsOptions
 	ids      *outcomes
 	applying atomic.Bool // another cluster map is being decided on
-	cork     cork
+	router   *router
+	engine   *Coordinator // resolves intents, whoever owns their keys
 
 	mu        sync.Mutex // guards what follows
-	ways      map[wayTo]*way
 	registers map[string]*register
 	idle      []*register // the longest idle first; they keep what makes the next write cheap
 	waiting   int         // requests
 	bytes     int         // of their keys and values
-}
-
-// wayTo is where a way leads.
-type wayTo struct {
-	node string
-	op   events.Op
 }
 
 const (
@@ -67,27 +60,36 @@ const (
 // NewRounds returns rounds for a node's writes.
 func NewRounds(o RoundsOptions) *Rounds {
 	o = o.withDefaults()
-	return &Rounds{RoundsOptions: o, ids: newOutcomes(o.Node.Clock.Now(), o.Node.Refuse), ways: map[wayTo]*way{},
-		registers: map[string]*register{}}
+	c := &Rounds{RoundsOptions: o, ids: newOutcomes(o), registers: map[string]*register{}}
+	c.router = newRouter(&o, c.peer)
+	c.engine = New(Options{Context: context.Background(), Node: o.Node, Peer: o.Peer, Rounds: c, Timeout: o.Timeout})
+	return c
 }
 
 // Do answers a message as [nodes.Node.Do] does, and runs what names this node as its
 // coordinator, or names nobody and has this node as first owner.
 func (c *Rounds) Do(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
-	c.DoInParts(op, reqs, nil, reply)
+	c.DoInParts(op, reqs, "", nil, reply)
 }
 
 // DoInParts is Do for who need not have all answers at once: when some take longer than the others,
-// part gets what there is by then. What is missing is left to this node, and comes later.
-func (c *Rounds) DoInParts(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) {
+// part gets what there is by then. What is missing is left to this node, and comes later. message names
+// the message where its sender has given the requests no ids: if it is sent again it has the same name.
+func (c *Rounds) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
 	if !c.run(op, reqs, part, reply) {
-		c.Node.Do(op, reqs, reply)
+		c.once(op, reqs, message, reply, c.Node.Do)
 	}
 }
 
 // Carry is to [nodes.Node.Carry] what Do is to [nodes.Node.Do].
 func (c *Rounds) Carry(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
-	if !c.run(op, reqs, nil, reply) {
+	switch {
+	case c.run(op, reqs, nil, reply):
+	case haveIDs(reqs):
+		c.once(op, reqs, "", reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
+			c.Node.Carry(op, reqs, nil, reply)
+		})
+	default:
 		c.Node.Carry(op, reqs, room, reply)
 	}
 }
@@ -120,7 +122,7 @@ func (c *Rounds) run(op events.Op, reqs []events.Request, part, reply func([]eve
 		c.Node.Answered(op, reqs, answers, begun)
 		reply(answers)
 	}
-	c.cork.during(func() { c.each(m, op, reqs, 0, all) })
+	c.router.cork.during(func() { c.each(m, op, reqs, 0, all) })
 	return true
 }
 
@@ -147,12 +149,12 @@ func (c *Rounds) each(m *placement.Map, op events.Op, reqs []events.Request, fro
 // says nothing of what became of the first one.
 func (c *Rounds) write(m *placement.Map, op events.Op, r *events.Request, i int, reply func(events.Answer)) {
 	if op.Writes() && len(r.ID) > 0 {
-		var run bool
-		// What was refused because of its map may be asked for by another one, under the same id.
-		id := string(r.ID) + "." + strconv.Itoa(i) + "." + strconv.FormatUint(r.Map.Epoch, 10)
-		if reply, run = c.ids.begin(id, r.Sent, c.Node.Clock.Now(), reply); !run {
+		first := reply
+		end, run := c.ids.begin(nameAt(r, i), 1, r.Sent != 0, func(answers []events.Answer) { first(answers[0]) })
+		if !run {
 			return
 		}
+		reply = func(a events.Answer) { end([]events.Answer{a}) }
 	}
 	if err := c.admissible(m, op, r); err != nil {
 		reply(c.Node.Refuse(err))
@@ -161,7 +163,7 @@ func (c *Rounds) write(m *placement.Map, op events.Op, r *events.Request, i int,
 	q := &request{op: op, r: *r, reply: reply, until: c.until(r)}
 	// Its sender's buffers are used again when it is answered; an owner may be slower.
 	q.r.Key, q.r.Value, q.r.Other = bytes.Clone(r.Key), bytes.Clone(r.Value), bytes.Clone(r.Other)
-	q.r.Level = cmp.Or(r.Level, events.LevelQuorum)
+	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
 		(&rename{rounds: c, m: m, q: q}).read()
 		return
@@ -176,8 +178,8 @@ const wayBack = 100 * time.Millisecond
 // until is when r must have its outcome: who asked is to hear it.
 func (c *Rounds) until(r *events.Request) time.Time {
 	now, within := c.Node.Clock.Now(), c.Timeout-min(c.Timeout/10, wayBack)
-	if r.Deadline != 0 {
-		left := time.UnixMilli(r.Deadline).Sub(now)
+	if r.Left != 0 {
+		left := time.Duration(min(r.Left, within.Milliseconds()+wayBack.Milliseconds())) * time.Millisecond
 		within = min(within, left-min(left/10, wayBack))
 	}
 	return now.Add(within)
@@ -202,10 +204,6 @@ func (c *Rounds) admissible(m *placement.Map, op events.Op, r *events.Request) e
 	}
 	if m.Ordinal(m.Index(c.Node.Name), r.Key) == 0 {
 		return fmt.Errorf("%w: %s owns nothing of this key and cannot coordinate it", events.ErrRefused, c.Node.Name)
-	}
-	if !r.Version.IsZero() {
-		return fmt.Errorf("%w: at copies = %s the coordinator stamps: leave out the version",
-			events.ErrBadRequest, m.Copies())
 	}
 	if op != events.OpUpdate {
 		return nil
@@ -260,18 +258,18 @@ func (c *Rounds) release(g *register, requests []*request) {
 }
 
 // ask sends one request to a node.
-func (c *Rounds) ask(node string, op events.Op, r events.Request, done func(events.Answer, error)) {
-	if isNext(r.Key) { // it goes alone
-		c.peer(node).Send(op, []events.Request{r}, func(answers []events.Answer, err error) {
-			if err != nil {
-				done(events.Answer{}, err)
-				return
-			}
-			done(answers[0], nil)
-		})
+func (c *Rounds) ask(node string, e *entry) {
+	if !isNext(e.request.Key) {
+		c.router.node(node).send(e)
 		return
 	}
-	c.wayTo(node, op).send(r, done)
+	c.peer(node).Send(e.op, []events.Request{e.request}, func(answers []events.Answer, err error) { // it goes alone
+		if err != nil {
+			e.done(events.Answer{}, err)
+			return
+		}
+		e.done(answers[0], nil)
+	})
 }
 
 func (c *Rounds) peer(node string) Peer {
@@ -286,18 +284,4 @@ type self struct{ node *nodes.Node }
 
 func (s self) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	s.node.Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
-}
-
-func (c *Rounds) wayTo(node string, op events.Op) *way {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	w := c.ways[wayTo{node, op}]
-	if w == nil {
-		names := c.Node.Members().View().Names()
-		hasLeft := func(to wayTo, _ *way) bool { return !slices.Contains(names, to.node) }
-		maps.DeleteFunc(c.ways, hasLeft)
-		w = &way{op: op, peer: c.peer(node), cork: &c.cork}
-		c.ways[wayTo{node, op}] = w
-	}
-	return w
 }

@@ -254,7 +254,7 @@ func TestRounds_LateCopy(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte("once")}
 	first := r.do(t, "linux", events.OpUpdate, add)
-	add.Deadline = 1
+	add.Left = 1
 	if again := r.do(t, "linux", events.OpUpdate, add); again.Version != first.Version || first.Status != events.StatusStored {
 		t.Errorf("first %+v, again %+v", first, again)
 	}

@@ -36,7 +36,8 @@ type run struct {
 	turn  int  // counts what is waited for
 	stop  func() bool
 
-	over bool
+	finished bool // the present record stands
+	over     bool
 }
 
 // attempt is a record, and what it means to the requests that it stands.
@@ -97,7 +98,7 @@ func (r *run) follow() {
 // read asks for what is recorded: mostly the owners agree.
 func (r *run) read() {
 	r.write.Read()
-	r.send(events.OpGet, events.Request{})
+	r.send(events.OpGet, events.Request{Raw: true})
 }
 
 // prepare begins a round.
@@ -128,7 +129,7 @@ func (r *run) blind() bool {
 // evaluate computes what the requests, one after the other, make of the record that
 // stands; b is the version that is to be written. It reports whether they change it.
 func (r *run) evaluate(stands events.Record, b events.Version) (changes bool) {
-	now := r.register.rounds.Node.Clock.Now()
+	now := r.register.rounds.Node.Date()
 	current, answers := stands, make([]events.Answer, len(r.requests))
 	for i, q := range r.requests {
 		next, a, err := nodes.Evaluate(q.op, &q.r, current, b.Earlier(len(r.requests)-i), now)
@@ -174,7 +175,15 @@ func (r *run) accept(b events.Version, effect bool) {
 	}
 	record := &r.present.record
 	r.send(events.OpAccept, events.Request{Value: record.Value, Version: b, Written: record.Written,
-		Expires: record.Expires, Deleted: record.Deleted, Next: r.next, ID: r.requests[len(r.requests)-1].r.ID})
+		Expires: record.Expires, Deleted: record.Deleted, Next: r.next, ID: r.requests[len(r.requests)-1].r.ID,
+		Raw: effect && r.restores()})
+}
+
+// restores reports whether the write puts back what stood before an intent. Of a value that has ended meanwhile
+// watchers must hear.
+func (r *run) restores() bool {
+	q := &r.requests[0].r
+	return q.Restores() && r.present.record.Deleted == (q.Update == events.UpdateDelete)
 }
 
 // verdict says what has become of the phase. This node's own answer may be wanted for its
@@ -211,6 +220,10 @@ func (r *run) step(verdict quorum.Verdict) {
 // others as it is, for it may have been acknowledged, or read, before.
 func (r *run) afterRead() {
 	base, _ := r.write.Base()
+	if r.hasEnded(&base) {
+		r.prepare()
+		return
+	}
 	r.evaluate(base, base.Version)
 	if r.write.Agreed() {
 		r.finish()
@@ -224,7 +237,12 @@ func (r *run) afterRead() {
 func (r *run) afterPrepare() {
 	b := r.write.Ballot()
 	r.next = r.register.rounds.Node.Clock.Next()
-	switch base, basis := r.write.Base(); {
+	base, basis := r.write.Base()
+	ended := r.hasEnded(&base)
+	if ended { // its tombstone is written before anybody hears that it is gone
+		base = events.Record{Version: base.Version, Deleted: true}
+	}
+	switch {
 	case basis == quorum.Overtaken:
 		r.fail(fmt.Errorf("%w: another write came in between", events.ErrUnknown))
 	case basis == quorum.Own:
@@ -233,7 +251,7 @@ func (r *run) afterPrepare() {
 		r.accept(b, true)
 	case r.evaluate(base, b):
 		r.accept(b, true)
-	case !r.write.Attempted() && r.write.Agreed():
+	case !ended && !r.write.Attempted() && r.write.Agreed():
 		r.finish()
 	case r.blind() && !r.present.record.Deleted: // then its value is to be written anew
 		r.whole = true
@@ -241,6 +259,11 @@ func (r *run) afterPrepare() {
 	default:
 		r.accept(b, r.write.Attempted())
 	}
+}
+
+// hasEnded reports whether the time of the newest record has come, by this node's calendar or that of an owner.
+func (r *run) hasEnded(newest *events.Record) bool {
+	return r.write.Ended() || newest.HasEnded(r.register.rounds.Node.Date())
 }
 
 // again begins another round in a while, as long as there is time.
@@ -287,15 +310,17 @@ func (r *run) fail(err error) {
 
 // finish answers the requests: what they have done stands.
 func (r *run) finish() {
-	record, written := r.present.record, r.write.Phase() == quorum.Accepting
+	c, record, written := r.register.rounds, r.present.record, r.write.Phase() == quorum.Accepting
 	one := r.requests[0].r.Level == events.LevelOne // others have promised nothing
 	if written && !one && !r.next.IsZero() && r.write.Granted() {
 		long := len(record.Value) > mostLead
 		if long {
 			record.Value = nil
 		}
-		r.register.lead = lead{stamp: r.next, record: record, head: long, by: r.m.ID()}
+		r.register.lead = lead{stamp: r.next, since: c.Node.Clock.Now(), record: record, head: long,
+			by: r.m.ID()}
 	}
+	r.finished = true
 	r.end()
 	if written && one {
 		r.spread()

@@ -40,12 +40,14 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	if !t.knows(b.Node) {
 		return false
 	}
+	m := t.member(b.Node)
+	m.holds(b.Newest, b.Filling)
 	if b.Going {
 		t.presence.Going(b.Node, b.Run, now)
 		return false
 	}
-	m := t.member(b.Node)
 	m.heard[path], m.filling = now, b.Filling
+	m.tells(b.Time, b.Date, now)
 	if !b.Filling {
 		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // which run it is now the node itself has to say
 	}

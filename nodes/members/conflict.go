@@ -13,6 +13,10 @@ import (
 // It may do so while the conflict is looked at, so that comparing the epochs again would not do.
 var ErrNewerMap = fmt.Errorf("%w", events.ErrStaleMap)
 
+// ErrOlder is the conflict of a node whose folder was put back from an older copy: what it would vote with was
+// replaced since, and what it has promised it does not know.
+var ErrOlder = fmt.Errorf("%w", events.ErrWrongFolder)
+
 // Conflict is why this node and the one that says info cannot be on the same bus, such as
 // [ErrNewerMap]; nil when they can.
 func (t *Table) Conflict(info events.Info) error {
@@ -35,8 +39,36 @@ func (t *Table) Conflict(info events.Info) error {
 	case info.Map.Epoch > mine.Epoch:
 		return fmt.Errorf("%w: %s has epoch %d, this file is epoch %d: use the newer cluster file",
 			ErrNewerMap, info.Node, info.Map.Epoch, mine.Epoch)
+	case inForce.Copies() > 1 && t.isOlder(info.Remembers[t.self.Name]):
+		return fmt.Errorf("%w: the folder of %s is an older copy: %s remembers newer records of it",
+			ErrOlder, t.self.Name, info.Node)
 	}
 	return nil
+}
+
+// isOlder reports whether this node has held more than it does now.
+func (t *Table) isOlder(held events.Version) bool {
+	return t.self.Newest != nil && held.Compare(t.self.Newest()) > 0
+}
+
+// holds notes the newest version that the node holds. One that takes part in nothing yet begins anew.
+func (m *member) holds(newest events.Version, filling bool) {
+	if filling || newest.Compare(m.newest) > 0 {
+		m.newest = newest
+	}
+}
+
+// Remembered are the newest versions that other nodes have said to hold.
+func (t *Table) Remembered() map[string]events.Version {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all := map[string]events.Version{}
+	for _, name := range t.next.others() {
+		if newest := t.member(name).newest; !newest.IsZero() {
+			all[name] = newest
+		}
+	}
+	return all
 }
 
 // Younger compares how long this node and the one that says info have run, each by
@@ -94,7 +126,7 @@ func (t *Table) doubt(run events.Version, now time.Time) {
 	if t.next.Doubted(now) && t.doubter != run {
 		run = events.Version{}
 	}
-	t.doubter, t.next.doubted = run, now.Add(doubtFor).UnixMilli()
+	t.doubter, t.next.doubted = run, now.Add(doubtFor)
 }
 
 // isNewer reports whether info comes under a newer map of the same cluster, from a node
@@ -109,4 +141,4 @@ func (v *View) isNewer(info events.Info) bool {
 
 // Doubted reports whether a newer map was named lately by which another node may
 // have the keys that are absent here.
-func (v *View) Doubted(now time.Time) bool { return now.UnixMilli() < v.doubted }
+func (v *View) Doubted(now time.Time) bool { return now.Before(v.doubted) }

@@ -26,6 +26,10 @@ type Self struct {
 	Started      time.Time      // by its own clock
 	Leased       bool           // a lease says which process is the node: another one of its name ends by itself
 	BeatInterval events.BeatInterval
+	// Newest is the newest version that the node holds; nil where its folder is new.
+	Newest func() events.Version
+	// Remembered is what the others held when the node ran before.
+	Remembered map[string]events.Version
 }
 
 // Table is what one node knows of the others. Safe for concurrent use.
@@ -52,8 +56,11 @@ type member struct {
 	held         events.MapID             // the map that it holds
 	clean        bool                     // by that map
 	filling      bool                     // it takes part in nothing yet
+	noIntents    bool                     // it is of a version without them
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
+	clock        clock
+	newest       events.Version // that it has said to hold, also before it was started again
 }
 
 // View is what requests need to know of the other nodes. It never changes.
@@ -69,11 +76,11 @@ type View struct {
 	Behind []string
 	clean  bool // and this node holds no such records
 	self   string
-	// Floor is the newest version that one of them holds, as far as it has been said.
-	Floor events.Version
+	// WithoutIntents says that some node has said to be of a version that would take an intent for a value.
+	WithoutIntents bool
 	// Newer is the map in force instead of this node's; nil as long as none is.
 	Newer   *events.MapID
-	doubted int64 // unix milliseconds until which absent keys are uncertain
+	doubted time.Time // until then absent keys are uncertain
 }
 
 // New makes a table of the nodes of m, of which nothing was heard so far.
@@ -100,7 +107,7 @@ func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 		t.next.Newer = nil
 	}
 	if t.next.Map == nil || t.next.Map.ID() != m.ID() {
-		t.next.doubted = 0
+		t.next.doubted = time.Time{}
 	}
 	t.next.Map, t.next.Earlier, t.next.clean = m, earlier, clean
 	names := t.next.others()
@@ -144,14 +151,11 @@ func (t *Table) knows(name string) bool {
 // Hear takes what another node says of itself when nothing speaks against the two
 // being together, see [Table.Conflict]. Its last word counts. Of a node that is
 // in no map it knows it takes nothing, but that it goes by this node's map now.
-//
-// info.Newest is what this node's stamps have to stand above: it is zero where the
-// other one's clock is too wrong for that.
 func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.doubter.IsZero() && info.ID == t.doubter && info.Map == t.next.Map.ID() { // it has given way
-		t.doubter, t.next.doubted = events.Version{}, 0
+		t.doubter, t.next.doubted = events.Version{}, time.Time{}
 		t.publish()
 	}
 	if !t.knows(info.Node) {
@@ -159,12 +163,12 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	}
 	m := t.member(info.Node)
 	m.heard[path], m.answered[path] = now, true
+	m.tells(info.Time, info.Date, now)
+	m.holds(info.Newest, info.Filling)
+	m.noIntents = !info.Intents
 	m.run, m.held, m.clean, m.filling, m.beatInterval = info.ID, info.Map, info.Clean, info.Filling, info.BeatInterval
 	if !info.Filling { // else it is asked in vain
 		t.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
-	}
-	if !info.Clean && info.Newest.Compare(t.next.Floor) > 0 {
-		t.next.Floor = info.Newest
 	}
 	t.publish()
 }
@@ -172,7 +176,8 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 func (t *Table) member(name string) *member {
 	m := t.members[name]
 	if m == nil {
-		m = &member{heard: map[events.LinkPath]time.Time{}, answered: map[events.LinkPath]bool{}}
+		m = &member{heard: map[events.LinkPath]time.Time{}, answered: map[events.LinkPath]bool{},
+			newest: t.self.Remembered[name]}
 		t.members[name] = m
 	}
 	return m
@@ -186,6 +191,9 @@ func (t *Table) publish() {
 		m := t.members[name]
 		return m != nil && m.held.Epoch >= view.Map.Epoch()
 	})
+	for _, m := range t.members {
+		view.WithoutIntents = view.WithoutIntents || m.noIntents
+	}
 	t.view.Store(&view)
 }
 
@@ -208,15 +216,6 @@ func (t *Table) Unaware() []string {
 		m := t.members[name]
 		return m == nil || m.beatInterval.Duration() == events.BeatEvery
 	})
-}
-
-// Above is the version that a write must be newer than, to stand against what
-// another node may still hold of its key.
-func (v *View) Above() events.Version {
-	if len(v.Unclean) == 0 {
-		return events.Version{}
-	}
-	return v.Floor
 }
 
 // Silent lists the other nodes of the map, in its order, that have not spoken since

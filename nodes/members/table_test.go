@@ -3,6 +3,7 @@ package members_test
 import (
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -84,27 +85,6 @@ func TestTable_WhoIsClean(t *testing.T) {
 	}
 	if first := table(t, cluster(1)).View(); len(first.Unclean) != 0 {
 		t.Errorf("at the first epoch %v may hold keys of an earlier map", first.Unclean)
-	}
-}
-
-// TestTable_Above is what the unclean hold, and nothing once there are none.
-func TestTable_Above(t *testing.T) {
-	table, c := table(t, cluster(2)), cluster(2)
-	mac := info(t, "mac", c, false)
-	table.Hear(mac, events.PathNATS, noon)
-	table.Hear(info(t, "android", c, true), events.PathNATS, noon)
-	if got := table.View().Above(); got != mac.Newest {
-		t.Errorf("stamps go above %s, want %s", got, mac.Newest)
-	}
-	late := mac
-	late.Newest = version(noon.Add(-time.Hour))
-	table.Hear(late, events.PathNATS, noon)
-	if got := table.View().Above(); got != mac.Newest {
-		t.Errorf("after an older word stamps go above %s, want %s", got, mac.Newest)
-	}
-	table.Hear(info(t, "mac", c, true), events.PathTCP, noon)
-	if got := table.View().Above(); !got.IsZero() {
-		t.Errorf("with all clean stamps go above %s", got)
 	}
 }
 
@@ -247,7 +227,7 @@ func TestTable_Properties(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		mine := laws[r.IntN(len(laws))]
-		table, clean, floor := table(t, mine), map[string]events.MapID{}, events.Version{}
+		table, clean := table(t, mine), map[string]events.MapID{}
 		var before *members.View
 		for range 60 {
 			by, now := laws[r.IntN(len(laws))], noon.Add(time.Duration(r.IntN(1e6)))
@@ -272,9 +252,6 @@ func TestTable_Properties(t *testing.T) {
 				if known {
 					clean[i.Node] = cleanBy(i)
 				}
-				if known && !i.Clean && i.Newest.Compare(floor) > 0 {
-					floor = i.Newest
-				}
 			}
 			v, want := table.View(), []string(nil)
 			for _, m := range mine.Nodes {
@@ -282,8 +259,8 @@ func TestTable_Properties(t *testing.T) {
 					want = append(want, m.Name)
 				}
 			}
-			if !slices.Equal(v.Unclean, want) || v.Floor != floor {
-				t.Fatalf("seed %d: not clean are %v above %s, want %v above %s", seed, v.Unclean, v.Floor, want, floor)
+			if !slices.Equal(v.Unclean, want) {
+				t.Fatalf("seed %d: not clean are %v, want %v", seed, v.Unclean, want)
 			}
 			if before != nil && before.Map == v.Map && before.Newer != nil &&
 				(v.Newer == nil || v.Newer.Epoch < before.Newer.Epoch) {
@@ -367,7 +344,7 @@ func TestTable_Lately(t *testing.T) {
 func TestBackoff_Doubles(t *testing.T) {
 	for tries, want := range map[int]time.Duration{
 		-1: 100 * time.Millisecond, 0: 100 * time.Millisecond, 1: 100 * time.Millisecond, 2: 200 * time.Millisecond,
-		8: 12800 * time.Millisecond, 9: 15 * time.Second, 10: 15 * time.Second, 1 << 40: 15 * time.Second,
+		8: 12800 * time.Millisecond, 9: 15 * time.Second, 10: 15 * time.Second, math.MaxInt: 15 * time.Second,
 	} {
 		if got := members.Backoff(tries); got != want {
 			t.Errorf("after %d tries it waits %v, want %v", tries, got, want)

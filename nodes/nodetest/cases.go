@@ -63,26 +63,21 @@ func limits(p *probe) {
 	p.one("linux", events.OpPut, large, events.StatusError, events.ErrTooLarge)
 }
 
+// versions: whoever decides a write stamps it, whatever its sender has stamped and by which clock. Senders of earlier
+// versions stamp, too.
 func versions(p *probe) {
-	older, newer := p.stamped(-time.Second), p.stamped(0)
-	write := events.Request{Key: []byte("l1"), Value: []byte("new"), Version: newer}
-	for range 2 { // the same bytes again are the same write
-		if a := p.one("linux", events.OpPut, write, events.StatusStored, ""); a.Version != newer {
-			p.Errorf("stored as %s, want %s", a.Version, newer)
+	var last events.Version
+	for _, off := range []time.Duration{time.Hour, 0, -time.Hour, 50 * 365 * 24 * time.Hour} {
+		write := events.Request{Key: []byte("l1"), Value: []byte(off.String()), Version: p.stamped(off)}
+		a := p.one("linux", events.OpPut, write, events.StatusStored, "")
+		if a.Version == write.Version || a.Version.Compare(last) <= 0 || a.Version.Time().After(p.cluster.Now()) {
+			p.Errorf("what was stamped %v ahead is stored as %s, after %s", off, a.Version, last)
 		}
+		last = a.Version
+		p.get("l1", string(write.Value))
 	}
-	write.Version = older
-	if a := p.one("linux", events.OpPut, write, events.StatusSuperseded, ""); a.Version != newer {
-		p.Errorf("superseded by %s, want %s", a.Version, newer)
-	}
-	p.one("linux", events.OpDelete, events.Request{Key: write.Key, Version: older}, events.StatusSuperseded, "")
-	write.Version = p.stamped(time.Second)
-	p.one("linux", events.OpPut, write, events.StatusError, events.ErrClockAhead)
-	write.Version = p.stamped(-2 * time.Minute)
-	if a := p.one("linux", events.OpPut, write, events.StatusError, events.ErrLate); a.Time == 0 {
-		p.Error("the refusal does not give the node's time")
-	}
-	p.get("l1", "new")
+	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.stamped(-time.Hour)}, events.StatusDeleted, "")
+	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
 }
 
 func expiry(p *probe) {
@@ -97,11 +92,15 @@ func expiry(p *probe) {
 	p.one("mac", events.OpPut, events.Request{Key: []byte("m1"), Expires: -1}, events.StatusError, events.ErrBadRequest)
 }
 
+// deadlineAndMap: a moment by the sender's clock, which may be wrong, keeps nobody from anything.
 func deadlineAndMap(p *probe) {
+	for _, deadline := range []int64{1, p.cluster.Now().Add(time.Minute).UnixMilli(), -7_425_375_391_950} {
+		reply, err := p.path.Ask(p.Context(), "android", events.OpPut, fmt.Appendf(nil, `{"key":"a1","deadline":%d}`, deadline))
+		if err != nil || !strings.Contains(string(reply), `"stored"`) {
+			p.Errorf("a put with deadline %d is answered %q, %v", deadline, reply, err)
+		}
+	}
 	r := request("a1")
-	r.Deadline = p.cluster.Now().Add(-time.Millisecond).UnixMilli()
-	p.one("android", events.OpPut, r, events.StatusError, events.ErrLate)
-	r.Deadline = p.cluster.Now().Add(time.Minute).UnixMilli()
 	r.Map = p.cluster.Map.ID()
 	p.one("android", events.OpPut, r, events.StatusStored, "")
 	r.Map.Hash++
@@ -148,6 +147,14 @@ func listing(p *probe) {
 	page = p.ask("linux", events.OpKeys, events.Request{Prefix: []byte("l"), After: []byte("l3")})
 	if got := listed(page); got != "l4:4" {
 		p.Errorf("second page %s", got)
+	}
+	page = p.ask("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Scan: events.ScanPlace([]byte("l1"))})
+	if got := listed(page); !strings.HasPrefix(got, "l1:1") {
+		p.Errorf("from the place of l1 on it lists %s", got)
+	}
+	page = p.ask("linux", events.OpKeys, events.Request{Head: true})
+	if got := page[len(page)-1].Bytes; len(page) != 1 || got < 4 {
+		p.Errorf("%d keys are counted in %d answers", got, len(page))
 	}
 }
 
@@ -218,29 +225,27 @@ func alienFields(p *probe) {
 	p.get("l1", "new")
 }
 
-// clocks: no version from outside moves a node's clock far, and nothing is lost by
-// one.
+// clocks: a record that another node has stamped ahead of this one's clock is taken, and what is written afterwards
+// stands above it. A version that no clock stamps for thousands of years is made up, and uses nothing up.
 func clocks(p *probe) {
 	last, err := events.ParseVersion([]byte("ffffffff-ffff-7fff-bfff-ffffffffffff"))
 	if err != nil {
 		p.Fatal(err)
 	}
-	for _, v := range []events.Version{last, p.stamped(time.Hour), p.stamped(time.Second)} {
-		write := events.Request{Key: []byte("l1"), Value: []byte("x"), Version: v}
-		p.one("linux", events.OpPut, write, events.StatusError, events.ErrClockAhead)
-		p.one("linux", events.OpDelete, events.Request{Key: write.Key, Version: v}, events.StatusError, events.ErrClockAhead)
-		write.Update = events.UpdateInstall
-		if a := p.one("linux", events.OpUpdate, write, events.StatusError, events.ErrClockAhead); a.Time == 0 {
-			p.Error("the refusal does not give the node's time")
-		}
-		sum := p.update("linux", events.Request{Key: []byte("l2"), Value: []byte("1"), Update: events.UpdateAdd}, events.StatusStored, "")
-		if off := sum.Version.Time().Sub(p.cluster.Now()); off > events.MaxAhead {
-			p.Errorf("after %s versions are stamped %v ahead", v, off)
-		}
+	install := events.Request{Key: []byte("l1"), Value: []byte("x"), Version: last, Update: events.UpdateInstall}
+	p.one("linux", events.OpUpdate, install, events.StatusError, events.ErrClockAhead)
+	p.put("l2", "2")
+	if a := p.one("linux", events.OpGet, request("l2"), events.StatusFound, ""); a.Version.Time().After(p.cluster.Now()) {
+		p.Errorf("after %s a write is stamped %s", last, a.Version)
+	}
+	install.Version = p.stamped(50 * 365 * 24 * time.Hour)
+	p.one("linux", events.OpUpdate, install, events.StatusStored, "")
+	for _, key := range []string{"l1", "l2"} {
+		p.put(key, "new")
 	}
 	p.change(Three(1, 1))
-	p.get("l2", "3")
-	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
+	p.get("l1", "new")
+	p.get("l2", "new")
 }
 
 // newerMap: a node that cannot follow the newer map, for some keys are nobody's by that, says

@@ -81,7 +81,7 @@ func (c *Cluster) Change(to events.Cluster) {
 		c.Nodes[name], err = nodes.New(nodes.Options{Map: m, Name: name, Store: s, Clock: events.NewClock(c.Now),
 			Notify: c.notify})
 		if err == nil && c.Nodes[name].Refilling() { // all are new
-			err = c.Nodes[name].Refilled(false)
+			err = c.Nodes[name].Refilled(events.Version{})
 		}
 		if err != nil {
 			c.tb.Fatal(err)

@@ -70,8 +70,6 @@ func notToBeAsked(p *probe) {
 		p.Errorf("refused with %q", a.Error)
 	}
 	p.one("mac", events.OpGet, events.Request{Key: to.Key, To: to.To}, events.StatusError, events.ErrBadRequest)
-	stamped := events.Request{Key: []byte("l1"), Value: []byte("x"), Version: p.stamped(0)}
-	p.one("linux", events.OpPut, stamped, events.StatusError, events.ErrBadRequest)
 	p.get("l1", "stays")
 
 	p.path.Close()

@@ -23,6 +23,8 @@ type Map struct {
 	lost   map[string]uint64
 	id     events.MapID
 
+	changes []events.MapChange // the last ones; no part of the id
+
 	claiming, takers []int // places of the nodes with a rule of their own, and of the otherwise nodes
 }
 
@@ -51,7 +53,7 @@ func New(c events.Cluster) (*Map, error) {
 
 // Parse is [New] without the search for unclaimed keys.
 func Parse(c events.Cluster) (*Map, error) {
-	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost}
+	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes}
 	for _, member := range c.Nodes {
 		if m.Index(member.Name) >= 0 {
 			return nil, fmt.Errorf("%w: two nodes are named %q", events.ErrConfig, member.Name)
@@ -206,7 +208,7 @@ func (m *Map) Names(places []int) []string {
 
 // Cluster is the map as it travels, rules in their normal form.
 func (m *Map) Cluster() events.Cluster {
-	c := events.Cluster{Name: m.name, Epoch: m.epoch, Copies: m.copies, Lost: m.lost}
+	c := events.Cluster{Name: m.name, Epoch: m.epoch, Copies: m.copies, Lost: m.lost, Changes: m.changes}
 	for i := range m.nodes {
 		c.Nodes = append(c.Nodes, events.Member{Name: m.nodes[i].name, Rule: m.nodes[i].rule.String()})
 	}

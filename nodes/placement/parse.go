@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"dht/events"
+	"dht/events/textfile"
 )
 
 // ParseRule reads one rule:
@@ -80,6 +81,9 @@ func (p *parser) expected(what string) error {
 	found := "the end"
 	if p.token != "" {
 		found = strconv.Quote(p.token)
+	}
+	if first, _ := utf8.DecodeRuneInString(p.token); textfile.Meant(first) != "" {
+		return p.fail("%s", textfile.Meant(first))
 	}
 	return p.fail("expected %s, found %s", what, found)
 }

@@ -138,7 +138,7 @@ func TestGap_OfManyRules(t *testing.T) {
 		"one modulus, all of it":      {many(300, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), false},
 		"one modulus, but for one":    {many(299, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), true},
 		"five hashes, many moduli":    {many(300, 1, func(i int) string { return fmt.Sprintf("%s %% %d == %d", hashes[i%5], 300+i, i) }), true},
-		"huge moduli":                 {many(300, 1, func(i int) string { return fmt.Sprintf("sha1 %% %d in 0..%d", 1<<62+i, 1<<53) }), true},
+		"huge moduli":                 {many(300, 1, func(i int) string { return fmt.Sprintf("sha1 %% %d in 0..%d", 1<<62+uint64(i), uint64(1<<53)) }), true},
 		"halves of halves, not all":   {many(20, 1, func(i int) string { return fmt.Sprintf("md5 %% %d == %d", 2<<i, 1<<i) }), true},
 		"halves of halves, and zero":  {halves(19), false},
 		"one hash covers, another no": {many(301, 1, func(i int) string { return fmt.Sprintf("%s %% 300 == %d", hashes[min(i/300, 1)], i%300) }), false},

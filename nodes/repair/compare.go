@@ -54,6 +54,7 @@ func (r *Repair) compareRange(ctx context.Context, with string, after, upTo []by
 			return err
 		}
 		o.forgotten(a[0].Version)
+		r.hearClock(o, a[0].Before)
 		switch {
 		case a[0].Status == events.StatusUnchanged:
 		case size == part:
@@ -78,7 +79,7 @@ func (r *Repair) compareRange(ctx context.Context, with string, after, upTo []by
 // reconcile lists what both nodes hold of a range, and copies what is newer. A tombstone that
 // one of them may have forgotten is not brought back where it hides nothing.
 func (r *Repair) reconcile(ctx context.Context, with string, after, upTo []byte) error {
-	m, now, gone := r.by, r.Node.Clock.Now(), r.nodes[with].gone
+	m, now, gone := r.by, r.Node.Date(), r.nodes[with].gone
 	mine := map[string]events.Record{}
 	both := nodes.Both(m.Index(with), m.Index(r.Node.Name))
 	_, _, err := r.Node.Walk(after, upTo, 1<<30, both, func(record *events.Record) bool {

@@ -24,7 +24,7 @@ const (
 // copy brings records from one node to another. What an owner has promised somebody not
 // to take its coordinator brings there, see agree.
 func (r *Repair) copy(ctx context.Context, from, to string, keys [][]byte) error {
-	r.Node.Repairing(len(keys))
+	r.found(len(keys))
 	r.copied = copied{}
 	left := len(keys)
 	defer func() {
@@ -174,6 +174,7 @@ func recordOf(key []byte, a *events.Answer) events.Request {
 func (r *Repair) ask(ctx context.Context, node string, op events.Op, reqs ...events.Request) ([]events.Answer, error) {
 	for i := range reqs {
 		reqs[i].Map, reqs[i].Repair = r.by.ID(), node == r.Node.Name
+		reqs[i].Raw = op == events.OpGet || op == events.OpUpdate // intents are copied as they are
 	}
 	answers, err := r.Ask(ctx, node, op, reqs)
 	if err == nil {

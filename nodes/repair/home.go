@@ -135,7 +135,9 @@ func (r *Repair) missing(ctx context.Context, owner string, records []events.Rec
 		for i := range answers {
 			under := answers[i].Under()
 			forgotten := drop && some[i].Deleted && under.IsZero()
-			if under.Compare(some[i].Version) < 0 && !forgotten {
+			// Here it has ended, and somebody may have heard so.
+			lives := under == some[i].Version && answers[i].Status == events.StatusFound && some[i].HasEnded(r.Node.Date())
+			if lives || under.Compare(some[i].Version) < 0 && !forgotten {
 				keys = append(keys, some[i].Key)
 			}
 		}

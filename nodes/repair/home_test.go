@@ -17,8 +17,8 @@ func TestRepair_SaysWhatIsLeft(t *testing.T) {
 	j := openJournals(t, nodetest.Three(1, 1))
 	const moves = 1000
 	puts := make([]events.Request, moves)
-	for i, clock := 0, events.NewClock(time.Now); i < moves; i++ {
-		puts[i] = events.Request{Key: fmt.Appendf(nil, "%c%d", "ab"[i%2], i), Version: clock.Next()}
+	for i := range puts {
+		puts[i] = events.Request{Key: fmt.Appendf(nil, "%c%d", "ab"[i%2], i)}
 	}
 	for some := range slices.Chunk(puts, events.MaxEntries) {
 		if _, err := j.ask("android", "android", events.OpPut, some); err != nil {
@@ -52,8 +52,8 @@ func TestRepair_EveryMatch(t *testing.T) {
 	law := nodetest.Three(1, events.EveryMatch)
 	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "a"`, `prefix "b"`
 	j := openJournals(t, law)
-	put := events.Request{Key: []byte("a1"), Version: events.NewClock(time.Now).Next()}
-	if _, err := j.ask("linux", "linux", events.OpPut, []events.Request{put}); err != nil {
+	put, err := j.ask("linux", "linux", events.OpPut, []events.Request{{Key: []byte("a1")}})
+	if err != nil {
 		t.Fatal(err)
 	}
 	law = nodetest.Three(2, events.EveryMatch)
@@ -68,7 +68,7 @@ func TestRepair_EveryMatch(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"linux", "mac"} {
-		if a := j.get(name, "a1"); a.Version != put.Version {
+		if a := j.get(name, "a1"); a.Version != put[0].Version {
 			t.Errorf("%s has %+v", name, a)
 		}
 	}

@@ -3,6 +3,7 @@ package repair
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"dht/events"
@@ -16,21 +17,24 @@ import (
 func (r *Repair) Refill(ctx context.Context) error {
 	r.hurry = true
 	defer func() { r.hurry = false }()
-	waited := false
+	waited, others := false, anew{}
 	for r.Node.Refilling() {
-		lost, err := false, r.follow(ctx)
+		promised, err := events.Version{}, r.follow(ctx)
 		if err == nil && r.by.Index(r.Node.Name) >= 0 { // else nobody holds anything for it
-			lost, err = r.takeAll(ctx)
+			promised, err = r.takeAll(ctx, others)
 		}
 		switch {
 		case err != nil:
 			r.Failed(err)
 			err = r.wait(ctx, retry)
-		case lost && !waited:
+		case !promised.IsZero() && !waited:
 			waited = true
 			err = r.wait(ctx, untilOver)
 		default:
-			err = r.Node.Refilled(lost)
+			if err := r.bringBack(ctx, others); err != nil {
+				r.Failed(fmt.Errorf("bring back what only the older folder has: %w", err))
+			}
+			err = r.Node.Refilled(promised)
 		}
 		if err != nil {
 			return err
@@ -46,14 +50,36 @@ const (
 	untilOver = 5 * time.Second
 )
 
-// takeAll takes what the others hold. It reports whether there may have been an earlier life
-// of this node: nobody takes part in anything alone, and so some other would have promised
-// something.
-func (r *Repair) takeAll(ctx context.Context) (lost bool, err error) {
+// takeAll takes what the others hold. It returns up to where this node may have promised something in an
+// earlier life: how far the others' clocks are, for they have asked for it; zero where there was none: nobody
+// takes part in anything alone, and so some other would have promised something.
+func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Version, err error) {
+	lost, since, run := false, map[string]events.Version{}, r.Node.Info().ID
+	for _, name := range r.others() {
+		since[name] = events.Version{}
+	}
+	r.expect(ctx, since)
+	defer r.expectNothing()
 	for _, name := range r.others() {
 		last, failed := r.take(ctx, name, events.Version{})
-		err = cmp.Or(err, failed)
+		if err = cmp.Or(err, failed); failed == nil {
+			others.note(name, &last, run)
+		}
 		lost = lost || last.Status != events.StatusAbsent
+		if last.Before.IsZero() { // it is of an earlier version, and takes nothing that is further ahead
+			last.Before = events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead))
+		}
+		promised = later(promised, last.Before)
 	}
-	return lost, err
+	if !lost {
+		return events.Version{}, err
+	}
+	return promised, err
+}
+
+func later(v, w events.Version) events.Version {
+	if v.Compare(w) > 0 {
+		return v
+	}
+	return w
 }

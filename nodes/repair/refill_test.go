@@ -96,3 +96,92 @@ func TestRefill_Restart(t *testing.T) {
 		t.Errorf("%s of %s is %s, want %s", a.Status, oldest, a.Version, want)
 	}
 }
+
+// TestRefill_SaysWhatIsMissing: all of it from before the first record is copied, then ever less.
+func TestRefill_SaysWhatIsMissing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	for _, copies := range []events.Copies{2, 3} {
+		j := openJournals(t, nodetest.Three(1, copies))
+		j.fill(5000)
+		want := j.stores["mac"].Stats().Keys
+		j.lose("mac")
+		mac, most := j.nodes["mac"], 0
+		var left []int
+		r := repair.New(repair.Options{Node: mac,
+			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+				if op == events.OpAccept {
+					left = append(left, mac.Info().Repair.Left)
+				}
+				return j.ask("mac", to, op, reqs)
+			},
+			Wait:   func(context.Context, time.Duration) error { return nil },
+			Failed: func(err error) { t.Error(err) }})
+		if err := r.Refill(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if len(left) > 0 {
+			most = left[0]
+		}
+		if most != want || want < 1000 || !slices.IsSortedFunc(left, func(a, b int) int { return b - a }) {
+			t.Errorf("copies = %s: of %d records these are missing, one moment after the other: %v", copies, want, left)
+		}
+		if said := mac.Info().Repair; said.Left != 0 || said.Done != want {
+			t.Errorf("copies = %s: in the end it says %+v, want %d", copies, said, want)
+		}
+	}
+}
+
+// TestRefill_OlderFolders: two nodes had older copies of their folders at once. What only these two can have is brought
+// back, and nothing that a third node would have if it had not been deleted.
+func TestRefill_OlderFolders(t *testing.T) {
+	law := nodetest.Three(1, 2)
+	for i := range law.Nodes {
+		law.Nodes[i].Rule = "otherwise"
+	}
+	j := openJournals(t, law)
+	clock := events.NewClock(time.Now)
+	older := []events.Record{}
+	for i := range 100 {
+		older = append(older, events.Record{Key: fmt.Append(nil, "key", i), Value: []byte("v"), Version: clock.Next()})
+	}
+	j.vote("android", events.OpPrepare, events.Request{Key: []byte("k"), Version: clock.Next()}) // it is not new
+	j.lose("linux")
+	j.lose("mac")
+	for _, name := range []string{"linux", "mac"} {
+		r := repair.New(repair.Options{Node: j.nodes[name],
+			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+				return j.ask(name, to, op, reqs)
+			},
+			Wait:   func(context.Context, time.Duration) error { return nil },
+			Failed: func(err error) { t.Error(err) },
+			Older: func(each func(events.Record) error) (err error) {
+				for i := 0; i < len(older) && err == nil; i++ {
+					err = each(older[i])
+				}
+				return err
+			}})
+		if err := r.Refill(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	back := 0
+	for i := range older {
+		owners := j.law.Names(j.law.Owners(older[i].Key, nil))
+		for _, name := range owners {
+			if name == "android" {
+				continue
+			}
+			want := !slices.Contains(owners, "android")
+			if got := j.get(name, string(older[i].Key)).Status == events.StatusFound; got != want {
+				t.Errorf("%s of %v: %s has it: %v, want %v", older[i].Key, owners, name, got, want)
+			} else if got {
+				back++
+			}
+		}
+	}
+	if back == 0 || back == 2*len(older) {
+		t.Errorf("%d records are back: that shows nothing", back)
+	}
+}

@@ -28,7 +28,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// Options make a repair. All but Every are needed.
+// Options make a repair. All but Every and Older are needed.
 type Options struct {
 	Node *nodes.Node
 	// Ask asks a node, maybe this one, and waits for the answers.
@@ -36,10 +36,17 @@ type Options struct {
 	// Wait returns after d, or before with the reason why ctx has ended.
 	Wait func(ctx context.Context, d time.Duration) error
 
+	// Resolve gets keys that have held an intent for too long. It must not block.
+	Resolve func(keys ...[]byte)
+
 	// Failed gets what went wrong; it is tried again.
 	Failed func(error)
 
 	Every time.Duration // between two comparisons of everything; 0: 15 minutes
+
+	// Older calls each with all records of the node's folder before this one, an older copy that was set aside; nil:
+	// there is none.
+	Older func(each func(events.Record) error) error
 }
 
 // Repair keeps one node's copies as they should be. It is for one goroutine, but for
@@ -49,12 +56,15 @@ type Repair struct {
 	by     *placement.Map    // what is being done is by this cluster map, and refused by others
 	nodes  map[string]*other // of that map
 	shares *placement.Map    // by which every other owner has what is recorded here
+	passed *events.Past      // by the clocks of all nodes
 	held   known             // what was recorded anywhere is recorded here, or something newer
 	shared known             // and at all its owners
 	copied copied            // from one node to another, so far
 	moved  int               // bytes, since the last rest
 	rested time.Time         // when it last began to work again
 	hurry  bool              // without a rest, as some records have fewer copies than they should
+
+	expected int // records that were counted, and have yet to be copied, see [Repair.expect]
 
 	mu       sync.Mutex          // guards what follows
 	apart    map[string]struct{} // keys of which owners may hold different records
@@ -68,7 +78,9 @@ type copied struct {
 
 // other is another node, and how far this one is with it.
 type other struct {
-	away     time.Time      // since when what it has stored may be missing here; zero: nothing is
+	missed   bool           // what it has stored since may be missing here
+	since    events.Version // what was stored then is newer
+	clock    events.Version // how far it has come for good, as it said last
 	compared time.Time      // when the last comparison of everything has begun that is through
 	begun    time.Time      // when the present one has; zero: there is none
 	reached  []byte         // the last key that was compared in it
@@ -77,7 +89,7 @@ type other struct {
 
 const (
 	// slack is how much older than the last contact something may be that was missed: a
-	// write takes so long, and clocks differ.
+	// write takes so long.
 	slack = 10 * time.Second
 )
 
@@ -89,8 +101,8 @@ func New(o Options) *Repair {
 	}
 	r := &Repair{Options: o, apart: map[string]struct{}{}, rested: o.Node.Clock.Now()}
 	r.goBy(o.Node.Map())
-	for _, other := range r.nodes {
-		other.away = o.Node.Store.Newest().Time().Add(-slack)
+	for _, other := range r.nodes { // a comparison of everything follows
+		other.missed, other.since = true, events.LastAt(o.Node.Store.Newest().Time().Add(-slack))
 	}
 	return r
 }
@@ -98,6 +110,7 @@ func New(o Options) *Repair {
 // goBy begins anew by a cluster map: who holds what by it is not known.
 func (r *Repair) goBy(m *placement.Map) {
 	r.by, r.nodes, r.held, r.shared = m, map[string]*other{}, known{}, known{}
+	r.passed = events.NewPast(2 * (r.Every + slack))
 	for _, name := range r.others() {
 		r.nodes[name] = &other{}
 	}
@@ -150,6 +163,9 @@ func (r *Repair) Round(ctx context.Context) {
 		r.note(err)
 		return
 	}
+	if stale := r.Node.StaleIntents(); len(stale) > 0 {
+		r.Resolve(stale...)
+	}
 	switch left := r.by.Index(r.Node.Name) < 0; {
 	case r.by.Copies() == events.EveryMatch:
 		r.note(r.share(ctx))
@@ -158,9 +174,11 @@ func (r *Repair) Round(ctx context.Context) {
 		r.agree(ctx)
 	default:
 		whole := true
+		r.expectMissed(ctx)
 		for _, name := range r.others() {
 			whole = r.with(ctx, name) && whole
 		}
+		r.expectNothing()
 		whole = r.agree(ctx) && whole
 		if whole && !r.Node.Clean() {
 			r.note(r.repaired(ctx))
@@ -172,25 +190,40 @@ func (r *Repair) Round(ctx context.Context) {
 	r.note(r.bringHome(ctx))
 }
 
+// expectMissed counts what this node has missed of those that are up.
+func (r *Repair) expectMissed(ctx context.Context) {
+	now, since := r.Node.Clock.Now(), map[string]events.Version{}
+	for _, name := range r.others() {
+		if o := r.nodes[name]; o.missed && r.Node.Members().Up(name, now) {
+			since[name] = o.since
+		}
+	}
+	r.hurry = r.Node.Members().View().Over() // else the owners by the map before have all copies
+	for _, name := range r.expect(ctx, since) {
+		r.nodes[name].missed = false
+	}
+	r.hurry, r.rested = false, r.Node.Clock.Now()
+}
+
 // with makes this node and another hold the same, as far as that is due. It reports
 // whether they did once.
 func (r *Repair) with(ctx context.Context, name string) bool {
 	now, o := r.Node.Clock.Now(), r.nodes[name]
 	if !r.Node.Members().Up(name, now) {
-		if o.away.IsZero() {
-			o.away = now.Add(-slack)
+		if !o.missed {
+			o.missed, o.since = true, r.passed.At(now.Add(-slack))
 		}
 		return false
 	}
-	if !o.away.IsZero() {
+	if o.missed {
 		r.hurry = r.Node.Members().View().Over() // else the owners by the map before have all copies
-		_, err := r.take(ctx, name, events.LastAt(o.away))
+		_, err := r.take(ctx, name, o.since)
 		r.hurry, r.rested = false, r.Node.Clock.Now()
 		if err != nil {
 			r.note(err)
 			return false
 		}
-		o.away = time.Time{}
+		o.missed = false
 	}
 	// Both of two nodes compare: each has to know that the other one holds what it may forget.
 	if now.Sub(o.compared) > r.Every {

@@ -46,7 +46,7 @@ func openJournals(tb testing.TB, law events.Cluster) *journals {
 		stores: map[string]*store.Journal{}, nodes: map[string]*nodes.Node{}, rounds: map[string]*coordinator.Rounds{}}
 	for _, name := range m.Names(nil) {
 		j.open(name)
-		if err := j.nodes[name].Refilled(false); err != nil {
+		if err := j.nodes[name].Refilled(events.Version{}); err != nil {
 			tb.Fatal(err)
 		}
 	}
@@ -360,7 +360,7 @@ func TestRepair_RestsForClients(t *testing.T) {
 				return nil
 			}})
 		r.Round(t.Context())
-		if got, want := strings.Join(done, " "), "records digest 40ms records digest 40ms"; got != want {
+		if got, want := strings.Join(done, " "), "records records digest 40ms digest 40ms"; got != want {
 			t.Errorf("it did %q, want %q", got, want)
 		}
 	})

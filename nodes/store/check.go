@@ -44,6 +44,7 @@ func (d Damage) String() string {
 // nothing. [events.ErrLocked] when one does, [events.ErrWrongFolder] when dir is
 // no data folder. Of the options it needs none.
 func Check(dir string, o Options) (r Report, err error) {
+	o.ReadOnly = true
 	err = offline(dir, o, func(f *files, l *loader) error {
 		r, err = f.report(l)
 		return err
@@ -58,6 +59,7 @@ func Check(dir string, o Options) (r Report, err error) {
 // process may be using, in the order of the keys. Where damage hides records it
 // gives those that are certain, and then [events.ErrCorrupt].
 func Dump(dir string, o Options, each func(events.Record) error) error {
+	o.ReadOnly = true
 	err := offline(dir, o, func(f *files, _ *loader) error { return f.journal.dump(each) })
 	if err != nil {
 		return fmt.Errorf("dump %s: %w", dir, err)
@@ -75,13 +77,16 @@ func offline(dir string, o Options, use func(*files, *loader) error) error {
 	if err != nil {
 		return err
 	}
-	folder, err := lockFolder(o.FS, dir)
+	folder, err := lockFolder(o.FS, dir, o.ReadOnly)
 	if err != nil {
 		return err
 	}
 	f := newFiles(folder, o)
-	owner, _ := folder.readOwner() // a report says it when that fails
-	f.journal.owner.Store(&owner)
+	owner, err := folder.readOwner()
+	if errors.Is(err, events.ErrWrongFolder) {
+		return errors.Join(err, f.journal.release())
+	}
+	f.journal.owner.Store(&owner) // a report says it when there is none
 	l, err := f.load()
 	if err == nil {
 		err = use(f, l)

@@ -132,7 +132,7 @@ func (c *committer) nowFull(full bool, why error) {
 	c.full = full
 	if now := j.options.Now(); full && now.Sub(c.logged) >= time.Minute {
 		c.logged = now
-		j.options.Log.Error("the disk is full: what does not fit is refused", "journal", j.name, "err", why)
+		j.options.Log.Error("the disk takes no writes: they are refused until it does", "journal", j.name, "err", why)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -166,6 +166,7 @@ func (j *Journal) publish(entries []Entry) (err error) {
 		err = cmp.Or(err, j.index.Set(&e.Record, e.hash, e.ref, e.At))
 		j.Observe(e.Record.Version)
 	}
+	j.past.Note(j.options.Now(), j.newest)
 	j.expirer.look()
 	return err
 }
@@ -175,9 +176,13 @@ func (c *committer) rest() {
 	if c.full && c.begin() == nil {
 		_ = c.judge(c.journal.log.Probe(c.journal.ctx))
 	}
-	if c.journal.Err() == nil {
-		if err := c.journal.log.Rest(); err != nil {
-			_ = c.judge(err)
-		}
+	if c.full || c.journal.Err() != nil {
+		return
 	}
+	err := c.journal.log.Rest()
+	if writeProtected(err) { // what was acknowledged is durable, and that is all that matters
+		c.nowFull(true, err)
+		return
+	}
+	_ = c.judge(err)
 }

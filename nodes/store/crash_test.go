@@ -3,10 +3,12 @@ package store_test
 import (
 	"errors"
 	"math/rand/v2"
+	"path/filepath"
 	"syscall"
 	"testing"
 
 	"dht/events"
+	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
 
@@ -171,4 +173,40 @@ func TestDurableFirst(t *testing.T) {
 	}
 	m.disk.SetFault(nil)
 	m.Want(next)
+}
+
+// TestCrash_FirstStart loses the power after a first start, and one that was killed before it: the folders that they
+// made, one in another, are there with what is in them.
+func TestCrash_FirstStart(t *testing.T) {
+	dir := filepath.Join(string(filepath.Separator), "home", "dht", "three", "linux")
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		disk, last := storetest.NewDisk(), r.IntN(20)
+		disk.SetFault(func(s storetest.Step) error {
+			if s.N > last {
+				return storetest.ErrPower
+			}
+			return nil
+		})
+		if j, err := store.Open(dir, store.Options{Owner: owner, FS: disk}); err == nil {
+			_ = j.Close()
+		}
+		disk = disk.Killed()
+		j, err := store.Open(dir, store.Options{Owner: owner, FS: disk})
+		if err != nil {
+			t.Fatalf("seed %d: killed after step %d: %v", seed, last, err)
+		}
+		h := storetest.NewHarness(t, j)
+		want := h.Put("k", "v")
+		disk = disk.PowerLost(r)
+		_ = j.Close()
+		if j, err = store.Open(dir, store.Options{Owner: owner, FS: disk}); err != nil {
+			t.Fatalf("seed %d: after the power was lost: %v", seed, err)
+		}
+		h.Store = j
+		if got, err := j.Get(want.Key); err != nil || !storetest.Same(got, want) {
+			t.Fatalf("seed %d: got %v, %v, want %v", seed, got, err, want)
+		}
+		must(j.Close())
+	}
 }

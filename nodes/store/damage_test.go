@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/segment"
 	"dht/nodes/store/storetest"
@@ -39,7 +40,7 @@ func write64(t *testing.T, size int) *journal64 {
 	h := storetest.NewHarness(t, j)
 	r := rand.New(rand.NewPCG(1, 2))
 	f := &journal64{owner: d.Content(ownerFile)}
-	for bytes.LastIndexByte(d.Content(firstSegment), '\n') < size { // zeros may follow
+	for bytes.LastIndexByte(d.Content(firstSegment), '\n') < size { // blanks may follow
 		var changes []events.Change
 		for range 1 + r.IntN(4) {
 			rec := events.Record{Key: fmt.Appendf(nil, "key %d", r.IntN(20)), Version: h.Clock.Next()}
@@ -120,9 +121,7 @@ func parallel(n int, work func(i int)) {
 // TestCut cuts the journal at every byte (see thin): what is left is an
 // exact prefix.
 func TestCut(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	f := write64(t, 64<<10)
 	parallel(len(f.content), func(cut int) {
 		if cut%thin != 0 {
@@ -374,7 +373,7 @@ func TestDamage_Segments(t *testing.T) {
 	}
 }
 
-// TestZeroedSector zeroes each sector of a journal: before the last batch that is
+// TestZeroedSector empties each sector of a journal: before the last batch that is
 // damage, though it looks like what a power loss leaves.
 func TestZeroedSector(t *testing.T) {
 	f := write64(t, 16<<10)
@@ -382,7 +381,7 @@ func TestZeroedSector(t *testing.T) {
 	batch := bytes.LastIndexByte(f.content[:last], '\n') + 1
 	for at := 0; at+512 <= batch; at += 512 {
 		content := bytes.Clone(f.content)
-		clear(content[at : at+512])
+		copy(content[at:], bytes.Repeat([]byte{"\x00\r"[at/512%2]}, 512))
 		n := 0
 		for f.ends[n] < at+512 {
 			n++

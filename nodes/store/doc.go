@@ -4,7 +4,7 @@
 //
 // # The folder
 //
-//	node.json         whose folder this is: cluster, node, cluster maps seen; how far
+//	node.json         in which [Format], and whose folder this is: cluster, node, cluster maps seen; how far
 //	                  the journal reached at the last start or clean stop; "reserved",
 //	                  up to which version the node may have stamped and promised; and
 //	                  "new", while nobody has said that the folder holds what it should
@@ -47,16 +47,16 @@
 //
 // What cannot be told from what a crash leaves is this: after a crash, and without
 // a clean stop or a start since they were written, the last lines that are gone, or
-// the last segment, or sectors of the very last batch that read as zeros.
+// the last segment, or sectors of the very last batch that read as if nothing was written.
 //
 // # When something fails
 //
 // A full disk (no space, over quota, a file too large) makes the journal read-only:
 // what did not fit is taken back, durably, before anything follows it; reads go on,
-// and once a second it is tried whether there is room. Without a free descriptor
-// the segment that is appended to grows on, and merges wait. A sync that failed,
-// whatever it said, is not tried again: nothing is written any more, nothing is
-// acknowledged, and [Journal.Failed] asks the process to end.
+// and once a second it is tried whether there is room. So it is when the system makes a disk
+// read-only after a fault; a start on such a disk, or with [Options.ReadOnly], reads what is there. Without a free
+// descriptor the segment that is appended to grows on, and merges wait. A sync that failed, whatever it said, is not
+// tried again: nothing is written any more, nothing is acknowledged, and [Journal.Failed] asks the process to end.
 //
 // Before a batch the lock and the segment that is appended to are looked at by their
 // names, unless that was done in the last 2 ms; the folder and the sealed ones before
@@ -64,8 +64,8 @@
 // When one was moved, removed, replaced or has another size, nothing is written any
 // more, but reads go on: perhaps the process has the only copy that is left.
 //
-// On Windows an open file cannot be replaced: segments are not merged there, which
-// is logged and costs room.
+// On Windows a file that is open is moved aside, as name.old, where it cannot be replaced:
+// a crash in between is made good at the next start.
 //
 // # What is merged
 //

@@ -41,7 +41,7 @@ func (e *expirer) run() {
 		case <-e.sooner:
 		case <-timer.C:
 			e.journal.expire()
-			last = e.journal.options.Now()
+			last = e.journal.options.Date()
 		}
 		timer.Stop()
 		if wait, armed := e.arm(last.Add(expirePause)); armed {
@@ -59,7 +59,7 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 	if e.armed == index.Never {
 		return 0, false
 	}
-	now, at := e.journal.options.Now(), time.UnixMilli(e.armed)
+	now, at := e.journal.options.Date(), time.UnixMilli(e.armed)
 	if at.Before(earliest) {
 		at = earliest
 	}
@@ -69,9 +69,13 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 // look wakes the expirer when there is an earlier deadline than it sleeps for.
 // The journal's mu must be held.
 func (e *expirer) look() {
-	if e.journal.index.NextExpiry() >= e.armed {
-		return
+	if e.journal.index.NextExpiry() < e.armed {
+		e.wake()
 	}
+}
+
+// wake has the expirer look when the next deadline is.
+func (e *expirer) wake() {
 	select {
 	case e.sooner <- struct{}{}:
 	default:

@@ -13,7 +13,7 @@ type fate int
 
 const (
 	fateFine fate = iota
-	fateFull      // nothing has changed, and there may be room again: read-only until then
+	fateFull      // nothing has changed, and it may be written to again: read-only until then
 	fateWait      // the process has no descriptor left, or others are waited for: it is tried again
 	fateStop      // what the disk holds is not known any more
 )
@@ -29,12 +29,12 @@ func fateOf(err error) fate {
 	case errors.Is(err, segment.ErrNotDurable):
 		return fateStop
 	case errors.Is(err, errNumbers), errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT),
-		errors.Is(err, syscall.EFBIG), errors.Is(err, events.ErrReadOnly):
+		errors.Is(err, syscall.EFBIG), errors.Is(err, events.ErrReadOnly), writeProtected(err):
 		return fateFull
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, events.ErrBusy):
 		return fateWait
 	}
-	return fateStop
+	return systemFate(err)
 }
 
 // errNumbers is that the last segment has the highest number there is.

@@ -49,13 +49,29 @@ func (p position) before(q position) bool {
 
 func (f *files) Owner(context.Context) (Ownership, error) { return f.folder.readOwner() }
 
-func (f *files) Note(_ context.Context, o Ownership) error { return f.folder.writeOwner(o) }
+func (f *files) Note(_ context.Context, o Ownership) error {
+	if f.folder.readOnly {
+		return f.errReadOnly()
+	}
+	return f.folder.writeOwner(o)
+}
+
+func (f *files) errReadOnly() error {
+	return fmt.Errorf("%w: data folder %s was opened to read only; restart the node when its disk can be written to",
+		events.ErrReadOnly, f.folder.dir)
+}
 
 // Load makes the folder ready to be appended to, too.
 func (f *files) Load(context.Context, *Journal) error {
 	l, err := f.load()
 	if err != nil {
 		return err
+	}
+	if f.folder.readOnly {
+		err := f.errReadOnly()
+		f.journal.options.Log.Warn("nothing can be written", "err", err)
+		f.journal.setErr(err)
+		return nil
 	}
 	if len(l.damage) > 0 { // which may say what is not so of other segments
 		l.merged = nil
@@ -93,7 +109,9 @@ func (f *files) mend(l *loader) error {
 // Begin makes sure that there is a segment with room for a batch, and that a restart
 // finds it.
 func (f *files) Begin(context.Context) error {
-	f.look()
+	if f.journal.Err() == nil {
+		f.look()
+	}
 	if f.journal.Err() != nil || f.active.End < f.limit && !f.active.Sealed {
 		return nil
 	}
@@ -185,7 +203,9 @@ func (f *files) Tidy() { f.merger.signal() }
 
 func (f *files) Finish() {
 	f.merger.end()
-	f.look()
+	if f.journal.Err() == nil {
+		f.look()
+	}
 	if f.journal.Err() == nil {
 		f.remember()
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"dht/events"
 	"dht/nodes/store/segment"
@@ -30,17 +31,22 @@ type mark struct {
 
 // folder is a locked data folder.
 type folder struct {
-	fs   FS
-	dir  string
-	lock Handle
+	fs       FS
+	dir      string
+	lock     Handle
+	readOnly bool // nothing is written there
 
 	lockPath string
 	opened   Dir // kept open: a sync needs no descriptor, and is of the folder that was locked
 }
 
-// lockFolder takes the folder's lock.
-func lockFolder(fs FS, dir string) (*folder, error) {
-	lock, err := fs.Lock(filepath.Join(dir, lockName))
+// lockFolder takes the folder's lock, to write there or only to read.
+func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
+	take := fs.Lock
+	if readOnly {
+		take = fs.Share
+	}
+	lock, err := take(filepath.Join(dir, lockName))
 	if err != nil {
 		return nil, fmt.Errorf("lock data folder %s: %w", dir, err)
 	}
@@ -48,7 +54,15 @@ func lockFolder(fs FS, dir string) (*folder, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open data folder %s: %w", dir, err), lock.Close())
 	}
-	return &folder{fs: fs, dir: dir, lock: lock, lockPath: filepath.Join(dir, lockName), opened: opened}, nil
+	return &folder{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName), opened: opened}, nil
+}
+
+// open opens a file of the folder, to write to it as well where that can be.
+func (f *folder) open(name string) (File, error) {
+	if f.readOnly {
+		return f.fs.OpenToRead(f.path(name))
+	}
+	return f.fs.Open(f.path(name))
 }
 
 func (f *folder) release() error { return errors.Join(f.opened.Close(), f.lock.Close()) }
@@ -98,14 +112,17 @@ func errMoved(name string) error {
 func (f *folder) path(name string) string { return filepath.Join(f.dir, name) }
 
 func (f *folder) readOwner() (w Ownership, err error) {
-	b, err := readFile(f.fs, f.path(ownerName))
+	b, err := f.readFile(ownerName)
 	if errors.Is(err, os.ErrNotExist) {
 		return w, f.mustBeNew()
 	}
 	if err != nil {
 		return w, fmt.Errorf("read whose folder it is: %w", err)
 	}
-	if err := json.Unmarshal(b, &w); err != nil {
+	if err = json.Unmarshal(b, &w); errors.Is(err, events.ErrWrongFolder) {
+		return w, fmt.Errorf("read %s: %w", f.path(ownerName), err)
+	}
+	if err != nil {
 		return w, fmt.Errorf("%w: read %s: %v", events.ErrCorrupt, f.path(ownerName), err)
 	}
 	return w, nil
@@ -114,10 +131,38 @@ func (f *folder) readOwner() (w Ownership, err error) {
 // mustBeNew refuses a folder that has records but does not say whose.
 func (f *folder) mustBeNew() error {
 	segments, err := f.segments()
-	if err == nil && len(segments) > 0 {
-		err = fmt.Errorf("%w: %s has records but no %s that says whose they are", events.ErrCorrupt, f.dir, ownerName)
+	switch {
+	case err != nil:
+		return err
+	case len(segments) > 0:
+		return fmt.Errorf("%w: %s has records but no %s that says whose they are", events.ErrCorrupt, f.dir, ownerName)
 	}
-	return err
+	return f.syncAbove()
+}
+
+// syncAbove makes the names that lead to a new folder durable. Any of the folders above may be new, too, and be
+// left by a start that was killed: who made them is not known.
+func (f *folder) syncAbove() error {
+	for dir, above := f.dir, ""; ; dir = above {
+		if above = filepath.Dir(dir); above == dir {
+			return nil
+		}
+		switch err := f.syncOther(above); {
+		case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // nobody has made anything there
+			return nil
+		case errors.Is(err, syscall.EINVAL), errors.Is(err, errors.ErrUnsupported): // it has no names to lose
+		case err != nil:
+			return fmt.Errorf("make the way to data folder %s durable: %w", f.dir, err)
+		}
+	}
+}
+
+func (f *folder) syncOther(dir string) error {
+	d, err := f.fs.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(segment.Durable(d.Sync()), d.Close())
 }
 
 func (f *folder) writeOwner(w Ownership) error {
@@ -169,17 +214,17 @@ func (f *folder) tidy(merged []uint32) error {
 func nextName(n uint32) string { return fmt.Sprintf("%08d%s", n, tempTail) }
 
 // readFile reads a whole file.
-func readFile(fs FS, name string) ([]byte, error) {
-	f, err := fs.Open(name)
+func (f *folder) readFile(name string) ([]byte, error) {
+	file, err := f.open(name)
 	if err != nil {
 		return nil, err
 	}
-	size, err := f.Size()
+	size, err := file.Size()
 	b := make([]byte, size)
 	if err == nil && size > 0 {
-		_, err = f.ReadAt(b, 0)
+		_, err = file.ReadAt(b, 0)
 	}
-	return b, errors.Join(ignoreEOF(err), f.Close())
+	return b, errors.Join(ignoreEOF(err), file.Close())
 }
 
 // replaceFile writes a file so that a crash leaves the old one or the new one.

@@ -2,9 +2,12 @@ package store_test
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -75,6 +78,9 @@ func TestOpen_NobodysRecords(t *testing.T) {
 }
 
 func TestOpen_Modes(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows has no modes")
+	}
 	dir := filepath.Join(t.TempDir(), "new", "folder")
 	open(t, dir, store.Options{}).Close()
 	info, err := os.Stat(dir)
@@ -128,8 +134,17 @@ func TestRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(t, 2)
 		m.Put("k", "v")
-		if got := m.disk.Content(firstSegment); !bytes.HasSuffix(got, []byte{0}) {
+		got := m.disk.Content(firstSegment)
+		if !bytes.HasSuffix(got, []byte{'\r'}) {
 			t.Fatal("nothing is filled in ahead of the lines")
+		}
+		for lines := json.NewDecoder(bytes.NewReader(got)); ; { // as jq reads
+			var line struct{ Key string }
+			if err := lines.Decode(&line); err == io.EOF {
+				break
+			} else if err != nil || line.Key != "k" {
+				t.Fatalf("while it is written to there is %q, %v", line.Key, err)
+			}
 		}
 		time.Sleep(2 * time.Second) // of the bubble's clock
 		synctest.Wait()

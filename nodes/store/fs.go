@@ -13,16 +13,21 @@ import (
 // storetest has one that fails on command and forgets what was not synced. Files
 // are opened without following links.
 type FS interface {
-	// MkdirAll makes a folder that only its owner may enter, and its parents.
+	// MkdirAll makes a folder that only its owner may enter, and its parents. Each is durable once the one
+	// above it was synced.
 	MkdirAll(dir string) error
 	// OpenDir opens a folder.
 	OpenDir(dir string) (Dir, error)
 	// Lock takes the lock file name; [events.ErrLocked] when it is taken.
 	Lock(name string) (Handle, error)
+	// Share keeps others from taking a lock, where there is one. It writes nothing.
+	Share(name string) (Handle, error)
 	// Create makes a new file; what had the name before loses it.
 	Create(name string) (File, error)
 	// Open opens a file for reading and writing; [os.ErrNotExist] when missing.
 	Open(name string) (File, error)
+	// OpenToRead opens a file that may be on a disk to which nobody can write.
+	OpenToRead(name string) (File, error)
 	// Names lists the files of a folder in order.
 	Names(dir string) ([]string, error)
 	Rename(from, to string) error
@@ -38,7 +43,7 @@ type (
 // Dir is an open folder.
 type Dir interface {
 	Handle
-	// Sync makes files created in, renamed within and removed from it durable.
+	// Sync makes the names in it durable: of files created, renamed and removed there, and of folders.
 	Sync() error
 }
 
@@ -53,7 +58,7 @@ const (
 )
 
 func (osFS) MkdirAll(dir string) error    { return os.MkdirAll(dir, folderMode) }
-func (osFS) Rename(from, to string) error { return os.Rename(from, to) }
+func (osFS) Rename(from, to string) error { return rename(from, to) }
 func (osFS) Remove(name string) error     { return os.Remove(name) }
 
 func (osFS) Create(name string) (File, error) {
@@ -63,10 +68,11 @@ func (osFS) Create(name string) (File, error) {
 	return openFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 }
 
-func (osFS) Open(name string) (File, error) { return openFile(name, os.O_RDWR) }
+func (osFS) Open(name string) (File, error)       { return openFile(name, os.O_RDWR) }
+func (osFS) OpenToRead(name string) (File, error) { return openFile(name, os.O_RDONLY) }
 
 func openFile(name string, flag int) (File, error) {
-	f, err := os.OpenFile(name, flag|noFollow, fileMode)
+	f, err := openShared(name, flag)
 	if err != nil {
 		return nil, sayLink(name, err)
 	}
@@ -82,7 +88,7 @@ func openFile(name string, flag int) (File, error) {
 
 // sayLink says it in plain words when name is a link.
 func sayLink(name string, err error) error {
-	if errors.Is(err, syscall.ELOOP) {
+	if errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.EMLINK) { // FreeBSD says the latter, see open(2) there
 		return fmt.Errorf("%s is a link, and links are not followed in a data folder: put the file itself there", name)
 	}
 	return err

@@ -29,9 +29,10 @@ type Journal struct {
 	failed  chan struct{}
 	end     func() // closes failed, once
 
-	committer    committer
-	expirer      *expirer
-	forgetBefore atomic.Int64 // unix milliseconds, see Forget
+	committer committer
+	expirer   *expirer
+	forgotten atomic.Pointer[events.Version] // see Forget
+	past      *events.Past                   // of newest
 
 	// telling is held from when a batch is shown until those who wrote it are told,
 	// and from when expired records are taken out until that is told: of each key
@@ -88,9 +89,13 @@ const expireStep = 1000
 
 // expire takes out of the index what has expired until now.
 func (j *Journal) expire() {
-	now := j.options.Now()
-	for j.due(now) {
-		j.tellExpired(now)
+	date := j.options.Date()
+	if !j.due(date) {
+		return
+	}
+	j.End(date, func(error) {}) // nobody may have asked for any of them
+	for j.due(date) {
+		j.tellExpired(date)
 	}
 }
 
@@ -173,10 +178,11 @@ func (j *Journal) Ready() error {
 
 // stopped is what writers are answered once the journal writes no more.
 func (j *Journal) stopped() error {
-	if err := j.Err(); err != nil {
-		return fmt.Errorf("%w: %w", events.ErrStopped, err)
+	err := j.Err()
+	if err == nil || errors.Is(err, events.ErrReadOnly) {
+		return err
 	}
-	return nil
+	return fmt.Errorf("%w: %w", events.ErrStopped, err)
 }
 
 // Close finishes what is queued, and lets go of the log. It
@@ -205,7 +211,13 @@ func (j *Journal) setErr(err error) (first bool) {
 }
 
 // fail stops all writing, and asks for the end of the process, unless writing was stopped before.
+//
+// It does not end on a disk that can be read still, and nothing else.
 func (j *Journal) fail(err error) {
+	if writeProtected(err) {
+		j.stop(fmt.Errorf("%w: %w", events.ErrReadOnly, err))
+		return
+	}
 	if j.stop(err) {
 		j.end()
 	}
@@ -228,7 +240,11 @@ func (j *Journal) finish() error {
 	close(j.expirer.stop)
 	j.expirer.running.Wait()
 	j.log.Finish()
-	if err := errors.Join(j.Err(), j.release()); err != nil {
+	err := j.Err()
+	if errors.Is(err, events.ErrReadOnly) { // nothing is lost
+		err = nil
+	}
+	if err := errors.Join(err, j.release()); err != nil {
 		return fmt.Errorf("close store: %w", err)
 	}
 	return nil
@@ -249,22 +265,22 @@ func (j *Journal) forgetAll() error {
 	return j.index.Close()
 }
 
-// Horizon is the time before which tombstones may go.
-func (j *Journal) Horizon() time.Time {
-	oldest := j.options.Now().Add(-j.options.KeepDeleted)
-	if allowed := time.UnixMilli(j.forgetBefore.Load()); allowed.Before(oldest) {
-		return allowed
+// Horizon is the version up to which tombstones may go.
+func (j *Journal) Horizon() events.Version {
+	oldest := j.past.At(j.options.Now().Add(-j.options.KeepDeleted))
+	if allowed := j.forgotten.Load(); allowed.Compare(oldest) < 0 {
+		return *allowed
 	}
 	return oldest
 }
 
-// Forget says that tombstones stamped before t may go: no other node holds an
-// older record of their keys any more that could come here later. Without it
-// they are kept for good. They also stay for Options.KeepDeleted, which a put
+// Forget says that tombstones up to v may go: no other node holds an older
+// record of their keys any more that could come here later. Without it
+// they are kept for good. They also stay for Options.KeepDeleted, which a record
 // that was delayed on its way must not outlive, and as long as an older record
 // may be in a segment that was not merged since.
-func (j *Journal) Forget(t time.Time) {
-	j.forgetBefore.Store(t.UnixMilli())
+func (j *Journal) Forget(v events.Version) {
+	j.forgotten.Store(&v)
 	j.log.Tidy()
 }
 

@@ -20,6 +20,24 @@ func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, 
 	return keys, more, err
 }
 
+// Scanned returns the live keys that begin with prefix in the order of [events.ScanPlace], from there on: at least
+// limit of them, as far as there are as many, for keys of one place stay together. more says whether others follow.
+// As with [Journal.List], damage may hide some. A key that is there all the time is found whatever else changes.
+func (j *Journal) Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
+	j.expire()
+	for part := index.PartOf(from); part < index.Parts && len(keys) <= limit; part++ {
+		_, err = j.walkSome(nil, func([]byte) index.Page {
+			keys = j.index.InPart(part, keys, prefix, from, j.certain)
+			return index.Page{}
+		})
+		if err != nil && events.CodeOf(err) != events.ErrCorrupt {
+			return nil, false, err
+		}
+	}
+	keys, more = events.CutScan(keys, limit)
+	return keys, more, err
+}
+
 // Scan returns everything that is recorded, in byte order of the keys, behind after,
 // at most limit of it; more says whether there is more, behind the last key
 // returned. Tombstones are there, and what has expired, and nothing has its value.

@@ -124,7 +124,7 @@ func (l *loader) checkGap(n uint32) {
 }
 
 func (l *loader) loadSegment(n uint32, last bool) error {
-	f, err := l.folder.fs.Open(l.folder.path(segment.Name(n)))
+	f, err := l.folder.open(segment.Name(n))
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (l *loader) loadSegment(n uint32, last bool) error {
 	}
 	if size > math.MaxUint32 {
 		return errors.Join(fmt.Errorf("%w: it has %d bytes, a segment at most %d",
-			events.ErrCorrupt, size, math.MaxUint32), f.Close())
+			events.ErrCorrupt, size, int64(math.MaxUint32)), f.Close())
 	}
 	l.nextID++
 	s := &segment.Segment{ID: l.nextID, Number: n, Through: n, File: f, Space: size}

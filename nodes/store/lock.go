@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/gofrs/flock"
 
 	"dht/events"
 )
 
-// Lock takes an advisory lock that the system gives up with the process.
+// Lock takes a lock that the system gives up with the process: by flock(2) on Linux, Android, macOS and FreeBSD, where
+// it binds only who asks for it, and by LockFileEx on Windows, where nobody else can read the file meanwhile.
 func (osFS) Lock(name string) (Handle, error) {
 	l := flock.New(name, flock.SetPermissions(fileMode), flock.SetFlag(os.O_CREATE|os.O_RDWR|noFollow))
 	ok, err := l.TryLock()
@@ -22,11 +24,37 @@ func (osFS) Lock(name string) (Handle, error) {
 		return nil, fmt.Errorf("%w: another process holds %s", events.ErrLocked, name)
 	}
 	id, err := identify(l)
+	if err == nil {
+		err = finishRenames(filepath.Dir(name))
+	}
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return osLock{l, id}, nil
 }
+
+// Share takes no lock where there is no file for it, or where that disk has no locks: nobody can have taken one to
+// write.
+func (osFS) Share(name string) (Handle, error) {
+	l := flock.New(name, flock.SetFlag(os.O_RDONLY|noFollow))
+	ok, err := l.TryRLock()
+	if err == nil && !ok {
+		return nil, fmt.Errorf("%w: another process holds %s", events.ErrLocked, name)
+	}
+	if err != nil {
+		return noLock{}, nil
+	}
+	id, err := identify(l)
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return osLock{l, id}, nil
+}
+
+type noLock struct{}
+
+func (noLock) Close() error               { return nil }
+func (noLock) Named(string) (int64, bool) { return 0, true }
 
 type osLock struct {
 	*flock.Flock

@@ -135,7 +135,7 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 	for _, s := range f.segments[:last] {
 		u := index.UsageOf(s.ID)
 		live += u.Live
-		c := candidateOf(s, u, clean, s.Newest.Time().Before(horizon))
+		c := candidateOf(s, u, clean, s.Newest.Compare(horizon) <= 0)
 		c.excluded = s.Bad || s.Number <= f.hidden.segment
 		clean = min(clean, c.at)
 		sealed = append(sealed, c)
@@ -175,7 +175,7 @@ func (m *merger) merge(run []*segment.Segment, clean uint32) error {
 		return fmt.Errorf("merge: %w", err)
 	}
 	for _, s := range run {
-		w.hides, w.forget = s.Through >= clean, time.Time{}
+		w.hides, w.forget = s.Through >= clean, events.Version{}
 		if !w.hides {
 			w.forget = j.Horizon()
 		}

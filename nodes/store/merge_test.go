@@ -87,7 +87,7 @@ func TestMerge_TombstonesGo(t *testing.T) {
 	}
 	m.Put("last", "value")
 	m.Advance(2 * time.Minute)
-	m.journal.Forget(m.Now())
+	m.journal.Forget(events.LastAt(m.Now()))
 	for i := 0; d.Size() > 4096; i++ { // merges go on beside
 		m.Put("last", fmt.Sprint(i))
 		m.Advance(time.Minute)
@@ -111,7 +111,7 @@ func TestMerge_TombstonesGo(t *testing.T) {
 func TestMerge_DroppedKeysGo(t *testing.T) {
 	d := storetest.NewDisk()
 	m := newModelOn(t, d, 1024)
-	m.journal.Forget(time.Time{})
+	m.journal.Forget(events.Version{})
 	for i := range 100 {
 		m.Put(fmt.Sprint(i), "value")
 	}
@@ -332,7 +332,7 @@ func openToForget(t *testing.T, h *storetest.Harness, o store.Options) *store.Jo
 	if err != nil {
 		t.Fatal(err)
 	}
-	j.Forget(time.UnixMilli(1<<48 - 1))
+	j.Forget(events.LastAt(time.UnixMilli(1<<48 - 1)))
 	h.Store = j
 	return j
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"time"
 
 	"dht/events"
 	"dht/nodes/store/index"
@@ -20,7 +19,7 @@ type mergeWriter struct {
 	segment *segment.Segment
 	name    string
 	hides   bool           // what is dropped may hide something in older segments
-	forget  time.Time      // tombstones stamped before need not be kept
+	forget  events.Version // tombstones up to this one need not be kept
 	lines   []byte         // not yet written
 	moves   [][]index.Move // in pieces of moveStep
 	found   []found        // what is being looked at
@@ -185,7 +184,7 @@ func (w *mergeWriter) copyParsed(f *found) error {
 	if !f.dropped && f.state == index.Expired {
 		l.Record = events.Record{Key: l.Record.Key, Version: l.Record.Version, Deleted: true}
 	}
-	if l.Record.Deleted && l.Record.Version.Time().Before(w.forget) {
+	if l.Record.Deleted && l.Record.Version.Compare(w.forget) <= 0 {
 		return nil
 	}
 	l.Synced = segment.NoMark

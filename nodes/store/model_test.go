@@ -320,7 +320,7 @@ func testModel(t *testing.T, seed uint64) {
 		case n == 3:
 			m.fill()
 		case n == 4:
-			m.journal.Forget(m.Now().Add(-time.Second))
+			m.journal.Forget(events.LastAt(m.Now().Add(-time.Second)))
 		case n < 20:
 			m.Advance(time.Duration(m.rand.IntN(5000)) * time.Millisecond)
 		case n < 60:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +22,13 @@ func must(err error) {
 	}
 }
 
+// skipOnWindows is for tests that take away what is open, or make links: Windows lets nobody do so.
+func skipOnWindows(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows keeps others from it")
+	}
+}
+
 func rewrite(name string, change func([]byte) []byte) {
 	b, err := os.ReadFile(name)
 	must(err)
@@ -31,6 +39,7 @@ func rewrite(name string, change func([]byte) []byte) {
 // is refused by name, and so are all that follow; it is said once; reads go on; and
 // nothing is put into what has the folder's name now.
 func TestMoved(t *testing.T) {
+	skipOnWindows(t)
 	for name, act := range map[string]func(dir, segment string){
 		"removed": func(dir, _ string) { must(os.RemoveAll(dir)) },
 		"moved":   func(dir, _ string) { must(os.Rename(dir, dir+".old")) },
@@ -116,6 +125,7 @@ func list(dir string) (text string) {
 
 // TestMoved_Ready notices without a write, and lets nobody else in before.
 func TestMoved_Ready(t *testing.T) {
+	skipOnWindows(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	j := open(t, dir, store.Options{}.LookAlways())
 	if err := j.Ready(); err != nil {
@@ -141,6 +151,7 @@ func TestMoved_Ready(t *testing.T) {
 // TestMoved_ReadySegment notices without a write that the active segment is gone, and
 // the next start misses it, whichever it was.
 func TestMoved_ReadySegment(t *testing.T) {
+	skipOnWindows(t)
 	dir := t.TempDir()
 	j := open(t, dir, store.Options{Sealed: 4096}.LookAlways())
 	h := storetest.NewHarness(t, j)
@@ -167,6 +178,7 @@ func TestMoved_ReadySegment(t *testing.T) {
 
 // TestMoved_Sealed changes sealed segments: no merge goes over that.
 func TestMoved_Sealed(t *testing.T) {
+	skipOnWindows(t)
 	for name, act := range map[string]func(segment string){
 		"removed":   func(s string) { must(os.Remove(s)) },
 		"cut short": func(s string) { must(os.Truncate(s, 100)) },
@@ -203,6 +215,7 @@ func exists(name string) bool {
 // TestOpen_Links has links in a data folder: what they lead to is neither written
 // nor taken for the node's own.
 func TestOpen_Links(t *testing.T) {
+	skipOnWindows(t)
 	victim := filepath.Join(t.TempDir(), "victim")
 	must(os.WriteFile(victim, []byte("keep"), 0o644))
 	for _, name := range []string{"node.json.new", "00000001.new", "00000002.new", "node.json", "lock", "00000001.jsonl", "00000001.jsonl.new"} {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"slices"
+	"time"
 
 	"dht/events"
 )
@@ -15,6 +16,48 @@ func (j *Journal) Reserve(v events.Version, done func(error)) {
 
 // Reserved is what stood when the journal was opened, or was reserved since.
 func (j *Journal) Reserved() events.Version { return j.owner.Load().Reserved }
+
+// endAhead is how far ahead of the date that is marked values may end: not each of them costs a note.
+const endAhead = time.Second
+
+// End makes it durable that values have ended up to t: that nothing comes back which had ended, though a restart
+// finds a clock that is behind. done is as that of [Journal.Apply], or is called at once: mostly it is so already.
+func (j *Journal) End(t time.Time, done func(error)) {
+	if !t.After(j.Ended()) {
+		done(nil)
+		return
+	}
+	j.note(func(w *Ownership) { w.Ended = max(w.Ended, t.Add(endAhead).UnixMilli()) }, done)
+	j.expirer.wake() // the date may have been set ahead
+}
+
+// Ended is up to when values may have ended.
+func (j *Journal) Ended() time.Time { return time.UnixMilli(j.owner.Load().Ended) }
+
+// Remember makes it durable which newest versions other nodes have said to hold. done is as that of [Journal.Apply].
+func (j *Journal) Remember(newest map[string]events.Version, done func(error)) {
+	j.note(func(w *Ownership) { w.Others = newest }, done)
+}
+
+// Remembered is what was remembered last.
+func (j *Journal) Remembered() map[string]events.Version { return j.owner.Load().Others }
+
+// HandOver leaves a note for the next process that opens the journal, and waits for the disk.
+func (j *Journal) HandOver(note []byte) error {
+	done := make(chan error, 1)
+	j.note(func(w *Ownership) { w.Handover = note }, func(err error) { done <- err })
+	return <-done
+}
+
+// TakeOver returns the note of the last process, or nil. It removes the note first, so that no process finds it after
+// this one has crashed.
+func (j *Journal) TakeOver() []byte {
+	note := j.owner.Load().Handover
+	if note == nil || j.HandOver(nil) != nil {
+		return nil
+	}
+	return note
+}
 
 // New reports whether the folder was empty when it was first opened, and [Journal.Filled]
 // was not called since, over restarts: what it once held may have been lost with a disk.

@@ -140,6 +140,7 @@ func TestNotes_Fate(t *testing.T) {
 
 // TestNotes_Moved: what has the folder's name now is another journal's.
 func TestNotes_Moved(t *testing.T) {
+	skipOnWindows(t)
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
 		first := storetest.NewHarness(t, open(t, dir, store.Options{}.LookAlways()))

@@ -19,6 +19,7 @@ type Options struct {
 	Owner Owner            // whose folder it must be
 	Map   events.Cluster   // what Owner.Map names
 	Now   func() time.Time // [time.Now]
+	Date  func() time.Time // by which values end; Now
 	FS    FS               // [OS]
 	Log   *slog.Logger     // nowhere
 
@@ -29,6 +30,10 @@ type Options struct {
 	// the journal, nor keep the event's slices.
 	Notify func(events.Event)
 
+	// ReadOnly opens a folder to read only, which is left as it is: every write is [events.ErrReadOnly]. So is a folder
+	// on a disk to which nobody can write.
+	ReadOnly bool
+
 	Sealed   int64 // largest size of a segment: 64 MiB
 	MaxValue int   // longest value, at most [events.MaxValue], which is the default
 
@@ -38,8 +43,8 @@ type Options struct {
 	// always is.
 	Memory int64
 
-	// KeepDeleted is how long a tombstone is kept at least: an hour. It must be
-	// longer than a put can be under way.
+	// KeepDeleted is how long a tombstone is kept at least while the journal is open: a
+	// minute. It must be longer than a record can be under way from another node.
 	KeepDeleted time.Duration
 
 	pages      int  // see [index.New]; only tests set it
@@ -50,6 +55,9 @@ type Options struct {
 func (o Options) WithDefaults() Options {
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.Date == nil {
+		o.Date = o.Now
 	}
 	if o.FS == nil {
 		o.FS = OS()
@@ -67,7 +75,7 @@ func (o Options) WithDefaults() Options {
 		o.MaxValue = events.MaxValue
 	}
 	if o.KeepDeleted == 0 {
-		o.KeepDeleted = time.Hour
+		o.KeepDeleted = time.Minute
 	}
 	return o
 }
@@ -82,10 +90,7 @@ func Open(dir string, o Options) (_ *Journal, err error) {
 	if o.Owner.Cluster == "" || o.Owner.Node == "" {
 		return nil, fmt.Errorf("open store: %w: whose folder it is is not said: %s", events.ErrConfig, o.Owner)
 	}
-	if err := o.FS.MkdirAll(dir); err != nil {
-		return nil, fmt.Errorf("open store: make data folder: %w", err)
-	}
-	folder, err := lockFolder(o.FS, dir)
+	folder, err := takeFolder(dir, o)
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
@@ -93,16 +98,34 @@ func Open(dir string, o Options) (_ *Journal, err error) {
 	if err := f.journal.Open(context.Background()); err != nil {
 		return nil, err
 	}
-	f.merger.running.Go(f.merger.run)
-	f.merger.signal()
+	if !folder.readOnly {
+		f.merger.running.Go(f.merger.run)
+		f.merger.signal()
+	}
 	return f.journal, nil
+}
+
+// takeFolder locks a folder, which it makes if need be.
+func takeFolder(dir string, o Options) (*folder, error) {
+	if o.ReadOnly {
+		return lockFolder(o.FS, dir, true)
+	}
+	if err := o.FS.MkdirAll(dir); err != nil {
+		return nil, fmt.Errorf("make data folder: %w", err)
+	}
+	folder, err := lockFolder(o.FS, dir, false)
+	if writeProtected(err) {
+		return lockFolder(o.FS, dir, true)
+	}
+	return folder, err
 }
 
 // New makes a journal over a log, which name names for people. It is to be opened.
 func New(name string, l Log, o Options) *Journal {
 	o = o.WithDefaults()
 	j := &Journal{options: o, name: name, log: l, queue: newQueue(), failed: make(chan struct{}),
-		index: index.New(o.Memory, o.pages)}
+		index: index.New(o.Memory, o.pages), past: events.NewPast(o.KeepDeleted)}
+	j.forgotten.Store(&events.Version{})
 	j.ctx, j.giveUp = context.WithCancel(context.Background())
 	j.end = sync.OnceFunc(func() { close(j.failed) })
 	j.owner.Store(&Ownership{})
@@ -136,9 +159,10 @@ func (j *Journal) Replay(l *segment.Line, at segment.Place) error {
 
 // Loaded ends the replay.
 func (j *Journal) Loaded() {
-	for len(j.index.Expire(j.options.Now(), expireStep)) > 0 { // quietly: most were notified when it was time
+	for len(j.index.Expire(j.options.Date(), expireStep)) > 0 { // quietly: most were notified when it was time
 	}
 	j.index.Loaded()
+	j.past.Note(j.options.Now(), j.newest)
 	if j.index.Stats().Keys >= manyKeys {
 		debug.FreeOSMemory() // what sorting them took
 	}

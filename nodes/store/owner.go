@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -25,6 +26,10 @@ type Ownership struct {
 
 	Reserved events.Version `json:"reserved,omitzero"` // see [Journal.Reserve]
 	New      bool           `json:"new,omitempty"`     // see [Journal.New]
+	Ended    int64          `json:"ended,omitempty"`   // unix milliseconds, see [Journal.End]
+
+	Others   map[string]events.Version `json:"others,omitempty"`   // see [Journal.Remember]
+	Handover []byte                    `json:"handover,omitempty"` // see [Journal.HandOver]
 }
 
 // nextMap is a record without a key.
@@ -47,7 +52,9 @@ func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 		next.Maps = succession(known.Maps, c)
 	}
 	if next.Owner != known.Owner || len(next.Maps) != len(known.Maps) {
-		err = j.log.Note(ctx, next)
+		if err = j.log.Note(ctx, next); errors.Is(err, events.ErrReadOnly) { // it is read nevertheless
+			err = nil
+		}
 	}
 	j.owner.Store(&next)
 	return err

@@ -74,8 +74,8 @@ func (f *files) repairEnd() error {
 
 // setAside appends the bad lines to the file beside s.
 func (f *files) setAside(s *segment.Segment, bad []damage) (err error) {
-	name := f.folder.path(strings.TrimSuffix(segment.Name(s.Number), segment.Suffix) + badTail)
-	before, err := readFile(f.folder.fs, name)
+	name := strings.TrimSuffix(segment.Name(s.Number), segment.Suffix) + badTail
+	before, err := f.folder.readFile(name)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("set bad lines aside: %w", err)
 	}
@@ -92,7 +92,7 @@ func (f *files) setAside(s *segment.Segment, bad []damage) (err error) {
 	if len(before) == 0 {
 		return nil
 	}
-	if err := f.folder.replaceFile(name, before); err != nil {
+	if err := f.folder.replaceFile(f.folder.path(name), before); err != nil {
 		return fmt.Errorf("set bad lines aside: %w", err)
 	}
 	return nil

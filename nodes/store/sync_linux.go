@@ -7,7 +7,7 @@ import (
 )
 
 // syncData leaves out what a reader does not need, such as the time of the last
-// change; the size is made durable.
+// change; the size is made durable. Android, which is Linux to Go, does the same.
 func syncData(f *os.File) error {
 	for {
 		err := syscall.Fdatasync(int(f.Fd()))

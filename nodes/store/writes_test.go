@@ -34,7 +34,7 @@ func (f meteredFile) WriteAt(b []byte, off int64) (int, error) {
 	return f.File.WriteAt(b, off)
 }
 
-// Long lines are written once: zeros ahead of them would take the disk as long again.
+// Long lines are written once: blanks ahead of them would take the disk as long again.
 func TestJournal_LongValuesWrittenOnce(t *testing.T) {
 	const many, size = 32, 128 << 10
 	fs := &meteredFS{FS: storetest.NewDisk()}

@@ -139,7 +139,7 @@ func (s *session) authorize(c *command, args [][]byte) error {
 	case s.user == nil:
 		return nil
 	case c.role != "":
-		return s.user.Require(c.role, strings.ReplaceAll(c.name, "|", " "))
+		return noPermission(s.user.Require(c.role, strings.ReplaceAll(c.name, "|", " ")))
 	case !c.keyspace || c.keys == noKeys: // a listing checks its prefix itself
 		return nil
 	}
@@ -147,18 +147,15 @@ func (s *session) authorize(c *command, args [][]byte) error {
 	if c.write {
 		op = events.OpPut
 	}
-	for i := 1; i < len(args); i++ {
-		if err := s.user.MayUse(op, args[i]); err != nil {
-			return err
-		}
-		if c.keys == oneKey || c.keys == twoKeys && i == 2 {
-			break
-		}
-		if c.keys == pairKeys {
-			i++
-		}
+	return noPermission(c.keys.each(args, func(key []byte) error { return s.user.MayUse(op, key) }))
+}
+
+// noPermission is the error of a user who lacks a right, in the word by which clients know it; nil where err is.
+func noPermission(err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	return replyError("NOPERM " + strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
 }
 
 // source is where commands are read from. With TLS the first read must come after [session.handshakeTLS].

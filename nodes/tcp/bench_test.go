@@ -21,6 +21,7 @@ import (
 
 	"dht/events"
 	"dht/nodes"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 	"dht/nodes/store"
 	"dht/nodes/tcp"
@@ -107,39 +108,33 @@ func median(list []float64) float64 {
 // load runs redis-benchmark for about a second and returns requests a second.
 func load(b *testing.B, addr, op string, pipeline int) float64 {
 	b.Helper()
-	_, port, _ := net.SplitHostPort(addr)
 	n := 60_000
 	if pipeline > 1 {
 		n = 300_000
 	}
-	out, err := exec.Command("redis-benchmark", "-p", port, "-t", op, "-c", "50", "-d", "100", "-r", "1000000",
-		"-n", strconv.Itoa(n), "-P", strconv.Itoa(pipeline), "--csv").Output()
+	return rate(b, addr, "-t", op, "-d", "100", "-r", "1000000", "-n", strconv.Itoa(n), "-P", strconv.Itoa(pipeline))
+}
+
+// rate is how many requests a second redis-benchmark counts with 50 clients.
+func rate(b *testing.B, addr string, args ...string) float64 {
+	b.Helper()
+	_, port, _ := net.SplitHostPort(addr)
+	out, err := exec.Command("redis-benchmark", append([]string{"-p", port, "-c", "50", "--csv"}, args...)...).Output()
 	if err != nil {
 		b.Fatalf("redis-benchmark: %v", err)
 	}
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 	fields := strings.Split(lines[len(lines)-1], ",")
-	rate, err := strconv.ParseFloat(strings.Trim(fields[1], `"`), 64)
+	rate, err := strconv.ParseFloat(strings.Trim(fields[len(fields)-7], `"`), 64) // the command may hold commas
 	if err != nil {
 		b.Fatalf("redis-benchmark printed %q", out)
 	}
 	return rate
 }
 
-// freeAddr is an address on which nobody listens.
-func freeAddr(tb testing.TB) string {
-	tb.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func startRedis(b *testing.B, fsync string) (addr string) {
 	b.Helper()
-	addr = freeAddr(b)
+	addr = needs.Addr(b)
 	_, port, _ := net.SplitHostPort(addr)
 	cmd := exec.Command("redis-server", "--port", port, "--save", "", "--appendonly", "yes", "--appendfsync", fsync, "--dir", b.TempDir())
 	if err := cmd.Start(); err != nil {
@@ -175,7 +170,7 @@ func startPair(b testing.TB) (owner, other string) {
 // startProcesses is startPair for those who want to know of the processes.
 func startProcesses(b testing.TB) (pair [2]process) {
 	b.Helper()
-	pair[0].addr, pair[1].addr = freeAddr(b), freeAddr(b)
+	pair[0].addr, pair[1].addr = needs.Addr(b), needs.Addr(b)
 	for i, name := range []string{"owner", "other"} {
 		cmd := exec.Command(os.Args[0], "-test.run", "^$")
 		cmd.Env = append(os.Environ(), "DHT_TEST_NODE="+strings.Join([]string{name, pair[0].addr, pair[1].addr, filepath.Join(b.TempDir(), name)}, " "))

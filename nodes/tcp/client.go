@@ -1,7 +1,6 @@
 package tcp
 
 import (
-	"slices"
 	"strings"
 
 	"dht/nodes/access"
@@ -9,33 +8,38 @@ import (
 )
 
 func clientCommands() []command {
-	return []command{container("CLIENT", -2,
-		command{name: "GETNAME", arity: 2, reply: replyGetName,
-			help: "GETNAME\nReturn the name of the current connection."},
-		command{name: "GETREDIR", arity: 2, reply: replyGetRedir,
-			help: "GETREDIR\nReturn the client ID we are redirecting to when tracking is enabled."},
-		command{name: "ID", arity: 2, reply: replyID,
-			help: "ID\nReturn the ID of the current connection."},
-		command{name: "INFO", arity: 2, reply: replyClientInfo,
-			help: "INFO\nReturn information about the current client connection."},
-		command{name: "LIST", arity: -2, reply: replyList, quiet: true, role: access.Monitor,
-			help: "LIST [options ...]\nReturn information about client connections. Options:\n" +
-				"* TYPE (NORMAL|MASTER|REPLICA|PUBSUB)\n  Return clients of specified type.\n" +
-				"* ID <id> [<id> ...]\n  Return clients of specified IDs only."},
-		command{name: "NO-EVICT", arity: 3, reply: replySwitch, quiet: true,
-			help: "NO-EVICT (ON|OFF)\nAccepted: no client is evicted here."},
-		command{name: "NO-TOUCH", arity: 3, reply: replySwitch,
-			help: "NO-TOUCH (ON|OFF)\nAccepted: no key is evicted here."},
-		command{name: "REPLY", arity: 3, reply: replyReply,
-			help: "REPLY (ON|OFF|SKIP)\nControl the replies sent to the current connection."},
-		command{name: "SETINFO", arity: 4, reply: replySetInfo,
-			help: "SETINFO (LIB-NAME|LIB-VER) <value>\nSet what the client library says of itself."},
-		command{name: "SETNAME", arity: 3, reply: replySetName,
-			help: "SETNAME <name>\nAssign the name <name> to the current connection."},
-		command{name: "TRACKING", arity: -3, reply: replyTracking,
-			help: "TRACKING (ON|OFF)\nOnly OFF: no invalidations are sent."},
-		command{name: "TRACKINGINFO", arity: 2, reply: replyTrackingInfo,
-			help: "TRACKINGINFO\nReport tracking status for the current connection."},
+	return []command{container("CLIENT", "2.4.0",
+		command{name: "CACHING", arity: 3, alone: true, reply: replyCaching, since: "6.0.0",
+			help: "(YES|NO)\nSay whether the client keeps what the next command reads."},
+		command{name: "GETNAME", arity: 2, reply: replyGetName, since: "2.6.9",
+			help: "\nReturn the name of the current connection."},
+		command{name: "GETREDIR", arity: 2, reply: replyGetRedir, since: "6.0.0",
+			help: "\nReturn the client ID we are redirecting to when tracking is enabled."},
+		command{name: "ID", arity: 2, reply: replyID, since: "5.0.0",
+			help: "\nReturn the ID of the current connection."},
+		command{name: "INFO", arity: 2, reply: replyClientInfo, since: "6.2.0",
+			help: "\nReturn information about the current client connection."},
+		command{name: "KILL", arity: -3, reply: replyKill, quiet: true, role: access.Admin, since: "2.4.0",
+			help: "ip:port|[ID client-id|TYPE type|USER username|ADDR ip:port|LADDR ip:port|SKIPME yes/no ...]\n" +
+				"Close connections of clients of this node."},
+		command{name: "LIST", arity: -2, reply: replyList, quiet: true, role: access.Monitor, since: "2.4.0",
+			help: "[TYPE NORMAL|MASTER|REPLICA|PUBSUB] [ID client-id [client-id ...]]\n" +
+				"Return information about client connections: of all, those of a type, or of some IDs."},
+		command{name: "NO-EVICT", arity: 3, reply: replySwitch, quiet: true, since: "7.0.0",
+			help: "(ON|OFF)\nAccepted: no client is evicted here."},
+		command{name: "NO-TOUCH", arity: 3, reply: replySwitch, since: "7.2.0",
+			help: "(ON|OFF)\nAccepted: no key is evicted here."},
+		command{name: "REPLY", arity: 3, reply: replyReply, since: "3.2.0",
+			help: "(ON|OFF|SKIP)\nControl the replies sent to the current connection."},
+		command{name: "SETINFO", arity: 4, reply: replySetInfo, since: "7.2.0",
+			help: "(LIB-NAME|LIB-VER) <value>\nSet what the client library says of itself."},
+		command{name: "SETNAME", arity: 3, reply: replySetName, since: "2.6.9",
+			help: "<name>\nAssign the name <name> to the current connection."},
+		command{name: "TRACKING", arity: -3, alone: true, reply: replyTracking, since: "6.0.0",
+			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n" +
+				"Tell the client when a key changes that it has read."},
+		command{name: "TRACKINGINFO", arity: 2, reply: replyTrackingInfo, since: "6.2.0",
+			help: "\nReport tracking status for the current connection."},
 	)}
 }
 
@@ -100,44 +104,6 @@ func replySwitch(s *session, c *call) error {
 	return replyOK(s, c)
 }
 
-// replyTracking takes OFF: a client that wants invalidations must hear that none
-// are sent.
-func replyTracking(s *session, c *call) error {
-	for i := 3; i < len(c.args); i++ {
-		switch option := strings.ToUpper(string(c.args[i])); {
-		case slices.Contains([]string{"BCAST", "OPTIN", "OPTOUT", "NOLOOP"}, option):
-		case (option == "REDIRECT" || option == "PREFIX") && i+1 < len(c.args):
-			i++
-		default:
-			return errSyntax
-		}
-	}
-	switch strings.ToUpper(string(c.args[2])) {
-	case "OFF":
-		return replyOK(s, c)
-	case "ON":
-		return replyError("ERR CLIENT TRACKING is not supported: no invalidations are sent")
-	}
-	return errSyntax
-}
-
-func replyGetRedir(s *session, _ *call) error {
-	s.out.Int(-1) // tracking is off
-	return nil
-}
-
-func replyTrackingInfo(s *session, _ *call) error {
-	s.out.Map(3)
-	s.out.Text("flags")
-	s.out.Set(1)
-	s.out.Text("off")
-	s.out.Text("redirect")
-	s.out.Int(-1)
-	s.out.Text("prefixes")
-	s.out.Array(0)
-	return nil
-}
-
 // mute says which replies a client does not want.
 type mute int
 
@@ -176,4 +142,18 @@ func (s *session) unmute() {
 		s.out.Buf = s.out.Buf[:0]
 	}
 	s.mute = muteNone
+}
+
+// unmuted sends a reply in spite of CLIENT REPLY: to Redis the confirmation of a subscription is a message.
+func unmuted(reply func(*session, *call) error) func(*session, *call) error {
+	return func(s *session, c *call) error {
+		was := s.mute
+		s.unmute()
+		err := reply(s, c)
+		if was != muteNone {
+			_ = s.flush()
+		}
+		s.mute = was
+		return err
+	}
 }

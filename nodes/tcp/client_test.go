@@ -21,7 +21,7 @@ func TestClient_Reply(t *testing.T) {
 		{"CLIENT REPLY SKIP|CLIENT REPLY OFF|PING|CLIENT REPLY ON", "+OK"},
 		{"CLIENT REPLY OFF|CLIENT REPLY SKIP|PING|PING|CLIENT REPLY ON", "+OK"},
 		{"CLIENT REPLY OFF|CLIENT REPLY FOO|PING|RESET|PING", "+RESET|+PONG"},
-		{"GET l1|CLIENT REPLY SKIP|MULTI|SET l1 e|EXEC|GET l1", "$1 d|-ERR not carried out|-EXECABORT|$1 d"},
+		{"GET l1|CLIENT REPLY SKIP|MULTI|SET l1 e|EXEC|GET l1", "$1 d|+QUEUED|*1 +OK|$1 e"},
 	} {
 		for _, together := range []bool{true, false} {
 			v := connect(t, s.addr("mac"))

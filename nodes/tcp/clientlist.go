@@ -28,8 +28,9 @@ type seen struct {
 	command  *command
 	protocol int
 	monitors bool
-	in, room int // bytes that had arrived, and that could
-	out, has int // bytes of replies, and of their buffer
+	peer     bool // it is another node
+	in, room int  // bytes that had arrived, and that could
+	out, has int  // bytes of replies, and of their buffer
 }
 
 func replyClientInfo(s *session, _ *call) error {
@@ -97,7 +98,7 @@ func (s *Server) clients() []*session {
 // expose lets others see what this connection does, which it alone changes.
 func (s *session) expose() {
 	in, room := s.in.Room()
-	now := seen{command: s.last, protocol: max(s.out.Proto, 2), monitors: s.monitor != nil,
+	now := seen{command: s.last, protocol: max(s.out.Proto, 2), monitors: s.monitor != nil, peer: s.peer,
 		in: in, room: room, out: len(s.out.Buf), has: cap(s.out.Buf)}
 	if s.user != nil {
 		now.user = s.user.Name
@@ -125,7 +126,8 @@ func (s *session) describe() string {
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=0 sub=0 psub=0 ssub=0 multi=-1"+
 		" qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=%d rbp=%d obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s"+
 		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
-		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)), seconds(now.Sub(s.active)), flags,
+		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)),
+		seconds(now.Sub(s.active)), flags,
 		is.in, is.room, is.has, is.has, is.out, is.in+is.room+is.has, command, cmp.Or(is.user, "default"),
 		max(is.protocol, 2), s.library, s.libVersion)
 }

@@ -8,20 +8,23 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // The programs that come with Redis, as they connect by default; .ci/go-clients,
 // .ci/node-clients and .ci/redis-py have the libraries.
 
-// A client that sends a transaction hears that there are none, nothing is done, and
-// it can go on.
+// Transactions are carried out, those about keys of several owners too.
 func TestClients_Transactions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs another program")
-	}
+	needs.Programs(t, "redis-cli")
 	s := cluster(t)
-	if got := run(t, "MULTI\nSET l1 x\nEXEC\nGET l1\n", "redis-cli", s.addr("mac")); strings.Count(got, "not supported") != 3 || strings.Contains(got, "x\n") {
+	if got := run(t, "MULTI\nSET l1 x\nEXEC\nGET l1\n", "redis-cli", s.addr("mac")); got != "OK\nQUEUED\nOK\nx\n" {
 		t.Errorf("redis-cli prints %q", got)
+	}
+	got := run(t, "MULTI\nSET l1 y\nSET m1 y\nEXEC\nGET l1\n", "redis-cli", s.addr("mac"))
+	if got != "OK\nQUEUED\nQUEUED\nOK\nOK\ny\n" {
+		t.Errorf("of two keys redis-cli prints %q", got)
 	}
 }
 
@@ -44,9 +47,7 @@ func run(t *testing.T, stdin, program, addr string, args ...string) string {
 }
 
 func TestClients_RedisCLI(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs another program")
-	}
+	needs.Programs(t, "redis-cli")
 	s := cluster(t)
 	cli := func(args ...string) string { return run(t, "", "redis-cli", s.addr("linux"), args...) }
 	for _, step := range []struct{ args, want string }{
@@ -81,9 +82,7 @@ func TestClients_RedisCLI(t *testing.T) {
 }
 
 func TestClients_RedisBenchmark(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs another program")
-	}
+	needs.Programs(t, "redis-benchmark")
 	s := cluster(t)
 	for _, args := range [][]string{{}, {"-P", "16"}, {"--threads", "2"}} {
 		out := run(t, "", "redis-benchmark", s.addr("mac"), append([]string{"-t", "ping,set,get,incr,mset", "-n", "2000", "-r", "1000", "-q"}, args...)...)

@@ -23,42 +23,96 @@ type command struct {
 
 	quiet    bool // MONITOR does not show it as it came
 	keyspace bool // refused to a client that monitors
-	inMulti  bool // carried out although MULTI was refused
+	inMulti  bool // carried out at once, also in a transaction
 	preAuth  bool // carried out without authentication, too
 
 	role access.Role // that a user needs for it, where it is about more than some keys
 
 	subs map[string]*command // what the second word may be, where it is part of the name
-	help string              // of a subcommand: its arguments, and on a second line what it does
+	help string              // its arguments, and on a second line what it does
 
 	counts *counts
 
-	write bool // for COMMAND
-	keys  int  // for COMMAND: how its keys stand: one, all or every second argument
+	write bool
+	keys  keys
+	group string // as Redis names them: string, generic, connection …
+	since string // the version of Redis that had it first
 }
 
+// keys says how a command's keys stand among its arguments.
+type keys uint8
+
 const (
-	noKeys = iota
-	oneKey
-	allKeys
-	pairKeys
-	twoKeys
+	noKeys      keys = iota
+	oneKey           // the first argument
+	twoKeys          // the first two
+	allKeys          // all arguments
+	pairKeys         // every second one
+	subKey           // that of a subcommand
+	restKeys         // all arguments but the first one
+	countedKeys      // as many as the second argument says, behind it
 )
+
+// span is where the first and the last key stand, the name at 0 and the last argument at -1, and how far from one to
+// the next one.
+func (k keys) span() (first, last, step int) {
+	switch k {
+	case oneKey:
+		return 1, 1, 1
+	case twoKeys:
+		return 1, 2, 1
+	case allKeys:
+		return 1, -1, 1
+	case pairKeys:
+		return 1, -1, 2
+	case subKey:
+		return 2, 2, 1
+	case restKeys:
+		return 2, -1, 1
+	}
+	return 0, 0, 0
+}
+
+// each calls f with the keys among args, the name in front, until it returns an error.
+func (k keys) each(args [][]byte, f func(key []byte) error) error {
+	first, last, step := k.span()
+	if k == countedKeys && len(args) > 2 {
+		keys, _, _ := cutKeys(args[2:])
+		first, last, step = 3, 2+len(keys), 1
+	}
+	if last < 0 {
+		last += len(args)
+	}
+	for i := first; step > 0 && i <= min(last, len(args)-1); i += step {
+		if err := f(args[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // commands are all that a server knows, by name.
 func commands() map[string]*command {
 	table := map[string]*command{}
-	add := func(keyspace bool, lists ...[]command) {
+	add := func(group string, keyspace bool, lists ...[]command) {
 		for _, c := range slices.Concat(lists...) {
-			c.keyspace, c.counts = keyspace, &counts{}
+			c.group, c.keyspace, c.counts = group, keyspace, &counts{}
 			for _, sub := range c.subs {
-				sub.counts = &counts{}
+				sub.group, sub.keyspace, sub.counts = group, keyspace, &counts{}
 			}
 			table[c.name] = &c
 		}
 	}
-	add(false, connectionCommands(), clientCommands(), multiCommands(), serverCommands(), introspectionCommands())
-	add(true, readCommands(), writeCommands(), updateCommands(), expiryCommands(), keyCommands(), nodeCommands())
+	add("connection", false, connectionCommands(), clientCommands())
+	add("pubsub", false, pubSubCommands())
+	add("transactions", false, multiCommands())
+	add("server", false, serverCommands(), introspectionCommands())
+	add("server", true, databaseCommands(), nodeCommands())
+	add("string", true, stringCommands())
+	add("bitmap", true, bitmapCommands())
+	add("generic", true, keyCommands(), expiryCommands(), objectCommands())
+	add("scripting", true, scriptCommands())
+	add("scripting", false, scriptContainer())
 	return table
 }
 
@@ -71,12 +125,15 @@ func (s *session) admit(args [][]byte) (*command, error) {
 	switch {
 	case s.in.Oversize() > 0:
 		err = oversize(s.in.Oversize())
-	case s.refusing && (err != nil || !cmd.inMulti):
-		err = errRefusing
+	case err == nil && s.listensOnly() && !mayWhileListening(cmd.name):
+		err = errListens(cmd.name)
 	case err == nil && s.monitor != nil && cmd.keyspace:
 		err = errMonitors
 	case err == nil && s.database != 0 && cmd.keyspace:
 		err = errElsewhere
+	}
+	if err != nil && s.transaction != nil && (cmd == nil || !cmd.inMulti) {
+		s.transaction.wrong = true
 	}
 	switch {
 	case cmd == nil:
@@ -111,6 +168,7 @@ func (s *Server) lookup(args [][]byte) (*command, error) {
 	}
 	switch {
 	case c == nil:
+		s.warnOfOtherType(string(upper(room[:0], args[0])))
 		return nil, unknownCommand(args)
 	case c.arity > 0 && len(args) != c.arity, len(args) < -c.arity:
 		return c, wrongNumber(c.name)
@@ -149,10 +207,6 @@ func wrongNumber(name string) error {
 }
 
 func unknownCommand(args [][]byte) error {
-	switch name := strings.ToUpper(string(args[0][:min(len(args[0]), 32)])); name {
-	case "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE":
-		return replyError("ERR " + name + " is not supported, nothing is published here: use MONITOR for the commands of this node, dht watch for changes of keys")
-	}
 	text := fmt.Sprintf("ERR unknown command '%.128s', with args beginning with: ", args[0])
 	for _, arg := range args[1:] {
 		if len(text) > 256 {

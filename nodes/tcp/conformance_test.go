@@ -12,6 +12,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
 )
@@ -27,11 +28,17 @@ type servers struct {
 // serve starts a server for each node of c. They close with the test.
 func serve(tb testing.TB, c *nodetest.Cluster, o tcp.Options) *servers {
 	tb.Helper()
+	return serveEach(tb, c, o, func(*tcp.Options) {})
+}
+
+// serveEach is serve where each node has options of its own.
+func serveEach(tb testing.TB, c *nodetest.Cluster, o tcp.Options, own func(*tcp.Options)) *servers {
+	tb.Helper()
 	s := &servers{tb: tb, byName: map[string]*tcp.Server{}, cluster: c}
 	o.Peers = map[string]string{}
 	listeners := map[string]net.Listener{}
 	for _, name := range c.Map.Names(nil) {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := net.Listen("tcp", needs.Addr(tb)) // tests stop a node, and listen there again
 		if err != nil {
 			tb.Fatal(err)
 		}
@@ -39,7 +46,11 @@ func serve(tb testing.TB, c *nodetest.Cluster, o tcp.Options) *servers {
 	}
 	for name, l := range listeners {
 		o.Rounds = c.Rounds(name, func(other string) coordinator.Peer { return s.byName[name].Peer(other) })
-		s.byName[name] = serveOn(tb, l, c.Nodes[name], o)
+		own(&o)
+		s.byName[name] = tcp.New(l, c.Nodes[name], o)
+	}
+	for _, server := range s.byName { // each may ask the others at once
+		server.Serve()
 	}
 	tb.Cleanup(s.Close)
 	return s

@@ -1,27 +1,22 @@
 package tcp
 
-import "strings"
-
-func connectionCommands() []command {
-	return []command{
-		{name: "PING", arity: -1, reply: replyPing},
-		{name: "ECHO", arity: 2, reply: replyEcho},
-		{name: "HELLO", arity: -1, alone: true, reply: replyHello, preAuth: true},
-		{name: "AUTH", arity: -2, alone: true, reply: replyAuth, preAuth: true},
-		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK},
-		{name: "QUIT", arity: -1, alone: true, quiet: true, reply: replyQuit, inMulti: true, preAuth: true},
-		{name: "RESET", arity: 1, alone: true, begin: beginReset, reply: replyReset, inMulti: true, preAuth: true},
-	}
-}
+import (
+	"bytes"
+	"strings"
+)
 
 func replyPing(s *session, c *call) error {
-	switch len(c.args) {
-	case 1:
-		s.out.Simple("PONG")
-	case 2:
-		s.out.Bulk(c.args[1])
-	default:
+	switch {
+	case len(c.args) > 2:
 		return wrongNumber("ping")
+	case s.listensOnly():
+		s.out.Array(2)
+		s.out.Text("pong")
+		s.out.Bulk(bytes.Join(c.args[1:], nil))
+	case len(c.args) == 1:
+		s.out.Simple("PONG")
+	default:
+		s.out.Bulk(c.args[1])
 	}
 	return nil
 }
@@ -72,10 +67,17 @@ func replyHello(s *session, c *call) error {
 	if !s.authenticated.Load() {
 		return errHelloFirst
 	}
-	s.out.Proto = proto
+	s.speak(proto)
 	s.rename(name)
 	s.hello()
 	return nil
+}
+
+// speak chooses which RESP the client reads.
+func (s *session) speak(proto int) {
+	if s.out.Proto = proto; s.subscriber != nil {
+		s.subscriber.proto.Store(int32(proto))
+	}
 }
 
 func (s *session) hello() {
@@ -144,13 +146,16 @@ func replyQuit(s *session, _ *call) error {
 
 func beginReset(s *session, _ *call) error {
 	s.unmonitor()
+	s.unsubscribe()
 	s.logOut()
-	s.refusing, s.database, s.level = false, 0, ""
+	s.forgetTransaction()
+	s.database, s.level, s.ownView = 0, "", s.server.OwnView
 	return nil
 }
 
 func replyReset(s *session, _ *call) error {
-	s.out.Proto = 0
+	s.untrack()
+	s.speak(0)
 	s.unmute()
 	s.rename("")
 	s.out.Simple("RESET")

@@ -8,9 +8,10 @@ import (
 
 // container is a command whose second word is part of its name. HELP lists what
 // that word may be.
-func container(name string, arity int, subs ...command) command {
-	c := command{name: name, arity: arity, subs: map[string]*command{}}
-	subs = append(subs, command{name: "HELP", arity: 2, reply: replyHelp, help: "HELP\nPrint this help."})
+func container(name, since string, subs ...command) command {
+	c := command{name: name, arity: -2, since: since, help: "\nDo one of several things: see " + name + " HELP.",
+		subs: map[string]*command{}}
+	subs = append(subs, command{name: "HELP", arity: 2, reply: replyHelp, since: "5.0.0", help: "\nPrint this help."})
 	for _, sub := range subs {
 		word := sub.name
 		sub.name, sub.alone = name+"|"+word, true
@@ -25,7 +26,9 @@ func replyHelp(s *session, c *call) error {
 	subs := s.server.commands[name].subs
 	words := slices.DeleteFunc(slices.Sorted(maps.Keys(subs)), func(word string) bool { return word == "HELP" })
 	for _, word := range append(words, "HELP") {
-		lines = append(lines, strings.Split(strings.ReplaceAll(subs[word].help, "\n", "\n    "), "\n")...)
+		args, what, _ := strings.Cut(subs[word].help, "\n")
+		lines = append(lines, strings.TrimSpace(word+" "+args))
+		lines = append(lines, strings.Split("    "+strings.ReplaceAll(what, "\n", "\n    "), "\n")...)
 	}
 	s.out.Array(len(lines))
 	for _, line := range lines {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // TestDescriptors_IdleClients gives a node few descriptors and many idle clients:
@@ -19,7 +21,7 @@ func TestDescriptors_IdleClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")
 	}
-	addr, none := freeAddr(t), freeAddr(t)
+	addr, none := needs.Addr(t), needs.Addr(t)
 	cmd := exec.Command("sh", "-c", `ulimit -n 64 && exec "$0" -test.run '^$'`, os.Args[0])
 	cmd.Env = append(os.Environ(), "DHT_TEST_NODE="+strings.Join([]string{"owner", addr, none, filepath.Join(t.TempDir(), "owner")}, " "))
 	cmd.Stderr = os.Stderr

@@ -10,16 +10,15 @@
 // # Commands
 //
 // A [Server] speaks RESP2 and RESP3 and answers the commands of Redis for
-// connections, strings, expiry and keys. KEYS, SCAN, DBSIZE and
-// FLUSHDB are about the connected node, all others about the whole cluster.
+// connections, strings, expiry and keys. They are about the whole cluster, KEYS, SCAN, DBSIZE,
+// RANDOMKEY and FLUSHDB too, unless DHT VIEW says otherwise.
+// Messages of PUBLISH go by way of [Channels], which the bus is.
 // Errors begin with a code in capitals: OWNEROFFLINE, UNKNOWN, REFUSED, … are
 // those of [events.Code].
 //
 // What is not understood changes nothing: unknown words of a command are "ERR syntax
 // error", and of several keys none is changed when one is refused. Nor is carried
-// out what follows a refused command that gives it its meaning. MULTI is refused,
-// and with it everything up to EXEC, DISCARD or RESET, on that connection, for the
-// client may have sent it all at once; a SELECT of another database than 0 refuses
+// out what follows a refused command that gives it its meaning. A SELECT of another database than 0 refuses
 // commands about keys until 0 is selected. A value that is too long is passed over
 // and refused, and the connection goes on. testdata has what Redis 7.0 answers, and
 // TestServer_AnswersAsRedis holds a node to it.
@@ -29,22 +28,32 @@
 // "DHT" "put" "KEY" "VALUE". Of an argument 1,024 bytes are shown, of a command
 // 64 KiB. A client that reads too slowly hears how many lines it has lost.
 //
+// # Transactions
+//
+// EXEC carries the commands since MULTI out on copies of the records, which are then written on condition that nothing
+// else stands by now: otherwise they are carried out anew. That is one step for all keys of one owner, or for each key
+// where they have several copies. A command about keys that cannot change together is done by itself. So is a script,
+// see package script, which is always one step.
+//
 // # Forwarding
 //
 //	DHT OP [MESSAGE]              what this node alone answers, never forwarded
 //	DHT NODE NAME OP [MESSAGE]    the same of the node called NAME
 //	DHT LEVEL one|quorum|all      how many owners commands want from now on, see [events.Level]
+//	DHT VIEW node|cluster         whose keys KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB mean from now on
 //
 // OP is an [events.Op], MESSAGE what the bus carries for it, and so is the
-// reply. Nodes send each other the first form, over a few pipelined connections
-// each, on which the first command is DHT HELLO: each of the two says its cluster,
-// name, map and run, and repeats what the other made up. Whoever does not answer
-// that as the node that is meant does counts as offline, again after each
-// reconnect. Clients that want the answer of a certain node send the second; where
-// that node has no tcp address, the message goes over the bus. A request carries
-// its deadline and the sender's map. A deadline later than the usual time makes the
-// node in between wait as long, a minute at most; one that is sooner is kept by the
-// sender, and by the owner, which answers late.
+// reply. Clients that want the answer of a certain node send the second; where that node has
+// no tcp address, the message goes over the bus.
+//
+// Nodes keep one connection to each other, and so does the Go library. It begins with DHT HELLO: each of the two
+// says its cluster, name, map and run, and repeats what the other made up. Whoever does not answer that as the node
+// that is meant does counts as offline, again after each reconnect. From then on each request has a number, and its
+// reply comes when it is ready, see package mux. A node asks for what another one answers alone; a client has the node
+// bring its request to the end. Nodes of a version before numbers are asked by the first form, and answer in order.
+//
+// A request carries the time that its sender still waits. Where that is longer than the usual time the node in between
+// waits as long, a minute at most.
 //
 // Who does not hear another node on the bus exchanges beats with it at each of its own, by DHT
 // BEAT: see [events.Beat]. An owner that is down is not asked, unless nobody listened there
@@ -66,8 +75,7 @@
 // pipeline share the owner's commit, and wait for each other. A command about a
 // key that an earlier one of the pipeline changes waits for that one. A node that
 // did not answer in time is not waited for again by what arrived together. Two
-// writes of one key keep their order but for messages with a later deadline than
-// the usual, which take another connection.
+// writes of one key keep their order.
 //
 // # Web pages
 //

@@ -8,18 +8,13 @@ import (
 	"dht/events"
 )
 
-func expiryCommands() []command {
-	return []command{
-		{name: "EXPIRE", arity: -3, begin: beginExpire, reply: replyDone, write: true, keys: oneKey},
-		{name: "PEXPIRE", arity: -3, begin: beginExpire, reply: replyDone, write: true, keys: oneKey},
-		{name: "EXPIREAT", arity: -3, begin: beginExpire, reply: replyDone, write: true, keys: oneKey},
-		{name: "PEXPIREAT", arity: -3, begin: beginExpire, reply: replyDone, write: true, keys: oneKey},
-		{name: "PERSIST", arity: 2, begin: beginPersist, reply: replyDone, write: true, keys: oneKey},
-		{name: "TTL", arity: 2, begin: head, reply: replyTTL, keys: oneKey},
-		{name: "PTTL", arity: 2, begin: head, reply: replyTTL, keys: oneKey},
-		{name: "EXPIRETIME", arity: 2, begin: head, reply: replyTTL, keys: oneKey},
-		{name: "PEXPIRETIME", arity: 2, begin: head, reply: replyTTL, keys: oneKey},
-	}
+// expiry is when a value ends: at a moment, or so long after it is written.
+type expiry struct{ at, ttl int64 } // unix milliseconds, milliseconds
+
+// of lets r write a value that ends then. Owners of earlier versions look at the moment only.
+func (e expiry) of(r events.Request) events.Request {
+	r.Expires, r.TTL = e.at, e.ttl
+	return r
 }
 
 // setOptions are what SET and GETEX take behind key and value.
@@ -27,7 +22,7 @@ type setOptions struct {
 	condition events.Condition
 	expiry    string // EX, PX, EXAT or PXAT, if one was given
 	time      []byte // behind it
-	expires   int64  // what that means
+	expires   expiry // what that means
 	keep      bool
 	persist   bool
 	old       bool
@@ -87,40 +82,36 @@ func (s *session) setExpires(o *setOptions, command []byte) (err error) {
 	return err
 }
 
-// expiry reads a time of expiry as unix milliseconds. It must be positive.
-func (s *session) expiry(arg []byte, seconds, absolute bool, command string) (int64, error) {
+// expiry reads a time of expiry. It must be positive.
+func (s *session) expiry(arg []byte, seconds, absolute bool, command string) (expiry, error) {
 	n, err := integer(arg)
 	if err != nil {
-		return 0, err
+		return expiry{}, err
 	}
-	at, ok := s.moment(n, seconds, absolute)
+	e, ok := s.moment(n, seconds, absolute)
 	if n <= 0 || !ok {
-		return 0, invalidExpiry(command)
+		return expiry{}, invalidExpiry(command)
 	}
-	return at, nil
+	return e, nil
 }
 
 func invalidExpiry(command string) error {
 	return replyError(fmt.Sprintf("ERR invalid expire time in '%s' command", strings.ToLower(command)))
 }
 
-// moment turns a time as clients give it into unix milliseconds; ok is false
-// when they do not fit.
-func (s *session) moment(n int64, seconds, absolute bool) (at int64, ok bool) {
+// moment turns a time as clients give it into milliseconds; ok is false when they do not fit.
+func (s *session) moment(n int64, seconds, absolute bool) (e expiry, ok bool) {
 	if seconds {
 		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
-			return 0, false
+			return e, false
 		}
 		n *= 1000
 	}
-	if !absolute {
-		now := s.server.node.Clock.Now().UnixMilli()
-		if n > math.MaxInt64-now {
-			return 0, false
-		}
-		n += now
+	if absolute {
+		return expiry{at: n}, true
 	}
-	return n, true
+	date := s.server.node.Date().UnixMilli()
+	return expiry{date + n, max(n, 0)}, n <= math.MaxInt64-date
 }
 
 func beginExpire(s *session, c *call) error {
@@ -133,13 +124,15 @@ func beginExpire(s *session, c *call) error {
 		return err
 	}
 	name := c.cmd.name
-	at, ok := s.moment(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
+	end, ok := s.moment(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
 	if !ok {
 		return invalidExpiry(name)
 	}
-	// A moment that has passed deletes the key; 0 would mean never.
-	s.ask(events.OpUpdate, events.Request{Key: c.args[1], Update: events.UpdateTouch, If: condition,
-		Expires: max(at, 1)})
+	if end.ttl == 0 && !strings.HasSuffix(name, "AT") {
+		end.at = 1
+	}
+	end.at = max(end.at, 1) // a moment that has passed deletes the key; 0 would mean never
+	s.ask(events.OpUpdate, end.of(events.Request{Key: c.args[1], Update: events.UpdateTouch, If: condition}))
 	return nil
 }
 
@@ -200,7 +193,7 @@ func replyTTL(s *session, c *call) error {
 		s.out.Int(-1)
 		return nil
 	case strings.HasSuffix(name, "TTL"):
-		n = max(0, n-s.server.node.Clock.Now().UnixMilli())
+		n = max(0, n-s.server.node.Date().UnixMilli())
 	}
 	if name[0] != 'P' {
 		n = n/1000 + (n%1000+500)/1000

@@ -4,80 +4,17 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"io"
-
-	"github.com/google/uuid"
 
 	"dht/events"
 	"dht/nodes/access"
-	"dht/nodes/tcp/resp"
+	"dht/nodes/tcp/mux"
 )
 
-// hello is what each of two nodes says to the other before the first request:
-// who it is, and whom it means. Whatever else listens on a dead node's port does
-// not know how to answer it.
-type hello struct {
-	Cluster string         `json:"cluster"`
-	Node    string         `json:"node"`
-	To      string         `json:"to"`
-	Map     events.MapID   `json:"map"`
-	Run     events.Version `json:"run"`           // of the process
-	Addr    string         `json:"tcp,omitempty"` // where others reach it
-	// made up by who begins, and said again: an answer that somebody has recorded is none
-	Asked string `json:"asked"`
-}
-
-// judge says why the answer to h is not that of the node that was meant.
-func (h hello) judge(answer hello) error {
-	switch {
-	case answer.Node != h.To || answer.Cluster != h.Cluster:
-		return fmt.Errorf("%w: it is node %q of cluster %q, not %q of %q",
-			events.ErrConfig, answer.Node, answer.Cluster, h.To, h.Cluster)
-	case answer.Asked != h.Asked || answer.To != h.Node:
-		return fmt.Errorf("%w: what is there answers for node %q, and not to what was asked", events.ErrConfig, h.To)
-	case answer.Run == h.Run:
-		return fmt.Errorf("%w: it is this node itself", events.ErrConfig)
-	}
-	return nil
-}
-
-// admits says why whoever said theirs, and holds a connection to h's node, is no
-// peer of it.
-func (h hello) admits(theirs hello) error {
-	switch {
-	case theirs.Cluster != h.Cluster || theirs.To != h.Node:
-		return fmt.Errorf("%w: this is node %q of cluster %q, not %q of %q",
-			events.ErrConfig, h.Node, h.Cluster, theirs.To, theirs.Cluster)
-	case theirs.Node == h.Node && theirs.Run != h.Run:
-		return fmt.Errorf("%w: this node is %q itself, in another process", events.ErrNameTaken, h.Node)
-	}
-	return nil
-}
-
 // hello is what this server says to the node called to.
-func (s *Server) hello(to, asked string) hello {
+func (s *Server) hello(to, asked string) mux.Hello {
 	m := s.node.Map()
-	return hello{Cluster: m.Name(), Node: s.node.Name, To: to, Map: m.ID(), Run: s.run, Asked: asked,
+	return mux.Hello{Cluster: m.Name(), Node: s.node.Name, To: to, Map: m.ID(), Run: s.run, Asked: asked,
 		Addr: s.node.Addresses.TCP}
-}
-
-// shakeHands makes sure that the peer is at the other end of a connection that
-// nobody uses yet.
-func (p *peer) shakeHands(conn io.ReadWriter) error {
-	mine := p.server.hello(p.name, uuid.NewString())
-	message, err := json.Marshal(mine)
-	if err != nil {
-		return fmt.Errorf("write a hello: %w", err)
-	}
-	reply, err := resp.Once(conn, []byte("DHT"), []byte("HELLO"), message)
-	if err != nil {
-		return err
-	}
-	var answer hello
-	if reply.Kind != '$' || json.Unmarshal(reply.Text, &answer) != nil {
-		return fmt.Errorf("%w: what is there is no node, it answers %.100q", events.ErrConfig, reply.Text)
-	}
-	return mine.judge(answer)
 }
 
 // isNode returns nil if this is a connection of the node called name, or nobody can say: without TLS any
@@ -89,19 +26,25 @@ func (s *session) isNode(name string) error {
 	return fmt.Errorf("%w: whoever says to be node %q has not shown its certificate", events.ErrRefused, name)
 }
 
-// beginHello answers DHT HELLO MESSAGE, with which another node begins. One that
-// is no peer hears who is here, and is served nothing else on this connection.
+// beginHello answers DHT HELLO MESSAGE, with which another node begins, and a client that numbers its
+// requests. One that means another node hears who is here, and is served nothing else on this connection.
 func (s *session) beginHello(c *call, args [][]byte) error {
 	if len(args) != 1 {
 		return wrongNumber("dht hello")
 	}
-	var theirs hello
+	var theirs mux.Hello
 	if err := json.Unmarshal(args[0], &theirs); err != nil {
 		return fmt.Errorf("%w: the hello cannot be read: %v", events.ErrBadRequest, err)
 	}
 	mine := s.server.hello(theirs.Node, theirs.Asked)
-	s.unfit = cmp.Or(mine.admits(theirs), s.isNode(theirs.Node))
-	s.peer = s.unfit == nil && theirs.Run != mine.Run
+	s.unfit = mine.Admits(theirs)
+	if isClient := theirs.Node == "" && theirs.Numbered; !isClient {
+		s.unfit = cmp.Or(s.unfit, s.isNode(theirs.Node))
+		s.peer = s.unfit == nil && theirs.Run != mine.Run
+	}
+	if s.unfit == nil && theirs.Numbered {
+		mine.Numbered, s.requests = true, newRequests(s)
+	}
 	if s.peer {
 		s.server.locate(theirs.Node, theirs.Addr, s.conn.RemoteAddr())
 	}

@@ -12,23 +12,16 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes/access"
 )
 
 // redisVersion is the version of Redis whose commands these are: clients read
 // it to know what they may send.
 const redisVersion = "7.0.15"
 
-func serverCommands() []command {
-	return []command{
-		{name: "INFO", arity: -1, alone: true, reply: replyInfo},
-		{name: "TIME", arity: 1, reply: replyTime},
-		{name: "MONITOR", arity: 1, alone: true, quiet: true, reply: replyMonitor, role: access.Admin},
-	}
-}
-
+// replyTime answers with the date of the cluster: limiters compare what it says at one node with what it said at
+// another.
 func replyTime(s *session, _ *call) error {
-	now := s.server.node.Clock.Now()
+	now := s.server.node.Date()
 	s.out.Array(2)
 	s.out.Text(strconv.FormatInt(now.Unix(), 10))
 	s.out.Text(strconv.Itoa(now.Nanosecond() / 1000))

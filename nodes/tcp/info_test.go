@@ -58,11 +58,11 @@ func TestInfo_Commandstats(t *testing.T) {
 	const times = `,usec=\d+,usec_per_call=\d+\.\d\d,`
 	want := []string{
 		`cmdstat_client\|id:calls=1` + times + `rejected_calls=0,failed_calls=0`,
-		`cmdstat_exec:calls=1` + times + `rejected_calls=0,failed_calls=1`,
-		`cmdstat_get:calls=2` + times + `rejected_calls=2,failed_calls=0`,
+		`cmdstat_exec:calls=1` + times + `rejected_calls=0,failed_calls=0`,
+		`cmdstat_get:calls=3` + times + `rejected_calls=1,failed_calls=0`,
 		`cmdstat_incr:calls=1` + times + `rejected_calls=0,failed_calls=1`,
 		`cmdstat_info:calls=1` + times + `rejected_calls=0,failed_calls=0`,
-		`cmdstat_multi:calls=1` + times + `rejected_calls=0,failed_calls=1`,
+		`cmdstat_multi:calls=1` + times + `rejected_calls=0,failed_calls=0`,
 		`cmdstat_set:calls=2` + times + `rejected_calls=0,failed_calls=1`,
 	}
 	if len(stats) != 1+len(want) {
@@ -73,7 +73,7 @@ func TestInfo_Commandstats(t *testing.T) {
 			t.Errorf("commandstats have %s, want %s", stats[i+1], line)
 		}
 	}
-	if got := v.lines("INFO stats")[2]; got != "total_commands_processed:10" {
-		t.Errorf("of 10 commands: %s", got)
+	if got := v.lines("INFO stats")[2]; got != "total_commands_processed:11" {
+		t.Errorf("of 11 commands: %s", got)
 	}
 }

@@ -1,110 +1,93 @@
 package tcp
 
 import (
-	"bytes"
-	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 
 	"dht/events"
-	"dht/nodes/access"
 	"dht/nodes/tcp/resp"
 )
 
-func keyCommands() []command {
-	return []command{
-		{name: "KEYS", arity: 2, alone: true, reply: replyKeys},
-		{name: "SCAN", arity: -2, alone: true, reply: replyScan},
-		{name: "DBSIZE", arity: 1, alone: true, reply: replySize},
-		{name: "FLUSHDB", arity: -1, alone: true, reply: replyFlush, write: true, role: access.Admin},
-		{name: "FLUSHALL", arity: -1, alone: true, reply: replyFlush, write: true, role: access.Admin},
+// eachPage calls do with the keys of a listing, page by page.
+func (s *session) eachPage(r events.Request, do func(keys [][]byte) error) error {
+	for more := true; more && !s.server.closing(); {
+		p, err := s.page(r)
+		if err == nil {
+			err = do(p.keys)
+		}
+		if err != nil {
+			return err
+		}
+		r, more = p.next, p.more
 	}
-}
-
-// page lists keys of this node, behind after, in byte order.
-func (s *session) page(prefix, after []byte, limit int) (keys [][]byte, more bool, err error) {
-	if prefix, err = s.user.MayList(prefix); err != nil {
-		return nil, false, err
-	}
-	answers := s.batch.ListHere(events.Request{Prefix: prefix, After: after, Limit: limit})
-	last := answers[len(answers)-1]
-	if last.Code != "" {
-		return nil, false, fmt.Errorf("%w: %s", last.Code, last.Error)
-	}
-	for _, a := range answers[:len(answers)-1] {
-		keys = append(keys, a.Key)
-	}
-	return keys, last.More, nil
+	return nil
 }
 
 func replyKeys(s *session, c *call) error {
 	pattern := c.args[1]
 	var found [][]byte
-	var after []byte
-	for more := true; more; {
-		var keys [][]byte
-		var err error
-		if keys, more, err = s.page(literal(pattern), after, 0); err != nil {
-			return err
-		}
+	err := s.eachPage(events.Request{Prefix: literal(pattern)}, func(keys [][]byte) error {
 		for _, key := range keys {
-			after = key
 			if matches(pattern, key) {
 				found = append(found, key)
 			}
 		}
+		return nil
+	})
+	if err == nil {
+		s.keys(found)
 	}
-	s.out.Array(len(found))
-	for _, key := range found {
+	return err
+}
+
+func (s *session) keys(keys [][]byte) {
+	s.out.Array(len(keys))
+	for _, key := range keys {
 		s.out.Bulk(key)
 	}
-	return nil
 }
 
 // scan is what SCAN is asked for.
 type scan struct {
-	after   []byte
+	from    uint32 // [events.ScanPlace]
 	pattern []byte
 	count   int
 	none    bool // of the type asked for there are none
 }
 
 func replyScan(s *session, c *call) error {
-	o, err := s.parseScan(c.args)
+	o, err := parseScan(c.args)
 	if err != nil {
 		return err
 	}
-	keys, more, err := s.page(literal(o.pattern), o.after, o.count)
+	var p page
+	if !o.none {
+		p, err = s.page(events.Request{Prefix: literal(o.pattern), Scan: o.from, Limit: o.count})
+	}
 	if err != nil {
 		return err
-	}
-	cursor := uint64(0)
-	if more && len(keys) > 0 {
-		cursor = s.server.cursors.save(keys[len(keys)-1])
-	}
-	matching := keys[:0]
-	for _, key := range keys {
-		if !o.none && matches(o.pattern, key) {
-			matching = append(matching, key)
-		}
 	}
 	s.out.Array(2)
-	s.out.Text(strconv.FormatUint(cursor, 10))
-	s.out.Array(len(matching))
-	for _, key := range matching {
-		s.out.Bulk(key)
+	if p.more {
+		s.out.Text(strconv.FormatUint(uint64(p.next.Scan), 10))
+	} else {
+		s.out.Text("0")
 	}
+	s.keys(slices.DeleteFunc(p.keys, func(key []byte) bool { return !matches(o.pattern, key) }))
 	return nil
 }
 
-func (s *session) parseScan(args [][]byte) (o scan, err error) {
+func parseScan(args [][]byte) (o scan, err error) {
 	o = scan{pattern: []byte("*"), count: 10}
 	cursor, err := parseCursor(string(args[1]))
 	if err != nil {
 		return o, replyError("ERR invalid cursor")
 	}
-	if cursor != 0 { // one that is not known any more begins anew: twice is allowed, never is not
-		o.after, _ = s.server.cursors.find(cursor)
+	if o.from = 1; cursor <= math.MaxUint32 { // else it is of an earlier version: twice is allowed, never is not
+		o.from = max(1, uint32(cursor))
 	}
 	for i := 2; i < len(args); i += 2 {
 		if i+1 == len(args) {
@@ -148,47 +131,94 @@ func parseCursor(text string) (uint64, error) {
 	return n, err
 }
 
+// replySize counts the keys of the cluster, each once.
 func replySize(s *session, _ *call) error {
-	if err := s.user.MayCount(); err != nil {
+	err := noPermission(s.user.MayCount())
+	if err != nil {
 		return err
 	}
-	s.out.Int(int64(s.server.node.Info().Keys))
+	n, certain := s.countAll()
+	if !certain {
+		n = 0
+		err = s.eachPage(events.Request{}, func(keys [][]byte) error {
+			n += int64(len(keys))
+			return nil
+		})
+	}
+	if err == nil {
+		s.out.Int(n)
+	}
+	return err
+}
+
+// mostCounted is how many keys are counted one by one. Of more it does not matter whether the last copy of one that is
+// being written is there yet.
+const mostCounted = 10_000
+
+// countAll is how many keys the nodes have, through the copies of each; certain is false where that may be wrong.
+func (s *session) countAll() (n int64, certain bool) {
+	l := s.newListing(events.Request{Head: true})
+	if l.askEach(); slices.ContainsFunc(l.failed, func(err error) bool { return err != nil }) {
+		return 0, false
+	}
+	n = l.count
+	copies := int64(min(int(l.view.Map.Copies()), l.view.Map.Len()))
+	switch {
+	case l.alone:
+		return n, true
+	case !l.view.Over() || copies < 1:
+		return 0, false
+	}
+	return (n + copies/2) / copies, copies == 1 || n > mostCounted*copies
+}
+
+// replyRandomKey gives the next key behind a random place.
+func replyRandomKey(s *session, _ *call) error {
+	for _, from := range []uint32{1 + rand.Uint32N(math.MaxUint32), 1} {
+		for r := (events.Request{Scan: from, Limit: 1}); ; {
+			p, err := s.page(r)
+			switch {
+			case err != nil:
+				return err
+			case len(p.keys) > 0:
+				s.out.Bulk(p.keys[rand.IntN(len(p.keys))])
+				return nil
+			}
+			if r = p.next; !p.more {
+				break
+			}
+		}
+	}
+	s.out.Null()
 	return nil
 }
 
-// replyFlush deletes what this node owns, where the server allows that.
+// replyFlush deletes all keys, where the server allows that. Those that only this node is to lose are what it owns.
 func replyFlush(s *session, c *call) error {
 	if args := c.args[1:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
 		return errSyntax
 	}
 	if !s.server.AllowFlush {
-		return replyError("REFUSED " + c.cmd.name + " would delete every key of this node: start it with --allow-flush if that is what you want")
+		of := "of the cluster"
+		if s.ownView {
+			of = "of this node"
+		}
+		return replyError("REFUSED " + c.cmd.name + " would delete every key " + of +
+			": start this node with --allow-flush if that is what you want")
 	}
-	var after []byte
-	for more := true; more && !s.server.closing(); {
-		keys, further, err := s.page(nil, after, 0)
-		if err != nil {
-			return err
-		}
-		if len(keys) > 0 {
-			after = bytes.Clone(keys[len(keys)-1])
-		}
-		more = further
-		if err := s.flushKeys(keys); err != nil {
-			return err
-		}
+	err := s.eachPage(events.Request{Scan: 1}, s.flushKeys)
+	if err == nil {
+		s.out.Simple("OK")
 	}
-	s.out.Simple("OK")
-	return nil
+	return err
 }
 
-// flushKeys deletes those of keys that this node owns.
 func (s *session) flushKeys(keys [][]byte) error {
 	defer s.batch.Reset()
 	m := s.server.node.Map()
 	self := m.Index(s.server.node.Name)
 	for _, key := range keys {
-		if m.Ordinal(self, key) > 0 {
+		if !s.ownView || m.Ordinal(self, key) > 0 {
 			s.ask(events.OpDelete, events.Request{Key: key})
 		}
 	}

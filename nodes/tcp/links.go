@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes/tcp/resp"
 )
 
 // link says whether a peer can be reached, as far as anybody has tried.
@@ -139,10 +138,10 @@ func (p *peer) exchange(op events.Op, message []byte, take func(reply []byte)) {
 	if !p.link.asking.CompareAndSwap(false, true) {
 		return
 	}
-	p.send(laneInfo, op, message, 0, func(reply resp.Reply, err error) {
+	p.send(op, message, 0, func(text []byte, err error) {
 		p.link.asking.Store(false)
-		if err == nil && reply.Kind == '$' {
-			take(reply.Text)
+		if err == nil {
+			take(text)
 		}
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes/access"
 	"dht/nodes/tcp/resp"
 )
 
@@ -57,89 +56,27 @@ func (m *monitors) remove(one *monitor) {
 	m.watching.Store(&rest)
 }
 
-// monitor is one such client. Whoever shows it a line never waits for it: what
-// it does not read in time is lost, counted and said.
+// monitor is one such client. What it does not read in time is lost, counted and said.
 type monitor struct {
-	session      *session
-	user         *access.User    // who asked; nil where there are no users
-	usersChanged <-chan struct{} // closed when user may have been removed
-	ended        chan struct{}   // closed when nothing more is written
-	wake         chan struct{}   // holds a token while there is something to write
-
-	mu     sync.Mutex // guards what follows
-	unread []byte
-	lost   int // lines
-	closed bool
+	feed
+	lost atomic.Int64 // lines
 }
 
 // show queues a line.
 func (m *monitor) show(line []byte) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	switch {
-	case m.closed:
-		return
-	case len(m.unread)+len(line) > maxUnread:
-		m.lost++
-	default:
-		m.unread = append(m.unread, line...)
-	}
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
-}
-
-// run writes lines until close. A client that takes none for long is left, and who may not see them any more.
-func (m *monitor) run() {
-	defer close(m.ended)
-	var lines []byte
-	for {
-		select {
-		case _, open := <-m.wake:
-			if !open {
-				return
-			}
-		case <-m.usersChanged:
-		}
-		if lines = m.take(lines); m.isGone() || m.session.write(lines) != nil {
-			_ = m.session.conn.Close()
-			return
-		}
-	}
-}
-
-// isGone reports whether the user was removed.
-func (m *monitor) isGone() bool {
-	select {
-	case <-m.usersChanged:
-		m.usersChanged = m.session.server.Users.Changed()
-		return !m.session.server.Users.IsCurrent(m.user)
-	default:
-		return false
+	if !m.add(line, maxUnread) {
+		m.lost.Add(1)
 	}
 }
 
 // take returns what is queued, for spare.
 func (m *monitor) take(spare []byte) (lines []byte) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	lines, m.unread = m.unread, spare[:0]
-	if m.lost > 0 { // in a form that clients can parse, as if this node had sent it
-		text := fmt.Sprintf("%d lines lost: this client reads too slowly", m.lost)
+	lost := m.lost.Swap(0)
+	if lines = m.feed.take(spare); lost > 0 { // in a form that clients can parse, as if this node had sent it
+		text := fmt.Sprintf("%d lines lost: this client reads too slowly", lost)
 		lines = appendLine(lines, m.session.now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
-		m.lost = 0
 	}
 	return lines
-}
-
-// close ends the writing; what is queued is written before.
-func (m *monitor) close() {
-	m.mu.Lock()
-	m.closed = true
-	close(m.wake)
-	m.mu.Unlock()
-	<-m.ended
 }
 
 // replyMonitor begins to show this client what others send. Once more is not
@@ -148,15 +85,14 @@ func replyMonitor(s *session, _ *call) error {
 	if s.monitor != nil {
 		return nil
 	}
-	m := &monitor{session: s, user: s.user, usersChanged: s.usersChanged, ended: make(chan struct{}),
-		wake: make(chan struct{}, 1)}
+	m := &monitor{feed: newFeed(s)}
 	if err := s.server.monitors.add(m); err != nil {
 		return err
 	}
 	s.monitor = m
 	s.out.Simple("OK")
 	_ = s.flush() // in front of the first line
-	s.server.wait.Go(m.run)
+	s.server.wait.Go(func() { m.run(m.take, s.write) })
 	return nil
 }
 
@@ -211,8 +147,8 @@ func (s *session) showMessage(c *call, op events.Op, message []byte) {
 }
 
 // Heard gives the monitors a request that came to this node on another way
-// than TCP; way stands where a client's address would. It costs next to nothing
-// while nobody monitors.
+// than TCP; way stands where a client's address would, as a Unix socket: clients can
+// parse that. It costs next to nothing while nobody monitors.
 func (s *Server) Heard(way string, op events.Op, reqs []events.Request) {
 	watching := s.monitors.watching.Load()
 	if watching == nil {
@@ -220,7 +156,7 @@ func (s *Server) Heard(way string, op events.Op, reqs []events.Request) {
 	}
 	front := slices.Clip([][]byte{[]byte("DHT"), []byte(op)})
 	for i := range reqs {
-		line := appendLine(nil, s.node.Clock.Now(), way, appendEntry(front, op, &reqs[i])...)
+		line := appendLine(nil, s.node.Clock.Now(), "unix:"+way, appendEntry(front, op, &reqs[i])...)
 		for _, m := range *watching {
 			m.show(line)
 		}

@@ -2,7 +2,9 @@ package tcp_test
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"regexp"
@@ -12,6 +14,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp"
 )
 
@@ -52,7 +55,7 @@ func TestMonitor_ShowsWhatWasHeardElsewhere(t *testing.T) {
 	s.byName["linux"].Heard("bus", events.OpPut, []events.Request{{Key: []byte("unseen")}}) // nobody monitors
 	watcher := monitor(t, s.addr("linux"))
 	s.byName["linux"].Heard("bus", events.OpPut, []events.Request{{Key: []byte("l1"), Value: []byte("v\n")}, {Key: []byte("m1")}})
-	for _, want := range []string{`[0 bus] "DHT" "put" "l1" "v\n"` + "\r\n", `[0 bus] "DHT" "put" "m1" ""` + "\r\n"} {
+	for _, want := range []string{`[0 unix:bus] "DHT" "put" "l1" "v\n"` + "\r\n", `[0 unix:bus] "DHT" "put" "m1" ""` + "\r\n"} {
 		if got := watcher.reply(); !strings.HasSuffix(got, want) {
 			t.Errorf("MONITOR shows %q, want %q", got, want)
 		}
@@ -110,7 +113,7 @@ func TestMonitor_WhatPeersForward(t *testing.T) {
 	owner.wantShown(`"DHT" "put" "l1" "a\nb"`, `"DHT" "put" "l2" "3"`)
 	v.want("get l1", "$3\r\na\nb\r\n")
 	entry.wantShown(`"get" "l1"`)
-	owner.wantShown(`"DHT" "info"`, `"DHT" "get" "l1"`)
+	owner.wantShown(`"DHT" "get" "l1"`)
 	v.want("INCR l2", ":4\r\n")
 	v.want("RENAME l2 l3", "+OK\r\n")
 	v.want("DEL l3", ":1\r\n")
@@ -200,10 +203,15 @@ func TestMonitor_SlowReader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := cluster(t)
+	const patience = 5 * time.Minute // for the race detector, on a busy machine
+	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{Slow: patience})
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
-	const commands, at = 40_000, 1000
-	one := strings.Repeat("ECHO "+strings.Repeat("x", 1000)+"\r\n", at)
+	small := watcher.Conn.(*net.TCPConn).SetReadBuffer(64 << 10) // or the system may hold all that is shown
+	if err := errors.Join(small, watcher.SetDeadline(time.Now().Add(patience)), v.SetDeadline(time.Now().Add(patience))); err != nil {
+		t.Fatal(err)
+	}
+	const commands, at = 800, 50
+	one := strings.Repeat("EXISTS"+strings.Repeat(" l"+strings.Repeat("x", 1000), 30)+"\r\n", at)
 	began := time.Now()
 	for range commands / at {
 		v.send(one)
@@ -213,9 +221,8 @@ func TestMonitor_SlowReader(t *testing.T) {
 	}
 	t.Logf("%d commands took %v", commands, time.Since(began))
 	lost, read := 0, 0
-	_ = watcher.SetDeadline(time.Now().Add(5 * time.Minute)) // the race detector, on a busy machine
 	for lost+read < commands {
-		line := watcher.shown()
+		_, line, _ := strings.Cut(watcher.reply(), "] ") // a regular expression takes minutes for so much
 		var n int
 		if _, err := fmt.Sscanf(line, `"MONITOR" "%d lines lost: this client reads too slowly"`, &n); err == nil {
 			lost += n
@@ -245,18 +252,8 @@ func TestMonitor_DeafClient(t *testing.T) {
 	}
 }
 
-func TestMonitor_Subscribe(t *testing.T) {
-	v := connect(t, cluster(t).addr("linux"))
-	for _, name := range []string{"SUBSCRIBE", "psubscribe"} {
-		want := "-ERR " + strings.ToUpper(name) + " is not supported, nothing is published here: use MONITOR for the commands of this node, dht watch for changes of keys\r\n"
-		v.want(name+" news", want)
-	}
-}
-
 func TestMonitor_RedisCLI(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs another program")
-	}
+	needs.Programs(t, "redis-cli")
 	s := cluster(t)
 	_, port, _ := strings.Cut(s.addr("linux"), ":")
 	for _, args := range [][]string{{}, {"-3"}} {
@@ -280,6 +277,9 @@ func TestMonitor_RedisCLI(t *testing.T) {
 			if line := shownLine.FindStringSubmatch("+" + lines.Text() + "\r\n"); line == nil || line[4] != want {
 				t.Errorf("redis-cli monitor prints %q, want %s", lines.Text(), want)
 			}
+		}
+		if err := lines.Err(); err != nil {
+			t.Errorf("reading what redis-cli monitor prints: %v", err)
 		}
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()

@@ -1,62 +1,164 @@
 package tcp
 
-// MULTI promises that what follows is done as one step, or not at all. Until that
-// can be kept, what follows is not done.
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"dht/events"
+)
+
+// transaction is what stands between MULTI and EXEC. Nothing is carried out before EXEC.
+type transaction struct {
+	calls []call
+	size  int64 // of their arguments
+	wrong bool  // some command was refused: then none is carried out
+}
+
+// watched is a key that must be as it was until EXEC.
+type watched struct {
+	key   []byte
+	stood events.Answer
+}
+
+// isOther reports whether something else stands by now.
+func (w *watched) isOther(stands *events.Answer) bool {
+	was, is := w.stood.Status == events.StatusFound, stands.Status == events.StatusFound
+	return was != is || is && w.stood.Version != stands.Version
+}
+
 const (
-	errMulti     replyError = "ERR MULTI is not supported: nothing up to EXEC or DISCARD is carried out; send a pipeline without it"
-	errRefusing  replyError = "ERR not carried out: MULTI is not supported, and refuses all that follows until EXEC, DISCARD or RESET"
-	errExecAbort replyError = "EXECABORT Transaction discarded because of previous errors: MULTI is not supported, nothing was carried out"
+	mostQueued  = 4 << 20  // bytes of one transaction
+	mostReplied = 16 << 20 // bytes of all its replies
+	mostWatched = 1024     // keys
+)
+
+const (
+	errExecAbort replyError = "EXECABORT Transaction discarded because of previous errors."
+	errApart     replyError = "EXECABORT Transaction discarded: keys were watched, and not all of its keys can change " +
+		"in one step here"
 	errNested    replyError = "ERR MULTI calls can not be nested"
 	errNoMulti   replyError = "ERR EXEC without MULTI"
 	errNoDiscard replyError = "ERR DISCARD without MULTI"
-	errWatch     replyError = "ERR WATCH is not supported, as MULTI is not"
 	errWatchHere replyError = "ERR WATCH inside MULTI is not allowed"
+	errWatchMany replyError = "ERR too many keys are watched"
+	errQueued    replyError = "ERR the transaction is too long"
 )
 
-func multiCommands() []command {
-	return []command{
-		{name: "MULTI", arity: 1, begin: beginMulti, inMulti: true},
-		{name: "EXEC", arity: -1, begin: beginExec, inMulti: true},
-		{name: "DISCARD", arity: 1, begin: beginDiscard, reply: replyOK, inMulti: true},
-		{name: "WATCH", arity: -2, begin: beginWatch, inMulti: true, keys: allKeys},
-		{name: "UNWATCH", arity: 1, reply: replyOK},
+// queue keeps a command until EXEC.
+func (s *session) queue(cmd *command, args [][]byte) error {
+	t := s.transaction
+	size := int64(0)
+	for _, arg := range args {
+		size += int64(len(arg)) + 64
 	}
-}
-
-// beginMulti refuses whatever follows: the client may have sent it already.
-func beginMulti(s *session, _ *call) error {
-	if s.refusing {
-		return errNested
-	}
-	s.refusing = true
-	return errMulti
-}
-
-func beginExec(s *session, c *call) error {
-	refusing := s.refusing
-	s.refusing = false
 	switch {
-	case len(c.args) > 1:
-		return replyError("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")
-	case !refusing:
-		return errNoMulti
+	case !cmd.inTransaction():
+		t.wrong = true
+		return replyError("ERR " + cmd.name + " is not possible in a transaction")
+	case t.size+size > mostQueued || s.server.fed.Add(size) > mostFed:
+		if t.size+size <= mostQueued {
+			s.server.fed.Add(-size)
+		}
+		t.wrong = true
+		return errQueued
 	}
-	return errExecAbort
-}
-
-func beginDiscard(s *session, _ *call) error {
-	if !s.refusing {
-		return errNoDiscard
+	kept := make([][]byte, len(args))
+	for i, arg := range args {
+		kept[i] = bytes.Clone(arg)
 	}
-	s.refusing = false
+	t.calls, t.size = append(t.calls, call{cmd: cmd, args: kept}), t.size+size
 	return nil
 }
 
-func beginWatch(s *session, _ *call) error {
-	if s.refusing {
+// inTransaction reports whether the command can be carried out in a transaction.
+func (c *command) inTransaction() bool {
+	switch name, _, _ := strings.Cut(c.name, "|"); name {
+	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // they leave the connection as it is
+		return true
+	}
+	return c.keyspace && c.name != "DHT" || c.inStep()
+}
+
+// inStep reports whether the command can be a part of a step: it is about keys that it names, or about nobody else.
+func (c *command) inStep() bool {
+	switch c.name {
+	case "PING", "ECHO", "TIME", "SELECT", "PUBLISH":
+		return true
+	}
+	return c.keyspace && c.keys != noKeys
+}
+
+// forgetTransaction ends a transaction, and what was watched for it.
+func (s *session) forgetTransaction() {
+	if s.transaction != nil {
+		s.server.fed.Add(-s.transaction.size)
+	}
+	s.transaction, s.watched = nil, nil
+}
+
+func replyMulti(s *session, c *call) error {
+	if s.transaction != nil {
+		return errNested
+	}
+	s.transaction = &transaction{}
+	return replyOK(s, c)
+}
+
+func replyDiscard(s *session, c *call) error {
+	if s.transaction == nil {
+		return errNoDiscard
+	}
+	s.forgetTransaction()
+	return replyOK(s, c)
+}
+
+func replyWatch(s *session, c *call) error {
+	if s.transaction != nil {
 		return errWatchHere
 	}
-	return errWatch
+	defer s.batch.Reset()
+	for _, key := range c.args[1:] {
+		if slices.ContainsFunc(s.watched, func(w watched) bool { return bytes.Equal(w.key, key) }) {
+			continue
+		}
+		if len(s.watched) == mostWatched {
+			return errWatchMany
+		}
+		s.batch.Reset()
+		stood, err := s.current(key)
+		if err != nil {
+			return err
+		}
+		stood.Value = nil
+		s.watched = append(s.watched, watched{bytes.Clone(key), stood})
+	}
+	return replyOK(s, c)
+}
+
+func replyUnwatch(s *session, c *call) error {
+	s.watched = nil
+	return replyOK(s, c)
+}
+
+func replyExec(s *session, c *call) error {
+	t, watched := s.transaction, s.watched
+	if len(c.args) > 1 {
+		s.forgetTransaction()
+		return replyError("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")
+	}
+	if t == nil {
+		return errNoMulti
+	}
+	s.forgetTransaction()
+	if t.wrong {
+		return errExecAbort
+	}
+	for i := range t.calls {
+		s.show(&t.calls[i])
+	}
+	e := &execution{session: s, calls: t.calls, replies: make([][]byte, len(t.calls)), watched: watched}
+	return e.run()
 }
 
 func replyOK(s *session, _ *call) error {

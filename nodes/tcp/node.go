@@ -12,11 +12,13 @@ import (
 )
 
 func nodeCommands() []command {
-	return []command{{name: "DHT", arity: -2, quiet: true, begin: beginNode, reply: replyNode}}
+	return []command{{name: "DHT", arity: -2, quiet: true, begin: beginNode, reply: replyNode, since: "7.0.0",
+		help: "LEVEL (one|quorum|all)|VIEW (node|cluster)|[NODE name] operation [message]\n" +
+			"Say what commands mean here, or ask a certain node."}}
 }
 
 // beginNode begins DHT OP [MESSAGE], DHT PEER OP MESSAGE, which only another node may
-// ask, DHT NODE NAME OP [MESSAGE], or DHT LEVEL LEVEL.
+// ask, DHT NODE NAME OP [MESSAGE], DHT LEVEL LEVEL, or DHT VIEW NODE|CLUSTER.
 func beginNode(s *session, c *call) error {
 	args := c.args[1:]
 	if resp.Is(args[0], "HELLO") {
@@ -24,6 +26,9 @@ func beginNode(s *session, c *call) error {
 	}
 	if resp.Is(args[0], "LEVEL") {
 		return s.beginLevel(c, args[1:])
+	}
+	if resp.Is(args[0], "VIEW") {
+		return s.beginView(c, args[1:])
 	}
 	if s.unfit != nil {
 		return s.unfit
@@ -85,7 +90,7 @@ const (
 	flagRaw               // a peer's reply is handed on
 	flagWhole             // one question, and whatever answers there are
 	flagHello             // this node says who it is
-	flagLevel             // it is noted
+	flagLevel             // it is noted, as is the view
 	flagApply             // another cluster map is decided on
 )
 
@@ -100,6 +105,19 @@ func (s *session) beginLevel(c *call, args [][]byte) (err error) {
 	}
 	c.flags, s.level = flagLevel, level
 	return nil
+}
+
+// beginView lets commands that list keys mean those of this node, or of the cluster.
+func (s *session) beginView(c *call, args [][]byte) error {
+	if len(args) != 1 {
+		return wrongNumber("dht view")
+	}
+	switch view := lower(args[0]); view {
+	case "node", "cluster":
+		c.flags, s.ownView = flagLevel, view == "node"
+		return nil
+	}
+	return fmt.Errorf("%w: view %.32q is not node or cluster", events.ErrBadRequest, args[0])
 }
 
 // beginHere asks this node alone.
@@ -205,14 +223,14 @@ const (
 )
 
 // patience is how long the sender of a message will wait for the answer, a
-// little less, by its first deadline; 0 when it does not say.
+// little less, as its first entry says; 0 when it does not.
 func (s *session) patience(message []byte) time.Duration {
 	var r events.Request
-	if _, err := events.NextRequest(message, &r); err != nil || r.Deadline == 0 {
+	if _, err := events.NextRequest(message, &r); err != nil || r.Left == 0 {
 		return 0
 	}
-	left := time.UnixMilli(r.Deadline).Sub(s.now())
-	return min(left-min(left/10, ahead), maxPatience)
+	left := time.Duration(min(r.Left, maxPatience.Milliseconds())) * time.Millisecond
+	return left - min(left/10, ahead)
 }
 
 // replyNode writes what was answered as one bulk string.
@@ -225,7 +243,7 @@ func replyNode(s *session, c *call) error {
 		s.out.Bulk(c.args[0])
 		return nil
 	case flagInfo:
-		message, err := events.EncodeInfo(s.server.node.Info())
+		message, err := s.server.info()
 		if err == nil {
 			s.out.Bulk(message)
 		}
@@ -253,4 +271,11 @@ func replyNode(s *session, c *call) error {
 		s.message = nil
 	}
 	return nil
+}
+
+// info is what the node says of itself to who asks it over TCP.
+func (s *Server) info() ([]byte, error) {
+	info := s.node.Info()
+	info.Outcomes = true
+	return events.EncodeInfo(info)
 }

@@ -1,60 +1,27 @@
 package tcp
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
+	"dht/nodes/tcp/mux"
 	"dht/nodes/tcp/resp"
 )
 
-// lanes is how many connections lead to each peer: reads do not wait behind
-// writes, which wait for a disk, nor what must be answered within the usual time
-// behind what may take longer: replies come in order, and a peer is given up when
-// the first of them is overdue. What coordinators ask waits for nobody else's write, nor for
-// a get that the peer is to coordinate: these may wait for it. Whoever keeps to one lane for
-// each kind of request has them carried out in the order of asking. What a node says of
-// itself has a lane of its own.
-const (
-	lanes           = 7
-	laneInfo        = lanes - 1
-	laneVotes       = lanes - 2
-	laneCoordinated = lanes - 3 // gets
-)
-
-// laneOf is that of a message. coordinated says that the peer asks others before it answers.
-func laneOf(op events.Op, coordinated, patient bool) (lane int) {
-	switch op {
-	case events.OpInfo, opBeat:
-		return laneInfo
-	case events.OpPrepare, events.OpAccept:
-		return laneVotes
-	}
-	if op == events.OpGet && coordinated && !patient {
-		return laneCoordinated
-	}
-	if op.Writes() {
-		lane = 1
-	}
-	if patient {
-		lane += 2
-	}
-	return lane
-}
-
 var (
 	errClosing = errors.New("this node is closing") // nothing is asked any more
-	errSilent  = errors.New("the node did not answer on another connection")
 )
 
 // Peer is another node, as this one asks it for its clients. Safe for concurrent use.
@@ -71,17 +38,16 @@ type Peer interface {
 type peer struct {
 	server    *Server
 	name      string
-	addr      string       // as the cluster file says; empty where it does not
-	elsewhere Peer         // nil: there is no other way
-	ahead     atomic.Int64 // milliseconds by which its clock is ahead of this node's
+	addr      string // as the cluster file says; empty where it does not
+	elsewhere Peer   // nil: there is no other way
 	link      link
 
 	messages sync.Pool // room to encode one in, *[]byte
 
-	mu    sync.Mutex // guards what follows
-	pipes [lanes]*resp.Pipe
-	at    string // where it was reached last
-	why   string // it cannot be reached; empty when it can, or nobody has tried
+	mu   sync.Mutex // guards what follows
+	conn *mux.Conn  // nil: there is none
+	at   string     // where it was reached last
+	why  string     // it cannot be reached; empty when it can, or nobody has tried
 }
 
 func newPeer(s *Server, name string) *peer {
@@ -98,51 +64,65 @@ func (p *peer) listens() bool {
 	return p.addr != "" || len(p.addresses()) > 0
 }
 
-// send asks the peer on a lane, which may take the time within, or the usual. done is
-// called once, maybe before send returns, with the reply or a
-// *[resp.PipeError]; it must not block. message is not used after send has
-// returned.
-func (p *peer) send(lane int, op events.Op, message []byte, within time.Duration, done func(resp.Reply, error)) {
-	within = max(within, p.server.Timeout)
-	until := time.Now().Add(within)
-	for {
-		pipe, err := p.pipe(lane, within)
-		if err != nil {
-			done(resp.Reply{}, &resp.PipeError{Cause: err})
+// reply gets what a peer has replied, or a *[mux.Error].
+type reply func(text []byte, err error)
+
+// Receive implements [mux.Receiver].
+func (r reply) Receive(text []byte, err error) { r(text, err) }
+
+// send asks the peer, which may take the time within; 0 is the usual. done is called once, maybe before send
+// returns, with the reply, which is valid until it returns, or a *[mux.Error]; it must not block. message is not used
+// after send has returned.
+func (p *peer) send(op events.Op, message []byte, within time.Duration, done reply) {
+	if within <= 0 {
+		within = p.server.Timeout
+	}
+	r := mux.Request{Op: op, Message: message, Until: time.Now().Add(within)}
+	for again := true; ; again = false { // once more where the connection has ended just now
+		conn, err := p.connection()
+		if err == nil {
+			_, err = conn.Send(r, done)
+		}
+		if err == nil {
 			return
 		}
-		args := [][]byte{[]byte("DHT"), []byte("PEER"), []byte(op), message}
-		if !op.Peer() {
-			args = slices.Delete(args, 1, 2)
-		}
-		if pipe.Send(until, done, args...) {
+		if conn == nil || !again {
+			done(nil, unsent(err))
 			return
 		}
-		p.lost(pipe)
+		p.lost(conn)
 	}
 }
 
-// Send asks the peer, which has the usual time.
+// unsent is err, of which it is sure that nothing was sent.
+func unsent(err error) error {
+	if errors.As(err, new(*mux.Error)) {
+		return err
+	}
+	return &mux.Error{Cause: err}
+}
+
+// Send asks the peer, which has as long as the requests say, or the usual time.
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	if p.elsewhere != nil && !p.listens() {
 		p.elsewhere.Send(op, reqs, done)
 		return
 	}
-	deadline := p.server.node.Clock.Now().Add(p.server.Timeout).UnixMilli() + p.ahead.Load()
-	coordinated := false
+	within := time.Duration(0)
 	for i := range reqs {
-		reqs[i].Deadline = deadline
-		coordinated = coordinated || reqs[i].To != ""
+		if reqs[i].Left <= 0 {
+			reqs[i].Left = p.server.Timeout.Milliseconds()
+		}
+		within = max(within, time.Duration(reqs[i].Left)*time.Millisecond)
 	}
 	n, room := len(reqs), p.messages.Get().(*[]byte)
 	*room = events.AppendRequests((*room)[:0], reqs...)
-	p.send(laneOf(op, coordinated, false), op, *room, 0, func(reply resp.Reply, err error) {
-		text, err := textOf(reply, err)
+	p.send(op, *room, within, func(text []byte, err error) {
 		if err != nil {
-			done(nil, err)
+			done(nil, noAnswer(err))
 			return
 		}
-		done(events.AnswersOf(p.name, op, text, n))
+		done(events.AnswersOf(p.name, op, bytes.Clone(text), n))
 	})
 	if cap(*room) <= maxKeepOut {
 		p.messages.Put(room)
@@ -155,53 +135,47 @@ func (p *peer) Forward(op events.Op, message []byte, within time.Duration, done 
 		p.elsewhere.Forward(op, message, within, done)
 		return
 	}
-	var first events.Request
-	_, err := events.NextRequest(message, &first)
-	lane := laneOf(op, err == nil && first.To != "", within > p.server.Timeout)
-	p.send(lane, op, message, within, func(reply resp.Reply, err error) { done(textOf(reply, err)) })
+	within = max(within, p.server.Timeout)
+	p.send(op, message, within, func(text []byte, err error) { done(bytes.Clone(text), noAnswer(err)) })
 }
 
-// textOf is the message that a peer replies with, or says for the coordinator why
-// there is none.
-func textOf(reply resp.Reply, err error) ([]byte, error) {
-	if failed := (*resp.PipeError)(nil); errors.As(err, &failed) {
-		return nil, &coordinator.NoAnswer{Sent: failed.Sent, Overdue: errors.Is(err, resp.ErrOverdue), Cause: failed}
+// noAnswer says for the coordinator why a peer has not replied.
+func noAnswer(err error) error {
+	if failed := (*mux.Error)(nil); errors.As(err, &failed) {
+		return &coordinator.NoAnswer{Sent: failed.Sent, Overdue: errors.Is(err, mux.ErrOverdue), Cause: failed}
 	}
-	if err == nil && reply.Kind != '$' {
-		err = fmt.Errorf("%w: it answers %q", events.ErrInternal, reply.Text)
-	}
-	return reply.Text, err
+	return err
 }
 
-// pipe returns that of a lane, beginning a new one where there is none; it must
-// be connected within that time.
-func (p *peer) pipe(lane int, within time.Duration) (*resp.Pipe, error) {
+// connection is that to the peer. Where there is none one begins: what is sent waits for it.
+func (p *peer) connection() (*mux.Conn, error) {
 	listens := p.listens()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case p.pipes[lane] != nil:
-		return p.pipes[lane], nil
+	case p.conn != nil:
+		return p.conn, nil
 	case !listens:
 		return nil, errors.New("the cluster file gives it no tcp address")
 	case p.server.ctx.Err() != nil:
 		return nil, errClosing
 	}
-	pipe := resp.NewPipe()
-	p.pipes[lane] = pipe
-	p.server.wait.Go(func() { p.run(pipe, within) })
-	return pipe, nil
+	conn := mux.New()
+	p.conn = conn
+	p.server.wait.Go(func() { p.run(conn) })
+	return conn, nil
 }
 
-// run connects a pipe and serves it until it fails or the server closes.
-func (p *peer) run(pipe *resp.Pipe, within time.Duration) {
-	defer context.AfterFunc(p.server.ctx, func() { pipe.Fail(errClosing) })()
-	defer p.lost(pipe)
-	ctx, cancel := context.WithTimeout(p.server.ctx, within)
-	defer cancel()
+// run makes a connection and serves it until it fails or the server closes.
+func (p *peer) run(conn *mux.Conn) {
+	defer context.AfterFunc(p.server.ctx, func() { conn.Fail(errClosing) })()
+	defer p.lost(conn)
 	clock := p.server.node.Clock
 	begun := clock.Now()
-	conn, err := p.connect(ctx)
+	wire, ordered, err := p.connect()
+	for errors.Is(err, os.ErrDeadlineExceeded) && conn.Waits() { // somebody has more time than usual
+		wire, ordered, err = p.connect()
+	}
 	if p.server.ctx.Err() == nil && !p.mayBeStarting(err) {
 		p.note(err)
 	}
@@ -210,14 +184,11 @@ func (p *peer) run(pipe *resp.Pipe, within time.Duration) {
 			p.server.node.Members().Gone(p.name, begun, clock.Now())
 		}
 		p.link.failed.Store(true)
-		pipe.Fail(err)
+		conn.Fail(err)
 		return
 	}
 	p.link.begin()
-	if err := pipe.Run(conn); errors.Is(err, resp.ErrOverdue) {
-		// Where an address has changed the others lead nowhere either, and who used one would wait in vain.
-		p.each(func(other *resp.Pipe) { other.FailUnused(errSilent) })
-	}
+	_ = conn.Run(wire, ordered)
 	p.link.end()
 	select {
 	case p.server.lost <- struct{}{}:
@@ -225,28 +196,22 @@ func (p *peer) run(pipe *resp.Pipe, within time.Duration) {
 	}
 }
 
-// hangUp ends all connections.
-func (p *peer) hangUp(why error) { p.each(func(pipe *resp.Pipe) { pipe.Fail(why) }) }
-
-func (p *peer) each(do func(*resp.Pipe)) {
+// hangUp ends the connection.
+func (p *peer) hangUp(why error) {
 	p.mu.Lock()
-	pipes := p.pipes
+	conn := p.conn
 	p.mu.Unlock()
-	for _, pipe := range pipes {
-		if pipe != nil {
-			do(pipe)
-		}
+	if conn != nil {
+		conn.Fail(why)
 	}
 }
 
-// lost forgets a pipe that has failed.
-func (p *peer) lost(pipe *resp.Pipe) {
+// lost forgets a connection that has failed.
+func (p *peer) lost(conn *mux.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for i := range p.pipes {
-		if p.pipes[i] == pipe {
-			p.pipes[i] = nil
-		}
+	if p.conn == conn {
+		p.conn = nil
 	}
 }
 
@@ -281,26 +246,28 @@ func (p *peer) note(err error) {
 
 // connect reaches the peer at one of its addresses. One where nobody answers leaves time
 // for the others.
-func (p *peer) connect(ctx context.Context) (conn net.Conn, err error) {
+func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
+	ctx, cancel := context.WithTimeout(p.server.ctx, p.server.Timeout)
+	defer cancel()
 	addrs := p.addresses()
 	until, _ := ctx.Deadline()
 	for i, addr := range addrs {
 		within, cancel := context.WithTimeout(ctx, time.Until(until)/time.Duration(len(addrs)-i))
-		conn, failed := p.dial(within, addr)
+		conn, ordered, failed := p.dial(within, addr)
 		cancel()
 		switch {
 		case failed == nil:
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.at = addr
-			return conn, nil
+			return conn, ordered, nil
 		case err == nil:
 			err = failed
 		default:
 			err = fmt.Errorf("%w; %w", err, failed)
 		}
 	}
-	return nil, err
+	return nil, false, err
 }
 
 // addresses are where the peer was reached last, where the cluster file says that it is,
@@ -320,24 +287,24 @@ func (p *peer) addresses() (list []string) {
 	return list
 }
 
-// dial asks who listens there: another node is no peer.
-func (p *peer) dial(ctx context.Context, addr string) (net.Conn, error) {
+// dial asks who listens there: another node is no peer. ordered says that it is of a version before numbers.
+func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool, err error) {
 	var dialer net.Dialer
 	plain, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	conn, err := p.encrypted(ctx, keptAlive(plain))
 	if err != nil {
 		_ = plain.Close()
-		return nil, fmt.Errorf("speak TLS with %s: %w", addr, err)
+		return nil, false, fmt.Errorf("speak TLS with %s: %w", addr, err)
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	if err := p.handshake(conn); err != nil {
+	if ordered, err = p.handshake(conn); err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("ask who is at %s: %w", addr, err)
+		return nil, false, fmt.Errorf("ask who is at %s: %w", addr, err)
 	}
-	return quick(conn), conn.SetDeadline(time.Time{})
+	return quick(conn), ordered, conn.SetDeadline(time.Time{})
 }
 
 // encrypted is conn where nodes speak TLS with each other: another node at its end has shown its certificate.
@@ -357,20 +324,22 @@ func (p *peer) encrypted(ctx context.Context, conn net.Conn) (net.Conn, error) {
 
 // handshake makes sure that the peer is at the other end. Whether it goes by the same map each
 // request asks by itself.
-func (p *peer) handshake(conn net.Conn) error {
-	if err := p.shakeHands(conn); err != nil {
-		return err
-	}
-	asked := p.server.node.Clock.Now()
+func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	reply, err := resp.Once(conn, []byte("DHT"), []byte(events.OpInfo))
 	if err != nil {
-		return err
+		return false, err
 	}
-	return p.admit(reply, asked)
+	if err := p.admit(reply); err != nil {
+		return false, err
+	}
+	hello := p.server.hello(p.name, "")
+	hello.Numbered = true
+	answer, err := hello.Greet(conn)
+	return !answer.Numbered, err
 }
 
 // admit takes what the node at the peer's address says of itself.
-func (p *peer) admit(reply resp.Reply, asked time.Time) error {
+func (p *peer) admit(reply resp.Reply) error {
 	if reply.Kind != '$' {
 		return fmt.Errorf("it answers %q", reply.Text)
 	}
@@ -387,7 +356,5 @@ func (p *peer) admit(reply resp.Reply, asked time.Time) error {
 		return err
 	}
 	p.server.node.Members().Locate(info)
-	clock := info.Started.Add(time.Duration(info.UptimeMS) * time.Millisecond)
-	p.ahead.Store(clock.Sub(asked).Milliseconds())
 	return nil
 }

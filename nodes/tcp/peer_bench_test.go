@@ -3,12 +3,11 @@ package tcp_test
 import (
 	"net"
 	"testing"
-	"time"
 
 	"dht/events"
 	"dht/nodes/nodetest"
 	"dht/nodes/tcp"
-	"dht/nodes/tcp/resp"
+	"dht/nodes/tcp/mux"
 )
 
 // BenchmarkPeer is what carries requests to a peer, at 64 callers of one connection.
@@ -16,7 +15,8 @@ import (
 //
 //	go test ./nodes/tcp -run '^$' -bench Peer -count 5
 func BenchmarkPeer(b *testing.B) {
-	s := serve(b, nodetest.NewCluster(b, nodetest.Three(1, 1)), tcp.Options{})
+	c := nodetest.NewCluster(b, nodetest.Three(1, 1))
+	s := serve(b, c, tcp.Options{})
 	message := events.AppendRequests(nil, events.Request{Key: []byte("l1"), Value: make([]byte, 100)})
 	if _, err := s.Ask(b.Context(), "linux", events.OpPut, message); err != nil {
 		b.Fatal(err)
@@ -26,22 +26,36 @@ func BenchmarkPeer(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	pipe := resp.NewPipe()
-	done := make(chan struct{})
-	go func() { defer close(done); pipe.Run(conn) }()
+	if _, err := (mux.Hello{Cluster: c.Map.Name(), To: "linux", Numbered: true}).Greet(conn); err != nil {
+		b.Fatal(err)
+	}
+	benchConn(b, conn, get)
+}
+
+// benchConn sends gets of 64 callers over a connection that has said hello.
+func benchConn(b *testing.B, conn net.Conn, get []byte) {
+	b.Helper()
+	asking := mux.New()
+	done := make(chan error, 1)
+	go func() { done <- asking.Run(conn, false) }()
 	b.SetParallelism(32)
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		replies := make(chan resp.Reply, 1)
-		take := func(r resp.Reply, _ error) { replies <- r }
+		replies := make(replies, 1)
 		for pb.Next() {
-			pipe.Send(time.Now().Add(time.Minute), take, []byte("DHT"), []byte("get"), get)
-			if r := <-replies; r.Kind != '$' {
-				b.Errorf("%c%s", r.Kind, r.Text)
+			if _, err := asking.Send(mux.Request{Op: events.OpGet, Message: get}, replies); err != nil {
+				b.Error(err)
+			} else if err := <-replies; err != nil {
+				b.Error(err)
 			}
 		}
 	})
-	pipe.Fail(net.ErrClosed)
+	asking.Fail(net.ErrClosed)
 	<-done
 }
+
+// replies holds the errors of what was asked.
+type replies chan error
+
+func (r replies) Receive(_ []byte, err error) { r <- err }

@@ -2,7 +2,6 @@ package tcp
 
 import (
 	"errors"
-	"strings"
 	"time"
 
 	"dht/events"
@@ -32,7 +31,14 @@ func (s *session) begin(args [][]byte) {
 		s.quit = true
 		return
 	}
-	if err == nil && len(args) > maxKeys {
+	if err == nil && s.tracker != nil {
+		s.track(cmd, args)
+	}
+	if err == nil && s.transaction != nil && !cmd.inMulti {
+		if err = s.queue(cmd, args); err == nil {
+			cmd = queued()
+		}
+	} else if err == nil && len(args) > maxKeys {
 		cmd = cmd.sliced()
 	}
 	// At several copies the two keys of a rename may have coordinators that know nothing of each other.
@@ -63,8 +69,20 @@ func (s *session) begin(args [][]byte) {
 	}
 }
 
+// queued stands for a command that waits for EXEC.
+func queued() *command {
+	return &command{name: "QUEUED", quiet: true, counts: &counts{}, reply: func(s *session, _ *call) error {
+		s.out.Simple("QUEUED")
+		return nil
+	}}
+}
+
 // ask puts r to every owner of its key.
 func (s *session) ask(op events.Op, r events.Request) {
+	if s.step != nil {
+		s.step.ask(op, r)
+		return
+	}
 	r.Level = s.level
 	s.batch.Ask(op, r)
 }
@@ -108,9 +126,16 @@ func (s *session) replyTo(n int) {
 // [events.Code]; that a key is absent is none. What is wrong with a number is said in
 // Redis's words alone.
 func (s *session) outcome(i int) (events.Answer, error) {
+	if s.step != nil {
+		a, err := s.step.answers[i], s.step.errs[i]
+		if errors.Is(err, events.ErrNotNumber) {
+			err = notNumber(err.Error())
+		}
+		return a, err
+	}
 	a, err := s.batch.Outcome(i)
 	if errors.Is(err, events.ErrNotNumber) {
-		err = replyError("ERR " + strings.TrimPrefix(a.Error, a.Code.Error()+": "))
+		err = notNumber(a.Error)
 	}
 	return a, err
 }

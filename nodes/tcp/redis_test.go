@@ -68,7 +68,7 @@ func (v *rawClient) reply() string {
 	case '%':
 		n *= 2
 		fallthrough
-	case '*', '~':
+	case '*', '~', '>':
 		for range n {
 			line += v.reply()
 		}
@@ -99,13 +99,18 @@ func clusterOf(tb testing.TB, copies events.Copies) *servers {
 	return serve(tb, c, tcp.Options{Timeout: 20 * time.Second, Meet: copies > 1})
 }
 
-func TestServer_AnswersAsRedis(t *testing.T) {
-	script, err := os.ReadFile("testdata/commands.txt")
+func TestServer_AnswersAsRedis(t *testing.T) { answersAsRedis(t, "commands", "replies") }
+
+func TestScripts_AnswerAsRedis(t *testing.T) { answersAsRedis(t, "scripts", "scripts") }
+
+// answersAsRedis sends the commands of a file, and compares what is answered with what Redis has answered.
+func answersAsRedis(t *testing.T, commands, replies string) {
+	script, err := os.ReadFile("testdata/" + commands + ".txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, proto := range []string{"2", "3"} {
-		golden := "testdata/replies" + proto + ".txt"
+		golden := "testdata/" + replies + proto + ".txt"
 		if *redisAddr != "" {
 			v := connect(t, *redisAddr)
 			v.ask("FLUSHALL")

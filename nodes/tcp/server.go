@@ -25,6 +25,9 @@ type Options struct {
 	// known. nil: such nodes cannot be asked.
 	Elsewhere func(name string) Peer
 
+	// Channels bring what clients publish to the other nodes. nil: where there are others, nobody can publish.
+	Channels Channels
+
 	// Rounds run the writes that this node coordinates. nil: the server's own, where no other
 	// way leads to the node.
 	Rounds *coordinator.Rounds
@@ -39,8 +42,10 @@ type Options struct {
 	// Meet the peers at once, and exchange beats with them all the time: without a bus
 	// nobody hears of the others otherwise.
 	Meet       bool
-	AllowFlush bool         // FLUSHDB deletes this node's keys; otherwise it is refused
-	Logger     *slog.Logger // nil: nowhere
+	AllowFlush bool // FLUSHDB deletes every key; otherwise it is refused
+	// OwnView lets KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB mean the keys of this node, until a client says otherwise.
+	OwnView bool
+	Logger  *slog.Logger // nil: nowhere
 }
 
 func (o Options) withDefaults() Options {
@@ -75,6 +80,7 @@ func clientsOf(descriptors uint64) int {
 // Server answers for one node on TCP.
 type Server struct {
 	Options
+	pending  sync.Pool // of *pending, answered
 	listener net.Listener
 	node     *nodes.Node
 	run      events.Version // of this process
@@ -83,14 +89,17 @@ type Server struct {
 
 	coordinator *coordinator.Coordinator
 
-	commands map[string]*command
-	cursors  cursors
-	stats    stats
-	monitors monitors
-	turn     int // of the lost peers, whose it is to be tried; for follow only
-	failed   chan error
-	lost     chan struct{}                           // holds a token when a connection to a peer has ended
-	repeated struct{ refused, full, browser seldom } // what the log says once in a while
+	commands      map[string]*command
+	scripts       *scripts
+	turns         turns
+	stats         stats
+	monitors      monitors
+	subscriptions subscriptions
+	fed           atomic.Int64 // bytes that wait in all feeds
+	turn          int          // of the lost peers, whose it is to be tried; for follow only
+	failed        chan error
+	lost          chan struct{}                                      // holds a token when a connection to a peer has ended
+	repeated      struct{ refused, full, browser, otherType seldom } // what the log says once in a while
 
 	stop     context.CancelFunc
 	stopping chan struct{}
@@ -119,11 +128,16 @@ func New(listener net.Listener, node *nodes.Node, o Options) *Server {
 	s := &Server{Options: o.withDefaults(), listener: listener, node: node, run: node.Info().ID, rooms: newRooms(),
 		commands: commands(), failed: make(chan error, 1), lost: make(chan struct{}, 1), stopping: make(chan struct{}),
 		sessions: map[*session]struct{}{}, peers: map[string]*peer{}, said: map[string]said{}}
+	s.subscriptions.channels, s.scripts = o.Channels, newScripts(s.Timeout)
+	s.turns.queues = map[string]*turnQueue{}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.coordinator = coordinator.New(coordinator.Options{Context: s.ctx, Node: node, Rounds: s.Rounds, Peer: s.Peer,
 		Patience: s.Slow, Timeout: s.Timeout})
 	return s
 }
+
+// Coordinator brings requests to their ends, for whoever else listens for this node.
+func (s *Server) Coordinator() *coordinator.Coordinator { return s.coordinator }
 
 // Addr is where the server listens.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }

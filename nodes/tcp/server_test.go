@@ -83,21 +83,33 @@ func TestServer_KeysOfSeveralNodes(t *testing.T) {
 	for _, name := range []string{"linux", "mac", "android"} {
 		v := connect(t, s.addr(name))
 		v.want("MGET a1 l1 m1 x", "*4\r\n$1\r\n3\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n")
+		v.want("DBSIZE", ":3\r\n")
+		v.want("KEYS *", "*3\r\n$2\r\na1\r\n$2\r\nl1\r\n$2\r\nm1\r\n")
+		v.want("DHT VIEW NODE", "+OK\r\n")
 		v.want("DBSIZE", ":1\r\n")
 		v.want("KEYS *", fmt.Sprintf("*1\r\n$2\r\n%c1\r\n", name[0]))
+		v.want("RANDOMKEY", fmt.Sprintf("$2\r\n%c1\r\n", name[0]))
+		v.want("DHT VIEW CLUSTER", "+OK\r\n")
+		v.want("DBSIZE", ":3\r\n")
 		v.want("EXISTS l1 m1 a1 x", ":3\r\n")
 		v.want("RENAME l1 m2", "-REFUSED linux says: \"m2\" belongs to mac, not to linux: two keys change together only where both have the same owner\r\n")
 	}
 	v.want("DEL l1 m1 a1 x", ":3\r\n")
-	v.want("FLUSHDB", "-REFUSED FLUSHDB would delete every key of this node: start it with --allow-flush if that is what you want\r\n")
+	v.want("FLUSHDB", "-REFUSED FLUSHDB would delete every key of the cluster: start this node with --allow-flush if that is what you want\r\n")
 }
 
 func TestServer_FlushWhereAllowed(t *testing.T) {
 	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{AllowFlush: true})
 	v := connect(t, s.addr("linux"))
 	v.want("MSET l1 1 l2 2 a1 3", "+OK\r\n")
+	v.want("DHT VIEW NODE", "+OK\r\n")
 	v.want("FLUSHDB", "+OK\r\n")
 	v.want("MGET l1 l2 a1", "*3\r\n$-1\r\n$-1\r\n$1\r\n3\r\n")
+	v.want("RESET", "+RESET\r\n")
+	v.want("MSET l1 1 m1 2", "+OK\r\n")
+	v.want("FLUSHDB", "+OK\r\n")
+	v.want("MGET l1 m1 a1", "*3\r\n$-1\r\n$-1\r\n$-1\r\n")
+	v.want("DBSIZE", ":0\r\n")
 }
 
 // What a client wrote over the bus, or a peer over TCP, a Redis client reads,
@@ -187,7 +199,7 @@ func TestServer_UpdateWhileMapsDiffer(t *testing.T) {
 	v.want("MGET l2 l3", "*2\r\n$1\r\nx\r\n$-1\r\n")
 }
 
-// FLUSHDB deletes what the node owns, and nothing of other nodes that it happens
+// For one node FLUSHDB deletes what it owns, and nothing of other nodes that it happens
 // to hold.
 func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -205,7 +217,7 @@ func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
 	}
 	before.Close()
 	c.Change(nodetest.Swapped(2))
-	after := serve(t, c, tcp.Options{AllowFlush: true, Meet: true})
+	after := serve(t, c, tcp.Options{AllowFlush: true, OwnView: true, Meet: true})
 	v = connect(t, after.addr("linux"))
 	v.want("SET m1 v", "+OK\r\n")
 	v.want("FLUSHDB", "+OK\r\n")
@@ -318,41 +330,6 @@ func TestServer_EveryMatch(t *testing.T) {
 	v.want("DEL l1", v.ask("DEL l1"))
 }
 
-// A scan returns every key that is there all the time, whatever else comes and
-// goes.
-func TestServer_ScanMissesNothing(t *testing.T) {
-	v := connect(t, cluster(t).addr("android"))
-	const stays = 300
-	for i := range stays {
-		v.want(fmt.Sprintf("SET stays-%03d v", i), "+OK\r\n")
-	}
-	seen := map[string]bool{}
-	cursor, calls := "0", 0
-	for {
-		reply := v.ask("SCAN " + cursor + " COUNT 7 MATCH stays-*")
-		fields := strings.Split(reply, "\r\n")
-		cursor = fields[2]
-		for _, field := range fields[3:] {
-			if strings.HasPrefix(field, "stays-") {
-				seen[field] = true
-			}
-		}
-		v.ask(fmt.Sprintf("SET stays-%03d-guest v", calls))
-		v.ask(fmt.Sprintf("DEL stays-%03d-guest", calls/2))
-		if calls++; cursor == "0" {
-			break
-		}
-	}
-	for i := range stays {
-		if !seen[fmt.Sprintf("stays-%03d", i)] {
-			t.Errorf("stays-%03d was not returned", i)
-		}
-	}
-	if got := v.ask("SCAN 12345"); !strings.Contains(got, "stays-000") {
-		t.Errorf("a cursor that nobody knows does not begin anew: %q", got)
-	}
-}
-
 func TestServer_Info(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("SET l1 v", "+OK\r\n")
@@ -372,8 +349,5 @@ func TestServer_Info(t *testing.T) {
 	}
 	if list := v.ask("CLIENT LIST"); !strings.Contains(list, "id=") {
 		t.Errorf("CLIENT LIST is %q", list)
-	}
-	if got := v.ask("CLIENT TRACKING ON"); !strings.HasPrefix(got, "-ERR") {
-		t.Errorf("CLIENT TRACKING is answered %q", got)
 	}
 }

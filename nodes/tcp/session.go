@@ -29,26 +29,36 @@ type session struct {
 	outbox outbox
 	client
 	authentication
-	batch    *coordinator.Batch
-	calls    []call   // begun and not yet reset
-	answered int      // of calls, those that are replied to
-	message  []byte   // room to encode one in
-	monitor  *monitor // nil unless the client said MONITOR
-	last     *command // that was begun
-	batches  int      // answered so far
-	quit     bool     // nothing more is served
-	lost     bool     // the client takes no replies
-	peer     bool     // it is a connection of another node
-	unfit    error    // why this is a connection of another node, but of no peer
-	partial  bool     // a command has arrived in part, and has a deadline
-	restAt   time.Time
-	large    bool // it has room for a command that is not small
-	huge     bool // and for a very large one
+	batch      *coordinator.Batch
+	calls      []call      // begun and not yet reset
+	answered   int         // of calls, those that are replied to
+	message    []byte      // room to encode one in
+	monitor    *monitor    // nil unless the client said MONITOR
+	subscriber *subscriber // nil unless it has subscribed to something
+	tracker    *tracker    // nil unless it is told what changes
+	shared     bool        // somebody else writes, too, while turn is free
+	turn       sync.Mutex  // held while commands are answered, from then on
+	last       *command    // that was begun
+	batches    int         // answered so far
+	quit       bool        // nothing more is served
+	lost       bool        // the client takes no replies
+	peer       bool        // it is a connection of another node
+	unfit      error       // why this is a connection of another node, but of no peer
+	requests   *requests   // nil unless each request has a number
+	partial    bool        // a command has arrived in part, and has a deadline
+	restAt     time.Time
+	large      bool // it has room for a command that is not small
+	huge       bool // and for a very large one
 
-	refusing bool         // MULTI was refused, and so is what follows
-	database int64        // that the client selected; only 0 is here
-	level    events.Level // that the client wants of its commands; empty: the usual one
-	mute     mute         // the replies that the client does not want
+	transaction *transaction // since MULTI; nil: there is none
+	watched     []watched
+	step        *step        // that commands are part of now; nil: each is one
+	held        bool         // replies are kept back
+	tooLong     bool         // and one of them was left out
+	database    int64        // that the client selected; only 0 is here
+	level       events.Level // that the client wants of its commands; empty: the usual one
+	ownView     bool         // listings are those of this node
+	mute        mute         // the replies that the client does not want
 
 	mu         sync.Mutex // guards the deadlines, and client
 	draining   bool
@@ -66,7 +76,7 @@ const (
 
 func newSession(s *Server, conn net.Conn, id int64) *session {
 	now := time.Now()
-	session := &session{server: s, conn: conn, id: id, client: client{since: now, active: now}}
+	session := &session{server: s, conn: conn, id: id, client: client{since: now, active: now}, ownView: s.OwnView}
 	session.in = resp.NewReader(session.source(), userLimits())
 	session.batch = s.coordinator.NewBatch(session.answerEarlier, session.giveUp)
 	session.outbox.init(session)
@@ -116,6 +126,20 @@ func (s *session) listen() error {
 
 // answer answers every command that has arrived. It reports whether more are to be read.
 func (s *session) answer() (more bool) {
+	if s.requests != nil {
+		return s.requests.answer()
+	}
+	if s.shared {
+		s.turn.Lock()
+	}
+	more = s.answerAll()
+	if s.shared { // maybe only since then
+		s.turn.Unlock()
+	}
+	return more
+}
+
+func (s *session) answerAll() (more bool) {
 	begun, err := s.take()
 	s.finish()
 	if err != nil {
@@ -134,6 +158,9 @@ func (s *session) answer() (more bool) {
 
 // end leaves the client.
 func (s *session) end() {
+	if s.requests != nil {
+		s.requests.end()
+	}
 	s.outbox.writer.Wait()
 	s.server.monitors.remove(s.monitor) // a client that sees the end may monitor again at once
 	if s.tls != nil {
@@ -142,6 +169,11 @@ func (s *session) end() {
 	}
 	_ = s.conn.Close()
 	s.unmonitor()
+	s.forgetTransaction()
+	s.untrack()
+	if s.unsubscribe(); s.subscriber != nil {
+		s.subscriber.close()
+	}
 	s.batch.Reset()
 	_ = s.grow(0)
 }
@@ -149,7 +181,7 @@ func (s *session) end() {
 // take begins every command that has arrived, and counts them. Errors are
 // violations of the protocol.
 func (s *session) take() (begun int, err error) {
-	for ; !s.quit; begun++ {
+	for ; !s.quit && s.requests == nil; begun++ {
 		args, ok, err := s.in.Next()
 		if !ok || err != nil {
 			return begun, err
@@ -227,6 +259,9 @@ func (s *session) flush() error {
 	if s.lost {
 		return errLost
 	}
+	if s.held { // what they answer may have to be done again
+		return nil
+	}
 	if s.mute != muteNone {
 		s.out.Buf = s.out.Buf[:0]
 	}
@@ -277,7 +312,11 @@ func (s *session) ending() bool {
 
 // bulk replies with a string; a long one is not copied first.
 func (s *session) bulk(b []byte) {
-	if len(b) < flushAt {
+	if s.held && len(s.out.Buf)+len(b) > mostReplied {
+		s.tooLong = true
+		return
+	}
+	if len(b) < flushAt || s.held {
 		s.out.Bulk(b)
 		return
 	}

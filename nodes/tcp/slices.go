@@ -11,6 +11,7 @@ const maxKeys = 1024 // arguments of a command that is done at once
 // take many are left as they are.
 func (c *command) sliced() *command {
 	switch {
+	case c.begin == nil: // it is a step of its own, and sees to it
 	case c.name == "MGET":
 		return &command{name: c.name, alone: true, counts: c.counts, reply: replySlicedValues}
 	case c.keys == allKeys, c.keys == pairKeys:
@@ -25,7 +26,7 @@ func (s *session) replySliced(cmd *command, whole *call) error {
 		return wrongNumber(cmd.name)
 	}
 	if cmd.write {
-		step := map[int]int{allKeys: 1, pairKeys: 2}[cmd.keys]
+		step := map[keys]int{allKeys: 1, pairKeys: 2}[cmd.keys]
 		if err := checkEntries(whole.args[1:], step); err != nil {
 			return err
 		}

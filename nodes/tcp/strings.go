@@ -8,30 +8,6 @@ import (
 	"dht/nodes/coordinator"
 )
 
-func readCommands() []command {
-	return []command{
-		{name: "GET", arity: 2, begin: get, reply: replyValue, keys: oneKey},
-		{name: "MGET", arity: -2, begin: get, reply: replyValues, keys: allKeys},
-		{name: "EXISTS", arity: -2, begin: head, reply: replyExists, keys: allKeys},
-		{name: "TOUCH", arity: -2, begin: head, reply: replyExists, keys: allKeys},
-		{name: "STRLEN", arity: 2, begin: head, reply: replyLength, keys: oneKey},
-		{name: "GETRANGE", arity: 4, begin: beginRange, reply: replyRange, keys: oneKey},
-		{name: "SUBSTR", arity: 4, begin: beginRange, reply: replyRange, keys: oneKey},
-		{name: "TYPE", arity: 2, begin: head, reply: replyType, keys: oneKey},
-	}
-}
-
-func writeCommands() []command {
-	return []command{
-		{name: "SET", arity: -3, begin: beginSet, reply: replySet, write: true, keys: oneKey},
-		{name: "SETEX", arity: 4, begin: beginSetEx, reply: replyStored, write: true, keys: oneKey},
-		{name: "PSETEX", arity: 4, begin: beginSetEx, reply: replyStored, write: true, keys: oneKey},
-		{name: "MSET", arity: -3, begin: beginMSet, reply: replyStored, write: true, keys: pairKeys},
-		{name: "DEL", arity: -2, begin: beginDelete, reply: replyDeleted, write: true, keys: allKeys},
-		{name: "UNLINK", arity: -2, begin: beginDelete, reply: replyDeleted, write: true, keys: allKeys},
-	}
-}
-
 // get asks for the values of the keys that the arguments are, or of the first.
 func get(s *session, c *call) error {
 	keys := c.args[1:]
@@ -81,7 +57,7 @@ func (s *session) value(a events.Answer) {
 func replyValues(s *session, c *call) error {
 	answers := make([]events.Answer, c.n)
 	for i := range answers {
-		if s.batch.Lacks(c.first + i) {
+		if s.lacks(c.first + i) {
 			continue
 		}
 		var err error
@@ -91,7 +67,7 @@ func replyValues(s *session, c *call) error {
 	}
 	s.out.Array(len(answers))
 	for i, a := range answers {
-		if s.batch.Lacks(c.first + i) {
+		if s.lacks(c.first + i) {
 			s.element(c.first + i)
 			continue
 		}
@@ -213,7 +189,7 @@ func beginSet(s *session, c *call) error {
 	if err != nil {
 		return err
 	}
-	r.Expires = o.expires
+	r = o.expires.of(r)
 	if !o.keep && !o.old && o.condition == "" {
 		s.ask(events.OpPut, r)
 		return nil
@@ -263,7 +239,7 @@ func beginSetEx(s *session, c *call) error {
 	if err != nil {
 		return err
 	}
-	s.ask(events.OpPut, events.Request{Key: c.args[1], Value: c.args[3], Expires: expires})
+	s.ask(events.OpPut, expires.of(events.Request{Key: c.args[1], Value: c.args[3]}))
 	return nil
 }
 

@@ -9,21 +9,6 @@ import (
 	"dht/events"
 )
 
-func updateCommands() []command {
-	return []command{
-		{name: "SETNX", arity: 3, begin: beginSetNX, reply: replyDone, write: true, keys: oneKey},
-		{name: "GETSET", arity: 3, begin: beginGetSet, reply: replyOld, write: true, keys: oneKey},
-		{name: "GETDEL", arity: 2, begin: beginGetDel, reply: replyOld, write: true, keys: oneKey},
-		{name: "GETEX", arity: -2, begin: beginGetEx, reply: replyGetEx, write: true, keys: oneKey},
-		{name: "APPEND", arity: 3, begin: beginAppend, reply: replyAppend, write: true, keys: oneKey},
-		{name: "INCR", arity: 2, begin: beginIncr, reply: replySum, write: true, keys: oneKey},
-		{name: "DECR", arity: 2, begin: beginIncr, reply: replySum, write: true, keys: oneKey},
-		{name: "INCRBY", arity: 3, begin: beginIncr, reply: replySum, write: true, keys: oneKey},
-		{name: "DECRBY", arity: 3, begin: beginIncr, reply: replySum, write: true, keys: oneKey},
-		{name: "RENAME", arity: 3, begin: beginRename, reply: replyRename, write: true, keys: twoKeys},
-	}
-}
-
 func beginSetNX(s *session, c *call) error {
 	s.ask(events.OpUpdate, events.Request{Key: c.args[1], Value: c.args[2], Update: events.UpdateSet,
 		If: events.IfAbsent})
@@ -75,7 +60,7 @@ func beginGetEx(s *session, c *call) error {
 		return get(s, c)
 	}
 	c.flags = flagUpdate
-	s.ask(events.OpUpdate, events.Request{Key: c.args[1], Update: events.UpdateTouch, Expires: o.expires, Old: true})
+	s.ask(events.OpUpdate, o.expires.of(events.Request{Key: c.args[1], Update: events.UpdateTouch, Old: true}))
 	return nil
 }
 
@@ -145,6 +130,9 @@ func beginRename(s *session, c *call) error {
 // orderRename orders both keys. Ordering one may forget the other, which is ordered
 // again when it is asked for: nothing conflicts with it by then.
 func (s *session) orderRename(from, to []byte) {
+	if s.step != nil {
+		return
+	}
 	s.batch.Order(from, true)
 	s.batch.Order(to, true)
 }

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"dht/client"
+	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/members"
 )
 
 // cluster holds the file to what is in force in the running cluster. Nodes that are here may be about to start.
@@ -93,34 +95,33 @@ func inForce(c *configs.Config, newest events.MapID) []Finding {
 		"copy theirs here, or change the cluster: dht apply " + c.File}}
 }
 
-// From here on a clock is worth a word. Nodes refuse what is [events.MaxAhead] ahead of theirs.
+// clockOff is from where on a clock is worth a word.
 const clockOff = 100 * time.Millisecond
 
-// clocks compares this machine's with those of the nodes.
+// clocks compares this machine's with those of the nodes. One that is wrong keeps nobody from anything.
 func clocks(status []client.NodeStatus) (list []Finding) {
 	const check = "clocks"
-	compared := 0
+	var offs []time.Duration
 	for _, n := range status {
 		if !n.Up {
 			continue
 		}
-		compared++
-		off, level, which := ahead(n), Warn, "ahead of"
-		if off < 0 {
-			which = "behind"
+		off := ahead(n)
+		if offs = append(offs, off); off.Abs() > clockOff {
+			list = append(list, Finding{check, Warn,
+				fmt.Sprintf("the clock of %s is %s this machine's", n.Name, monitor.Ahead(off)), monitor.SetClock})
 		}
-		if off.Abs() <= clockOff {
-			continue
-		}
-		if off.Abs() > events.MaxAhead {
-			level = Bad
-		}
-		list = append(list, Finding{check, level, fmt.Sprintf("the clock of %s is %v %s this machine's",
-			n.Name, off.Abs().Round(time.Millisecond), which), "let both machines take the time from the network (NTP)"})
 	}
-	if list == nil && compared > 0 {
+	here := -members.Middle(offs)
+	switch {
+	case len(offs) == 0:
+		return nil
+	case len(offs) > 1 && here.Abs() > clockOff:
+		return []Finding{{check, Warn,
+			fmt.Sprintf("this machine's is %s those of most nodes", monitor.Ahead(here)), monitor.SetClock}}
+	case list == nil:
 		says := fmt.Sprintf("those of the nodes differ by less than %v from this machine's", clockOff)
-		list = []Finding{{check, OK, says, ""}}
+		return []Finding{{check, OK, says, ""}}
 	}
 	return list
 }

@@ -169,14 +169,23 @@ func TestClocks(t *testing.T) {
 		{900 * time.Millisecond, 900 * time.Millisecond, "ok: "},
 		{150 * time.Millisecond, 10 * time.Millisecond, "warn: the clock of mac is 140ms ahead of this machine's"},
 		{-200 * time.Millisecond, time.Second, "warn: the clock of mac is 200ms behind this machine's"},
-		{700 * time.Millisecond, 10 * time.Millisecond, "bad: the clock of mac is 690ms ahead of this machine's"},
-		{-time.Hour, time.Second, "bad: the clock of mac is 1h0m0s behind this machine's"},
+		{700 * time.Millisecond, 10 * time.Millisecond, "warn: the clock of mac is 690ms ahead of this machine's"},
+		{-time.Hour, time.Second, "warn: the clock of mac is 1h0m0s behind this machine's"},
 	} {
 		mac := client.NodeStatus{Name: "mac", Up: true, Info: events.Info{Time: asked.Add(test.said).UnixMilli()},
 			Asked: asked, Heard: asked.Add(test.heard)}
 		if got := lines(clocks([]client.NodeStatus{mac, {Name: "down"}})); !strings.HasPrefix(got, test.want) {
 			t.Errorf("%v, heard after %v: %s, want %s", test.said, test.heard, got, test.want)
 		}
+	}
+	at := func(name string, off time.Duration) client.NodeStatus {
+		return client.NodeStatus{Name: name, Up: true, Info: events.Info{Time: asked.Add(off).UnixMilli()},
+			Asked: asked, Heard: asked}
+	}
+	here, mac, pi := at("here", 0), at("mac", -2*time.Hour), at("pi", -2*time.Hour)
+	if got := lines(clocks([]client.NodeStatus{here, mac, pi})); got !=
+		"warn: this machine's is 2h0m0s ahead of those of most nodes" {
+		t.Errorf("this machine's is wrong: %s", got)
 	}
 	if got := clocks([]client.NodeStatus{{Name: "down"}}); got != nil {
 		t.Errorf("a node that is down has a clock: %v", got)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -38,7 +39,7 @@ type secured struct {
 	tls    *tls.Config
 }
 
-func newSecured(t *testing.T) secured {
+func newSecured(t testing.TB) secured {
 	t.Helper()
 	text := setup.ClusterFile("secured", 1, []setup.Host{{Node: "linux", Address: "127.0.0.1"}})
 	var taken []net.Listener // for as long as more are looked for: no two may be the same
@@ -178,6 +179,7 @@ func TestAccess_UserRemoved(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	l := newSecured(t)
 	ask, end := l.dialTCP(t, "writer")
 	defer end()
@@ -207,6 +209,7 @@ func TestAccess_UserRemoved(t *testing.T) {
 
 // TestAccess_Monitor: who may not hear requests sees them by what nodes say of their answers.
 func TestAccess_Monitor(t *testing.T) {
+	t.Parallel()
 	l := newSecured(t)
 	conn, err := client.Dial(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "monitor",
 		Password: "secret"})
@@ -241,6 +244,60 @@ func TestAccess_Monitor(t *testing.T) {
 	}
 }
 
+// TestAccess_PlainPage: who leaves the s of https out is told so, in JSON as everywhere.
+func TestAccess_PlainPage(t *testing.T) {
+	l := newSecured(t)
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.Replace(l.PageURL(), "https", "http", 1), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	var said struct{ Error, Code string }
+	if err := json.NewDecoder(answer.Body).Decode(&said); err != nil || !strings.Contains(said.Error, "HTTPS") || said.Code != "bad-request" {
+		t.Errorf("%s: %+v, %v", answer.Status, said, err)
+	}
+}
+
+// TestAccess_WatchValues: values come with changes to those alone who may read them.
+func TestAccess_WatchValues(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	connect := func(who string) *client.Client {
+		c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: who, Password: "secret"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	if _, err := connect("monitor").WatchWith(t.Context(), client.WatchOptions{Values: 10}); !errors.Is(err, events.ErrRefused) {
+		t.Errorf("a monitor, which may see no value: %v", err)
+	}
+	changes, err := connect("alice").WatchWith(t.Context(), client.WatchOptions{Values: 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+	writer := connect("writer")
+	for _, key := range []string{"bob/x", "alice/x", "alice/x"} {
+		if _, err := writer.Put(t.Context(), []byte(key), []byte("of "+key)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	seen := 0
+	for change, err := range changes {
+		if err != nil || string(change.Value) != "of alice/x" {
+			t.Errorf("alice sees %q of %q, %v", change.Value, change.Key, err)
+		}
+		if seen++; seen == 2 {
+			break
+		}
+	}
+}
+
 // TestAccess_SaysNoSecrets: a page in plain, to which a link leads, would let others ask for the password; and by the
 // subject on which somebody waits for an answer he could be given a wrong one.
 func TestAccess_SaysNoSecrets(t *testing.T) {
@@ -265,15 +322,7 @@ func TestAccess_SaysNoSecrets(t *testing.T) {
 	}
 }
 
-// free is an address on which nobody listens.
-func free(t *testing.T) string {
-	t.Helper()
-	l := listening(t)
-	defer l.Close()
-	return l.Addr().String()
-}
-
-func listening(t *testing.T) net.Listener {
+func listening(t testing.TB) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -19,6 +19,32 @@ const (
 	reconnectAtMost = 5 * time.Second
 )
 
+// lastError is why a node is not let in, as its log has last said it.
+type lastError struct {
+	conn atomic.Pointer[nats.Conn] // nil until it has tried for the first time
+
+	mu   sync.Mutex // guards what follows: a connection may be lost while somebody makes it anew
+	said string
+}
+
+// news is what the log should say after so many tries: nobody else hears of a wrong password, or of a certificate that
+// nobody vouches for.
+func (l *lastError) news(tries int) (err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if tries == 1 {
+		l.said = ""
+	}
+	if conn := l.conn.Load(); conn != nil {
+		err = conn.LastError()
+	}
+	if err == nil || err.Error() == l.said {
+		return nil
+	}
+	l.said = err.Error()
+	return err
+}
+
 // reconnectAfter is the pause after all servers were tried for the nth time: for
 // ever, ever more seldom, and not all nodes at once.
 func reconnectAfter(n int) time.Duration {
@@ -28,7 +54,8 @@ func reconnectAfter(n int) time.Duration {
 
 // connect joins the bus: an embedded server of its own, or outside ones.
 func (n *Node) connect(ctx context.Context) (err error) {
-	opts := n.connection()
+	var last lastError
+	opts := n.connection(&last)
 	if len(n.config.NATS) == 0 {
 		if err := n.openBroker(ctx); err != nil {
 			return err
@@ -40,39 +67,45 @@ func (n *Node) connect(ctx context.Context) (err error) {
 		opts = append(opts, n.o.NATS...)
 	}
 	if n.config.InStream(n.self) { // where it can do nothing without a server, it is to find another one soon
-		opts = append(opts, nats.PingInterval(2*time.Second), nats.MaxPingsOutstanding(1))
+		opts = append(opts, client.Pings(time.Second, 3))
 	}
 	servers := strings.Join(n.config.NATS, ",")
 	if n.conn, err = nats.Connect(servers, opts...); err != nil {
 		return fmt.Errorf("connect node %s to the bus: %w", n.self.Name, err)
 	}
+	last.conn.Store(n.conn)
 	n.parts = append(n.parts, part{"bus connection", func() error { n.conn.Close(); return nil }})
 	return n.waitForServer(ctx, client.Addresses(servers))
 }
 
 // connection says how the node holds on to its bus.
-func (n *Node) connection() []nats.Option {
-	var lost atomic.Int64 // unix milliseconds; 0 while it is there
+func (n *Node) connection(last *lastError) []nats.Option {
+	var lost atomic.Pointer[time.Time] // when; nil while it is there
 	return []nats.Option{
 		nats.Name("dht node " + n.self.Name),
 		nats.RetryOnFailedConnect(true), // start order does not matter: the servers may come later
 		nats.ReconnectBufSize(-1),       // an answer that comes late is worse than none
 		nats.MaxReconnects(-1),
 		nats.IgnoreAuthErrorAbort(), // a password may be mended while the node runs
-		nats.CustomReconnectDelay(reconnectAfter),
-		nats.PingInterval(5 * time.Second),
-		nats.MaxPingsOutstanding(2),
+		nats.CustomReconnectDelay(func(tries int) time.Duration {
+			if err := last.news(tries); err != nil {
+				n.log.Warn("a NATS server does not let this node in: NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA "+
+					"say who it is", "err", err)
+			}
+			return reconnectAfter(tries)
+		}),
+		client.Pings(5*time.Second, 2),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			n.log.Warn("the bus says", "err", err)
 		}),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) {
-			if err != nil && lost.CompareAndSwap(0, time.Now().UnixMilli()) { // not when the node closes it
+			if now := time.Now(); err != nil && lost.CompareAndSwap(nil, &now) { // not when the node closes it
 				n.log.Warn("the bus is lost", "err", err)
 			}
 		}),
 		nats.ReconnectHandler(func(conn *nats.Conn) {
-			if since := lost.Swap(0); since != 0 {
-				after := time.Since(time.UnixMilli(since)).Round(time.Millisecond)
+			if since := lost.Swap(nil); since != nil {
+				after := time.Since(*since).Round(time.Millisecond)
 				n.log.Info("the bus is back", "server", client.Addresses(conn.ConnectedUrl()), "after", after)
 			}
 		}),

@@ -14,6 +14,7 @@ import (
 	"dht/broker"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 	"dht/nodes/tcp/resp"
 )
@@ -96,6 +97,7 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +106,7 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 	c := &changing{T: t, nodes: map[string]*Node{}, listeners: map[string]net.Listener{},
 		file: &configs.Config{File: "the test", Name: "changing", NATS: []string{b.URL()}}}
 	for _, name := range []string{"linux", "mac", "android", "pi"} {
-		if c.listeners[name], err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+		if c.listeners[name], err = net.Listen("tcp", needs.Addr(t)); err != nil {
 			t.Fatal(err)
 		}
 	}

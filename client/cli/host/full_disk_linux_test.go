@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -14,33 +13,15 @@ import (
 	"time"
 
 	"dht/configs"
+	"dht/nodes/nodetest/needs"
 )
 
-// freeAddress is one on which nobody listens at the moment.
-func freeAddress(t *testing.T) string {
+// openOne opens the only node of a cluster.
+func openOne(t *testing.T, data string) *Node {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
-// While a node's disk is full it says that it is not ready, and why; once there
-// is room it is ready again, though nobody has written meanwhile.
-func TestNode_FullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
-	folder := t.TempDir()
-	if err := syscall.Mount("none", folder, "tmpfs", 0, "size=4m"); err != nil {
-		t.Skipf("a small disk cannot be mounted here: %v", err)
-	}
-	defer syscall.Unmount(folder, 0)
 	c, err := configs.Parse("test", fmt.Appendf(nil,
 		"name = \"one\"\nepoch = 1\n[[node]]\nname = \"linux\"\nrule = \"otherwise\"\n"+
-			"bus = %q\nhttp = %q\ndata = %q\n", freeAddress(t), freeAddress(t), filepath.Join(folder, "linux")))
+			"bus = %q\nhttp = %q\ndata = %q\n", needs.Addr(t), needs.Addr(t), data))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,8 +29,12 @@ func TestNode_FullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer node.Close()
-	ask := func(method, path, body string) (status int, answer string) {
+	return node
+}
+
+// asking returns what sends an HTTP request to a node.
+func asking(t *testing.T, node *Node) func(method, path, body string) (status int, answer string) {
+	return func(method, path, body string) (status int, answer string) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), method, node.PageURL()+path, strings.NewReader(body))
 		if err != nil {
@@ -66,6 +51,22 @@ func TestNode_FullDisk(t *testing.T) {
 		}
 		return response.StatusCode, string(text)
 	}
+}
+
+// While a node's disk is full it says that it is not ready, and why; once there
+// is room it is ready again, though nobody has written meanwhile.
+func TestNode_FullDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	folder := t.TempDir()
+	if err := syscall.Mount("none", folder, "tmpfs", 0, "size=4m"); err != nil {
+		t.Skipf("a small disk cannot be mounted here: %v", err)
+	}
+	defer syscall.Unmount(folder, 0)
+	node := openOne(t, filepath.Join(folder, "linux"))
+	defer node.Close()
+	ask := asking(t, node)
 	defer http.DefaultClient.CloseIdleConnections()
 	if status, text := ask("GET", "readyz", ""); status != 200 {
 		t.Fatalf("before: %d %s", status, text)

@@ -40,6 +40,7 @@ type Options struct {
 	NoBus      bool             // TCP only
 	AllowFlush bool             // FLUSHDB deletes
 	Standby    bool             // wait until the process that is the node has gone: only where the journal is in a stream
+	Older      string           // folder of the node that was set aside for an empty one, see [SetAside]; empty: there is none
 	Build      string           // what the node says it was built from
 	TCP        net.Listener     // on the node's tcp address; nil: yet to be opened
 	NATS       []nats.Option    // who the node is to outside NATS servers
@@ -157,6 +158,9 @@ func (n *Node) partsReady() error {
 	if err := n.store.Ready(); err != nil {
 		return err
 	}
+	if err := n.certificateEnded(); err != nil {
+		return err
+	}
 	if n.conn != nil && !n.conn.IsConnected() {
 		return fmt.Errorf("%w: no NATS server can be reached", events.ErrUnreachable)
 	}
@@ -246,6 +250,8 @@ func (n *Node) watch() {
 		defer n.watchMap(ctx)()
 		defer n.watchHub(ctx)()
 		defer n.watchUsers(ctx)()
+		defer n.watchCertificate(ctx)()
+		defer n.watchClock(ctx)()
 		select {
 		case <-ctx.Done():
 		case err := <-brokerFailed:

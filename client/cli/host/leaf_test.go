@@ -13,20 +13,19 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestNode_Leaf: at rest a leaf sends and hears something each ten seconds, and not in between. The others hold it for
 // up. When its way to the hub ends without a word it finds another one.
 func TestNode_Leaf(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	t.Parallel()
 	way := newRadio(t)
 	config := hosttest.Config(events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: "otherwise"}, {Name: "mac", Rule: "otherwise"}, {Name: "phone", Rule: "otherwise"}}},
 		"", t.TempDir())
-	config.Nodes[0].Route, config.Nodes[0].Hub = free(t), way.hub
+	config.Nodes[0].Route, config.Nodes[0].Hub = needs.Addr(t), way.hub
 	nodes := map[string]*host.Node{}
 	for i, self := range config.Nodes {
 		c := *config
@@ -102,7 +101,7 @@ func newRadio(t *testing.T) *radio {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &radio{listener: listener, hub: free(t), seconds: map[int64]bool{}}
+	r := &radio{listener: listener, hub: needs.Addr(t), seconds: map[int64]bool{}}
 	var wait sync.WaitGroup
 	wait.Go(func() {
 		for {

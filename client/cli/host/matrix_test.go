@@ -43,6 +43,7 @@ func TestAccess_Matrix(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	l := newSecured(t)
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
@@ -81,9 +82,12 @@ type rows func(what, class string, may func(who string) (bool, string))
 var tcpClasses = map[string]string{
 	"auth": "anybody", "hello": "user", "quit": "anybody", "reset": "anybody",
 	"ping": "user", "echo": "user", "select": "user", "time": "user", "info": "user", "command": "user", "config": "user",
-	"multi": "user", "exec": "user", "discard": "user", "watch": "user", "unwatch": "user", "client": "user",
-	"keys": "read", "scan": "own", "dbsize": "read", "monitor": "manage", "flushdb": "manage", "flushall": "manage",
-	"dht": "user",
+	"multi": "user", "exec": "user", "discard": "user", "watch": "user", "unwatch": "user", "client": "user", "object": "user", "memory": "user",
+	"keys": "read", "scan": "own", "randomkey": "own", "dbsize": "read", "monitor": "manage", "flushdb": "manage", "flushall": "manage",
+	"dht": "user", "publish": "write", "subscribe": "read", "psubscribe": "read", "unsubscribe": "user",
+	"punsubscribe": "user", "pubsub": "user",
+	"eval": "user", "evalsha": "user", "eval_ro": "user", "evalsha_ro": "user", "script": "user", // about no key
+	"function": "user",
 }
 
 func (l secured) overTCP(t *testing.T, row rows) {
@@ -118,6 +122,7 @@ func (l secured) overTCP(t *testing.T, row rows) {
 		{"own key, SET", "change", "SET alice/x 1"},
 		{"own key, GET", "own", "GET alice/x"},
 		{"all keys that he may see, KEYS", "own", "KEYS *"},
+		{"how a value is kept", "read", "OBJECT ENCODING x"},
 		{"client list", "see", "CLIENT LIST"},
 		{"forget what was counted", "manage", "CONFIG RESETSTAT"},
 		{"a message, put", "write", `DHT put {"key":"x","value":"1"}`},
@@ -128,6 +133,12 @@ func (l secured) overTCP(t *testing.T, row rows) {
 		{"to a node, put", "write", `DHT NODE linux put {"key":"x","value":"1"}`},
 		{"a node's hello, said again", "node", `DHT HELLO {"cluster":"secured","node":"mac","to":"linux","asked":"x"}`},
 		{"two keys, one of them alice", "read", "MGET alice/x x"},
+		{"a script", "write", "EVAL x 1 x"},
+		{"a script that reads", "read", "EVAL_RO x 1 x"},
+		{"a script of an own key", "change", "EVAL x 1 alice/x"},
+		{"a script that publishes", "write", "EVAL redis.call('publish','x','x') 0"},
+		{"forget all scripts", "write", "SCRIPT FLUSH"},
+		{"a message of several updates", "write", `DHT update {"key":"alice/x","update":"step"}`},
 	} {
 		row("tcp "+test.what, test.class, func(who string) (bool, string) {
 			ask, end := l.dialTCP(t, who)
@@ -142,7 +153,7 @@ func (l secured) overTCP(t *testing.T, row rows) {
 }
 
 func refusedWord(reply string) bool {
-	return strings.HasPrefix(reply, "-NOAUTH") || strings.HasPrefix(reply, "-REFUSED")
+	return strings.HasPrefix(reply, "-NOAUTH") || strings.HasPrefix(reply, "-NOPERM") || strings.HasPrefix(reply, "-REFUSED")
 }
 
 type flags struct {

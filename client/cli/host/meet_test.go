@@ -19,6 +19,7 @@ func TestReady_MeetsTheOthers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		t.Run("copies = "+copies.String(), func(t *testing.T) { meetsTheOthers(t, copies) })
 	}

@@ -11,6 +11,7 @@ import (
 
 	"dht/broker"
 	"dht/client/monitor/web"
+	"dht/configs"
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/bus"
@@ -30,13 +31,17 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
-		Health: n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self)}
+		Calendar: events.NewCalendar(n.o.Now),
+		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self)}
+	if n.certs != nil {
+		o.CertificateEnds = n.certs.Ends
+	}
 	var publisher *bus.Publisher
 	if !n.o.NoBus {
 		publisher = bus.NewPublisher(m.Name(), n.self.Name, o.Clock)
 		o.Notify, o.Observe = publisher.Notify, publisher.Observe
 	}
-	if err := n.openStore(ctx, m, o.Notify); err != nil {
+	if err := n.openStore(ctx, m, &o); err != nil {
 		return err
 	}
 	if err := n.alone(ctx); err != nil {
@@ -66,9 +71,11 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
-	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.ask, Wait: n.waitForMap, Failed: n.logRepair})
+	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.ask, Wait: n.waitForMap, Failed: n.logRepair,
+		Older: n.older, Resolve: func(keys ...[]byte) { n.rounds.Resolve(keys...) }})
 	n.opened, n.began = n.node.Clock.Now(), o.Map
 	n.rounds = coordinator.NewRounds(coordinator.RoundsOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
+	n.resumeWrites()
 	if listener != nil {
 		n.tcp = tcp.New(listener, n.node, n.tcpOptions())
 		n.parts = append(n.parts, part{"tcp", n.tcp.Close})
@@ -80,14 +87,36 @@ func (n *Node) open(ctx context.Context) error {
 	return nil
 }
 
-func (n *Node) openStore(ctx context.Context, m *placement.Map, notify func(events.Event)) (err error) {
+// resumeWrites carries the outcomes of recent writes over a clean stop. A journal in a stream does without: a node
+// must be able to stop while the NATS servers are away.
+func (n *Node) resumeWrites() {
+	if n.stream != nil {
+		return
+	}
+	n.rounds.Resume(n.store.TakeOver())
+	n.parts = append(n.parts, part{"recent writes", func() error {
+		if handover := n.rounds.Handover(); handover != nil {
+			_ = n.store.HandOver(handover) // on a full disk the next run starts as after a crash
+		}
+		return nil
+	}})
+}
+
+func (n *Node) openStore(ctx context.Context, m *placement.Map, of *nodes.Options) (err error) {
 	o := store.Options{
 		Owner:  store.Owner{Cluster: n.config.Name, Node: n.self.Name, Map: m.ID()},
 		Map:    m.Cluster(),
 		Log:    n.log,
 		Memory: n.config.Memory,
-		Notify: notify,
 		Now:    n.o.Now,
+		Date:   of.Calendar.Agreed,
+	}
+	if of.Notify != nil {
+		o.Notify = func(e events.Event) {
+			if e.Type != events.EventExpire || e.Expires >= of.Calendar.Begun().UnixMilli() { // else the node was down
+				of.Notify(e)
+			}
+		}
 	}
 	if n.config.InStream(n.self) {
 		err = n.openStream(ctx, o)
@@ -97,7 +126,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, notify func(even
 	if err != nil {
 		return err
 	}
-	n.parts = append(n.parts, part{"store", n.store.Close}, part{"node", n.closeNode})
+	n.parts = append(n.parts, part{"store", n.store.Close})
 	if n.o.Maps != nil {
 		return n.store.SetMaps(m.ID(), n.o.Maps)
 	}
@@ -146,32 +175,6 @@ func (n *Node) maps(file *placement.Map) (m *placement.Map, earlier []*placement
 			"file", n.config.File, "epoch", file.Epoch(), "in force", m.Epoch())
 	}
 	return m, known[1:], nil
-}
-
-// closeNode ends what the node has promised, when nobody asks it any more.
-func (n *Node) closeNode() error {
-	if n.node == nil || n.store.Err() != nil {
-		return nil
-	}
-	return n.node.Close()
-}
-
-// resume waits until the node may take part again after a crash: a second at most,
-// unless its clock was set back.
-func (n *Node) resume(ctx context.Context) error {
-	left := n.node.Resumes().Sub(n.o.Now())
-	if left <= 0 {
-		return nil
-	}
-	if left > 2*time.Second {
-		n.log.Warn("waiting until this machine's clock has passed what the node has promised", "for", left)
-	}
-	select {
-	case <-time.After(left):
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("wait for the clock: %w", context.Cause(ctx))
-	}
 }
 
 // listenHTTP says to supervisors that the process lives, from now on, where the
@@ -253,13 +256,16 @@ func (n *Node) listen() (net.Listener, error) {
 
 func (n *Node) tcpOptions() tcp.Options {
 	o := tcp.Options{Peers: map[string]string{}, Meet: n.o.NoBus, AllowFlush: n.o.AllowFlush, Logger: n.log,
-		Rounds: n.rounds}
+		Rounds: n.rounds, OwnView: n.config.RedisView == configs.NodeView}
 	for _, other := range n.config.Nodes {
 		o.Peers[other.Name] = other.Reached().TCP
 	}
 	n.secureTCP(&o)
 	if n.peers != nil {
 		o.Elsewhere = func(name string) tcp.Peer { return n.peers.Peer(name) }
+		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
+		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
+		o.Channels = channels
 	}
 	return o
 }
@@ -272,9 +278,19 @@ func (n *Node) peer(name string) coordinator.Peer {
 	return n.peers.Peer(name)
 }
 
+// coordinator brings requests to their ends.
+func (n *Node) coordinator() *coordinator.Coordinator {
+	if n.tcp != nil {
+		return n.tcp.Coordinator()
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	n.parts = append(n.parts, part{"coordinator", func() error { stop(); return nil }})
+	return coordinator.New(coordinator.Options{Context: ctx, Node: n.node, Rounds: n.rounds, Peer: n.peer})
+}
+
 func (n *Node) busOptions() bus.Options {
-	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Rounds: n.rounds, InDoubt: n.inDoubt,
-		Users: n.users}
+	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Rounds: n.rounds,
+		Coordinator: n.coordinator(), InDoubt: n.inDoubt, Users: n.users}
 	if n.broker != nil {
 		o.Interest = n.broker.Interest
 	}
@@ -290,14 +306,12 @@ func (n *Node) busOptions() bus.Options {
 
 // serve lets the node answer wherever it is to be reached.
 func (n *Node) serve(ctx context.Context) error {
-	if err := n.resume(ctx); err != nil {
-		return err
-	}
 	if n.bus != nil {
 		if err := n.bus.Serve(ctx); err != nil {
 			return err
 		}
 	}
+	n.node.Begin()
 	if n.tcp != nil {
 		n.tcp.Serve()
 		if n.bus != nil { // else it beats them all by itself

@@ -70,7 +70,8 @@ func (n *Node) viewBus(b *web.Backend) error {
 	b.Watch = func(ctx context.Context, show func(monitor.Line) error) error {
 		return monitor.Watch(ctx, conn, everything, web.MaxRate, show)
 	}
-	b.Client, err = client.Connect(client.Options{Conn: conn, Prefix: n.config.Prefix, NoBeats: n.self.Leaf})
+	b.Client, err = client.Connect(client.Options{Conn: conn, Prefix: n.config.Prefix, NoBeats: n.self.Leaf,
+		Route: client.RouteBroadcast})
 	return err
 }
 

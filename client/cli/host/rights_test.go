@@ -17,6 +17,7 @@ func TestAccess_RightsChange(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	l := newSecured(t)
 	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "alice",
 		Password: "secret"})

@@ -12,10 +12,12 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp/resp"
 )
 
@@ -25,7 +27,7 @@ type way struct {
 	addr, say string
 }
 
-func (l secured) slowWays(t *testing.T) []way {
+func (l secured) slowWays(t testing.TB) []way {
 	t.Helper()
 	page, errPage := url.Parse(l.PageURL())
 	bus, errBus := url.Parse(l.NATSAddr())
@@ -75,7 +77,7 @@ func (w way) dribble(ctx context.Context, conn net.Conn) {
 }
 
 // visits are what somebody honest does.
-func (l secured) visits(t *testing.T) map[string]func() error {
+func (l secured) visits(t testing.TB) map[string]func() error {
 	t.Helper()
 	begin := func() (net.Conn, error) {
 		conn, err := tls.Dial("tcp", l.TCPAddr().String(), l.tls)
@@ -137,64 +139,68 @@ func (l secured) visits(t *testing.T) map[string]func() error {
 	}
 }
 
-// TestAccess_SlowConnections: 1,000 connections that take their time, and come back when they are cut off, cost honest
-// clients less than twice the time. Rounds with and without them take turns, so that whatever else the machine does
-// touches both.
-func TestAccess_SlowConnections(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
+// crowd opens 1,000 connections that take their time, and come back when they are cut off.
+func (l secured) crowd(t testing.TB) (leave func()) {
+	const slow = 1000
+	ways := l.slowWays(t)
+	ctx, stop := context.WithCancel(t.Context())
+	var there, gone sync.WaitGroup
+	there.Add(slow)
+	for i := range slow {
+		gone.Go(func() { ways[i%len(ways)].dawdle(ctx, there.Done) })
 	}
-	const slow, rounds, times = 1000, 3, 300
-	const lasting = 11 * time.Second // by then the first of them were cut off, and are there again
-	l := newSecured(t)
-	visits, took := l.visits(t), map[string][2][]time.Duration{}
+	there.Wait()
+	return func() { stop(); gone.Wait() }
+}
+
+// cutOffAfter is when the first slow connections were cut off, and are there again.
+const cutOffAfter = 11 * time.Second
+
+// p99s repeats the visits for a while, none of which may fail, and returns the 99th percentile of each.
+func p99s(t testing.TB, visits map[string]func() error) map[string]time.Duration {
 	if err := visits["SET"](); err != nil {
 		t.Fatal(err)
 	}
-	round := func(crowded int, lasting time.Duration) {
-		all := map[string][]time.Duration{}
-		for n, first := 0, time.Now(); n < times || time.Since(first) < lasting; n++ {
-			for name, visit := range visits {
-				began := time.Now()
-				if err := visit(); err != nil {
-					t.Fatalf("%s, crowded %d: %v", name, crowded, err)
-				}
-				all[name] = append(all[name], time.Since(began))
+	all := map[string][]time.Duration{}
+	for first := time.Now(); time.Since(first) < cutOffAfter; {
+		for name, visit := range visits {
+			began := time.Now()
+			if err := visit(); err != nil {
+				t.Fatalf("%s: %v", name, err)
 			}
-		}
-		for name, each := range all {
-			slices.Sort(each)
-			both := took[name]
-			both[crowded] = append(both[crowded], each[len(each)*99/100])
-			took[name] = both
+			all[name] = append(all[name], time.Since(began))
 		}
 	}
-	ways := l.slowWays(t)
-	for i := range rounds {
-		round(0, 0)
-		ctx, stop := context.WithCancel(t.Context())
-		var there, gone sync.WaitGroup
-		there.Add(slow)
-		for i := range slow {
-			gone.Go(func() { ways[i%len(ways)].dawdle(ctx, there.Done) })
-		}
-		there.Wait()
-		if i == 0 {
-			round(1, lasting)
-		} else {
-			round(1, 0)
-		}
-		stop()
-		gone.Wait()
+	p99 := map[string]time.Duration{}
+	for name, each := range all {
+		slices.Sort(each)
+		p99[name] = each[len(each)*99/100]
 	}
-	for name, both := range took {
-		for _, p99s := range both {
-			slices.Sort(p99s)
+	return p99
+}
+
+// TestAccess_SlowConnections: honest clients are served beside the crowd, and need not wait until it is cut off.
+func TestAccess_SlowConnections(t *testing.T) {
+	needs.Time(t)
+	l := newSecured(t)
+	defer l.crowd(t)()
+	for name, took := range p99s(t, l.visits(t)) {
+		if took > cutOffAfter/4 {
+			t.Errorf("%s waits for %v", name, took)
 		}
-		alone, beside := both[0][rounds/2], both[1][rounds/2]
-		t.Logf("%-24s p99 %8v alone, %8v beside %d slow connections (%v %v)", name, alone, beside, slow, both[0], both[1])
-		if beside > 2*alone+2*time.Millisecond {
-			t.Errorf("%s takes %v, and %v alone", name, beside, alone)
+	}
+}
+
+// BenchmarkSlowConnections reports the 99th percentiles beside the crowd, as multiples of those without it.
+func BenchmarkSlowConnections(b *testing.B) {
+	l := newSecured(b)
+	visits := l.visits(b)
+	for b.Loop() {
+		alone := p99s(b, visits)
+		leave := l.crowd(b)
+		for name, beside := range p99s(b, visits) {
+			b.ReportMetric(float64(beside)/float64(alone[name]), strings.ReplaceAll(name, " ", "-")+"/alone")
 		}
+		leave()
 	}
 }

@@ -1,7 +1,6 @@
 package host_test
 
 import (
-	"net"
 	"testing"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // routed is a cluster file of three nodes that each bring a NATS server, to be joined where
@@ -19,12 +19,7 @@ func routed(tb testing.TB) *configs.Config {
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "m"`}, {Name: "android", Rule: "otherwise"}}},
 		"", tb.TempDir())
 	for i := range c.Nodes {
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			tb.Fatal(err)
-		}
-		defer free.Close()
-		c.Nodes[i].Route = free.Addr().String()
+		c.Nodes[i].Route = needs.Addr(tb)
 	}
 	return c
 }

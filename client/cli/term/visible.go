@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"runtime"
 	"strconv"
 	"strings"
 	"unicode"
@@ -55,20 +56,26 @@ func WriteJSON(w io.Writer, v any) error {
 	if err := out.Encode(v); err != nil {
 		return err
 	}
-	text := bytes.TrimSuffix(line.Bytes(), []byte("\n"))
-	if bytes.IndexFunc(text, hidden) < 0 {
+	text, escape := bytes.TrimSuffix(line.Bytes(), []byte("\n")), hidden
+	if t, ok := w.(*Terminal); runtime.GOOS == "windows" && !(ok && t.Live()) {
+		escape = isForeign
+	}
+	if bytes.IndexFunc(text, escape) < 0 {
 		_, err := w.Write(line.Bytes())
 		return err
 	}
-	_, err := w.Write(append(escapedJSON(text), '\n'))
+	_, err := w.Write(append(escapedJSON(text, escape), '\n'))
 	return err
 }
 
-func escapedJSON(text []byte) []byte {
+// isForeign reports whether PowerShell may make another letter of r: it reads what programs write in an old code page.
+func isForeign(r rune) bool { return r > unicode.MaxASCII || hidden(r) }
+
+func escapedJSON(text []byte, escape func(rune) bool) []byte {
 	var out []byte
 	for _, r := range string(text) {
 		switch {
-		case !hidden(r):
+		case !escape(r):
 			out = utf8.AppendRune(out, r)
 		case r > 0xffff:
 			high, low := utf16.EncodeRune(r)

@@ -53,3 +53,11 @@ func TestWriteJSON(t *testing.T) {
 		}
 	}
 }
+
+// TestEscapedJSON_ForPowerShell holds that a line which any code page has is the same text.
+func TestEscapedJSON_ForPowerShell(t *testing.T) {
+	got, back := escapedJSON([]byte(`"Zürich 日本 😀"`), isForeign), ""
+	if err := json.Unmarshal(got, &back); err != nil || back != "Zürich 日本 😀" || strings.ContainsFunc(string(got), isForeign) {
+		t.Errorf("%s is read back as %q, %v", got, back, err)
+	}
+}

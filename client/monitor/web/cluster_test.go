@@ -72,7 +72,7 @@ func (c *cluster) page(change ...func(*web.Backend)) *page {
 	conn, err := client.Dial(client.Options{NATS: []nats.Option{c.broker.InProcess()}})
 	must(c.t, err)
 	c.t.Cleanup(conn.Close)
-	cl, err := client.Connect(client.Options{Conn: conn, Timeout: c.timeout})
+	cl, err := client.Connect(client.Options{Conn: conn, Timeout: c.timeout, Route: client.RouteBroadcast})
 	must(c.t, err)
 	c.t.Cleanup(func() { cl.Close() })
 	everything, err := monitor.NewFilter(events.NewSubjects(""), "")
@@ -202,7 +202,7 @@ func escape(key string) (text string) {
 // until asks again and again until a condition holds that nothing announces.
 func until(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // the race detector makes large values slow
 	defer cancel()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()

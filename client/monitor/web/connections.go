@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -29,6 +30,8 @@ type connection struct {
 	asked bool      // it has asked for something
 	busy  bool      // the server is at work for it, rather than waiting for it
 	holds bool      // memory, while the server waits for it
+
+	answers *atomic.Bool // see [wireConn]
 }
 
 const (
@@ -61,7 +64,10 @@ func (c *connections) enter(ctx context.Context, conn net.Conn) context.Context 
 	if len(c.open) >= c.most && !c.makeRoom() || c.closing {
 		cut(conn)
 	}
-	known := &connection{all: c, since: time.Now()}
+	known := &connection{all: c, since: time.Now(), answers: new(atomic.Bool)}
+	if wire, ok := conn.(wireConn); ok {
+		known.answers = wire.answers
+	}
 	c.open[conn] = known
 	return context.WithValue(ctx, connectionKey{}, known)
 }
@@ -82,6 +88,7 @@ func (c *connections) watch(conn net.Conn, state http.ConnState) {
 		delete(c.open, conn)
 	case state == http.StateActive, state == http.StateIdle:
 		known.asked, known.since = true, time.Now()
+		known.answers.Store(false) // a request is being read, or waited for
 	}
 }
 

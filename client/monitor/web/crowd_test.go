@@ -146,6 +146,7 @@ func TestKeys_SlowValue(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	p := newCluster(t).page()
 	conn, err := net.Dial("tcp", p.addr())
 	must(t, err)

@@ -12,11 +12,11 @@
 //	PUT  /v1/keys/KEY?ttl=1h the body becomes the value: [client.WriteReport]; or ?expires=, unix ms
 //	DELETE /v1/keys/KEY      [client.WriteReport]
 //	GET  /v1/explain/KEY     [client.ExplainReport]
-//	GET  /v1/keys?node=N&prefix=P&after=K&limit=100   [Listing], in byte order
+//	GET  /v1/keys?prefix=P&after=K&limit=100   [Listing]: each key once; with &node=N what that node has
 //
 // KEY is percent-encoded and may hold any bytes; a slash stands as %2F or as
 // itself. Browsers take "." and ".." for folders, however they are encoded: any
-// key can be given as /v1/keys/?key64=BASE64 instead.
+// key can be given as /v1/keys/?key64=BASE64 instead, in either alphabet, with its padding or without.
 //
 // The ETag of a value is its version in quotes. If-Match and If-None-Match are
 // checked where the key is kept, in one step with the write, and answered as RFC
@@ -33,11 +33,11 @@
 // that are misspelt or there twice. Range on a GET is passed over, as RFC 9110 allows.
 //
 // What fails is {"error":"…","code":"owner-offline"}, the codes of package
-// events, with the status
+// events, with the status; /readyz says why in a line of text
 //
 //	400  malformed
 //	403  sent by a page from elsewhere
-//	404  not found: the owner said so
+//	404  not found: the owner said so; with the code bad-request, there is no such path
 //	405  another method
 //	408  the value came too slowly: 5 s, and a second more for each 16 KB
 //	409  refused, superseded, another map, a clock that is off
@@ -53,7 +53,12 @@
 //
 //	status  as /v1/status: at once, each second, and when a node comes or goes
 //	line    a [monitor.Line]: a request and its answers, or a happening
+//	change  with ?values=BYTES, and &prefix=P: a [client.ChangeReport], with the value of each put that is no longer
 //	lost    {"time":"…","lost":12,"detail":"…"}: lines that were not shown, and why
+//
+// Lines have ids. Who comes back with the last one, as Last-Event-ID, which browsers send by themselves, or as
+// ?after=ID, gets what has come since: of the last 4,096 lines, 4 MB at most, and for as long as somebody looks and 10
+// s more. What is gone is lost.
 //
 // The server is for browsers on the same origin only: no page from elsewhere can
 // read or write through it, nor by a name that was rebound to this machine.

@@ -24,14 +24,26 @@ type stream struct {
 	t     *testing.T
 	body  io.Closer
 	lines *bufio.Scanner
+	id    string // of the last event
 }
 
 func (p *page) stream() *stream {
 	p.t.Helper()
+	return p.streamOf("", "")
+}
+
+// streamAfter is a stream of who has seen the event with an id.
+func (p *page) streamAfter(id string) *stream { return p.streamOf("", id) }
+
+func (p *page) streamOf(query, id string) *stream {
+	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
 	p.t.Cleanup(cancel)
-	r, err := http.NewRequestWithContext(ctx, "GET", p.URL()+"v1/events", nil)
+	r, err := http.NewRequestWithContext(ctx, "GET", p.URL()+"v1/events"+query, nil)
 	must(p.t, err)
+	if id != "" {
+		r.Header.Set("Last-Event-ID", id)
+	}
 	response, err := p.Do(r)
 	must(p.t, err)
 	p.t.Cleanup(func() { response.Body.Close() })
@@ -40,12 +52,15 @@ func (p *page) stream() *stream {
 	}
 	lines := bufio.NewScanner(response.Body)
 	lines.Buffer(nil, 1<<20)
-	return &stream{p.t, response.Body, lines}
+	return &stream{p.t, response.Body, lines, id}
 }
 
 // next is the next event; ok is false when the stream has ended.
 func (s *stream) next() (event string, data []byte, ok bool) {
 	for s.lines.Scan() {
+		if rest, found := strings.CutPrefix(s.lines.Text(), "id: "); found {
+			s.id = rest
+		}
 		if rest, found := strings.CutPrefix(s.lines.Text(), "event: "); found {
 			event = rest
 		}
@@ -79,6 +94,7 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t)
 	c.timeout = time.Second
 	p := c.page()
@@ -106,7 +122,7 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	s.find("status", `{"name":"linux","up":true,"rule":"prefix \"l\"","keys":1`)
 	c.stop("mac")
 	s.find("line", `"event":"down","node":"mac"`)
-	s.find("status", `{"name":"mac","up":false`)
+	s.find("status", `{"name":"mac","up":false`, `"faults":["mac is down: what only it keeps is offline."`)
 	if g := p.ask("GET", "/v1/status", nil); !strings.Contains(string(g.body), `{"name":"mac","up":false`) || g.status != http.StatusOK {
 		t.Errorf("/v1/status: %d %s", g.status, g.body)
 	}
@@ -124,6 +140,30 @@ func watchedPage(t *testing.T) (p *page, watching <-chan func(monitor.Line) erro
 			return nil
 		}
 	}), shows
+}
+
+// Who asks for values gets each change with the one that was put.
+func TestEvents_Values(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	p := newCluster(t).page()
+	s := p.streamOf("?prefix=lamp&values=5", "")
+	for _, value := range []string{"on", "off", "dimmed", ""} {
+		p.ask("PUT", "/v1/keys/lamp", []byte(value))
+		p.ask("PUT", "/v1/keys/light", []byte(value))
+	}
+	for _, want := range []string{`"bytes":2,"value":"on"}`, `"bytes":3,"value":"off"}`, `"bytes":6}`, `"bytes":0,"value":""}`} {
+		if got := s.find("change"); !strings.Contains(got, `"event":"put","key":"lamp"`) || !strings.HasSuffix(got, want) {
+			t.Errorf("the change is %s, want %s", got, want)
+		}
+	}
+	for _, query := range []string{"values=0", "values=many", "values=1000000", "prefix=lamp"} {
+		if g := p.ask("GET", "/v1/events?"+query, nil); g.status != http.StatusBadRequest {
+			t.Errorf("%s: %d %s", query, g.status, g.body)
+		}
+	}
 }
 
 func TestEvents_NodeGoesDownAtOnce(t *testing.T) {
@@ -152,6 +192,7 @@ func TestEvents_NothingRunsUnseen(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	var looks, watches atomic.Int64
 	p := newCluster(t).page(func(b *web.Backend) {
 		info := b.Info
@@ -241,6 +282,7 @@ func TestEvents_FastBus(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	p, watching := watchedPage(t)
 	s := p.stream()
 	show := <-watching
@@ -294,5 +336,46 @@ func TestEvents_HeadEnds(t *testing.T) {
 	}
 	if g := p.ask("GET", "/healthz", nil); g.status != http.StatusOK {
 		t.Errorf("on the same connection: %d", g.status)
+	}
+}
+
+// A stream goes on behind the last event that was seen, also where nobody looked meanwhile; and says when that is not
+// known any more.
+func TestEvents_GoOn(t *testing.T) {
+	p, watching := watchedPage(t)
+	s := p.stream()
+	show := <-watching
+	happens := func(detail string) {
+		must(t, show(monitor.Line{Time: time.Now(), Event: events.EventMerge, Node: "mac", Detail: detail}))
+	}
+	s.find("status")
+	first := s.id
+	happens("one")
+	s.find("line", `"detail":"one"`)
+	second := s.id
+	s.body.Close()
+	happens("two")
+	happens("three")
+	for id, want := range map[string]string{first: "one two three", second: "two three"} {
+		s, got := p.streamOf("?after="+id, ""), []string(nil) // as the page does; the header does the same
+		for len(got) < len(strings.Fields(want)) {
+			var line struct{ Detail string }
+			must(t, json.Unmarshal([]byte(s.find("line")), &line))
+			got = append(got, line.Detail)
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("behind %s: %q, want %q", id, got, want)
+		}
+	}
+	for range 5000 { // more than are kept
+		happens("more")
+	}
+	var gone struct{ Lost int }
+	must(t, json.Unmarshal([]byte(p.streamAfter(second).find("lost", "not known any more")), &gone))
+	if gone.Lost != 2+5000-4096 {
+		t.Errorf("%d lines are said to be gone", gone.Lost)
+	}
+	for _, id := range []string{"another-7", "nonsense"} {
+		p.streamAfter(id).find("lost", "not known any more")
 	}
 }

@@ -25,19 +25,24 @@ const (
 	// maxWaiting is how many bytes of lines may wait for all viewers together: two
 	// that wait for the same line are two.
 	maxWaiting = 32 << 20
+
+	// restAfter is how long the hub goes on when the last viewer has left: it may only have lost its connection.
+	restAfter = 10 * time.Second
 )
 
-// hub looks once for all viewers, and only while there are any.
+// hub looks once for all viewers, and only while there are any, or have been a moment ago.
 type hub struct {
-	look  func(context.Context, seen) (Status, seen)
-	watch func(ctx context.Context, show func(monitor.Line) error) error // nil: there is nothing to watch
-	done  chan struct{}                                                  // closed by close
-	wait  sync.WaitGroup                                                 // for what runs for viewers
+	look    func(context.Context, seen) (Status, seen)
+	watch   func(ctx context.Context, show func(monitor.Line) error) error // nil: there is nothing to watch
+	done    chan struct{}                                                  // closed by close
+	running sync.WaitGroup                                                 // what runs for viewers
 
 	mu      sync.Mutex // guards what follows
 	viewers map[*viewer]struct{}
 	last    *Status
-	stop    context.CancelFunc
+	past    past
+	stop    context.CancelFunc // nil while nothing runs
+	rest    *time.Timer        // calls it; nil until a viewer has left
 	closed  bool
 	waiting atomic.Int64 // bytes of lines, over all viewers
 	second  time.Time    // when counting began
@@ -54,10 +59,11 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 	case len(h.viewers) >= maxViewers:
 		return nil, fmt.Errorf("%w: %d are looking already", events.ErrBusy, maxViewers)
 	}
-	v := newViewer(user)
-	if len(h.viewers) == 0 {
+	if h.stop == nil {
 		h.begin()
 	}
+	v := newViewer(user)
+	v.from = h.past.last
 	if h.last != nil {
 		v.setStatus(frame("status", h.last))
 	}
@@ -65,15 +71,15 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 	return v, nil
 }
 
-// begin runs what viewers see, until the last one leaves.
+// begin runs what viewers see, until the last one has left.
 func (h *hub) begin() {
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(context.Background())
-	h.last = nil
+	h.last, h.past = nil, newPast(time.Now())
 	again := make(chan struct{}, 1)
-	h.wait.Go(func() { h.poll(ctx, again) })
+	h.running.Go(func() { h.poll(ctx, again) })
 	if h.watch != nil {
-		h.wait.Go(func() { h.tail(ctx, again) })
+		h.running.Go(func() { h.tail(ctx, again) })
 	}
 }
 
@@ -82,11 +88,28 @@ func (h *hub) leave(v *viewer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.viewers, v)
+	for _, line := range v.missed {
+		h.taken(line)
+	}
 	for range len(v.lines) {
 		h.taken(<-v.lines)
 	}
-	if len(h.viewers) == 0 {
+	if len(h.viewers) > 0 || h.closed {
+		return
+	}
+	if h.rest != nil {
+		h.rest.Stop()
+	}
+	h.rest = time.AfterFunc(restAfter, h.restUnseen)
+}
+
+// restUnseen ends what runs for viewers when none has come back.
+func (h *hub) restUnseen() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.viewers) == 0 && h.stop != nil {
 		h.stop()
+		h.stop, h.past = nil, past{}
 	}
 }
 
@@ -100,8 +123,20 @@ func (h *hub) close() {
 	if h.stop != nil {
 		h.stop()
 	}
+	if h.rest != nil {
+		h.rest.Stop()
+	}
 	h.mu.Unlock()
-	h.wait.Wait()
+	h.running.Wait()
+}
+
+// wait says that a line waits for one more viewer; false: there is no room.
+func (h *hub) wait(line []byte) bool {
+	if h.waiting.Add(int64(len(line))) > maxWaiting {
+		h.taken(line)
+		return false
+	}
+	return true
 }
 
 // taken says that a line does not wait any more.
@@ -170,32 +205,29 @@ func (h *hub) setStatus(s *Status) {
 	}
 }
 
-// show is called with mu held. A line is written once for all viewers, and not
-// at all when none has room for it.
+// show is called with mu held. A line is written once for all viewers, and for those who come back.
 func (h *hub) show(l monitor.Line) {
 	if l.Event == events.EventDown && h.last != nil {
 		h.setStatus(h.last.without(l.Node)) // the next look waits for an answer first
 	}
 	var text []byte
-	tooMany := l.Op != "" && h.overRate(time.Now())
+	h.past.last++
+	if l.Op == "" || !h.overRate(time.Now()) {
+		kind := "line"
+		if l.Lost > 0 {
+			kind = "lost"
+		}
+		text = fmt.Appendf(nil, "id: %s\n%s", h.past.id(), frame(kind, l))
+		h.past.keep(l.Key, text)
+	}
 	for v := range h.viewers {
 		switch {
 		case len(l.Key) > 0 && !v.user.Owns(l.Key):
-			continue
-		case tooMany || v.full():
+		case text == nil || v.full() || !h.wait(text):
 			v.lost.Add(max(1, l.Lost))
-			continue
-		case text == nil && l.Lost > 0:
-			text = frame("lost", l)
-		case text == nil:
-			text = frame("line", l)
+		default:
+			v.lines <- text
 		}
-		if h.waiting.Add(int64(len(text))) > maxWaiting {
-			h.waiting.Add(-int64(len(text)))
-			v.lost.Add(max(1, l.Lost))
-			continue
-		}
-		v.lines <- text
 	}
 }
 
@@ -217,5 +249,6 @@ func (s *Status) without(node string) *Status {
 			changed.Nodes[i].Up = false
 		}
 	}
+	changed.Faults = monitor.Faults(changed.Nodes)
 	return &changed
 }

@@ -9,11 +9,16 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"dht/client"
 	"dht/events"
 )
+
+// plainBase64 writes base64 as it is in JSON: it may be in the alphabet for addresses, and a query makes a space of a
+// +.
+var plainBase64 = strings.NewReplacer(" ", "+", "-", "+", "_", "/")
 
 // keyOf is the key that stands in a path, or in the query where the path has
 // none.
@@ -25,7 +30,7 @@ func keyOf(escaped string, query url.Values) ([]byte, error) {
 		err = errors.New("it stands in the path and in key64: give one of them")
 	default:
 		var decoded []byte
-		decoded, err = base64.StdEncoding.DecodeString(query.Get("key64"))
+		decoded, err = base64.RawStdEncoding.DecodeString(plainBase64.Replace(strings.TrimRight(query.Get("key64"), "=")))
 		key = string(decoded)
 	}
 	if err != nil {

@@ -1,9 +1,12 @@
 package web_test
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/base64"
+	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -28,6 +31,7 @@ func TestKeys_AnyBytes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	p := newCluster(t).page()
 	value := everyByte()
 	for _, key := range []string{"a", "eu/berlin", "a//b/", "/", ".", "..", "../..", "%", "%2F", "+", " ", "?q=1#f", "é", "\x00", "\xff\xfe",
@@ -75,8 +79,8 @@ func TestKeys_Headers(t *testing.T) {
 	before := time.Now().Add(time.Hour).UnixMilli()
 	p.ask("PUT", "/v1/keys/lamp?ttl=1h", []byte("<script>alert(1)</script>"))
 	g := p.ask("GET", "/v1/keys/lamp", nil)
-	if expires, err := strconv.ParseInt(g.header.Get("Dht-Expires"), 10, 64); err != nil || expires < before || expires > before+10_000 {
-		t.Errorf("it expires %q, after %d", g.header.Get("Dht-Expires"), before)
+	if expires, err := strconv.ParseInt(g.header.Get("Dht-Expires"), 10, 64); err != nil || expires < before-1000 || expires > before+10_000 { // by the node's calendar
+		t.Errorf("it expires %q, about %d", g.header.Get("Dht-Expires"), before)
 	}
 	if _, err := events.ParseVersion([]byte(g.header.Get("Dht-Version"))); err != nil || g.header.Get("Dht-Node") != "linux" {
 		t.Errorf("node %q, version %q: %v", g.header.Get("Dht-Node"), g.header.Get("Dht-Version"), err)
@@ -122,9 +126,10 @@ func TestKeys_Mistakes(t *testing.T) {
 		{"GET", "/v1/keys?node=toaster", 400, events.ErrBadRequest},
 		{"GET", "/v1/status?now", 400, events.ErrBadRequest},
 		{"GET", "/v1/events?x=1", 400, events.ErrBadRequest},
-		{"GET", "/v1/nothing", 404, ""},
-		{"POST", "/v1/status", 405, ""},
-		{"GET", "/assets/", 404, ""},
+		{"GET", "/v1/nothing", 404, events.ErrBadRequest},
+		{"POST", "/v1/status", 405, events.ErrBadRequest},
+		{"POST", "/v1/keys", 405, events.ErrBadRequest},
+		{"GET", "/assets/", 404, events.ErrBadRequest},
 	} {
 		g := p.ask(tt.method, tt.path, nil)
 		if g.status != tt.status || g.code() != tt.code {
@@ -132,6 +137,48 @@ func TestKeys_Mistakes(t *testing.T) {
 		}
 		if g.header.Get("X-Content-Type-Options") != "nosniff" || !strings.Contains(g.header.Get("Content-Security-Policy"), "default-src 'none'") {
 			t.Errorf("%s %.40s: not hardened: %v", tt.method, tt.path, g.header)
+		}
+	}
+}
+
+// What is no HTTP, or a % that stands for nothing, is refused in JSON, too; and base64 is read as anybody writes it.
+func TestKeys_OddRequests(t *testing.T) {
+	p := newPage(t)
+	addr := strings.TrimSuffix(strings.TrimPrefix(p.URL(), "http://"), "/")
+	for request, want := range map[string]int{
+		"GET /v1/keys/100% HTTP/1.1\r\nHost: localhost\r\n\r\n":                                        400,
+		"GET /v1/keys/a b HTTP/1.1\r\nHost: localhost\r\n\r\n":                                         400,
+		"GET / HTTP/1.1\r\n\r\n":                                                                       400,
+		"GET / HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", 64<<10) + "\r\n\r\n":          431,
+		"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: gzip\r\n\r\n":                501,
+		"GET /assets/app.js HTTP/1.1\r\nHost: localhost\r\nRange: bytes=9999999-\r\n\r\n":              416,
+		"GET /v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: x\r\n\r\n": 400,
+	} {
+		conn, err := net.Dial("tcp", addr)
+		must(t, err)
+		_, err = io.WriteString(conn, request)
+		must(t, err)
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		must(t, err)
+		var f web.Failure
+		err = json.NewDecoder(response.Body).Decode(&f)
+		if response.StatusCode != want || err != nil || f.Code != events.ErrBadRequest || f.Error == "" ||
+			response.Header.Get("Content-Type") != "application/json" {
+			t.Errorf("%.60q: %d %v %+v, %v; want %d", request, response.StatusCode, response.Header, f, err, want)
+		}
+		conn.Close()
+	}
+	refusal := "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
+	value := strings.Repeat("x", 64<<10) + refusal // which is sent by itself
+	p.ask("PUT", "/v1/keys/recorded", []byte(value))
+	if g := p.ask("GET", "/v1/keys/recorded", nil); string(g.body) != value {
+		t.Errorf("a value that looks like a refusal comes back with %d bytes, not %d", len(g.body), len(value))
+	}
+	key := "\xfb\xff\xfe?" // has + and / in it, and is padded
+	p.ask("PUT", "/v1/keys/"+escape(key), []byte("v"))
+	for _, text := range []string{"+//+Pw==", "%2B%2F%2F%2BPw%3D%3D", "-__-Pw==", "-__-Pw", "+//+Pw"} {
+		if g := p.ask("GET", "/v1/keys/?key64="+text, nil); string(g.body) != "v" {
+			t.Errorf("key64=%s: %d %s", text, g.status, g.body)
 		}
 	}
 }
@@ -179,6 +226,7 @@ func TestKeys_OwnerOffline(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t)
 	c.timeout = 500 * time.Millisecond
 	p := c.page()

@@ -10,12 +10,12 @@ import (
 	"dht/events"
 )
 
-// Listing is a page of keys in byte order. A key that several nodes hold is
-// there once for each.
+// Listing is a page of keys in byte order, each once with the nodes that hold it;
+// or of what one node holds, where that is named.
 type Listing struct {
 	Keys   []client.KeyReport `json:"keys"`
 	More   bool               `json:"more"`             // behind the last one: ask again with after
-	Silent []Silent           `json:"silent,omitempty"` // whose keys are not all here
+	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing
 }
 
 // Silent says why a node's keys are missing.
@@ -50,7 +50,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.work.Release(workOfListing)
-	page, err := s.Client.Page(r.Context(), client.Listing{Node: values.Get("node"),
+	page, err := s.Client.Page(r.Context(), client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
 		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit})
 	if err != nil {
 		fail(w, err)

@@ -2,6 +2,7 @@ package web
 
 import (
 	"fmt"
+	"math"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -37,10 +38,14 @@ var (
 	descReady = describe("ready",
 		"1 while requests should be sent to the node; else 0, and why not.", "reason")
 	descDamage = describe("damaged_places", "Places of the data folder that were found damaged when the node started.")
-	descMap    = describe("map_info", "The cluster map that the node goes by.", "cluster", "map")
-	descRule   = describe("rule_info", "The node's placement rule.", "cluster", "node", "rule")
-	descBuild  = describe("build_info", "What the program was built from.", "version")
-	descStart  = describe("start_time_seconds", "When the node started, in seconds since 1970.")
+	descEnd    = describe("certificate_end_seconds",
+		"When the node's certificate ends, in seconds since 1970; +Inf where it has none.")
+	descClock = describe("clock_off_seconds",
+		"How far the machine's clock is ahead of the other nodes'; below 0 it is behind.")
+	descMap   = describe("map_info", "The cluster map that the node goes by.", "cluster", "map")
+	descRule  = describe("rule_info", "The node's placement rule.", "cluster", "node", "rule")
+	descBuild = describe("build_info", "What the program was built from.", "version")
+	descStart = describe("start_time_seconds", "When the node started, in seconds since 1970.")
 )
 
 // metricsHandler serves them from a registry of its own, together with Go's and
@@ -60,7 +65,7 @@ func metricsHandler(node Backend) (http.Handler, error) {
 func (m metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descRequests, descDuration, descKeys, descMisplaced,
 		descUnrepaired, descRepaired, descCopied, descBytes, descPeers,
-		descReady, descDamage, descMap, descRule, descBuild, descStart} {
+		descReady, descDamage, descEnd, descClock, descMap, descRule, descBuild, descStart} {
 		out <- d
 	}
 }
@@ -84,6 +89,12 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 		gauge(descReady, 0, string(events.CodeOf(err)))
 	}
 	gauge(descDamage, float64(m.node.Damage))
+	if end := info.CertificateEnds; end.IsZero() {
+		gauge(descEnd, math.Inf(1))
+	} else {
+		gauge(descEnd, float64(end.Unix()))
+	}
+	gauge(descClock, float64(info.ClockOffMS)/1000)
 	gauge(descMap, 1, info.Cluster.Name, info.Map.String())
 	gauge(descRule, 1, info.Cluster.Name, info.Node, info.Rule)
 	gauge(descBuild, 1, info.Build)

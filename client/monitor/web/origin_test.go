@@ -132,6 +132,7 @@ func TestServer_Assets(t *testing.T) {
 }
 
 func TestServer_NATS(t *testing.T) {
+	t.Parallel()
 	p := newCluster(t).page()
 	var varz struct {
 		Connections int `json:"connections"`

@@ -51,7 +51,7 @@ func parseTags(h http.Header, field string) (*tags, error) {
 		return &tags{any: true}, nil
 	}
 	t := &tags{}
-	for rest := text; rest != ""; {
+	for rest := strings.TrimLeft(text, noMember); rest != ""; {
 		one, after, ok := nextTag(rest)
 		if !ok {
 			return nil, fmt.Errorf(`%w: %s: %q is neither * nor a list of entity tags like "VERSION", with their quotes`,
@@ -65,7 +65,10 @@ func parseTags(h http.Header, field string) (*tags, error) {
 	return t, nil
 }
 
-// nextTag reads one entity tag, and the comma behind it.
+// noMember is what may stand between the members of a list: empty ones are passed over (RFC 9110, 5.6.1).
+const noMember = ", \t"
+
+// nextTag reads one entity tag, and what is between it and the next one.
 func nextTag(text string) (t tag, rest string, ok bool) {
 	text, t.weak = strings.CutPrefix(text, "W/")
 	if text, ok = strings.CutPrefix(text, `"`); !ok {
@@ -75,13 +78,8 @@ func nextTag(text string) (t tag, rest string, ok bool) {
 		strings.ContainsFunc(t.text, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 		return t, "", false
 	}
-	rest = strings.TrimLeft(rest, " \t")
-	if rest == "" {
-		return t, "", true
-	}
-	rest, ok = strings.CutPrefix(rest, ",")
-	rest = strings.TrimLeft(rest, " \t")
-	return t, rest, ok && rest != ""
+	next := strings.TrimLeft(rest, noMember)
+	return t, next, next == "" || strings.Contains(rest[:len(rest)-len(next)], ",")
 }
 
 // allows reports whether a request may be done where this version stands; the

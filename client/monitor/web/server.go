@@ -133,6 +133,7 @@ func (s *Server) URL() string {
 // ServeHTTP answers one request.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	harden(w.Header())
+	connectionOf(r).answers.Store(true)
 	if !s.begin() {
 		w.Header().Set("Connection", "close")
 		fail(w, events.ErrStopped)

@@ -100,7 +100,8 @@ func TestMetrics(t *testing.T) {
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
 	must(t, err)
-	for _, name := range []string{"go_goroutines", "process_start_time_seconds", "dht_misplaced_keys", "dht_store_bytes"} {
+	for _, name := range []string{"go_goroutines", "process_start_time_seconds", "dht_misplaced_keys", "dht_store_bytes",
+		"dht_clock_off_seconds"} {
 		if families[name] == nil {
 			t.Errorf("there is no %s", name)
 		}
@@ -119,6 +120,7 @@ func TestMetrics(t *testing.T) {
 		`dht_keys 1`,
 		`dht_ready{reason=""} 1`,
 		`dht_damaged_places 2`,
+		`dht_certificate_end_seconds +Inf`,
 		`dht_map_info{cluster="three",map="` + c.nodes["linux"].Info().Map.String() + `"} 1`,
 		`dht_peers{path="route",state="up"} 1`,
 		`dht_peers{path="route",state="down"} 1`,

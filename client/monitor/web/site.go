@@ -74,7 +74,7 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else if key, ok := strings.CutPrefix(path, "/v1/explain/"); ok {
 		s.withKey(key, s.explain)(w, r)
 	} else {
-		s.mux.ServeHTTP(w, r)
+		s.mux.ServeHTTP(&jsonErrors{ResponseWriter: w, request: r}, r)
 	}
 }
 

@@ -21,6 +21,7 @@ type Status struct {
 	Tail    string            `json:"tail,omitempty"`  // why there is no live tail; without it there is
 	Error   string            `json:"error,omitempty"` // why nothing is known of the nodes: all count as down
 	Nodes   []monitor.Card    `json:"nodes"`
+	Faults  []string          `json:"faults,omitempty"` // in sentences, the worst first; none: all is well
 	Moving  *monitor.Progress `json:"moving,omitempty"` // of keys to other nodes, after a change of the map
 
 	Pages map[string]string `json:"pages,omitempty"` // where each node serves this page
@@ -76,6 +77,7 @@ func (s *site) look(ctx context.Context, before seen) (Status, seen) {
 			status.Nodes = append(status.Nodes, monitor.Card{Name: n.Name, Rule: n.Rule})
 		}
 	}
+	status.Faults = monitor.Faults(status.Nodes)
 	if !info.ChangeOver() {
 		if change, err := s.Client.Moving(ctx); err == nil && len(change.Left) > 0 {
 			status.Moving = new(monitor.Progress)

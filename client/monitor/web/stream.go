@@ -1,7 +1,10 @@
 package web
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -9,6 +12,7 @@ import (
 	"time"
 
 	"dht/client/monitor"
+	"dht/events"
 	"dht/nodes/access"
 )
 
@@ -24,6 +28,8 @@ type viewer struct {
 	status chan []byte  // the latest one only
 	lines  chan []byte  // filled by the hub alone
 	lost   atomic.Int64 // lines
+	from   uint64       // number of the last line before it came
+	missed [][]byte     // lines that it has not seen before it came again
 }
 
 func newViewer(user *access.User) *viewer {
@@ -45,6 +51,10 @@ func (v *viewer) setStatus(text []byte) {
 // did.
 func (v *viewer) write(w io.Writer, text []byte, taken func(line []byte)) error {
 	_, err := w.Write(text)
+	for ; len(v.missed) > 0 && err == nil; v.missed = v.missed[1:] {
+		taken(v.missed[0])
+		_, err = w.Write(v.missed[0])
+	}
 	for range len(v.lines) {
 		line := <-v.lines
 		taken(line)
@@ -71,12 +81,24 @@ func frame(event string, v any) []byte {
 // events streams to one viewer until it leaves, stops reading, or the server
 // closes.
 func (s *site) events(w http.ResponseWriter, r *http.Request) {
-	if _, err := query(r); err != nil {
+	values, err := query(r, "after", "values", "prefix")
+	if err != nil {
 		fail(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	if r.Method == http.MethodHead { // its response would never end
+		return
+	}
+	ctx, stop := context.WithCancel(r.Context())
+	defer stop()
+	changes, err := s.changes(ctx, r, values)
+	if errors.Is(err, events.ErrRefused) {
+		forbid(w, err)
+		return
+	}
+	if err != nil {
+		fail(w, err)
 		return
 	}
 	v, err := s.hub.join(userOf(r))
@@ -85,6 +107,17 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.hub.leave(v)
+	last := cmp.Or(r.Header.Get("Last-Event-ID"), values.Get("after"))
+	s.hub.catchUp(v, last)
+	if changes != nil {
+		defer s.hub.pass(v, changes, last != "")()
+		defer stop()
+	}
+	s.stream(w, r, v)
+}
+
+// stream writes what a viewer is to see.
+func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
 	var changed <-chan struct{}
 	if s.users != nil {
 		if changed = s.users.Changed(); !s.users.IsCurrent(v.user) { // the user was removed meanwhile

@@ -19,13 +19,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestScatter_NodeKilled: a node that is killed while keys are scattered costs none of them.
 func TestScatter_NodeKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	const count = 2000
 	c := newCluster(t, 3)
 	cl := c.client(0)
@@ -62,9 +61,7 @@ func TestScatter_NodeKilled(t *testing.T) {
 // TestChange_MoreCopies: nodes get a file that wants three copies instead of one, one after
 // the other. Once all have it every key is found, and soon each has its copies.
 func TestChange_MoreCopies(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	const count = 300
 	c := newCluster(t, 1)
 	cl := c.client()
@@ -93,9 +90,8 @@ func TestChange_MoreCopies(t *testing.T) {
 // TestAway_NothingComesBack: while a node is away keys are deleted, and the others merge
 // their journals until only tombstones are left of these. The node brings none back.
 func TestAway_NothingComesBack(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	t.Parallel()
+	needs.Time(t)
 	const count = 300
 	c := newCluster(t, 3)
 	cl := c.client(0)

@@ -27,7 +27,7 @@ func TestChanges(t *testing.T) {
 	lasting := length(t)
 	t.Run("copies = 1", func(t *testing.T) {
 		c := newCluster(t, 1, rules...)
-		t.Parallel() // once the nodes have their ports
+		t.Parallel()
 		l := newLoad(t)
 		l.resting = restingKeys(t, 3000)
 		l.run(c.doors(), c.awaitRecovery, func() []fault { return c.change(l.begun, lasting, 4, 0, 1, 2, 3) })

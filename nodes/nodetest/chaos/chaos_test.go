@@ -14,27 +14,32 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/nodetest/sim"
 )
 
-// TestChaos disturbs nodes while clients use them, for as long as DHT_CHAOS says, and 20 s
-// when that is not set. What clients were answered one copy of each key could have answered,
+// TestChaos disturbs nodes and sets their clocks while clients use them. DHT_CLOCK_CHAOS makes this test alone longer.
+// What clients were answered one copy of each key could have answered,
 // and soon after the last fault all copies are alike.
 func TestChaos(t *testing.T) {
-	lasting := length(t)
-	c := newCluster(t, 3)
+	t.Parallel()
+	lasting := duration(t, "DHT_CLOCK_CHAOS", length(t))
+	c := newClusterWithClocks(t, 3)
 	l := newLoad(t)
 	l.run(c.doors(), c.awaitRecovery, func() []fault { return c.disturb(l.begun, lasting) })
 }
 
 // length is how long a test disturbs the nodes.
 func length(t *testing.T) time.Duration {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
-	text := os.Getenv("DHT_CHAOS")
+	needs.Time(t)
+	return duration(t, "DHT_CHAOS", 15*time.Second)
+}
+
+// duration is what an environment variable says, or else the usual one.
+func duration(t *testing.T, name string, usual time.Duration) time.Duration {
+	text := os.Getenv(name)
 	if text == "" {
-		return 15 * time.Second
+		return usual
 	}
 	lasting, err := time.ParseDuration(text)
 	if err != nil {

@@ -24,7 +24,7 @@ const (
 	// mostUnknown outcomes has a key before another one is taken instead: each may double
 	// the work of judging.
 	mostUnknown = 5
-	think       = 10 * time.Millisecond
+	usualThink  = 10 * time.Millisecond
 )
 
 // load is what clients do meanwhile, and what they were answered.
@@ -33,6 +33,8 @@ type load struct {
 	begun time.Time
 	// resting keys are written once and then only read, about as often as the others are used.
 	resting int
+	// think is how long a client rests at most between two requests.
+	think time.Duration
 
 	mu      sync.Mutex // guards what follows
 	keys    []*key     // all; the last ones are used
@@ -53,7 +55,7 @@ type key struct {
 }
 
 func newLoad(t *testing.T) *load {
-	return &load{t: t, begun: time.Now()}
+	return &load{t: t, begun: time.Now(), think: usualThink}
 }
 
 // asker is one client: it asks for one thing after the other.
@@ -102,12 +104,14 @@ func (l *load) askers(d doors) (list []*asker) {
 // run asks until ctx ends.
 func (a *asker) run(ctx context.Context) {
 	for ctx.Err() == nil {
+		begun := time.Now()
 		if a.resting > 0 && rand.IntN(2) == 0 {
 			_ = a.do(resting(rand.IntN(a.resting)), sim.Get)
 		} else {
 			_ = a.do(a.pick(), a.kinds[rand.IntN(len(a.kinds))])
 		}
-		pause(ctx, rand.N(think))
+		// Slow answers mean a busy machine. Clients that kept it so would starve the repair for minutes.
+		pause(ctx, rand.N(a.think)+min(2*time.Since(begun), time.Second))
 	}
 }
 
@@ -116,6 +120,7 @@ func resting(i int) string { return fmt.Sprint("resting-", i) }
 // each writes or reads this client's share of the resting keys. What fails is done again.
 func (a *asker) each(kind sim.Kind) {
 	for i := a.number - 1; i < a.resting; i += clients {
+		pause(a.t.Context(), rand.N(a.think))
 		var err error
 		if !eventually(a.t, startsWithin, func(context.Context) bool { err = a.do(resting(i), kind); return err == nil }) {
 			a.t.Errorf("%s %s: %v", kind, resting(i), err)

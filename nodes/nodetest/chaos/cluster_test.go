@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -22,6 +20,7 @@ import (
 	"dht/client"
 	"dht/client/cli"
 	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestMain lets the test binary be dht itself: the nodes are processes of it.
@@ -45,6 +44,7 @@ type cluster struct {
 	files       [nodes]string // that they start with
 	env         []string      // of every process, beside that of the test
 	credentials credentials
+	clocks      bool // each node has one of its own
 	// machines are the hosts on which the nodes run; nil: all are here, and links lead from each to the others.
 	machines [nodes]*hosts.Host
 }
@@ -62,18 +62,41 @@ func newCluster(t *testing.T, copies int, rules ...[]string) *cluster {
 // newClusterOf is the same with another program.
 func newClusterOf(t *testing.T, program string, copies int, rules ...[]string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, program: program, folder: t.TempDir(), first: freePorts(t)}
+	c := &cluster{t: t, program: program, folder: t.TempDir(), first: needs.Ports(t, ports)}
+	c.found(copies, rules...)
+	return c
+}
+
+// newClusterWithClocks is the same where each node has a wall clock of its own, which can be set.
+func newClusterWithClocks(t *testing.T, copies int) *cluster {
+	t.Helper()
+	c := &cluster{t: t, program: buildClock(t), folder: t.TempDir(), first: needs.Ports(t, ports), clocks: true}
+	for i := range nodes {
+		setClock(t, c.clock(i), 0)
+	}
+	c.found(copies)
+	return c
+}
+
+// found writes the files of a new cluster, and starts its nodes.
+func (c *cluster) found(copies int, rules ...[]string) {
+	c.t.Helper()
 	if len(rules) == 0 {
 		rules = [][]string{alike}
 	}
 	for i := range slices.Backward(rules) {
 		c.writeFiles(i+1, copies, rules[i])
 	}
-	c.links.open(t, c.first)
-	t.Cleanup(c.endAll)
+	c.links.open(c.t, c.first)
+	c.t.Cleanup(func() {
+		c.endAll()
+		c.wantNoRaces()
+		if wrong, _ := filepath.Glob(filepath.Join(c.folder, "data-*.older-*")); len(wrong) > 0 {
+			c.t.Errorf("taken for older copies: %v", wrong)
+		}
+	})
 	c.startAll(0, len(rules[0]))
 	c.startAll(len(rules[0]), nodes) // who is new finds a cluster that runs
-	return c
 }
 
 func name(i int) string { return string(rune('a' + i)) }
@@ -112,28 +135,6 @@ func (c *cluster) addr(k kind, from, to int) string {
 	return fmt.Sprint("127.0.0.1:", portOf(c.first, k, from, to))
 }
 
-// freePorts returns the first of so many free ports that the cluster needs. They are below
-// those that outgoing connections get, so that a node which starts again finds them free.
-func freePorts(t *testing.T) (first int) {
-	t.Helper()
-	for range 1000 {
-		first = 10_000 + rand.IntN(20_000)
-		port := first
-		for ; port < first+ports; port++ {
-			l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
-			if err != nil {
-				break
-			}
-			_ = l.Close()
-		}
-		if port == first+ports {
-			return first
-		}
-	}
-	t.Fatal("too few ports are free")
-	return 0
-}
-
 // start runs a node that does not run. What it says is appended to its log.
 func (c *cluster) start(i int) {
 	c.t.Helper()
@@ -145,6 +146,9 @@ func (c *cluster) start(i int) {
 	c.nodes[i] = exec.Command(c.program, "-c", c.files[i], "node", name(i))
 	c.nodes[i].Stdout, c.nodes[i].Stderr = log, log
 	c.nodes[i].Env = append(os.Environ(), c.env...)
+	if c.clocks {
+		c.nodes[i].Env = append(c.nodes[i].Env, clockFile+"="+c.clock(i))
+	}
 	start := c.nodes[i].Start
 	if m := c.machines[i]; m != nil {
 		start = func() error { return m.Do(c.nodes[i].Start) }
@@ -163,6 +167,9 @@ func (c *cluster) startAll(from, to int) {
 		c.awaitReady(i)
 	}
 }
+
+// clock is the file that says how far the wall clock of node i is ahead.
+func (c *cluster) clock(i int) string { return filepath.Join(c.folder, name(i)+".clock") }
 
 func (c *cluster) signal(i int, s syscall.Signal) { _ = c.nodes[i].Process.Signal(s) }
 

@@ -65,6 +65,9 @@ func (c *cluster) draw(i int) fault {
 		return fault{what: fmt.Sprint(name(i), " ends by ", how), begin: func() { c.end(i, how) },
 			end: func() { c.start(i); c.awaitReady(i) }}
 	}
+	if c.clocks && rand.IntN(4) == 0 {
+		return c.setsClock(i)
+	}
 	kinds := 6
 	if c.machines[i] != nil {
 		kinds = 12 // most are of the network
@@ -82,6 +85,14 @@ func (c *cluster) draw(i int) fault {
 		return c.spoil(i)
 	}
 	return c.partition(i)
+}
+
+// setsClock sets the wall clock of node i, and then right again.
+func (c *cluster) setsClock(i int) fault {
+	by := []time.Duration{-50 * 365 * 24 * time.Hour, -2 * time.Hour, -30 * time.Second, 3 * time.Second, time.Hour,
+		70 * 365 * 24 * time.Hour}[rand.IntN(6)]
+	return fault{what: fmt.Sprintf("the clock of %s is set by %v", name(i), by),
+		begin: func() { setClock(c.t, c.clock(i), by) }, end: func() { setClock(c.t, c.clock(i), 0) }}
 }
 
 // partition cuts node i off from some others, or from all; maybe one way only.

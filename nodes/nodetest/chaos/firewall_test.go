@@ -12,13 +12,12 @@ import (
 	"time"
 
 	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestFirewall: by configs/deploy/firewall.nft one machine gets 200 connections to a node, and others get theirs.
 func TestFirewall(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs nft")
-	}
+	needs.Programs(t, "nft")
 	for _, ipv6 := range []bool{false, true} {
 		network := openNetwork(t, ipv6)
 		node, errNode := network.Add()

@@ -18,14 +18,13 @@ import (
 	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp/resp"
 )
 
 // TestHosts runs nodes on hosts of their own, which listen everywhere and say where others dial them.
 func TestHosts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	c := newHosts(t, false)
 	c.useAll("at first")
 
@@ -58,18 +57,14 @@ func TestHosts(t *testing.T) {
 
 // TestHosts_IPv6 is a short one.
 func TestHosts_IPv6(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	newHosts(t, true).useAll("by IPv6")
 }
 
 // TestHosts_FarApart: NATS servers join each other that are a fifth of a second apart, and stay joined. They dial each
 // other at the same time.
 func TestHosts_FarApart(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	c := newHosts(t, false)
 	for i, m := range c.machines {
 		c.end(i, syscall.SIGTERM)

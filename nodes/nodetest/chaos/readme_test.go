@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
 )
 
 // machine is a host on which the commands of a README run, in a folder of its own.
@@ -23,13 +24,11 @@ type machine struct {
 	folder string
 }
 
-// TestReadme_Machines follows configs/README.md with machines that have nothing but dht: what it says brings up a
+// TestReadme_Machines follows configs/machines.md with machines that have nothing but dht: what it says brings up a
 // cluster over all of them.
 func TestReadme_Machines(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
-	text, err := os.ReadFile("../../../configs/README.md")
+	needs.Time(t)
+	text, err := os.ReadFile("../../../configs/machines.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,19 +11,19 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestRollingRestart restarts one node after the other, gently, while clients use them. With
 // one copy of each key those of the node that is away are offline; with three none is. What
 // was under way as a node stopped or came back may be unknown, and nothing else fails.
 func TestRollingRestart(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
 			c, l := newCluster(t, copies), newLoad(t)
 			l.resting = 100
+			l.think = 300 * time.Millisecond // nodes that are starved fail for that alone
 			var restarts []fault
 			l.run(c.doors(), c.awaitRecovery, func() []fault {
 				restarts = c.restartEach(l.begun)
@@ -44,15 +44,20 @@ const (
 // restartEach restarts every node, the next one a moment after the last one is ready.
 func (c *cluster) restartEach(begun time.Time) (restarts []fault) {
 	for i := range nodes {
-		pause(c.t.Context(), between)
-		now := fault{what: name(i) + " is restarted", from: time.Since(begun)}
-		c.end(i, syscall.SIGTERM)
-		c.start(i)
-		c.awaitReady(i)
-		now.to = time.Since(begun)
-		restarts = append(restarts, now)
+		restarts = append(restarts, c.restartGently(i, begun))
 	}
 	return restarts
+}
+
+// restartGently restarts one node, when the others have had time to hear the last one.
+func (c *cluster) restartGently(i int, begun time.Time) fault {
+	pause(c.t.Context(), between)
+	restart := fault{what: name(i) + " is restarted", from: time.Since(begun)}
+	c.end(i, syscall.SIGTERM)
+	c.start(i)
+	c.awaitReady(i)
+	restart.to = time.Since(begun)
+	return restart
 }
 
 // spares wants that nothing failed but for a restart, and no key was offline but that of

@@ -19,12 +19,14 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp/resp"
 )
 
 // TestStreams disturbs NATS servers that keep the journals of two nodes, and the nodes, for each of which another
 // process stands by.
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	lasting := length(t)
 	c := newStreams(t)
 	l := newLoad(t)
@@ -33,6 +35,7 @@ func TestStreams(t *testing.T) {
 
 // TestStreams_Outages says how long a node is not to be written to, for each kind of fault.
 func TestStreams_Outages(t *testing.T) {
+	t.Parallel()
 	length(t)
 	c := newStreams(t)
 	cl, key := c.client(), c.keyOfA()
@@ -81,6 +84,7 @@ func TestStreams_Outages(t *testing.T) {
 // TestStreams_OldNodeWakes stops the active node, for a minute where DHT_CHAOS says so, and reads from it what another
 // process has changed since, the moment it wakes: the question has waited for it.
 func TestStreams_OldNodeWakes(t *testing.T) {
+	t.Parallel()
 	lasting := max(5*time.Second, length(t)/4)
 	c := newStreams(t)
 	cl, key := c.client(), c.keyOfA()
@@ -99,10 +103,10 @@ func TestStreams_OldNodeWakes(t *testing.T) {
 	_ = c.run[old].Process.Signal(syscall.SIGSTOP)
 	begun := time.Now()
 	if !eventually(t, startsWithin, func(ctx context.Context) bool {
-		_, err := cl.Put(ctx, key, []byte("new"))
+		_, err = cl.Put(ctx, key, []byte("new"))
 		return err == nil
 	}) {
-		t.Fatal("nobody takes over")
+		t.Fatalf("nobody takes over: %v", err)
 	}
 	pause(t.Context(), lasting-time.Since(begun))
 	woken := make(chan struct{})
@@ -156,7 +160,7 @@ func natsServer() {
 
 func newStreams(t *testing.T) *streams {
 	t.Helper()
-	c := &streams{t: t, folder: t.TempDir(), first: freePorts(t)}
+	c := &streams{t: t, folder: t.TempDir(), first: needs.Ports(t, ports)}
 	t.Cleanup(func() {
 		for i, p := range c.run {
 			if p != nil {

@@ -3,25 +3,65 @@
 package chaos_test
 
 import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // released is the commit of the program that clusters run today. Nodes of it and of this one
 // have to work together: who makes a release names it here.
-const released = "f735141a09bd13f3c7f0019b3dd34abe40eb1d3d"
+const released = "3f4739cd4cb0b3d097ac59adb701f2d6dca5afd4"
 
-// TestRollingUpgrade replaces the released program by this one, on one node after the other,
-// while clients use them. The released one knows only copies = 1.
+// TestRollingUpgrade replaces the released program by this one, on one node after the other in a random order, while
+// clients of both versions use them. Then two nodes go back to the released program, with the same folders.
 func TestRollingUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
+	t.Parallel()
+	needs.Time(t)
+	old := build(t, released)
+	for _, copies := range []int{1, 3} {
+		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
+			c, l := newClusterOf(t, old, copies), newLoad(t)
+			l.resting, l.think = 100, 100*time.Millisecond
+			l.run(c.doors(), c.awaitRecovery, func() (restarts []fault) {
+				for step, i := range slices.Concat(rand.Perm(nodes), rand.Perm(nodes)[:2]) {
+					if c.program = "dht"; step >= nodes {
+						c.program = old
+					}
+					restarts = append(restarts, c.restartGently(i, l.begun))
+					c.exchange(old, "dht", fmt.Sprint("from-old-", step))
+					c.exchange("dht", old, fmt.Sprint("from-new-", step))
+				}
+				return restarts
+			})
+		})
 	}
-	c, l := newClusterOf(t, build(t, released), 1), newLoad(t)
-	l.resting = 100
-	c.program = "dht"
-	l.run(c.doors(), c.awaitRecovery, func() []fault { return c.restartEach(l.begun) })
+}
+
+// exchange puts a key with one program, and gets it with another one. A node has just started, so it may take a while.
+func (c *cluster) exchange(writer, reader, key string) {
+	c.t.Helper()
+	run := func(program string, args ...string) (out []byte) {
+		var err error
+		if !eventually(c.t, patience, func(ctx context.Context) bool {
+			out, err = exec.CommandContext(ctx, program, append([]string{"-c", c.files[0]}, args...)...).Output()
+			return err == nil
+		}) {
+			c.t.Errorf("%s %v: %v", program, args, err)
+		}
+		return bytes.TrimSpace(out)
+	}
+	run(writer, "put", key, "value of "+key)
+	if got := run(reader, "get", key); string(got) != "value of "+key {
+		c.t.Errorf("%s is %q", key, got)
+	}
 }
 
 // build builds the program as it was at a commit.

@@ -15,7 +15,7 @@ import (
 func (s *Simulation) change() {
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
 		l := m.life
-		return l != nil && !l.deaf && s.now >= l.asleep && !l.clock.Now().Before(l.resumes) &&
+		return l != nil && !l.deaf && s.now >= l.asleep && s.now >= l.resumes &&
 			s.law.Index(m.name) >= 0 && l.node.Map().ID() == s.law.ID()
 	})
 	if i < 0 {
@@ -99,7 +99,7 @@ func (s *Simulation) accept(c events.Cluster) bool {
 
 // join starts a new machine with the newest file.
 func (s *Simulation) join(c events.Cluster) {
-	m := &machine{Simulation: s, name: c.Nodes[len(c.Nodes)-1].Name, disk: newDisk(false, c), early: s.clock()}
+	m := &machine{Simulation: s, name: c.Nodes[len(c.Nodes)-1].Name, disk: newDisk(false, c), watch: s.newWatch(c.Nodes[len(c.Nodes)-1].Name, true)}
 	s.machines = append(s.machines, m)
 	s.after(s.about(s.weather.down), m.start)
 }

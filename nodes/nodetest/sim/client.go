@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"dht/events"
@@ -15,12 +16,16 @@ type client struct {
 	*Simulation
 	name   string
 	number int
-	early  [2]time.Duration // how far its clock is ahead
-	left   int              // requests
+	watch  *watch
+	left   int // requests
+	asked  int
 	lost   int              // writes of which nobody knows whether they took effect
 	seen   map[string]sight // by key
 	by     *placement.Map
 	clock  *events.Clock // by which it stamps, where a key has one copy
+
+	// earlier says that it is of the version before: it stamps what it writes, and names moments by its own clock.
+	earlier bool
 }
 
 // sight is a write that a client knows by its version.
@@ -48,10 +53,10 @@ const (
 )
 
 func (s *Simulation) newClient(number int) *client {
-	c := &client{Simulation: s, name: fmt.Sprint("c", number+1), number: number + 1, early: s.clock(),
+	c := &client{Simulation: s, name: fmt.Sprint("c", number+1), number: number + 1, watch: s.newWatch(fmt.Sprint("c", number+1), false),
 		left: s.weather.requests,
 		seen: map[string]sight{}, by: s.law}
-	c.clock = events.NewSeededClock(func() time.Time { return c.at(c.early) }, c.Uint64)
+	c.clock, c.earlier = events.NewSeededClock(c.watch.time, c.Uint64), c.chance(s.weather.earlier)
 	c.after(c.about(c.weather.think), c.next)
 	return c
 }
@@ -62,6 +67,10 @@ func (c *client) next() {
 		return
 	}
 	c.left--
+	if c.chance(c.weather.transactions) {
+		c.transact(func() { c.after(c.about(c.weather.think), c.next) })
+		return
+	}
 	o := Operation{Client: c.number, Key: c.key(), Kind: c.kind(), Value: 1 + c.Int64N(1e9), Old: c.chance(0.5)}
 	if c.lost >= c.weather.unknown {
 		o.Kind = Get
@@ -113,10 +122,14 @@ func (c *client) kind() Kind {
 // request is what is sent for an operation, and under which name.
 func (c *client) request(o *Operation) (events.Op, events.Request) {
 	value := strconv.AppendInt(nil, o.Value, 10)
-	r := events.Request{Key: []byte(o.Key), Map: c.by.ID(), ID: fmt.Appendf(nil, "%s-%d", c.name, c.left)}
+	r := events.Request{Key: []byte(o.Key), Map: c.by.ID(), ID: fmt.Appendf(nil, "%s-%d", c.name, c.asked)}
+	c.asked++
 	switch o.Kind {
 	case Put:
-		r.Value = value
+		if r.Value = value; strings.HasPrefix(o.Key, lentKey) {
+			ttl := c.lentAs(o.Key).ttl
+			r.TTL, r.Expires = ttl.Milliseconds(), c.watch.time().Add(ttl).UnixMilli()
+		}
 		return events.OpPut, r
 	case Get:
 		return events.OpGet, r
@@ -141,14 +154,20 @@ func (c *client) do(o Operation, then func()) {
 		}
 	}
 	op, r := c.request(&o)
-	sent := c.at(c.early)
-	r.Deadline = sent.Add(timeout).UnixMilli()
+	sent := int64(1) // before: when does not matter
+	if r.Left = timeout.Milliseconds(); c.earlier {
+		r.Left, sent = 0, c.watch.time().UnixMilli()
+	}
 	o.Call = c.steps
-	waits := true
+	begun, waits, well := c.now, true, c.isWell() && c.by.ID() == c.law.ID()
 	end := func(a *events.Answer) {
 		if waits {
 			waits = false
 			o.Return = c.steps
+			if well && c.isWell() && (c.now-begun > time.Second || isRefused(a)) {
+				c.log(c.name, "is blocked: %v", &o)
+				c.blocked = append(c.blocked, fmt.Sprintf("%v after %v: %s %s", &o, c.now-begun, a.Code, a.Error))
+			}
 			c.note(&o, a)
 			then()
 		}
@@ -168,7 +187,7 @@ func (c *client) do(o Operation, then func()) {
 	r.To = c.coordinators(r.Key)[0]
 	c.send(op, r, end)
 	c.after(timeout/2, func() {
-		if r.Sent = sent.UnixMilli(); waits {
+		if r.Sent = sent; waits {
 			c.send(op, r, end)
 		}
 	})
@@ -190,7 +209,7 @@ func (c *client) coordinators(key []byte) (names []string) {
 
 // send sends a request to the node that it names; now and then all nodes hear it.
 func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) {
-	message := events.AppendRequests(nil, r)
+	message := c.message(r)
 	all := c.chance(0.2)
 	for _, m := range c.machines {
 		if m.name != r.To && !all {
@@ -204,6 +223,20 @@ func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) 
 	}
 }
 
+// message is a request as the client sends it.
+func (c *client) message(r events.Request) []byte {
+	message := events.AppendRequests(nil, r)
+	if !c.earlier {
+		return message
+	}
+	return append(fmt.Appendf(nil, `{"deadline":%d,`, c.watch.time().Add(timeout).UnixMilli()), message[1:]...)
+}
+
+// isRefused reports whether a request has come to nothing, or nobody knows to what, though it makes sense.
+func isRefused(a *events.Answer) bool {
+	return a.Code != "" && a.Code != events.ErrNotFound && a.Code != events.ErrRefused
+}
+
 // harmless are the conditions that say that nothing was done.
 var harmless = []events.Code{events.ErrOwnerOffline, events.ErrBusy, events.ErrRefused, events.ErrLate,
 	events.ErrStaleMap, events.ErrSuperseded, events.ErrClockAhead, events.ErrUnreachable}
@@ -213,6 +246,9 @@ func (c *client) note(o *Operation, a *events.Answer) {
 	value, _ := strconv.ParseInt(string(a.Value), 10, 64)
 	if a.Code == events.ErrStaleMap {
 		c.by = c.inForce()
+	}
+	if c.isLent(o, a) {
+		return
 	}
 	switch {
 	case a.Code == events.ErrUnknown:

@@ -16,7 +16,9 @@ type disk struct {
 	records  map[string]events.Record
 	newest   events.Version
 	reserved events.Version
+	ended    time.Time
 	filled   bool
+	others   map[string]events.Version
 	maps     []events.Cluster
 	next     events.Record
 	file     events.Cluster // which its machine was started with
@@ -29,6 +31,10 @@ func newDisk(filled bool, file events.Cluster) *disk {
 	}
 	return d
 }
+
+// isWhole reports whether it has what it should: a new one is filled, and after a change of the map owners may still
+// lack what only one other node has.
+func (d *disk) isWhole() bool { return d.filled && len(d.maps) < 2 }
 
 // laws are the cluster map in force and those before it, as far as the disk knows.
 func (d *disk) laws() (m *placement.Map, earlier []*placement.Map) {
@@ -53,13 +59,19 @@ type store struct {
 	next    func()  // what is done when the disk has done its part; nil: nothing is under way
 	turn    int     // counts what next was
 	closing bool
-	forgets time.Time // tombstones from before may go
+	forgets events.Version // tombstones up to there may go
+	past    *events.Past   // of newest
+}
+
+func newStore(d *disk, l *life) *store {
+	return &store{disk: d, life: l, past: events.NewPast(keepDeleted)}
 }
 
 // request is what one call wants to have written.
 type request struct {
 	changes []events.Change
 	reserve *events.Version
+	ended   time.Time
 	done    func(error)
 }
 
@@ -67,6 +79,7 @@ type request struct {
 type entry struct {
 	record  events.Record
 	reserve *events.Version
+	ended   time.Time
 }
 
 func (s *store) Apply(changes []events.Change, done func(error)) {
@@ -139,6 +152,9 @@ func (s *store) commit() {
 		if r.reserve != nil {
 			s.batch = append(s.batch, entry{reserve: r.reserve})
 		}
+		if !r.ended.IsZero() {
+			s.batch = append(s.batch, entry{ended: r.ended})
+		}
 		for i := range r.changes {
 			s.decide(&r.changes[i])
 		}
@@ -194,6 +210,10 @@ func (s *store) write(n int) {
 			s.reserved = *e.reserve
 			continue
 		}
+		if !e.ended.IsZero() {
+			s.ended = e.ended
+			continue
+		}
 		if !e.record.Known() { // it is dropped
 			delete(s.records, string(e.record.Key))
 			continue
@@ -232,7 +252,25 @@ func (s *store) Scan(after []byte, _ int) (records []events.Record, more bool, e
 	return records, false, nil
 }
 
+// End takes as long as a batch.
+func (s *store) End(t time.Time, done func(error)) {
+	if !t.After(s.ended) || s.closing {
+		done(nil)
+		return
+	}
+	s.add(request{ended: t, done: done})
+}
+
+func (s *store) Ended() time.Time { return s.ended }
+
 func (s *store) Newest() events.Version { return s.newest }
+
+func (s *store) Remember(newest map[string]events.Version, done func(error)) {
+	s.others = newest
+	done(nil)
+}
+
+func (s *store) Remembered() map[string]events.Version { return s.others }
 
 func (s *store) Reserved() events.Version { return s.reserved }
 
@@ -241,20 +279,21 @@ func (s *store) Reserved() events.Version { return s.reserved }
 const keepDeleted = 5 * time.Second
 
 // Forget drops at once what a journal drops when it merges.
-func (s *store) Forget(t time.Time) {
-	s.forgets = t
+func (s *store) Forget(v events.Version) {
+	s.forgets = v
 	s.merge()
 }
 
 // merge drops what may go by now.
 func (s *store) merge() {
-	t := s.forgets
-	if oldest := s.life.clock.Now().Add(-keepDeleted); t.After(oldest) {
-		t = oldest
+	now, upTo := s.life.clock.Now(), s.forgets
+	if oldest := s.past.At(now.Add(-keepDeleted)); oldest.Compare(upTo) < 0 {
+		upTo = oldest
 	}
+	s.past.Note(now, s.newest)
 	for _, key := range slices.Sorted(maps.Keys(s.records)) {
 		r := s.records[key]
-		if !r.Live(s.life.clock.Now()) && r.Version.Time().Before(t) {
+		if r.Gone(upTo, s.life.calendar.Agreed()) {
 			s.life.machine.log(s.life.machine.name, "forgets the tombstone %s of %s", r.Version, key)
 			s.life.machine.forgotten++
 			delete(s.records, key)

@@ -17,6 +17,7 @@ type gateway struct {
 	shared   *coordinator.Coordinator
 	routines []*routine // what clients wait for
 	runs     *routine   // at the moment
+	served   int        // requests
 	waits    []*wait
 }
 
@@ -36,8 +37,18 @@ func newGateway(l *life) *gateway {
 // errEnded unwinds what a life has left undone.
 var errEnded = errors.New("the life has ended")
 
-// serve brings one request to its end.
+// serve brings one request to its end: every other one by itself, as the library asks, and the others as those
+// of a pipeline.
 func (g *gateway) serve(op events.Op, r events.Request, reply func(*events.Answer)) {
+	if g.served++; g.served%2 == 0 {
+		g.shared.Do(op, r, 0, func(a events.Answer, err error) {
+			if a.Status == "" { // nobody has anything
+				a.Status = events.StatusAbsent
+			}
+			reply(answer(quorum.Outcome{Winner: a, Err: err}))
+		})
+		return
+	}
 	var self *routine
 	self = newRoutine(func() {
 		defer func() {
@@ -105,11 +116,12 @@ func (g *gateway) stop() {
 func (c *client) enter(op events.Op, r events.Request, end func(*events.Answer)) bool {
 	m := c.machines[c.IntN(len(c.machines))]
 	l := m.life
-	if l == nil || l.deaf || l.clock.Now().Before(l.resumes) {
+	if l == nil || l.deaf || c.now < l.resumes {
 		return false
 	}
 	c.after(timeout, func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
-	asked := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before}
+	asked := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
+		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
 	c.network.carry(c.name, m.name, func() {
 		l.do(func() {

@@ -17,6 +17,8 @@ const (
 	Create  Kind = "create"  // put, if nothing stands
 	Replace Kind = "replace" // put, if a certain write stands
 	Release Kind = "release" // delete, if a certain write stands: with create this is a lock
+
+	Transact Kind = "transact" // change several keys, if all are as they were read
 )
 
 // Operation is one request of a client and what it was answered. Values are numbers that
@@ -25,9 +27,10 @@ type Operation struct {
 	Client int
 	Key    string
 	Kind   Kind
-	Value  int64 // that is put, added or created; of release: of the write that must stand
-	Stands int64 // replace: of the write that must stand
-	Old    bool  // create: the answer gives what stood
+	Value  int64  // that is put, added or created; of release: of the write that must stand
+	Stands int64  // replace: of the write that must stand
+	Old    bool   // create: the answer gives what stood
+	Parts  []Part // of a transaction
 
 	Call, Return int64 // when: two things never happen at once
 	Unknown      bool  // it may have taken effect, or may still do so, or never
@@ -46,6 +49,9 @@ func (o Operation) String() string {
 	answer := fmt.Sprintf("%s %d", o.Answer.Status, o.Answer.Value)
 	if o.Unknown {
 		answer = "unknown"
+	}
+	if o.Kind == Transact {
+		answer = fmt.Sprint(o.Parts, " unknown: ", o.Unknown)
 	}
 	return fmt.Sprintf("%7d … %7d  c%d  %s %s %d: %s", o.Call, o.Return, o.Client, o.Kind, o.Key, o.Value, answer)
 }

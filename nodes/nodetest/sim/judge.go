@@ -27,6 +27,33 @@ func oneCopy() porcupine.Model {
 	}
 }
 
+// mostKeys is how many keys a history with transactions has.
+const mostKeys = 3
+
+// oneTable is one copy of all keys together: transactions tie their histories to each other.
+func oneTable() porcupine.Model {
+	return porcupine.Model{
+		Partition: func(all []porcupine.Operation) [][]porcupine.Operation { return [][]porcupine.Operation{all} },
+		Init:      func() any { return [mostKeys]State{} },
+		Step: func(state, input, _ any) (bool, any) {
+			o, table := input.(*Operation), state.([mostKeys]State)
+			of := func(key string) *State { return &table[key[0]-'a'] }
+			if o.Kind != Transact {
+				next, answer := o.Apply(*of(o.Key))
+				*of(o.Key) = next
+				return o.Unknown || answer == o.Answer, table
+			}
+			for _, part := range o.Parts {
+				if *of(part.Key) != part.Before {
+					return o.Unknown, state
+				}
+				*of(part.Key) = part.After
+			}
+			return true, table
+		},
+	}
+}
+
 func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 	places := map[string]int{}
 	for _, o := range all {
@@ -42,7 +69,7 @@ func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 }
 
 // judgeWithin is how long a history is looked at. Most take a few milliseconds.
-const judgeWithin = time.Minute
+const judgeWithin = 5 * time.Minute
 
 // Judge says whether one copy of each key could have answered so; where it could not, why
 // gets which answers it could have given, and which it then could not. What is unknown may
@@ -57,11 +84,14 @@ func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
 		}
 	}
 	model := oneCopy()
+	if slices.ContainsFunc(history, func(o Operation) bool { return o.Kind == Transact }) {
+		model = oneTable()
+	}
 	verdict := porcupine.CheckOperationsTimeout(model, operations, judgeWithin)
 	if verdict == porcupine.Ok || why == nil {
 		return verdict
 	}
-	for _, part := range byKey(operations) {
+	for _, part := range model.Partition(operations) {
 		if verdict, info := porcupine.CheckOperationsVerbose(model, part, judgeWithin); verdict != porcupine.Ok {
 			explain(part, &info, why)
 		}

@@ -3,11 +3,13 @@ package sim
 import (
 	"bytes"
 	"context"
+	"errors"
 	"time"
 
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/coordinator"
+	"dht/nodes/members"
 )
 
 // machine is a disk, a clock, and a node that runs most of the time.
@@ -15,43 +17,26 @@ type machine struct {
 	*Simulation
 	name  string
 	disk  *disk
-	early [2]time.Duration // how far the clock is ahead, when the run begins and when it ends
-	life  *life            // nil while the node is down
+	watch *watch
+	life  *life // nil while the node is down
 
 	absent time.Duration // it is not started before
 }
 
-// maxSkew is how far any clock is from the right time.
-const maxSkew = 200 * time.Millisecond
-
-// noon is when every run begins.
-const noon = 1_790_000_000_000
-
-func (s *Simulation) clock() (early [2]time.Duration) {
-	if s.weather.skew {
-		early = [2]time.Duration{s.upTo(2*maxSkew) - maxSkew, s.upTo(2*maxSkew) - maxSkew}
-	}
-	return early
-}
-
-// at is what a clock shows that drifts from one difference to another.
-func (s *Simulation) at(early [2]time.Duration) time.Time {
-	drift := time.Duration(float64(early[1]-early[0]) * min(1, s.now.Seconds()/longest.Seconds()))
-	return time.UnixMilli(noon).Add(s.now + early[0] + drift)
-}
-
 // life is a node from its start to its end.
 type life struct {
-	machine *machine
-	clock   *events.Clock
-	store   *store
-	rounds  *coordinator.Rounds
-	node    *nodes.Node
-	resumes time.Time     // until then it answers nothing
-	asleep  time.Duration // until then nothing happens in it
-	deaf    bool          // it is about to end
-	repairs *routine
-	gateway *gateway // for clients that ask this node alone
+	machine  *machine
+	clock    *events.Clock
+	calendar *events.Calendar
+	store    *store
+	rounds   *coordinator.Rounds
+	node     *nodes.Node
+	begun    time.Duration
+	resumes  time.Duration // until then it answers nothing
+	asleep   time.Duration // until then nothing happens in it
+	deaf     bool          // it is about to end
+	repairs  *routine
+	gateway  *gateway // for clients that ask this node alone
 }
 
 // start begins a life over what is on the disk, unless there is one.
@@ -59,28 +44,29 @@ func (m *machine) start() {
 	if m.life != nil || m.now < m.absent {
 		return
 	}
-	l := &life{machine: m}
-	l.clock = events.NewSeededClock(func() time.Time { return m.at(m.early) }, m.Uint64)
-	l.store = &store{disk: m.disk, life: l}
+	if m.weather.steps > 0 && !m.weather.right && m.chance(0.3) { // a machine without a battery, or that another system has set
+		m.set([]*watch{m.watch}, 3./4, 20*time.Second)
+	}
+	l := &life{machine: m, begun: m.now, resumes: m.now}
+	l.clock, l.calendar = events.NewSeededClock(m.watch.time, m.Uint64), events.NewCalendar(m.watch.time)
+	l.store = newStore(m.disk, l)
 	m.life = l
 	law, earlier := m.disk.laws()
-	node, err := nodes.New(nodes.Options{Map: law, Earlier: earlier, Name: m.name, Store: l.store, Clock: l.clock})
+	node, err := nodes.New(nodes.Options{Map: law, Earlier: earlier, Name: m.name, Store: l.store, Clock: l.clock,
+		Calendar: l.calendar})
 	if err != nil {
 		panic(err) // the map is wrong
 	}
-	l.node, l.resumes = node, node.Resumes()
-	if met := l.clock.Now().Add(probeFor); m.weather.least < 2 { // at several copies nothing may depend on it
-		if met.After(l.resumes) {
-			l.resumes = met
-		}
-		l.probe()
-	}
+	l.node = node
+	l.resumes += probeFor
+	l.probe()
 	r := l.newRepair()
 	l.repairs = newRoutine(func() { _ = r.Run(context.Background()) })
 	l.rounds = coordinator.NewRounds(coordinator.RoundsOptions{Node: node, After: l.after, Random: m.Int64N, Peer: l.peer,
 		Missed: r.Disagree})
 	l.gateway = newGateway(l)
-	l.after(l.resumes.Sub(l.clock.Now()), func() {
+	l.after(l.resumes-m.now, func() {
+		l.node.Begin()
 		l.beat()
 		l.repairs.resume()
 	})
@@ -136,7 +122,7 @@ func (l *life) identify(from *machine) {
 const probeFor = 250 * time.Millisecond
 
 func (l *life) probe() {
-	if !l.clock.Now().Before(l.resumes) {
+	if l.machine.now >= l.resumes {
 		return
 	}
 	for _, m := range l.machine.machines {
@@ -148,6 +134,11 @@ func (l *life) probe() {
 }
 
 func (l *life) note(err error) {
+	if errors.Is(err, members.ErrOlder) { // its host sets the folder aside
+		l.machine.lose()
+		l.machine.after(0, l.machine.start)
+		return
+	}
 	if err != nil {
 		panic(err) // all have their own names, and follow one another's maps
 	}
@@ -167,9 +158,6 @@ func (m *machine) stop() {
 	l.deaf = true
 	l.after(m.about(m.weather.delay), func() {
 		l.store.close()
-		if err := l.node.Close(); err != nil {
-			panic(err) // its disk is in order
-		}
 		m.end()
 		m.after(m.about(m.weather.down), m.start)
 	})
@@ -207,7 +195,7 @@ func (l *life) after(d time.Duration, f func()) (stop func() bool) {
 // hear answers a message, as the host of a real node does.
 func (l *life) hear(op events.Op, message []byte, reply func([]byte)) {
 	l.do(func() {
-		if l.deaf || l.clock.Now().Before(l.resumes) {
+		if l.deaf || l.calendar.Begun().IsZero() {
 			return
 		}
 		buffer := bytes.Clone(message)

@@ -75,7 +75,8 @@ func (l *life) newRepair() *repair.Repair {
 	failed := func(err error) { l.machine.log(l.machine.name, "cannot repair: %v", err) }
 	every := l.machine.weather.compare
 	every += l.machine.upTo(every) // so that nodes do not keep in step
-	return repair.New(repair.Options{Node: l.node, Ask: ask, Wait: wait, Failed: failed, Every: every})
+	return repair.New(repair.Options{Node: l.node, Ask: ask, Wait: wait, Failed: failed, Every: every,
+		Resolve: func(keys ...[]byte) { l.after(0, func() { l.rounds.Resolve(keys...) }) }})
 }
 
 // self is a node that asks itself.

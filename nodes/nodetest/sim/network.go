@@ -79,9 +79,8 @@ const patience = 2 * time.Second
 // Send implements [coordinator.Peer].
 func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	from := p.life.machine
-	deadline := p.life.clock.Now().Add(patience).UnixMilli()
 	for i := range reqs {
-		reqs[i].Deadline = deadline
+		reqs[i].Left = patience.Milliseconds()
 	}
 	waits := true
 	end := func(answers []events.Answer, err error) {

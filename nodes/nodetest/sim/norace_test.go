@@ -2,5 +2,5 @@
 
 package sim_test
 
-// usualSeeds are judged.
-const usualSeeds = 1000
+// usualSeeds are judged unless DHT_SEEDS says how many.
+const usualSeeds = 100

@@ -23,7 +23,7 @@ type call struct {
 
 // begin asks by the map that the client knows.
 func (c *call) begin() {
-	if c.r.Map = c.by.ID(); c.op == events.OpPut || c.op == events.OpDelete {
+	if c.r.Map = c.by.ID(); c.earlier && (c.op == events.OpPut || c.op == events.OpDelete) {
 		c.r.Version = c.clock.Next()
 	}
 	c.ask(quorum.Begin(quorum.Question{Op: c.op, Nodes: c.by.Names(nil), Owners: c.by.Names(c.by.Owners(c.r.Key, nil)),
@@ -71,14 +71,9 @@ func (c *call) finish(o quorum.Outcome) {
 
 // learn takes what a refusal teaches, and reports whether to ask anew.
 func (c *client) learn(o quorum.Outcome) bool {
-	switch {
-	case errors.Is(o.Err, events.ErrClockAhead), errors.Is(o.Err, events.ErrLate):
-		return o.Winner.Time != 0 && c.clock.Sync(time.UnixMilli(o.Winner.Time))
-	case errors.Is(o.Err, events.ErrSuperseded):
-		return c.clock.Overtake(o.Winner.Version)
-	case errors.Is(o.Err, events.ErrStaleMap):
-		c.by = c.inForce()
-		return c.by.Copies() < 2
+	if !errors.Is(o.Err, events.ErrStaleMap) {
+		return false
 	}
-	return false
+	c.by = c.inForce()
+	return c.by.Copies() < 2
 }

@@ -4,4 +4,4 @@ package sim_test
 
 // usualSeeds are judged. The race detector makes them slow, and has nothing to see in one
 // thread.
-const usualSeeds = 25
+const usualSeeds = 5

@@ -34,6 +34,7 @@ func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
 // after a while. Until then again sends it once more; it reports whether it has.
 func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*quorum.Tally) bool,
 	next func()) (again func() bool) {
+	begun := c.now
 	ask, tally, waits := *o.Ask(), o.Tally(), true
 	end := func() {
 		if waits {
@@ -41,11 +42,16 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 			next()
 		}
 	}
-	message := events.AppendRequests(nil, *ask.Request)
+	r, sent := *ask.Request, false
 	send := func() bool {
 		if !waits {
 			return false
 		}
+		if sent && ask.Op.Writes() && !c.earlier {
+			r.Resend(1, c.now-begun)
+		}
+		sent = true
+		message := c.message(r)
 		for _, m := range c.machines {
 			c.network.ask(c.name, m, ask.Op, message, func(reply []byte) {
 				if answers, err := events.AnswersOf(m.name, ask.Op, reply, 1); err == nil && waits {

@@ -29,23 +29,36 @@ type Simulation struct {
 	writing  map[string]bool // keys that some client writes
 
 	forgotten int // tombstones
+	lents     []*lent
+	again     []string      // of them, that were seen after they had ended
+	early     []string      // of them, that have ended too soon
+	strayed   bool          // some machine's clock was set
+	calmFrom  time.Duration // a while after the last fault
+	blocked   []string      // requests for which nothing but clocks was in the way
 }
 
 const (
 	longest    = 30 * time.Second // that bad things happen
-	quiet      = 90 * time.Second // afterwards, until all is looked at again
+	looked     = 25 * time.Second // afterwards, that values are looked at that end: that may write
+	quiet      = 95 * time.Second // afterwards, until all is looked at again: a tombstone goes within 70 s
 	afterwards = 5 * time.Second
+	settles    = 5 * time.Second // after something was wrong, until nobody notices any more
 )
 
 // Result is what has become of a run.
 type Result struct {
 	History []Operation // what the clients have seen
+	Blocked []string    // requests that were refused, or took long, though every node and link was well
+	Again   []string    // values that were seen after they had ended
+	Lent    int         // values that were to end
+	Early   []string    // those that have ended before their time, though no machine's clock was ever set
 	Apart   []string    // keys of which the owners hold different records in the end
 	Unclean []string    // nodes that may still hold what others need
 
 	Apiece    bool // owners decided each for itself, and did not always all answer: see [Outdated]
 	Forgotten int  // tombstones that nodes have dropped
-	Left      int  // and those that they still held when nothing had been written for long
+	Intents   int  // that nodes still held when nothing had been written for long
+	Left      int  // tombstones, at that time
 }
 
 // Run lets a cluster live through what the seed says. The trace says everything that
@@ -61,6 +74,15 @@ func RunOneCopy(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
 	s.oneCopy(&s.weather)
+	return s.live()
+}
+
+// RunClocks is [Run] where nothing is wrong but clocks, at one copy and at several: then nobody is kept from
+// anything.
+func RunClocks(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.weather = s.forecast()
+	s.onlyClocks(&s.weather)
 	return s.live()
 }
 
@@ -95,23 +117,49 @@ func (s *Simulation) live() Result {
 	}
 	s.after(s.weather.calm, s.strike)
 	s.after(s.upTo(longest/3), s.leave)
+	s.after(s.about(s.weather.steps), s.step)
+	for range s.weather.lent {
+		s.after(s.upTo(longest), s.lend)
+	}
 	for range s.weather.changes {
 		s.after(s.upTo(s.weather.within), s.change)
 	}
 	s.run(longest)
 	s.clear()
-	s.look()
+	if !s.chance(s.weather.transactions) { // intents must go though nobody meets them
+		s.look()
+	}
 	s.run(longest + quiet)
-	left := s.tombstones()
+	left, intents := s.tombstones(), s.intents()
 	s.look()
+	s.lookAtLent()
 	s.run(longest + quiet + afterwards)
 	s.law = s.inForce()
 	unclean := s.unclean()
 	for _, m := range s.machines {
 		m.end()
 	}
-	return Result{History: s.history, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,
-		Forgotten: s.forgotten, Left: left}
+	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.lents),
+		Early: s.early, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,
+		Forgotten: s.forgotten, Left: left, Intents: intents}
+}
+
+// isWell reports whether nothing is wrong but clocks: all nodes are up, and were for long enough that the others know
+// it; all go by one map; no link loses anything, or is so slow that a node is taken for silent.
+func (s *Simulation) isWell() bool {
+	w := &s.weather
+	if w.loss+w.late+w.wrong+w.transactions > 0 || w.delay > 2*time.Millisecond ||
+		len(s.network.cuts) > 0 || s.now < s.calmFrom {
+		return false
+	}
+	return !slices.ContainsFunc(s.machines, func(m *machine) bool {
+		l := m.life
+		if l == nil || l.deaf || s.now < l.asleep || s.now < l.begun+settles || l.node.Refilling() {
+			return true
+		}
+		v := l.node.Members().View()
+		return v.Map.ID() != s.law.ID() || !v.Over()
+	})
 }
 
 // look has every client read every key.
@@ -125,7 +173,7 @@ func (s *Simulation) look() {
 func (s *Simulation) tombstones() (n int) {
 	for _, m := range s.machines {
 		for _, r := range m.disk.records {
-			if !r.Live(s.at([2]time.Duration{})) {
+			if !r.Live(s.right()) {
 				n++
 			}
 		}
@@ -140,7 +188,7 @@ func (s *Simulation) apart() (keys []string) {
 	held := func(owner int, key string) string {
 		r := s.machine(s.law.NodeName(owner)).disk.records[key]
 		switch {
-		case !r.Live(s.at([2]time.Duration{})): // one may have forgotten what another still knows
+		case !r.Live(s.right()): // one may have forgotten what another still knows
 			return ""
 		case each:
 			return string(r.Value)
@@ -194,7 +242,7 @@ func (s *Simulation) found() {
 	withoutGap(&cluster)
 	s.law = lawOf(cluster)
 	for _, name := range s.law.Names(nil) {
-		m := &machine{Simulation: s, name: name, disk: newDisk(!s.weather.fresh, cluster), early: s.clock()}
+		m := &machine{Simulation: s, name: name, disk: newDisk(!s.weather.fresh, cluster), watch: s.newWatch(name, true)}
 		s.machines = append(s.machines, m)
 	}
 	for _, m := range s.machines {

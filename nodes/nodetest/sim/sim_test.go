@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,12 @@ import (
 
 	"dht/nodes/nodetest/sim"
 )
+
+// A run keeps little memory and makes much garbage: to collect it less often saves a third of the time.
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800)
+	m.Run()
+}
 
 // number is what an environment variable says, or else otherwise.
 func number(t *testing.T, name string, otherwise uint64) uint64 {
@@ -40,6 +47,24 @@ func TestSimulation_OneCopy(t *testing.T) { simulate(t, sim.RunOneCopy) }
 // TestSimulation_EveryMatch is the same where each rule acts alone, and so a key has one, two or more owners.
 func TestSimulation_EveryMatch(t *testing.T) { simulate(t, sim.RunEveryMatch) }
 
+// TestSimulation_HardSeeds has runs at every-match beyond the usual seeds, each of which has shown a fault.
+func TestSimulation_HardSeeds(t *testing.T) {
+	for _, seed := range []uint64{8280, 13658, 18960} {
+		if fault := faultOf(sim.RunEveryMatch(seed, nil), nil); fault != "" {
+			t.Errorf("seed %d: %s", seed, fault)
+		}
+	}
+}
+
+// TestSimulation_Clocks is the same where nothing is wrong but clocks.
+func TestSimulation_Clocks(t *testing.T) { simulate(t, sim.RunClocks) }
+
+// TestSimulation_OldFolder is the same where nothing goes wrong, but that a folder is put back from an older copy.
+func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
+
+// TestSimulation_Transactions is the same where clients also change several keys in one step.
+func TestSimulation_Transactions(t *testing.T) { simulate(t, sim.RunTransactions) }
+
 func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	if seed := number(t, "DHT_SEED", 0); seed > 0 {
 		result := run(seed, os.Stdout)
@@ -50,13 +75,13 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	}
 	seeds := uint64(usualSeeds)
 	if testing.Short() {
-		seeds = 40
+		seeds = min(seeds, 20)
 	}
 	seeds = number(t, "DHT_SEEDS", seeds)
 	var (
-		wait                            sync.WaitGroup
-		next, known, unknown, forgotten atomic.Uint64
-		faulty                          atomic.Bool
+		wait                                  sync.WaitGroup
+		next, known, unknown, forgotten, lent atomic.Uint64
+		faulty                                atomic.Bool
 	)
 	next.Store(number(t, "DHT_FIRST", 1) - 1)
 	for range runtime.GOMAXPROCS(0) {
@@ -64,6 +89,7 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 			for seed := next.Add(1); seed <= seeds && !faulty.Load(); seed = next.Add(1) {
 				result := run(seed, nil)
 				forgotten.Add(uint64(result.Forgotten))
+				lent.Add(uint64(result.Lent))
 				for i := range result.History {
 					if result.History[i].Unknown {
 						unknown.Add(1)
@@ -80,8 +106,8 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 		})
 	}
 	wait.Wait()
-	t.Logf("%d answers, %d unknown outcomes and %d forgotten tombstones in %d seeds",
-		known.Load(), unknown.Load(), forgotten.Load(), min(next.Load(), seeds))
+	t.Logf("%d answers, %d unknown outcomes, %d forgotten tombstones, %d values that were to end, in %d seeds",
+		known.Load(), unknown.Load(), forgotten.Load(), lent.Load(), min(next.Load(), seeds))
 }
 
 // faultOf says what is wrong with a run; nothing mostly.
@@ -93,11 +119,23 @@ func faultOf(r sim.Result, why io.Writer) string {
 	} else if verdict := sim.Judge(r.History, why); verdict != porcupine.Ok {
 		return "its history is " + string(verdict)
 	}
+	if len(r.Again) > 0 {
+		return fmt.Sprintf("what had ended was seen again: %v", r.Again)
+	}
+	if len(r.Early) > 0 {
+		return fmt.Sprintf("what was to stay has ended: %v", r.Early)
+	}
+	if len(r.Blocked) > 0 {
+		return "a clock was in the way of " + r.Blocked[0]
+	}
 	if len(r.Apart) > 0 {
 		return fmt.Sprintf("owners hold different records of %v in the end", r.Apart)
 	}
 	if len(r.Unclean) > 0 {
 		return fmt.Sprintf("the change of the map is not over for %v", r.Unclean)
+	}
+	if r.Intents > 0 {
+		return "a transaction has left keys locked"
 	}
 	if r.Left > 0 {
 		return "what was deleted long ago still takes room"

@@ -1,10 +1,9 @@
 package sim_test
 
 import (
-	"encoding/json"
+	"maps"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,122 +14,159 @@ type variant struct {
 	name     string
 	file     string // below the module's folder
 	old, new string
-	seeds    string // within which it is caught
+	seed     string // that caught it last, and is tried first: a change of the code may change every run
 }
+
+// mostSeeds are searched for one that catches a variant.
+const mostSeeds = "5000"
 
 var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/run.go",
-		"if r.write.Agreed() {", "if true {", "500"},
+		"if r.write.Agreed() {", "if true {", "1"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
-		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "500"},
+		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "126"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.give(r.Key, r.Version)", "_ = promised", "500"},
-	{"another owner does not promise the next stamp", "nodes/vote.go", // only others set a deadline
-		"n.promises.give(r.Key, r.Next)", "if r.Deadline == 0 {\n n.promises.give(r.Key, r.Next)\n}", "5000"},
+		"n.promises.give(r.Key, r.Version)", "_ = promised", "534"},
+	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
+		"n.promises.give(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.give(r.Key, r.Next)\n}", "451"},
 	{"half of the owners are enough", "events/quorum/write.go",
-		"return owners/2 + 1", "return max(1, owners/2)", "100"},
+		"return owners/2 + 1", "return max(1, owners/2)", "1"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
-		"case len(w.attempts) == 0 ||", "case true ||", "100"},
+		"case len(w.attempts) == 0 ||", "case true ||", "1"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
-		"return w.newest, Overtaken", "return w.newest, Untouched", "5000"},
+		"return w.newest, Overtaken", "return w.newest, Untouched", "29"},
 	{"a write that is sent again is run again", "nodes/coordinator/outcomes.go",
-		"known := o.byID[id]", `known := o.byID[""]`, "100"},
+		"known := o.find(id)", `known := o.find("")`, "7"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/outcomes.go",
-		"case sent != 0 && ", "case false && ", "500"},
+		"case again && ", "case false && ", "22"},
 	{"a copy that comes too late is not known", "nodes/coordinator/rounds.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admissible(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "5000"},
+			"if op.Writes() && len(r.ID) > 0 {", "192"},
 	{"every owner that hears a write runs it", "nodes/coordinator/rounds.go",
-		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "100"},
+		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "1"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/run.go",
-		"case !r.write.Attempted() && r.write.Agreed():", "case !r.write.Attempted():", "500"},
+		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "9"},
 	{"a condition does without the value that stands", "nodes/coordinator/run.go",
-		"case r.blind() && !r.present.record.Deleted:", "case false:", "500"},
+		"case r.blind() && !r.present.record.Deleted:", "case false:", "18"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
-		"current.Writing() == r.Before", "current.Version == r.Before", "200"},
+		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
-		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "100"},
+		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "8"},
 	{"a write is acknowledged before it is durable", "nodes/nodetest/sim/disk.go",
 		"s.after(took, func() { s.synced(requests) })",
-		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "100"},
+		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
-		"waited := false", "waited := false\n if r.Node.Refilling() {\n return r.Node.Refilled(false)\n}", "200"},
-	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {", "range r.others()[:1] {", "2000"},
+		"waited, others := false, anew{}", "waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.Refilled(events.Version{})\n}", "18"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
-		"if err := r.compare(ctx, name); err != nil {", "if err := error(nil); err != nil {", "100"},
+		"if err := r.compare(ctx, name); err != nil {", "if err := error(nil); err != nil {", "1"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"r.Disagree(records[i].Key)", "_ = done", "1000"},
+		"r.Disagree(records[i].Key)", "_ = done", "30"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.Forget(r.Node.Clock.Now().Add(-slack)); whole {", "1000"},
+		"if whole {", "if r.Node.Forget(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "283"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "1000"},
+		"case v.Over():", "case true:", "67"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "5000"},
+		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "710"},
 	{"who follows a map forgets the ones before", "nodes/follow.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "1000"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "36"},
 }
 
 // apiece are rules for owners that decide each for itself.
 var apiece = []variant{
 	{"a new owner gets nothing from those before", "nodes/repair/home.go",
-		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "1000"},
+		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "58"},
 	{"a write is undone where one owner refuses it", "events/quorum/quorum.go",
-		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "1000"},
+		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "803"},
 	{"a delete hides nothing that another owner had", "events/quorum/operation.go",
-		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "500"},
+		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "2"},
+}
+
+// clocks are rules for wall clocks that are wrong.
+var clocks = []variant{
+	{"a version far ahead of the wall clock is refused", "events/version.go",
+		"if v.tick() > lastTaken {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "6"},
+	{"a write is stamped by its sender", "nodes/write.go", "version, ok := b.stamp(i, &current)\n",
+		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
+			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "11"},
+	{"time is measured by the wall clock", "events/version.go",
+		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "6"},
+	{"a time to live is a moment", "nodes/ended.go", "if r.TTL > 0 {", "if false {", "1"},
+	{"values end by the wall clock", "events/calendar.go",
+		"return d.was.Add(now.Sub(d.at))", "return now.Round(0).Add(0 * d.was.Sub(d.at))", "14"},
+	{"that a value has ended is not written", "events/answer.go",
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "136"},
+}
+
+// ages are rules for what "a while ago" means then.
+var ages = []variant{
+	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
+		"known{r.passed.At(first.Add(-slack)), first}", "known{events.LastAt(first.Add(-slack)), first}", "7"},
+	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
+		"oldest := s.past.At(now.Add(-keepDeleted))", "oldest := events.LastAt(now.Add(-keepDeleted))", "9"},
+}
+
+// single are rules for keys that have one copy.
+var single = []variant{
+	{"an owner knows no write again", "nodes/coordinator/once.go",
+		"if reply, run := c.ids.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "118"},
+}
+
+// folders are rules for a data folder that was put back from a copy, and so counts as lost.
+var folders = []variant{
+	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1 && t.isOlder", "case false && t.isOlder", "3"},
+	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "5"},
+}
+
+// transactions are rules by which several keys change in one step.
+var transactions = []variant{
+	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
+		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "4"},
+	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
+		"forEach(len(changes), t.validate, done)", "done(nil)", "4"},
+	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
+		"if err != nil && committed {", "if false {", "51"},
+	{"an aborted transaction commits", "nodes/coordinator/commit.go",
+		"primary.replace(primary.store())", "primary.store()", "71"},
+	{"a secondary is undone while its transaction is pending", "nodes/coordinator/resolve.go",
+		"k.abort(primary, done)", "k.release(in, false, done)", "64"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "23"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
 	if testing.Short() {
-		t.Skip("builds the package once for each")
+		t.Skip("builds the package once more")
 	}
-	root, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
+	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
+		"_Clocks": clocks, "_OldFolder": folders, "_Transactions": transactions}
+	simulations := slices.Sorted(maps.Keys(bySimulation))
+	var all []variant
+	for _, name := range simulations {
+		all = append(all, bySimulation[name]...)
 	}
-	for i, v := range slices.Concat(variants, apiece) {
-		test := "^TestSimulation$"
-		if i >= len(variants) {
-			test = "^TestSimulation_EveryMatch$"
+	program := buildVariants(t, all)
+	for _, name := range simulations {
+		for _, v := range bySimulation[name] {
+			t.Run(v.name, func(t *testing.T) { v.wantCaught(t, program, "^TestSimulation"+name+"$") })
 		}
-		t.Run(v.name, func(t *testing.T) {
-			t.Parallel()
-			cmd := exec.Command("go", "test", "-vet=off", "-overlay", v.overlay(t, root), "-run", test, "-v", ".")
-			cmd.Env = append(os.Environ(), "DHT_SEEDS="+v.seeds, "DHT_SEED=")
-			out, err := cmd.CombinedOutput()
-			if err == nil || !strings.Contains(string(out), "See what happened: DHT_SEED=") {
-				t.Errorf("not caught within %s seeds: %v\n%s", v.seeds, err, out)
-			}
-		})
 	}
 }
 
-// overlay writes what the go command needs to see the patched file instead of its own.
-func (v *variant) overlay(t *testing.T, root string) string {
-	t.Helper()
-	path := filepath.Join(root, filepath.FromSlash(v.file))
-	source, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
+// wantCaught has the simulation run without the rule.
+func (v *variant) wantCaught(t *testing.T, program, test string) {
+	t.Parallel()
+	var out []byte
+	for _, seeds := range [][2]string{{v.seed, v.seed}, {"1", mostSeeds}} {
+		cmd := exec.Command(program, "-test.run", test, "-test.v")
+		cmd.Env = append(os.Environ(), "DHT_VARIANT="+v.name, "DHT_FIRST="+seeds[0], "DHT_SEEDS="+seeds[1], "DHT_SEED=")
+		out, _ = cmd.CombinedOutput() // it is to fail
+		if _, replay, caught := strings.Cut(string(out), "See what happened: DHT_SEED="); caught {
+			t.Logf("caught by seed %s", strings.Fields(replay)[0])
+			return
+		}
 	}
-	if n := strings.Count(string(source), v.old); n != 1 {
-		t.Fatalf("%s has %q %d times, want 1: say anew how this rule is left out", v.file, v.old, n)
-	}
-	folder := t.TempDir()
-	patched, overlay := filepath.Join(folder, "patched.go"), filepath.Join(folder, "overlay.json")
-	if err := os.WriteFile(patched, []byte(strings.Replace(string(source), v.old, v.new, 1)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	text, err := json.Marshal(map[string]any{"Replace": map[string]string{path: patched}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(overlay, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return overlay
+	t.Errorf("not caught within %s seeds:\n%s", mostSeeds, out)
 }

@@ -18,6 +18,10 @@ type weather struct {
 	delay             time.Duration // of most of them
 	sync              time.Duration // of a disk
 	skew              bool
+	steps             time.Duration // between two times that clocks are set; 0: nobody sets them
+	earlier           float64       // clients of the version before
+	right             bool          // only clients' clocks are set
+	lent              int           // values that end
 
 	calm    time.Duration // between two strikes; 0: none
 	fresh   bool          // all disks are new when it begins
@@ -37,6 +41,8 @@ type weather struct {
 	entered float64       // requests that one node brings to an end, as over TCP
 	alone   time.Duration // so long one client at a time writes a key, and then nobody; 0: all do
 	mild    bool          // nothing goes wrong, but that the cluster map changes
+
+	transactions float64 // of the requests
 
 	requests int // of a client
 	unknown  int // writes of a client, until it only reads: each may double the work of judging
@@ -71,6 +77,8 @@ func (s *Simulation) forecast() (w weather) {
 	}
 	w.compare = pick(s, time.Second, 5*time.Second)
 	w.changes = pick(s, 0, 0, 1, 3)
+	w.steps, w.earlier = pick(s, 0, time.Second, 5*time.Second, 20*time.Second), pick(s, 0, 0, 0.5)
+	w.right, w.lent = s.chance(0.2), pick(s, 0, 0, 3, 6)
 	return w
 }
 
@@ -87,6 +95,16 @@ func (s *Simulation) oneCopy(w *weather) {
 	w.rules, w.apart = weights(1, 100), pick(s, time.Second, 5*time.Second)
 	w.least, w.most = 1, pick(s, 1, 3)
 	w.entered = 0.5
+}
+
+// onlyClocks makes it a run in which nothing else is wrong.
+func (s *Simulation) onlyClocks(w *weather) {
+	w.copies = pick(s, 1, min(w.nodes, 3))
+	w.least, w.changes = min(w.copies, 2), 0
+	w.delay, w.sync = min(w.delay, 2*time.Millisecond), min(w.sync, time.Millisecond)
+	w.loss, w.twice, w.late, w.wrong, w.calm, w.absence, w.fresh = 0, 0, 0, 0, 0, 0, false
+	w.steps = pick(s, 300*time.Millisecond, time.Second, 5*time.Second)
+	w.requests, w.unknown = 60, 60
 }
 
 // everyMatch makes it a run in which each rule acts alone, so that a key has one, two or more owners.
@@ -129,10 +147,11 @@ func (s *Simulation) strike() {
 		return
 	}
 	s.after(s.about(s.weather.calm), s.strike)
+	s.calmFrom = s.now + settles
 	m := s.machines[s.IntN(len(s.machines))]
 	switch {
 	case m.life == nil:
-	case s.chance(s.weather.losses) && !slices.ContainsFunc(s.machines, func(m *machine) bool { return !m.disk.filled }):
+	case s.chance(s.weather.losses) && !slices.ContainsFunc(s.machines, func(m *machine) bool { return !m.disk.isWhole() }):
 		m.lose()
 		s.after(s.about(s.weather.down), m.start)
 	case m.life.deaf:
@@ -171,6 +190,7 @@ func (s *Simulation) cut() {
 	s.log("network", "%v are cut", links)
 	s.after(s.about(s.weather.apart), func() {
 		s.log("network", "%v work again", links)
+		s.calmFrom = s.now + settles
 		for _, l := range links {
 			delete(s.network.cuts, l)
 		}
@@ -180,6 +200,7 @@ func (s *Simulation) cut() {
 // clear ends all that is bad: what clients see from then on is what is left.
 func (s *Simulation) clear() {
 	s.log("weather", "it clears")
+	s.calmFrom = s.now + settles
 	s.weather.loss, s.weather.late, s.weather.wrong = 0, 0, 0
 	clear(s.network.cuts)
 	for _, m := range s.machines {

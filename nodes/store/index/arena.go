@@ -38,7 +38,7 @@ const (
 	pageSize = 1 << 20
 	unit     = 4 // pieces begin at multiples of it
 	pageRefs = pageSize / unit
-	maxPages = (1 << 32) / pageRefs
+	maxPages = min((1<<32)/pageRefs, 1<<(bits.UintSize-23)) // 512 where addresses have 32 bits
 	maxPiece = 8 << 10
 	fine     = 256 // up to here sizes rise by units, then by eighths
 	classes  = fine/unit + 1 + 8*5

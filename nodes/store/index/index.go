@@ -50,7 +50,8 @@ type Move struct {
 
 // New returns an empty index that keeps values in memory as long as it
 // takes no more than limit bytes, 0 for any number. It has at most pages MiB for
-// keys, and as many for values; 0 is 16 GiB, which is as far as they can be named.
+// keys, and as many for values; 0 is 16 GiB, which is as far as they can be named, and 512 MiB on a machine of
+// 32 bits, where as much again is for all else.
 func New(limit int64, pages int) *Index {
 	return &Index{
 		arena:  arena{newPage: newPage, most: pages},

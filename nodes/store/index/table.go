@@ -4,17 +4,20 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 	"slices"
+
+	"dht/events"
 )
 
 // table finds entries by key: open addressing with linear probing, in many
-// small parts so that growing one never takes long.
+// small parts so that growing one never takes long. In which part a key is says its
+// [events.ScanPlace], so that a scan goes part by part; where in it, a hash that nobody can foresee.
 type table struct {
 	seed  maphash.Seed
 	parts [1 << tableBits]part
 }
 
 const (
-	tableBits = 10 // of the hash say in which part a key is
+	tableBits = 10 // of the hash say in which part a key is: the first of its place in a scan
 	slotSize  = 6
 )
 
@@ -43,7 +46,9 @@ func (p *part) set(i int, s slot) {
 	binary.LittleEndian.PutUint16(p.slots[i*slotSize+4:], uint16(s>>32))
 }
 
-func (t *table) hash(key []byte) uint64 { return maphash.Bytes(t.seed, key) }
+func (t *table) hash(key []byte) uint64 {
+	return uint64(events.ScanPlace(key))>>(32-tableBits)<<(64-tableBits) | maphash.Bytes(t.seed, key)>>tableBits
+}
 
 func (t *table) part(hash uint64) *part { return &t.parts[hash>>(64-tableBits)] }
 
@@ -127,10 +132,14 @@ func (t *table) remove(hash uint64, r Ref) {
 // each calls f with every entry, in no order.
 func (t *table) each(f func(Ref)) {
 	for i := range t.parts {
-		for n := range t.parts[i].size {
-			if s := t.parts[i].at(n); s != 0 {
-				f(s.ref())
-			}
+		t.parts[i].each(f)
+	}
+}
+
+func (p *part) each(f func(Ref)) {
+	for i := range p.size {
+		if s := p.at(i); s != 0 {
+			f(s.ref())
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"syscall"
 
 	"dht/events"
 )
@@ -29,8 +30,8 @@ type Segment struct {
 	At      uint32 // the segment that was appended to when this one was merged, or 0
 	File    File
 	End     int64 // bytes of lines
-	Space   int64 // size of the file; zeros follow the lines
-	fill    int64 // how many zeros were written ahead the last time
+	Space   int64 // size of the file; blanks follow the lines
+	fill    int64 // how many blanks were written ahead the last time
 	maxFill int64
 	Sealed  bool // guarded by Journal.mu
 
@@ -39,10 +40,10 @@ type Segment struct {
 	Bad     bool           // a merge found damage in it; the merger's
 }
 
-// A segment is filled with zeros ahead of its lines, so that a sync need not
+// A segment is filled with blanks ahead of its lines, so that a sync need not
 // commit its growth: from leastFill on twice as far each time, up to mostFill.
 //
-// Long lines go without: their zeros would take the disk longer than to commit the
+// Long lines go without: their blanks would take the disk longer than to commit the
 // growth. At 64 KB a value that doubled what was written.
 const (
 	leastFill   = 4 << 10
@@ -94,7 +95,10 @@ func (s *Segment) sync() error {
 // write writes lines behind the last one. It does not sync, unless they must be
 // taken back: what was refused must not come back after a crash.
 func (s *Segment) write(lines []byte) error {
-	_, err := s.File.WriteAt(lines, s.End)
+	n, err := s.File.WriteAt(lines, s.End)
+	if n == 0 && errors.Is(err, syscall.EROFS) { // nothing is to be taken back, nor could it be
+		return err
+	}
 	if err == nil {
 		err = s.fillAhead(s.End+int64(len(lines)), len(lines))
 	}
@@ -107,7 +111,7 @@ func (s *Segment) write(lines []byte) error {
 	return err
 }
 
-// fillAhead writes zeros behind end when the file has just grown to it, by a write of so many bytes.
+// fillAhead writes blanks behind end when the file has just grown to it, by a write of so many bytes.
 func (s *Segment) fillAhead(end int64, written int) error {
 	if end <= s.Space {
 		return nil
@@ -117,18 +121,28 @@ func (s *Segment) fillAhead(end int64, written int) error {
 		return nil
 	}
 	s.fill = min(max(2*s.fill, leastFill), s.maxFill)
-	n, err := s.File.WriteAt(zeros[:s.fill], end)
-	s.Space += int64(n)
-	return err
+	for until := end + s.fill; s.Space < until; {
+		n, err := s.File.WriteAt(blanks[:min(until-s.Space, int64(len(blanks)))], s.Space)
+		s.Space += int64(n)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// zeros is only ever read, which takes no memory.
-var zeros [mostFill]byte
+// blanks are carriage returns: JSON allows them between values, and a terminal shows nothing. Earlier versions wrote
+// zeros, at which jq and others fail.
+var blanks = bytes.Repeat([]byte{blank}, 64<<10)
+
+const blank = '\r'
 
 // Trim cuts off what stands behind the lines, durably.
 func (s *Segment) Trim() error {
-	s.Space, s.fill = s.End, 0
 	err := s.File.Truncate(s.End)
+	if !errors.Is(err, syscall.EROFS) { // it is as long as before then
+		s.Space, s.fill = s.End, 0
+	}
 	if err == nil {
 		err = s.File.Sync()
 	}
@@ -138,7 +152,7 @@ func (s *Segment) Trim() error {
 	return nil
 }
 
-// FillUpTo bounds how many zeros are written ahead at once.
+// FillUpTo bounds how many blanks are written ahead at once.
 func (s *Segment) FillUpTo(most int64) { s.maxFill = min(most, mostFill) }
 
 // Mend makes the segment end in a newline, durably, and nothing else.
@@ -152,7 +166,7 @@ func (s *Segment) Mend() error {
 }
 
 // Probe tries whether there is room for a line. It does not sync.
-func (s *Segment) Probe() error { return s.write(zeros[:leastFill]) }
+func (s *Segment) Probe() error { return s.write(blanks[:leastFill]) }
 
 // SealLine is the line that ends a segment of size bytes, which stands for those
 // through that number.

@@ -8,19 +8,22 @@ import (
 // sector is the smallest unit that a disk writes whole.
 const sector = 512
 
+// fillings are what stands ahead of the lines, and where nothing was ever written. Neither is in a line.
+const fillings = "\x00" + string(blank)
+
 // Holed reports whether the bytes at off show what a power loss leaves of a
-// write: zeros where sectors were not written, from the start of the line or of
+// write: what was filled in ahead, or zeros, where sectors were not written, from the start of the line or of
 // a sector up to the end of a sector. Damage of another kind, such as a flipped
 // bit, does not look like that.
 func Holed(raw []byte, off int64) bool {
 	for i := 0; i < len(raw); {
-		zero := bytes.IndexByte(raw[i:], 0)
-		if zero < 0 {
+		hole := bytes.IndexAny(raw[i:], fillings)
+		if hole < 0 {
 			return false
 		}
-		start := i + zero
+		start := i + hole
 		end := start
-		for end < len(raw) && raw[end] == 0 {
+		for end < len(raw) && (raw[end] == 0 || raw[end] == blank) {
 			end++
 		}
 		if (start == 0 || (off+int64(start))%sector == 0) && (off+int64(end))%sector == 0 {
@@ -35,7 +38,7 @@ func Holed(raw []byte, off int64) bool {
 type Tail int
 
 const (
-	TailClean Tail = iota // nothing, or zeros filled in ahead
+	TailClean Tail = iota // nothing, or what was filled in ahead
 	TailGood              // a good line that lacks its newline
 	TailTorn              // what a crash left of a line
 )
@@ -44,7 +47,7 @@ const (
 // bytes are a good line. A bit that flipped in the last newline must not cost
 // the line before it.
 func ReadTail(raw []byte, l *Line) (Tail, int) {
-	raw = bytes.TrimRight(raw, "\x00")
+	raw = bytes.TrimRight(raw, fillings)
 	if len(raw) == 0 {
 		return TailClean, 0
 	}

@@ -1,6 +1,7 @@
 package storetest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"dht/events"
@@ -22,6 +24,7 @@ type Disk struct {
 	names   map[string]*inode // as programs see them
 	durable map[string]*inode // as they are after a power loss
 	pending []rename          // not yet durable
+	folders map[string]bool   // whether each is durable
 	locks   map[string]*lock
 	room    int64 // bytes that may still be written, -1: any number
 	fault   func(Step) error
@@ -48,7 +51,8 @@ type rename struct {
 
 // NewDisk returns an empty disk with any amount of room.
 func NewDisk() *Disk {
-	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}, locks: map[string]*lock{}, room: -1}
+	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}, folders: map[string]bool{},
+		locks: map[string]*lock{}, room: -1}
 }
 
 // SetFault makes f decide about every step from now on: an error fails it. A
@@ -86,7 +90,7 @@ func (d *Disk) Killed() *Disk {
 	for name, n := range d.names {
 		after.names[name] = &inode{data: slices.Clone(n.data), durable: slices.Clone(n.data)}
 	}
-	after.durable = maps.Clone(after.names)
+	after.durable, after.folders = maps.Clone(after.names), maps.Clone(d.folders)
 	return after
 }
 
@@ -103,6 +107,14 @@ func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 		}
 	}
 	after := NewDisk()
+	for _, folder := range slices.Sorted(maps.Keys(d.folders)) {
+		_, above := d.folders[filepath.Dir(folder)]
+		if (d.folders[folder] || r.IntN(2) == 0) && (!above || after.folders[filepath.Dir(folder)]) {
+			after.folders[folder] = true
+			continue
+		}
+		maps.DeleteFunc(names, func(name string, _ *inode) bool { return within(name, folder) })
+	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		data := names[name].afterPowerLoss(r)
 		after.names[name] = &inode{data: data, durable: slices.Clone(data)}
@@ -159,8 +171,23 @@ func (d *Disk) step(op, name string) error {
 	return nil
 }
 
-// MkdirAll does nothing: folders are names.
-func (d *Disk) MkdirAll(string) error { return nil }
+// MkdirAll makes a folder and those above it.
+func (d *Disk) MkdirAll(dir string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, there := d.folders[dir]; there {
+			break
+		}
+		d.folders[dir] = false
+	}
+	return nil
+}
+
+// within reports whether a file is in a folder, or in one below.
+func within(name, folder string) bool {
+	return strings.HasPrefix(name, folder+string(filepath.Separator))
+}
 
 // Lock takes a lock that ends with the process, as Killed and PowerLost do.
 func (d *Disk) Lock(name string) (store.Handle, error) {
@@ -173,6 +200,16 @@ func (d *Disk) Lock(name string) (store.Handle, error) {
 	return d.locks[name], nil
 }
 
+// Share demands that nobody has the lock.
+func (d *Disk) Share(name string) (store.Handle, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.locks[name] != nil {
+		return nil, fmt.Errorf("%w: %s", events.ErrLocked, name)
+	}
+	return &lock{d, name}, nil
+}
+
 type lock struct {
 	disk *Disk
 	name string
@@ -181,7 +218,9 @@ type lock struct {
 func (l *lock) Close() error {
 	l.disk.mu.Lock()
 	defer l.disk.mu.Unlock()
-	delete(l.disk.locks, l.name)
+	if l.disk.locks[l.name] == l {
+		delete(l.disk.locks, l.name)
+	}
 	return nil
 }
 
@@ -219,6 +258,9 @@ func (d *Disk) Open(name string) (store.File, error) {
 	}
 	return &file{disk: d, name: name, inode: n}, nil
 }
+
+// OpenToRead opens a file.
+func (d *Disk) OpenToRead(name string) (store.File, error) { return d.Open(name) }
 
 // Names lists the files in a folder.
 func (d *Disk) Names(dir string) (names []string, err error) {
@@ -271,14 +313,24 @@ type dir struct {
 	name string
 }
 
-// Sync makes all names durable.
+// Sync makes the names in it durable.
 func (d dir) Sync() error {
 	d.disk.mu.Lock()
 	defer d.disk.mu.Unlock()
 	if err := d.disk.step("syncdir", d.name); err != nil {
 		return err
 	}
-	d.disk.durable, d.disk.pending = maps.Clone(d.disk.names), nil
+	here := func(name string) bool { return filepath.Dir(name) == d.name }
+	d.disk.pending = slices.DeleteFunc(d.disk.pending, func(r rename) bool {
+		done := here(cmp.Or(r.to, r.from))
+		if done {
+			r.apply(d.disk.durable)
+		}
+		return done
+	})
+	for folder := range d.disk.folders {
+		d.disk.folders[folder] = d.disk.folders[folder] || here(folder)
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package storetest
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -89,7 +90,11 @@ func (f *file) ReadAt(b []byte, off int64) (int, error) {
 func (f *file) WriteAt(b []byte, off int64) (int, error) {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
-	if err := f.disk.step("write", f.name); err != nil {
+	err := f.disk.step("write", f.name)
+	if errors.Is(err, syscall.EROFS) {
+		return 0, err
+	}
+	if err != nil {
 		f.inode.write(b[:len(b)/2], off)
 		return len(b) / 2, err
 	}

@@ -184,3 +184,46 @@ func testStatsOverwrites(t *testing.T, h *Harness) {
 		}
 	}
 }
+
+// testScanned goes through the live keys by their places, while others come and go: all that stays is there once.
+func testScanned(t *testing.T, h *Harness) {
+	const keys = 3000
+	want := map[string]bool{}
+	for i := range keys {
+		key := fmt.Sprintf("user:%04d", i)
+		h.Put(key, "v")
+		want[key] = true
+	}
+	h.Put("another", "v")
+	h.PutUntil("user:expires", "v", time.Second)
+	h.Delete("user:0000")
+	delete(want, "user:0000")
+	h.Advance(time.Minute)
+	from, seen := uint32(1), map[string]bool{}
+	for page := 0; ; page++ {
+		some, more, err := h.Store.Scanned([]byte("user:"), from, 100)
+		if err != nil || len(some) < 100 && more || len(some) > 105 {
+			t.Fatalf("page %d: %d keys, more %v, %v", page, len(some), more, err)
+		}
+		for _, k := range some {
+			if seen[string(k.Key)] || k.Bytes != 1 {
+				t.Fatalf("page %d: %s with %d bytes, again or wrongly", page, k.Key, k.Bytes)
+			}
+			seen[string(k.Key)] = true
+		}
+		if !more {
+			break
+		}
+		from = events.ScanPlace(some[len(some)-1].Key) + 1
+		h.Put(fmt.Sprint("new ", page), "v")
+		h.Delete(string(some[0].Key)) // the scan stood there
+	}
+	for key := range want {
+		if !seen[key] {
+			t.Errorf("%s was there all the time and is not found", key)
+		}
+	}
+	if len(seen) != len(want) {
+		t.Errorf("%d keys are found, want %d", len(seen), len(want))
+	}
+}

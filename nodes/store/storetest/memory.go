@@ -3,6 +3,7 @@ package storetest
 import (
 	"bytes"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -29,6 +30,8 @@ type Memory struct {
 
 	reserved events.Version
 	filled   bool
+	ended    time.Time
+	others   map[string]events.Version
 	maps     []events.Cluster
 	law      events.MapID // in force
 	next     events.Record
@@ -171,6 +174,15 @@ func (m *Memory) List(prefix, after []byte, limit int) (keys []events.KeyInfo, m
 	return keys, false, nil
 }
 
+// Scanned returns live keys; see [store.Journal.Scanned].
+func (m *Memory) Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
+	all, _, err := m.List(prefix, nil, math.MaxInt)
+	keys = slices.DeleteFunc(all, func(k events.KeyInfo) bool { return events.ScanPlace(k.Key) < from })
+	slices.SortFunc(keys, events.KeyInfo.CompareScan)
+	keys, more = events.CutScan(keys, limit)
+	return keys, more, err
+}
+
 // Stats counts the live keys.
 func (m *Memory) Stats() (s events.StoreStats) {
 	m.mu.RLock()
@@ -210,6 +222,23 @@ func (m *Memory) Reserved() events.Version {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.reserved
+}
+
+// Remember keeps what other nodes have said to hold; see [store.Journal.Remember].
+func (m *Memory) Remember(newest map[string]events.Version, done func(error)) {
+	m.queue(func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.others = newest
+		return nil
+	}, done)
+}
+
+// Remembered is what was remembered last.
+func (m *Memory) Remembered() map[string]events.Version {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.others
 }
 
 // New reports whether Filled was not called yet.
@@ -284,8 +313,25 @@ func (m *Memory) Scan(after []byte, limit int) (records []events.Record, more bo
 	return records, false, nil
 }
 
+// End notes that values have ended up to t.
+func (m *Memory) End(t time.Time, done func(error)) {
+	m.mu.Lock()
+	if t.After(m.ended) {
+		m.ended = t
+	}
+	m.mu.Unlock()
+	done(nil)
+}
+
+// Ended is up to when they have.
+func (m *Memory) Ended() time.Time {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.ended
+}
+
 // Forget allows what a store in memory does not do: it keeps tombstones.
-func (m *Memory) Forget(time.Time) {}
+func (m *Memory) Forget(events.Version) {}
 
 // Close finishes what is queued. Reads go on.
 func (m *Memory) Close() error {

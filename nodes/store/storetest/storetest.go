@@ -22,12 +22,17 @@ type Store interface {
 	GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error))
 	Apply(changes []events.Change, done func(error))
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
+	Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
 	Stats() events.StoreStats
 	Newest() events.Version
 	Scan(after []byte, limit int) (records []events.Record, more bool, err error)
-	Forget(t time.Time)
+	Forget(v events.Version)
 	Reserve(v events.Version, done func(error))
 	Reserved() events.Version
+	End(t time.Time, done func(error))
+	Ended() time.Time
+	Remember(newest map[string]events.Version, done func(error))
+	Remembered() map[string]events.Version
 	New() bool
 	Filled() error
 	Maps() []events.Cluster
@@ -64,6 +69,7 @@ func Test(t *testing.T, open func(t *testing.T, now func() time.Time) Store) {
 		{"List/LiveOnly", testListLiveOnly},
 		{"Scan/TombstonesToo", testScan},
 		{"Scan/Pages", testScanPages},
+		{"Scanned", testScanned},
 		{"Stats/Expiry", testStatsExpiry},
 		{"Stats/ManyOverwrites", testStatsOverwrites},
 		{"Newest", testNewest},

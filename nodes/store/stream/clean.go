@@ -176,9 +176,9 @@ func (c *cleaner) again(a *events.Answer) events.Change {
 		switch {
 		case current.Version != r.Version || !current.Known():
 			return events.Record{}, false
-		case current.Live(c.log.options.Now()):
+		case current.Live(c.log.options.Date()):
 			return r, true
-		case current.Version.Time().Before(c.log.journal.Load().Horizon()): // nothing older is left that it hides
+		case current.Version.Compare(c.log.journal.Load().Horizon()) <= 0: // nothing older is left that it hides
 			return events.Record{}, true
 		}
 		return events.Record{Key: r.Key, Version: r.Version, Deleted: true}, true

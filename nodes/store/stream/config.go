@@ -4,11 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"dht/events"
 )
+
+// Name is that of a node's stream, and without a node that of the bucket where its cluster keeps leases.
+func Name(cluster, node string) string { return strings.TrimSuffix("dht_"+cluster+"_"+node, "_") }
 
 // find looks up, or makes, the stream and the bucket of leases.
 func (l *log) find(ctx context.Context) (err error) {
@@ -17,55 +24,127 @@ func (l *log) find(ctx context.Context) (err error) {
 	if l.js, err = jetstream.New(l.options.Conn); err != nil {
 		return fmt.Errorf("reach JetStream: %w", err)
 	}
-	l.stream, err = l.js.Stream(ctx, l.name)
-	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		l.stream, err = l.js.CreateStream(ctx, jetstream.StreamConfig{
-			Name:        l.name,
-			Description: fmt.Sprintf("journal of %s", l.options.Owner),
-			Subjects:    []string{l.records(), l.notes()},
-			Storage:     jetstream.FileStorage,
-			Replicas:    max(l.options.Replicas, 1),
-			Discard:     jetstream.DiscardNew, // what is full refuses; it never forgets
-			AllowDirect: true,
-			Duplicates:  2 * time.Minute,
-		})
-	}
+	cluster, err := l.findStream(ctx)
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", l.name, err)
 	}
-	owner := l.options.Owner
-	l.lease, err = openLease(ctx, l.js, owner.Cluster, owner.Node, l.options.Replicas, l.options.Lease)
+	if err := l.measure(ctx); err != nil {
+		return err
+	}
+	l.lease, err = openLease(ctx, l.js, Name(cluster, ""), l.options)
 	return err
+}
+
+// findStream finds the node's stream, or makes it, and returns how its cluster is called there. Another cluster of that
+// name may be on the same servers, apart by its prefix: the first one has the name alone, and others go by both.
+func (l *log) findStream(ctx context.Context) (cluster string, err error) {
+	owner, prefix := l.options.Owner, events.PrefixOf(l.records())
+	both := prefix + "_" + owner.Cluster
+	free := both
+	for _, cluster := range []string{both, owner.Cluster} {
+		l.name = Name(cluster, owner.Node)
+		l.stream, err = l.js.Stream(ctx, l.name)
+		switch missing := errors.Is(err, jetstream.ErrStreamNotFound); {
+		case err == nil && slices.ContainsFunc(l.stream.CachedInfo().Config.Subjects, l.isTaken):
+			return cluster, nil
+		case err == nil && cluster == both:
+			return "", fmt.Errorf("%w: it does not take what is written to %s", events.ErrConfig, l.records())
+		case missing && prefix == events.DefaultPrefix:
+			free = cluster
+		case err != nil && !missing:
+			return "", err
+		}
+	}
+	l.name = Name(free, owner.Node)
+	l.stream, err = l.js.CreateStream(ctx, jetstream.StreamConfig{
+		Name:        l.name,
+		Description: fmt.Sprintf("journal of %s", owner),
+		Subjects:    []string{l.records(), l.notes()},
+		Storage:     jetstream.FileStorage,
+		Replicas:    max(l.options.Replicas, 1),
+		Discard:     jetstream.DiscardNew, // what is full refuses; it never forgets
+		AllowDirect: true,
+		Duplicates:  2 * time.Minute,
+	})
+	return free, err
+}
+
+// isTaken reports whether a stream of a subject, maybe with wildcards, takes the node's records.
+func (l *log) isTaken(subject string) bool {
+	pattern, tokens := strings.Split(subject, "."), strings.Split(l.records(), ".")
+	for i, token := range pattern {
+		if token == ">" {
+			return i < len(tokens)
+		}
+		if i >= len(tokens) || token != "*" && token != tokens[i] {
+			return false
+		}
+	}
+	return len(pattern) == len(tokens)
+}
+
+// measure finds out how long messages, and so values, may be.
+func (l *log) measure(ctx context.Context) error {
+	info, err := l.stream.Info(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for stream %s: %w", l.name, err)
+	}
+	most := min(int(l.options.Conn.MaxPayload()), maxMessage)
+	if limit := int(info.Config.MaxMsgSize); limit > 0 {
+		most = min(most, limit)
+	}
+	l.largest = most - headerRoom
+	if l.largest <= headRoom {
+		return fmt.Errorf("%w: the NATS servers take messages of %d bytes only", events.ErrConfig, most)
+	}
+	return nil
 }
 
 func (l *log) records() string { return l.options.Subjects.Journal(l.options.Owner.Node) }
 func (l *log) notes() string   { return l.options.Subjects.JournalOwner(l.options.Owner.Node) }
 
-// adjust gives the stream as many replicas as it should have, and says what of its settings weakens a promise.
-func (l *log) adjust(ctx context.Context) {
-	info, err := l.stream.Info(ctx)
-	if err != nil { // it is asked for again and again
-		return
-	}
-	if want := l.options.Replicas; want > 0 && info.Config.Replicas != want {
-		info.Config.Replicas = want
-		if _, err := l.js.UpdateStream(ctx, info.Config); err != nil {
-			l.options.Log.Warn("the stream does not have as many replicas as it should", "stream", l.name,
-				"replicas", want, "err", err)
+// tend has the stream, and the bucket of leases, be as they should, and says what of the stream's settings weakens a
+// promise: at the start, and when that has changed.
+func (l *log) tend(ctx context.Context, info *jetstream.StreamInfo) {
+	why := weaknesses(&info.Config, &info.State)
+	for _, of := range []jetstream.Stream{l.stream, l.lease.stream} {
+		if err := l.replicate(ctx, of); err != nil {
+			why = append(why, err.Error())
 		}
 	}
-	for _, why := range weaknesses(&info.Config, info.State.Bytes) {
-		l.options.Log.Warn("the stream's settings weaken what is promised", "stream", l.name, "why", why)
+	for _, text := range why {
+		if !slices.Contains(l.warned, text) {
+			l.options.Log.Warn("the stream's settings weaken what is promised", "stream", l.name, "why", text)
+		}
 	}
+	l.warned = why
+}
+
+// replicate gives a stream as many replicas as it should have.
+func (l *log) replicate(ctx context.Context, stream jetstream.Stream) error {
+	config := stream.CachedInfo().Config
+	want := l.options.Replicas
+	if want == 0 || config.Replicas == want {
+		return nil
+	}
+	config.Replicas = want
+	if _, err := l.js.UpdateStream(ctx, config); err != nil {
+		return fmt.Errorf("%s does not have %d replicas: %w", config.Name, want, err)
+	}
+	_, err := stream.Info(ctx) // which is cached
+	return err
 }
 
 // weaknesses says what may lose records, or keep the node from writing.
-func weaknesses(c *jetstream.StreamConfig, used uint64) (list []string) {
+func weaknesses(c *jetstream.StreamConfig, state *jetstream.StreamState) (list []string) {
 	forgets := func(what string, limit any) {
 		list = append(list, fmt.Sprintf("the servers delete records: %s is %v", what, limit))
 	}
 	if c.Storage == jetstream.MemoryStorage {
 		list = append(list, "it is in the servers' memory: nothing outlives their end")
+	}
+	if c.PersistMode == jetstream.AsyncPersistMode {
+		list = append(list, "persist_mode is async: it acknowledges what is not written yet")
 	}
 	if c.Replicas < 2 {
 		list = append(list, "it has one replica: the disk of one server is all that there is")
@@ -76,19 +155,40 @@ func weaknesses(c *jetstream.StreamConfig, used uint64) (list []string) {
 	if c.MaxAge > 0 {
 		forgets("max_age", c.MaxAge)
 	}
-	if c.Discard == jetstream.DiscardOld && c.MaxMsgs > 0 {
-		forgets("max_msgs", c.MaxMsgs)
+	if c.MaxMsgsPerSubject > 0 && !(c.Discard == jetstream.DiscardNew && c.DiscardNewPerSubject) {
+		forgets("max_msgs_per_subject", c.MaxMsgsPerSubject)
 	}
-	switch {
-	case c.MaxBytes <= 0:
-	case c.Discard == jetstream.DiscardOld:
-		forgets("max_bytes", c.MaxBytes)
-	case used > uint64(c.MaxBytes)/5*4:
-		list = append(list, fmt.Sprintf("%s of %s are in use, and what is full takes no writes",
-			humanize.IBytes(used), humanize.IBytes(uint64(c.MaxBytes))))
+	fills := func(what string, used uint64, limit int64, text func(uint64) string) {
+		switch {
+		case limit <= 0:
+		case c.Discard == jetstream.DiscardOld:
+			forgets(what, limit)
+		case float64(used) > 0.8*float64(limit):
+			list = append(list, fmt.Sprintf("%s of %s are in use (%s), and what is full takes no writes", text(used),
+				text(uint64(limit)), what))
+		}
 	}
+	fills("max_bytes", state.Bytes, c.MaxBytes, humanize.IBytes)
+	fills("max_msgs", state.Msgs, c.MaxMsgs, func(n uint64) string { return fmt.Sprint(n) })
+	if c.MaxMsgSize > 0 && c.MaxMsgSize < maxMessage {
+		list = append(list, fmt.Sprintf("max_msg_size is %d: longer values are refused", c.MaxMsgSize))
+	}
+	return append(list, refusals(c)...)
+}
+
+// refusals says what keeps the node from using its stream as it must.
+func refusals(c *jetstream.StreamConfig) (list []string) {
 	if c.DenyPurge {
 		list = append(list, "nobody may purge it: it grows for ever")
+	}
+	if c.Sealed {
+		list = append(list, "it is sealed: it takes no writes")
+	}
+	if c.NoAck {
+		list = append(list, "no_ack is true: whether it has a write is known after a second")
+	}
+	if c.MaxConsumers == 1 {
+		list = append(list, "max_consumers is 1: no other process can stand by")
 	}
 	return list
 }

@@ -10,7 +10,8 @@ import (
 
 func TestWeaknesses(t *testing.T) {
 	sound := jetstream.StreamConfig{Replicas: 3, Discard: jetstream.DiscardNew, MaxBytes: 1 << 20, MaxMsgs: 9}
-	if got := weaknesses(&sound, 1<<19); len(got) > 0 {
+	state := jetstream.StreamState{Bytes: 1 << 19, Msgs: 7}
+	if got := weaknesses(&sound, &state); len(got) > 0 {
 		t.Errorf("of a sound one: %q", got)
 	}
 	for want, change := range map[string]func(*jetstream.StreamConfig){
@@ -22,10 +23,17 @@ func TestWeaknesses(t *testing.T) {
 		"retention is Interest":  func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy },
 		"512 KiB of 600 KiB":     func(c *jetstream.StreamConfig) { c.MaxBytes = 600 << 10 },
 		"it grows for ever":      func(c *jetstream.StreamConfig) { c.DenyPurge = true },
+		"7 of 8 are in use":      func(c *jetstream.StreamConfig) { c.MaxMsgs = 8 },
+		"max_msgs_per_subject":   func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 },
+		"longer values":          func(c *jetstream.StreamConfig) { c.MaxMsgSize = 100_000 },
+		"not written yet":        func(c *jetstream.StreamConfig) { c.PersistMode = jetstream.AsyncPersistMode },
+		"it is sealed":           func(c *jetstream.StreamConfig) { c.Sealed = true },
+		"no_ack":                 func(c *jetstream.StreamConfig) { c.NoAck = true },
+		"max_consumers":          func(c *jetstream.StreamConfig) { c.MaxConsumers = 1 },
 	} {
 		c := sound
 		change(&c)
-		if got := weaknesses(&c, 1<<19); len(got) != 1 || !strings.Contains(got[0], want) {
+		if got := weaknesses(&c, &state); len(got) != 1 || !strings.Contains(got[0], want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

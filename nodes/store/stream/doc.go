@@ -3,7 +3,8 @@
 //
 // # The stream
 //
-// A node has one, named by cluster and node: dht_three_linux. Its messages are
+// A node has one, named by cluster and node: dht_three_linux; where another cluster of that name was there first, or
+// the cluster has a prefix, by that too: dht_mine_three_linux. Its messages are
 //
 //	dht.journal.linux.records  a batch: entries as on the bus, "found" with a value, "deleted" for a tombstone,
 //	                           "not-stored" where the key is kept no longer
@@ -28,10 +29,11 @@
 //
 // # Who may write
 //
-// A key of the bucket dht_three says which process is the node. It expires after two seconds unless it is renewed.
-// Who cannot renew it answers nothing. Who takes it waits until nobody else can go by it any more, unless it was given
-// back; who takes it again first has the stream show that nobody else has written. Clocks need only run alike.
-// Others that stand by follow the stream meanwhile. Where one has missed messages that were purged it begins anew.
+// A key of the bucket dht_three says which process is the node. It expires after two seconds unless it is renewed;
+// where the servers do not let it end, as their clock was set back, others take it after four. Who cannot renew it
+// answers nothing. Who takes it waits until nobody else can go by it any more, unless it was given back; who takes it
+// again first has the stream show that nobody else has written. Clocks need only run alike. Others that stand by follow
+// the stream meanwhile. Where one has missed messages that were purged it begins anew.
 //
 // # What it is not
 //

@@ -100,6 +100,7 @@ func TestOpen_PartsOfABatch(t *testing.T) {
 
 // TestOpen_ShutsOthersOut: whoever had the stream open before writes nothing any more, and is told why.
 func TestOpen_ShutsOthersOut(t *testing.T) {
+	t.Parallel()
 	conn := serve(t)
 	old := open(t, conn, "linux", store.Options{})
 	h := storetest.NewHarness(t, old)
@@ -177,6 +178,7 @@ func TestAppend_StreamIsFull(t *testing.T) {
 
 // TestAppend_StreamIsGone: writes end, but perhaps the process has the only copy that is left.
 func TestAppend_StreamIsGone(t *testing.T) {
+	t.Parallel()
 	for name, harm := range map[string]func(context.Context, jetstream.JetStream, jetstream.StreamConfig) error{
 		"was deleted, and somebody listens": func(
 			ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) error {
@@ -221,7 +223,7 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 	conn := serve(t)
 	h := storetest.NewHarness(t, nil)
 	h.Store = open(t, conn, "linux", store.Options{KeepDeleted: time.Minute, Now: h.Now})
-	h.Store.Forget(h.Now().Add(time.Hour))
+	h.Store.Forget(events.LastAt(h.Now().Add(time.Hour)))
 	want := map[string]events.Record{}
 	for i := range 50 {
 		key := fmt.Sprint("stays", i)
@@ -276,6 +278,7 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 
 // TestOpen_InUse: a second process of the same name is refused, and disturbs nothing.
 func TestOpen_InUse(t *testing.T) {
+	t.Parallel()
 	conn := serve(t)
 	h := storetest.NewHarness(t, open(t, conn, "linux", store.Options{}))
 	_, err := stream.Open(t.Context(), options(conn, "linux", store.Options{}))

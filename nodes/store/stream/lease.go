@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"sync/atomic"
 	"time"
@@ -41,51 +42,85 @@ const usualLease = 2 * time.Second
 // nothing as long as whoever had it may still go by it.
 type lease struct {
 	js       jetstream.JetStream
+	name     string // of the bucket
+	replicas int
 	bucket   jetstream.KeyValue
+	stream   jetstream.Stream // which is the bucket
 	key      string
 	self     Holder
 	lasts    time.Duration
-	revision uint64                    // of the key, as this process wrote it last
-	sent     time.Time                 // when the message left that did so
-	sure     bool                      // nobody else can have written to the stream since this process read it
-	from     atomic.Pointer[time.Time] // before it another process may go by the lease; nil: none can
-	until    atomic.Pointer[time.Time] // nil: it is not held
+	made     time.Time
+	revision uint64        // of the key, as this process wrote it last
+	sent     time.Duration // when the message left that did so; this and what follows is [lease.now]
+	sure     bool          // nobody else can have written to the stream since this process read it
+	from     atomic.Int64  // before it another process may go by the lease; 0: none can
+	until    atomic.Int64  // 0: it is not held
+	other    sight
 }
 
-// openLease finds the bucket of a cluster, or makes it.
-func openLease(ctx context.Context, js jetstream.JetStream, cluster, node string, replicas int,
-	lasts time.Duration) (*lease, error) {
-	name := "dht_" + cluster
-	bucket, err := js.KeyValue(ctx, name)
-	if errors.Is(err, jetstream.ErrBucketNotFound) {
-		bucket, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: name, Replicas: replicas,
-			Description: "which process is which node of " + cluster, LimitMarkerTTL: time.Minute})
-	}
-	if errors.Is(err, jetstream.ErrBucketExists) { // made by another node just now
-		bucket, err = js.KeyValue(ctx, name)
+// sight is another process's lease as this one has seen it first.
+type sight struct {
+	revision uint64
+	at       time.Duration
+}
+
+// now is the time by which leases go.
+func (l *lease) now() time.Duration { return elapsed(l.made) }
+
+// openLease finds the bucket in which a cluster keeps leases, or makes it.
+func openLease(ctx context.Context, js jetstream.JetStream, bucket string, o Options) (*lease, error) {
+	l := &lease{js: js, name: bucket, replicas: o.Replicas, key: o.Owner.Node, self: newHolder(), lasts: o.Lease,
+		made: time.Now()}
+	var err error
+	if l.bucket, err = l.find(ctx); err == nil {
+		l.stream, err = js.Stream(ctx, "KV_"+bucket)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("bucket %s: %w", name, err)
+		return nil, fmt.Errorf("bucket %s: %w", bucket, err)
 	}
-	return &lease{js: js, bucket: bucket, key: node, self: newHolder(), lasts: lasts}, nil
+	return l, nil
 }
 
-// valid reports whether nobody else can have the lease by now. A machine that slept may have a clock that
-// stood still meanwhile, so it asks both.
+func (l *lease) find(ctx context.Context) (jetstream.KeyValue, error) {
+	bucket, err := l.js.KeyValue(ctx, l.name)
+	if errors.Is(err, jetstream.ErrBucketNotFound) {
+		bucket, err = l.js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: l.name, Replicas: l.replicas,
+			Description: "which process is which node", LimitMarkerTTL: time.Minute})
+	}
+	if errors.Is(err, jetstream.ErrBucketExists) { // made by another node just now
+		bucket, err = l.js.KeyValue(ctx, l.name)
+	}
+	return bucket, err
+}
+
+// remake makes the bucket again if somebody has deleted it, which is why err may have come.
+func (l *lease) remake(ctx context.Context, err error) {
+	if !errors.Is(err, jetstream.ErrNoStreamResponse) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ackWithin)
+	defer cancel()
+	if _, err := l.js.KeyValue(ctx, l.name); errors.Is(err, jetstream.ErrBucketNotFound) {
+		_, _ = l.find(ctx)          // else it is tried again
+		l.revision = math.MaxUint64 // which no key has: another process may take the lease first
+	}
+}
+
+// valid reports whether nobody else can have the lease by now.
 func (l *lease) valid() bool {
-	from, until, now := l.from.Load(), l.until.Load(), time.Now()
-	if until == nil || from != nil && now.Before(*from) {
+	until := l.until.Load()
+	if until == 0 {
 		return false
 	}
-	return now.Before(*until) && now.Round(0).Before(until.Round(0))
+	now := int64(l.now())
+	return l.from.Load() <= now && now < until
 }
 
 // hold says that this process may go by the lease that it has taken, or renewed. It takes it for over a little early:
 // clocks do not run alike.
 func (l *lease) hold() {
 	l.sure = true
-	until := l.sent.Add(l.lasts * 9 / 10)
-	l.until.Store(&until)
+	l.until.Store(int64(l.sent + l.lasts*9/10))
 }
 
 // errTaken says that another process has the lease.
@@ -93,8 +128,7 @@ var errTaken = errors.New("taken")
 
 // wait lets a lease begin when nobody else can go by it any more.
 func (l *lease) wait() {
-	from := time.Now().Add(l.lasts)
-	l.from.Store(&from)
+	l.from.Store(int64(l.now() + l.lasts))
 }
 
 // take takes the lease if it is free. Otherwise it is [errTaken], with whose it is and a revision that changes as
@@ -106,7 +140,7 @@ func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err e
 	if err != nil {
 		return holder, 0, err
 	}
-	sent := time.Now()
+	sent := l.now()
 	revision, err = l.bucket.Create(ctx, l.key, value, jetstream.KeyTTL(l.lasts))
 	if err == nil {
 		l.revision, l.sent = revision, sent
@@ -124,9 +158,11 @@ func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err e
 	case err != nil: // it has just expired, maybe
 		return holder, 0, fmt.Errorf("read the lease of %s: %w", l.key, err)
 	case holder == Holder{}: // it was given back
-		l.from.Store(nil)
-	case holder.ID != l.self.ID:
+		l.from.Store(0)
+	case holder.ID != l.self.ID && !l.over(entry.Revision()):
 		return holder, entry.Revision(), errTaken
+	case holder.ID != l.self.ID: // and the servers have not let it end
+		l.wait()
 	case !l.valid(): // it was taken by a message that was not acknowledged
 		l.wait()
 	}
@@ -134,9 +170,18 @@ func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err e
 	return l.self, l.revision, l.renew(ctx)
 }
 
-// renew makes the lease last longer, unless it was written since, by whomever: see [isWrongLast].
+// over reports whether another process's lease has not been renewed for long enough. The servers let it end sooner,
+// unless a clock of theirs was set back.
+func (l *lease) over(revision uint64) bool {
+	if l.other.revision != revision {
+		l.other = sight{revision, l.now()}
+	}
+	return l.now() > l.other.at+2*l.lasts
+}
+
+// renew makes the lease last longer, unless it was written since, by whomever: that [meansOther].
 func (l *lease) renew(ctx context.Context) error {
-	sent := time.Now()
+	sent := l.now()
 	revision, err := l.write(ctx, l.self, l.lasts)
 	if err != nil {
 		return fmt.Errorf("renew the lease of %s: %w", l.key, err)
@@ -147,7 +192,7 @@ func (l *lease) renew(ctx context.Context) error {
 
 // release lets others have the lease at once.
 func (l *lease) release(ctx context.Context) error {
-	if l.until.Swap(nil) == nil {
+	if l.until.Swap(0) == 0 {
 		return nil
 	}
 	_, err := l.write(ctx, Holder{}, time.Minute)
@@ -168,11 +213,4 @@ func (l *lease) write(ctx context.Context, h Holder, lasts time.Duration) (revis
 		return 0, err
 	}
 	return ack.Sequence, nil
-}
-
-// isWrongLast reports whether a message could not follow the one that it said.
-func isWrongLast(err error) bool {
-	api := (*jetstream.APIError)(nil)
-	return errors.As(err, &api) && (api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence ||
-		api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequenceConstant)
 }

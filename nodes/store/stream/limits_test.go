@@ -87,6 +87,7 @@ func TestAppend_ShortMessages(t *testing.T) {
 
 // TestAppend_PermissionTakenAway: writes wait, the node says so, and goes on when it may write again.
 func TestAppend_PermissionTakenAway(t *testing.T) {
+	t.Parallel()
 	user := func(denied ...string) server.Options {
 		return server.Options{Port: server.RANDOM_PORT, JetStream: true, NoSigs: true, Users: []*server.User{{
 			Username: "node", Password: "secret",

@@ -30,19 +30,25 @@ func (l *log) shutOut(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for stream %s: %w", l.name, err)
 	}
+	if l.loaded > info.State.LastSeq { // what was read meanwhile its servers have lost
+		return &finalError{errPurged}
+	}
 	l.last, l.created = info.State.LastSeq, info.Created
 	l.first.Store(max(info.State.FirstSeq, 1))
 	note, err := l.stored(ctx, request{Last: l.notes()})
 	switch {
 	case errors.Is(err, jetstream.ErrMsgNotFound) && info.State.LastSeq == 0: // a new one, which nobody else can know
-		l.lease.from.Store(nil)
+		l.lease.from.Store(0)
 		return nil
 	case errors.Is(err, jetstream.ErrMsgNotFound):
 		return fmt.Errorf("%w: stream %s does not say whose it is", events.ErrCorrupt, l.name)
 	case err != nil:
 		return err
 	}
-	if err := l.readNote(note); err != nil {
+	if err = l.readNote(note); errors.Is(err, events.ErrWrongFolder) { // a newer program's: see [store.Format]
+		return &finalError{fmt.Errorf("read whose stream %s is: %w", l.name, err)}
+	}
+	if err != nil {
 		return fmt.Errorf("%w: whose stream %s is: %w", events.ErrCorrupt, l.name, err)
 	}
 	switch err = l.Note(ctx, l.said); {

@@ -7,20 +7,32 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
-
-	"dht/events"
 )
+
+// knownWithin is how long servers may say that there is no such stream, though it was found: one that was made just now
+// some of them do not know yet.
+const knownWithin = 10 * time.Second
 
 // persist calls try until it succeeds, or cannot: servers may start later than nodes, and elect leaders for a while.
 func (l *log) persist(ctx context.Context, what string, try func(context.Context) error) error {
-	begun, logged := time.Now(), false
+	begun, logged := time.Now(), ""
+	var missing time.Time // since when there is no such stream
 	for {
 		err := try(ctx)
-		if err == nil || isFinal(err) {
-			return err
+		if err == nil {
+			return nil
 		}
-		if !logged && time.Since(begun) > logAfter {
-			logged = true
+		switch {
+		case !errors.Is(err, jetstream.ErrStreamNotFound):
+			missing = time.Time{}
+		case missing.IsZero():
+			missing = time.Now()
+		}
+		if meaningOf(err) == meansNever || !missing.IsZero() && time.Since(missing) > knownWithin {
+			return l.explain(err)
+		}
+		if text := err.Error(); text != logged && time.Since(begun) > logAfter {
+			logged = text
 			l.options.Log.Info("waiting for JetStream", "to", what, "err", err)
 		}
 		select {
@@ -29,14 +41,4 @@ func (l *log) persist(ctx context.Context, what string, try func(context.Context
 			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
 		}
 	}
-}
-
-// isFinal reports whether it would be of no use to ask once more.
-func isFinal(err error) bool {
-	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process has just made it
-		return false
-	}
-	final, api := (*finalError)(nil), (*jetstream.APIError)(nil)
-	return errors.As(err, &final) || errors.Is(err, events.ErrCorrupt) || errors.Is(err, events.ErrStopped) ||
-		errors.As(err, &api) && api.Code < 500
 }

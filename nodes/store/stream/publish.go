@@ -33,7 +33,20 @@ const (
 
 // Append implements [store.Log].
 func (l *log) Append(ctx context.Context, batch []store.Entry) error {
-	messages, counts := encode(batch, l.last, l.largest)
+	for {
+		messages, counts := encode(batch, l.last, l.largest)
+		err := l.append(ctx, messages, counts)
+		if !errors.Is(err, errTooLong) {
+			return err
+		}
+		if before := l.largest; l.measure(ctx) != nil || l.largest >= before {
+			return fmt.Errorf("%w: stream %s: %w", events.ErrReadOnly, l.name, err)
+		}
+		// What is in the stream of the longer messages is no whole batch, and does not count.
+	}
+}
+
+func (l *log) append(ctx context.Context, messages [][]byte, counts []int) error {
 	for i, data := range messages {
 		m := nats.NewMsg(l.records())
 		m.Data = data
@@ -81,6 +94,7 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 	m.Header.Set(jetstream.ExpectedStreamHeader, l.name)
 	m.Header.Set(jetstream.ExpectedLastSeqHeader, strconv.FormatUint(l.last, 10))
 	begun, logged := time.Now(), false
+	l.short = time.Time{}
 	defer l.trouble.Store(nil)
 	for {
 		err := l.try(ctx, m)
@@ -120,50 +134,43 @@ func (l *log) try(ctx context.Context, m *nats.Msg) error {
 	return err
 }
 
-// finalError is why a message is not in the stream, and never will be.
-type finalError struct{ error }
-
-func (e *finalError) Unwrap() error { return e.error }
+// errTooLong says that the stream takes shorter messages only.
+var errTooLong = errors.New("the message is too long")
 
 // judge says what became of a message: it is in the stream, or never will be, or is to be sent again.
 func (l *log) judge(ctx context.Context, id string, err error) error {
-	api, final := (*jetstream.APIError)(nil), (*finalError)(nil)
-	switch {
-	case err == nil, errors.As(err, &final):
-		return err
-	case errors.Is(err, nats.ErrMaxPayload):
-		return &finalError{fmt.Errorf("%w: stream %s: %w", events.ErrReadOnly, l.name, err)}
-	case !errors.As(err, &api) || isWrongLast(err):
-		return l.locate(ctx, id, err)
+	if err == nil {
+		return nil
 	}
-	switch api.ErrorCode {
-	case codeStoreFailed, codeNoStorage, codeNoResources, codeAccountFull, jetstream.JSErrCodeStreamMessageExceedsMaximum:
-		return l.full(ctx, id, api)
+	api := (*jetstream.APIError)(nil)
+	switch meaning := meaningOf(err); {
+	case errors.As(err, new(*finalError)):
+		return err
+	case meaning == meansTooLong:
+		return l.refuse(ctx, id, fmt.Errorf("%w: %w", errTooLong, err))
+	case meaning == meansFull:
+		return l.refuse(ctx, id, fmt.Errorf("%w: stream %s: %w", events.ErrReadOnly, l.name, err))
+	case meaning == meansNever:
+		return l.refuse(ctx, id, fmt.Errorf("write to stream %s: %w", l.name, l.explain(err)))
+	case meaning == meansOther, !errors.As(err, &api):
+		return l.locate(ctx, id, err)
 	}
 	return err
 }
 
-// full refuses a message for which there is no room. One that was sent before may be on its way into the stream: then
-// only a restart finds out.
-func (l *log) full(ctx context.Context, id string, why error) error {
+// refuse says why a message is not taken. One that was sent before may be on its way into the stream: then only a
+// restart finds out.
+func (l *log) refuse(ctx context.Context, id string, why error) error {
 	if l.trouble.Load() == nil {
-		return &finalError{fmt.Errorf("%w: stream %s: %w", events.ErrReadOnly, l.name, why)}
+		return &finalError{why}
 	}
 	err := l.locate(ctx, id, why)
-	if final := (*finalError)(nil); err == nil || errors.As(err, &final) {
+	if err == nil || errors.As(err, new(*finalError)) {
 		return err
 	}
-	return &finalError{fmt.Errorf("%w: stream %s is full, and did not say whether it has the last writes: %w",
+	return &finalError{fmt.Errorf("%w: stream %s did not say whether it has the last writes: %w",
 		events.ErrUnknown, l.name, err)}
 }
-
-// Errors of JetStream that package jetstream has no names for.
-const (
-	codeAccountFull jetstream.ErrorCode = 10002
-	codeNoResources jetstream.ErrorCode = 10023
-	codeNoStorage   jetstream.ErrorCode = 10047
-	codeStoreFailed jetstream.ErrorCode = 10077 // a limit of the stream
-)
 
 // locate looks for a message of which nobody said that it was stored; err is why. It is in the stream, or may be sent
 // again, unless the stream is not the one that was opened, or somebody else has written.
@@ -178,7 +185,10 @@ func (l *log) locate(ctx context.Context, id string, err error) error {
 		return err
 	case !info.Created.Equal(l.created):
 		return &finalError{fmt.Errorf("%w: stream %s was replaced", store.ErrGone, l.name)}
-	case info.State.LastSeq <= l.last: // less, where a server that stood still takes itself for the leader
+	case info.State.LastSeq < l.last:
+		return l.lost(info.State.LastSeq, err)
+	case info.State.LastSeq == l.last:
+		l.short = time.Time{}
 		return err
 	}
 	next, failed := l.stored(ctx, request{Seq: l.last + 1})
@@ -193,6 +203,24 @@ func (l *log) locate(ctx context.Context, id string, err error) error {
 	}
 	l.replaced.Store(true)
 	return &finalError{why}
+}
+
+// shortFor is how long a stream may lack messages that it has acknowledged: a server that stood still takes itself for
+// the leader for a while.
+const shortFor = 10 * time.Second
+
+// lost says that the stream ends before the last message that it has acknowledged. Where that stays so its servers have
+// lost the others, and nothing can be written behind them: whoever opens the stream next goes on from what is there.
+func (l *log) lost(last uint64, err error) error {
+	now := time.Now()
+	if l.short.IsZero() {
+		l.short = now
+	}
+	if now.Sub(l.short) < shortFor {
+		return fmt.Errorf("it ends with message %d, and has acknowledged %d: %w", last, l.last, err)
+	}
+	return &finalError{fmt.Errorf("stream %s has lost its last %d messages, which it had acknowledged: say "+
+		"sync_interval: always to its NATS servers", l.name, l.last-last)}
 }
 
 var errAnother = errors.New("another process writes")

@@ -60,7 +60,7 @@ func lapse(t *testing.T, j *Journal) {
 	if err := j.log.lease.bucket.Delete(t.Context(), "linux"); err != nil {
 		t.Fatal(err)
 	}
-	j.log.lease.until.Store(nil)
+	j.log.lease.until.Store(0)
 }
 
 // cleanAll purges all that is there, and writes anew what stands.
@@ -107,10 +107,8 @@ func TestOpen_FollowedTooSlowly(t *testing.T) {
 	j, h := open(t, o)
 	h.Put("gone", "1")
 	h.Put("k", "1")
-	l, err := newLog(o) // stands by
-	if err == nil {
-		err = l.find(t.Context())
-	}
+	l := newLog(o) // stands by
+	err := l.find(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,6 +161,7 @@ func TestOpen_UnreadableMessage(t *testing.T) {
 // TestLease_TakenAgain: a process whose lease had ended answers nothing before the stream has shown that nobody wrote
 // there. Here somebody has, and the stream refuses for another reason first.
 func TestLease_TakenAgain(t *testing.T) {
+	t.Parallel()
 	o := options(t)
 	old, h := open(t, o)
 	h.Put("k", "old")
@@ -193,6 +192,7 @@ func TestLease_TakenAgain(t *testing.T) {
 // TestReplaced_Ends: a process that writes when another one has taken its place is to end, also where that one has
 // purged what would show it.
 func TestReplaced_Ends(t *testing.T) {
+	t.Parallel()
 	o := options(t)
 	old, h := open(t, o)
 	h.Put("k", "old")
@@ -292,6 +292,7 @@ func TestPurge_KeepsANote(t *testing.T) {
 // TestClean_LeavesABatchThatIsWritten: the cleaner comes by while a long batch is under way.
 func TestClean_LeavesABatchThatIsWritten(t *testing.T) {
 	o := options(t)
+	o.Lease = time.Minute // its renewal waits behind the batch, on a busy machine for longer than the usual lease
 	j, h := open(t, o)
 	var want []events.Record
 	var changes []events.Change

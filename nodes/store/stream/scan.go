@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// readAhead bounds what is on its way while the stream is read.
-	readAhead = 16 << 20
+	// readAhead bounds what is on its way while the stream is read, and messagesAhead how many messages.
+	readAhead     = 16 << 20
+	messagesAhead = 10_000
 	// beatEvery is how often the server says that there is nothing to read; of one that is silent twice as long
 	// nothing is expected any more.
 	beatEvery = time.Second
@@ -67,13 +68,22 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 	return nil
 }
 
+// within is n, or a limit that is less. 0 is none.
+func within[T int | time.Duration](n, limit T) T {
+	if limit > 0 {
+		return min(n, limit)
+	}
+	return n
+}
+
 // read lets the servers send the messages from one on, until end is called.
 func (l *log) read(ctx context.Context, from uint64) (messages jetstream.MessagesContext, end func(), err error) {
 	asking, cancel := context.WithTimeout(ctx, 2*ackWithin)
 	defer cancel()
 	consumer, err := l.stream.CreateConsumer(asking, jetstream.ConsumerConfig{
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: from,
-		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: leftFor})
+		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1,
+		InactiveThreshold: within(leftFor, l.stream.CachedInfo().Config.ConsumerLimits.InactiveThreshold)})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -82,8 +92,12 @@ func (l *log) read(ctx context.Context, from uint64) (messages jetstream.Message
 		defer cancel()
 		return l.stream.DeleteConsumer(ctx, consumer.CachedInfo().Name)
 	}
-	messages, err = consumer.Messages(jetstream.PullMaxBytes(readAhead), jetstream.PullExpiry(4*beatEvery),
-		jetstream.PullHeartbeat(beatEvery))
+	most := consumer.CachedInfo().Config // the servers may have limits for it
+	messages, err = consumer.Messages(
+		jetstream.PullMaxMessagesWithBytesLimit(within(messagesAhead, most.MaxRequestBatch),
+			within(readAhead, most.MaxRequestMaxBytes)),
+		jetstream.PullExpiry(within(4*beatEvery, most.MaxRequestExpires)),
+		jetstream.PullHeartbeat(within(4*beatEvery, most.MaxRequestExpires)/4))
 	if err != nil {
 		return nil, nil, errors.Join(err, forget())
 	}

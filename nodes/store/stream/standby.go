@@ -52,6 +52,7 @@ func (l *log) takeLease(ctx context.Context) error {
 			l.lease.hold()
 			return nil
 		case !errors.Is(err, errTaken): // asked again
+			l.lease.remake(ctx, err)
 			if logged == (Holder{}) {
 				logged = l.lease.self
 				l.options.Log.Info("waiting for JetStream", "err", err)
@@ -124,7 +125,8 @@ func (l *log) keep(ctx context.Context) {
 // only the stream knows: it is asked as soon as the journal is open.
 func (l *log) extend(ctx context.Context) error {
 	err := l.lease.renew(ctx)
-	if isWrongLast(err) {
+	l.lease.remake(ctx, err)
+	if meaningOf(err) == meansOther {
 		l.lease.sure = false
 		var holder Holder
 		if holder, _, err = l.lease.take(ctx); errors.Is(err, errTaken) {

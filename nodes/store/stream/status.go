@@ -55,6 +55,7 @@ func (l *log) watch(ctx context.Context) {
 			}
 		}
 		l.status.Store(l.ask(ctx, standby))
+		l.tend(ctx, l.stream.CachedInfo())
 		select {
 		case entry, open := <-news:
 			if !open {

@@ -30,9 +30,6 @@ type Options struct {
 	Lease time.Duration
 }
 
-// Name is that of a node's stream.
-func Name(cluster, node string) string { return "dht_" + cluster + "_" + node }
-
 // Journal is that of a node. Safe for concurrent use.
 type Journal struct {
 	*store.Journal
@@ -42,11 +39,8 @@ type Journal struct {
 // Open opens a node's journal, and makes its stream if there is none. It is [events.ErrLocked] while another process
 // has it; other errors are those of [store.Open]. It gives up when ctx ends.
 func Open(ctx context.Context, o Options) (*Journal, error) {
-	l, err := newLog(o)
-	if err == nil {
-		err = l.persist(ctx, "find the stream of "+o.Owner.Node, l.find)
-	}
-	if err != nil {
+	l := newLog(o)
+	if err := l.persist(ctx, "find the stream of "+o.Owner.Node, l.find); err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
 	j, err := l.await(ctx)
@@ -57,7 +51,6 @@ func Open(ctx context.Context, o Options) (*Journal, error) {
 		l.Finish()
 		return nil, err
 	}
-	l.adjust(ctx)
 	l.background.Go(l.cleaner.run)
 	l.background.Go(func() { l.watch(l.ctx) })
 	return &Journal{j, l}, nil
@@ -71,8 +64,7 @@ type log struct {
 	js      jetstream.JetStream
 	stream  jetstream.Stream
 	options Options
-	name    string
-	largest int // bytes of entries in a message
+	name    string // of the stream
 	lease   *lease
 	cleaner *cleaner
 
@@ -85,6 +77,7 @@ type log struct {
 
 	// What follows belongs to whoever loads, and then to the journal's writer.
 	writer  string          // of this process's messages
+	largest int             // bytes of entries in a message
 	sent    uint64          // messages
 	last    uint64          // sequence of the last message in the stream
 	created time.Time       // when the stream was made
@@ -93,8 +86,10 @@ type log struct {
 	fence   uint64          // sequence of the note that has shut others out
 	loaded  uint64          // the last message that was replayed
 	parts   []message       // of a batch that is not whole yet
+	short   time.Time       // since when the stream has lacked messages that it acknowledged; zero: it does not
 
 	batches batches
+	warned  []string // what weakens a promise, as the log has it; of [log.watch]
 
 	wanted atomic.Uint64 // notes that somebody wants to be written; see confirm
 	noted  atomic.Uint64 // of these, how many have been
@@ -117,24 +112,21 @@ const (
 	headRoom   = 7 << 10
 )
 
-func newLog(o Options) (*log, error) {
+func newLog(o Options) *log {
 	o.Options = o.WithDefaults()
 	o.Lease = cmp.Or(o.Lease, usualLease)
-	l := &log{options: o, name: Name(o.Owner.Cluster, o.Owner.Node),
-		largest: min(int(o.Conn.MaxPayload()), maxMessage) - headerRoom}
-	l.options.MaxValue = min(events.MaxValue, l.largest-headRoom)
-	if l.options.MaxValue <= 0 {
-		return nil, fmt.Errorf("%w: the NATS servers take messages of %d bytes only", events.ErrConfig, o.Conn.MaxPayload())
-	}
+	l := &log{options: o}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	l.cleaner = newCleaner(l)
-	return l, nil
+	return l
 }
 
 func (l *log) newJournal() *store.Journal {
 	l.loaded, l.parts = 0, nil
 	l.batches.forget(math.MaxUint64)
-	j := store.New("stream "+l.name, l, l.options.Options)
+	o := l.options.Options
+	o.MaxValue = min(events.MaxValue, l.largest-headRoom)
+	j := store.New("stream "+l.name, l, o)
 	l.journal.Store(j)
 	return j
 }

@@ -41,6 +41,8 @@ type Reader struct {
 	// bytes that will be, and with 0 when it takes no more. It may wait; an error ends
 	// the reading. nil grants everything.
 	Grow func(bytes int) error
+	// Keep is how large a buffer may be that is kept between commands, where that is more than usual.
+	Keep int
 
 	src    io.Reader
 	grown  int // what Grow was called with last
@@ -119,7 +121,7 @@ func (r *Reader) makeRoom() error {
 	rest := r.buf[r.start:r.end]
 	size := len(r.buf)
 	switch {
-	case len(rest) == 0 && size > largestBuf:
+	case len(rest) == 0 && size > max(largestBuf, r.Keep):
 		size = firstBuf
 	case size == 0, size < firstBuf && r.end > 0:
 		size = firstBuf

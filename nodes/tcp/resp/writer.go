@@ -12,6 +12,9 @@ type Writer struct {
 	Proto int // 3, or RESP2
 }
 
+// Empty is a Writer that speaks the same protocol, with a buffer of its own.
+func (w *Writer) Empty() Writer { return Writer{Proto: w.Proto} }
+
 // Simple is a word such as OK; it must hold no CR or LF.
 func (w *Writer) Simple(s string) { w.line('+', s) }
 
@@ -55,8 +58,26 @@ func (w *Writer) Null() {
 	w.Buf = append(w.Buf, "$-1\r\n"...)
 }
 
+// NullArray is the absence of a list.
+func (w *Writer) NullArray() {
+	if w.Proto == 3 {
+		w.Null()
+		return
+	}
+	w.Buf = append(w.Buf, "*-1\r\n"...)
+}
+
 // Array begins an array of n replies.
 func (w *Writer) Array(n int) { w.number('*', int64(n)) }
+
+// Push begins a message of n replies that answers no command: with RESP2 an array.
+func (w *Writer) Push(n int) {
+	if w.Proto == 3 {
+		w.number('>', int64(n))
+		return
+	}
+	w.number('*', int64(n))
+}
 
 // Map begins a map of n pairs: with RESP2 an array of twice as many replies.
 func (w *Writer) Map(n int) {

@@ -1,68 +1,77 @@
 // The page: what the feed brings goes to the parts, and nothing else is kept.
 
 import { browse } from './browse.js'
-import { cards } from './cards.js'
+import { cards, details } from './cards.js'
 import { charts } from './charts.js'
 import { byId, el, setText } from './dom.js'
 import { follow } from './feed.js'
 import { keyBox } from './keybox.js'
 import { moving } from './moving.js'
 import { tail } from './tail.js'
-import { inAll, plural, timeOfDay } from './words.js'
+import { inAll, legible, plural, timeOfDay } from './words.js'
 
 const announce = sentence => setText(byId('announce'), sentence)
-const show = keyBox({ announce })
+const show = keyBox({ announce, wrote: () => keys.changed() })
 const lines = tail({ show, announce })
 const keys = browse({ show })
 const drawCards = cards(byId('cards'), { browse: keys.open, announce })
+const drawDetails = details(byId('details'))
 const drawCharts = charts()
 const drawMoving = moving(byId('moving'), { announce })
 
 let server = '' // the node that serves this page
 let others = [] // {name, page, up}: the nodes that serve such a page as well
-let down // since when the feed is
+let gone // since when the feed is
 let first // whether the next status is the first of a connection
 
+// link says in the header whether all is well.
 function link(state, word) {
   byId('link').dataset.state = state
   setText(byId('link-word'), word)
 }
 
-function status({ cluster, epoch, copies, node, build, nodes, pages = {}, error, moving: progress, tail: noTail }) {
+function status({ cluster, epoch, copies, node, build, nodes, pages = {}, error, faults = [], moving: progress, tail: noTail }) {
   server = node
   others = nodes.filter(n => n.name !== node && pages[n.name]).map(n => ({ name: n.name, page: pages[n.name], up: n.up }))
   const up = nodes.filter(n => n.up).length
+  const down = nodes.filter(n => !n.up).map(n => n.name)
+  if (down.length) link('down', down.length === 1 ? `${down[0]} is down` : `${plural(down.length, 'node')} down`)
+  else if (faults.length) link('unready', plural(faults.length, 'warning'))
+  else link('up', 'all well · live')
+  byId('faults').hidden = !faults.length
+  byId('faults').replaceChildren(...faults.map(fault => el('li', null, legible(fault))))
   setText(byId('cluster'), cluster)
   setText(byId('facts'), `epoch ${epoch}${copies === 1 ? '' : ` · ${inAll(copies)}`} · served by ${node}`)
   setText(byId('build'), build ?? '')
   setText(byId('nodes-sum'), up === nodes.length ? `all ${up} up` : error ?? `${up} of ${nodes.length} up`)
-  document.title = up === nodes.length ? `${cluster} · dht` : `▼ ${plural(nodes.length - up, 'node')} down · ${cluster} · dht`
+  document.title = up === nodes.length ? `${cluster} · dht` : `▼ ${plural(down.length, 'node')} down · ${cluster} · dht`
   const names = nodes.map(n => n.name)
   lines.nodes(names)
   lines.without(noTail)
-  keys.nodes(nodes, copies)
+  keys.nodes(nodes)
   drawMoving(progress)
   drawCards(nodes, Date.now(), copies)
+  drawDetails(nodes)
   drawCharts(nodes, first)
   first = false
 }
 
 function live() {
-  if (down) announce('connected again')
-  down = undefined
+  if (gone) announce('connected again')
+  gone = undefined
   first = true
-  link('up', 'live')
+  link('wait', 'connected')
   byId('banner').hidden = true
   document.body.classList.remove('stale')
 }
 
 function dead() {
-  if (down) return
-  down = Date.now()
+  if (gone) return
+  gone = Date.now()
   link('down', 'disconnected')
   byId('banner').hidden = false
   document.body.classList.add('stale')
-  const sentence = `${server || 'The node'} does not answer since ${timeOfDay(down)}. What you see is from then; trying again …`
+  const sentence = `${server || 'The node'} does not answer since ${timeOfDay(gone)}. What you see is from then; trying again …`
   byId('banner').replaceChildren(sentence, ...elsewhere())
   announce(sentence)
 }
@@ -73,4 +82,11 @@ function elsewhere() {
   return links.length ? [el('span', { class: 'elsewhere' }, 'The same page of ', ...links)] : []
 }
 
-follow('v1/events', { status, line: lines.add, lost: lines.add, live, dead })
+const writes = ['put', 'delete', 'update', 'expire']
+
+function line(happened) {
+  lines.add(happened)
+  if (writes.includes(happened.op ?? happened.event)) keys.changed()
+}
+
+follow('v1/events', { status, line, lost: lines.add, live, dead })

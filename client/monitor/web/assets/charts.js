@@ -1,6 +1,5 @@
-// Small charts of the last two minutes, and of who keeps what.
+// Small charts of the last two minutes.
 
-import { shareBar } from './cards.js'
 import { byId, el, setOptions, setText, svg } from './dom.js'
 import { NONE, micros, rate } from './words.js'
 
@@ -15,7 +14,6 @@ export function charts() {
   const node = byId('charts-node')
   const rates = lineChart(byId('chart-rate'), ['reads', 'writes'], rate, 1)
   const took = lineChart(byId('chart-took'), ['p50', 'p99'], micros, 100)
-  const shares = shareChart(byId('chart-share'))
 
   function draw() {
     const at = performance.now()
@@ -32,7 +30,6 @@ export function charts() {
     while (samples[0].at < at - LENGTH - 2000) samples.shift()
     setOptions(node, nodes.map(n => n.name), 1)
     draw()
-    shares(nodes)
   }
 }
 
@@ -100,22 +97,4 @@ function runsOf(points) {
     else runs.push([])
   }
   return runs.filter(run => run.length)
-}
-
-// shareChart draws what each node keeps against what the rules give it; the
-// largest of all nearly fills the width.
-function shareChart(root) {
-  const rows = new Map()
-  const list = el('ul', { class: 'shares' })
-  root.append(list)
-  let top = 1
-  return nodes => {
-    top = Math.min(1, 1.1 * Math.max(0.1, ...nodes.map(n => Math.max(n.share, n.expected))))
-    if ([...rows.keys()].join() !== nodes.map(n => n.name).join()) {
-      rows.clear()
-      for (const { name } of nodes) rows.set(name, shareBar(() => top))
-      list.replaceChildren(...[...rows].map(([name, bar]) => el('li', null, el('p', { class: 'share-note' }, el('b', null, name), bar.have, bar.want), bar.bar)))
-    }
-    for (const n of nodes) rows.get(n.name).update(n)
-  }
 }

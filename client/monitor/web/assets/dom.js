@@ -7,7 +7,7 @@ const SVG = 'http://www.w3.org/2000/svg'
 
 export const byId = id => document.getElementById(id)
 
-// el makes <name class=…> with children; null and '' are left out.
+// el makes <name class=…> with children; null, false and '' are left out.
 export function el(name, attributes, ...children) {
   return fill(document.createElement(name), attributes, children)
 }
@@ -23,7 +23,7 @@ function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes ?? {})) {
     if (value !== undefined && value !== null && value !== false) element.setAttribute(name, value === true ? '' : value)
   }
-  element.append(...children.flat().filter(child => child !== null && child !== undefined && child !== ''))
+  element.append(...children.flat().filter(child => child || child === 0))
   return element
 }
 

@@ -2,7 +2,7 @@
 // from its owner to what that answers.
 
 import { el, keyName, svg } from './dom.js'
-import { date, hashName, listed, look, writtenAt } from './words.js'
+import { hashName, listed, look, whenWritten } from './words.js'
 
 // explanation is the elements that show what the API explains of key.
 export function explanation(key, { hashes, rules, owners, copies, answers }) {
@@ -57,7 +57,7 @@ function sum(rule, hashes) {
 
 function meaning(answer, owns, owners) {
   if (answer.behind) return answer.version ? 'has an older version' : 'does not have it yet'
-  const written = answer.version ? `, written ${date(writtenAt(answer.version))}` : ''
+  const written = answer.version ? `, ${whenWritten(answer.version)}` : ''
   if (owners > 1 && owns && answer.status === 'silent') return 'an owner that is offline'
   switch (answer.status) {
     case 'found': return owns ? `${owners > 1 ? 'has it' : 'the owner has it'}${written}` : 'kept from before the rules changed'

@@ -8,12 +8,12 @@ const SILENCE = 5000 // a status comes each second: after this the connection is
 // follow calls on.status, on.line and on.lost with what comes, on.live and
 // on.dead when the connection does.
 export function follow(url, on) {
-  let source, heard, retry, wait = FIRST_WAIT
+  let source, heard, retry, last = '', wait = FIRST_WAIT
 
   function open() {
     clearTimeout(retry)
     heard = performance.now()
-    source = new EventSource(url)
+    source = new EventSource(last ? `${url}?after=${last}` : url)
     source.onopen = () => {
       wait = FIRST_WAIT
       on.live()
@@ -22,6 +22,7 @@ export function follow(url, on) {
     for (const type of ['status', 'line', 'lost']) {
       source.addEventListener(type, event => {
         heard = performance.now()
+        last = event.lastEventId
         on[type](JSON.parse(event.data))
       })
     }

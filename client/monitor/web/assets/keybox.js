@@ -9,8 +9,8 @@ import { asText, duration, fromHex, toBytes, toHex } from './words.js'
 
 const UNDO_FOR = 10_000 // milliseconds
 
-// keyBox returns what puts a key into the box; announce is called with what came of it.
-export function keyBox({ announce }) {
+// keyBox returns what puts a key into the box; announce is called with what came of it, wrote when a key has changed.
+export function keyBox({ announce, wrote: changed }) {
   const form = byId('box')
   const outcome = byId('outcome')
   let turn = 0 // of answers, only the last request's is shown
@@ -30,6 +30,7 @@ export function keyBox({ announce }) {
     outcome.removeAttribute('aria-busy')
     outcome.replaceChildren(...parts)
     announce(parts[0].lastChild.textContent)
+    if (verb !== 'get' && verb !== 'explain') changed()
   }
 
   // see remembers what stands under a key: null is nothing.
@@ -179,7 +180,7 @@ export function keyBox({ announce }) {
     unfill()
     acts.get()
     outcome.focus({ preventScroll: true })
-    form.scrollIntoView({ block: 'nearest' })
+    byId('box-title').scrollIntoView({ block: 'nearest' })
   }
 }
 

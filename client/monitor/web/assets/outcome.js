@@ -2,7 +2,7 @@
 
 import { el, keyName } from './dom.js'
 import { pretty } from './json.js'
-import { asText, date, hexDump, inWords, legible, listed, look, plural, span, writtenAt } from './words.js'
+import { asText, date, hexDump, inWords, legible, listed, look, plural, span, whenWritten } from './words.js'
 
 // What a failure means for the person before the page: a headline, and what to do.
 const failures = {
@@ -74,7 +74,7 @@ function value({ value: bytes, version, expires }, label = 'Value') {
     plural(bytes.length, 'byte'),
     json !== null && json !== text && 'JSON, laid out to be read',
     readable ? '' : `not text, so in hex${bytes.length > 256 ? '; the first 256 bytes' : ''}`,
-    version && `written ${date(writtenAt(version))}`,
+    version && whenWritten(version),
     expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)]
 }
 

@@ -25,7 +25,9 @@ export function tail({ show, announce }) {
   const held = () => paused() || list.contains(document.activeElement)
   const matches = entry => matching(entry, filter.text.value.toLowerCase(), filter.op.value, filter.node.value)
 
+  // Listings, as this page makes one after each change, show only where they are asked for.
   function add(line) {
+    if (line.op === 'keys' && filter.op.value !== 'keys') return
     const entry = { line, key: keyOf(line) }
     seen++
     if (line.lost && !lost) announce(`some lines are not shown: ${line.detail}`)

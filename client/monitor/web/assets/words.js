@@ -42,8 +42,11 @@ export function duration(ms) {
   return parts.filter(([n]) => n).map(part => part.join('')).join('')
 }
 
-// writtenAt is when a version was made: a UUIDv7 begins with it.
-export const writtenAt = version => new Date(parseInt(version.replace('-', '').slice(0, 12), 16))
+// whenWritten says when a version was made: a UUIDv7 begins with it. Versions stay ahead after a clock was ahead.
+export function whenWritten(version) {
+  const at = parseInt(version.replace('-', '').slice(0, 12), 16)
+  return at > Date.now() + 60_000 ? 'written at an unknown time, as a clock was wrong' : `written ${date(at)}`
+}
 
 export const system = os => ({ linux: 'Linux', darwin: 'macOS', android: 'Android', windows: 'Windows' })[os] ?? os
 

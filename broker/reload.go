@@ -1,0 +1,48 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nkeys"
+)
+
+// settings are the server's options where they change while it runs.
+type settings struct {
+	mu   sync.Mutex // guards what follows
+	opts *server.Options
+}
+
+// change has the server go by other options.
+func (b *Broker) change(set func(*server.Options)) error {
+	s := &b.settings
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	opts := s.opts.Clone()
+	opts.LeafNode.Remotes = slices.Clone(opts.LeafNode.Remotes) // or the old ones change, too, and there is no difference
+	for i, hub := range opts.LeafNode.Remotes {
+		other := *hub
+		opts.LeafNode.Remotes[i] = &other
+	}
+	set(opts)
+	if err := b.server.ReloadOptions(opts); err != nil {
+		return fmt.Errorf("change the options of nats server %s: %w", opts.ServerName, err)
+	}
+	s.opts = opts
+	return nil
+}
+
+// keepUsers lets users stay when options change. The server looks for them in its options, where none are: they would
+// be disconnected. It does not look where others vouch for users, who are named by their keys; nobody has this one.
+func keepUsers(opts *server.Options) error {
+	pair, err := nkeys.CreateOperator()
+	if err != nil {
+		return fmt.Errorf("make a key: %w", err)
+	}
+	defer pair.Wipe()
+	nobody, err := pair.PublicKey()
+	opts.TrustedKeys = []string{nobody}
+	return err
+}

@@ -1,0 +1,279 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/placement"
+)
+
+// askAll brings a request to its end by what every node answers. Where each of several owners decides for itself, what
+// one refuses in the end another may have done in an earlier attempt.
+func (c *Client) askAll(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
+	result, err := c.attempt(ctx, op, r, o)
+	if o.partly && err != nil && !errors.Is(err, events.ErrUnknown) {
+		err = fmt.Errorf("%w: some owner may have done it, and not every other one: %w", events.ErrUnknown, err)
+	}
+	return result, err
+}
+
+// attempts bounds how often a request is asked anew for a reason that ought to
+// be gone after once.
+const attempts = 4
+
+// attempt asks until the answer is not one that asking anew would change: a node
+// with another clock, another map or a newer version says how to go on, and has
+// applied nothing. Against others who write the same key it goes on as long as
+// ctx lets it.
+func (c *Client) attempt(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
+	result := Result{Key: r.Key, Status: events.StatusError}
+	if err := events.CheckKey(r.Key); err != nil {
+		return result, err
+	}
+	caller := ctx
+	op = o.conditional(op, &r)
+	ctx, cancel := within(ctx, o.until)
+	defer cancel()
+	var stale error // why the last attempt was refused, when a node has yet to follow the map
+	for left, refused := attempts, (events.MapID{}); ; {
+		m, err := c.currentMap(ctx)
+		if err != nil {
+			return result, orEnded(caller, cmp.Or(stale, err))
+		}
+		outcome, sent := c.ask(ctx, m, op, r, o)
+		o.partly = o.partly || op.Writes() && m.Copies() < 2 && errors.Is(outcome.Err, events.ErrUnknown)
+		late := ctx.Err() != nil || errors.Is(outcome.Err, events.ErrLate) // a node may notice that first
+		if stale != nil && outcome.Err != nil && late && !op.Writes() {
+			outcome.Err = stale // this attempt had no time left
+		}
+		result = resultOf(r.Key, outcome)
+		if op == events.OpUpdate && o.unmetBy(outcome.Status) {
+			return unmet(result)
+		}
+		if !op.Writes() || !errors.Is(outcome.Err, events.ErrSuperseded) {
+			left--
+		}
+		if outcome.Err == nil {
+			c.trust(o.clock, outcome.Winner.Version)
+			return result, nil
+		}
+		learnt := !errors.Is(caller.Err(), context.Canceled) && c.learn(outcome, m, o)
+		twice := op.Writes() && sent > 1
+		switch {
+		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators remember
+			twice && learnt && left > 0 && ctx.Err() == nil:
+			return result, fmt.Errorf("%w: it was sent twice, and what became of the first time is not known (%v)",
+				events.ErrUnknown, outcome.Err)
+		case !learnt, left == 0, ctx.Err() != nil:
+			return result, orEnded(caller, outcome.Err)
+		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused:
+			stale = outcome.Err
+			left++ // as long as there is time
+			if letFollow(ctx); ctx.Err() != nil {
+				return result, orEnded(caller, outcome.Err)
+			}
+		case errors.Is(outcome.Err, events.ErrStaleMap):
+			refused, stale = m.ID(), outcome.Err
+		}
+	}
+}
+
+// letFollow waits a little for a node that has yet to follow the map which others go by already:
+// mostly it does within a second.
+func letFollow(ctx context.Context) {
+	select {
+	case <-time.After(100 * time.Millisecond):
+	case <-ctx.Done():
+	}
+}
+
+// ask brings one request to its end by what every node answers: it sends what the operation asks to all of them
+// and waits until that is decided. It returns how often the last of it was sent.
+func (c *Client) ask(ctx context.Context, m *placement.Map, op events.Op, r events.Request,
+	o *options) (_ quorum.Outcome, sent int) {
+	owners := m.Names(m.Owners(r.Key, nil))
+	if op.Writes() && !slices.ContainsFunc(owners, c.up) {
+		if outcome := c.offline(ctx, m, r.Key); outcome.Err != nil {
+			return outcome, 0
+		}
+		o.found = true
+	}
+	operation := c.operation(m, op, r, owners, o)
+	for step, more := 0, true; more; step++ {
+		var err error
+		sent, err = c.send(ctx, c.newBroadcast(operation.Ask(), operation.Tally(), o))
+		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // what came before may have been done
+			return quorum.Outcome{Status: events.StatusError, Err: err}, sent
+		}
+		more = (m.Copies() < 2 || ctx.Err() == nil) && operation.Next()
+	}
+	outcome := operation.Outcome()
+	if ask := operation.Ask(); ask.Request.To != "" {
+		c.suspect(ask.Nodes, outcome.Answers)
+	}
+	return outcome, sent
+}
+
+// operation is what is asked first, as it is stamped.
+func (c *Client) operation(m *placement.Map, op events.Op, r events.Request, owners []string,
+	o *options) *quorum.Operation {
+	c.stamp(m, op, &r, *o)
+	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.all, Broadcast: true}
+	if m.Copies() > 1 {
+		question = c.copies(m, question, &r)
+	}
+	return quorum.Begin(question, r)
+}
+
+// send sends what is asked to every node, and takes the answers until no other is wanted. It returns how often it
+// was sent.
+func (c *Client) send(ctx context.Context, b *broadcast) (sent int, err error) {
+	defer b.end()
+	text := events.AppendRequests(nil, *b.ask.Request)
+	m := message(b.ask.Op, text)
+	if room := c.transport.MaxMessage(); len(text) > room {
+		const why = "%w: a value of %d bytes under a key of %d does not fit the bus, which carries messages of %d"
+		return 0, fmt.Errorf(why, events.ErrTooLarge, len(b.ask.Request.Value), len(b.ask.Request.Key), room)
+	}
+	m.Again = nil
+	// A coordinator does nothing twice; without one what depends on what stands must not be asked for again.
+	if b.ask.Op != events.OpUpdate || b.ask.Request.To != "" {
+		m.Again = b.again
+	}
+	m.Reached = b.reached
+	ctx, b.stop = context.WithCancel(ctx)
+	defer b.stop()
+	return c.transport.Ask(ctx, "", m, b.take)
+}
+
+// newBroadcast prepares the next message of an operation.
+func (c *Client) newBroadcast(ask *quorum.Ask, tally *quorum.Tally, o *options) *broadcast {
+	b := &broadcast{client: c, ask: *ask, all: o.all, tally: tally}
+	if !o.found {
+		b.down = c.presence.Down(time.Now())
+	}
+	if ask.Op.Writes() {
+		b.begun, b.first = time.Now(), cmp.Or(o.clock, c.clock).Now().UnixMilli()
+	}
+	return b
+}
+
+// broadcast is a message to all nodes, and the answers so far.
+type broadcast struct {
+	client *Client
+	ask    quorum.Ask
+	first  int64 // when a write is sent first, in unix milliseconds
+	begun  time.Time
+	all    bool // answers are wanted
+
+	tally  *quorum.Tally
+	stop   func()      // takes no more answers
+	down   []string    // nodes, when it was asked
+	grace  *time.Timer // nil until others are waited for only that long
+	missed bool        // somebody has no value
+}
+
+// again is what is sent when answers fail to come: who gets a write must know that it may have been done. Where this
+// machine has slept meanwhile the nodes may have forgotten that, and would do it twice: then nothing is sent.
+func (b *broadcast) again() []byte {
+	r := *b.ask.Request
+	if b.first != 0 {
+		now := time.Now()
+		if hasSlept(now.Round(0).Sub(b.begun.Round(0)), now.Sub(b.begun)) {
+			b.stop()
+			return nil
+		}
+		r.Resend(b.first, now.Sub(b.begun))
+		r.Quiet = false
+	}
+	return events.AppendRequests(nil, r)
+}
+
+// hasSlept compares how much time has passed by the wall clock and by the monotonic one, which stops while a machine
+// sleeps. Nodes remember writes for twice as long as what counts here.
+func hasSlept(wall, running time.Duration) bool { return wall-running > 5*time.Second }
+
+// take adds a reply to a message of its own, and reports whether no other is wanted.
+func (b *broadcast) take(reply []byte) (enough bool) {
+	a, ok := answerIn(reply, b.ask.Op)
+	return ok && b.add(a)
+}
+
+// add adds an answer, and reports whether no other is wanted. That a key is absent
+// wants every node that is up: one may hold a newer map, by which others own it. Who was
+// down is waited for only where the outcome rests on him, and not for long: a write may have
+// reached him all the same.
+func (b *broadcast) add(a events.Answer) (enough bool) {
+	b.tally.Add(a)
+	b.missed = b.missed || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted
+	certain := b.tally.Certain()
+	switch {
+	case !certain && len(b.down) == 0 && !b.tally.Coordinated():
+		return false
+	case certain && !b.all && !(b.ask.Op == events.OpGet && b.missed && b.isAbsent()):
+		return true
+	}
+	silent := b.tally.Silent()
+	switch others := slices.ContainsFunc(silent, b.wasUp); {
+	case certain && !others:
+		return true
+	case !others && !b.ask.Op.Writes():
+		b.giveUpAfter(downFor)
+	case !others, certain, b.tally.Coordinated():
+		b.giveUpAfter(b.client.timeout / graceShare)
+	}
+	return false
+}
+
+// reached takes what the way to a node shows: over TCP nobody hears beats. A write that its
+// coordinator has surely not got is for another one.
+func (b *broadcast) reached(node string, why error) {
+	now := time.Now()
+	if why == nil {
+		b.client.presence.Heard(node, events.Version{}, 0, now)
+		return
+	}
+	b.client.presence.Gone(node, now, now)
+	if b.ask.Op.Writes() { // a get says the same as over the bus
+		b.tally.NoAnswer(node, &unreached{why})
+	}
+}
+
+// unreached is why a node surely has done nothing.
+type unreached struct{ error }
+
+func (e *unreached) Unwrap() error { return e.error }
+
+func (b *broadcast) isAbsent() bool { return errors.Is(b.tally.Outcome().Err, events.ErrNotFound) }
+
+func (b *broadcast) wasUp(node string) bool { return !slices.Contains(b.down, node) }
+
+func (b *broadcast) giveUpAfter(d time.Duration) {
+	if b.grace == nil {
+		b.grace = time.AfterFunc(d, b.stop)
+	}
+}
+
+// end is called when no more replies are taken.
+func (b *broadcast) end() {
+	if b.grace != nil {
+		b.grace.Stop()
+		b.grace = nil
+	}
+}
+
+// graceShare of the timeout is what nodes have to answer where all answers are
+// wanted, from when the others' cannot change the outcome any more; where a coordinator can
+// find out, from the first answer on; and who is held for down, to a write.
+const graceShare = 4
+
+func resultOf(key []byte, o quorum.Outcome) Result {
+	return Result{Key: key, Status: o.Status, Version: o.Winner.Version, Value: o.Winner.Value,
+		Expires: o.Winner.Expires, Node: o.Winner.Node, Before: o.Winner.Before, answers: credit(o)}
+}

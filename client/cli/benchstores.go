@@ -1,0 +1,224 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/broker"
+	"dht/client"
+	"dht/client/bench"
+	"dht/configs"
+)
+
+// What --against takes.
+const (
+	jetStream = "jetstream"
+	bucket    = "bucket" // of JetStream, on the cluster's own NATS servers
+	redis     = "redis"
+	redisAt   = "redis://"
+	unshared  = "unshared" // the cluster itself, each request in a message of its own; broadcast and addressed as well
+)
+
+// jetStreamSync is measured with jetStream: the one that can be compared with nodes, which sync as well.
+const jetStreamSync = "jetstream-sync"
+
+// checkStore refuses what --against does not know.
+func checkStore(name string) error {
+	addr, found := strings.CutPrefix(name, redisAt)
+	switch {
+	case name == jetStream, name == bucket, name == redis, isSelf(name), found && configs.CheckAddress(addr) == nil:
+		return nil
+	}
+	return fmt.Errorf("%w--against %s: it is jetstream, bucket, redis, redis://HOST:PORT, broadcast, "+
+		"addressed or unshared", errUsage, client.Addresses(name))
+}
+
+// isSelf reports whether a name of --against is the cluster itself, asked otherwise.
+func isSelf(name string) bool { return name == broadcast || name == addressed || name == unshared }
+
+// otherwise is the cluster, asked by another client.
+func (a *app) otherwise(ctx context.Context, name string) (c contender, err error) {
+	other := a.global
+	if other.session = nil; name == unshared {
+		other.apart = true
+	} else {
+		other.route = client.Route(name)
+	}
+	reached, err := other.connect(ctx)
+	if err != nil {
+		return c, err
+	}
+	c = contender{name: name, store: bench.Cluster{Client: reached}, close: reached.Close, ends: true,
+		about: "the same nodes, asked by a client with this option"}
+	c.route, err = a.routeOf(ctx, reached)
+	return c, err
+}
+
+// otherStores starts what a name of --against means.
+func (a *app) otherStores(ctx context.Context, name string) (list []contender, err error) {
+	if isSelf(name) {
+		c, err := a.otherwise(ctx, name)
+		return []contender{c}, err
+	}
+	if name == bucket {
+		c, err := a.ownBucket(ctx)
+		return []contender{c}, err
+	}
+	if name != jetStream {
+		c, err := a.startRedis(ctx, strings.TrimPrefix(name, redisAt))
+		return []contender{c}, err
+	}
+	for _, name := range []string{jetStream, jetStreamSync} {
+		c, err := a.startJetStream(ctx, name)
+		if list = append(list, c); err != nil {
+			return list, err
+		}
+	}
+	return list, nil
+}
+
+// startJetStream starts a NATS server with JetStream.
+func (a *app) startJetStream(ctx context.Context, name string) (c contender, err error) {
+	c = contender{name: name, route: addressed, ends: true}
+	url, stop, err := a.child(work{Serve: name})
+	if err != nil {
+		return c, err
+	}
+	c.close = stop
+	conn, err := client.Dial(client.Options{Servers: []string{url}})
+	if err != nil {
+		return c, err
+	}
+	c.close = func() error { conn.Close(); return stop() }
+	said := "acknowledges what is not on disk yet"
+	if name == jetStreamSync {
+		said = "syncs each write"
+	}
+	c.about = fmt.Sprintf("nats-server %s, 1 process, a key-value bucket with 1 replica in %s, %s",
+		conn.ConnectedServerVersion(), os.TempDir(), said)
+	c.store, err = bench.NewJetStream(ctx, conn, 1, a.timeout)
+	return c, err
+}
+
+// ownBucket makes a bucket on the NATS servers of the cluster file, as safe as the nodes' streams there.
+func (a *app) ownBucket(ctx context.Context) (c contender, err error) {
+	config, err := a.load()
+	if err != nil {
+		return c, err
+	}
+	o, err := a.clientOptions(config)
+	if err != nil {
+		return c, err
+	}
+	conn, err := client.Dial(o)
+	if err != nil {
+		return c, err
+	}
+	c = contender{name: bucket, route: addressed, ends: true, close: func() error { conn.Close(); return nil }}
+	store, err := bench.NewJetStream(ctx, conn, config.Replicas, a.timeout)
+	if err != nil {
+		return c, err
+	}
+	c.about = fmt.Sprintf("a key-value bucket with %s on the cluster's NATS servers",
+		plural(max(config.Replicas, 1), "replica"))
+	c.store, c.close = store, func() error { defer conn.Close(); return store.Close(context.WithoutCancel(ctx)) }
+	return c, nil
+}
+
+// startRedis reaches the server at addr, or starts one that syncs each write, as nodes do.
+func (a *app) startRedis(ctx context.Context, addr string) (c contender, err error) {
+	c = contender{name: redis, route: overTCP, ends: addr == redis}
+	stop, where := func() error { return nil }, ""
+	if c.ends {
+		if addr, stop, err = a.child(work{Serve: redis}); err != nil {
+			return c, err
+		}
+		c.close, where = stop, " in "+os.TempDir()
+	}
+	store, err := bench.NewRedis(ctx, addr, a.timeout)
+	if err != nil {
+		return c, err
+	}
+	c.store, c.close = store, func() error { return errors.Join(store.Close(), stop()) }
+	c.about, err = store.About(ctx)
+	c.about += where
+	return c, err
+}
+
+// serve runs a store with its files in a temporary folder until ctx ends, and calls ready with its address.
+func serve(ctx context.Context, name string, ready func(addr string) error) (err error) {
+	folder, err := os.MkdirTemp("", "dht-bench-")
+	if err != nil {
+		return fmt.Errorf("make a temporary folder: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(folder)) }()
+	if name == redis {
+		return runRedis(ctx, folder, ready)
+	}
+	b, err := broker.Open(ctx, broker.Options{Name: "dht-bench", Listen: freePort,
+		Storage: broker.Storage{Folder: folder, Sync: name == jetStreamSync}})
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	err = ready(b.URL())
+	<-ctx.Done()
+	return err
+}
+
+// runRedis runs the redis-server of this machine until ctx ends, and calls ready with its address.
+func runRedis(ctx context.Context, folder string, ready func(addr string) error) error {
+	free, err := net.Listen("tcp", freePort)
+	if err != nil {
+		return fmt.Errorf("find a free port: %w", err)
+	}
+	addr := free.Addr().String()
+	_, port, _ := net.SplitHostPort(addr)
+	_ = free.Close()
+	if _, err := exec.LookPath("redis-server"); err != nil {
+		return fmt.Errorf("run redis-server: %w", err)
+	}
+	running, stop := context.WithCancel(ctx)
+	cmd := systemShell(running, "redis-server -") // which Ctrl-C does not reach
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(
+		"bind 127.0.0.1\nport %s\ndir %q\nsave \"\"\nappendonly yes\nappendfsync always\n", port, folder))
+	var end sync.WaitGroup
+	var failed error
+	end.Go(func() {
+		defer stop()
+		failed = cmd.Run()
+	})
+	if err = untilListens(running, addr); err == nil {
+		err = ready(addr)
+	}
+	if err != nil {
+		stop()
+	}
+	end.Wait()
+	if ctx.Err() != nil { // it was killed
+		return nil
+	}
+	return fmt.Errorf("run redis-server: %w", cmp.Or(failed, err))
+}
+
+func untilListens(ctx context.Context, addr string) error {
+	for {
+		conn, err := net.Dial("tcp", addr)
+		if err == nil {
+			return conn.Close()
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package host_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/broker"
+	"dht/client/cli/host"
+	"dht/client/cli/host/hosttest"
+	"dht/events"
+)
+
+// TestNode_WrongPassword: a node waits for servers that do not let it in, and says why.
+func TestNode_WrongPassword(t *testing.T) {
+	b, err := broker.Open(t.Context(), broker.Options{Name: "theirs", Listen: "127.0.0.1:0",
+		Authenticate: func(broker.Credentials) (broker.Permissions, error) {
+			return broker.Permissions{}, errors.New("wrong password")
+		}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	config := hosttest.Config(events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: []events.Member{
+		{Name: "linux", Rule: "otherwise"}}}, b.URL(), t.TempDir())
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	var log strings.Builder
+	_, err = host.Open(ctx, host.Options{Config: config, Node: config.Nodes[0],
+		NATS: []nats.Option{nats.UserInfo("me", "secret")},
+		Logger: slog.New(slog.NewTextHandler(writer(func(line []byte) {
+			log.Write(line)
+			if bytes.Contains(line, []byte("does not let this node in")) {
+				stop()
+			}
+		}), nil))})
+	if text := log.String(); !errors.Is(err, context.Canceled) || !strings.Contains(text, "Authorization Violation") {
+		t.Errorf("it ended with %v, and its log says:\n%s", err, text)
+	}
+	if strings.Contains(log.String(), "secret") {
+		t.Errorf("the password stands in the log:\n%s", &log)
+	}
+}
+
+// writer is called with each line of a log.
+type writer func(line []byte)
+
+func (w writer) Write(line []byte) (int, error) {
+	w(line)
+	return len(line), nil
+}

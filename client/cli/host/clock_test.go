@@ -1,0 +1,30 @@
+package host
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestRemarkClock: the log says once that a clock is wrong, and once that it is right again.
+func TestRemarkClock(t *testing.T) {
+	said := time.Duration(0)
+	for _, step := range []struct {
+		off  time.Duration
+		want string
+	}{
+		{300 * time.Millisecond, ""},
+		{2 * time.Hour, "2h0m0s ahead of the other nodes'"},
+		{2*time.Hour + 100*time.Millisecond, ""},
+		{-3 * time.Second, "3s behind the other nodes'"},
+		{-200 * time.Millisecond, "right again"},
+		{0, ""},
+	} {
+		var log strings.Builder
+		said = remarkClock(slog.New(slog.NewTextHandler(&log, nil)), step.off, said)
+		if got := log.String(); !strings.Contains(got, step.want) || (got == "") != (step.want == "") {
+			t.Errorf("off by %v: %q, want %q", step.off, got, step.want)
+		}
+	}
+}

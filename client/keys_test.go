@@ -1,0 +1,77 @@
+package client_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"dht/client"
+	"dht/events"
+)
+
+// listOnce lists the keys of the cluster, and fails where one is there twice or not in its order.
+func listOnce(t *testing.T, cl *client.Client, prefix string) (keys []string, failed error) {
+	t.Helper()
+	for k, err := range cl.List(t.Context(), []byte(prefix)) {
+		if err != nil {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		if len(k.Nodes) == 0 || k.Node != k.Nodes[0] || len(keys) > 0 && string(k.Key) <= keys[len(keys)-1] {
+			t.Errorf("%q is listed on %q, %v, behind %q", k.Key, k.Node, k.Nodes, keys[max(0, len(keys)-1)])
+		}
+		keys = append(keys, string(k.Key))
+	}
+	return keys, failed
+}
+
+// Each key is listed once, by pages as well, and none is missing as long as a majority of its owners is up. What was
+// deleted while an owner was down is not there, though that has it.
+func TestClient_List(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newCluster(t, example(1, 3))
+	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second })
+	c.eachUp(cl)
+	var want []string
+	for i := range 9 {
+		want = append(want, fmt.Sprint("k", i))
+		c.put(cl, want[i], "v", client.Level(events.LevelAll))
+	}
+	check := func(down string, fails bool) {
+		t.Helper()
+		if got, err := listOnce(t, cl, ""); !slices.Equal(got, want) || errors.Is(err, events.ErrOwnerOffline) != fails {
+			t.Errorf("with %s down: %v, %v; want %v", down, got, err, want)
+		}
+		var got []string
+		for l, more := (client.Listing{Once: true, Limit: 2}), true; more; {
+			page, err := cl.Page(t.Context(), l)
+			if err != nil || len(page.Keys) == 0 || len(page.Keys) > 2 || (len(page.Faults) > 0) != fails {
+				t.Fatalf("with %s down, behind %q: %+v, %v", down, l.After, page, err)
+			}
+			for _, k := range page.Keys {
+				got = append(got, string(k.Key))
+			}
+			more, l.After = page.More, page.Keys[len(page.Keys)-1].Key
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("with %s down, by pages: %v, want %v", down, got, want)
+		}
+	}
+	check("nobody", false)
+	c.kill("mac")
+	check("mac", false)
+	if _, err := cl.Delete(t.Context(), []byte("k4")); err != nil {
+		t.Fatal(err)
+	}
+	want = slices.DeleteFunc(want, func(key string) bool { return key == "k4" })
+	c.start("mac")
+	check("nobody any more", false)
+	c.kill("linux")
+	c.kill("mac")
+	check("two of three", true)
+}

@@ -1,0 +1,37 @@
+package monitor
+
+import (
+	"fmt"
+	"time"
+)
+
+// ClockOff is from where on a node's clock is spoken of. It keeps nobody from anything.
+const ClockOff = time.Second
+
+// SetClock is what to do about a wrong clock.
+const SetClock = "let the machine take the time from the network (NTP)"
+
+// Ahead says how far a clock is ahead of another one, or behind.
+func Ahead(off time.Duration) string {
+	which, by := "ahead of", off.Abs().Round(time.Millisecond)
+	if off < 0 {
+		which = "behind"
+	}
+	if by > 10*time.Second {
+		by = by.Round(time.Second)
+	}
+	if days := int(by.Hours() / 24); days > 1 {
+		return fmt.Sprintf("%d days %s", days, which)
+	}
+	return fmt.Sprintf("%v %s", by, which)
+}
+
+// wrongClocks names the nodes whose clocks are off.
+func wrongClocks(cards []Card) (list []string) {
+	for _, c := range cards {
+		if off := time.Duration(c.ClockOffMS) * time.Millisecond; off.Abs() > ClockOff {
+			list = append(list, fmt.Sprintf("The clock of %s is %s the other nodes': %s.", c.Name, Ahead(off), SetClock))
+		}
+	}
+	return list
+}

@@ -1,0 +1,82 @@
+package client_test
+
+import (
+	"net"
+	"path/filepath"
+	"testing"
+
+	"dht/broker/network"
+	"dht/client"
+	"dht/client/cli/host"
+	"dht/events"
+	"dht/nodes/nodetest"
+)
+
+// A connection may lead nowhere without a word: the node's process stands still, and another one has become the node,
+// or whatever is on the way has forgotten the connection. A client notices, and finds the node again.
+
+// elsewhere says that it listens where a way to it begins.
+type elsewhere struct {
+	net.Listener
+	at net.Addr
+}
+
+func (e elsewhere) Addr() net.Addr { return e.at }
+
+func TestClient_ConnectionLeadsNowhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterOver(t, example(1, 1))
+	c.kill("linux")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	way := network.Open(t, l.Addr().String(), 0)
+	at, err := net.ResolveTCPAddr("tcp", way.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := c.config("linux")
+	self, err := config.Node("linux")
+	if err != nil {
+		t.Fatal(err)
+	}
+	self.Data = filepath.Join(c.folder, "linux")
+	if c.up["linux"], err = host.Open(t.Context(), host.Options{Config: config, Node: self, TCP: elsewhere{l, at}}); err != nil {
+		t.Fatal(err)
+	}
+	c.joined(c.up["linux"])
+	cl := c.client(func(o *client.Options) { o.Timeout = client.DefaultTimeout })
+	c.eachUp(cl)
+	wayIsLost(c, cl, way, c.keyOf("linux", 1))
+}
+
+func TestTCP_ConnectionLeadsNowhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newOverTCP(t, nodetest.Three(1, 1))
+	way := network.Open(t, c.peers["mac"], 0)
+	cl, err := client.ConnectTCP(t.Context(), way.Addr(), client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cl.Close() })
+	wayIsLost(&cluster{t: t}, cl, way, "m1")
+}
+
+// wayIsLost cuts the way to a key's owner while a client uses it.
+func wayIsLost(c *cluster, cl *client.Client, way *network.Way, key string) {
+	c.t.Helper()
+	put := func() error { _, err := cl.Put(c.t.Context(), []byte(key), nil); return err }
+	c.until(func() bool { return put() == nil }, "the node is not found")
+	c.until(func() bool {
+		way.Cut()
+		return events.CodeOf(put()) == events.ErrUnknown
+	}, "the client does not use the way")
+	c.until(func() bool { return put() == nil }, "the client does not find the node again")
+}

@@ -1,0 +1,185 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"dht/events"
+	"dht/nodes/placement"
+	"dht/nodes/tcp/mux"
+)
+
+// pending is a request that a node brings to its end: its one answer is the outcome. Where the node is silent another
+// one is asked to read; a write that was sent is never sent again. The memory is used again.
+type pending struct {
+	client *Client
+	op     events.Op
+	key    []byte
+	m      *placement.Map
+	until  time.Time
+	entry  []byte // as it is sent
+
+	asked   []string // nodes
+	tries   [mostTries]try
+	replies chan *try // has room for all of them
+	open    int       // tries without a reply
+	timer   *time.Timer
+}
+
+// mostTries is how many nodes are asked for one thing.
+const mostTries = 4
+
+// try is one node that was asked, and its answer.
+type try struct {
+	request *pending
+	node    string
+	by      nodeConn
+	number  uint64
+	sent    time.Time
+	over    bool // it has replied, or nobody waits for it any more
+	answer  events.Answer
+	err     error // there is no answer: mostly a [*mux.Error]
+}
+
+// Receive implements [mux.Receiver].
+func (t *try) Receive(reply []byte, err error) {
+	if err == nil {
+		_, err = events.NextAnswer(reply, &t.answer)
+		t.answer.Value = bytes.Clone(t.answer.Value) // which is the connection's
+	}
+	t.err = err
+	t.request.replies <- t
+}
+
+func (c *Client) makePending() any {
+	q := &pending{client: c, replies: make(chan *try, mostTries), timer: time.NewTimer(time.Hour)}
+	for i := range q.tries {
+		q.tries[i].request = q
+	}
+	return q
+}
+
+// newPending is r as it will be sent.
+func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, until time.Time) *pending {
+	q, _ := c.requests.Get().(*pending)
+	q.op, q.key, q.m, q.until = op, r.Key, m, until
+	q.entry = r.AppendTo(q.entry[:0], false)
+	return q
+}
+
+// free lets the memory be used again; nothing of q may be used any more.
+func (q *pending) free() {
+	for i := range q.asked {
+		q.tries[i] = try{request: q, answer: events.Answer{Node: q.tries[i].answer.Node}}
+	}
+	clear(q.asked)
+	if q.asked, q.key, q.m = q.asked[:0], nil, nil; cap(q.entry) > mostShared {
+		q.entry = nil
+	}
+	q.client.requests.Put(q)
+}
+
+// silentAfter is what a node has to answer before another one is asked as well.
+const silentAfter = 50 * time.Millisecond
+
+// send asks the next node; false: there is none left.
+func (q *pending) send() bool {
+	for len(q.asked) < mostTries {
+		node, by := q.client.router.next(q.m, q.key, q.asked)
+		if by == nil {
+			return false
+		}
+		t := &q.tries[len(q.asked)]
+		q.asked = append(q.asked, node)
+		t.node, t.by, t.sent = node, by, time.Now()
+		number, err := by.Send(mux.Request{Op: q.op, Message: q.entry}, t) // which may have replied by then
+		if err == nil {
+			t.number = number
+			q.open++
+			return true
+		}
+		t.over = true
+	}
+	return false
+}
+
+// await waits for the outcome. An error says that there is none.
+func (q *pending) await(ctx context.Context) (*events.Answer, error) {
+	defer q.leave()
+	q.timer.Reset(min(silentAfter, time.Until(q.until)))
+	defer q.timer.Stop()
+	for {
+		select {
+		case t := <-q.replies:
+			q.open--
+			if t.over = true; t.err == nil {
+				return &t.answer, nil
+			}
+			if err := q.failed(t); err != nil {
+				return nil, err
+			}
+		case <-q.timer.C:
+			left := time.Until(q.until)
+			if left <= 0 {
+				return nil, q.overdue()
+			}
+			q.silent()
+			q.timer.Reset(left)
+		case <-ctx.Done():
+			return nil, q.overdue()
+		}
+	}
+}
+
+// failed turns to another node, where that is safe.
+func (q *pending) failed(t *try) error {
+	none := (*mux.Error)(nil)
+	unsent := errors.As(t.err, &none) && !none.Sent
+	switch {
+	case q.op.Writes() && !unsent:
+		return fmt.Errorf("%w: %s does not answer, the %s may have been applied: %w",
+			events.ErrUnknown, t.node, q.op, t.err)
+	case q.send(), q.open > 0:
+		return nil
+	}
+	return errNotDone
+}
+
+// errNotDone is that no node could be asked to bring a request to its end: nothing was done. Everybody is asked
+// then.
+var errNotDone = errors.New("no node can be asked alone")
+
+// silent asks another node, as no answer has come for a while: for what only reads.
+func (q *pending) silent() {
+	last := &q.tries[len(q.asked)-1]
+	q.client.router.doubt(last)
+	if !q.op.Writes() {
+		q.send()
+	}
+}
+
+// overdue is that there is no answer in time.
+func (q *pending) overdue() error {
+	if q.op.Writes() {
+		return fmt.Errorf("%w: %s did not answer in time; the %s may have been applied: repeat it",
+			events.ErrUnknown, q.asked[0], q.op)
+	}
+	return fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, q.asked[0])
+}
+
+// leave takes no more replies.
+func (q *pending) leave() {
+	for i := range q.asked {
+		t := &q.tries[i]
+		if t.over {
+			continue
+		}
+		if !t.by.Forget(t.number) {
+			<-q.replies // it is being received
+		}
+		q.open--
+	}
+}

@@ -1,0 +1,177 @@
+package client_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"dht/client"
+	"dht/events"
+)
+
+// summary is what is read of a text, and the error that ends it behind !.
+func summary(items iter.Seq2[client.Item, error]) string {
+	var got []string
+	for item, err := range items {
+		if err != nil {
+			got = append(got, "!"+err.Error())
+			if !errors.Is(err, events.ErrBadRequest) {
+				got = append(got, "which is no bad request")
+			}
+			continue
+		}
+		got = append(got, fmt.Sprintf("%s=%s", item.Key, item.Value))
+	}
+	return strings.Join(got, " ")
+}
+
+// TestReadItems_AsPeopleBringThem: what other programs write is read as it is meant, or refused by what it is. Nothing
+// is read of it then.
+func TestReadItems_AsPeopleBringThem(t *testing.T) {
+	for text, want := range map[string]string{
+		// Arrays.
+		`[{"a":"1"},` + "\n" + `{"b":"2","c":"3"}]` + "\n":  "a=1 b=2 c=3",
+		`[{"key":"a","value":"1"}, {"key":"b","value":""}]`: "a=1 b=",
+		`[] [ ] {"a":"1"}`:                 "a=1",
+		`[{"a":"1"},]`:                     "a=1 !bad request: line 1: a comma stands before ]: take it out",
+		`[{"a":"1"} {"b":"2"}]`:            "a=1 !bad request: line 1: a comma is missing before this object",
+		"[{\"a\":\"1\"},\n":                "a=1 !bad request: line 2: the file ends within its array: ] is missing",
+		`[1, 2]`:                           `!bad request: line 1: an array is to have objects, and here is "1"`,
+		`[["a","1"]]`:                      `!bad request: line 1: an array is to have objects, and here is "["`,
+		"{\"a\":\"1\"},\n{\"b\":\"2\"},\n": "a=1 !bad request: line 1: a comma stands between objects",
+
+		// Records, each of which would replace the one before.
+		`{"name":"Ann","city":"Rome"}` + "\n" + `{"name":"Bob","city":"Rome"}`: "!bad request: line 2: .* has \"name\", too, .* --key name ",
+		`[{"city":"Rome","name":"Ann"},{"city":"Rome","name":"Bob"}]`:          "!bad request: line 1: .* --key name ",
+		`{"name":"Ann","city":"Rome"} {"name":"Bob"}`:                          "!bad request: .* --key name ",
+		`{"title":"x"} {"name":"Ann"} {"name":"Bob"}`:                          "title=x !bad request: .* --key name ",
+		`{"a":"1"} {"b":"2"} {"a":"3"}`:                                        "a=1 b=2 a=3",
+
+		// Times.
+		`{"key":"a","value":"b","expires":1798000000}`: "!bad request: line 1: .* 1798000000 looks like seconds: write 1798000000000",
+
+		`{"key":"a","value":"b","expires":1798000000000000}`:                                                  "!bad request: line 1: .* 1798000000000000 looks like a smaller unit",
+		`{"key":"a","value":"b","expires":1798000000000000,"version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`: "a=b",
+
+		// Objects in objects.
+		`{"count":1,"rows":[{"a":"1"}]}`: `!bad request: .* --key FIELD stores whole objects; those in it: jq -c '.["rows"][]' FILE`,
+
+		// What other stores export.
+		`[{"key":"greeting","flags":0,"value":"aGVsbG8="}]`:                                                              "greeting=hello",
+		`[{"LockIndex":0,"Key":"a/","Flags":0,"Value":null,"CreateIndex":5,"ModifyIndex":5}]`:                            "a/=",
+		`{"header":{"revision":5},"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}`:                       "a=1 b=",
+		`{"header":{},"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}`:                                                  "!bad request: line 1: \"a\" ends with a lease",
+		`{"header":{},"kvs":[{"key":"YQ=="}],"more":true}`:                                                               "!bad request: .* leave out --limit",
+		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}`:                                               "a=1",
+		`{"db":0,"key":"a","ttl":-1,"type":"hash","value":{"x":"1"},"size":1}`:                                           "!bad request: .* \"a\" is a hash of Redis",
+		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1"}{"db":1,"key":"a","ttl":-1,"type":"string","value":"2"}`: "a=1 !bad request: .* database 1",
+
+		// Tables.
+		"key,value\na,1\nb,\"x, y\"\n":                     "a=1 b=x, y",
+		"Value;Key \r\n1,5;a\r\n;b\r\n":                    "a=1,5 b=",
+		"key\tvalue\n\na\t 1 \n\t\n":                       "a= 1 ",
+		"Prices of May\n\nkey, value\na, \"1\"\n":          "a=1",
+		"sep=;\nkey;value;\na;1;\n;;\n":                    "a=1",
+		"```\nkey,value\na,1\n```\n":                       "a=1",
+		"key,value\na,1,2\n":                               `!bad request: line 2: "2" stands in no column`,
+		"key,value\na\n":                                   "!bad request: line 2: the row has a key and no value",
+		"key,value\na,\"1\nb,2\n":                          "!bad request: line 2: a quote is not closed",
+		"key,value\nZ\xfcrich,1\n":                         "!bad request: line 2: it is not UTF-8, .* \"Zürich\"",
+		"key,value,note\na,1,x\n":                          "!bad request: line 1: the columns are key, value, note,",
+		"name,city\nAnn,Rome\n":                            "!bad request: line 1: .* the columns name, city, .*; --key name ",
+		"key,value\n" + strings.Repeat("x", 1025) + ",1\n": "!bad request: line 2: a key is 1 to 1024 bytes long, this one 1025",
+
+		"Schl\xfcssel;Wert\n1;2\n":                "!bad request: line 1: it is not UTF-8, .* \"Schlüssel\"",
+		"| key | value |\n|---|---|\n| a | 1 |\n": "!bad request: line 1: ",
+
+		// Other texts.
+		"greeting: hello\ncity: Rome\n":     "!bad request: line 1: this looks like YAML: yq ",
+		"\xfd7zXZ\x00\x00\x04\xe6\xd6":      "!bad request: line 1: this is compressed by xz: xz -dc FILE | dht load -",
+		"(\xb5/\xfd\x04X\x11":               "!bad request: line 1: this is compressed by zstd: zstd -dc FILE | dht load -",
+		"SET greeting \"hello\"\nSET a b\n": "!bad request: line 1: these are commands of Redis: redis-cli -p 7401 < FILE",
+		"*3\r\n$3\r\nSET\r\n":               "!bad request: line 1: this is the protocol of Redis: redis-cli -p 7401 --pipe < FILE",
+		"\nput a b\n":                       "!bad request: line 2: these are commands of dht: dht shell < FILE",
+		"A=1\nB=2\n":                        "!bad request: line 1: these are lines NAME=VALUE: jq ",
+		"\u00a0{\"a\":\"1\"}":               "!bad request: line 1: a no-break space stands there",
+		"{\"a\":\"1\",}":                    "!bad request: line 1: it is no JSON: a comma stands before }: take it out, at byte 10 of the object",
+		"{\n\"a\": “1”}":                    "!bad request: line 1: .* “ stands there, and \" is wanted, on line 2 of the object",
+		"{'a':'1'}":                         "!bad request: .* ' stands there, and \" is wanted",
+		"{\"a\":\"1\" // one\n}":            "!bad request: .* it has a comment: take it out",
+	} {
+		for _, in := range []io.Reader{strings.NewReader(text), iotest.DataErrReader(strings.NewReader(text))} {
+			if got := summary(client.ReadItems(in)); !matches(want, got) {
+				t.Errorf("%.99q\n got %s\nwant %s", text, got, want)
+			}
+		}
+	}
+}
+
+// matches reports whether got begins as want, in which .* stands for any text.
+func matches(want, got string) bool {
+	exact := !strings.Contains(want, "!")
+	for i, part := range strings.Split(want, ".*") {
+		at := strings.Index(got, part)
+		if at < 0 || i == 0 && at > 0 {
+			return false
+		}
+		got = got[at+len(part):]
+	}
+	return !exact || got == ""
+}
+
+// TestReadObjects_Table: each row is an object, its cells are texts.
+func TestReadObjects_Table(t *testing.T) {
+	for text, want := range map[string]string{
+		"name;city;born\nAnn;Rome;0042\nBob;\"a \"\"b\"\"\"\n": `Ann={"name":"Ann","city":"Rome","born":"0042"} ` +
+			`Bob={"name":"Bob","city":"a \"b\"","born":""}`,
+		"id,city\n1,Rome\n":         `!bad request: line 1: no column is called "name"; there are id, city`,
+		"name,city,name\na,b,c\n":   "!bad request: line 1: two columns have one name",
+		`[{"name":"Ann","born":5}]`: `Ann={"name":"Ann","born":5}`,
+	} {
+		if got := summary(client.ReadObjects(strings.NewReader(text), "name")); !matches(want, got) {
+			t.Errorf("%q\n got %s\nwant %s", text, got, want)
+		}
+	}
+}
+
+// TestReadItems_DoesNotWait yields an object as soon as it is written, though the next one could show what it is.
+func TestReadItems_DoesNotWait(t *testing.T) {
+	out, in := io.Pipe()
+	written := make(chan string)
+	go func() {
+		for text := range written {
+			_, _ = io.WriteString(in, text)
+		}
+		in.Close()
+	}()
+	written <- `{"a":"1"}` + "\n"
+	for item, err := range client.ReadItems(out) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if string(item.Key) == "a" {
+			written <- `{"b":"2"}` + "\n"
+		} else {
+			close(written)
+		}
+	}
+}
+
+// TestReadItems_LongRow: a table that never ends is not read to its end.
+func TestReadItems_LongRow(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	in := &endless{}
+	text := io.MultiReader(strings.NewReader("key,value\na,\""), in)
+	if got := summary(client.ReadItems(text)); got != "!bad request: line 2: a row is at most 16 MiB long" {
+		t.Error(got)
+	}
+	if in.read > 17<<20 {
+		t.Errorf("%d bytes were read", in.read)
+	}
+}

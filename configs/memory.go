@@ -1,0 +1,34 @@
+package configs
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/events"
+)
+
+// thousands is a number that some read as a fraction, and others as a thousand times as much.
+var thousands = regexp.MustCompile(`^\s*(\d{1,3})[.,](\d{3})\s*(\pL*)\s*$`)
+
+// parseMemory reads "64MB" (10^6 bytes each) or "64MiB".
+func parseMemory(text string) (int64, error) {
+	if text == "" {
+		return 0, nil
+	}
+	if parts := thousands.FindStringSubmatch(text); parts != nil {
+		fraction := strings.TrimRight(parts[1]+"."+parts[2], "0")
+		return 0, fmt.Errorf("%w: memory = %q may be two sizes: write \"%s%s%s\" or \"%s%[5]s\"", events.ErrConfig, text,
+			parts[1], parts[2], parts[3], strings.TrimRight(fraction, "."))
+	}
+	if strings.Count(text, ",") == 1 { // which the library leaves out
+		return 0, fmt.Errorf("%w: memory = %q: write %q", events.ErrConfig, text, strings.Replace(text, ",", ".", 1))
+	}
+	n, err := humanize.ParseBytes(text)
+	if err != nil || n < 1<<20 || n > 1<<50 {
+		return 0, fmt.Errorf("%w: memory = %q: write a size of at least 1MiB, as in \"64MB\"", events.ErrConfig, text)
+	}
+	return int64(n), nil
+}

@@ -1,0 +1,86 @@
+package configs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/adrg/xdg"
+
+	"dht/events"
+)
+
+// DataFolder is where node n keeps its keys.
+func (c *Config) DataFolder(n Node) string {
+	if n.Data == "" {
+		return filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
+	}
+	return c.path(n.Data)
+}
+
+// TLSFolder is where the cluster's certificates are; empty where it has none.
+func (c *Config) TLSFolder() string { return c.path(c.TLS) }
+
+// UsersFile says who may do what; empty where everybody may do everything.
+func (c *Config) UsersFile() string { return c.path(c.Users) }
+
+// path is a file that the cluster file names, seen from here.
+func (c *Config) path(name string) string {
+	return orAtHome(c.beside(name), name)
+}
+
+// orAtHome is where ~/ leads to, as in a shell; path, unless name begins so. A folder called ~ may be there all the
+// same, with keys in it: that was once made of it.
+func orAtHome(path, name string) string {
+	rest, atHome := strings.CutPrefix(filepath.ToSlash(name), "~/")
+	if !atHome || exists(path) {
+		return path
+	}
+	return filepath.Join(xdg.Home, rest)
+}
+
+func (c *Config) beside(name string) string {
+	if name == "" || filepath.IsAbs(name) || c.File == Default {
+		return name
+	}
+	return filepath.Join(filepath.Dir(c.File), name)
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// ofAShell begins as what shells replace, and nobody does here.
+var ofAShell = regexp.MustCompile(`^(~[^/\\]+[/\\]|\$\{?\w+|%\w+%)`)
+
+// checkPaths refuses names of files that mean another one than they say.
+func (c *Config) checkPaths() error {
+	check := func(key, name string) error {
+		switch {
+		case strings.ContainsFunc(name, unicode.IsControl):
+			written := strconv.Quote(name)
+			return fmt.Errorf("%w: %s = %s: in \"…\" a backslash begins an escape: write %[2]s = '%[4]s'", events.ErrConfig, key,
+				written, strings.Trim(written, `"`))
+		case ofAShell.MatchString(name) && !exists(c.beside(name)):
+			return fmt.Errorf("%w: %s = %q: write the whole path, or ~/ for the home folder", events.ErrConfig, key, name)
+		}
+		return nil
+	}
+	if err := check("tls", c.TLS); err != nil {
+		return err
+	}
+	if err := check("users", c.Users); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes {
+		if err := check("data", n.Data); err != nil {
+			return fmt.Errorf("node %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}

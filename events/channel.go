@@ -1,0 +1,62 @@
+package events
+
+import "strings"
+
+// Channel is the subject of a channel, by which Redis clients send each other messages: "dht.channel.news" for news.
+// A channel may have any name: bytes that no subject can have stand as % and two hexadecimal digits, and so does a dot
+// that would leave an empty token.
+func (s Subjects) Channel(name []byte) string {
+	const hex = "0123456789ABCDEF"
+	b := append(make([]byte, 0, len(s.prefix)+len(name)+16), s.prefix+channelToken...)
+	if len(name) == 0 {
+		return string(append(b, '%'))
+	}
+	for i, c := range name {
+		between := i > 0 && b[len(b)-1] != '.' && i+1 < len(name) && name[i+1] != '.'
+		if c <= ' ' || c >= 0x7f || c == '%' || c == '*' || c == '>' || c == '.' && !between {
+			b = append(b, '%', hex[c>>4], hex[c&15])
+		} else {
+			b = append(b, c)
+		}
+	}
+	return string(b)
+}
+
+const channelToken = ".channel."
+
+// Channels matches the subjects of all channels.
+func (s Subjects) Channels() string { return s.prefix + channelToken + ">" }
+
+// ChannelOf is the name of the channel whose subject that is. What is no encoding stands for itself.
+func (s Subjects) ChannelOf(subject string) []byte {
+	text := strings.TrimPrefix(subject, s.prefix+channelToken)
+	if text == "%" {
+		return []byte{}
+	}
+	name := make([]byte, 0, len(text))
+	for i := 0; i < len(text); i++ {
+		if text[i] == '%' && i+2 < len(text) {
+			high, low := unhex(text[i+1]), unhex(text[i+2])
+			if high < 16 && low < 16 {
+				name = append(name, high<<4|low)
+				i += 2
+				continue
+			}
+		}
+		name = append(name, text[i])
+	}
+	return name
+}
+
+// unhex is the value of a digit, 16 where it is none.
+func unhex(c byte) byte {
+	switch {
+	case '0' <= c && c <= '9':
+		return c - '0'
+	case 'A' <= c && c <= 'F':
+		return c - 'A' + 10
+	case 'a' <= c && c <= 'f':
+		return c - 'a' + 10
+	}
+	return 16
+}

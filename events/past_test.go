@@ -1,0 +1,30 @@
+package events_test
+
+import (
+	"testing"
+	"time"
+
+	"dht/events"
+)
+
+// TestPast asks at each moment how far versions had come a minute before: never further, and not much less.
+func TestPast(t *testing.T) {
+	begun := time.Now()
+	at := func(second int) time.Time { return begun.Add(time.Duration(second) * time.Second) }
+	past := events.NewPast(time.Minute)
+	stamped := map[int]events.Version{}
+	clock := events.NewClock(time.Now)
+	for now := range 1000 {
+		if now%7 > 0 && now < 800 { // then nobody writes any more
+			stamped[now] = clock.Next()
+			past.Note(at(now), stamped[now])
+		}
+		got := past.At(at(now - 60))
+		if got.Compare(stamped[min(now-60, 799)]) > 0 && stamped[now-60] != (events.Version{}) {
+			t.Fatalf("%d s: %s was not there a minute ago", now, got)
+		}
+		if before := stamped[min(now-70, 799)]; got.Compare(before) < 0 {
+			t.Fatalf("%d s: %s, though %s was there already", now, got, before)
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package events
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"math/bits"
+)
+
+// ScanPlace is where a key stands in the order of a scan: by a hash that is the same at every node. So a number
+// says where to go on, whatever the keys are and whoever is asked. It is never 0. It must stay as it is: nodes of
+// several versions work together.
+func ScanPlace(key []byte) uint32 {
+	h := uint64(len(key)) * 0x9e3779b97f4a7c15
+	for ; len(key) >= 8; key = key[8:] {
+		h = mix(h ^ binary.LittleEndian.Uint64(key))
+	}
+	last := uint64(0)
+	for _, c := range key {
+		last = last<<8 | uint64(c)
+	}
+	return max(1, uint32(mix(mix(h^last))>>32))
+}
+
+// mix lets each bit count for all others.
+func mix(h uint64) uint64 {
+	high, low := bits.Mul64(h, 0xd6e8feb86659fd93)
+	return high ^ low
+}
+
+// CompareScan orders keys as scans do.
+func (k KeyInfo) CompareScan(other KeyInfo) int {
+	return cmp.Or(cmp.Compare(ScanPlace(k.Key), ScanPlace(other.Key)), bytes.Compare(k.Key, other.Key))
+}
+
+// CutScan cuts keys, which are in the order of a scan, to limit of them, or a few more: those of one place stay
+// together, for a scan cannot go on between them.
+func CutScan(keys []KeyInfo, limit int) (first []KeyInfo, more bool) {
+	if len(keys) <= limit {
+		return keys, false
+	}
+	for limit > 0 && limit < len(keys) && ScanPlace(keys[limit].Key) == ScanPlace(keys[limit-1].Key) {
+		limit++
+	}
+	return keys[:limit], limit < len(keys)
+}

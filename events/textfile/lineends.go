@@ -1,0 +1,49 @@
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+)
+
+// lineEnds makes \n of the line ends of a text that has \r alone, as old programs for the Mac write it. The first line
+// end decides.
+type lineEnds struct {
+	in         *bufio.Reader
+	known, old bool
+}
+
+func (l *lineEnds) Read(p []byte) (int, error) {
+	if !l.known {
+		if _, err := l.in.Peek(1); err != nil {
+			return 0, err
+		}
+		p = p[:min(len(p), l.look())]
+	}
+	n, err := l.in.Read(p)
+	for i, c := range p[:n] {
+		if l.old && c == '\r' {
+			p[i] = '\n'
+		}
+	}
+	return n, err
+}
+
+// look returns how many of the bytes that are there may be read before the first line end has to be known.
+func (l *lineEnds) look() int {
+	some, _ := l.in.Peek(l.in.Buffered())
+	at := bytes.IndexAny(some, "\r\n")
+	switch {
+	case at < 0:
+		return len(some)
+	case some[at] == '\n':
+	case at < len(some)-1:
+		l.old = some[at+1] != '\n'
+	case at > 0:
+		return at
+	default:
+		next := peek(l.in, 2)
+		l.old = next == "\r" || next[1] != '\n'
+	}
+	l.known = true
+	return l.in.Size()
+}

@@ -1,0 +1,127 @@
+// Package textfile reads the texts that people bring as their programs have saved them: with a byte order mark, as
+// UTF-16, compressed by gzip, with the line ends of any system. What comes out is UTF-8. Texts that are not in UTF-8,
+// and characters that only look like the one that is wanted, it names.
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+	"compress/flate"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/text/encoding/htmlindex"
+	"golang.org/x/text/transform"
+)
+
+// NewReader returns the text of r in UTF-8. It reads nothing before it is read itself, and never waits for more than
+// the next bytes. Where the text does not say itself what it is in, encoding does, as web pages name it
+// ("windows-1252"); without one it comes as it is.
+func NewReader(r io.Reader, encoding string) (io.Reader, error) {
+	t := &reader{in: bufio.NewReader(r)}
+	if encoding == "" {
+		return t, nil
+	}
+	known, err := htmlindex.Get(encoding)
+	if err != nil {
+		return nil, fmt.Errorf("nothing is known of the encoding %q: write one as web pages do, as in windows-1252", encoding)
+	}
+	t.convert = func(in io.Reader) io.Reader { return transform.NewReader(in, strict{known.NewDecoder()}) }
+	return t, nil
+}
+
+// All is the text b in UTF-8, of which most is the longest that is taken.
+func All(b []byte, most int) ([]byte, error) {
+	text, err := io.ReadAll(io.LimitReader(&reader{in: bufio.NewReader(bytes.NewReader(b))}, int64(most)+1))
+	if err == nil && len(text) > most {
+		err = fmt.Errorf("it is longer than %d bytes, which is the most", most)
+	}
+	return text, err
+}
+
+// reader finds out at the first read what the text is in.
+type reader struct {
+	in      *bufio.Reader
+	convert func(io.Reader) io.Reader // from the encoding that somebody has named; nil where nobody has
+	text    io.Reader                 // in UTF-8; nil before the first read
+	err     error                     // that ended it, for who reads on
+}
+
+func (t *reader) Read(p []byte) (n int, err error) {
+	if t.text == nil && t.err == nil {
+		var text io.Reader
+		text, t.err = t.begin()
+		t.text = &lineEnds{in: bufio.NewReader(text)}
+	}
+	if t.err == nil {
+		n, t.err = t.text.Read(p)
+	}
+	return n, t.err
+}
+
+func (t *reader) begin() (text io.Reader, err error) {
+	if begins(t.in, "\x1f\x8b") {
+		content, err := gzip.NewReader(t.in)
+		if err != nil {
+			return nil, unzipError(err)
+		}
+		t.in = bufio.NewReader(unzipped{content})
+	}
+	switch head := peek(t.in, 2); {
+	case begins(t.in, "\xef\xbb\xbf"):
+		_, err = t.in.Discard(3)
+	case head == "\xff\xfe", head == "\xfe\xff":
+		_, err = t.in.Discard(2)
+		return &utf16Reader{in: t.in, bigEndian: head == "\xfe\xff"}, err
+	case len(head) == 2 && (head[0] == 0) != (head[1] == 0): // every other byte of ASCII in UTF-16
+		return &utf16Reader{in: t.in, bigEndian: head[0] == 0}, nil
+	case t.convert != nil:
+		return t.convert(t.in), nil
+	}
+	return t.in, err
+}
+
+// unzipped is what a gzip file holds.
+type unzipped struct{ *gzip.Reader }
+
+func (u unzipped) Read(p []byte) (int, error) {
+	n, err := u.Reader.Read(p)
+	return n, unzipError(err)
+}
+
+func unzipError(err error) error {
+	if errors.Is(err, gzip.ErrHeader) || errors.Is(err, gzip.ErrChecksum) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.As(err, new(flate.CorruptInputError)) {
+		return fmt.Errorf("it is compressed by gzip, and damaged or not whole: %w", err)
+	}
+	return err
+}
+
+// begins reports whether in begins with mark. It waits for no byte behind the first that differs.
+func begins(in *bufio.Reader, mark string) bool {
+	for n := 1; n <= len(mark); n++ {
+		if peek(in, n) != mark[:n] {
+			return false
+		}
+	}
+	return true
+}
+
+func peek(in *bufio.Reader, n int) string {
+	head, _ := in.Peek(n)
+	return string(head)
+}
+
+// strict is a decoder that refuses what has no meaning in its encoding, rather than to make one character of all that.
+type strict struct{ transform.Transformer }
+
+// Transform is that of the decoder.
+func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	written, read, err = s.Transformer.Transform(dst, src, atEOF)
+	if bytes.Contains(dst[:written], []byte("\ufffd")) {
+		return 0, 0, errors.New("it has bytes that mean nothing in the encoding that you have named")
+	}
+	return written, read, err
+}

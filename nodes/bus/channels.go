@@ -1,0 +1,175 @@
+package bus
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+)
+
+// Channels bring what Redis clients publish to the other nodes and to NATS clients, and the other way round. They
+// have a connection of their own, from when somebody needs it: it does not hear what it has sent.
+type Channels struct {
+	subjects events.Subjects
+	options  nats.Options
+
+	mu     sync.Mutex // guards what follows
+	conn   *nats.Conn // nil until somebody needs it
+	closed bool
+	hear   map[int]func(events.Event) // of those who watch
+	last   int                        // of hear
+}
+
+// NewChannels makes the channels of a node that is on the bus by conn.
+func NewChannels(conn *nats.Conn, subjects events.Subjects) *Channels {
+	o := conn.Opts
+	o.Name += ", channels"
+	o.NoEcho = true
+	c := &Channels{subjects: subjects, options: o, hear: map[int]func(events.Event){}}
+	c.options.ReconnectedCB = func(*nats.Conn) { c.missed() }
+	c.options.AsyncErrorCB = func(_ *nats.Conn, sub *nats.Subscription, _ error) {
+		if sub != nil { // it was too slow
+			c.missed()
+		}
+	}
+	return c
+}
+
+// missed says to all who watch that changes may have been lost.
+func (c *Channels) missed() {
+	c.mu.Lock()
+	all := slices.Collect(maps.Values(c.hear))
+	c.mu.Unlock()
+	for _, hear := range all {
+		hear(events.Event{Type: events.EventLost})
+	}
+}
+
+// longestSubject is far below what makes a NATS server close a connection.
+const longestSubject = 3 << 10
+
+// Publish sends a message to all others who listen to a channel.
+func (c *Channels) Publish(channel, message []byte) error {
+	conn, err := c.connection()
+	if err != nil {
+		return err
+	}
+	subject := c.subjects.Channel(channel)
+	if len(subject) > longestSubject {
+		return fmt.Errorf("%w: the name of the channel has %d bytes as a NATS subject, %d are possible",
+			events.ErrTooLarge, len(subject), longestSubject)
+	}
+	err = conn.Publish(subject, message)
+	if errors.Is(err, nats.ErrMaxPayload) {
+		return fmt.Errorf("%w: the NATS server takes messages of %d bytes, this one has %d", events.ErrTooLarge,
+			conn.MaxPayload(), len(message))
+	}
+	return unreachable(err)
+}
+
+// Listen calls hear with each message of others, on any channel, until stop.
+func (c *Channels) Listen(hear func(channel, message []byte)) (stop func(), err error) {
+	return c.subscribe(func(m *nats.Msg) { hear(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
+}
+
+// Watch calls hear with each change of a key that a node publishes, until stop: with several copies once for each. An
+// event of type [events.EventLost] says that some may be missing.
+func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
+	forget := c.follow(hear)
+	end, err := c.subscribe(func(m *nats.Msg) {
+		if e, err := events.DecodeEvent(m.Data); err == nil {
+			hear(e)
+		}
+	}, c.subjects.Event("*", events.EventPut), c.subjects.Event("*", events.EventDelete),
+		c.subjects.Event("*", events.EventExpire))
+	if err != nil {
+		forget()
+		return nil, err
+	}
+	return func() {
+		forget()
+		end()
+	}, nil
+}
+
+// follow has hear called where changes may be missing.
+func (c *Channels) follow(hear func(events.Event)) (forget func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last++
+	number := c.last
+	c.hear[number] = hear
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.hear, number)
+	}
+}
+
+// subscribe returns when the server knows of it.
+func (c *Channels) subscribe(hear nats.MsgHandler, subjects ...string) (stop func(), err error) {
+	conn, err := c.connection()
+	if err != nil {
+		return nil, err
+	}
+	var subs []*nats.Subscription
+	stop = func() {
+		for _, sub := range subs {
+			_ = sub.Unsubscribe() // fails on a connection that is closed, and has ended there too
+		}
+	}
+	for _, subject := range subjects {
+		sub, err := conn.Subscribe(subject, hear)
+		if err != nil {
+			stop()
+			return nil, unreachable(err)
+		}
+		subs = append(subs, sub)
+	}
+	if err := conn.FlushTimeout(2 * time.Second); err != nil {
+		stop()
+		return nil, unreachable(err)
+	}
+	return stop, nil
+}
+
+func unreachable(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: the bus: %w", events.ErrUnreachable, err)
+}
+
+func (c *Channels) connection() (*nats.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return nil, unreachable(nats.ErrConnectionClosed)
+	}
+	if c.conn == nil {
+		conn, err := c.options.Connect()
+		if err != nil {
+			return nil, unreachable(err)
+		}
+		c.conn = conn
+	}
+	return c.conn, nil
+}
+
+// Close ends all that others hear of this node's clients. What was published before is sent.
+func (c *Channels) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.conn != nil && !c.closed {
+		_ = c.conn.FlushTimeout(time.Second) // to a server that is gone nothing can be sent
+		c.conn.Close()
+	}
+	c.closed = true
+	return nil
+}

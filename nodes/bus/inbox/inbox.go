@@ -1,0 +1,158 @@
+// Package inbox sends NATS requests and hands out their replies, for the library and for nodes.
+//
+// One subscription serves all requests of a connection: the last token of a reply's subject is the number of its
+// request. A subscription for each request costs eight times the latency and 525 KB. Unlike the requests of nats.go,
+// one may have many replies, and may be sent again under the same number.
+package inbox
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+)
+
+// Why a call ends without its reply.
+var (
+	ErrOverdue = errors.New("no answer in time")
+	ErrClosed  = errors.New("the connection is closing")
+)
+
+// Inbox has the pending requests of one connection. Safe for concurrent use.
+type Inbox struct {
+	conn   *nats.Conn
+	sub    *nats.Subscription
+	prefix string // of all reply subjects, with its last dot; nobody can guess it
+
+	mu      sync.Mutex // guards what follows
+	last    uint64
+	pending map[uint64]*Call // nil when the inbox is closed
+}
+
+// Request says where to ask, and who gets the replies. Neither function may block.
+type Request struct {
+	Subject string
+	Timeout time.Duration // 0: the caller ends the call
+	// Take gets one reply at a time, until it has enough. An empty reply says that nobody listens.
+	Take func(reply []byte) (enough bool)
+	// Done is called once, after the last Take: with nil if that had enough.
+	Done func(error)
+}
+
+// Call is a pending request.
+type Call struct {
+	Request
+	inbox  *Inbox
+	number uint64
+
+	mu    sync.Mutex // guards what follows; held while Take runs
+	timer *time.Timer
+	over  bool
+}
+
+// New subscribes to an inbox. The caller closes conn, after the inbox.
+func New(conn *nats.Conn) (in *Inbox, err error) {
+	in = &Inbox{conn: conn, prefix: events.NewInbox(conn.Opts.InboxPrefix) + ".", pending: map[uint64]*Call{}}
+	if in.sub, err = conn.Subscribe(in.Subject(), in.receive); err != nil {
+		return nil, fmt.Errorf("subscribe to an inbox: %w", err)
+	}
+	return in, nil
+}
+
+// Subject is what the inbox subscribes to.
+func (in *Inbox) Subject() string { return in.prefix + "*" }
+
+// Open makes a request pending; it is yet to be sent. After [ErrClosed] Done is not called.
+func (in *Inbox) Open(r Request) (*Call, error) {
+	c := &Call{Request: r, inbox: in}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.pending == nil {
+		return nil, ErrClosed
+	}
+	in.last++
+	c.number, in.pending[in.last] = in.last, c
+	if r.Timeout > 0 {
+		c.timer = time.AfterFunc(r.Timeout, func() { c.End(ErrOverdue) })
+	}
+	return c, nil
+}
+
+// Pending lists the calls that have not ended.
+func (in *Inbox) Pending() []*Call {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return slices.Collect(maps.Values(in.pending))
+}
+
+// Close ends all calls with [ErrClosed]. It is idempotent.
+func (in *Inbox) Close() error {
+	in.mu.Lock()
+	pending := in.pending
+	in.pending = nil
+	in.mu.Unlock()
+	for _, c := range pending {
+		c.End(ErrClosed)
+	}
+	err := in.sub.Unsubscribe()
+	if err == nil || errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrBadSubscription) {
+		return nil
+	}
+	return fmt.Errorf("close inbox: %w", err)
+}
+
+func (in *Inbox) receive(m *nats.Msg) {
+	number, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, in.prefix), 36, 64)
+	if err != nil {
+		return
+	}
+	in.mu.Lock()
+	c := in.pending[number]
+	in.mu.Unlock()
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	enough := !c.over && c.Take(m.Data)
+	c.over = c.over || enough
+	c.mu.Unlock()
+	if enough {
+		c.finish(nil)
+	}
+}
+
+// Send publishes the request, for the first time or again. After an error this message was not sent.
+func (c *Call) Send(message []byte) error {
+	return c.inbox.conn.PublishRequest(c.Subject, c.inbox.prefix+strconv.FormatUint(c.number, 36), message)
+}
+
+// End ends the call with err, unless it is over. Take is not called after End has returned.
+func (c *Call) End(err error) {
+	c.mu.Lock()
+	wasOver := c.over
+	c.over = true
+	c.mu.Unlock()
+	if !wasOver {
+		c.finish(err)
+	}
+}
+
+func (c *Call) finish(err error) {
+	if c.timer != nil {
+		c.timer.Stop()
+	}
+	c.inbox.mu.Lock()
+	delete(c.inbox.pending, c.number)
+	c.inbox.mu.Unlock()
+	c.Done(err)
+}

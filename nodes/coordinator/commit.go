@@ -1,0 +1,219 @@
+package coordinator
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"dht/events"
+)
+
+// Change is one key of a transaction.
+type Change struct {
+	Read events.Answer // to a get, with the value
+	// Write sets or deletes the key, or is [events.UpdateRead]. Its condition holds as long as Read stands.
+	Write events.Request
+}
+
+// ErrConflict says that a key has changed since it was read. Nothing was done: read again.
+var ErrConflict = fmt.Errorf("%w: another write came in between; nothing was done", events.ErrBusy)
+
+// Commit makes all changes in one step or none, where keys have several copies. The README describes the protocol. done
+// is called once and must not block. Its error is [events.ErrUnknown] if all changes may have been made; after any
+// other none was.
+func (c *Coordinator) Commit(changes []Change, level events.Level, done func(error)) {
+	t := &transaction{rawKeys: rawKeys{c, level}, done: done}
+	if level == events.LevelOne { // one owner cannot lock a key
+		t.level = events.LevelQuorum
+	}
+	// Transactions of the same keys have the same primary, so only one of them gets to lock the others.
+	t.changes = slices.SortedFunc(slices.Values(changes), func(a, b Change) int {
+		return bytes.Compare(a.Write.Key, b.Write.Key)
+	})
+	if !slices.ContainsFunc(changes, func(c Change) bool { return c.Write.Update != events.UpdateRead }) {
+		forEach(len(changes), t.validate, done)
+		return
+	}
+	if err := t.plan(); err != nil {
+		done(err)
+		return
+	}
+	t.lock(0, t.orAbort(t.lockSecondaries))
+}
+
+// transaction is one commit.
+type transaction struct {
+	rawKeys
+	changes []Change
+	intents []intent // one for each change; the first is the primary's
+	done    func(error)
+}
+
+// validate reads key i once more. Keys that are the same in both reads all stood together in between.
+func (t *transaction) validate(i int, done func(error)) {
+	c := &t.changes[i]
+	t.do(events.OpGet, events.Request{Key: c.Write.Key, Head: true}, func(a events.Answer, err error) {
+		if err == nil && (a.Version != c.Read.Version || a.Status != c.Read.Status) {
+			err = ErrConflict
+		}
+		done(err)
+	})
+}
+
+// plan makes the intents.
+func (t *transaction) plan() error {
+	node := t.shared.Node
+	id := node.Clock.Next()
+	t.intents = make([]intent, len(t.changes))
+	primary := &t.intents[0]
+	for i, c := range t.changes {
+		t.intents[i] = intent{key: c.Write.Key, transaction: id, primary: t.changes[0].Write.Key,
+			undo: restore(&c.Read, id),
+			redo: events.Request{Update: c.Write.Update, Value: c.Write.Value, Expires: node.Expires(&c.Write)}}
+		if i == 0 {
+			continue
+		}
+		if err := t.intents[i].checkSize(); err != nil {
+			return err
+		}
+		primary.secondaries = append(primary.secondaries, c.Write.Key)
+	}
+	return primary.checkSize()
+}
+
+// restore is the update that puts back what was read, see [events.Request.Restores]. A key without a value has no
+// version to keep, so any will do.
+func restore(read *events.Answer, anyVersion events.Version) events.Request {
+	if read.Status != events.StatusFound {
+		return events.Request{Update: events.UpdateDelete, Written: anyVersion}
+	}
+	return events.Request{Update: events.UpdateSet, Value: read.Value, Expires: read.Expires, Written: read.Version}
+}
+
+// lock stores intent i, if its key is as it was read.
+func (t *transaction) lock(i int, done func(error)) {
+	r := t.intents[i].store()
+	r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before
+	t.update(r, func(v events.Version, err error) {
+		t.intents[i].version = v
+		done(err)
+	})
+}
+
+// lockSecondaries follows the primary's lock. So if the primary of an intent is free, its transaction is over.
+func (t *transaction) lockSecondaries() {
+	forEach(len(t.intents)-1, func(i int, done func(error)) { t.lock(i+1, done) }, t.orAbort(t.commit))
+}
+
+// commit decides the transaction by one write, unless another node has aborted it.
+func (t *transaction) commit() {
+	primary := &t.intents[0]
+	primary.committed = true
+	t.update(primary.replace(primary.store()), func(v events.Version, err error) {
+		switch {
+		case err == nil:
+			primary.version = v
+			t.releaseAll(true, nil)
+		case errors.Is(err, ErrConflict):
+			t.releaseAll(false, err)
+		default: // whoever meets an intent finds out
+			t.done(fmt.Errorf("%w: the transaction is done as a whole or not at all: %v", events.ErrUnknown, err))
+		}
+	})
+}
+
+// orAbort goes on with next after locks were taken, or gives them up.
+func (t *transaction) orAbort(next func()) func(error) {
+	return func(err error) {
+		switch {
+		case err == nil:
+			next()
+		case errors.Is(err, events.ErrUnknown): // that lock may stand, but nothing will commit it
+			t.releaseAll(false, ErrConflict)
+		default:
+			t.releaseAll(false, err)
+		}
+	}
+}
+
+// releaseAll ends the intents, and the transaction with its outcome. Intents that remain are resolved by other nodes.
+func (t *transaction) releaseAll(committed bool, outcome error) {
+	secondary := func(i int, done func(error)) { t.release(&t.intents[i+1], committed, done) }
+	forEach(len(t.intents)-1, secondary, func(err error) {
+		if err != nil && committed { // the primary stays, as the proof of the commit
+			t.done(outcome)
+			return
+		}
+		t.release(&t.intents[0], committed, func(error) { t.done(outcome) })
+	})
+}
+
+// rawKeys reads and writes keys whether they hold an intent or a value.
+type rawKeys struct {
+	shared *Coordinator
+	level  events.Level
+}
+
+func (k rawKeys) do(op events.Op, r events.Request, reply func(events.Answer, error)) {
+	r.Raw, r.Level = true, k.level
+	k.shared.Do(op, r, 0, reply)
+}
+
+// update gives the version that r has written. The error is [ErrConflict] if its condition does not hold.
+func (k rawKeys) update(r events.Request, done func(events.Version, error)) {
+	k.do(events.OpUpdate, r, func(a events.Answer, err error) {
+		if err != nil || a.Status != events.StatusStored && a.Status != events.StatusDeleted {
+			done(events.Version{}, cmp.Or(err, ErrConflict))
+			return
+		}
+		done(a.Version, nil)
+	})
+}
+
+// release ends an intent. It is no error if another node was faster.
+func (k rawKeys) release(in *intent, committed bool, done func(error)) {
+	if in.version.IsZero() {
+		done(nil)
+		return
+	}
+	k.update(in.release(committed), func(_ events.Version, err error) {
+		if errors.Is(err, ErrConflict) {
+			err = nil
+		}
+		done(err)
+	})
+}
+
+// mostAtOnce is how many keys of a transaction are asked for at the same time.
+const mostAtOnce = 256
+
+// forEach runs n tasks, a limited number at once, and then calls done with the first error. After an error it begins no
+// further group.
+func forEach(n int, task func(i int, done func(error)), done func(error)) {
+	if n == 0 {
+		done(nil)
+		return
+	}
+	var mu sync.Mutex
+	var failed error
+	rest := max(0, n-mostAtOnce)
+	running := n - rest
+	for i := rest; i < n; i++ {
+		task(i, func(err error) {
+			mu.Lock()
+			failed, running = cmp.Or(failed, err), running-1
+			last := running == 0
+			mu.Unlock()
+			switch {
+			case !last:
+			case failed != nil:
+				done(failed)
+			default:
+				forEach(rest, task, done)
+			}
+		})
+	}
+}

@@ -1,0 +1,363 @@
+package coordinator
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/placement"
+)
+
+// Do brings one request to its outcome, whoever owns its key: the sender need not know. reply
+// is called once, when the request is decided, maybe before Do returns; it must not block. No
+// request waits for another one, and so replies come in any order.
+//
+// The answer is final. Its status is stored, found, deleted, absent or unchanged, and err nil;
+// or err says why not, and wraps an [events.Code]: [events.ErrUnknown] where a write may have
+// been applied, any other where it surely was not. Version is what stands by now, Node who says
+// so, Owners who has stored a write.
+//
+// A connection that carries numbered requests calls it for each as it comes:
+//
+//	c.Do(op, request, left, func(a events.Answer, err error) {
+//		if err != nil {
+//			a = node.Refuse(err)
+//		}
+//		connection.reply(number, a)
+//	})
+//
+// The bytes of r must not change until the reply. within is the time that the sender still waits; 0 is the usual. Who
+// asks bounds how much he has under way: each answer may hold a value of [events.MaxValue] bytes. An ID names one
+// request only, and is best left out: what is handed to Do is run once.
+func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
+	if err := Admissible(&r); err != nil {
+		reply(c.Node.Refuse(err), err)
+		return
+	}
+	if !c.doHere(op, &r, within, reply) {
+		c.newPending(op, r, within, reply).begin()
+	}
+}
+
+func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Duration,
+	reply func(events.Answer, error)) *pending {
+	if r.Left = min(within, longestWait).Milliseconds(); within <= 0 {
+		within = c.Timeout
+	}
+	within = min(within, longestWait)
+	return &pending{shared: c, op: op, request: r, until: c.Node.Clock.Now().Add(within), reply: reply}
+}
+
+// longestWait is how long a sender may wait at most.
+const longestWait = time.Minute
+
+// pending is one request on its way to its outcome.
+type pending struct {
+	shared  *Coordinator
+	op      events.Op
+	request events.Request
+	until   time.Time // it is not begun again afterwards
+	once    bool      // it is not begun again at all
+	reply   func(events.Answer, error)
+
+	m      *placement.Map // that it goes by
+	owners []string       // of the key; at several copies in the order in which they are asked
+	need   int            // of them must say the same; 0: all count
+	looks  int            // for whether nodes go by the same map
+
+	mu        sync.Mutex        // guards what follows
+	answers   []said            // of the nodes that were asked first
+	missing   int               // answers to what is asked at the moment
+	decided   bool              // the first answers were enough, or have to be
+	patient   bool              // who is silent is waited for: there is nobody else
+	operation *quorum.Operation // where the first answers are not the outcome
+}
+
+// said is what a node has answered, or why it has not.
+type said struct {
+	node   string
+	answer events.Answer
+	err    error
+}
+
+// begin asks by the map that is in force.
+func (p *pending) begin() {
+	c := p.shared
+	var room [8]int
+	p.m = c.Node.Map()
+	owners := p.m.Owners(p.request.Key, room[:0])
+	p.request.Map, p.request.To, p.need = p.m.ID(), "", 0
+	switch {
+	case p.m.Copies() <= 1:
+		if p.owners = p.m.Names(owners); len(owners) > 1 {
+			p.request.Key = bytes.Clone(p.request.Key) // one may be asked when others have answered
+		}
+		p.ask(p.owners)
+	case p.op == events.OpGet:
+		p.need = quorum.Needed(p.request.Level, len(owners))
+		p.owners = p.m.Names(c.preferred(p.m, owners, kindGet))
+		if i := slices.Index(p.owners, c.Node.Name); i > 0 { // it has no way to go
+			copy(p.owners[1:i+1], p.owners[:i])
+			p.owners[0] = c.Node.Name
+		}
+		p.ask(p.owners[:p.need])
+	default:
+		p.owners = p.m.Names(c.preferred(p.m, owners, kindWrite))
+		p.coordinate(0)
+	}
+}
+
+// ask puts the request to some owners at once.
+func (p *pending) ask(owners []string) {
+	p.answers, p.missing, p.decided = make([]said, 0, len(owners)), len(owners), false
+	for i, name := range owners {
+		r := p.request
+		if p.need == 0 {
+			r.Owner = int32(i + 1)
+		}
+		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, p.need == 1 // one value is enough
+		p.send(name, p.op, &r, p.take)
+	}
+}
+
+// coordinate lets the first owner run a write that can be reached, from number i on: there is no
+// second one, once it was sent.
+func (p *pending) coordinate(i int) {
+	name := p.owners[i]
+	p.answers, p.missing, p.decided = nil, 1, false
+	p.shared.Rounds.router.node(name).reach(func(err error) {
+		if err != nil && !p.patient && i+1 < len(p.owners) {
+			p.coordinate(i + 1)
+			return
+		}
+		p.request.To = name
+		p.send(name, p.op, &p.request, func(s said) {
+			if none := (*NoAnswer)(nil); errors.As(s.err, &none) && !none.Sent && i+1 < len(p.owners) {
+				p.coordinate(i + 1)
+				return
+			}
+			p.take(s)
+		})
+	})
+}
+
+// send asks a node, unless that is in vain.
+func (p *pending) send(name string, op events.Op, r *events.Request, take func(said)) {
+	c := p.shared
+	done := func(a events.Answer, err error) { take(said{name, a, err}) }
+	switch {
+	case name == c.Node.Name:
+		c.Rounds.Do(op, []events.Request{*r}, func(answers []events.Answer) { done(answers[0], nil) })
+	case c.isDown(name):
+		done(events.Answer{}, &NoAnswer{Cause: errDown})
+	default:
+		e := &entry{op: op, request: *r, done: done, elsewhere: (r.To != "" || p.need > 0) && !p.patient}
+		if p.need == 0 && len(p.owners) > 1 {
+			e.late = func() { p.late(name) }
+		}
+		if op == events.OpGet {
+			e.done = func(a events.Answer, err error) {
+				if err == nil && hadNoRoom(&a) { // beside others
+					c.Rounds.router.node(name).send(&entry{op: op, request: e.request, done: done, alone: true})
+					return
+				}
+				done(a, err)
+			}
+		}
+		c.Rounds.router.node(name).send(e)
+	}
+}
+
+// take notes what one of the first nodes has said. Where enough must say the same another owner
+// takes the place of who is silent.
+func (p *pending) take(s said) {
+	p.mu.Lock()
+	if p.decided || slices.ContainsFunc(p.answers, func(other said) bool { return other.node == s.node }) { // see late
+		p.mu.Unlock()
+		return
+	}
+	p.answers = append(p.answers, s)
+	if next := len(p.answers) + p.missing - 1; s.err != nil && next < len(p.owners) && p.need > 0 {
+		p.mu.Unlock()
+		p.send(p.owners[next], p.op, &p.request, p.take)
+		return
+	}
+	p.missing--
+	silent := p.waitFor()
+	p.decided = p.missing == 0
+	decided := p.decided
+	p.mu.Unlock()
+	for _, name := range silent {
+		p.send(name, p.op, &p.request, p.take)
+	}
+	if !decided {
+		return
+	}
+	if a := p.agreed(); a != nil { // and mostly that is all
+		p.reply(*a, nil)
+		return
+	}
+	p.decide()
+}
+
+// waitFor lists those that were only silent for a moment, and have to be heard after all, once: all have answered who
+// could take their place, and are too few. mu must be held.
+func (p *pending) waitFor() (silent []string) {
+	given := 0
+	for i := range p.answers {
+		if s := &p.answers[i]; s.err == nil {
+			given++
+		} else if errors.Is(s.err, errSilent) {
+			silent = append(silent, s.node)
+		}
+	}
+	if p.missing > 0 || p.op != events.OpGet || given >= p.need || p.patient {
+		return nil
+	}
+	p.patient, p.missing = true, len(silent)
+	p.answers = slices.DeleteFunc(p.answers, func(s said) bool { return slices.Contains(silent, s.node) })
+	return silent
+}
+
+// late does without an owner that is silent where each rule acts alone, and another one has the value.
+func (p *pending) late(name string) {
+	p.mu.Lock()
+	has := func(s said) bool { return s.err == nil && s.answer.Status == events.StatusFound }
+	if p.op != events.OpGet || p.decided || !slices.ContainsFunc(p.answers, has) {
+		p.mu.Unlock()
+		return
+	}
+	p.mu.Unlock()
+	p.take(said{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errSilent}})
+}
+
+// agreed is the answer of the only owner, or that of all where they hold the same; nil where it
+// takes more to know the outcome.
+func (p *pending) agreed() (first *events.Answer) {
+	given := 0
+	for i := range p.answers {
+		s := &p.answers[i]
+		if s.err != nil {
+			continue
+		}
+		if !plain(&s.answer) || p.need > 0 && s.answer.HasEnded() || first != nil && s.answer.Under() != first.Under() {
+			return nil
+		}
+		if given++; first == nil || len(s.answer.Value) > len(first.Value) {
+			first = &s.answer
+		}
+	}
+	if given < max(p.need, 1) || p.need == 0 && len(p.answers) > 1 {
+		return nil
+	}
+	return first
+}
+
+// decide lets quorum say what the answers amount to, and what to ask next.
+func (p *pending) decide() {
+	c := p.shared
+	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,
+		Need: p.need}
+	switch {
+	case p.need > 0:
+		q.Coordinators = c.coordinators(p.m, p.request.Key)
+	case p.request.To != "":
+		q.Owners = []string{p.request.To}
+	}
+	p.operation = quorum.Begin(q, p.request)
+	for i := range p.answers {
+		p.hand(&p.answers[i])
+	}
+	p.goOn()
+}
+
+// hand gives the operation what one node has answered, or why it has not.
+func (p *pending) hand(s *said) {
+	if s.err != nil {
+		op := p.operation.Ask().Op
+		if p.request.Update == events.UpdateRead {
+			op = events.OpGet
+		}
+		p.operation.Tally().NoAnswer(s.node, Silence(s.node, op, s.err))
+		return
+	}
+	p.operation.Tally().Add(s.answer)
+}
+
+// goOn asks what the operation wants to know, until its outcome stands.
+func (p *pending) goOn() {
+	if !p.operation.Next() {
+		p.end(p.operation.Outcome())
+		return
+	}
+	ask := p.operation.Ask()
+	p.missing = len(ask.Nodes)
+	if p.missing == 0 {
+		p.goOn()
+		return
+	}
+	for _, name := range slices.Clone(ask.Nodes) {
+		p.send(name, ask.Op, ask.Request, func(s said) {
+			p.mu.Lock()
+			p.hand(&s)
+			p.missing--
+			missing := p.missing
+			p.mu.Unlock()
+			if missing == 0 {
+				p.goOn()
+			}
+		})
+	}
+}
+
+// end replies, unless nodes do not go by the same map yet.
+func (p *pending) end(o quorum.Outcome) {
+	if !p.once && isRefusal(o.Err) && p.again() {
+		return
+	}
+	if errors.Is(o.Err, errSilent) && errors.Is(o.Err, events.ErrOwnerOffline) && !p.patient {
+		p.patient = true // nothing was done, and there is nobody else: who was silent for a moment is waited for
+		if p.once {
+			p.decide()
+		} else {
+			p.begin()
+		}
+		return
+	}
+	a, err := o.Winner, o.Err
+	if errors.Is(err, events.ErrNotFound) {
+		err = nil
+		if a.Status == "" {
+			a = events.Answer{Node: p.owners[0], Status: events.StatusAbsent, Map: p.m.ID()}
+		}
+	}
+	if err == nil && p.op.Writes() && len(a.Owners) == 0 {
+		for i := range o.Answers {
+			if o.Answers[i].Status == a.Status {
+				a.Owners = append(a.Owners, o.Answers[i].Node)
+			}
+		}
+	}
+	p.reply(a, err)
+}
+
+// again begins anew what was refused for its map: nothing of it was done. It reports false when
+// there is no time left for that.
+func (p *pending) again() bool {
+	c := p.shared
+	if p.m.ID() != c.Node.Map().ID() {
+		p.begin()
+		return true
+	}
+	pause := min(firstLook<<min(p.looks, 8), lastLook)
+	p.looks++
+	if c.Context.Err() != nil || c.Node.Clock.Now().Add(pause).After(p.until) {
+		return false
+	}
+	c.Rounds.After(pause, p.begin)
+	return true
+}

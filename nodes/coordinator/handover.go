@@ -1,0 +1,72 @@
+package coordinator
+
+import (
+	"encoding/json"
+	"time"
+
+	"dht/events"
+)
+
+// recentWrite is a message of writes that its sender may send again.
+type recentWrite struct {
+	ID      []byte `json:"id"`
+	Answers []byte `json:"answers"`
+}
+
+// mostHandedOver bounds the bytes of a handover, which delays a node's stop and start.
+const mostHandedOver = 1 << 20
+
+// Handover lists what became of the recent writes, for [Rounds.Resume] after a restart. It is called when the node
+// takes no more requests. It returns nil unless it can list them all.
+func (c *Rounds) Handover() []byte {
+	o := c.ids
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.now().Before(o.unsure) {
+		return nil
+	}
+	recent, size := []recentWrite{}, 0
+	for _, g := range []*generation{&o.old, &o.young} {
+		for id, outcome := range g.byID {
+			if !outcome.done {
+				return nil
+			}
+			w := recentWrite{[]byte(id), events.AppendAnswers(nil, outcome.list()...)}
+			if size += len(w.ID) + len(w.Answers); size > mostHandedOver {
+				return nil
+			}
+			recent = append(recent, w)
+		}
+	}
+	handover, _ := json.Marshal(recent) // bytes can always be encoded
+	return handover
+}
+
+// Resume takes the handover of the node's last run, before the first request. A write that is sent again then gets
+// its first answer, or is run if it never arrived. Without a handover its outcome is unknown, unless the node is new.
+func (c *Rounds) Resume(handover []byte) {
+	var recent []recentWrite
+	if json.Unmarshal(handover, &recent) != nil && !c.isNew() {
+		return
+	}
+	o := c.ids
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, w := range recent {
+		answers, err := events.DecodeAnswers(w.Answers)
+		if err != nil || len(answers) == 0 {
+			return
+		}
+		known := &outcome{done: true}
+		o.young.bytes += known.keep(answers)
+		o.add(string(w.ID), known)
+	}
+	o.unsure = time.Time{}
+}
+
+// isNew reports whether no earlier run of this node can have left a write anywhere: it has always kept the only copy
+// of its keys, and has no record.
+func (c *Rounds) isNew() bool {
+	m := c.Node.Map()
+	return m.Epoch() == 1 && m.Copies() == 1 && c.Node.Store.Newest().IsZero()
+}

@@ -1,0 +1,54 @@
+package coordinator
+
+import (
+	"time"
+
+	"dht/events"
+)
+
+// here is a request whose only owner is this node: mostly its answer is the outcome, and nobody else need be asked.
+// The memory is used again.
+type here struct {
+	shared *Coordinator
+	op     events.Op
+	within time.Duration
+	reply  func(events.Answer, error)
+	asked  [1]events.Request
+	room   [1]events.Answer
+	take   func([]events.Answer)
+}
+
+// doHere brings r to its end if this node is the only owner of its key.
+func (c *Coordinator) doHere(op events.Op, r *events.Request, within time.Duration,
+	reply func(events.Answer, error)) bool {
+	var room [8]int
+	m := c.Node.Map()
+	if m.Copies() != 1 || m.NodeName(m.Owners(r.Key, room[:0])[0]) != c.Node.Name {
+		return false
+	}
+	h, _ := c.spare.Get().(*here)
+	if h == nil {
+		h = &here{shared: c}
+		h.take = h.answered
+	}
+	h.op, h.within, h.reply, h.asked[0] = op, within, reply, *r
+	h.asked[0].Map, h.asked[0].To, h.asked[0].Owner = m.ID(), "", 1
+	c.Rounds.Carry(op, h.asked[:], h.room[:], h.take)
+	return true
+}
+
+// answered takes what this node has answered. Where that is not the outcome, as while the cluster map changes, the
+// request goes on like those of others.
+func (h *here) answered(answers []events.Answer) {
+	c, op, r, within, reply, a := h.shared, h.op, h.asked[0], h.within, h.reply, answers[0]
+	*h = here{shared: c, take: h.take}
+	c.spare.Put(h)
+	if plain(&a) {
+		reply(a, nil)
+		return
+	}
+	p := c.newPending(op, r, within, reply)
+	p.m, p.owners, p.missing = c.Node.Map(), []string{c.Node.Name}, 1
+	p.request.Map, p.request.Owner = r.Map, 0
+	p.take(said{node: c.Node.Name, answer: a})
+}

@@ -1,0 +1,188 @@
+package coordinator
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"dht/events"
+)
+
+// router leads to the nodes by name, and knows who of them is silent. Safe for concurrent use.
+type router struct {
+	self  string
+	clock *events.Clock
+	begun time.Time
+	peer  func(name string) Peer
+	after func(d time.Duration, f func()) (stop func() bool)
+	known func() []string // the nodes that may be asked
+	cork  cork
+
+	mu    sync.Mutex                       // held while nodes change
+	nodes atomic.Pointer[map[string]*node] // which itself never does
+}
+
+func newRouter(o *RoundsOptions, peer func(name string) Peer) *router {
+	r := &router{self: o.Node.Name, clock: o.Node.Clock, begun: o.Node.Clock.Now(), peer: peer, after: o.After,
+		known: func() []string { return o.Node.Members().View().Names() }}
+	r.nodes.Store(&map[string]*node{})
+	return r
+}
+
+// node is the one called name.
+func (r *router) node(name string) *node {
+	if n := (*r.nodes.Load())[name]; n != nil {
+		return n
+	}
+	return r.add(name)
+}
+
+// add makes a node known, and forgets who has left the cluster.
+func (r *router) add(name string) *node {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	nodes, known := maps.Clone(*r.nodes.Load()), r.known()
+	if n := nodes[name]; n != nil {
+		return n
+	}
+	maps.DeleteFunc(nodes, func(name string, _ *node) bool { return !slices.Contains(known, name) })
+	n := &node{name: name, router: r, peer: r.peer(name), writes: semaphore.NewWeighted(writesRoom)}
+	for k := range n.queues {
+		n.queues[k].node, n.queues[k].kind = n, kind(k)
+	}
+	nodes[name] = n
+	r.nodes.Store(&nodes)
+	return n
+}
+
+// silence is how a node answers at the moment.
+func (r *router) silence(name string) silence {
+	if n := (*r.nodes.Load())[name]; n != nil {
+		return silence(n.silence.Load())
+	}
+	return answers
+}
+
+// silence says how long a node has not answered what takes no time.
+type silence int32
+
+const (
+	answers silence = iota
+	silent          // for so long that reads turn to other nodes
+	lost            // and writes that have yet to be sent
+)
+
+// turns reports whether requests of a kind turn to other nodes.
+func (s silence) turns(k kind) bool {
+	return s == lost || s == silent && k != kindWrite && k != kindRaw
+}
+
+// node is one that may be asked, whatever cluster maps it is in.
+type node struct {
+	name   string
+	router *router
+	peer   Peer
+	queues [kinds]queue
+	writes *semaphore.Weighted // room for those that it has waiting, of all batches
+
+	silence atomic.Int32 // see [silence]
+	last    atomic.Int64 // when it has answered: nanoseconds since the router has begun
+	usually atomic.Int64 // nanoseconds that it takes to answer what takes no time
+
+	mu       sync.Mutex    // guards what follows
+	reaching []func(error) // who waits for whether it is there
+	telling  bool          // they are just told
+}
+
+// send asks the node for one request.
+func (n *node) send(e *entry) { n.queues[kindOf(e.op, &e.request)].send(e) }
+
+const (
+	leastPatience = 50 * time.Millisecond
+	mostPatience  = time.Second
+	// patienceApart is how long an owner may take where each rule acts alone: without its answer a get may miss what
+	// is newest.
+	patienceApart = 250 * time.Millisecond
+)
+
+// patience is how long the node may take before others are asked: where answers usually take
+// long, over a slow link or with long values, more than elsewhere.
+func (n *node) patience() time.Duration {
+	return min(max(leastPatience, 4*time.Duration(n.usually.Load())), mostPatience)
+}
+
+// heard notes that a message of that kind was answered, or will not be: then it may be tried again.
+func (n *node) heard(k kind, sent time.Time, err error) {
+	n.silence.Store(int32(answers))
+	if err == nil {
+		now := n.router.clock.Now()
+		n.last.Store(int64(now.Sub(n.router.begun)))
+		if k.isQuick() {
+			usually := n.usually.Load()
+			n.usually.Store(usually + (int64(now.Sub(sent))-usually)/8)
+		}
+	}
+	n.reached(err)
+}
+
+// fall notes that the node does not answer, and lets those turn to others who may.
+func (n *node) fall(to silence) {
+	n.silence.Store(int32(to))
+	for i := range n.queues {
+		n.queues[i].giveBack(to)
+	}
+	if to == lost {
+		n.reached(&NoAnswer{Cause: errSilent})
+	}
+}
+
+// isThere reports whether the node has answered just now, and is not known to be silent.
+func (n *node) isThere() bool {
+	since := n.router.clock.Now().Sub(n.router.begun) - time.Duration(n.last.Load())
+	return n.name == n.router.self || silence(n.silence.Load()) == answers && since < n.patience()
+}
+
+// reach calls then when the node is there, or with why it seems not to be: it is asked, unless it
+// has answered just now. Who comes first is told first.
+func (n *node) reach(then func(error)) {
+	n.mu.Lock()
+	first := len(n.reaching) == 0
+	if first && n.isThere() {
+		n.mu.Unlock()
+		then(nil)
+		return
+	}
+	n.reaching = append(n.reaching, then)
+	n.mu.Unlock()
+	if first {
+		n.ping()
+	}
+}
+
+// reached tells those who wait whether the node is there.
+func (n *node) reached(err error) {
+	n.mu.Lock()
+	if len(n.reaching) == 0 || n.telling {
+		n.mu.Unlock()
+		return
+	}
+	n.telling = true
+	for i := 0; i < len(n.reaching); i++ {
+		then := n.reaching[i]
+		n.mu.Unlock()
+		then(err)
+		n.mu.Lock()
+	}
+	n.reaching, n.telling = nil, false
+	n.mu.Unlock()
+}
+
+// ping asks for the head of some key, which takes no time.
+func (n *node) ping() {
+	n.send(&entry{op: events.OpGet, request: events.Request{Key: []byte("ping"), Head: true, Brief: true},
+		done: func(events.Answer, error) {}})
+}

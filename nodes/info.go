@@ -1,0 +1,76 @@
+package nodes
+
+import (
+	"cmp"
+	"runtime"
+
+	"dht/events"
+)
+
+// rule is for [events.Info]; empty where the node has no place in the map.
+func (n *snapshot) rule() string {
+	if n.index < 0 {
+		return ""
+	}
+	return n.Map.NodeRule(n.index).String()
+}
+
+// unready is for [events.Info].
+func (n *snapshot) unready() string {
+	if err := cmp.Or(n.Ready(), n.Health()); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+func (n *snapshot) Info() events.Info {
+	stats := n.Store.Stats()
+	return events.Info{
+		Node:         n.Name,
+		ID:           n.id,
+		Intents:      true,
+		Rule:         n.rule(),
+		Map:          n.Map.ID(),
+		Cluster:      n.Map.Cluster(),
+		Earlier:      n.members.View().EarlierClusters(),
+		Keys:         stats.Keys,
+		Misplaced:    max(0, n.misplaced-int(n.dropped.Load())),
+		Clean:        n.clean,
+		Filling:      n.abstains() != nil,
+		BeatInterval: n.BeatInterval,
+		Newest:       n.Store.Newest(),
+		Remembers:    n.members.Remembered(),
+		Bytes:        stats.Bytes,
+		Started:      n.started.UTC(),
+		UptimeMS:     n.Clock.Now().Sub(n.started).Milliseconds(),
+		Time:         n.Clock.Now().UnixMilli(),
+		Date:         n.saysDate(),
+		ClockOffMS:   n.members.ClockOff(n.Clock.Now()).Milliseconds(),
+		Unready:      n.unready(),
+		Build:        n.Build,
+		OS:           runtime.GOOS,
+		Load:         n.meter.load(),
+		Links:        n.Links(),
+		Repair:       n.repairs(),
+		Down:         n.members.Down(n.Clock.Now()),
+		Addresses:    n.Addresses,
+		Stream:       n.streamed(),
+
+		CertificateEnds: n.CertificateEnds(),
+	}
+}
+
+func (n *Node) streamed() *events.Stream {
+	if n.Stream == nil {
+		return nil
+	}
+	return n.Stream()
+}
+
+func (n *snapshot) repairs() events.Repair {
+	r := events.Repair{Left: int(n.repair.left.Load()), Done: int(n.repair.done.Load()), Bytes: n.repair.bytes.Load()}
+	if n.before() != nil {
+		r.First = n.first
+	}
+	return r
+}

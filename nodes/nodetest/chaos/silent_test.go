@@ -1,0 +1,62 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"fmt"
+	"net"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/tcp/resp"
+)
+
+// TestSilentOwner stops a node, as a laptop that sleeps: whoever asks another one gets what he wants, and does not
+// wait for the one that is silent, though its connections stand.
+func TestSilentOwner(t *testing.T) {
+	needs.Time(t)
+	const keys = 100
+	c := newCluster(t, 3)
+	for i := range nodes {
+		c.redis(i, keys, "SET", "old") // and all know each other
+	}
+	c.signal(nodes-1, syscall.SIGSTOP)
+	var wait sync.WaitGroup
+	for i := range nodes - 1 {
+		wait.Go(func() {
+			gets, sets := c.redis(i, keys, "GET"), c.redis(i, keys, "SET", "new")
+			t.Logf("through %s: the longest GET took %v, the longest SET %v", name(i), gets, sets)
+			if longest := max(gets, sets); longest > time.Second { // about 0.2 s unless the machine is busy
+				t.Errorf("through %s somebody waits for %v", name(i), longest)
+			}
+		})
+	}
+	wait.Wait()
+}
+
+// redis does a command for many keys through one node, one after the other, and says how long the longest took.
+func (c *cluster) redis(i, keys int, command string, value ...string) (longest time.Duration) {
+	conn, err := net.Dial("tcp", c.addr(tcp, i, i))
+	if err != nil {
+		c.t.Error(err)
+		return 0
+	}
+	defer conn.Close()
+	for k := range keys {
+		args := [][]byte{[]byte(command), fmt.Appendf(nil, "%s-%d", name(i), k)}
+		for _, v := range value {
+			args = append(args, []byte(v))
+		}
+		begun := time.Now()
+		reply, err := resp.Once(conn, args...)
+		longest = max(longest, time.Since(begun))
+		if err != nil || reply.Kind == '-' {
+			c.t.Errorf("%s %s through %s: %q, %v", command, args[1], name(i), reply.Text, err)
+			return longest
+		}
+	}
+	return longest
+}

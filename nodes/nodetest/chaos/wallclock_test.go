@@ -1,0 +1,101 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// clockFile names the file that says how many seconds the wall clock of a process is ahead.
+const clockFile = "DHT_TEST_CLOCK"
+
+// wallClock is a part of package time: the file is mapped, so that reading the clock stays cheap.
+const wallClock = `package time
+
+import (
+	"sync/atomic"
+	"syscall"
+	"unsafe"
+)
+
+var ahead = func() *int64 {
+	name, ok := syscall.Getenv("` + clockFile + `")
+	if !ok {
+		return new(int64)
+	}
+	file, err := syscall.Open(name, syscall.O_RDONLY, 0)
+	if err != nil {
+		panic(name + ": " + err.Error())
+	}
+	defer syscall.Close(file)
+	seconds, err := syscall.Mmap(file, 0, 8, syscall.PROT_READ, syscall.MAP_SHARED)
+	if err != nil {
+		panic(name + ": " + err.Error())
+	}
+	return (*int64)(unsafe.Pointer(&seconds[0]))
+}()
+
+func secondsAhead() int64 { return atomic.LoadInt64(ahead) }
+`
+
+// buildClock builds the program with a wall clock that can be set while it runs. Its monotonic clock goes on, as that
+// of a machine does. Go's own files stay as they are.
+func buildClock(t *testing.T) (program string) {
+	t.Helper()
+	root, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		t.Skip("needs Go's tools")
+	}
+	source, folder := filepath.Join(strings.TrimSpace(string(root)), "src", "time"), t.TempDir()
+	text, err := os.ReadFile(filepath.Join(source, "time.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const reads = "\nfunc Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
+	if strings.Count(string(text), reads) != 1 {
+		t.Fatal("this Go reads its wall clock in another way: say here how")
+	}
+	replaced := map[string]string{}
+	for name, text := range map[string]string{"wallclock.go": wallClock,
+		"time.go": strings.Replace(string(text), reads, reads+"\tsec += secondsAhead()\n", 1)} {
+		replaced[filepath.Join(source, name)] = filepath.Join(folder, name)
+		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": replaced})
+	if err == nil {
+		err = os.WriteFile(filepath.Join(folder, "overlay.json"), overlay, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	program = filepath.Join(folder, "dht")
+	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(folder, "overlay.json"),
+		"-o", program, ".")
+	build.Dir = "../../.."
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return program
+}
+
+// setClock lets the wall clocks that go by a file be so far ahead from now on.
+func setClock(t *testing.T, file string, ahead time.Duration) {
+	t.Helper()
+	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt(binary.NativeEndian.AppendUint64(nil, uint64(ahead/time.Second)), 0); err != nil {
+		t.Fatal(err)
+	}
+}

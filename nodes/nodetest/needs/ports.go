@@ -1,0 +1,62 @@
+package needs
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"testing"
+)
+
+// Addr is an address on which nobody listens, and which stays the test's own until it ends.
+func Addr(tb testing.TB) string {
+	tb.Helper()
+	return loopback(Ports(tb, 1))
+}
+
+// Ports returns the first of n free ports in a row, which stay the test's own until it ends. So a node that starts
+// later, or again, finds them free. They are below the ports that the system gives to outgoing connections. Other
+// tests, also those of other processes, pass over them because this one holds the UDP ports of the same numbers.
+func Ports(tb testing.TB, n int) (first int) {
+	tb.Helper()
+	const lowest, many, tries = 10_000, 20_000, 1000
+	for range tries {
+		first = lowest + rand.IntN(many)
+		locks := lockPorts(first, n)
+		release := func() {
+			for _, lock := range locks {
+				_ = lock.Close()
+			}
+		}
+		if len(locks) == n {
+			tb.Cleanup(release)
+			return first
+		}
+		release()
+	}
+	tb.Fatalf("found no %d free ports in a row", n)
+	return 0
+}
+
+// lockPorts takes ports up to the first one that is in use.
+func lockPorts(first, n int) (locks []io.Closer) {
+	for port := first; port < first+n; port++ {
+		lock, err := net.ListenPacket("udp", loopback(port))
+		if err != nil {
+			break
+		}
+		if !isFree(port) {
+			_ = lock.Close()
+			break
+		}
+		locks = append(locks, lock)
+	}
+	return locks
+}
+
+func isFree(port int) bool {
+	l, err := net.Listen("tcp", loopback(port))
+	return err == nil && l.Close() == nil
+}
+
+func loopback(port int) string { return fmt.Sprint("127.0.0.1:", port) }

@@ -1,0 +1,109 @@
+package sim
+
+import (
+	"time"
+	"unsafe"
+)
+
+// watch is the clock of a machine, or of a client. Its wall clock is set now and then; for how long it has run no
+// setting changes.
+type watch struct {
+	*Simulation
+	name  string           // whose it is
+	early [2]time.Duration // how far the wall clock is ahead, when the run begins and when it ends
+	off   time.Duration    // and how far it was set off
+	turn  int              // counts how often it was
+	node  bool             // it is a machine's
+}
+
+// maxSkew is how far a wall clock is from the right time that nobody has set.
+const maxSkew = 200 * time.Millisecond
+
+// noon is when every run begins.
+const noon = 1_790_000_000_000
+
+func (s *Simulation) newWatch(name string, node bool) *watch {
+	w := &watch{Simulation: s, name: name, node: node}
+	if s.weather.skew {
+		w.early = [2]time.Duration{s.upTo(2*maxSkew) - maxSkew, s.upTo(2*maxSkew) - maxSkew}
+	}
+	return w
+}
+
+// time is what it shows.
+func (w *watch) time() time.Time {
+	drift := time.Duration(float64(w.early[1]-w.early[0]) * min(1, w.now.Seconds()/longest.Seconds()))
+	return reading(time.UnixMilli(noon).Add(w.now+w.early[0]+drift+w.off), w.now)
+}
+
+// right is the right time.
+func (s *Simulation) right() time.Time { return time.UnixMilli(noon).Add(s.now) }
+
+// reading is a time as [time.Now] gives it: beside the wall clock's it has a monotonic one, by which times are
+// compared. Nothing but the package itself can put the two together.
+func reading(wall time.Time, monotonic time.Duration) (t time.Time) {
+	const hasMonotonic, secondBits, from1885 = 1 << 63, 30, 2_682_288_000 // seconds until 1970
+	inside := (*struct {
+		wall uint64
+		ext  int64
+		loc  *time.Location
+	})(unsafe.Pointer(&t))
+	inside.wall = hasMonotonic | uint64(wall.Unix()+from1885)<<secondBits | uint64(wall.Nanosecond())
+	inside.ext = int64(monotonic) + 1
+	return t
+}
+
+const (
+	day  = 24 * time.Hour
+	year = 365*day + 6*time.Hour
+)
+
+// set sets wall clocks off, all alike, and maybe right again within a while.
+func (s *Simulation) set(watches []*watch, rightAgain float64, within time.Duration) {
+	off := pick(s, time.Second, 3*time.Second, 30*time.Second, 2*time.Hour, 90*day, 73*year)
+	if s.chance(0.5) {
+		off = -min(off, noon*time.Millisecond-time.Minute) // to 1970 at the earliest
+	}
+	right := s.upTo(within)
+	isSetRight := s.chance(rightAgain)
+	for _, w := range watches {
+		w.off = off
+		w.turn++
+		w.log(w.name, "its clock is set to %v", w.time().UTC())
+		s.strayed = s.strayed || w.node
+		if turn := w.turn; isSetRight {
+			s.after(right, func() {
+				if turn == w.turn {
+					w.off = 0
+					w.log(w.name, "its clock is set right")
+				}
+			})
+		}
+	}
+}
+
+// step sets some clocks, and plans the next time.
+func (s *Simulation) step() {
+	if s.weather.steps == 0 {
+		return
+	}
+	s.after(s.about(s.weather.steps), s.step)
+	var watches []*watch
+	for _, m := range s.machines {
+		if !s.weather.right {
+			watches = append(watches, m.watch)
+		}
+	}
+	for _, c := range s.clients {
+		watches = append(watches, c.watch)
+	}
+	s.Shuffle(len(watches), func(i, j int) { watches[i], watches[j] = watches[j], watches[i] })
+	watches = watches[:pick(s, 1, 1+s.IntN(len(watches)), len(watches))]
+	if s.chance(0.5) {
+		s.set(watches, 2./3, 10*time.Second)
+		return
+	}
+	for i := range watches {
+		s.set(watches[i:i+1], 2./3, 10*time.Second)
+	}
+}

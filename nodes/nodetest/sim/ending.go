@@ -1,0 +1,86 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"dht/events"
+)
+
+// lent is a value that ends. It is put once, under a key of its own: whoever has seen that it is gone must not see it
+// again, whatever clocks say.
+type lent struct {
+	key    string
+	ttl    time.Duration
+	put    time.Duration // when it was asked for
+	stored int64         // when that was answered
+	gone   int64         // when somebody was first told so
+}
+
+const lentKey = "e"
+
+// lend puts a value that ends, and has clients look at it until the run is over.
+func (s *Simulation) lend() {
+	ttl := pick(s, 200*time.Millisecond, time.Second, 5*time.Second, 20*time.Second)
+	l := &lent{key: fmt.Sprint(lentKey, len(s.lents)), ttl: ttl, put: s.now}
+	s.lents = append(s.lents, l)
+	c := s.clients[s.IntN(len(s.clients))]
+	c.do(Operation{Client: c.number, Key: l.key, Kind: Put, Value: 1 + s.Int64N(1e9)}, func() {})
+	s.lookAt(l)
+}
+
+func (s *Simulation) lookAt(l *lent) {
+	if s.now > longest+looked && s.now < longest+quiet || s.now > longest+quiet+afterwards/2 { // see tombstones
+		return
+	}
+	pause := min(s.about(l.ttl/2), 5*time.Second)
+	if l.gone > 0 { // it may come back whenever a node starts
+		pause = s.upTo(5 * time.Second)
+	}
+	s.after(pause, func() {
+		c := s.clients[s.IntN(len(s.clients))]
+		c.do(Operation{Client: c.number, Key: l.key, Kind: Get}, func() { s.lookAt(l) })
+	})
+}
+
+// lookAtLent has somebody look at all of them once more.
+func (s *Simulation) lookAtLent() {
+	for _, l := range s.lents {
+		s.lookAt(l)
+	}
+}
+
+// isLent reports whether an operation is about a value that ends, and notes what it was answered.
+func (s *Simulation) isLent(o *Operation, a *events.Answer) bool {
+	if !strings.HasPrefix(o.Key, lentKey) {
+		return false
+	}
+	l := s.lentAs(o.Key)
+	switch {
+	case a.Code != "" && a.Code != events.ErrNotFound:
+	case o.Kind == Put:
+		if a.Status == events.StatusStored {
+			l.stored = o.Return
+		}
+	case l.stored == 0 || o.Call < l.stored: // it may have been on its way
+	case a.Status == events.StatusFound && l.gone > 0 && o.Call > l.gone:
+		s.again = append(s.again, l.key)
+	case a.Status != events.StatusFound && l.gone == 0:
+		l.gone = o.Return
+		if s.now-l.put < l.ttl-2*maxSkew && !s.strayed {
+			s.early = append(s.early, l.key)
+		}
+	}
+	s.log("ending", "%s: %s %s", o, a.Status, a.Code)
+	return true
+}
+
+func (s *Simulation) lentAs(key string) *lent {
+	for _, l := range s.lents {
+		if l.key == key {
+			return l
+		}
+	}
+	return nil
+}

@@ -1,0 +1,73 @@
+package placement
+
+import (
+	"slices"
+
+	"dht/events"
+)
+
+// mostChanges is how many changes a map remembers: it travels with each answer about a node.
+const mostChanges = 32
+
+// After is the map, and remembers what it has changed of the one before it.
+func (m *Map) After(before *Map) *Map {
+	changes := slices.Clone(before.changes)
+	note := func(kind events.MapChangeKind, node string) {
+		changes = append(changes, events.MapChange{Epoch: m.epoch, Kind: kind, Node: node})
+	}
+	if m.copies != before.copies {
+		note(events.ChangedCopies, "")
+	}
+	for i := range m.nodes {
+		switch at := before.Index(m.nodes[i].name); {
+		case at < 0:
+			note(events.NodeJoined, m.nodes[i].name)
+		case before.nodes[at].rule.String() != m.nodes[i].rule.String():
+			note(events.ChangedRule, m.nodes[i].name)
+		}
+	}
+	for i := range before.nodes {
+		if m.Index(before.nodes[i].name) < 0 {
+			note(events.NodeLeft, before.nodes[i].name)
+		}
+	}
+	next := *m
+	next.changes = changes[max(0, len(changes)-mostChanges):]
+	return &next
+}
+
+// Undone are changes of the map in force, made after an epoch, that another map would take back or change again: who
+// wrote that one at that epoch has not seen them. Each node is there once. Where the map does not remember that far
+// back, nodes that the other one has not may have joined at any time: their epoch is 0.
+func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
+	for _, c := range slices.Backward(m.changes) {
+		here, there := m.Index(c.Node), by.Index(c.Node)
+		undone := false
+		switch c.Kind {
+		case events.ChangedCopies:
+			undone = m.copies != by.copies
+		case events.NodeJoined:
+			undone = here >= 0 && there < 0
+		case events.NodeLeft:
+			undone = here < 0 && there >= 0
+		case events.ChangedRule:
+			undone = here >= 0 && there >= 0 && m.nodes[here].rule.String() != by.nodes[there].rule.String()
+		}
+		known := slices.ContainsFunc(list, func(l events.MapChange) bool { return l.Node == c.Node })
+		if c.Epoch > since && undone && !known {
+			list = append(list, c)
+		}
+	}
+	slices.Reverse(list)
+	if m.epoch <= since || len(m.changes) > 0 && m.changes[0].Epoch <= since+1 {
+		return list
+	}
+	for i := range m.nodes {
+		name := m.nodes[i].name
+		isKnown := slices.ContainsFunc(m.changes, func(c events.MapChange) bool { return c.Node == name })
+		if by.Index(name) < 0 && !isKnown {
+			list = append(list, events.MapChange{Kind: events.NodeJoined, Node: name})
+		}
+	}
+	return list
+}

@@ -1,0 +1,115 @@
+package placement
+
+import (
+	"bytes"
+	"slices"
+
+	"dht/events"
+)
+
+// Listing makes one list of what several nodes list: each key once. Nodes are known by numbers: those of the map by
+// their places in it, others by higher ones.
+type Listing struct {
+	m      *Map
+	heard  []copied
+	ends   [][]byte // the last key of each node that has more
+	silent []int    // nodes that did not list all that they have
+}
+
+// copied is a key that one node has.
+type copied struct {
+	events.KeyInfo
+	node int
+}
+
+// Listed is a key, and where it is.
+type Listed struct {
+	events.KeyInfo       // the newest
+	Nodes          []int // that have the key: those first that have its newest version, among them its owners
+	Agreed         bool  // enough of its owners have that version: it is what a get finds
+}
+
+// NewListing begins a list of keys that m spreads.
+func NewListing(m *Map) *Listing { return &Listing{m: m} }
+
+// Add takes keys that a node has, in byte order; more says that others are behind them. A node may be asked twice.
+func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
+	for _, k := range keys {
+		l.heard = append(l.heard, copied{k, node})
+	}
+	if more && len(keys) > 0 {
+		l.ends = append(l.ends, keys[len(keys)-1].Key)
+	}
+}
+
+// Miss says that not all keys of a node are known.
+func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
+
+// Keys are those up to where the first node ends that has more: behind it that node's keys are not known.
+func (l *Listing) Keys() (keys []Listed, more bool) {
+	slices.SortStableFunc(l.heard, func(a, b copied) int { return bytes.Compare(a.Key, b.Key) })
+	rest := l.heard
+	if more = len(l.ends) > 0; more {
+		end := slices.MinFunc(l.ends, bytes.Compare)
+		if i := slices.IndexFunc(rest, func(k copied) bool { return bytes.Compare(k.Key, end) > 0 }); i >= 0 {
+			rest = rest[:i]
+		}
+	}
+	for len(rest) > 0 {
+		n := 1
+		for n < len(rest) && bytes.Equal(rest[n].Key, rest[0].Key) {
+			n++
+		}
+		keys, rest = append(keys, l.one(rest[:n])), rest[n:]
+	}
+	return keys, more
+}
+
+// one makes one of the copies of a key.
+func (l *Listing) one(copies []copied) Listed {
+	var room [8]int
+	owners := l.m.Owners(copies[0].Key, room[:0])
+	place := func(c copied) int { // of an owner in the order of owners
+		if i := slices.Index(owners, c.node); i >= 0 {
+			return i
+		}
+		return len(owners) + c.node
+	}
+	slices.SortStableFunc(copies, func(a, b copied) int {
+		if newer := b.Version.Compare(a.Version); newer != 0 {
+			return newer
+		}
+		return place(a) - place(b)
+	})
+	k := Listed{KeyInfo: copies[0].KeyInfo, Nodes: make([]int, 0, len(copies))}
+	have := 0
+	for _, c := range copies {
+		if slices.Contains(k.Nodes, c.node) {
+			continue
+		}
+		if k.Nodes = append(k.Nodes, c.node); c.Version == k.Version && slices.Contains(owners, c.node) {
+			have++
+		}
+	}
+	k.Agreed = have >= l.enough(owners)
+	return k
+}
+
+// enough is how many owners decide what stands under their key: more than half, but all that answer where each of them
+// acts by itself.
+func (l *Listing) enough(owners []int) int {
+	if l.m.copies != events.EveryMatch {
+		return len(owners)/2 + 1
+	}
+	answered := 0
+	for _, owner := range owners {
+		if !slices.Contains(l.silent, owner) {
+			answered++
+		}
+	}
+	return max(1, answered)
+}
+
+// Spare is how many nodes can be done without where keys have so many copies: more than half of each key's owners are
+// left then.
+func Spare(copies events.Copies) int { return (max(1, int(copies)) - 1) / 2 }

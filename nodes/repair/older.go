@@ -1,0 +1,49 @@
+package repair
+
+import (
+	"context"
+	"slices"
+
+	"dht/events"
+)
+
+// anew are nodes that began with an empty folder when this one did: that they lack a record does not mean that it
+// was deleted.
+type anew map[string]bool
+
+// note takes what a node has answered last when it was asked for all its records.
+func (a anew) note(name string, last *events.Answer, run events.Version) {
+	a[name] = a[name] || last.Status == events.StatusAbsent || last.Version.Compare(run) > 0
+}
+
+// bringBack takes from the older copy of this node's folder, which was set aside, what nobody else can have any more:
+// the other owners had older copies, too, as after a backup of each machine was put back.
+func (r *Repair) bringBack(ctx context.Context, others anew) error {
+	if r.Older == nil || r.by.Copies() < 2 {
+		return nil
+	}
+	var some []events.Request
+	flush := func() error {
+		err := r.store(ctx, r.Node.Name, some)
+		some = nil
+		return err
+	}
+	err := r.Older(func(record events.Record) error {
+		owners := r.by.Names(r.by.Owners(record.Key, nil))
+		known := slices.ContainsFunc(owners, func(name string) bool { return name != r.Node.Name && !others[name] })
+		mine, err := r.Node.Store.Get(record.Key)
+		if known || !slices.Contains(owners, r.Node.Name) || err != nil || record.Version.Compare(mine.Version) <= 0 {
+			return err
+		}
+		some = append(some, events.Request{Key: record.Key, Value: record.Value, Version: record.Version,
+			Written: record.Written, Expires: record.Expires, Deleted: record.Deleted})
+		if len(some) < together {
+			return nil
+		}
+		return flush()
+	})
+	if err != nil {
+		return err
+	}
+	return flush()
+}

@@ -1,0 +1,82 @@
+package nodes
+
+import (
+	"fmt"
+
+	"dht/events"
+)
+
+// step does all updates of a request, or none, see [events.UpdateStep]: the conditions are checked first, in the order
+// of a store's changes and so in one step.
+func (b *batch) step(i int, r *events.Request) {
+	updates, err := b.node.updatesOf(r, b)
+	if err != nil {
+		b.answers[i] = b.refuse(b.answers[i].Owner, err)
+		return
+	}
+	hold := true
+	for k := range updates {
+		u := &updates[k]
+		b.add(i, events.Change{Key: u.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
+			hold = hold && b.isMet(i, u, &current)
+			return events.Record{}, false
+		}})
+	}
+	for k := range updates {
+		u := &updates[k]
+		if u.Update == events.UpdateRead {
+			continue
+		}
+		b.add(i, events.Change{Key: u.Key, Blind: true, Decide: func(events.Record) (events.Record, bool) {
+			next := events.Record{Key: u.Key, Value: u.Value, Expires: b.node.Expires(u), Version: u.Version,
+				Deleted: u.Update == events.UpdateDelete}
+			if hold {
+				b.written = append(b.written, written{next, r.ID})
+			}
+			return next, hold
+		}})
+	}
+}
+
+// updatesOf reads the updates of a step, and refuses those that could not be one.
+func (n *snapshot) updatesOf(r *events.Request, b *batch) (updates []events.Request, err error) {
+	for rest := r.Value; len(rest) > 0; {
+		var u events.Request
+		if rest, err = events.NextRequest(rest, &u); err == nil {
+			err = n.admit(events.OpUpdate, &u)
+		}
+		if err == nil {
+			err = sensible(&u)
+		}
+		if err == nil && u.Update != events.UpdateSet && u.Update != events.UpdateDelete && u.Update != events.UpdateRead {
+			err = fmt.Errorf("%w: no %s within a step", events.ErrBadRequest, u.Update)
+		}
+		if err == nil {
+			err = n.soleOwner(u.Key)
+		}
+		if err == nil {
+			err = n.overlap(&u, b.begun)
+		}
+		if err != nil {
+			return nil, err
+		}
+		updates = append(updates, u)
+	}
+	return updates, nil
+}
+
+// isMet reports whether one update of a step may be done, and stamps it. Otherwise the answer says why not.
+func (b *batch) isMet(i int, u *events.Request, current *events.Record) (ok bool) {
+	a := &b.answers[i]
+	if !b.sees(a, u, current) {
+		if len(a.AlsoAsk) > 0 {
+			*a = b.refuse(a.Owner, fmt.Errorf("%w: %q is on its way here from an earlier owner", events.ErrBusy, u.Key))
+		}
+		return false
+	}
+	if a.Status = events.StatusStored; u.Update != events.UpdateRead {
+		u.Version, ok = b.stamp(i, current)
+		return ok
+	}
+	return true
+}

@@ -1,0 +1,165 @@
+package store_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/store"
+	"dht/nodes/store/storetest"
+)
+
+// TestFormat_Earlier opens folders as programs of earlier commits left them: stopped, and killed.
+func TestFormat_Earlier(t *testing.T) {
+	folders, err := filepath.Glob(filepath.Join("testdata", "folders", "*", "*"))
+	if err != nil || len(folders) != 6 {
+		t.Fatalf("%d folders, %v", len(folders), err)
+	}
+	for _, from := range folders {
+		t.Run(filepath.ToSlash(from), func(t *testing.T) {
+			dir := t.TempDir()
+			if err := os.CopyFS(dir, os.DirFS(from)); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 { // the second time it is this program's
+				j := open(t, dir, store.Options{})
+				wantEarlier(t, j)
+				if err := j.Close(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if r, err := store.Check(dir, store.Options{}); err != nil || r.Damage != nil || r.Keys != 16 {
+				t.Errorf("check: %+v, %v", r, err)
+			}
+		})
+	}
+}
+
+// wantEarlier demands what was written to the folders in testdata.
+func wantEarlier(t *testing.T, j *store.Journal) {
+	t.Helper()
+	want := map[string]string{"counter": "120", "empty": "", "greeting": `hello "you"`, "last": "written",
+		"until": "2100", "\xff\xfe": "\x00\x01"}
+	for i := range 10 {
+		want[fmt.Sprint("k", i)] = fmt.Sprint("value ", i)
+	}
+	for key, value := range want {
+		r, err := j.Get([]byte(key))
+		if err != nil || !r.Known() || r.Deleted || string(r.Value) != value || r.Expires != 0 != (key == "until") {
+			t.Errorf("%q is %+v, %v", key, r, err)
+		}
+	}
+	if r, err := j.Get([]byte("gone")); err != nil || !r.Deleted {
+		t.Errorf("what was deleted is %+v, %v", r, err)
+	}
+	if r, err := j.Get([]byte("forgotten")); err != nil || r.Known() {
+		t.Errorf("what was dropped is %+v, %v", r, err)
+	}
+	if n, damage := j.Stats().Keys, j.Damage(); n != len(want) || damage != nil {
+		t.Errorf("%d keys, damage %q", n, damage)
+	}
+}
+
+// TestFormat_Newer: what a newer program has written is refused in one line, and nothing is touched.
+func TestFormat_Newer(t *testing.T) {
+	dir := t.TempDir()
+	storetest.NewHarness(t, open(t, dir, store.Options{})).Put("k", "v")
+	killed := t.TempDir() // which a start would mend
+	if err := os.CopyFS(killed, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	name := filepath.Join(killed, "node.json")
+	says, err := os.ReadFile(name)
+	newer := strings.Replace(string(says), `"format":1,"cluster":"three"`, `"format":2,"cluster":{"now":"an object"}`, 1)
+	if err != nil || newer == string(says) {
+		t.Fatalf("node.json is %s, %v", says, err)
+	}
+	if err := os.WriteFile(name, []byte(newer), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	before := contents(t, killed)
+	for what, use := range map[string]func() error{
+		"open":   func() error { _, err := store.Open(killed, store.Options{Owner: owner}); return err },
+		"check":  func() error { _, err := store.Check(killed, store.Options{}); return err },
+		"repair": func() error { _, err := store.Repair(killed, store.Options{}); return err },
+		"dump":   func() error { return store.Dump(killed, store.Options{}, func(events.Record) error { return nil }) },
+	} {
+		err := use()
+		if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 2") || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s: %v", what, err)
+		}
+		if after := contents(t, killed); after != before {
+			t.Errorf("%s has changed the folder: %s, it was %s", what, after, before)
+		}
+	}
+}
+
+// contents is all that is in a folder.
+func contents(t *testing.T, dir string) string {
+	t.Helper()
+	var all strings.Builder
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		b, err := os.ReadFile(filepath.Join(dir, name))
+		fmt.Fprintf(&all, "%s: %q\n", name, b)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all.String()
+}
+
+// released is the last version that knows no format.
+const released = "3f4739c"
+
+// TestFormat_BackAndForth: in a rolling upgrade folders come back to the program that was released before.
+func TestFormat_BackAndForth(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds the released program")
+	}
+	source := t.TempDir()
+	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes/store | tar -x -C \"$0\"", source)
+	if out, err := unpack.CombinedOutput(); err != nil {
+		t.Skipf("the released program is not in the history: %s", out)
+	}
+	if err := os.CopyFS(filepath.Join(source, "older"), os.DirFS(filepath.Join("testdata", "older"))); err != nil {
+		t.Fatal(err)
+	}
+	running := t.TempDir()
+	j := open(t, running, store.Options{Sealed: 4096})
+	h := storetest.NewHarness(t, j)
+	for i := range 100 {
+		h.Put(fmt.Sprint("k", i%50), strings.Repeat("v", i))
+	}
+	killed := filepath.Join(t.TempDir(), "killed")
+	if err := os.CopyFS(killed, os.DirFS(running)); err != nil {
+		t.Fatal(err)
+	}
+	if err := j.Close(); err != nil {
+		t.Fatal(err)
+	}
+	older := filepath.Join(source, "reader")
+	build := exec.Command("go", "build", "-o", older, "./older")
+	build.Dir = source
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build: %v\n%s", err, out)
+	}
+	for _, dir := range []string{running, killed} {
+		if out, err := exec.Command(older, dir, "k0", "k49").CombinedOutput(); err != nil {
+			t.Fatalf("the released program does not open %s: %s", dir, out)
+		}
+		j := open(t, dir, store.Options{})
+		if r, err := j.Get([]byte("older")); err != nil || string(r.Value) != "was here" || j.Stats().Keys != 51 || j.Damage() != nil {
+			t.Errorf("it comes back with %+v, %v, %d keys, %q", r, err, j.Stats().Keys, j.Damage())
+		}
+	}
+}

@@ -1,0 +1,27 @@
+//go:build !windows
+
+package store
+
+import (
+	"errors"
+	"os"
+	"syscall"
+)
+
+const noFollow = syscall.O_NOFOLLOW
+
+// openShared opens a file that may be renamed, replaced and removed while it is open.
+func openShared(name string, flag int) (*os.File, error) {
+	return os.OpenFile(name, flag|noFollow, fileMode)
+}
+
+func rename(from, to string) error { return os.Rename(from, to) }
+
+// finishRenames is for Windows, where a crash may end a renaming half way.
+func finishRenames(string) error { return nil }
+
+// writeProtected reports whether the whole disk cannot be written to: the system makes it so after a fault.
+func writeProtected(err error) bool { return errors.Is(err, syscall.EROFS) }
+
+// systemFate is for Windows, whose errors have other numbers.
+func systemFate(error) fate { return fateStop }

@@ -1,0 +1,88 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// TestMeaningOf has errors as the server words them: some codes say something else than their class.
+func TestMeaningOf(t *testing.T) {
+	for id, want := range map[server.ErrorIdentifier]meaning{
+		server.JSClusterNotAvailErr:                   meansAgain,
+		server.JSClusterNotLeaderErr:                  meansAgain,
+		server.JSClusterNoPeersErrF:                   meansAgain, // one of three servers is away
+		server.JSMaximumConsumersLimitErr:             meansAgain,
+		server.JSStreamDuplicateMessageConflict:       meansAgain,
+		server.JSStreamTooManyRequests:                meansAgain,
+		server.JSStreamNameExistErr:                   meansAgain,
+		server.JSStreamMoveInProgressErr:              meansAgain,
+		server.JSClusterServerMemberChangeInflightErr: meansAgain,
+		server.JSStreamReconfigureInProgressErr:       meansAgain,
+		server.JSStreamReplicasNotSupportedErr:        meansNever, // replicas = 3 on one server
+		server.JSStreamInvalidConfigF:                 meansNever,
+		server.JSNotEnabledForAccountErr:              meansNever,
+		server.JSNoAccountErr:                         meansNever,
+		server.JSClusterRequiredErr:                   meansNever,
+		server.JSStreamSubjectOverlapErr:              meansNever,
+		server.JSStreamSealedErr:                      meansNever,
+		server.JSStreamNotFoundErr:                    meansAgain, // it was made just now
+		server.JSAccountResourcesExceededErr:          meansFull,
+		server.JSInsufficientResourcesErr:             meansFull,
+		server.JSMemoryResourcesExceededErr:           meansFull,
+		server.JSStorageResourcesExceededErr:          meansFull,
+		server.JSStreamStoreFailedF:                   meansFull,
+		server.JSStreamMessageExceedsMaximumErr:       meansTooLong,
+		server.JSStreamWrongLastSequenceErrF:          meansOther,
+		server.JSStreamWrongLastSequenceConstantErr:   meansOther,
+		server.JSStreamNotMatchErr:                    meansOther,
+	} {
+		said := server.ApiErrors[id]
+		if got := meaningOf(&jetstream.APIError{Code: said.Code, ErrorCode: jetstream.ErrorCode(said.ErrCode)}); got != want {
+			t.Errorf("%d %s: %d, want %d", said.ErrCode, said.Description, got, want)
+		}
+	}
+	for err, want := range map[error]meaning{
+		context.DeadlineExceeded:                   meansAgain,
+		jetstream.ErrNoStreamResponse:              meansAgain,
+		nats.ErrMaxPayload:                         meansTooLong,
+		jetstream.ErrLimitMarkerTTLNotSupported:    meansNever, // by NATS 2.10
+		&finalError{errors.New("it is not to be")}: meansNever,
+	} {
+		if got := meaningOf(err); got != want {
+			t.Errorf("%v: %d, want %d", err, got, want)
+		}
+	}
+}
+
+// TestPersist_StreamNotFound: a server may not know a stream yet that was made just now, and is asked again; one that
+// stays away was deleted.
+func TestPersist_StreamNotFound(t *testing.T) {
+	said := server.ApiErrors[server.JSStreamNotFoundErr]
+	missing := &jetstream.APIError{Code: said.Code, ErrorCode: jetstream.ErrorCode(said.ErrCode)}
+	for lasts, want := range map[time.Duration]error{5 * time.Second: nil, time.Hour: jetstream.ErrStreamNotFound} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLog(Options{})
+			defer l.stop()
+			begun := time.Now()
+			err := l.persist(t.Context(), "find it", func(context.Context) error {
+				switch since := time.Since(begun); {
+				case since < time.Minute: // the servers start
+					return jetstream.ErrNoStreamResponse
+				case since < time.Minute+lasts:
+					return missing
+				}
+				return nil
+			})
+			if took := time.Since(begun); !errors.Is(err, want) || took > time.Minute+2*knownWithin {
+				t.Errorf("missing for %v: %v after %v", lasts, err, took)
+			}
+		})
+	}
+}

@@ -1,0 +1,214 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/store"
+	"dht/nodes/store/storetest"
+	"dht/nodes/store/stream"
+)
+
+// start runs a server by options that it may be started by again.
+func start(t *testing.T, o server.Options) *server.Server {
+	t.Helper()
+	s, err := server.NewServer(&o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Start()
+	t.Cleanup(func() { stop(s) })
+	if !s.ReadyForConnections(time.Minute) {
+		t.Fatal("the NATS server does not start")
+	}
+	return s
+}
+
+func stop(s *server.Server) {
+	s.Shutdown()
+	s.WaitForShutdown()
+}
+
+// TestServers_LoseTheLastWrites: after a loss of power NATS servers may have lost what they had acknowledged. Nobody can
+// write behind that; the node says so and ends, and another process goes on from what is there.
+func TestServers_LoseTheLastWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	o := server.Options{Port: needs.Ports(t, 1), JetStream: true, StoreDir: t.TempDir(), NoSigs: true}
+	s := start(t, o)
+	restart := func() {
+		stop(s)
+		s = start(t, o)
+	}
+	conn, err := nats.Connect(s.ClientURL(), nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	active := open(t, conn, "linux", store.Options{})
+	h := storetest.NewHarness(t, active)
+	kept := h.Put("kept", "1")
+	restart()
+	folder, copied := filepath.Join(o.StoreDir, "jetstream"), filepath.Join(t.TempDir(), "before")
+	stop(s)
+	if err := os.CopyFS(copied, os.DirFS(folder)); err != nil {
+		t.Fatal(err)
+	}
+	s = start(t, o)
+	h.Put("lost", "1")
+	h.Put("lost", "2")
+	stop(s)
+	if err := errors.Join(os.RemoveAll(folder), os.CopyFS(folder, os.DirFS(copied))); err != nil {
+		t.Fatal(err)
+	}
+	s = start(t, o)
+	err = within(t, "behind what was lost", func() error {
+		return h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
+	})
+	if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "has lost its last") {
+		t.Errorf("got %v", err)
+	}
+	select {
+	case <-active.Failed():
+	case <-time.After(time.Minute):
+		t.Fatal("the process is not to end")
+	}
+	_ = active.Close() // it says the same
+	h.Store = open(t, conn, "linux", store.Options{})
+	h.Want(kept)
+	h.WantUnknown("lost")
+	h.Want(h.Put("lost", "3"))
+}
+
+// TestOpen_ReplicasOnOneServer: what cannot be is said at once.
+func TestOpen_ReplicasOnOneServer(t *testing.T) {
+	o := options(serve(t), "linux", store.Options{})
+	o.Replicas = 3
+	if _, err := stream.Open(t.Context(), o); !errors.Is(err, events.ErrConfig) ||
+		!strings.Contains(err.Error(), "this one stands alone") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestOpen_OneServerAway: a first start waits for a server that is away, and later ones change the number of replicas,
+// those of the leases with it.
+func TestOpen_OneServerAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	all := clustered(t)
+	var servers []*server.Server
+	for i := range all {
+		servers = append(servers, start(t, all[i]))
+	}
+	conn, err := nats.Connect(servers[0].ClientURL(), nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	js, err := jetstream.New(conn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	until := func(what string, succeeds bool) { // a stream of three replicas can be made, or not
+		t.Helper()
+		_ = within(t, what, func() error {
+			for done := !succeeds; done != succeeds; {
+				_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "another", Replicas: 3})
+				done = err == nil
+				if !succeeds { // for the same reason as the node's would
+					done = !strings.Contains(fmt.Sprint(err), "no suitable peers")
+				}
+				_ = js.DeleteStream(t.Context(), "another")
+			}
+			return nil
+		})
+	}
+	until("they become a cluster", true)
+	for _, s := range servers {
+		stop(s)
+	}
+	start(t, all[0])
+	start(t, all[1])
+	until("one is away, and was never heard of", false)
+	opened := make(chan error, 1)
+	open := func(replicas int) {
+		o := options(conn, "linux", store.Options{})
+		o.Replicas = replicas
+		j, err := stream.Open(t.Context(), o)
+		if err == nil {
+			err = errors.Join(awaitReplicas(t, conn, replicas), j.Close())
+		}
+		opened <- err
+	}
+	go open(3)
+	select {
+	case err := <-opened:
+		t.Fatalf("with a server away: %v", err)
+	case <-time.After(3 * time.Second):
+	}
+	start(t, all[2])
+	for _, replicas := range []int{3, 1, 3} {
+		if err := <-opened; err != nil {
+			t.Fatal(err)
+		}
+		go open(replicas)
+	}
+	if err := <-opened; err != nil {
+		t.Error(err)
+	}
+}
+
+// clustered are the options of three servers that make a cluster.
+func clustered(t *testing.T) (all [3]server.Options) {
+	t.Helper()
+	var routes []*url.URL
+	for i := range all {
+		port := needs.Ports(t, 1)
+		routes = append(routes, &url.URL{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", port)})
+		all[i] = server.Options{ServerName: fmt.Sprint("s", i), Port: needs.Ports(t, 1), JetStream: true, NoSigs: true,
+			StoreDir: t.TempDir(), Cluster: server.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: port}}
+	}
+	for i := range all {
+		all[i].Routes = routes
+	}
+	return all
+}
+
+// awaitReplicas waits until the stream of the node has so many, and the bucket of leases.
+func awaitReplicas(t *testing.T, conn *nats.Conn, want int) error {
+	js, err := jetstream.New(conn)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, name := range []string{"dht_three_linux", "KV_dht_three"} {
+		for got := 0; got != want; {
+			s, err := js.Stream(ctx, name)
+			if err != nil && ctx.Err() != nil {
+				return fmt.Errorf("%s has %d replicas, want %d: %w", name, got, want, err)
+			}
+			if err == nil {
+				got = s.CachedInfo().Config.Replicas
+			}
+		}
+	}
+	return nil
+}

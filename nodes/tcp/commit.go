@@ -1,0 +1,146 @@
+package tcp
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+)
+
+// How the keys of a unit are read, and written on condition that they have not changed.
+
+// changesWith names what a key can change together with in one step: all keys of the same owners. It is only the key
+// itself where owners decide each for itself, or while some node would take an intent for a value.
+func (s *Server) changesWith(key []byte) string {
+	var room [8]int
+	view := s.node.Members().View()
+	m := view.Map
+	if m.Copies() == events.EveryMatch || m.Copies() > 1 && view.WithoutIntents {
+		return "key " + string(key)
+	}
+	owners := m.Owners(key, room[:0])
+	slices.Sort(owners)
+	return "owners " + strings.Join(m.Names(owners), " ")
+}
+
+// changeTogether reports whether all keys can change in one step.
+func (s *Server) changeTogether(keys [][]byte) bool {
+	if len(keys) < 2 {
+		return true
+	}
+	first := s.changesWith(keys[0])
+	return !slices.ContainsFunc(keys[1:], func(key []byte) bool { return s.changesWith(key) != first })
+}
+
+// mostTaken is how many bytes the values of one step may have.
+const mostTaken = 64 << 20
+
+// readAll returns copies of what stands, as [session.current] does for one key.
+func (s *session) readAll(keys [][]byte) (map[string]*standing, error) {
+	level := s.level
+	if s.level == events.LevelOne {
+		s.level = events.LevelQuorum
+	}
+	defer func() { s.level = level }()
+	copies := make(map[string]*standing, len(keys))
+	for room := mostTaken; len(keys) > 0; keys = keys[s.batch.Len():] {
+		s.batch.Reset()
+		for i := 0; i < len(keys) && !s.batch.Full(); i++ {
+			s.ask(events.OpGet, events.Request{Key: keys[i]})
+		}
+		s.batch.Wait()
+		for i, key := range keys[:s.batch.Len()] {
+			stood, err := s.outcome(i)
+			if err != nil {
+				return nil, err
+			}
+			if room -= len(stood.Value); room < 0 {
+				return nil, fmt.Errorf("%w: the values of a transaction are at most %d bytes long together; "+
+					"nothing was done", events.ErrTooLarge, mostTaken)
+			}
+			copies[string(key)] = newStanding(key, stood)
+		}
+	}
+	return copies, nil
+}
+
+func newStanding(key []byte, stood events.Answer) *standing {
+	found := stood.Status == events.StatusFound
+	if stood.Value = bytes.Clone(stood.Value); !found {
+		stood.Value = nil
+	}
+	return &standing{key: key, stood: stood,
+		record: events.Record{Key: key, Value: stood.Value, Version: stood.Version, Expires: stood.Expires, Deleted: !found}}
+}
+
+// writeAll writes the copies in one step. It is [coordinator.ErrConflict] if a key has changed since it was read, also
+// one that is not written: what was read must have stood at one moment.
+func (s *session) writeAll(keys [][]byte, copies map[string]*standing) error {
+	writes, now := make([]events.Request, len(keys)), s.server.node.Date()
+	for i, key := range keys {
+		writes[i] = copies[string(key)].request(now)
+	}
+	switch {
+	case len(keys) == 0, len(keys) == 1 && writes[0].Update == events.UpdateRead:
+		return nil
+	case len(keys) == 1:
+		return s.writeIf(writes[0])
+	case s.server.node.Map().Copies() < 2:
+		return s.writeAtOwner(writes)
+	}
+	changes, done := make([]coordinator.Change, len(keys)), make(chan error, 1)
+	for i, key := range keys {
+		changes[i] = coordinator.Change{Read: copies[string(key)].stood, Write: writes[i]}
+	}
+	s.server.coordinator.Commit(changes, s.level, func(err error) { done <- err })
+	return <-done
+}
+
+// writeIf has a conditional update done.
+func (s *session) writeIf(r events.Request) error {
+	a, err := s.one(events.OpUpdate, r)
+	if err == nil && a.Status != events.StatusStored && a.Status != events.StatusDeleted {
+		return coordinator.ErrConflict
+	}
+	return err
+}
+
+// writeAtOwner has the only owner of some keys write them together. While keys move it may not have them yet. It
+// fetches a key before it answers an update, even one whose condition never holds.
+func (s *session) writeAtOwner(writes []events.Request) error {
+	step := events.Request{Key: writes[0].Key, Update: events.UpdateStep, Value: events.AppendRequests(nil, writes...)}
+	if err := s.writeIf(step); !errors.Is(err, events.ErrBusy) || errors.Is(err, coordinator.ErrConflict) {
+		return err
+	}
+	for i := range writes {
+		s.batch.Reset()
+		fetch := events.Request{Key: writes[i].Key, Update: events.UpdateDelete, If: events.IfVersion, Before: s.server.run}
+		if _, err := s.one(events.OpUpdate, fetch); err != nil {
+			return err
+		}
+		writes[i].AlsoAsked = true
+	}
+	step.Value = events.AppendRequests(nil, writes...)
+	return s.writeIf(step)
+}
+
+// request is what writes the key as long as it stands as it stood, or only makes sure of that.
+func (at *standing) request(now time.Time) events.Request {
+	found, live := at.stood.Status == events.StatusFound, at.record.Live(now)
+	r := events.Request{Key: at.key, Update: events.UpdateRead, If: events.IfVersion, Before: at.stood.Version}
+	switch {
+	case at.written && live:
+		r.Update, r.Value, r.Expires = events.UpdateSet, at.record.Value, at.record.Expires
+	case at.written && found:
+		r.Update = events.UpdateDelete
+	}
+	if !found {
+		r.If, r.Before = events.IfAbsent, events.Version{}
+	}
+	return r
+}

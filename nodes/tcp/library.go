@@ -1,0 +1,136 @@
+package tcp
+
+import (
+	"bytes"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/nodes/tcp/script"
+)
+
+// scripts are those that clients have sent, and what runs them. Safe for concurrent use.
+type scripts struct {
+	machines *script.Machines
+
+	mu    sync.Mutex // guards what follows
+	known map[string]*knownScript
+	size  int // of their texts
+	uses  int // so far
+}
+
+type knownScript struct {
+	*script.Script
+	used int // the last time, as uses counts
+}
+
+// Bounds of the scripts that a node knows. Those that were not used for longest are forgotten: clients send them again.
+const (
+	mostScripts     = 1000
+	mostScriptBytes = 4 << 20
+)
+
+func newScripts(within time.Duration) *scripts {
+	return &scripts{machines: script.NewMachines(within), known: map[string]*knownScript{}}
+}
+
+// find is the script of that SHA-1, or nil.
+func (s *scripts) find(sha string) *script.Script {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known := s.known[sha]
+	if known == nil {
+		return nil
+	}
+	s.uses++
+	known.used = s.uses
+	return known.Script
+}
+
+// load is the script of that text, which is compiled if it is not known.
+func (s *scripts) load(text []byte) (*script.Script, error) {
+	if known := s.find(script.Name(text)); known != nil {
+		return known, nil
+	}
+	code, err := script.Compile(bytes.Clone(text))
+	if err != nil {
+		return nil, replyError("ERR " + err.Error())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.known[code.SHA] == nil {
+		s.uses++
+		s.known[code.SHA] = &knownScript{code, s.uses}
+		s.size += len(code.Text)
+	}
+	for len(s.known) > mostScripts || s.size > mostScriptBytes {
+		s.forgetOldest()
+	}
+	return code, nil
+}
+
+func (s *scripts) forgetOldest() {
+	var oldest *knownScript
+	for _, known := range s.known {
+		if oldest == nil || known.used < oldest.used {
+			oldest = known
+		}
+	}
+	delete(s.known, oldest.SHA)
+	s.size -= len(oldest.Text)
+}
+
+func (s *scripts) flush() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.known)
+	s.size = 0
+}
+
+// opScript asks another node for the script of a SHA-1. Without one the node is to forget all scripts.
+const opScript events.Op = "script"
+
+// tell answers [opScript]: with nothing where the script is not known.
+func (s *scripts) tell(sha []byte) []byte {
+	if len(sha) == 0 {
+		s.flush()
+	} else if known := s.find(string(sha)); known != nil {
+		return known.Text
+	}
+	return nil
+}
+
+// findScript is the script of that SHA-1, which this node or another one knows, or nil.
+func (s *Server) findScript(name []byte) *script.Script {
+	sha := strings.ToLower(string(name))
+	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
+		return known
+	}
+	text := s.askForScripts([]byte(sha))
+	if text == nil {
+		return nil
+	}
+	code, _ := s.scripts.load(text)
+	return code
+}
+
+// askForScripts sends [opScript] to the other nodes, and waits for all but those that are down, or for the script.
+func (s *Server) askForScripts(sha []byte) (text []byte) {
+	var asked []*peer
+	for _, name := range s.others() {
+		if p := s.peer(name); p.listens() && s.node.Members().Up(name, s.node.Clock.Now()) {
+			asked = append(asked, p)
+		}
+	}
+	texts := make(chan []byte, len(asked))
+	for _, p := range asked {
+		p.send(opScript, sha, 0, func(text []byte, _ error) { texts <- bytes.Clone(text) })
+	}
+	for range asked {
+		if text := <-texts; len(text) > 0 && script.Name(text) == string(sha) {
+			return text
+		}
+	}
+	return nil
+}

@@ -1,0 +1,75 @@
+package mux
+
+import (
+	"fmt"
+	"strconv"
+
+	"dht/events"
+	"dht/nodes/tcp/resp"
+)
+
+const longestOp = 16
+
+// append appends the request as it is sent; ordered says that the node knows no numbers.
+func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {
+	w := resp.Writer{Buf: dst}
+	if ordered {
+		r.command(&w)
+		return w.Buf
+	}
+	var digits [20]byte
+	if r.Node == "" {
+		w.Array(3)
+	} else {
+		w.Array(4)
+	}
+	w.Bulk(strconv.AppendUint(digits[:0], number, 10))
+	w.Text(string(r.Op))
+	w.Bulk(r.Message)
+	if r.Node != "" {
+		w.Text(r.Node)
+	}
+	return w.Buf
+}
+
+// command writes the request as nodes of a version before numbers take it.
+func (r *Request) command(w *resp.Writer) {
+	words := []string{"DHT"}
+	switch {
+	case r.Node != "":
+		words = append(words, "NODE", r.Node)
+	case r.Op.Peer():
+		words = append(words, "PEER")
+	}
+	words = append(words, string(r.Op))
+	w.Array(len(words) + 1)
+	for _, word := range words {
+		w.Text(word)
+	}
+	w.Bulk(r.Message)
+}
+
+// ParseRequest reads what [Conn.Send] has sent. The operation is not looked at.
+func ParseRequest(args [][]byte) (number uint64, r Request, err error) {
+	if len(args) < 3 || len(args) > 4 || len(args[1]) > longestOp {
+		return 0, r, fmt.Errorf("%w: a request is NUMBER OP MESSAGE [NODE]", events.ErrBadRequest)
+	}
+	if number, err = strconv.ParseUint(string(args[0]), 10, 64); err != nil || number == 0 {
+		return 0, r, fmt.Errorf("%w: %.20q is no number of a request", events.ErrBadRequest, args[0])
+	}
+	r = Request{Op: events.Op(args[1]), Message: args[2]}
+	if len(args) == 4 {
+		r.Node = string(args[3])
+	}
+	return number, r, nil
+}
+
+// AppendReply appends the reply to a request.
+func AppendReply(dst []byte, number uint64, answer []byte) []byte {
+	var digits [20]byte
+	w := resp.Writer{Buf: dst}
+	w.Array(2)
+	w.Bulk(strconv.AppendUint(digits[:0], number, 10))
+	w.Bulk(answer)
+	return w.Buf
+}

@@ -1,0 +1,384 @@
+// Package mux asks a node many things at a time over one connection.
+//
+// Each request has a number, and its reply names that number: replies come when they
+// are ready, in any order, so that nobody waits for what somebody else has asked. On the
+// wire a request is a command of the Redis protocol with three arguments, and so is a
+// reply with two:
+//
+//	NUMBER OP MESSAGE     17 get {"key":"greeting"}
+//	NUMBER ANSWER         17 {"node":"mac","status":"found","size":5} hello
+//
+// A third argument of a request names the node that is to answer, where that is another one.
+//
+// A [Conn] is the asking side. It is used by clients and by nodes. It imports events and
+// resp, and opens no socket.
+package mux
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"runtime"
+	"strconv"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/nodes/tcp/resp"
+)
+
+// OpPing asks whether anybody is there; the answer is empty.
+const OpPing events.Op = "ping"
+
+// Receiver gets the reply to one request. Receive is called once, by the goroutine that reads
+// the connection: it must not block, and the reply is valid only until it returns. err is
+// a [*Error] where no reply will come.
+type Receiver interface {
+	Receive(reply []byte, err error)
+}
+
+// Error is why no reply came. Sent says that the node may have got the request.
+type Error struct {
+	Sent  bool
+	Cause error
+}
+
+func (e *Error) Error() string { return e.Cause.Error() }
+func (e *Error) Unwrap() error { return e.Cause }
+
+// Refusal is what a node of a version before numbers says in place of a reply: a Redis error.
+type Refusal struct{ Text string }
+
+func (e *Refusal) Error() string { return fmt.Sprintf("it answers %q", e.Text) }
+
+// ErrOverdue is the cause when a reply did not come in time.
+var ErrOverdue = errors.New("no answer in time")
+
+var (
+	errBusy  = fmt.Errorf("%w: too many requests are under way on one connection", events.ErrBusy)
+	errIdle  = errors.New("nothing was asked for a while")
+	errEnded = errors.New("the connection was closed")
+	errReply = fmt.Errorf("%w: a reply without a number", events.ErrBadRequest)
+)
+
+const (
+	mostOpen    = 8192      // requests without a reply
+	mostQueued  = 64 << 20  // bytes that are not written yet
+	smallWrite  = 4 << 10   // a lone request up to this size is written by who sends it
+	keptBuffer  = 256 << 10 // the largest buffer that is kept for the next read or write
+	writeWithin = 5 * time.Second
+	idleFor     = time.Minute            // after which a connection is dropped
+	silentFor   = 250 * time.Millisecond // that nothing has come where a connection leads nowhere
+)
+
+// Conn is one connection to a node. Requests may be sent before it runs; once it has failed it is of no more
+// use. Safe for concurrent use.
+type Conn struct {
+	wake chan struct{} // holds a token while the writer has something to do
+	gone chan struct{} // closed when the connection has failed
+
+	mu      sync.Mutex // guards what follows
+	conn    net.Conn   // nil until it runs
+	early   []Request  // from before that: the first ones
+	ordered bool       // the node knows no numbers, and answers in the order of asking
+	order   []uint64   // which that is: numbers of requests without a reply
+	pending map[uint64]waiting
+	sweeper *time.Timer // gives up what is overdue
+	sweepAt time.Time   // when it does; zero: nothing will be
+	last    uint64      // number that was given
+	before  uint64      // the same, when it was looked whether anybody uses the connection
+	handed  uint64      // the last number whose request was handed to the connection
+	open    int         // requests without a reply, those included for which nobody waits any more
+	out     []byte      // not yet written
+	spare   []byte      // for out, when that is being written
+	writing bool
+	heard   time.Time // when something came last
+	err     error     // why it failed
+}
+
+// New returns a connection that queues until it runs.
+func New() *Conn {
+	return &Conn{wake: make(chan struct{}, 1), gone: make(chan struct{}),
+		pending: map[uint64]waiting{}, heard: time.Now()}
+}
+
+// waiting is one request without a reply.
+type waiting struct {
+	to    Receiver
+	sent  time.Time // zero where the next is
+	until time.Time // when it is given up; zero: whoever waits does that
+}
+
+// Request is what a node is asked.
+type Request struct {
+	Op      events.Op
+	Message []byte
+	Node    string    // that is to answer; empty: the one at the other end, which else hands it on
+	Until   time.Time // when it is given up; zero: whoever waits does that, see [Conn.Forget]
+}
+
+// Send asks; r.Message is not used after it has returned. An error is a [*Error], and then nothing was sent and to is
+// not called.
+func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
+	c.mu.Lock()
+	switch {
+	case c.err != nil:
+		err = c.err
+	case c.open >= mostOpen || len(c.out)+len(r.Message) > mostQueued:
+		err = errBusy
+	}
+	if err != nil {
+		c.mu.Unlock()
+		return 0, &Error{Cause: err}
+	}
+	lone := c.open == 0 && !c.writing && len(c.out) == 0
+	c.last++
+	c.open++
+	number = c.last
+	w := waiting{to: to, until: r.Until}
+	if !w.until.IsZero() {
+		w.sent = time.Now()
+		c.sweepBy(w.until)
+	}
+	c.pending[number] = w
+	if c.conn == nil {
+		r.Message = bytes.Clone(r.Message)
+		c.early = append(c.early, r)
+		c.mu.Unlock()
+		return number, nil
+	}
+	c.encode(number, &r)
+	if lone && len(c.out) <= smallWrite {
+		// Everything was answered: the connection has room for a small request, and to write it here
+		// saves the time that another goroutine needs to begin.
+		c.write()
+	}
+	more := len(c.out) > 0 && !c.writing
+	c.mu.Unlock()
+	if more {
+		c.wakeWriter()
+	}
+	return number, nil
+}
+
+// encode appends a request to what is to be written. mu must be held.
+func (c *Conn) encode(number uint64, r *Request) {
+	c.out = r.append(c.out, number, c.ordered)
+	if c.ordered {
+		c.order = append(c.order, number)
+	}
+}
+
+// Waits reports whether anybody waits for a reply.
+func (c *Conn) Waits() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.pending) > 0
+}
+
+// Forget says that nobody waits for a reply any more. It reports false when the receiver has been called, or is
+// being called.
+func (c *Conn) Forget(number uint64) (waits bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, waits = c.pending[number]
+	delete(c.pending, number)
+	return waits
+}
+
+// Heard is when something came last on the connection.
+func (c *Conn) Heard() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.heard
+}
+
+func (c *Conn) wakeWriter() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run sends and receives over conn, on which the node knows already who asks, until that fails. It closes conn,
+// and returns why when everybody who waits has a reply or an error. ordered says that the node is of a version
+// before numbers.
+func (c *Conn) Run(conn net.Conn, ordered bool) error {
+	c.mu.Lock()
+	if failed := c.err; failed != nil {
+		c.mu.Unlock()
+		_ = conn.Close()
+		return failed
+	}
+	c.conn, c.ordered, c.heard = conn, ordered, time.Now()
+	for i := range c.early {
+		if _, waits := c.pending[uint64(i+1)]; waits {
+			c.encode(uint64(i+1), &c.early[i])
+		} else { // it was given up, and must not be done any more
+			c.open--
+		}
+	}
+	c.early = nil
+	c.mu.Unlock()
+	c.wakeWriter()
+	_ = conn.SetReadDeadline(time.Now().Add(idleFor))
+	var writer sync.WaitGroup
+	writer.Go(c.writeAll)
+	c.Fail(c.read(conn))
+	writer.Wait()
+	return c.err // which does not change any more
+}
+
+// writeAll writes what is queued, all of it at a time.
+func (c *Conn) writeAll() {
+	for {
+		select {
+		case <-c.wake:
+		case <-c.gone:
+			return
+		}
+		runtime.Gosched() // whoever was just answered gets to ask again first
+		c.mu.Lock()
+		for len(c.out) > 0 && !c.writing && c.err == nil {
+			c.write()
+		}
+		c.mu.Unlock()
+	}
+}
+
+// write writes what is queued. mu must be held, and is released meanwhile.
+func (c *Conn) write() {
+	out := c.out
+	c.out, c.spare, c.writing = c.spare[:0], nil, true
+	c.handed = c.last
+	c.mu.Unlock()
+	_ = c.conn.SetWriteDeadline(time.Now().Add(writeWithin))
+	_, err := c.conn.Write(out)
+	if err != nil {
+		c.Fail(err)
+	}
+	c.mu.Lock()
+	if c.writing = false; cap(out) <= keptBuffer {
+		c.spare = out
+	}
+}
+
+// read hands out replies until the connection fails.
+func (c *Conn) read(conn net.Conn) error {
+	in := resp.NewReader(conn, resp.Limits{Args: 2, Bulk: 128 << 20, Command: 128 << 20})
+	in.Keep = keptBuffer
+	next := c.next
+	if c.ordered {
+		next = c.nextOrdered
+	}
+	for {
+		for more := true; more; {
+			var err error
+			if more, err = next(in); err != nil {
+				return err
+			}
+		}
+		in.Release()
+		if err := c.fill(in, conn); err != nil {
+			return err
+		}
+		c.mu.Lock()
+		c.heard = time.Now()
+		c.mu.Unlock()
+	}
+}
+
+// fill waits for more. A connection that nobody has used for [idleFor] ends.
+func (c *Conn) fill(in *resp.Reader, conn net.Conn) error {
+	for {
+		err := in.Fill()
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return err
+		}
+		c.mu.Lock()
+		unused := c.last == c.before && c.open == 0
+		c.before = c.last
+		c.mu.Unlock()
+		if unused {
+			return errIdle
+		}
+		_ = conn.SetReadDeadline(time.Now().Add(idleFor))
+	}
+}
+
+// next hands out a reply that has arrived; false: there is none.
+func (c *Conn) next(in *resp.Reader) (ok bool, err error) {
+	args, ok, err := in.Next()
+	if !ok || err != nil {
+		return false, err
+	}
+	if len(args) != 2 {
+		return false, errReply
+	}
+	number, err := strconv.ParseUint(string(args[0]), 10, 64)
+	if err != nil {
+		return false, errReply
+	}
+	return true, c.hand(number, args[1], nil)
+}
+
+// nextOrdered is next of a node that answers in the order of asking.
+func (c *Conn) nextOrdered(in *resp.Reader) (ok bool, err error) {
+	reply, ok, err := in.NextReply()
+	if !ok || err != nil {
+		return false, err
+	}
+	if reply.Kind != '$' {
+		err = &Refusal{string(reply.Text)}
+	}
+	c.mu.Lock()
+	number := uint64(0)
+	if len(c.order) > 0 {
+		number, c.order = c.order[0], c.order[1:]
+	}
+	c.mu.Unlock()
+	return true, c.hand(number, reply.Text, err)
+}
+
+// hand gives a reply to who waits for it.
+func (c *Conn) hand(number uint64, reply []byte, refused error) error {
+	c.mu.Lock()
+	if number == 0 || number > c.handed {
+		c.mu.Unlock()
+		return fmt.Errorf("%w: a reply to number %d, which was not asked", events.ErrBadRequest, number)
+	}
+	w := c.pending[number]
+	delete(c.pending, number)
+	c.open--
+	c.mu.Unlock()
+	if w.to != nil {
+		w.to.Receive(reply, refused)
+	}
+	return nil
+}
+
+// Fail ends the connection; everybody who waits gets err. Only the first call counts.
+func (c *Conn) Fail(err error) {
+	if errors.Is(err, io.EOF) {
+		err = errEnded
+	}
+	c.mu.Lock()
+	if c.err != nil {
+		c.mu.Unlock()
+		return
+	}
+	c.err = err
+	all, handed := c.pending, c.handed
+	c.pending, c.out = nil, nil
+	if c.conn != nil {
+		_ = c.conn.Close()
+	}
+	c.mu.Unlock()
+	close(c.gone)
+	for number, w := range all {
+		w.to.Receive(nil, &Error{Sent: number <= handed, Cause: err})
+	}
+}

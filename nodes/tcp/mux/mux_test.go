@@ -1,0 +1,245 @@
+package mux_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/nodes/tcp/mux"
+	"dht/nodes/tcp/resp"
+)
+
+// outcome is what a receiver got.
+type outcome struct {
+	reply string
+	err   error
+}
+
+// receiver holds the outcome of one request.
+type receiver chan outcome
+
+func (r receiver) Receive(reply []byte, err error) { r <- outcome{string(reply), err} }
+
+func send(t *testing.T, c *mux.Conn, r mux.Request) (uint64, receiver) {
+	t.Helper()
+	to := make(receiver, 1)
+	number, err := c.Send(r, to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return number, to
+}
+
+// node is the other end of a connection: it notes what it is asked, and answers what it is told to.
+type node struct {
+	net.Conn
+	asked chan mux.Request
+	err   error // why nothing more is read
+}
+
+// run reads requests until the connection ends.
+func (n *node) run() {
+	defer close(n.asked)
+	in := resp.NewReader(n.Conn, resp.Limits{Args: 4, Bulk: 1 << 20, Command: 1 << 20})
+	for {
+		for {
+			args, ok, err := in.Next()
+			if err != nil || !ok {
+				n.err = err
+				break
+			}
+			_, r, err := mux.ParseRequest(args)
+			if err != nil {
+				n.err = err
+				return
+			}
+			r.Message = slices.Clone(r.Message)
+			n.asked <- r
+		}
+		if err := in.Fill(); err != nil {
+			return
+		}
+	}
+}
+
+func (n *node) reply(t *testing.T, number uint64, text string) {
+	t.Helper()
+	if _, err := n.Write(mux.AppendReply(nil, number, []byte(text))); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// connected runs check with a connection and the node at its other end, in virtual time.
+func connected(t *testing.T, check func(t *testing.T, c *mux.Conn, n *node)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		c, n := mux.New(), &node{Conn: far, asked: make(chan mux.Request, 100)}
+		var running sync.WaitGroup
+		running.Go(n.run)
+		running.Go(func() { _ = c.Run(near, false) })
+		check(t, c, n)
+		c.Fail(net.ErrClosed)
+		_ = far.Close()
+		running.Wait()
+		if n.err != nil {
+			t.Error(n.err)
+		}
+	})
+}
+
+// Nobody waits for what somebody else has asked.
+func TestConn_RepliesInAnyOrder(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+		numbers, replies := make([]uint64, 10), make([]receiver, 10)
+		for i := range replies {
+			numbers[i], replies[i] = send(t, c, mux.Request{Op: events.OpGet, Message: fmt.Append(nil, i)})
+		}
+		for i := range replies {
+			if r := <-n.asked; string(r.Message) != fmt.Sprint(i) || r.Op != events.OpGet {
+				t.Errorf("request %d is %+v", i, r)
+			}
+		}
+		for i := range slices.Backward(replies) {
+			n.reply(t, numbers[i], fmt.Sprint("to ", i))
+			if got := <-replies[i]; got.err != nil || got.reply != fmt.Sprint("to ", i) {
+				t.Errorf("request %d: %+v", i, got)
+			}
+		}
+	})
+}
+
+// Who gives up hears of that at the time, others go on; a late reply is nobody's.
+func TestConn_Overdue(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+		begun := time.Now()
+		hasty, first := send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(time.Second / 5)})
+		patient, second := send(t, c, mux.Request{Op: events.OpPut, Until: begun.Add(time.Minute)})
+		got := <-first
+		if none := (*mux.Error)(nil); !errors.As(got.err, &none) || !none.Sent || !errors.Is(got.err, mux.ErrOverdue) {
+			t.Errorf("%+v", got)
+		}
+		if took := time.Since(begun); took != time.Second/5 {
+			t.Errorf("it took %v", took)
+		}
+		n.reply(t, hasty, "late")
+		n.reply(t, patient, "stored")
+		if got := <-second; got.reply != "stored" || got.err != nil {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+// A connection on which nothing comes any more ends, and whoever waits on it with it.
+func TestConn_LeadsNowhere(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		_, first := send(t, c, mux.Request{Op: events.OpGet, Until: time.Now().Add(time.Second)})
+		_, second := send(t, c, mux.Request{Op: events.OpPut, Until: time.Now().Add(time.Hour)})
+		<-first
+		if got := <-second; !errors.Is(got.err, mux.ErrOverdue) {
+			t.Errorf("%+v", got)
+		}
+		if _, err := c.Send(mux.Request{Op: events.OpGet}, make(receiver, 1)); !errors.Is(err, mux.ErrOverdue) {
+			t.Errorf("it takes requests: %v", err)
+		}
+	})
+}
+
+// What was given up before the connection ran is never sent: its sender knows that nothing was done.
+func TestConn_GivenUpBeforeItRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := mux.New()
+		_, overdue := send(t, c, mux.Request{Op: events.OpPut, Message: []byte("a"), Until: time.Now().Add(time.Second)})
+		forgotten, _ := send(t, c, mux.Request{Op: events.OpPut, Message: []byte("b")})
+		wanted, reply := send(t, c, mux.Request{Op: events.OpPut, Message: []byte("c")})
+		got := <-overdue
+		if none := (*mux.Error)(nil); !errors.As(got.err, &none) || none.Sent {
+			t.Errorf("%+v", got)
+		}
+		if !c.Forget(forgotten) {
+			t.Error("it had a reply")
+		}
+		near, far := net.Pipe()
+		n := &node{Conn: far, asked: make(chan mux.Request, 10)}
+		var running sync.WaitGroup
+		running.Go(n.run)
+		running.Go(func() { _ = c.Run(near, false) })
+		if r := <-n.asked; string(r.Message) != "c" {
+			t.Errorf("%q was sent", r.Message)
+		}
+		n.reply(t, wanted, "stored")
+		if got := <-reply; got.reply != "stored" {
+			t.Errorf("%+v", got)
+		}
+		c.Fail(io.EOF)
+		running.Wait()
+	})
+}
+
+// A node that knows no numbers answers in the order of asking.
+func TestConn_Ordered(t *testing.T) {
+	near, far := net.Pipe()
+	c := mux.New()
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { _ = c.Run(near, true) })
+	defer c.Fail(net.ErrClosed)
+	in := resp.NewReader(far, resp.Limits{Args: 8, Bulk: 1 << 10, Command: 1 << 10})
+	for i, tt := range []struct {
+		ask         mux.Request
+		want, reply string
+	}{
+		{mux.Request{Op: events.OpGet, Message: []byte("m")}, `["DHT" "get" "m"]`, "$1\r\n1\r\n"},
+		{mux.Request{Op: events.OpPrepare, Message: []byte("m")}, `["DHT" "PEER" "prepare" "m"]`, "$1\r\n2\r\n"},
+		{mux.Request{Op: events.OpKeys, Node: "mac", Message: []byte("m")}, `["DHT" "NODE" "mac" "keys" "m"]`, "-ERR no\r\n"},
+	} {
+		reply := make(receiver, 1)
+		running.Go(func() { // which waits until that is read
+			if _, err := c.Send(tt.ask, reply); err != nil {
+				t.Error(err)
+			}
+		})
+		args, ok, err := in.Next()
+		for ; !ok && err == nil; args, ok, err = in.Next() {
+			if err = in.Fill(); err != nil {
+				break
+			}
+		}
+		if got := fmt.Sprintf("%q", args); err != nil || got != tt.want {
+			t.Errorf("request %d is %s, %v", i, got, err)
+		}
+		if _, err := io.WriteString(far, tt.reply); err != nil {
+			t.Fatal(err)
+		}
+		got := <-reply
+		if refused := (*mux.Refusal)(nil); tt.reply[0] == '-' && (!errors.As(got.err, &refused) || refused.Text != "ERR no") ||
+			tt.reply[0] == '$' && got != (outcome{reply: fmt.Sprint(i + 1)}) {
+			t.Errorf("reply %d is %+v", i, got)
+		}
+	}
+}
+
+// Nobody keeps a connection that is not used.
+func TestConn_Idle(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+		for range 3 {
+			time.Sleep(40 * time.Second) // of virtual time
+			number, reply := send(t, c, mux.Request{Op: mux.OpPing})
+			n.reply(t, number, "")
+			if got := <-reply; got.err != nil {
+				t.Fatal(got.err)
+			}
+		}
+		time.Sleep(3 * time.Minute)
+		if _, err := c.Send(mux.Request{Op: mux.OpPing}, make(receiver, 1)); err == nil {
+			t.Error("it is still there")
+		}
+	})
+}

@@ -1,0 +1,229 @@
+package tcp
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"dht/events"
+	"dht/nodes/tcp/resp"
+)
+
+func pubSubCommands() []command {
+	return []command{
+		{name: "PUBLISH", arity: 3, begin: beginPublish, reply: replyPublish, write: true, since: "2.0.0",
+			help: "channel message\nSend a message to all who have subscribed to a channel, and count those of this node."},
+		{name: "SUBSCRIBE", arity: -2, alone: true, reply: unmuted(replySubscribe), since: "2.0.0",
+			help: "channel [channel ...]\nHear what is published to channels."},
+		{name: "PSUBSCRIBE", arity: -2, alone: true, reply: unmuted(replySubscribe), since: "2.0.0",
+			help: "pattern [pattern ...]\nHear what is published to channels whose names match patterns."},
+		{name: "UNSUBSCRIBE", arity: -1, alone: true, reply: unmuted(replyUnsubscribe), since: "2.0.0",
+			help: "[channel ...]\nHear no more of channels, of all where none is named."},
+		{name: "PUNSUBSCRIBE", arity: -1, alone: true, reply: unmuted(replyUnsubscribe), since: "2.0.0",
+			help: "[pattern ...]\nHear no more of patterns, of all where none is named."},
+		container("PUBSUB", "2.8.0",
+			command{name: "CHANNELS", arity: -2, reply: replyChannels, since: "2.8.0",
+				help: "[pattern]\nReturn the channels to which clients of this node have subscribed."},
+			command{name: "NUMPAT", arity: 2, reply: replyPatterns, since: "2.8.0",
+				help: "\nCount the patterns to which clients of this node have subscribed."},
+			command{name: "NUMSUB", arity: -2, reply: replySubscribers, since: "2.8.0",
+				help: "[channel ...]\nCount the clients of this node that have subscribed to channels."},
+		),
+	}
+}
+
+// mayHear returns nil if the user may hear a channel, or what a pattern matches: who may use some keys only hears of
+// those, and channels that begin so.
+func (s *session) mayHear(name []byte, pattern bool) error {
+	if pattern {
+		name = literal(name)
+	}
+	if _, key, found := strings.Cut(string(name), keyChannel); found && strings.HasPrefix(string(name), notices) {
+		name = []byte(key)
+	}
+	return noPermission(s.user.MayUse(events.OpGet, name))
+}
+
+func beginPublish(s *session, c *call) error {
+	if err := s.user.MayUse(events.OpPut, c.args[1]); err != nil {
+		return noPermission(err)
+	}
+	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
+		return errNoBus
+	}
+	return nil
+}
+
+var errNoBus = replyError("ERR messages go over the NATS bus, and this node runs without")
+
+func replyPublish(s *session, c *call) error {
+	m := published{c.args[1], c.args[2]}
+	if s.step != nil {
+		n := int64(0)
+		s.server.subscriptions.each(m.channel, func(*subscriber, []byte) { n++ })
+		s.step.messages = append(s.step.messages, m)
+		s.out.Int(n)
+		return nil
+	}
+	n, err := s.server.publish(m)
+	if err == nil {
+		s.out.Int(n)
+	}
+	return err
+}
+
+// published is a message to a channel.
+type published struct{ channel, text []byte }
+
+// publish sends a message to all who want it, and counts those of this node.
+func (s *Server) publish(m published) (n int64, err error) {
+	if s.Channels != nil {
+		if err := s.Channels.Publish(m.channel, m.text); err != nil {
+			return 0, err
+		}
+	}
+	return s.subscriptions.deliver(m.channel, m.text), nil
+}
+
+// publishAll sends the messages of a step, which nobody can refuse any more.
+func (s *Server) publishAll(messages []published) {
+	for _, m := range messages {
+		_, _ = s.publish(m)
+	}
+}
+
+func replySubscribe(s *session, c *call) error {
+	patterns := c.cmd.name[0] == 'P'
+	for _, name := range c.args[1:] {
+		if err := s.mayHear(name, patterns); err != nil {
+			return err
+		}
+	}
+	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
+		return errNoBus
+	}
+	if s.subscriber == nil {
+		s.subscriber = newSubscriber(s)
+	}
+	for _, name := range c.args[1:] {
+		if err := s.server.subscriptions.add(s.subscriber, string(name), patterns); err != nil {
+			return err
+		}
+		s.subscribed(c, name)
+	}
+	return nil
+}
+
+// subscribed says how many subscriptions there are now.
+func (s *session) subscribed(c *call, name []byte) {
+	count := 0
+	if s.subscriber != nil {
+		count = len(s.subscriber.channels) + len(s.subscriber.patterns)
+	}
+	s.out.Push(3)
+	s.out.Text(strings.ToLower(c.cmd.name))
+	if name == nil {
+		s.out.Null()
+	} else {
+		s.out.Bulk(name)
+	}
+	s.out.Int(int64(count))
+}
+
+func replyUnsubscribe(s *session, c *call) error {
+	patterns := c.cmd.name[0] == 'P'
+	names := c.args[1:]
+	if s.subscriber != nil && len(names) == 0 {
+		for _, name := range slices.Sorted(maps.Keys(s.subscriber.table(patterns))) {
+			names = append(names, []byte(name))
+		}
+	}
+	if len(names) == 0 {
+		s.subscribed(c, nil)
+	}
+	for _, name := range names {
+		if s.subscriber != nil {
+			s.server.subscriptions.remove(s.subscriber, string(name), patterns)
+		}
+		s.subscribed(c, name)
+	}
+	return nil
+}
+
+// unsubscribe ends all subscriptions.
+func (s *session) unsubscribe() {
+	if s.subscriber == nil {
+		return
+	}
+	for _, patterns := range []bool{false, true} {
+		for name := range s.subscriber.table(patterns) {
+			s.server.subscriptions.remove(s.subscriber, name, patterns)
+		}
+	}
+}
+
+// listensOnly reports whether the client may say nothing but what is about subscriptions: with RESP2 it could not
+// tell a reply from a message.
+func (s *session) listensOnly() bool {
+	return s.subscriber != nil && s.out.Proto != 3 && len(s.subscriber.channels)+len(s.subscriber.patterns) > 0
+}
+
+// errListens refuses a command to such a client.
+func errListens(name string) error {
+	return replyError(fmt.Sprintf("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "+
+		"are allowed in this context", strings.ToLower(name)))
+}
+
+func replyChannels(s *session, c *call) error {
+	if len(c.args) > 3 {
+		return replyError(fmt.Sprintf("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.",
+			c.args[1]))
+	}
+	names := s.server.subscriptions.names()
+	if len(c.args) == 3 {
+		names = slices.DeleteFunc(names, func(name string) bool { return !matches(c.args[2], []byte(name)) })
+	}
+	s.out.Array(len(names))
+	s.texts(names...)
+	return nil
+}
+
+func replyPatterns(s *session, _ *call) error {
+	s.out.Int(int64(s.server.subscriptions.count("", true)))
+	return nil
+}
+
+func replySubscribers(s *session, c *call) error {
+	s.out.Array(2 * len(c.args[2:]))
+	for _, name := range c.args[2:] {
+		s.out.Bulk(name)
+		s.out.Int(int64(s.server.subscriptions.count(string(name), false)))
+	}
+	return nil
+}
+
+// mayWhileListening are the commands that such a client may send.
+func mayWhileListening(name string) bool {
+	switch name {
+	case "SUBSCRIBE", "PSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "PING", "QUIT", "RESET":
+		return true
+	}
+	return false
+}
+
+// appendMessage appends what a client reads of a message: by which pattern it hears it, unless that is nil.
+func appendMessage(dst []byte, proto int, pattern, channel, text []byte) []byte {
+	w := resp.Writer{Buf: dst, Proto: proto}
+	if pattern == nil {
+		w.Push(3)
+		w.Text("message")
+	} else {
+		w.Push(4)
+		w.Text("pmessage")
+		w.Bulk(pattern)
+	}
+	w.Bulk(channel)
+	w.Bulk(text)
+	return w.Buf
+}

@@ -1,0 +1,110 @@
+package script
+
+import (
+	"bytes"
+	"crypto/sha1" // as Redis names scripts
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+	"github.com/yuin/gopher-lua/parse"
+)
+
+// Script is a script that was compiled. Safe for concurrent use.
+type Script struct {
+	SHA      string // by which clients name it
+	Text     []byte
+	ReadOnly bool // its first line says that it writes nothing
+	code     *lua.FunctionProto
+}
+
+// replyError is an error in Redis's words.
+type replyError string
+
+func (e replyError) Error() string { return string(e) }
+
+// MostText is how long a script may be.
+const MostText = 256 << 10
+
+// Name is the SHA-1 of a text, in hexadecimal.
+func Name(text []byte) string {
+	sum := sha1.Sum(text)
+	return hex.EncodeToString(sum[:])
+}
+
+// Compile makes a script of its text, which must stay as it is. Errors are what Redis clients see.
+func Compile(text []byte) (*Script, error) {
+	if len(text) > MostText {
+		return nil, fmt.Errorf("a script is at most %d bytes long, this one %d", MostText, len(text))
+	}
+	s := &Script{SHA: Name(text), Text: text}
+	if bytes.HasPrefix(text, []byte("#!")) {
+		line, _, _ := bytes.Cut(text, []byte("\n"))
+		if err := s.options(string(line[2:])); err != nil {
+			return nil, err
+		}
+		text = text[len(line):] // the line break stays: lines are counted
+	}
+	var err error
+	if s.code, err = compile(string(text), source); err != nil {
+		return nil, replyError("Error compiling script (new function): " + err.Error())
+	}
+	return s, nil
+}
+
+// source is how errors name the text of a script.
+const source = "user_script"
+
+// options reads a first line such as "#!lua flags=no-writes".
+func (s *Script) options(line string) error {
+	words := strings.Fields(line)
+	if len(words) == 0 || words[0] != "lua" {
+		engine, _, _ := strings.Cut(line, " ")
+		return replyError("Unexpected engine in script shebang: #!" + engine)
+	}
+	for _, word := range words[1:] {
+		flags, ok := strings.CutPrefix(word, "flags=")
+		if !ok {
+			return replyError("Unknown lua shebang option: " + word)
+		}
+		for flag := range strings.SplitSeq(flags, ",") {
+			switch flag {
+			case "no-writes":
+				s.ReadOnly = true
+			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
+			default:
+				return replyError("Unexpected flag in script shebang: " + flag)
+			}
+		}
+	}
+	return nil
+}
+
+// compile compiles a text, with what counts memory in it.
+func compile(text, name string) (code *lua.FunctionProto, err error) {
+	defer func() { // what the compiler does not expect ends in a panic
+		if r := recover(); r != nil {
+			code, err = nil, fmt.Errorf("%s: %v", name, r)
+		}
+	}()
+	if strings.HasPrefix(text, "\x1b") {
+		return nil, errors.New("bytecode is not loaded")
+	}
+	chunk, err := parse.Parse(strings.NewReader(text), name)
+	if wrong := (*parse.Error)(nil); errors.As(err, &wrong) {
+		near := wrong.Token
+		if wrong.Pos.Line == parse.EOF {
+			return nil, fmt.Errorf("%s:%d: unexpected symbol near '<eof>'", name, 1+strings.Count(text, "\n"))
+		}
+		return nil, fmt.Errorf("%s:%d: unexpected symbol near '%s'", name, wrong.Pos.Line, near)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := rewrite(chunk); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return lua.Compile(chunk, name)
+}

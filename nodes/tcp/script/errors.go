@@ -1,0 +1,63 @@
+package script
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+)
+
+// commandError is what a command that failed raises, and pcall returns as a text.
+func commandError(l *lua.LState, text string) *lua.LTable {
+	t := l.CreateTable(0, 1)
+	t.RawSetString("err", lua.LString(text))
+	return t
+}
+
+// raise ends the script with an error in Redis's words, unless it catches it.
+func raise(l *lua.LState, text string) {
+	l.Error(commandError(l, text), 0)
+}
+
+var line = regexp.MustCompile(source + `:(\d+)`)
+
+// failure is what a client reads of an error that ended a script.
+func failure(err error, sha string) string {
+	text, trace := err.Error(), ""
+	if raised := (*lua.ApiError)(nil); errors.As(err, &raised) {
+		trace = raised.StackTrace
+		text = "ERR " + wording(lua.LVAsString(raised.Object))
+		if t, ok := raised.Object.(*lua.LTable); ok {
+			text = lua.LVAsString(t.RawGetString("err"))
+		} else if raised.Object == lua.LNil {
+			text = "ERR nil"
+		}
+	}
+	at := line.FindStringSubmatch(trace)
+	if at == nil {
+		return text + " script: " + sha
+	}
+	text = strings.Replace(text, "lua callstack overflow", at[0]+": stack overflow", 1)
+	return text + " script: " + sha + ", on @" + source + ":" + at[1] + "."
+}
+
+var (
+	operation = regexp.MustCompile(`cannot perform \S+ operation between (\S+) and (\S+)`)
+	indexed   = regexp.MustCompile(`attempt to index a non-table object\((\S+)\) with key '(.*)'`)
+	argument  = regexp.MustCompile(`bad argument #(\d+) to (?:\S*\.)?([^ ']+) \(`)
+)
+
+// wording says in Lua's words what gopher-lua says in its own.
+func wording(text string) string {
+	if at := operation.FindStringSubmatch(text); at != nil {
+		wrong := at[1]
+		if wrong == "number" {
+			wrong = at[2]
+		}
+		text = strings.Replace(text, at[0], "attempt to perform arithmetic on a "+wrong+" value", 1)
+	}
+	text = indexed.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")
+	text = strings.Replace(text, "attempt to call a non-function object", "attempt to call a value that is no function", 1)
+	return argument.ReplaceAllString(text, "bad argument #$1 to '$2' (")
+}

@@ -1,0 +1,148 @@
+package script
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+
+	lua "github.com/yuin/gopher-lua"
+)
+
+// mostJSON is how many lists and objects may stand within each other.
+const mostJSON = 1000
+
+func (m *machine) openJSON() (string, map[string]lua.LValue) {
+	all := m.library(map[string]lua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
+	all["null"] = m.null
+	all["_NAME"], all["_VERSION"] = lua.LString("cjson"), lua.LString("2.1.0")
+	return "cjson", all
+}
+
+func (m *machine) encodeJSON(l *lua.LState) int {
+	if l.GetTop() != 1 {
+		l.ArgError(1, "expected 1 argument")
+	}
+	e := jsonEncoder{m: m, l: l}
+	e.value(l.Get(1), 0)
+	e.pay()
+	l.Push(lua.LString(e.out))
+	return 1
+}
+
+type jsonEncoder struct {
+	m    *machine
+	l    *lua.LState
+	out  []byte
+	paid int // bytes of out
+}
+
+func (e *jsonEncoder) pay() {
+	e.m.budget.take(e.l, len(e.out)-e.paid)
+	e.paid = len(e.out)
+}
+
+func (e *jsonEncoder) value(v lua.LValue, depth int) {
+	e.m.budget.work(e.l, 1)
+	if len(e.out)-e.paid > 1<<16 {
+		e.pay()
+	}
+	switch v := v.(type) {
+	case lua.LString:
+		e.text(string(v))
+	case lua.LNumber:
+		e.number(float64(v))
+	case lua.LBool:
+		e.out = strconv.AppendBool(e.out, bool(v))
+	case *lua.LTable:
+		if depth++; depth > mostJSON {
+			e.l.RaiseError("Cannot serialise, excessive nesting (%d)", depth)
+		}
+		if n := e.length(v); n > 0 {
+			e.list(v, n, depth)
+		} else {
+			e.object(v, depth)
+		}
+	default:
+		if v != lua.LNil && v != lua.LValue(e.m.null) {
+			e.l.RaiseError("Cannot serialise %s: type not supported", v.Type())
+		}
+		e.out = append(e.out, "null"...)
+	}
+}
+
+func (e *jsonEncoder) number(f float64) {
+	if math.IsInf(f, 0) || math.IsNaN(f) {
+		e.l.RaiseError("Cannot serialise number: must not be NaN or Inf")
+	}
+	e.out = appendNumber(e.out, f, 14)
+}
+
+// length is how long a list is that t stands for, 0 where it is an object.
+func (e *jsonEncoder) length(t *lua.LTable) int {
+	const dense, alwaysTaken = 2, 10
+	most, n := 0, 0
+	for key, _ := t.Next(lua.LNil); key != lua.LNil; key, _ = t.Next(key) {
+		i, ok := key.(lua.LNumber)
+		if !ok || i < 1 || i != lua.LNumber(math.Floor(float64(i))) {
+			return 0
+		}
+		most, n = max(most, int(i)), n+1
+	}
+	if most > dense*n && most > alwaysTaken {
+		e.l.RaiseError("Cannot serialise table: excessively sparse array")
+	}
+	return most
+}
+
+func (e *jsonEncoder) list(t *lua.LTable, n, depth int) {
+	e.out = append(e.out, '[')
+	for i := range n {
+		if i > 0 {
+			e.out = append(e.out, ',')
+		}
+		e.value(t.RawGet(lua.LNumber(i+1)), depth)
+	}
+	e.out = append(e.out, ']')
+}
+
+func (e *jsonEncoder) object(t *lua.LTable, depth int) {
+	e.out = append(e.out, '{')
+	first := true
+	for key, v := t.Next(lua.LNil); key != lua.LNil; key, v = t.Next(key) {
+		if !first {
+			e.out = append(e.out, ',')
+		}
+		first = false
+		switch k := key.(type) {
+		case lua.LString:
+			e.text(string(k))
+		case lua.LNumber:
+			e.out = append(e.out, '"')
+			e.number(float64(k))
+			e.out = append(e.out, '"')
+		default:
+			e.l.RaiseError("Cannot serialise %s: table key must be a number or string", key.Type())
+		}
+		e.out = append(e.out, ':')
+		e.value(v, depth)
+	}
+	e.out = append(e.out, '}')
+}
+
+func (e *jsonEncoder) text(s string) {
+	const short = "btn?fr" // \b to \r
+	e.out = append(e.out, '"')
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c == '"' || c == '\\' || c == '/':
+			e.out = append(e.out, '\\', c)
+		case '\b' <= c && c <= '\r' && c != '\v':
+			e.out = append(e.out, '\\', short[c-'\b'])
+		case c < ' ' || c == 127:
+			e.out = fmt.Appendf(e.out, "\\u%04x", c)
+		default:
+			e.out = append(e.out, c)
+		}
+	}
+	e.out = append(e.out, '"')
+}

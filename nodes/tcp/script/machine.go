@@ -1,0 +1,170 @@
+package script
+
+import (
+	"math/rand/v2"
+	"runtime"
+	"time"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"dht/nodes/tcp/resp"
+)
+
+// Run is one run of a script.
+type Run struct {
+	Keys, Args [][]byte
+	ReadOnly   bool // the script may write nothing, whatever its first line says
+	// Call carries out a command, and appends its reply to out. args are the command's for good.
+	Call func(out *resp.Writer, args [][]byte, readOnly bool)
+	Out  *resp.Writer // gets what the script returns, or the error that ended it
+}
+
+// Machines run scripts, one for each processor at a time. Safe for concurrent use.
+type Machines struct {
+	free chan *machine // nil where it has yet to be made
+	bounds
+}
+
+// NewMachines lets each run take so long.
+func NewMachines(within time.Duration) *Machines {
+	n := max(2, runtime.GOMAXPROCS(0))
+	all := &Machines{make(chan *machine, n), bounds{10_000_000, 64 << 20, within}}
+	for range n {
+		all.free <- nil
+	}
+	return all
+}
+
+// Do runs a script. Errors wrap [ErrStopped]: then nothing that it called may count.
+func (all *Machines) Do(s *Script, r *Run) error {
+	m := <-all.free
+	if m == nil {
+		m = newMachine(all.bounds)
+	}
+	err := m.do(s, r)
+	if err != nil { // it may hold much memory
+		m.lua.Close()
+		m = nil
+	}
+	all.free <- m
+	return err
+}
+
+// machine is a Lua state that runs one script after the other.
+type machine struct {
+	lua    *lua.LState
+	budget budget
+	run    *Run
+	proto  int // of the replies to its commands
+
+	globals *lua.LTable              // what scripts find by name
+	env     *lua.LTable              // globals, as scripts see them
+	frozen  map[*lua.LTable]struct{} // tables that scripts must not write to
+	null    *lua.LUserData           // of JSON
+	random  uint64
+	replies []byte // room for the reply to a command
+
+	threads   []*lua.LState // for protected calls, see protect
+	protected int           // such calls that are under way
+}
+
+const (
+	firstRegisters = 1 << 10
+	mostRegisters  = 1 << 18
+)
+
+func newMachine(most bounds) *machine {
+	m := &machine{frozen: map[*lua.LTable]struct{}{}, budget: newBudget(most)}
+	m.lua = lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: mostDepth, MinimizeStackMemory: true,
+		RegistrySize: firstRegisters, RegistryMaxSize: mostRegisters, RegistryGrowStep: firstRegisters})
+	m.null = m.lua.NewUserData()
+	m.globals = m.lua.NewTable()
+	for _, open := range []func() (name string, functions map[string]lua.LValue){m.openBase, m.openTable, m.openMath,
+		m.openCoroutine, m.openString, m.openBit, m.openJSON, m.openPack, m.openRedis} {
+		name, functions := open()
+		library := m.globals
+		if name != "" {
+			library = m.lua.NewTable()
+			m.globals.RawSetString(name, m.freeze(library))
+		}
+		for name, f := range functions {
+			library.RawSetString(name, f)
+		}
+	}
+	unknown := m.lua.NewTable()
+	unknown.RawSetString("__index", m.lua.NewFunction(noGlobal))
+	m.globals.Metatable = unknown
+	m.env = m.freeze(m.globals)
+	m.globals.RawSetString("_G", m.env)
+	m.lua.SetContext(&m.budget)
+	return m
+}
+
+func noGlobal(l *lua.LState) int {
+	l.RaiseError("Script attempted to access nonexistent global variable '%s'", lua.LVAsString(l.Get(2)))
+	return 0
+}
+
+// freeze is a table that reads as t, and cannot be written to.
+func (m *machine) freeze(t *lua.LTable) *lua.LTable {
+	cover, meta := m.lua.NewTable(), m.lua.NewTable()
+	meta.RawSetString("__index", t)
+	meta.RawSetString("__newindex", m.lua.NewFunction(func(l *lua.LState) int {
+		l.RaiseError(readOnly)
+		return 0
+	}))
+	meta.RawSetString("__metatable", lua.LFalse)
+	cover.Metatable = meta
+	m.frozen[cover] = struct{}{}
+	return cover
+}
+
+const readOnly = "Attempt to modify a readonly table"
+
+// writable is the table that is argument n of a function which writes to it.
+func (m *machine) writable(l *lua.LState, n int) *lua.LTable {
+	t := l.CheckTable(n)
+	if _, ok := m.frozen[t]; ok {
+		l.Error(lua.LString(readOnly), 0)
+	}
+	return t
+}
+
+func (m *machine) do(s *Script, r *Run) error {
+	m.budget.begin()
+	m.run, m.proto, m.random = &Run{Keys: r.Keys, Args: r.Args, ReadOnly: r.ReadOnly || s.ReadOnly, Call: r.Call}, 2,
+		rand.Uint64()
+	m.globals.RawSetString("KEYS", m.list(r.Keys))
+	m.globals.RawSetString("ARGV", m.list(r.Args))
+	begun := len(r.Out.Buf)
+	m.lua.Push(m.function(s.code))
+	err := m.lua.PCall(0, 1, nil)
+	if err == nil {
+		err = m.reply(r.Out, m.lua.Get(-1))
+	}
+	m.run = nil
+	m.lua.SetTop(0)
+	if err == nil {
+		return nil
+	}
+	r.Out.Buf = r.Out.Buf[:begun]
+	if m.budget.err == nil {
+		r.Out.Error(failure(err, s.SHA))
+	}
+	return m.budget.err
+}
+
+// function is code that sees the globals.
+func (m *machine) function(code *lua.FunctionProto) *lua.LFunction {
+	f := m.lua.NewFunctionFromProto(code)
+	f.Env = m.env
+	return f
+}
+
+func (m *machine) list(texts [][]byte) *lua.LTable {
+	t := m.lua.CreateTable(len(texts), 0)
+	for i, text := range texts {
+		t.RawSetInt(i+1, lua.LString(text))
+	}
+	return t
+}

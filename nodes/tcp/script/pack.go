@@ -1,0 +1,247 @@
+package script
+
+import (
+	"encoding/binary"
+	"math"
+
+	lua "github.com/yuin/gopher-lua"
+)
+
+// mostPacked is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
+const mostPacked = 16
+
+func (m *machine) openPack() (string, map[string]lua.LValue) {
+	all := m.library(map[string]lua.LGFunction{"pack": m.pack, "unpack": m.unpackAll, "unpack_one": m.unpackOne,
+		"unpack_limit": m.unpackLimit})
+	all["_NAME"], all["_VERSION"] = lua.LString("cmsgpack"), lua.LString("lua-cmsgpack 0.4.0")
+	return "cmsgpack", all
+}
+
+func (m *machine) pack(l *lua.LState) int {
+	if l.GetTop() == 0 {
+		l.ArgError(0, "MessagePack pack needs input.")
+	}
+	var out []byte
+	for i := 1; i <= l.GetTop(); i++ {
+		out = m.appendPacked(l, out, l.Get(i), 0)
+	}
+	l.Push(lua.LString(out))
+	return 1
+}
+
+func (m *machine) appendPacked(l *lua.LState, out []byte, v lua.LValue, depth int) []byte {
+	m.budget.work(l, 1)
+	switch v := v.(type) {
+	case lua.LString:
+		m.budget.take(l, len(v)+5)
+		out = appendSize(out, len(v), 0xa0, 31, 0xd9)
+		return append(out, v...)
+	case lua.LNumber:
+		m.budget.take(l, 9)
+		return packNumber(out, float64(v))
+	case lua.LBool:
+		if v {
+			return append(out, 0xc3)
+		}
+		return append(out, 0xc2)
+	case *lua.LTable:
+		if depth < mostPacked {
+			return m.packTable(l, out, v, depth+1)
+		}
+	}
+	return append(out, 0xc0)
+}
+
+// appendSize appends how long something is: within the byte short where it is at most so long, else behind one of
+// the bytes from long on, for 1, 2 and 4 bytes. Lists and maps have none for 1 byte.
+func appendSize(out []byte, n int, short byte, most int, long byte) []byte {
+	switch {
+	case n <= most:
+		return append(out, short|byte(n))
+	case n <= math.MaxUint8 && long == 0xd9:
+		return append(out, long, byte(n))
+	case n <= math.MaxUint16:
+		if long == 0xd9 {
+			long++
+		}
+		return binary.BigEndian.AppendUint16(append(out, long), uint16(n))
+	}
+	if long == 0xd9 {
+		long++
+	}
+	return binary.BigEndian.AppendUint32(append(out, long+1), uint32(n))
+}
+
+func packNumber(out []byte, f float64) []byte {
+	if f != math.Trunc(f) || math.Abs(f) >= 1<<63 {
+		if float64(float32(f)) == f {
+			return binary.BigEndian.AppendUint32(append(out, 0xca), math.Float32bits(float32(f)))
+		}
+		return binary.BigEndian.AppendUint64(append(out, 0xcb), math.Float64bits(f))
+	}
+	switch n := int64(f); {
+	case n >= -32 && n < 128:
+		return append(out, byte(n))
+	case n >= 0 && n <= math.MaxUint8:
+		return append(out, 0xcc, byte(n))
+	case n >= 0 && n <= math.MaxUint16:
+		return binary.BigEndian.AppendUint16(append(out, 0xcd), uint16(n))
+	case n >= 0 && n <= math.MaxUint32:
+		return binary.BigEndian.AppendUint32(append(out, 0xce), uint32(n))
+	case n >= 0:
+		return binary.BigEndian.AppendUint64(append(out, 0xcf), uint64(n))
+	case n >= math.MinInt8:
+		return append(out, 0xd0, byte(n))
+	case n >= math.MinInt16:
+		return binary.BigEndian.AppendUint16(append(out, 0xd1), uint16(n))
+	case n >= math.MinInt32:
+		return binary.BigEndian.AppendUint32(append(out, 0xd2), uint32(n))
+	default:
+		return binary.BigEndian.AppendUint64(append(out, 0xd3), uint64(n))
+	}
+}
+
+// packTable packs a list where the keys are 1, 2, 3 …, else a map.
+func (m *machine) packTable(l *lua.LState, out []byte, t *lua.LTable, depth int) []byte {
+	n, list := 0, true
+	most := lua.LNumber(0)
+	for key, _ := t.Next(lua.LNil); key != lua.LNil; key, _ = t.Next(key) {
+		i, ok := key.(lua.LNumber)
+		list = list && ok && i >= 1 && i == lua.LNumber(math.Floor(float64(i)))
+		most, n = max(most, i), n+1
+	}
+	m.budget.work(l, n)
+	if list && most == lua.LNumber(n) {
+		out = appendSize(out, n, 0x90, 15, 0xdc)
+		for i := range n {
+			out = m.appendPacked(l, out, t.RawGet(lua.LNumber(i+1)), depth)
+		}
+		return out
+	}
+	out = appendSize(out, n, 0x80, 15, 0xde)
+	for key, v := t.Next(lua.LNil); key != lua.LNil; key, v = t.Next(key) {
+		out = m.appendPacked(l, m.appendPacked(l, out, key, depth), v, depth)
+	}
+	return out
+}
+
+func (m *machine) unpackAll(l *lua.LState) int {
+	return m.unpack(l, math.MaxInt, 0, false)
+}
+
+func (m *machine) unpackOne(l *lua.LState) int {
+	return m.unpack(l, 1, number(l, 2, 0), true)
+}
+
+func (m *machine) unpackLimit(l *lua.LState) int {
+	return m.unpack(l, max(0, number(l, 2, 0)), number(l, 3, 0), true)
+}
+
+// unpack gives at most so many values from a place on; in front of them where it stopped, -1 at the end.
+func (m *machine) unpack(l *lua.LState, most, from int, tells bool) int {
+	data := text(l, 1)
+	if from < 0 || from > len(data) {
+		l.RaiseError("Start offset %d greater than input length %d.", from, len(data))
+	}
+	u := unpacker{m: m, l: l, data: data[from:]}
+	values := []lua.LValue{}
+	for len(u.data) > 0 && len(values) < most {
+		values = append(values, u.value(0))
+	}
+	n := 0
+	if tells {
+		at := lua.LNumber(-1)
+		if len(u.data) > 0 {
+			at = lua.LNumber(len(data) - len(u.data))
+		}
+		l.Push(at)
+		n++
+	}
+	for _, v := range values {
+		l.Push(v)
+	}
+	return n + len(values)
+}
+
+type unpacker struct {
+	m    *machine
+	l    *lua.LState
+	data string
+}
+
+// cut takes the next n bytes.
+func (u *unpacker) cut(n int) string {
+	if n > len(u.data) {
+		u.l.RaiseError("Missing bytes in input.")
+	}
+	part := u.data[:n]
+	u.data = u.data[n:]
+	return part
+}
+
+func (u *unpacker) uint(size int) (n uint64) {
+	for _, c := range []byte(u.cut(size)) {
+		n = n<<8 | uint64(c)
+	}
+	return n
+}
+
+func (u *unpacker) value(depth int) lua.LValue {
+	u.m.budget.work(u.l, 1)
+	if depth > mostJSON {
+		u.l.RaiseError("Bad data format in input.")
+	}
+	switch c := byte(u.uint(1)); {
+	case c < 0x80 || c >= 0xe0:
+		return lua.LNumber(int8(c))
+	case c < 0x90:
+		return u.table(int(c&15), true, depth)
+	case c < 0xa0:
+		return u.table(int(c&15), false, depth)
+	case c < 0xc0:
+		return lua.LString(u.cut(int(c & 31)))
+	case c == 0xc0:
+		return lua.LNil
+	case c == 0xc2 || c == 0xc3:
+		return lua.LBool(c == 0xc3)
+	case c >= 0xc4 && c <= 0xc6:
+		return lua.LString(u.cut(int(u.uint(1 << (c - 0xc4)))))
+	case c == 0xca:
+		return lua.LNumber(math.Float32frombits(uint32(u.uint(4))))
+	case c == 0xcb:
+		return lua.LNumber(math.Float64frombits(u.uint(8)))
+	case c >= 0xcc && c <= 0xcf:
+		return lua.LNumber(u.uint(1 << (c - 0xcc)))
+	case c >= 0xd0 && c <= 0xd3:
+		bytes := 1 << (c - 0xd0)
+		free := 64 - 8*bytes
+		return lua.LNumber(int64(u.uint(bytes)<<free) >> free)
+	case c >= 0xd9 && c <= 0xdb:
+		return lua.LString(u.cut(int(u.uint(1 << (c - 0xd9)))))
+	case c >= 0xdc && c <= 0xdf:
+		return u.table(int(u.uint(2<<(c&1))), c >= 0xde, depth)
+	}
+	u.l.RaiseError("Bad data format in input.")
+	return nil
+}
+
+func (u *unpacker) table(n int, pairs bool, depth int) lua.LValue {
+	t := u.l.CreateTable(0, 0)
+	u.m.budget.take(u.l, tableCost)
+	for i := range n {
+		key := lua.LValue(lua.LNumber(i + 1))
+		if pairs {
+			key = u.value(depth + 1)
+		}
+		if key == lua.LNil {
+			u.l.RaiseError("Bad data format in input.")
+		}
+		u.m.budget.take(u.l, 32)
+		if f, ok := key.(lua.LNumber); ok && math.IsNaN(float64(f)) {
+			u.l.RaiseError("Bad data format in input.")
+		}
+		u.m.grow(u.l, t, key)
+		t.RawSet(key, u.value(depth+1))
+	}
+	return t
+}

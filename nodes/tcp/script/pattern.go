@@ -1,0 +1,373 @@
+package script
+
+import (
+	lua "github.com/yuin/gopher-lua"
+)
+
+// matcher finds a pattern of Lua in a text, as Lua's own library does. What it does is counted: some patterns take
+// longer than anybody waits.
+type matcher struct {
+	l         *lua.LState
+	budget    *budget
+	text      string
+	pattern   string
+	captures  [mostCaptures]capture
+	n         int // of captures
+	depth     int
+	remaining int // steps that are paid for
+}
+
+// capture is a part of the text. One that has no end yet is open, and one that is a place has none.
+type capture struct{ from, size int }
+
+const (
+	mostCaptures = 32
+	mostRecursed = 10_000
+	captureOpen  = -1
+	capturePlace = -2
+)
+
+func (m *machine) matcher(l *lua.LState, text, pattern string) *matcher {
+	return &matcher{l: l, budget: &m.budget, text: text, pattern: pattern}
+}
+
+// step counts one.
+func (m *matcher) step() {
+	if m.remaining--; m.remaining < 0 {
+		m.remaining = 1000
+		m.budget.work(m.l, m.remaining/4)
+	}
+}
+
+// find looks for the pattern from place at on. It returns -1 where it is not there.
+func (m *matcher) find(at int) (from, to int) {
+	p, anchored := 0, false
+	if len(m.pattern) > 0 && m.pattern[0] == '^' {
+		p, anchored = 1, true
+	}
+	for ; at <= len(m.text); at++ {
+		m.n, m.depth = 0, 0
+		if to = m.match(at, p); to >= 0 {
+			return at, to
+		}
+		if anchored {
+			break
+		}
+	}
+	return -1, -1
+}
+
+// match returns where the text from s on ends that the pattern from p on matches, or -1.
+func (m *matcher) match(s, p int) int {
+	if m.depth++; m.depth > mostRecursed {
+		m.l.RaiseError("pattern too complex")
+	}
+	defer func() { m.depth-- }()
+	for p < len(m.pattern) {
+		m.step()
+		switch c := m.pattern[p]; {
+		case c == '(' && p+1 < len(m.pattern) && m.pattern[p+1] == ')':
+			return m.open(s, p+2, capturePlace)
+		case c == '(':
+			return m.open(s, p+1, captureOpen)
+		case c == ')':
+			return m.close(s, p+1)
+		case c == '$' && p+1 == len(m.pattern):
+			if s == len(m.text) {
+				return s
+			}
+			return -1
+		case c == '%' && p+1 < len(m.pattern) && m.pattern[p+1] == 'b':
+			if s = m.balance(s, p+2); s < 0 {
+				return -1
+			}
+			p += 4
+			continue
+		case c == '%' && p+1 < len(m.pattern) && m.pattern[p+1] == 'f':
+			end := m.frontier(s, p+2)
+			if end < 0 {
+				return -1
+			}
+			p = end
+			continue
+		case c == '%' && p+1 < len(m.pattern) && isDigit(m.pattern[p+1]):
+			if s = m.again(s, m.pattern[p+1]); s < 0 {
+				return -1
+			}
+			p += 2
+			continue
+		}
+		end := m.classEnd(p)
+		suffix := byte(0)
+		if end < len(m.pattern) {
+			suffix = m.pattern[end]
+		}
+		switch suffix {
+		case '?':
+			if m.single(s, p, end) {
+				if to := m.match(s+1, end+1); to >= 0 {
+					return to
+				}
+			}
+			p = end + 1
+		case '*':
+			return m.most(s, p, end, 0)
+		case '+':
+			return m.most(s, p, end, 1)
+		case '-':
+			return m.least(s, p, end)
+		default:
+			if !m.single(s, p, end) {
+				return -1
+			}
+			s, p = s+1, end
+		}
+	}
+	return s
+}
+
+// classEnd is where one class of characters ends.
+func (m *matcher) classEnd(p int) int {
+	c := m.pattern[p]
+	p++
+	switch c {
+	case '%':
+		if p == len(m.pattern) {
+			m.l.RaiseError("%s", "malformed pattern (ends with '%')")
+		}
+		return p + 1
+	case '[':
+		if p < len(m.pattern) && m.pattern[p] == '^' {
+			p++
+		}
+		for first := true; first || p >= len(m.pattern) || m.pattern[p] != ']'; first = false {
+			if p >= len(m.pattern) {
+				m.l.RaiseError("malformed pattern (missing ']')")
+			}
+			if p++; m.pattern[p-1] == '%' {
+				p++
+			}
+		}
+		return p + 1
+	}
+	return p
+}
+
+func (m *matcher) single(s, p, end int) bool {
+	if s >= len(m.text) {
+		return false
+	}
+	c := m.text[s]
+	switch m.pattern[p] {
+	case '.':
+		return true
+	case '%':
+		return isOf(c, m.pattern[p+1])
+	case '[':
+		return m.inSet(c, p, end-1)
+	}
+	return m.pattern[p] == c
+}
+
+// inSet reports whether c is in the set that begins at p and ends at end.
+func (m *matcher) inSet(c byte, p, end int) bool {
+	in := true
+	if p++; m.pattern[p] == '^' {
+		in = false
+		p++
+	}
+	for ; p < end; p++ {
+		switch {
+		case m.pattern[p] == '%':
+			if p++; isOf(c, m.pattern[p]) {
+				return in
+			}
+		case p+2 < end && m.pattern[p+1] == '-':
+			if m.pattern[p] <= c && c <= m.pattern[p+2] {
+				return in
+			}
+			p += 2
+		case m.pattern[p] == c:
+			return in
+		}
+	}
+	return !in
+}
+
+func (m *matcher) most(s, p, end, least int) int {
+	n := 0
+	for m.single(s+n, p, end) {
+		m.step()
+		n++
+	}
+	for ; n >= least; n-- {
+		if to := m.match(s+n, end+1); to >= 0 {
+			return to
+		}
+	}
+	return -1
+}
+
+func (m *matcher) least(s, p, end int) int {
+	for {
+		if to := m.match(s, end+1); to >= 0 {
+			return to
+		}
+		if !m.single(s, p, end) {
+			return -1
+		}
+		s++
+	}
+}
+
+func (m *matcher) open(s, p, kind int) int {
+	if m.n == mostCaptures {
+		m.l.RaiseError("too many captures")
+	}
+	m.captures[m.n] = capture{s, kind}
+	m.n++
+	to := m.match(s, p)
+	if to < 0 {
+		m.n--
+	}
+	return to
+}
+
+func (m *matcher) close(s, p int) int {
+	i := m.n - 1
+	for i >= 0 && m.captures[i].size != captureOpen {
+		i--
+	}
+	if i < 0 {
+		m.l.RaiseError("invalid pattern capture")
+	}
+	m.captures[i].size = s - m.captures[i].from
+	to := m.match(s, p)
+	if to < 0 {
+		m.captures[i].size = captureOpen
+	}
+	return to
+}
+
+// balance matches %bxy.
+func (m *matcher) balance(s, p int) int {
+	if p+1 >= len(m.pattern) {
+		m.l.RaiseError("unbalanced pattern")
+	}
+	begin, end := m.pattern[p], m.pattern[p+1]
+	if s >= len(m.text) || m.text[s] != begin {
+		return -1
+	}
+	for open := 1; s+1 < len(m.text); {
+		m.step()
+		s++
+		if m.text[s] == end {
+			if open--; open == 0 {
+				return s + 1
+			}
+		} else if m.text[s] == begin {
+			open++
+		}
+	}
+	return -1
+}
+
+// frontier matches %f[set], and returns where that ends in the pattern.
+func (m *matcher) frontier(s, p int) int {
+	if p >= len(m.pattern) || m.pattern[p] != '[' {
+		m.l.RaiseError("%s", "missing '[' after '%f' in pattern")
+	}
+	end := m.classEnd(p)
+	var before, here byte
+	if s > 0 {
+		before = m.text[s-1]
+	}
+	if s < len(m.text) {
+		here = m.text[s]
+	}
+	if m.inSet(before, p, end-1) || !m.inSet(here, p, end-1) {
+		return -1
+	}
+	return end
+}
+
+// again matches what a capture has matched.
+func (m *matcher) again(s int, digit byte) int {
+	i := int(digit) - '1'
+	if i < 0 || i >= m.n || m.captures[i].size == captureOpen {
+		m.l.RaiseError("invalid capture index")
+	}
+	c := m.captures[i]
+	if size := max(0, c.size); len(m.text)-s >= size && m.text[s:s+size] == m.text[c.from:c.from+size] {
+		return s + size
+	}
+	return -1
+}
+
+// value is capture i of a match from..to; the whole match where there are none.
+func (m *matcher) value(i, from, to int) lua.LValue {
+	if i >= m.n {
+		if i != 0 {
+			m.l.RaiseError("invalid capture index")
+		}
+		return lua.LString(m.text[from:to])
+	}
+	switch c := m.captures[i]; c.size {
+	case captureOpen:
+		m.l.RaiseError("unfinished capture")
+		return lua.LNil
+	case capturePlace:
+		return lua.LNumber(c.from + 1)
+	default:
+		return lua.LString(m.text[c.from : c.from+c.size])
+	}
+}
+
+// push leaves all captures, or the whole match where there are none and whole is true.
+func (m *matcher) push(l *lua.LState, from, to int, whole bool) int {
+	n := m.n
+	if n == 0 && whole {
+		n = 1
+	}
+	for i := range n {
+		l.Push(m.value(i, from, to))
+	}
+	return n
+}
+
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
+// isOf reports whether c is of a class such as %a, or is the character itself.
+func isOf(c, class byte) bool {
+	lower := c | 0x20
+	letter := 'a' <= lower && lower <= 'z'
+	var is bool
+	switch class | 0x20 {
+	case 'a':
+		is = letter
+	case 'c':
+		is = c < ' ' || c == 127
+	case 'd':
+		is = isDigit(c)
+	case 'l':
+		is = 'a' <= c && c <= 'z'
+	case 'p':
+		is = '!' <= c && c <= '~' && !letter && !isDigit(c)
+	case 's':
+		is = c == ' ' || '\t' <= c && c <= '\r'
+	case 'u':
+		is = 'A' <= c && c <= 'Z'
+	case 'w':
+		is = letter || isDigit(c)
+	case 'x':
+		is = isDigit(c) || 'a' <= lower && lower <= 'f'
+	case 'z':
+		is = c == 0
+	default:
+		return class == c
+	}
+	if class&0x20 == 0 {
+		return !is
+	}
+	return is
+}

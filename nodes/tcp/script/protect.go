@@ -1,0 +1,107 @@
+package script
+
+import (
+	lua "github.com/yuin/gopher-lua"
+)
+
+// mostProtected is how many protected calls may stand within each other.
+const mostProtected = 150
+
+// protect calls f, and returns what it returns or raises. It runs on a thread of its own: where an error ends a call,
+// gopher-lua takes the variables that functions share from each other on the whole thread.
+func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (results []lua.LValue, ok bool) {
+	if m.protected++; m.protected > mostProtected {
+		m.protected--
+		l.RaiseError("stack overflow")
+	}
+	defer func() { m.protected-- }()
+	thread := m.thread(l)
+	thread.Push(f)
+	for _, arg := range args {
+		thread.Push(arg)
+	}
+	err := thread.PCall(len(args), lua.MultRet, nil)
+	m.budget.check(l)
+	if err != nil {
+		thread.SetTop(0)
+		m.threads = append(m.threads, thread)
+		return []lua.LValue{raised(err)}, false
+	}
+	for i := 1; i <= thread.GetTop(); i++ {
+		results = append(results, thread.Get(i))
+	}
+	thread.SetTop(0)
+	m.threads = append(m.threads, thread)
+	return results, true
+}
+
+// thread is one that runs nothing.
+func (m *machine) thread(l *lua.LState) *lua.LState {
+	if last := len(m.threads) - 1; last >= 0 {
+		thread := m.threads[last]
+		m.threads = m.threads[:last]
+		return thread
+	}
+	m.budget.take(l, threadCost)
+	l.RemoveContext() // else the thread gets a context of its own, with a goroutine
+	defer l.SetContext(&m.budget)
+	thread, _ := l.NewThread()
+	thread.SetContext(&m.budget)
+	return thread
+}
+
+// raised is what an error is to who catches it.
+func raised(err error) lua.LValue {
+	api, ok := err.(*lua.ApiError)
+	if !ok {
+		return lua.LString(err.Error())
+	}
+	if words, ok := api.Object.(lua.LString); ok {
+		return lua.LString(wording(string(words)))
+	}
+	return api.Object
+}
+
+// pcall returns the text of an error that a command has made, as Redis does.
+func (m *machine) pcall(l *lua.LState) int {
+	f := l.CheckAny(1)
+	args := make([]lua.LValue, l.GetTop()-1)
+	for i := range args {
+		args[i] = l.Get(i + 2)
+	}
+	results, ok := m.protect(l, f, args...)
+	if t, isTable := first(results).(*lua.LTable); isTable && !ok {
+		if words, ok := t.RawGetString("err").(lua.LString); ok {
+			results[0] = words
+		}
+	}
+	return pushAll(l, ok, results)
+}
+
+// xpcall lets a function make something of the error.
+func (m *machine) xpcall(l *lua.LState) int {
+	f, handler := l.CheckAny(1), l.CheckAny(2)
+	results, ok := m.protect(l, f)
+	if !ok {
+		l.Push(handler)
+		l.Push(results[0])
+		l.Call(1, 1)
+		results[0] = l.Get(-1)
+	}
+	return pushAll(l, ok, results)
+}
+
+func first(results []lua.LValue) lua.LValue {
+	if len(results) == 0 {
+		return lua.LNil
+	}
+	return results[0]
+}
+
+func pushAll(l *lua.LState, ok bool, results []lua.LValue) int {
+	l.Push(lua.LBool(ok))
+	for _, v := range results {
+		l.Push(v)
+	}
+	return 1 + len(results)
+}

@@ -1,0 +1,147 @@
+package script
+
+import (
+	"slices"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"dht/nodes/tcp/resp"
+)
+
+// Redis's version, as scripts see it.
+const (
+	redisVersion    = "7.0.15"
+	redisVersionNum = 7<<16 | 15
+)
+
+func (m *machine) openRedis() (string, map[string]lua.LValue) {
+	all := m.library(map[string]lua.LGFunction{
+		"call": m.call, "pcall": m.callSafely, "sha1hex": m.sha1Hex, "error_reply": m.errorReply,
+		"status_reply": m.statusReply, "log": log, "setresp": m.setProto,
+		// There is no replication of scripts, and no debugger.
+		"replicate_commands": returnTrue, "set_repl": returnNothing, "breakpoint": returnFalse, "debug": returnNothing,
+	})
+	for i, name := range []string{"LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"} {
+		all[name] = lua.LNumber(i)
+	}
+	for name, n := range map[string]lua.LNumber{"REPL_NONE": 0, "REPL_AOF": 1, "REPL_SLAVE": 2, "REPL_REPLICA": 2,
+		"REPL_ALL": 3, "REDIS_VERSION_NUM": redisVersionNum} {
+		all[name] = n
+	}
+	all["REDIS_VERSION"] = lua.LString(redisVersion)
+	return "redis", all
+}
+
+func returnNothing(*lua.LState) int { return 0 }
+
+func returnTrue(l *lua.LState) int {
+	l.Push(lua.LTrue)
+	return 1
+}
+
+func returnFalse(l *lua.LState) int {
+	l.Push(lua.LFalse)
+	return 1
+}
+
+func log(l *lua.LState) int {
+	if l.GetTop() < 2 {
+		raise(l, "ERR redis.log() requires two arguments or more.")
+	}
+	return 0
+}
+
+func (m *machine) setProto(l *lua.LState) int {
+	if l.GetTop() != 1 {
+		raise(l, "ERR redis.setresp() requires one argument.")
+	}
+	proto := number(l, 1, 0)
+	if proto != 2 && proto != 3 {
+		raise(l, "ERR RESP version must be 2 or 3.")
+	}
+	m.proto = proto
+	return 0
+}
+
+func (m *machine) sha1Hex(l *lua.LState) int {
+	if l.GetTop() != 1 {
+		raise(l, "ERR wrong number of arguments")
+	}
+	s := text(l, 1)
+	m.budget.work(l, len(s)/16)
+	l.Push(lua.LString(Name([]byte(s))))
+	return 1
+}
+
+func (m *machine) statusReply(l *lua.LState) int {
+	return single1(l, "ok", func(s string) string { return s })
+}
+
+func (m *machine) errorReply(l *lua.LState) int {
+	return single1(l, "err", func(s string) string {
+		if len(s) > 0 && s[0] == '-' {
+			s = s[1:]
+		} else if !slices.Contains([]byte(s), ' ') {
+			s = "ERR " + s
+		}
+		return s
+	})
+}
+
+// single1 makes a table with one field of the one argument.
+func single1(l *lua.LState, field string, change func(string) string) int {
+	s, ok := l.Get(1).(lua.LString)
+	if l.GetTop() != 1 || !ok {
+		l.Push(commandError(l, "ERR wrong number or type of arguments"))
+		return 1
+	}
+	t := l.CreateTable(0, 1)
+	t.RawSetString(field, lua.LString(change(string(s))))
+	l.Push(t)
+	return 1
+}
+
+// call carries out a command. What goes wrong ends the script.
+func (m *machine) call(l *lua.LState) int {
+	value := m.command(l)
+	if t, ok := value.(*lua.LTable); ok && t.RawGetString("err") != lua.LNil {
+		l.Error(t, 0)
+	}
+	l.Push(value)
+	return 1
+}
+
+// callSafely carries out a command, and returns what goes wrong.
+func (m *machine) callSafely(l *lua.LState) int {
+	l.Push(m.command(l))
+	return 1
+}
+
+func (m *machine) command(l *lua.LState) lua.LValue {
+	n := l.GetTop()
+	if n == 0 {
+		return commandError(l, "ERR Please specify at least one argument for this redis lib call")
+	}
+	args, size := make([][]byte, n), 0
+	for i := range args {
+		switch v := l.Get(i + 1).(type) {
+		case lua.LString:
+			args[i] = []byte(v)
+		case lua.LNumber:
+			args[i] = appendNumber(nil, float64(v), 17)
+		default:
+			return commandError(l, "ERR Lua redis lib command arguments must be strings or integers")
+		}
+		size += len(args[i])
+	}
+	m.budget.take(l, size)
+	m.budget.work(l, 100)
+	out := resp.Writer{Buf: m.replies[:0], Proto: m.proto}
+	m.run.Call(&out, args, m.run.ReadOnly)
+	m.budget.take(l, len(out.Buf))
+	if m.replies = out.Buf; cap(m.replies) > 1<<16 {
+		m.replies = nil
+	}
+	value, _ := m.value(out.Buf)
+	return value
+}

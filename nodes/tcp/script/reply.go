@@ -1,0 +1,187 @@
+package script
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"dht/nodes/tcp/resp"
+)
+
+// value is the reply at the beginning of b as scripts see it, and what follows it. b is well-formed: this node wrote
+// it.
+func (m *machine) value(b []byte) (v lua.LValue, rest []byte) {
+	kind := b[0]
+	head, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
+	switch kind {
+	case '+':
+		return m.fields("ok", lua.LString(head)), rest
+	case '-':
+		return m.fields("err", lua.LString(head)), rest
+	case ':':
+		n, _ := strconv.ParseInt(string(head), 10, 64)
+		return lua.LNumber(n), rest
+	case ',':
+		f, _ := strconv.ParseFloat(string(head), 64)
+		return m.fields("double", lua.LNumber(f)), rest
+	case '#':
+		return lua.LBool(string(head) == "t"), rest
+	case '_':
+		return lua.LNil, rest
+	}
+	n, _ := strconv.Atoi(string(head))
+	switch {
+	case n < 0:
+		return lua.LFalse, rest
+	case kind == '$':
+		return lua.LString(rest[:n]), rest[n+2:]
+	case kind == '=':
+		text := m.fields("format", lua.LString(rest[:3]))
+		text.RawSetString("string", lua.LString(rest[4:n]))
+		return m.fields("verbatim_string", text), rest[n+2:]
+	case kind == '%' || kind == '~':
+		return m.members(kind, n, rest)
+	}
+	list := m.lua.CreateTable(n, 0)
+	for i := range n {
+		v, rest = m.value(rest)
+		list.RawSetInt(i+1, v)
+	}
+	return list, rest
+}
+
+func (m *machine) fields(name string, v lua.LValue) *lua.LTable {
+	t := m.lua.CreateTable(0, 1)
+	t.RawSetString(name, v)
+	return t
+}
+
+// members is a map or a set of RESP3.
+func (m *machine) members(kind byte, n int, rest []byte) (lua.LValue, []byte) {
+	all, name := m.lua.CreateTable(0, n), "set"
+	if kind == '%' {
+		name = "map"
+	}
+	for range n {
+		var key, value lua.LValue
+		key, rest = m.value(rest)
+		if value = lua.LTrue; kind == '%' {
+			value, rest = m.value(rest)
+		}
+		all.RawSet(key, value)
+	}
+	return m.fields(name, all), rest
+}
+
+// Bounds of what a script returns.
+const (
+	mostReplied = 16 << 20 // bytes
+	mostInside  = 128      // tables within each other
+)
+
+// reply writes what a script returns.
+func (m *machine) reply(out *resp.Writer, v lua.LValue) error {
+	if err := m.write(out, v, len(out.Buf)+mostReplied, 0); err != nil {
+		m.budget.err = err
+	}
+	return m.budget.err
+}
+
+func (m *machine) write(out *resp.Writer, v lua.LValue, most, depth int) error {
+	if len(out.Buf) > most || depth > mostInside {
+		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, mostReplied,
+			mostInside)
+	}
+	switch v := v.(type) {
+	case lua.LString:
+		out.Text(string(v))
+	case lua.LNumber:
+		out.Int(truncated(float64(v)))
+	case lua.LBool:
+		switch {
+		case m.proto == 3 && out.Proto == 3:
+			out.Buf = append(out.Buf, map[lua.LBool]string{true: "#t\r\n", false: "#f\r\n"}[v]...)
+		case bool(v):
+			out.Int(1)
+		case m.proto == 3:
+			out.Int(0)
+		default:
+			out.Null()
+		}
+	case *lua.LTable:
+		return m.writeTable(out, v, most, depth)
+	default:
+		out.Null()
+	}
+	return nil
+}
+
+// truncated is f as an integer, as a processor makes it.
+func truncated(f float64) int64 {
+	if math.IsNaN(f) || f >= math.MaxInt64 || f <= math.MinInt64 {
+		return math.MinInt64
+	}
+	return int64(f)
+}
+
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
+
+// writeTable writes what a table stands for: by one of its fields, or a list up to the first nil.
+func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) error {
+	if text, ok := t.RawGetString("err").(lua.LString); ok {
+		out.Error(string(text))
+		return nil
+	}
+	if text, ok := t.RawGetString("ok").(lua.LString); ok {
+		out.Simple(oneLine.Replace(string(text)))
+		return nil
+	}
+	if f, ok := t.RawGetString("double").(lua.LNumber); ok {
+		if text := appendNumber(nil, float64(f), 17); out.Proto == 3 {
+			out.Buf = append(append(append(out.Buf, ','), text...), "\r\n"...)
+		} else {
+			out.Bulk(text)
+		}
+		return nil
+	}
+	if all, ok := t.RawGetString("map").(*lua.LTable); ok {
+		return m.writeMembers(out, all, true, most, depth)
+	}
+	if all, ok := t.RawGetString("set").(*lua.LTable); ok {
+		return m.writeMembers(out, all, false, most, depth)
+	}
+	n := 0
+	for t.RawGetInt(n+1) != lua.LNil {
+		n++
+	}
+	out.Array(n)
+	for i := range n {
+		if err := m.write(out, t.RawGetInt(i+1), most, depth+1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *machine) writeMembers(out *resp.Writer, t *lua.LTable, pairs bool, most, depth int) (err error) {
+	n := 0
+	t.ForEach(func(_, _ lua.LValue) { n++ })
+	if pairs {
+		out.Map(n)
+	} else {
+		out.Set(n)
+	}
+	t.ForEach(func(key, value lua.LValue) {
+		if err == nil {
+			err = m.write(out, key, most, depth+1)
+		}
+		if err == nil && pairs {
+			err = m.write(out, value, most, depth+1)
+		}
+	})
+	return err
+}

@@ -1,0 +1,133 @@
+package script
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/nodes/tcp/resp"
+)
+
+// run runs a script that calls no command, and returns its reply.
+func run(t *testing.T, all *Machines, text string, args ...string) (string, error) {
+	t.Helper()
+	code, err := Compile([]byte(text))
+	if err != nil {
+		return err.Error(), nil
+	}
+	r := Run{Out: &resp.Writer{}, Call: func(out *resp.Writer, _ [][]byte, _ bool) { out.Simple("OK") }}
+	for _, arg := range args {
+		r.Args = append(r.Args, []byte(arg))
+	}
+	err = all.Do(code, &r)
+	return string(r.Out.Buf), err
+}
+
+// A script that takes too much is stopped, whatever it does and catches. Others run as before.
+func TestDo_Bounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a second")
+	}
+	all := NewMachines(time.Minute)
+	all.mostSteps, all.mostBytes = 100_000, 1<<20
+	for _, text := range []string{
+		"while true do end",
+		"while true do pcall(function() while true do end end) end",
+		"local f f=function() return f() end f()",
+		"coroutine.wrap(function() while true do end end)()",
+		"for i=1,1e9 do coroutine.create(function() end) end",
+		"local f f=function() pcall(f) error('x') end while true do f() end",
+		"local f f=function() coroutine.wrap(f)() end f()",
+		"local s='x' while true do s=s..s end",
+		"local s='x' while true do s=table.concat({s,s}) end",
+		"return string.rep('x',1e10)",
+		"return string.rep('x',1e18)",
+		"local s=string.rep('x',1e5) return s:gsub('x',s)",
+		"local s=string.rep('x',1e5) return s:gsub('x',function() return s end)",
+		"local s=string.rep('x',1e4) return s:gsub('.*','%0%0%0%0'):rep(1e3)",
+		"return string.rep('a',1e5):find(string.rep('a*',20)..'b')",
+		"return string.rep('(',1e5):find('%b()')",
+		"local t={} for i=1,1e9 do t[i]={} end",
+		"local t={} for i=1,1e9 do t[i]=i..'' end",
+		"local t={} for i=1,1e9 do local u={} u[6e7]=1 t[i]=u end",
+		"local t={} for i=1,1e9 do local u={[6e7]=1} t[i]=u end",
+		"local t={} for i=1,1e9 do local u={} rawset(u,6e7,1) t[i]=u end",
+		"local t={} for i=1,1e9 do local u={} table.insert(u,6e7,1) t[i]=u end",
+		"local t={} for i=1,1e9 do local u={} u[6e7],u[1]=1,2 t[i]=u end",
+		"local t={1,2} for i=1,30 do t={t,t} end return t",
+		"local t={} t[1]=t return t",
+		"local t={} t[1]=t return cjson.encode(t):rep(1e9)",
+		"local t={1} for i=1,30 do t={t,t} end return cjson.encode(t)",
+		"local t={1} for i=1,14 do t={t,t,t,t,t,t} end return cmsgpack.pack(t)",
+		"local t={} for i=1,1e3 do t[i]=i end table.sort(t,function() while true do end end)",
+		"while true do redis.call('ping') end",
+		"return string.format(string.rep('%99d',1e5),unpack({1}))",
+		"return load(function() return string.rep('x',1e5) end)",
+	} {
+		reply, err := run(t, all, text)
+		if !errors.Is(err, ErrStopped) && !strings.HasPrefix(reply, "-ERR ") {
+			t.Errorf("%s is answered %.100q, %v", text, reply, err)
+		}
+		if reply, err := run(t, all, "return 'fine'"); reply != "$4\r\nfine\r\n" || err != nil {
+			t.Fatalf("after %s another one is answered %q, %v", text, reply, err)
+		}
+	}
+}
+
+// Scripts see nothing of those before them.
+func TestDo_Alone(t *testing.T) {
+	all := NewMachines(time.Minute)
+	for _, text := range []string{"x=1", "string.format=1", "rawset(string,'x',1)", "ARGV.x=1", "_G.x=1", "redis.x=1",
+		"getmetatable('').__index.x=1", "table.insert(_G,1)", "cjson.null=1", "KEYS=nil", "getmetatable(_G).__index.x=1"} {
+		for range cap(all.free) {
+			_, _ = run(t, all, text)
+		}
+	}
+	const want = "*5\r\n$-1\r\n$-1\r\n$-1\r\n$1\r\n1\r\n$8\r\nfunction\r\n"
+	for range cap(all.free) {
+		got, err := run(t, all,
+			"return {rawget(_G,'x') or false,ARGV.x or false,string.x or false,ARGV[1],type(string.format)}", "1")
+		if got != want || err != nil {
+			t.Errorf("answered %q, %v", got, err)
+		}
+	}
+}
+
+// Functions share their variables after an error as before it.
+func TestDo_SharedVariables(t *testing.T) {
+	all := NewMachines(time.Minute)
+	for text, want := range map[string]string{
+		"local n=0 local function inc() n=n+1 end pcall(function() n=n+10 error('x') end) inc() return n":                 ":11\r\n",
+		"local n=0 xpcall(function() n=n+10 error('x') end,function() n=n+100 end) return n":                              ":110\r\n",
+		"local f pcall(function() local a=5 f=function() a=a+1 return a end error('x') end) local b,c=1,2 return f()+f()": ":13\r\n",
+		"return select('#',pcall(function(...) return ... end,1,nil,3))":                                                  ":4\r\n",
+	} {
+		if got, err := run(t, all, text); got != want || err != nil {
+			t.Errorf("%s is answered %q, %v", text, got, err)
+		}
+	}
+}
+
+func BenchmarkDo(b *testing.B) {
+	all := NewMachines(time.Minute)
+	code, err := Compile([]byte("if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) end return 0"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	r := Run{Keys: [][]byte{[]byte("key")}, Args: [][]byte{[]byte("token")}, Out: &resp.Writer{},
+		Call: func(out *resp.Writer, args [][]byte, _ bool) {
+			if args[0][0] == 'g' {
+				out.Text("token")
+			} else {
+				out.Int(1)
+			}
+		}}
+	b.ReportAllocs()
+	for b.Loop() {
+		r.Out.Buf = r.Out.Buf[:0]
+		if err := all.Do(code, &r); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package tcp
+
+import (
+	"fmt"
+	"strings"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/coordinator"
+	"dht/nodes/tcp/resp"
+)
+
+// step is what several commands do to some keys, before anybody else sees it: they are carried out on copies of the
+// records, which are then written on condition that nothing else stands by now.
+type step struct {
+	session *session
+	keys    map[string]*standing
+	answers []events.Answer
+	errs    []error
+
+	messages []published // that are published when it is done
+}
+
+// standing is one key of a step.
+type standing struct {
+	key     []byte
+	stood   events.Answer // before
+	record  events.Record // as the step leaves it
+	written bool
+}
+
+const errUndeclared replyError = "ERR Script attempted to access a key that is not among its KEYS"
+
+// ask carries out a request at once.
+func (t *step) ask(op events.Op, r events.Request) {
+	err := coordinator.Admissible(&r)
+	var a events.Answer
+	switch at := t.keys[string(r.Key)]; {
+	case err != nil:
+	case at == nil:
+		err = errUndeclared
+	case r.Update == events.UpdateRename:
+		a, err = t.rename(at, r)
+	default:
+		a, err = t.change(at, op, r)
+	}
+	t.answers, t.errs = append(t.answers, a), append(t.errs, err)
+}
+
+func (t *step) change(at *standing, op events.Op, r events.Request) (events.Answer, error) {
+	node := t.session.server.node
+	next, a, err := nodes.Evaluate(op, &r, at.record, node.Clock.Next(), node.Date())
+	if err == nil && next.Known() {
+		next.Key = at.key
+		at.record, at.written = next, true
+	}
+	return a, err
+}
+
+func (t *step) rename(from *standing, r events.Request) (events.Answer, error) {
+	to := t.keys[string(r.Other)]
+	if to == nil {
+		return events.Answer{}, errUndeclared
+	}
+	value, expires := from.record.Value, from.record.Expires
+	a, err := t.change(from, events.OpUpdate, events.Request{Key: r.Key, Update: events.UpdateDelete})
+	if err == nil && a.Status == events.StatusDeleted {
+		a, err = t.change(to, events.OpPut, events.Request{Key: r.Other, Value: value, Expires: expires})
+	}
+	return a, err
+}
+
+func (t *step) reset() { t.answers, t.errs = nil, nil }
+
+// save returns what undoes all that follows.
+func (t *step) save() (undo func()) {
+	saved := make(map[*standing]standing, len(t.keys))
+	for _, at := range t.keys {
+		saved[at] = *at
+	}
+	published := len(t.messages)
+	return func() {
+		for at, before := range saved {
+			*at = before
+		}
+		t.messages = t.messages[:published]
+	}
+}
+
+// What commands need of the requests that they have made: of those to the nodes, or within a step.
+
+func (s *session) asked() int {
+	if s.step != nil {
+		return len(s.step.answers)
+	}
+	return s.batch.Len()
+}
+
+func (s *session) wait() {
+	if s.step == nil {
+		s.batch.Wait()
+	}
+}
+
+func (s *session) reset() {
+	if s.step != nil {
+		s.step.reset()
+		return
+	}
+	s.batch.Reset()
+}
+
+func (s *session) lacks(i int) bool { return s.step == nil && s.batch.Lacks(i) }
+
+// notNumber says what is wrong with a number in Redis's words alone.
+func notNumber(text string) error {
+	return replyError("ERR " + strings.TrimPrefix(text, events.ErrNotNumber.Error()+": "))
+}
+
+// do carries out one command, within a step or by itself.
+func (s *session) do(c *call) error {
+	if s.database != 0 && c.cmd.keyspace { // selected within the transaction
+		return errElsewhere
+	}
+	s.reset()
+	if c.cmd.begin != nil {
+		if err := c.cmd.begin(s, c); err != nil {
+			return err
+		}
+	}
+	c.first, c.n = 0, s.asked()
+	s.wait()
+	return c.cmd.reply(s, c)
+}
+
+// errReplies is why a reply is not sent that had to be kept back.
+var errReplies = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
+	events.ErrTooLarge, mostReplied)
+
+// keep calls do, and returns what it has replied to out instead of sending it.
+func (s *session) keep(out resp.Writer, do func() error) (reply []byte, err error) {
+	replies, held, tooLong := s.out, s.held, s.tooLong
+	s.out, s.held, s.tooLong = out, true, false
+	if err = do(); err == nil && s.tooLong {
+		err = errReplies
+	}
+	reply = s.out.Buf
+	s.out, s.held, s.tooLong = replies, held, tooLong
+	return reply, err
+}
