@@ -15,11 +15,23 @@ async function cards(screen) {
   await screen.card('android', 'what no other rule claims')
 }
 
+// firstScreen has what a person comes for, without scrolling: how the nodes are, keys, a box to put one, what happens.
+async function firstScreen(screen) {
+  await screen.page.setViewportSize({ width: 1280, height: 800 })
+  for (const seen of ['#link', '.card', '#browse-list', '#put', '#explain', '#tail']) {
+    const { y, height } = await screen.page.locator(seen).first().boundingBox()
+    assert.ok(y + Math.min(height, 16) <= 800, `${seen} begins at ${y}`)
+  }
+  assert.doesNotMatch(await screen.page.textContent('[data-node=mac]'), /Linux/)
+  await screen.page.setViewportSize({ width: 1280, height: 900 })
+}
+
 async function putGetExplain(screen) {
   await screen.ask('put', 'greeting', 'hello')
   await screen.shows('#outcome', 'greeting is stored on android')
   assert.equal(await screen.page.textContent('#announce'), 'greeting is stored on android') // read aloud
   await screen.card('android', /1 key(?!s)/)
+  await screen.shows('#browse-list li', /greeting.*on android/) // without being asked for
   await screen.shows('#tail li', /put *greeting.*android *stored/)
   await screen.ask('get', 'greeting')
   await screen.shows('#outcome .value', /^hello$/)
@@ -255,6 +267,7 @@ async function nodeDies(screen, cluster) {
   const took = Date.now() - died
   assert.ok(took < MARKED_WITHIN, `the card said so after ${took} ms`)
   await screen.shows('#nodes-sum', '2 of 3 up')
+  assert.equal(await screen.page.textContent('#link'), 'mac is down')
   await screen.ask('get', key)
   await screen.shows('#outcome', 'This key is offline')
   // In the first seconds the put may be sent; then its owner is known to be down, and it is not.
@@ -377,7 +390,7 @@ const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', arg
 try {
   // Less motion: where things stand is measured, and a smooth scroll takes its time.
   const desk = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes]) {
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes]) {
     console.time(step.name)
     await step(desk, cluster)
     console.timeEnd(step.name)

@@ -16,9 +16,15 @@ export async function copies(browser, binary, folder) {
     await screen.shows('#outcome', /greeting is stored on .* and /)
     await screen.shows('#tail li', /put *greeting.*android *stored/)
     for (const name of names) await screen.card(name, /1 key(?!s)/)
-    await screen.shows('#keys-sum', '3 copies on 3 nodes')
+    await screen.shows('#browse-list li', /greeting.*on android, linux and mac/) // once, and without being asked for
+    await screen.shows('#keys-sum', '1 key of all nodes')
     await cluster.kill('mac')
     await screen.card('mac', 'others have copies')
+    await screen.shows('#link', 'mac is down')
+    await screen.shows('#faults', 'mac is down: the others have copies of all that it keeps.')
+    await screen.page.click('#browse button')
+    await screen.shows('#browse-list li', /greeting.*on android and linux/)
+    assert.equal(await screen.page.isVisible('#browse-note'), false) // no key is missing
     await screen.ask('get', KEY)
     await screen.shows('#outcome .value', /^before$/)
     await screen.ask('put', KEY, 'after')
@@ -29,7 +35,7 @@ export async function copies(browser, binary, folder) {
     await screen.shows('#outcome .said', 'greeting belongs to android, then linux, then mac')
     await screen.shows('.stop.owner', /mac/) // it may have the older version still, or the new one already
     await screen.page.click('#browse button')
-    await screen.shows('#browse-list li', /greeting.*on linux, mac and android/)
+    await screen.shows('#browse-list li', /greeting.*on android, (linux and mac|mac and linux)/)
     await screen.shows('#keys-sum', '1 key of all nodes')
     await changes(screen, cluster)
     assert.deepEqual(screen.problems, [])

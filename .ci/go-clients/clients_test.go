@@ -90,40 +90,43 @@ func TestGoRedis_Info(t *testing.T) {
 	}
 }
 
-// A client that sends a transaction hears that there are none, nothing is done, and
-// it can go on.
+// Transactions are carried out, those about keys of several owners too.
 func TestTransactions(t *testing.T) {
 	n := start(t)
 	ctx := t.Context()
 	rdb := goredis.NewClient(&goredis.Options{Addr: n.addr("mac"), PoolSize: 1})
 	defer rdb.Close()
-	wantRefused := func(what string, err error) {
-		t.Helper()
-		if err == nil || !strings.Contains(err.Error(), "not supported") {
-			t.Errorf("%s is %v", what, err)
-		}
-		if err := rdb.Set(ctx, "m1", "v", 0).Err(); err != nil {
-			t.Errorf("after %s: %v", what, err)
-		}
-		if got, err := rdb.MGet(ctx, "l1", "m1").Result(); fmt.Sprint(got) != "[<nil> v]" || err != nil {
-			t.Errorf("after %s the keys hold %v, %v", what, got, err)
-		}
-	}
-	for range 3 {
+	for i := range 3 {
 		pipe := rdb.TxPipeline()
-		incr := pipe.Incr(ctx, "l1")
-		pipe.Set(ctx, "l1", strings.Repeat("x", 100_000), 0)
-		_, err := pipe.Exec(ctx)
-		wantRefused("a transaction of go-redis", err)
-		wantRefused("its first command", incr.Err())
-		set := func(tx *goredis.Tx) error { return tx.Set(ctx, "l1", "w", 0).Err() }
-		wantRefused("WATCH of go-redis", rdb.Watch(ctx, set, "l1"))
+		pipe.Incr(ctx, "l1")
+		sum := pipe.Incr(ctx, "l1")
+		if _, err := pipe.Exec(ctx); err != nil || sum.Val() != int64(2*i+2) {
+			t.Errorf("round %d: a transaction of go-redis ends with %d, %v", i, sum.Val(), err)
+		}
+		if err := rdb.Watch(ctx, func(tx *goredis.Tx) error {
+			_, err := tx.TxPipelined(ctx, func(pipe goredis.Pipeliner) error { return pipe.Set(ctx, "m1", i, 0).Err() })
+			return err
+		}, "m1"); err != nil {
+			t.Errorf("round %d: WATCH of go-redis: %v", i, err)
+		}
+		pipe = rdb.TxPipeline()
+		pipe.Incr(ctx, "a1")
+		pipe.Set(ctx, "m1", strings.Repeat("x", 100_000), 0)
+		pipe.Set(ctx, "m1", i, 0)
+		if _, err := pipe.Exec(ctx); err != nil {
+			t.Errorf("round %d: a transaction of two keys: %v", i, err)
+		}
+		if got, err := rdb.MGet(ctx, "l1", "m1").Result(); fmt.Sprint(got) != fmt.Sprintf("[%d %d]", 2*i+2, i) || err != nil {
+			t.Errorf("round %d: the keys hold %v, %v", i, got, err)
+		}
 	}
 	client := newRueidis(t, n.addr("mac"), true)
 	b := client.B()
 	all := client.DoMulti(ctx, b.Multi().Build(), b.Set().Key("l1").Value("x").Build(), b.Exec().Build())
 	for i, result := range all {
-		wantRefused(fmt.Sprint("command ", i, " of rueidis"), result.Error())
+		if err := result.Error(); err != nil {
+			t.Errorf("command %d of rueidis: %v", i, err)
+		}
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // binary is the program under test.
@@ -59,19 +61,34 @@ func (n *nodes) stop(node string) { n.stops[node]() }
 
 func start(tb testing.TB) *nodes {
 	tb.Helper()
+	nowhere := map[string]string{}
+	for _, r := range rules {
+		nowhere[r.node] = "127.0.0.1:0"
+	}
+	return startOn(tb, nowhere, nil, "--no-bus")
+}
+
+// startWithBus lets them hear what changes elsewhere.
+func startWithBus(tb testing.TB) *nodes {
+	tb.Helper()
+	return startOn(tb, freeAddresses(tb), freeAddresses(tb))
+}
+
+func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *nodes {
+	tb.Helper()
 	folder := tb.TempDir()
 	n := &nodes{freeAddresses(tb), map[string]func(){}}
 	file := filepath.Join(folder, "three.toml")
 	text := "name = \"three\"\nepoch = 1\n"
 	for _, r := range rules {
-		text += fmt.Sprintf("[[node]]\nname = %q\nrule = '%s'\ntcp = %q\nbus = \"127.0.0.1:0\"\ndata = %q\n",
-			r.node, r.rule, n.addr(r.node), r.node)
+		text += fmt.Sprintf("[[node]]\nname = %q\nrule = '%s'\ntcp = %q\nbus = %q\nroute = %q\ndata = %q\n",
+			r.node, r.rule, n.addr(r.node), buses[r.node], routes[r.node], r.node)
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		tb.Fatal(err)
 	}
 	for _, r := range rules {
-		n.stops[r.node] = run(tb, exec.Command(binary, "-c", file, "node", r.node, "--no-bus"))
+		n.stops[r.node] = run(tb, exec.Command(binary, append([]string{"-c", file, "node", r.node}, flags...)...))
 	}
 	for _, r := range rules {
 		waitFor(tb, n.addr(r.node))
@@ -104,12 +121,7 @@ func freeAddresses(tb testing.TB) map[string]string {
 	tb.Helper()
 	addresses := map[string]string{}
 	for _, r := range rules {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			tb.Fatal(err)
-		}
-		defer l.Close()
-		addresses[r.node] = l.Addr().String()
+		addresses[r.node] = needs.Addr(tb)
 	}
 	return addresses
 }

@@ -7,6 +7,7 @@ import { writeFileSync } from 'node:fs'
 import net from 'node:net'
 import Redis from 'ioredis'
 import { createClient } from 'redis'
+import { scripts } from './scripts.mjs'
 
 const folder = process.argv[2]
 const rules = { linux: 'md5 % 2 == 0', mac: 'sha1 % 3 == 0', android: 'otherwise' }
@@ -61,12 +62,11 @@ async function ioredis(port, prefix) {
   assert.equal(await client.ttl(keys[0]), 100)
   const counted = await client.pipeline().incr(`${prefix}:n`).incrby(`${prefix}:n`, 41).get(`${prefix}:n`).exec()
   assert.deepEqual(counted, [[null, 1], [null, 42], [null, '42']])
-  await assert.rejects(client.multi().set(keys[1], 'lost').incr(`${prefix}:tx`).exec(), /not supported/)
-  await assert.rejects(client.multi({ pipeline: false }), /not supported/)
-  assert.match(String(await client.set(keys[1], 'lost').catch(e => e)), /not carried out/)
-  assert.equal(await client.discard(), 'OK')
-  assert.deepEqual(await client.mget(keys[1], `${prefix}:tx`), [`value of ${keys[1]}`, null])
-  assert.deepEqual(await client.getBuffer(keys[1]), Buffer.from(`value of ${keys[1]}`))
+  assert.deepEqual(await client.multi().incr(`${prefix}:n`).incr(`${prefix}:n`).exec(), [[null, 43], [null, 44]])
+  assert.deepEqual(await client.multi().set(keys[1], 'other').incr(`${prefix}:tx`).mget(keys[1], `${prefix}:tx`).exec(),
+    [[null, 'OK'], [null, 1], [null, ['other', '1']]])
+  assert.equal(await client.del(`${prefix}:tx`), 1)
+  assert.deepEqual(await client.getBuffer(keys[2]), Buffer.from(`value of ${keys[2]}`))
   assert.equal(await client.del([...keys, `${prefix}:n`]), 21)
   await client.quit()
 }
@@ -82,8 +82,8 @@ async function nodeRedis(port, prefix) {
   assert.equal(await client.ttl(keys[0]), 100)
   assert.equal(await client.getDel(keys[0]), 'again')
   assert.equal(await client.incrBy(`${prefix}:n`, 42), 42)
-  await assert.rejects(client.multi().set(keys[1], 'lost').incr(`${prefix}:tx`).exec(), /not supported/)
-  assert.deepEqual(await client.mGet([keys[1], `${prefix}:tx`]), [`value of ${keys[1]}`, null])
+  assert.deepEqual(await client.multi().incr(`${prefix}:n`).incr(`${prefix}:n`).exec(), [43, 44])
+  assert.deepEqual(await client.multi().set(keys[1], 'other').incr(`${prefix}:tx`).del(`${prefix}:tx`).exec(), ['OK', 1, 1])
   const seen = new Set()
   for await (const page of client.scanIterator({ MATCH: `${prefix}:*`, COUNT: 3 })) for (const key of [page].flat()) seen.add(key)
   assert.equal(seen.size, await client.dbSize())
@@ -106,8 +106,9 @@ try {
     await nodeRedis(port, `node-redis:${name}`)
     await ioredis(port, `ioredis:${name}`)
   }
+  await scripts(Object.values(cluster.ports))
   await ownerOffline(cluster)
-  console.log('ioredis and node-redis: all three nodes answer as they should')
+  console.log('ioredis, node-redis, their locks and limiters: all three nodes answer as they should')
 } finally {
   for (const node of Object.values(cluster.nodes)) node.kill()
 }

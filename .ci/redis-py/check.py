@@ -3,7 +3,9 @@
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
+import frameworks
 import redis
 
 folder = sys.argv[1]
@@ -53,10 +55,11 @@ def check(port, prefix):
     equal(client.ttl(keys[0]), 100)
     with client.pipeline(transaction=False) as pipe:
         equal(pipe.incr(f"{prefix}:n").incrby(f"{prefix}:n", 41).get(f"{prefix}:n").execute(), [1, 42, b"42"])
-    refused(lambda: client.pipeline().incr(f"{prefix}:tx").set(keys[1], "lost").execute(), "MULTI is not supported")
-    refused(lambda: client.transaction(lambda pipe: pipe.multi(), keys[1]), "WATCH is not supported")
+    equal(client.pipeline().incr(f"{prefix}:one").expire(f"{prefix}:one", 100).delete(f"{prefix}:one").execute(), [1, True, 1])
+    equal(client.pipeline().incr(f"{prefix}:tx").set(keys[1], "other").delete(f"{prefix}:tx").execute(), [1, True, 1])
+    equal(client.transaction(lambda pipe: (pipe.get(keys[2]), pipe.multi(), pipe.append(keys[2], "!")), keys[2]), [len(f"value of {keys[2]}") + 1])
     refused(lambda: client.set(keys[1], b"x" * 20_000_000), "TOOLARGE")
-    equal(client.mget(f"{prefix}:tx", keys[1]), [None, f"value of {keys[1]}".encode()])
+    equal(client.get(keys[1]), b"other")
     equal(client.dbsize(), len(list(client.scan_iter(match=f"{prefix}:*", count=3))))
     equal(client.delete(*keys, f"{prefix}:n"), 21)
     with client.monitor() as monitor:
@@ -87,6 +90,24 @@ def introspect(port):
     client.close()
 
 
+def lock(ports):
+    """Eight clients at once, through three nodes: redis-py's lock is three scripts."""
+    inside = []
+
+    def work(i):
+        client = redis.Redis(port=ports[i % len(ports)])
+        for _ in range(3):
+            with client.lock("redis-py:lock", timeout=60, sleep=0.005, blocking_timeout=60) as held:
+                inside.append(i)
+                assert held.extend(10) and held.reacquire() and held.owned()
+                equal(inside, [i])
+                inside.clear()
+        client.close()
+
+    with ThreadPoolExecutor(8) as clients:
+        list(clients.map(work, range(8)))
+
+
 def refused(ask, why):
     try:
         got = ask()
@@ -112,8 +133,11 @@ try:
     for name, port in ports.items():
         check(port, f"redis-py:{name}")
         introspect(port)
+    lock(list(ports.values()))
+    frameworks.django(list(ports.values()))
+    frameworks.laravel(list(ports.values()))
     owner_offline(ports, nodes)
-    print(f"redis-py {redis.__version__}: all three nodes answer as they should")
+    print(f"redis-py {redis.__version__}, Django and Laravel: all three nodes answer as they should")
 finally:
     for node in nodes.values():
         node.terminate()
