@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"dht/events"
@@ -165,9 +166,19 @@ func (q *pending) silent() {
 func (q *pending) overdue() error {
 	if q.op.Writes() {
 		return fmt.Errorf("%w: %s did not answer in time; the %s may have been applied: repeat it",
-			events.ErrUnknown, q.asked[0], q.op)
+			events.ErrUnknown, q.awaited(), q.op)
 	}
-	return fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, q.asked[0])
+	return fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, q.awaited())
+}
+
+// awaited names the node whose answer is missing. If the request went through a node that does not own the key, either
+// of the two may be the silent one.
+func (q *pending) awaited() string {
+	asked, owners := q.asked[0], q.m.Names(q.m.Owners(q.key, nil))
+	if slices.Contains(owners, asked) {
+		return asked
+	}
+	return fmt.Sprintf("%s (asked through %s)", owners[0], asked)
 }
 
 // leave takes no more replies.

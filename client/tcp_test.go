@@ -81,6 +81,22 @@ func (c *overTCP) client(entry string, o client.Options) *client.Client {
 	return cl
 }
 
+// clientWithMap is a client that has the cluster map. On a busy machine a short timeout may need several tries for that.
+func (c *overTCP) clientWithMap(entry string, timeout time.Duration) (cl *client.Client) {
+	c.t.Helper()
+	(&cluster{t: c.t}).until(func() bool {
+		var err error
+		if cl, err = client.ConnectTCP(c.t.Context(), c.peers[entry], client.Options{Timeout: timeout}); err != nil {
+			return false
+		}
+		connected := cl
+		c.t.Cleanup(func() { connected.Close() })
+		_, err = cl.Map(c.t.Context())
+		return err == nil
+	}, "no client gets the map")
+	return cl
+}
+
 func TestTCP_WhicheverNodeIsAsked(t *testing.T) {
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	ctx := t.Context()
@@ -340,7 +356,7 @@ func TestTCP_OwnerHangs(t *testing.T) {
 		}
 		// The put comes first: then mac gives up the connection, and of another put it could say that nothing was done.
 		for _, op := range []string{"put", "get"} {
-			cl = c.client("mac", client.Options{Timeout: timeout}) // one that does not know yet that linux hangs
+			cl = c.clientWithMap("mac", timeout) // one that does not know yet that linux hangs
 			want := map[string]error{"get": events.ErrOwnerOffline, "put": events.ErrUnknown}[op]
 			began := time.Now()
 			err := ask[op]()

@@ -27,13 +27,13 @@ func multiCommands() []command {
 		{name: "DISCARD", arity: 1, alone: true, reply: replyDiscard, inMulti: true, since: "2.0.0",
 			help: "\nForget the commands since MULTI."},
 		{name: "EXEC", arity: -1, alone: true, reply: replyExec, inMulti: true, since: "1.2.0",
-			help: "\nCarry out the commands since MULTI as one step: they are about one key."},
+			help: "\nCarry out the commands since MULTI as one step for keys with the same owners."},
 		{name: "MULTI", arity: 1, alone: true, reply: replyMulti, inMulti: true, since: "1.2.0",
 			help: "\nKeep the commands that follow until EXEC."},
 		{name: "UNWATCH", arity: 1, alone: true, reply: replyUnwatch, since: "2.2.0",
 			help: "\nLet EXEC do its work whatever has changed."},
 		{name: "WATCH", arity: -2, alone: true, reply: replyWatch, inMulti: true, keys: allKeys, since: "2.2.0",
-			help: "key [key ...]\nLet EXEC do nothing when this key has changed by then."},
+			help: "key [key ...]\nLet EXEC do nothing if one of the keys has changed by then."},
 	}
 }
 

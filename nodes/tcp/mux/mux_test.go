@@ -152,6 +152,30 @@ func TestConn_LeadsNowhere(t *testing.T) {
 	})
 }
 
+// retrier sends another request as soon as it gets an outcome, and passes on the error of that.
+type retrier struct {
+	conn *mux.Conn
+	sent chan error
+}
+
+func (r retrier) Receive([]byte, error) {
+	_, err := r.conn.Send(mux.Request{Op: events.OpGet}, make(receiver, 1))
+	r.sent <- err
+}
+
+// A dead connection has ended before anybody hears of the timeout, so the next request is not lost on it, too.
+func TestConn_EndsBeforeItSaysOverdue(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		next := retrier{c, make(chan error, 1)}
+		if _, err := c.Send(mux.Request{Op: events.OpPut, Until: time.Now().Add(time.Second)}, next); err != nil {
+			t.Fatal(err)
+		}
+		if err, none := <-next.sent, (*mux.Error)(nil); !errors.As(err, &none) || none.Sent {
+			t.Errorf("the next request: %v", err)
+		}
+	})
+}
+
 // What was given up before the connection ran is never sent: its sender knows that nothing was done.
 func TestConn_GivenUpBeforeItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -62,13 +62,13 @@ func (c *Conn) sweep() {
 		c.sweepBy(next)
 	}
 	c.mu.Unlock()
+	if silent { // first, so that whoever asks again at once gets a new connection
+		c.Fail(ErrOverdue)
+	}
 	for _, to := range unsent {
 		to.Receive(nil, &Error{Cause: ErrOverdue})
 	}
 	for _, to := range overdue {
 		to.Receive(nil, &Error{Sent: true, Cause: ErrOverdue})
-	}
-	if silent {
-		c.Fail(ErrOverdue)
 	}
 }
