@@ -123,7 +123,10 @@ func (c *Client) ask(ctx context.Context, m *placement.Map, op events.Op, r even
 // operation is what is asked first, as it is stamped.
 func (c *Client) operation(m *placement.Map, op events.Op, r events.Request, owners []string,
 	o *options) *quorum.Operation {
-	c.stamp(m, op, &r, *o)
+	c.complete(m, op, &r, o, time.Now())
+	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // an owner of an earlier version wants that
+		r.Version = cmp.Or(o.clock, c.clock).Next()
+	}
 	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.all, Broadcast: true}
 	if m.Copies() > 1 {
 		question = c.copies(m, question, &r)

@@ -69,12 +69,18 @@ func (c *Client) some(ctx context.Context, op events.Op, reqs []events.Request, 
 			others.Go(func() { results[i].Result, results[i].Err = c.do(ctx, op, reqs[i], &each[i]) })
 		}
 	}
-	for i, q := range sent {
-		if q == nil {
-			continue
-		}
-		if results[i].Result, results[i].Err = q.end(ctx, &each[i]); errors.Is(results[i].Err, errNotDone) {
+	end := func(i int) {
+		if results[i].Result, results[i].Err = sent[i].end(ctx, &each[i]); errors.Is(results[i].Err, errNotDone) {
 			others.Go(func() { results[i].Result, results[i].Err = c.askAll(ctx, op, reqs[i], &each[i]) })
+		}
+	}
+	for i, q := range sent {
+		switch {
+		case q == nil:
+		case q.isPrompt(ctx):
+			end(i)
+		default: // it must not delay the requests behind it
+			others.Go(func() { end(i) })
 		}
 	}
 }

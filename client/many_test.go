@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -102,6 +103,87 @@ func TestClient_ManyThatFitNoMessage(t *testing.T) {
 		}
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("it took %v, and a message 10 ms", took)
+		}
+	})
+}
+
+// deciding is a bus on which each node finishes every request in 20 ms, and has every key. One may be frozen.
+type deciding struct {
+	*inProcess
+	frozen string
+}
+
+func (d *deciding) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+	if m.Op == events.OpInfo {
+		return d.inProcess.Ask(ctx, to, m, func(reply []byte) bool {
+			return take(append([]byte(`{"outcomes":true,`), reply[1:]...))
+		})
+	}
+	reqs, err := events.DecodeRequestsOf(m.Op, m.Text())
+	if err != nil {
+		return 0, err
+	}
+	answer := events.Answer{Node: to, Status: events.StatusFound}
+	if m.Op == events.OpPut {
+		answer.Status = events.StatusStored
+	}
+	time.Sleep(20 * time.Millisecond) // of virtual time
+	if to == d.frozen || !take(events.AppendAnswers(nil, slices.Repeat([]events.Answer{answer}, len(reqs))...)) {
+		<-ctx.Done()
+	}
+	return 1, nil
+}
+
+// besideFrozen runs check with 200 keys, and a client that has yet to find out that mac is frozen.
+func besideFrozen(t *testing.T, copies events.Copies, check func(t *testing.T, cl *client.Client, keys [][]byte)) {
+	synctest.Test(t, func(t *testing.T) {
+		bus := &deciding{&inProcess{Cluster: nodetest.NewCluster(t, example(1, copies))}, "mac"}
+		cl := client.New(bus, client.Options{})
+		defer cl.Close()
+		keys := make([][]byte, 200)
+		for i := range keys {
+			keys[i] = fmt.Append(nil, "key ", i)
+		}
+		cl.GetMany(t.Context(), keys[:1])
+		synctest.Wait() // until it has asked each node what that can do
+		check(t, cl, keys)
+	})
+}
+
+// Many gets turn away from a frozen node together, not one after the other.
+func TestClient_ManyGetsBesideFrozen(t *testing.T) {
+	besideFrozen(t, 3, func(t *testing.T, cl *client.Client, keys [][]byte) {
+		begun := time.Now()
+		for _, each := range cl.GetMany(t.Context(), keys) {
+			if each.Err != nil {
+				t.Fatalf("get %s: %v", each.Key, each.Err)
+			}
+		}
+		if took := time.Since(begun); took > 150*time.Millisecond {
+			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// A put that was answered is done, also if one in front of it has used up the time.
+func TestClient_ManyPutsBesideFrozen(t *testing.T) {
+	besideFrozen(t, 1, func(t *testing.T, cl *client.Client, keys [][]byte) {
+		m, err := cl.Map(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		items := make([]client.Item, len(keys))
+		for i, key := range keys {
+			items[i].Key = key
+		}
+		for _, each := range cl.PutMany(t.Context(), items) {
+			want := error(nil)
+			if m.NodeName(m.Owners(each.Key, nil)[0]) == "mac" {
+				want = events.ErrUnknown
+			}
+			if !errors.Is(each.Err, want) {
+				t.Fatalf("put %s: %v, want %v", each.Key, each.Err, want)
+			}
 		}
 	})
 }

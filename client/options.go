@@ -63,20 +63,15 @@ func within(ctx context.Context, until time.Time) (context.Context, context.Canc
 	return context.WithDeadline(ctx, until.Add(time.Nanosecond))
 }
 
-// stamp fills in what the library alone may say.
-func (c *Client) stamp(m *placement.Map, op events.Op, r *events.Request, o options) {
-	clock := cmp.Or(o.clock, c.clock)
-	now := clock.Now()
+// complete fills in what the library alone may say.
+func (c *Client) complete(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
 	r.Map, r.Level = m.ID(), o.level
-	r.Left = max(1, time.Until(o.until).Milliseconds())
-	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // an owner of an earlier version wants that
-		r.Version = clock.Next()
-	}
+	r.Left = max(1, o.until.Sub(now).Milliseconds())
 	if op != events.OpPut && op != events.OpUpdate { // nothing else expires
 		return
 	}
 	r.Expires = o.expires
 	if o.ttl > 0 {
-		r.Expires, r.TTL = now.Add(o.ttl).UnixMilli(), max(1, o.ttl.Milliseconds())
+		r.Expires, r.TTL = cmp.Or(o.clock, c.clock).Now().Add(o.ttl).UnixMilli(), max(1, o.ttl.Milliseconds())
 	}
 }

@@ -87,15 +87,15 @@ func (q *pending) free() {
 const silentAfter = 50 * time.Millisecond
 
 // send asks the next node; false: there is none left.
-func (q *pending) send() bool {
+func (q *pending) send(now time.Time) bool {
 	for len(q.asked) < mostTries {
-		node, by := q.client.router.next(q.m, q.key, q.asked)
+		node, by := q.client.router.next(q.m, q.key, q.asked, now)
 		if by == nil {
 			return false
 		}
 		t := &q.tries[len(q.asked)]
 		q.asked = append(q.asked, node)
-		t.node, t.by, t.sent = node, by, time.Now()
+		t.node, t.by, t.sent = node, by, now
 		number, err := by.Send(mux.Request{Op: q.op, Message: q.entry}, t) // which may have replied by then
 		if err == nil {
 			t.number = number
@@ -110,28 +110,62 @@ func (q *pending) send() bool {
 // await waits for the outcome. An error says that there is none.
 func (q *pending) await(ctx context.Context) (*events.Answer, error) {
 	defer q.leave()
-	q.timer.Reset(min(silentAfter, time.Until(q.until)))
-	defer q.timer.Stop()
-	for {
+	for until := q.silentAt(); ; {
+		t := q.nextReply(ctx, until)
+		switch {
+		case t == nil && (ctx.Err() != nil || until.Equal(q.until)):
+			return nil, q.overdue()
+		case t == nil:
+			q.silent()
+			until = q.until
+			continue
+		}
+		q.open--
+		if t.over = true; t.err == nil {
+			return &t.answer, nil
+		}
+		if err := q.failed(t); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// isPrompt waits until the first node answers or counts as silent, and reports whether it has answered.
+func (q *pending) isPrompt(ctx context.Context) bool {
+	t := q.nextReply(ctx, q.silentAt())
+	if t == nil {
+		return false
+	}
+	q.replies <- t // for await
+	return t.err == nil
+}
+
+// silentAt is when the first node counts as silent.
+func (q *pending) silentAt() time.Time {
+	if at := q.tries[0].sent.Add(silentAfter); at.Before(q.until) {
+		return at
+	}
+	return q.until
+}
+
+// nextReply returns nil if no reply comes in time. One that is there counts however late the caller looks, because the
+// requests of [Client.PutMany] are awaited in turn.
+func (q *pending) nextReply(ctx context.Context, until time.Time) *try {
+	if len(q.replies) == 0 {
+		q.timer.Reset(time.Until(until))
+		defer q.timer.Stop()
 		select {
 		case t := <-q.replies:
-			q.open--
-			if t.over = true; t.err == nil {
-				return &t.answer, nil
-			}
-			if err := q.failed(t); err != nil {
-				return nil, err
-			}
+			return t
 		case <-q.timer.C:
-			left := time.Until(q.until)
-			if left <= 0 {
-				return nil, q.overdue()
-			}
-			q.silent()
-			q.timer.Reset(left)
 		case <-ctx.Done():
-			return nil, q.overdue()
 		}
+	}
+	select {
+	case t := <-q.replies:
+		return t
+	default:
+		return nil
 	}
 }
 
@@ -143,7 +177,7 @@ func (q *pending) failed(t *try) error {
 	case q.op.Writes() && !unsent:
 		return fmt.Errorf("%w: %s does not answer, the %s may have been applied: %w",
 			events.ErrUnknown, t.node, q.op, t.err)
-	case q.send(), q.open > 0:
+	case q.send(time.Now()), q.open > 0:
 		return nil
 	}
 	return errNotDone
@@ -158,7 +192,7 @@ func (q *pending) silent() {
 	last := &q.tries[len(q.asked)-1]
 	q.client.router.doubt(last)
 	if !q.op.Writes() {
-		q.send()
+		q.send(time.Now())
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"dht/events"
 	"dht/events/quorum"
@@ -62,11 +63,12 @@ func (c *Client) begin(ctx context.Context, op events.Op, r events.Request, o *o
 		}
 	}
 	op = o.conditional(op, &r)
-	c.stamp(m, op, &r, *o)
-	r.Outcome, r.Version = true, events.Version{} // who decides a write stamps it
+	now := time.Now()
+	c.complete(m, op, &r, o, now)
+	r.Outcome = true
 	q := c.newPending(m, op, &r, o.until)
 	// What the bus does not carry is refused over TCP as well: a connection may not be there the next time.
-	if len(q.entry) > c.transport.MaxMessage() || !q.send() {
+	if len(q.entry) > c.transport.MaxMessage() || !q.send(now) {
 		q.free()
 		return nil
 	}

@@ -60,12 +60,12 @@ func (r *router) connectBy(d nodeDialer) { r.dialer, r.direct = d, true }
 
 // next is whom to ask for key, and how, but for those who were asked already: its first owner that is up, else
 // another one, else whoever is up. A connection comes before the bus. It returns nil when there is nobody left.
-func (r *router) next(m *placement.Map, key []byte, asked []string) (node string, by nodeConn) {
-	var room [8]int
-	owners := m.Owners(key, room[:0])
+func (r *router) next(m *placement.Map, key []byte, asked []string, now time.Time) (node string, by nodeConn) {
 	if r.entry != nil {
 		return r.onlyNode(asked)
 	}
+	var room [8]int
+	owners := m.Owners(key, room[:0])
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, overTCP := range []bool{true, false} {
@@ -75,7 +75,7 @@ func (r *router) next(m *placement.Map, key []byte, asked []string) (node string
 				number = owners[i]
 			}
 			name := m.NodeName(number)
-			if !r.client.up(name) || slices.Contains(asked, name) {
+			if !r.client.presence.Up(name, now) || slices.Contains(asked, name) {
 				continue
 			}
 			to := r.route(name)

@@ -150,7 +150,7 @@ func (r *requests) do(number uint64, q *mux.Request) error {
 	case q.Op == opScript && s.peer:
 		r.reply(number, s.server.scripts.tell(q.Message))
 		return nil
-	case !slices.Contains(asked(), q.Op) && !(s.peer && q.Op.Peer()):
+	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(s.peer && q.Op.Peer()):
 		return fmt.Errorf("%w: no operation %q", events.ErrBadRequest, q.Op)
 	}
 	q.Message = bytes.Clone(q.Message) // it is used until that is done

@@ -57,11 +57,21 @@ func ParseRequest(args [][]byte) (number uint64, r Request, err error) {
 	if number, err = strconv.ParseUint(string(args[0]), 10, 64); err != nil || number == 0 {
 		return 0, r, fmt.Errorf("%w: %.20q is no number of a request", events.ErrBadRequest, args[0])
 	}
-	r = Request{Op: events.Op(args[1]), Message: args[2]}
+	r = Request{Op: opNamed(args[1]), Message: args[2]}
 	if len(args) == 4 {
 		r.Node = string(args[3])
 	}
 	return number, r, nil
+}
+
+// opNamed allocates nothing for the frequent operations.
+func opNamed(name []byte) events.Op {
+	for _, op := range [...]events.Op{events.OpGet, events.OpPut, events.OpAccept, events.OpPrepare} {
+		if string(name) == string(op) {
+			return op
+		}
+	}
+	return events.Op(name)
 }
 
 // AppendReply appends the reply to a request.
