@@ -104,7 +104,7 @@ func (c *Client) ask(ctx context.Context, m *placement.Map, op events.Op, r even
 		}
 		o.found = true
 	}
-	operation := c.operation(m, op, r, owners, o)
+	operation := c.operation(ctx, m, op, r, owners, o)
 	for step, more := 0, true; more; step++ {
 		var err error
 		sent, err = c.send(ctx, c.newBroadcast(operation.Ask(), operation.Tally(), o))
@@ -121,7 +121,7 @@ func (c *Client) ask(ctx context.Context, m *placement.Map, op events.Op, r even
 }
 
 // operation is what is asked first, as it is stamped.
-func (c *Client) operation(m *placement.Map, op events.Op, r events.Request, owners []string,
+func (c *Client) operation(ctx context.Context, m *placement.Map, op events.Op, r events.Request, owners []string,
 	o *options) *quorum.Operation {
 	c.complete(m, op, &r, o, time.Now())
 	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // an owner of an earlier version wants that
@@ -129,7 +129,7 @@ func (c *Client) operation(m *placement.Map, op events.Op, r events.Request, own
 	}
 	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.all, Broadcast: true}
 	if m.Copies() > 1 {
-		question = c.copies(m, question, &r)
+		question = c.copies(ctx, question, &r)
 	}
 	return quorum.Begin(question, r)
 }

@@ -1,11 +1,11 @@
 package client
 
 import (
+	"context"
 	"slices"
 
 	"dht/events"
 	"dht/events/quorum"
-	"dht/nodes/placement"
 )
 
 // Level says how many owners must agree, where keys have several copies:
@@ -15,11 +15,12 @@ func Level(l events.Level) Option { return func(o *options) { o.level = l } }
 
 // copies makes q the question to ask where keys have several copies: a write names its
 // coordinator, whose answer is the outcome; to a get enough owners must say the same.
-func (c *Client) copies(m *placement.Map, q quorum.Question, r *events.Request) quorum.Question {
+func (c *Client) copies(ctx context.Context, q quorum.Question, r *events.Request) quorum.Question {
 	up := c.preferred(q.Owners)
 	if q.Op.Writes() {
-		r.To, r.Quiet = up[0], !q.All && busOf(c.transport) != nil // over TCP each message has one reply
-		q.Owners = up[:1]
+		first := max(0, slices.IndexFunc(up, func(name string) bool { return c.isThere(ctx, name) }))
+		r.To, r.Quiet = up[first], !q.All && busOf(c.transport) != nil // over TCP each message has one reply
+		q.Owners = up[first : first+1]
 		return q
 	}
 	q.Coordinators = up

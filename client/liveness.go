@@ -35,6 +35,25 @@ func hearsFor(t Transport) time.Duration {
 // up reports whether a node is up, as far as this client has heard.
 func (c *Client) up(name string) bool { return c.presence.Up(name, time.Now()) }
 
+// isThere is up for who is about to send a write, which cannot be sent again. A new client has heard two nodes only,
+// and the others may be frozen: it asks such a node first.
+func (c *Client) isThere(ctx context.Context, name string) bool {
+	if !c.up(name) || c.noBeats || c.presence.WasHeard(name) {
+		return c.up(name)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*silentAfter)
+	defer cancel()
+	_, _ = c.transport.Ask(ctx, name, message(events.OpInfo, nil), func(reply []byte) bool {
+		info, err := events.DecodeInfo(reply)
+		if err != nil || info.Node != name {
+			return false
+		}
+		c.hearInfo(&info, time.Now())
+		return true
+	})
+	return c.presence.WasHeard(name)
+}
+
 // suspect holds those nodes for down that have not answered and whose last beat is missing, too:
 // the next write names another coordinator, the next request for their keys goes to all.
 func (c *Client) suspect(nodes []string, answers []events.Answer) {
@@ -51,12 +70,8 @@ func (c *Client) suspect(nodes []string, answers []events.Answer) {
 func (c *Client) hearAll(m *placement.Map, infos []events.Info) {
 	now := time.Now()
 	c.presence.SetNames(m.Names(nil))
-	for _, info := range infos {
-		if info.Filling {
-			c.presence.Gone(info.Node, now, now)
-		} else {
-			c.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
-		}
+	for i := range infos {
+		c.hearInfo(&infos[i], now)
 	}
 	for _, name := range m.Names(nil) {
 		if heldForDown(infos, name) {
@@ -69,6 +84,14 @@ func (c *Client) hearAll(m *placement.Map, infos []events.Info) {
 	if bus := busOf(c.transport); bus != nil && !c.noBeats {
 		bus.hearBeats(c.hearBeat)
 	}
+}
+
+func (c *Client) hearInfo(info *events.Info, now time.Time) {
+	if info.Filling {
+		c.presence.Gone(info.Node, now, now)
+		return
+	}
+	c.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
 }
 
 func (c *Client) hearBeat(b events.Beat) {

@@ -17,6 +17,7 @@ import (
 type oneSilent struct {
 	law    *placement.Map
 	silent string
+	heard  bool     // it says who it is, until the first write
 	asked  []string // coordinators
 }
 
@@ -25,7 +26,7 @@ func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take fu
 		for _, name := range o.law.Names(nil) {
 			info := events.Info{Node: name, Map: o.law.ID(), Time: time.Now().UnixMilli(), Cluster: o.law.Cluster()}
 			message, err := events.EncodeInfo(info)
-			if err != nil || name != o.silent && take(message) {
+			if err != nil || (name != o.silent || o.heard && len(o.asked) == 0) && take(message) {
 				return 1, err
 			}
 		}
@@ -56,13 +57,30 @@ func TestClient_SilentCoordinatorIsAskedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		owners := law.Names(law.Owners([]byte("k"), nil))
-		o := &oneSilent{law: law, silent: owners[0]}
+		o := &oneSilent{law: law, silent: owners[0], heard: true}
 		cl := client.New(o, client.Options{})
 		defer cl.Close()
 		_, first := cl.Put(t.Context(), []byte("k"), nil)
 		_, second := cl.Put(t.Context(), []byte("k"), nil)
 		if !errors.Is(first, events.ErrUnknown) || second != nil || !slices.Equal(o.asked, owners[:2]) {
 			t.Errorf("%v, then %v; asked were %v of %v", first, second, o.asked, owners)
+		}
+	})
+}
+
+// A new client, such as dht put, names no coordinator that it has not heard.
+func TestClient_FrozenCoordinatorIsNotAsked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		law, err := placement.New(example(1, 3))
+		if err != nil {
+			t.Fatal(err)
+		}
+		owners := law.Names(law.Owners([]byte("k"), nil))
+		o := &oneSilent{law: law, silent: owners[0]}
+		cl := client.New(o, client.Options{Route: client.RouteBroadcast})
+		defer cl.Close()
+		if _, err := cl.Put(t.Context(), []byte("k"), nil); err != nil || !slices.Equal(o.asked, owners[1:2]) {
+			t.Errorf("%v; asked were %v of %v", err, o.asked, owners)
 		}
 	})
 }

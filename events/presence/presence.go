@@ -94,6 +94,14 @@ func (p *Nodes) Up(name string, now time.Time) bool {
 	return n == nil || at < n.until.Load() || p.deaf(at)
 }
 
+// WasHeard reports whether a node was ever heard. Until then it is only assumed to be up.
+func (p *Nodes) WasHeard(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := p.find(name)
+	return n != nil && n.heard >= 0
+}
+
 // Refuses reports whether nobody listened for a node a moment ago. It may have come back
 // since, and if not it refuses again at once: who needs it asks it, though it is down.
 func (p *Nodes) Refuses(name string, now time.Time) bool {

@@ -127,6 +127,39 @@ func TestDo_SilentNode(t *testing.T) {
 	}
 }
 
+// A coordinator asks the third owner for its promise as soon as the second one counts as silent.
+func TestDo_SilentOwnerOfAWrite(t *testing.T) {
+	for _, silent := range []string{"mac", "android"} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEngines(t, nodetest.Three(1, 3))
+			e.stop(silent)
+			begun := time.Now()
+			e.want(t, "linux", events.OpPut, put("l", "v"), "stored")
+			if took := time.Since(begun); took > 60*time.Millisecond {
+				t.Errorf("while %s is silent it takes %v", silent, took)
+			}
+		})
+	}
+}
+
+// A node that has paused before is not waited for any longer when it pauses again.
+func TestDo_PausesAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEngines(t, nodetest.Three(1, 3))
+		e.want(t, "linux", events.OpPut, put("m", "v"), "stored")
+		e.delay.Store(int64(1500 * time.Millisecond))
+		e.want(t, "linux", events.OpGet, put("m", ""), "found v")
+		time.Sleep(2 * time.Second) // of virtual time, until all have answered
+		e.delay.Store(0)
+		e.stop("mac")
+		begun := time.Now()
+		e.want(t, "linux", events.OpGet, put("m", ""), "found v")
+		if took := time.Since(begun); took > 200*time.Millisecond {
+			t.Errorf("it took %v", took)
+		}
+	})
+}
+
 // A node that takes long is waited for where nobody can take its place.
 func TestDo_SlowNodes(t *testing.T) {
 	e := newEngines(t, nodetest.Three(1, 2))

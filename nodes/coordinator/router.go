@@ -91,6 +91,7 @@ type node struct {
 
 	silence atomic.Int32 // see [silence]
 	last    atomic.Int64 // when it has answered: nanoseconds since the router has begun
+	late    atomic.Int64 // the same, when an answer came late
 	usually atomic.Int64 // nanoseconds that it takes to answer what takes no time
 
 	mu       sync.Mutex    // guards what follows
@@ -122,15 +123,31 @@ func (n *node) heard(k kind, sent time.Time, err error) {
 		now := n.router.clock.Now()
 		n.last.Store(int64(now.Sub(n.router.begun)))
 		if k.isQuick() {
-			usually := n.usually.Load()
-			n.usually.Store(usually + (int64(now.Sub(sent))-usually)/8)
+			n.measure(sent.Sub(n.router.begun), now.Sub(n.router.begun))
 		}
 	}
 	n.reached(err)
 }
 
-// fall notes that the node does not answer, and lets those turn to others who may.
+// measure adds a round trip to the moving average. A pause of the node counts once, and as a short one: otherwise all
+// would wait longer for the node when it pauses again. A link that stays slow is learnt within a few round trips.
+func (n *node) measure(sent, answered time.Duration) {
+	if int64(sent) < n.late.Load() {
+		return
+	}
+	took := answered - sent
+	if patience := n.patience(); took > patience {
+		n.late.Store(int64(answered))
+		took = min(took, 2*patience)
+	}
+	usually := n.usually.Load()
+	n.usually.Store(usually + (int64(took)-usually)/8)
+}
+
+// fall notes that the node does not answer, and lets those turn to others who may. A lost node stays lost until it is
+// heard.
 func (n *node) fall(to silence) {
+	to = max(to, silence(n.silence.Load()))
 	n.silence.Store(int32(to))
 	for i := range n.queues {
 		n.queues[i].giveBack(to)

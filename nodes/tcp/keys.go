@@ -158,7 +158,7 @@ const mostCounted = 10_000
 // countAll is how many keys the nodes have, through the copies of each; certain is false where that may be wrong.
 func (s *session) countAll() (n int64, certain bool) {
 	l := s.newListing(events.Request{Head: true})
-	if l.askEach(); slices.ContainsFunc(l.failed, func(err error) bool { return err != nil }) {
+	if l.askEach(); len(l.failures()) > 0 {
 		return 0, false
 	}
 	n = l.count

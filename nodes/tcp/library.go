@@ -115,7 +115,11 @@ func (s *Server) findScript(name []byte) *script.Script {
 	return code
 }
 
-// askForScripts sends [opScript] to the other nodes, and waits for all but those that are down, or for the script.
+// scriptWait is how long the other nodes have to send a script after the first of them has answered. A client that
+// gets NOSCRIPT because of that sends the text.
+const scriptWait = 250 * time.Millisecond
+
+// askForScripts sends [opScript] to the other nodes that are up, and waits for their answers, or for the script.
 func (s *Server) askForScripts(sha []byte) (text []byte) {
 	var asked []*peer
 	for _, name := range s.others() {
@@ -127,10 +131,17 @@ func (s *Server) askForScripts(sha []byte) (text []byte) {
 	for _, p := range asked {
 		p.send(opScript, sha, 0, func(text []byte, _ error) { texts <- bytes.Clone(text) })
 	}
+	var giveUp <-chan time.Time
 	for range asked {
-		if text := <-texts; len(text) > 0 && script.Name(text) == string(sha) {
-			return text
+		select {
+		case text := <-texts:
+			if len(text) > 0 && script.Name(text) == string(sha) {
+				return text
+			}
+		case <-giveUp:
+			return nil
 		}
+		giveUp = time.After(scriptWait)
 	}
 	return nil
 }

@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
+	"time"
 
 	"dht/events"
 	"dht/nodes/coordinator"
 	"dht/nodes/members"
 	"dht/nodes/placement"
+	"dht/nodes/tcp/mux"
 )
 
 // page is some of the keys that a listing goes through, each once.
@@ -106,34 +107,56 @@ func (l *listing) ask() error {
 	if !l.alone && !l.view.Over() {
 		l.askEach()
 	}
-	silent := 0
-	for _, err := range l.failed {
-		if err == nil {
-			continue
-		}
-		if silent++; silent > l.mayMiss() {
-			return err
-		}
+	if failures := l.failures(); len(failures) > l.mayMiss() {
+		return failures[l.mayMiss()]
 	}
 	return nil
 }
 
+// nodePage is what one node has listed, or why it has not.
+type nodePage struct {
+	node    int
+	answers []events.Answer
+	err     error
+}
+
+// stragglerWait is how long a node may take after enough others have answered, beside the time that these took.
+const stragglerWait = 100 * time.Millisecond
+
+// askEach asks the nodes that have not failed yet. It waits long only for those that the listing cannot do without.
 func (l *listing) askEach() {
-	answers := make([][]events.Answer, len(l.names))
-	var wait sync.WaitGroup
+	pages, waiting, begun := make(chan nodePage, len(l.names)), map[int]bool{}, time.Now()
 	for i, name := range l.names {
-		wait.Add(1)
-		l.server.askKeys(name, l.r, func(a []events.Answer, err error) {
-			defer wait.Done()
-			answers[i], l.failed[i] = a, cmp.Or(l.failed[i], err)
-		})
-	}
-	wait.Wait()
-	for i := range answers {
 		if l.failed[i] == nil {
-			l.add(i, answers[i])
+			waiting[i] = true
+			l.server.askKeys(name, l.r, func(a []events.Answer, err error) { pages <- nodePage{i, a, err} })
 		}
 	}
+	var giveUp <-chan time.Time
+	for len(waiting) > 0 {
+		if len(waiting)+len(l.failures()) > l.mayMiss() {
+			giveUp = nil
+		} else if giveUp == nil {
+			giveUp = time.After(stragglerWait + time.Since(begun))
+		}
+		select {
+		case p := <-pages:
+			delete(waiting, p.node)
+			if l.failed[p.node] = p.err; p.err == nil {
+				l.add(p.node, p.answers)
+			}
+		case <-giveUp:
+			for i := range waiting {
+				l.failed[i] = coordinator.Silence(l.names[i], events.OpKeys, &coordinator.NoAnswer{Cause: mux.ErrOverdue})
+			}
+			return
+		}
+	}
+}
+
+// failures say why nodes have not answered.
+func (l *listing) failures() []error {
+	return slices.DeleteFunc(slices.Clone(l.failed), func(err error) bool { return err == nil })
 }
 
 // add takes what a node has answered.
@@ -154,6 +177,9 @@ func (l *listing) add(node int, answers []events.Answer) {
 
 // mayMiss is how many nodes can be done without: more than half of each key's owners must have answered.
 func (l *listing) mayMiss() int {
+	if l.alone {
+		return 0
+	}
 	least := l.view.Map.Len()
 	for _, m := range append([]*placement.Map{l.view.Map}, l.view.Earlier...) {
 		copies := max(1, min(int(m.Copies()), m.Len())) // every-match may mean one

@@ -2,6 +2,7 @@ package tcp_test
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -123,6 +124,26 @@ func TestKeys_NodeDown(t *testing.T) {
 			t.Errorf("DBSIZE is answered %q", got)
 		}
 	}
+}
+
+// Commands that ask all nodes do not wait for a frozen one, where the others are enough.
+func TestKeys_NodeFrozen(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
+	info, err := events.EncodeInfo(c.Nodes["android"].Info())
+	if err != nil {
+		t.Fatal(err)
+	}
+	frozen := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { <-ended })
+	s := serveEach(t, c, tcp.Options{Timeout: time.Hour}, func(o *tcp.Options) { o.Peers["android"] = frozen })
+	v := connect(t, s.addr("linux"))
+	v.want("SET l1 v", "+OK\r\n")
+	v.want("KEYS *", "*1\r\n$2\r\nl1\r\n")
+	v.want("DBSIZE", ":1\r\n")
+	v.want("SCRIPT EXISTS "+strings.Repeat("f", 40), "*1\r\n:0\r\n")
 }
 
 // Keys that have yet to move to their new owners are listed, once.
