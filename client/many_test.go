@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,45 +106,14 @@ func TestClient_ManyThatFitNoMessage(t *testing.T) {
 	})
 }
 
-// deciding is a bus on which each node finishes every request in 20 ms, and has every key. One may be frozen.
-type deciding struct {
-	*inProcess
-	frozen string
-}
-
-func (d *deciding) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
-	if m.Op == events.OpInfo {
-		return d.inProcess.Ask(ctx, to, m, func(reply []byte) bool {
-			return take(append([]byte(`{"outcomes":true,`), reply[1:]...))
-		})
-	}
-	reqs, err := events.DecodeRequestsOf(m.Op, m.Text())
-	if err != nil {
-		return 0, err
-	}
-	answer := events.Answer{Node: to, Status: events.StatusFound}
-	if m.Op == events.OpPut {
-		answer.Status = events.StatusStored
-	}
-	time.Sleep(20 * time.Millisecond) // of virtual time
-	if to == d.frozen || !take(events.AppendAnswers(nil, slices.Repeat([]events.Answer{answer}, len(reqs))...)) {
-		<-ctx.Done()
-	}
-	return 1, nil
-}
-
 // besideFrozen runs check with 200 keys, and a client that has yet to find out that mac is frozen.
 func besideFrozen(t *testing.T, copies events.Copies, check func(t *testing.T, cl *client.Client, keys [][]byte)) {
-	synctest.Test(t, func(t *testing.T) {
-		bus := &deciding{&inProcess{Cluster: nodetest.NewCluster(t, example(1, copies))}, "mac"}
-		cl := client.New(bus, client.Options{})
-		defer cl.Close()
+	onDeciding(t, example(1, copies), client.Options{}, func(t *testing.T, bus *deciding, cl *client.Client) {
+		bus.frozen = "mac"
 		keys := make([][]byte, 200)
 		for i := range keys {
 			keys[i] = fmt.Append(nil, "key ", i)
 		}
-		cl.GetMany(t.Context(), keys[:1])
-		synctest.Wait() // until it has asked each node what that can do
 		check(t, cl, keys)
 	})
 }

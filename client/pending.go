@@ -198,6 +198,9 @@ func (q *pending) silent() {
 
 // overdue is that there is no answer in time.
 func (q *pending) overdue() error {
+	if q.withdraw() {
+		return errOver
+	}
 	if q.op.Writes() {
 		return fmt.Errorf("%w: %s did not answer in time; the %s may have been applied: repeat it",
 			events.ErrUnknown, q.awaited(), q.op)
@@ -205,10 +208,25 @@ func (q *pending) overdue() error {
 	return fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, q.awaited())
 }
 
+// withdraw takes back the tries that still wait for a message on the bus, and reports whether these were all.
+func (q *pending) withdraw() (all bool) {
+	for i := range q.asked {
+		t := &q.tries[i]
+		if bus, ok := t.by.(*busConn); ok && !t.over && bus.withdraw(t.number) {
+			t.over = true
+			q.open--
+		}
+	}
+	return q.open == 0
+}
+
 // awaited names the node whose answer is missing. If the request went through a node that does not own the key, either
 // of the two may be the silent one.
 func (q *pending) awaited() string {
 	asked, owners := q.asked[0], q.m.Names(q.m.Owners(q.key, nil))
+	if q.op.Writes() { // it was sent to the last one only
+		asked = q.asked[len(q.asked)-1]
+	}
 	if slices.Contains(owners, asked) {
 		return asked
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"dht/client"
+	"dht/client/cli/host"
 	"dht/events"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
@@ -456,4 +457,38 @@ func cutOff(l net.Listener, addr string, some ...int) {
 			_, _ = io.Copy(outer, inner)
 		})
 	}
+}
+
+// The entry node of a client over TCP reaches others by the bus, where a slow write is answered in parts: over
+// TCP it has one answer, and the right one.
+func TestTCP_SlowWritesBehindTheBus(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	addr := needs.Addr(t)
+	c := &cluster{t: t, folder: t.TempDir(), law: example(1, 3), skew: map[string]time.Duration{},
+		up: map[string]*host.Node{}, routes: map[string]string{}, tcp: map[string]string{"linux": addr}}
+	c.begin()
+	c.kill("android")
+	c.allHoldForDown("android")
+	cl, err := client.ConnectTCP(t.Context(), addr, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	var wait sync.WaitGroup
+	for i := range 40 {
+		level, want := events.LevelQuorum, error(nil)
+		if i%2 == 0 {
+			level, want = events.LevelAll, events.ErrOwnerOffline
+		}
+		wait.Go(func() {
+			_, err := cl.Put(t.Context(), []byte(c.keyOf("mac", i)), nil, client.Level(level))
+			if !errors.Is(err, want) {
+				t.Errorf("put at level %s with an owner down: %v", level, err)
+			}
+		})
+	}
+	wait.Wait()
 }
