@@ -90,7 +90,7 @@ func (c *Correlator) request(s Sight) {
 	}
 	e.line, e.asked, e.until, e.trusted = line, true, s.Time.Add(patience), c.publishers.trusted(s.Time)
 	if s.Node != "" {
-		e.expected = []string{s.Node}
+		e.expected, e.anyOwner = []string{s.Node}, s.Outcome
 	}
 	c.finishIfComplete(e, s.Time)
 }
@@ -210,6 +210,9 @@ func (c *Correlator) finishIfComplete(e *entry, now time.Time) {
 }
 
 func (c *Correlator) expected(e *entry) []string {
+	if e.anyOwner && len(e.answers) > 0 {
+		return []string{e.answers[0].Node}
+	}
 	if e.expected != nil {
 		return e.expected
 	}

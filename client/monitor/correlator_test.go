@@ -438,3 +438,17 @@ func TestCorrelator_AnyOrder(t *testing.T) {
 		}
 	}
 }
+
+// What the library asks of one node over the bus is one line, and nobody is silent, whichever owner answers it.
+func TestCorrelator_Outcome(t *testing.T) {
+	for _, owner := range []string{"linux", "mac"} {
+		b := newBench(t, "").leased("linux", "mac", "android")
+		message := events.AppendRequests(nil, events.Request{Key: []byte("k"), Outcome: true})
+		for _, s := range monitor.NewReader(b.subjects).Read("dht.node.mac.get", "_INBOX.a.1", message, at(0)) {
+			b.correlator.Add(s)
+		}
+		b.answer(1, owner, events.OpGet, "k", events.StatusFound, events.Version{})
+		b.correlator.Tick(at(5000))
+		b.is("0 dht.node.mac.get get@mac k " + owner + ":found 1ms")
+	}
+}

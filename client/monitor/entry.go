@@ -29,6 +29,7 @@ type entry struct {
 	trusted  bool      // missing answers mean silence
 	cut      []string  // nodes that have not published all their answers while this one's was missing
 	expected []string  // who is to answer; nil: every node of the map
+	anyOwner bool      // may answer in the place of who is expected
 	until    time.Time
 	done     bool
 }

@@ -33,7 +33,7 @@ func Faults(cards []Card) (list []string) {
 	list = append(list, streamFaults(cards)...)
 	for _, c := range cards {
 		left := c.Repair.Left
-		switch moves := fmt.Sprintf("%s brings %d keys to other nodes, whose they are by now", c.Name, c.Misplaced); {
+		switch moves := fmt.Sprintf("%s moves %d keys to their new owners", c.Name, c.Misplaced); {
 		case c.Misplaced > 0 && left > 0:
 			list = append(list, fmt.Sprintf("%s: %d are left.", moves, left))
 		case c.Misplaced > 0:

@@ -29,6 +29,7 @@ type Sight struct {
 	Version events.Version
 	Bytes   int64 // of the value
 	Expires int64
+	Outcome bool  // the node finishes it, maybe by asking others: the answer may be any owner's, and has no id
 	Fault   error // why it cannot be read
 }
 
@@ -67,6 +68,9 @@ func readRequest(s Sight, data []byte) (list []Sight) {
 	for _, r := range reqs {
 		if s.ID = byReply; len(r.ID) > 0 {
 			s.ID = bytes.Clone(r.ID)
+		}
+		if s.Outcome = r.Outcome; s.Outcome {
+			s.ID = nil
 		}
 		s.Key, s.Version, s.Bytes, s.Expires = bytes.Clone(r.Key), r.Version, int64(len(r.Value)), r.Expires
 		if s.Op == events.OpKeys {

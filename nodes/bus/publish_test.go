@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes"
 )
 
 // listener hears the events of a bus.
@@ -85,6 +86,7 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 	heard := listen(t, conn)
 	gather(t, conn, "dht.get", `{"key":"before"}`, 3)
 	gather(t, conn, "dht.watch", "", 3)
+	gather(t, conn, "dht.get", string(events.AppendRequests(nil, nodes.Ping())), 3) // which nobody is to hear of
 	gather(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	seen := map[string]string{}
 	for range 3 {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
+	"dht/nodes"
 )
 
 // router leads to the nodes by name, and knows who of them is silent. Safe for concurrent use.
@@ -198,8 +199,7 @@ func (n *node) reached(err error) {
 	n.mu.Unlock()
 }
 
-// ping asks for the head of some key, which takes no time.
+// ping asks for something that takes no time.
 func (n *node) ping() {
-	n.send(&entry{op: events.OpGet, request: events.Request{Key: []byte("ping"), Head: true, Brief: true},
-		done: func(events.Answer, error) {}})
+	n.send(&entry{op: events.OpGet, request: nodes.Ping(), done: func(events.Answer, error) {}})
 }
