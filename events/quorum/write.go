@@ -42,7 +42,7 @@ type Write struct {
 	ballot events.Version // of this phase
 	newest events.Record  // of those that voted for it
 	lacks  bool           // nobody has given its value yet
-	ended  bool           // some node says that its time has come
+	ended  events.Version // of the record whose time has come, as some node has said in any phase
 
 	attempts []events.Version // records that may stand somewhere, the oldest first
 	heard    events.Version
@@ -106,13 +106,13 @@ func (w *Write) begin(p Phase, b events.Version) {
 
 // Read asks what is recorded, and for no promise.
 func (w *Write) Read() {
-	w.newest, w.lacks, w.ended = events.Record{}, false, false
+	w.newest, w.lacks = events.Record{}, false
 	w.begin(Reading, events.Version{})
 }
 
 // Prepare begins a round with ballot b, which is above [Write.Heard].
 func (w *Write) Prepare(b events.Version) {
-	w.newest, w.lacks, w.ended = events.Record{}, false, false
+	w.newest, w.lacks = events.Record{}, false
 	w.begin(Preparing, b)
 }
 
@@ -196,15 +196,18 @@ func (w *Write) take(a *events.Answer) {
 	if order < 0 || !record.Known() {
 		return
 	}
-	w.ended = a.HasEnded() || order == 0 && (w.ended || record.Deleted != w.newest.Deleted)
+	if a.HasEnded() || order == 0 && record.Deleted != w.newest.Deleted {
+		w.ended = record.Version
+	}
 	if order > 0 || w.lacks && !lacks {
 		w.newest, w.lacks = record, lacks
 	}
 }
 
 // Ended reports whether a node has said that the time of the newest record has come: by its calendar, or as it has
-// nothing but a tombstone left of it. Then it has come for all.
-func (w *Write) Ended() bool { return w.ended }
+// nothing but a tombstone left of it. Then it has come for all. What a read has shown still counts in the round that
+// follows, because a promise comes with the record as it is.
+func (w *Write) Ended() bool { return w.newest.Known() && w.ended == w.newest.Version }
 
 // judge says whether an answer is a vote for the phase.
 func (w *Write) judge(a *events.Answer) Verdict {

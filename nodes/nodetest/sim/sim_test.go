@@ -47,12 +47,15 @@ func TestSimulation_OneCopy(t *testing.T) { simulate(t, sim.RunOneCopy) }
 // TestSimulation_EveryMatch is the same where each rule acts alone, and so a key has one, two or more owners.
 func TestSimulation_EveryMatch(t *testing.T) { simulate(t, sim.RunEveryMatch) }
 
-// TestSimulation_HardSeeds has runs at every-match beyond the usual seeds, each of which has shown a fault.
+// TestSimulation_HardSeeds has runs beyond the usual seeds, each of which has shown a fault.
 func TestSimulation_HardSeeds(t *testing.T) {
 	for _, seed := range []uint64{8280, 13658, 18960} {
 		if fault := faultOf(sim.RunEveryMatch(seed, nil), nil); fault != "" {
-			t.Errorf("seed %d: %s", seed, fault)
+			t.Errorf("every-match, seed %d: %s", seed, fault)
 		}
+	}
+	if fault := faultOf(sim.Run(5079, nil), nil); fault != "" {
+		t.Errorf("seed 5079: %s", fault)
 	}
 }
 
