@@ -107,6 +107,28 @@ func TestPublish_ThroughAnyNode(t *testing.T) {
 	sender.want("PUBLISH news x", ":0\r\n")
 }
 
+// The subscriptions of all clients together take a bounded memory, which they give back.
+func TestSubscribe_Bounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	v := connect(t, talking(t, 1).addr("linux"))
+	subscribe := func(i int) string {
+		name := fmt.Sprint(i, strings.Repeat("x", 1<<20-1000))
+		v.send(fmt.Sprintf("*2\r\n$9\r\nSUBSCRIBE\r\n$%d\r\n%s\r\n", len(name), name))
+		return v.reply()
+	}
+	for i := range 65 {
+		if got := subscribe(i); strings.HasPrefix(got, "-ERR ") != (i == 64) {
+			t.Fatalf("subscription %d is answered %.80q", i, got)
+		}
+	}
+	v.want("RESET", "+RESET\r\n")
+	if got := subscribe(0); got[0] != '*' {
+		t.Errorf("afterwards it is answered %.80q", got)
+	}
+}
+
 func TestPubSub_Counts(t *testing.T) {
 	s := talking(t, 1)
 	a, b, v := connect(t, s.addr("linux")), connect(t, s.addr("linux")), connect(t, s.addr("linux"))

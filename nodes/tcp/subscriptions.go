@@ -71,6 +71,7 @@ type subscriptions struct {
 	changing sync.Mutex // held while somebody subscribes or unsubscribes
 	messages listening
 	changes  listening
+	size     atomic.Int64 // bytes that all of them take, about
 
 	mu       sync.RWMutex // guards what follows
 	byName   map[string]map[*subscriber]bool
@@ -106,6 +107,14 @@ func (h *subscriptions) table(patterns bool) *map[string]map[*subscriber]bool {
 	return &h.byName
 }
 
+// mostSubscribed is how many bytes the subscriptions of all clients may take.
+const mostSubscribed = 64 << 20
+
+const errSubscriptions replyError = "ERR the clients of this node have too many subscriptions"
+
+// subscriptionSize is about how many bytes a subscription takes.
+func subscriptionSize(name string) int64 { return int64(len(name)) + 256 }
+
 func (h *subscriptions) add(one *subscriber, name string, patterns bool) error {
 	own := one.table(patterns)
 	if _, known := own[name]; known {
@@ -114,12 +123,16 @@ func (h *subscriptions) add(one *subscriber, name string, patterns bool) error {
 	isNoticed := h.isNoticed(name, patterns)
 	h.changing.Lock()
 	defer h.changing.Unlock()
+	if h.size.Load()+subscriptionSize(name) > mostSubscribed {
+		return errSubscriptions
+	}
 	if h.channels != nil {
 		if err := h.listen(isNoticed); err != nil {
 			return err
 		}
 	}
 	own[name] = isNoticed
+	h.size.Add(subscriptionSize(name))
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	all := h.table(patterns)
@@ -156,6 +169,7 @@ func (h *subscriptions) remove(one *subscriber, name string, patterns bool) {
 		return
 	}
 	delete(own, name)
+	h.size.Add(-subscriptionSize(name))
 	h.mu.Lock()
 	all := *h.table(patterns)
 	if delete(all[name], one); len(all[name]) == 0 {

@@ -82,9 +82,10 @@ func (t *tracking) read(one *tracker, key []byte) {
 		if len(t.readers) < mostTracked {
 			break
 		}
-		t.tell(readers, []byte(old))
+		t.invalidate(readers, []byte(old))
 		delete(t.readers, old)
 	}
+	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // who has left
 	t.readers[string(key)] = append(readers, one)
 }
 
@@ -95,33 +96,33 @@ func (t *tracking) hear(e events.Event) {
 	defer t.mu.Unlock()
 	if e.Type == events.EventLost || e.Lost > 0 { // nobody knows what has changed
 		for one := range t.trackers {
-			one.tell(nil)
+			one.invalidate(nil)
 		}
 		clear(t.readers)
 	}
 	if len(e.Key) == 0 {
 		return
 	}
-	t.tell(t.readers[string(e.Key)], e.Key)
+	t.invalidate(t.readers[string(e.Key)], e.Key)
 	delete(t.readers, string(e.Key))
 	for one := range t.trackers {
 		if slices.ContainsFunc(one.prefixes, func(prefix []byte) bool { return bytes.HasPrefix(e.Key, prefix) }) {
-			one.tell(e.Key)
+			one.invalidate(e.Key)
 		}
 	}
 }
 
-// tell tells those of some clients that are still here. mu must be held.
-func (t *tracking) tell(readers []*tracker, key []byte) {
+// invalidate tells those of some clients that are still here. mu must be held.
+func (t *tracking) invalidate(readers []*tracker, key []byte) {
 	for _, one := range readers {
 		if t.trackers[one] {
-			one.tell(key)
+			one.invalidate(key)
 		}
 	}
 }
 
-// tell says that a key has changed; nil: all may have.
-func (t *tracker) tell(key []byte) {
+// invalidate says that a key has changed; nil: all may have.
+func (t *tracker) invalidate(key []byte) {
 	w := resp.Writer{Proto: 3}
 	w.Push(2)
 	w.Text("invalidate")
@@ -152,7 +153,7 @@ func (s *session) track(cmd *command, args [][]byte) {
 	t := s.tracker
 	if t.prefixes == nil && t.keepsNext() && !cmd.write {
 		_ = cmd.keys.each(args, func(key []byte) error {
-			if s.transaction != nil { // it is read then
+			if s.transaction != nil && !s.transaction.wrong { // EXEC reads it
 				t.queued = append(t.queued, bytes.Clone(key))
 			}
 			s.server.subscriptions.tracking.read(t, key)
