@@ -13,9 +13,9 @@ import (
 )
 
 // A connection may lead nowhere without a word: the node's process stands still, and another one has become the node,
-// or whatever is on the way has forgotten the connection. A client notices, and finds the node again.
+// or whatever is on the link has forgotten the connection. A client notices, and finds the node again.
 
-// elsewhere says that it listens where a way to it begins.
+// elsewhere says that it listens where a link to it begins.
 type elsewhere struct {
 	net.Listener
 	at net.Addr
@@ -34,8 +34,8 @@ func TestClient_ConnectionLeadsNowhere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	way := network.Open(t, l.Addr().String(), 0)
-	at, err := net.ResolveTCPAddr("tcp", way.Addr())
+	link := network.Open(t, l.Addr().String(), 0)
+	at, err := net.ResolveTCPAddr("tcp", link.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestClient_ConnectionLeadsNowhere(t *testing.T) {
 	c.joined(c.up["linux"])
 	cl := c.client(func(o *client.Options) { o.Timeout = client.DefaultTimeout })
 	c.eachUp(cl)
-	wayIsLost(c, cl, way, c.keyOf("linux", 1))
+	cutLink(c, cl, link, c.keyOf("linux", 1))
 }
 
 func TestTCP_ConnectionLeadsNowhere(t *testing.T) {
@@ -60,23 +60,23 @@ func TestTCP_ConnectionLeadsNowhere(t *testing.T) {
 	}
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
-	way := network.Open(t, c.peers["mac"], 0)
-	cl, err := client.ConnectTCP(t.Context(), way.Addr(), client.Options{})
+	link := network.Open(t, c.peers["mac"], 0)
+	cl, err := client.ConnectTCP(t.Context(), link.Addr(), client.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cl.Close() })
-	wayIsLost(&cluster{t: t}, cl, way, "m1")
+	cutLink(&cluster{t: t}, cl, link, "m1")
 }
 
-// wayIsLost cuts the way to a key's owner while a client uses it.
-func wayIsLost(c *cluster, cl *client.Client, way *network.Way, key string) {
+// cutLink cuts the link to a key's owner while a client uses it.
+func cutLink(c *cluster, cl *client.Client, link *network.Link, key string) {
 	c.t.Helper()
 	put := func() error { _, err := cl.Put(c.t.Context(), []byte(key), nil); return err }
 	c.until(func() bool { return put() == nil }, "the node is not found")
 	c.until(func() bool {
-		way.Cut()
+		link.Cut()
 		return events.CodeOf(put()) == events.ErrUnknown
-	}, "the client does not use the way")
+	}, "the client does not use the link")
 	c.until(func() bool { return put() == nil }, "the client does not find the node again")
 }

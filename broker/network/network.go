@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Way leads to an address. What goes there is carried at once, what comes from there at most so many bytes a second.
-type Way struct {
+// Link leads to an address. What goes there is carried at once, what comes from there at most so many bytes a second.
+type Link struct {
 	to        string
 	perSecond int // 0: any number
 	listener  net.Listener
@@ -20,67 +20,67 @@ type Way struct {
 	cut   int // of these, the first ones carry nothing any more
 }
 
-// Open opens a way that lasts as long as the test.
-func Open(t testing.TB, to string, perSecond int) *Way {
+// Open opens a link that lasts as long as the test.
+func Open(t testing.TB, to string, perSecond int) *Link {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &Way{to: to, perSecond: perSecond, listener: l}
+	l := &Link{to: to, perSecond: perSecond, listener: listener}
 	var carriers sync.WaitGroup
-	carriers.Go(func() { w.accept(&carriers) })
+	carriers.Go(func() { l.accept(&carriers) })
 	t.Cleanup(func() {
-		l.Close()
-		w.mu.Lock()
-		for _, conn := range w.conns {
+		listener.Close()
+		l.mu.Lock()
+		for _, conn := range l.conns {
 			conn.Close()
 		}
-		w.mu.Unlock()
+		l.mu.Unlock()
 		carriers.Wait()
 	})
-	return w
+	return l
 }
 
 // Addr is where to dial instead.
-func (w *Way) Addr() string { return w.listener.Addr().String() }
+func (l *Link) Addr() string { return l.listener.Addr().String() }
 
 // Cut has all connections so far carry nothing any more, without a word to their ends. Later ones do.
-func (w *Way) Cut() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.cut = len(w.conns)
+func (l *Link) Cut() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cut = len(l.conns)
 }
 
-func (w *Way) accept(carriers *sync.WaitGroup) {
+func (l *Link) accept(carriers *sync.WaitGroup) {
 	for {
-		near, err := w.listener.Accept()
+		near, err := l.listener.Accept()
 		if err != nil {
 			return
 		}
-		far, err := net.Dial("tcp", w.to)
+		far, err := net.Dial("tcp", l.to)
 		if err != nil { // it has not started yet
 			near.Close()
 			continue
 		}
-		w.mu.Lock()
-		w.conns = append(w.conns, near, far)
-		n := len(w.conns)
-		w.mu.Unlock()
-		carriers.Go(func() { w.carry(n, far, near, 0) })
-		carriers.Go(func() { w.carry(n, near, far, w.perSecond) })
+		l.mu.Lock()
+		l.conns = append(l.conns, near, far)
+		n := len(l.conns)
+		l.mu.Unlock()
+		carriers.Go(func() { l.carry(n, far, near, 0) })
+		carriers.Go(func() { l.carry(n, near, far, l.perSecond) })
 	}
 }
 
 // carry brings what comes from one end to the other.
-func (w *Way) carry(n int, to, from net.Conn, perSecond int) {
+func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 	part := make([]byte, 64<<10)
 	for {
 		size, err := from.Read(part)
 		begun := time.Now()
-		w.mu.Lock()
-		cut := n <= w.cut
-		w.mu.Unlock()
+		l.mu.Lock()
+		cut := n <= l.cut
+		l.mu.Unlock()
 		if cut {
 			_, _ = io.Copy(io.Discard, from)
 			return

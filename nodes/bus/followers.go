@@ -64,8 +64,8 @@ func (f *follower) wants(e *events.Event) bool {
 	return len(e.Value) <= f.most && bytes.HasPrefix(e.Key, f.prefix)
 }
 
-// tell sends a change with its value to those who want it, and reports whether there are any.
-func (p *Publisher) tell(e *events.Event) (heard bool) {
+// sendValue sends a change with its value to those who want it, and reports whether there are any.
+func (p *Publisher) sendValue(e *events.Event) (heard bool) {
 	p.mu.Lock()
 	p.followers.bytes -= len(e.Value)
 	list := slices.Clone(p.followers.list)

@@ -177,7 +177,7 @@ func (p *Publisher) send(taken []events.Event) (heard bool) {
 	for i := range taken {
 		e := &taken[i]
 		if e.Value != nil { // first: whoever wants it passes over the second word of a change
-			heard = p.tell(e) || heard
+			heard = p.sendValue(e) || heard
 		}
 		heard = p.share(e) || heard
 		if !p.somebody(e.Type) {

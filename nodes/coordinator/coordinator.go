@@ -58,7 +58,7 @@ type Coordinator struct {
 	Options
 	budget *budget
 	last   atomic.Pointer[roster]
-	spare  sync.Pool // of *here
+	spare  sync.Pool // of *localRequest
 }
 
 // New returns a coordinator.

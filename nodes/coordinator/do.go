@@ -38,7 +38,7 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 		reply(c.Node.Refuse(err), err)
 		return
 	}
-	if !c.doHere(op, &r, within, reply) {
+	if !c.doLocally(op, &r, within, reply) {
 		c.newPending(op, r, within, reply).begin()
 	}
 }
@@ -70,15 +70,15 @@ type pending struct {
 	looks  int            // for whether nodes go by the same map
 
 	mu        sync.Mutex        // guards what follows
-	answers   []said            // of the nodes that were asked first
+	answers   []nodeAnswer      // of the nodes that were asked first
 	missing   int               // answers to what is asked at the moment
 	decided   bool              // the first answers were enough, or have to be
 	patient   bool              // who is silent is waited for: there is nobody else
 	operation *quorum.Operation // where the first answers are not the outcome
 }
 
-// said is what a node has answered, or why it has not.
-type said struct {
+// nodeAnswer is what a node has answered, or why it has not.
+type nodeAnswer struct {
 	node   string
 	answer events.Answer
 	err    error
@@ -113,7 +113,7 @@ func (p *pending) begin() {
 
 // ask puts the request to some owners at once.
 func (p *pending) ask(owners []string) {
-	p.answers, p.missing, p.decided = make([]said, 0, len(owners)), len(owners), false
+	p.answers, p.missing, p.decided = make([]nodeAnswer, 0, len(owners)), len(owners), false
 	for i, name := range owners {
 		r := p.request
 		if p.need == 0 {
@@ -135,7 +135,7 @@ func (p *pending) coordinate(i int) {
 			return
 		}
 		p.request.To = name
-		p.send(name, p.op, &p.request, func(s said) {
+		p.send(name, p.op, &p.request, func(s nodeAnswer) {
 			if none := (*NoAnswer)(nil); errors.As(s.err, &none) && !none.Sent && i+1 < len(p.owners) {
 				p.coordinate(i + 1)
 				return
@@ -146,9 +146,9 @@ func (p *pending) coordinate(i int) {
 }
 
 // send asks a node, unless that is in vain.
-func (p *pending) send(name string, op events.Op, r *events.Request, take func(said)) {
+func (p *pending) send(name string, op events.Op, r *events.Request, take func(nodeAnswer)) {
 	c := p.shared
-	done := func(a events.Answer, err error) { take(said{name, a, err}) }
+	done := func(a events.Answer, err error) { take(nodeAnswer{name, a, err}) }
 	switch {
 	case name == c.Node.Name:
 		c.Rounds.Do(op, []events.Request{*r}, func(answers []events.Answer) { done(answers[0], nil) })
@@ -174,9 +174,10 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(s
 
 // take notes what one of the first nodes has said. Where enough must say the same another owner
 // takes the place of who is silent.
-func (p *pending) take(s said) {
+func (p *pending) take(s nodeAnswer) {
 	p.mu.Lock()
-	if p.decided || slices.ContainsFunc(p.answers, func(other said) bool { return other.node == s.node }) { // see late
+	again := slices.ContainsFunc(p.answers, func(other nodeAnswer) bool { return other.node == s.node }) // see late
+	if p.decided || again {
 		p.mu.Unlock()
 		return
 	}
@@ -219,20 +220,20 @@ func (p *pending) waitFor() (silent []string) {
 		return nil
 	}
 	p.patient, p.missing = true, len(silent)
-	p.answers = slices.DeleteFunc(p.answers, func(s said) bool { return slices.Contains(silent, s.node) })
+	p.answers = slices.DeleteFunc(p.answers, func(s nodeAnswer) bool { return slices.Contains(silent, s.node) })
 	return silent
 }
 
 // late does without an owner that is silent where each rule acts alone, and another one has the value.
 func (p *pending) late(name string) {
 	p.mu.Lock()
-	has := func(s said) bool { return s.err == nil && s.answer.Status == events.StatusFound }
+	has := func(s nodeAnswer) bool { return s.err == nil && s.answer.Status == events.StatusFound }
 	if p.op != events.OpGet || p.decided || !slices.ContainsFunc(p.answers, has) {
 		p.mu.Unlock()
 		return
 	}
 	p.mu.Unlock()
-	p.take(said{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errSilent}})
+	p.take(nodeAnswer{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errSilent}})
 }
 
 // agreed is the answer of the only owner, or that of all where they hold the same; nil where it
@@ -276,7 +277,7 @@ func (p *pending) decide() {
 }
 
 // hand gives the operation what one node has answered, or why it has not.
-func (p *pending) hand(s *said) {
+func (p *pending) hand(s *nodeAnswer) {
 	if s.err != nil {
 		op := p.operation.Ask().Op
 		if p.request.Update == events.UpdateRead {
@@ -301,7 +302,7 @@ func (p *pending) goOn() {
 		return
 	}
 	for _, name := range slices.Clone(ask.Nodes) {
-		p.send(name, ask.Op, ask.Request, func(s said) {
+		p.send(name, ask.Op, ask.Request, func(s nodeAnswer) {
 			p.mu.Lock()
 			p.hand(&s)
 			p.missing--

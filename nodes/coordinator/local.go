@@ -6,9 +6,9 @@ import (
 	"dht/events"
 )
 
-// here is a request whose only owner is this node: mostly its answer is the outcome, and nobody else need be asked.
-// The memory is used again.
-type here struct {
+// localRequest is a request whose only owner is this node: mostly its answer is the outcome, and nobody else need be
+// asked. The memory is used again.
+type localRequest struct {
 	shared *Coordinator
 	op     events.Op
 	within time.Duration
@@ -18,17 +18,17 @@ type here struct {
 	take   func([]events.Answer)
 }
 
-// doHere brings r to its end if this node is the only owner of its key.
-func (c *Coordinator) doHere(op events.Op, r *events.Request, within time.Duration,
+// doLocally brings r to its end if this node is the only owner of its key.
+func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Duration,
 	reply func(events.Answer, error)) bool {
 	var room [8]int
 	m := c.Node.Map()
 	if m.Copies() != 1 || m.NodeName(m.Owners(r.Key, room[:0])[0]) != c.Node.Name {
 		return false
 	}
-	h, _ := c.spare.Get().(*here)
+	h, _ := c.spare.Get().(*localRequest)
 	if h == nil {
-		h = &here{shared: c}
+		h = &localRequest{shared: c}
 		h.take = h.answered
 	}
 	h.op, h.within, h.reply, h.asked[0] = op, within, reply, *r
@@ -39,9 +39,9 @@ func (c *Coordinator) doHere(op events.Op, r *events.Request, within time.Durati
 
 // answered takes what this node has answered. Where that is not the outcome, as while the cluster map changes, the
 // request goes on like those of others.
-func (h *here) answered(answers []events.Answer) {
+func (h *localRequest) answered(answers []events.Answer) {
 	c, op, r, within, reply, a := h.shared, h.op, h.asked[0], h.within, h.reply, answers[0]
-	*h = here{shared: c, take: h.take}
+	*h = localRequest{shared: c, take: h.take}
 	c.spare.Put(h)
 	if plain(&a) {
 		reply(a, nil)
@@ -50,5 +50,5 @@ func (h *here) answered(answers []events.Answer) {
 	p := c.newPending(op, r, within, reply)
 	p.m, p.owners, p.missing = c.Node.Map(), []string{c.Node.Name}, 1
 	p.request.Map, p.request.Owner = r.Map, 0
-	p.take(said{node: c.Node.Name, answer: a})
+	p.take(nodeAnswer{node: c.Node.Name, answer: a})
 }

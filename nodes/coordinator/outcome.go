@@ -68,7 +68,7 @@ func (b *Batch) decide(q *question) (a events.Answer, err error) {
 	}
 	for _, at := range asked {
 		answer, failed := at.answer()
-		p.take(said{at.group.node.name, answer, failed})
+		p.take(nodeAnswer{at.group.node.name, answer, failed})
 	}
 	b.shared.Await(done, 0)
 	return a, err

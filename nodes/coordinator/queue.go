@@ -97,7 +97,7 @@ func (q *queue) send(e *entry) {
 		return
 	}
 	if e.late != nil && silence(q.node.silence.Load()) != answers {
-		q.tellLate(e, 0)
+		q.reportLate(e, 0)
 	}
 	if len(q.waiting) >= mostWaiting || q.bytes+e.size() > mostWaitFor {
 		q.mu.Unlock()
@@ -232,9 +232,9 @@ func (q *queue) watch(m *message, since time.Time, times int) (stop func() bool)
 	})
 }
 
-// tellLate tells who has asked for e that the node is silent, for which e has waited so long. Any other owner can give
-// a promise instead. A get where each rule acts alone waits longer, because it may miss the newest value.
-func (q *queue) tellLate(e *entry, waited time.Duration) {
+// reportLate tells who has asked for e that the node is silent, for which e has waited so long. Any other owner can
+// give a promise instead. A get where each rule acts alone waits longer, because it may miss the newest value.
+func (q *queue) reportLate(e *entry, waited time.Duration) {
 	after := patienceApart - waited
 	if q.kind == kindPrepare {
 		after = 0
@@ -281,7 +281,7 @@ func (q *queue) giveBack(s silence) {
 	q.waiting = kept
 	q.mu.Unlock()
 	for _, e := range late {
-		q.tellLate(e, leastPatience)
+		q.reportLate(e, leastPatience)
 	}
 	for _, e := range sent {
 		e.done(events.Answer{}, &NoAnswer{Sent: true, Overdue: true, Cause: errSilent})

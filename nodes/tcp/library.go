@@ -91,8 +91,8 @@ func (s *scripts) flush() {
 // opScript asks another node for the script of a SHA-1. Without one the node is to forget all scripts.
 const opScript events.Op = "script"
 
-// tell answers [opScript]: with nothing where the script is not known.
-func (s *scripts) tell(sha []byte) []byte {
+// answer answers [opScript]: with nothing where the script is not known.
+func (s *scripts) answer(sha []byte) []byte {
 	if len(sha) == 0 {
 		s.flush()
 	} else if known := s.find(string(sha)); known != nil {

@@ -67,15 +67,15 @@ func (h *subscriptions) notify(e events.Event) {
 		return
 	}
 	if strings.Contains(flags, "K") {
-		h.tell(append([]byte(notices+keyChannel), e.Key...), []byte(notice.word))
+		h.sendNotice(append([]byte(notices+keyChannel), e.Key...), []byte(notice.word))
 	}
 	if strings.Contains(flags, "E") {
-		h.tell([]byte(notices+eventChannel+notice.word), e.Key)
+		h.sendNotice([]byte(notices+eventChannel+notice.word), e.Key)
 	}
 }
 
-// tell gives a notification to those who have asked for such.
-func (h *subscriptions) tell(channel, text []byte) {
+// sendNotice gives a notification to those who have asked for such.
+func (h *subscriptions) sendNotice(channel, text []byte) {
 	h.eachOf(channel, func(one *subscriber, pattern []byte, isNoticed bool) {
 		if isNoticed {
 			one.hear(pattern, channel, text)

@@ -148,7 +148,7 @@ func (r *requests) do(number uint64, q *mux.Request) error {
 		r.reply(number, node.Beat().Message())
 		return nil
 	case q.Op == opScript && s.peer:
-		r.reply(number, s.server.scripts.tell(q.Message))
+		r.reply(number, s.server.scripts.answer(q.Message))
 		return nil
 	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(s.peer && q.Op.Peer()):
 		return fmt.Errorf("%w: no operation %q", events.ErrBadRequest, q.Op)
