@@ -40,7 +40,6 @@ type Beat struct {
 	Clean        bool         `json:"clean,omitempty"`         // no record held, not even a tombstone, is another node's
 	Going        bool         `json:"going,omitempty"`         // it closes: this is its last one
 	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
-	Date         int64        `json:"date,omitempty"`          // by which its values end, see [Calendar]
 
 	// Newest is of all records that it holds. The others remember that: a node that comes back with less has got an
 	// older folder.

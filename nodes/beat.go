@@ -41,5 +41,5 @@ func (n *Node) Beat() events.Beat {
 	n.hearClocks(now)
 	n.remember(now)
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
-		Newest: n.Store.Newest(), Filling: s.abstains() != nil, Time: now.UnixMilli(), Date: n.saysDate()}
+		Newest: n.Store.Newest(), Filling: s.abstains() != nil, Time: now.UnixMilli()}
 }

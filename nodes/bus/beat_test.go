@@ -61,10 +61,10 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 	want := events.Beat{Node: "mac", Run: mac.Info().ID, Map: mac.Map().ID(), Clean: true}
 	for range 2 {
 		got := await(t, "a beat", heard)
-		if off := time.Since(time.UnixMilli(got.Time)); off.Abs() > time.Minute || got.Date == 0 {
-			t.Errorf("its clock shows %d, and values end by %d", got.Time, got.Date)
+		if off := time.Since(time.UnixMilli(got.Time)); off.Abs() > time.Minute {
+			t.Errorf("its clock shows %d", got.Time)
 		}
-		if got.Time, got.Date = 0, 0; got != want {
+		if got.Time = 0; got != want {
 			t.Errorf("it says %+v, want %+v", got, want)
 		}
 	}

@@ -47,7 +47,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		return false
 	}
 	m.heard[path], m.filling = now, b.Filling
-	m.tells(b.Time, b.Date, now)
+	m.clock.set(b.Time, now)
 	if !b.Filling {
 		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // which run it is now the node itself has to say
 	}

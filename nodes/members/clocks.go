@@ -7,42 +7,38 @@ import (
 	"dht/events"
 )
 
-// clock is what a node's wall clock showed, and the date by which its values end, when it said so.
-type clock struct {
-	at         time.Time
-	wall, date time.Time
-}
+// reading is a time that another node has said, and when it was heard.
+type reading struct{ at, said time.Time }
 
-// clocksFor is how long such a word counts.
+// clocksFor is how long a reading counts.
 const clocksFor = 3 * time.Duration(events.LeafInterval) * events.BeatEvery
 
-// tells takes what a node says of its clock, in unix milliseconds. One that has just started, or is of an
-// earlier version, does not say the date.
-func (m *member) tells(wall, date int64, now time.Time) {
-	if wall == 0 {
-		return
-	}
-	if m.clock = (clock{now, time.UnixMilli(wall), time.UnixMilli(wall)}); date != 0 {
-		m.clock.date = time.UnixMilli(date)
+// set takes a time in unix milliseconds; 0 is none.
+func (r *reading) set(said int64, now time.Time) {
+	if said != 0 {
+		*r = reading{now, time.UnixMilli(said)}
 	}
 }
+
+func (r *reading) counts(now time.Time) bool { return !r.at.IsZero() && now.Sub(r.at) < clocksFor }
 
 // Clocks are what the other nodes' wall clocks show now, as far as they have said so lately.
 func (t *Table) Clocks(now time.Time) []time.Time {
-	return t.clocks(now, func(c *clock) time.Time { return c.wall })
+	return t.readings(now, func(m *member) reading { return m.clock })
 }
 
-// Dates are those by which the other nodes' values end.
+// Dates are those by which the other nodes' values end. They are taken from answers alone: a beat may have been on its
+// way for any time, and a node that began with an old date would let values end early.
 func (t *Table) Dates(now time.Time) []time.Time {
-	return t.clocks(now, func(c *clock) time.Time { return c.date })
+	return t.readings(now, func(m *member) reading { return m.date })
 }
 
-func (t *Table) clocks(now time.Time, of func(*clock) time.Time) (all []time.Time) {
+func (t *Table) readings(now time.Time, of func(*member) reading) (all []time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range t.members {
-		if ago := now.Sub(m.clock.at); !m.clock.at.IsZero() && ago < clocksFor {
-			all = append(all, of(&m.clock).Add(ago))
+		if r := of(m); r.counts(now) {
+			all = append(all, r.said.Add(now.Sub(r.at)))
 		}
 	}
 	return all
@@ -55,8 +51,8 @@ func (t *Table) ClockOff(now time.Time) time.Duration {
 	defer t.mu.Unlock()
 	var offs []time.Duration
 	for _, m := range t.members {
-		if !m.clock.at.IsZero() && now.Sub(m.clock.at) < clocksFor {
-			offs = append(offs, m.clock.at.Round(0).Sub(m.clock.wall))
+		if m.clock.counts(now) {
+			offs = append(offs, m.clock.at.Round(0).Sub(m.clock.said))
 		}
 	}
 	return Middle(offs)

@@ -9,6 +9,7 @@
 package members
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,7 +60,7 @@ type member struct {
 	noIntents    bool                     // it is of a version without them
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
-	clock        clock
+	clock, date  reading        // its wall clock, and the date by which its values end
 	newest       events.Version // that it has said to hold, also before it was started again
 }
 
@@ -163,7 +164,8 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	}
 	m := t.member(info.Node)
 	m.heard[path], m.answered[path] = now, true
-	m.tells(info.Time, info.Date, now)
+	m.clock.set(info.Time, now)
+	m.date.set(cmp.Or(info.Date, info.Time), now) // one that starts, or is of an earlier version, goes by its clock
 	m.holds(info.Newest, info.Filling)
 	m.noIntents = !info.Intents
 	m.run, m.held, m.clean, m.filling, m.beatInterval = info.ID, info.Map, info.Clean, info.Filling, info.BeatInterval

@@ -54,8 +54,10 @@ func TestSimulation_HardSeeds(t *testing.T) {
 			t.Errorf("every-match, seed %d: %s", seed, fault)
 		}
 	}
-	if fault := faultOf(sim.Run(5079, nil), nil); fault != "" {
-		t.Errorf("seed 5079: %s", fault)
+	for _, seed := range []uint64{4092, 5079} {
+		if fault := faultOf(sim.Run(seed, nil), nil); fault != "" {
+			t.Errorf("seed %d: %s", seed, fault)
+		}
 	}
 }
 
