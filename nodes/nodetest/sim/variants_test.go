@@ -22,33 +22,33 @@ const mostSeeds = "5000"
 
 var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/run.go",
-		"if r.write.Agreed() {", "if true {", "1"},
+		"if r.write.Agreed() {", "if true {", "9"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
-		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "126"},
+		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "30"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.give(r.Key, r.Version)", "_ = promised", "534"},
+		"n.promises.give(r.Key, r.Version)", "_ = promised", "125"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
 		"n.promises.give(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.give(r.Key, r.Next)\n}", "451"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "1"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
-		"case len(w.attempts) == 0 ||", "case true ||", "1"},
+		"case len(w.attempts) == 0 ||", "case true ||", "34"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
-		"return w.newest, Overtaken", "return w.newest, Untouched", "29"},
+		"return w.newest, Overtaken", "return w.newest, Untouched", "34"},
 	{"a write that is sent again is run again", "nodes/coordinator/outcomes.go",
 		"known := o.find(id)", `known := o.find("")`, "7"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/outcomes.go",
-		"case again && ", "case false && ", "22"},
+		"case again && ", "case false && ", "9"},
 	{"a copy that comes too late is not known", "nodes/coordinator/rounds.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admissible(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "192"},
+			"if op.Writes() && len(r.ID) > 0 {", "13"},
 	{"every owner that hears a write runs it", "nodes/coordinator/rounds.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "1"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/run.go",
 		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "9"},
 	{"a condition does without the value that stands", "nodes/coordinator/run.go",
-		"case r.blind() && !r.present.record.Deleted:", "case false:", "18"},
+		"case r.blind() && !r.present.record.Deleted:", "case false:", "22"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
@@ -57,19 +57,19 @@ var variants = []variant{
 		"s.after(took, func() { s.synced(requests) })",
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
-		"waited, others := false, anew{}", "waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.Refilled(events.Version{})\n}", "18"},
+		"waited, others := false, anew{}", "waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.Refilled(events.Version{})\n}", "46"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"if err := r.compare(ctx, name); err != nil {", "if err := error(nil); err != nil {", "1"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"r.Disagree(records[i].Key)", "_ = done", "30"},
+		"r.Disagree(records[i].Key)", "_ = done", "324"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.Forget(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "283"},
+		"if whole {", "if r.Node.Forget(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "41"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "67"},
+		"case v.Over():", "case true:", "710"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "710"},
+		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "661"},
 	{"who follows a map forgets the ones before", "nodes/follow.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "36"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "710"},
 }
 
 // apiece are rules for owners that decide each for itself.
@@ -95,7 +95,7 @@ var clocks = []variant{
 	{"values end by the wall clock", "events/calendar.go",
 		"return d.was.Add(now.Sub(d.at))", "return now.Round(0).Add(0 * d.was.Sub(d.at))", "14"},
 	{"that a value has ended is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "136"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "3810"},
 }
 
 // ages are rules for what "a while ago" means then.
@@ -109,29 +109,29 @@ var ages = []variant{
 // single are rules for keys that have one copy.
 var single = []variant{
 	{"an owner knows no write again", "nodes/coordinator/once.go",
-		"if reply, run := c.ids.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "118"},
+		"if reply, run := c.ids.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "121"},
 }
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
 var folders = []variant{
 	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1 && t.isOlder", "case false && t.isOlder", "3"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "5"},
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "6"},
 }
 
 // transactions are rules by which several keys change in one step.
 var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
-		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "4"},
+		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "12"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "4"},
+		"forEach(len(changes), t.validate, done)", "done(nil)", "19"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
 		"if err != nil && committed {", "if false {", "51"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "71"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/resolve.go",
-		"k.abort(primary, done)", "k.release(in, false, done)", "64"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "23"},
+		"k.abort(primary, done)", "k.release(in, false, done)", "237"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "47"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
