@@ -34,6 +34,7 @@ func TestClient_Apply(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, test.before)
 			cl := c.client()
+			c.eachUp(cl)
 			for i := range moving {
 				c.put(cl, fmt.Sprint("key ", i), "x")
 			}

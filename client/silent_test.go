@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,8 +18,8 @@ import (
 type oneSilent struct {
 	law    *placement.Map
 	silent string
-	heard  bool     // it says who it is, until the first write
-	asked  []string // coordinators
+	heard  atomic.Bool // it says who it is, until the first write
+	asked  []string    // coordinators
 }
 
 func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take func([]byte) bool) (int, error) {
@@ -26,7 +27,7 @@ func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take fu
 		for _, name := range o.law.Names(nil) {
 			info := events.Info{Node: name, Map: o.law.ID(), Time: time.Now().UnixMilli(), Cluster: o.law.Cluster()}
 			message, err := events.EncodeInfo(info)
-			if err != nil || (name != o.silent || o.heard && len(o.asked) == 0) && take(message) {
+			if err != nil || (name != o.silent || o.heard.Load()) && take(message) {
 				return 1, err
 			}
 		}
@@ -36,6 +37,7 @@ func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take fu
 	if err != nil {
 		return 0, err
 	}
+	o.heard.Store(false)
 	to := reqs[0].To
 	if o.asked = append(o.asked, to); to == o.silent {
 		<-ctx.Done()
@@ -57,7 +59,8 @@ func TestClient_SilentCoordinatorIsAskedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		owners := law.Names(law.Owners([]byte("k"), nil))
-		o := &oneSilent{law: law, silent: owners[0], heard: true}
+		o := &oneSilent{law: law, silent: owners[0]}
+		o.heard.Store(true)
 		cl := client.New(o, client.Options{})
 		defer cl.Close()
 		_, first := cl.Put(t.Context(), []byte("k"), nil)

@@ -190,7 +190,7 @@ func TestView_Wide(t *testing.T) {
 	list := three(100)
 	list[1].Info.Misplaced = 12
 	v.look(0, list)
-	v.sees("mac brings 12 keys to other nodes", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
+	v.sees("mac moves 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
 }
 
 func TestView_MisplacedStrikes(t *testing.T) {
@@ -200,7 +200,7 @@ func TestView_MisplacedStrikes(t *testing.T) {
 	list := three(101)
 	list[2].Info.Misplaced = 7
 	v.look(1, list)
-	v.sees("android brings 7 keys to other nodes", "MISPLACED", "android", "33300", "7\n")
+	v.sees("android moves 7 keys to their new owners", "MISPLACED", "android", "33300", "7\n")
 }
 
 func TestView_Copies(t *testing.T) {
