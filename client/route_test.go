@@ -29,8 +29,12 @@ func TestClient_Routes(t *testing.T) {
 					t.Fatal(err)
 				}
 				var wait sync.WaitGroup
-				for i := range 100 {
-					wait.Go(func() { useKey(t, cl, fmt.Append(nil, "key ", i)) })
+				for caller := range 20 { // more would overload nodes under the race detector, and make them time out
+					wait.Go(func() {
+						for i := range 5 {
+							useKey(t, cl, fmt.Append(nil, "key ", 5*caller+i))
+						}
+					})
 				}
 				wait.Wait()
 				if n, _, err := heard.Pending(); err != nil || (n > 0) != (route == client.RouteBroadcast) {
