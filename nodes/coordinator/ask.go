@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"dht/events"
@@ -21,7 +22,7 @@ type ask struct {
 
 const (
 	sendAgain  = 250 * time.Millisecond // what was not answered: a message may be lost
-	mostTimes  = 3                      // that a phase is sent
+	mostTimes  = 3                      // that a phase is sent, before another round may begin
 	mostLost   = 3                      // rounds, while too few owners seem to be up
 	downFor    = 50 * time.Millisecond  // is what owners have that seem to be down
 	firstPause = 4 * time.Millisecond   // after a round that others have disturbed
@@ -44,7 +45,7 @@ func (r *run) resend() {
 	case r.times > 0 && short && !r.write.Attempted():
 		r.fail(r.overdue())
 		return
-	case r.times == mostTimes:
+	case r.times >= mostTimes && (short || r.isStuck()):
 		r.again()
 		return
 	}
@@ -59,6 +60,12 @@ func (r *run) resend() {
 	}
 	r.ask = &a
 	r.after(wait, r.resend)
+}
+
+// isStuck reports whether another round could end better than the present one. Owners that are only slow would be too
+// late for each new round, and so the present one goes on.
+func (r *run) isStuck() bool {
+	return r.write.Refused() || r.m.ID() != r.register.rounds.Node.Map().ID()
 }
 
 // isUp reports whether a node seems to be up, and answers requests of a kind.
@@ -160,7 +167,9 @@ func (a *ask) send() {
 func (a *ask) others() {
 	r, g := a.run, a.run.register
 	g.mu.Lock()
-	if g.run == r && !r.over && r.times == 1 && a.phase == quorum.Preparing && a.ballot == r.write.Ballot() {
+	isPresent := g.run == r && !r.over && r.times == 1 && a.phase == quorum.Preparing && a.ballot == r.write.Ballot()
+	isLeftOut := func(name string) bool { return !slices.Contains(a.nodes, name) }
+	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) {
 		r.resend()
 	}
 	g.unlock()

@@ -160,15 +160,21 @@ func TestDo_PausesAgain(t *testing.T) {
 	})
 }
 
-// A node that takes long is waited for where nobody can take its place.
+// A node that takes long is waited for where nobody can take its place, for as long as the request has time.
 func TestDo_SlowNodes(t *testing.T) {
-	e := newEngines(t, nodetest.Three(1, 2))
-	for _, key := range []string{"l", "m", "a"} {
-		e.want(t, "linux", events.OpPut, put(key, "v"), "stored")
-	}
-	e.delay.Store(int64(300 * time.Millisecond))
-	for _, key := range []string{"l", "m", "a", "l", "m", "a"} {
-		e.want(t, "linux", events.OpGet, put(key, ""), "found v")
+	for _, copies := range []events.Copies{2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEngines(t, nodetest.Three(1, copies))
+			e.delay.Store(int64(800 * time.Millisecond)) // a put takes two such rounds
+			for _, key := range []string{"l1", "l2"} {
+				e.want(t, "linux", events.OpPut, put(key, "v"), "stored")
+			}
+			e.delay.Store(int64(300 * time.Millisecond))
+			e.want(t, "linux", events.OpPut, put("m", "v"), "stored")
+			for _, key := range []string{"l1", "m", "l2", "m"} {
+				e.want(t, "linux", events.OpGet, put(key, ""), "found v")
+			}
+		})
 	}
 }
 

@@ -26,19 +26,19 @@ var variants = []variant{
 	{"an owner stores less than it has promised", "nodes/vote.go",
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "30"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.give(r.Key, r.Version)", "_ = promised", "125"},
+		"n.promises.give(r.Key, r.Version)", "_ = promised", "34"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
 		"n.promises.give(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.give(r.Key, r.Next)\n}", "451"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "1"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
-		"case len(w.attempts) == 0 ||", "case true ||", "34"},
+		"case len(w.attempts) == 0 ||", "case true ||", "1"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
-		"return w.newest, Overtaken", "return w.newest, Untouched", "34"},
+		"return w.newest, Overtaken", "return w.newest, Untouched", "50"},
 	{"a write that is sent again is run again", "nodes/coordinator/outcomes.go",
-		"known := o.find(id)", `known := o.find("")`, "7"},
+		"known := o.find(id)", `known := o.find("")`, "3"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/outcomes.go",
-		"case again && ", "case false && ", "9"},
+		"case again && ", "case false && ", "225"},
 	{"a copy that comes too late is not known", "nodes/coordinator/rounds.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admissible(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
@@ -57,19 +57,19 @@ var variants = []variant{
 		"s.after(took, func() { s.synced(requests) })",
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
-		"waited, others := false, anew{}", "waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.Refilled(events.Version{})\n}", "46"},
+		"waited, others := false, anew{}", "waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.Refilled(events.Version{})\n}", "49"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"if err := r.compare(ctx, name); err != nil {", "if err := error(nil); err != nil {", "1"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"r.Disagree(records[i].Key)", "_ = done", "324"},
+		"r.Disagree(records[i].Key)", "_ = done", "41"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.Forget(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "41"},
+		"if whole {", "if r.Node.Forget(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "116"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "710"},
+		"case v.Over():", "case true:", "386"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "661"},
+		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "386"},
 	{"who follows a map forgets the ones before", "nodes/follow.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "710"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "386"},
 }
 
 // apiece are rules for owners that decide each for itself.
@@ -103,7 +103,7 @@ var ages = []variant{
 	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
 		"known{r.passed.At(first.Add(-slack)), first}", "known{events.LastAt(first.Add(-slack)), first}", "7"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
-		"oldest := s.past.At(now.Add(-keepDeleted))", "oldest := events.LastAt(now.Add(-keepDeleted))", "9"},
+		"oldest := s.past.At(now.Add(-keepDeleted))", "oldest := events.LastAt(now.Add(-keepDeleted))", "7"},
 }
 
 // single are rules for keys that have one copy.
@@ -116,7 +116,7 @@ var single = []variant{
 var folders = []variant{
 	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1 && t.isOlder", "case false && t.isOlder", "3"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "6"},
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "94"},
 }
 
 // transactions are rules by which several keys change in one step.
@@ -126,12 +126,12 @@ var transactions = []variant{
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
 		"forEach(len(changes), t.validate, done)", "done(nil)", "19"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "51"},
+		"if err != nil && committed {", "if false {", "177"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "71"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/resolve.go",
-		"k.abort(primary, done)", "k.release(in, false, done)", "237"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "47"},
+		"k.abort(primary, done)", "k.release(in, false, done)", "244"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "23"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
