@@ -159,7 +159,7 @@ func (c *Client) send(ctx context.Context, b *broadcast) (sent int, err error) {
 func (c *Client) newBroadcast(ask *quorum.Ask, tally *quorum.Tally, o *options) *broadcast {
 	b := &broadcast{client: c, ask: *ask, all: o.all, tally: tally}
 	if !o.found {
-		b.down = c.presence.Down(time.Now())
+		b.down = c.down()
 	}
 	if ask.Op.Writes() {
 		b.begun, b.first = time.Now(), cmp.Or(o.clock, c.clock).Now().UnixMilli()

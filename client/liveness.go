@@ -35,6 +35,14 @@ func hearsFor(t Transport) time.Duration {
 // up reports whether a node is up, as far as this client has heard.
 func (c *Client) up(name string) bool { return c.presence.Up(name, time.Now()) }
 
+// down lists the nodes that are not waited for. One that is only late is none of them: others are asked first, but on
+// a busy machine all nodes are late now and then.
+func (c *Client) down() []string {
+	return slices.DeleteFunc(c.presence.Down(time.Now()), func(name string) bool {
+		return c.router != nil && c.router.doubts(name) || c.up(name) // it may have answered just now
+	})
+}
+
 // isThere is up for who is about to send a write, which cannot be sent again. A new client has heard two nodes only,
 // and the others may be frozen: it asks such a node first.
 func (c *Client) isThere(ctx context.Context, name string) bool {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -28,7 +29,7 @@ type router struct {
 
 	mu      sync.Mutex // guards what follows
 	routes  map[string]*route
-	doubted map[*mux.Conn]struct{} // whose nodes were asked whether they are there, and have not answered
+	doubted map[*mux.Conn]string // the nodes that were asked whether they are there, and have not answered
 }
 
 // route is what is known of one node.
@@ -50,7 +51,7 @@ const (
 )
 
 func newRouter(c *Client) *router {
-	r := &router{client: c, routes: map[string]*route{}, doubted: map[*mux.Conn]struct{}{}}
+	r := &router{client: c, routes: map[string]*route{}, doubted: map[*mux.Conn]string{}}
 	r.entry, _ = c.transport.(*tcpTransport)
 	return r
 }
@@ -210,7 +211,7 @@ func (r *router) doubt(t *try) {
 	}
 	r.mu.Lock()
 	_, doubted := r.doubted[conn]
-	r.doubted[conn] = struct{}{}
+	r.doubted[conn] = t.node
 	r.mu.Unlock()
 	if doubted {
 		return
@@ -219,15 +220,22 @@ func (r *router) doubt(t *try) {
 	silent := time.AfterFunc(silentAfter, func() { r.client.presence.Unanswered(node, sent, time.Now()) })
 	heard := func(err error) {
 		silent.Stop()
-		r.mu.Lock()
-		delete(r.doubted, conn)
-		r.mu.Unlock()
 		if err == nil {
 			r.client.presence.Heard(node, events.Version{}, 0, time.Now())
 		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.doubted, conn)
 	}
 	ping := mux.Request{Op: mux.OpPing, Until: sent.Add(max(r.client.timeout, DefaultTimeout))}
 	if _, err := conn.Send(ping, receiver(func(_ []byte, err error) { heard(err) })); err != nil {
 		heard(err)
 	}
+}
+
+// doubts reports whether a node was asked whether it is there, and still has time to answer.
+func (r *router) doubts(node string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(slices.Collect(maps.Values(r.doubted)), node)
 }

@@ -87,3 +87,49 @@ func TestClient_FrozenCoordinatorIsNotAsked(t *testing.T) {
 		}
 	})
 }
+
+// lateOwner leads to three nodes, of which the owner answers a get long after the others.
+type lateOwner struct {
+	oneSilent
+	owner string
+}
+
+func (o *lateOwner) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+	if m.Op == events.OpInfo {
+		return o.oneSilent.Ask(ctx, to, m, take)
+	}
+	for _, name := range o.law.Names(nil) {
+		if name != o.owner {
+			take(events.AppendAnswers(nil, events.Answer{Node: name, Status: events.StatusNotStored, Map: o.law.ID()}))
+		}
+	}
+	select {
+	case <-time.After(300 * time.Millisecond):
+		take(events.AppendAnswers(nil, events.Answer{Node: o.owner, Status: events.StatusFound, Value: []byte("v"),
+			Owner: 1, Map: o.law.ID()}))
+	case <-ctx.Done():
+	}
+	return 1, nil
+}
+
+// An owner that is late, as all are on a busy machine, is not offline.
+func TestClient_LateOwnerIsWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		law, err := placement.New(example(1, 1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := []byte("k")
+		bus := &lateOwner{oneSilent: oneSilent{law: law}, owner: law.Names(law.Owners(key, nil))[0]}
+		cl := client.New(bus, client.Options{})
+		defer cl.Close()
+		if _, err := cl.Get(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		defer cl.Doubt(bus.owner)()
+		time.Sleep(100 * time.Millisecond) // of virtual time
+		if got, err := cl.Get(t.Context(), key); err != nil || string(got.Value) != "v" {
+			t.Errorf("%q, %v", got.Value, err)
+		}
+	})
+}

@@ -1,0 +1,14 @@
+package client
+
+import (
+	"time"
+
+	"dht/nodes/tcp/mux"
+)
+
+// Doubt does what a client does when a node is late over TCP, on a connection that stays silent.
+func (c *Client) Doubt(node string) (end func()) {
+	conn := mux.New()
+	c.router.doubt(&try{node: node, by: conn, sent: time.Now()})
+	return func() { conn.Fail(errClosed) }
+}
