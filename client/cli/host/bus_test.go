@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/broker"
+	"dht/client"
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/events"
@@ -44,6 +46,41 @@ func TestNode_WrongPassword(t *testing.T) {
 	}
 	if strings.Contains(log.String(), "secret") {
 		t.Errorf("the password stands in the log:\n%s", &log)
+	}
+}
+
+// TestNode_RouteIsLost: a write is not sent to an owner whose only path has just ended. It would be waited for, and its
+// outcome would be unknown.
+func TestNode_RouteIsLost(t *testing.T) {
+	t.Parallel()
+	config := routed(t)
+	met, meet := context.WithCancel(t.Context())
+	defer meet()
+	lost, lose := context.WithCancel(t.Context())
+	defer lose()
+	linux, err := host.Open(t.Context(), host.Options{Config: config, Node: config.Nodes[0],
+		Logger: slog.New(slog.NewTextHandler(writer(func(line []byte) {
+			if bytes.Contains(line, []byte("the route to a peer is there")) {
+				meet()
+			} else if bytes.Contains(line, []byte("the route to a peer is lost")) {
+				lose()
+			}
+		}), nil))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { hosttest.Close(t, linux) })
+	c, err := client.Connect(client.Options{Servers: []string{linux.NATSAddr()}, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	mac := start(t, config, config.Nodes[1])
+	<-met.Done()
+	hosttest.Close(t, mac)
+	<-lost.Done()
+	if _, err := c.Put(t.Context(), []byte("m"), nil); !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("the put of a key of mac: %v", err)
 	}
 }
 
