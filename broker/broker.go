@@ -69,30 +69,23 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 func (b *Broker) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
-	up := make(chan bool)
-	var wait sync.WaitGroup
-	defer wait.Wait()
-	wait.Go(func() {
-		for ctx.Err() == nil {
-			if b.server.ReadyForConnections(10 * time.Millisecond) {
-				close(up)
-				return
-			}
-		}
-	})
-	select {
-	case err := <-b.log.fatal:
-		cancel()
-		return err
-	case <-up:
+	// ReadyForConnections spins unless it may take 25 ms, which is longer than most starts.
+	tick := time.NewTicker(time.Millisecond)
+	defer tick.Stop()
+	for !b.server.ReadyForConnections(50 * time.Microsecond) {
 		select {
-		case err := <-b.log.fatal: // it was ready for clients, but not for routes
+		case err := <-b.log.fatal:
 			return err
-		default:
-			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("not ready: %w", context.Cause(ctx))
+		case <-tick.C:
 		}
-	case <-ctx.Done():
-		return fmt.Errorf("not ready: %w", context.Cause(ctx))
+	}
+	select {
+	case err := <-b.log.fatal: // it was ready for clients, but not for routes
+		return err
+	default:
+		return nil
 	}
 }
 
