@@ -25,9 +25,9 @@ func TestPings(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { b.Close() })
-	way := network.Open(t, strings.TrimPrefix(b.URL(), "nats://"), 3_000_000)
+	link := network.Open(t, strings.TrimPrefix(b.URL(), "nats://"), 3_000_000)
 	lost := make(chan error, 1)
-	conn, err := nats.Connect(way.Addr(), client.Pings(500*time.Millisecond, 2), nats.ReconnectWait(time.Millisecond),
+	conn, err := nats.Connect(link.Addr(), client.Pings(500*time.Millisecond, 2), nats.ReconnectWait(time.Millisecond),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { lost <- err }))
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestPings(t *testing.T) {
 		t.Fatalf("it was lost: %v", err)
 	default:
 	}
-	way.Cut()
+	link.Cut()
 	select {
 	case err := <-lost:
 		if err == nil || !strings.Contains(err.Error(), "timeout") {

@@ -284,7 +284,8 @@ func (t *tcpTransport) ask(wire net.Conn) (info events.Info, err error) {
 		return info, err
 	}
 	if name := info.Cluster.Name; t.cluster != "" && name != t.cluster {
-		return info, fmt.Errorf("%w: the node at %s is of cluster %q, not of %q", events.ErrWrongCluster, t.addr, name, t.cluster)
+		return info, fmt.Errorf("%w: the node at %s is of cluster %q, not of %q",
+			events.ErrWrongCluster, t.addr, name, t.cluster)
 	}
 	return info, nil
 }

@@ -114,7 +114,8 @@ func (w *watch) permitted() error {
 
 func (w *watch) askForValues() {
 	r := events.Request{Prefix: w.prefix, Limit: 1, Values: int32(w.values)}
-	_ = w.bus.conn.PublishRequest(w.bus.names().Broadcast(events.OpKeys), w.inbox+askedToken, events.AppendRequests(nil, r))
+	_ = w.bus.conn.PublishRequest(w.bus.names().Broadcast(events.OpKeys), w.inbox+askedToken,
+		events.AppendRequests(nil, r))
 }
 
 // allDropped is how many messages found no room.

@@ -38,7 +38,8 @@ func decodeError(name string, text []byte, err error) error {
 	var wrong *toml.DecodeError
 	if errors.As(err, &wrong) {
 		line, column := wrong.Position()
-		return fmt.Errorf("%s:%d:%d: %w: %s", name, line, column, events.ErrConfig, whatIsWrong(wrong, at(text, line, column)))
+		return fmt.Errorf("%s:%d:%d: %w: %s", name, line, column, events.ErrConfig,
+			whatIsWrong(wrong, at(text, line, column)))
 	}
 	return fmt.Errorf("%s: %w: %w", name, events.ErrConfig, err)
 }

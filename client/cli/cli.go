@@ -144,7 +144,8 @@ func (s stays) Unwrap() error { return s.error }
 
 // untilMended marks what somebody has to mend before a node can run: the unit file does not start it again.
 func untilMended(err error) error {
-	if errors.Is(err, events.ErrConfig) || errors.Is(err, events.ErrWrongFolder) || errors.Is(err, events.ErrWrongCluster) {
+	if errors.Is(err, events.ErrConfig) || errors.Is(err, events.ErrWrongFolder) ||
+		errors.Is(err, events.ErrWrongCluster) {
 		return stays{err}
 	}
 	return err

@@ -54,7 +54,8 @@ func (t *Tally) knowsNothingNewer(node string, a *events.Answer) bool {
 // alike counts the owners that hold the same record as a says.
 func (t *Tally) alike(a *events.Answer) (n int) {
 	for _, owner := range t.q.Owners {
-		if b := t.answer(owner); recorded(b) && b.Under() == a.Under() && (b.Status == events.StatusFound) == (a.Status == events.StatusFound) {
+		if b := t.answer(owner); recorded(b) && b.Under() == a.Under() &&
+			(b.Status == events.StatusFound) == (a.Status == events.StatusFound) {
 			n++
 		}
 	}

@@ -49,9 +49,9 @@ func BenchmarkCost(b *testing.B) {
 		}
 		loud := startProcess(b, spec{NATS: url, Publish: true, Name: "loud", Folder: b.TempDir()})
 		quiet := startProcess(b, spec{NATS: url, Name: "quiet", Folder: b.TempDir()})
-		for _, way := range []string{"bus", "tcp", "tcp-P16"} {
-			b.Run(server+"/"+way, func(b *testing.B) {
-				interleaved(b, func() round { return quiet.measure(b, way, 1) }, func() round { return loud.measure(b, way, 1) })
+		for _, path := range []string{"bus", "tcp", "tcp-P16"} {
+			b.Run(server+"/"+path, func(b *testing.B) {
+				interleaved(b, func() round { return quiet.measure(b, path, 1) }, func() round { return loud.measure(b, path, 1) })
 			})
 		}
 	}
@@ -62,11 +62,11 @@ func BenchmarkCost(b *testing.B) {
 // as BenchmarkCost.
 func BenchmarkDeafReader(b *testing.B) {
 	p := startProcess(b, spec{Publish: true, Name: "loud", Folder: b.TempDir()})
-	for _, way := range []string{"bus", "tcp", "tcp-P16"} {
-		b.Run(way, func(b *testing.B) {
-			interleaved(b, func() round { return p.measure(b, way, 5) }, func() round {
+	for _, path := range []string{"bus", "tcp", "tcp-P16"} {
+		b.Run(path, func(b *testing.B) {
+			interleaved(b, func() round { return p.measure(b, path, 5) }, func() round {
 				defer deafReader(b, p)()
-				return p.measure(b, way, 5)
+				return p.measure(b, path, 5)
 			})
 		})
 	}
@@ -76,10 +76,10 @@ func BenchmarkDeafReader(b *testing.B) {
 // of p's processor time.
 type round struct{ rate, cpu float64 }
 
-func (p process) measure(b *testing.B, way string, seconds int) round {
+func (p process) measure(b *testing.B, path string, seconds int) round {
 	b.Helper()
 	before := p.cpu(b)
-	rate, puts := p.load(b, way, seconds)
+	rate, puts := p.load(b, path, seconds)
 	return round{rate, (p.cpu(b) - before) / float64(puts)}
 }
 
@@ -203,9 +203,9 @@ func startProcess(tb testing.TB, s spec) (p process) {
 
 // load puts for about so many seconds and returns how many a second, and how
 // many.
-func (p process) load(b *testing.B, way string, seconds int) (rate float64, puts int) {
+func (p process) load(b *testing.B, path string, seconds int) (rate float64, puts int) {
 	b.Helper()
-	switch way {
+	switch path {
 	case "bus":
 		puts = seconds * 40_000
 		return p.loadBus(b, 64, puts), puts

@@ -54,7 +54,8 @@ func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open data folder %s: %w", dir, err), lock.Close())
 	}
-	return &folder{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName), opened: opened}, nil
+	return &folder{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName),
+		opened: opened}, nil
 }
 
 // open opens a file of the folder, to write to it as well where that can be.

@@ -146,17 +146,17 @@ func (s *session) showMessage(c *call, op events.Op, message []byte) {
 	}
 }
 
-// Heard gives the monitors a request that came to this node on another way
-// than TCP; way stands where a client's address would, as a Unix socket: clients can
+// Heard gives the monitors a request that came to this node on another path
+// than TCP; path stands where a client's address would, as a Unix socket: clients can
 // parse that. It costs next to nothing while nobody monitors.
-func (s *Server) Heard(way string, op events.Op, reqs []events.Request) {
+func (s *Server) Heard(path string, op events.Op, reqs []events.Request) {
 	watching := s.monitors.watching.Load()
 	if watching == nil {
 		return
 	}
 	front := slices.Clip([][]byte{[]byte("DHT"), []byte(op)})
 	for i := range reqs {
-		line := appendLine(nil, s.node.Clock.Now(), "unix:"+way, appendEntry(front, op, &reqs[i])...)
+		line := appendLine(nil, s.node.Clock.Now(), "unix:"+path, appendEntry(front, op, &reqs[i])...)
 		for _, m := range *watching {
 			m.show(line)
 		}

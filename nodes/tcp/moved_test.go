@@ -41,31 +41,31 @@ func TestServer_PeerSeenElsewhere(t *testing.T) {
 // that it does not have any more.
 func TestServer_DeadConnections(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	way := newWay(t, serveAt(t, "127.0.0.1:0", c.Nodes["linux"], tcp.Options{}).Addr().String())
+	relay := newRelay(t, serveAt(t, "127.0.0.1:0", c.Nodes["linux"], tcp.Options{}).Addr().String())
 	mac := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], tcp.Options{Timeout: 300 * time.Millisecond,
-		Peers: map[string]string{"linux": way.Addr().String()}})
+		Peers: map[string]string{"linux": relay.Addr().String()}})
 	v := connect(t, mac.Addr().String())
 	v.want("SET l1 v", "+OK\r\n")
 	v.want("GET l1", "$1\r\nv\r\n")
-	way.dead.Store(way.count.Load())
+	relay.dead.Store(relay.count.Load())
 	v.ask("SET l1 w")
 	v.want("GET l1", "$1\r\nv\r\n")
 }
 
-// way leads to a node.
-type way struct {
+// relay leads to a node.
+type relay struct {
 	net.Listener
 	count, dead atomic.Int64 // connections, and how many of the first do not carry anything any more
 	wait        sync.WaitGroup
 }
 
-func newWay(t *testing.T, to string) *way {
+func newRelay(t *testing.T, to string) *relay {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &way{Listener: l}
+	w := &relay{Listener: l}
 	w.wait.Go(func() {
 		for {
 			conn, err := l.Accept()
@@ -86,7 +86,7 @@ func newWay(t *testing.T, to string) *way {
 	return w
 }
 
-func (w *way) carry(to io.WriteCloser, from io.Reader, number int64) {
+func (w *relay) carry(to io.WriteCloser, from io.Reader, number int64) {
 	defer to.Close()
 	for room := make([]byte, 4096); ; {
 		n, err := from.Read(room)

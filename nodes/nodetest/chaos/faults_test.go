@@ -97,7 +97,7 @@ func (c *cluster) setsClock(i int) fault {
 
 // partition cuts node i off from some others, or from all; maybe one way only.
 func (c *cluster) partition(i int) fault {
-	loses, ways := rand.IntN(2) == 0, rand.IntN(3)
+	loses, sides := rand.IntN(2) == 0, rand.IntN(3)
 	others := slices.DeleteFunc(rand.Perm(nodes), func(j int) bool { return j == i })[:1+rand.IntN(nodes-1)]
 	var names []string
 	for _, j := range others {
@@ -105,13 +105,13 @@ func (c *cluster) partition(i int) fault {
 	}
 	var heal []func()
 	return fault{
-		what: fmt.Sprintf("%s %s %s, loses=%v", name(i), []string{"| ", "-|", "|-"}[ways], strings.Join(names, ","), loses),
+		what: fmt.Sprintf("%s %s %s, loses=%v", name(i), []string{"| ", "-|", "|-"}[sides], strings.Join(names, ","), loses),
 		begin: func() {
 			for _, j := range others {
-				if ways != 1 {
+				if sides != 1 {
 					heal = append(heal, c.links.cut(j, i, loses))
 				}
-				if ways != 2 {
+				if sides != 2 {
 					heal = append(heal, c.links.cut(i, j, loses))
 				}
 			}

@@ -32,7 +32,7 @@ func portOf(first int, k kind, from, to int) int { return first + (int(k)*nodes+
 // a link does to what it carries.
 type links struct {
 	first int
-	ways  [nodes][nodes]atomic.Pointer[cut] // nil where bytes pass
+	cuts  [nodes][nodes]atomic.Pointer[cut] // nil where bytes pass
 	over  context.Context
 	wait  sync.WaitGroup
 }
@@ -114,7 +114,7 @@ func (l *links) carry(there, here net.Conn, from, to int) {
 
 // passes waits while a way is cut, and reports whether what was sent meanwhile arrives.
 func (l *links) passes(from, to int) bool {
-	c := l.ways[from][to].Load()
+	c := l.cuts[from][to].Load()
 	if c == nil {
 		return l.over.Err() == nil
 	}
@@ -129,9 +129,9 @@ func (l *links) passes(from, to int) bool {
 // cut cuts one way until heal is called.
 func (l *links) cut(from, to int, loses bool) (heal func()) {
 	c := &cut{make(chan struct{}), loses}
-	l.ways[from][to].Store(c)
+	l.cuts[from][to].Store(c)
 	return func() {
-		l.ways[from][to].Store(nil)
+		l.cuts[from][to].Store(nil)
 		close(c.healed)
 	}
 }

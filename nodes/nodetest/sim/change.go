@@ -99,7 +99,8 @@ func (s *Simulation) accept(c events.Cluster) bool {
 
 // join starts a new machine with the newest file.
 func (s *Simulation) join(c events.Cluster) {
-	m := &machine{Simulation: s, name: c.Nodes[len(c.Nodes)-1].Name, disk: newDisk(false, c), watch: s.newWatch(c.Nodes[len(c.Nodes)-1].Name, true)}
+	name := c.Nodes[len(c.Nodes)-1].Name
+	m := &machine{Simulation: s, name: name, disk: newDisk(false, c), watch: s.newWatch(name, true)}
 	s.machines = append(s.machines, m)
 	s.after(s.about(s.weather.down), m.start)
 }

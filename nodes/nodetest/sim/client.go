@@ -53,7 +53,8 @@ const (
 )
 
 func (s *Simulation) newClient(number int) *client {
-	c := &client{Simulation: s, name: fmt.Sprint("c", number+1), number: number + 1, watch: s.newWatch(fmt.Sprint("c", number+1), false),
+	name := fmt.Sprint("c", number+1)
+	c := &client{Simulation: s, name: name, number: number + 1, watch: s.newWatch(name, false),
 		left: s.weather.requests,
 		seen: map[string]sight{}, by: s.law}
 	c.clock, c.earlier = events.NewSeededClock(c.watch.time, c.Uint64), c.chance(s.weather.earlier)
