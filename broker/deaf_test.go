@@ -16,15 +16,14 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/broker"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestBroker_KeepsLittleForTheDeaf publishes to thirty who subscribe and read
 // nothing: together they hold little memory, they are cut off, and whoever reads
 // gets everything.
 func TestBroker_KeepsLittleForTheDeaf(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	var log bytes.Buffer // read when the server is closed
 	b := open(t, broker.Options{Name: "deaf", Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	const many = 30
@@ -186,9 +185,7 @@ func heap(collect bool) uint64 {
 // TestBroker_CarriesLargeAnswers has clients ask for many values of 1 MB at once,
 // one alone and several together, and read them as they come.
 func TestBroker_CarriesLargeAnswers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	b := open(t, broker.Options{Name: "large"})
 	node, err := nats.Connect("", b.InProcess())
 	if err != nil {

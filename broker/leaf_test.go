@@ -15,6 +15,9 @@ import (
 
 // TestLeaf_Moves: a leaf's clients are heard at its hub, also by WebSocket. When that is gone it finds another one.
 func TestLeaf_Moves(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	nodes := certificates(t)
 	for _, scheme := range []string{"", "ws://"} {

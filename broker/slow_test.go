@@ -47,20 +47,21 @@ func TestSlowLinks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	files := certificates(t)
 	t.Run("route", func(t *testing.T) {
 		t.Parallel()
 		a := open(t, broker.Options{Name: "a", Cluster: "c", Nodes: files.Nodes()})
-		way := network.Open(t, a.RouteAddr().String(), 3*mb)
-		b := open(t, broker.Options{Name: "b", Cluster: "c", Nodes: files.Nodes(), Routes: []string{way.Addr()}})
+		link := network.Open(t, a.RouteAddr().String(), 3*mb)
+		b := open(t, broker.Options{Name: "b", Cluster: "c", Nodes: files.Nodes(), Routes: []string{link.Addr()}})
 		arrive(t, a, b, 45)
 	})
 	t.Run("leaf", func(t *testing.T) {
 		t.Parallel()
 		addr := needs.Addr(t)
 		hub := open(t, broker.Options{Name: "hub", Hub: addr, Nodes: files.Nodes()})
-		way := network.Open(t, addr, 3*mb)
-		leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{way.Addr()}, Nodes: files.Nodes()})
+		link := network.Open(t, addr, 3*mb)
+		leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{link.Addr()}, Nodes: files.Nodes()})
 		arrive(t, hub, leaf, 30)
 	})
 	t.Run("client", func(t *testing.T) {
@@ -74,8 +75,8 @@ func TestSlowLinks(t *testing.T) {
 		if _, err := node.Subscribe("get", func(m *nats.Msg) { _ = m.Respond(make([]byte, mb)) }); err != nil {
 			t.Fatal(err)
 		}
-		way := network.Open(t, b.URL()[strings.LastIndex(b.URL(), "/")+1:], 5*mb)
-		asker, err := nats.Connect("nats://"+way.Addr(), nats.Secure(files.Client()), nats.NoReconnect())
+		link := network.Open(t, b.URL()[strings.LastIndex(b.URL(), "/")+1:], 5*mb)
+		asker, err := nats.Connect("nats://"+link.Addr(), nats.Secure(files.Client()), nats.NoReconnect())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -94,8 +95,8 @@ func TestRoutes_Hung(t *testing.T) {
 	}
 	t.Parallel()
 	a := open(t, broker.Options{Name: "a", Cluster: "c"})
-	way := network.Open(t, a.RouteAddr().String(), 0)
-	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{way.Addr()}})
+	link := network.Open(t, a.RouteAddr().String(), 0)
+	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{link.Addr()}})
 	var heard atomic.Int64
 	for _, s := range []*broker.Broker{a, b} {
 		nc := connect(t, s, s.InProcess())
@@ -116,7 +117,7 @@ func TestRoutes_Hung(t *testing.T) {
 		}()
 	}
 	until(t, "they have heard each other for long", func() bool { return heard.Load() > 4*5*8 })
-	way.Cut()
+	link.Cut()
 	begun := time.Now()
 	until(t, "the route is given up", func() bool { return len(a.Joined()) == 0 || len(b.Joined()) == 0 })
 	arrive(t, a, b, 1)

@@ -111,6 +111,7 @@ func TestClient_OneInfoDoesNotDecide(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	evil := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: []events.Member{{Name: "evil", Rule: "otherwise"}}}
 	both := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: `prefix "x"`}, {Name: "evil", Rule: "otherwise"}}}
 	unlike := nodetest.Three(1, 1)

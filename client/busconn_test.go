@@ -60,6 +60,10 @@ func TestClient_AddressedShareMessages(t *testing.T) {
 
 // Gets of long values share a message, until their answers turn out not to fit one.
 func TestClient_SharedGetsOfLongValues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Route = client.RouteAddressed })
 	c.eachUp(cl)

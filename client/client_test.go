@@ -101,6 +101,7 @@ func TestClient_OwnerOffline(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	offline, online := c.keyOf("android", 1), c.keyOf("linux", 1)
 	c.put(c.client(), offline, "x")
@@ -212,6 +213,7 @@ func TestClient_WrongClocksCanWrite(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	for _, skew := range []time.Duration{time.Hour, -time.Hour, time.Second, -2 * time.Minute} {
 		cl := c.client(func(o *client.Options) { o.Now = func() time.Time { return time.Now().Add(skew) } })

@@ -24,7 +24,10 @@ import (
 	"dht/nodes/placement"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(beside{m}) }
+func TestMain(m *testing.M) {
+	needs.Overlap()
+	goleak.VerifyTestMain(beside{m})
+}
 
 // beside runs all tests beside the cluster that the examples find at NATS_URL.
 type beside struct{ *testing.M }
@@ -165,7 +168,7 @@ func (c *cluster) joined(n *host.Node) {
 // until polls a condition that no channel reports.
 func (c *cluster) until(condition func() bool, otherwise string) {
 	c.t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
+	tick := time.NewTicker(25 * time.Millisecond)
 	defer tick.Stop()
 	limit := time.After(15 * time.Second)
 	for !condition() {

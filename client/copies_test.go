@@ -92,6 +92,7 @@ func TestCopies_Survive(t *testing.T) {
 		away, lost bool // all keys are there all the same
 	}{{1, false, false}, {2, false, true}, {3, true, true}} {
 		t.Run(fmt.Sprint("copies = ", tt.copies), func(t *testing.T) {
+			t.Parallel()
 			c := newCluster(t, example(1, tt.copies))
 			cl := c.client(func(o *client.Options) { o.Timeout = time.Second })
 			c.eachUp(cl)

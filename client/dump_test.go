@@ -9,14 +9,13 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // A dump has each key once, however many owners have it, and all of them as long as a
 // majority is up.
 func TestClient_DumpOfCopies(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	cl := c.client()

@@ -12,6 +12,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 func TestReadItems(t *testing.T) {
@@ -120,9 +121,7 @@ func (e *endless) Read(b []byte) (int, error) {
 }
 
 func TestReadItems_IsBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	in := &endless{}
 	for _, err := range client.ReadItems(in) {
 		if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), "at most 16 MiB long") {

@@ -15,6 +15,7 @@ func TestClient_HearsWhoIsDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	patient := c.client(func(o *client.Options) { o.Timeout = time.Minute })
 	c.eachUp(patient)
@@ -51,6 +52,7 @@ func TestClient_OneOfAllOwnersIsDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newCluster(t, example(1, events.EveryMatch))
 	cl := c.client(func(o *client.Options) { o.Timeout = 16 * time.Second })
 	c.eachUp(cl)

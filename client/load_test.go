@@ -14,6 +14,7 @@ import (
 	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 )
 
 // crowd is a transport with one node, linux, that answers puts when so many have
@@ -79,7 +80,7 @@ func TestClient_LoadKeepsOrder(t *testing.T) {
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	c.eachUp(cl)
-	const items, keys = 10_000, 700
+	items, keys := needs.Many(10_000), 700
 	last := map[string]string{}
 	n, err := cl.Load(t.Context(), func(yield func(client.Item, error) bool) {
 		for i := range items {
@@ -130,6 +131,7 @@ func (u *underWay) count(puts, size int) {
 
 // However much there is to load, nodes get no more at once than they can store before a put's time is over.
 func TestClient_LoadIsBounded(t *testing.T) {
+	needs.Speed(t)
 	for _, size := range []int{10, 4000} {
 		synctest.Test(t, func(t *testing.T) {
 			bus := &underWay{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}}

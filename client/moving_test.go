@@ -108,6 +108,9 @@ func holds(t *testing.T, cl *client.Client, by events.Cluster, keys int) {
 
 // TestClient_ApplyOnce: one map follows another, and of two that would only one does.
 func TestClient_ApplyOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()

@@ -14,6 +14,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // outside starts a NATS server that is not ours.
@@ -142,9 +143,7 @@ func TestClient_SmallBus(t *testing.T) {
 // TestClient_DumpOfManyLongKeys asks for more keys in one message than it carries,
 // if nobody counts.
 func TestClient_DumpOfManyLongKeys(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()

@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // summary is what is read of a text, and the error that ends it behind !.
@@ -163,9 +164,7 @@ func TestReadItems_DoesNotWait(t *testing.T) {
 
 // TestReadItems_LongRow: a table that never ends is not read to its end.
 func TestReadItems_LongRow(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	in := &endless{}
 	text := io.MultiReader(strings.NewReader("key,value\na,\""), in)
 	if got := summary(client.ReadItems(text)); got != "!bad request: line 2: a row is at most 16 MiB long" {

@@ -17,6 +17,9 @@ import (
 
 // Whomever requests are sent to, the outcomes are the same, for callers who share messages as well.
 func TestClient_Routes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	for _, copies := range []events.Copies{1, 2, 3, events.EveryMatch} {
 		for _, route := range []client.Route{client.RouteBroadcast, client.RouteAddressed} {
 			t.Run(fmt.Sprintf("copies %s %s", copies, route), func(t *testing.T) {

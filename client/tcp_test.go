@@ -306,6 +306,7 @@ func TestTCP_LongTimeout(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	if _, err := c.client("linux", client.Options{}).Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // watch begins to watch; next waits for what it yields.
@@ -125,9 +126,7 @@ func alone(t *testing.T) *client.Client {
 
 // Whoever does not read in time hears how much was lost, and goes on.
 func TestClient_WatchCountsWhatIsLost(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Parallel()
 	c := newCluster(t, one())
 	silent := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
@@ -309,7 +308,7 @@ func TestClient_WatchValues(t *testing.T) {
 		defer stop()
 		next, end := iter.Pull2(changes)
 		defer end()
-		const puts = 200
+		puts := needs.Many(200)
 		for i := range puts {
 			c.put(cl, "us/a", "other")
 			c.put(cl, "eu/a", fmt.Sprint("value ", i))

@@ -7,6 +7,7 @@ import (
 
 	"dht/events"
 	"dht/nodes"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 )
 
@@ -182,8 +183,11 @@ func TestNode_KnowsItsOwnMap(t *testing.T) {
 // TestNode_HearsWhileItFollows: a node hears of a newer map by one path while it begins to go by it,
 // having heard of it by another. That is no reason to leave the bus.
 func TestNode_HearsWhileItFollows(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	linux, mac := newBench(t, "linux", cluster(1, 1)), newBench(t, "mac", cluster(1, 1))
-	for epoch := uint64(2); epoch < 400; epoch++ {
+	for epoch := uint64(2); epoch < uint64(needs.Many(400)); epoch++ {
 		m, err := placement.New(cluster(epoch, 1))
 		if err == nil {
 			err = linux.Follow(m, []*placement.Map{})

@@ -1,7 +1,6 @@
 package cli_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -10,6 +9,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -31,6 +31,7 @@ func TestMain(m *testing.M) {
 			panic(err)
 		}
 	}
+	needs.Overlap()
 	testscript.Main(m, map[string]func(){"dht": func() { os.Exit(cli.Main()) }, "nats-server": natsServer})
 }
 
@@ -71,7 +72,7 @@ func receiveHangups(t *testing.T) {
 }
 
 // setup writes three.toml on free ports and makes it the default cluster file;
-// $PORT1 … $PORT12 are free too.
+// $PORT1 … $PORT12 are free too. $MANY is a number of keys.
 func setup(t *testing.T, env *testscript.Env) error {
 	const ports = 12
 	first := needs.Ports(t, ports)
@@ -85,6 +86,7 @@ func setup(t *testing.T, env *testscript.Env) error {
 	}
 	env.Setenv("DHT_CONFIG", filepath.Join(env.WorkDir, "three.toml"))
 	env.Setenv("XDG_DATA_HOME", filepath.Join(env.WorkDir, "data"))
+	env.Setenv("MANY", strconv.Itoa(needs.Many(10_000)))
 	env.Setenv("HOME", env.WorkDir)
 	env.Values[testItself{}] = env.T()
 	env.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise every race-built process ends a second late
@@ -118,14 +120,23 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
+// eventually asks until something holds, and reports whether it did within half a minute. It pauses in between, because
+// most questions start a process, which takes the processors from the nodes that are waited for.
+func eventually(holds func() bool) bool {
+	for end := time.Now().Add(30 * time.Second); !holds(); <-time.After(pollPause) {
+		if time.Now().After(end) {
+			return false
+		}
+	}
+	return true
+}
+
+const pollPause = 100 * time.Millisecond
+
 // gone KEY waits until a key is not found any more.
 func gone(ts *testscript.TestScript, _ bool, args []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	for ts.Exec("dht", "get", args[0]) == nil {
-		if ctx.Err() != nil {
-			ts.Fatalf("%s is still there", args[0])
-		}
+	if !eventually(func() bool { return ts.Exec("dht", "get", args[0]) != nil }) {
+		ts.Fatalf("%s is still there", args[0])
 	}
 	exits(ts, false, []string{"3", "dht", "get", args[0]})
 }
@@ -133,48 +144,39 @@ func gone(ts *testscript.TestScript, _ bool, args []string) {
 // offline KEY [FLAG…] waits until writes to a key are not even tried: its owner is held
 // for down.
 func offline(ts *testscript.TestScript, _ bool, args []string) {
-	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); {
+	if !eventually(func() bool {
 		_ = ts.Exec("dht", append([]string{"delete", "--timeout", "500ms"}, args...)...)
-		if strings.Contains(ts.ReadFile("stderr"), "nothing was done") {
-			return
-		}
+		return strings.Contains(ts.ReadFile("stderr"), "nothing was done")
+	}) {
+		ts.Fatalf("the owner of %s is not held for down: %s", args[0], ts.ReadFile("stderr"))
 	}
-	ts.Fatalf("the owner of %s is not held for down: %s", args[0], ts.ReadFile("stderr"))
 }
 
 // ready NODE… waits until exactly these nodes are up, and have met each other.
 func ready(ts *testscript.TestScript, _ bool, names []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	for ctx.Err() == nil {
+	if !eventually(func() bool {
 		_ = ts.Exec("dht", "status", "--json", "--timeout", "500ms") // fails with a node down
-		out := ts.ReadFile("stdout")
-		if strings.Count(out, `"up":true`) != len(names) || strings.Contains(out, `"unready":`) {
-			continue
-		}
-		all := true
-		for _, name := range names {
-			all = all && strings.Contains(out, fmt.Sprintf(`{"name":%q,"up":true`, name))
-		}
-		if all {
-			return
-		}
+		return areReady(ts.ReadFile("stdout"), names...)
+	}) {
+		ts.Fatalf("%v did not become ready: %s", names, ts.ReadFile("stdout"))
 	}
-	ts.Fatalf("%v did not become ready: %s", names, ts.ReadFile("stdout"))
+}
+
+// areReady reports whether the JSON of dht status has exactly these nodes up, and all of them ready.
+func areReady(status string, names ...string) bool {
+	isMissing := func(name string) bool { return !strings.Contains(status, fmt.Sprintf(`{"name":%q,"up":true`, name)) }
+	return strings.Count(status, `"up":true`) == len(names) && !strings.Contains(status, `"unready":`) &&
+		!slices.ContainsFunc(names, isMissing)
 }
 
 // listens PORT… waits until somebody listens on each.
 func listens(ts *testscript.TestScript, _ bool, ports []string) {
 	for _, port := range ports {
-		for end := time.Now().Add(30 * time.Second); ; {
+		if !eventually(func() bool {
 			conn, err := net.Dial("tcp", "127.0.0.1:"+port)
-			if err == nil {
-				conn.Close()
-				break
-			}
-			if time.Now().After(end) {
-				ts.Fatalf("nobody listens on %s: %v", port, err)
-			}
+			return err == nil && conn.Close() == nil
+		}) {
+			ts.Fatalf("nobody listens on %s", port)
 		}
 	}
 }
@@ -210,7 +212,7 @@ func substitute(ts *testscript.TestScript, _ bool, files []string) {
 func during(ts *testscript.TestScript, _ bool, args []string) {
 	lasting, err := time.ParseDuration(args[0])
 	ts.Check(err)
-	for end := time.Now().Add(lasting); time.Now().Before(end); {
+	for end := time.Now().Add(lasting); time.Now().Before(end); <-time.After(pollPause) {
 		ts.Check(ts.Exec(args[1], args[2:]...))
 	}
 }
@@ -219,18 +221,15 @@ func during(ts *testscript.TestScript, _ bool, args []string) {
 // in the background writes, matches; meanwhile it runs the command over and over.
 func sees(ts *testscript.TestScript, _ bool, args []string) {
 	pattern := regexp.MustCompile("(?m)" + args[1])
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(30 * time.Second); ; <-tick.C {
-		text, err := os.ReadFile(ts.MkAbs(args[0])) // not there before the other begins
-		if pattern.Match(text) {
-			return
-		}
-		if time.Now().After(end) {
-			ts.Fatalf("no %s in %s, %v", args[1], text, err)
-		}
-		if len(args) > 2 {
+	var text []byte
+	if !eventually(func() bool {
+		text, _ = os.ReadFile(ts.MkAbs(args[0])) // not there before the other begins
+		seen := pattern.Match(text)
+		if !seen && len(args) > 2 {
 			ts.Check(ts.Exec(args[2], args[3:]...))
 		}
+		return seen
+	}) {
+		ts.Fatalf("no %s in %s: %s", args[1], args[0], text)
 	}
 }

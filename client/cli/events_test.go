@@ -18,6 +18,7 @@ import (
 	"dht/broker"
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // watched is a cluster of one node, a real process on an outside NATS server,
@@ -36,9 +37,7 @@ type watched struct {
 // Each event is a CloudEvent to the official SDK, and names its key in its data
 // only.
 func TestEvents_OfARealNode(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Parallel()
 	w := newWatched(t)
 	w.start()

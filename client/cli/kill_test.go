@@ -20,12 +20,13 @@ import (
 
 // TestKillNine kills a real node process under load, over and over, at random
 // moments: no write that was acknowledged is lost, no start fails. DHT_KILLS
-// says how often, 20 times when it is not set.
+// says how often, 20 times when it is not set, or 4 under the race detector.
 func TestKillNine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	kills := 20
+	t.Parallel()
+	kills := needs.Many(20)
 	if text := os.Getenv("DHT_KILLS"); text != "" {
 		var err error
 		if kills, err = strconv.Atoi(text); err != nil {
@@ -91,18 +92,18 @@ func (k *killer) start() {
 	if err := k.cmd.Start(); err != nil {
 		k.t.Fatal(err)
 	}
-	for limit := time.Now().Add(20 * time.Second); ; {
-		c, err := client.Connect(client.Options{Servers: []string{k.server}, Timeout: 5 * time.Second})
-		if err == nil {
-			if _, err = c.Status(k.t.Context()); err == nil {
-				k.client = c
-				return
-			}
-			c.Close()
+	var err error
+	if !eventually(func() bool {
+		k.client, err = client.Connect(client.Options{Servers: []string{k.server}, Timeout: 5 * time.Second})
+		if err != nil {
+			return false
 		}
-		if time.Now().After(limit) {
-			k.t.Fatalf("the node does not start: %v", err)
+		if _, err = k.client.Status(k.t.Context()); err != nil {
+			_ = k.client.Close()
 		}
+		return err == nil
+	}) {
+		k.t.Fatalf("the node does not start: %v", err)
 	}
 }
 

@@ -6,14 +6,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // TestReadme_OtherModule does what client/README.md begins with: another module imports the library from a
 // repository, here one that git finds in a folder, and its program puts a key.
 func TestReadme_OtherModule(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
+	needs.Time(t)
 	t.Parallel()
 	r := newReader(t)
 	r.start(shown{"dht up", "Ready."})

@@ -24,6 +24,7 @@ import (
 // README shows: letter for letter, but for numbers, hashes, bars and what it leaves out with "…".
 // A cluster that another block starts is there for that block.
 func TestReadme(t *testing.T) {
+	needs.Speed(t)
 	t.Parallel()
 	needs.Programs(t, "curl", "redis-cli")
 	r := newReader(t)

@@ -20,6 +20,7 @@ func TestShell(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	c.dht("put", "greeting", "hello")
 	c.dht("put", "greek fire", "hot")
@@ -99,6 +100,7 @@ func TestShell_OverTCP(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := newClusterProcess(t)
 	cmd := c.command("--tcp", c.ports.Replace("127.0.0.1:7402"), "-s", "nats://127.0.0.1:1", "shell")
 	cmd.Stdin = strings.NewReader("put greeting hello\nget greeting\nkeys android\nget nothing\nget greeting -s nats://127.0.0.1:1 --tcp 127.0.0.1:1\n")
@@ -152,14 +154,12 @@ func (w *workplace) dht(args ...string) string {
 // ready waits until all three nodes are up.
 func (w *workplace) ready() {
 	w.t.Helper()
-	for limit := time.Now().Add(30 * time.Second); ; {
-		out, _ := w.command("status", "--json", "--timeout", "500ms").Output()
-		if strings.Count(string(out), `"up":true`) == 3 && !strings.Contains(string(out), `"unready":`) {
-			return
-		}
-		if time.Now().After(limit) {
-			w.t.Fatalf("not ready: %s", out)
-		}
+	var status []byte
+	if !eventually(func() bool {
+		status, _ = w.command("status", "--json", "--timeout", "500ms").Output()
+		return areReady(string(status), "linux", "mac", "android")
+	}) {
+		w.t.Fatalf("not ready: %s", status)
 	}
 }
 

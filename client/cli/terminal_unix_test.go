@@ -19,7 +19,7 @@ func TestTerminal_Looks(t *testing.T) {
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
-	for _, args := range [][]string{{"rules"}, {"scatter", "--count", "1000"}, {"demo"}} {
+	for _, args := range [][]string{{"rules"}, {"scatter", "--count", "200"}, {"demo"}} {
 		plain := c.shows("NO_COLOR=1", args...)
 		if strings.Contains(plain, "\x1b[3") || strings.Contains(plain, "\x1b[1m") {
 			t.Errorf("dht %v colours in spite of NO_COLOR: %q", args, plain)

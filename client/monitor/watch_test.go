@@ -19,6 +19,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // cluster is linux and mac on one real server.
@@ -188,9 +189,7 @@ func TestWatch_Reconnects(t *testing.T) {
 // TestWatch_SlowViewer stops looking while much happens: what was not shown is
 // counted.
 func TestWatch_SlowViewer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	c := newCluster(t)
 	looks, goOn := make(chan struct{}), make(chan struct{})
 	var looked sync.Once
@@ -258,9 +257,8 @@ func TestWatch_SlowViewer(t *testing.T) {
 // its process does when it is suspended: puts go on. A NATS server holds senders
 // back a little until it gives the monitor up.
 func TestWatch_StoppedMonitorSlowsNobody(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
+	needs.Speed(t)
 	c := newCluster(t)
 	value := strings.Repeat("x", 256<<10)
 	puts := func() (all, slowest time.Duration) {

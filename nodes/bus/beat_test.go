@@ -44,6 +44,7 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, linux, mac, stopMac := pair(t)
 	heard := make(chan events.Beat, 100)
 	if _, err := conn.Subscribe("dht.beat.mac", func(m *nats.Msg) {

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestMain lets the test binary be a node of its own, see startProcess.
@@ -24,6 +25,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	needs.Overlap()
 	goleak.VerifyTestMain(m)
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 )
 
@@ -84,9 +85,8 @@ func changes() map[string][2]events.Cluster {
 // TestCompare_AgainstCounting holds what moves to the owners of 100,000 keys in both maps,
 // and to the nodes' shares.
 func TestCompare_AgainstCounting(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
+	needs.Speed(t)
 	for name, pair := range changes() {
 		before, after := mustMap(t, pair[0]), mustMap(t, pair[1])
 		c := placement.Compare(before, after)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -16,9 +17,7 @@ import (
 // goroutine is held up. What it then takes together is bounded in bytes, for it
 // is in memory a second time.
 func TestJournal_LargeValuesTogether(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	const many, most = 24, 16<<20 + 2<<20
 	fs := &meteredFS{FS: storetest.NewDisk()}
 	j := open(t, "data", store.Options{FS: fs})

@@ -118,15 +118,12 @@ func parallel(n int, work func(i int)) {
 	group.Wait()
 }
 
-// TestCut cuts the journal at every byte (see thin): what is left is an
-// exact prefix.
+// TestCut cuts the journal at every byte: what is left is an exact prefix.
 func TestCut(t *testing.T) {
+	needs.Speed(t)
 	needs.Time(t)
 	f := write64(t, 64<<10)
 	parallel(len(f.content), func(cut int) {
-		if cut%thin != 0 {
-			return
-		}
 		n := 0
 		for n < len(f.ends) && f.ends[n]-1 <= cut { // the newline may be missing
 			n++
@@ -165,9 +162,8 @@ var everyFlip = flag.Bool("flips", false, "open the journal for every flipped bi
 // one nor for what a crash left; the journal is opened for some bits of every
 // line, and for all that touch the end of one.
 func TestFlip(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
+	needs.Speed(t)
 	f := write64(t, 64<<10)
 	lines := make([]int, len(f.content)) // the line that a byte is in
 	for at, n := 0, 0; at < len(lines); at++ {
@@ -176,9 +172,6 @@ func TestFlip(t *testing.T) {
 		}
 	}
 	parallel(len(f.content), func(at int) {
-		if at%thin != 0 && at != f.ends[lines[at]]-1 {
-			return
-		}
 		content := bytes.Clone(f.content)
 		for bit := range 8 {
 			content[at] ^= 1 << bit
@@ -340,9 +333,7 @@ func intact(d *storetest.Disk, now func() time.Time, may map[string][]events.Rec
 // several segments: after a clean stop the last one, too, is not cut short without
 // notice.
 func TestDamage_Segments(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	disk, may := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	all := names(disk)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -38,9 +39,7 @@ func (f *failing) fired() bool { return f.seen.Load() >= f.k }
 // nothing is lost, nothing is answered as written once a sync has failed, and what
 // was refused does not come back, whatever the crash that follows leaves.
 func TestFate(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	for _, op := range []string{"create", "write", "truncate", "sync", "rename", "remove", "syncdir"} {
 		for _, errno := range errnos {
 			t.Run(fmt.Sprint(op, "/", errno), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -123,9 +124,7 @@ const released = "3f4739c"
 
 // TestFormat_BackAndForth: in a rolling upgrade folders come back to the program that was released before.
 func TestFormat_BackAndForth(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds the released program")
-	}
+	needs.Speed(t)
 	source := t.TempDir()
 	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes/store | tar -x -C \"$0\"", source)
 	if out, err := unpack.CombinedOutput(); err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -39,9 +40,7 @@ func overwrite(t *testing.T, h *storetest.Harness, r *rand.Rand, n, times int, e
 // times what the lines of the live records take, and a start reads little more
 // than those.
 func TestMerge_DiskUse(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	const keys = 20_000
 	d := storetest.NewDisk()
 	var back int64 // that the disk got back
@@ -341,9 +340,7 @@ func openToForget(t *testing.T, h *storetest.Harness, o store.Options) *store.Jo
 // stay, in segments that nothing is ever gained from: the tombstones go all the
 // same, and a restart brings nothing back.
 func TestMerge_KeysThatComeAndGo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Run("beside short values", func(t *testing.T) { comeAndGo(t, 20_000, 100) })
 	t.Run("beside long values", func(t *testing.T) { comeAndGo(t, 160, 100_000) })
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -298,7 +299,7 @@ func TestModel(t *testing.T) {
 
 func testModel(t *testing.T, seed uint64) {
 	m := newModel(t, seed)
-	for step := range 50_000 {
+	for step := range needs.Many(50_000) {
 		switch n := m.rand.IntN(2000); {
 		case n == 0:
 			m.crash()

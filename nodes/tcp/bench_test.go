@@ -197,6 +197,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	needs.Overlap()
 	goleak.VerifyTestMain(m)
 }
 

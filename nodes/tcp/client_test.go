@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // What a client does not want to read is not sent, so that it takes no reply for
@@ -136,9 +138,7 @@ func TestServer_Help(t *testing.T) {
 // A value that is longer than any argument may be is refused, and the connection
 // goes on.
 func TestServer_HugeValue(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	v := connect(t, cluster(t).addr("mac"))
 	const size = 20_000_000
 	set := fmt.Sprintf("*3\r\n$3\r\nSET\r\n$2\r\nl1\r\n$%d\r\n%s\r\n", size, strings.Repeat("x", size))

@@ -82,6 +82,7 @@ func TestClients_RedisCLI(t *testing.T) {
 }
 
 func TestClients_RedisBenchmark(t *testing.T) {
+	needs.Speed(t)
 	needs.Programs(t, "redis-benchmark")
 	s := cluster(t)
 	for _, args := range [][]string{{}, {"-P", "16"}, {"--threads", "2"}} {

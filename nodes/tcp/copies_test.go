@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp"
 )
 
@@ -101,6 +102,7 @@ func TestCopies_Level(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a coordinator waits for who is down")
 	}
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
 	c.Patience = 2 * time.Second
 	s := serve(t, c, tcp.Options{Timeout: 20 * time.Second, Meet: true})
@@ -130,9 +132,7 @@ func TestCopies_Level(t *testing.T) {
 
 // The longest values go through, also many at a time and old ones behind new ones.
 func TestCopies_LongValues(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	s := clusterOf(t, 3)
 	long := func(i int) string { return strings.Repeat(string(rune('a'+i%26)), events.MaxValue) }
 	const keys = 12

@@ -16,6 +16,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store/storetest"
 	"dht/nodes/tcp"
 )
@@ -61,9 +62,7 @@ func command(words ...string) string {
 // Whatever names one large value very often costs a node no more memory than its
 // bounds say, at the owner and through another node, and is answered in full.
 func TestLimits_OneValueNamedOften(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	for at, node := range pair(t) {
 		v := connect(t, node[at].addr)
 		v.send(command("SET", "k", string(large)))
@@ -89,7 +88,7 @@ func TestLimits_OneValueNamedOften(t *testing.T) {
 			t.Errorf("a message that asks for one value 256 times is answered with %d bytes, %.300q", len(got), got)
 		}
 		for _, p := range node {
-			if peak := p.peak(t); peak > memoryFactor*250<<20 {
+			if peak := p.peak(t); peak > 250<<20 {
 				t.Errorf("a node had %d MiB", peak>>20)
 			}
 		}
@@ -108,9 +107,8 @@ func pair(t *testing.T) (tries [2][2]process) {
 // Clients that ask for much and read nothing cost a node a bounded amount, all
 // together, and are left in the end; others are served meanwhile.
 func TestLimits_ClientsThatReadNothing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
+	needs.Speed(t)
 	for at, node := range pair(t) {
 		v := connect(t, node[at].addr)
 		v.send(command("SET", "k", string(large)) + command("SET", "small", "v"))
@@ -141,7 +139,7 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 			}
 		}
 		for _, p := range node {
-			if peak := p.peak(t); peak > memoryFactor*900<<20 {
+			if peak := p.peak(t); peak > 900<<20 {
 				t.Errorf("a node had %d MiB", peak>>20)
 			}
 		}
@@ -151,9 +149,7 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 // A declared number of arguments costs nothing; those that arrive are counted for
 // all clients together.
 func TestLimits_VeryManyArguments(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	node := startProcesses(t)[0]
 	var sending sync.WaitGroup
 	for range 27 {
@@ -174,9 +170,7 @@ func TestLimits_VeryManyArguments(t *testing.T) {
 
 // A client may send all that it has before it reads anything.
 func TestLimits_SendsAllBeforeItReads(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	s := cluster(t)
 	for _, entry := range []string{"linux", "mac"} {
 		v := connect(t, s.addr(entry))
@@ -234,6 +228,7 @@ func TestLimits_EndsWhoReadsNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	const slow, count = 300 * time.Millisecond, 40
 	v := askForMuch(t, slow, count)
 	<-time.After(5 * slow)

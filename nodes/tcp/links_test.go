@@ -38,6 +38,7 @@ func TestServer_BeatsOverTCP(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	serve(t, c, tcp.Options{Meet: true})
 	for range 3 { // by their own clocks, which stand still in between
@@ -63,6 +64,7 @@ func TestServer_TriesLostPeersInTurn(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	hangsUp, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

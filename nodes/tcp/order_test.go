@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // A pipeline that reads what it wrote does not wait for the disk in between: all
@@ -137,8 +138,8 @@ func TestOrder_RandomPipelines(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	for copies, seeds := range map[events.Copies]uint64{1: 12, 3: 6} {
-		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { randomPipelines(t, clusterOf(t, copies), seeds) })
+	for copies, seeds := range map[events.Copies]int{1: needs.Many(12), 3: needs.Many(6)} {
+		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { randomPipelines(t, clusterOf(t, copies), uint64(seeds)) })
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp"
 )
 
@@ -44,9 +45,7 @@ func TestServer_Order(t *testing.T) {
 // TestServer_ManyLargeOldValues takes values out of a node, more than one message
 // can carry, in one pipeline: each comes.
 func TestServer_ManyLargeOldValues(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	s := cluster(t)
 	v := connect(t, s.addr("mac"))
 	const count = 70

@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp"
 )
 
@@ -109,9 +110,7 @@ func TestPublish_ThroughAnyNode(t *testing.T) {
 
 // The subscriptions of all clients together take a bounded memory, which they give back.
 func TestSubscribe_Bounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	v := connect(t, talking(t, 1).addr("linux"))
 	subscribe := func(i int) string {
 		name := fmt.Sprint(i, strings.Repeat("x", 1<<20-1000))

@@ -76,6 +76,7 @@ func TestSecure_SlowButSteady(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	const slow = time.Second // while the client's window is closed the system tries it more and more seldom
 	v := serveSecurely(t, tcp.Options{Slow: slow}).connect(t, access.Writer)
 	v.send(command("SET", "l1", string(large)))
@@ -92,6 +93,7 @@ func TestSecure_PreAuthLimits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	s := serveSecurely(t, tcp.Options{Slow: 3 * time.Second}) // a third of it is for authentication
 	for _, line := range []string{"RESET", "AUTH reader wrong", "HELLO 3", "GET x"} {
 		many, steady := s.connect(t, ""), s.connect(t, "")

@@ -11,6 +11,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store/storetest"
 	"dht/nodes/tcp"
 )
@@ -226,9 +227,7 @@ func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
 
 // A command with more keys than a node lets writes wait is done all the same.
 func TestServer_VeryManyKeys(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	v := connect(t, cluster(t).addr("android"))
 	const keys = 20_000 // nine in ten are linux's
 	command := func(name string, values bool) string {

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // dribble connects clients of which every other one is idle and each of the rest
@@ -52,9 +54,7 @@ func dribble(t *testing.T, addr string, clients int) {
 // processes both, one has them, and requests go to each in turn, so that
 // whatever else the machine does touches both.
 func TestServer_SlowClientsSlowNobody(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	crowded, _ := startPair(t)
 	quiet, _ := startPair(t)
 	beside, alone := connect(t, crowded), connect(t, quiet)

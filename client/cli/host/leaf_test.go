@@ -17,31 +17,31 @@ import (
 )
 
 // TestNode_Leaf: at rest a leaf sends and hears something each ten seconds, and not in between. The others hold it for
-// up. When its way to the hub ends without a word it finds another one.
+// up. When its link to the hub ends without a word it finds another one.
 func TestNode_Leaf(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
-	way := newRadio(t)
+	link := newRadio(t)
 	config := hosttest.Config(events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: "otherwise"}, {Name: "mac", Rule: "otherwise"}, {Name: "phone", Rule: "otherwise"}}},
 		"", t.TempDir())
-	config.Nodes[0].Route, config.Nodes[0].Hub = needs.Addr(t), way.hub
+	config.Nodes[0].Route, config.Nodes[0].Hub = needs.Addr(t), link.hub
 	nodes := map[string]*host.Node{}
 	for i, self := range config.Nodes {
 		c := *config
 		c.Nodes = slices.Clone(config.Nodes)
 		if self.Name == "phone" {
-			self.Leaf, self.Bus, c.Nodes[0].Hub = true, "", way.listener.Addr().String()
+			self.Leaf, self.Bus, c.Nodes[0].Hub = true, "", link.listener.Addr().String()
 			c.Nodes[i] = self
 		}
 		nodes[self.Name] = start(t, &c, self)
 	}
 	const starts, rest = 15 * time.Second, 20 * time.Second // by then the others seldom ask each other, too
 	<-time.After(starts)
-	way.busy()
+	link.busy()
 	<-time.After(rest)
-	if busy := way.busy(); busy == 0 || busy > 9 { // questions and answers may take until the third second
-		t.Errorf("in %v there was something on the way in %d seconds", rest, busy)
+	if busy := link.busy(); busy == 0 || busy > 9 { // questions and answers may take until the third second
+		t.Errorf("in %v there was something on the link in %d seconds", rest, busy)
 	}
 	for name, n := range nodes {
 		if down := n.Info().Down; len(down) > 0 {
@@ -53,13 +53,13 @@ func TestNode_Leaf(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	way.cut()
+	link.cut()
 	if answers(t, c, "phone") {
-		t.Error("the way is cut, and the leaf answers")
+		t.Error("the link is cut, and the leaf answers")
 	}
 	for cut := time.Now(); !answers(t, c, "phone"); {
 		if time.Since(cut) > 40*time.Second {
-			t.Fatal("a leaf whose way is cut does not find another one")
+			t.Fatal("a leaf whose link is cut does not find another one")
 		}
 	}
 }

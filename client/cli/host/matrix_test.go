@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // credentials are the columns of the matrix. Each password is "secret".
@@ -40,9 +41,7 @@ var classes = map[string]string{
 // TestAccess_Matrix asks for everything, everywhere, as everybody. What a listener can be asked for is taken from
 // the program: something new without a row fails.
 func TestAccess_Matrix(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Parallel()
 	l := newSecured(t)
 	var text bytes.Buffer

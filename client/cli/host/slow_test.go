@@ -1,5 +1,3 @@
-//go:build !race
-
 package host_test
 
 import (
@@ -21,13 +19,13 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// way is how somebody connects, and what he then says, a byte a second.
-type way struct {
+// slowClient connects, and then sends a text, a byte a second.
+type slowClient struct {
 	dial      func(context.Context, string, string) (net.Conn, error)
 	addr, say string
 }
 
-func (l secured) slowWays(t testing.TB) []way {
+func (l secured) slowClients(t testing.TB) []slowClient {
 	t.Helper()
 	page, errPage := url.Parse(l.PageURL())
 	bus, errBus := url.Parse(l.NATSAddr())
@@ -36,7 +34,7 @@ func (l secured) slowWays(t testing.TB) []way {
 	}
 	plain, secure := new(net.Dialer).DialContext, (&tls.Dialer{Config: l.tls}).DialContext
 	tcp := l.TCPAddr().String()
-	return []way{
+	return []slowClient{
 		{plain, tcp, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03 and no more of the handshake"},
 		{secure, tcp, ""},
 		{secure, tcp, "*3\r\n$4\r\nAUTH\r\n$6\r\nreader\r\n$6\r\nsecret\r\n"},
@@ -45,21 +43,21 @@ func (l secured) slowWays(t testing.TB) []way {
 	}
 }
 
-// dawdle connects, and again when the node has had enough, until ctx ends. It says when it is there.
-func (w way) dawdle(ctx context.Context, there func()) {
+// stayConnected connects, and again when the node has had enough, until ctx ends. It says when it is there.
+func (c slowClient) stayConnected(ctx context.Context, there func()) {
 	for ctx.Err() == nil {
-		if conn, err := w.dial(ctx, "tcp", w.addr); err == nil {
+		if conn, err := c.dial(ctx, "tcp", c.addr); err == nil {
 			there()
 			there = func() {}
-			w.dribble(ctx, conn)
+			c.dribble(ctx, conn)
 			_ = conn.Close()
 		}
 	}
 }
 
-func (w way) dribble(ctx context.Context, conn net.Conn) {
+func (c slowClient) dribble(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	for rest := w.say; ; {
+	for rest := c.say; ; {
 		_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 		switch _, err := conn.Read(make([]byte, 64)); {
 		case err == nil:
@@ -142,12 +140,12 @@ func (l secured) visits(t testing.TB) map[string]func() error {
 // crowd opens 1,000 connections that take their time, and come back when they are cut off.
 func (l secured) crowd(t testing.TB) (leave func()) {
 	const slow = 1000
-	ways := l.slowWays(t)
+	clients := l.slowClients(t)
 	ctx, stop := context.WithCancel(t.Context())
 	var there, gone sync.WaitGroup
 	there.Add(slow)
 	for i := range slow {
-		gone.Go(func() { ways[i%len(ways)].dawdle(ctx, there.Done) })
+		gone.Go(func() { clients[i%len(clients)].stayConnected(ctx, there.Done) })
 	}
 	there.Wait()
 	return func() { stop(); gone.Wait() }
@@ -181,6 +179,7 @@ func p99s(t testing.TB, visits map[string]func() error) map[string]time.Duration
 
 // TestAccess_SlowConnections: honest clients are served beside the crowd, and need not wait until it is cut off.
 func TestAccess_SlowConnections(t *testing.T) {
+	needs.Speed(t)
 	needs.Time(t)
 	l := newSecured(t)
 	defer l.crowd(t)()

@@ -14,14 +14,13 @@ import (
 
 	"dht/client/monitor/web"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestServer_PasswordsTried: a crowd that waits until its passwords are found to be wrong takes no place of those who
 // are let in.
 func TestServer_PasswordsTried(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	const slow = 12 // a third of a second for each
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), slow)
 	must(t, err)

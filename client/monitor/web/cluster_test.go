@@ -24,10 +24,14 @@ import (
 	"dht/client/monitor/web"
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	needs.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 // cluster is nodes on one bus.
 type cluster struct {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // crowd opens as many connections as there may be, and some more, and sends what
@@ -50,9 +51,8 @@ func (p *page) answers(paths ...string) {
 // Whatever a crowd does with its connections, whether the process lives can be
 // seen, and mostly all else.
 func TestServer_Crowd(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Time(t)
+	needs.Speed(t)
 	for name, says := range map[string]string{
 		"says nothing":       "",
 		"begins a request":   "GET /v1/keys/lamp HTTP/1.1\r\nHost:",
@@ -119,9 +119,7 @@ func TestServer_OldestMakesRoom(t *testing.T) {
 
 // Those who ask for large values and take nothing do not keep others from theirs.
 func TestKeys_DeafReaders(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	p := newCluster(t).page()
 	most := bytes.Repeat([]byte("v"), events.MaxValue)
 	p.ask("PUT", "/v1/keys/lamp", most)
@@ -179,9 +177,7 @@ func TestKeys_SlowValue(t *testing.T) {
 // All values that are on their way in may take so much memory together; whoever
 // comes late waits, then is refused, and nothing of it is stored.
 func TestKeys_ManyLargeValues(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	p := newCluster(t).page()
 	most := strings.Repeat("v", events.MaxValue-1)
 	var conns []net.Conn

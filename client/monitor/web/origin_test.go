@@ -132,6 +132,9 @@ func TestServer_Assets(t *testing.T) {
 }
 
 func TestServer_NATS(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	p := newCluster(t).page()
 	var varz struct {

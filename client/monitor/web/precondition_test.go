@@ -316,6 +316,7 @@ func TestKeys_SeveralCopies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a coordinator waits for who is down")
 	}
+	t.Parallel()
 	c := newClusterOf(t, nodetest.Three(1, 3))
 	p := c.page()
 	want := func(status int, method, path string, headers ...string) got {

@@ -24,17 +24,18 @@ var rules = [][]string{
 // TestChanges changes the cluster map while clients use the nodes: 3, 4, 5 and 3 nodes, and
 // every rule. Clients see one copy of each key, and in the end each is on exactly its owners.
 func TestChanges(t *testing.T) {
+	t.Parallel()
 	lasting := length(t)
 	t.Run("copies = 1", func(t *testing.T) {
-		c := newCluster(t, 1, rules...)
 		t.Parallel()
+		c := newCluster(t, 1, rules...)
 		l := newLoad(t)
 		l.resting = restingKeys(t, 3000)
 		l.run(c.doors(), c.awaitRecovery, func() []fault { return c.change(l.begun, lasting, 4, 0, 1, 2, 3) })
 	})
 	t.Run("copies = 3, with faults", func(t *testing.T) {
-		c := newCluster(t, 3, rules...)
 		t.Parallel()
+		c := newCluster(t, 3, rules...)
 		l := newLoad(t)
 		l.resting = 300
 		l.run(c.doors(), c.awaitRecovery, func() (all []fault) {

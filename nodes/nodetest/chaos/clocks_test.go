@@ -30,6 +30,7 @@ type clocked struct {
 // stays so.
 func TestWrongClocks(t *testing.T) {
 	needs.Time(t)
+	t.Parallel()
 	program := buildClock(t)
 	const century = 73 * 365 * 24 * time.Hour
 	for _, copies := range []int{1, 3} {

@@ -18,6 +18,7 @@ import (
 // TestFirewall: by configs/deploy/firewall.nft one machine gets 200 connections to a node, and others get theirs.
 func TestFirewall(t *testing.T) {
 	needs.Programs(t, "nft")
+	t.Parallel()
 	for _, ipv6 := range []bool{false, true} {
 		network := openNetwork(t, ipv6)
 		node, errNode := network.Add()

@@ -25,6 +25,7 @@ import (
 // TestHosts runs nodes on hosts of their own, which listen everywhere and say where others dial them.
 func TestHosts(t *testing.T) {
 	needs.Time(t)
+	t.Parallel()
 	c := newHosts(t, false)
 	c.useAll("at first")
 
@@ -58,6 +59,7 @@ func TestHosts(t *testing.T) {
 // TestHosts_IPv6 is a short one.
 func TestHosts_IPv6(t *testing.T) {
 	needs.Time(t)
+	t.Parallel()
 	newHosts(t, true).useAll("by IPv6")
 }
 
@@ -65,6 +67,7 @@ func TestHosts_IPv6(t *testing.T) {
 // other at the same time.
 func TestHosts_FarApart(t *testing.T) {
 	needs.Time(t)
+	t.Parallel()
 	c := newHosts(t, false)
 	for i, m := range c.machines {
 		c.end(i, syscall.SIGTERM)
@@ -85,7 +88,7 @@ func TestHosts_FarApart(t *testing.T) {
 	if !eventually(t, 15*time.Second, joined) { // by chance they would after a minute
 		t.Fatal("they do not join each other")
 	}
-	for begun := time.Now(); time.Since(begun) < 5*time.Second; {
+	for begun := time.Now(); time.Since(begun) < 5*time.Second && pause(t.Context(), lookEvery); {
 		if !joined(t.Context()) {
 			t.Fatalf("%v after they had joined each other they have not", time.Since(begun))
 		}
@@ -94,6 +97,7 @@ func TestHosts_FarApart(t *testing.T) {
 
 // TestHosts_Chaos disturbs the network and the nodes while clients use them. Clients reach all that are not cut off.
 func TestHosts_Chaos(t *testing.T) {
+	t.Parallel()
 	lasting := length(t)
 	c, l := newHosts(t, false), newLoad(t)
 	set := func(link func(int) hosts.Link) {

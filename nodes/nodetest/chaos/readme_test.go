@@ -28,6 +28,7 @@ type machine struct {
 // cluster over all of them.
 func TestReadme_Machines(t *testing.T) {
 	needs.Time(t)
+	t.Parallel()
 	text, err := os.ReadFile("../../../configs/machines.md")
 	if err != nil {
 		t.Fatal(err)

@@ -28,6 +28,7 @@ func TestRollingUpgrade(t *testing.T) {
 	old := build(t, released)
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
+			t.Parallel()
 			c, l := newClusterOf(t, old, copies), newLoad(t)
 			l.resting, l.think = 100, 100*time.Millisecond
 			l.run(c.doors(), c.awaitRecovery, func() (restarts []fault) {

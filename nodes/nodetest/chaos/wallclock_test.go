@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -45,10 +46,15 @@ var ahead = func() *int64 {
 func secondsAhead() int64 { return atomic.LoadInt64(ahead) }
 `
 
+// buildingClock lets tests build in turn: the first build compiles every package anew, and later ones find them cached.
+var buildingClock sync.Mutex
+
 // buildClock builds the program with a wall clock that can be set while it runs. Its monotonic clock goes on, as that
 // of a machine does. Go's own files stay as they are.
 func buildClock(t *testing.T) (program string) {
 	t.Helper()
+	buildingClock.Lock()
+	defer buildingClock.Unlock()
 	root, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
 		t.Skip("needs Go's tools")

@@ -1,10 +1,12 @@
-// Package needs gives tests what they need of the machine: other programs, time, and free ports.
+// Package needs gives tests what they need of the machine: other programs, time, speed, and free ports.
 package needs
 
 import (
 	"flag"
 	"os"
 	"os/exec"
+	"runtime"
+	"strconv"
 	"testing"
 )
 
@@ -34,8 +36,43 @@ func Programs(t T, names ...string) {
 // Time skips a long test unless tests are chosen by name, as by -run . for all. So a plain go test ends in a few
 // minutes. In .ci/run it always runs.
 func Time(t T) {
-	chosen := flag.Lookup("test.run").Value.String() != ""
-	if testing.Short() || !chosen && os.Getenv("DHT_NEED_PROGRAMS") == "" {
+	if testing.Short() || !chosen() && os.Getenv("DHT_NEED_PROGRAMS") == "" {
 		t.Skip("takes long: go test -run . runs it")
 	}
 }
+
+// Speed marks a test that computes for seconds, or moves many megabytes. The race detector makes such a test ten
+// times slower, and so it starves the tests beside it: there it is skipped unless tests are chosen by name.
+// .ci/run runs it without the detector.
+func Speed(t T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	if race && !chosen() {
+		t.Skip("takes long under the race detector: go test -race -run . runs it")
+	}
+}
+
+// Many is n, or a fifth of it under the race detector. It is for a busy test in which the detector has something to
+// see. .ci/run runs that test both ways.
+func Many(n int) int {
+	if race {
+		return max(1, n/5)
+	}
+	return n
+}
+
+// Overlap lets more parallel tests run at once than a small machine has processors, because most of them wait for
+// timers. TestMain calls it; -parallel still has the last word.
+func Overlap() {
+	most := 8
+	if race {
+		most = 3 // more nodes than that would not answer in time
+	}
+	if err := flag.Set("test.parallel", strconv.Itoa(max(most, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
+	}
+}
+
+// chosen reports whether -run names the tests.
+func chosen() bool { return flag.Lookup("test.run").Value.String() != "" }

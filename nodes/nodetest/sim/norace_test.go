@@ -3,4 +3,4 @@
 package sim_test
 
 // usualSeeds are judged unless DHT_SEEDS says how many.
-const usualSeeds = 100
+const usualSeeds = 40

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // variant is the code without one of its rules.
@@ -137,9 +139,7 @@ var transactions = []variant{
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the package once more")
-	}
+	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_OldFolder": folders, "_Transactions": transactions}
 	simulations := slices.Sorted(maps.Keys(bySimulation))

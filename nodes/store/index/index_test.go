@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store/segment"
 )
 
@@ -193,9 +194,7 @@ func TestIndex_ComeAndGo(t *testing.T) {
 // TestIndex_Bytes says where the bytes of a key of 16 and a value of 100 go: what
 // redis-server 7.0 needs for the same is 208.
 func TestIndex_Bytes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	const keys, most = 200_000, 170
 	x := New(0, 0)
 	defer x.Close()

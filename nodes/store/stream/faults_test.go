@@ -244,7 +244,7 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 		written += len(value)
 	}
 	live := h.Store.Stats().Bytes
-	for deadline := time.Now().Add(20 * time.Second); ; {
+	for deadline := time.Now().Add(20 * time.Second); ; <-time.After(10 * time.Millisecond) {
 		info, err := held.Info(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -304,6 +304,10 @@ func deleteConsumers(t *testing.T, conn *nats.Conn) {
 
 // TestOpen_Standby: whoever stands by has what was written, as soon as the active one has gone or was cut off.
 func TestOpen_Standby(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
 	for _, cutOff := range []bool{false, true} {
 		t.Run(fmt.Sprint("cutOff=", cutOff), func(t *testing.T) {
 			conn, standby := serve(t), make(chan *store.Journal)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"runtime"
 	"testing"
 	"time"
 
@@ -108,7 +107,7 @@ func TestAppend_PermissionTakenAway(t *testing.T) {
 	after := events.Record{Key: []byte("k"), Value: []byte("w"), Version: h.Clock.Next()}
 	done := make(chan error, 1)
 	j.Apply([]events.Change{storetest.Write(after)}, func(err error) { done <- err })
-	for end := time.Now().Add(time.Minute); j.Ready() == nil; runtime.Gosched() {
+	for end := time.Now().Add(time.Minute); j.Ready() == nil; <-time.After(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("it says that it is ready")
 		}

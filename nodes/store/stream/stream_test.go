@@ -10,12 +10,16 @@ import (
 	"go.uber.org/goleak"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 	"dht/nodes/store/stream"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	needs.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 // serve runs a NATS server with JetStream, and connects to it.
 func serve(t testing.TB) *nats.Conn {

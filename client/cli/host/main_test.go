@@ -1,0 +1,12 @@
+package host_test
+
+import (
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+func TestMain(m *testing.M) {
+	needs.Overlap()
+	m.Run()
+}
