@@ -212,7 +212,6 @@ func TestEvents_NothingRunsUnseen(t *testing.T) {
 	second.find("status")
 	until(t, "one watch does for two viewers", func() bool { return watches.Load() == 1 })
 	first.body.Close()
-	p.ask("PUT", "/v1/keys/lamp", nil) // a status that has not changed is sent only seldom
 	second.find("status")
 	second.body.Close()
 	until(t, "the watch goes on unseen", func() bool { return watches.Load() == 0 })
