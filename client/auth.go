@@ -42,8 +42,8 @@ func (d *nodeDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	plain := conn
+	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
 	if d.tls != nil {
 		encrypted := tls.Client(conn, named(d.tls, addr))
 		conn, err = encrypted, encrypted.HandshakeContext(ctx)
