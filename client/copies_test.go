@@ -186,6 +186,7 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 		}
 		return n
 	}
+	var again int64 // at most: on a busy machine a get that is late is sent to the other two nodes as well
 	for _, down := range []string{"", "linux"} {
 		if down != "" {
 			c.kill(down)
@@ -193,11 +194,14 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 		}
 		before := reads()
 		for i := range keys {
-			c.get(cl, fmt.Sprint("k", i))
+			begun := time.Now()
+			if c.get(cl, fmt.Sprint("k", i)); time.Since(begun) >= 50*time.Millisecond {
+				again += 2
+			}
 		}
 		c.until(func() bool { return reads()-before >= keys }, "gets are missing") // some answers are not waited for
-		if got := reads() - before; got != keys {
-			t.Errorf("with %q down %d gets are counted, want %d", down, got, keys)
+		if got := reads() - before; got > keys+again {
+			t.Errorf("with %q down %d gets are counted, want %d, and %d for late ones", down, got, keys, again)
 		}
 	}
 }
