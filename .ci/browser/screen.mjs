@@ -3,6 +3,7 @@ const PATIENCE = 8000 // milliseconds that anything may take
 
 export class Screen {
   problems = [] // what no page may do: errors, dialogs, breaches of its policy
+  failedLoads = [] // expected while a node is down, so only shown when a check fails
 
   static async open(browser, url, options) {
     const screen = new Screen()
@@ -14,6 +15,7 @@ export class Screen {
     screen.page.on('pageerror', err => screen.problems.push(String(err)))
     screen.page.on('dialog', dialog => screen.problems.push(`dialog: ${dialog.message()}`))
     screen.page.on('console', message => screen.heard(message))
+    screen.page.on('requestfailed', request => screen.failedLoads.push(`${request.url()}: ${request.failure().errorText}`))
     await screen.page.goto(url)
     await screen.shows('#link', 'live')
     return screen
@@ -25,9 +27,15 @@ export class Screen {
     if (message.type() === 'error' && !message.text().startsWith('Failed to load resource')) this.problems.push(message.text())
   }
 
-  // shows waits until an element with text is seen.
-  shows(selector, text) {
-    return this.page.locator(selector).filter({ hasText: text, visible: true }).first().waitFor()
+  // shows waits until an element with text is seen. If none is, the error says what the page shows in its place.
+  async shows(selector, text) {
+    try {
+      await this.page.locator(selector).filter({ hasText: text, visible: true }).first().waitFor()
+    } catch (cause) {
+      const shown = await this.page.locator(`${selector}, #link, #faults`).allInnerTexts()
+      const { problems, failedLoads } = this
+      throw new Error(`${selector} does not show ${text}: ${JSON.stringify({ shown, problems, failedLoads })}`, { cause })
+    }
   }
 
   card(name, text) {
