@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"errors"
 	"slices"
 	"strings"
@@ -27,11 +28,13 @@ func (a *app) announceReady(ctx, running context.Context, list []process, began 
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-	a.note("\n%s  Try, in another terminal:  %s", a.err.Good("Ready."), a.err.Bold(a.typed("dht put greeting hello")))
+	// One write, so that no line of a node comes in between.
+	text := fmt.Sprintf("%s  Try, in another terminal:  %s\n",
+		a.err.Good("Ready."), a.err.Bold(a.typed("dht put greeting hello")))
 	if page := a.page(list); page != "" {
-		a.note("        Or look at it in a browser:  %s", a.err.Bold(page))
+		text += fmt.Sprintf("        Or look at it in a browser:  %s\n", a.err.Bold(page))
 	}
-	a.note("")
+	a.note("\n%s", text)
 }
 
 // page is where a browser finds the first of the nodes that has one.
