@@ -3,8 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"dht/events"
@@ -112,5 +110,5 @@ func (c *Client) outcome(op events.Op, a *events.Answer, key []byte, m *placemen
 	if a.Code == "" {
 		return result, quorum.Refusal(*a)
 	}
-	return result, fmt.Errorf("%w: %s", a.Code, strings.TrimPrefix(a.Error, a.Code.Error()+": "))
+	return result, a.Err()
 }

@@ -159,7 +159,7 @@ func resultOfReply(node string, text []byte, err error) result {
 	}
 	var a events.Answer
 	if _, unreadable := events.NextAnswer(r.text, &a); err == nil && unreadable == nil && a.Code != "" && a.Node != node {
-		r.text, r.err = nil, fmt.Errorf("%w: %s", a.Code, strings.TrimPrefix(a.Error, a.Code.Error()+": "))
+		r.text, r.err = nil, a.Err()
 	}
 	return r
 }

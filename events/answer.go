@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"dht/events/jsontext"
@@ -53,6 +54,14 @@ func (a *Answer) Name(r *Record) {
 
 // HasEnded reports whether the answer to a get says that a value stands whose time has come. A tombstone has none.
 func (a *Answer) HasEnded() bool { return a.Status == StatusDeleted && a.Expires != 0 }
+
+// Err is the error that the answer reports, or nil. It wraps Code, and names that once.
+func (a *Answer) Err() error {
+	if a.Code == "" {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", a.Code, strings.TrimPrefix(a.Error, a.Code.Error()+": "))
+}
 
 // Under is the version under which the record is stored that an owner has named: it says
 // whether two owners have the same, and whose is newer.

@@ -1,6 +1,7 @@
 package events_test
 
 import (
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -94,4 +95,18 @@ func constants(t *testing.T, file, kind string) (values []string) {
 		t.Fatalf("only %d constants of type %s in %s: %s", len(values), kind, file, strings.Join(values, " "))
 	}
 	return values
+}
+
+// TestAnswer_Err: nodes send the whole text of an error, or only what follows its condition.
+func TestAnswer_Err(t *testing.T) {
+	const want = "owner offline: mac did not answer"
+	for _, text := range []string{want, "mac did not answer"} {
+		a := events.Answer{Code: events.ErrOwnerOffline, Error: text}
+		if err := a.Err(); !errors.Is(err, events.ErrOwnerOffline) || err.Error() != want {
+			t.Errorf("of %q: %v", text, err)
+		}
+	}
+	if err := new(events.Answer).Err(); err != nil {
+		t.Errorf("without a code: %v", err)
+	}
 }

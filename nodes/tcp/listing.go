@@ -262,12 +262,9 @@ var errDown = errors.New("it is down")
 
 // refused is why a node lists nothing.
 func refused(name string, answers []events.Answer) error {
-	switch last := answers[len(answers)-1]; last.Code {
-	case "":
-		return nil
-	case events.ErrBadRequest: // all that is sent is right
+	last := &answers[len(answers)-1]
+	if last.Code == events.ErrBadRequest { // all that is sent is right
 		return fmt.Errorf("%w: %s runs an earlier version, which cannot do that: update it", events.ErrRefused, name)
-	default:
-		return fmt.Errorf("%w: %s", last.Code, last.Error)
 	}
+	return last.Err()
 }

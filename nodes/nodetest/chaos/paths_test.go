@@ -146,7 +146,7 @@ func read(o *sim.Operation, answer *http.Response, text []byte) (r reply, err er
 	case answer.StatusCode == http.StatusPreconditionFailed, said.Code == events.ErrNotFound:
 		return reply{status: events.StatusAbsent}, nil
 	case said.Code != "":
-		return r, fmt.Errorf("%w: %s", said.Code, said.Error)
+		return r, fmt.Errorf("%w: %s", said.Code, strings.TrimPrefix(said.Error, said.Code.Error()+": "))
 	}
 	return r, err
 }
