@@ -12,36 +12,36 @@ import (
 
 // format is a file that people take for one of items, and what to do with it.
 type format struct {
-	begins *regexp.Regexp
+	begins string // a pattern; compiled when a file is read, because at the start every command would wait for it
 	advice string
 }
 
 // formats are known by how they begin. To a pattern, each byte that is not UTF-8 is U+FFFD.
 var formats = [...]format{
-	{regexp.MustCompile(`^\(\x{fffd}/\x{fffd}`), "this is compressed by zstd: zstd -dc FILE | dht load -"},
-	{regexp.MustCompile(`^\x{fffd}7zXZ`), "this is compressed by xz: xz -dc FILE | dht load -"},
-	{regexp.MustCompile(`^BZh`), "this is compressed by bzip2: bzip2 -dc FILE | dht load -"},
-	{regexp.MustCompile(`^PK\x03\x04`), "this is a zip archive or a spreadsheet: unzip it, or save it as CSV"},
-	{regexp.MustCompile(`^REDIS\d{4}`), "this is a snapshot of Redis: rdb -c protocol FILE | redis-cli -p 7401 --pipe"},
-	{regexp.MustCompile(`^\*\d+\r?\n\$\d+`), "this is the protocol of Redis: redis-cli -p 7401 --pipe < FILE"},
-	{regexp.MustCompile(`^(?i:set|mset|setex|psetex|setnx|append|incr|incrby|del|expire|hset|lpush|rpush|sadd|zadd|select` +
-		`|flushall|multi|auth) `), "these are commands of Redis: redis-cli -p 7401 < FILE"},
-	{regexp.MustCompile(`^(dht )?(put|get|delete|keys) `), "these are commands of dht: dht shell < FILE"},
-	{regexp.MustCompile("^```"), "this is the fence of a text that was copied: take out that line, and the last one"},
-	{regexp.MustCompile(`^(//|/\*)`), "this is a comment, which JSON has not: take it out"},
-	{regexp.MustCompile(`^<`), "this is XML or HTML, and JSON or a table (CSV) is wanted"},
+	{`^\(\x{fffd}/\x{fffd}`, "this is compressed by zstd: zstd -dc FILE | dht load -"},
+	{`^\x{fffd}7zXZ`, "this is compressed by xz: xz -dc FILE | dht load -"},
+	{`^BZh`, "this is compressed by bzip2: bzip2 -dc FILE | dht load -"},
+	{`^PK\x03\x04`, "this is a zip archive or a spreadsheet: unzip it, or save it as CSV"},
+	{`^REDIS\d{4}`, "this is a snapshot of Redis: rdb -c protocol FILE | redis-cli -p 7401 --pipe"},
+	{`^\*\d+\r?\n\$\d+`, "this is the protocol of Redis: redis-cli -p 7401 --pipe < FILE"},
+	{`^(?i:set|mset|setex|psetex|setnx|append|incr|incrby|del|expire|hset|lpush|rpush|sadd|zadd|select` +
+		`|flushall|multi|auth) `, "these are commands of Redis: redis-cli -p 7401 < FILE"},
+	{`^(dht )?(put|get|delete|keys) `, "these are commands of dht: dht shell < FILE"},
+	{"^```", "this is the fence of a text that was copied: take out that line, and the last one"},
+	{`^(//|/\*)`, "this is a comment, which JSON has not: take it out"},
+	{`^<`, "this is XML or HTML, and JSON or a table (CSV) is wanted"},
 }
 
 // likely are formats whose first line may be a table's, too.
 var likely = [...]format{
-	{regexp.MustCompile(`^(---|[\pL\pN_./-]+:)\s`), "this looks like YAML: yq -o json FILE | dht load -"},
-	{regexp.MustCompile(`^(export )?[\pL\pN_./-]+ ?=`), "these are lines NAME=VALUE: " +
+	{`^(---|[\pL\pN_./-]+:)\s`, "this looks like YAML: yq -o json FILE | dht load -"},
+	{`^(export )?[\pL\pN_./-]+ ?=`, "these are lines NAME=VALUE: " +
 		`jq -Rc 'capture("(?<key>[^=]+)=(?<value>.*)")' FILE | dht load -`},
 }
 
 func adviceOn(text []byte, formats []format) error {
 	for _, f := range formats {
-		if f.begins.Match(text) {
+		if regexp.MustCompile(f.begins).Match(text) {
 			return errors.New(f.advice)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // thousands is a number that some read as a fraction, and others as a thousand times as much.
-var thousands = regexp.MustCompile(`^\s*(\d{1,3})[.,](\d{3})\s*(\pL*)\s*$`)
+var thousands = regexp.MustCompile(`^\s*(\d{1,3})[.,](\d{3})\s*([A-Za-z]*)\s*$`)
 
 // parseMemory reads "64MB" (10^6 bytes each) or "64MiB".
 func parseMemory(text string) (int64, error) {

@@ -1,7 +1,6 @@
 package shell
 
 import (
-	"regexp"
 	"strings"
 	"unicode"
 )
@@ -52,10 +51,12 @@ func Split(line string) (words []Word, open Word, closed bool) {
 	return append(words, open), open, quote == 0 && !escaped
 }
 
-var plain = regexp.MustCompile(`^[\pL\pN_./:=@%,+~^-]+$`)
-
 // IsPlain reports whether text is one word as it is.
-func IsPlain(text string) bool { return plain.MatchString(text) }
+func IsPlain(text string) bool { return text != "" && !strings.ContainsFunc(text, needsQuotes) }
+
+func needsQuotes(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !strings.ContainsRune("_./:=@%,+~^-", r)
+}
 
 // Quoted is text as it must be written to be one word of a line.
 func Quoted(text string) string {
