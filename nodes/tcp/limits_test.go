@@ -114,7 +114,7 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 		v.send(command("SET", "k", string(large)) + command("SET", "small", "v"))
 		v.reply()
 		v.reply()
-		gets := strings.Repeat(command("GET", "k"), 500_000)
+		gets := []byte(strings.Repeat(command("GET", "k"), 500_000))
 		var sending sync.WaitGroup
 		for range 60 {
 			conn, err := net.Dial("tcp", node[at].addr)
@@ -123,7 +123,7 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 			}
 			defer conn.Close()
 			_ = conn.SetWriteDeadline(time.Now().Add(4 * time.Second))
-			sending.Go(func() { _, _ = io.WriteString(conn, gets) })
+			sending.Go(func() { _, _ = conn.Write(gets) })
 		}
 		sending.Wait()
 		for q, want := range map[string]string{"GET small": "$1\r\nv\r\n", "STRLEN k": ":1000000\r\n"} {
@@ -151,6 +151,7 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 func TestLimits_VeryManyArguments(t *testing.T) {
 	needs.Speed(t)
 	node := startProcesses(t)[0]
+	unfinished := []byte("*1048576\r\n" + strings.Repeat("$0\r\n\r\n", 1<<20-1))
 	var sending sync.WaitGroup
 	for range 27 {
 		conn, err := net.Dial("tcp", node.addr)
@@ -159,7 +160,7 @@ func TestLimits_VeryManyArguments(t *testing.T) {
 		}
 		defer conn.Close()
 		_ = conn.SetWriteDeadline(time.Now().Add(4 * time.Second))
-		sending.Go(func() { _, _ = io.WriteString(conn, "*1048576\r\n"+strings.Repeat("$0\r\n\r\n", 1<<20-1)) })
+		sending.Go(func() { _, _ = conn.Write(unfinished) })
 	}
 	sending.Wait()
 	connect(t, node.addr).want("SET k v", "+OK\r\n")

@@ -3,10 +3,10 @@
 package chaos_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
-	"regexp"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -136,20 +136,26 @@ func (l *links) cut(from, to int, loses bool) (heal func()) {
 	}
 }
 
-// address finds ports as nodes and NATS servers write them.
-var address = regexp.MustCompile(`(127\.0\.0\.1:|"port":)(\d{5})`)
-
-// rewrite makes what a node hears of the others' addresses lead through its own links.
-// One that comes in two pieces gets through, and a cut may be less of one.
+// rewrite makes what a node hears of the others' addresses lead through its own links, as nodes and NATS servers write
+// them. One that comes in two pieces gets through, and a cut may be less of one. All traffic passes here: a regular
+// expression would take the processors from the nodes.
 func (l *links) rewrite(text []byte, to int) []byte {
-	return address.ReplaceAllFunc(text, func(found []byte) []byte {
-		digits := len(found) - 5
-		port, _ := strconv.Atoi(string(found[digits:]))
-		at := port - l.first
-		k, node := kind(at/nodes/nodes), at%nodes
-		if at < 0 || k > route || node == to {
-			return found
+	const digits = 5 // of each port that a test has
+	for _, before := range []string{"127.0.0.1:", `"port":`} {
+		for _, rest := range bytes.Split(text, []byte(before))[1:] {
+			if len(rest) >= digits {
+				l.redirect(rest[:digits], to)
+			}
 		}
-		return strconv.AppendInt(found[:digits:digits], int64(portOf(l.first, k, to, node)), 10)
-	})
+	}
+	return text
+}
+
+// redirect overwrites another node's port with that of the link to it.
+func (l *links) redirect(digits []byte, to int) {
+	port, err := strconv.Atoi(string(digits))
+	at := port - l.first
+	if k, node := kind(at/nodes/nodes), at%nodes; err == nil && at >= 0 && k <= route && node != to {
+		copy(digits, strconv.Itoa(portOf(l.first, k, to, node)))
+	}
 }
