@@ -151,8 +151,9 @@ func (q *pending) silentAt() time.Time {
 // nextReply returns nil if no reply comes in time. One that is there counts however late the caller looks, because the
 // requests of [Client.PutMany] are awaited in turn.
 func (q *pending) nextReply(ctx context.Context, until time.Time) *try {
-	if len(q.replies) == 0 {
-		q.timer.Reset(time.Until(until))
+	// No timer for a time that has passed: many of those at once crash the race detector under synctest (Go 1.26).
+	if wait := time.Until(until); wait > 0 && len(q.replies) == 0 {
+		q.timer.Reset(wait)
 		defer q.timer.Stop()
 		select {
 		case t := <-q.replies:
