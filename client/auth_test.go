@@ -1,10 +1,14 @@
 package client_test
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"testing"
+	"time"
 
 	"dht/client"
 	"dht/events"
@@ -43,5 +47,32 @@ func TestConnectTCP_Authentication(t *testing.T) {
 		}
 		l.Close()
 		<-ended
+	}
+}
+
+// TestConnectTCP_CancelledInHandshake: the dial ends at once, and closes its connection. The race detector watches how.
+func TestConnectTCP_CancelledInHandshake(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var server sync.WaitGroup
+	defer server.Wait()
+	defer l.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	server.Go(func() {
+		defer cancel()
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		_, _ = conn.Read(make([]byte, 1)) // the handshake has begun
+		cancel()
+		_, _ = io.Copy(io.Discard, conn)
+	})
+	_, err = client.ConnectTCP(ctx, l.Addr().String(), client.Options{TLS: new(tls.Config), Timeout: time.Hour})
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("it ends with %v", err)
 	}
 }
