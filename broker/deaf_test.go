@@ -76,7 +76,9 @@ func TestBroker_ClosesTheDeaf(t *testing.T) {
 	b := open(t, broker.Options{Name: "still"})
 	before := heap(true)
 	deaf(t, b, "loud")
-	slow := deaf(t, b, "loud")
+	slow := subscriber(t, b, "loud")
+	read, stop := make(chan error, 1), make(chan struct{})
+	go func() { read <- readSlowly(slow, stop) }() // from the start: on a busy machine publishing takes seconds
 	speaker := connect(t, b)
 	for range 30 { // less than any bound
 		if err := speaker.Publish("loud", make([]byte, 512<<10)); err != nil {
@@ -86,8 +88,6 @@ func TestBroker_ClosesTheDeaf(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	read, stop := make(chan error, 1), make(chan struct{})
-	go func() { read <- readSlowly(slow, stop) }()
 	until(t, "one client is closed", func() bool { return connections(t, b) < 3 })
 	close(stop)
 	if err := <-read; err != nil {
@@ -146,16 +146,21 @@ func connections(t *testing.T, b *broker.Broker) int {
 }
 
 // deaf subscribes to a subject and reads no message.
-func deaf(t *testing.T, b *broker.Broker, subject string) net.Conn {
+func deaf(t *testing.T, b *broker.Broker, subject string) {
+	t.Helper()
+	if err := subscriber(t, b, subject).(*net.TCPConn).SetReadBuffer(4096); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// subscriber is a connection that has subscribed to a subject.
+func subscriber(t *testing.T, b *broker.Broker, subject string) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(b.URL(), "nats://"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	if err := conn.(*net.TCPConn).SetReadBuffer(4096); err != nil {
-		t.Fatal(err)
-	}
 	if _, err := fmt.Fprintf(conn, "CONNECT {\"verbose\":false}\r\nSUB %s 1\r\nPING\r\n", subject); err != nil {
 		t.Fatal(err)
 	}
