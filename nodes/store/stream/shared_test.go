@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -109,14 +108,17 @@ func TestLease_BucketDeleted(t *testing.T) {
 	if err := js.DeleteKeyValue(t.Context(), "dht_three"); err != nil {
 		t.Fatal(err)
 	}
-	_ = within(t, "the lease is taken in a new bucket", func() error {
-		for err := errors.New("not asked yet"); err != nil; {
-			var leases jetstream.KeyValue
-			if leases, err = js.KeyValue(t.Context(), "dht_three"); err == nil {
-				_, err = leases.Get(t.Context(), "linux")
-			}
+	// The server has the new lease before the node hears so, and until then the node is ready by its old one.
+	isRenewed := func() bool {
+		leases, err := js.KeyValue(t.Context(), "dht_three")
+		if err != nil {
+			return false
 		}
-		for j.Ready() != nil {
+		lease, err := leases.Get(t.Context(), "linux")
+		return err == nil && lease.Revision() > 1
+	}
+	_ = within(t, "the lease is taken in a new bucket", func() error {
+		for !isRenewed() || j.Ready() != nil {
 			<-time.After(time.Millisecond)
 		}
 		return nil
