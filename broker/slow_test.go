@@ -44,9 +44,7 @@ func arrive(t *testing.T, from, to *broker.Broker, many int) {
 
 // TestSlowLinks: what waits for a slow link arrives, whoever is at its other end.
 func TestSlowLinks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
+	needs.Speed(t)
 	t.Parallel()
 	files := certificates(t)
 	t.Run("route", func(t *testing.T) {

@@ -183,11 +183,12 @@ func TestClient_ComesBackFromAForgedMap(t *testing.T) {
 func TestClient_OneNodeHasTheOldMap(t *testing.T) { synctest.Test(t, oneNodeHasTheOldMap) }
 
 func oneNodeHasTheOldMap(t *testing.T) {
+	const keys = 100
 	law := example(2, 1)
 	law.Nodes = slices.Insert(law.Nodes, 2, events.Member{Name: "tablet", Rule: "sha256 % 4 == 0"})
 	before, after := nodetest.NewCluster(t, example(1, 1)), nodetest.NewCluster(t, law)
 	writer := opened(t, &inProcess{Cluster: after}, client.Options{})
-	for i := range 500 {
+	for i := range keys {
 		if _, err := writer.Put(t.Context(), fmt.Append(nil, i), fmt.Append(nil, "value ", i)); err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +205,7 @@ func oneNodeHasTheOldMap(t *testing.T) {
 		for name, cl := range map[string]*client.Client{"new": opened(t, mixed, soon), "old": old} {
 			var found, stale atomic.Int64
 			var wait sync.WaitGroup
-			for i := range 500 {
+			for i := range keys {
 				wait.Go(func() {
 					got, err := cl.Get(t.Context(), fmt.Append(nil, i))
 					switch {

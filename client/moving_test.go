@@ -66,7 +66,7 @@ const moving = 300
 // and once.
 func moved(t *testing.T, cl *client.Client, to events.Cluster) (most int) {
 	t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
+	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for looks := 0; ; {
 		change, err := cl.Moving(t.Context())
@@ -79,7 +79,7 @@ func moved(t *testing.T, cl *client.Client, to events.Cluster) (most int) {
 			return most
 		}
 		most = max(most, change.Total)
-		if looks++; looks%20 == 1 { // others are at work on this machine
+		if looks++; looks%3 == 1 { // a listing costs more than the question
 			if keys, err := listOnce(t, cl, ""); err != nil || len(keys) != moving {
 				t.Errorf("meanwhile %d keys are listed, %v; want %d", len(keys), err, moving)
 			}

@@ -13,6 +13,7 @@ import (
 	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 )
 
 // Whomever requests are sent to, the outcomes are the same, for callers who share messages as well.
@@ -21,30 +22,35 @@ func TestClient_Routes(t *testing.T) {
 		t.Skip("takes long")
 	}
 	for _, copies := range []events.Copies{1, 2, 3, events.EveryMatch} {
-		for _, route := range []client.Route{client.RouteBroadcast, client.RouteAddressed} {
-			t.Run(fmt.Sprintf("copies %s %s", copies, route), func(t *testing.T) {
-				t.Parallel()
-				c := newClusterOver(t, example(1, copies))
-				cl := c.client(func(o *client.Options) { o.Route = route })
-				c.eachUp(cl)
-				heard, err := c.connect().SubscribeSync("dht.put")
-				if err != nil {
-					t.Fatal(err)
-				}
-				var wait sync.WaitGroup
-				for caller := range 20 { // more would overload nodes under the race detector, and make them time out
-					wait.Go(func() {
-						for i := range 5 {
-							useKey(t, cl, fmt.Append(nil, "key ", 5*caller+i))
-						}
-					})
-				}
-				wait.Wait()
-				if n, _, err := heard.Pending(); err != nil || (n > 0) != (route == client.RouteBroadcast) {
-					t.Errorf("everybody hears %d puts, %v", n, err)
-				}
-			})
-		}
+		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
+			t.Parallel()
+			c := newClusterOver(t, example(1, copies))
+			for _, route := range []client.Route{client.RouteAddressed, client.RouteBroadcast} {
+				useRoute(t, c, route, needs.Many(5))
+			}
+		})
+	}
+}
+
+// useRoute has many callers of one client use some keys each.
+func useRoute(t *testing.T, c *cluster, route client.Route, keys int) {
+	cl := c.client(func(o *client.Options) { o.Route = route })
+	c.eachUp(cl)
+	heard, err := c.connect().SubscribeSync("dht.put")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wait sync.WaitGroup
+	for caller := range 20 { // more would overload nodes under the race detector, and make them time out
+		wait.Go(func() {
+			for i := range keys {
+				useKey(t, cl, fmt.Appendf(nil, "%s %d", route, keys*caller+i))
+			}
+		})
+	}
+	wait.Wait()
+	if n, _, err := heard.Pending(); err != nil || (n > 0) != (route == client.RouteBroadcast) {
+		t.Errorf("%s: everybody hears %d puts, %v", route, n, err)
 	}
 }
 

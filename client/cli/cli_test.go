@@ -120,18 +120,21 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// eventually asks until something holds, and reports whether it did within half a minute. It pauses in between, because
-// most questions start a process, which takes the processors from the nodes that are waited for.
+// eventually asks until something holds, and reports whether it did within half a minute.
 func eventually(holds func() bool) bool {
-	for end := time.Now().Add(30 * time.Second); !holds(); <-time.After(pollPause) {
-		if time.Now().After(end) {
+	for began := time.Now(); !holds(); <-time.After(pollPause(time.Since(began))) {
+		if time.Since(began) > 30*time.Second {
 			return false
 		}
 	}
 	return true
 }
 
-const pollPause = 100 * time.Millisecond
+// pollPause grows with the time that has been waited, because most questions start a process, which takes the
+// processors from the nodes that are waited for.
+func pollPause(waited time.Duration) time.Duration {
+	return min(max(100*time.Millisecond, waited/4), time.Second)
+}
 
 // gone KEY waits until a key is not found any more.
 func gone(ts *testscript.TestScript, _ bool, args []string) {
@@ -212,7 +215,7 @@ func substitute(ts *testscript.TestScript, _ bool, files []string) {
 func during(ts *testscript.TestScript, _ bool, args []string) {
 	lasting, err := time.ParseDuration(args[0])
 	ts.Check(err)
-	for end := time.Now().Add(lasting); time.Now().Before(end); <-time.After(pollPause) {
+	for began := time.Now(); time.Since(began) < lasting; <-time.After(pollPause(time.Since(began))) {
 		ts.Check(ts.Exec(args[1], args[2:]...))
 	}
 }

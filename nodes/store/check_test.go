@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -42,7 +43,7 @@ func TestRepair(t *testing.T) {
 	disk, may := segments(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	now := storetest.NewHarness(t, nil).Now
-	for range 200 {
+	for range needs.Many(200) {
 		d := disk.Killed()
 		how := harm(d, r)
 		o := store.Options{Owner: owner, FS: d, Now: now}

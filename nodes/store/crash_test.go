@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -25,6 +26,15 @@ func run(m *model, n int) {
 
 const runLength = 60
 
+// someOf returns all numbers below n. Under the race detector it returns a fifth of them, evenly spread.
+func someOf(n int) []int {
+	some := make([]int, needs.Many(n))
+	for i := range some {
+		some[i] = i * n / len(some)
+	}
+	return some
+}
+
 // steps is how many steps a run has, about.
 func steps(t *testing.T) int {
 	m := newModel(t, 1)
@@ -41,7 +51,7 @@ func TestCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	for last := range steps(t) {
+	for _, last := range someOf(steps(t)) {
 		m := newModel(t, uint64(last))
 		m.disk.SetFault(func(s storetest.Step) error {
 			if s.N > last+10 {
@@ -72,7 +82,7 @@ func TestError(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	for failing := range steps(t) {
+	for _, failing := range someOf(steps(t)) {
 		m := newModel(t, uint64(failing))
 		m.disk.SetFault(func(s storetest.Step) error {
 			if s.N == failing+10 {

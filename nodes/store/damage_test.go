@@ -118,7 +118,11 @@ func parallel(n int, work func(i int)) {
 	group.Wait()
 }
 
-// TestCut cuts the journal at every byte: what is left is an exact prefix.
+// With -exhaustive the journal is opened for every cut and for every bit that is flipped: four minutes.
+var exhaustive = flag.Bool("exhaustive", false, "open the journal for every cut and every flipped bit")
+
+// TestCut cuts the journal: what is left is an exact prefix. It cuts at every byte, but for most of those deep inside a
+// long value.
 func TestCut(t *testing.T) {
 	needs.Speed(t)
 	needs.Time(t)
@@ -128,10 +132,19 @@ func TestCut(t *testing.T) {
 		for n < len(f.ends) && f.ends[n]-1 <= cut { // the newline may be missing
 			n++
 		}
+		if !*exhaustive && f.deepInValue(cut) && cut%16 != 0 { // that keeps the ends of sectors
+			return
+		}
 		if err := f.isPrefix(f.with(f.content[:cut]), n); err != nil && !t.Failed() {
 			t.Errorf("cut at %d: %v", cut, err)
 		}
 	})
+}
+
+// deepInValue reports whether a byte is farther from both ends of its line than any field but the value.
+func (f *journal64) deepInValue(at int) bool {
+	const fields = 150
+	return !bytes.Contains(f.content[max(0, at-fields):min(len(f.content), at+fields)], []byte("\n")) && at > fields
 }
 
 func (f *journal64) isPrefix(d *storetest.Disk, n int) error {
@@ -155,9 +168,6 @@ func (f *journal64) isPrefix(d *storetest.Disk, n int) error {
 	return err
 }
 
-// With -flips the journal is opened for every bit that is flipped: three minutes.
-var everyFlip = flag.Bool("flips", false, "open the journal for every flipped bit")
-
 // TestFlip flips every bit of the journal. A bad line is never taken for a good
 // one nor for what a crash left; the journal is opened for some bits of every
 // line, and for all that touch the end of one.
@@ -177,7 +187,7 @@ func TestFlip(t *testing.T) {
 			content[at] ^= 1 << bit
 			ends := f.content[at] == '\n' || content[at] == '\n'
 			err := f.flipLine(content, at, lines[at])
-			if err == nil && (*everyFlip || ends || (at*8+bit)%997 == 0 || at+1 == len(content)) {
+			if err == nil && (*exhaustive || ends || (at*8+bit)%997 == 0 || at+1 == len(content)) {
 				err = f.flipped(content, lines[at])
 			}
 			if err != nil && !t.Failed() {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -20,7 +21,8 @@ func TestList_BesideWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	const writers, each = 4, 600
+	const writers = 4
+	each := needs.Many(600)
 	h := storetest.NewHarness(t, open(t, "data", store.Options{FS: storetest.NewDisk()}))
 	var written [writers]atomic.Int64
 	var group sync.WaitGroup

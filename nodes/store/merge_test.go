@@ -445,7 +445,7 @@ func TestMerge_OldRecordsStayHidden(t *testing.T) {
 	for i := 0; i < stay; i += 20 {
 		h.Delete(fmt.Sprint("stay:", i))
 	}
-	for round := range 20 {
+	for round := range needs.Many(20) {
 		h.Advance(2 * time.Minute)
 		for i, until := 0, merges.Load()+5; i < 200 || merges.Load() < until; i++ { // the tombstones' segments are merged for these
 			key := fmt.Sprint("goes:", round, i)

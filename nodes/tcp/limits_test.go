@@ -334,7 +334,7 @@ func TestLimits_NodesForwardToEachOther(t *testing.T) {
 		}
 		v := connect(t, s.addr(entry))
 		working.Go(func() {
-			const count = 3000
+			count := needs.Many(3000)
 			var sending sync.WaitGroup
 			sending.Go(func() { v.send(strings.Repeat(fmt.Sprintf("INCR %s%d\r\n", key, i), count)) })
 			for n := range count {

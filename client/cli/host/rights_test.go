@@ -28,7 +28,7 @@ func TestAccess_RightsChange(t *testing.T) {
 	use := func(key string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		for {
+		for again := time.Tick(50 * time.Millisecond); ; <-again {
 			_, err := c.Put(ctx, []byte(key), []byte("1"))
 			if err == nil {
 				return

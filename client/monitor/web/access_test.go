@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
@@ -62,7 +63,7 @@ func TestServer_PasswordsTried(t *testing.T) {
 		case err := <-several:
 			must(t, err)
 			return
-		default:
+		case <-time.After(20 * time.Millisecond):
 			if said := ask(); !strings.Contains(said, in) {
 				t.Fatal(said)
 			}

@@ -53,10 +53,10 @@ func Speed(t T) {
 	}
 }
 
-// Many is n, or a fifth of it under the race detector. It is for a busy test in which the detector has something to
-// see. .ci/run runs that test both ways.
+// Many is n, or a fifth of it under the race detector and in the short tests. It is for a busy test that finds most of
+// its faults at a smaller size, too. .ci/run also runs that test at its full size.
 func Many(n int) int {
-	if race {
+	if race || testing.Short() {
 		return max(1, n/5)
 	}
 	return n

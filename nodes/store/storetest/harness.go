@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"bytes"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -92,6 +93,21 @@ func (h *Harness) write(r events.Record) events.Record {
 		h.T.Fatalf("write %q: %v", r.Key, err)
 	}
 	return r
+}
+
+// writeAll gives each record a version, and writes them in batches.
+func (h *Harness) writeAll(records []events.Record) {
+	h.T.Helper()
+	for batch := range slices.Chunk(records, 50) {
+		var changes []events.Change
+		for i := range batch {
+			batch[i].Version = h.Clock.Next()
+			changes = append(changes, Write(batch[i]))
+		}
+		if err := h.Apply(changes...); err != nil {
+			h.T.Fatalf("write from %q on: %v", batch[0].Key, err)
+		}
+	}
 }
 
 // Want checks what the store holds of want's key.

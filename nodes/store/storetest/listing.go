@@ -107,16 +107,17 @@ func wantScanned(t *testing.T, got, want []events.Record) {
 // what is still to come changes: all that stays is there once.
 func testScanPages(t *testing.T, h *Harness) {
 	const keys = 3000
-	key := func(i int) string { return fmt.Sprintf("%04d", i) }
+	key := func(i int) []byte { return fmt.Appendf(nil, "%04d", i) }
 	var want, got []events.Record
 	for i := range keys {
 		switch n := i * 7 % keys; n % 3 {
 		case 0:
-			want = append(want, h.Put(key(n), "v"))
+			want = append(want, events.Record{Key: key(n), Value: []byte("v")})
 		case 1:
-			want = append(want, h.Delete(key(n)))
+			want = append(want, events.Record{Key: key(n), Deleted: true})
 		}
 	}
+	h.writeAll(want)
 	var after []byte
 	for page := 0; ; page++ {
 		some, more, err := h.Store.Scan(after, 700)
@@ -189,11 +190,13 @@ func testStatsOverwrites(t *testing.T, h *Harness) {
 func testScanned(t *testing.T, h *Harness) {
 	const keys = 3000
 	want := map[string]bool{}
+	var records []events.Record
 	for i := range keys {
 		key := fmt.Sprintf("user:%04d", i)
-		h.Put(key, "v")
+		records = append(records, events.Record{Key: []byte(key), Value: []byte("v")})
 		want[key] = true
 	}
+	h.writeAll(records)
 	h.Put("another", "v")
 	h.PutUntil("user:expires", "v", time.Second)
 	h.Delete("user:0000")
