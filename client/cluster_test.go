@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -106,9 +107,7 @@ func newClusterOver(t testing.TB, law events.Cluster) *cluster {
 func (c *cluster) begin() {
 	c.t.Helper()
 	c.t.Cleanup(func() { c.stop() })
-	for _, n := range c.law.Nodes {
-		c.start(n.Name)
-	}
+	c.startAll()
 	for _, n := range c.up {
 		if err := n.Filled(c.t.Context()); err != nil {
 			c.t.Fatal(err)
@@ -123,15 +122,36 @@ func (c *cluster) start(name string) {
 	}
 }
 
+// startAll starts all nodes together, because each listens for others of its name for a quarter of a second.
+func (c *cluster) startAll() {
+	c.t.Helper()
+	if c.outside == "" {
+		for _, n := range c.law.Nodes {
+			c.routes[n.Name] = needs.Addr(c.t)
+		}
+	}
+	var starts sync.WaitGroup
+	nodes, errs := make([]*host.Node, len(c.law.Nodes)), make([]error, len(c.law.Nodes))
+	for i, n := range c.law.Nodes {
+		starts.Go(func() { nodes[i], errs[i] = c.open(n.Name, n.Name) })
+	}
+	starts.Wait()
+	for i, n := range c.law.Nodes {
+		if errs[i] == nil {
+			c.up[n.Name] = nodes[i]
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		c.t.Fatalf("start the nodes: %v", err)
+	}
+	for _, n := range nodes {
+		c.joined(n)
+	}
+}
+
 // tryStart starts the node called name; as is what this process is called here.
 func (c *cluster) tryStart(name, as string) error {
-	config := c.config(as)
-	self, err := config.Node(name)
-	if err != nil {
-		return err
-	}
-	skew := c.skew[name]
-	node, err := host.Open(c.t.Context(), host.Options{Config: config, Node: self, Now: func() time.Time { return c.now().Add(skew) }})
+	node, err := c.open(name, as)
 	if err != nil {
 		return err
 	}
@@ -141,6 +161,17 @@ func (c *cluster) tryStart(name, as string) error {
 		c.joined(node)
 	}
 	return nil
+}
+
+func (c *cluster) open(name, as string) (*host.Node, error) {
+	config := c.config(as)
+	self, err := config.Node(name)
+	if err != nil {
+		return nil, err
+	}
+	skew := c.skew[name]
+	now := func() time.Time { return c.now().Add(skew) }
+	return host.Open(c.t.Context(), host.Options{Config: config, Node: self, Now: now})
 }
 
 // config is the cluster file by which a node starts now; as is its folder.
@@ -215,9 +246,7 @@ func (c *cluster) restart(law events.Cluster) {
 	c.t.Helper()
 	c.stop()
 	c.law = law
-	for _, n := range law.Nodes {
-		c.start(n.Name)
-	}
+	c.startAll()
 }
 
 func (c *cluster) urls() (list []string) {

@@ -101,6 +101,7 @@ func eachCall(ctx context.Context, cl *client.Client, check func(call string, er
 
 // TestTCP_GoneBeforeItAsked is the same over TCP: a put is not carried out.
 func TestTCP_GoneBeforeItAsked(t *testing.T) {
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	cl := c.client("mac", client.Options{})
 	if _, err := cl.Get(t.Context(), []byte("gone")); !errors.Is(err, events.ErrNotFound) {

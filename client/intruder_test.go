@@ -109,6 +109,7 @@ var intruders = map[string][]string{
 // TestClient_WhoeverElseAnswersChangesNothing lets an intruder be faster than the
 // nodes, whatever is asked.
 func TestClient_WhoeverElseAnswersChangesNothing(t *testing.T) {
+	t.Parallel()
 	for name, replies := range intruders {
 		t.Run(name, func(t *testing.T) {
 			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: func(events.Op, string) []string { return replies }}

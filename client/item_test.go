@@ -45,6 +45,7 @@ func TestReadItems(t *testing.T) {
 }
 
 func TestReadItems_Refuses(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string]string{
 		`{"a":1}`:          `line 1: the value of "a" is a number, not a text; --key FIELD stores whole objects`,
 		`{"a":null}`:       `the value of "a" is null, not a text`,

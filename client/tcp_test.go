@@ -99,6 +99,7 @@ func (c *overTCP) clientWithMap(entry string, timeout time.Duration) (cl *client
 }
 
 func TestTCP_WhicheverNodeIsAsked(t *testing.T) {
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	ctx := t.Context()
 	for _, entry := range []string{"linux", "mac", "android"} {
@@ -148,6 +149,7 @@ func TestTCP_WhicheverNodeIsAsked(t *testing.T) {
 // firewall that lets only TCP clients through. The entry node says so before it
 // has asked the others over TCP, who are up.
 func TestTCP_StatusWithoutRoutes(t *testing.T) {
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	c.servers["mac"].Close()
 	var mac atomic.Pointer[tcp.Server] // the others may ask before it is known here
@@ -174,6 +176,7 @@ func TestTCP_StatusWithoutRoutes(t *testing.T) {
 }
 
 func TestTCP_ClockAnHourAhead(t *testing.T) {
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	cl := c.client("mac", client.Options{Now: func() time.Time { return time.Now().Add(time.Hour) }})
 	if _, err := cl.Put(t.Context(), []byte("l1"), []byte("v"), client.TTL(time.Minute)); err != nil {
@@ -218,6 +221,7 @@ func TestTCP_OwnerOffline(t *testing.T) {
 // Over TCP nobody hears beats: that a node is down shows when it is to coordinate a write, and
 // then another one does.
 func TestTCP_CoordinatorDown(t *testing.T) {
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 3))
 	cl := c.client("mac", client.Options{Timeout: time.Minute})
 	if _, err := cl.Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
@@ -412,6 +416,7 @@ func TestTCP_NotANode(t *testing.T) {
 // A connection may end between a read and its reply: the read is sent once more, on a
 // new one. What writes is not: it may have been done.
 func TestTCP_ReadsAreSentAgain(t *testing.T) {
+	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 )
 
 func TestCorrelator_LossIsCountedAndMemoryBounded(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, "").leased("linux")
 	const flood = 100_000
 	for i, v := range versions(flood) {

@@ -77,6 +77,7 @@ func TestServer_ByHandWithOneLineOfJSON(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	put := gather(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	if put["linux"].Status != "stored" || put["linux"].Owner != 1 {
@@ -112,6 +113,7 @@ func TestServer_InfoOfEverybody(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	for _, text := range []string{"", "{}"} {
 		for name, h := range gather(t, conn, "dht.info", text, 3) {
@@ -135,6 +137,7 @@ func TestServer_MalformedIsAnsweredAndChangesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	for _, text := range []string{"", "hello", `{"key":"lamp"`, "{\"key\":\"lamp\",\"size\":3}\nab",
 		"{\"key\":\"lamp\",\"value\":\"x\"}\n{\"key\":\"light\",\"value64\":\"%\"}"} {
@@ -153,6 +156,7 @@ func TestServer_ManyEntriesOneMessage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	const put = "{\"key\":\"l1\",\"size\":3}\none{\"key\":\"m1\",\"size\":3}\ntwo{\"key\":\"l2\"}\nthree"
 	gather(t, conn, "dht.put", put, 3)
@@ -172,6 +176,7 @@ func TestServer_AnswersThatDoNotFitAreRefused(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	value := strings.Repeat("x", 600<<10)
 	var ask []events.Request
@@ -196,6 +201,7 @@ func TestServer_OldValuesAreNotLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	gather(t, conn, "dht.put", `{"key":"l0","value":"zero"}`, 3)
 	old := func(key string) events.Request {
@@ -223,6 +229,7 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, servers := three(t)
 	const requests = 500
 	answered := make(chan struct{}, requests)

@@ -46,6 +46,7 @@ func TestServer_IsAMicroService(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	gather(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	gather(t, conn, "dht.get", `{"key":"lamp"}`, 3)

@@ -13,6 +13,7 @@ func TestServer_AnswersNameTheirRequest(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	heard := listen(t, conn)
 	gather(t, conn, "dht.put", `{"key":"lamp","value":"unwatched"}`, 3)

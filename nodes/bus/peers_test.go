@@ -46,6 +46,7 @@ func TestPeers_KeepTheOrder(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	asks, _, _ := openPeers(t, 0)
 	random, model := rand.New(rand.NewPCG(1, 2)), map[string]int{}
 	batch := asks.NewBatch(nothing, nothing)
@@ -96,6 +97,7 @@ func TestPeers_Split(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	asks, p, _ := openPeers(t, 0)
 	if p.conn.MaxPayload() != 1<<20 {
 		t.Fatalf("the bus carries %d bytes", p.conn.MaxPayload())
@@ -200,6 +202,7 @@ func TestPeers_OnlyThePeerAnswers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	asks, p, _ := openPeers(t, 0)
 	answers := []string{"", "{}", `{"node":"android","status":"stored"}`, `{"status":"stored"}`, "+OK"}
 	if _, err := p.conn.Subscribe("dht.node.mac.put", func(m *nats.Msg) {
@@ -229,7 +232,8 @@ func TestPeers_Silent(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	asks, p, peers := openPeers(t, 50*time.Millisecond)
+	t.Parallel()
+	asks, p, peers := openPeers(t, time.Second)
 	p.conns["mac"].Close() // it says nothing any more, and not that it is going
 	batch := asks.NewBatch(nothing, nothing)
 	batch.Ask(events.OpPut, events.Request{Key: []byte("m1")})

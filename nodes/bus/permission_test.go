@@ -147,6 +147,7 @@ func TestServer_NobodyMutesEvents(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	b, law := one(t)
 	conn := connect(t, b)
 	for _, interest := range []func(string) bool{nil, b.Interest} {

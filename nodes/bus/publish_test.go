@@ -49,6 +49,7 @@ func TestServer_PublishesChanges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, servers := three(t)
 	heard := listen(t, conn)
 	gather(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
@@ -82,6 +83,7 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	heard := listen(t, conn)
 	gather(t, conn, "dht.get", `{"key":"before"}`, 3)

@@ -18,6 +18,7 @@ func TestServer_PublishesToWhoComesLater(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	conn, _ := three(t)
 	for round := range 5 {
 		gather(t, conn, "dht.put", `{"key":"l nobody hears"}`, 3)

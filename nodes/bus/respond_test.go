@@ -255,6 +255,7 @@ func TestServer_InfoIsStrict(t *testing.T) {
 
 // Who only leaves a quiet write to its coordinator sends nothing; what it refuses it says.
 func TestServer_QuietWrites(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
 	p := openPath(t, c).(*path)
 	defer p.Close()
@@ -289,6 +290,7 @@ func TestServer_QuietWrites(t *testing.T) {
 
 // TestServer_InDoubt: where another process may be the node, this one leaves requests to it, and still says how it is.
 func TestServer_InDoubt(t *testing.T) {
+	t.Parallel()
 	b := openBroker(t)
 	conn := connect(t, b)
 	var doubt atomic.Bool

@@ -107,6 +107,7 @@ func TestDo(t *testing.T) {
 // A node that hears everything and answers nothing is nobody's trouble but that of who needs
 // it: where others have the key they are asked, and one of them coordinates.
 func TestDo_SilentNode(t *testing.T) {
+	t.Parallel()
 	e := newEngines(t, nodetest.Three(1, 3))
 	for _, key := range []string{"l", "m", "a"} {
 		e.want(t, "linux", events.OpPut, put(key, "old"), "stored")
@@ -200,6 +201,7 @@ func TestDo_NeighboursOfTheSilent(t *testing.T) {
 
 // All who claim a key have a write at every-match, and are named.
 func TestDo_EveryMatch(t *testing.T) {
+	t.Parallel()
 	of := nodetest.Three(1, events.EveryMatch)
 	of.Nodes[1].Rule = `prefix "l1"`
 	e := newEngines(t, of)

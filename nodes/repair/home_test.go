@@ -14,6 +14,7 @@ import (
 
 // TestRepair_SaysWhatIsLeft: all that belongs elsewhere is left in the beginning, then ever less.
 func TestRepair_SaysWhatIsLeft(t *testing.T) {
+	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 1))
 	const moves = 1000
 	puts := make([]events.Request, moves)

@@ -49,6 +49,7 @@ func (j *journals) refill(name string) (waits []time.Duration) {
 // A node that has lost its disk lets what was asked of its earlier life be over, however
 // young the cluster is; then it holds what it held, and has promised what it may have promised.
 func TestRefill_LostDisk(t *testing.T) {
+	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
 	j.lose("mac")
 	if waits := j.refill("mac"); len(waits) > 0 {
@@ -80,6 +81,7 @@ func TestRefill_LostDisk(t *testing.T) {
 // A node that stops while it is being refilled takes the older half afterwards: as it is, and
 // not in a write of its own when it takes part already.
 func TestRefill_Restart(t *testing.T) {
+	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
 	j.fill(300)
 	j.lose("mac")

@@ -185,6 +185,7 @@ func (j *journals) get(name, key string) events.Answer {
 
 // A record that damage hides comes back from the other owners while the node runs.
 func TestRepair_HealsWhatIsCorrupt(t *testing.T) {
+	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
 	j.fill(300)
 	if err := j.stores["mac"].Close(); err != nil {
@@ -257,6 +258,7 @@ func TestRepair_BothDirections(t *testing.T) {
 // New rules bring every record to its new owners, though these have promised later versions
 // for all keys when they start again, and leave none elsewhere.
 func TestRepair_ToNewOwners(t *testing.T) {
+	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 2))
 	j.fill(300)
 	for _, name := range j.law.Names(nil) { // a record of its own, newer than all
@@ -288,6 +290,7 @@ func TestRepair_ToNewOwners(t *testing.T) {
 // TestRepair_OneOwnerLacksARecord: what an owner does not take stays where it is, and does not
 // keep the others from being dropped.
 func TestRepair_OneOwnerLacksARecord(t *testing.T) {
+	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 2))
 	j.fill(300)
 	swapped := nodetest.Three(2, 2)

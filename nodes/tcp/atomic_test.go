@@ -23,6 +23,7 @@ func together(t *testing.T, s *servers, clients int, do func(v *rawClient, i int
 
 // What reads a value and writes what comes of it is one step, through whichever node and at every number of copies.
 func TestChange_IsOneStep(t *testing.T) {
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		s := clusterOf(t, copies)
 		const clients, each = 6, 20
@@ -42,6 +43,7 @@ func TestChange_IsOneStep(t *testing.T) {
 
 // Of several who want the same keys one gets all of them, and the others change nothing.
 func TestMSetNX_OneGetsAll(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	for round := range 10 {
 		var won atomic.Int64
@@ -64,6 +66,7 @@ func TestMSetNX_OneGetsAll(t *testing.T) {
 
 // A key is renamed to one of several new ones.
 func TestRenameNX_OneGetsIt(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	v := connect(t, s.addr("mac"))
 	for round := range 10 {

@@ -149,6 +149,7 @@ func TestServer_FollowsWhileItServes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	g := &growing{T: t, nodes: map[string]*nodes.Node{}, listeners: map[string]net.Listener{},
 		addrs: map[string]string{}, stop: make(chan struct{})}
 	for _, name := range []string{"linux", "mac", "android", "pi"} {

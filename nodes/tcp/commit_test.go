@@ -12,6 +12,7 @@ import (
 
 // Clients that share one key and have another of their own all get their turn, and a plain reader sees no intent.
 func TestScripts_SeveralKeys(t *testing.T) {
+	t.Parallel()
 	const count = `EVAL "redis.call('incr',KEYS[1]) return redis.call('incr',KEYS[2])" 2 l-all l%d`
 	for _, copies := range []events.Copies{1, 2, 3} {
 		s := clusterOf(t, copies)
@@ -41,6 +42,7 @@ func sameOwners(s *servers, other string, n int) (numbers []int) {
 
 // A key that a transaction only reads keeps its version and its end, so nobody's WATCH fails.
 func TestMulti_ReadKeyStays(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	v, other := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
 	v.want("SET l1 v EXAT 4000000000", "+OK\r\n")
@@ -54,6 +56,7 @@ func TestMulti_ReadKeyStays(t *testing.T) {
 }
 
 func TestScripts_ValuesTooLongTogether(t *testing.T) {
+	t.Parallel()
 	v := connect(t, clusterOf(t, 3).addr("mac"))
 	const grow = `EVAL "redis.call('incr',KEYS[1]) return redis.call('setrange',KEYS[2],599999,'x')" 2 l1 m1`
 	v.want(grow, ":600000\r\n")
@@ -81,6 +84,7 @@ func TestScripts_CrossSlot(t *testing.T) {
 
 // An MSETNX that fails has written nothing, not even for a moment.
 func TestMSetNX_LeavesNoTrace(t *testing.T) {
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		s := clusterOf(t, copies)
 		v := connect(t, s.addr("mac"))

@@ -15,6 +15,7 @@ import (
 
 // Through whichever node, commands see one value of each key.
 func TestCopies_ThroughAnyNode(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	names := []string{"linux", "mac", "android"}
 	clients := map[string]*rawClient{}
@@ -45,6 +46,7 @@ func TestCopies_ThroughAnyNode(t *testing.T) {
 
 // However many count at once, through whichever node, each number is given once.
 func TestCopies_Count(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	const each = 50
 	var (
@@ -73,6 +75,7 @@ func TestCopies_Count(t *testing.T) {
 
 // Whichever node is asked, and at every level, all nodes together count a get once.
 func TestCopies_GetsCountOnce(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	writer := connect(t, s.addr("linux"))
 	writer.want("DHT LEVEL all", "+OK\r\n")

@@ -24,6 +24,7 @@ import (
 // An owner that is down is an error that names it, never nil; when it is back so
 // are its keys.
 func TestServer_OwnerOffline(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, tcp.Options{})
 	v := connect(t, s.addr("mac"))
@@ -43,6 +44,7 @@ func TestServer_OwnerOffline(t *testing.T) {
 // TestServer_LinksHeal takes an owner away and brings it back: the others find out
 // by themselves, though nobody asks for its keys.
 func TestServer_LinksHeal(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, tcp.Options{})
 	v := connect(t, s.addr("mac"))
@@ -323,6 +325,7 @@ func TestServer_ManyIdleConnections(t *testing.T) {
 
 // Close answers what is in flight, then closes, and leaves nothing behind.
 func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	var wait sync.WaitGroup
 	started := make(chan struct{}, 8)
@@ -379,6 +382,7 @@ func TestServer_StreamingIsNotSlow(t *testing.T) {
 // What no node would take is refused where it arrives, and costs no other
 // request anything.
 func TestServer_TooLarge(t *testing.T) {
+	t.Parallel()
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("SET m1 small", "+OK\r\n")
 	for _, size := range []int{events.MaxValue + 1, 15 << 20} {

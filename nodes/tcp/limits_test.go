@@ -150,6 +150,7 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 // all clients together.
 func TestLimits_VeryManyArguments(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	node := startProcesses(t)[0]
 	unfinished := []byte("*1048576\r\n" + strings.Repeat("$0\r\n\r\n", 1<<20-1))
 	var sending sync.WaitGroup

@@ -50,6 +50,7 @@ func scan(tb testing.TB, clients []*rawClient, options string, between func(page
 // A scan ends, and returns once each key that is there all the time, whatever else comes and goes and whichever nodes
 // its pages are asked of.
 func TestScan_MissesNothing(t *testing.T) {
+	t.Parallel()
 	for _, s := range []*servers{cluster(t), clusterOf(t, 3)} {
 		var clients []*rawClient
 		for _, name := range []string{"linux", "mac", "android"} {
@@ -76,6 +77,7 @@ func TestScan_MissesNothing(t *testing.T) {
 
 // Programs delete what a scan has found before they go on.
 func TestScan_DeletesAsItGoes(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	v := connect(t, s.addr("linux"))
 	for i := range 100 {
@@ -148,6 +150,7 @@ func TestKeys_NodeFrozen(t *testing.T) {
 
 // Keys that have yet to move to their new owners are listed, once.
 func TestKeys_YetToMove(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, tcp.Options{})
 	v := connect(t, before.addr("linux"))

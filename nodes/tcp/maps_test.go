@@ -12,6 +12,7 @@ import (
 // One node is started with an older file: whichever is asked answers rightly, and nothing is
 // absent because two maps differ.
 func TestServer_AnOlderMapIsNeverNil(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, tcp.Options{})
 	v := connect(t, before.addr("linux"))

@@ -64,6 +64,7 @@ func TestMonitor_ShowsWhatWasHeardElsewhere(t *testing.T) {
 
 // With -redis ADDR the lines of that Redis become those that are expected.
 func TestMonitor_ShowsAsRedis(t *testing.T) {
+	t.Parallel()
 	script, err := os.ReadFile("testdata/commands.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -156,6 +157,7 @@ func TestMonitor_Secrets(t *testing.T) {
 
 // A client that monitors may do what Redis lets it, until it leaves.
 func TestMonitor_Ends(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("linux"))
 	for _, proto := range []string{"2", "3"} {

@@ -17,6 +17,7 @@ import (
 // Where a machine has another address, and its node still says the old one, the others reach it at the one from
 // which it has begun a connection.
 func TestServer_PeerSeenElsewhere(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, tcp.Options{})
 	v := connect(t, s.addr("mac"))

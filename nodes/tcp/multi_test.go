@@ -14,6 +14,7 @@ import (
 
 // The commands of a transaction are one step, through whichever node and at every number of copies.
 func TestMulti_IsOneStep(t *testing.T) {
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		s := clusterOf(t, copies)
 		const clients, each = 6, 20
@@ -37,6 +38,7 @@ func TestMulti_IsOneStep(t *testing.T) {
 
 // Nothing is done before EXEC, and nothing at all where something was wrong.
 func TestMulti_AllOrNothing(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	v, other := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
 	other.want("MSET l1 1 m1 1", "+OK\r\n")
@@ -68,6 +70,7 @@ func TestMulti_AllOrNothing(t *testing.T) {
 
 // A transaction may be about any keys. Those that cannot change together change in steps of their own.
 func TestMulti_SeveralKeys(t *testing.T) {
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		v := connect(t, clusterOf(t, copies).addr("mac"))
 		v.want("MULTI", "+OK\r\n")
@@ -97,6 +100,7 @@ func TestMulti_SeveralKeys(t *testing.T) {
 
 // What goes wrong in a transaction stands among its replies, and the others are carried out, as in Redis.
 func TestMulti_Replies(t *testing.T) {
+	t.Parallel()
 	v := connect(t, clusterOf(t, 3).addr("android"))
 	v.want("MULTI", "+OK\r\n")
 	var want strings.Builder
@@ -118,6 +122,7 @@ func TestMulti_Replies(t *testing.T) {
 
 // Of those who have watched a key one changes it.
 func TestWatch_OneChangesIt(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	for range 5 {
 		var won atomic.Int64
@@ -147,6 +152,7 @@ func TestWatch_OneChangesIt(t *testing.T) {
 
 // A command may have more keys than are asked for at once.
 func TestMulti_VeryManyKeys(t *testing.T) {
+	t.Parallel()
 	setMany(t, connect(t, clusterOf(t, 1).addr("mac")))
 	setMany(t, connect(t, clusterOf(t, 3).addr("mac")))
 }
@@ -211,7 +217,10 @@ func TestServer_AllOrNoneIsRefused(t *testing.T) {
 // Keys of one owner change in one step, and are read in one: nobody sees half of it.
 func TestMulti_KeysOfOneOwner(t *testing.T) { transfer(t, clusterOf(t, 1)) }
 
-func TestMulti_KeysOfThreeOwners(t *testing.T) { transfer(t, clusterOf(t, 3)) }
+func TestMulti_KeysOfThreeOwners(t *testing.T) {
+	t.Parallel()
+	transfer(t, clusterOf(t, 3))
+}
 
 func transfer(t *testing.T, s *servers) {
 	connect(t, s.addr("mac")).want("MSET l1 100 l2 100", "+OK\r\n")
@@ -241,6 +250,7 @@ func transfer(t *testing.T, s *servers) {
 
 // While keys move to another owner a transaction finds what stands, and is done.
 func TestMulti_YetToMove(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, tcp.Options{})
 	connect(t, before.addr("linux")).want("MSET l1 1 l2 2 l3 3", "+OK\r\n")

@@ -16,6 +16,7 @@ import (
 // A pipeline that reads what it wrote does not wait for the disk in between: all
 // its writes are with the store before the first is durable.
 func TestOrder_NoCommitInBetween(t *testing.T) {
+	t.Parallel()
 	const rounds = 40
 	for name, tt := range map[string]struct {
 		round   string // %d is its number

@@ -17,6 +17,7 @@ import (
 // TestServer_Order changes and reads keys in one pipeline, through their owner
 // and through another node: each command sees what those before it did.
 func TestServer_Order(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	message := func(text string) string {
 		head, _, _ := strings.Cut(text, "\n")

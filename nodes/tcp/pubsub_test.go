@@ -76,6 +76,7 @@ func talking(t *testing.T, copies events.Copies) *servers {
 
 // Whoever has subscribed hears what is published through any node, in the order in which one client has sent it.
 func TestPublish_ThroughAnyNode(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 1)
 	old, new, sender := connect(t, s.addr("linux")), connect(t, s.addr("mac")), connect(t, s.addr("mac"))
 	old.want("SUBSCRIBE news sport", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
@@ -180,6 +181,7 @@ func TestPublish_BetweenReplies(t *testing.T) {
 
 // What happens to keys is published, once though three nodes say so.
 func TestKeyspaceNotifications(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 3)
 	v, writer := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
 	writer.want("CONFIG SET notify-keyspace-events KEA", "+OK\r\n")
@@ -198,6 +200,7 @@ func TestKeyspaceNotifications(t *testing.T) {
 
 // Who hears everything is told of keys only where somebody has asked for that, and of what was asked for.
 func TestKeyspaceNotifications_Chosen(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 1)
 	before, after := connect(t, s.addr("mac")), connect(t, s.addr("mac"))
 	before.ask("PSUBSCRIBE *")
@@ -248,6 +251,7 @@ func TestPublish_NoBus(t *testing.T) {
 
 // A client that wants no replies still waits to hear that it has subscribed.
 func TestSubscribe_WithoutReplies(t *testing.T) {
+	t.Parallel()
 	v := connect(t, talking(t, 1).addr("mac"))
 	v.send("CLIENT REPLY OFF\r\nPING\r\n")
 	v.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")

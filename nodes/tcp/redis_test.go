@@ -99,9 +99,15 @@ func clusterOf(tb testing.TB, copies events.Copies) *servers {
 	return serve(tb, c, tcp.Options{Timeout: 20 * time.Second, Meet: copies > 1})
 }
 
-func TestServer_AnswersAsRedis(t *testing.T) { answersAsRedis(t, "commands", "replies") }
+func TestServer_AnswersAsRedis(t *testing.T) {
+	t.Parallel()
+	answersAsRedis(t, "commands", "replies")
+}
 
-func TestScripts_AnswerAsRedis(t *testing.T) { answersAsRedis(t, "scripts", "scripts") }
+func TestScripts_AnswerAsRedis(t *testing.T) {
+	t.Parallel()
+	answersAsRedis(t, "scripts", "scripts")
+}
 
 // answersAsRedis sends the commands of a file, and compares what is answered with what Redis has answered.
 func answersAsRedis(t *testing.T, commands, replies string) {

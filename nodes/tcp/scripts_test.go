@@ -10,6 +10,7 @@ import (
 
 // A script is one step, through whichever node and at every number of copies: it reads, decides and writes.
 func TestScripts_AreOneStep(t *testing.T) {
+	t.Parallel()
 	const take = `EVAL "local n = tonumber(redis.call('get',KEYS[1]) or 0) if n == 50 then return 0 end ` +
 		`redis.call('set',KEYS[1],n+1) return 1" 1 l1`
 	for _, copies := range []events.Copies{1, 3} {
@@ -35,6 +36,7 @@ func TestScripts_AreOneStep(t *testing.T) {
 
 // What a script must not do changes nothing.
 func TestScripts_Refused(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	v := connect(t, s.addr("mac"))
 	v.want("SET l1 1", "+OK\r\n")
@@ -61,6 +63,7 @@ func TestScripts_Refused(t *testing.T) {
 
 // A script that was loaded at one node is known at all, until it is forgotten through any.
 func TestScripts_KnownEverywhere(t *testing.T) {
+	t.Parallel()
 	s := clusterOf(t, 3)
 	linux, mac, android := connect(t, s.addr("linux")), connect(t, s.addr("mac")), connect(t, s.addr("android"))
 	const sha, unknown = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "-NOSCRIPT No matching script. Please use EVAL.\r\n"
@@ -76,6 +79,7 @@ func TestScripts_KnownEverywhere(t *testing.T) {
 
 // What a script or a transaction publishes is heard once, when it is done: however often it had to be tried.
 func TestScripts_PublishOnce(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 3)
 	hears := connect(t, s.addr("linux"))
 	hears.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")

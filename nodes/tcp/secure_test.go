@@ -121,6 +121,7 @@ func TestSecure_PreAuthLimits(t *testing.T) {
 
 // MONITOR ends when its user is removed.
 func TestSecure_MonitorRemoved(t *testing.T) {
+	t.Parallel()
 	s := serveSecurely(t, tcp.Options{})
 	v := s.connect(t, access.Admin)
 	v.want("MONITOR", "+OK\r\n")
@@ -135,6 +136,7 @@ func TestSecure_MonitorRemoved(t *testing.T) {
 
 // RESET leaves nobody logged in, as Redis has it: pools say it before somebody else gets the connection.
 func TestSecure_ResetForgetsTheUser(t *testing.T) {
+	t.Parallel()
 	v := serveSecurely(t, tcp.Options{}).connect(t, access.Reader)
 	v.want("RESET", "+RESET\r\n")
 	v.want("GET x", "-NOAUTH Authentication required.\r\n")

@@ -78,6 +78,7 @@ func TestServer_PipelinedPutsShareACommit(t *testing.T) {
 }
 
 func TestServer_KeysOfSeveralNodes(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("mac"))
 	v.want("MSET l1 1 m1 2 a1 3", "+OK\r\n")
@@ -161,6 +162,7 @@ func TestServer_NeverForwardsAPeersMessage(t *testing.T) {
 // After a change of rules nothing is lost, and what depends on a value sees the
 // one that stands elsewhere.
 func TestServer_AfterAChangeOfRules(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, tcp.Options{})
 	connect(t, before.addr("linux")).want("MSET l1 1 l2 2 l3 3 l4 4 l5 5 l8 8", "+OK\r\n")
@@ -182,6 +184,7 @@ func TestServer_AfterAChangeOfRules(t *testing.T) {
 // While a node is at another map, what it may hold is not known: an update does
 // not go on as if that were nothing, but waits until it is the same map.
 func TestServer_UpdateWhileMapsDiffer(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, tcp.Options{})
 	connect(t, before.addr("linux")).want("MSET l1 41 l2 x l3 y", "+OK\r\n")
@@ -203,6 +206,7 @@ func TestServer_UpdateWhileMapsDiffer(t *testing.T) {
 // For one node FLUSHDB deletes what it owns, and nothing of other nodes that it happens
 // to hold.
 func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, tcp.Options{})
 	v := connect(t, before.addr("linux"))
@@ -267,6 +271,7 @@ func TestServer_VeryManyKeys(t *testing.T) {
 // What nodes notify of changes is true: each key once, though sessions read the next
 // commands into the buffer that its record lay in.
 func TestServer_NotifiesOfEveryKeyOnce(t *testing.T) {
+	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	var mu sync.Mutex
 	heard := map[string]int{}
@@ -309,6 +314,7 @@ func TestServer_NotifiesOfEveryKeyOnce(t *testing.T) {
 }
 
 func TestServer_EveryMatch(t *testing.T) {
+	t.Parallel()
 	s := serve(t, nodetest.NewCluster(t, events.Cluster{Name: "three", Epoch: 1, Copies: events.EveryMatch, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "l1"`}, {Name: "android", Rule: "otherwise"}}}), tcp.Options{})
 	v := connect(t, s.addr("android"))

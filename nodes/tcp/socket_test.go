@@ -37,6 +37,7 @@ func sockets(t *testing.T) (near, far net.Conn) {
 // TestQuick_Echo sends more than a socket holds, in both directions at once: every
 // byte comes, in order, and then the end.
 func TestQuick_Echo(t *testing.T) {
+	t.Parallel()
 	near, far := sockets(t)
 	sent := make([]byte, 20<<20)
 	if _, err := rand.Read(sent); err != nil {
@@ -68,6 +69,7 @@ func TestQuick_Echo(t *testing.T) {
 
 // TestQuick_WritersTakeTurns writes from several goroutines: no message is torn.
 func TestQuick_WritersTakeTurns(t *testing.T) {
+	t.Parallel()
 	const writers, size, times = 8, 100_000, 20
 	near, far := sockets(t)
 	var group sync.WaitGroup

@@ -11,6 +11,7 @@ const invalidated = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$2\r\n%s\r\n"
 // A client that keeps what it reads is told when that changes, through whatever node, once for each time that it has
 // read it.
 func TestTracking_TellsReaders(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
 	reader.want("CLIENT TRACKING ON", "-ERR REDIRECT is not supported: speak RESP3 (HELLO 3), and invalidations come on the same connection\r\n")
@@ -37,6 +38,7 @@ func TestTracking_TellsReaders(t *testing.T) {
 
 // With OPTIN only those keys count that follow CLIENT CACHING YES, in a transaction all of it: so rueidis asks.
 func TestTracking_OptIn(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
 	reader.ask("HELLO 3")
@@ -60,6 +62,7 @@ func TestTracking_OptIn(t *testing.T) {
 
 // With BCAST a client is told of all keys that begin in some way.
 func TestTracking_Broadcast(t *testing.T) {
+	t.Parallel()
 	s := talking(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
 	reader.ask("HELLO 3")

@@ -117,6 +117,7 @@ func (l secured) dialTCP(t *testing.T, who string) (ask func(words ...string) st
 
 // TestOpen_RunsElsewhere: a folder that was brought to two machines does not make one node of both.
 func TestOpen_RunsElsewhere(t *testing.T) {
+	t.Parallel()
 	l := newSecured(t)
 	second := l.config.Nodes[0]
 	second.Data = t.TempDir()
@@ -128,6 +129,7 @@ func TestOpen_RunsElsewhere(t *testing.T) {
 
 // TestAccess_OrdinaryTLS: a program needs ca.pem and a password, and no word of ours about names in certificates.
 func TestAccess_OrdinaryTLS(t *testing.T) {
+	t.Parallel()
 	l := newSecured(t)
 	authority, err := os.ReadFile(filepath.Join(l.config.TLSFolder(), "ca.pem"))
 	if err != nil {
@@ -156,6 +158,7 @@ func TestAccess_OrdinaryTLS(t *testing.T) {
 
 // TestAccess_Pipelined: what is sent before, or without, a right password is not carried out.
 func TestAccess_Pipelined(t *testing.T) {
+	t.Parallel()
 	l := newSecured(t)
 	conn, err := tls.Dial("tcp", l.TCPAddr().String(), l.tls)
 	if err != nil {
@@ -301,6 +304,7 @@ func TestAccess_WatchValues(t *testing.T) {
 // TestAccess_SaysNoSecrets: a page in plain, to which a link leads, would let others ask for the password; and by the
 // subject on which somebody waits for an answer he could be given a wrong one.
 func TestAccess_SaysNoSecrets(t *testing.T) {
+	t.Parallel()
 	l := newSecured(t)
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: l.tls}}
 	defer browser.CloseIdleConnections()

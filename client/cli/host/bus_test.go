@@ -20,6 +20,7 @@ import (
 
 // TestNode_WrongPassword: a node waits for servers that do not let it in, and says why.
 func TestNode_WrongPassword(t *testing.T) {
+	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "theirs", Listen: "127.0.0.1:0",
 		Authenticate: func(broker.Credentials) (broker.Permissions, error) {
 			return broker.Permissions{}, errors.New("wrong password")

@@ -17,6 +17,7 @@ import (
 // A Redis client reaches the keys of nodes that have no tcp address of their own, such
 // as a phone: the node that it talks to asks them over the bus.
 func TestNode_AsksOverTheBus(t *testing.T) {
+	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)

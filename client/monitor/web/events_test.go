@@ -342,6 +342,7 @@ func TestEvents_HeadEnds(t *testing.T) {
 // A stream goes on behind the last event that was seen, also where nobody looked meanwhile; and says when that is not
 // known any more.
 func TestEvents_GoOn(t *testing.T) {
+	t.Parallel()
 	p, watching := watchedPage(t)
 	s := p.stream()
 	show := <-watching

@@ -15,6 +15,7 @@ import (
 // What waits for all viewers together has a bound, and what is taken, or waits for
 // one who leaves, does not count any more.
 func TestHub_WaitingIsBounded(t *testing.T) {
+	t.Parallel()
 	h := &hub{look: func(context.Context, seen) (Status, seen) {
 		return Status{}, seen{}
 	}, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}

@@ -143,6 +143,7 @@ func TestKeys_Mistakes(t *testing.T) {
 
 // What is no HTTP, or a % that stands for nothing, is refused in JSON, too; and base64 is read as anybody writes it.
 func TestKeys_OddRequests(t *testing.T) {
+	t.Parallel()
 	p := newPage(t)
 	addr := strings.TrimSuffix(strings.TrimPrefix(p.URL(), "http://"), "/")
 	for request, want := range map[string]int{
@@ -192,6 +193,7 @@ func (u unread) Read([]byte) (int, error) {
 }
 
 func TestKeys_TooLarge(t *testing.T) {
+	t.Parallel()
 	p := newPage(t)
 	largest := bytes.Repeat([]byte("v"), events.MaxValue)
 	if g := p.ask("PUT", "/v1/keys/k", largest); g.status != http.StatusOK {

@@ -29,6 +29,7 @@ func (s *short) Accept() (net.Conn, error) {
 
 // Without files the server makes room and goes on, and says so once.
 func TestListener_OutOfFiles(t *testing.T) {
+	t.Parallel()
 	var log bytes.Buffer
 	spared := 0
 	l := &listener{Listener: &short{left: 3}, spare: func() { spared++ }, log: slog.New(slog.NewTextHandler(&log, nil)), done: make(chan struct{})}

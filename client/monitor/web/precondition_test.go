@@ -19,6 +19,7 @@ import (
 // At copies = 1 a precondition is checked where the key is kept, in the step that
 // writes: it holds, or nothing is done and what stands is said.
 func TestKeys_Preconditions(t *testing.T) {
+	t.Parallel()
 	p := newPage(t)
 	other := `"` + events.NewClock(time.Now).Next().String() + `"`
 	// In the tables NOW is the tag of what stands.
@@ -155,6 +156,7 @@ func TestKeys_TagsFollowOnAnother(t *testing.T) {
 
 // Of many who put at once what none of them has seen, one does.
 func TestKeys_PreconditionIsOneStep(t *testing.T) {
+	t.Parallel()
 	p := newPage(t)
 	for _, condition := range []string{"If-None-Match: *", "If-Match: NOW", `If-Match: "x", NOW`, `If-None-Match: "x"; If-Match: NOW`} {
 		p.ask("DELETE", "/v1/keys/lamp", nil)

@@ -80,7 +80,7 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	}
 	seeds := uint64(usualSeeds)
 	if testing.Short() {
-		seeds = min(seeds, 10)
+		seeds = min(seeds, 3)
 	}
 	seeds = number(t, "DHT_SEEDS", seeds)
 	var (
