@@ -79,7 +79,7 @@ func moved(t *testing.T, cl *client.Client, to events.Cluster) (most int) {
 			return most
 		}
 		most = max(most, change.Total)
-		if looks++; looks%3 == 1 { // a listing costs more than the question
+		if looks++; looks%6 == 1 { // a listing costs more than the question
 			if keys, err := listOnce(t, cl, ""); err != nil || len(keys) != moving {
 				t.Errorf("meanwhile %d keys are listed, %v; want %d", len(keys), err, moving)
 			}

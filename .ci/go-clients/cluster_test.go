@@ -39,7 +39,8 @@ func testMain(m *testing.M) (status int, err error) {
 	}
 	defer os.RemoveAll(folder)
 	binary = filepath.Join(folder, "dht")
-	if out, err := exec.Command("go", "build", "-C", "../..", "-o", binary, ".").CombinedOutput(); err != nil {
+	build := exec.Command("go", "run", "-C", "../..", "-exec", "cp -t "+folder, ".") // go run caches the program
+	if out, err := build.CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("build dht: %w\n%s", err, out)
 	}
 	return m.Run(), nil

@@ -133,7 +133,7 @@ func eventually(holds func() bool) bool {
 // pollPause grows with the time that has been waited, because most questions start a process, which takes the
 // processors from the nodes that are waited for.
 func pollPause(waited time.Duration) time.Duration {
-	return min(max(100*time.Millisecond, waited/4), time.Second)
+	return min(max(250*time.Millisecond, waited/4), time.Second)
 }
 
 // gone KEY waits until a key is not found any more.

@@ -108,11 +108,12 @@ func (g *growing) client(through string, id int) {
 	v, rounds := connect(g.T, g.addrs[through]), make(chan struct{})
 	g.rounds = append(g.rounds, rounds)
 	g.clients.Go(func() {
+		pace := time.Tick(10 * time.Millisecond) // the nodes wait for beats, so more only keeps the machine busy
 		for n := 0; ; n++ {
 			select {
 			case <-g.stop:
 				return
-			default:
+			case <-pace:
 			}
 			_ = v.SetDeadline(time.Now().Add(time.Minute))
 			key := fmt.Sprintf("%c-%d", "lmap"[n%4], id) // its owner differs by one rule or another

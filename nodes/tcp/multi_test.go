@@ -271,9 +271,7 @@ func TestMulti_YetToMove(t *testing.T) {
 
 // The replies of a transaction are bounded, and those that have no room say so.
 func TestMulti_LongReplies(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a second")
-	}
+	needs.Speed(t)
 	v := connect(t, cluster(t).addr("linux"))
 	long := strings.Repeat("x", 1_000_000)
 	v.send(fmt.Sprintf("*5\r\n$4\r\nMSET\r\n$2\r\nl1\r\n$%d\r\n%s\r\n$2\r\nm1\r\n$1\r\n1\r\n", len(long), long))
