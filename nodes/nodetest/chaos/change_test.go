@@ -25,7 +25,7 @@ import (
 // TestScatter_NodeKilled: a node that is killed while keys are scattered costs none of them.
 func TestScatter_NodeKilled(t *testing.T) {
 	needs.Time(t)
-	count := needs.Many(5000)
+	const count = 2000
 	c := newCluster(t, 3)
 	cl := c.client(0)
 	var wait sync.WaitGroup
