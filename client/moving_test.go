@@ -20,6 +20,7 @@ func TestClient_Apply(t *testing.T) {
 	if testing.Short() {
 		t.Skip("nodes wait some seconds before they drop what others have")
 	}
+	t.Parallel()
 	swapped := example(2, 1)
 	swapped.Nodes[0].Rule = "md5 % 2 == 1"
 	for name, test := range map[string]struct {

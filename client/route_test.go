@@ -21,6 +21,7 @@ func TestClient_Routes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for _, copies := range []events.Copies{1, 2, 3, events.EveryMatch} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
 			t.Parallel()

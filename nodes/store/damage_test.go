@@ -344,6 +344,7 @@ func intact(d *storetest.Disk, now func() time.Time, may map[string][]events.Rec
 // notice.
 func TestDamage_Segments(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	disk, may := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	all := names(disk)

@@ -125,6 +125,7 @@ const released = "3f4739c"
 // TestFormat_BackAndForth: in a rolling upgrade folders come back to the program that was released before.
 func TestFormat_BackAndForth(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	source := t.TempDir()
 	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes/store | tar -x -C \"$0\"", source)
 	if out, err := unpack.CombinedOutput(); err != nil {

@@ -341,6 +341,7 @@ func openToForget(t *testing.T, h *storetest.Harness, o store.Options) *store.Jo
 // same, and a restart brings nothing back.
 func TestMerge_KeysThatComeAndGo(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	t.Run("beside short values", func(t *testing.T) { comeAndGo(t, 20_000, 100) })
 	t.Run("beside long values", func(t *testing.T) { comeAndGo(t, 160, 100_000) })
 }

@@ -136,6 +136,7 @@ func TestCopies_Level(t *testing.T) {
 // The longest values go through, also many at a time and old ones behind new ones.
 func TestCopies_LongValues(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	s := clusterOf(t, 3)
 	long := func(i int) string { return strings.Repeat(string(rune('a'+i%26)), events.MaxValue) }
 	const keys = 12

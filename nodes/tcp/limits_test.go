@@ -63,6 +63,7 @@ func command(words ...string) string {
 // bounds say, at the owner and through another node, and is answered in full.
 func TestLimits_OneValueNamedOften(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	for at, node := range pair(t) {
 		v := connect(t, node[at].addr)
 		v.send(command("SET", "k", string(large)))
@@ -173,6 +174,7 @@ func TestLimits_VeryManyArguments(t *testing.T) {
 // A client may send all that it has before it reads anything.
 func TestLimits_SendsAllBeforeItReads(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	s := cluster(t)
 	for _, entry := range []string{"linux", "mac"} {
 		v := connect(t, s.addr(entry))

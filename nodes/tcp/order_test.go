@@ -139,6 +139,7 @@ func TestOrder_RandomPipelines(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	for copies, seeds := range map[events.Copies]int{1: needs.Many(12), 3: needs.Many(6)} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { randomPipelines(t, clusterOf(t, copies), uint64(seeds)) })
 	}

@@ -47,6 +47,7 @@ func TestServer_Order(t *testing.T) {
 // can carry, in one pipeline: each comes.
 func TestServer_ManyLargeOldValues(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("mac"))
 	const count = 70

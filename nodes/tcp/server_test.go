@@ -232,6 +232,7 @@ func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
 // A command with more keys than a node lets writes wait is done all the same.
 func TestServer_VeryManyKeys(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	v := connect(t, cluster(t).addr("android"))
 	const keys = 20_000 // nine in ten are linux's
 	command := func(name string, values bool) string {

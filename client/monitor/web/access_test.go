@@ -22,6 +22,7 @@ import (
 // are let in.
 func TestServer_PasswordsTried(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	const slow = 12 // a third of a second for each
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), slow)
 	must(t, err)

@@ -120,6 +120,7 @@ func TestServer_OldestMakesRoom(t *testing.T) {
 // Those who ask for large values and take nothing do not keep others from theirs.
 func TestKeys_DeafReaders(t *testing.T) {
 	needs.Speed(t)
+	t.Parallel()
 	p := newCluster(t).page()
 	most := bytes.Repeat([]byte("v"), events.MaxValue)
 	p.ask("PUT", "/v1/keys/lamp", most)

@@ -298,6 +298,7 @@ func TestEvents_TooManyViewers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
+	t.Parallel()
 	p := newCluster(t).page()
 	for range 100 {
 		p.stream()
