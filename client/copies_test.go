@@ -199,10 +199,9 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 				again += 2
 			}
 		}
-		c.until(func() bool { return reads()-before >= keys }, "gets are missing") // some answers are not waited for
-		if got := reads() - before; got > keys+again {
-			t.Errorf("with %q down %d gets are counted, want %d, and %d for late ones", down, got, keys, again)
-		}
+		// An owner that was not waited for may be between its two counters.
+		c.until(func() bool { got := reads() - before; return keys <= got && got <= keys+again },
+			fmt.Sprintf("with %q down the nodes do not count %d gets, and at most %d for late ones", down, keys, again))
 	}
 }
 

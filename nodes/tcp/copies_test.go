@@ -81,23 +81,38 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 	writer.want("DHT LEVEL all", "+OK\r\n")
 	writer.want("MSET l1 1 m1 2 a1 3", "+OK\r\n")
 	const gets = 3 * 3 * 3
+	var again int64 // at most: on a busy machine a get that is late is sent to the other two nodes as well
 	for _, level := range []string{"one", "quorum", "all"} {
 		for _, name := range []string{"linux", "mac", "android"} {
 			v := connect(t, s.addr(name))
 			v.want("DHT LEVEL "+level, "+OK\r\n")
-			v.want("GET l1", "$1\r\n1\r\n")
-			v.want("GET m1", "$1\r\n2\r\n")
-			v.want("GET a1", "$1\r\n3\r\n")
+			for i, key := range []string{"l1", "m1", "a1"} {
+				began := time.Now()
+				if v.want("GET "+key, bulkOf(fmt.Sprint(i+1))); time.Since(began) >= 50*time.Millisecond {
+					again += 2
+				}
+			}
 		}
 	}
-	counted := int64(0)
+	// An owner that was not waited for may be between its two counters.
+	for began := time.Now(); ; <-time.After(10 * time.Millisecond) {
+		counted := s.gets()
+		if gets <= counted && counted <= gets+again {
+			return
+		}
+		if time.Since(began) > 10*time.Second {
+			t.Fatalf("%d gets are counted, want %d, and at most %d for late ones", counted, gets, again)
+		}
+	}
+}
+
+// gets is how many gets all nodes together have counted.
+func (s *servers) gets() (counted int64) {
 	for _, node := range s.cluster.Nodes {
 		load := node.Info().Load
 		counted += load.Took[events.OpGet].Count() - load.Beside
 	}
-	if counted != gets {
-		t.Errorf("%d gets are counted, want %d", counted, gets)
-	}
+	return counted
 }
 
 // A connection says how many owners its commands want, until it is reset.
