@@ -118,9 +118,7 @@ func TestServer_SecondOfANameIsKeptOut(t *testing.T) {
 	b, law := one(t)
 	elder := serve(t, b, law, "linux")
 	newcomer, _ := newServer(t, connect(t, b), law, "linux")
-	if err := newcomer.Serve(t.Context()); !errors.Is(err, events.ErrNameTaken) {
-		t.Errorf("a second linux: %v", err)
-	}
+	wantKeptOut(t, newcomer)
 	select {
 	case err := <-elder.Failed():
 		t.Errorf("the elder leaves: %v", err)

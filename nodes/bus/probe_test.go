@@ -3,6 +3,7 @@ package bus_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -46,7 +47,20 @@ func TestServer_SecondIsKeptOutBesideOthers(t *testing.T) {
 	android, _ := newServer(t, connect(t, b), m, "android")
 	begin(t, elder, mac, android)
 	newcomer, _ := newServer(t, connect(t, b), m, "linux")
-	if err := newcomer.Serve(t.Context()); !errors.Is(err, events.ErrNameTaken) {
+	wantKeptOut(t, newcomer)
+}
+
+// wantKeptOut starts the second process of a name. On a busy machine the first one may answer after the second has
+// listened for as long as it does. Then the second leaves a moment later.
+func wantKeptOut(t *testing.T, newcomer *bus.Server) {
+	t.Helper()
+	const listens = 250 * time.Millisecond
+	began := time.Now()
+	err := newcomer.Serve(t.Context())
+	if err == nil && time.Since(began) >= listens {
+		err = await(t, "the newcomer's end", newcomer.Failed())
+	}
+	if !errors.Is(err, events.ErrNameTaken) {
 		t.Errorf("a second linux: %v", err)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -29,6 +28,7 @@ import (
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp/resp"
 )
 
@@ -42,14 +42,7 @@ type secured struct {
 func newSecured(t testing.TB) secured {
 	t.Helper()
 	text := setup.ClusterFile("secured", 1, []setup.Host{{Node: "linux", Address: "127.0.0.1"}})
-	var taken []net.Listener // for as long as more are looked for: no two may be the same
-	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, func([]byte) []byte {
-		taken = append(taken, listening(t))
-		return []byte(taken[len(taken)-1].Addr().String())
-	})
-	for _, l := range taken {
-		l.Close()
-	}
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, func([]byte) []byte { return []byte(needs.Addr(t)) })
 	c, err := setup.Create(filepath.Join(t.TempDir(), "secured"), text)
 	if err != nil {
 		t.Fatal(err)
@@ -324,13 +317,4 @@ func TestAccess_SaysNoSecrets(t *testing.T) {
 			t.Errorf("%s: %s %v, %s", path, answer.Status, err, text)
 		}
 	}
-}
-
-func listening(t testing.TB) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
 }
