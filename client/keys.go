@@ -11,7 +11,8 @@ import (
 
 // List lists the live keys of the whole cluster that begin with prefix, in byte order: each once, with all nodes that
 // hold it. Nothing is missing as long as more than half of the owners of each key answer. Otherwise the last errors
-// say who did not, as [events.ErrOwnerOffline]; what the others have is listed all the same.
+// say who did not, as [events.ErrOwnerOffline]; what the others have is listed all the same. A key that only some of
+// its owners hold is looked up. If that fails it is listed, though it may have been deleted.
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		l, err := c.newLister(ctx)
