@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/nodetest"
@@ -71,7 +72,7 @@ func talking(t *testing.T, copies events.Copies) *servers {
 	w := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 	c.Notify = w.notify
-	return serveEach(t, c, tcp.Options{Meet: true}, func(o *tcp.Options) { o.Channels = &wireEnd{w} })
+	return serveEach(t, c, tcp.Options{Meet: true, Timeout: 20 * time.Second}, func(o *tcp.Options) { o.Channels = &wireEnd{w} })
 }
 
 // Whoever has subscribed hears what is published through any node, in the order in which one client has sent it.
