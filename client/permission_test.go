@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"dht/broker/network"
 	"dht/client"
 	"dht/client/cli/host/hosttest"
 	"dht/client/monitor"
@@ -135,5 +136,24 @@ func TestDial_WrongPasswordIsRefused(t *testing.T) {
 		if conn, err := client.Dial(o); !errors.Is(err, events.ErrRefused) {
 			t.Errorf("beside servers that are down: %v, %v", conn, err)
 		}
+	}
+}
+
+// Over a slow link a client has no verdict on its own subjects before it asks again. It must not stay there.
+func TestClient_RefusalOverASlowLink(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	o := guarded(t, &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"dht.info"}}})
+	o.Servers[0] = network.Open(t, strings.TrimPrefix(o.Servers[0], "nats://"), 700).Addr()
+	o.Timeout = 20 * time.Second
+	c, err := client.Connect(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Map(t.Context()); !errors.Is(err, events.ErrRefused) {
+		t.Errorf("it ends with %v, want a refusal", err)
 	}
 }

@@ -190,10 +190,14 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 		return sent, err
 	}
 	t.own.Store(!own)
-	if again, refused := t.ask(ctx, to, m, take, true); refused == nil {
+	var answered atomic.Bool
+	again, refused := t.ask(ctx, to, m, func(reply []byte) bool { answered.Store(true); return take(reply) }, true)
+	if !answered.Load() { // silence proves nothing: the refusal may be on its way
+		t.own.Store(own)
+	}
+	if refused == nil {
 		return again, nil
 	}
-	t.own.Store(own)
 	return sent, err
 }
 
