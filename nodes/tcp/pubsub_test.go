@@ -72,7 +72,8 @@ func talking(t *testing.T, copies events.Copies) *servers {
 	w := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 	c.Notify = w.notify
-	return serveEach(t, c, tcp.Options{Meet: true, Timeout: 20 * time.Second}, func(o *tcp.Options) { o.Channels = &wireEnd{w} })
+	options := tcp.Options{Meet: true, Timeout: 20 * time.Second}
+	return serveEach(t, c, options, func(o *tcp.Options) { o.Channels = &wireEnd{w} })
 }
 
 // Whoever has subscribed hears what is published through any node, in the order in which one client has sent it.

@@ -42,7 +42,8 @@ type secured struct {
 func newSecured(t testing.TB) secured {
 	t.Helper()
 	text := setup.ClusterFile("secured", 1, []setup.Host{{Node: "linux", Address: "127.0.0.1"}})
-	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, func([]byte) []byte { return []byte(needs.Addr(t)) })
+	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, reserve)
 	c, err := setup.Create(filepath.Join(t.TempDir(), "secured"), text)
 	if err != nil {
 		t.Fatal(err)

@@ -167,7 +167,7 @@ func count(t *testing.T, addr, name string, counted *atomic.Int64, stop <-chan s
 		return
 	}
 	defer conn.Close()
-	pace := time.Tick(5 * time.Millisecond) // the changes wait for timers, so a faster client only keeps the machine busy
+	pace := time.Tick(5 * time.Millisecond) // the changes wait for timers, so more only keeps the machine busy
 	ask := func(words ...string) string {
 		<-pace
 		args := make([][]byte, len(words))
