@@ -15,18 +15,16 @@ import (
 )
 
 const (
-	// nats-server has a bound for each client, but none over all: thirty that do not
-	// read may cost 2 GB. Above this one, whoever stands still is cut off. One that
-	// asks for 128 values of 1 MB at once, and reads them, may have all of it.
-	maxPendingOfAll = 64 << 20
-	maxPending      = maxPendingOfAll
-	// Above this one, those who read too slowly are cut off, too.
-	maxPendingOfReaders = 2 * maxPendingOfAll
+	// So much may wait for one client, and for all together: 128 values of 1 MB that are asked for at once. nats-server
+	// has no bound over all clients, and thirty that do not read would cost gigabytes. Below the bound nobody is cut
+	// off: the server counts what a client has taken only when a whole write is done, so over a network a client that
+	// reads well seems to stand still.
+	maxPending = 128 << 20
 	// Whoever is cut off holds its memory until its last write fails, so many go at
 	// once: else those who are left fill the bound again and again.
-	littlePending = maxPendingOfAll / 32
-	// One look is no proof: what is taken is seen when a whole write is done. Looks
-	// are counted, not time, for on a busy machine both come late.
+	littlePending = 2 << 20
+	// After so many looks at which it has taken nothing, a client is among the first to go. Looks are counted, not
+	// time, because on a busy machine both come late.
 	patience = 2
 
 	// A client that takes nothing for so long is closed, after two of them at most:
@@ -56,12 +54,11 @@ func follow(before, readers map[uint64]reader) {
 	}
 }
 
-// tooDeaf are the readers to cut off, those with the most pending first. Up to
-// maxPendingOfAll it is nobody, and up to maxPendingOfReaders nobody who has taken
-// something a moment ago.
+// tooDeaf are the readers to cut off when more than maxPending waits: first those that stand still, then the
+// others, and of each kind those with the most pending first.
 func tooDeaf(readers map[uint64]reader) (ids []uint64) {
 	all := pendingOf(readers)
-	if all <= maxPendingOfAll {
+	if all <= maxPending {
 		return nil
 	}
 	byPending := slices.SortedFunc(maps.Keys(readers), func(a, b uint64) int {
@@ -77,7 +74,7 @@ func tooDeaf(readers map[uint64]reader) (ids []uint64) {
 		}
 	}
 	cut(true, littlePending)
-	cut(false, maxPendingOfReaders)
+	cut(false, maxPending)
 	return ids
 }
 
@@ -166,7 +163,7 @@ func (w *watcher) look(now time.Time) {
 	w.readers = readers
 	if w.unsaid > 0 && now.Sub(w.said) >= sayAgain {
 		w.log.Warn("clients are cut off that do not read: too much waits for them",
-			"clients", w.unsaid, "most_bytes", maxPendingOfAll)
+			"clients", w.unsaid, "most_bytes", maxPending)
 		w.said, w.unsaid = now, 0
 	}
 }

@@ -56,7 +56,7 @@ func TestBroker_KeepsLittleForTheDeaf(t *testing.T) {
 		most = max(most, heap(false))
 	}
 	t.Logf("%d MB at most, %d before", most>>20, before>>20)
-	if most > before+400<<20 {
+	if most > before+512<<20 {
 		t.Errorf("%d deaf subscribers hold %d MB", many, (most-before)>>20)
 	}
 	until(t, "the speaker and who hears are left", func() bool { return connections(t, b) == 2 })
@@ -238,7 +238,7 @@ func askAtOnce(asker *nats.Conn, many int) error {
 			return fmt.Errorf("answer %d of %d: %w", i, many, err)
 		}
 	}
-	return nil
+	return asker.Flush() // a client that is cut off still gets what was being written to it
 }
 
 func TestBroker_KnowsWhoListens(t *testing.T) {

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"crypto/rand"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -62,7 +63,7 @@ func TestSlowLinks(t *testing.T) {
 		leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{link.Addr()}, Nodes: files.Nodes()})
 		arrive(t, hub, leaf, 30)
 	})
-	t.Run("client", func(t *testing.T) {
+	t.Run("clients", func(t *testing.T) {
 		t.Parallel()
 		b := open(t, broker.Options{Name: "large", TLS: files.Site()})
 		node, err := nats.Connect("", b.InProcess())
@@ -73,14 +74,23 @@ func TestSlowLinks(t *testing.T) {
 		if _, err := node.Subscribe("get", func(m *nats.Msg) { _ = m.Respond(make([]byte, mb)) }); err != nil {
 			t.Fatal(err)
 		}
-		link := network.Open(t, b.URL()[strings.LastIndex(b.URL(), "/")+1:], 5*mb)
-		asker, err := nats.Connect("nats://"+link.Addr(), nats.Secure(files.Client()), nats.NoReconnect())
-		if err != nil {
+		if err := node.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		defer asker.Close()
-		if err := askAtOnce(asker, 40); err != nil {
-			t.Error(err)
+		link := network.Open(t, b.URL()[strings.LastIndex(b.URL(), "/")+1:], 5*mb)
+		var askers sync.WaitGroup
+		defer askers.Wait()
+		for range 3 { // more waits for them together than may wait for one
+			asker, err := nats.Connect("nats://"+link.Addr(), nats.Secure(files.Client()), nats.NoReconnect())
+			if err != nil {
+				t.Fatal(err)
+			}
+			askers.Go(func() {
+				defer asker.Close()
+				if err := askAtOnce(asker, 40); err != nil {
+					t.Error(err)
+				}
+			})
 		}
 	})
 }

@@ -18,16 +18,16 @@ func TestTooDeaf(t *testing.T) {
 		want    []uint64
 	}{
 		"nobody":                 {nil, nil},
-		"still, under the bound": {map[uint64]reader{1: {maxPendingOfAll, 0, long}}, nil},
+		"still, under the bound": {map[uint64]reader{1: {maxPending, 0, long}}, nil},
 		"still, over it": {map[uint64]reader{
-			1: {30 * mb, 0, long}, 2: {31 * mb, 0, long}, 3: {4 * mb, 0, long}}, []uint64{2, 1, 3}},
+			1: {62 * mb, 0, long}, 2: {63 * mb, 0, long}, 3: {4 * mb, 0, long}}, []uint64{2, 1, 3}},
 		"as many as bring it down": {map[uint64]reader{
-			1: {mb, 0, long}, 2: {40 * mb, 0, long}, 3: {30 * mb, 0, long}}, []uint64{2, 3}},
+			1: {mb, 0, long}, 2: {64 * mb, 0, long}, 3: {64 * mb, 0, long}}, []uint64{2, 3}},
 		"who reads stays": {map[uint64]reader{
-			1: {31 * mb, 0, brief}, 2: {31 * mb, 0, 0}, 3: {4 * mb, 0, long}}, []uint64{3}},
-		"all read, over the bound": {map[uint64]reader{
-			1: {31 * mb, 0, brief}, 2: {31 * mb, 0, 0}, 3: {31 * mb, 0, 0}}, nil},
-		"all read, far over it": {map[uint64]reader{
+			1: {63 * mb, 0, brief}, 2: {63 * mb, 0, 0}, 3: {4 * mb, 0, long}}, []uint64{3}},
+		"all in a long write, under the bound": {map[uint64]reader{
+			1: {31 * mb, 0, long}, 2: {31 * mb, 0, long}, 3: {31 * mb, 0, long}}, nil},
+		"all read, over it": {map[uint64]reader{
 			1: {31 * mb, 0, 0}, 2: {32 * mb, 0, 0}, 3: {31 * mb, 0, 0}, 4: {31 * mb, 0, 0},
 			5: {31 * mb, 0, 0}}, []uint64{2}},
 		"who reads goes after who is still": {map[uint64]reader{
