@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -18,6 +19,12 @@ func (inline) Apply(changes []events.Change, done func(error)) {
 	done(nil)
 }
 
+func (inline) GetAll(keys [][]byte, _ func(i, size int) bool, each func(int, events.Record, error)) {
+	for i := range keys {
+		each(i, events.Record{}, nil)
+	}
+}
+
 func (inline) Scan([]byte, int) ([]events.Record, bool, error) { return nil, false, nil }
 func (inline) Forget(events.Version)                           {}
 func (inline) Stats() events.StoreStats                        { return events.StoreStats{} }
@@ -29,18 +36,26 @@ func (inline) New() bool                                       { return false }
 func (inline) Maps() []events.Cluster                          { return nil }
 func (inline) SetMaps(events.MapID, []events.Cluster) error    { return nil }
 
+// lone is the only node of its cluster, on a store that keeps nothing.
+func lone(tb testing.TB, o Options) *Node {
+	tb.Helper()
+	m, err := placement.New(events.Cluster{Name: "one", Epoch: 1, Copies: 1,
+		Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	o.Map, o.Name, o.Store = m, "linux", inline{}
+	n, err := New(o)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return n
+}
+
 // BenchmarkMeter measures what it costs to time and count a put, which a node
 // always does, beside the whole put without its disk and its way there.
 func BenchmarkMeter(b *testing.B) {
-	law, err := placement.New(events.Cluster{Name: "one", Epoch: 1, Copies: 1,
-		Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}})
-	if err != nil {
-		b.Fatal(err)
-	}
-	n, err := New(Options{Map: law, Name: "linux", Store: inline{}, Clock: events.NewClock(time.Now)})
-	if err != nil {
-		b.Fatal(err)
-	}
+	n := lone(b, Options{Clock: events.NewClock(time.Now)})
 	reqs := []events.Request{{Key: []byte("key:000000123456"), Value: make([]byte, 100)}}
 	b.Run("put", func(b *testing.B) {
 		b.ReportAllocs()
@@ -58,19 +73,11 @@ func BenchmarkMeter(b *testing.B) {
 }
 
 func TestMeter_CountsEveryPut(t *testing.T) {
-	law, err := placement.New(events.Cluster{Name: "one", Epoch: 1, Copies: 1,
-		Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
 	now := time.UnixMilli(1_790_000_000_000)
-	n, err := New(Options{Map: law, Name: "linux", Store: inline{}, Clock: events.NewClock(func() time.Time {
+	n := lone(t, Options{Clock: events.NewClock(func() time.Time {
 		now = now.Add(time.Millisecond)
 		return now
 	})})
-	if err != nil {
-		t.Fatal(err)
-	}
 	const puts = 100
 	for range puts {
 		n.Do(events.OpPut, []events.Request{{Key: []byte("lamp")}, {Key: nil}}, func([]events.Answer) {})
@@ -82,5 +89,26 @@ func TestMeter_CountsEveryPut(t *testing.T) {
 	if h := load.Took[events.OpPut]; h.Count() != 2*puts || h.Quantile(0.5) < time.Millisecond ||
 		h.Quantile(0.5) > 20*time.Millisecond {
 		t.Errorf("took %v, half of them less than %v", h, h.Quantile(0.5))
+	}
+}
+
+// Nodes ping each other. That is not to show as reads of clients, in metrics or in a monitor.
+func TestMeter_LeavesOutPings(t *testing.T) {
+	var observed []string
+	n := lone(t, Options{Clock: events.NewClock(time.Now),
+		Observe: func(_ events.Op, reqs []events.Request, _ []events.Answer, _ time.Duration) {
+			for i := range reqs {
+				observed = append(observed, string(reqs[i].Key))
+			}
+		}})
+	answered := 0
+	for _, gets := range [][]events.Request{{Ping()}, {{Key: []byte("lamp")}, Ping(), {Key: []byte(pingKey)}}} {
+		n.Do(events.OpGet, gets, func(answers []events.Answer) { answered += len(answers) })
+	}
+	if counted := n.meter.load().Took[events.OpGet].Count(); answered != 4 || counted != 2 {
+		t.Errorf("%d gets are answered and %d counted, want 4 and 2", answered, counted)
+	}
+	if want := []string{"lamp", pingKey}; !slices.Equal(observed, want) {
+		t.Errorf("observed %q, want %q", observed, want)
 	}
 }

@@ -100,7 +100,7 @@ type Options struct {
 	// where that happened, and when, where the ID is zero. It is called from any
 	// goroutine and must neither block nor keep the event's slices. May be nil.
 	Notify func(events.Event)
-	// Observe gets every answer, before the reply, and how long it took; as
+	// Observe gets every answer but those to a [Ping], before the reply, and how long it took; as
 	// with Notify it must neither block nor keep anything. May be nil.
 	Observe func(op events.Op, reqs []events.Request, answers []events.Answer, took time.Duration)
 	// Health says why the node can serve nothing now, or reads only, for
@@ -248,14 +248,17 @@ func answersIn(room []events.Answer, n int) []events.Answer {
 	return room[:n]
 }
 
-// answered counts what was answered, and has it observed.
+// answered counts what was answered, and has it observed. Pings are no requests of clients, and are left out.
 func (n *Node) answered(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
 	now := n.Clock.Now()
 	took := now.Sub(begun)
-	n.meter.count(op, answers, took)
 	if op == events.OpGet {
+		if hasPing(reqs) {
+			reqs, answers = withoutPings(reqs, answers)
+		}
 		n.countBeside(reqs, answers, now)
 	}
+	n.meter.count(op, answers, took)
 	n.Observe(op, reqs, answers, took)
 }
 

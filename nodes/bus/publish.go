@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes"
 )
 
 // Notify publishes an event, or drops it and counts it as lost when the bus does
@@ -39,9 +38,7 @@ func (p *Publisher) Observe(op events.Op, reqs []events.Request, answers []event
 	}
 	admitted := p.watch.admit(len(answers), p.clock.Now())
 	for i := range answers[:admitted] {
-		if !nodes.IsPing(&reqs[i]) {
-			p.Notify(answered(op, &reqs[i], &answers[i], took))
-		}
+		p.Notify(answered(op, &reqs[i], &answers[i], took))
 	}
 }
 
