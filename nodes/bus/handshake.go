@@ -180,14 +180,15 @@ func isName(name string) bool {
 
 // run goes on asking, ever more seldom, until ctx ends.
 func (h *handshake) run(ctx context.Context) {
-	s, tries := h.server, 0
+	s, tries := h.server, 1
 	defer h.close()
 	defer s.beat(true)
 	beat := time.NewTimer(s.node.UntilBeat())
 	defer beat.Stop()
 	connected := s.conn.StatusChanged(nats.CONNECTED)
 	defer s.conn.RemoveStatusListener(connected)
-	timer := time.NewTimer(0)
+	// The first question does not go by the timer, which news can put off: a node that starts waits for its answers.
+	timer := time.NewTimer(h.askAll(tries))
 	defer timer.Stop()
 	changed := s.node.Changed()
 	for {
@@ -195,10 +196,8 @@ func (h *handshake) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-			h.ask()
-			s.askForPermission()
 			tries++
-			timer.Reset(h.pause(tries))
+			timer.Reset(h.askAll(tries))
 		case <-beat.C:
 			s.beat(false)
 			beat.Reset(s.node.UntilBeat())
@@ -227,6 +226,13 @@ func (h *handshake) run(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// askAll asks the nodes and the NATS server, and returns the pause until the next time.
+func (h *handshake) askAll(tries int) time.Duration {
+	h.ask()
+	h.server.askForPermission()
+	return h.pause(tries)
 }
 
 // pause is how long to wait until everybody is asked again, after so many times. Who rests has no other way to hear

@@ -12,27 +12,51 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// TestServer_WaitsForNobodyWhoIsAbsent: a node whose peers surely are not there asks once, and serves.
-func TestServer_WaitsForNobodyWhoIsAbsent(t *testing.T) {
-	t.Parallel()
+// alone is a server whose peers surely are not there, and the beats and questions to all that it sends.
+func alone(t *testing.T) (*bus.Server, chan *nats.Msg) {
+	t.Helper()
 	b, _ := one(t)
 	said := make(chan *nats.Msg, 100)
 	conn := connect(t, b)
-	if _, err := conn.ChanSubscribe("dht.*", said); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := conn.ChanSubscribe("dht.beat.*", said); err != nil {
-		t.Fatal(err)
+	for _, subject := range []string{"dht.*", "dht.beat.*"} {
+		if _, err := conn.ChanSubscribe(subject, said); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if err := conn.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	server, _ := newServer(t, connect(t, b), mapOf(t, nodetest.Three(1, 1)), "linux",
 		func(o *bus.Options) { o.Absent = func(string) bool { return true } })
+	return server, said
+}
+
+// TestServer_WaitsForNobodyWhoIsAbsent: a node whose peers surely are not there asks once, and serves.
+func TestServer_WaitsForNobodyWhoIsAbsent(t *testing.T) {
+	t.Parallel()
+	server, said := alone(t)
 	begin(t, server)
 	for _, want := range []string{"dht.info", "dht.beat.linux"} {
 		if got := await(t, want, said).Subject; got != want {
 			t.Errorf("it says %s, want %s", got, want)
+		}
+	}
+}
+
+// Nodes that start together do not hear each other before they serve. So each asks again as soon as it does, though
+// it has had news: that puts off other questions for a second.
+func TestServer_AsksAsSoonAsItServes(t *testing.T) {
+	t.Parallel()
+	server, said := alone(t)
+	server.Handshake()
+	begin(t, server)
+	server.Close()
+	for asked := 0; asked < 2; {
+		m := await(t, "a question or a beat", said)
+		if m.Subject == "dht.info" {
+			asked++
+		} else if beat, _ := events.DecodeBeat(m.Data); beat.Going {
+			t.Fatal("it stops, and has not asked since it began to serve")
 		}
 	}
 }
