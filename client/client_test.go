@@ -190,7 +190,7 @@ func TestClient_AnyNodeMayDie(t *testing.T) {
 	for _, victim := range []string{"linux", "mac", "android"} {
 		cl := c.client(func(o *client.Options) { o.Servers = []string{c.up[victim].NATSAddr()} })
 		c.put(cl, "before", "x") // the client learns of the other servers
-		c.kill(victim)
+		c.close(victim)
 		for _, survivor := range []string{"linux", "mac", "android"} {
 			if survivor == victim {
 				continue
@@ -449,8 +449,7 @@ func TestClient_NewRules(t *testing.T) {
 	// With a node away that may hold the key from before, absent is not certain.
 	c.restart(moved)
 	c.kill("android")
-	short := c.client(func(o *client.Options) { o.Timeout = 300 * time.Millisecond })
-	if _, err := short.Get(t.Context(), []byte(c.keyOf("linux", 9))); !errors.Is(err, events.ErrOwnerOffline) && !errors.Is(err, events.ErrNotFound) {
+	if _, err := c.client().Get(t.Context(), []byte(c.keyOf("linux", 9))); !errors.Is(err, events.ErrOwnerOffline) && !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("absent while android is away: %v", err)
 	}
 }

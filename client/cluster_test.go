@@ -70,6 +70,9 @@ type cluster struct {
 
 	tcp     map[string]string // where nodes listen for each other, if they do
 	outside string            // URL of the NATS server of all nodes; empty: each has its own
+
+	mu      sync.Mutex // guards clients: parallel tests may share a cluster
+	clients []*client.Client
 }
 
 func example(epoch uint64, copies events.Copies) events.Cluster {
@@ -211,8 +214,20 @@ func (c *cluster) until(condition func() bool, otherwise string) {
 	}
 }
 
-// kill takes a node with its server away.
+// kill takes a node with its server away, and waits until the clients of that server have noticed: what they send
+// before is lost.
 func (c *cluster) kill(name string) {
+	c.t.Helper()
+	server := c.up[name].NATSAddr()
+	c.close(name)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	isThere := func(cl *client.Client) bool { return "nats://"+cl.ServerAddr() == server }
+	c.until(func() bool { return !slices.ContainsFunc(c.clients, isThere) }, "a client stays with the server of "+name)
+}
+
+// close is kill without that wait.
+func (c *cluster) close(name string) {
 	c.t.Helper()
 	if err := c.up[name].Close(); err != nil {
 		c.t.Errorf("stop %s: %v", name, err)
@@ -282,6 +297,9 @@ func (c *cluster) client(change ...func(*client.Options)) *client.Client {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { cl.Close() })
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clients = append(c.clients, cl)
 	return cl
 }
 

@@ -12,3 +12,6 @@ func (c *Client) Doubt(node string) (end func()) {
 	c.router.doubt(&try{node: node, by: conn, sent: time.Now()})
 	return func() { conn.Fail(errClosed) }
 }
+
+// ServerAddr is the address of the NATS server to which the client believes to be connected; empty if there is none.
+func (c *Client) ServerAddr() string { return busOf(c.transport).conn.ConnectedAddr() }

@@ -426,7 +426,7 @@ func TestTCP_ReadsAreSentAgain(t *testing.T) {
 	wait.Go(func() { cutOff(l, c.peers["mac"], 0, 2) })
 	defer wait.Wait()
 	defer l.Close()
-	cl, err := client.ConnectTCP(t.Context(), l.Addr().String(), client.Options{})
+	cl, err := client.ConnectTCP(t.Context(), l.Addr().String(), client.Options{Timeout: 20 * time.Second})
 	if err != nil { // over connection 1
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package tcp_test
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -33,7 +34,9 @@ func TestCopies_ThroughAnyNode(t *testing.T) {
 		v.want("SET l1 newer XX GET", "$3\r\nnew\r\n")
 		next.want("APPEND l1 !", ":6\r\n")
 		v.want("EXPIRE l1 100", ":1\r\n")
-		next.want("TTL l1", ":100\r\n")
+		if got := next.ask("TTL l1"); !regexp.MustCompile(`^:(100|9\d)\r\n$`).MatchString(got) {
+			t.Errorf("TTL is answered %q, want 100 less the seconds that have passed", got)
+		}
 		v.want("PERSIST l1", ":1\r\n")
 		next.want("RENAME l1 m1", "+OK\r\n")
 		v.want("GETDEL m1", "$6\r\nnewer!\r\n")

@@ -226,6 +226,16 @@ func (v *rawClient) takeSteadily(want, part int, each time.Duration) {
 	}
 }
 
+// connectedClients is what INFO says of them, with the one that asks.
+func connectedClients(t *testing.T, addr string) string {
+	t.Helper()
+	v := connect(t, addr)
+	defer v.Close()
+	_, rest, _ := strings.Cut(v.ask("INFO clients"), "connected_clients:")
+	count, _, _ := strings.Cut(rest, "\r")
+	return count
+}
+
 // TestLimits_EndsWhoReadsNothing: a client that has taken too little for too long sees the end of the connection, also
 // where it sends nothing more.
 func TestLimits_EndsWhoReadsNothing(t *testing.T) {
@@ -235,7 +245,11 @@ func TestLimits_EndsWhoReadsNothing(t *testing.T) {
 	t.Parallel()
 	const slow, count = 300 * time.Millisecond, 40
 	v := askForMuch(t, slow, count)
-	<-time.After(5 * slow)
+	for began := time.Now(); connectedClients(t, v.RemoteAddr().String()) != "1"; <-time.After(slow / 3) {
+		if time.Since(began) > 30*time.Second {
+			t.Fatal("it stays connected")
+		}
+	}
 	_ = v.SetReadDeadline(time.Now().Add(30 * time.Second))
 	n, err := io.Copy(io.Discard, v.in)
 	if errors.Is(err, os.ErrDeadlineExceeded) || n >= int64(count*len(large)) {
@@ -285,9 +299,9 @@ func (g *gate) release() {
 func gated(t *testing.T, enough int) (*servers, *gate) {
 	t.Helper()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	g := &gate{Memory: storetest.NewMemory(time.Now), reached: make(chan struct{}), enough: enough}
+	g := &gate{Memory: storetest.NewMemory(c.Now), reached: make(chan struct{}), enough: enough}
 	t.Cleanup(func() { g.Close() })
-	node, err := nodes.New(nodes.Options{Map: c.Map, Name: "linux", Store: g, Clock: events.NewClock(time.Now)})
+	node, err := nodes.New(nodes.Options{Map: c.Map, Name: "linux", Store: g, Clock: events.NewClock(c.Now)})
 	if err != nil {
 		t.Fatal(err)
 	}
