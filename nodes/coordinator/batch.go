@@ -34,6 +34,7 @@ type Batch struct {
 
 	expected   int  // bytes of values that come back behind writes
 	taken      int  // of the room for values, in units of groupRoom
+	ahead      int  // of the same room, for gets that are decided before their turn
 	holdsWhole bool // room for a value that had none
 	starved    bool // there was none in time
 	fetching   bool // such a value
@@ -55,6 +56,8 @@ type question struct {
 	n     int
 	need  int  // of them must hold the same, at several copies; 0: there are none
 	owned bool // it was put to the key's owners
+
+	decision *decision // from when it is made until it is read
 }
 
 // slot is where the answer of one node will stand.
@@ -138,6 +141,7 @@ func (b *Batch) ask(i int) {
 		remote = op != events.OpGet || owners[0] != by.self
 	}
 	op = b.order(i, op, &r, remote)
+	q.decision = nil // it rests on the answers to an earlier try
 	switch {
 	case b.roster != by: // what was asked earlier had to be asked again
 		b.ask(i)

@@ -23,6 +23,7 @@ const (
 	leastRoom  = 32 << 10      // that it has in any case
 	readsRoom  = 2 * groupRoom // for values of known size that are read behind writes
 	maxRooms   = 4             // of groupRoom, for what one batch asks together
+	maxAhead   = 32            // of groupRoom, for gets that are decided before their turn
 	unsureRoom = 16 << 10      // for a value whose size nobody knows, read behind a write
 )
 
@@ -84,6 +85,14 @@ func (b *Batch) reserve() {
 	b.takeWhole()
 }
 
+// roomAhead reports whether the batch has room, or gets it at once, for n values that come before their turn.
+func (b *Batch) roomAhead(n int) bool {
+	if b.ahead < min(n, maxAhead) && b.shared.budget.values.tryAcquire(groupRoom) {
+		b.ahead++
+	}
+	return n <= b.ahead
+}
+
 // takeWhole waits for room for one value of any size, as long as others need to
 // take theirs. A caller for whom there is none in time is given up.
 func (b *Batch) takeWhole() bool {
@@ -110,9 +119,9 @@ func (b *Batch) waitForWhole() bool {
 
 // release gives back the room for values that are answered.
 func (b *Batch) release() {
-	if b.taken > 0 {
-		b.shared.budget.values.release(int64(b.taken) * groupRoom)
-		b.taken = 0
+	if b.taken+b.ahead > 0 {
+		b.shared.budget.values.release(int64(b.taken+b.ahead) * groupRoom)
+		b.taken, b.ahead = 0, 0
 	}
 	if b.holdsWhole {
 		b.shared.budget.whole.Release(groupRoom)

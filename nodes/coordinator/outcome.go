@@ -3,6 +3,7 @@ package coordinator
 import (
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"dht/events"
 )
@@ -11,31 +12,40 @@ import (
 // they make that necessary. Errors wrap an [events.Code]; that a key is absent is
 // none. The answer is the one that the outcome rests on, that of an error too.
 func (b *Batch) Outcome(i int) (events.Answer, error) {
-	a, err := b.outcome(&b.questions[i])
+	a, err := b.outcome(i)
 	for err != nil && (isRefusal(err) || b.isUnsent(&b.questions[i])) && b.again(i) {
-		a, err = b.outcome(&b.questions[i])
+		a, err = b.outcome(i)
 	}
 	return a, err
 }
 
-func (b *Batch) outcome(q *question) (events.Answer, error) {
+func (b *Batch) outcome(i int) (events.Answer, error) {
+	q := &b.questions[i]
 	if b.lacks(q) {
 		if err := b.fetch(q); err != nil {
 			return events.Answer{}, err
 		}
 	}
+	if a := b.settled(q); a != nil { // and mostly that is all
+		return *a, nil
+	}
+	if q.decision == nil {
+		b.decide(b.undecided(i))
+	}
+	d := q.decision
+	q.decision = nil // it may hold a long value
+	return d.answer, d.err
+}
+
+// settled is the outcome if the first answers are enough for it, else nil.
+func (b *Batch) settled(q *question) *events.Answer {
 	if q.need > 1 {
-		if a := b.agreed(q); a != nil {
-			return *a, nil
-		}
+		return b.agreed(q)
 	}
-	if q.n == 1 { // and mostly that is all
-		at := b.slots[q.first]
-		if g := at.group; g.err == nil && plain(&g.answers[at.index]) {
-			return g.answers[at.index], nil
-		}
+	if at := b.slots[q.first]; q.n == 1 && at.group.err == nil && plain(&at.group.answers[at.index]) {
+		return &at.group.answers[at.index]
 	}
-	return b.decide(q)
+	return nil
 }
 
 // plain reports whether the only owner's answer is the outcome.
@@ -47,13 +57,50 @@ func plain(a *events.Answer) bool {
 	return false
 }
 
-// decide lets the engine find out what the answers amount to.
-func (b *Batch) decide(q *question) (a events.Answer, err error) {
+// decision is an outcome that has taken more than the first answers.
+type decision struct {
+	answer events.Answer
+	err    error
+}
+
+// undecided is question i, and the gets right behind a get that need a decision too, as far as there is room for their
+// values. What has hit one get has mostly hit many, and each would take its own round trips.
+func (b *Batch) undecided(i int) []*question {
+	together := []*question{&b.questions[i]}
+	for ; i+1 < len(b.questions) && b.questions[i].isGet() && b.questions[i+1].isGet(); i++ {
+		q := &b.questions[i+1]
+		if q.decision != nil || b.lacks(q) || b.settled(q) != nil {
+			continue
+		}
+		if !b.roomAhead(len(together)) {
+			break
+		}
+		together = append(together, q)
+	}
+	return together
+}
+
+// isGet reports whether q is a get that its owners have been asked.
+func (q *question) isGet() bool { return q.op == events.OpGet && q.owned && q.n > 0 }
+
+// decide lets the engine find out what the answers to some questions amount to.
+func (b *Batch) decide(questions []*question) {
+	var left atomic.Int32
+	left.Store(int32(len(questions)))
 	done := make(chan struct{}, 1)
-	p := b.shared.newPending(q.op, q.req, 0, func(answer events.Answer, why error) {
-		a, err = answer, why
-		done <- struct{}{}
-	})
+	for _, q := range questions {
+		b.handOver(q, func(a events.Answer, err error) {
+			if q.decision = (&decision{a, err}); left.Add(-1) == 0 {
+				done <- struct{}{}
+			}
+		})
+	}
+	b.shared.Await(done, 0)
+}
+
+// handOver gives the engine a question with its first answers.
+func (b *Batch) handOver(q *question, reply func(events.Answer, error)) {
+	p := b.shared.newPending(q.op, q.req, 0, reply)
 	p.once, p.m, p.need, p.missing = true, b.roster.m, q.need, q.n
 	asked := b.slots[q.first : q.first+q.n]
 	for _, at := range asked {
@@ -70,8 +117,6 @@ func (b *Batch) decide(q *question) (a events.Answer, err error) {
 		answer, failed := at.answer()
 		p.take(nodeAnswer{at.group.node.name, answer, failed})
 	}
-	b.shared.Await(done, 0)
-	return a, err
 }
 
 // Failure is why what question i waits for has failed, see [Batch.Await].
