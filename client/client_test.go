@@ -449,7 +449,8 @@ func TestClient_NewRules(t *testing.T) {
 	// With a node away that may hold the key from before, absent is not certain.
 	c.restart(moved)
 	c.kill("android")
-	if _, err := c.client().Get(t.Context(), []byte(c.keyOf("linux", 9))); !errors.Is(err, events.ErrOwnerOffline) && !errors.Is(err, events.ErrNotFound) {
+	_, err = c.client().Get(t.Context(), []byte(c.keyOf("linux", 9)))
+	if !errors.Is(err, events.ErrOwnerOffline) && !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("absent while android is away: %v", err)
 	}
 }

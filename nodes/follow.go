@@ -31,6 +31,7 @@ func (n *Node) Follow(m *placement.Map, earlier []*placement.Map) error {
 	if err := n.goBy(m, n.succeeded(m, earlier)); err != nil {
 		return err
 	}
+	n.followed = true
 	n.Notify(events.Event{Type: events.EventMap, Detail: fmt.Sprintf("map %s follows %s", m.ID(), before.ID())})
 	return nil
 }
@@ -45,7 +46,9 @@ func (n *Node) Attend(info events.Info) bool {
 	}
 	n.changing.Lock()
 	defer n.changing.Unlock()
-	if before := n.Map(); before.Index(n.Name) < 0 && before.Epoch() >= m.Epoch() {
+	before := n.Map()
+	mayBeAhead := !n.followed && before.Index(n.Name) >= 0 // else an older map is that of a node which is behind
+	if !mayBeAhead && before.Epoch() >= m.Epoch() {
 		return before.ID() == m.ID()
 	}
 	return n.goBy(m, earlier) == nil

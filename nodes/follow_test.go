@@ -2,6 +2,7 @@ package nodes_test
 
 import (
 	"encoding/json"
+	"slices"
 	"sync"
 	"testing"
 
@@ -206,5 +207,23 @@ func TestNode_HearsWhileItFollows(t *testing.T) {
 			})
 		}
 		paths.Wait()
+	}
+}
+
+// A node that joins goes by the cluster's map until it has a place. From then on a node that is behind does not take
+// it back there.
+func TestNode_AttendsUntilItHasAPlace(t *testing.T) {
+	without := cluster(1, 1)
+	without.Nodes = slices.DeleteFunc(without.Nodes, func(n events.Member) bool { return n.Name == "mac" })
+	mac, linux := newBench(t, "mac", cluster(2, 1)), newBench(t, "linux", without)
+	withPlace := mac.Map()
+	if !mac.Attend(linux.Info()) || mac.Map().ID() != linux.Map().ID() {
+		t.Fatalf("with a file that is ahead it goes by map %s", mac.Map().ID())
+	}
+	if err := mac.Follow(withPlace, nil); err != nil {
+		t.Fatal(err)
+	}
+	if mac.Attend(linux.Info()) || mac.Map().ID() != withPlace.ID() {
+		t.Errorf("it had a place, and is back at map %s", mac.Map().ID())
 	}
 }

@@ -128,6 +128,7 @@ type Node struct {
 	started        time.Time
 	at             atomic.Pointer[snapshot]      // by the map in force
 	decides        atomic.Pointer[placement.Map] // by which writes are decided: no other one any more
+	followed       bool                          // it has taken over a newer map from the cluster
 	changing       sync.Mutex                    // held while these and the map of members change
 	inFlight       atomic.Int64
 	members        *members.Table
