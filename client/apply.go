@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/events/quorum"
+	"dht/nodes/placement"
 )
 
 // Apply has the nodes decide that next follows the cluster map in force, whose epoch is one
@@ -16,7 +17,7 @@ import (
 // also after [events.ErrUnknown], which says that nobody answered in time. It is
 // [events.ErrSuperseded] when somebody else's change was decided before, and
 // [events.ErrStaleMap] when next does not follow the map in force. [events.ErrBusy] says that a node
-// is just asked for somebody else's.
+// is just asked for somebody else's. A map with hash tags is [events.ErrRefused] unless the nodes support them.
 func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	value, err := json.Marshal(next)
 	if err != nil {
@@ -27,6 +28,9 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 		return err
 	}
 	defer c.doubt(m)
+	if err := c.checkHashTags(ctx, m, next); err != nil {
+		return err
+	}
 	names := m.Names(nil)
 	for _, node := range c.preferred(names) {
 		ctx, cancel := context.WithTimeout(ctx, applyWithin)
@@ -65,22 +69,48 @@ func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
 // Answers reports whether a node answers, which need have no place in the cluster yet. Over
 // TCP only nodes that have one can be asked: there it is taken for granted.
 func (c *Client) Answers(ctx context.Context, node string) (answers bool) {
-	if busOf(c.transport) == nil {
-		return true
+	return busOf(c.transport) == nil || c.infoFrom(ctx, node) != nil
+}
+
+// checkHashTags refuses next if a node might ignore its hash tags. The nodes check this too, but a node of an older
+// release would drop the setting from the proposal and report success.
+func (c *Client) checkHashTags(ctx context.Context, m *placement.Map, next events.Cluster) error {
+	after, err := placement.Parse(next)
+	if err != nil {
+		return nil // the node reports that
 	}
+	for _, name := range m.NeedHashTags(after) {
+		if m.Index(name) < 0 && busOf(c.transport) == nil {
+			continue // over TCP only members can be reached
+		}
+		switch info := c.infoFrom(ctx, name); {
+		case info == nil:
+			return fmt.Errorf("%w: hash_tags needs support from every node, and %s does not respond: start it first; "+
+				"nothing was changed", events.ErrRefused, name)
+		case !info.HashTags:
+			return fmt.Errorf("%w: %s runs a release without hash_tags (%s): upgrade it first; nothing was changed",
+				events.ErrRefused, name, info.Build)
+		}
+	}
+	return nil
+}
+
+// infoFrom returns a node's info, or nil if the node does not respond within the client's timeout.
+func (c *Client) infoFrom(ctx context.Context, node string) (got *events.Info) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	for pause := askAgain; !answers && ctx.Err() == nil; pause *= 2 {
+	for pause := askAgain; got == nil && ctx.Err() == nil; pause *= 2 {
 		once, stop := context.WithTimeout(ctx, pause)
 		_, _ = c.transport.Ask(once, node, message(events.OpInfo, nil), func(reply []byte) bool {
-			info, err := events.DecodeInfo(reply)
-			answers = err == nil && info.Node == node
-			return answers
+			if info, err := events.DecodeInfo(reply); err == nil && info.Node == node {
+				got = &info
+			}
+			return got != nil
 		})
-		if !answers {
+		if got == nil {
 			<-once.Done()
 		}
 		stop()
 	}
-	return answers
+	return got
 }

@@ -79,6 +79,9 @@ type ExplainReport struct {
 	Source  string                    `json:"source"` // of the rules: "cluster", or the file when no node answers
 	Answers []AnswerReport            `json:"answers"`
 	Copies  events.Copies             `json:"copies"`
+	// Tag is the key's hash tag if the hashes are of that; tag64 stands for it when it is not UTF-8.
+	Tag   string `json:"tag,omitempty"`
+	Tag64 []byte `json:"tag64,omitempty"`
 }
 
 // FromCluster is the source of an explanation whose rules the nodes gave.
@@ -88,6 +91,8 @@ const FromCluster = "cluster"
 func (e Explanation) Report(source string) ExplainReport {
 	out := ExplainReport{KeyText: TextOf(e.Key), Copies: e.Copies, Hashes: e.Hashes, Owners: e.Owners, Source: source,
 		Answers: reportAnswers(e.Answers)}
+	tag := TextOf(e.Tag)
+	out.Tag, out.Tag64 = tag.Key, tag.Key64
 	for i, a := range e.Answers {
 		out.Answers[i].Version, out.Answers[i].Behind = a.Version, e.Behind(a.Node)
 	}

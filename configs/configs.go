@@ -29,8 +29,10 @@ type Config struct {
 	Name   string
 	Epoch  uint64
 	Copies events.Copies
-	Prefix string   // first token of every subject
-	NATS   []string // outside servers; empty: each node embeds one
+	// HashTags places a key by its {tag}, see [events.Cluster].
+	HashTags bool
+	Prefix   string   // first token of every subject
+	NATS     []string // outside servers; empty: each node embeds one
 	// Journal is where nodes keep their records that do not say it themselves: a folder, or [InJetStream].
 	Journal  string
 	Replicas int               // of each stream; 0 is 1
@@ -71,6 +73,7 @@ type file struct {
 	Name     string            `toml:"name"`
 	Epoch    uint64            `toml:"epoch"`
 	Copies   any               `toml:"copies"`
+	HashTags bool              `toml:"hash_tags,omitempty"`
 	Prefix   string            `toml:"prefix,omitempty"`
 	NATS     []string          `toml:"nats,omitempty"`
 	Journal  string            `toml:"journal,omitempty"`
@@ -108,7 +111,7 @@ func Parse(name string, saved []byte) (*Config, error) {
 	}
 	c := &Config{File: name, Name: f.Name, Epoch: f.Epoch, Prefix: f.Prefix, NATS: f.NATS, Journal: f.Journal,
 		Replicas: f.Replicas, Lost: f.Lost, TLS: f.TLS, Users: f.Users, HTTPHosts: f.Hosts, RedisView: f.View, Nodes: f.Nodes,
-		nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
+		HashTags: f.HashTags, nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
 	if c.Copies, err = events.ParseCopies(f.Copies); err == nil {
 		c.Memory, err = parseMemory(f.Memory)
 	}
@@ -132,7 +135,7 @@ func (c *Config) InStream(n Node) bool { return cmp.Or(n.Journal, c.Journal) == 
 
 // Cluster is the cluster map's part of the file.
 func (c *Config) Cluster() events.Cluster {
-	cluster := events.Cluster{Name: c.Name, Epoch: c.Epoch, Copies: c.Copies, Lost: c.Lost}
+	cluster := events.Cluster{Name: c.Name, Epoch: c.Epoch, Copies: c.Copies, Lost: c.Lost, HashTags: c.HashTags}
 	for _, n := range c.Nodes {
 		cluster.Nodes = append(cluster.Nodes, events.Member{Name: n.Name, Rule: n.Rule})
 	}

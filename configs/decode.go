@@ -86,6 +86,8 @@ func whatIsWrong(e *toml.DecodeError, letter rune) string {
 		return `http_hosts is a list of names, ["dht.example"]`
 	case "user.keys":
 		return `keys is a list of texts, ["alice/"]`
+	case "hash_tags":
+		return "hash_tags is true or false"
 	case "node.leaf":
 		return "leaf is true or false"
 	case "node":

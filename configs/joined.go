@@ -48,7 +48,7 @@ func FindKept(name, folder string) (path string, err error) {
 // other addresses than it knows.
 func (c Config) Under(m events.Cluster, at map[string]events.Addresses) *Config {
 	known := c.Nodes
-	c.Epoch, c.Copies, c.Lost, c.Nodes = m.Epoch, m.Copies, m.Lost, nil
+	c.Epoch, c.Copies, c.HashTags, c.Lost, c.Nodes = m.Epoch, m.Copies, m.HashTags, m.Lost, nil
 	for _, member := range m.Nodes {
 		n := Node{Name: member.Name}
 		if i := slices.IndexFunc(known, func(n Node) bool { return n.Name == member.Name }); i >= 0 {
@@ -107,7 +107,7 @@ func (c *Config) Save() error {
 func (c *Config) Text() ([]byte, error) {
 	f := file{Name: c.Name, Epoch: c.Epoch, Copies: int(c.Copies), Prefix: c.Prefix, NATS: c.NATS,
 		Journal: c.Journal, Replicas: c.Replicas, Lost: c.Lost, TLS: c.TLS, Users: c.Users, Hosts: c.HTTPHosts, View: c.RedisView,
-		Nodes: c.Nodes}
+		HashTags: c.HashTags, Nodes: c.Nodes}
 	if c.Copies == events.EveryMatch {
 		f.Copies = c.Copies.String()
 	}

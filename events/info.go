@@ -32,8 +32,9 @@ type Info struct {
 	Unready    string             `json:"unready,omitempty"`      // why it serves nothing now, or reads only
 	Build      string             `json:"build"`
 	OS         string             `json:"os"`
-	Outcomes   bool               `json:"outcomes,omitempty"` // it brings requests to their ends, see [Request.Outcome]
-	Intents    bool               `json:"intents,omitempty"`  // it knows them, see [Record.IsIntent]
+	Outcomes   bool               `json:"outcomes,omitempty"`        // it brings requests to their ends, see [Request.Outcome]
+	Intents    bool               `json:"intents,omitempty"`         // it knows them, see [Record.IsIntent]
+	HashTags   bool               `json:"knows_hash_tags,omitempty"` // it supports [Cluster.HashTags]
 	Load
 	Links     []Link    `json:"links,omitempty"`
 	Down      []string  `json:"down,omitempty"` // nodes of the map that it does not hear, in map order
@@ -113,6 +114,8 @@ type Cluster struct {
 	Epoch  uint64   `json:"epoch"`
 	Copies Copies   `json:"copies"`
 	Nodes  []Member `json:"nodes"`
+	// HashTags places a key that contains a {tag} by the hash of that tag, as Redis Cluster does.
+	HashTags bool `json:"hash_tags,omitempty"`
 	// Lost are nodes that were given up, with the epoch by which they were: what they hold from
 	// before counts for nothing, and must not come back.
 	Lost map[string]uint64 `json:"lost,omitempty"`
@@ -125,7 +128,7 @@ type Cluster struct {
 type MapChange struct {
 	Epoch uint64        `json:"epoch"` // of the map
 	Kind  MapChangeKind `json:"kind"`
-	Node  string        `json:"node,omitempty"` // empty: the copies
+	Node  string        `json:"node,omitempty"` // empty for a setting of the whole cluster
 }
 
 // MapChangeKind says what has changed.
@@ -133,10 +136,11 @@ type MapChangeKind string
 
 // What changes.
 const (
-	NodeJoined    MapChangeKind = "joined"
-	NodeLeft      MapChangeKind = "left"
-	ChangedRule   MapChangeKind = "rule"
-	ChangedCopies MapChangeKind = "copies"
+	NodeJoined      MapChangeKind = "joined"
+	NodeLeft        MapChangeKind = "left"
+	ChangedRule     MapChangeKind = "rule"
+	ChangedCopies   MapChangeKind = "copies"
+	ChangedHashTags MapChangeKind = "hash_tags"
 )
 
 // Member is one node of a cluster map.

@@ -22,9 +22,10 @@ type changeJSON struct {
 }
 
 type mapJSON struct {
-	Name   string        `json:"name"`
-	Epoch  uint64        `json:"epoch"`
-	Copies events.Copies `json:"copies"`
+	Name     string        `json:"name"`
+	Epoch    uint64        `json:"epoch"`
+	Copies   events.Copies `json:"copies"`
+	HashTags bool          `json:"hash_tags,omitempty"`
 }
 
 type nodeChangeJSON struct {
@@ -41,6 +42,7 @@ type keptJSON struct {
 
 type moveJSON struct {
 	Prefix  string  `json:"prefix,omitempty"`
+	Tagged  bool    `json:"tagged,omitempty"` // only keys with a hash tag
 	From    string  `json:"from,omitempty"`
 	To      string  `json:"to,omitempty"`
 	Share   float64 `json:"share"`
@@ -78,8 +80,8 @@ func (a *app) showChange(before, after *placement.Map, change placement.Change, 
 
 func changeOf(before, after *placement.Map, c placement.Change, now *holdings) changeJSON {
 	out := changeJSON{
-		Before: mapJSON{before.Name(), before.Epoch(), before.Copies()},
-		After:  mapJSON{after.Name(), after.Epoch(), after.Copies()},
+		Before: mapJSON{before.Name(), before.Epoch(), before.Copies(), before.HashTags()},
+		After:  mapJSON{after.Name(), after.Epoch(), after.Copies(), after.HashTags()},
 		Exact:  c.Exact, Moves: []moveJSON{}}
 	kept := func(n *placement.NodeShare) *keptJSON {
 		if n == nil {
@@ -92,7 +94,8 @@ func changeOf(before, after *placement.Map, c placement.Change, now *holdings) c
 	}
 	sizes := now.of(c)
 	for i, m := range c.Moves {
-		out.Moves = append(out.Moves, moveJSON{Prefix: m.Prefix, From: m.From, To: m.To, Share: float(m.Share)})
+		out.Moves = append(out.Moves, moveJSON{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To,
+			Share: float(m.Share)})
 		if sizes != nil {
 			out.Moves[i].amount = sizes[i]
 		}
@@ -104,8 +107,8 @@ func changeOf(before, after *placement.Map, c placement.Change, now *holdings) c
 }
 
 func (a *app) drawChange(before, after *placement.Map, c placement.Change, now *holdings) {
-	fmt.Fprintf(a.out, "%s, epoch %s, copies = %s\n\n", a.out.Bold(became(before.Name(), after.Name())),
-		became(before.Epoch(), after.Epoch()), became(before.Copies(), after.Copies()))
+	fmt.Fprintf(a.out, "%s, epoch %s, copies = %s%s\n\n", a.out.Bold(became(before.Name(), after.Name())),
+		became(before.Epoch(), after.Epoch()), became(before.Copies(), after.Copies()), hashTagsText(before, after))
 	head := []string{"NODE", "RULE", "BEFORE", "AFTER", ""}
 	if now != nil {
 		head = slices.Insert(head, 2, "KEYS", "DATA")
@@ -145,6 +148,9 @@ func (a *app) changeNotes(before, after *placement.Map, c placement.Change, now 
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
 		notes = inAll(c, copies, now)
 	}
+	if c.Tagged {
+		notes = append(notes, "Keys that contain a {tag} are placed anew, because hash_tags changes.")
+	}
 	if more := len(c.Moves) - mostMoves; more > 0 {
 		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", plural(more, "more move")))
 	}
@@ -164,12 +170,12 @@ func (a *app) changeNotes(before, after *placement.Map, c placement.Change, now 
 // inAll adds up what moves: without figures, of the keys that no prefix claims.
 func inAll(c placement.Change, copies events.Copies, now *holdings) []string {
 	sum, sizes := new(big.Rat), now.of(c)
-	if len(c.Prefixes) > 0 && sizes != nil {
+	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
 		sum := total(sizes)
 		return []string{"In all about " + sum.about() + " move."}
 	}
 	for _, m := range c.Moves {
-		if m.Prefix == "" {
+		if m.Prefix == "" && !m.Tagged {
 			sum.Add(sum, m.Share)
 		}
 	}
@@ -195,6 +201,27 @@ func became[T comparable](before, after T) string {
 		return fmt.Sprint(after)
 	}
 	return fmt.Sprint(before) + " → " + fmt.Sprint(after)
+}
+
+// hashTagsText continues a heading with the hash_tags setting, if either map has it.
+func hashTagsText(before, after *placement.Map) string {
+	if !before.HashTags() && !after.HashTags() {
+		return ""
+	}
+	return ", hash_tags = " + became(before.HashTags(), after.HashTags())
+}
+
+// movedKeys describes the keys that a move applies to.
+func movedKeys(m placement.Move) string {
+	switch {
+	case m.Prefix != "" && m.Tagged:
+		return "prefix " + strconv.Quote(m.Prefix) + " with a {tag}"
+	case m.Prefix != "":
+		return "prefix " + strconv.Quote(m.Prefix)
+	case m.Tagged:
+		return "with a {tag}"
+	}
+	return "others"
 }
 
 // nodeChange is a node's row.
@@ -230,7 +257,7 @@ const mostMoves = 20 // that are drawn
 
 func (a *app) drawMoves(c placement.Change, prefixes bool, now *holdings) {
 	head := []string{"FROM", "TO", "MOVES"}
-	if prefixes {
+	if prefixes || c.Tagged {
 		head = append(head, "OF KEYS")
 	}
 	sizes := now.of(c)
@@ -240,12 +267,9 @@ func (a *app) drawMoves(c placement.Change, prefixes bool, now *holdings) {
 	var rows [][]string
 	var shares []float64
 	for i, m := range c.Moves[:min(mostMoves, len(c.Moves))] {
-		row := []string{cmp.Or(m.From, "new copy"), cmp.Or(m.To, "given up"), fraction(m.Share, c.Exact)}
-		switch {
-		case m.Prefix != "":
-			row = append(row, "prefix "+strconv.Quote(m.Prefix))
-		case prefixes:
-			row = append(row, "others")
+		row := []string{cmp.Or(m.From, "new copy"), cmp.Or(m.To, "given up"), fraction(m.Share, c.Exact && !m.Tagged)}
+		if prefixes || c.Tagged {
+			row = append(row, movedKeys(m))
 		}
 		if sizes != nil {
 			row = append(row, sizes[i].about())

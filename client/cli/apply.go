@@ -147,6 +147,8 @@ func changeText(c events.MapChange, m *placement.Map) string {
 		return c.Node + " joined"
 	case events.NodeLeft:
 		return c.Node + " left"
+	case events.ChangedHashTags:
+		return fmt.Sprint("hash_tags became ", m.HashTags())
 	case events.ChangedRule:
 		return fmt.Sprintf("the rule of %s became %s", c.Node, m.NodeRule(m.Index(c.Node)))
 	}

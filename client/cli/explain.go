@@ -72,10 +72,16 @@ func (a *app) explain(cmd *cobra.Command, key []byte) (e client.Explanation, sou
 
 func (a *app) printExplanation(e client.Explanation) {
 	out := a.out
+	hashed := "key " + out.Bold(term.Legible(e.Key))
+	if e.Tag != nil {
+		tag := out.Bold(term.Legible(e.Tag))
+		fmt.Fprintf(out, "The %s is placed by its hash tag, %s.\n", hashed, tag)
+		hashed = "tag " + tag
+	}
 	if len(e.Hashes) > 0 {
-		fmt.Fprintf(out, "The key %s has these hashes:\n\n", out.Bold(term.Legible(e.Key)))
+		fmt.Fprintf(out, "The %s has these hashes:\n\n", hashed)
 	} else {
-		fmt.Fprintf(out, "No rule takes a hash of the key %s.\n", out.Bold(term.Legible(e.Key)))
+		fmt.Fprintf(out, "No rule takes a hash of the %s.\n", hashed)
 	}
 	for _, h := range placement.Hashes() {
 		if hex, ok := e.Hashes[h]; ok {

@@ -16,7 +16,7 @@ import (
 // holdings are what nodes hold; nil where nobody was asked.
 type holdings struct {
 	nodes  map[string]*amount        // by their names; who is down is not in it
-	pinned map[string]amount         // what of it begins with a prefix of a rule
+	pinned map[string]amount         // what of it begins with a prefix of a rule, or moves by its hash tag
 	moves  map[placement.Move]amount // of those; nil where they could not be counted
 	hidden bool                      // some keys may be on none of nodes
 }
@@ -42,8 +42,12 @@ func holdingsOf(ctx context.Context, c *client.Client, nodes []client.NodeStatus
 	if len(change.Moves) == 0 {
 		return h
 	}
-	for i, prefix := range change.Prefixes {
-		if slices.ContainsFunc(change.Prefixes[:i], func(p string) bool { return strings.HasPrefix(prefix, p) }) {
+	prefixes := change.Prefixes
+	if change.Tagged { // a tag can be anywhere in a key
+		prefixes = []string{""}
+	}
+	for i, prefix := range prefixes {
+		if slices.ContainsFunc(prefixes[:i], func(p string) bool { return strings.HasPrefix(prefix, p) }) {
 			continue // they are among those
 		}
 		for name := range h.nodes {
@@ -61,6 +65,10 @@ func holdingsOf(ctx context.Context, c *client.Client, nodes []client.NodeStatus
 
 // count takes a key that a node holds. Of several that do only one counts for what moves.
 func (h *holdings) count(key client.Key, before *placement.Map, change *placement.Change) {
+	hasPrefix := func(p string) bool { return strings.HasPrefix(string(key.Key), p) }
+	if !slices.ContainsFunc(change.Prefixes, hasPrefix) && placement.Tag(key.Key) == nil {
+		return
+	}
 	size := amount{1, int64(len(key.Key)) + key.Bytes}
 	h.pinned[key.Node] = h.pinned[key.Node].plus(size)
 	owners := before.Names(before.Owners(key.Key, nil))
@@ -80,7 +88,7 @@ func (h *holdings) of(c placement.Change) (list []*amount) {
 		return nil
 	}
 	for _, m := range c.Moves {
-		if m.Prefix != "" {
+		if m.Prefix != "" || m.Tagged {
 			list = append(list, h.counted(m))
 			continue
 		}
@@ -99,7 +107,7 @@ func (h *holdings) counted(m placement.Move) *amount {
 	if h.hidden && h.nodes[m.From] == nil {
 		return nil
 	}
-	counted := h.moves[placement.Move{Prefix: m.Prefix, From: m.From, To: m.To}]
+	counted := h.moves[placement.Move{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To}]
 	return &counted
 }
 

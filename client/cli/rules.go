@@ -29,6 +29,7 @@ type rulesJSON struct {
 	Gaps     bool          `json:"gaps"`
 	Example  string        `json:"example,omitempty"` // a key that nobody keeps
 	Exact    bool          `json:"exact"`
+	HashTags bool          `json:"hash_tags,omitempty"`
 	Nodes    []ruleJSON    `json:"nodes"`
 	Overlaps []overlapJSON `json:"overlaps,omitempty"`
 }
@@ -116,7 +117,9 @@ func (a *app) rules(config *configs.Config, m *placement.Map) error {
 	shares := m.Shares()
 	example, gap := m.Gap()
 	if a.json {
-		if err := a.printJSON(rulesOf(shares, example, gap)); err != nil {
+		report := rulesOf(shares, example, gap)
+		report.HashTags = m.HashTags()
+		if err := a.printJSON(report); err != nil {
 			return err
 		}
 	} else {
@@ -159,7 +162,7 @@ func fraction(r *big.Rat, exact bool) string {
 }
 
 func (a *app) drawRules(m *placement.Map, s placement.Shares) {
-	fmt.Fprintf(a.out, "%s, epoch %d, copies = %s\n\n", a.out.Bold(m.Name()), m.Epoch(), m.Copies())
+	fmt.Fprintf(a.out, "%s, epoch %d, copies = %s%s\n\n", a.out.Bold(m.Name()), m.Epoch(), m.Copies(), hashTagsText(m, m))
 	show := func(r *big.Rat) string { return fraction(r, s.Exact) }
 	var rows [][]string
 	var shares []float64

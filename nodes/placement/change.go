@@ -16,13 +16,15 @@ import (
 type Change struct {
 	Exact bool
 	Nodes []NodeChange // in the order of the new map, then those that leave
-	Moves []Move       // of all keys first, then prefix by prefix; the largest first
+	Moves []Move       // of all keys first, then prefix by prefix, then the tagged ones; the largest first
 	// Stranded are the nodes that leave, and may have what no other node has: it must be
 	// brought away first.
 	Stranded []NodeShare
 	// Prefixes are those of the rules of both maps. How many keys begin so only the nodes know:
 	// see [Change.Of].
 	Prefixes []string
+	// Tagged reports that hash tags are turned on or off, so that keys with a tag move differently from others.
+	Tagged bool
 
 	before, after *Map
 }
@@ -41,12 +43,15 @@ type Move struct {
 	Prefix   string
 	From, To string
 	Share    *big.Rat // of the keys that begin with Prefix
+	// Tagged restricts the move to keys with a hash tag, see [Change.Tagged]. Its share is always sampled.
+	Tagged bool
 }
 
 // Compare says what happens to the keys when the map after follows before.
 func Compare(before, after *Map) Change {
 	old, wanted := before.Shares(), after.Shares()
-	c := Change{before: before, after: after, Prefixes: prefixesOf(before, after)}
+	c := Change{before: before, after: after, Prefixes: prefixesOf(before, after),
+		Tagged: before.hashTags != after.hashTags}
 	for i := range wanted.Nodes {
 		n := &wanted.Nodes[i]
 		change := NodeChange{Name: n.Name, After: n}
@@ -75,7 +80,7 @@ func Compare(before, after *Map) Change {
 
 // Of are the moves of one key, each without a share.
 func (c *Change) Of(key []byte) (list []Move) {
-	m := Move{}
+	m := Move{Tagged: c.Tagged && Tag(key) != nil}
 	for _, p := range c.Prefixes { // of those that fit the longest comes last
 		if strings.HasPrefix(string(key), p) {
 			m.Prefix = p
@@ -113,12 +118,21 @@ func moves(before, after *Map) (list []Move, exact bool) {
 	t := newTransfer(before, after)
 	if exact = t.count(); !exact {
 		t = newTransfer(before, after)
-		t.sample()
+		t.sample(false)
+	}
+	if before.hashTags != after.hashTags {
+		t.sample(true)
 	}
 	for p, share := range t.moved {
-		list = append(list, Move{p.prefix, p.from, p.to, share})
+		list = append(list, Move{p.prefix, p.from, p.to, share, p.tagged})
 	}
 	slices.SortFunc(list, func(a, b Move) int {
+		if a.Tagged != b.Tagged {
+			if a.Tagged {
+				return 1
+			}
+			return -1
+		}
 		return cmp.Or(strings.Compare(a.Prefix, b.Prefix), b.Share.Cmp(a.Share),
 			strings.Compare(a.From, b.From), strings.Compare(a.To, b.To))
 	})

@@ -128,7 +128,7 @@ func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 		total += max(e.draws[0], e.draws[1])
 	}
 	if total == 0 {
-		t.add(begin, slices.Concat(c.owners[0][:]...), slices.Concat(c.owners[1][:]...), share)
+		t.add(passage{prefix: begin}, slices.Concat(c.owners[0][:]...), slices.Concat(c.owners[1][:]...), share)
 		return
 	}
 	for i, e := range c.entrants {

@@ -175,7 +175,7 @@ func (m *Map) unclaimed(classes []class) string {
 	steps, stem := 0, m.stem()
 	for i := 0; i < gapProbes && steps < gapSteps; i++ {
 		key := stem + strconv.Itoa(i)
-		d := digests{key: []byte(key)}
+		d := digests{key: []byte(key), hashed: m.hashed([]byte(key))}
 		steps++
 		claimed := slices.ContainsFunc(classes, func(c class) bool {
 			steps++

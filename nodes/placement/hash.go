@@ -12,8 +12,8 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Hash names one of the hash functions that a rule may use, always over the
-// key's bytes. They spread keys; they protect nothing.
+// Hash names one of the hash functions that a rule may use, over the bytes of
+// the key or its [Tag]. They spread keys; they protect nothing.
 type Hash string
 
 const (
@@ -29,13 +29,14 @@ func Hashes() []Hash { return []Hash{MD5, SHA1, SHA256, SHA512, XXH3} }
 
 // Hex is the hash of key in hexadecimal digits.
 func (h Hash) Hex(key []byte) string {
-	d := digests{key: key}
+	d := digests{hashed: key}
 	return hex.EncodeToString(d.sum(h))
 }
 
 // digests computes each hash of one key at most once, and only when asked.
 type digests struct {
-	key    []byte
+	key    []byte // what prefix rules match
+	hashed []byte // the key, or its tag
 	known  [5]bool
 	md5    [md5.Size]byte
 	sha1   [sha1.Size]byte
@@ -48,27 +49,27 @@ func (d *digests) sum(h Hash) []byte {
 	switch h {
 	case MD5:
 		if d.first(0) {
-			d.md5 = md5.Sum(d.key)
+			d.md5 = md5.Sum(d.hashed)
 		}
 		return d.md5[:]
 	case SHA1:
 		if d.first(1) {
-			d.sha1 = sha1.Sum(d.key)
+			d.sha1 = sha1.Sum(d.hashed)
 		}
 		return d.sha1[:]
 	case SHA256:
 		if d.first(2) {
-			d.sha256 = sha256.Sum256(d.key)
+			d.sha256 = sha256.Sum256(d.hashed)
 		}
 		return d.sha256[:]
 	case SHA512:
 		if d.first(3) {
-			d.sha512 = sha512.Sum512(d.key)
+			d.sha512 = sha512.Sum512(d.hashed)
 		}
 		return d.sha512[:]
 	}
 	if d.first(4) {
-		binary.BigEndian.PutUint64(d.xxh3[:], xxh3.Hash(d.key))
+		binary.BigEndian.PutUint64(d.xxh3[:], xxh3.Hash(d.hashed))
 	}
 	return d.xxh3[:]
 }

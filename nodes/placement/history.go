@@ -18,6 +18,9 @@ func (m *Map) After(before *Map) *Map {
 	if m.copies != before.copies {
 		note(events.ChangedCopies, "")
 	}
+	if m.hashTags != before.hashTags {
+		note(events.ChangedHashTags, "")
+	}
 	for i := range m.nodes {
 		switch at := before.Index(m.nodes[i].name); {
 		case at < 0:
@@ -46,6 +49,8 @@ func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 		switch c.Kind {
 		case events.ChangedCopies:
 			undone = m.copies != by.copies
+		case events.ChangedHashTags:
+			undone = m.hashTags != by.hashTags
 		case events.NodeJoined:
 			undone = here >= 0 && there < 0
 		case events.NodeLeft:
@@ -53,7 +58,9 @@ func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 		case events.ChangedRule:
 			undone = here >= 0 && there >= 0 && m.nodes[here].rule.String() != by.nodes[there].rule.String()
 		}
-		known := slices.ContainsFunc(list, func(l events.MapChange) bool { return l.Node == c.Node })
+		known := slices.ContainsFunc(list, func(l events.MapChange) bool {
+			return l.Node == c.Node && (c.Node != "" || l.Kind == c.Kind)
+		})
 		if c.Epoch > since && undone && !known {
 			list = append(list, c)
 		}

@@ -28,7 +28,7 @@ func (m *Map) Ordinal(place int, key []byte) int {
 // Judge applies the rules to key for the node at place; -1 is one that is not in the map.
 func (m *Map) Judge(place int, key []byte) Verdict {
 	var room [8]int
-	d := digests{key: key}
+	d := digests{key: key, hashed: m.hashed(key)}
 	owners := m.owners(&d, room[:0])
 	for i, owner := range owners {
 		if owner == place {
@@ -70,6 +70,7 @@ type Trial struct {
 // Explanation says where a key belongs, and why.
 type Explanation struct {
 	Copies events.Copies
+	Tag    []byte          // what was hashed instead of the key; nil if the whole key was
 	Hashes map[Hash]string // in hexadecimal digits, of every hash that the rules use
 	Trials []Trial         // in map order
 	Owners []string        // first owner first
@@ -77,13 +78,16 @@ type Explanation struct {
 
 // Explain says how the map places key.
 func (m *Map) Explain(key []byte) Explanation {
-	d := digests{key: key}
+	d := digests{key: key, hashed: m.hashed(key)}
 	e := Explanation{Copies: m.copies, Hashes: map[Hash]string{}, Owners: m.Names(m.owners(&d, []int{}))}
+	if m.hashTags {
+		e.Tag = Tag(key)
+	}
 	claimed := len(m.claimants(&d, nil, len(m.nodes))) > 0
 	for i := range m.nodes {
 		rule := &m.nodes[i].rule
 		if h, ok := rule.Hash(); ok {
-			e.Hashes[h] = h.Hex(key)
+			e.Hashes[h] = h.Hex(d.hashed)
 		}
 		e.Trials = append(e.Trials, Trial{
 			Node:   m.nodes[i].name,

@@ -23,6 +23,8 @@ type Map struct {
 	lost   map[string]uint64
 	id     events.MapID
 
+	hashTags bool
+
 	changes []events.MapChange // the last ones; no part of the id
 
 	claiming, takers []int // places of the nodes with a rule of their own, and of the otherwise nodes
@@ -53,7 +55,7 @@ func New(c events.Cluster) (*Map, error) {
 
 // Parse is [New] without the search for unclaimed keys.
 func Parse(c events.Cluster) (*Map, error) {
-	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes}
+	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes, hashTags: c.HashTags}
 	for _, member := range c.Nodes {
 		if m.Index(member.Name) >= 0 {
 			return nil, fmt.Errorf("%w: two nodes are named %q", events.ErrConfig, member.Name)
@@ -140,6 +142,9 @@ func (m *Map) hash() uint64 {
 	for _, name := range slices.Sorted(maps.Keys(m.lost)) {
 		fmt.Fprintf(h, "lost %s %d\n", name, m.lost[name])
 	}
+	if m.hashTags { // other maps keep the ID that older releases compute
+		fmt.Fprintln(h, "hash_tags")
+	}
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
@@ -208,7 +213,8 @@ func (m *Map) Names(places []int) []string {
 
 // Cluster is the map as it travels, rules in their normal form.
 func (m *Map) Cluster() events.Cluster {
-	c := events.Cluster{Name: m.name, Epoch: m.epoch, Copies: m.copies, Lost: m.lost, Changes: m.changes}
+	c := events.Cluster{Name: m.name, Epoch: m.epoch, Copies: m.copies, Lost: m.lost, Changes: m.changes,
+		HashTags: m.hashTags}
 	for i := range m.nodes {
 		c.Nodes = append(c.Nodes, events.Member{Name: m.nodes[i].name, Rule: m.nodes[i].rule.String()})
 	}

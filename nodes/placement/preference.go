@@ -12,13 +12,13 @@ import (
 // it, in map order; then the otherwise nodes, then all others, both by their
 // rendezvous score, highest first.
 func (m *Map) Preference(key []byte) []int {
-	return m.preferred(&digests{key: key}, nil, len(m.nodes))
+	return m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
 }
 
 // Owners appends to dst the owners of key, the first owner first. It does not
 // allocate when dst has room.
 func (m *Map) Owners(key []byte, dst []int) []int {
-	return m.owners(&digests{key: key}, dst)
+	return m.owners(&digests{key: key, hashed: m.hashed(key)}, dst)
 }
 
 func (m *Map) owners(d *digests, dst []int) []int {
@@ -40,10 +40,10 @@ func (m *Map) preferred(d *digests, dst []int, n int) []int {
 	dst = m.claimants(d, dst, n)
 	claimed := dst[start:]
 	if len(dst) < end {
-		dst = m.ranked(d.key, dst, end, m.takers, nil)
+		dst = m.ranked(d.hashed, dst, end, m.takers, nil)
 	}
 	if len(dst) < end {
-		dst = m.ranked(d.key, dst, end, m.claiming, claimed)
+		dst = m.ranked(d.hashed, dst, end, m.claiming, claimed)
 	}
 	return dst
 }

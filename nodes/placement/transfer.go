@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"fmt"
 	"iter"
 	"math/big"
 	"slices"
@@ -20,7 +21,10 @@ type transfer struct {
 	steps    int
 }
 
-type passage struct{ prefix, from, to string }
+type passage struct {
+	prefix, from, to string
+	tagged           bool
+}
 
 func newTransfer(before, after *Map) *transfer {
 	names := append(before.Names(nil), after.Names(nil)...)
@@ -48,8 +52,8 @@ func (t *transfer) count() bool {
 	return true
 }
 
-// sample follows as many keys as there is time for, of each beginning.
-func (t *transfer) sample() {
+// sample follows as many keys as there is time for, of each beginning: keys with a hash tag, or keys without one.
+func (t *transfer) sample(tagged bool) {
 	draws := 0
 	for _, m := range t.maps {
 		for i := range m.nodes {
@@ -64,18 +68,20 @@ func (t *transfer) sample() {
 		})
 		stem, ok := free(longer, begin)
 		for i := 0; ok && i < keys; i++ {
-			d := digests{key: strconv.AppendInt([]byte(stem), int64(i), 10)}
+			key := strconv.AppendInt([]byte(stem), int64(i), 10)
+			if tagged {
+				key = fmt.Appendf(key, "{%d}", i)
+			}
 			var room [2][8]int
-			t.add(begin, t.maps[0].Names(t.maps[0].owners(&d, room[0][:0])),
-				t.maps[1].Names(t.maps[1].owners(&d, room[1][:0])), each)
+			t.add(passage{prefix: begin, tagged: tagged}, t.maps[0].Names(t.maps[0].Owners(key, room[0][:0])),
+				t.maps[1].Names(t.maps[1].Owners(key, room[1][:0])), each)
 		}
 	}
 }
 
-// add takes share of the keys from owners to others.
-func (t *transfer) add(begin string, before, after []string, share *big.Rat) {
-	for from, to := range passages(before, after) {
-		p := passage{begin, from, to}
+// add takes share of the keys that p describes from owners to others.
+func (t *transfer) add(p passage, before, after []string, share *big.Rat) {
+	for p.from, p.to = range passages(before, after) {
 		if t.moved[p] == nil {
 			t.moved[p] = new(big.Rat)
 		}

@@ -5,9 +5,10 @@ import { el, keyName, svg } from './dom.js'
 import { hashName, listed, look, whenWritten } from './words.js'
 
 // explanation is the elements that show what the API explains of key.
-export function explanation(key, { hashes, rules, owners, copies, answers }) {
+export function explanation(key, { hashes, rules, owners, copies, answers, tag, tag64 }) {
   const root = el('div', { class: 'explanation' })
   const start = el('p', { class: 'explanation-key' }, el('span', { class: 'hint' }, 'key'), keyName(key))
+  if (tag || tag64) start.append(el('span', { class: 'hint' }, 'is hashed by its tag'), el('code', { class: 'explanation-tag' }, tag ?? `base64 ${tag64}`))
   const stops = rules.map((rule, i) => stop(rule, i, hashes, owners, copies, answers.find(a => a.node === rule.node)))
   const lines = svg('svg', { class: 'explanation-lines', 'aria-hidden': true })
   root.append(lines, start, hashList(hashes, rules), el('ol', { class: 'stops' }, stops.map(s => s.root)))

@@ -1,0 +1,44 @@
+package placement
+
+import (
+	"bytes"
+	"slices"
+)
+
+// Tag returns the hash tag of key as Redis Cluster defines it: the text between the first "{" and the first "}" after
+// it. It returns nil if there is no such text, or if it is empty.
+func Tag(key []byte) []byte {
+	_, rest, _ := bytes.Cut(key, []byte("{"))
+	if end := bytes.IndexByte(rest, '}'); end > 0 {
+		return rest[:end]
+	}
+	return nil
+}
+
+// HashTags reports whether the map hashes a key's [Tag] instead of the whole key. Keys with the same tag then have the
+// same owners, unless a prefix rule tells them apart: prefixes are always matched against the whole key.
+func (m *Map) HashTags() bool { return m.hashTags }
+
+// hashed returns the part of key that the map hashes.
+func (m *Map) hashed(key []byte) []byte {
+	if m.hashTags {
+		if tag := Tag(key); tag != nil {
+			return tag
+		}
+	}
+	return key
+}
+
+// NeedHashTags returns the nodes that must be known to support hash tags before the map after can follow m.
+// Those are all nodes of both maps if after turns hash tags on, otherwise the nodes that join while hash tags are in
+// use. Nodes that after gives up are exempt.
+func (m *Map) NeedHashTags(after *Map) []string {
+	joining := without(after.Names(nil), m.Names(nil))
+	switch {
+	case m.hashTags:
+		return joining
+	case after.hashTags:
+		return slices.DeleteFunc(append(m.Names(nil), joining...), after.GaveUp)
+	}
+	return nil
+}
