@@ -77,7 +77,7 @@ func TestFormat_Newer(t *testing.T) {
 	}
 	name := filepath.Join(killed, "node.json")
 	says, err := os.ReadFile(name)
-	newer := strings.Replace(string(says), `"format":1,"cluster":"three"`, `"format":2,"cluster":{"now":"an object"}`, 1)
+	newer := strings.Replace(string(says), `"format":1,"cluster":"three"`, `"format":99,"cluster":{"now":"an object"}`, 1)
 	if err != nil || newer == string(says) {
 		t.Fatalf("node.json is %s, %v", says, err)
 	}
@@ -92,7 +92,7 @@ func TestFormat_Newer(t *testing.T) {
 		"dump":   func() error { return store.Dump(killed, store.Options{}, func(events.Record) error { return nil }) },
 	} {
 		err := use()
-		if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 2") || strings.Contains(err.Error(), "\n") {
+		if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 99") || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v", what, err)
 		}
 		if after := contents(t, killed); after != before {
