@@ -110,17 +110,29 @@ func (u unit) reload(t *testing.T, p process) {
 	}
 }
 
-// TestDeploy_UnitEnds holds that a mistake which stays until somebody mends it is not tried again and again.
+// TestDeploy_UnitEnds checks that systemd restarts a node that crashed, and not one whose configuration is wrong.
 func TestDeploy_UnitEnds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")
 	}
 	never := strings.Fields(strings.Join(readUnit(t)["RestartPreventExitStatus"], " "))
-	for _, args := range [][]string{{"node", "toaster"}, {"node", "--wrong"}} {
-		cmd := exec.Command("dht", args...)
-		out, err := cmd.CombinedOutput()
-		if err == nil || !slices.Contains(never, strconv.Itoa(cmd.ProcessState.ExitCode())) {
-			t.Errorf("dht %v ends with %v, and is started again: %s", args, err, out)
+	cmd := exec.Command("dht", "node", "toaster")
+	out, err := cmd.CombinedOutput()
+	if err == nil || !slices.Contains(never, strconv.Itoa(cmd.ProcessState.ExitCode())) {
+		t.Errorf("a node that is not in the cluster file exits with %v, and is restarted: %s", err, out)
+	}
+	const panicStatus = "2" // of the Go runtime
+	if slices.Contains(never, panicStatus) {
+		t.Error("a node that panicked is not restarted")
+	}
+}
+
+// TestDeploy_UnitPrograms checks that the unit runs nothing that a minimal system lacks.
+func TestDeploy_UnitPrograms(t *testing.T) {
+	for setting, commands := range readUnit(t) {
+		program, _, _ := strings.Cut(commands[0], " ")
+		if strings.HasPrefix(setting, "Exec") && program != "/usr/local/bin/dht" && program != "/bin/sh" {
+			t.Errorf("%s runs %s, on which the packages do not depend", setting, program)
 		}
 	}
 }
