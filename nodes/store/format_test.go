@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/nodetest/needs"
@@ -67,6 +68,40 @@ func wantEarlier(t *testing.T, j *store.Journal) {
 	}
 }
 
+// TestFormat_ClusterNode opens the directory of a node of release 6bc8116 that was killed during a transaction.
+func TestFormat_ClusterNode(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "cluster", "6bc8116"))); err != nil {
+		t.Fatal(err)
+	}
+	report, err := store.Check(dir, store.Options{})
+	if err != nil || report.Damage != nil {
+		t.Fatalf("check: %+v, %v", report, err)
+	}
+	for range 2 { // the second time this version has written it
+		j := open(t, dir, store.Options{Owner: report.Owner})
+		for key, want := range map[string]func(r events.Record) bool{
+			"greeting": func(r events.Record) bool { return string(r.Value) == `hello "you"` && r.Expires == 0 },
+			"\xff\xfe": func(r events.Record) bool { return string(r.Value) == "\x00\x01" },
+			"until":    func(r events.Record) bool { return string(r.Value) == "2100" && r.Expires == 4102444800000 },
+			"expired":  func(r events.Record) bool { return !r.Live(time.UnixMilli(1798287067749)) },
+			"gone":     func(r events.Record) bool { return r.Deleted },
+			"from":     func(r events.Record) bool { return r.IsIntent() },
+			"to":       func(r events.Record) bool { return r.IsIntent() },
+		} {
+			if r, err := j.Get([]byte(key)); err != nil || !r.Known() || !want(r) {
+				t.Errorf("%q is %+v, %v", key, r, err)
+			}
+		}
+		if maps := j.Maps(); len(maps) != 1 || maps[0].Copies != 3 || len(maps[0].Nodes) != 3 {
+			t.Errorf("maps: %+v", maps)
+		}
+		if err := j.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // TestFormat_Newer: what a newer program has written is refused in one line, and nothing is touched.
 func TestFormat_Newer(t *testing.T) {
 	dir := t.TempDir()
@@ -119,13 +154,16 @@ func contents(t *testing.T, dir string) string {
 	return all.String()
 }
 
-// released is the last version that knows no format.
-const released = "3f4739c"
-
-// TestFormat_BackAndForth: in a rolling upgrade folders come back to the program that was released before.
+// TestFormat_BackAndForth checks that earlier releases open this version's directories, as after a downgrade.
 func TestFormat_BackAndForth(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
+	for _, release := range []string{"3f4739c", "6bc8116"} {
+		t.Run(release, func(t *testing.T) { testBackAndForth(t, release) })
+	}
+}
+
+func testBackAndForth(t *testing.T, released string) {
 	source := t.TempDir()
 	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes/store | tar -x -C \"$0\"", source)
 	if out, err := unpack.CombinedOutput(); err != nil {

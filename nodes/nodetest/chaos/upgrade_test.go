@@ -16,16 +16,23 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// released is the commit of the program that clusters run today. Nodes of it and of this one
-// have to work together: who makes a release names it here.
-const released = "3f4739cd4cb0b3d097ac59adb701f2d6dca5afd4"
+// releases are the commits that clusters may still run. Their nodes must work with this version's. Add each release.
+var releases = []string{"3f4739cd4cb0b3d097ac59adb701f2d6dca5afd4", "6bc81163d5dee05dc98a5a8bd142a345d9edc881"}
 
-// TestRollingUpgrade replaces the released program by this one, on one node after the other in a random order, while
+// TestRollingUpgrade replaces each released program by this one, on one node after the other in a random order, while
 // clients of both versions use them. Then two nodes go back to the released program, with the same folders.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	needs.Time(t)
-	old := build(t, released)
+	for _, commit := range releases {
+		t.Run(commit[:7], func(t *testing.T) {
+			t.Parallel()
+			testRollingUpgrade(t, build(t, commit))
+		})
+	}
+}
+
+func testRollingUpgrade(t *testing.T, old string) {
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
 			t.Parallel()
