@@ -29,6 +29,7 @@ func (n *snapshot) Info() events.Info {
 		Node:         n.Name,
 		ID:           n.id,
 		Intents:      true,
+		HashTags:     true,
 		Rule:         n.rule(),
 		Map:          n.Map.ID(),
 		Cluster:      n.Map.Cluster(),

@@ -58,6 +58,7 @@ type member struct {
 	clean        bool                     // by that map
 	filling      bool                     // it takes part in nothing yet
 	noIntents    bool                     // it is of a version without them
+	hashTags     bool                     // it supports them
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
 	clock, date  reading        // its wall clock, and the date by which its values end
@@ -167,7 +168,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.clock.set(info.Time, now)
 	m.date.set(cmp.Or(info.Date, info.Time), now) // one that starts, or is of an earlier version, goes by its clock
 	m.holds(info.Newest, info.Filling)
-	m.noIntents = !info.Intents
+	m.noIntents, m.hashTags = !info.Intents, info.HashTags
 	m.run, m.held, m.clean, m.filling, m.beatInterval = info.ID, info.Map, info.Clean, info.Filling, info.BeatInterval
 	if !info.Filling { // else it is asked in vain
 		t.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
@@ -208,6 +209,14 @@ func (t *Table) unclean() []string {
 		m := t.members[name]
 		return inForce.GaveUp(name) || m != nil && m.clean && m.held == inForce.ID()
 	})
+}
+
+// SupportsHashTags reports whether a node was last seen running a release that has hash tags.
+func (t *Table) SupportsHashTags(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.members[name]
+	return name == t.self.Name || m != nil && m.hashTags
 }
 
 // Unaware are the nodes that may still go by an earlier map, and hear no beats that would show it.
