@@ -1,15 +1,14 @@
 package script
 
 import (
+	"errors"
+	"maps"
 	"math"
 	"strconv"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
 )
-
-// tableCost is about what an empty table takes once something is in it.
-const tableCost = 1 << 10
 
 // threadCost is what a coroutine takes.
 const threadCost = 32 << 10
@@ -42,15 +41,21 @@ func (m *machine) theirs(open lua.LGFunction, library string, names ...string) m
 
 func (m *machine) openBase() (string, map[string]lua.LValue) {
 	all := m.library(map[string]lua.LGFunction{
-		nameConcat: m.concat, nameTable: m.newTable, nameSet: m.set, nameKey: m.newKey,
-		"assert": assert, "error": raiseValue,
-		"collectgarbage": returnZero, "gcinfo": returnZero, "getmetatable": m.getMetatable,
-		"load": m.load, "loadstring": m.loadString, "pcall": m.pcall, "xpcall": m.xpcall, "rawset": m.rawSet,
-		"setmetatable": m.setMetatable, "tonumber": toNumber, "tostring": toString,
+		"assert": assert, "error": raiseValue, "collectgarbage": returnZero, "gcinfo": returnZero,
+		"getmetatable": m.getMetatable, "setmetatable": m.setMetatable, "load": m.load, "loadstring": m.loadString,
+		"pcall": m.pcall, "xpcall": m.xpcall, "rawget": baseRawGet, "rawset": m.baseRawSet, "select": selectArgs,
+		"next": next, "pairs": m.iterator(next, lua.LNil), "ipairs": m.iterator(nextItem, lua.LNumber(0)),
+		"tonumber": toNumber, "tostring": toString, "unpack": unpack,
 	})
-	for name, f := range m.theirs(lua.OpenBase, "", "ipairs", "next", "pairs", "rawequal", "rawget", "select",
-		"type", "unpack") {
-		all[name] = f
+	maps.Copy(all, m.theirs(lua.OpenBase, "", "rawequal", "type"))
+	for name, f := range map[string]lua.LGFunction{
+		nameConcat: m.concat, nameTable: m.completeTable, nameKey: constructorKey, nameGet: getField, nameSet: m.setField,
+		nameLength: lengthOf, nameMod: operator("__mod", modulo), namePow: operator("__pow", power), nameFor: forBound,
+	} {
+		all[name] = m.lua.NewFunction(func(l *lua.LState) int {
+			m.budget.steps += 2 // the call replaces one instruction by at least three
+			return f(l)
+		})
 	}
 	all["_VERSION"] = lua.LString("Lua 5.1")
 	return "", all
@@ -61,43 +66,37 @@ func returnZero(l *lua.LState) int {
 	return 1
 }
 
-func (m *machine) newTable(l *lua.LState) int {
-	m.budget.take(l, tableCost)
+func baseRawGet(l *lua.LState) int {
+	l.Push(rawGet(l.CheckTable(1), l.CheckAny(2)))
 	return 1
 }
 
-func (m *machine) newKey(l *lua.LState) int {
-	m.grow(l, l.NewTable(), l.Get(1))
+func (m *machine) baseRawSet(l *lua.LState) int {
+	m.rawSet(l, m.writable(l, 1), l.CheckAny(2), l.CheckAny(3))
 	l.SetTop(1)
 	return 1
 }
 
-// set writes a field. gopher-lua fills an array up to any index.
-func (m *machine) set(l *lua.LState) int {
-	if t, ok := l.Get(1).(*lua.LTable); ok {
-		m.grow(l, t, l.Get(2))
+func selectArgs(l *lua.LState) int {
+	count := l.GetTop() - 1
+	if s, ok := l.Get(1).(lua.LString); ok && strings.HasPrefix(string(s), "#") {
+		l.Push(lua.LNumber(count))
+		return 1
 	}
-	l.SetTable(l.Get(1), l.Get(2), l.Get(3))
-	return 0
+	from := checkInt(l, 1)
+	if from < 0 {
+		from += count + 1
+	}
+	if from < 1 {
+		l.ArgError(1, "index out of range")
+	}
+	return max(0, count-from+1)
 }
 
-// grow counts what a table takes for another field.
-func (m *machine) grow(l *lua.LState, t *lua.LTable, key lua.LValue) {
-	const word, entry = 16, 100
-	n, ok := key.(lua.LNumber)
-	switch {
-	case !ok:
-		m.budget.take(l, entry)
-	case n > 0 && n < lua.LNumber(lua.MaxArrayIndex) && int(n) > t.Len():
-		m.budget.take(l, word*(int(n)-t.Len()))
-	}
-}
-
-func (m *machine) rawSet(l *lua.LState) int {
-	t := m.writable(l, 1)
-	m.grow(l, t, l.Get(2))
-	l.RawSet(t, l.CheckAny(2), l.CheckAny(3))
-	l.SetTop(1)
+// pushString returns s as the only result of a library function, which has counted its memory.
+func (m *machine) pushString(l *lua.LState, s string) int {
+	m.budget.trackString(s)
+	l.Push(lua.LString(s))
 	return 1
 }
 
@@ -127,7 +126,7 @@ func assert(l *lua.LState) int {
 	l.CheckAny(1)
 	if !l.ToBool(1) {
 		message := "assertion failed!"
-		if l.GetTop() > 1 {
+		if l.Get(2) != lua.LNil {
 			message = text(l, 2)
 		}
 		l.RaiseError("%s", message)
@@ -136,7 +135,14 @@ func assert(l *lua.LState) int {
 }
 
 func raiseValue(l *lua.LState) int {
-	l.Error(l.Get(1), l.OptInt(2, 1))
+	value, level := l.Get(1), number(l, 2, 1)
+	if level > 0 && isText(value) {
+		value = lua.LString(text(l, 1))
+	}
+	if _, ok := l.GetStack(level); !ok { // there is no position to prepend
+		level = 0
+	}
+	l.Error(value, level)
 	return 0
 }
 
@@ -164,7 +170,7 @@ func (m *machine) load(l *lua.LState) int {
 func (m *machine) loadText(l *lua.LState, chunk, name string) int {
 	m.budget.take(l, 100*len(chunk))
 	m.budget.work(l, 10*len(chunk))
-	code, err := compile(chunk, name)
+	code, err := compile(chunk, name, m.budget.steps)
 	if err != nil {
 		l.Push(lua.LNil)
 		l.Push(lua.LString(err.Error()))
@@ -176,25 +182,26 @@ func (m *machine) loadText(l *lua.LState, chunk, name string) int {
 
 // concat is what a..b..c calls.
 func (m *machine) concat(l *lua.LState) int {
+	const numberSize = 24 // at most
 	n := l.GetTop()
 	size := 0
 	for i := 1; i <= n; i++ {
-		switch v := l.Get(i).(type) {
-		case lua.LString:
-			size += len(v)
-		case lua.LNumber:
-			size += 8
-		default:
+		if !isText(l.Get(i)) {
 			return m.concatPairs(l, n)
+		}
+		if s, ok := l.Get(i).(lua.LString); ok {
+			size += len(s)
+		} else {
+			size += numberSize
 		}
 	}
 	m.budget.take(l, size+textCost)
-	joined := make([]byte, 0, size)
+	var joined strings.Builder
+	joined.Grow(size)
 	for i := 1; i <= n; i++ {
-		joined = appendText(joined, l.Get(i))
+		joined.WriteString(text(l, i))
 	}
-	l.Push(lua.LString(joined))
-	return 1
+	return m.pushString(l, joined.String())
 }
 
 // concatPairs joins from the right, by the metatable of what is no text.
@@ -219,11 +226,7 @@ func (m *machine) concatPairs(l *lua.LState, n int) int {
 			}
 			l.RaiseError("attempt to concatenate a %s value", wrong.Type())
 		}
-		l.Push(join)
-		l.Push(left)
-		l.Push(right)
-		l.Call(2, 1)
-		right = l.Get(-1)
+		right = callValue(l, join, left, right)
 	}
 	l.Push(right)
 	return 1
@@ -283,31 +286,33 @@ func toString(l *lua.LState) int {
 }
 
 func toNumber(l *lua.LState) int {
-	v, base := l.CheckAny(1), l.OptInt(2, 10)
+	v, base := l.CheckAny(1), number(l, 2, 10)
 	if base != 10 {
-		digits := strings.ToLower(strings.TrimSpace(text(l, 1)))
+		digits, negative := strings.CutPrefix(strings.ToLower(strings.TrimSpace(text(l, 1))), "-")
+		if !negative {
+			digits = strings.TrimPrefix(digits, "+")
+		}
 		if base == 16 {
 			digits = strings.TrimPrefix(digits, "0x")
 		}
 		if base < 2 || base > 36 {
 			l.ArgError(2, "base out of range")
 		}
-		if n, err := strconv.ParseUint(digits, base, 64); err == nil {
+		if n, err := strconv.ParseUint(digits, base, 64); err == nil || errors.Is(err, strconv.ErrRange) {
+			if negative && err == nil {
+				n = -n // wraps around, like C's strtoul
+			}
 			l.Push(lua.LNumber(n))
 			return 1
 		}
 		l.Push(lua.LNil)
 		return 1
 	}
-	if s, ok := v.(lua.LString); ok {
-		if n, ok := parseNumber(string(s)); ok {
-			v = lua.LNumber(n)
-		}
+	if n, ok := asNumber(v); ok {
+		l.Push(lua.LNumber(n))
+	} else {
+		l.Push(lua.LNil)
 	}
-	if v.Type() != lua.LTNumber {
-		v = lua.LNil
-	}
-	l.Push(v)
 	return 1
 }
 
@@ -318,12 +323,8 @@ func parseNumber(s string) (float64, bool) {
 	if len(s)-len(digits) > 1 || strings.Contains(s, "_") {
 		return 0, false
 	}
-	if len(digits) > 2 && digits[0] == '0' && digits[1]|0x20 == 'x' && !strings.ContainsAny(digits, "pP.") {
-		n, err := strconv.ParseUint(digits[2:], 16, 64)
-		if s[0] == '-' {
-			return -float64(n), err == nil
-		}
-		return float64(n), err == nil
+	if len(digits) > 2 && digits[0] == '0' && digits[1]|0x20 == 'x' && !strings.ContainsAny(digits, "pP") {
+		s += "p0" // Go requires the exponent of a hexadecimal number
 	}
 	n, err := strconv.ParseFloat(s, 64)
 	return n, err == nil || math.IsInf(n, 0)

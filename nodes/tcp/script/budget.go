@@ -3,32 +3,39 @@ package script
 import (
 	"errors"
 	"fmt"
+	"runtime"
+	"sync/atomic"
 	"time"
+	"unsafe"
+	"weak"
 
 	lua "github.com/yuin/gopher-lua"
 )
 
-// bounds are those of one run.
+// bounds are the limits of one run.
 type bounds struct {
-	mostSteps, mostBytes int // bytes count that it asks for in all, even if it lets go of them
+	mostSteps, mostBytes int
 	within               time.Duration
 }
 
-const (
-	mostDepth = 1_000   // calls within each other: what tells where an error was takes the square of it
-	lookEvery = 1 << 12 // steps between two looks at the clock
-)
+// mostDepth limits nested calls. A stack trace takes time quadratic in the depth.
+const mostDepth = 1_000
 
-// ErrStopped is why a script did not end by itself. Nothing of it may count.
+// ErrStopped reports that a script exceeded a limit. The caller must discard its writes.
 var ErrStopped = errors.New("the script was stopped")
 
-// budget is what is left to a run. It is the context of the Lua state, which asks it before each instruction.
+// budget is what a run may still use. It is the context of the Lua state, which polls it before each instruction.
+//
+// Memory is counted when it is allocated. Once a run has used a quarter of its limit, the budget also keeps weak
+// pointers to new tables and strings. At the limit it runs the garbage collector and refunds those that are gone.
 type budget struct {
-	bounds           // of each run
-	steps, bytes int // that are left
-	until        time.Time
-	err          error         // wraps ErrStopped
-	over         chan struct{} // closed
+	bounds
+	steps, bytes int // remaining
+	timer        *time.Timer
+	timedOut     *atomic.Bool               // set by timer
+	tracked      map[weak.Pointer[byte]]int // bytes counted for each object
+	err          error                      // wraps ErrStopped
+	over         chan struct{}              // closed
 }
 
 func newBudget(most bounds) budget {
@@ -37,63 +44,111 @@ func newBudget(most bounds) budget {
 	return b
 }
 
+// begin starts a run. The caller must call end.
 func (b *budget) begin() {
-	b.steps, b.bytes, b.until, b.err = b.mostSteps, b.mostBytes, time.Now().Add(b.within), nil
+	b.steps, b.bytes, b.err = b.mostSteps, b.mostBytes, nil
+	if b.timer != nil {
+		b.timer.Reset(b.within)
+		return
+	}
+	timedOut := new(atomic.Bool)
+	b.timer, b.timedOut = time.AfterFunc(b.within, func() { timedOut.Store(true) }), timedOut
 }
 
-// Done implements [context.Context]: it counts a step.
-func (b *budget) Done() <-chan struct{} {
-	b.steps--
-	if b.steps%lookEvery == 0 || b.steps < 0 {
-		b.look()
+func (b *budget) end() {
+	if !b.timer.Stop() { // it may yet set its flag, which must not stop the next run
+		b.timer = nil
 	}
-	if b.err != nil {
+	b.tracked = nil
+}
+
+// Done implements [context.Context]. It counts one step.
+func (b *budget) Done() <-chan struct{} {
+	if b.steps--; b.exhausted() {
 		return b.over
 	}
 	return nil
 }
 
-// look stops the run if it has no steps or no time left.
-func (b *budget) look() {
+// exhausted reports whether the run must stop. If so, b.err is the reason.
+func (b *budget) exhausted() bool {
 	switch {
 	case b.err != nil:
 	case b.steps < 0:
 		b.err = fmt.Errorf("%w: it took more than %d steps", ErrStopped, b.mostSteps)
-	case time.Now().After(b.until):
+	case b.timedOut.Load():
 		b.err = fmt.Errorf("%w: it took too long", ErrStopped)
 	}
+	return b.err != nil
 }
 
 // Err implements [context.Context].
 func (b *budget) Err() error { return b.err }
 
 // Deadline implements [context.Context].
-func (b *budget) Deadline() (time.Time, bool) { return b.until, true }
+func (b *budget) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // Value implements [context.Context].
 func (b *budget) Value(any) any { return nil }
 
-// work counts steps that a function of a library takes, and ends the run where there are none left.
-func (b *budget) work(l *lua.LState, steps int) {
-	before := b.steps
-	b.steps -= steps
-	if b.steps < 0 || before/lookEvery != b.steps/lookEvery {
-		b.look()
+// check stops the run if it has exceeded a limit. Every library loop of unbounded length must call it.
+func (b *budget) check(l *lua.LState) {
+	if b.exhausted() {
+		l.RaiseError("%s", b.err.Error())
 	}
+}
+
+// work counts steps of a library function, and calls check.
+func (b *budget) work(l *lua.LState, steps int) {
+	b.steps -= steps
 	b.check(l)
 }
 
-// take counts memory, before it is used.
+// take counts memory that is about to be allocated, and calls check.
 func (b *budget) take(l *lua.LState, bytes int) {
-	if bytes > b.bytes && b.err == nil {
+	// Require some headroom after a collection, or a script near its limit would collect all the time.
+	if bytes > b.bytes && b.err == nil && (b.collect() < b.mostBytes/8 || bytes > b.bytes) {
 		b.err = fmt.Errorf("%w: it took more than %d MiB of memory", ErrStopped, b.mostBytes>>20)
 	}
 	b.bytes -= bytes
 	b.check(l)
 }
 
-func (b *budget) check(l *lua.LState) {
-	if b.err != nil {
-		l.RaiseError("%s", b.err.Error())
+// takeForTable is like take, for memory that is freed with t.
+func (b *budget) takeForTable(l *lua.LState, t *lua.LTable, bytes int) {
+	b.take(l, bytes)
+	b.track((*byte)(unsafe.Pointer(t)), bytes)
+}
+
+// trackString notes that len(s) bytes, which take has counted, are freed with s.
+func (b *budget) trackString(s string) {
+	const minTracked = 64 // a shorter string is smaller than its entry
+	if len(s) >= minTracked {
+		b.track(unsafe.StringData(s), len(s))
 	}
+}
+
+func (b *budget) track(object *byte, bytes int) {
+	if b.tracked == nil {
+		if b.bytes > b.mostBytes-b.mostBytes/4 {
+			return
+		}
+		b.tracked = map[weak.Pointer[byte]]int{}
+	}
+	b.tracked[weak.Make(object)] += bytes
+}
+
+// collect refunds the tracked objects that are unreachable, and returns their size.
+func (b *budget) collect() (freed int) {
+	if len(b.tracked) > 0 {
+		runtime.GC()
+	}
+	for object, bytes := range b.tracked {
+		if object.Value() == nil {
+			freed += bytes
+			delete(b.tracked, object)
+		}
+	}
+	b.bytes += freed
+	return freed
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
@@ -48,7 +49,7 @@ func Compile(text []byte) (*Script, error) {
 		text = text[len(line):] // the line break stays: lines are counted
 	}
 	var err error
-	if s.code, err = compile(string(text), source); err != nil {
+	if s.code, err = compile(string(text), source, math.MaxInt); err != nil {
 		return nil, replyError("Error compiling script (new function): " + err.Error())
 	}
 	return s, nil
@@ -82,9 +83,10 @@ func (s *Script) options(line string) error {
 	return nil
 }
 
-// compile compiles a text, with what counts memory in it.
-func compile(text, name string) (code *lua.FunctionProto, err error) {
-	defer func() { // what the compiler does not expect ends in a panic
+// compile parses, rewrites and compiles a chunk. The timer cannot interrupt it, so it fails early if it would take
+// longer than maxSteps instructions.
+func compile(text, name string, maxSteps int) (code *lua.FunctionProto, err error) {
+	defer func() { // the rewriter and the compiler report some errors by a panic
 		if r := recover(); r != nil {
 			code, err = nil, fmt.Errorf("%s: %v", name, r)
 		}
@@ -93,6 +95,13 @@ func compile(text, name string) (code *lua.FunctionProto, err error) {
 		return nil, errors.New("bytecode is not loaded")
 	}
 	chunk, err := parse.Parse(strings.NewReader(text), name)
+	var r rewriter
+	if err != nil && strings.Contains(text, "goto") { // a keyword in gopher-lua, but a name in Lua 5.1
+		alias := "goto" + Name([]byte(text))[:16]
+		if renamed, failed := parse.Parse(strings.NewReader(strings.ReplaceAll(text, "goto", alias)), name); failed == nil {
+			chunk, err, r.gotoAlias = renamed, nil, alias
+		}
+	}
 	if wrong := (*parse.Error)(nil); errors.As(err, &wrong) {
 		near := wrong.Token
 		if wrong.Pos.Line == parse.EOF {
@@ -103,8 +112,9 @@ func compile(text, name string) (code *lua.FunctionProto, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := rewrite(chunk); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+	chunk = r.chunk(chunk)
+	if n := int64(r.constants); n*n/32 > int64(maxSteps) { // the compiler searches its constants linearly
+		return nil, fmt.Errorf("%s: chunk has too many constants", name)
 	}
 	return lua.Compile(chunk, name)
 }

@@ -8,7 +8,13 @@
 // cmsgpack and redis, but not struct. There is no os, no io, and no bytecode is loaded. Scripts see nothing of each
 // other: they cannot write globals or change a library.
 //
-// The interpreter is gopher-lua. It does not count memory, so a script is rewritten before it is compiled: what may
-// take much at a time, as joining strings does, becomes a call of a function that counts. The string library is our
-// own, since that of gopher-lua takes strings for UTF-8, and its patterns have no bound.
+// The interpreter is gopher-lua. It does not count memory, and differs from Lua 5.1 in many details, so a script is
+// rewritten before it is compiled, and the libraries are implemented here. TestDo_MatchesRedis compares the result
+// with redis-server on generated programs.
+//
+// These differences remain:
+//   - Where Lua leaves it unspecified: the order of pairs, and the length of a table with holes.
+//   - A negative zero may lose its sign. Functions such as math.exp, and powers with a fractional exponent, may
+//     differ in the last bit.
+//   - Error messages do not name variables.
 package script

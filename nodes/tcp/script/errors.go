@@ -50,6 +50,10 @@ var (
 
 // wording says in Lua's words what gopher-lua says in its own.
 func wording(text string) string {
+	const maxReworded = 4 << 10 // the timer cannot interrupt a regular expression
+	if len(text) > maxReworded {
+		return text
+	}
 	if at := operation.FindStringSubmatch(text); at != nil {
 		wrong := at[1]
 		if wrong == "number" {
@@ -57,6 +61,7 @@ func wording(text string) string {
 		}
 		text = strings.Replace(text, at[0], "attempt to perform arithmetic on a "+wrong+" value", 1)
 	}
+	text = strings.Replace(text, "__unm undefined", "attempt to perform arithmetic on a non-numeric value", 1)
 	text = indexed.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")
 	text = strings.Replace(text, "attempt to call a non-function object", "attempt to call a value that is no function", 1)
 	return argument.ReplaceAllString(text, "bad argument #$1 to '$2' (")

@@ -25,8 +25,7 @@ func (m *machine) encodeJSON(l *lua.LState) int {
 	e := jsonEncoder{m: m, l: l}
 	e.value(l.Get(1), 0)
 	e.pay()
-	l.Push(lua.LString(e.out))
-	return 1
+	return m.pushString(l, string(e.out))
 }
 
 type jsonEncoder struct {
@@ -81,12 +80,12 @@ func (e *jsonEncoder) number(f float64) {
 func (e *jsonEncoder) length(t *lua.LTable) int {
 	const dense, alwaysTaken = 2, 10
 	most, n := 0, 0
-	for key, _ := t.Next(lua.LNil); key != lua.LNil; key, _ = t.Next(key) {
+	for key := range eachField(t) {
 		i, ok := key.(lua.LNumber)
 		if !ok || i < 1 || i != lua.LNumber(math.Floor(float64(i))) {
 			return 0
 		}
-		most, n = max(most, int(i)), n+1
+		most, n = max(most, int(min(i, math.MaxInt32))), n+1
 	}
 	if most > dense*n && most > alwaysTaken {
 		e.l.RaiseError("Cannot serialise table: excessively sparse array")
@@ -100,7 +99,7 @@ func (e *jsonEncoder) list(t *lua.LTable, n, depth int) {
 		if i > 0 {
 			e.out = append(e.out, ',')
 		}
-		e.value(t.RawGet(lua.LNumber(i+1)), depth)
+		e.value(item(t, i+1), depth)
 	}
 	e.out = append(e.out, ']')
 }
@@ -108,7 +107,7 @@ func (e *jsonEncoder) list(t *lua.LTable, n, depth int) {
 func (e *jsonEncoder) object(t *lua.LTable, depth int) {
 	e.out = append(e.out, '{')
 	first := true
-	for key, v := t.Next(lua.LNil); key != lua.LNil; key, v = t.Next(key) {
+	for key, v := range eachField(t) {
 		if !first {
 			e.out = append(e.out, ',')
 		}

@@ -68,23 +68,23 @@ func (d *jsonDecoder) any(depth int) lua.LValue {
 		if depth++; depth > mostJSON {
 			d.l.RaiseError("Found too many nested data structures (%d) at character %d", depth, d.at)
 		}
-		d.m.budget.take(d.l, tableCost)
+		t := d.l.CreateTable(0, 1)
+		d.m.budget.takeForTable(d.l, t, tableCost)
 		if d.kind == jsonList {
-			return d.list(depth)
+			return d.list(t, depth)
 		}
-		return d.object(depth)
+		return d.object(t, depth)
 	}
 	d.fail("value")
 	return nil
 }
 
-func (d *jsonDecoder) list(depth int) lua.LValue {
-	t := d.l.CreateTable(0, 0)
+func (d *jsonDecoder) list(t *lua.LTable, depth int) lua.LValue {
 	if d.next(); d.kind == jsonListEnd {
 		return t
 	}
 	for i := 1; ; i++ {
-		d.m.budget.take(d.l, 32)
+		d.m.budget.takeForTable(d.l, t, 32)
 		t.RawSetInt(i, d.any(depth))
 		if d.next(); d.kind == jsonListEnd {
 			return t
@@ -94,8 +94,7 @@ func (d *jsonDecoder) list(depth int) lua.LValue {
 	}
 }
 
-func (d *jsonDecoder) object(depth int) lua.LValue {
-	t := d.l.CreateTable(0, 1)
+func (d *jsonDecoder) object(t *lua.LTable, depth int) lua.LValue {
 	if d.next(); d.kind == jsonObjectEnd {
 		return t
 	}
@@ -105,7 +104,7 @@ func (d *jsonDecoder) object(depth int) lua.LValue {
 		d.next()
 		d.want(jsonColon, "colon")
 		d.next()
-		d.m.budget.take(d.l, 150+len(key))
+		d.m.budget.takeForTable(d.l, t, 150+len(key))
 		t.RawSetString(string(key), d.any(depth))
 		if d.next(); d.kind == jsonObjectEnd {
 			return t
@@ -156,6 +155,7 @@ func (d *jsonDecoder) readNumber() {
 		end++
 	}
 	for ; end > d.at; end-- {
+		d.m.budget.check(d.l)
 		if n, ok := parseNumber(d.text[d.at:end]); ok && d.text[d.at] != '+' {
 			d.kind, d.scalar, d.at = jsonNumber, lua.LNumber(n), end
 			return

@@ -66,6 +66,9 @@ type machine struct {
 
 	threads   []*lua.LState // for protected calls, see protect
 	protected int           // such calls that are under way
+
+	coroutines map[*lua.LState]*coroutine // of this run
+	current    *lua.LState                // the running coroutine, or nil
 }
 
 const (
@@ -74,7 +77,8 @@ const (
 )
 
 func newMachine(most bounds) *machine {
-	m := &machine{frozen: map[*lua.LTable]struct{}{}, budget: newBudget(most)}
+	m := &machine{frozen: map[*lua.LTable]struct{}{}, coroutines: map[*lua.LState]*coroutine{},
+		budget: newBudget(most)}
 	m.lua = lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: mostDepth, MinimizeStackMemory: true,
 		RegistrySize: firstRegisters, RegistryMaxSize: mostRegisters, RegistryGrowStep: firstRegisters})
 	m.null = m.lua.NewUserData()
@@ -132,6 +136,7 @@ func (m *machine) writable(l *lua.LState, n int) *lua.LTable {
 
 func (m *machine) do(s *Script, r *Run) error {
 	m.budget.begin()
+	defer m.budget.end()
 	m.run, m.proto, m.random = &Run{Keys: r.Keys, Args: r.Args, ReadOnly: r.ReadOnly || s.ReadOnly, Call: r.Call}, 2,
 		rand.Uint64()
 	m.globals.RawSetString("KEYS", m.list(r.Keys))
@@ -142,6 +147,7 @@ func (m *machine) do(s *Script, r *Run) error {
 	if err == nil {
 		err = m.reply(r.Out, m.lua.Get(-1))
 	}
+	m.stopCoroutines()
 	m.run = nil
 	m.lua.SetTop(0)
 	if err == nil {

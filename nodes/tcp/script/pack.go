@@ -25,8 +25,7 @@ func (m *machine) pack(l *lua.LState) int {
 	for i := 1; i <= l.GetTop(); i++ {
 		out = m.appendPacked(l, out, l.Get(i), 0)
 	}
-	l.Push(lua.LString(out))
-	return 1
+	return m.pushString(l, string(out))
 }
 
 func (m *machine) appendPacked(l *lua.LState, out []byte, v lua.LValue, depth int) []byte {
@@ -105,7 +104,7 @@ func packNumber(out []byte, f float64) []byte {
 func (m *machine) packTable(l *lua.LState, out []byte, t *lua.LTable, depth int) []byte {
 	n, list := 0, true
 	most := lua.LNumber(0)
-	for key, _ := t.Next(lua.LNil); key != lua.LNil; key, _ = t.Next(key) {
+	for key := range eachField(t) {
 		i, ok := key.(lua.LNumber)
 		list = list && ok && i >= 1 && i == lua.LNumber(math.Floor(float64(i)))
 		most, n = max(most, i), n+1
@@ -114,12 +113,12 @@ func (m *machine) packTable(l *lua.LState, out []byte, t *lua.LTable, depth int)
 	if list && most == lua.LNumber(n) {
 		out = appendSize(out, n, 0x90, 15, 0xdc)
 		for i := range n {
-			out = m.appendPacked(l, out, t.RawGet(lua.LNumber(i+1)), depth)
+			out = m.appendPacked(l, out, item(t, i+1), depth)
 		}
 		return out
 	}
 	out = appendSize(out, n, 0x80, 15, 0xde)
-	for key, v := t.Next(lua.LNil); key != lua.LNil; key, v = t.Next(key) {
+	for key, v := range eachField(t) {
 		out = m.appendPacked(l, m.appendPacked(l, out, key, depth), v, depth)
 	}
 	return out
@@ -227,7 +226,7 @@ func (u *unpacker) value(depth int) lua.LValue {
 
 func (u *unpacker) table(n int, pairs bool, depth int) lua.LValue {
 	t := u.l.CreateTable(0, 0)
-	u.m.budget.take(u.l, tableCost)
+	u.m.budget.takeForTable(u.l, t, tableCost)
 	for i := range n {
 		key := lua.LValue(lua.LNumber(i + 1))
 		if pairs {
@@ -236,12 +235,10 @@ func (u *unpacker) table(n int, pairs bool, depth int) lua.LValue {
 		if key == lua.LNil {
 			u.l.RaiseError("Bad data format in input.")
 		}
-		u.m.budget.take(u.l, 32)
 		if f, ok := key.(lua.LNumber); ok && math.IsNaN(float64(f)) {
 			u.l.RaiseError("Bad data format in input.")
 		}
-		u.m.grow(u.l, t, key)
-		t.RawSet(key, u.value(depth+1))
+		u.m.rawSet(u.l, t, key, u.value(depth+1))
 	}
 	return t
 }

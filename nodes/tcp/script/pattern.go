@@ -31,8 +31,9 @@ func (m *machine) matcher(l *lua.LState, text, pattern string) *matcher {
 	return &matcher{l: l, budget: &m.budget, text: text, pattern: pattern}
 }
 
-// step counts one.
+// step counts one step of matching. It checks the timer each time, because a step takes as long as a set is long.
 func (m *matcher) step() {
+	m.budget.check(m.l)
 	if m.remaining--; m.remaining < 0 {
 		m.remaining = 1000
 		m.budget.work(m.l, m.remaining/4)

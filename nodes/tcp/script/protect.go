@@ -17,19 +17,14 @@ func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (resu
 	defer func() { m.protected-- }()
 	thread := m.thread(l)
 	thread.Push(f)
-	for _, arg := range args {
-		thread.Push(arg)
-	}
-	err := thread.PCall(len(args), lua.MultRet, nil)
+	err := thread.PCall(push(thread, args), lua.MultRet, nil)
 	m.budget.check(l)
 	if err != nil {
 		thread.SetTop(0)
 		m.threads = append(m.threads, thread)
 		return []lua.LValue{raised(err)}, false
 	}
-	for i := 1; i <= thread.GetTop(); i++ {
-		results = append(results, thread.Get(i))
-	}
+	results = arguments(thread, 1)
 	thread.SetTop(0)
 	m.threads = append(m.threads, thread)
 	return results, true
@@ -42,6 +37,10 @@ func (m *machine) thread(l *lua.LState) *lua.LState {
 		m.threads = m.threads[:last]
 		return thread
 	}
+	return m.newThread(l)
+}
+
+func (m *machine) newThread(l *lua.LState) *lua.LState {
 	m.budget.take(l, threadCost)
 	l.RemoveContext() // else the thread gets a context of its own, with a goroutine
 	defer l.SetContext(&m.budget)
@@ -64,12 +63,7 @@ func raised(err error) lua.LValue {
 
 // pcall returns the text of an error that a command has made, as Redis does.
 func (m *machine) pcall(l *lua.LState) int {
-	f := l.CheckAny(1)
-	args := make([]lua.LValue, l.GetTop()-1)
-	for i := range args {
-		args[i] = l.Get(i + 2)
-	}
-	results, ok := m.protect(l, f, args...)
+	results, ok := m.protect(l, l.CheckAny(1), arguments(l, 2)...)
 	if t, isTable := first(results).(*lua.LTable); isTable && !ok {
 		if words, ok := t.RawGetString("err").(lua.LString); ok {
 			results[0] = words
@@ -100,8 +94,5 @@ func first(results []lua.LValue) lua.LValue {
 
 func pushAll(l *lua.LState, ok bool, results []lua.LValue) int {
 	l.Push(lua.LBool(ok))
-	for _, v := range results {
-		l.Push(v)
-	}
-	return 1 + len(results)
+	return 1 + push(l, results)
 }

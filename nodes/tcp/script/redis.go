@@ -143,5 +143,8 @@ func (m *machine) command(l *lua.LState) lua.LValue {
 		m.replies = nil
 	}
 	value, _ := m.value(out.Buf)
+	if s, ok := value.(lua.LString); ok {
+		m.budget.trackString(string(s))
+	}
 	return value
 }

@@ -51,6 +51,7 @@ func (m *machine) value(b []byte) (v lua.LValue, rest []byte) {
 		v, rest = m.value(rest)
 		list.RawSetInt(i+1, v)
 	}
+	trim(list, n)
 	return list, rest
 }
 
@@ -92,6 +93,9 @@ func (m *machine) reply(out *resp.Writer, v lua.LValue) error {
 }
 
 func (m *machine) write(out *resp.Writer, v lua.LValue, most, depth int) error {
+	if m.budget.exhausted() {
+		return m.budget.err
+	}
 	if len(out.Buf) > most || depth > mostInside {
 		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, mostReplied,
 			mostInside)
@@ -148,6 +152,14 @@ func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) e
 		}
 		return nil
 	}
+	if digits, ok := t.RawGetString("big_number").(lua.LString); ok {
+		if text := oneLine.Replace(string(digits)); out.Proto == 3 {
+			out.Buf = append(out.Buf, "("+text+"\r\n"...)
+		} else {
+			out.Text(text)
+		}
+		return nil
+	}
 	if all, ok := t.RawGetString("map").(*lua.LTable); ok {
 		return m.writeMembers(out, all, true, most, depth)
 	}
@@ -169,19 +181,21 @@ func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) e
 
 func (m *machine) writeMembers(out *resp.Writer, t *lua.LTable, pairs bool, most, depth int) (err error) {
 	n := 0
-	t.ForEach(func(_, _ lua.LValue) { n++ })
+	for range eachField(t) {
+		n++
+	}
 	if pairs {
 		out.Map(n)
 	} else {
 		out.Set(n)
 	}
-	t.ForEach(func(key, value lua.LValue) {
+	for key, value := range eachField(t) {
 		if err == nil {
 			err = m.write(out, key, most, depth+1)
 		}
 		if err == nil && pairs {
 			err = m.write(out, value, most, depth+1)
 		}
-	})
+	}
 	return err
 }

@@ -1,89 +1,54 @@
 package script
 
 import (
-	"errors"
 	"strconv"
+	"strings"
 
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// Functions that a rewritten script calls. No script can name them.
+// Names that a rewritten script uses. They are not valid identifiers, so they cannot clash with the script's own.
 const (
-	nameConcat = "(concat)" // joins strings
-	nameTable  = "(table)"  // returns a new table as it is
-	nameSet    = "(set)"    // writes into a table, by a key that only the run knows
-	nameKey    = "(key)"    // returns such a key of a new table as it is
+	nameConcat = "(concat)" // a..b..c
+	nameTable  = "(table)"  // completes a table constructor
+	nameKey    = "(key)"    // a computed key in a table constructor
+	nameGet    = "(get)"    // t[k]
+	nameSet    = "(set)"    // t[k] = v
+	nameLength = "(length)" // #v
+	nameMod    = "(mod)"    // a % b
+	namePow    = "(pow)"    // a ^ b
+	nameFor    = "(for)"    // converts a bound of a numeric for loop
+	nameNil    = "(nil)"    // a local variable of the chunk that is always nil
 )
 
-// rewriter changes a chunk so that what may take much memory in one instruction is counted.
-type rewriter struct{ depth int }
-
-// mostNested is how many expressions and blocks may stand within each other.
-const mostNested = 1000
-
-var errNested = errors.New("chunk has too many syntax levels")
-
-func rewrite(chunk []ast.Stmt) (err error) {
-	defer func() {
-		if r := recover(); r == any(errNested) {
-			err = errNested
-		} else if r != nil {
-			panic(r)
-		}
-	}()
-	new(rewriter).block(chunk)
-	return nil
+// rewriter transforms a syntax tree before gopher-lua compiles it. Operations that allocate memory, or whose result
+// in gopher-lua differs from Lua 5.1, become calls of Go functions. Constructs that gopher-lua compiles incorrectly
+// become simpler ones. TestDo_MatchesRedis checks the result.
+type rewriter struct {
+	gotoAlias string // replaces the word "goto" in the parsed text, if not empty
+	depth     int
+	functions int // function bodies seen so far
+	constants int // literals and names seen so far
 }
 
-// enter goes a level down; what it returns goes back.
+const (
+	maxNesting = 1000 // of expressions and blocks
+	// gopher-lua stores the items of a table constructor in groups of listGroup, and can number 511 groups.
+	listGroup    = 50
+	maxListItems = 511 * listGroup
+)
+
+func (r *rewriter) chunk(stmts []ast.Stmt) []ast.Stmt {
+	r.block(stmts)
+	return append([]ast.Stmt{&ast.LocalAssignStmt{Names: []string{nameNil}}}, stmts...)
+}
+
+// enter descends one level, and returns a function that ascends again. Like the compiler, it panics on an error.
 func (r *rewriter) enter() (leave func()) {
-	if r.depth++; r.depth > mostNested {
-		panic(errNested)
+	if r.depth++; r.depth > maxNesting {
+		panic("chunk has too many syntax levels")
 	}
 	return func() { r.depth-- }
-}
-
-func (r *rewriter) block(stmts []ast.Stmt) {
-	defer r.enter()()
-	for i, stmt := range stmts {
-		stmts[i] = r.stmt(stmt)
-	}
-}
-
-func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
-	switch s := stmt.(type) {
-	case *ast.AssignStmt:
-		r.exprs(s.Lhs)
-		r.exprs(s.Rhs)
-		return assign(s)
-	case *ast.LocalAssignStmt:
-		r.exprs(s.Exprs)
-	case *ast.FuncCallStmt:
-		s.Expr = r.expr(s.Expr)
-	case *ast.DoBlockStmt:
-		r.block(s.Stmts)
-	case *ast.WhileStmt:
-		s.Condition = r.expr(s.Condition)
-		r.block(s.Stmts)
-	case *ast.RepeatStmt:
-		s.Condition = r.expr(s.Condition)
-		r.block(s.Stmts)
-	case *ast.IfStmt:
-		s.Condition = r.expr(s.Condition)
-		r.block(s.Then)
-		r.block(s.Else)
-	case *ast.NumberForStmt:
-		s.Init, s.Limit, s.Step = r.expr(s.Init), r.expr(s.Limit), r.expr(s.Step)
-		r.block(s.Stmts)
-	case *ast.GenericForStmt:
-		r.exprs(s.Exprs)
-		r.block(s.Stmts)
-	case *ast.FuncDefStmt:
-		r.block(s.Func.Stmts)
-	case *ast.ReturnStmt:
-		r.exprs(s.Exprs)
-	}
-	return stmt
 }
 
 func (r *rewriter) exprs(list []ast.Expr) {
@@ -98,32 +63,44 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	}
 	defer r.enter()()
 	switch e := expr.(type) {
+	case *ast.NilExpr:
+		// gopher-lua merges adjacent instructions that load nil, even if a jump lands between them.
+		return ident(nameNil, e)
+	case *ast.NumberExpr:
+		r.constants++
+		e.Value = decimalLiteral(e.Value)
+	case *ast.StringExpr:
+		e.Value = r.text(e.Value)
+	case *ast.IdentExpr:
+		r.constants++
 	case *ast.AttrGetExpr:
-		e.Object, e.Key = r.expr(e.Object), r.expr(e.Key)
-	case *ast.TableExpr:
-		for _, field := range e.Fields {
-			field.Key, field.Value = r.expr(field.Key), r.expr(field.Value)
-			if _, named := field.Key.(*ast.StringExpr); field.Key != nil && !named {
-				field.Key = call(nameKey, e, field.Key)
-			}
+		if e.Object, e.Key = r.expr(e.Object), r.expr(e.Key); !isString(e.Key) {
+			return call(nameGet, e, e.Object, single(e.Key))
 		}
-		return call(nameTable, e, e)
+	case *ast.TableExpr:
+		return r.table(e)
 	case *ast.FuncCallExpr:
-		e.Func, e.Receiver = r.expr(e.Func), r.expr(e.Receiver)
+		e.Func, e.Receiver, e.Method = r.expr(e.Func), r.expr(e.Receiver), r.text(e.Method)
 		r.exprs(e.Args)
 	case *ast.LogicalOpExpr:
 		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
 	case *ast.RelationalOpExpr:
 		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
 	case *ast.ArithmeticOpExpr:
-		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		switch e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); e.Operator {
+		case "%":
+			return call(nameMod, e, e.Lhs, single(e.Rhs))
+		case "^":
+			return call(namePow, e, e.Lhs, single(e.Rhs))
+		}
 	case *ast.UnaryMinusOpExpr:
 		e.Expr = r.expr(e.Expr)
 	case *ast.UnaryNotOpExpr:
 		e.Expr = r.expr(e.Expr)
 	case *ast.UnaryLenOpExpr:
-		e.Expr = r.expr(e.Expr)
+		return call(nameLength, e, single(r.expr(e.Expr)))
 	case *ast.FunctionExpr:
+		r.functions++
 		r.block(e.Stmts)
 	case *ast.StringConcatOpExpr:
 		return r.concat(e)
@@ -131,7 +108,25 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	return expr
 }
 
-// concat makes one call of a..b..c.
+// text returns a string constant as the script spelled it.
+func (r *rewriter) text(s string) string {
+	r.constants++
+	if r.gotoAlias == "" {
+		return s
+	}
+	return strings.ReplaceAll(s, r.gotoAlias, "goto")
+}
+
+// decimalLiteral returns a numeric literal in a form that gopher-lua reads correctly. It would read 0010 as octal.
+func decimalLiteral(literal string) string {
+	n, ok := parseNumber(literal)
+	if !ok {
+		panic("malformed number near '" + literal + "'")
+	}
+	return strconv.FormatFloat(n, 'e', -1, 64)
+}
+
+// concat turns a..b..c into one call.
 func (r *rewriter) concat(e *ast.StringConcatOpExpr) ast.Expr {
 	parts := []ast.Expr{r.expr(e.Lhs)}
 	rest := e.Rhs
@@ -141,7 +136,53 @@ func (r *rewriter) concat(e *ast.StringConcatOpExpr) ast.Expr {
 	return call(nameConcat, e, append(parts, single(r.expr(rest)))...)
 }
 
-// single is an expression of which only the first value counts, where it stands last in a list.
+// table turns a constructor into a call of [machine.completeTable].
+func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
+	var keyed, items []*ast.Field
+	var tail []ast.Expr
+	for i, field := range e.Fields {
+		field.Key, field.Value = r.expr(field.Key), r.expr(field.Value)
+		switch {
+		case field.Key != nil:
+			if !isString(field.Key) {
+				field.Key = call(nameKey, e, single(field.Key))
+			}
+			single(field.Value)
+			keyed = append(keyed, field)
+		case i == len(e.Fields)-1 && isMultiple(field.Value):
+			tail, e.Fields = []ast.Expr{field.Value}, e.Fields[:i]
+		default:
+			single(field.Value)
+			items = append(items, field)
+		}
+	}
+	if len(items) > maxListItems {
+		panic("too many items in a constructor")
+	}
+	if len(items) >= listGroup { // a keyed field after a full group would overwrite that group
+		e.Fields = append(keyed, items...)
+	}
+	count := &ast.NumberExpr{Value: strconv.Itoa(len(items))}
+	return call(nameTable, e, append([]ast.Expr{e, at(count, e)}, tail...)...)
+}
+
+func isString(expr ast.Expr) bool {
+	_, ok := expr.(*ast.StringExpr)
+	return ok
+}
+
+// isMultiple reports whether expr yields any number of values at the end of a list.
+func isMultiple(expr ast.Expr) bool {
+	switch e := expr.(type) {
+	case *ast.FuncCallExpr:
+		return !e.AdjustRet
+	case *ast.Comma3Expr:
+		return !e.AdjustRet
+	}
+	return false
+}
+
+// single limits expr to one value, as parentheses do, and returns it.
 func single(expr ast.Expr) ast.Expr {
 	switch e := expr.(type) {
 	case *ast.FuncCallExpr:
@@ -152,74 +193,15 @@ func single(expr ast.Expr) ast.Expr {
 	return expr
 }
 
-// call calls one of our functions where at stands.
-func call(name string, at ast.PositionHolder, args ...ast.Expr) *ast.FuncCallExpr {
-	f := &ast.IdentExpr{Value: name}
-	c := &ast.FuncCallExpr{Func: f, Args: args, AdjustRet: true}
-	place(f, at)
-	place(c, at)
-	return c
+func call(name string, pos ast.PositionHolder, args ...ast.Expr) ast.Expr {
+	return at(&ast.FuncCallExpr{Func: ident(name, pos), Args: args, AdjustRet: true}, pos)
 }
 
-// assign lets (set) do what writes by a key that is not in the text. All that the statement needs is worked out
-// first, as Lua does.
-func assign(s *ast.AssignStmt) ast.Stmt {
-	known := true
-	for _, target := range s.Lhs {
-		known = known && !dynamic(target)
-	}
-	if known {
-		return s
-	}
-	if at, ok := s.Lhs[0].(*ast.AttrGetExpr); ok && len(s.Lhs) == 1 && len(s.Rhs) == 1 {
-		return set(s, at.Object, at.Key, single(s.Rhs[0]))
-	}
-	block, first := &ast.DoBlockStmt{}, &ast.LocalAssignStmt{}
-	place(block, s)
-	place(first, s)
-	block.Stmts = append(block.Stmts, first)
-	local := func(kind string, i int) *ast.IdentExpr {
-		id := &ast.IdentExpr{Value: "(" + kind + strconv.Itoa(i) + ")"}
-		place(id, s)
-		return id
-	}
-	for i, target := range s.Lhs {
-		if at, ok := target.(*ast.AttrGetExpr); ok {
-			first.Names = append(first.Names, local("table", i).Value, local("key", i).Value)
-			first.Exprs = append(first.Exprs, single(at.Object), single(at.Key))
-		}
-	}
-	for i, target := range s.Lhs {
-		first.Names = append(first.Names, local("value", i).Value)
-		if _, ok := target.(*ast.AttrGetExpr); ok {
-			block.Stmts = append(block.Stmts, set(s, local("table", i), local("key", i), local("value", i)))
-			continue
-		}
-		one := &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{local("value", i)}}
-		place(one, s)
-		block.Stmts = append(block.Stmts, one)
-	}
-	first.Exprs = append(first.Exprs, s.Rhs...)
-	return block
-}
+func ident(name string, pos ast.PositionHolder) ast.Expr { return at(&ast.IdentExpr{Value: name}, pos) }
 
-func place(node, at ast.PositionHolder) {
-	node.SetLine(at.Line())
-	node.SetLastLine(at.LastLine())
-}
-
-func set(s *ast.AssignStmt, args ...ast.Expr) ast.Stmt {
-	stmt := &ast.FuncCallStmt{Expr: call(nameSet, s, args...)}
-	place(stmt, s)
-	return stmt
-}
-
-// dynamic reports whether a target of an assignment is a field that the text does not name.
-func dynamic(target ast.Expr) bool {
-	at, ok := target.(*ast.AttrGetExpr)
-	if ok {
-		_, named := at.Key.(*ast.StringExpr)
-		ok = !named
-	}
-	return ok
+// at gives node the line numbers of pos, and returns it.
+func at[T ast.PositionHolder](node T, pos ast.PositionHolder) T {
+	node.SetLine(pos.Line())
+	node.SetLastLine(pos.LastLine())
+	return node
 }

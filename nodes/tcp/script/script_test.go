@@ -2,6 +2,7 @@ package script
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +50,8 @@ func TestDo_Bounded(t *testing.T) {
 		"return string.rep('a',1e5):find(string.rep('a*',20)..'b')",
 		"return string.rep('(',1e5):find('%b()')",
 		"local t={} for i=1,1e9 do t[i]={} end",
+		"local t={} for i=1,1e9 do t[i]=string.rep('x',1e4)..i end",
+		"local t={} for i=1,1e9 do t[i]=(string.rep('x',1e4)..i):sub(2,3) end",
 		"local t={} for i=1,1e9 do t[i]=i..'' end",
 		"local t={} for i=1,1e9 do local u={} u[6e7]=1 t[i]=u end",
 		"local t={} for i=1,1e9 do local u={[6e7]=1} t[i]=u end",
@@ -105,6 +108,85 @@ func TestDo_SharedVariables(t *testing.T) {
 	} {
 		if got, err := run(t, all, text); got != want || err != nil {
 			t.Errorf("%s is answered %q, %v", text, got, err)
+		}
+	}
+}
+
+// The wanted replies are those of Redis 7.0. Unlike TestDo_MatchesRedis, this test runs without it.
+func TestDo_Values(t *testing.T) {
+	all := NewMachines(time.Minute)
+	for _, c := range []struct {
+		text string
+		want int
+	}{
+		{"local a,b=48,18 while b~=0 do a,b=b,a%b end return a", 6},
+		{"local t={} local u=t t.x,t=5,{} return u.x", 5},
+		{"local ok=true ok=ARGV[3] and true return ok and 1 or 0", 0},
+		{"local a=1 if ARGV[3] then a=nil end local b return b or 7", 7},
+		{"local n=0 for _,v in next,{1,2} do n=n+v end return n", 3},
+		{"local type=function(v) return #type(v) end return type(1)", 6},
+		{"local f for i=1,2 do do local z=4 f=function() return z end break end end " +
+			"local a,b,c,d,e,g=0,0,0,0,0,0 return f()", 4},
+		{"return #{1,2,x=math.abs(3)}", 2},
+		{"return #{" + strings.Repeat("1,", 50) + "unpack({1,2})}", 52},
+		{"return ARGV[1]+0", 10},
+		{"return 0010+math.floor(ARGV[1])+string.format('%d',ARGV[1])", 30},
+		{"local n=0 for i=1,ARGV[2] do n=n+i end return n", 6},
+		{"local t={} t[20260101]=5 return t[20260101]+#t", 5},
+		{"local t={[1000]=1} table.insert(t,2) return t[1]", 2},
+		{"local t,n={1,2,3,a=4},0 for k,v in pairs(t) do n=n+v if k==3 then table.remove(t) end end return n", 10},
+		{"return math.mod(-5,3)", -2},
+		{"return math.log10(1e15)", 15},
+		{"local t={goto=1} return t['go'..'to']", 1},
+		{"local f=coroutine.wrap(function() local a,b=coroutine.yield() return b or a end) f() return f(8)", 8},
+	} {
+		if got, err := run(t, all, c.text, "010", "3"); got != fmt.Sprintf(":%d\r\n", c.want) || err != nil {
+			t.Errorf("%s returns %q, %v, want %d", c.text, got, err, c.want)
+		}
+	}
+}
+
+func TestDo_BigNumber(t *testing.T) {
+	if got, err := run(t, NewMachines(time.Minute), "return {big_number='12'}"); got != "$2\r\n12\r\n" || err != nil {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+// Garbage does not count toward the memory limit.
+func TestDo_Garbage(t *testing.T) {
+	all := NewMachines(time.Minute)
+	all.mostBytes = 1 << 20
+	for _, text := range []string{
+		"local s='' for i=1,3000 do s=s..'x' end",
+		"for i=1,3000 do local t={i} t[i]=i end",
+		"for i=1,3000 do local s=string.rep('x',1000):upper() end",
+		"for i=1,3000 do cjson.decode('{\"a\":[1]}') end",
+		"local t={} for i=1,30000 do t[ARGV[1]]=i end",
+	} {
+		if got, err := run(t, all, text+" return 1", "k"); got != ":1\r\n" || err != nil {
+			t.Errorf("%s returns %q, %v", text, got, err)
+		}
+	}
+}
+
+// The time limit holds for scripts whose single steps are slow. Without it, each would run for minutes.
+func TestDo_TimeLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a second")
+	}
+	all := NewMachines(100 * time.Millisecond)
+	for _, text := range []string{
+		"local a,b=string.rep('x',3e7),string.rep('x',3e7) for i=1,1e6 do local less=a<b end",
+		"local s=string.rep('1',3e7) while true do tonumber(s) end",
+		"local t={} local s=string.rep('x',3e7) for i=1,1e4 do t[i]=s end table.sort(t)",
+		"return string.rep('a',1e6):find('['..string.rep('b',2e7)..']')",
+		"return cjson.decode('1'..string.rep('e',1e7))",
+		"local s=string.rep('x',3e7) coroutine.wrap(function() while true do pcall(function() return s<s end) end end)()",
+	} {
+		begun := time.Now()
+		_, err := run(t, all, text)
+		if took := time.Since(begun); !errors.Is(err, ErrStopped) || took > 15*time.Second {
+			t.Errorf("%s ends after %v with %v", text, took, err)
 		}
 	}
 }

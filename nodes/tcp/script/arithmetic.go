@@ -1,0 +1,122 @@
+package script
+
+import (
+	"math"
+	"math/big"
+
+	lua "github.com/yuin/gopher-lua"
+)
+
+// asNumber converts a number or a numeric string. gopher-lua's own conversion reads "010" as octal.
+func asNumber(v lua.LValue) (float64, bool) {
+	switch v := v.(type) {
+	case lua.LNumber:
+		return float64(v), true
+	case lua.LString:
+		return parseNumber(string(v))
+	}
+	return 0, false
+}
+
+// checkNumber returns argument n, which must be a number or a numeric string.
+func checkNumber(l *lua.LState, n int) float64 {
+	f, ok := asNumber(l.Get(n))
+	if n > l.GetTop() {
+		l.ArgError(n, "number expected, got no value")
+	} else if !ok {
+		l.TypeError(n, lua.LTNumber)
+	}
+	return f
+}
+
+// checkInt is checkNumber, truncated and clamped to 32 bits.
+func checkInt(l *lua.LState, n int) int {
+	f := checkNumber(l, n)
+	if math.IsNaN(f) {
+		return 0
+	}
+	return int(max(math.MinInt32, min(f, math.MaxInt32)))
+}
+
+// operator returns a binary operator that converts numeric strings, and otherwise calls the metamethod event.
+func operator(event string, f func(a, b float64) float64) lua.LGFunction {
+	return func(l *lua.LState) int {
+		left, right := l.Get(1), l.Get(2)
+		a, leftOK := asNumber(left)
+		b, rightOK := asNumber(right)
+		if leftOK && rightOK {
+			l.Push(lua.LNumber(f(a, b)))
+			return 1
+		}
+		for _, operand := range []lua.LValue{left, right} {
+			if handler := l.GetMetaField(operand, event); handler != lua.LNil && operand.Type() == lua.LTTable {
+				l.Push(callValue(l, handler, left, right))
+				return 1
+			}
+		}
+		if leftOK {
+			left = right
+		}
+		l.RaiseError("attempt to perform arithmetic on a %s value", left.Type())
+		return 0
+	}
+}
+
+// stringOperators returns metamethods for strings. gopher-lua tries them before its own conversion to a number.
+func stringOperators() map[string]lua.LGFunction {
+	minus := operator("__unm", func(a, _ float64) float64 { return -a })
+	return map[string]lua.LGFunction{
+		"__add": operator("__add", func(a, b float64) float64 { return a + b }),
+		"__sub": operator("__sub", func(a, b float64) float64 { return a - b }),
+		"__mul": operator("__mul", func(a, b float64) float64 { return a * b }),
+		"__div": operator("__div", func(a, b float64) float64 { return a / b }),
+		"__unm": func(l *lua.LState) int {
+			l.Push(l.Get(1))
+			return minus(l)
+		},
+	}
+}
+
+// forBound takes a bound of a numeric for loop and its role, and returns the bound as a number.
+func forBound(l *lua.LState) int {
+	n, ok := asNumber(l.Get(1))
+	if !ok {
+		l.RaiseError("'for' %s must be a number", l.Get(2))
+	}
+	l.Push(lua.LNumber(n))
+	return 1
+}
+
+// modulo is a % b as Lua 5.1 defines it. The conversion prevents a fused multiply-add.
+func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
+
+// power is x^y. For an integer exponent it rounds once, as C does, whereas math.Pow rounds every partial product.
+func power(x, y float64) float64 {
+	result := math.Pow(x, y)
+	exact := x == 2 || x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
+	if exact || y != math.Trunc(y) || math.Abs(y) > 1<<16 || result == 0 || math.IsInf(result, 0) || math.IsNaN(result) {
+		return result
+	}
+	const precision = 128
+	product, square := big.NewFloat(1).SetPrec(precision), big.NewFloat(x).SetPrec(precision)
+	for n := int(math.Abs(y)); n > 0; n >>= 1 {
+		if n&1 == 1 {
+			product.Mul(product, square)
+		}
+		square.Mul(square, square)
+	}
+	if y < 0 {
+		product.Quo(big.NewFloat(1), product)
+	}
+	result, _ = product.Float64()
+	return result
+}
+
+// log10 is exact for powers of ten, unlike math.Log10.
+func log10(x float64) float64 {
+	result := math.Log10(x)
+	if n := math.Round(result); math.Abs(n) <= 308 && power(10, n) == x {
+		return n
+	}
+	return result
+}

@@ -1,0 +1,126 @@
+package script
+
+import (
+	"fmt"
+	"math"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+)
+
+// format writes values as C's printf does.
+func (m *machine) format(l *lua.LState) int {
+	layout, next := text(l, 1), 1
+	var out []byte
+	counted := 0
+	for i := 0; i < len(layout); i++ {
+		if layout[i] != '%' {
+			out = append(out, layout[i])
+			continue
+		}
+		if i++; i < len(layout) && layout[i] == '%' {
+			out = append(out, '%')
+			continue
+		}
+		end := i
+		for end < len(layout) && strings.IndexByte("-+ #0123456789.", layout[end]) >= 0 {
+			end++
+		}
+		if end == len(layout) {
+			l.RaiseError("invalid option '%%%s' to 'format'", layout[i:])
+		}
+		if next++; next > l.GetTop() {
+			l.ArgError(next, "no value")
+		}
+		out = appendFormat(l, out, layout[i:end], layout[end], next)
+		m.budget.take(l, len(out)-counted)
+		i, counted = end, len(out)
+	}
+	m.budget.take(l, len(out)-counted)
+	return m.pushString(l, string(out))
+}
+
+// appendFormat writes argument n by one verb, with what stands between % and that.
+func appendFormat(l *lua.LState, out []byte, flags string, verb byte, n int) []byte {
+	width, digits, precise := strings.Cut(strings.TrimLeft(flags, "-+ #0"), ".")
+	if len(width) > 2 || len(digits) > 2 || strings.ContainsAny(width+digits, "-+ #.") {
+		l.RaiseError("invalid format (width or precision too long)")
+	}
+	switch verb {
+	case 'c':
+		return pad(out, []byte{byte(checkInt(l, n))}, width, flags)
+	case 'd', 'i':
+		i := truncated(checkNumber(l, n))
+		if sign := strings.IndexAny(flags, "+ "); i == 0 && sign >= 0 && precise && strings.Trim(digits, "0") == "" {
+			return pad(out, []byte{flags[sign]}, width, flags) // Go would omit the sign too
+		}
+		return fmt.Appendf(out, "%"+flags+"d", i)
+	case 'u', 'o', 'x', 'X':
+		return appendUnsigned(out, flags, verb, checkNumber(l, n))
+	case 'e', 'E', 'f', 'g', 'G':
+		f := checkNumber(l, n)
+		if math.IsInf(f, 0) || math.IsNaN(f) {
+			return pad(out, appendNumber(nil, f, 14), width, flags)
+		}
+		if !precise {
+			flags += ".6"
+		}
+		return fmt.Appendf(out, "%"+flags+string(verb), f)
+	case 'q':
+		return quote(out, text(l, n))
+	case 's':
+		s := []byte(text(l, n))
+		if precise {
+			most := 0
+			_, _ = fmt.Sscan(digits, &most)
+			s = s[:min(most, len(s))]
+		}
+		return pad(out, s, width, flags)
+	}
+	l.RaiseError("invalid option '%%%s%c' to 'format'", flags, verb)
+	return out
+}
+
+// appendUnsigned formats f by one of C's verbs for unsigned integers, which never print a sign.
+func appendUnsigned(out []byte, flags string, verb byte, f float64) []byte {
+	u := uint64(truncated(f))
+	if f >= 1<<63 && f < 1<<64 {
+		u = uint64(f)
+	}
+	if flags = strings.NewReplacer("+", "", " ", "").Replace(flags); u == 0 {
+		flags = strings.ReplaceAll(flags, "#", "")
+	}
+	if verb == 'u' {
+		verb = 'd'
+	}
+	return fmt.Appendf(out, "%"+flags+string(verb), u)
+}
+
+// pad appends s with spaces, in front of it unless the flags say behind.
+func pad(out, s []byte, width, flags string) []byte {
+	size := 0
+	_, _ = fmt.Sscan(width, &size)
+	spaces := strings.Repeat(" ", max(0, size-len(s)))
+	if strings.Contains(flags, "-") {
+		return append(append(out, s...), spaces...)
+	}
+	return append(append(out, spaces...), s...)
+}
+
+// quote appends a string as it stands in a Lua program.
+func quote(out []byte, s string) []byte {
+	out = append(out, '"')
+	for i := range len(s) {
+		switch c := s[i]; c {
+		case '"', '\\', '\n':
+			out = append(out, '\\', c)
+		case '\r':
+			out = append(out, `\r`...)
+		case 0:
+			out = append(out, `\000`...)
+		default:
+			out = append(out, c)
+		}
+	}
+	return append(out, '"')
+}

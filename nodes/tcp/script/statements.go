@@ -1,0 +1,161 @@
+package script
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/yuin/gopher-lua/ast"
+)
+
+func (r *rewriter) block(stmts []ast.Stmt) {
+	defer r.enter()()
+	for i, stmt := range stmts {
+		stmts[i] = r.stmt(stmt)
+	}
+}
+
+func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
+	switch s := stmt.(type) {
+	case *ast.AssignStmt:
+		return r.assign(s)
+	case *ast.LocalAssignStmt:
+		r.local(s)
+	case *ast.FuncCallStmt:
+		s.Expr = r.expr(s.Expr)
+	case *ast.DoBlockStmt:
+		r.block(s.Stmts)
+	case *ast.WhileStmt:
+		s.Condition, s.Stmts = r.expr(s.Condition), r.loopBody(s.Stmts, s)
+	case *ast.RepeatStmt:
+		s.Condition, s.Stmts = r.expr(s.Condition), r.loopBody(s.Stmts, s)
+	case *ast.IfStmt:
+		s.Condition = r.expr(s.Condition)
+		r.block(s.Then)
+		r.block(s.Else)
+	case *ast.NumberForStmt:
+		s.Init, s.Limit, s.Step = r.bound(s.Init, "initial value"), r.bound(s.Limit, "limit"), r.bound(s.Step, "step")
+		s.Stmts = r.loopBody(s.Stmts, s)
+	case *ast.GenericForStmt:
+		return r.genericFor(s)
+	case *ast.FuncDefStmt:
+		s.Name.Func, s.Name.Receiver, s.Name.Method = r.expr(s.Name.Func), r.expr(s.Name.Receiver), r.text(s.Name.Method)
+		r.expr(s.Func)
+	case *ast.ReturnStmt:
+		r.exprs(s.Exprs)
+	}
+	return stmt
+}
+
+func (r *rewriter) local(s *ast.LocalAssignStmt) {
+	r.exprs(s.Exprs)
+	// gopher-lua compiles "local f = function" like "local function f", whose body sees the new f. An extra value
+	// prevents that. The parser sets the last line only for the second form.
+	if len(s.Exprs) == 1 && s.LastLine() == 0 {
+		if _, ok := s.Exprs[0].(*ast.FunctionExpr); ok {
+			s.Exprs = append(s.Exprs, ident(nameNil, s))
+		}
+	}
+	padValues(s)
+}
+
+// padValues gives each name of s an explicit value, and returns s. See [rewriter.expr] on nil.
+func padValues(s *ast.LocalAssignStmt) *ast.LocalAssignStmt {
+	if n := len(s.Exprs); n == 0 || !isMultiple(s.Exprs[n-1]) {
+		for len(s.Exprs) < len(s.Names) {
+			s.Exprs = append(s.Exprs, ident(nameNil, s))
+		}
+	}
+	return s
+}
+
+// declare adds a temporary variable to s, and returns a reference to it.
+func declare(s *ast.LocalAssignStmt) ast.Expr {
+	name := "(" + strconv.Itoa(len(s.Names)) + ")"
+	s.Names = append(s.Names, name)
+	return ident(name, s)
+}
+
+// assign evaluates all operands into temporaries, and then stores from right to left, as Lua does. gopher-lua would
+// write to a local variable while the right-hand side still needs its old value.
+func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
+	for _, target := range s.Lhs {
+		if field, ok := target.(*ast.AttrGetExpr); ok {
+			field.Object, field.Key = single(r.expr(field.Object)), single(r.expr(field.Key))
+		}
+	}
+	r.exprs(s.Rhs)
+	if len(s.Lhs) == 1 && len(s.Rhs) == 1 {
+		_, toField := s.Lhs[0].(*ast.AttrGetExpr)
+		switch s.Rhs[0].(type) {
+		case *ast.IdentExpr, ast.ConstExpr, *ast.ArithmeticOpExpr: // these write their result last
+			return store(s.Lhs[0], s.Rhs[0])
+		}
+		if toField {
+			return store(s.Lhs[0], single(s.Rhs[0]))
+		}
+	}
+	temps := at(&ast.LocalAssignStmt{}, s)
+	for _, target := range s.Lhs {
+		if field, ok := target.(*ast.AttrGetExpr); ok {
+			temps.Exprs, field.Object = append(temps.Exprs, field.Object), declare(temps)
+			if !isString(field.Key) {
+				temps.Exprs, field.Key = append(temps.Exprs, field.Key), declare(temps)
+			}
+		}
+	}
+	var stmts []ast.Stmt
+	for _, target := range s.Lhs {
+		stmts = append(stmts, store(target, declare(temps)))
+	}
+	temps.Exprs = append(temps.Exprs, s.Rhs...)
+	stmts = append(stmts, padValues(temps))
+	slices.Reverse(stmts)
+	return at(&ast.DoBlockStmt{Stmts: stmts}, s)
+}
+
+// store returns a statement that assigns one value.
+func store(target, value ast.Expr) ast.Stmt {
+	if field, ok := target.(*ast.AttrGetExpr); ok && !isString(field.Key) {
+		return at(&ast.FuncCallStmt{Expr: call(nameSet, target, field.Object, field.Key, value)}, target)
+	}
+	return at(&ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{value}}, target)
+}
+
+// bound lets a numeric for loop accept a numeric string.
+func (r *rewriter) bound(expr ast.Expr, role string) ast.Expr {
+	switch expr = r.expr(expr); expr.(type) {
+	case nil, *ast.NumberExpr:
+		return expr
+	}
+	return call(nameFor, expr, expr, at(&ast.StringExpr{Value: role}, expr))
+}
+
+// genericFor passes exactly three values to the loop. In "for k, v in next, t" gopher-lua would leave the third
+// uninitialized.
+func (r *rewriter) genericFor(s *ast.GenericForStmt) ast.Stmt {
+	r.exprs(s.Exprs)
+	s.Stmts = r.loopBody(s.Stmts, s)
+	if len(s.Exprs) == 1 && isMultiple(s.Exprs[0]) {
+		return s
+	}
+	temps := at(&ast.LocalAssignStmt{Exprs: s.Exprs}, s)
+	s.Exprs = []ast.Expr{declare(temps), declare(temps), declare(temps)}
+	return at(&ast.DoBlockStmt{Stmts: []ast.Stmt{padValues(temps), s}}, s)
+}
+
+// loopBody rewrites the body of a loop. On break, gopher-lua closes captured variables only if one of them belongs
+// to the body's outermost block. So a body that contains a function begins with
+//
+//	local v if false then v = function() return v end end
+func (r *rewriter) loopBody(stmts []ast.Stmt, loop ast.Stmt) []ast.Stmt {
+	before := r.functions
+	if r.block(stmts); r.functions == before {
+		return stmts
+	}
+	temps := at(&ast.LocalAssignStmt{}, loop)
+	v := declare(temps)
+	body := []ast.Stmt{at(&ast.ReturnStmt{Exprs: []ast.Expr{v}}, loop)}
+	capture := store(v, at(&ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: body}, loop))
+	never := at(&ast.IfStmt{Condition: at(&ast.FalseExpr{}, loop), Then: []ast.Stmt{capture}}, loop)
+	return append([]ast.Stmt{padValues(temps), never}, stmts...)
+}

@@ -1,0 +1,189 @@
+package script
+
+import (
+	"sort"
+
+	lua "github.com/yuin/gopher-lua"
+)
+
+func (m *machine) openTable() (string, map[string]lua.LValue) {
+	return "table", m.library(map[string]lua.LGFunction{
+		"concat": m.join, "foreach": m.forEach, "foreachi": m.forEachI, "getn": getN, "insert": m.insert,
+		"maxn": maxN, "remove": m.remove, "sort": m.sort,
+	})
+}
+
+func getN(l *lua.LState) int {
+	l.Push(lua.LNumber(l.CheckTable(1).Len()))
+	return 1
+}
+
+func maxN(l *lua.LState) int {
+	largest := lua.LNumber(0)
+	for key := range eachField(l.CheckTable(1)) {
+		if n, ok := key.(lua.LNumber); ok {
+			largest = max(largest, n)
+		}
+	}
+	l.Push(largest)
+	return 1
+}
+
+func (m *machine) join(l *lua.LState) int {
+	t, separator := l.CheckTable(1), ""
+	if l.Get(2) != lua.LNil {
+		separator = text(l, 2)
+	}
+	from, to := number(l, 3, 1), number(l, 4, t.Len())
+	var joined []byte
+	for i := from; i <= to; i++ {
+		v := item(t, i)
+		if !isText(v) {
+			l.RaiseError("invalid value (%s) at index %d in table for 'concat'", v.Type(), i)
+		}
+		before := len(joined)
+		if joined = appendText(joined, v); i < to {
+			joined = append(joined, separator...)
+		}
+		m.budget.take(l, len(joined)-before)
+		m.budget.work(l, 1)
+	}
+	return m.pushString(l, string(joined))
+}
+
+func (m *machine) insert(l *lua.LState) int {
+	t := m.writable(l, 1)
+	end := t.Len() + 1
+	at, value := end, l.Get(l.GetTop())
+	switch l.GetTop() {
+	case 2:
+	case 3:
+		at = checkInt(l, 2)
+	default:
+		l.RaiseError("wrong number of arguments to 'insert'")
+	}
+	if at >= 1 && at < end { // shift within the slice, and append the last element separately
+		m.budget.work(l, (end-at)/16)
+		t.Insert(at, value)
+		at, value = end, t.Remove(end)
+		trim(t, end-1)
+	} else {
+		for i := end; i > at; i-- {
+			m.budget.work(l, 1)
+			m.rawSet(l, t, lua.LNumber(i), item(t, i-1))
+		}
+	}
+	m.rawSet(l, t, lua.LNumber(at), value)
+	return 0
+}
+
+func (m *machine) remove(l *lua.LState) int {
+	t := m.writable(l, 1)
+	size := t.Len()
+	at := number(l, 2, size)
+	if at < 1 || at > size {
+		return 0
+	}
+	m.budget.work(l, (size-at)/16)
+	l.Push(t.Remove(at))
+	trim(t, size-1)
+	return 1
+}
+
+func (m *machine) sort(l *lua.LState) int {
+	t := m.writable(l, 1)
+	less := l.LessThan
+	if l.Get(2) != lua.LNil {
+		f := l.CheckFunction(2)
+		less = func(a, b lua.LValue) bool { return lua.LVAsBool(callValue(l, f, a, b)) }
+	}
+	values := make([]lua.LValue, t.Len())
+	m.budget.take(l, itemCost*len(values))
+	for i := range values {
+		values[i] = t.RawGetInt(i + 1)
+	}
+	sort.Slice(values, func(i, j int) bool {
+		m.budget.work(l, 1)
+		return less(values[i], values[j])
+	})
+	for i, v := range values {
+		m.setItem(l, t, i+1, v)
+	}
+	m.budget.bytes += itemCost * len(values)
+	return 0
+}
+
+func (m *machine) forEach(l *lua.LState) int {
+	t, f := l.CheckTable(1), l.CheckFunction(2)
+	for key, value := range eachField(t) {
+		if m.visit(l, f, key, value) {
+			return 1
+		}
+	}
+	return 0
+}
+
+func (m *machine) forEachI(l *lua.LState) int {
+	t, f := l.CheckTable(1), l.CheckFunction(2)
+	for i := range t.Len() {
+		if m.visit(l, f, lua.LNumber(i+1), item(t, i+1)) {
+			return 1
+		}
+	}
+	return 0
+}
+
+// visit calls f, and pushes its result unless that is nil.
+func (m *machine) visit(l *lua.LState, f, key, value lua.LValue) (pushed bool) {
+	m.budget.work(l, 1)
+	result := callValue(l, f, key, value)
+	if result != lua.LNil {
+		l.Push(result)
+	}
+	return result != lua.LNil
+}
+
+func next(l *lua.LState) int {
+	key, value := nextField(l.CheckTable(1), l.Get(2))
+	if l.Push(key); key == lua.LNil {
+		return 1
+	}
+	l.Push(value)
+	return 2
+}
+
+func nextItem(l *lua.LState) int {
+	i := checkInt(l, 2) + 1
+	value := item(l.CheckTable(1), i)
+	if value == lua.LNil {
+		return 0
+	}
+	l.Push(lua.LNumber(i))
+	l.Push(value)
+	return 2
+}
+
+// iterator returns a function such as pairs, which begins a traversal by step at the key first.
+func (m *machine) iterator(step lua.LGFunction, first lua.LValue) lua.LGFunction {
+	f := m.lua.NewFunction(step)
+	return func(l *lua.LState) int {
+		t := l.CheckTable(1)
+		l.Push(f)
+		l.Push(t)
+		l.Push(first)
+		return 3
+	}
+}
+
+func unpack(l *lua.LState) int {
+	t := l.CheckTable(1)
+	from, to := number(l, 2, 1), number(l, 3, t.Len())
+	if int64(to)-int64(from) >= mostRegisters {
+		l.RaiseError("too many results to unpack")
+	}
+	top := l.GetTop()
+	for i := int64(from); i <= int64(to); i++ {
+		l.Push(item(t, int(i)))
+	}
+	return l.GetTop() - top
+}
