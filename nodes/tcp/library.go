@@ -22,10 +22,20 @@ type scripts struct {
 
 type knownScript struct {
 	*script.Script
-	used int // the last time, as uses counts
+	used   int  // the last time, as uses counts
+	loaded bool // by SCRIPT LOAD on this node
 }
 
-// Bounds of the scripts that a node knows. Those that were not used for longest are forgotten: clients send them again.
+// evictedBefore reports whether k is evicted before other.
+func (k *knownScript) evictedBefore(other *knownScript) bool {
+	if k.loaded != other.loaded {
+		return other.loaded
+	}
+	return k.used < other.used
+}
+
+// Limits of the script cache. The least recently used script is evicted, but those of SCRIPT LOAD only when no others
+// are left: a client that uses EVAL has the text at hand, and one that uses EVALSHA may not.
 const (
 	mostScripts     = 1000
 	mostScriptBytes = 4 << 20
@@ -48,32 +58,36 @@ func (s *scripts) find(sha string) *script.Script {
 	return known.Script
 }
 
-// load is the script of that text, which is compiled if it is not known.
-func (s *scripts) load(text []byte) (*script.Script, error) {
-	if known := s.find(script.Name(text)); known != nil {
-		return known, nil
+// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD.
+func (s *scripts) compile(text []byte, loaded bool) (code *script.Script, err error) {
+	if code = s.find(script.Name(text)); code != nil && !loaded {
+		return code, nil
 	}
-	code, err := script.Compile(bytes.Clone(text))
-	if err != nil {
-		return nil, replyError("ERR " + err.Error())
+	if code == nil {
+		if code, err = script.Compile(bytes.Clone(text)); err != nil {
+			return nil, replyError("ERR " + err.Error())
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known[code.SHA] == nil {
+	known := s.known[code.SHA]
+	if known == nil {
 		s.uses++
-		s.known[code.SHA] = &knownScript{code, s.uses}
+		known = &knownScript{Script: code, used: s.uses}
+		s.known[code.SHA] = known
 		s.size += len(code.Text)
 	}
+	known.loaded = known.loaded || loaded
 	for len(s.known) > mostScripts || s.size > mostScriptBytes {
-		s.forgetOldest()
+		s.evict()
 	}
 	return code, nil
 }
 
-func (s *scripts) forgetOldest() {
+func (s *scripts) evict() {
 	var oldest *knownScript
 	for _, known := range s.known {
-		if oldest == nil || known.used < oldest.used {
+		if oldest == nil || known.evictedBefore(oldest) {
 			oldest = known
 		}
 	}
@@ -111,7 +125,7 @@ func (s *Server) findScript(name []byte) *script.Script {
 	if text == nil {
 		return nil
 	}
-	code, _ := s.scripts.load(text)
+	code, _ := s.scripts.compile(text, false)
 	return code
 }
 

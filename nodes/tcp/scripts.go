@@ -140,11 +140,11 @@ func (s *session) script(c *call) (*script.Script, error) {
 		}
 		return code, nil
 	}
-	return s.server.scripts.load(c.args[1])
+	return s.server.scripts.compile(c.args[1], false)
 }
 
 func replyScriptLoad(s *session, c *call) error {
-	code, err := s.server.scripts.load(c.args[2])
+	code, err := s.server.scripts.compile(c.args[2], true)
 	if err == nil {
 		s.out.Text(code.SHA)
 	}
