@@ -3,16 +3,25 @@ package store
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"dht/events"
 )
 
-// Format is the number of the form in which this program writes a log and its lines. A log that says none was
-// written before there were such numbers, or by a program that does not know them: both write this form.
+// Format is the newest log format that this program knows. A log without a number has format 1.
 //
-// It is one higher for whatever a program that knows this number would take for damage, or leave out. Another field
-// in [Ownership] is neither, as long as it may be lost.
-const Format = 1
+// Raise it for anything that an older program would misread or take for damage. A new field in [Ownership] that may be
+// lost needs no new format.
+const Format = 2
+
+// format returns the oldest format that can hold w, so that a node can be downgraded unless it uses a newer feature.
+// Format 2 adds hash tags to the maps: an older program would ignore them and look for keys on the wrong nodes.
+func (w Ownership) format() int {
+	if slices.ContainsFunc(w.Maps, func(c events.Cluster) bool { return c.HashTags }) {
+		return 2
+	}
+	return 1
+}
 
 // plainOwnership is written and read as its fields say.
 type plainOwnership Ownership
@@ -22,7 +31,7 @@ func (w Ownership) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Format int `json:"format"`
 		plainOwnership
-	}{Format, plainOwnership(w)})
+	}{w.format(), plainOwnership(w)})
 }
 
 // UnmarshalJSON reads nothing of a newer format, which is [events.ErrWrongFolder]: its fields may mean something else.

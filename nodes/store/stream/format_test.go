@@ -17,12 +17,12 @@ func TestOpen_NewerFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := j.log
-	ack, err := l.js.Publish(t.Context(), l.notes(), []byte(`{"format":2,"cluster":["three"]}`))
+	ack, err := l.js.Publish(t.Context(), l.notes(), []byte(`{"format":99,"cluster":["three"]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = Open(t.Context(), o)
-	if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 2") || strings.Contains(err.Error(), "\n") {
+	if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 99") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("got %v", err)
 	}
 	info, err := l.stream.Info(t.Context())
