@@ -83,6 +83,10 @@ type Change struct {
 	// Blind says that Decide does not look at the current Value, so that a store
 	// need not read it from disk.
 	Blind bool
+
+	// Atomic marks the writes of a transaction. Of the atomic changes in one call of a store, readers and a restart
+	// after a crash find all or none.
+	Atomic bool
 }
 
 // KeyInfo describes one live key without its value.

@@ -142,9 +142,13 @@ func (c *committer) nowFull(full bool, why error) {
 // publishStep bounds how long readers wait while a batch is shown to them.
 const publishStep = 256
 
-// publish shows the batch to readers.
+// publish shows the batch to readers. It never pauses within a transaction.
 func (c *committer) publish() {
-	for entries := range slices.Chunk(c.batch.entries, publishStep) {
+	step := publishStep
+	if hasTransaction(c.batch.entries) {
+		step = len(c.batch.entries)
+	}
+	for entries := range slices.Chunk(c.batch.entries, step) {
 		if err := c.journal.publish(entries); err != nil { // it was reserved
 			c.journal.fail(fmt.Errorf("show what was written: %w", err))
 		}

@@ -152,7 +152,8 @@ func (c *committer) current(i int) (events.Record, error) {
 // key, at the version that stands.
 func (c *committer) add(i int, stands events.Version, next events.Record) {
 	key := c.lookup.changes[i].Key
-	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i]}
+	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i],
+		Atomic: c.lookup.changes[i].Atomic}
 	if !next.Known() {
 		e.Dropped, e.Record = true, events.Record{Key: key, Version: stands}
 	}

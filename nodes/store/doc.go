@@ -32,6 +32,9 @@
 // which segments it stands for, says so again at its end, and knows the newest
 // version that its lines ever had.
 //
+// A batch that contains a transaction stands between two more "segment" lines, the first of them with "synced".
+// If a crash leaves the first without the second, the whole batch is cut off. Older versions ignore both lines.
+//
 // # What can be relied on
 //
 // A change is done after its batch was synced, and is visible to readers only

@@ -123,24 +123,34 @@ const mostSpareLines = 4 << 20
 
 // Append writes a line for each entry, and syncs them.
 func (f *files) Append(_ context.Context, batch []Entry) error {
-	at := segment.Place{File: f.active.ID, Off: uint32(f.active.End)}
-	f.lines = f.lines[:0]
-	for i := range batch {
-		l := batch[i].line()
-		if i == 0 {
-			l.Synced = f.active.End
-		}
-		before := len(f.lines)
-		f.lines = l.AppendTo(f.lines)
-		at.Size = uint32(len(f.lines) - before)
-		batch[i].At = at
-		at.Off += at.Size
-	}
+	f.encode(batch)
 	err := f.active.Append(f.lines)
 	if cap(f.lines) > mostSpareLines {
 		f.lines = nil
 	}
 	return err
+}
+
+// encode sets f.lines to the lines that append batch to the active segment, and sets the place of each entry.
+func (f *files) encode(batch []Entry) {
+	s, bracketed := f.active, hasTransaction(batch)
+	f.lines = f.lines[:0]
+	if bracketed {
+		begin := s.Bracket(s.End)
+		f.lines = begin.AppendTo(f.lines)
+	}
+	for i := range batch {
+		l, before := batch[i].line(), len(f.lines)
+		if before == 0 {
+			l.Synced = s.End
+		}
+		f.lines = l.AppendTo(f.lines)
+		batch[i].At = segment.Place{File: s.ID, Off: uint32(s.End) + uint32(before), Size: uint32(len(f.lines) - before)}
+	}
+	if bracketed {
+		end := s.Bracket(segment.NoMark)
+		f.lines = end.AppendTo(f.lines)
+	}
 }
 
 func (f *files) Probe(context.Context) error { return f.active.Probe() }

@@ -146,6 +146,7 @@ func (l *loader) loadSegment(n uint32, last bool) error {
 	if err := segment.ScanLines(f, 0, size, r.line); err != nil {
 		return err
 	}
+	r.discardUnfinished()
 	r.checkEnd()
 	return nil
 }
@@ -162,6 +163,7 @@ type segmentReader struct {
 	foreign bool  // it is another segment
 	number  int   // of the line
 	parsed  segment.Line
+	open    *atomicBatch // nil outside of one
 }
 
 // checkEnd notes it when the segment does not end where it must.
@@ -225,7 +227,7 @@ func (r *segmentReader) bad(off int64, raw []byte, why error) error {
 	}
 	r.damaged(off, int64(len(raw)), why)
 	r.segment.End = off + int64(len(raw)) + 1
-	return nil
+	return r.closeBatch() // the damaged line may have been its end
 }
 
 // good applies a line of size bytes without its newline.
@@ -237,6 +239,9 @@ func (r *segmentReader) good(off int64, size int) error {
 	r.headed = r.headed || r.number == 1
 	s.End = off + int64(size) + 1
 	r.stands(off)
+	if err := r.trackBatch(off); err != nil {
+		return err
+	}
 	at := segment.Place{File: s.ID, Off: uint32(off), Size: uint32(size) + 1}
 	switch l.Kind {
 	case segment.KindHeader:
@@ -248,7 +253,7 @@ func (r *segmentReader) good(off int64, size int) error {
 		if l.Record.Version.Compare(s.Newest) > 0 {
 			s.Newest = l.Record.Version
 		}
-		return r.loader.journal.Replay(l, at)
+		return r.replay(at)
 	}
 	return nil
 }
@@ -268,7 +273,7 @@ func (r *segmentReader) belongs() bool {
 func (r *segmentReader) another() error {
 	why := fmt.Errorf("it is another segment's: what is in the file is not %s", segment.Name(r.segment.Number))
 	r.damaged(0, r.size, why)
-	r.foreign, r.segment.End = true, r.size
+	r.foreign, r.segment.End, r.open = true, r.size, nil
 	return segment.ErrStop
 }
 

@@ -27,7 +27,8 @@ type Log interface {
 
 	// Begin makes sure that the log is still this process's, and has room for a batch.
 	Begin(ctx context.Context) error
-	// Append makes a batch durable, and says of each entry where it stands.
+	// Append makes a batch durable, and says of each entry where it stands. After a crash, Load must find all
+	// atomic entries of the batch or none.
 	Append(ctx context.Context, batch []Entry) error
 	// Probe tries whether there is room again, where there was none.
 	Probe(ctx context.Context) error
@@ -61,11 +62,23 @@ var ErrMoved = errors.New("the record has moved")
 type Entry struct {
 	Record  events.Record
 	Dropped bool          // the key is forgotten; the record only says which, and the version that stood
+	Atomic  bool          // see [events.Change]
 	At      segment.Place // where it stands: for Append to say
 
 	hash   uint64    // of the key
 	ref    index.Ref // where the index had it, 0 when it did not
 	before int       // the entry before it in the batch with the same hash, or -1
+}
+
+// hasTransaction reports whether several entries of a batch are atomic.
+func hasTransaction(batch []Entry) bool {
+	n := 0
+	for i := 0; i < len(batch) && n < 2; i++ {
+		if batch[i].Atomic {
+			n++
+		}
+	}
+	return n == 2
 }
 
 // Line is the entry as a line of a segment.

@@ -103,7 +103,7 @@ func (f *files) rewrite(s *segment.Segment, bad []damage, seal bool) error {
 	var lines []byte
 	var l segment.Line
 	headed := false
-	err := segment.ScanLines(s.File, 0, s.Space, func(off int64, raw []byte, ended bool) error {
+	err := segment.ScanLines(s.File, 0, min(s.End, s.Space), func(off int64, raw []byte, ended bool) error {
 		if slices.ContainsFunc(bad, func(d damage) bool { return d.off <= off && off < d.off+d.size }) {
 			return nil
 		}

@@ -174,6 +174,12 @@ func SealLine(size int64, through uint32) Line {
 	return Line{Kind: KindSeal, Sealed: size, Synced: NoMark, Header: Header{Through: through}}
 }
 
+// Bracket returns a line that begins or ends an atomic batch. The first carries the batch's synced offset, the second
+// NoMark. Both are headers that repeat what is known of s, so programs that do not know atomic batches ignore them.
+func (s *Segment) Bracket(synced int64) Line {
+	return Line{Kind: KindHeader, Synced: synced, Header: Header{Segment: s.Number, Through: s.Through, At: s.At}}
+}
+
 // Seal writes the line that ends the segment.
 func (s *Segment) Seal() error {
 	l := SealLine(s.End, s.Through)

@@ -126,30 +126,46 @@ func (m *Memory) apply(changes []events.Change) error {
 			return err
 		}
 	}
+	decided := map[string]events.Record{} // readers see them all at once
 	for _, c := range changes {
-		current, _ := m.Get(c.Key)
+		current, ok := decided[string(c.Key)]
+		if !ok {
+			current, _ = m.Get(c.Key)
+		}
 		if c.Blind { // whoever looks at the value all the same shows here
 			current.Value = nil
 		}
 		if next, write := c.Decide(current); write {
-			m.set(c.Key, next)
+			decided[string(c.Key)] = stored(c.Key, next)
 		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, r := range decided {
+		m.set(key, r)
 	}
 	return nil
 }
 
-func (m *Memory) set(key []byte, r events.Record) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+// stored returns r as the store keeps it.
+func stored(key []byte, r events.Record) events.Record {
 	if !r.Known() {
-		delete(m.records, string(key))
-		return
+		return events.Record{}
 	}
 	if r.Deleted { // a tombstone has neither value nor expiry
 		r = events.Record{Version: r.Version, Deleted: true}
 	}
 	r.Key, r.Value, r.Corrupt = bytes.Clone(key), bytes.Clone(r.Value), false
-	m.records[string(key)] = r
+	return r
+}
+
+// set must be called with mu held.
+func (m *Memory) set(key string, r events.Record) {
+	if !r.Known() {
+		delete(m.records, key)
+		return
+	}
+	m.records[key] = r
 	if r.Version.Compare(m.newest) > 0 {
 		m.newest = r.Version
 	}

@@ -1,0 +1,65 @@
+package store
+
+import (
+	"bytes"
+
+	"dht/nodes/store/segment"
+)
+
+// atomicBatch holds back the records of a batch during a load, until its end shows that a crash did not cut it short.
+// See [segment.Segment.Bracket].
+type atomicBatch struct {
+	begin  int64 // offset of its first line
+	lines  []segment.Line
+	places []segment.Place
+}
+
+// trackBatch opens or closes an atomic batch, according to the parsed line at off.
+func (r *segmentReader) trackBatch(off int64) error {
+	l := &r.parsed
+	marked := l.Synced != segment.NoMark
+	// A later batch closes one that has no end: an older version has loaded its records, and appended to them.
+	if marked || l.Kind == segment.KindHeader || l.Kind == segment.KindSeal {
+		if err := r.closeBatch(); err != nil {
+			return err
+		}
+	}
+	if marked && l.Kind == segment.KindHeader && r.last && off >= r.durable {
+		r.open = &atomicBatch{begin: off}
+	}
+	return nil
+}
+
+// replay passes the parsed record to the journal, or holds it back.
+func (r *segmentReader) replay(at segment.Place) error {
+	if r.open == nil {
+		return r.loader.journal.Replay(&r.parsed, at)
+	}
+	l := r.parsed
+	l.Record.Key, l.Record.Value = bytes.Clone(l.Record.Key), bytes.Clone(l.Record.Value)
+	r.open.lines, r.open.places = append(r.open.lines, l), append(r.open.places, at)
+	return nil
+}
+
+// closeBatch replays the records that were held back.
+func (r *segmentReader) closeBatch() error {
+	b := r.open
+	if b == nil {
+		return nil
+	}
+	r.open = nil
+	for i := range b.lines {
+		if err := r.loader.journal.Replay(&b.lines[i], b.places[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// discardUnfinished makes the segment end before a batch that is still open after the last line.
+func (r *segmentReader) discardUnfinished() {
+	if r.open != nil {
+		r.loader.torn += r.segment.End - r.open.begin
+		r.segment.End, r.open = r.open.begin, nil
+	}
+}
