@@ -29,7 +29,7 @@ func (b *batch) step(i int, r *events.Request) {
 		}
 		b.add(i, events.Change{Key: u.Key, Blind: true, Decide: func(events.Record) (events.Record, bool) {
 			next := events.Record{Key: u.Key, Value: u.Value, Expires: b.node.Expires(u), Version: u.Version,
-				Deleted: u.Update == events.UpdateDelete}
+				Deleted: u.Update == events.UpdateDelete || erases(u)}
 			if hold {
 				b.written = append(b.written, written{next, r.ID})
 			}

@@ -127,10 +127,18 @@ func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (e
 	return next, true
 }
 
+// Erased is an expiry time long past. To set a key to no value with it writes a tombstone, which a delete does not do
+// if the key is absent. Nodes of earlier releases store an expired value instead.
+const Erased = 1
+
+func erases(r *events.Request) bool {
+	return r.Update == events.UpdateSet && r.Expires == Erased && len(r.Value) == 0
+}
+
 // stamp gives an update's record its version, and says in the answer what was written.
 func stamp(a *events.Answer, r *events.Request, next *events.Record, v events.Version) {
 	a.Version, a.Expires = v, next.Expires
-	next.Version, next.Deleted = v, a.Status == events.StatusDeleted
+	next.Version, next.Deleted = v, a.Status == events.StatusDeleted || erases(r)
 	switch r.Update {
 	case events.UpdateAdd:
 		a.Value = next.Value

@@ -19,7 +19,12 @@ type Change struct {
 }
 
 // ErrConflict says that a key has changed since it was read. Nothing was done: read again.
-var ErrConflict = fmt.Errorf("%w: another write came in between; nothing was done", events.ErrBusy)
+var ErrConflict = fmt.Errorf("%w: a key of the transaction changed before it could commit; nothing was done",
+	events.ErrBusy)
+
+// ErrAborted says that a transaction was too slow: a lock was not confirmed in time, or a node that waited for one of
+// the keys has aborted it. Nothing was done: read again.
+var ErrAborted = fmt.Errorf("%w: the transaction took too long to lock its keys; nothing was done", events.ErrBusy)
 
 // Commit makes all changes in one step or none, where keys have several copies. The README describes the protocol. done
 // is called once and must not block. Its error is [events.ErrUnknown] if all changes may have been made; after any
@@ -118,7 +123,7 @@ func (t *transaction) commit() {
 			primary.version = v
 			t.releaseAll(true, nil)
 		case errors.Is(err, ErrConflict):
-			t.releaseAll(false, err)
+			t.releaseAll(false, ErrAborted)
 		default: // whoever meets an intent finds out
 			t.done(fmt.Errorf("%w: the transaction is done as a whole or not at all: %v", events.ErrUnknown, err))
 		}
@@ -132,7 +137,7 @@ func (t *transaction) orAbort(next func()) func(error) {
 		case err == nil:
 			next()
 		case errors.Is(err, events.ErrUnknown): // that lock may stand, but nothing will commit it
-			t.releaseAll(false, ErrConflict)
+			t.releaseAll(false, ErrAborted)
 		default:
 			t.releaseAll(false, err)
 		}

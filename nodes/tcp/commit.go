@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/coordinator"
 )
 
@@ -37,18 +37,15 @@ func (s *Server) changeTogether(keys [][]byte) bool {
 	return !slices.ContainsFunc(keys[1:], func(key []byte) bool { return s.changesWith(key) != first })
 }
 
-// mostTaken is how many bytes the values of one step may have.
-const mostTaken = 64 << 20
-
 // readAll returns copies of what stands, as [session.current] does for one key.
-func (s *session) readAll(keys [][]byte) (map[string]*standing, error) {
+func (s *session) readAll(keys [][]byte, memory *footprint) (map[string]*standing, error) {
 	level := s.level
 	if s.level == events.LevelOne {
 		s.level = events.LevelQuorum
 	}
 	defer func() { s.level = level }()
 	copies := make(map[string]*standing, len(keys))
-	for room := mostTaken; len(keys) > 0; keys = keys[s.batch.Len():] {
+	for ; len(keys) > 0; keys = keys[s.batch.Len():] {
 		s.batch.Reset()
 		for i := 0; i < len(keys) && !s.batch.Full(); i++ {
 			s.ask(events.OpGet, events.Request{Key: keys[i]})
@@ -59,11 +56,11 @@ func (s *session) readAll(keys [][]byte) (map[string]*standing, error) {
 			if err != nil {
 				return nil, err
 			}
-			if room -= len(stood.Value); room < 0 {
-				return nil, fmt.Errorf("%w: the values of a transaction are at most %d bytes long together; "+
-					"nothing was done", events.ErrTooLarge, mostTaken)
+			if err := memory.add(len(stood.Value), 0); err != nil {
+				return nil, err
 			}
 			copies[string(key)] = newStanding(key, stood)
+			s.batch.Forget(i, i+1)
 		}
 	}
 	return copies, nil
@@ -81,9 +78,9 @@ func newStanding(key []byte, stood events.Answer) *standing {
 // writeAll writes the copies in one step. It is [coordinator.ErrConflict] if a key has changed since it was read, also
 // one that is not written: what was read must have stood at one moment.
 func (s *session) writeAll(keys [][]byte, copies map[string]*standing) error {
-	writes, now := make([]events.Request, len(keys)), s.server.node.Date()
+	writes := make([]events.Request, len(keys))
 	for i, key := range keys {
-		writes[i] = copies[string(key)].request(now)
+		writes[i] = copies[string(key)].request()
 	}
 	switch {
 	case len(keys) == 0, len(keys) == 1 && writes[0].Update == events.UpdateRead:
@@ -113,6 +110,14 @@ func (s *session) writeIf(r events.Request) error {
 // writeAtOwner has the only owner of some keys write them together. While keys move it may not have them yet. It
 // fetches a key before it answers an update, even one whose condition never holds.
 func (s *session) writeAtOwner(writes []events.Request) error {
+	size := 0
+	for i := range writes {
+		size += len(writes[i].Value)
+	}
+	if size > events.MaxStep { // before they are copied into one message
+		return fmt.Errorf("%w: at one copy a transaction or a script may write %d bytes, not %d; nothing was done",
+			events.ErrTooLarge, events.MaxStep, size)
+	}
 	step := events.Request{Key: writes[0].Key, Update: events.UpdateStep, Value: events.AppendRequests(nil, writes...)}
 	if err := s.writeIf(step); !errors.Is(err, events.ErrBusy) || errors.Is(err, coordinator.ErrConflict) {
 		return err
@@ -130,14 +135,17 @@ func (s *session) writeAtOwner(writes []events.Request) error {
 }
 
 // request is what writes the key as long as it stands as it stood, or only makes sure of that.
-func (at *standing) request(now time.Time) events.Request {
-	found, live := at.stood.Status == events.StatusFound, at.record.Live(now)
+func (at *standing) request() events.Request {
+	found := at.stood.Status == events.StatusFound
 	r := events.Request{Key: at.key, Update: events.UpdateRead, If: events.IfVersion, Before: at.stood.Version}
 	switch {
-	case at.written && live:
+	case !at.written:
+	case !at.record.Deleted:
 		r.Update, r.Value, r.Expires = events.UpdateSet, at.record.Value, at.record.Expires
-	case at.written && found:
+	case found:
 		r.Update = events.UpdateDelete
+	default: // it was set and deleted again, which a WATCH must notice
+		r.Update, r.Expires = events.UpdateSet, nodes.Erased
 	}
 	if !found {
 		r.If, r.Before = events.IfAbsent, events.Version{}

@@ -145,6 +145,10 @@ func (e *execution) carryOut(p *part) error {
 	for _, i := range p.calls {
 		begun := len(s.out.Buf)
 		e.reply(i)
+		if err := s.step.memory.err; err != nil {
+			p.size = 0
+			return err
+		}
 		e.replies[i] = s.out.Buf[begun:]
 		if p.size = len(s.out.Buf); e.size+p.size > mostReplied {
 			p.size = 0

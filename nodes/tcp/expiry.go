@@ -110,7 +110,7 @@ func (s *session) moment(n int64, seconds, absolute bool) (e expiry, ok bool) {
 	if absolute {
 		return expiry{at: n}, true
 	}
-	date := s.server.node.Date().UnixMilli()
+	date := s.date().UnixMilli()
 	return expiry{date + n, max(n, 0)}, n <= math.MaxInt64-date
 }
 
@@ -193,7 +193,7 @@ func replyTTL(s *session, c *call) error {
 		s.out.Int(-1)
 		return nil
 	case strings.HasSuffix(name, "TTL"):
-		n = max(0, n-s.server.node.Date().UnixMilli())
+		n = max(0, n-s.date().UnixMilli())
 	}
 	if name[0] != 'P' {
 		n = n/1000 + (n%1000+500)/1000

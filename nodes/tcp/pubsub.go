@@ -60,9 +60,11 @@ var errNoBus = replyError("ERR messages go over the NATS bus, and this node runs
 func replyPublish(s *session, c *call) error {
 	m := published{c.args[1], c.args[2]}
 	if s.step != nil {
+		if err := s.step.publish(m); err != nil {
+			return err
+		}
 		n := int64(0)
 		s.server.subscriptions.each(m.channel, func(*subscriber, []byte) { n++ })
-		s.step.messages = append(s.step.messages, m)
 		s.out.Int(n)
 		return nil
 	}

@@ -20,11 +20,11 @@ const (
 )
 
 // rooms are what all connections share.
-type rooms struct{ unread, input, huge *semaphore.Weighted }
+type rooms struct{ unread, input, huge, steps *semaphore.Weighted }
 
 func newRooms() *rooms {
 	return &rooms{unread: semaphore.NewWeighted(unreadRoom), input: semaphore.NewWeighted(inputRoom),
-		huge: semaphore.NewWeighted(hugeRoom)}
+		huge: semaphore.NewWeighted(hugeRoom), steps: semaphore.NewWeighted(sharedStepBytes)}
 }
 
 // grow takes room for a command that is to take so many bytes, or gives it back: a

@@ -1,8 +1,10 @@
 package tcp
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"dht/events"
 	"dht/nodes"
@@ -14,6 +16,8 @@ import (
 // records, which are then written on condition that nothing else stands by now.
 type step struct {
 	session *session
+	now     time.Time // of all its commands, so that no key expires between two of them
+	memory  *footprint
 	keys    map[string]*standing
 	answers []events.Answer
 	errs    []error
@@ -27,13 +31,14 @@ type standing struct {
 	stood   events.Answer // before
 	record  events.Record // as the step leaves it
 	written bool
+	size    int // of the value that this step has written
 }
 
 const errUndeclared replyError = "ERR Script attempted to access a key that is not among its KEYS"
 
 // ask carries out a request at once.
 func (t *step) ask(op events.Op, r events.Request) {
-	err := coordinator.Admissible(&r)
+	err := cmp.Or(t.memory.err, coordinator.Admissible(&r))
 	var a events.Answer
 	switch at := t.keys[string(r.Key)]; {
 	case err != nil:
@@ -48,13 +53,25 @@ func (t *step) ask(op events.Op, r events.Request) {
 }
 
 func (t *step) change(at *standing, op events.Op, r events.Request) (events.Answer, error) {
-	node := t.session.server.node
-	next, a, err := nodes.Evaluate(op, &r, at.record, node.Clock.Next(), node.Date())
-	if err == nil && next.Known() {
-		next.Key = at.key
-		at.record, at.written = next, true
+	next, a, err := nodes.Evaluate(op, &r, at.record, t.session.server.node.Clock.Next(), t.now)
+	if err != nil || !next.Known() {
+		return a, err
 	}
-	return a, err
+	if err := t.memory.add(0, len(next.Value)-at.size); err != nil {
+		return events.Answer{}, err
+	}
+	next.Key = at.key
+	at.record, at.written, at.size = next, true, len(next.Value)
+	return a, nil
+}
+
+// publish keeps a message until the step is committed.
+func (t *step) publish(m published) error {
+	err := t.memory.add(0, len(m.channel)+len(m.text)+messageOverhead)
+	if err == nil {
+		t.messages = append(t.messages, m)
+	}
+	return err
 }
 
 func (t *step) rename(from *standing, r events.Request) (events.Answer, error) {
@@ -78,12 +95,12 @@ func (t *step) save() (undo func()) {
 	for _, at := range t.keys {
 		saved[at] = *at
 	}
-	published := len(t.messages)
+	published, written := len(t.messages), t.memory.written
 	return func() {
 		for at, before := range saved {
 			*at = before
 		}
-		t.messages = t.messages[:published]
+		t.messages, t.memory.written = t.messages[:published], written
 	}
 }
 
@@ -108,6 +125,14 @@ func (s *session) reset() {
 		return
 	}
 	s.batch.Reset()
+}
+
+// date is the time on the expiry clock, which stands still within a step.
+func (s *session) date() time.Time {
+	if s.step != nil {
+		return s.step.now
+	}
+	return s.server.node.Date()
 }
 
 func (s *session) lacks(i int) bool { return s.step == nil && s.batch.Lacks(i) }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -21,9 +20,9 @@ type unit struct {
 	// mayBegin may refuse what stands; nil: it never does.
 	mayBegin func(*step) bool
 
-	step  *step
-	reply []byte // that do has made
-	err   error  // why nothing was done, or nobody knows
+	messages []published // to be sent after the commit
+	reply    []byte      // that do has made
+	err      error       // why nothing was done, or nobody knows
 
 	session *session
 	names   []string        // of its keys, see turns
@@ -69,7 +68,7 @@ func (s *session) atomically(u *unit) {
 			err = s.optimistically(func() []*unit { return all[i : i+1] })
 		}
 		if one.err = cmp.Or(one.err, err); one.err == nil {
-			s.server.publishAll(one.step.messages)
+			s.server.publishAll(one.messages)
 		}
 		if one != u {
 			one.turn <- nil
@@ -77,47 +76,60 @@ func (s *session) atomically(u *unit) {
 	}
 }
 
-// optimistically reads the keys of some units, runs these on the copies, and writes the result. If another client has
-// written one of the keys meanwhile, it begins anew.
+// optimistically repeats an attempt to commit some units while it fails for a reason that may pass.
 func (s *session) optimistically(units func() []*unit) error {
 	const pause = time.Millisecond
 	for begun := time.Now(); ; time.Sleep(rand.N(pause)) { // of those who meet, one is done each time
-		var set keySet
 		all := units()
-		for _, u := range all {
-			u.err = nil
-			set.add(u.keys)
+		err := s.attempt(all)
+		if errors.Is(err, errStepMemory) && len(all) > 1 {
+			return errStepTooLarge // the caller tries each by itself
 		}
-		copies, err := s.readAll(set.keys)
-		if err != nil {
+		retry := errors.Is(err, coordinator.ErrConflict) || errors.Is(err, coordinator.ErrAborted) ||
+			errors.Is(err, errStepMemory)
+		if !retry || time.Since(begun) > s.server.Timeout {
 			return err
-		}
-		for _, u := range all {
-			u.run(copies)
-		}
-		if err := s.writeAll(set.keys, copies); !errors.Is(err, coordinator.ErrConflict) {
-			return err
-		}
-		if time.Since(begun) > s.server.Timeout {
-			return fmt.Errorf("%w: others write %q all the time; nothing was done", events.ErrBusy, set.keys[0])
 		}
 	}
 }
 
-// run carries the unit out on what the units before it have made of the copies. If it fails, they stay as they are.
-func (u *unit) run(copies map[string]*standing) {
-	s := u.session
-	u.step = &step{session: s, keys: make(map[string]*standing, len(u.keys))}
-	for _, key := range u.keys {
-		u.step.keys[string(key)] = copies[string(key)].next(s.server.node.Date())
+// attempt reads the keys of some units, runs the units on the copies, and writes the result unless a key has changed.
+func (s *session) attempt(units []*unit) error {
+	var set keySet
+	for _, u := range units {
+		u.err = nil
+		set.add(u.keys)
 	}
-	if u.mayBegin != nil && !u.mayBegin(u.step) {
+	memory := &footprint{shared: s.server.rooms.steps}
+	defer memory.release()
+	copies, err := s.readAll(set.keys, memory)
+	if err != nil {
+		return err
+	}
+	for _, u := range units {
+		if u.run(copies, memory); memory.err != nil {
+			u.err = nil
+			return memory.err
+		}
+	}
+	return s.writeAll(set.keys, copies)
+}
+
+// run carries the unit out on what the units before it have made of the copies. If it fails, they stay as they are.
+func (u *unit) run(copies map[string]*standing, memory *footprint) {
+	s := u.session
+	t := &step{session: s, now: s.server.node.Date(), memory: memory, keys: make(map[string]*standing, len(u.keys))}
+	for _, key := range u.keys {
+		t.keys[string(key)] = copies[string(key)].next(t.now)
+	}
+	if u.mayBegin != nil && !u.mayBegin(t) {
+		u.messages = nil
 		return
 	}
-	s.step = u.step
+	s.step = t
 	u.reply, u.err = s.keep(s.out.Empty(), u.do)
-	s.step = nil
-	for key, at := range u.step.keys {
+	s.step, u.messages = nil, t.messages
+	for key, at := range t.keys {
 		if u.err == nil && at.written {
 			copies[key].record, copies[key].written = at.record, true
 		}
@@ -128,10 +140,10 @@ func (u *unit) run(copies map[string]*standing) {
 func (at *standing) next(now time.Time) *standing {
 	next := &standing{key: at.key, stood: at.stood, record: at.record}
 	if at.written {
-		next.stood = events.Answer{Status: events.StatusAbsent, Version: at.record.Version}
-		if at.record.Live(now) {
-			next.stood.Status = events.StatusFound
-		}
+		next.stood = events.Answer{Status: events.StatusFound, Version: at.record.Version}
+	}
+	if next.stood.Status == events.StatusFound && !at.record.Live(now) {
+		next.stood.Status = events.StatusDeleted
 	}
 	return next
 }
