@@ -14,13 +14,23 @@ import (
 
 // How the keys of a unit are read, and written on condition that they have not changed.
 
-// changesWith names what a key can change together with in one step: all keys of the same owners. It is only the key
-// itself where owners decide each for itself, or while some node would take an intent for a value.
+// maxAcrossOwners is how many keys with different owners change in one step. Locking many more takes so long that a
+// client which waits for one of them aborts the transaction.
+const maxAcrossOwners = 256
+
+// hasIntents reports whether keys can be locked for a two-phase commit: they have several copies, and no node would
+// take an intent for a value.
+func (s *Server) hasIntents() bool {
+	view := s.node.Members().View()
+	return view.Map.Copies() > 1 && !view.WithoutIntents
+}
+
+// changesWith names what a key can change together with, however many keys that are: all of the same owners. It is only
+// the key itself where owners decide each for itself, or while some node would take an intent for a value.
 func (s *Server) changesWith(key []byte) string {
 	var room [8]int
-	view := s.node.Members().View()
-	m := view.Map
-	if m.Copies() == events.EveryMatch || m.Copies() > 1 && view.WithoutIntents {
+	m := s.node.Map()
+	if m.Copies() != 1 && !s.hasIntents() {
 		return "key " + string(key)
 	}
 	owners := m.Owners(key, room[:0])
@@ -28,13 +38,37 @@ func (s *Server) changesWith(key []byte) string {
 	return "owners " + strings.Join(m.Names(owners), " ")
 }
 
-// changeTogether reports whether all keys can change in one step.
-func (s *Server) changeTogether(keys [][]byte) bool {
+// sameOwners reports whether [Server.changesWith] is the same for all keys.
+func (s *Server) sameOwners(keys [][]byte) bool {
 	if len(keys) < 2 {
 		return true
 	}
 	first := s.changesWith(keys[0])
 	return !slices.ContainsFunc(keys[1:], func(key []byte) bool { return s.changesWith(key) != first })
+}
+
+// changeTogether reports whether all keys can change in one step.
+func (s *Server) changeTogether(keys [][]byte) bool {
+	if s.hasIntents() {
+		var set keySet
+		if set.add(keys); len(set.keys) <= maxAcrossOwners {
+			return true
+		}
+	}
+	return s.sameOwners(keys)
+}
+
+// splitError adds to an error about keys that cannot change together what would let them.
+func (s *Server) splitError(err replyError) error {
+	switch m := s.node.Map(); {
+	case s.hasIntents():
+		return err + replyError(fmt.Sprintf("; with different owners at most %d keys change together", maxAcrossOwners))
+	case m.Copies() != 1:
+		return err
+	case m.HashTags():
+		return err + "; give the keys the same {tag}"
+	}
+	return err + "; set hash_tags = true in the cluster file, and give the keys the same {tag}"
 }
 
 // readAll returns copies of what stands, as [session.current] does for one key.

@@ -138,7 +138,7 @@ func replySize(s *session, _ *call) error {
 		return err
 	}
 	n, certain := s.countAll()
-	if !certain {
+	if n = max(0, n+s.rewind.surplus); !certain {
 		n = 0
 		err = s.eachPage(events.Request{}, func(keys [][]byte) error {
 			n += int64(len(keys))

@@ -37,7 +37,9 @@ func (s *session) page(r events.Request) (page, error) {
 	}
 	p := l.cut()
 	doubtful := l.merge(&p)
-	return p, s.leaveOut(&p, doubtful)
+	err = s.leaveOut(&p, doubtful)
+	s.rewind.apply(&p, &r)
+	return p, err
 }
 
 // leaveOut takes those of some keys of a page out that are not there: not all owners have them.

@@ -13,7 +13,6 @@ const (
 	maxStepBytes    = 64 << 20         // that one attempt may read, and again that it may write
 	freeStepBytes   = 2 << 20          // of each attempt, which never depend on other clients
 	sharedStepBytes = 2 * maxStepBytes // for all attempts of a node, beyond their free bytes
-	messageOverhead = 128              // bytes that a published message takes beside its channel and text
 )
 
 var (

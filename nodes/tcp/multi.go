@@ -157,8 +157,7 @@ func replyExec(s *session, c *call) error {
 	for i := range t.calls {
 		s.show(&t.calls[i])
 	}
-	e := &execution{session: s, calls: t.calls, replies: make([][]byte, len(t.calls)), watched: watched}
-	return e.run()
+	return s.execute(t.calls, watched)
 }
 
 func replyOK(s *session, _ *call) error {

@@ -78,6 +78,9 @@ func replyPublish(s *session, c *call) error {
 // published is a message to a channel.
 type published struct{ channel, text []byte }
 
+// size is about how much memory the message takes.
+func (m published) size() int { return len(m.channel) + len(m.text) + 128 }
+
 // publish sends a message to all who want it, and counts those of this node.
 func (s *Server) publish(m published) (n int64, err error) {
 	if s.Channels != nil {

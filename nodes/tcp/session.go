@@ -53,6 +53,7 @@ type session struct {
 	transaction *transaction // since MULTI; nil: there is none
 	watched     []watched
 	step        *step        // that commands are part of now; nil: each is one
+	rewind      rewind       // for a listing within a transaction
 	held        bool         // replies are kept back
 	tooLong     bool         // and one of them was left out
 	database    int64        // that the client selected; only 0 is here

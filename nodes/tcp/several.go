@@ -37,6 +37,10 @@ func replyMSetNX(s *session, c *call) error {
 	if err := checkEntries(c.args[1:], 2); err != nil {
 		return err
 	}
+	if s.step != nil && slices.ContainsFunc(c.keys(), s.step.exists) { // a write that is taken back leaves a tombstone
+		s.out.Int(0)
+		return nil
+	}
 	entries := slices.Collect(slices.Chunk(c.args[1:], 2))
 	slices.SortStableFunc(entries, func(a, b [][]byte) int { return bytes.Compare(a[0], b[0]) })
 	defer s.reset()

@@ -65,9 +65,12 @@ func (t *step) change(at *standing, op events.Op, r events.Request) (events.Answ
 	return a, nil
 }
 
+// exists reports whether one of the step's keys has a value now.
+func (t *step) exists(key []byte) bool { return t.keys[string(key)].record.Live(t.now) }
+
 // publish keeps a message until the step is committed.
 func (t *step) publish(m published) error {
-	err := t.memory.add(0, len(m.channel)+len(m.text)+messageOverhead)
+	err := t.memory.add(0, m.size())
 	if err == nil {
 		t.messages = append(t.messages, m)
 	}
@@ -144,7 +147,7 @@ func notNumber(text string) error {
 
 // do carries out one command, within a step or by itself.
 func (s *session) do(c *call) error {
-	if s.database != 0 && c.cmd.keyspace { // selected within the transaction
+	if s.database != 0 && c.cmd.keyspace { // selected within the script
 		return errElsewhere
 	}
 	s.reset()

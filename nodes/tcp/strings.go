@@ -208,6 +208,7 @@ const (
 	flagUpdate = 1 + iota // SET became an update
 	flagOld               // and gives the old value
 	flagWrong             // GETEX with a time that is none
+	flagStep              // RENAME across owners is a transaction
 )
 
 func replySet(s *session, c *call) error {

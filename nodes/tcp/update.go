@@ -122,6 +122,10 @@ func replySum(s *session, c *call) error {
 }
 
 func beginRename(s *session, c *call) error {
+	if s.step == nil && s.server.hasIntents() && !s.server.sameOwners(c.args[1:]) {
+		c.flags = flagStep
+		return nil
+	}
 	s.orderRename(c.args[1], c.args[2])
 	s.ask(events.OpUpdate, events.Request{Key: c.args[1], Other: c.args[2], Update: events.UpdateRename})
 	return nil
@@ -138,6 +142,9 @@ func (s *session) orderRename(from, to []byte) {
 }
 
 func replyRename(s *session, c *call) error {
+	if c.flags == flagStep {
+		return s.replyAtomically(c.args[1:], func() error { return s.do(&call{cmd: c.cmd, args: c.args}) })
+	}
 	a, err := s.outcome(c.first)
 	switch {
 	case err != nil:
