@@ -87,6 +87,13 @@ func (c *Rounds) Change(next events.Cluster) (*placement.Map, error) {
 	if err := follows(wanted, m); err != nil {
 		return m, err
 	}
+	for _, name := range m.NeedHashTags(wanted) {
+		// Nodes that join are not in the table. The client checks those.
+		if m.Index(name) >= 0 && !c.Node.Members().SupportsHashTags(name) {
+			return m, fmt.Errorf("%w: hash_tags needs support from every node, and %s is down or runs an older release",
+				events.ErrRefused, name)
+		}
+	}
 	decided, err := c.decide(m, wanted.After(m))
 	if err != nil {
 		return m, err
