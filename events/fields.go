@@ -49,11 +49,13 @@ const (
 	fieldOutcome
 	fieldValues
 	fieldRaw
+	fieldSince
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
-	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents"}
+	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
+	"x-since"}
 
 // fields is a set of them.
 type fields uint64
@@ -138,6 +140,8 @@ func votingField(name []byte) field {
 		return fieldValues
 	case "x-intents":
 		return fieldRaw
+	case "x-since":
+		return fieldSince
 	}
 	return fieldUnknown
 }
@@ -186,7 +190,7 @@ func taken(op Op, u Update) fields {
 const everyField = ^fields(0)
 
 func takenByUpdate(u Update) fields {
-	const usual = 1<<fieldIf | 1<<fieldBefore | 1<<fieldOld | 1<<fieldAlsoAsked
+	const usual = 1<<fieldIf | 1<<fieldBefore | 1<<fieldSince | 1<<fieldOld | 1<<fieldAlsoAsked
 	switch u {
 	case UpdateSet:
 		return usual | 1<<fieldValue | 1<<fieldExpires | 1<<fieldTTL | 1<<fieldKeep
@@ -318,6 +322,8 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.If = Condition(t)
 	case fieldBefore:
 		r.Before, err = s.version()
+	case fieldSince:
+		r.Since, err = s.version()
 	case fieldKeep:
 		r.Keep, err = s.Boolean()
 	case fieldOld:

@@ -52,6 +52,7 @@ type Request struct {
 	Update Update    // update: what becomes of the record
 	If     Condition // update: only if this holds of it
 	Before Version   // update: of what must stand, for [IfVersion]
+	Since  Version   // update: [IfAbsent] also fails on a newer tombstone. Earlier versions ignore it
 	Next   Version   // accept: the coordinator's next stamp, to be promised as well; zero: none
 	Other  []byte    // update: rename's other key
 
@@ -156,6 +157,7 @@ func (r *Request) appendUpdate(h *head) {
 	h.text("update", string(r.Update))
 	h.text("if", string(r.If))
 	h.versionNamed("before", r.Before)
+	h.versionNamed("x-since", r.Since)
 	h.flag("keep", r.Keep)
 	h.flag("old", r.Old)
 	h.bytes("other", r.Other)

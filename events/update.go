@@ -51,6 +51,9 @@ func (r *Request) CheckValue() error {
 	return nil
 }
 
+// Unwritten is older than the version of any write. As [Request.Since] it lets every tombstone count.
+func Unwritten() Version { return newVersion(0, 0) }
+
 // Condition says what must hold of the record for an update to be done. It is
 // checked in the same step.
 type Condition string

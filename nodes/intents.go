@@ -2,8 +2,10 @@ package nodes
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -30,12 +32,12 @@ func (n *Node) noteIntent(r *events.Record) {
 	n.intents.since[string(r.Key)] = n.Clock.Now()
 }
 
-// takeBefore removes and returns the keys that were noted before t.
-func (in *intents) takeBefore(t time.Time) (keys [][]byte) {
+// takeUpTo removes and returns the keys that were noted at t or before.
+func (in *intents) takeUpTo(t time.Time) (keys [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for key, since := range in.since {
-		if since.Before(t) {
+		if !since.After(t) {
 			keys = append(keys, []byte(key))
 			delete(in.since, key)
 		}
@@ -46,7 +48,11 @@ func (in *intents) takeBefore(t time.Time) (keys [][]byte) {
 // StaleIntents lists the keys that have held an intent here for too long, in order. A key that keeps its intent is
 // listed again later.
 func (n *Node) StaleIntents() (stale [][]byte) {
-	for keys := range slices.Chunk(n.intents.takeBefore(n.Clock.Now().Add(-staleAfter)), scanPage) {
+	limit := n.Clock.Now()
+	if n.at.Load().replicated() { // otherwise every intent is left from an earlier map
+		limit = limit.Add(-staleAfter)
+	}
+	for keys := range slices.Chunk(n.intents.takeUpTo(limit), scanPage) {
 		n.Store.GetAll(keys, func(int, int) bool { return false }, func(i int, r events.Record, _ error) {
 			if r.Key = keys[i]; r.IsIntent() {
 				stale = append(stale, r.Key)
@@ -61,4 +67,11 @@ func (n *Node) StaleIntents() (stale [][]byte) {
 // isLocked reports whether a request would take an intent for a value.
 func isLocked(r *events.Request, current *events.Record) bool { return current.IsIntent() && !r.Raw }
 
-var errLocked = fmt.Errorf("%w: a transaction is changing the key; nothing was done, try again", events.ErrBusy)
+const lockedText = "a transaction is changing the key"
+
+var errLocked = fmt.Errorf("%w: %s; nothing was done, try again", events.ErrBusy, lockedText)
+
+// IsLocked reports whether a node has refused a request because the key holds an intent. That has no code of its own.
+func IsLocked(err error) bool {
+	return errors.Is(err, events.ErrBusy) && strings.Contains(err.Error(), lockedText)
+}

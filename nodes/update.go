@@ -234,7 +234,7 @@ func holds(c events.Condition, current *events.Record, live bool, r *events.Requ
 	expires := r.Expires
 	switch c {
 	case events.IfAbsent:
-		return !live
+		return !live && (r.Since.IsZero() || current.Writing().Compare(r.Since) <= 0)
 	case events.IfPresent:
 		return live
 	case events.IfExpiring:

@@ -37,6 +37,7 @@ func (b *Batch) again(i int) bool {
 		if b.disputed(maphash.Bytes(hashSeed, q.req.Key), q.op != events.OpGet) {
 			break // it has its turn when the others have their outcomes
 		}
+		q.late = true
 		b.ask(j)
 	}
 	b.Wait()

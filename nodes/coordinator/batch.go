@@ -44,6 +44,8 @@ type Batch struct {
 	writes int
 	mixed  bool // reads at other nodes come in the order of the writes
 
+	lateReads map[string]lateRead // by key
+
 	looks     int       // for whether nodes go by the same map
 	lookUntil time.Time // there are no more
 }
@@ -56,6 +58,7 @@ type question struct {
 	n     int
 	need  int  // of them must hold the same, at several copies; 0: there are none
 	owned bool // it was put to the key's owners
+	late  bool // it was asked again, after those behind it
 
 	decision *decision // from when it is made until it is read
 }
@@ -382,7 +385,7 @@ func (b *Batch) Reset() {
 	clear(b.questions)
 	clear(b.slots)
 	b.used, b.questions, b.slots = b.used[:0], b.questions[:0], b.slots[:0]
-	b.roster, b.expected, b.mixed, b.looks = nil, 0, false, 0
+	b.roster, b.expected, b.mixed, b.looks, b.lateReads = nil, 0, false, 0, nil
 	b.forgetKeys()
 	b.release()
 	if cap(b.questions) > maxQuestions { // after a command with very many keys

@@ -102,6 +102,7 @@ func restore(read *events.Answer, anyVersion events.Version) events.Request {
 func (t *transaction) lock(i int, done func(error)) {
 	r := t.intents[i].store()
 	r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before
+	r.Since = t.changes[i].Write.Since
 	t.update(r, func(v events.Version, err error) {
 		t.intents[i].version = v
 		done(err)

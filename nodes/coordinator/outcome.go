@@ -12,6 +12,23 @@ import (
 // they make that necessary. Errors wrap an [events.Code]; that a key is absent is
 // none. The answer is the one that the outcome rests on, that of an error too.
 func (b *Batch) Outcome(i int) (events.Answer, error) {
+	q := &b.questions[i]
+	if a := b.settled(q); a != nil && !q.late && len(b.lateReads) == 0 { // and mostly that is all
+		return *a, nil
+	}
+	late := q.late || b.settled(q) == nil
+	a, err := b.outcomeByAnyMap(i)
+	if err != nil && b.unlock(i, err) {
+		a, err = b.reask(i)
+	}
+	if err != nil || !b.questions[i].isGet() {
+		return a, err
+	}
+	return b.monotonic(i, a, late)
+}
+
+// outcomeByAnyMap asks again while question i is refused for its map.
+func (b *Batch) outcomeByAnyMap(i int) (events.Answer, error) {
 	a, err := b.outcome(i)
 	for err != nil && (isRefusal(err) || b.isUnsent(&b.questions[i])) && b.again(i) {
 		a, err = b.outcome(i)
@@ -26,7 +43,7 @@ func (b *Batch) outcome(i int) (events.Answer, error) {
 			return events.Answer{}, err
 		}
 	}
-	if a := b.settled(q); a != nil { // and mostly that is all
+	if a := b.settled(q); a != nil {
 		return *a, nil
 	}
 	if q.decision == nil {

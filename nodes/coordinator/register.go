@@ -49,6 +49,7 @@ type register struct {
 	run     *run // nil: nothing is under way
 	lead    lead
 	blocker blocker
+	origin  origin
 }
 
 // lead is what lets the next write of a key do without a round of promises: the owners

@@ -44,6 +44,7 @@ type run struct {
 type attempt struct {
 	record  events.Record
 	answers []events.Answer
+	write   events.Version // see [origin]; zero: a client writes the record now
 }
 
 // newRun begins the write of requests, which are of one level.
@@ -131,6 +132,7 @@ func (r *run) blind() bool {
 func (r *run) evaluate(stands events.Record, b events.Version) (changes bool) {
 	now := r.register.rounds.Node.Date()
 	current, answers := stands, make([]events.Answer, len(r.requests))
+	write := r.register.origin.of(&stands)
 	for i, q := range r.requests {
 		next, a, err := nodes.Evaluate(q.op, &q.r, current, b.Earlier(len(r.requests)-i), now)
 		if err != nil {
@@ -138,14 +140,19 @@ func (r *run) evaluate(stands events.Record, b events.Version) (changes bool) {
 			a = r.register.rounds.Node.Refuse(err)
 			a.Bytes = bytes
 		}
+		if q.r.Update == events.UpdateRead && a.Status == events.StatusDeleted && write != a.Version {
+			a.Before = write
+		}
 		if answers[i] = a; err == nil && next.Known() {
-			current, changes = next, true
+			if current, changes = next, true; !isBookkeeping(&q.r, &next) {
+				write = events.Version{}
+			}
 		}
 	}
 	if !current.Live(now) {
 		current = events.Record{Version: current.Version, Deleted: true}
 	}
-	if r.present = (attempt{current, answers}); changes {
+	if r.present = (attempt{current, answers, write}); changes {
 		r.present.stamp(b)
 	}
 	return changes
@@ -319,6 +326,9 @@ func (r *run) finish() {
 		}
 		r.register.lead = lead{stamp: r.next, since: c.Node.Clock.Now(), record: record, head: long,
 			by: r.m.ID()}
+	}
+	if written && !r.present.write.IsZero() && (record.Deleted || record.IsIntent()) {
+		r.register.origin = origin{record.Version, r.present.write}
 	}
 	r.finished = true
 	r.end()

@@ -2,6 +2,7 @@ package tcp
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -183,6 +184,9 @@ func (at *standing) request() events.Request {
 	}
 	if !found {
 		r.If, r.Before = events.IfAbsent, events.Version{}
+	}
+	if !found && at.watched {
+		r.Since = cmp.Or(at.stood.Version, events.Unwritten())
 	}
 	return r
 }

@@ -2,7 +2,6 @@ package tcp
 
 import (
 	"errors"
-	"slices"
 
 	"dht/events"
 )
@@ -39,7 +38,7 @@ func (s *session) execute(calls []call, watched []watched) error {
 		return err
 	}
 	switch {
-	case e.err != nil && !e.executed:
+	case e.err != nil && (!e.executed || e.changed):
 		return e.err
 	case e.changed:
 		s.out.NullArray()
@@ -169,9 +168,15 @@ func (e *execution) runInStep(p *part) error {
 
 // isUnchanged reports whether no watched key was written. Otherwise there are no replies, not even those of an attempt
 // before.
-func (e *execution) isUnchanged(t *step) bool {
-	e.changed = slices.ContainsFunc(e.watched, func(w watched) bool { return w.isOther(&t.keys[string(w.key)].stood) })
-	return !e.changed
+func (e *execution) isUnchanged(t *step) (_ bool, err error) {
+	for i := range e.watched {
+		at := t.keys[string(e.watched[i].key)]
+		if e.changed, err = e.session.hasChanged(&e.watched[i], at); e.changed {
+			return false, err
+		}
+		at.watched = true
+	}
+	return true, nil
 }
 
 // alone executes calls outside any step.

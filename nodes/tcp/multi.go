@@ -2,10 +2,7 @@ package tcp
 
 import (
 	"bytes"
-	"slices"
 	"strings"
-
-	"dht/events"
 )
 
 // transaction is what stands between MULTI and EXEC. Nothing is carried out before EXEC.
@@ -15,22 +12,9 @@ type transaction struct {
 	wrong bool  // some command was refused: then none is carried out
 }
 
-// watched is a key that must be as it was until EXEC.
-type watched struct {
-	key   []byte
-	stood events.Answer
-}
-
-// isOther reports whether something else stands by now.
-func (w *watched) isOther(stands *events.Answer) bool {
-	was, is := w.stood.Status == events.StatusFound, stands.Status == events.StatusFound
-	return was != is || is && w.stood.Version != stands.Version
-}
-
 const (
 	mostQueued  = 4 << 20  // bytes of one transaction
 	mostReplied = 16 << 20 // bytes of all its replies
-	mostWatched = 1024     // keys
 )
 
 const (
@@ -110,34 +94,6 @@ func replyDiscard(s *session, c *call) error {
 		return errNoDiscard
 	}
 	s.forgetTransaction()
-	return replyOK(s, c)
-}
-
-func replyWatch(s *session, c *call) error {
-	if s.transaction != nil {
-		return errWatchHere
-	}
-	defer s.batch.Reset()
-	for _, key := range c.args[1:] {
-		if slices.ContainsFunc(s.watched, func(w watched) bool { return bytes.Equal(w.key, key) }) {
-			continue
-		}
-		if len(s.watched) == mostWatched {
-			return errWatchMany
-		}
-		s.batch.Reset()
-		stood, err := s.current(key)
-		if err != nil {
-			return err
-		}
-		stood.Value = nil
-		s.watched = append(s.watched, watched{bytes.Clone(key), stood})
-	}
-	return replyOK(s, c)
-}
-
-func replyUnwatch(s *session, c *call) error {
-	s.watched = nil
 	return replyOK(s, c)
 }
 

@@ -31,7 +31,9 @@ type standing struct {
 	stood   events.Answer // before
 	record  events.Record // as the step leaves it
 	written bool
-	size    int // of the value that this step has written
+	pending bool // an earlier unit of the same commit has written it
+	watched bool // the commit must also fail if it was set and deleted again
+	size    int  // of the value that this step has written
 }
 
 const errUndeclared replyError = "ERR Script attempted to access a key that is not among its KEYS"

@@ -18,7 +18,7 @@ type unit struct {
 	// do carries it out, maybe several times, and replies. After an error nothing was done.
 	do func() error
 	// mayBegin may refuse what stands; nil: it never does.
-	mayBegin func(*step) bool
+	mayBegin func(*step) (bool, error)
 
 	messages []published // to be sent after the commit
 	reply    []byte      // that do has made
@@ -122,15 +122,17 @@ func (u *unit) run(copies map[string]*standing, memory *footprint) {
 	for _, key := range u.keys {
 		t.keys[string(key)] = copies[string(key)].next(t.now)
 	}
-	if u.mayBegin != nil && !u.mayBegin(t) {
-		u.messages = nil
-		return
+	if u.messages = nil; u.mayBegin != nil {
+		var may bool
+		if may, u.err = u.mayBegin(t); !may {
+			return
+		}
 	}
 	s.step = t
 	u.reply, u.err = s.keep(s.out.Empty(), u.do)
 	s.step, u.messages = nil, t.messages
 	for key, at := range t.keys {
-		if u.err == nil && at.written {
+		if copies[key].watched = copies[key].watched || at.watched; u.err == nil && at.written {
 			copies[key].record, copies[key].written = at.record, true
 		}
 	}
@@ -138,7 +140,7 @@ func (u *unit) run(copies map[string]*standing, memory *footprint) {
 
 // next is the key as the following unit finds it.
 func (at *standing) next(now time.Time) *standing {
-	next := &standing{key: at.key, stood: at.stood, record: at.record}
+	next := &standing{key: at.key, stood: at.stood, record: at.record, pending: at.written}
 	if at.written {
 		next.stood = events.Answer{Status: events.StatusFound, Version: at.record.Version}
 	}

@@ -1,0 +1,99 @@
+package coordinator
+
+import (
+	"bytes"
+	"slices"
+
+	"dht/events"
+	"dht/nodes"
+)
+
+// maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
+const maxReusedValue = 4 << 10
+
+// lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to the
+// gets behind it.
+type lateRead struct {
+	question int
+	answer   events.Answer
+	whole    bool // the answer has the value
+}
+
+// monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
+func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
+	r := &b.questions[i].req
+	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.question < i && isOlder(&a, &earlier.answer) {
+		switch {
+		case earlier.whole && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
+			if a = earlier.answer; r.Head {
+				a.Value, a.Bytes = nil, int64(len(a.Value))
+			}
+			return a, nil
+		case !b.followedBy(i, func(q *question) bool { return q.op != events.OpGet }):
+			if a, err = b.reask(i); err != nil {
+				return a, err
+			}
+			late = true
+		}
+	}
+	if late && i+1 < len(b.questions) {
+		kept := lateRead{question: i, answer: a, whole: !r.Head && len(a.Value) <= maxReusedValue}
+		if !kept.whole {
+			kept.answer.Value = nil
+		}
+		if b.lateReads == nil {
+			b.lateReads = map[string]lateRead{}
+		}
+		b.lateReads[string(r.Key)] = kept
+	}
+	return a, nil
+}
+
+// isOlder reports whether a get has read an earlier state than another. An expired value keeps its version.
+func isOlder(a, other *events.Answer) bool {
+	order := a.Version.Compare(other.Version)
+	return order < 0 || order == 0 && a.Status == events.StatusFound && other.Status != events.StatusFound
+}
+
+// unlock resolves the intent that question i has met, if that is left from a map with several copies: no coordinator
+// waits for it any more. It reports whether the question can be asked again without overtaking or being overtaken.
+func (b *Batch) unlock(i int, err error) bool {
+	q := &b.questions[i]
+	if !nodes.IsLocked(err) || !q.owned || b.roster.m.Copies() > 1 {
+		return false
+	}
+	resolved := make(chan struct{}, 1)
+	rawKeys{b.shared, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
+	b.shared.Await(resolved, 0)
+	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *question) bool { return !b.wasLocked(later) })
+}
+
+// wasLocked reports whether all nodes that were asked have refused a question because of an intent.
+func (b *Batch) wasLocked(q *question) bool {
+	return !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
+		a, err := at.answer()
+		return err != nil || !nodes.IsLocked(a.Err())
+	})
+}
+
+// followedBy reports whether match is true of a question behind i that may be about the same key.
+func (b *Batch) followedBy(i int, match func(*question) bool) bool {
+	key := b.questions[i].req.Key
+	for j := i + 1; j < len(b.questions); j++ {
+		q := &b.questions[j]
+		forwarded := len(q.req.Key) == 0
+		if q.n > 0 && (forwarded || bytes.Equal(q.req.Key, key) || bytes.Equal(q.req.Other, key)) && match(q) {
+			return true
+		}
+	}
+	return false
+}
+
+// reask sends question i once more, and returns its outcome.
+func (b *Batch) reask(i int) (events.Answer, error) {
+	b.forgetKeys()
+	b.ask(i)
+	b.Wait()
+	b.forgetKeys()
+	return b.outcomeByAnyMap(i)
+}

@@ -1,0 +1,83 @@
+package tcp
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	"dht/events"
+)
+
+// watched is a key that nobody may write between WATCH and EXEC.
+type watched struct {
+	key     []byte
+	found   bool
+	version events.Version // of its value or tombstone; zero if it had neither
+	since   time.Time
+	by      events.MapID
+}
+
+const (
+	mostWatched = 1024 // keys
+	// tombstonesLast is less than the minute for which a store keeps every tombstone.
+	tombstonesLast = 50 * time.Second
+)
+
+func replyWatch(s *session, c *call) error {
+	if s.transaction != nil {
+		return errWatchHere
+	}
+	defer s.batch.Reset()
+	for _, key := range c.args[1:] {
+		if slices.ContainsFunc(s.watched, func(w watched) bool { return bytes.Equal(w.key, key) }) {
+			continue
+		}
+		if len(s.watched) == mostWatched {
+			return errWatchMany
+		}
+		s.batch.Reset()
+		w := watched{key: bytes.Clone(key), since: s.date(), by: s.server.node.Map().ID()}
+		stood, err := s.current(key)
+		if err != nil {
+			return err
+		}
+		w.found, w.version = stood.Status == events.StatusFound, stood.Version
+		s.watched = append(s.watched, w)
+	}
+	return replyOK(s, c)
+}
+
+func replyUnwatch(s *session, c *call) error {
+	s.watched = nil
+	return replyOK(s, c)
+}
+
+// hasChanged reports whether a watched key was written, or may have been. at is the key as a step has read it.
+func (s *session) hasChanged(w *watched, at *standing) (bool, error) {
+	now := &at.stood
+	switch found := now.Status == events.StatusFound; {
+	case found != w.found:
+		return true, nil
+	case found:
+		return now.Version != w.version, nil
+	case now.Version == w.version && !w.version.IsZero():
+		return false, nil
+	case s.date().Sub(w.since) > tombstonesLast || s.server.node.Map().ID() != w.by:
+		return true, nil // a write in between may have left no trace
+	case now.Version.IsZero():
+		return false, nil
+	case at.pending || s.server.node.Map().Copies() < 2:
+		return true, nil
+	}
+	// The key's coordinator knows whether the tombstone is new because of a write.
+	defer s.batch.Reset()
+	s.batch.Reset()
+	s.batch.Ask(events.OpUpdate, events.Request{Key: w.key, Update: events.UpdateRead, Head: true})
+	s.batch.Wait()
+	a, err := s.batch.Outcome(0)
+	if err != nil || a.Status == events.StatusFound {
+		return true, err
+	}
+	return cmp.Or(a.Before, a.Version).Compare(cmp.Or(w.version, events.Unwritten())) > 0, nil
+}
