@@ -27,7 +27,7 @@ func (b *batch) step(i int, r *events.Request) {
 		if u.Update == events.UpdateRead {
 			continue
 		}
-		b.add(i, events.Change{Key: u.Key, Blind: true, Decide: func(events.Record) (events.Record, bool) {
+		b.add(i, events.Change{Key: u.Key, Blind: true, Atomic: true, Decide: func(events.Record) (events.Record, bool) {
 			next := events.Record{Key: u.Key, Value: u.Value, Expires: b.node.Expires(u), Version: u.Version,
 				Deleted: u.Update == events.UpdateDelete || erases(u)}
 			if hold {

@@ -341,6 +341,6 @@ func (b *batch) rename(i int, r *events.Request) {
 		return gone, done
 	}
 	b.add(i, events.Change{Key: r.Key, Decide: read})
-	b.add(i, events.Change{Key: r.Other, Blind: true, Decide: write})
-	b.add(i, events.Change{Key: r.Key, Blind: true, Decide: remove})
+	b.add(i, events.Change{Key: r.Other, Blind: true, Atomic: true, Decide: write})
+	b.add(i, events.Change{Key: r.Key, Blind: true, Atomic: true, Decide: remove})
 }
