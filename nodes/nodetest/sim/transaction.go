@@ -2,7 +2,9 @@ package sim
 
 import (
 	"io"
+	"slices"
 	"strconv"
+	"strings"
 
 	"dht/events"
 	"dht/nodes/coordinator"
@@ -12,16 +14,33 @@ import (
 func RunTransactions(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
+	s.withTransactions(&s.weather)
+	return s.live()
+}
+
+// RunAcrossOwners is [RunTransactions] with more nodes than copies, so that the keys of a transaction have different
+// owners, and some of them can be reached while others cannot.
+func RunAcrossOwners(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.weather = s.forecast()
 	w := &s.weather
+	s.withTransactions(w)
+	w.copies = pick(s, 2, 3, 3)
+	w.nodes, w.most = max(4, w.copies+1+s.IntN(3)), 3
+	w.requests = 40
+	return s.live()
+}
+
+func (s *Simulation) withTransactions(w *weather) {
 	w.keys, w.transactions = mostKeys, pick(s, 0.3, 0.7)
 	w.twice = 0 // no connection brings a message twice
 	w.lent, w.unknown = 0, 1
-	return s.live()
 }
 
 // Part is what a transaction does with one key.
 type Part struct {
 	Key           string
+	Owners        string // when it was read, in the order of their names
 	Before, After State
 }
 
@@ -64,7 +83,8 @@ func (c *client) transact(then func()) {
 
 // changeOf draws what becomes of a key that was read.
 func (c *client) changeOf(key string, read events.Answer) (Part, coordinator.Change) {
-	part := Part{Key: key}
+	owners := slices.Sorted(slices.Values(c.law.Names(c.law.Owners([]byte(key), nil))))
+	part := Part{Key: key, Owners: strings.Join(owners, ",")}
 	r := events.Request{Key: []byte(key), Update: events.UpdateRead, If: events.IfAbsent}
 	if read.Status == events.StatusFound {
 		value, _ := strconv.ParseInt(string(read.Value), 10, 64)
