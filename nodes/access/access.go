@@ -156,6 +156,21 @@ func (u *User) MayCount() error {
 		u.scope())
 }
 
+// Redact returns what the user may see of a node's answer to op. A user with some keys only gets the answer to
+// [events.OpInfo] without the numbers of keys, bytes and requests.
+func (u *User) Redact(op events.Op, answer []byte) []byte {
+	if op != events.OpInfo || u.Owns(nil) {
+		return answer
+	}
+	info, err := events.DecodeInfo(answer)
+	if err != nil { // a refusal
+		return answer
+	}
+	info.Keys, info.Misplaced, info.Bytes, info.Load, info.Repair = 0, 0, 0, events.Load{}, events.Repair{}
+	answer, _ = events.EncodeInfo(info) // it was decoded from the same format
+	return answer
+}
+
 // Check returns nil if the user may do op with the keys of all reqs. It narrows listings, see [User.MayList].
 func (u *User) Check(op events.Op, reqs []events.Request) error {
 	if err := u.May(op); err != nil || u == nil || len(u.Keys) == 0 {

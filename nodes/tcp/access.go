@@ -140,7 +140,7 @@ func (s *session) authorize(c *command, args [][]byte) error {
 		return nil
 	case c.role != "":
 		return noPermission(s.user.Require(c.role, strings.ReplaceAll(c.name, "|", " ")))
-	case !c.keyspace || c.keys == noKeys: // a listing checks its prefix itself
+	case c.keys == noKeys: // listings and commands about channels check their arguments themselves
 		return nil
 	}
 	op := events.OpGet

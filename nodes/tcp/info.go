@@ -64,11 +64,20 @@ func replyInfo(s *session, c *call) error {
 	for _, section := range sections() {
 		if all || usual && !section.extra || wanted[strings.ToLower(section.name)] {
 			lines := append([]string{"# " + section.name}, section.lines(s.server)...)
+			if !s.user.Owns(nil) {
+				lines = slices.DeleteFunc(lines, isAboutAllKeys)
+			}
 			shown = append(shown, strings.Join(lines, "\r\n")+"\r\n")
 		}
 	}
 	s.out.Verbatim(strings.Join(shown, "\r\n"))
 	return nil
+}
+
+// isAboutAllKeys reports whether a line of INFO counts keys, or their use, and so is hidden from a user with some keys.
+func isAboutAllKeys(line string) bool {
+	return slices.ContainsFunc([]string{"db0:", "dht_keys:", "dht_misplaced:", "keyspace_", "cmdstat_"},
+		func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }
 
 func (s *Server) infoServer() []string {

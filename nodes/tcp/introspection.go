@@ -34,7 +34,7 @@ func introspectionCommands() []command {
 			help: "\nReset statistics reported by the INFO command."},
 		command{name: "REWRITE", arity: 2, quiet: true, reply: replyNoConfig, since: "2.8.0",
 			help: "\nRefused: the cluster file says how a node runs."},
-		command{name: "SET", arity: -4, quiet: true, reply: replyConfigSet, since: "2.0.0",
+		command{name: "SET", arity: -4, quiet: true, reply: replyConfigSet, role: access.Writer, since: "2.0.0",
 			help: "<directive> <value>\nTake notify-keyspace-events, which are always on; else refused: " +
 				"the cluster file says how a node runs."},
 	)}

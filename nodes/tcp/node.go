@@ -184,11 +184,11 @@ func (s *session) forward(c *call, name string, args [][]byte) error {
 	s.orderMessage(op, text)
 	f := &forwarded{message: append([]byte{}, text...)}
 	c.forwarded = f
-	within := s.patience(text)
+	within, user := s.patience(text), s.user
 	writes := max(1, min(1+bytes.Count(text, []byte("\n")), events.MaxEntries))
 	s.batch.Await(name, op, writes, func(done func(error)) {
 		s.server.peer(name).Forward(op, f.message, within, func(reply []byte, err error) {
-			f.reply = reply
+			f.reply = user.Redact(op, reply)
 			done(err)
 		})
 	})
@@ -245,7 +245,7 @@ func replyNode(s *session, c *call) error {
 	case flagInfo:
 		message, err := s.server.info()
 		if err == nil {
-			s.out.Bulk(message)
+			s.out.Bulk(s.user.Redact(events.OpInfo, message))
 		}
 		return err
 	case flagApply:

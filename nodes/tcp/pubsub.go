@@ -1,6 +1,7 @@
 package tcp
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -33,20 +34,23 @@ func pubSubCommands() []command {
 	}
 }
 
-// mayHear returns nil if the user may hear a channel, or what a pattern matches: who may use some keys only hears of
-// those, and channels that begin so.
-func (s *session) mayHear(name []byte, pattern bool) error {
+// scopeOf returns the key, or prefix of keys, that a user needs for a channel or for all that a pattern matches. That is
+// the channel's own name, except for notifications: those of one key need that key, and the others all keys.
+func scopeOf(name []byte, pattern bool) []byte {
 	if pattern {
 		name = literal(name)
 	}
-	if _, key, found := strings.Cut(string(name), keyChannel); found && strings.HasPrefix(string(name), notices) {
-		name = []byte(key)
+	if key, ok := bytes.CutPrefix(name, []byte(notices+keyChannel)); ok {
+		return key
 	}
-	return noPermission(s.user.MayUse(events.OpGet, name))
+	if bytes.HasPrefix(name, []byte(notices)) || pattern && strings.HasPrefix(notices, string(name)) {
+		return nil
+	}
+	return name
 }
 
 func beginPublish(s *session, c *call) error {
-	if err := s.user.MayUse(events.OpPut, c.args[1]); err != nil {
+	if err := s.user.MayUse(events.OpPut, scopeOf(c.args[1], false)); err != nil {
 		return noPermission(err)
 	}
 	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
@@ -101,8 +105,8 @@ func (s *Server) publishAll(messages []published) {
 func replySubscribe(s *session, c *call) error {
 	patterns := c.cmd.name[0] == 'P'
 	for _, name := range c.args[1:] {
-		if err := s.mayHear(name, patterns); err != nil {
-			return err
+		if err := s.user.MayUse(events.OpGet, scopeOf(name, patterns)); err != nil {
+			return noPermission(err)
 		}
 	}
 	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
@@ -180,12 +184,19 @@ func errListens(name string) error {
 		"are allowed in this context", strings.ToLower(name)))
 }
 
+// visibleSubscriptions returns the channels or patterns that have subscribers and are within the user's keys.
+func (s *session) visibleSubscriptions(patterns bool) []string {
+	return slices.DeleteFunc(s.server.subscriptions.names(patterns), func(name string) bool {
+		return !s.user.Owns(scopeOf([]byte(name), patterns))
+	})
+}
+
 func replyChannels(s *session, c *call) error {
 	if len(c.args) > 3 {
 		return replyError(fmt.Sprintf("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.",
 			c.args[1]))
 	}
-	names := s.server.subscriptions.names()
+	names := s.visibleSubscriptions(false)
 	if len(c.args) == 3 {
 		names = slices.DeleteFunc(names, func(name string) bool { return !matches(c.args[2], []byte(name)) })
 	}
@@ -195,15 +206,20 @@ func replyChannels(s *session, c *call) error {
 }
 
 func replyPatterns(s *session, _ *call) error {
-	s.out.Int(int64(s.server.subscriptions.count("", true)))
+	s.out.Int(int64(len(s.visibleSubscriptions(true))))
 	return nil
 }
 
 func replySubscribers(s *session, c *call) error {
+	for _, name := range c.args[2:] {
+		if scope := scopeOf(name, false); !s.user.Owns(scope) {
+			return noPermission(s.user.MayUse(events.OpGet, scope))
+		}
+	}
 	s.out.Array(2 * len(c.args[2:]))
 	for _, name := range c.args[2:] {
 		s.out.Bulk(name)
-		s.out.Int(int64(s.server.subscriptions.count(string(name), false)))
+		s.out.Int(int64(s.server.subscriptions.count(string(name))))
 	}
 	return nil
 }

@@ -177,19 +177,24 @@ func (r *requests) carry(p *pending, q *mux.Request) error {
 		if !slices.Contains(server.others(), q.Node) {
 			return fmt.Errorf("%w: the map has no node %q", events.ErrBadRequest, q.Node)
 		}
-		server.peer(q.Node).Forward(q.Op, q.Message, s.patience(q.Message), func(text []byte, err error) {
+		user := s.user
+		message, err := user.CheckMessage(op, message) // a listing is narrowed to the user's keys
+		if err != nil {
+			return err
+		}
+		server.peer(q.Node).Forward(op, message, s.patience(message), func(text []byte, err error) {
 			if err != nil {
 				r.answered(number, server.node.Refuse(coordinator.Silence(node, op, err)))
 				return
 			}
-			r.reply(number, text)
+			r.reply(number, user.Redact(op, text))
 		})
 	case q.Op == events.OpInfo:
 		text, err := server.info()
 		if err != nil {
 			return err
 		}
-		r.reply(number, text)
+		r.reply(number, s.user.Redact(op, text))
 	case q.Op == events.OpApply: // which takes as long as others take to agree
 		r.writer.Go(func() { r.answered(number, server.coordinator.Rounds.Apply(message)) })
 	case reqs[0].Outcome && !s.peer:

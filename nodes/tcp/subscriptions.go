@@ -218,20 +218,17 @@ func (h *subscriptions) eachOf(channel []byte, do func(one *subscriber, pattern 
 	}
 }
 
-// names are the channels that somebody hears.
-func (h *subscriptions) names() []string {
+// names are the channels or patterns that have subscribers.
+func (h *subscriptions) names(patterns bool) []string {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	return slices.Sorted(maps.Keys(h.byName))
+	return slices.Sorted(maps.Keys(*h.table(patterns)))
 }
 
-// count is how many clients hear a channel, or how many patterns there are.
-func (h *subscriptions) count(name string, patterns bool) int {
+// count is how many clients have subscribed to a channel.
+func (h *subscriptions) count(name string) int {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	if patterns {
-		return len(h.patterns)
-	}
 	return len(h.byName[name])
 }
 

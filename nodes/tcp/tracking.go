@@ -228,8 +228,8 @@ func replyTracking(s *session, c *call) error {
 		return errTracking
 	}
 	for _, prefix := range one.prefixes {
-		if err := s.mayHear(prefix, false); err != nil {
-			return err
+		if err := s.user.MayUse(events.OpGet, prefix); err != nil {
+			return noPermission(err)
 		}
 	}
 	if s.subscriber == nil {

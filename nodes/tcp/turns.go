@@ -22,8 +22,12 @@ const mostTogether = 64
 // written the unit with its own.
 func (t *turns) join(u *unit) *turnQueue {
 	if len(u.keys) <= fewKeys { // a larger unit fills a write by itself
+		group := string(u.session.level)             // all want as many owners
+		if user := u.session.user; !user.Owns(nil) { // an error that they share may name a key
+			group += "/" + user.Name
+		}
 		for _, key := range u.keys {
-			u.names = append(u.names, string(u.session.level)+" "+string(key)) // all want as many owners
+			u.names = append(u.names, group+" "+string(key))
 		}
 	}
 	t.mu.Lock()

@@ -77,16 +77,30 @@ func TestAccess_Matrix(t *testing.T) {
 
 type rows func(what, class string, may func(who string) (bool, string))
 
-// tcpClasses are the commands that do not ask for keys one by one.
+// tcpClasses are the commands and subcommands that do not ask for keys one by one. A container such as CLIENT counts as
+// a command, too.
 var tcpClasses = map[string]string{
 	"auth": "anybody", "hello": "user", "quit": "anybody", "reset": "anybody",
-	"ping": "user", "echo": "user", "select": "user", "time": "user", "info": "user", "command": "user", "config": "user",
-	"multi": "user", "exec": "user", "discard": "user", "watch": "user", "unwatch": "user", "client": "user", "object": "user", "memory": "user",
-	"keys": "read", "scan": "own", "randomkey": "own", "dbsize": "read", "monitor": "manage", "flushdb": "manage", "flushall": "manage",
-	"dht": "user", "publish": "write", "subscribe": "read", "psubscribe": "read", "unsubscribe": "user",
-	"punsubscribe": "user", "pubsub": "user",
-	"eval": "user", "evalsha": "user", "eval_ro": "user", "evalsha_ro": "user", "script": "user", // about no key
-	"function": "user",
+	"ping": "user", "echo": "user", "select": "user", "time": "user", "info": "user", "dht": "user",
+	"multi": "user", "exec": "user", "discard": "user", "unwatch": "user",
+	"keys": "read", "scan": "own", "randomkey": "own", "dbsize": "read",
+	"monitor": "manage", "flushdb": "manage", "flushall": "manage",
+	"publish": "write", "subscribe": "read", "psubscribe": "read", "unsubscribe": "user", "punsubscribe": "user",
+	"eval": "user", "evalsha": "user", "eval_ro": "user", "evalsha_ro": "user", // about no key
+
+	"client": "user", "client|caching": "user", "client|getname": "user", "client|getredir": "user", "client|id": "user",
+	"client|info": "user", "client|kill": "manage", "client|list": "see", "client|no-evict": "user",
+	"client|no-touch": "user", "client|reply": "user", "client|setinfo": "user", "client|setname": "user",
+	"client|tracking": "user", "client|trackinginfo": "user", "client|help": "user",
+	"command": "user", "command|count": "user", "command|docs": "user", "command|getkeys": "user",
+	"command|info": "user", "command|list": "user", "command|help": "user",
+	"config": "user", "config|get": "user", "config|resetstat": "manage", "config|rewrite": "user",
+	"config|set": "write", "config|help": "user",
+	"function": "user", "function|flush": "user", "function|list": "user", "function|help": "user",
+	"memory": "user", "memory|help": "user", "object": "user", "object|help": "user",
+	"pubsub": "user", "pubsub|channels": "user", "pubsub|numpat": "user", "pubsub|numsub": "user", "pubsub|help": "user",
+	"script": "user", "script|exists": "user", "script|flush": "write", "script|kill": "user", "script|load": "user",
+	"script|help": "user",
 }
 
 func (l secured) overTCP(t *testing.T, row rows) {
@@ -106,7 +120,7 @@ func (l secured) overTCP(t *testing.T, row rows) {
 		row("tcp "+strings.ToUpper(name), class, func(who string) (bool, string) {
 			ask, end := l.dialTCP(t, who)
 			defer end()
-			words := []string{name}
+			words := strings.Split(name, "|")
 			for len(words) < flags.least {
 				words = append(words, "1")
 			}
@@ -122,6 +136,9 @@ func (l secured) overTCP(t *testing.T, row rows) {
 		{"own key, GET", "own", "GET alice/x"},
 		{"all keys that he may see, KEYS", "own", "KEYS *"},
 		{"how a value is kept", "read", "OBJECT ENCODING x"},
+		{"own key, WATCH", "own", "WATCH alice/x"},
+		{"own channel, NUMSUB", "user", "PUBSUB NUMSUB alice/x"},
+		{"another channel, NUMSUB", "look", "PUBSUB NUMSUB x"},
 		{"client list", "see", "CLIENT LIST"},
 		{"forget what was counted", "manage", "CONFIG RESETSTAT"},
 		{"a message, put", "write", `DHT put {"key":"x","value":"1"}`},
@@ -191,8 +208,9 @@ func commandsOf(t *testing.T, in *bufio.Reader) map[string]flags {
 	}
 	value()
 	found := map[string]flags{}
-	for _, entry := range value().([]any) {
-		command := entry.([]any)
+	for entries := value().([]any); len(entries) > 0; entries = entries[1:] {
+		command := entries[0].([]any)
+		entries = append(entries, command[9].([]any)...) // its subcommands
 		arity := command[1].(int)
 		found[command[0].(string)] = flags{least: max(arity, -arity),
 			write: slices.Contains(command[2].([]any), any("write")), keys: command[3].(int) > 0}
