@@ -30,10 +30,9 @@
 //
 // # Transactions
 //
-// EXEC carries the commands since MULTI out on copies of the records, which are then written on condition that nothing
-// else stands by now: otherwise they are carried out anew. That is one step for all keys of one owner, or for each key
-// where they have several copies. A command about keys that cannot change together is done by itself. So is a script,
-// see package script, which is always one step.
+// EXEC runs the commands since MULTI on copies of the records, which are then written on condition that no key has
+// changed; otherwise it runs them again. That is one atomic step for all keys of the same owners, and at several copies
+// for any 256 keys. Other transactions are split into several steps. A script, see package script, is always one step.
 //
 // # Forwarding
 //
