@@ -43,9 +43,12 @@ func (j *Journal) write() {
 		}
 		j.queue.linger(len(requests))
 		requests, open = j.queue.take(requests)
+		wasFull := j.committer.full
 		requests = j.committer.note(requests)
 		j.committer.commit(requests)
-		idle.Reset(restAfter)
+		if !wasFull { // else the timer runs on, so that traffic does not put off the probe
+			idle.Reset(restAfter)
+		}
 	}
 	j.committer.rest()
 }
@@ -57,9 +60,12 @@ const mostBytes = 16 << 20
 func (c *committer) commit(requests []request) {
 	for len(requests) > 0 {
 		err := c.begin()
-		n := 0
-		for err == nil && n < len(requests) && c.batch.bytes < mostBytes {
-			n += c.decide(requests[n:])
+		n, together := 0, len(requests)
+		if c.full { // a delete must not fail because it shares a batch with a value
+			together = 1
+		}
+		for err == nil && n < together && c.batch.bytes < mostBytes {
+			n += c.decide(requests[n:together])
 		}
 		if err == nil && len(c.batch.entries) > 0 {
 			err = c.judge(c.journal.log.Append(c.journal.ctx, c.batch.entries))
@@ -99,6 +105,10 @@ func (c *committer) answer(requests []request, err error) {
 // judge does what the fate of err demands, and says so to those who asked.
 func (c *committer) judge(err error) error {
 	fate := fateOf(err)
+	if why := c.journal.log.Full(); err == nil && why != nil {
+		c.nowFull(true, why)
+		return nil
+	}
 	c.nowFull(fate == fateFull || c.full && fate != fateFine, err)
 	switch fate {
 	case fateFine:

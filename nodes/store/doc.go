@@ -9,6 +9,7 @@
 //	                  up to which version the node may have stamped and promised; and
 //	                  "new", while nobody has said that the folder holds what it should
 //	lock              held while a process uses the folder
+//	reserve           space for deletes and merges on a full disk; its content means nothing
 //	00000001.jsonl    segments, oldest first; the last one is appended to
 //	00000001.bad      lines that a repair moved aside
 //
@@ -56,7 +57,9 @@
 //
 // A full disk (no space, over quota, a file too large) makes the journal read-only:
 // what did not fit is taken back, durably, before anything follows it; reads go on,
-// and once a second it is tried whether there is room. So it is when the system makes a disk
+// and once a second it is tried whether there is room. With [Options.ReserveSpace], deletes and notes still
+// succeed, and merges free their space; values are refused until the reserve is complete again.
+// The journal is also read-only when the system makes a disk
 // read-only after a fault; a start on such a disk, or with [Options.ReadOnly], reads what is there. Without a free
 // descriptor the segment that is appended to grows on, and merges wait. A sync that failed, whatever it said, is not
 // tried again: nothing is written any more, nothing is acknowledged, and [Journal.Failed] asks the process to end.

@@ -37,5 +37,11 @@ func fateOf(err error) fate {
 	return systemFate(err)
 }
 
+// noSpace reports whether err may go away when space is freed on the disk.
+func noSpace(err error) bool {
+	return fateOf(err) == fateFull && !writeProtected(err) && !errors.Is(err, syscall.EFBIG) &&
+		!errors.Is(err, errNumbers) && !errors.Is(err, events.ErrReadOnly)
+}
+
 // errNumbers is that the last segment has the highest number there is.
 var errNumbers = errors.New("there is no number for another segment: dump the records and load them into a new folder")

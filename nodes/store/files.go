@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"dht/events"
@@ -16,6 +17,8 @@ type files struct {
 	journal *Journal
 	folder  *folder
 	merger  *merger
+	reserve reserve
+	largest atomic.Int64 // size of the largest sealed segment
 
 	segments []*segment.Segment          // oldest first; the last one is appended to; guarded by journal.mu
 	byID     map[uint32]*segment.Segment // guarded by journal.mu
@@ -28,10 +31,16 @@ type files struct {
 	nextID uint32
 	limit  int64  // size at which the active segment is sealed
 	lines  []byte // room to encode a batch in
+
+	full     error     // why values are refused, see [Log.Full]
+	relieved time.Time // when merges were last started for that reason
 }
 
 func newFiles(folder *folder, o Options) *files {
 	f := &files{folder: folder, byID: map[uint32]*segment.Segment{}}
+	if o.ReserveSpace {
+		f.reserve.folder = folder
+	}
 	f.journal = New(folder.dir, f, o)
 	f.merger = newMerger(f)
 	return f
@@ -53,7 +62,7 @@ func (f *files) Note(_ context.Context, o Ownership) error {
 	if f.folder.readOnly {
 		return f.errReadOnly()
 	}
-	return f.folder.writeOwner(o)
+	return f.spend(diskBlock, 0, func() error { return f.folder.writeOwner(o) })
 }
 
 func (f *files) errReadOnly() error {
@@ -84,6 +93,7 @@ func (f *files) Load(context.Context, *Journal) error {
 		return err
 	}
 	f.remember()
+	f.full = f.reserve.fill(f.reserveSize(0))
 	return f.journal.Err()
 }
 
@@ -122,9 +132,12 @@ func (f *files) Begin(context.Context) error {
 const mostSpareLines = 4 << 20
 
 // Append writes a line for each entry, and syncs them.
-func (f *files) Append(_ context.Context, batch []Entry) error {
-	f.encode(batch)
-	err := f.active.Append(f.lines)
+func (f *files) Append(_ context.Context, batch []Entry) (err error) {
+	if f.encode(batch); onlyDeletes(batch) {
+		err = f.appendDeletes(batch)
+	} else {
+		err = f.appendValues(batch)
+	}
 	if cap(f.lines) > mostSpareLines {
 		f.lines = nil
 	}
@@ -152,8 +165,6 @@ func (f *files) encode(batch []Entry) {
 		f.lines = end.AppendTo(f.lines)
 	}
 }
-
-func (f *files) Probe(context.Context) error { return f.active.Probe() }
 
 // Rest leaves the active segment as a clean file of lines, for those who read it with cat and jq.
 func (f *files) Rest() error {
@@ -225,7 +236,7 @@ func (f *files) Close() (err error) {
 	for _, s := range f.segments {
 		err = errors.Join(err, s.File.Close())
 	}
-	return errors.Join(err, f.folder.release())
+	return errors.Join(err, f.reserve.close(), f.folder.release())
 }
 
 // remember notes how far the segments reach now. When there is no room for the

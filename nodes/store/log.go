@@ -32,6 +32,8 @@ type Log interface {
 	Append(ctx context.Context, batch []Entry) error
 	// Probe tries whether there is room again, where there was none.
 	Probe(ctx context.Context) error
+	// Full reports why the log has no room for values, although the last delete or note may have succeeded.
+	Full() error
 	// Rest leaves the log as others may read it: nothing was written for a while.
 	Rest() error
 

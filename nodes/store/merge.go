@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dht/events"
@@ -12,15 +13,20 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// merger rewrites sealed segments without what no longer stands. It belongs to
-// one goroutine, which reads and writes go on beside.
+// merger rewrites sealed segments without what no longer stands. It runs in its own
+// goroutine, beside reads and writes. On a full disk the committer may merge too.
 type merger struct {
 	files   *files
 	journal *Journal
 	wake    chan struct{} // holds a token when there may be something to merge
+	urgent  chan struct{} // holds a token when the disk is full
 	stop    chan struct{}
-	nextID  uint32
 	running sync.WaitGroup
+	merges  atomic.Int64 // completed so far
+
+	mu     sync.Mutex // held while a merge is planned and done
+	nextID uint32
+	logged time.Time // when a failure was last logged
 }
 
 // mergeEvery is how often the merger looks around by itself, for what expires.
@@ -30,7 +36,8 @@ const mergeEvery = time.Minute
 const mergeIDs = 1 << 31
 
 func newMerger(f *files) *merger {
-	return &merger{files: f, journal: f.journal, wake: make(chan struct{}, 1), stop: make(chan struct{}), nextID: mergeIDs}
+	return &merger{files: f, journal: f.journal, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
+		stop: make(chan struct{}), nextID: mergeIDs}
 }
 
 // signal asks the merger to look around.
@@ -59,6 +66,9 @@ func (m *merger) run() {
 			if !well { // what failed just now is left alone, and not logged, until the next tick
 				continue
 			}
+		case <-m.urgent:
+			m.reclaimAll()
+			continue
 		case <-tick.C:
 		}
 		well = m.mergeAll()
@@ -67,27 +77,42 @@ func (m *merger) run() {
 
 // mergeAll merges until nothing is worth it; well tells whether that went well.
 func (m *merger) mergeAll() (well bool) {
-	j := m.journal
-	j.expire()
-	for m.files.mayMerge() == nil {
-		run, clean := m.files.worthMerging()
-		if len(run) == 0 {
-			return true
+	m.journal.expire()
+	for {
+		if merged, well := m.mergeNext(); !merged {
+			return well
 		}
-		err := m.merge(run, clean)
-		switch {
-		case err == nil:
-			continue
-		case errors.Is(err, segment.ErrNotDurable):
-			j.fail(err)
-		case j.Err() != nil: // that was said
-		case !errors.Is(err, errMergeStopped):
-			// Nothing is lost but room; what failed is tried again later.
-			j.options.Log.Warn("segments could not be merged", "journal", j.name, "err", err)
-		}
-		return false
 	}
-	return false
+}
+
+func (m *merger) mergeNext() (merged, well bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.files.mayMerge() != nil {
+		return false, false
+	}
+	run, clean := m.files.worthMerging()
+	if len(run) == 0 {
+		return false, true
+	}
+	well = m.succeeded(m.merge(run, clean))
+	return well, well
+}
+
+// succeeded handles the result of a merge.
+func (m *merger) succeeded(err error) bool {
+	switch j := m.journal; {
+	case err == nil:
+		m.merges.Add(1)
+	case errors.Is(err, segment.ErrNotDurable):
+		j.fail(err)
+	case j.Err() != nil: // that was said
+	case !errors.Is(err, errMergeStopped) && time.Since(m.logged) >= mergeEvery/2:
+		// Nothing is lost but room; what failed is tried again later.
+		m.logged = time.Now()
+		j.options.Log.Warn("segments could not be merged", "journal", j.name, "err", err)
+	}
+	return err == nil
 }
 
 // mayMerge is an error once the journal has stopped. It looks at what was opened
@@ -170,6 +195,10 @@ const frame = 256
 // not be kept for the sake of this folder.
 func (m *merger) merge(run []*segment.Segment, clean uint32) error {
 	j := m.journal
+	before := m.files.reserve.size.Load()
+	defer func() { // take back what the merge has borrowed
+		_ = m.files.reserve.fill(min(before, reserveFor(m.files.largest.Load())))
+	}()
 	w, err := m.create(run)
 	if err != nil {
 		return fmt.Errorf("merge: %w", err)
@@ -260,6 +289,7 @@ func (f *files) insert(run []*segment.Segment, s *segment.Segment) {
 		}
 	}
 	f.segments = kept
+	f.measureSealed()
 }
 
 // newest is what a merged segment says about the versions it dropped.

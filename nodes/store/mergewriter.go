@@ -198,7 +198,11 @@ func (w *mergeWriter) flush() error {
 		return errMergeStopped
 	default:
 	}
-	if _, err := w.segment.File.WriteAt(w.lines, w.segment.End); err != nil {
+	_, err := w.files.reserve.spend(int64(len(w.lines)), 0, func() error {
+		_, err := w.segment.File.WriteAt(w.lines, w.segment.End)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	w.segment.End += int64(len(w.lines))

@@ -34,6 +34,9 @@ type Options struct {
 	// on a disk to which nobody can write.
 	ReadOnly bool
 
+	// ReserveSpace keeps disk space in a file of the data directory, so that deletes and merges work on a full disk.
+	ReserveSpace bool
+
 	Sealed   int64 // largest size of a segment: 64 MiB
 	MaxValue int   // longest value, at most [events.MaxValue], which is the default
 

@@ -52,6 +52,28 @@ func plan(sealed []candidate, live, room, largest int64) (from, to int) {
 	return 0, 0
 }
 
+// planFull is like plan for a full disk, where a single block is worth a merge. The merge keeps at most largest
+// bytes, unless one segment alone keeps more.
+func planFull(sealed []candidate, largest int64) (from, to int) {
+	best, blocked := -1, int64(0)
+	for i, c := range sealed {
+		if c.excluded {
+			continue
+		}
+		blocked += c.blocked
+		if c.garbage() >= diskBlock && (best < 0 || c.garbage()*sealed[best].size > sealed[best].garbage()*c.size) {
+			best = i
+		}
+	}
+	if best < 0 && blocked >= diskBlock {
+		best = blocker(sealed)
+	}
+	if best < 0 {
+		return 0, 0
+	}
+	return widen(sealed, best, largest)
+}
+
 // widen takes the neighbours of a segment in, as long as they are worth it or
 // small.
 func widen(sealed []candidate, i int, largest int64) (from, to int) {

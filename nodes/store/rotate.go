@@ -33,7 +33,7 @@ func (f *files) seal() error {
 	if f.active.Sealed {
 		return nil
 	}
-	if err := f.active.Seal(); err != nil {
+	if err := f.spend(frame, 0, f.withoutBlanks(f.active.Seal)); err != nil {
 		return err
 	}
 	f.journal.mu.Lock()
@@ -79,4 +79,5 @@ func (f *files) use(s *segment.Segment) {
 	f.path = f.folder.path(segment.Name(s.Number))
 	f.active, f.limit = s, rotateAt(f.journal.index.Usage().Live, f.journal.options.Sealed)
 	s.FillUpTo(f.limit / 4)
+	f.measureSealed()
 }

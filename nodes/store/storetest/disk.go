@@ -20,15 +20,16 @@ import (
 // goes, keeps any part of what was not synced: of writes by sector, of created,
 // renamed and removed names one by one. Safe for concurrent use.
 type Disk struct {
-	mu      sync.Mutex
-	names   map[string]*inode // as programs see them
-	durable map[string]*inode // as they are after a power loss
-	pending []rename          // not yet durable
-	folders map[string]bool   // whether each is durable
-	locks   map[string]*lock
-	room    int64 // bytes that may still be written, -1: any number
-	fault   func(Step) error
-	steps   int
+	mu       sync.Mutex
+	names    map[string]*inode // as programs see them
+	durable  map[string]*inode // as they are after a power loss
+	pending  []rename          // not yet durable
+	folders  map[string]bool   // whether each is durable
+	locks    map[string]*lock
+	room     int64 // bytes that may still be written, -1: any number
+	capacity int64 // of all files together, 0: unlimited
+	fault    func(Step) error
+	steps    int
 }
 
 // Step is one operation that changes a disk.
@@ -70,6 +71,13 @@ func (d *Disk) SetRoom(n int64) {
 	d.room = n
 }
 
+// SetCapacity limits the size of all files together. Unlike with SetRoom, removing a file frees its space.
+func (d *Disk) SetCapacity(n int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.capacity = n
+}
+
 // Steps is how many steps there were.
 func (d *Disk) Steps() int {
 	d.mu.Lock()
@@ -87,6 +95,7 @@ func (d *Disk) Killed() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	after := NewDisk()
+	after.capacity = d.capacity
 	for name, n := range d.names {
 		after.names[name] = &inode{data: slices.Clone(n.data), durable: slices.Clone(n.data)}
 	}
@@ -107,6 +116,7 @@ func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 		}
 	}
 	after := NewDisk()
+	after.capacity = d.capacity
 	for _, folder := range slices.Sorted(maps.Keys(d.folders)) {
 		_, above := d.folders[filepath.Dir(folder)]
 		if (d.folders[folder] || r.IntN(2) == 0) && (!above || after.folders[filepath.Dir(folder)]) {
@@ -150,9 +160,14 @@ func (d *Disk) SetContent(name string, data []byte) {
 }
 
 // Size is the sum of all files' sizes.
-func (d *Disk) Size() (n int64) {
+func (d *Disk) Size() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.size()
+}
+
+// size must be called with mu held.
+func (d *Disk) size() (n int64) {
 	for _, i := range d.names {
 		n += int64(len(i.data))
 	}

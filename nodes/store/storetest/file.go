@@ -98,6 +98,9 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 		f.inode.write(b[:len(b)/2], off)
 		return len(b) / 2, err
 	}
+	if f.disk.capacity > 0 {
+		f.disk.room = max(0, f.disk.capacity-f.disk.size())
+	}
 	if grow := off + int64(len(b)) - int64(len(f.inode.data)); grow > 0 && f.disk.room >= 0 {
 		if grow > f.disk.room {
 			n := len(b) - int(grow-f.disk.room)

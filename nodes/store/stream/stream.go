@@ -193,6 +193,9 @@ func (l *log) apply(changes []events.Change) error {
 // Probe implements [store.Log].
 func (l *log) Probe(ctx context.Context) error { return l.Note(ctx, l.said) }
 
+// Full implements [store.Log]. A stream has no reserve: when it is full, every write fails.
+func (l *log) Full() error { return nil }
+
 // Rest implements [store.Log]: a stream is always as others may read it.
 func (l *log) Rest() error { return nil }
 

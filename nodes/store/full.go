@@ -1,0 +1,209 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"dht/nodes/store/segment"
+)
+
+// This file decides who may use the space of a full disk. Values are written only while the reserve is complete.
+// Tombstones may use the reserve, except for what a merge needs. Merges and notes may use all of it.
+
+// errDiskFull is why values are refused after another write had to use the reserve.
+var errDiskFull = errors.New("the disk is full; deletes still work, and free space")
+
+// reserveSize returns the size that the reserve must have before n more bytes are appended.
+func (f *files) reserveSize(n int) int64 {
+	return reserveFor(max(f.largest.Load(), f.active.End+int64(n)))
+}
+
+// measureSealed updates f.largest. The journal's mu must be held.
+func (f *files) measureSealed() {
+	largest := int64(0)
+	for _, s := range f.segments[:max(0, len(f.segments)-1)] {
+		largest = max(largest, s.End)
+	}
+	f.largest.Store(largest)
+}
+
+// mergeSpace returns the most that the merge of one segment would write.
+func (f *files) mergeSpace() (n int64) {
+	f.journal.mu.RLock()
+	defer f.journal.mu.RUnlock()
+	for _, s := range f.segments {
+		u := f.journal.index.UsageOf(s.ID)
+		n = max(n, u.Live+u.Dead+s.Dropped)
+	}
+	return n + frame
+}
+
+// spend is [reserve.spend] for the committer.
+func (f *files) spend(n, floor int64, write func() error) error {
+	spent, err := f.reserve.spend(n, floor, write)
+	if spent && f.full == nil {
+		f.full = errDiskFull
+	}
+	return err
+}
+
+// writeValues calls write, which appends n bytes, if the reserve can be completed first.
+func (f *files) writeValues(n int, write func() error) error {
+	f.reserve.limit(f.reserveSize(n))
+	err := f.reserve.fill(f.reserveSize(n))
+	if err == nil {
+		err = write()
+	}
+	if f.full = nil; noSpace(err) {
+		f.full = err
+		err = errors.Join(err, f.relieve())
+	}
+	return err
+}
+
+// appendValues appends a batch that f.lines encodes. If the disk is full, it does the cheap merges before it gives up.
+func (f *files) appendValues(batch []Entry) error {
+	for {
+		merges := f.merger.merges.Load()
+		err := f.writeValues(len(f.lines), func() error { return f.active.Append(f.lines) })
+		if !noSpace(err) || f.active.Sealed {
+			return err
+		}
+		if f.merger.hasCheapMerge() {
+			f.merger.reclaim()
+		}
+		if f.merger.merges.Load() == merges { // neither here nor in the background
+			return err
+		}
+		f.encode(batch) // there may be a new segment
+	}
+}
+
+// appendDeletes appends a batch of tombstones. If the disk is full and they would use up the space that a merge needs,
+// it merges first.
+func (f *files) appendDeletes(batch []Entry) error {
+	if f.full == nil {
+		if err := f.active.Append(f.lines); !noSpace(err) {
+			return err
+		}
+		f.full = errDiskFull
+	}
+	for {
+		merges := f.merger.merges.Load()
+		_ = f.reserve.fill(f.reserveSize(0)) // take back what merges have freed
+		floor := f.mergeSpace() + noteSpace
+		err := f.appendAbove(floor, batch)
+		if !noSpace(err) {
+			return err
+		}
+		if err := f.sealGarbage(); err != nil {
+			return err
+		}
+		if f.merger.reclaim(); f.merger.merges.Load() != merges { // here or in the background
+			continue
+		}
+		if _ = f.reserve.fill(f.reserveSize(0)); f.reserve.size.Load() >= floor {
+			return err // the batch is too large
+		}
+		// The reserve has lost its space. Tombstones are the only chance to shrink a segment enough to merge it.
+		return f.appendAbove(noteSpace, batch)
+	}
+}
+
+// appendAbove appends a batch, and leaves floor bytes of the reserve.
+func (f *files) appendAbove(floor int64, batch []Entry) error {
+	f.encode(batch)
+	return f.spend(int64(len(f.lines)), floor, f.withoutBlanks(func() error { return f.active.Append(f.lines) }))
+}
+
+// withoutBlanks returns a function that calls write while no blanks are written ahead.
+func (f *files) withoutBlanks(write func() error) func() error {
+	return func() error {
+		f.active.FillUpTo(0)
+		defer f.active.FillUpTo(f.limit / 4)
+		return write()
+	}
+}
+
+func onlyDeletes(batch []Entry) bool {
+	return !slices.ContainsFunc(batch, func(e Entry) bool { return !e.Dropped && !e.Record.Deleted })
+}
+
+// relieve starts merges in the background, at most once in restAfter.
+func (f *files) relieve() error {
+	if time.Since(f.relieved) < restAfter {
+		return nil
+	}
+	f.relieved = time.Now()
+	defer f.merger.urge()
+	return f.sealGarbage()
+}
+
+// sealGarbage seals the active segment if a merge could free a part of it, now or when its tombstones may go.
+func (f *files) sealGarbage() error {
+	f.journal.mu.RLock()
+	live := f.journal.index.UsageOf(f.active.ID).Live
+	f.journal.mu.RUnlock()
+	if f.active.End-live < max(diskBlock, f.active.End/8) {
+		return nil
+	}
+	return f.sealAndAdd()
+}
+
+// Probe also restores the reserve.
+func (f *files) Probe(context.Context) error { return f.writeValues(0, f.active.Probe) }
+
+func (f *files) Full() error { return f.full }
+
+// urge asks the merger to free space on a full disk.
+func (m *merger) urge() {
+	select {
+	case m.urgent <- struct{}{}:
+	default:
+	}
+}
+
+// reclaimAll merges what gains most, and goes on while that is cheap or the reserve is incomplete.
+func (m *merger) reclaimAll() {
+	for f := m.files; m.reclaim(); {
+		if f.reserve.fill(reserveFor(f.largest.Load())) == nil && !m.hasCheapMerge() {
+			return
+		}
+	}
+}
+
+// hasCheapMerge reports whether an eighth of some segment is garbage.
+func (m *merger) hasCheapMerge() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.journal.mu.RLock()
+	defer m.journal.mu.RUnlock()
+	sealed, _ := m.files.candidates()
+	return slices.ContainsFunc(sealed, func(c candidate) bool {
+		return !c.excluded && c.garbage() >= max(diskBlock, c.size/8)
+	})
+}
+
+// reclaim does one merge for the sake of a full disk, and reports whether it did.
+func (m *merger) reclaim() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.journal.expire()
+	if m.files.mayMerge() != nil {
+		return false
+	}
+	run, clean := m.files.mostToGain()
+	return len(run) > 0 && m.succeeded(m.merge(run, clean))
+}
+
+// mostToGain is like worthMerging, for a full disk.
+func (f *files) mostToGain() (run []*segment.Segment, clean uint32) {
+	j := f.journal
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	sealed, live := f.candidates()
+	from, to := planFull(sealed, min(f.reserve.size.Load()-noteSpace, rotateAt(live, j.options.Sealed)))
+	return slices.Clone(f.segments[from:to]), cleanBefore(sealed[:from])
+}

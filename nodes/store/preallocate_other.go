@@ -1,0 +1,7 @@
+//go:build !linux
+
+package store
+
+import "errors"
+
+func preallocate(File, int64, int64) error { return errors.ErrUnsupported }
