@@ -48,17 +48,24 @@ func (m *machine) openBase() (string, map[string]lua.LValue) {
 		"tonumber": toNumber, "tostring": toString, "unpack": unpack,
 	})
 	maps.Copy(all, m.theirs(lua.OpenBase, "", "rawequal", "type"))
+	all["_VERSION"] = lua.LString("Lua 5.1")
+	return "", all
+}
+
+// newEnv returns the environment of scripts: the globals, and the functions that rewritten code calls. These trust
+// their arguments, so the table must never become a value of a script.
+func (m *machine) newEnv() *lua.LTable {
+	env := m.freeze(m.globals)
 	for name, f := range map[string]lua.LGFunction{
 		nameConcat: m.concat, nameTable: m.completeTable, nameKey: constructorKey, nameGet: getField, nameSet: m.setField,
 		nameLength: lengthOf, nameMod: operator("__mod", modulo), namePow: operator("__pow", power), nameFor: forBound,
 	} {
-		all[name] = m.lua.NewFunction(func(l *lua.LState) int {
+		env.RawSetString(name, m.lua.NewFunction(func(l *lua.LState) int {
 			m.budget.steps += 2 // the call replaces one instruction by at least three
 			return f(l)
-		})
+		}))
 	}
-	all["_VERSION"] = lua.LString("Lua 5.1")
-	return "", all
+	return env
 }
 
 func returnZero(l *lua.LState) int {

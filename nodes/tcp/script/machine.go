@@ -98,8 +98,8 @@ func newMachine(most bounds) *machine {
 	unknown := m.lua.NewTable()
 	unknown.RawSetString("__index", m.lua.NewFunction(noGlobal))
 	m.globals.Metatable = unknown
-	m.env = m.freeze(m.globals)
-	m.globals.RawSetString("_G", m.env)
+	m.env = m.newEnv()
+	m.globals.RawSetString("_G", m.freeze(m.globals))
 	m.lua.SetContext(&m.budget)
 	return m
 }

@@ -152,6 +152,13 @@ func TestDo_BigNumber(t *testing.T) {
 	}
 }
 
+func TestDo_HiddenFunctions(t *testing.T) {
+	got, err := run(t, NewMachines(time.Minute), "return _G['(table)'](string,0,'x')")
+	if !strings.Contains(got, "nonexistent global variable") || err != nil {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
 // Garbage does not count toward the memory limit.
 func TestDo_Garbage(t *testing.T) {
 	all := NewMachines(time.Minute)
