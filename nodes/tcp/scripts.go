@@ -63,7 +63,7 @@ func replyEval(s *session, c *call) error {
 		return err
 	}
 	if !s.server.changeTogether(keys) {
-		return errManyKeys
+		return s.server.splitError(errManyKeys)
 	}
 	return s.replyAtomically(keys, func() error {
 		r := script.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
