@@ -74,7 +74,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.IdentExpr:
 		r.constants++
 	case *ast.AttrGetExpr:
-		if e.Object, e.Key = r.expr(e.Object), r.expr(e.Key); !isString(e.Key) {
+		if e.Object, e.Key = r.expr(e.Object), r.expr(e.Key); !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
 		}
 	case *ast.TableExpr:
@@ -169,6 +169,12 @@ func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 func isString(expr ast.Expr) bool {
 	_, ok := expr.(*ast.StringExpr)
 	return ok
+}
+
+// isOne reports whether expr is the literal 1. That key is never sparse, so KEYS[1] needs no call.
+func isOne(expr ast.Expr) bool {
+	n, ok := expr.(*ast.NumberExpr)
+	return ok && n.Value == decimalLiteral("1")
 }
 
 // isMultiple reports whether expr yields any number of values at the end of a list.
