@@ -15,6 +15,8 @@ type execution struct {
 	watched []watched
 	size    int // of the replies and messages that are kept
 
+	hasListings bool // the steps must record their flips
+
 	executed bool  // something may have had an effect
 	changed  bool  // a watched key has changed
 	err      error // why a step failed; nothing is executed after it
@@ -150,7 +152,7 @@ func (e *execution) runInStep(p *part) error {
 	s, t := e.session, e.session.step
 	messages := 0
 	for _, i := range p.calls {
-		begun, existed := len(s.out.Buf), t.existence(&e.calls[i], p.listed)
+		begun, existed := len(s.out.Buf), t.existence(&e.calls[i], e.hasListings)
 		e.reply(i)
 		if t.memory.err != nil {
 			return t.memory.err

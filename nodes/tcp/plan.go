@@ -28,7 +28,6 @@ type part struct {
 	calls  []int // their indices
 	size   int   // of their replies and messages
 	joined bool  // a plan without joining would divide it
-	listed bool  // its stage has listings
 }
 
 // plan divides some calls into stages. With join it makes one step of keys with different owners where it can, and
@@ -60,6 +59,7 @@ func (e *execution) plan(indices []int, join bool) []*stage {
 	}
 	for _, st := range stages {
 		st.complete()
+		e.hasListings = e.hasListings || len(st.listings) > 0
 	}
 	return stages
 }
@@ -116,9 +116,6 @@ func (st *stage) complete() {
 		last := st.parts[len(st.parts)-1]
 		last.calls = append(last.calls, st.keyless...)
 		slices.Sort(last.calls)
-	}
-	for _, p := range st.parts {
-		p.listed = len(st.listings) > 0
 	}
 }
 
