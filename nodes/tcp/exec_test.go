@@ -164,3 +164,15 @@ func TestMulti_PublishesAfterTheWrites(t *testing.T) {
 		t.Errorf("messages, each with the number of keys at that time: %s", got)
 	}
 }
+
+func TestScripts_CrossSlotNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	for hashTags, want := range map[bool]string{false: "; set hash_tags = true ", true: "; give the keys the same {tag}"} {
+		c := nodetest.Three(1, 1)
+		c.HashTags = hashTags
+		v := connect(t, serve(t, nodetest.NewCluster(t, c), tcp.Options{}).addr("mac"))
+		if got := v.ask(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") || !strings.Contains(got, want) {
+			t.Errorf("hash_tags = %t: answered %q", hashTags, got)
+		}
+	}
+}

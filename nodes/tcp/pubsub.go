@@ -34,8 +34,8 @@ func pubSubCommands() []command {
 	}
 }
 
-// scopeOf returns the key, or prefix of keys, that a user needs for a channel or for all that a pattern matches. That is
-// the channel's own name, except for notifications: those of one key need that key, and the others all keys.
+// scopeOf returns the key, or prefix of keys, that a user needs for a channel or for all that a pattern matches. That
+// is the channel's own name, except for notifications: those of one key need that key, and the others all keys.
 func scopeOf(name []byte, pattern bool) []byte {
 	if pattern {
 		name = literal(name)

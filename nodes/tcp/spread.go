@@ -7,7 +7,7 @@ import (
 )
 
 // spread takes the calls of a transaction, and returns how many pieces it has made of each. At one copy MGET, MSET, DEL
-// and the like become one command for each key if their keys have several owners, so that each owner still has one step.
+// and the like become one command for each key if the keys have several owners, so that each owner still has one step.
 func (e *execution) spread(calls []call) (counts []int) {
 	server := e.session.server
 	for i := range calls {
