@@ -178,6 +178,9 @@ func testBackAndForth(t *testing.T, released string) {
 	for i := range 100 {
 		h.Put(fmt.Sprint("k", i%50), strings.Repeat("v", i))
 	}
+	if err := h.Apply(transaction(h, 3, "v")...); err != nil { // keys "0", "1" and "2"
+		t.Fatal(err)
+	}
 	killed := filepath.Join(t.TempDir(), "killed")
 	if err := os.CopyFS(killed, os.DirFS(running)); err != nil {
 		t.Fatal(err)
@@ -192,11 +195,11 @@ func testBackAndForth(t *testing.T, released string) {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	for _, dir := range []string{running, killed} {
-		if out, err := exec.Command(older, dir, "k0", "k49").CombinedOutput(); err != nil {
+		if out, err := exec.Command(older, dir, "k0", "k49", "0", "2").CombinedOutput(); err != nil {
 			t.Fatalf("the released program does not open %s: %s", dir, out)
 		}
 		j := open(t, dir, store.Options{})
-		if r, err := j.Get([]byte("older")); err != nil || string(r.Value) != "was here" || j.Stats().Keys != 51 || j.Damage() != nil {
+		if r, err := j.Get([]byte("older")); err != nil || string(r.Value) != "was here" || j.Stats().Keys != 54 || j.Damage() != nil {
 			t.Errorf("it comes back with %+v, %v, %d keys, %q", r, err, j.Stats().Keys, j.Damage())
 		}
 	}

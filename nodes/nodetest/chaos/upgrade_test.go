@@ -5,11 +5,15 @@ package chaos_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,7 +31,11 @@ func TestRollingUpgrade(t *testing.T) {
 	for _, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
-			testRollingUpgrade(t, build(t, commit))
+			old := build(t, commit)
+			testRollingUpgrade(t, old)
+			if strings.HasPrefix(commit, "6bc8116") {
+				t.Run("hash tags", func(t *testing.T) { t.Parallel(); testHashTags(t, old) })
+			}
 		})
 	}
 }
@@ -92,4 +100,41 @@ func build(t *testing.T, commit string) (program string) {
 		}
 	}
 	return program
+}
+
+// testHashTags checks that release 6bc8116, which has no hash tags, is never left to place keys under a map with them.
+func testHashTags(t *testing.T, old string) {
+	c := newClusterOf(t, old, 1)
+	plain, err := os.ReadFile(c.files[0])
+	tagged := filepath.Join(c.folder, "tagged.toml")
+	if err := errors.Join(err, os.WriteFile(tagged, append([]byte("hash_tags = true\n"), plain...), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	c.exchange(old, "dht", "cart:{7}")
+	c.program = "dht"
+	for i := range nodes {
+		if _, says, err := c.dht("apply", tagged, "--yes"); err == nil || !strings.Contains(says, "nothing was changed") {
+			t.Fatalf("with %d older nodes: %v: %s", nodes-i, err, says)
+		}
+		c.end(i, syscall.SIGTERM)
+		c.startAll(i, i+1)
+	}
+	if !eventually(t, patience, func(context.Context) bool { _, _, err := c.dht("apply", tagged, "--yes"); return err == nil }) {
+		t.Fatal("the change is refused after the upgrade")
+	}
+	if got, says, _ := c.dht("get", "cart:{7}"); strings.TrimSpace(got) != "value of cart:{7}" {
+		t.Errorf("after the change: %q, %s", got, says)
+	}
+	runOld := func(args ...string) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		return exec.CommandContext(ctx, old, append([]string{"-c", c.files[0]}, args...)...).CombinedOutput()
+	}
+	if out, err := runOld("put", "order:{7}", "v"); err == nil {
+		t.Errorf("an older client uses the map: %s", out)
+	}
+	c.end(0, syscall.SIGTERM)
+	if out, _ := runOld("node", name(0)); !bytes.Contains(out, []byte("format 2")) {
+		t.Errorf("an older node does not refuse the data directory: %s", out)
+	}
 }
