@@ -221,6 +221,7 @@ func (a *app) root(groups []group) *cobra.Command {
 	}
 	root.AddCommand(a.childCommand())
 	helpOnWhatIs(root)
+	acceptDays(root)
 	return root
 }
 

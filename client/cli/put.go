@@ -35,7 +35,7 @@ func (a *app) putCommand() *cobra.Command {
 			return a.put(cmd, args[0], value, opts)
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 0, "forget the value after this long: 10s, 5m, 24h")
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "forget the value after this long: 10s, 5m, 24h, 7d")
 	return cmd
 }
 
