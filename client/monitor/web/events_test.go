@@ -330,6 +330,12 @@ func TestEvents_CloseIsFast(t *testing.T) {
 	}
 }
 
+func TestEvents_AreNotBufferedByProxies(t *testing.T) {
+	if got := newPage(t).ask("HEAD", "/v1/events", nil).header.Get("X-Accel-Buffering"); got != "no" {
+		t.Errorf("X-Accel-Buffering is %q", got)
+	}
+}
+
 func TestEvents_HeadEnds(t *testing.T) {
 	p := newPage(t)
 	if g := p.ask("HEAD", "/v1/events", nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "text/event-stream" {

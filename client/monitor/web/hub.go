@@ -65,7 +65,7 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 	v := newViewer(user)
 	v.from = h.past.last
 	if h.last != nil {
-		v.setStatus(frame("status", h.last))
+		v.setStatus(frame("status", h.last.forUser(user)))
 	}
 	h.viewers[v] = struct{}{}
 	return v, nil
@@ -201,7 +201,11 @@ func (h *hub) setStatus(s *Status) {
 	h.last = s
 	text := frame("status", s)
 	for v := range h.viewers {
-		v.setStatus(text)
+		if visible := s.forUser(v.user); visible != s {
+			v.setStatus(frame("status", visible))
+		} else {
+			v.setStatus(text)
+		}
 	}
 }
 

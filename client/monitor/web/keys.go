@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"dht/client"
 	"dht/events"
@@ -145,7 +144,7 @@ func putOptions(r *http.Request) ([]client.Option, error) {
 	case values.Has("ttl") && values.Has("expires"):
 		return nil, fmt.Errorf("%w: write either ttl or expires", events.ErrBadRequest)
 	case values.Has("ttl"):
-		ttl, err := time.ParseDuration(values.Get("ttl"))
+		ttl, err := events.ParseDuration(values.Get("ttl"))
 		if err != nil || ttl <= 0 {
 			return nil, fmt.Errorf("%w: ttl %q: write how long the value shall live, as in 10s, 5m or 24h",
 				events.ErrBadRequest, values.Get("ttl"))

@@ -74,6 +74,15 @@ func TestKeys_PlainPathsWork(t *testing.T) {
 	}
 }
 
+func TestKeys_TTLInDays(t *testing.T) {
+	p := newPage(t)
+	p.ask("PUT", "/v1/keys/lamp?ttl=7d", []byte("on"))
+	expires, err := strconv.ParseInt(p.ask("GET", "/v1/keys/lamp", nil).header.Get("Dht-Expires"), 10, 64)
+	if left := time.Until(time.UnixMilli(expires)); err != nil || left.Round(time.Hour) != 7*24*time.Hour {
+		t.Errorf("it expires in %v, %v", left, err)
+	}
+}
+
 func TestKeys_Headers(t *testing.T) {
 	p := newPage(t)
 	before := time.Now().Add(time.Hour).UnixMilli()

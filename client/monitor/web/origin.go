@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/http"
@@ -35,6 +36,9 @@ func (s *Server) admit(r *http.Request) error {
 		return fmt.Errorf("%w: this server is not %q: a name that leads to it by way of DNS may belong to anybody; %s",
 			events.ErrRefused, r.Host, s.instead())
 	}
+	if s.viaProxy(r) {
+		return nil
+	}
 	if err := s.foreign.Check(r); err != nil {
 		return fmt.Errorf("%w: %w", events.ErrRefused, err)
 	}
@@ -42,6 +46,25 @@ func (s *Server) admit(r *http.Request) error {
 		return fmt.Errorf("%w: the API is for this server's own page, not for pages from elsewhere", events.ErrRefused)
 	}
 	return nil
+}
+
+// viaProxy reports whether r comes from this server's own web UI under one of s.Hosts. A reverse proxy may replace the
+// Host header or drop its port, so that it differs from the Origin. Sec-Fetch-Site takes precedence if it is sent.
+func (s *Server) viaProxy(r *http.Request) bool {
+	origin, err := url.Parse(r.Header.Get("Origin"))
+	if err != nil || r.Header.Get("Sec-Fetch-Site") != "" || !s.isListed(origin.Hostname()) {
+		return false
+	}
+	host, port, err := net.SplitHostPort(r.Host)
+	if err != nil || !strings.EqualFold(host, origin.Hostname()) {
+		return true
+	}
+	// The browser's own Host header has arrived, and another port of that name is another site.
+	return port == cmp.Or(origin.Port(), map[string]string{"http": "80", "https": "443"}[origin.Scheme])
+}
+
+func (s *Server) isListed(host string) bool {
+	return host != "" && slices.ContainsFunc(s.Hosts, func(name string) bool { return strings.EqualFold(host, name) })
 }
 
 // ours reports whether a Host header names this server whatever DNS says: a page
@@ -55,7 +78,7 @@ func (s *Server) ours(host string) bool {
 	switch {
 	case host == "" || strings.EqualFold(host, s.name) || strings.EqualFold(host, "localhost"):
 		return true
-	case slices.ContainsFunc(s.Hosts, func(name string) bool { return strings.EqualFold(host, name) }):
+	case s.isListed(host):
 		return true
 	case s.loopback:
 		return ip != nil && ip.IsLoopback()

@@ -100,6 +100,13 @@ func TestServer_BehindProxy(t *testing.T) {
 		{"DHT.example:443", "", false},
 		{"dht.example", "https://evil.example", true},
 		{"evil.dht.example", "", true},
+		{"127.0.0.1:8401", "https://dht.example", false}, // nginx by default
+		{"dht.example", "https://DHT.example:8443", false},
+		{"dht.example:443", "https://dht.example", false},
+		{"dht.example:8401", "http://dht.example:3000", true},
+		{"127.0.0.1:8401", "https://evil.dht.example", true},
+		{"127.0.0.1:8401", "null", true},
+		{"evil.example", "https://dht.example", true},
 	} {
 		headers := []string{"Host", tt.host}
 		if tt.origin != "" {

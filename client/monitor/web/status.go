@@ -4,10 +4,12 @@ import (
 	"context"
 	"maps"
 	"net/http"
+	"slices"
 	"time"
 
 	"dht/client/monitor"
 	"dht/events"
+	"dht/nodes/access"
 )
 
 // Status is the cluster at a glance, as seen from one node.
@@ -27,6 +29,22 @@ type Status struct {
 	Pages map[string]string `json:"pages,omitempty"` // where each node serves this page
 }
 
+// forUser returns what user may see of s. A user who is limited to a prefix gets no counts of keys or requests.
+func (s *Status) forUser(user *access.User) *Status {
+	if user.Owns(nil) {
+		return s
+	}
+	redacted := *s
+	redacted.Nodes, redacted.Moving = slices.Clone(s.Nodes), nil
+	for i := range redacted.Nodes {
+		c := &redacted.Nodes[i]
+		c.Keys, c.Misplaced, c.Bytes, c.Share, c.Repair = 0, 0, 0, 0, events.Repair{}
+		c.Requests, c.Reads, c.Writes, c.P50US, c.P99US = nil, 0, 0, 0, 0
+	}
+	redacted.Faults = monitor.Faults(redacted.Nodes)
+	return &redacted
+}
+
 // lookFor is how long nodes have to answer, less than from one look to the next.
 const lookFor = 800 * time.Millisecond
 
@@ -43,7 +61,7 @@ func (s *site) status(w http.ResponseWriter, r *http.Request) {
 	defer s.work.Release(workOfRead)
 	status, _ := s.look(r.Context(), seen{})
 	connectionOf(r).moves()
-	reply(w, http.StatusOK, status)
+	reply(w, http.StatusOK, status.forUser(userOf(r)))
 }
 
 // seen is what there was at the last look, by which the next one tells rates.

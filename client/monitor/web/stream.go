@@ -87,7 +87,8 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
-	if r.Method == http.MethodHead { // its response would never end
+	w.Header().Set("X-Accel-Buffering", "no") // or nginx holds events back until its buffer is full
+	if r.Method == http.MethodHead {          // its response would never end
 		return
 	}
 	ctx, stop := context.WithCancel(r.Context())

@@ -38,7 +38,7 @@ export function span(ms) {
 // duration is a time to live as the box and the API write it, 1h2m3s.
 export function duration(ms) {
   const s = Math.max(1, Math.round(ms / 1000))
-  const parts = [[Math.floor(s / 3600), 'h'], [Math.floor(s / 60) % 60, 'm'], [s % 60, 's']]
+  const parts = [[Math.floor(s / 86400), 'd'], [Math.floor(s / 3600) % 24, 'h'], [Math.floor(s / 60) % 60, 'm'], [s % 60, 's']]
   return parts.filter(([n]) => n).map(part => part.join('')).join('')
 }
 
