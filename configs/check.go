@@ -13,32 +13,33 @@ import (
 // place that decides.
 func (c *Config) check() error {
 	if _, err := placement.Parse(c.Cluster()); err != nil {
-		return err
+		return settingError{c.wrongInMap(), err}
 	}
 	if c.Prefix != "" {
 		if err := placement.CheckName("prefix", c.Prefix); err != nil {
-			return err
+			return inKey("prefix", err)
 		}
 	}
 	for i, server := range c.NATS {
 		if u, err := url.Parse(server); err != nil || u.Hostname() == "" {
 			// Not the text itself: a password may be part of it.
-			return fmt.Errorf("%w: nats server %d of %d is not of the form nats://host:port",
-				events.ErrConfig, i+1, len(c.NATS))
+			return inKey("nats", fmt.Errorf("%w: nats server %d of %d is not of the form nats://host:port",
+				events.ErrConfig, i+1, len(c.NATS)))
 		}
 	}
 	// Others may be known by name only: a machine that was away when this one joined.
 	isReached := func(n Node) bool { return n.Bus != "" || n.TCP != "" || n.Leaf }
 	if len(c.NATS) == 0 && !slices.ContainsFunc(c.Nodes, isReached) {
-		return fmt.Errorf("%w: no bus address; give each node one, or name NATS servers with nats = […], "+
-			"or give tcp addresses for --no-bus", events.ErrConfig)
+		return inTable(0, "bus", fmt.Errorf("%w: no bus address; give each node one, or name NATS servers with "+
+			"nats = […], or give tcp addresses for --no-bus", events.ErrConfig))
 	}
 	if c.Users != "" && c.TLS == "" {
-		return fmt.Errorf("%w: users need tls, by which nodes know each other: write tls = \"tls\", and say dht certs",
-			events.ErrConfig)
+		return inKey("users", fmt.Errorf("%w: users need tls, by which nodes know each other: write tls = \"tls\", "+
+			"and say dht certs", events.ErrConfig))
 	}
 	if c.RedisView != "" && c.RedisView != NodeView && c.RedisView != "cluster" {
-		return fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView)
+		return inKey("redis_view",
+			fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView))
 	}
 	if err := c.checkPaths(); err != nil {
 		return err
@@ -49,15 +50,42 @@ func (c *Config) check() error {
 	if err := c.checkLeaves(); err != nil {
 		return err
 	}
+	return c.checkAddresses()
+}
+
+// wrongInMap returns the setting for which [placement.Parse] has refused the map.
+func (c *Config) wrongInMap() setting {
+	for i, n := range c.Nodes {
+		sameName := func(other Node) bool { return other.Name == n.Name }
+		if placement.CheckName("node", n.Name) != nil || slices.ContainsFunc(c.Nodes[:i], sameName) {
+			return setting{i, "name"}
+		}
+		if _, err := placement.ParseRule(n.Rule); err != nil {
+			return setting{i, "rule"}
+		}
+	}
+	switch {
+	case len(c.Nodes) == 0:
+		return setting{topLevel, "node"}
+	case c.Epoch == 0:
+		return setting{topLevel, "epoch"}
+	case int(c.Copies) > len(c.Nodes):
+		return setting{topLevel, "copies"}
+	}
+	return setting{topLevel, "name"}
+}
+
+func (c *Config) checkAddresses() error {
 	taken := map[string]string{} // whose address it is
-	for _, n := range c.Nodes {
-		if err := n.check(); err != nil {
-			return fmt.Errorf("node %s: %w", n.Name, err)
+	for i, n := range c.Nodes {
+		if key, err := n.check(); err != nil {
+			return inTable(i, key, fmt.Errorf("node %s: %w", n.Name, err))
 		}
 		for _, l := range n.Listens() {
 			whose, address := l.Key+" of "+n.Name, n.place(l)
 			if other, twice := taken[address]; twice && !l.anyPort() {
-				return fmt.Errorf("%w: %s and %s have the same address, %s", events.ErrConfig, other, whose, l.Addr)
+				return inTable(i, l.Key,
+					fmt.Errorf("%w: %s and %s have the same address, %s", events.ErrConfig, other, whose, l.Addr))
 			}
 			taken[address] = whose
 		}
@@ -70,25 +98,26 @@ const mostReplicas = 5
 
 func (c *Config) checkJournals() error {
 	if c.Replicas < 0 || c.Replicas > mostReplicas {
-		return fmt.Errorf("%w: replicas = %d: a stream has 1 to %d", events.ErrConfig, c.Replicas, mostReplicas)
+		return inKey("replicas",
+			fmt.Errorf("%w: replicas = %d: a stream has 1 to %d", events.ErrConfig, c.Replicas, mostReplicas))
 	}
-	inStream := c.Journal == InJetStream
-	for _, where := range append([]Node{{Journal: c.Journal}}, c.Nodes...) {
-		switch where.Journal {
-		case "", "folder":
-		case InJetStream:
-			inStream = true
+	inStream := false
+	for i, where := range append([]Node{{Journal: c.Journal}}, c.Nodes...) { // i-1 is topLevel for the first
+		switch {
+		case where.Journal == "", where.Journal == "folder":
+		case where.Journal != InJetStream:
+			return inTable(i-1, "journal",
+				fmt.Errorf("%w: journal = %q: write \"folder\" or \"jetstream\"", events.ErrConfig, where.Journal))
+		case len(c.NATS) == 0:
+			return inTable(i-1, "journal", fmt.Errorf("%w: journal = \"jetstream\" needs NATS servers with JetStream: "+
+				"name them with nats = […]", events.ErrConfig))
 		default:
-			return fmt.Errorf("%w: journal = %q: write \"folder\" or \"jetstream\"", events.ErrConfig, where.Journal)
+			inStream = true
 		}
 	}
-	switch {
-	case inStream && len(c.NATS) == 0:
-		return fmt.Errorf("%w: journal = \"jetstream\" needs NATS servers with JetStream: name them with nats = […]",
-			events.ErrConfig)
-	case !inStream && c.Replicas > 0:
-		return fmt.Errorf("%w: replicas = %d is for journal = \"jetstream\"; copies says how many nodes keep a key",
-			events.ErrConfig, c.Replicas)
+	if !inStream && c.Replicas > 0 {
+		return inKey("replicas", fmt.Errorf("%w: replicas = %d is for journal = \"jetstream\"; copies says how many "+
+			"nodes keep a key", events.ErrConfig, c.Replicas))
 	}
 	return nil
 }
@@ -96,33 +125,35 @@ func (c *Config) checkJournals() error {
 // checkLeaves refuses leaves that have nowhere to dial.
 func (c *Config) checkLeaves() error {
 	isHub := func(n Node) bool { return n.Hub != "" }
-	for _, n := range c.Nodes {
+	for i, n := range c.Nodes {
 		if n.Leaf && len(c.NATS) == 0 && !slices.ContainsFunc(c.Nodes, isHub) {
-			return fmt.Errorf("%w: %s is a leaf, which only dials out: give another node the address at which it joins, as in "+
-				"hub = \"0.0.0.0:7422\"", events.ErrConfig, n.Name)
+			return inTable(i, "leaf", fmt.Errorf("%w: %s is a leaf, which only dials out: give another node the address at "+
+				"which it joins, as in hub = \"0.0.0.0:7422\"", events.ErrConfig, n.Name))
 		}
 	}
 	return nil
 }
 
-func (n Node) check() error {
+// check returns the first error in the node's addresses, and the key that has it.
+func (n Node) check() (key string, err error) {
 	switch {
 	case n.Advertise != "" && !isHost(n.Advertise):
-		return fmt.Errorf("%w: advertise = %q is no host that others can dial: write a name or an address, without a port",
-			events.ErrConfig, n.Advertise)
+		return "advertise", fmt.Errorf("%w: advertise = %q is no host that others can dial: write a name or an address, "+
+			"without a port", events.ErrConfig, n.Advertise)
 	case n.Leaf && (n.Advertise != "" || n.Route != "" || n.Hub != ""):
-		return fmt.Errorf("%w: a leaf only dials out: leave out advertise, route and hub, or leaf = true", events.ErrConfig)
+		return "leaf", fmt.Errorf("%w: a leaf only dials out: leave out advertise, route and hub, or leaf = true",
+			events.ErrConfig)
 	}
 	for _, l := range n.Listens() {
 		if err := CheckAddress(l.Addr); err != nil && !l.anyPort() {
-			return fmt.Errorf("%w: %s = %q %w", events.ErrConfig, l.Key, l.Addr, err)
+			return l.Key, fmt.Errorf("%w: %s = %q %w", events.ErrConfig, l.Key, l.Addr, err)
 		}
 		if l.Key != "http" && l.everywhere() && n.Advertise == "" && !n.Leaf {
-			return fmt.Errorf("%w: %s = %q is no address that others can dial: write one of this machine's own, "+
+			return l.Key, fmt.Errorf("%w: %s = %q is no address that others can dial: write one of this machine's own, "+
 				"or say which with advertise", events.ErrConfig, l.Key, l.Addr)
 		}
 	}
-	return nil
+	return "", nil
 }
 
 // Wants are the flags that node n does not start without, each with the reason.

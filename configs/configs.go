@@ -104,7 +104,7 @@ func Load(path string) (*Config, error) {
 
 // Parse is [Load] for a file that has been read; name is for its errors.
 func Parse(name string, saved []byte) (*Config, error) {
-	f := file{Copies: int64(1)}
+	f := file{Epoch: 1, Copies: int64(1)}
 	text, err := decode(name, saved, &f)
 	if err != nil {
 		return nil, err
@@ -112,14 +112,14 @@ func Parse(name string, saved []byte) (*Config, error) {
 	c := &Config{File: name, Name: f.Name, Epoch: f.Epoch, Prefix: f.Prefix, NATS: f.NATS, Journal: f.Journal,
 		Replicas: f.Replicas, Lost: f.Lost, TLS: f.TLS, Users: f.Users, HTTPHosts: f.Hosts, RedisView: f.View, Nodes: f.Nodes,
 		HashTags: f.HashTags, nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
-	if c.Copies, err = events.ParseCopies(f.Copies); err == nil {
-		c.Memory, err = parseMemory(f.Memory)
+	if c.Copies, err = events.ParseCopies(f.Copies); err != nil {
+		return nil, located(name, text, inKey("copies", err))
 	}
-	if err == nil {
-		err = c.check()
+	if c.Memory, err = parseMemory(f.Memory); err != nil {
+		return nil, located(name, text, inKey("memory", err))
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+	if err := c.check(); err != nil {
+		return nil, located(name, text, err)
 	}
 	return c, nil
 }

@@ -63,7 +63,7 @@ func TestParse_Refuses(t *testing.T) {
 		"name = \"x\"\nepoch = 1" + node + "colour = \"red\"":                                        `x.toml:7: config: unknown key "node.colour"`,
 		"name = \"x\"\nepoch = one" + node:                                                           `x.toml:2:9: config:`,
 		"name = \"x\"\nepoch = \"one\"" + node:                                                       `x.toml:2:9: config:`,
-		"name = \"x\"" + node:                                                                        "epoch must be at least 1",
+		"name = \"x\"\nepoch = 0" + node:                                                             "epoch must be at least 1",
 		"name = \"x\"\nepoch = 1\ncopies = 0" + node:                                                 "copies = 0",
 		"name = \"x\"\nepoch = 1\ncopies = \"all\"" + node:                                           `copies = "all": write 1, 2, 3 … or "every-match"`,
 		"name = \"x\"\nepoch = 1\ncopies = 2.5" + node:                                               "copies = 2.5",
@@ -121,6 +121,45 @@ func TestParse_Refuses(t *testing.T) {
 		if !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s\n got %v\nwant %s", text, err, want)
 		}
+	}
+}
+
+func TestParse_NamesTheLine(t *testing.T) {
+	const a = "[[node]]\nname = 'a'\nrule = 'otherwise'\nbus = '127.0.0.1:1'\n"
+	const b = "name = 'x'\n" + a + "# tcp = ''\n[[node]]\nname = 'b'\nrule = 'otherwise'\n" // 9 lines
+	for text, line := range map[string]int{
+		b + "tcp = '127.0.0.1'":                  10,
+		b + "\n  'bus' = '127.0.0.1:1'":          11,
+		b + "advertise = 'a:1'":                  10,
+		b + "leaf = true":                        10,
+		b + "journal = 'disk'":                   10,
+		b + "data = '$HOME/x'":                   10,
+		b + "[[node]]\nname = 'a'":               11,
+		b + "[[node]]\nname = 'c'":               10,
+		b + "[[node]]\nname = 'c'\nrule = 'md5'": 12,
+		"\nname = 'X'\n" + a:                     2,
+		"name = 'x'\nepoch = 0\n" + a:            2,
+		"name = 'x'\ncopies = 2\n" + a:           2,
+		"name = 'x'\ncopies = 'all'\n" + a:       2,
+		"name = 'x'\nmemory = 'much'\n" + a:      2,
+		"name = 'x'\nusers = 'u.toml'\n" + a:     2,
+		"name = 'x'\njournal = 'disk'\n" + a:     2,
+		"name = 'x'\nnode = [\n{name = 'a', rule = 'otherwise', bus = '127.0.0.1:1'},\n" +
+			"{name = 'b', rule = 'otherwise', tcp = 'b'}]": 4,
+	} {
+		for _, text := range []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")} {
+			_, err := configs.Parse("x.toml", []byte(text))
+			if want := fmt.Sprintf("x.toml:%d: ", line); err == nil || !strings.HasPrefix(err.Error(), want) {
+				t.Errorf("%q\n got %v\nwant %s", text, err, want)
+			}
+		}
+	}
+}
+
+func TestParse_DefaultEpoch(t *testing.T) {
+	c, err := configs.Parse("x.toml", []byte("name = 'x'\n[[node]]\nname = 'a'\nrule = 'otherwise'\nbus = '127.0.0.1:1'"))
+	if err != nil || c.Epoch != 1 {
+		t.Errorf("%+v, %v", c, err)
 	}
 }
 

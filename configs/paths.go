@@ -72,14 +72,14 @@ func (c *Config) checkPaths() error {
 		return nil
 	}
 	if err := check("tls", c.TLS); err != nil {
-		return err
+		return inKey("tls", err)
 	}
 	if err := check("users", c.Users); err != nil {
-		return err
+		return inKey("users", err)
 	}
-	for _, n := range c.Nodes {
+	for i, n := range c.Nodes {
 		if err := check("data", n.Data); err != nil {
-			return fmt.Errorf("node %s: %w", n.Name, err)
+			return inTable(i, "data", fmt.Errorf("node %s: %w", n.Name, err))
 		}
 	}
 	return nil

@@ -29,22 +29,22 @@ type userFile struct {
 	Users []user `toml:"user"`
 }
 
-// LoadUsers reads who may do what. Errors are [events.ErrConfig] and name the file.
+// LoadUsers reads who may do what. Errors are [events.ErrConfig] and name file and line.
 func LoadUsers(path string) (list []access.Account, err error) {
 	text, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: read the file of users: %w", events.ErrConfig, err)
 	}
 	var f userFile
-	if _, err := decode(path, text, &f); err != nil {
+	if text, err = decode(path, text, &f); err != nil {
 		return nil, err
 	}
-	for _, u := range f.Users {
+	for i, u := range f.Users {
 		if err := u.check(); err != nil {
-			return nil, fmt.Errorf("%s: %w: user %q %w", path, events.ErrConfig, u.Name, err)
+			return nil, located(path, text, inTable(i, "", fmt.Errorf("%w: user %q %w", events.ErrConfig, u.Name, err)))
 		}
 		if slices.ContainsFunc(list, func(l access.Account) bool { return l.Name == u.Name }) {
-			return nil, fmt.Errorf("%s: %w: two users are named %q", path, events.ErrConfig, u.Name)
+			return nil, located(path, text, inTable(i, "name", fmt.Errorf("%w: two users are named %q", events.ErrConfig, u.Name)))
 		}
 		list = append(list, access.Account{User: access.User{Name: u.Name, Role: access.Role(u.Role), Keys: u.Keys},
 			Hash: u.Password, Nkey: u.Nkey})

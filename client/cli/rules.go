@@ -153,12 +153,21 @@ func float(r *big.Rat) float64 {
 // ofWhichKeys stands below shares where a rule is a prefix.
 const ofWhichKeys = "Shares are of the keys that no prefix claims: how many begin so depends on the keys."
 
-// fraction is a share as it is, or about.
+// maxDenominator is the largest denominator of a share that is shown as a fraction.
+const maxDenominator = 24
+
+// fraction formats a share: as a fraction if that is exact and small, otherwise as a percentage.
 func fraction(r *big.Rat, exact bool) string {
-	if exact {
+	share := float(r)
+	switch {
+	case exact && r.Denom().Cmp(big.NewInt(maxDenominator)) <= 0:
 		return r.RatString()
+	case share > 0 && share < 0.001: // which must not look like none
+		return "< 0.1%"
+	case exact:
+		return percent(share)
 	}
-	return "≈ " + percent(float(r))
+	return "≈ " + percent(share)
 }
 
 func (a *app) drawRules(m *placement.Map, s placement.Shares) {
