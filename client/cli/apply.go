@@ -55,7 +55,7 @@ func (a *app) applyCommand() *cobra.Command {
 				return err
 			}
 			if !a.isSaid() || a.isExample() {
-				a.config = args[0] // whose nodes run at its addresses already, but for new ones
+				a.choose(args[0]) // whose nodes run at its addresses already, but for new ones
 			}
 			o.file = config
 			return a.change(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {

@@ -148,6 +148,10 @@ func TestDeploy_Kubernetes(t *testing.T) {
 	if from[0].ConfigMap.Name != s.files.Metadata.Name || from[1].Secret.Name != "dht" {
 		t.Errorf("the cluster file is in %s, certificates are in dht, and pods look in %+v", s.files.Metadata.Name, from)
 	}
+	guide := contents(t, repository(t, "configs/deploy/README.md"))
+	if name := s.clients.Metadata.Name; !strings.Contains(guide, "pods/cluster.toml certs --name "+name+"\n") {
+		t.Errorf("clients dial %s, and the guide does not add that name to the certificates", name)
+	}
 	var served []string
 	for _, p := range s.clients.Spec.Ports {
 		served = append(served, fmt.Sprint("0.0.0.0:", p.Port))

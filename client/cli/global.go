@@ -48,7 +48,7 @@ func defaults() global {
 
 // register makes what g holds the default of each flag.
 func (g *global) register(f *pflag.FlagSet) {
-	f.StringVarP(&g.config, "config", "c", g.config,
+	f.VarP(configFlag{g}, "config", "c",
 		"cluster `FILE`; without one that of this user or machine, else three nodes here, which is -c example (DHT_CONFIG)")
 	f.VarP(&serverList{list: &g.servers}, "server", "s", "NATS `URL` to connect to; may be repeated (NATS_URL)")
 	f.StringVar(&g.tcp, "tcp", g.tcp, "talk to the node at `ADDR` over TCP instead of the bus")
@@ -60,6 +60,13 @@ func (g *global) register(f *pflag.FlagSet) {
 	f.StringVar(&g.level, "level", g.level,
 		"`LEVEL` at which a key's owners must agree: one, quorum (more than half, the default) or all")
 }
+
+// configFlag is -c. A file that it names counts as chosen, even if it is the one that would be found anyway.
+type configFlag struct{ g *global }
+
+func (f configFlag) Set(file string) error { f.g.choose(file); return nil }
+func (f configFlag) String() string        { return f.g.config }
+func (f configFlag) Type() string          { return "string" }
 
 // serverList is a flag that takes addresses, with commas between them, as often as
 // it is given. It takes any text: an error of a flag shows it, and a password may

@@ -145,16 +145,22 @@ func (a *app) makeFound(file string) {
 }
 
 func (a *app) certsCommand() *cobra.Command {
-	return &cobra.Command{
+	var names []string
+	cmd := &cobra.Command{
 		Use:   "certs",
 		Short: "Make and renew the certificates of the cluster file's nodes",
 		Long: "Make a certificate for each node of the cluster file that has none, or one that ends within 60 days, in\n" +
 			"the folder that tls names. The first time it makes the authority, too, that signs them all. Nodes take a new\n" +
-			"certificate without a restart when its files are on their machine.",
-		Example: "  dht -c home/cluster.toml certs",
+			"certificate without a restart when its files are on their machine.\n\n" +
+			"A certificate has the addresses of its node. --name adds one that all nodes share, such as a load balancer's or\n" +
+			"a Kubernetes Service's. It is saved in the file names beside the certificates, so renewals keep it.",
+		Example: "  dht -c home/cluster.toml certs\n  dht certs --name dht --name dht.default.svc",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return a.changeFiles(func(c *configs.Config) error {
+				if err := setup.AddNames(c, names); err != nil {
+					return err
+				}
 				made, err := setup.Certify(c)
 				if err == nil {
 					a.note("%s", orNone(made, "made certificates for ", "all certificates are good for 60 days or more"))
@@ -163,6 +169,8 @@ func (a *app) certsCommand() *cobra.Command {
 			})
 		},
 	}
+	cmd.Flags().StringSliceVar(&names, "name", nil, "add `HOST`, a name or an IP address, to all certificates; may be repeated")
+	return cmd
 }
 
 func orNone(names []string, some, none string) string {

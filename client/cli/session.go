@@ -19,7 +19,8 @@ type session struct {
 
 // reaches reports whether g asks for what the session is connected to.
 func (s *session) reaches(g *global) bool {
-	return s != nil && s.config == g.config && s.tcp == g.tcp && slices.Equal(s.servers, g.servers)
+	return s != nil && s.config == g.config && s.found == g.found && s.tcp == g.tcp &&
+		slices.Equal(s.servers, g.servers)
 }
 
 // share returns a client over the session's connection, to be closed.

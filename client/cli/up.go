@@ -88,7 +88,7 @@ func (a *app) procfile(path string) ([]process, error) {
 		return nil, err
 	}
 	if file := env["DHT_CONFIG"]; file != "" && !a.isSaid() {
-		a.config = file
+		a.choose(file)
 	}
 	_, err = a.load() // one error here, rather than one of each node
 	return list, err

@@ -32,6 +32,9 @@ func (g *global) isExample() bool {
 	return g.config == ""
 }
 
+// choose makes file the cluster file, as one that the user has named.
+func (g *global) choose(file string) { g.config, g.found = file, "" }
+
 // isSaid reports whether somebody has said which cluster file to use.
 func (g *global) isSaid() bool { return g.config != g.found }
 

@@ -98,8 +98,8 @@ func Add(c *configs.Config, hosts []Host) (*configs.Config, error) {
 	return grown, err
 }
 
-// Certify makes a certificate for each node of the cluster file that has none, or one that ends soon. It returns their
-// names.
+// Certify makes a certificate for each node of the cluster file that has none, or one that expires soon or lacks a
+// host. It returns their names.
 func Certify(c *configs.Config) (made []string, err error) {
 	if c.TLS == "" {
 		return nil, fmt.Errorf("%w: %s names no folder for certificates: write tls = %q", events.ErrConfig, c.File, tlsFolder)
@@ -108,8 +108,12 @@ func Certify(c *configs.Config) (made []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	shared, err := sharedNames(c)
+	if err != nil {
+		return nil, err
+	}
 	for _, n := range c.Nodes {
-		anew, err := authority.Issue(n.Name, n.Hosts())
+		anew, err := authority.Issue(n.Name, append(n.Hosts(), shared...))
 		if err != nil {
 			return made, err
 		}
