@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bytes"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -11,43 +10,65 @@ import (
 )
 
 const (
-	columnKey   = "key"
-	columnValue = "value"
+	columnKey     = "key"
+	columnValue   = "value"
+	columnTTL     = "ttl"
+	columnExpires = "expires"
 
-	mostTitles = 20     // lines that may stand above the names of the columns
+	mostTitles = 20     // lines that may stand above the names of the columns, besides comments
 	separators = ",;\t" // of cells
 )
 
-// findColumns reads up to the line that names the columns. What stands above it is a title.
-func (t *table) findColumns() error {
-	var titles []string
-	for len(titles) < mostTitles {
-		text, err := t.in.ReadSlice('\n')
-		if err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
-			return err
+// findColumns reads up to the line that names the columns. What stands above it is a title. If there is no such line,
+// t.rows stays nil, and it returns the lines that it has read.
+func (t *table) findColumns() (head []string, err error) {
+	for titles, size := 0, 0; titles < mostTitles && size < readAhead && err == nil; {
+		var text []byte
+		if text, err = t.in.ReadSlice('\n'); err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
+			return nil, err
 		}
-		line := string(bytes.TrimRight(text, "\r\n"))
 		t.above++
-		for _, separator := range separators {
-			cells := cellsOf(line, separator)
-			if known, wrong := t.areColumns(cells); wrong != nil {
+		if line := strings.TrimRight(string(text), "\r\n"); !continuesDocument(head, line) {
+			if err := t.tryHeader(line); err != nil || t.rows != nil {
 				t.line = t.above
-				return wrong
-			} else if known {
-				t.begin(separator, strings.Contains(line, string(separator)+" "))
-				return nil
+				return nil, err
 			}
 		}
-		if titles = append(titles, line); err != nil {
+		if head, size = append(head, string(text)), size+len(text); !isComment(string(text)) {
+			titles++
+		}
+	}
+	return head, nil
+}
+
+// continuesDocument reports whether a line after head is part of a YAML or .env file, so that it is no header even if
+// it lists key and value.
+func continuesDocument(head []string, line string) bool {
+	if syntaxOf(append(slices.Clip(head), line)) == otherSyntax {
+		return false
+	}
+	return strings.HasPrefix(line, "# ") || strings.HasPrefix(line, " ") && !isComment(strings.Join(head, "")) ||
+		lineSyntax(line) != otherSyntax
+}
+
+// tryHeader begins the rows if line names the columns. The error says why the rows below such names cannot be read.
+func (t *table) tryHeader(line string) error {
+	for _, separator := range separators {
+		known, err := t.areColumns(cellsOf(line, separator))
+		if err != nil {
+			return err
+		}
+		if known {
+			t.begin(separator, strings.Contains(line, string(separator)+" "))
 			break
 		}
 	}
-	return t.noColumns(titles)
+	return nil
 }
 
 // begin reads the rows. Where there is a blank behind each separator above, it is none of a cell's.
 func (t *table) begin(separator rune, blanks bool) {
-	t.room = &io.LimitedReader{R: t.in}
+	t.room = &io.LimitedReader{R: &crlfKeeper{in: t.in}}
 	t.rows = csv.NewReader(t.room)
 	t.rows.Comma, t.rows.FieldsPerRecord, t.rows.TrimLeadingSpace = separator, -1, blanks && separator != '\t'
 }
@@ -63,36 +84,79 @@ func cellsOf(line string, separator rune) []string {
 	return cells
 }
 
-// areColumns takes cells that name the columns. The error says why the rows below such names cannot be read.
+// areColumns takes cells that name the columns.
 func (t *table) areColumns(cells []string) (bool, error) {
-	names := slices.DeleteFunc(slices.Clone(cells), func(c string) bool { return c == "" })
-	if t.key == nil {
-		for i, c := range cells {
-			cells[i] = strings.ToLower(c)
-		}
-		if !slices.Contains(cells, columnKey) || !slices.Contains(cells, columnValue) {
-			return false, nil
-		}
-		if len(names) > 2 {
-			return false, fmt.Errorf("the columns are %s, and only key and value are wanted: take out the others, or "+
-				"store each row as a JSON object with --key %s", strings.Join(names, ", "), names[0])
-		}
-	} else if !slices.Contains(cells, *t.key) || len(names) < 2 {
+	if t.options.Key != "" {
+		return t.areObjectColumns(cells)
+	}
+	if len(indexesOf(cells, columnKey)) == 0 || len(indexesOf(cells, columnValue)) == 0 {
 		return false, nil
 	}
-	slices.Sort(names)
-	if len(slices.Compact(names)) < len(names) {
-		return false, errors.New("two columns have one name")
+	var skipped []string
+	for i, cell := range cells {
+		switch name := strings.ToLower(cell); name {
+		case columnKey, columnValue, columnTTL, columnExpires:
+			if cells[i] = name; len(indexesOf(cells, name)) > 1 {
+				return false, errors.New("two columns have one name")
+			}
+		case "":
+		default:
+			skipped = append(skipped, cell)
+		}
+	}
+	switch {
+	case len(skipped) == 1:
+		t.options.warn("skipped the column %s", skipped[0])
+	case len(skipped) > 1:
+		t.options.warn("skipped the columns %s", strings.Join(skipped, ", "))
 	}
 	t.columns = cells
 	return true, nil
 }
 
+// areObjectColumns is areColumns for rows that are stored whole. The key column's exact name is preferred, otherwise
+// case is ignored.
+func (t *table) areObjectColumns(cells []string) (bool, error) {
+	names := slices.DeleteFunc(slices.Clone(cells), func(c string) bool { return c == "" })
+	matches := indexesOf(cells, t.options.Key)
+	if exact := slices.Index(cells, t.options.Key); exact >= 0 {
+		matches = []int{exact}
+	}
+	if len(matches) == 0 || len(names) < 2 {
+		return false, nil
+	}
+	if hasDuplicates(names) {
+		return false, errors.New("two columns have one name")
+	}
+	if len(matches) > 1 {
+		return false, fmt.Errorf("both %s and %s match %q: write %s", cells[matches[0]], cells[matches[1]], t.options.Key,
+			keyFlag(cells[matches[0]]))
+	}
+	t.columns, t.keyColumn = cells, cells[matches[0]]
+	return true, nil
+}
+
+// hasDuplicates reports whether two columns have the same name.
+func hasDuplicates(names []string) bool {
+	named := slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return name == "" })
+	return len(slices.Compact(named)) < len(named)
+}
+
+// indexesOf returns the indexes of the cells that equal name, ignoring case.
+func indexesOf(cells []string, name string) (indexes []int) {
+	for i, cell := range cells {
+		if strings.EqualFold(cell, name) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
 // noColumns says what the lines are in which no columns are named as it is wanted.
 func (t *table) noColumns(lines []string) error {
 	t.line = 1 + max(0, slices.IndexFunc(lines, isFilled))
-	text := []byte(strings.TrimLeft(strings.Join(lines[t.line-1:], "\n"), " \t"))
-	if err := adviceOn(text, formats[:]); err != nil {
+	text := []byte(strings.TrimLeft(strings.Join(lines[t.line-1:], ""), " \t"))
+	if err := adviceOn(text); err != nil {
 		return err
 	}
 	if err := checkUTF8(text); err != nil {
@@ -100,18 +164,27 @@ func (t *table) noColumns(lines []string) error {
 	}
 	for i := range len(lines) - 1 {
 		for _, separator := range separators {
-			names := cellsOf(lines[i], separator)
-			if len(names) < 2 || len(cellsOf(lines[i+1], separator)) != len(names) {
-				continue
+			names, row := cellsOf(lines[i], separator), cellsOf(lines[i+1], separator)
+			if len(names) >= 2 && len(row) == len(names) {
+				t.line = i + 1
+				return t.wrongColumns(names, row)
 			}
-			t.line = i + 1
-			columns := strings.Join(names, ", ")
-			if t.key != nil {
-				return fmt.Errorf("no column is called %q; there are %s", *t.key, columns)
-			}
-			return fmt.Errorf("this is a table with the columns %s, and key and value are wanted; --key %s stores each row "+
-				"as a JSON object", columns, names[0])
 		}
 	}
 	return notItems(text)
+}
+
+// wrongColumns is the error for a table that lacks the wanted columns.
+func (t *table) wrongColumns(names, firstRow []string) error {
+	columns := strings.Join(names, ", ")
+	if t.options.Key != "" {
+		return fmt.Errorf("no column is called %q; there are %s", t.options.Key, columns)
+	}
+	err := fmt.Errorf("this is a table with the columns %s, and key and value are wanted", columns)
+	for i, name := range names {
+		if name != "" && firstRow[i] != "" && !hasDuplicates(names) {
+			return fmt.Errorf("%w; %s stores each row as a JSON object", err, keyFlag(name))
+		}
+	}
+	return err
 }

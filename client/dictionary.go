@@ -1,15 +1,19 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
 // itemParser makes items of JSON objects. It remembers what tells records from dictionaries, and one database of Redis
 // from another.
 type itemParser struct {
-	before  map[string]string // the last dictionary
+	options *ReadOptions
+	before  []field // the last dictionary
 	redisDB string
 }
 
@@ -26,71 +30,93 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 		names[f.name] = true
 	}
 	switch {
-	case names["db"] && names["key"] && names["type"] && names["value"]:
+	case names["db"] && names["key"] && names["type"] && (names["value"] || names["ttl"]):
 		return p.redisDump(raw)
 	case names["key"] && names["flags"] && names["value"], names["Key"] && names["CreateIndex"]:
 		return consulExport(raw)
-	case names["kvs"] && names["header"]:
-		return etcdRange(raw)
-	case names["key"], names["key64"]:
+	case names["header"] && (names["kvs"] || len(fields) == 1 && bytes.Contains(raw, []byte(`"cluster_id"`))):
+		return newEtcdExport(bytes.NewReader(raw)).batch()
+	case (names["key"] || names["key64"]) && (!p.options.Flatten || names["value"] || names["value64"]):
 		item, err := entryOf(fields)
+		if _, keyErr := keyIn(fields, "key"); errors.As(err, new(errNoEntry)) && keyErr == nil {
+			err = fmt.Errorf("%w; --key key stores whole objects", err)
+		}
 		return []Item{item}, err
 	}
 	return p.dictionary(fields)
 }
 
+// errNested reports an object that only [ReadOptions.Flatten] can store. If the next object shows that both are records,
+// that error is the more useful one.
+type errNested struct{ error }
+
 // dictionary makes an item of each field.
-func (p *itemParser) dictionary(fields []field) (items []Item, err error) {
-	here := map[string]string{}
+func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	for _, f := range fields {
-		if strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64") {
+		if !p.options.Flatten && (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) {
 			return nil, fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
 				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name)
 		}
-		if !f.is('"') {
-			return nil, fmt.Errorf("the value of %q is %s, not a text; --key FIELD stores whole objects%s", f.name, f.kind(),
-				elementsOf(fields))
-		}
-		text, err := f.text()
-		if err != nil {
-			return nil, err
-		}
-		item := Item{Key: []byte(f.name), Value: []byte(text)}
-		if err := checkItem(item); err != nil {
-			return nil, err
-		}
-		here[f.name], items = text, append(items, item)
 	}
-	err, p.before = areRecords(p.before, fields, here), here
-	return items, err
-}
-
-// elementsOf says how to load the objects of an array that stands within another object.
-func elementsOf(fields []field) string {
-	for _, f := range fields {
-		if f.is('[') && f.value[nextToken(f.value, 1)] == '{' {
-			return fmt.Sprintf("; those in it: jq -c '.[%q][]' FILE | dht load -", f.name)
-		}
+	err := areRecords(p.before, fields)
+	if p.before = fields; err != nil {
+		return nil, err
 	}
-	return ""
+	flat, err := flatten("", fields)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(fields, func(f field) bool { return !f.isScalar() }); i >= 0 && !p.options.Flatten {
+		f, effect := fields[i], "skips it"
+		isBelow := func(item Item) bool { return strings.HasPrefix(string(item.Key), f.name+"/") }
+		if at := slices.IndexFunc(flat.items, isBelow); at >= 0 {
+			effect = fmt.Sprintf("stores its values under keys such as %q", flat.items[at].Key)
+		}
+		return nil, errNested{fmt.Errorf("the value of %q is %s, not a text; --flatten %s", f.name, f.kind(), effect)}
+	}
+	flat.report(p.options)
+	return flat.items, nil
 }
 
 // areRecords refuses a dictionary that has a name of the one before: they are rows, and each would replace the last
-// one. It proposes a field that tells them apart.
-func areRecords(before map[string]string, fields []field, here map[string]string) error {
+// one. It proposes a field that tells them apart, if there is one.
+func areRecords(before, fields []field) error {
+	earlier := make(map[string]field, len(before))
+	for _, f := range before {
+		earlier[f.name] = f
+	}
 	again, apart := "", ""
 	for _, f := range fields {
-		value, has := before[f.name]
-		if has && again == "" {
-			again = f.name
+		other, has := earlier[f.name]
+		if !has {
+			continue
 		}
-		if has && apart == "" && value != here[f.name] {
+		again = cmp.Or(again, f.name)
+		if apart == "" && f.canBeKey() && other.canBeKey() && !bytes.Equal(f.value, other.value) {
 			apart = f.name
 		}
 	}
 	if again == "" {
 		return nil
 	}
-	return errRecords{fmt.Errorf("the object before has %q, too, so they are records, of which each would replace the last: "+
-		"--key %s stores each whole, under its %[2]s", again, cmp.Or(apart, again))}
+	err := fmt.Errorf("the object before has %q, too, so they are records, of which each would replace the last", again)
+	if apart != "" {
+		err = fmt.Errorf("%w: %s stores each whole, under its %s", err, keyFlag(apart), apart)
+	}
+	return errRecords{err}
+}
+
+// canBeKey reports whether [ReadOptions.Key] may name the field.
+func (f field) canBeKey() bool {
+	_, err := keyIn([]field{f}, f.name)
+	return err == nil
+}
+
+// keyFlag returns the flag that selects a field or column, quoted for a shell.
+func keyFlag(name string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-/"
+	if strings.Trim(name, plain) != "" {
+		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+	}
+	return "--key " + name
 }

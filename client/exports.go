@@ -1,10 +1,13 @@
 package client
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"time"
+	"unicode/utf8"
 )
 
 // What other stores export has its keys and values plain to see, or in base64.
@@ -23,67 +26,71 @@ func consulExport(raw []byte) ([]Item, error) {
 	return []Item{item}, checkItem(item)
 }
 
-// etcdRange is what etcdctl get --prefix -w json prints.
-func etcdRange(raw []byte) (items []Item, err error) {
-	var in struct {
-		More bool
-		Kvs  []struct {
-			Key, Value []byte
-			Lease      int64
-		}
-	}
-	if err := json.Unmarshal(raw, &in); err != nil {
-		return nil, fmt.Errorf("it looks like the output of etcdctl, whose keys and values are base64: %w", err)
-	}
-	if in.More {
-		return nil, errors.New("etcdctl printed some of its keys only: leave out --limit")
-	}
-	for _, kv := range in.Kvs {
-		item := Item{Key: kv.Key, Value: kv.Value}
-		if kv.Lease != 0 {
-			return nil, fmt.Errorf("%q ends with a lease, and the file does not say when: to keep such keys for ever, "+
-				"jq -c 'del(.kvs[].lease)' FILE | dht load -", kv.Key)
-		}
-		if err := checkItem(item); err != nil {
-			return nil, err
-		}
-		items = append(items, item)
-	}
-	return items, nil
-}
-
 // redisDump is a line of redis-dump. Its databases may have one key each.
 func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
-	var in struct {
+	in := struct {
 		DB    json.Number
 		Key   string
-		TTL   int64 // seconds; none if it is negative
+		TTL   int64 // seconds, as Redis's TTL command returns them
 		Type  string
 		Value json.RawMessage
-	}
+		Size  *int
+	}{TTL: noTTL, Value: json.RawMessage("null")}
 	if err := json.Unmarshal(raw, &in); err != nil {
 		return nil, fmt.Errorf("it has db and type as a line of redis-dump, and is none: %w", err)
+	}
+	if in.TTL == goneTTL || in.Type == "none" {
+		p.options.warn("skipped %q, which was gone when redis-dump read it", in.Key)
+		return nil, nil
 	}
 	if p.redisDB == "" {
 		p.redisDB = in.DB.String()
 	}
 	switch {
 	case in.DB.String() != p.redisDB:
-		return nil, fmt.Errorf("%q is of database %s, and the keys before of %s: load one at a time, "+
-			"jq -c 'select(.db==%[2]s)' FILE | dht load -", in.Key, in.DB, p.redisDB)
+		return nil, fmt.Errorf("%q is of database %s, and the keys before of %s: export one database at a time",
+			in.Key, in.DB, p.redisDB)
 	case in.Type != "string":
-		return nil, fmt.Errorf("%q is a %s of Redis, and only texts are kept here: "+
-			`jq -c 'select(.type=="string")' FILE | dht load -`, in.Key, in.Type)
+		return nil, fmt.Errorf("%q is a %s of Redis, and dht stores strings only: remove the other types from the file",
+			in.Key, in.Type)
+	case in.TTL > int64(math.MaxInt64/time.Second):
+		return nil, fmt.Errorf("the ttl of %q is too large", in.Key)
 	}
-	value := field{"value", in.Value}
-	text, err := value.text()
+	text, err := field{"value", in.Value}.text()
+	if err != nil {
+		return nil, err
+	}
 	item := Item{Key: []byte(in.Key), Value: []byte(text)}
+	if in.Size != nil {
+		if item.Value, err = redisDumpValue(item.Value, *in.Size); err != nil {
+			return nil, fmt.Errorf("the value of %q %w", in.Key, err)
+		}
+	}
 	if in.TTL >= 0 {
-		item.ttl = time.Duration(in.TTL) * time.Second
-		item.Expires = time.Now().Add(item.ttl).UnixMilli()
+		item.setTTL(time.Duration(in.TTL) * time.Second)
 	}
-	if err == nil {
-		err = checkItem(item)
+	return []Item{item}, checkItem(item)
+}
+
+// What Redis's TTL command returns for a key without a TTL, and for one that does not exist.
+const (
+	noTTL   = -1
+	goneTTL = -2
+)
+
+// redisDumpValue decodes a value that "redis-dump -b" wrote as base64. Only size, the length of the original in bytes
+// or characters, tells such a value from a plain one.
+func redisDumpValue(text []byte, size int) ([]byte, error) {
+	hasSize := func(b []byte) bool { return len(b) == size || utf8.RuneCount(b) == size }
+	if hasSize(text) {
+		return text, nil
 	}
-	return []Item{item}, err
+	decoded, err := base64.StdEncoding.AppendDecode(nil, text)
+	switch {
+	case err != nil:
+		return text, nil
+	case !hasSize(decoded):
+		return nil, errors.New("may be base64 or plain text, and its size fits neither")
+	}
+	return decoded, nil
 }

@@ -17,29 +17,23 @@ type format struct {
 }
 
 // formats are known by how they begin. To a pattern, each byte that is not UTF-8 is U+FFFD.
+// A command in the advice must work on the file: TestLoad_Suggestions runs each one.
 var formats = [...]format{
 	{`^\(\x{fffd}/\x{fffd}`, "this is compressed by zstd: zstd -dc FILE | dht load -"},
 	{`^\x{fffd}7zXZ`, "this is compressed by xz: xz -dc FILE | dht load -"},
 	{`^BZh`, "this is compressed by bzip2: bzip2 -dc FILE | dht load -"},
 	{`^PK\x03\x04`, "this is a zip archive or a spreadsheet: unzip it, or save it as CSV"},
-	{`^REDIS\d{4}`, "this is a snapshot of Redis: rdb -c protocol FILE | redis-cli -p 7401 --pipe"},
-	{`^\*\d+\r?\n\$\d+`, "this is the protocol of Redis: redis-cli -p 7401 --pipe < FILE"},
+	{`^REDIS\d{4}`, "this is a snapshot of Redis (RDB), which is not supported: export its keys as JSON or CSV"},
+	{`^\*\d+\r?\n\$\d+`, "this is the protocol of Redis: send it to a node's Redis port"},
 	{`^(?i:set|mset|setex|psetex|setnx|append|incr|incrby|del|expire|hset|lpush|rpush|sadd|zadd|select` +
-		`|flushall|multi|auth) `, "these are commands of Redis: redis-cli -p 7401 < FILE"},
+		`|flushall|multi|auth) `, "these are commands of Redis: run them in a Redis client"},
 	{`^(dht )?(put|get|delete|keys) `, "these are commands of dht: dht shell < FILE"},
 	{"^```", "this is the fence of a text that was copied: take out that line, and the last one"},
 	{`^(//|/\*)`, "this is a comment, which JSON has not: take it out"},
 	{`^<`, "this is XML or HTML, and JSON or a table (CSV) is wanted"},
 }
 
-// likely are formats whose first line may be a table's, too.
-var likely = [...]format{
-	{`^(---|[\pL\pN_./-]+:)\s`, "this looks like YAML: yq -o json FILE | dht load -"},
-	{`^(export )?[\pL\pN_./-]+ ?=`, "these are lines NAME=VALUE: " +
-		`jq -Rc 'capture("(?<key>[^=]+)=(?<value>.*)")' FILE | dht load -`},
-}
-
-func adviceOn(text []byte, formats []format) error {
+func adviceOn(text []byte) error {
 	for _, f := range formats {
 		if regexp.MustCompile(f.begins).Match(text) {
 			return errors.New(f.advice)
@@ -50,10 +44,7 @@ func adviceOn(text []byte, formats []format) error {
 
 // notItems says what to do with a text that is something else than items.
 func notItems(text []byte) error {
-	if err := adviceOn(text, formats[:]); err != nil {
-		return err
-	}
-	if err := adviceOn(text, likely[:]); err != nil {
+	if err := adviceOn(text); err != nil {
 		return err
 	}
 	first, _ := utf8.DecodeRune(text)

@@ -27,6 +27,9 @@ type Item struct {
 	ttl time.Duration // from the file, where that has no date: Expires then rests on this machine's clock
 }
 
+// setTTL makes the item expire ttl after it is loaded.
+func (i *Item) setTTL(ttl time.Duration) { i.ttl, i.Expires = ttl, time.Now().Add(ttl).UnixMilli() }
+
 // itemJSON is an Item as it is written: bytes that are not UTF-8 stand as
 // base64 under key64 and value64.
 type itemJSON struct {
@@ -64,29 +67,21 @@ func (i *Item) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// wholeObject is an object as it is written, under what its field called name holds.
-func wholeObject(name string, raw []byte) ([]Item, error) {
-	fields, err := fieldsOf(raw)
-	if err != nil {
-		return nil, err
-	}
+// keyIn returns the key that the named field holds.
+func keyIn(fields []field, name string) ([]byte, error) {
 	at := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
 	if at < 0 {
 		return nil, fmt.Errorf("it has no %q, which is to be its key", name)
 	}
-	item, key := Item{Key: fields[at].value, Value: raw}, fields[at]
-	switch key.kind() {
-	case "a text":
-		text, err := key.text()
-		if err != nil {
-			return nil, err
-		}
-		item.Key = []byte(text)
-	case "a number":
-	default:
-		return nil, fmt.Errorf("%q is to be its key, and is %s", name, key.kind())
+	f := fields[at]
+	if !f.isScalar() || f.is('t') || f.is('f') {
+		return nil, fmt.Errorf("%q is to be its key, and is %s", name, f.kind())
 	}
-	return []Item{item}, checkItem(item)
+	key, err := f.scalar()
+	if err != nil {
+		return nil, err
+	}
+	return key, checkItem(Item{Key: key})
 }
 
 // entryOf is a line of a dump.
@@ -112,12 +107,17 @@ func entryOf(fields []field) (item Item, err error) {
 	return item, checkItem(item)
 }
 
+// errNoEntry reports an object with a field that a dump does not have.
+type errNoEntry struct{ error }
+
 // take takes over what one field of an entry says.
 func (i *Item) take(f field) (err error) {
 	switch f.name {
 	case "key", "key64":
 		i.Key, err = f.bytes()
-	case "value", "value64":
+	case "value":
+		i.Value, err = f.scalar()
+	case "value64":
 		i.Value, err = f.bytes()
 	case "node":
 		i.Node, err = f.text()
@@ -131,7 +131,7 @@ func (i *Item) take(f field) (err error) {
 	case "crc", "synced", "deleted", "dropped":
 		err = fmt.Errorf("%q is no field of a dump; dht dump --data FOLDER prints a node's folder as one", f.name)
 	default:
-		err = fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary; --key FIELD stores whole objects", f.name)
+		err = errNoEntry{fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary", f.name)}
 	}
 	return err
 }

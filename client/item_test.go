@@ -19,13 +19,14 @@ func TestReadItems(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "",
 		`{"key":"a","value":"1"}` + "\n" + `{"key64":"//8=","value64":"AAE=","expires":5,"node":"x"}`: `"a"="1" "\xff\xff"="\x00\x01"@5`,
-		"{\n  \"a\": \"1\"\n}\n{\"b\":\"2\"}":                                     `"a"="1" "b"="2"`,
-		`{"value":"x"}`:                                                           `"value"="x"`,
-		"\ufeff{\"a\":\"1\"}\r\n\ufeff{\"b\":\"\"}\r\n":                           `"a"="1" "b"=""`,
-		`{"b":"}{\"","a":"\\"} {} {"c":"1"}`:                                      `"b"="}{\"" "a"="\\" "c"="1"`,
+		"{\n  \"a\": \"1\"\n}\n{\"b\":\"2\"}":           `"a"="1" "b"="2"`,
+		`{"a":1,"b":true}`:                              `"a"="1" "b"="true"`,
+		`{"value":"x"}`:                                 `"value"="x"`,
+		"\ufeff{\"a\":\"1\"}\r\n\ufeff{\"b\":\"\"}\r\n": `"a"="1" "b"=""`,
+		`{"b":"}{\"","a":"\\"} {} {"c":"1"}`:            `"b"="}{\"" "a"="\\" "c"="1"`,
 		`{"value":"","key":"k","version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`: `"k"=""`,
-		`{"\ud83d\ude00":"\\ud800"}`:                                              `"😀"="\\ud800"`,
-		`{"key":"a","value":"` + "\ufffd" + `"}`:                                  `"a"="` + "\ufffd" + `"`,
+		`{"\ud83d\ude00":"\\ud800"}`:             `"😀"="\\ud800"`,
+		`{"key":"a","value":"` + "\ufffd" + `"}`: `"a"="` + "\ufffd" + `"`,
 	} {
 		var got []string
 		for item, err := range client.ReadItems(strings.NewReader(text)) {
@@ -47,9 +48,7 @@ func TestReadItems(t *testing.T) {
 func TestReadItems_Refuses(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		`{"a":1}`:          `line 1: the value of "a" is a number, not a text; --key FIELD stores whole objects`,
 		`{"a":null}`:       `the value of "a" is null, not a text`,
-		`{"a":true}`:       `the value of "a" is true or false, not a text`,
 		`{"b":"x","a":{}}`: `the value of "a" is an object, not a text`,
 		`{"a":["x"]}`:      `the value of "a" is an array, not a text`,
 		`{"key":"a","value":"b","type":"string"}`:     `"type" is no field of a dump`,

@@ -20,6 +20,9 @@ type objects struct {
 	line  int   // where in is
 	begun int   // the line on which the last object begins
 	array array // where in one it is
+
+	streamEtcd bool        // an export of etcd may be longer than maxObject
+	etcd       *etcdExport // such an export, while it is being read
 }
 
 // array is what may follow in a JSON array.
@@ -41,15 +44,32 @@ func (o *objects) waits() bool {
 }
 
 func (o *objects) next() ([]Item, error) {
+	if o.etcd != nil {
+		return o.nextOfEtcd()
+	}
 	raw, err := o.cut()
-	if err != nil {
+	switch {
+	case errors.Is(err, errLongObject) && o.streamEtcd && beginsEtcdExport(raw):
+		o.etcd = newEtcdExport(io.MultiReader(bytes.NewReader(raw), o.in))
+		return o.nextOfEtcd()
+	case err != nil:
 		return nil, err
 	}
 	return o.parse(raw)
 }
 
+func (o *objects) nextOfEtcd() ([]Item, error) {
+	items, err := o.etcd.batch()
+	if o.etcd.done {
+		o.in, o.etcd = bufio.NewReaderSize(io.MultiReader(o.etcd.in.Buffered(), o.in), readAhead), nil
+	}
+	return items, err
+}
+
+var errLongObject = fmt.Errorf("an object is at most %d MiB long: write one of each key", maxObject>>20)
+
 // cut is the next object, io.EOF behind the last one. Errors do not name the
-// line, which is begun.
+// line, which is begun. With errLongObject it returns what it has read.
 func (o *objects) cut() ([]byte, error) {
 	if err := o.find(); err != nil {
 		return nil, err
@@ -64,7 +84,7 @@ func (o *objects) cut() ([]byte, error) {
 		}
 		n, whole, err := in.pass(some)
 		if err == nil && len(raw)+n > maxObject {
-			err = fmt.Errorf("an object is at most %d MiB long: write one of each key", maxObject>>20)
+			return raw, errLongObject
 		}
 		if err != nil {
 			return nil, err

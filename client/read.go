@@ -11,24 +11,94 @@ import (
 	"dht/events/textfile"
 )
 
-// ReadItems reads what [Client.Dump] yields, one JSON object a key; or plain dictionaries, JSON objects of texts:
-// {"key":"value", …}. An object that has a key or key64 is a dump's, and has nothing that a dump's has not; any other
-// is a dictionary. They follow each other, or are the elements of an array. It also reads what Consul, etcd and
-// redis-dump export, and tables (CSV) with the columns key and value.
-//
-// Nothing is yielded of an object that is none of these, nor of records: dictionaries that have a name of the one
-// before. Errors name the line and are [events.ErrBadRequest].
-func ReadItems(r io.Reader) iter.Seq2[Item, error] {
-	return read(r, nil, func() parser { return (&itemParser{}).items })
+// ReadOptions configure [Read].
+type ReadOptions struct {
+	// Key names a field or column. If it is set, each object or row becomes one item with the key in that field, a
+	// string or a number. The value is the object as it is written, or the row as an object of strings.
+	Key string
+	// Flatten makes an item of each value in nested objects and arrays, with a key such as db/host or servers/0.
+	// With Key, these keys begin with the object's key.
+	Flatten bool
+	// AllowIncomplete accepts a dump that ends with an [IncompleteDump].
+	AllowIncomplete bool
+	// Warn, if set, is told about each part of the text that is skipped.
+	Warn func(message string)
 }
 
-// ReadObjects reads JSON objects, and yields each as it is written, under the key that stands in its field of that
-// name: a text, or a number as it is written. Of a table it yields each row as an object of texts. Errors are those of
-// [ReadItems].
+func (o *ReadOptions) warn(format string, args ...any) {
+	if o.Warn != nil {
+		o.Warn(fmt.Sprintf(format, args...))
+	}
+}
+
+// parser returns the parser for the objects of one text.
+func (o *ReadOptions) parser() parser {
+	if o.Key == "" {
+		return checkingCompleteness((&itemParser{options: o}).items, o)
+	}
+	return checkingCompleteness(func(raw []byte) ([]Item, error) { return o.keyedObject(o.Key, raw) }, o)
+}
+
+// keyedObject returns the items of an object whose key is in the named field.
+func (o *ReadOptions) keyedObject(name string, raw []byte) ([]Item, error) {
+	fields, err := fieldsOf(raw)
+	if err != nil {
+		return nil, err
+	}
+	key, err := keyIn(fields, name)
+	if err != nil {
+		return nil, err
+	}
+	if !o.Flatten {
+		item := Item{Key: key, Value: raw}
+		return []Item{item}, checkItem(item)
+	}
+	flat, err := flatten(string(key)+"/", fields)
+	if err != nil {
+		return nil, err
+	}
+	flat.report(o)
+	return flat.items, nil
+}
+
+// Read yields the items of a text, whose format it detects:
+//
+//   - what [Client.Dump] yields: JSON objects with a key or key64, and only the fields of an [Item];
+//   - dictionaries: other JSON objects, whose numbers and booleans are taken as they are written;
+//   - the same in YAML;
+//   - tables (CSV) with the columns key and value, and optionally ttl or expires;
+//   - .env files;
+//   - the exports of Consul, etcd and redis-dump.
+//
+// Objects follow each other, or are the elements of an array. Nothing is yielded of an object that is none of these, nor
+// of records: dictionaries that have a name of the one before. Errors name the line and are [events.ErrBadRequest].
+func Read(r io.Reader, o ReadOptions) iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		text := &watched{Reader: r}
+		decoded, err := textfile.NewReader(text, "")
+		if err != nil {
+			yield(Item{}, err)
+			return
+		}
+		in, line, err := open(bufio.NewReaderSize(decoded, readAhead), &o)
+		if err == nil {
+			line, err = eachItem(in, yield)
+		}
+		switch {
+		case err != nil && text.broken != nil:
+			yield(Item{}, fmt.Errorf("read line %d: %w", line, err))
+		case err != nil:
+			yield(Item{}, fmt.Errorf("%w: line %d: %w", events.ErrBadRequest, line, err))
+		}
+	}
+}
+
+// ReadItems is [Read] without options.
+func ReadItems(r io.Reader) iter.Seq2[Item, error] { return Read(r, ReadOptions{}) }
+
+// ReadObjects is [Read] with name as [ReadOptions.Key].
 func ReadObjects(r io.Reader, name string) iter.Seq2[Item, error] {
-	return read(r, &name, func() parser {
-		return func(raw []byte) ([]Item, error) { return wholeObject(name, raw) }
-	})
+	return Read(r, ReadOptions{Key: name})
 }
 
 // parser makes items of one JSON object.
@@ -44,35 +114,16 @@ type source interface {
 	waits() bool
 }
 
-// errRecords says that an object is a record, and so is the one before, which [read] has not yielded yet.
+// errRecords says that an object is a record, and so is the one before, which [Read] has not yielded yet.
 type errRecords struct{ error }
 
 // readAhead is how much of a text is there at once, where the file has it. A first object that ends just there is
 // yielded before the next one can show what it is.
 const readAhead = 64 << 10
 
-// read reads a table where the first letter does not begin JSON. Its rows are whole objects if they have a key column.
-func read(r io.Reader, key *string, parse func() parser) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		text := &watched{Reader: r}
-		decoded, err := textfile.NewReader(text, "")
-		if err != nil {
-			yield(Item{}, err)
-			return
-		}
-		buffered := bufio.NewReaderSize(decoded, readAhead)
-		in := source(&objects{in: buffered, line: 1, parse: parse()})
-		switch firstLetter(buffered) {
-		case '{', '[', 0:
-		default:
-			in = &table{in: buffered, key: key}
-		}
-		eachItem(in, text, yield)
-	}
-}
-
-// eachItem yields what an object has when the next one, if it is there, did not show that they are records.
-func eachItem(in source, text *watched, yield func(Item, error) bool) {
+// eachItem yields what an object has when the next one, if it is there, did not show that they are records. It returns
+// the error that ends the text, and its line.
+func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 	all := func(items []Item) bool {
 		for _, item := range items {
 			if !yield(item, nil) {
@@ -84,21 +135,20 @@ func eachItem(in source, text *watched, yield func(Item, error) bool) {
 	for held := []Item(nil); ; {
 		items, err := in.next()
 		if !errors.As(err, new(errRecords)) && !all(held) || errors.Is(err, io.EOF) {
-			return
+			return 0, nil
+		}
+		if line = in.place(); errors.As(err, new(errNested)) && in.waits() {
+			if _, next := in.next(); errors.As(next, new(errRecords)) {
+				return in.place(), next
+			}
 		}
 		if err != nil {
-			if text.broken != nil {
-				err = fmt.Errorf("read line %d: %w", in.place(), err)
-			} else {
-				err = fmt.Errorf("%w: line %d: %w", events.ErrBadRequest, in.place(), err)
-			}
-			yield(Item{}, err)
-			return
+			return line, err
 		}
 		if held = nil; in.waits() {
 			held = items
 		} else if !all(items) {
-			return
+			return 0, nil
 		}
 	}
 }

@@ -59,7 +59,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		`{"key":"a","value":"b","expires":1798000000000000,"version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`: "a=b",
 
 		// Objects in objects.
-		`{"count":1,"rows":[{"a":"1"}]}`: `!bad request: .* --key FIELD stores whole objects; those in it: jq -c '.["rows"][]' FILE`,
+		`{"count":1,"rows":[{"a":"1"}]}`: `!bad request: .* --flatten stores its values under keys such as "rows/0/a"`,
 
 		// What other stores export.
 		`[{"key":"greeting","flags":0,"value":"aGVsbG8="}]`:                                                              "greeting=hello",
@@ -82,7 +82,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		"key,value\na\n":                                   "!bad request: line 2: the row has a key and no value",
 		"key,value\na,\"1\nb,2\n":                          "!bad request: line 2: a quote is not closed",
 		"key,value\nZ\xfcrich,1\n":                         "!bad request: line 2: it is not UTF-8, .* \"Zürich\"",
-		"key,value,note\na,1,x\n":                          "!bad request: line 1: the columns are key, value, note,",
+		"key,value,note\na,1,x\n":                          "a=1",
 		"name,city\nAnn,Rome\n":                            "!bad request: line 1: .* the columns name, city, .*; --key name ",
 		"key,value\n" + strings.Repeat("x", 1025) + ",1\n": "!bad request: line 2: a key is 1 to 1024 bytes long, this one 1025",
 
@@ -90,13 +90,13 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		"| key | value |\n|---|---|\n| a | 1 |\n": "!bad request: line 1: ",
 
 		// Other texts.
-		"greeting: hello\ncity: Rome\n":     "!bad request: line 1: this looks like YAML: yq ",
+		"greeting: hello\ncity: Rome\n":     "greeting=hello city=Rome",
 		"\xfd7zXZ\x00\x00\x04\xe6\xd6":      "!bad request: line 1: this is compressed by xz: xz -dc FILE | dht load -",
 		"(\xb5/\xfd\x04X\x11":               "!bad request: line 1: this is compressed by zstd: zstd -dc FILE | dht load -",
-		"SET greeting \"hello\"\nSET a b\n": "!bad request: line 1: these are commands of Redis: redis-cli -p 7401 < FILE",
-		"*3\r\n$3\r\nSET\r\n":               "!bad request: line 1: this is the protocol of Redis: redis-cli -p 7401 --pipe < FILE",
+		"SET greeting \"hello\"\nSET a b\n": "!bad request: line 1: these are commands of Redis: ",
+		"*3\r\n$3\r\nSET\r\n":               "!bad request: line 1: this is the protocol of Redis: ",
 		"\nput a b\n":                       "!bad request: line 2: these are commands of dht: dht shell < FILE",
-		"A=1\nB=2\n":                        "!bad request: line 1: these are lines NAME=VALUE: jq ",
+		"A=1\nB=2\n":                        "A=1 B=2",
 		"\u00a0{\"a\":\"1\"}":               "!bad request: line 1: a no-break space stands there",
 		"{\"a\":\"1\",}":                    "!bad request: line 1: it is no JSON: a comma stands before }: take it out, at byte 10 of the object",
 		"{\n\"a\": “1”}":                    "!bad request: line 1: .* “ stands there, and \" is wanted, on line 2 of the object",

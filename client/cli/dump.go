@@ -1,54 +1,70 @@
 package cli
 
 import (
-	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 
 	"dht/client"
+	"dht/client/cli/term"
 	"dht/events"
-	"dht/nodes/store"
 )
 
 func (a *app) dumpCommand() *cobra.Command {
 	var l listing
-	var folder string
+	var folder, output string
 	cmd := &cobra.Command{
-		Use:     "dump",
-		Short:   "Print every key with its value as JSON lines, for dht load",
-		Example: "  dht dump > backup.jsonl\n  dht dump --node linux --prefix user/\n  dht dump --data FOLDER         while its node is down",
-		Args:    cobra.NoArgs,
+		Use:   "dump",
+		Short: "Print every key with its value as JSON lines, for dht load",
+		Long: "Print every key with its value as JSON lines, for dht load. A dump that fails ends with a line that says so,\n" +
+			"and dht load fails on that line. With -o, FILE is replaced only by a complete dump.",
+		Example: "  dht dump -o backup.jsonl\n  dht dump --node linux --prefix user/\n" +
+			"  dht dump --data FOLDER         while its node is down",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			switch {
-			case folder != "" && l.node != "":
+			if folder != "" && l.node != "" {
 				return fmt.Errorf("%w--data reads a folder, --node asks a node: say one", errUsage)
-			case folder != "":
-				return a.dumpFolder(folder, []byte(l.prefix))
 			}
-			return a.dump(cmd, l)
+			dump := func(w io.Writer) error {
+				if folder != "" {
+					return a.dumpDirectory(cmd.Context(), w, folder, []byte(l.prefix))
+				}
+				return a.dump(cmd.Context(), w, l)
+			}
+			if output != "" && output != "-" {
+				return replaceFile(output, dump)
+			}
+			err := dump(a.out)
+			if err != nil && !a.out.Live() {
+				_ = a.printJSON(client.IncompleteDump{Incomplete: true, Error: plainly(err)})
+			}
+			return err
 		},
 	}
 	l.register(a, cmd)
 	cmd.Flags().StringVar(&folder, "data", "", "read the data folder `FOLDER` itself, while its node is down")
+	cmd.Flags().StringVarP(&output, "output", "o", "", "write to `FILE` atomically; compressed if its name ends in .gz")
 	_ = cmd.MarkFlagDirname("data")
+	_ = cmd.MarkFlagFilename("output", "jsonl", "gz")
 	return cmd
 }
 
-func (a *app) dump(cmd *cobra.Command, l listing) error {
-	c, err := a.client(cmd.Context())
+func (a *app) dump(ctx context.Context, w io.Writer, l listing) error {
+	c, err := a.client(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	step, end := func() {}, func() {}
-	if !a.out.Live() { // what is printed there shows how far it is
+	if w != a.out || !a.out.Live() { // what is printed on a terminal shows how far it is
 		step, end = a.progress(-1, "dump")
 	}
 	defer end()
 	var faults error
-	for item, err := range c.Dump(cmd.Context(), l.node, []byte(l.prefix)) {
+	for item, err := range c.Dump(ctx, l.node, []byte(l.prefix)) {
 		if errors.Is(err, events.ErrRefused) { // as it is by every other node
 			return err
 		}
@@ -56,25 +72,13 @@ func (a *app) dump(cmd *cobra.Command, l listing) error {
 			faults = errors.Join(faults, err)
 			continue
 		}
-		if err := a.printJSON(item); err != nil {
-			return err
+		if err := term.WriteJSON(w, item); err != nil {
+			return fmt.Errorf("write the dump: %w", err)
 		}
 		step()
 	}
-	return oneLine(faults)
-}
-
-// dumpFolder needs no node: it reads what one left on disk.
-func (a *app) dumpFolder(folder string, prefix []byte) error {
-	report, err := store.Check(folder, store.Options{})
-	if err != nil {
-		return err
+	if ctx.Err() != nil {
+		return events.ErrInterrupted
 	}
-	return store.Dump(folder, store.Options{}, func(r events.Record) error {
-		if !bytes.HasPrefix(r.Key, prefix) {
-			return nil
-		}
-		return a.printJSON(client.Item{Key: r.Key, Value: r.Value, Version: r.Version, Expires: r.Expires,
-			Node: report.Owner.Node})
-	})
+	return oneLine(faults)
 }

@@ -40,8 +40,8 @@ var allowed = map[string][]string{
 	"dht/nodes/bus/inbox":   {"dht/events"},
 	"dht/nodes/repair":      {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
 	"dht/nodes/coordinator": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
-	"dht/nodes/tcp": {"dht/events", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator", "dht/nodes/members",
-		"dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp", "dht/nodes/tcp/script"},
+	"dht/nodes/tcp": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator",
+		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp", "dht/nodes/tcp/script"},
 	"dht/nodes/tcp/mux":    {"dht/events", "dht/nodes/tcp/resp"},
 	"dht/nodes/tcp/resp":   {},
 	"dht/nodes/tcp/script": {"dht/nodes/tcp/resp"},
@@ -70,7 +70,7 @@ var allowed = map[string][]string{
 	"dht/client/cli": {"dht/broker", "dht/client", "dht/client/bench", "dht/client/cli/doctor", "dht/client/cli/host",
 		"dht/client/cli/shell", "dht/client/cli/term", "dht/client/monitor", "dht/client/monitor/top", "dht/configs",
 		"dht/configs/certs", "dht/configs/setup", "dht/events", "dht/events/textfile", "dht/nodes/access",
-		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/store", "dht/nodes/store/stream"},
+		"dht/nodes/coordinator", "dht/nodes/members", "dht/nodes/placement", "dht/nodes/store", "dht/nodes/store/stream"},
 }
 
 // libraries says who may import a module that shapes the architecture.

@@ -1,38 +1,53 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"iter"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"dht/client"
+	"dht/client/cli/term"
 	"dht/events/textfile"
 )
 
+// loading is one run of dht load.
+type loading struct {
+	read     client.ReadOptions
+	encoding string
+	prefix   string
+	dryRun   bool
+
+	items    int // in the file
+	skipped  int // items without the prefix
+	warnings []string
+}
+
 func (a *app) loadCommand() *cobra.Command {
-	field, encoding := "", ""
+	var l loading
 	cmd := &cobra.Command{
 		Use:   "load FILE",
-		Short: "Put every key of a dump, a {\"key\":\"value\"} dictionary or a table",
-		Long: "Put every key of a file anew. The file has JSON objects, each one of two things: an entry, as dht dump prints\n" +
-			"them, when it has \"key\" or \"key64\"; otherwise a dictionary of texts, {\"key\":\"value\", …}. Or it is a table\n" +
-			"(CSV) with the columns key and value, or what Consul, etcdctl or redis-dump exports. What is none of these ends\n" +
-			"the load, is named by its line, and nothing of it is put; what stood before it stays, and how many keys that\n" +
-			"are is said. With --key every object or row, whatever is in it, is put whole, under the key that its FIELD\n" +
-			"holds. The file may be compressed by gzip. - reads stdin.",
-		Example: "  dht load backup.jsonl\n  dht dump | dht -c other.toml load -\n  dht load people.jsonl --key id\n" +
+		Short: "Put every key of a dump, or of a JSON, YAML, CSV or .env file",
+		Long: "Put every key of a file, overwriting existing values. The format is detected from the content:\n\n" +
+			"  a dump        the output of dht dump\n" +
+			"  JSON, YAML    {\"name\": \"value\", \"port\": 8080}; nested values need --flatten\n" +
+			"  CSV           columns key and value, optionally ttl (seconds, or as in 7d)\n" +
+			"  .env          lines NAME=VALUE\n" +
+			"  an export     of Consul, etcdctl or redis-dump\n\n" +
+			"With --key each object or row is stored whole, under the key in its FIELD. An error ends the load and names its\n" +
+			"line; the keys before it stay. --dry-run finds such errors first. FILE may be compressed by gzip. - reads stdin.",
+		Example: "  dht load backup.jsonl\n  dht load backup.jsonl --prefix user/ --dry-run\n  dht load app.yaml --flatten\n" +
+			"  dht dump | dht -c other.toml load -\n  dht load people.jsonl --key id\n" +
 			"  dht load prices.csv --key article --encoding windows-1252",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: completeFirst(completeFile("jsonl", "json", "csv", "tsv", "gz")),
+		ValidArgsFunction: completeFirst(completeFile("jsonl", "json", "yaml", "yml", "env", "csv", "tsv", "gz")),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			read := client.ReadItems
-			if field != "" {
-				read = func(r io.Reader) iter.Seq2[client.Item, error] { return client.ReadObjects(r, field) }
-			}
 			ctx, stop := untilInterrupted(cmd.Context())
 			defer stop()
 			var in io.Reader
@@ -42,14 +57,19 @@ func (a *app) loadCommand() *cobra.Command {
 			} else if in, err = readFile(ctx, "load", args[0]); err != nil {
 				return err
 			}
-			if in, err = textfile.NewReader(in, encoding); err != nil {
+			if in, err = textfile.NewReader(in, l.encoding); err != nil {
 				return fmt.Errorf("%w--encoding: %w", errUsage, err)
 			}
-			return a.loadFrom(ctx, read(in))
+			return a.loadFrom(ctx, &l, in)
 		},
 	}
-	cmd.Flags().StringVar(&field, "key", "", "put whole objects, each under what its `FIELD` holds")
-	registerEncoding(cmd, &encoding)
+	f := cmd.Flags()
+	f.StringVar(&l.read.Key, "key", "", "put whole objects, each under what its `FIELD` holds")
+	f.BoolVar(&l.read.Flatten, "flatten", false, "store nested values under keys such as db/host")
+	f.BoolVar(&l.read.AllowIncomplete, "allow-incomplete", false, "accept a dump that failed before its end")
+	f.StringVar(&l.prefix, "prefix", "", "load only the keys that begin with `PREFIX`")
+	f.BoolVar(&l.dryRun, "dry-run", false, "check the file and list its keys without storing them")
+	registerEncoding(cmd, &l.encoding)
 	return cmd
 }
 
@@ -58,7 +78,43 @@ func registerEncoding(cmd *cobra.Command, encoding *string) {
 	cmd.Flags().StringVar(encoding, "encoding", "", "the text is in `ENCODING`, as in windows-1252; UTF-8 and UTF-16 are known")
 }
 
-func (a *app) loadFrom(ctx context.Context, items iter.Seq2[client.Item, error]) error {
+// maxWarnings is how many warnings a load reports.
+const maxWarnings = 20
+
+func (l *loading) warn(message string) {
+	switch n := len(l.warnings); {
+	case n < maxWarnings:
+		l.warnings = append(l.warnings, message)
+	case n == maxWarnings:
+		l.warnings = append(l.warnings, "further warnings are not shown")
+	}
+}
+
+// selected yields the items in the file whose keys have the prefix.
+func (l *loading) selected(in io.Reader) iter.Seq2[client.Item, error] {
+	l.read.Warn = l.warn
+	return func(yield func(client.Item, error) bool) {
+		for item, err := range client.Read(in, l.read) {
+			if l.items++; err == nil && !bytes.HasPrefix(item.Key, []byte(l.prefix)) {
+				l.skipped++
+			} else if !yield(item, err) {
+				return
+			}
+		}
+		switch l.items {
+		case 0:
+			l.warn("the file has no keys")
+		case l.skipped:
+			l.warn(fmt.Sprintf("no key in the file begins with %q", l.prefix))
+		}
+	}
+}
+
+func (a *app) loadFrom(ctx context.Context, l *loading, in io.Reader) error {
+	if l.dryRun {
+		loaded, err := a.listItems(l.selected(in))
+		return a.reportLoad(l, loaded, err)
+	}
 	a.many = true
 	c, err := a.client(ctx)
 	if err != nil {
@@ -66,21 +122,59 @@ func (a *app) loadFrom(ctx context.Context, items iter.Seq2[client.Item, error])
 	}
 	defer c.Close()
 	step, end := a.progress(-1, "load")
-	loaded, err := c.LoadItems(ctx, items, step)
+	loaded, err := c.LoadItems(ctx, l.selected(in), step)
 	end()
+	return a.reportLoad(l, loaded, err)
+}
+
+// listItems prints the keys that a load would store, and counts them as it would. It needs no cluster.
+func (a *app) listItems(items iter.Seq2[client.Item, error]) (loaded client.Loaded, _ error) {
+	seed, seen := maphash.MakeSeed(), map[uint64]bool{}
+	for item, err := range items {
+		switch hash := maphash.Bytes(seed, item.Key); {
+		case err != nil:
+			return loaded, err
+		case item.Expires != 0 && item.Expires <= time.Now().UnixMilli():
+			loaded.Ended++
+		case seen[hash]:
+			loaded.Again++
+		default:
+			seen[hash] = true
+			if loaded.Keys++; !a.json {
+				fmt.Fprintln(a.out, term.Legible(item.Key))
+			}
+		}
+	}
+	return loaded, nil
+}
+
+// reportLoad prints the warnings and counts of a load that ended with err.
+func (a *app) reportLoad(l *loading, loaded client.Loaded, err error) error {
+	for _, w := range l.warnings {
+		a.note("%s %s", a.err.Warn("warning:"), term.Visible(w))
+	}
 	if a.json {
 		err = errors.Join(err, a.printJSON(struct {
-			Loaded int `json:"loaded"`
-			Again  int `json:"again,omitempty"`
-			Ended  int `json:"ended,omitempty"`
-		}{loaded.Keys, loaded.Again, loaded.Ended}))
+			Loaded   int      `json:"loaded"`
+			Again    int      `json:"again,omitempty"`
+			Ended    int      `json:"ended,omitempty"`
+			Skipped  int      `json:"skipped,omitempty"`
+			DryRun   bool     `json:"dry_run,omitempty"`
+			Warnings []string `json:"warnings,omitempty"`
+		}{loaded.Keys, loaded.Again, loaded.Ended, l.skipped, l.dryRun, l.warnings}))
 	}
 	says := "loaded " + plural(loaded.Keys, "key")
+	if l.dryRun {
+		says = "would load " + plural(loaded.Keys, "key")
+	}
 	if loaded.Again > 0 {
 		says += fmt.Sprintf("; %d came again, and the last one stands", loaded.Again)
 	}
 	if loaded.Ended > 0 {
 		says += fmt.Sprintf("; %d had ended", loaded.Ended)
+	}
+	if l.skipped > 0 {
+		says += fmt.Sprintf("; skipped %d without the prefix", l.skipped)
 	}
 	if err != nil {
 		return fmt.Errorf("%s, then: %w", says, oneLine(err))

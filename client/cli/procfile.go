@@ -98,15 +98,7 @@ func withPort(env map[string]string, port int) (list []string) {
 	return append(list, "PORT="+strconv.Itoa(port))
 }
 
-var (
-	variable = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_0-9]+)\s*=\s*(.*)$`)
-	setsOne  = regexp.MustCompile(`=|^\S+:\s`) // in a line that is no comment
-	escape   = regexp.MustCompile(`\\(.)`)
-)
-
-// readEnvironment reads NAME=VALUE lines, where there is such a file, as foreman and shells do: '…' is taken as it is,
-// in "…" a backslash is taken off, and what is neither is a comment. A line that the two read in different ways is
-// refused.
+// readEnvironment reads a .env file, if there is one. Like foreman, it ignores lines that set nothing.
 func readEnvironment(path string) (map[string]string, error) {
 	text, err := configs.ReadText(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -115,44 +107,17 @@ func readEnvironment(path string) (map[string]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: read environment: %w", events.ErrConfig, err)
 	}
-	env, number := map[string]string{}, 0
-	for line := range strings.Lines(string(text)) {
-		number++
-		line = strings.TrimSpace(line)
-		parts := variable.FindStringSubmatch(line)
-		switch {
-		case strings.HasPrefix(line, "#"), parts == nil && !setsOne.MatchString(line):
-			continue
-		case parts == nil:
-			err = fmt.Errorf("%q is not NAME=VALUE%s", line, because(line))
-		default:
-			env[parts[1]], err = valueOf(parts[2])
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%w: %s:%d: %w", events.ErrConfig, path, number, err)
+	lines, err := textfile.ParseEnv(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s:%d: %w", events.ErrConfig, path, lines[len(lines)-1].Number, err)
+	}
+	env := map[string]string{}
+	for _, l := range lines {
+		if l.Name != "" {
+			env[l.Name] = l.Value
 		}
 	}
 	return env, nil
-}
-
-// valueOf is what the text behind NAME= stands for.
-func valueOf(text string) (string, error) {
-	first, _ := utf8.DecodeRuneInString(text)
-	quoted := len(text) >= 2 && text[0] == text[len(text)-1]
-	switch {
-	case quoted && first == '\'':
-		return text[1 : len(text)-1], nil
-	case quoted && first == '"':
-		return escape.ReplaceAllString(text[1:len(text)-1], "$1"), nil
-	case first == '\'', first == '"':
-		return "", errors.New("the quote is not closed, or something stands behind it")
-	case textfile.Meant(first) != "":
-		return "", errors.New(textfile.Meant(first))
-	case strings.Contains(text, " #"):
-		return "", errors.New("# may begin a comment or be part of the value: write the comment on a line of its own, or quotes " +
-			"around the value")
-	}
-	return text, nil
 }
 
 // choose keeps the processes called names, all of them when there are none.

@@ -1,0 +1,104 @@
+package client
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+)
+
+// etcdExport reads the output of "etcdctl get --prefix -w json", which is one object of any length, in batches.
+// An export that fits into one batch is checked completely before anything is returned.
+type etcdExport struct {
+	limit    *io.LimitedReader // bounds one entry
+	in       *json.Decoder
+	inKvs    bool
+	hasValue bool // some entry so far had one
+	done     bool
+}
+
+// beginsEtcdExport reports whether head is the start of such an object.
+func beginsEtcdExport(head []byte) bool {
+	return regexp.MustCompile(`^\{\s*("count"\s*:\s*\d+\s*,\s*)?"header"\s*:\s*\{[^{}]*\}\s*,\s*"kvs"\s*:\s*\[`).Match(head)
+}
+
+func newEtcdExport(r io.Reader) *etcdExport {
+	limit := &io.LimitedReader{R: r, N: maxObject}
+	e := &etcdExport{limit: limit, in: json.NewDecoder(limit)}
+	_, _ = e.in.Token() // the caller has seen the opening brace
+	return e
+}
+
+// batch returns the next entries. It sets e.done at the end of the object.
+func (e *etcdExport) batch() (items []Item, err error) {
+	for start := e.in.InputOffset(); !e.done && e.in.InputOffset()-start <= maxObject; {
+		e.limit.N = maxObject
+		if e.inKvs && e.in.More() {
+			var item Item
+			item, err = e.entry()
+			items = append(items, item)
+		} else {
+			err = e.advance()
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if len(items) > 0 && !e.hasValue {
+		return nil, errors.New("no entry has a value, and loading would empty the keys: export without --keys-only")
+	}
+	return items, nil
+}
+
+// advance reads the next field of the object, or the start or end of its entries.
+func (e *etcdExport) advance() error {
+	token, err := e.in.Token()
+	var more bool
+	switch token {
+	case nil: // after an error
+	case json.Delim(']'):
+		e.inKvs = false
+	case json.Delim('}'):
+		e.done = true
+	case "kvs":
+		if token, err = e.in.Token(); err == nil && token != nil && token != json.Delim('[') {
+			err = errors.New("kvs is not an array")
+		}
+		e.inKvs = token != nil
+	case "more":
+		if err = e.in.Decode(&more); more {
+			return errors.New("etcdctl printed some of its keys only: leave out --limit")
+		}
+	default:
+		err = e.in.Decode(new(json.RawMessage))
+	}
+	return notEtcd(err)
+}
+
+func (e *etcdExport) entry() (Item, error) {
+	var kv struct {
+		Key, Value []byte
+		Lease      json.RawMessage // a string with etcdctl --hex
+	}
+	if err := e.in.Decode(&kv); err != nil {
+		return Item{}, notEtcd(err)
+	}
+	if len(kv.Lease) > 0 && string(kv.Lease) != "0" {
+		return Item{}, fmt.Errorf(`%q ends with a lease, and the file does not say when: remove the "lease" fields to `+
+			"store such keys without a TTL", kv.Key)
+	}
+	item := Item{Key: kv.Key, Value: kv.Value}
+	e.hasValue = e.hasValue || kv.Value != nil
+	return item, checkItem(item)
+}
+
+func notEtcd(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("the etcd export is truncated, or has an entry longer than %d MiB", maxObject>>20)
+	}
+	return fmt.Errorf("it looks like the output of etcdctl, whose keys and values are base64: %w", err)
+}

@@ -1,0 +1,163 @@
+package client
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"dht/events/jsontext"
+)
+
+// yamlFile is the source for YAML. It converts each document, or each element of a document that is a sequence, to a
+// JSON object, so that both formats follow the same rules.
+type yamlFile struct {
+	in      *yaml.Decoder
+	parse   parser
+	pending []*yaml.Node
+	line    int
+}
+
+func (y *yamlFile) place() int { return max(y.line, 1) }
+
+// waits is true because the whole text is in memory.
+func (y *yamlFile) waits() bool { return true }
+
+func (y *yamlFile) next() ([]Item, error) {
+	for len(y.pending) == 0 {
+		var document yaml.Node
+		if err := y.in.Decode(&document); err != nil {
+			return nil, y.syntaxError(err)
+		}
+		switch root := document.Content[0]; {
+		case root.Kind == yaml.SequenceNode:
+			y.pending = root.Content
+		case root.Tag != "!!null":
+			y.pending = document.Content
+		}
+	}
+	node := y.pending[0]
+	y.pending = y.pending[1:]
+	raw, err := y.appendJSON(nil, node, 0)
+	if err != nil {
+		return nil, err
+	}
+	if y.line = node.Line; raw[0] != '{' {
+		return nil, errors.New("expected a YAML mapping, as in name: value")
+	}
+	return y.parse(raw)
+}
+
+// syntaxError moves the line number from the library's message to y.line.
+func (y *yamlFile) syntaxError(err error) error {
+	if errors.Is(err, io.EOF) {
+		return err
+	}
+	parts := regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`).FindStringSubmatch(err.Error())
+	y.line, _ = strconv.Atoi(parts[1])
+	return fmt.Errorf("invalid YAML: %s", parts[2])
+}
+
+// maxYAMLDepth stops an alias that refers to itself.
+const maxYAMLDepth = 100
+
+// appendJSON appends node as JSON. Scalars keep their spelling: 1.10, 007 and no are not normalized.
+func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, err error) {
+	switch y.line = node.Line; {
+	case depth > maxYAMLDepth || len(b) > maxObject:
+		return nil, fmt.Errorf("the document is nested too deeply, or longer than %d MiB with its aliases", maxObject>>20)
+	case node.Kind == yaml.AliasNode:
+		return y.appendJSON(b, node.Alias, depth+1)
+	case node.Tag == "!!binary" || !strings.HasPrefix(node.Tag, "!!"):
+		return nil, fmt.Errorf("the YAML tag %s is not supported", node.Tag)
+	case node.Tag == "!!null":
+		return append(b, "null"...), nil
+	case (node.Tag == "!!int" || node.Tag == "!!float" || node.Tag == "!!bool") && json.Valid([]byte(node.Value)):
+		return append(b, node.Value...), nil
+	case node.Kind == yaml.ScalarNode:
+		return jsontext.AppendString(b, []byte(node.Value)), nil
+	case node.Kind == yaml.MappingNode:
+		return y.appendMapping(b, node, depth)
+	}
+	b = append(b, '[')
+	for i, element := range node.Content {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		if b, err = y.appendJSON(b, element, depth+1); err != nil {
+			return nil, err
+		}
+	}
+	return append(b, ']'), nil
+}
+
+func (y *yamlFile) appendMapping(b []byte, node *yaml.Node, depth int) ([]byte, error) {
+	m := mapping{names: map[string]*yaml.Node{}}
+	if bad, err := m.add(node); err != nil {
+		y.line = bad.Line
+		return nil, err
+	}
+	b = append(b, '{')
+	for i, e := range m.entries {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		var err error
+		if b, err = y.appendJSON(append(jsontext.AppendString(b, []byte(e.name)), ':'), e.value, depth+1); err != nil {
+			return nil, err
+		}
+	}
+	return append(b, '}'), nil
+}
+
+// mapping collects the entries of a YAML mapping and of those that it merges with "<<". The first of a name wins.
+type mapping struct {
+	entries []yamlEntry
+	names   map[string]*yaml.Node // the mapping that each name came from
+	added   []*yaml.Node
+}
+
+type yamlEntry struct {
+	name  string
+	value *yaml.Node
+}
+
+// add adds the entries of node. With an error it returns the node that caused it.
+func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
+	if node.Kind == yaml.AliasNode {
+		node = node.Alias
+	}
+	if slices.Contains(m.added, node) {
+		return nil, nil
+	}
+	if m.added = append(m.added, node); node.Kind != yaml.MappingNode {
+		return node, errors.New("<< merges mappings only")
+	}
+	var merged []*yaml.Node
+	for pair := range slices.Chunk(node.Content, 2) {
+		switch key, value := pair[0], pair[1]; {
+		case key.Tag == "!!merge" && value.Kind == yaml.SequenceNode:
+			merged = append(merged, value.Content...)
+		case key.Tag == "!!merge":
+			merged = append(merged, value)
+		case key.Kind != yaml.ScalarNode:
+			return key, errors.New("the key of a mapping must be a string or a number")
+		case m.names[key.Value] == node:
+			return key, fmt.Errorf("%q is there twice", key.Value)
+		case m.names[key.Value] == nil:
+			m.names[key.Value], m.entries = node, append(m.entries, yamlEntry{key.Value, value})
+		}
+	}
+	for _, other := range merged {
+		if bad, err := m.add(other); err != nil {
+			return bad, err
+		}
+	}
+	return nil, nil
+}

@@ -1,0 +1,43 @@
+package coordinator
+
+import (
+	"testing"
+	"time"
+
+	"dht/events"
+)
+
+func TestResolveLocally(t *testing.T) {
+	clock := events.NewClock(time.Now)
+	this, other := clock.Next(), clock.Next()
+	set := func(value string) events.Request {
+		return events.Request{Update: events.UpdateSet, Value: []byte(value), Expires: 5}
+	}
+	record := func(key string, transaction events.Version, committed bool, redo events.Request) events.Record {
+		in := intent{key: []byte(key), primary: []byte("a"), transaction: transaction, committed: committed,
+			undo: set("old"), redo: redo}
+		return events.Record{Key: in.key, Value: in.encode(), Expires: events.IntentExpires}
+	}
+	committed := record("a", this, true, set("x"))
+	for name, tc := range map[string]struct {
+		primary events.Record
+		redo    events.Request
+		want    string // empty: deleted
+	}{
+		"committed":           {committed, set("new"), "new"},
+		"committed delete":    {committed, events.Request{Update: events.UpdateDelete}, ""},
+		"committed read":      {committed, events.Request{Update: events.UpdateRead}, "old"},
+		"pending":             {record("a", this, false, set("x")), set("new"), "old"},
+		"another transaction": {record("a", other, true, set("x")), set("new"), "old"},
+		"aborted":             {events.Record{Key: []byte("a"), Value: []byte("x")}, set("new"), "old"},
+	} {
+		r, ok := ResolveLocally(record("b", this, false, tc.redo), tc.primary)
+		if !ok || string(r.Value) != tc.want || r.Deleted != (tc.want == "") || !r.Deleted && r.Expires != 5 {
+			t.Errorf("%s: %+v, %v", name, r, ok)
+		}
+	}
+	garbled := events.Record{Key: []byte("b"), Value: []byte("?"), Expires: events.IntentExpires}
+	if r, ok := ResolveLocally(garbled, garbled); ok {
+		t.Errorf("a garbled intent: %+v", r)
+	}
+}
