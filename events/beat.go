@@ -40,6 +40,7 @@ type Beat struct {
 	Clean        bool         `json:"clean,omitempty"`         // no record held, not even a tombstone, is another node's
 	Going        bool         `json:"going,omitempty"`         // it closes: this is its last one
 	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
+	Date         int64        `json:"date,omitempty"`          // its expiry clock, see [Calendar]; 0 until that has begun
 
 	// Newest is of all records that it holds. The others remember that: a node that comes back with less has got an
 	// older folder.

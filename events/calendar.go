@@ -7,111 +7,224 @@ import (
 	"time"
 )
 
-// Calendar says by which time values end. It never goes back, so that nothing comes back that had ended: a node that
-// starts goes by the others, or by its wall clock where it is alone, and from then on by the monotonic clock. One wrong
-// second of a wall clock ends nothing, either: it is set ahead only when at least half of the nodes' clocks have said
-// so for a while. Safe for concurrent use.
+// Calendar is the expiry clock: a value has expired when this clock has reached its expiry time.
+//
+// Once it has begun, it never goes back, so that an expired value cannot return. It measures elapsed time, including
+// sleep, and does not follow the machine's wall clock, which may be set to anything. Two things correct it: the expiry
+// clocks of other nodes ([Calendar.Follow]) and the wall clocks of at least half of the nodes ([Calendar.Hear]).
+//
+// It is safe for concurrent use.
 type Calendar struct {
-	now  func() time.Time // the machine's clock
-	date atomic.Pointer[date]
+	now    func() time.Time     // the machine's clock
+	slept  func() time.Duration // total time that the monotonic reading of now has missed
+	anchor atomic.Pointer[anchor]
 
-	mu    sync.Mutex    // guards what follows, and is held while date changes
-	begun time.Time     // the date when it has; before that nothing has ended
-	since time.Time     // since when the clocks are ahead of it; zero: they are not
-	ahead time.Duration // by how much, at least
-	older []date        // by which it went before it was set ahead, the oldest first; a few, see Agreed
+	mu    sync.Mutex    // guards what follows, and is held while anchor changes
+	begun time.Time     // the date at which it began; zero before
+	since time.Time     // since when the wall clocks are far ahead; zero if they are not
+	ahead time.Duration // their smallest lead since then
+	steps []step        // recent steps, the oldest first; see Agreed
 }
 
-// date is what it was at a moment.
-type date struct{ at, was time.Time }
+// anchor ties the expiry clock to one reading of the machine's clock.
+type anchor struct {
+	at    time.Time     // the machine's clock
+	date  time.Time     // the expiry clock
+	slept time.Duration // sleep that date includes
+	lead  time.Duration // of the latest other node; see Latest
+	slew  time.Duration // -1, 0 or 1: runs slow, true or fast
+}
+
+// step records that the clock was set ahead.
+type step struct {
+	at time.Time
+	by time.Duration
+}
 
 const (
-	// settledFor is how long clocks must say that it is later.
+	// A difference to the wall clocks below minOffset is ignored. Up to minStep it is corrected by running faster or
+	// slower by one part in slewRate, as NTP does, because a step cuts every TTL short.
+	minOffset = 10 * time.Millisecond
+	minStep   = time.Second
+	slewRate  = 2000
+
+	// settledFor is how long the wall clocks must be ahead before the clock steps.
 	settledFor = 10 * time.Second
-	// agreedAfter is longer than it takes until all nodes have heard so.
+	// agreedAfter is longer than it takes all nodes to make the same step.
 	agreedAfter = 3 * settledFor
 )
 
-// NewCalendar returns one over a machine's clock, which is [time.Now] outside tests. It is to begin.
+// NewCalendar returns an expiry clock over the machine's clock, which is [time.Now] outside tests. It shows 1970 until
+// it begins. It does not count sleep; see [NewCalendarWithSleep].
 func NewCalendar(now func() time.Time) *Calendar {
-	c := &Calendar{now: now}
-	c.set(now(), time.UnixMilli(0))
+	return NewCalendarWithSleep(now, func() time.Duration { return 0 })
+}
+
+// NewCalendarWithSleep is like [NewCalendar], and adds the time that the machine sleeps. slept returns how much time
+// the monotonic reading of now has missed in total, or less.
+func NewCalendarWithSleep(now func() time.Time, slept func() time.Duration) *Calendar {
+	c := &Calendar{now: now, slept: slept}
+	c.anchor.Store(&anchor{at: now(), date: time.UnixMilli(0), slept: slept()})
 	return c
 }
 
-// Now is the date.
+// Now returns the date.
 func (c *Calendar) Now() time.Time { return c.At(c.now()) }
 
-// At is [Calendar.Now] for who has just read the machine's clock.
-func (c *Calendar) At(now time.Time) time.Time { return c.date.Load().now(now) }
-
-func (d *date) now(now time.Time) time.Time { return d.was.Add(now.Sub(d.at)) }
-
-// Agreed is the date as all nodes see it: right after it was set ahead here, others may still go by the one before.
-// What has ended for this node alone must not be forgotten yet, or it would come back from them.
-func (c *Calendar) Agreed() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	now := c.now()
-	lines := append(c.older, *c.date.Load())
-	for len(lines) > 1 && now.Sub(lines[1].at) >= agreedAfter {
-		lines = lines[1:]
-	}
-	c.older = lines[:len(lines)-1]
-	return lines[0].now(now)
+// At is like [Calendar.Now] for a caller that has just read the machine's clock.
+func (c *Calendar) At(now time.Time) time.Time {
+	date, _ := c.read(now)
+	return date
 }
 
-func (c *Calendar) set(at, was time.Time) { c.date.Store(&date{at, was.Round(0)}) }
+// Latest returns the date of the node that is furthest ahead, as told to [Calendar.Follow]. A TTL counts from it, so
+// that no node expires the value early.
+func (c *Calendar) Latest() time.Time {
+	date, lead := c.read(c.now())
+	return date.Add(lead)
+}
 
-// Begin has values end from now on. others are the dates by those nodes that were heard; by ended some value has
-// ended here. Only the first call counts.
-func (c *Calendar) Begin(others []time.Time, ended time.Time) {
+func (c *Calendar) read(now time.Time) (date time.Time, lead time.Duration) {
+	a := c.anchor.Load()
+	// Measuring sleep takes a system call. The wall clock counts sleep too, so it shows when the call is needed.
+	if wall := time.Duration(now.UnixNano() - a.at.UnixNano()); (wall - now.Sub(a.at)).Abs() > minOffset {
+		fresh := c.update(func(*anchor) {})
+		return fresh.date, fresh.lead
+	}
+	return a.dateAt(now), a.lead
+}
+
+func (a *anchor) dateAt(now time.Time) time.Time {
+	elapsed := now.Sub(a.at)
+	return a.date.Add(elapsed + a.slew*elapsed/slewRate)
+}
+
+// update moves the anchor to the present and applies change to it, with the mutex held.
+func (c *Calendar) update(change func(*anchor)) anchor {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.begun.IsZero() {
-		return
+	a, now := *c.anchor.Load(), c.now()
+	slept := max(a.slept, c.slept())
+	a.at, a.date, a.slept = now, a.dateAt(now).Add(slept-a.slept), slept
+	change(&a)
+	c.anchor.Store(&a)
+	return a
+}
+
+// step sets the clock ahead. The mutex is held.
+func (c *Calendar) step(a *anchor, by time.Duration) {
+	a.date, a.lead = a.date.Add(by), max(0, a.lead-by)
+	if by > minStep {
+		c.steps = append(c.recentSteps(a.at), step{a.at, by})
 	}
+}
+
+func (c *Calendar) recentSteps(now time.Time) []step {
+	c.steps = slices.DeleteFunc(c.steps, func(s step) bool { return now.Sub(s.at) >= agreedAfter })
+	return c.steps
+}
+
+// Agreed returns a date that all nodes have reached: right after a step, others may still be behind. A value that has
+// expired only on this node must not be forgotten yet, or it would return from the others. Before the clock has begun,
+// Agreed returns 1970.
+func (c *Calendar) Agreed() time.Time {
 	now := c.now()
-	date := now.Round(0)
+	date := c.At(now)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.begun.IsZero() {
+		return time.UnixMilli(0)
+	}
+	for _, s := range c.recentSteps(now) {
+		date = date.Add(-s.by)
+	}
+	return date
+}
+
+// Begin starts the clock at the median of other nodes' dates, or at the wall clock's time if that is within a second of
+// it or there are no others. It starts no earlier than ended. Only the first call counts.
+func (c *Calendar) Begin(others []time.Time, ended time.Time) {
+	date := c.now().Round(0)
 	if len(others) > 0 {
 		theirs := slices.SortedFunc(slices.Values(others), time.Time.Compare)[(len(others)-1)/2]
-		if theirs.Sub(date).Abs() > time.Second { // else it differs by how long it took to hear that
+		if theirs.Sub(date).Abs() > time.Second {
 			date = theirs
 		}
 	}
 	if ended.After(date) {
 		date = ended
 	}
-	c.begun = date
-	c.set(now, date)
+	c.BeginAt(date)
 }
 
-// Begun is the date when it has begun; zero before.
+// BeginAt starts the clock at date, unless it has begun.
+func (c *Calendar) BeginAt(date time.Time) {
+	c.update(func(a *anchor) {
+		if c.begun.IsZero() {
+			a.date, c.begun = date.Round(0), date.Round(0)
+		}
+	})
+}
+
+// Estimate sets a clock that has not begun to a provisional date. The clock may go back from there when it begins.
+func (c *Calendar) Estimate(date time.Time) {
+	c.update(func(a *anchor) {
+		if c.begun.IsZero() {
+			a.date = date.Round(0)
+		}
+	})
+}
+
+// Begun returns the date at which the clock began, or the zero time.
 func (c *Calendar) Begun() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.begun
 }
 
-// Hear takes what the wall clocks show of so many nodes, as far as they were heard, this machine's own included.
-func (c *Calendar) Hear(clocks []time.Time, nodes int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	half, now, ahead := (nodes+1)/2, c.now(), time.Duration(0)
-	if len(clocks) >= half {
-		sorted := slices.SortedFunc(slices.Values(clocks), time.Time.Compare)
-		ahead = sorted[len(sorted)-half].Sub(c.At(now))
-	}
-	switch {
-	case ahead <= 0, c.begun.IsZero():
-		c.since = time.Time{}
-	case c.since.IsZero():
-		c.since, c.ahead = now, ahead
-	default:
-		if c.ahead = min(c.ahead, ahead); now.Sub(c.since) >= settledFor {
-			c.older = append(c.older, *c.date.Load())
-			c.set(now, c.At(now).Add(c.ahead))
-			c.since = time.Time{}
+// Follow sets the clock ahead to a date that other nodes have reached, if it is behind, and records the latest date on
+// any node for [Calendar.Latest]. It does nothing before the clock has begun.
+func (c *Calendar) Follow(reached, latest time.Time) {
+	c.update(func(a *anchor) {
+		if c.begun.IsZero() {
+			return
 		}
-	}
+		if reached.After(a.date) {
+			c.step(a, reached.Sub(a.date))
+		}
+		if a.lead = latest.Sub(a.date); a.lead < minOffset {
+			a.lead = 0
+		}
+	})
+}
+
+// Hear corrects the clock by the wall clocks that were heard, including this machine's, in a cluster of so many nodes.
+// The time that at least half of the nodes have reached counts. The clock steps to it after it has been far ahead for
+// ten seconds, and otherwise approaches it slowly from either side.
+func (c *Calendar) Hear(clocks []time.Time, nodes int) {
+	c.update(func(a *anchor) {
+		var ahead time.Duration
+		if half := (nodes + 1) / 2; len(clocks) >= half && !c.begun.IsZero() {
+			ahead = slices.SortedFunc(slices.Values(clocks), time.Time.Compare)[len(clocks)-half].Sub(a.date)
+		}
+		switch own := a.at.Round(0).Sub(a.date); {
+		case ahead > minOffset:
+			a.slew = 1
+		case ahead < -minOffset && own < -minOffset: // the others' readings alone may just be old
+			a.slew = -1
+		default:
+			a.slew = 0
+		}
+		switch {
+		case ahead <= minStep:
+			c.since = time.Time{}
+		case c.since.IsZero():
+			c.since, c.ahead = a.at, ahead
+		default:
+			if c.ahead = min(c.ahead, ahead); a.at.Sub(c.since) >= settledFor {
+				c.step(a, c.ahead)
+				c.since = time.Time{}
+			}
+		}
+	})
 }

@@ -7,6 +7,59 @@ import (
 	"dht/events"
 )
 
+// machine is a clock that a test advances. Its times have no monotonic reading.
+type machine struct {
+	now   time.Time
+	slept time.Duration
+}
+
+func (m *machine) calendar() *events.Calendar {
+	c := events.NewCalendarWithSleep(func() time.Time { return m.now }, func() time.Duration { return m.slept })
+	c.BeginAt(m.now)
+	return c
+}
+
+// A small difference to the wall clocks is corrected slowly in both directions, so that no TTL is cut short.
+func TestCalendar_Slews(t *testing.T) {
+	for _, off := range []time.Duration{900 * time.Millisecond, -900 * time.Millisecond, -3 * time.Second} {
+		m := &machine{now: time.UnixMilli(1_790_000_000_000)}
+		c := m.calendar()
+		c.Follow(m.now.Add(-min(off, 0)), time.Time{}) // ahead of the wall clock where off is negative
+		for range 2 * 3600 {
+			before := c.Now()
+			m.now = m.now.Add(time.Second)
+			c.Hear([]time.Time{m.now.Add(max(off, 0))}, 1)
+			if passed := c.Now().Sub(before); (passed - time.Second).Abs() > time.Millisecond {
+				t.Fatalf("off by %v: a second took %v", off, passed)
+			}
+		}
+		if left := c.Now().Sub(m.now.Add(max(off, 0))); left.Abs() > 11*time.Millisecond {
+			t.Errorf("off by %v: still off by %v after two hours", off, left)
+		}
+	}
+}
+
+func TestCalendar_Follow(t *testing.T) {
+	m := &machine{now: time.UnixMilli(1_790_000_000_000)}
+	c, start := m.calendar(), m.now
+	want := func(now, latest, agreed time.Duration) {
+		t.Helper()
+		got := [3]time.Duration{c.Now().Sub(start), c.Latest().Sub(start), c.Agreed().Sub(start)}
+		if got != [3]time.Duration{now, latest, agreed} {
+			t.Errorf("Now, Latest, Agreed = %v, want %v, %v, %v", got, now, latest, agreed)
+		}
+	}
+	c.Follow(start.Add(-time.Hour), start.Add(time.Minute))
+	want(0, time.Minute, 0)
+	c.Follow(start.Add(time.Minute), start.Add(time.Minute))
+	want(time.Minute, time.Minute, 0)
+	m.now = m.now.Add(time.Minute)
+	want(2*time.Minute, 2*time.Minute, 2*time.Minute)
+	m.slept = time.Hour
+	c.Hear(nil, 3)
+	want(62*time.Minute, 62*time.Minute, 62*time.Minute)
+}
+
 // TestCalendar sets wall clocks of three nodes: one alone changes no date, two do after a while, and back it never goes.
 func TestCalendar(t *testing.T) {
 	begun := time.Now()

@@ -38,8 +38,17 @@ func (n *Node) remember(now time.Time) {
 // Beat is what the node says at each beat.
 func (n *Node) Beat() events.Beat {
 	s, now := n.at.Load(), n.Clock.Now()
-	n.hearClocks(now)
+	n.followClocks(now)
 	n.remember(now)
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
-		Newest: n.Store.Newest(), Filling: s.abstains() != nil, Time: now.UnixMilli()}
+		Newest: n.Store.Newest(), Filling: s.abstains() != nil, Time: now.UnixMilli(), Date: n.reportedDate()}
+}
+
+// HearBeat processes a heartbeat. It reports whether the sender should be asked for its [events.Info]; see
+// [members.Table.Beat].
+func (n *Node) HearBeat(b events.Beat, path events.LinkPath) (ask bool) {
+	now := n.Clock.Now()
+	ask = n.members.Beat(b, path, now)
+	n.heardDate(b.Date, now)
+	return ask
 }

@@ -52,6 +52,8 @@ func (n *Node) Heard(info events.Info, path events.LinkPath) error {
 		_ = n.Clock.Admit(time.Time{}, info.Newest)
 	}
 	n.members.Hear(info, path, now)
+	n.beginClock()
+	n.heardDate(info.Date, now)
 	n.learnEarlier(info)
 	n.forgetIfClean()
 	return nil

@@ -45,7 +45,7 @@ func (n *snapshot) Info() events.Info {
 		Started:      n.started.UTC(),
 		UptimeMS:     n.Clock.Now().Sub(n.started).Milliseconds(),
 		Time:         n.Clock.Now().UnixMilli(),
-		Date:         n.saysDate(),
+		Date:         n.reportedDate(),
 		ClockOffMS:   n.members.ClockOff(n.Clock.Now()).Milliseconds(),
 		Unready:      n.unready(),
 		Build:        n.Build,

@@ -54,7 +54,8 @@ type Store interface {
 	Newest() events.Version
 	// End makes it durable that values have ended up to t. done is as that of Reserve, and may be called at once.
 	End(t time.Time, done func(error))
-	// Ended is up to when that is so: at least as late as what End was called with before.
+	// Ended is up to when that is so: at least as late as what End was called with before, and at most
+	// [WatermarkLead] later.
 	Ended() time.Time
 	// Reserve makes it durable that the node may have stamped and promised versions up
 	// to v, which replaces what was reserved before, be it later or earlier. done is called
@@ -145,6 +146,9 @@ type Node struct {
 	repaired       atomic.Pointer[events.MapID]   // by this map the owners have what is recorded here
 	remembered     atomic.Int64                   // when it wrote down how far the others are, in nanoseconds since started
 	beatsFastUntil atomic.Int64                   // in nanoseconds since started, see beatFastFor
+	provisional    atomic.Bool                    // the date is an estimate; see Begin
+	dateOffset     atomic.Int64                   // see jumped
+	lastExpired    time.Time                      // the latest expiry that the previous process may have reported
 	repair         struct{ left, done, bytes atomic.Int64 }
 }
 
@@ -167,7 +171,7 @@ func New(o Options) (*Node, error) {
 	}
 	if o.Calendar == nil {
 		o.Calendar = events.NewCalendar(o.Clock.Now)
-		o.Calendar.Begin(nil, o.Store.Ended())
+		o.Calendar.Begin(nil, o.Store.Ended().Add(-WatermarkLead))
 	}
 	// The clock goes on from what an earlier life may have stamped. What damage has made up stands, and
 	// what replaces it is stamped after it, see [events.Clock.NextAfter].
@@ -195,6 +199,7 @@ func New(o Options) (*Node, error) {
 	if err := n.Survey(func() error { return nil }); err != nil {
 		return nil, err
 	}
+	n.lastExpired = time.UnixMilli(n.at.Load().lastExpired)
 	n.Options.Map = nil // from now on there is only Node.Map
 	n.forgetIfClean()
 	return n, nil
@@ -267,8 +272,13 @@ func (n *Node) answered(op events.Op, reqs []events.Request, answers []events.An
 func (n *Node) Refuse(err error) events.Answer { return n.at.Load().Refuse(err) }
 
 // Admit says why a request for op must not be carried out by this node or any other:
-// it is malformed or of another map.
-func (n *Node) Admit(op events.Op, r *events.Request) error { return n.at.Load().admit(op, r) }
+// it is malformed or of another map. A node that only estimates the date coordinates nothing for a quorum.
+func (n *Node) Admit(op events.Op, r *events.Request) error {
+	if err := n.at.Load().admit(op, r); err != nil || r.Level == events.LevelOne || !n.provisional.Load() {
+		return err
+	}
+	return n.errProvisional()
+}
 
 // Answered counts answers that were found out elsewhere, by a coordinator, and has them
 // observed.

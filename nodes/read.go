@@ -161,6 +161,8 @@ func (n *snapshot) known(record *events.Record, err error, r *events.Request, v 
 		return n.notStored(v, r)
 	case isLocked(r, record):
 		return n.Refuse(errLocked)
+	case record.HasEnded(date) && r.Level != events.LevelOne && n.provisional.Load():
+		return n.Refuse(n.errProvisional())
 	}
 	return n.recorded(record, r.Key, v.Owner, now, date)
 }

@@ -22,6 +22,8 @@ type snapshot struct {
 	damaged   bool // some may be hidden
 	clean     bool // there are none, and the owners have what is recorded here
 
+	lastExpired int64 // the latest expiry time up to the store's watermark, in unix milliseconds
+
 	over    chan struct{} // closed when another map is in force
 	dropped atomic.Int64  // misplaced keys, since they were counted
 }
@@ -71,7 +73,7 @@ func (n *snapshot) replaced() error {
 // survey finds what an earlier map has left here. That never grows: a node that
 // is no owner never stores a put.
 func (n *snapshot) survey(rest func() error) error {
-	now, before := n.Date(), n.before()
+	now, before, watermark := n.Date(), n.before(), n.Store.Ended().UnixMilli()
 	for after, more := []byte(nil), true; more; {
 		records, left, err := n.Store.Scan(after, surveyPage)
 		if errors.Is(err, events.ErrCorrupt) { // it still serves what is certain
@@ -82,6 +84,9 @@ func (n *snapshot) survey(rest func() error) error {
 		for i := range records {
 			n.count(&records[i], now)
 			n.noteIntent(&records[i])
+			if expires := records[i].Expires; expires <= watermark {
+				n.lastExpired = max(n.lastExpired, expires)
+			}
 			if before != nil && records[i].Live(now) && before.Ordinal(before.Index(n.Name), records[i].Key) == 1 {
 				n.first++
 			}

@@ -35,8 +35,7 @@ func (s *Server) beat(going bool) {
 // knows nothing of others.
 func (s *Server) hearBeat(m *nats.Msg) {
 	b, err := events.DecodeBeat(m.Data)
-	if err == nil && m.Subject == s.Subjects.Beat(b.Node) &&
-		s.node.Members().Beat(b, events.PathNATS, s.node.Clock.Now()) {
+	if err == nil && m.Subject == s.Subjects.Beat(b.Node) && s.node.HearBeat(b, events.PathNATS) {
 		s.doubt(b.Node)
 	}
 }

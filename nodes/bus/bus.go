@@ -101,7 +101,7 @@ func (s *Server) Serve(ctx context.Context) error {
 		h.close()
 		return err
 	}
-	s.node.Begin()
+	time.Sleep(s.node.Begin()) // a second at most
 	s.wait.Go(s.send)
 	if err := s.begin(ctx, h); err != nil {
 		h.close()

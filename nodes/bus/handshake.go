@@ -146,6 +146,7 @@ func (h *handshake) hear(msg *nats.Msg) (info events.Info, conflict error) {
 			h.await(h.members.Deny(msg.Subject, time.Now())) // whoever says something else makes it up
 			h.members.Locate(info)
 		}
+		h.members.RoundTrip(info.Node, time.Since(q.asked))
 		return info, h.server.node.Heard(info, events.PathNATS)
 	case q.to == info.Node:
 		h.await(h.members.Claim(msg.Subject, info, time.Now()))

@@ -48,6 +48,9 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	}
 	m.heard[path], m.filling = now, b.Filling
 	m.clock.set(b.Time, now)
+	if b.Run == m.run {
+		m.date.hear(b.Run, b.Date, now)
+	}
 	if !b.Filling {
 		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // which run it is now the node itself has to say
 	}

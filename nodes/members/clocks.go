@@ -5,13 +5,20 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/presence"
 )
 
-// reading is a time that another node has said, and when it was heard.
+// reading is a time that another node has reported, and when the report arrived.
 type reading struct{ at, said time.Time }
 
-// clocksFor is how long a reading counts.
-const clocksFor = 3 * time.Duration(events.LeafInterval) * events.BeatEvery
+const (
+	// clocksFor is how long a reading counts.
+	clocksFor = 3 * time.Duration(events.LeafInterval) * events.BeatEvery
+	// maxDrift bounds how much slower another node's expiry clock runs: by one part in so many.
+	maxDrift = 1000
+	// inStep is how far two expiry clocks may differ and still agree.
+	inStep = time.Second
+)
 
 // set takes a time in unix milliseconds; 0 is none.
 func (r *reading) set(said int64, now time.Time) {
@@ -22,26 +29,76 @@ func (r *reading) set(said int64, now time.Time) {
 
 func (r *reading) counts(now time.Time) bool { return !r.at.IsZero() && now.Sub(r.at) < clocksFor }
 
-// Clocks are what the other nodes' wall clocks show now, as far as they have said so lately.
-func (t *Table) Clocks(now time.Time) []time.Time {
-	return t.readings(now, func(m *member) reading { return m.clock })
+// expiryClock is what is known of the expiry clock of one run of another node.
+type expiryClock struct {
+	reading
+	run    events.Version
+	agreed time.Time // when a report arrived last that agreed with this node's clock
 }
 
-// Dates are those by which the other nodes' values end. They are taken from answers alone: a beat may have been on its
-// way for any time, and a node that began with an old date would let values end early.
-func (t *Table) Dates(now time.Time) []time.Time {
-	return t.readings(now, func(m *member) reading { return m.date })
+// hear takes a report in unix milliseconds; 0 means that the clock has not begun. A report may have been delayed for
+// any time, so it only raises the estimate.
+func (c *expiryClock) hear(run events.Version, date int64, now time.Time) {
+	if run != c.run {
+		*c = expiryClock{run: run}
+	}
+	if date == 0 {
+		return
+	}
+	known := c.atLeast(now)
+	if c.set(date, now); known.After(c.said) {
+		c.said = known
+	}
 }
 
-func (t *Table) readings(now time.Time, of func(*member) reading) (all []time.Time) {
+// atLeast returns a date that the clock has reached by now.
+func (c *expiryClock) atLeast(now time.Time) time.Time {
+	if c.at.IsZero() {
+		return time.Time{}
+	}
+	elapsed := now.Sub(c.at)
+	return c.said.Add(elapsed - elapsed/maxDrift)
+}
+
+// PeerClocks describes the clocks of another node at one moment. Both times are lower bounds.
+type PeerClocks struct {
+	Wall time.Time
+	Date time.Time // its expiry clock; zero if that has not begun
+	// Delay is by how much the times may be too early: the last round trip to the node.
+	Delay time.Duration
+	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
+	// far ahead now, this node has probably been paused.
+	Witness bool
+}
+
+// Clocks returns the clocks of the nodes that were heard recently. date is this node's expiry clock.
+func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, m := range t.members {
-		if r := of(m); r.counts(now) {
-			all = append(all, r.said.Add(now.Sub(r.at)))
+	for name, m := range t.members {
+		if !m.clock.counts(now) {
+			continue
 		}
+		c := PeerClocks{Wall: m.clock.said.Add(now.Sub(m.clock.at)), Delay: m.roundTrip}
+		if m.date.counts(now) {
+			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= inStep {
+				m.date.agreed = m.date.at
+			}
+			recent := 2 * presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
+			c.Witness = now.Sub(m.date.agreed) < recent && t.presence.Up(name, now)
+		}
+		all = append(all, c)
 	}
 	return all
+}
+
+// RoundTrip records how long a node took to answer.
+func (t *Table) RoundTrip(name string, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.knows(name) {
+		t.member(name).roundTrip = took
+	}
 }
 
 // ClockOff is how far this machine's wall clock is ahead of the others', see [Middle]; zero where none was heard. It

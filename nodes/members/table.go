@@ -9,7 +9,6 @@
 package members
 
 import (
-	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -61,7 +60,9 @@ type member struct {
 	hashTags     bool                     // it supports them
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
-	clock, date  reading        // its wall clock, and the date by which its values end
+	clock        reading // its wall clock
+	date         expiryClock
+	roundTrip    time.Duration
 	newest       events.Version // that it has said to hold, also before it was started again
 }
 
@@ -166,7 +167,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m := t.member(info.Node)
 	m.heard[path], m.answered[path] = now, true
 	m.clock.set(info.Time, now)
-	m.date.set(cmp.Or(info.Date, info.Time), now) // one that starts, or is of an earlier version, goes by its clock
+	m.date.hear(info.ID, info.Date, now)
 	m.holds(info.Newest, info.Filling)
 	m.noIntents, m.hashTags = !info.Intents, info.HashTags
 	m.run, m.held, m.clean, m.filling, m.beatInterval = info.ID, info.Map, info.Clean, info.Filling, info.BeatInterval

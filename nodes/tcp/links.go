@@ -149,15 +149,17 @@ func (p *peer) exchange(op events.Op, message []byte, take func(reply []byte)) {
 // hearBeat takes another node's beat, and asks that node itself for what is new.
 func (s *Server) hearBeat(message []byte) {
 	b, err := events.DecodeBeat(message)
-	if err != nil || !s.node.Members().Beat(b, events.PathTCP, s.node.Clock.Now()) {
+	if err != nil || !s.node.HearBeat(b, events.PathTCP) {
 		return
 	}
 	if b.Node == s.node.Name {
 		return
 	}
 	if p := s.peer(b.Node); p.listens() {
+		asked := time.Now()
 		p.exchange(events.OpInfo, nil, func(reply []byte) {
 			if info, err := events.DecodeInfo(reply); err == nil {
+				s.node.Members().RoundTrip(info.Node, time.Since(asked))
 				_ = s.heard(info) // that it cannot stay is delivered by Failed
 			}
 		})

@@ -13,6 +13,7 @@ import (
 	"dht/client/monitor/web"
 	"dht/configs"
 	"dht/events"
+	"dht/events/uptime"
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
@@ -31,7 +32,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
-		Calendar: events.NewCalendar(n.o.Now),
+		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
 		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self)}
 	if n.certs != nil {
 		o.CertificateEnds = n.certs.Ends
@@ -311,7 +312,9 @@ func (n *Node) serve(ctx context.Context) error {
 			return err
 		}
 	}
-	n.node.Begin()
+	if err := wait(ctx, n.node.Begin()); err != nil {
+		return err
+	}
 	if n.tcp != nil {
 		n.tcp.Serve()
 		if n.bus != nil { // else it beats them all by itself

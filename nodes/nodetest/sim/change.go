@@ -44,7 +44,8 @@ func (s *Simulation) change() {
 	if withoutGap(&c); !s.accept(c) {
 		return
 	}
-	s.law = lawOf(c)
+	s.law, s.fewestNodes = lawOf(c), min(s.fewestNodes, len(c.Nodes))
+	s.noteWrongClocks()
 	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.law.ID(), c.Copies, c.Nodes)
 	s.machines[i].life.note(s.machines[i].life.node.Follow(s.law, []*placement.Map{}))
 	last := c.Nodes[len(c.Nodes)-1].Name

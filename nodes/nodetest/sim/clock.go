@@ -14,6 +14,11 @@ type watch struct {
 	off   time.Duration    // and how far it was set off
 	turn  int              // counts how often it was
 	node  bool             // it is a machine's
+
+	slept     time.Duration // in total; the monotonic clock has missed it
+	overslept time.Duration // in total; counted as sleep by mistake
+	paused    time.Duration // in total; all clocks have missed it, but somebody may have set the wall clock since
+	wrong     time.Duration // until when the wall clock was off
 }
 
 // maxSkew is how far a wall clock is from the right time that nobody has set.
@@ -33,7 +38,21 @@ func (s *Simulation) newWatch(name string, node bool) *watch {
 // time is what it shows.
 func (w *watch) time() time.Time {
 	drift := time.Duration(float64(w.early[1]-w.early[0]) * min(1, w.now.Seconds()/longest.Seconds()))
-	return reading(time.UnixMilli(noon).Add(w.now+w.early[0]+drift+w.off), w.now)
+	return reading(time.UnixMilli(noon).Add(w.now+w.early[0]+drift+w.off), w.monotonic())
+}
+
+// monotonic is the time for which the machine has been running.
+func (w *watch) monotonic() time.Duration { return w.now - w.slept - w.paused }
+
+// setOff sets the wall clock off the right time by so much.
+func (w *watch) setOff(off time.Duration) {
+	if w.off != 0 {
+		w.wrong = w.now
+	}
+	w.off = off
+	w.turn++
+	w.log(w.name, "its clock is set to %v", w.time().UTC())
+	w.noteWrongClocks()
 }
 
 // right is the right time.
@@ -67,15 +86,11 @@ func (s *Simulation) set(watches []*watch, rightAgain float64, within time.Durat
 	right := s.upTo(within)
 	isSetRight := s.chance(rightAgain)
 	for _, w := range watches {
-		w.off = off
-		w.turn++
-		w.log(w.name, "its clock is set to %v", w.time().UTC())
-		s.strayed = s.strayed || w.node
+		w.setOff(off)
 		if turn := w.turn; isSetRight {
 			s.after(right, func() {
 				if turn == w.turn {
-					w.off = 0
-					w.log(w.name, "its clock is set right")
+					w.setOff(0)
 				}
 			})
 		}

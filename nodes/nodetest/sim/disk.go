@@ -211,7 +211,7 @@ func (s *store) write(n int) {
 			continue
 		}
 		if !e.ended.IsZero() {
-			s.ended = e.ended
+			s.ended = slices.MaxFunc([]time.Time{s.ended, e.ended}, time.Time.Compare)
 			continue
 		}
 		if !e.record.Known() { // it is dropped
@@ -258,7 +258,7 @@ func (s *store) End(t time.Time, done func(error)) {
 		done(nil)
 		return
 	}
-	s.add(request{ended: t, done: done})
+	s.add(request{ended: t.Add(nodes.WatermarkLead), done: done})
 }
 
 func (s *store) Ended() time.Time { return s.ended }

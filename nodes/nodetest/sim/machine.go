@@ -21,22 +21,25 @@ type machine struct {
 	life  *life // nil while the node is down
 
 	absent time.Duration // it is not started before
+	wakes  time.Duration // until then it sleeps or is paused
 }
 
 // life is a node from its start to its end.
 type life struct {
-	machine  *machine
-	clock    *events.Clock
-	calendar *events.Calendar
-	store    *store
-	rounds   *coordinator.Rounds
-	node     *nodes.Node
-	begun    time.Duration
-	resumes  time.Duration // until then it answers nothing
-	asleep   time.Duration // until then nothing happens in it
-	deaf     bool          // it is about to end
-	repairs  *routine
-	gateway  *gateway // for clients that ask this node alone
+	machine   *machine
+	clock     *events.Clock
+	calendar  *events.Calendar
+	store     *store
+	rounds    *coordinator.Rounds
+	node      *nodes.Node
+	begun     time.Duration
+	resumes   time.Duration // until then it answers nothing
+	asleep    time.Duration // until then nothing happens in it
+	serves    bool
+	deaf      bool // it is about to end
+	heardDate bool // of another node's expiry clock
+	repairs   *routine
+	gateway   *gateway // for clients that ask this node alone
 }
 
 // start begins a life over what is on the disk, unless there is one.
@@ -48,7 +51,8 @@ func (m *machine) start() {
 		m.set([]*watch{m.watch}, 3./4, 20*time.Second)
 	}
 	l := &life{machine: m, begun: m.now, resumes: m.now}
-	l.clock, l.calendar = events.NewSeededClock(m.watch.time, m.Uint64), events.NewCalendar(m.watch.time)
+	l.clock, l.calendar = events.NewSeededClock(m.watch.time, m.Uint64),
+		events.NewCalendarWithSleep(m.watch.time, func() time.Duration { return m.watch.slept + m.watch.overslept })
 	l.store = newStore(m.disk, l)
 	m.life = l
 	law, earlier := m.disk.laws()
@@ -66,9 +70,14 @@ func (m *machine) start() {
 		Missed: r.Disagree})
 	l.gateway = newGateway(l)
 	l.after(l.resumes-m.now, func() {
-		l.node.Begin()
-		l.beat()
-		l.repairs.resume()
+		var wait time.Duration
+		l.begins(func() { wait = l.node.Begin() })
+		l.resumes = m.now + wait
+		l.after(wait, func() {
+			l.serves = true
+			l.beat()
+			l.repairs.resume()
+		})
 	})
 	m.log(m.name, "starts")
 }
@@ -95,7 +104,7 @@ func (l *life) beat() {
 // hearBeat takes another node's beat, and asks it about itself where something is new, and now
 // and then all the same: it may be of no map that this one knows.
 func (l *life) hearBeat(b events.Beat, from *machine) {
-	isNew := l.node.Members().Beat(b, events.PathNATS, l.clock.Now()) || l.machine.chance(0.1)
+	isNew := l.node.HearBeat(b, events.PathNATS) || l.machine.chance(0.1)
 	if !isNew || from == l.machine {
 		return
 	}
@@ -104,13 +113,19 @@ func (l *life) hearBeat(b events.Beat, from *machine) {
 
 // identify asks another node about itself.
 func (l *life) identify(from *machine) {
-	network := l.machine.network
+	network, asked := l.machine.network, l.clock.Now()
 	network.carry(l.machine.name, from.name, func() {
 		if other := from.life; other != nil {
 			other.do(func() {
 				info := other.node.Info()
 				network.carry(from.name, l.machine.name, func() {
-					l.do(func() { l.note(l.node.Heard(info, events.PathNATS)) })
+					l.do(func() {
+						var err error
+						l.node.Members().RoundTrip(info.Node, l.clock.Now().Sub(asked))
+						l.heardDate = l.heardDate || info.Date != 0
+						l.begins(func() { err = l.node.Heard(info, events.PathNATS) })
+						l.note(err)
+					})
 				})
 			})
 		}
@@ -188,14 +203,27 @@ func (l *life) do(f func()) {
 	}
 }
 
+// after is a timer of the node. It runs on the machine's monotonic clock.
 func (l *life) after(d time.Duration, f func()) (stop func() bool) {
-	return l.machine.after(d, func() { l.do(f) })
+	watch := l.machine.watch
+	due := watch.monotonic() + d
+	var cancel func() bool
+	var fire func()
+	fire = func() {
+		if left := due - watch.monotonic(); left > 0 {
+			cancel = l.machine.after(left, fire)
+			return
+		}
+		l.do(f)
+	}
+	cancel = l.machine.after(d, fire)
+	return func() bool { return cancel() }
 }
 
 // hear answers a message, as the host of a real node does.
 func (l *life) hear(op events.Op, message []byte, reply func([]byte)) {
 	l.do(func() {
-		if l.deaf || l.calendar.Begun().IsZero() {
+		if l.deaf || !l.serves {
 			return
 		}
 		buffer := bytes.Clone(message)

@@ -28,11 +28,16 @@ type Simulation struct {
 	history  []Operation
 	writing  map[string]bool // keys that some client writes
 
+	fewestNodes int // in any map so far
+
 	forgotten int // tombstones
 	lents     []*lent
 	again     []string      // of them, that were seen after they had ended
 	early     []string      // of them, that have ended too soon
-	strayed   bool          // some machine's clock was set
+	late      []string      // of them, that were seen long after their time
+	misled    bool          // wrong wall clocks had a say in the date; see noteWrongClocks
+	blurred   bool          // a node with a wrong wall clock took the date from a message of unknown age
+	pausedTo  time.Duration // until then a paused machine may not have noticed it
 	calmFrom  time.Duration // a while after the last fault
 	blocked   []string      // requests for which nothing but clocks was in the way
 }
@@ -51,7 +56,8 @@ type Result struct {
 	Blocked []string    // requests that were refused, or took long, though every node and link was well
 	Again   []string    // values that were seen after they had ended
 	Lent    int         // values that were to end
-	Early   []string    // those that have ended before their time, though no machine's clock was ever set
+	Early   []string    // those that expired before their TTL had passed, though most clocks were right
+	Late    []string    // those that were read after it had passed, though most clocks were right
 	Apart   []string    // keys of which the owners hold different records in the end
 	Unclean []string    // nodes that may still hold what others need
 
@@ -108,7 +114,8 @@ func RunEveryMatch(seed uint64, trace io.Writer) Result {
 }
 
 func (s *Simulation) live() Result {
-	s.writing = map[string]bool{}
+	s.writing, s.fewestNodes = map[string]bool{}, s.weather.nodes
+	s.weather.hadLate = s.weather.late > 0
 	s.log("weather", "%+v", s.weather)
 	s.network = &network{Simulation: s, cuts: map[link]bool{}, last: map[link]time.Duration{}}
 	s.found()
@@ -140,7 +147,7 @@ func (s *Simulation) live() Result {
 		m.end()
 	}
 	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.lents),
-		Early: s.early, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,
+		Early: s.early, Late: s.late, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,
 		Forgotten: s.forgotten, Left: left, Intents: intents}
 }
 

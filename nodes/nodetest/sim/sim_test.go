@@ -64,6 +64,9 @@ func TestSimulation_HardSeeds(t *testing.T) {
 // TestSimulation_Clocks is the same where nothing is wrong but clocks.
 func TestSimulation_Clocks(t *testing.T) { simulate(t, sim.RunClocks) }
 
+// TestSimulation_Sleep is the same where machines sleep, are paused and restart quickly, while many values expire.
+func TestSimulation_Sleep(t *testing.T) { simulate(t, sim.RunSleep) }
+
 // TestSimulation_OldFolder is the same where nothing goes wrong, but that a folder is put back from an older copy.
 func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 
@@ -129,6 +132,9 @@ func faultOf(r sim.Result, why io.Writer) string {
 	}
 	if len(r.Early) > 0 {
 		return fmt.Sprintf("what was to stay has ended: %v", r.Early)
+	}
+	if len(r.Late) > 0 {
+		return fmt.Sprintf("expired values were read: %v", r.Late)
 	}
 	if len(r.Blocked) > 0 {
 		return "a clock was in the way of " + r.Blocked[0]

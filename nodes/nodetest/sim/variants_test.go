@@ -94,11 +94,21 @@ var clocks = []variant{
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "11"},
 	{"time is measured by the wall clock", "events/version.go",
 		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "6"},
-	{"a time to live is a moment", "nodes/ended.go", "if r.TTL > 0 {", "if false {", "1"},
+	{"a time to live is a moment", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
 	{"values end by the wall clock", "events/calendar.go",
-		"return d.was.Add(now.Sub(d.at))", "return now.Round(0).Add(0 * d.was.Sub(d.at))", "14"},
+		"return a.date.Add(elapsed + a.slew*elapsed/slewRate)", "return now.Round(0).Add(0 * elapsed)", "14"},
+}
+
+// sleeping are rules for the expiry clock of a machine that sleeps, is paused or restarts.
+var sleeping = []variant{
+	{"the expiry clock stops during sleep", "events/calendar.go",
+		"slept := max(a.slept, c.slept())", "slept := a.slept", "3"},
+	{"the expiry clock begins at the watermark", "nodes/expiry.go",
+		"n.Store.Ended().Add(-WatermarkLead))", "n.Store.Ended())", "57"},
+	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
+		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "70"},
 	{"that a value has ended is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "3810"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "33"},
 }
 
 // ages are rules for what "a while ago" means then.
@@ -142,7 +152,7 @@ var transactions = []variant{
 func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
-		"_Clocks": clocks, "_OldFolder": folders, "_Transactions": transactions}
+		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	var all []variant
 	for _, name := range simulations {

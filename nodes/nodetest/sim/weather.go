@@ -15,6 +15,7 @@ type weather struct {
 	nodes, copies, clients, keys int
 
 	loss, twice, late float64       // of messages
+	hadLate           bool          // late was above 0 before the weather cleared
 	delay             time.Duration // of most of them
 	sync              time.Duration // of a disk
 	skew              bool
@@ -150,7 +151,7 @@ func (s *Simulation) strike() {
 	s.calmFrom = s.now + settles
 	m := s.machines[s.IntN(len(s.machines))]
 	switch {
-	case m.life == nil:
+	case m.life == nil, s.now < m.wakes:
 	case s.chance(s.weather.losses) && !slices.ContainsFunc(s.machines, func(m *machine) bool { return !m.disk.isWhole() }):
 		m.lose()
 		s.after(s.about(s.weather.down), m.start)
@@ -206,6 +207,6 @@ func (s *Simulation) clear() {
 	for _, m := range s.machines {
 		m.absent = 0
 		m.start()
-		m.life.asleep = 0
+		m.life.asleep = min(m.life.asleep, m.wakes)
 	}
 }

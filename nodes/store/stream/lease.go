@@ -13,6 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
+
+	"dht/events/uptime"
 )
 
 // Holder is a process that has a node's lease, or waits for it.
@@ -49,7 +51,7 @@ type lease struct {
 	key      string
 	self     Holder
 	lasts    time.Duration
-	made     time.Time
+	clock    uptime.Clock  // counts sleep: another process may become the node meanwhile
 	revision uint64        // of the key, as this process wrote it last
 	sent     time.Duration // when the message left that did so; this and what follows is [lease.now]
 	sure     bool          // nobody else can have written to the stream since this process read it
@@ -65,12 +67,12 @@ type sight struct {
 }
 
 // now is the time by which leases go.
-func (l *lease) now() time.Duration { return elapsed(l.made) }
+func (l *lease) now() time.Duration { return l.clock.Elapsed() }
 
 // openLease finds the bucket in which a cluster keeps leases, or makes it.
 func openLease(ctx context.Context, js jetstream.JetStream, bucket string, o Options) (*lease, error) {
 	l := &lease{js: js, name: bucket, replicas: o.Replicas, key: o.Owner.Node, self: newHolder(), lasts: o.Lease,
-		made: time.Now()}
+		clock: uptime.New()}
 	var err error
 	if l.bucket, err = l.find(ctx); err == nil {
 		l.stream, err = js.Stream(ctx, "KV_"+bucket)

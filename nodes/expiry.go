@@ -1,0 +1,181 @@
+package nodes
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/nodes/members"
+)
+
+// WatermarkLead is how far [Store.Ended] may be ahead of the latest time that was passed to [Store.End].
+const WatermarkLead = time.Second
+
+// Begin starts the expiry clock; see [events.Calendar]. Call it after the other nodes had time to answer, and wait for
+// the returned duration before serving: the previous process may have reported values as expired that are only about to
+// expire by this clock. Setting the clock ahead instead would cut all other TTLs short.
+//
+// With several copies, a node that has heard no other only estimates the date, and begins when it hears one.
+func (n *Node) Begin() (wait time.Duration) {
+	n.provisional.Store(n.Calendar.Begun().IsZero())
+	n.beginClock()
+	if n.at.Load().replicated() { // a tombstone records each reported expiry
+		return 0
+	}
+	return max(0, n.lastExpired.Sub(n.Date()))
+}
+
+// beginClock starts a provisional expiry clock by the clocks that were heard so far.
+func (n *Node) beginClock() {
+	if !n.provisional.Load() {
+		return
+	}
+	now := n.Clock.Now()
+	peers := n.members.Clocks(now, n.Date())
+	date := startingDate(peers, now.Round(0), n.Store.Ended().Add(-WatermarkLead))
+	if len(peers) == 0 && n.at.Load().replicated() {
+		n.Calendar.Estimate(date)
+		return
+	}
+	n.Calendar.BeginAt(date)
+	n.provisional.Store(false)
+	n.Store.End(n.Date(), func(error) {}) // values may have expired while the node was down
+	n.followClocks(now)
+}
+
+// errProvisional refuses a request that needs the date before any other node has confirmed it.
+func (n *Node) errProvisional() error {
+	return fmt.Errorf("%w: %s has not reached any other node since it started; nothing was done",
+		events.ErrOwnerOffline, n.Name)
+}
+
+// startingDate chooses the date at which a node's expiry clock begins: the median of the running expiry clocks, or
+// else of the wall clocks. floor is a date that the node's previous process has reached.
+func startingDate(peers []members.PeerClocks, wall, floor time.Time) time.Time {
+	type candidate struct {
+		date  time.Time
+		delay time.Duration
+	}
+	var running []candidate
+	walls := []candidate{{date: wall}}
+	for _, p := range peers {
+		if walls = append(walls, candidate{p.Wall, p.Delay}); !p.Date.IsZero() {
+			running = append(running, candidate{p.Date, p.Delay})
+		}
+	}
+	all := running
+	if len(all) == 0 {
+		all = slices.DeleteFunc(walls, func(c candidate) bool { return c.date.Before(floor) }) // certainly wrong
+	}
+	if len(all) == 0 {
+		return floor
+	}
+	slices.SortFunc(all, func(a, b candidate) int { return a.date.Compare(b.date) })
+	median := all[(len(all)-1)/2]
+	date := median.date
+	if ahead := wall.Sub(date); ahead > 0 && ahead <= median.delay+time.Millisecond {
+		date = wall // it differs only by the age of the report, which is in whole milliseconds
+	}
+	if date.Before(floor) {
+		return floor
+	}
+	return date
+}
+
+// catchUp decides how a node whose expiry clock shows date follows the others in a cluster of so many nodes. reached is
+// the date that half of all nodes have reached, or half of the node and its witnesses: one wrong clock moves no other.
+// latest is the date from which TTLs count.
+func catchUp(peers []members.PeerClocks, date time.Time, nodes int) (reached, latest time.Time) {
+	all, witnesses := []time.Time{date}, []time.Time{date}
+	for _, p := range peers {
+		if all = append(all, p.Date); p.Witness {
+			witnesses = append(witnesses, p.Date)
+		}
+	}
+	reached = slices.MaxFunc([]time.Time{reachedByHalf(all, nodes), reachedByHalf(witnesses, len(witnesses))},
+		time.Time.Compare)
+	return reached, slices.MaxFunc(witnesses, time.Time.Compare)
+}
+
+// reachedByHalf returns the latest date that at least half of n clocks have reached, or zero. It sorts dates.
+func reachedByHalf(dates []time.Time, n int) time.Time {
+	half := (n + 1) / 2
+	if len(dates) < half {
+		return time.Time{}
+	}
+	slices.SortFunc(dates, time.Time.Compare)
+	return dates[len(dates)-half]
+}
+
+// followClocks corrects the expiry clock by the clocks of the other nodes.
+func (n *Node) followClocks(now time.Time) {
+	date, nodes := n.Calendar.At(now), n.Map().Len()
+	peers := n.members.Clocks(now, date)
+	n.Calendar.Follow(catchUp(peers, date, nodes))
+	walls := []time.Time{now.Round(0)}
+	for _, p := range peers {
+		walls = append(walls, p.Wall)
+	}
+	n.Calendar.Hear(walls, nodes)
+	if n.jumped(now) { // the store's timer for the next expiry does not know
+		n.Store.End(n.Date(), func(error) {})
+	}
+}
+
+// jumped reports whether the expiry clock has gained more than a second on the monotonic clock since the last call, by
+// sleep or by a step.
+func (n *Node) jumped(now time.Time) bool {
+	offset := n.Calendar.At(now).UnixMilli() - now.Sub(n.started).Milliseconds()
+	return offset-n.dateOffset.Swap(offset) > time.Second.Milliseconds() && !n.Calendar.Begun().IsZero()
+}
+
+// heardDate follows the other nodes at once if one reports a date, in unix milliseconds, that is ahead.
+func (n *Node) heardDate(date int64, now time.Time) {
+	if date > n.Calendar.At(now).UnixMilli()+1 {
+		n.followClocks(now)
+	}
+}
+
+// Date returns the time on the expiry clock.
+func (n *Node) Date() time.Time { return n.Calendar.Now() }
+
+// reportedDate is the date for other nodes, in unix milliseconds; 0 until the expiry clock has begun.
+func (n *Node) reportedDate() int64 {
+	if n.Calendar.Begun().IsZero() {
+		return 0
+	}
+	return n.Date().UnixMilli()
+}
+
+// Expires returns the expiry time of the value that r writes. A TTL counts from now.
+func (n *Node) Expires(r *events.Request) int64 {
+	expires := r.Expires
+	if r.TTL > 0 {
+		expires = n.Calendar.Latest().UnixMilli() + r.TTL
+	}
+	if expires == events.IntentExpires && !r.Raw { // a user's value must never pass for an intent
+		expires++
+	}
+	return expires
+}
+
+// ended calls then when it is durable that what has ended by now has ended: nobody hears that something is gone which
+// a restart with a clock that is behind would bring back. Where keys have several copies a tombstone says so, see
+// package coordinator.
+func (n *snapshot) ended(then func()) {
+	n.Store.End(n.Date(), func(error) { then() }) // a full disk keeps nobody from reading
+}
+
+// tellsEnd reports whether one of the answers to gets says that a value has ended.
+func (n *snapshot) tellsEnd(answers []events.Answer) bool {
+	if n.replicated() {
+		return false
+	}
+	for i := range answers {
+		if answers[i].HasEnded() {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,114 @@
+package nodes_test
+
+import (
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/placement"
+	"dht/nodes/store/storetest"
+)
+
+// leadingStore writes its watermark ahead, as the journal does.
+type leadingStore struct{ *storetest.Memory }
+
+func (s leadingStore) End(t time.Time, done func(error)) {
+	if t.After(s.Ended()) {
+		t = t.Add(nodes.WatermarkLead)
+	}
+	s.Memory.End(t, done)
+}
+
+// start is like restart, but the node's expiry clock has yet to begin.
+func (b *bench) start(name string, c events.Cluster) {
+	b.t.Helper()
+	m, err := placement.New(c)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	now := func() time.Time { return b.now }
+	b.Node, err = nodes.New(nodes.Options{Map: m, Name: name, Store: leadingStore{b.store}, Clock: events.NewClock(now),
+		Calendar: events.NewCalendar(now)})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func (b *bench) hear(other *bench) {
+	b.t.Helper()
+	if err := b.Heard(other.Info(), events.PathNATS); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func (b *bench) putFor(k string, ttl time.Duration) {
+	b.t.Helper()
+	b.want(b.one(events.OpPut, events.Request{Key: []byte(k), Value: []byte("v"), TTL: ttl.Milliseconds()}),
+		events.StatusStored, "")
+}
+
+func TestExpiry_QuickRestart(t *testing.T) {
+	b := newBench(t, "linux", cluster(1, 1))
+	for range 5 {
+		b.start("linux", cluster(1, 1))
+		if wait := b.Begin(); wait != 0 || !b.Date().Equal(b.now) {
+			t.Fatalf("a restart waits for %v, with its expiry clock %v ahead", wait, b.Date().Sub(b.now))
+		}
+	}
+	b.putFor("l1", 400*time.Millisecond)
+	b.putFor("l2", 900*time.Millisecond)
+	b.putFor("l3", 1500*time.Millisecond)
+	b.now = b.now.Add(500 * time.Millisecond)
+	b.want(b.one(events.OpGet, key("l1")), events.StatusDeleted, "")
+
+	b.now = b.now.Add(-time.Hour) // the wall clock is of no help
+	b.start("linux", cluster(1, 1))
+	wait := b.Begin()
+	if wait != 900*time.Millisecond {
+		t.Errorf("waits for %v, want until the last expiry below the watermark", wait)
+	}
+	b.now = b.now.Add(wait)
+	b.want(b.one(events.OpGet, key("l1")), events.StatusDeleted, "")
+	b.want(b.one(events.OpGet, key("l3")), events.StatusFound, "")
+}
+
+// A paused virtual machine has no clock that shows the pause.
+func TestExpiry_AfterAPause(t *testing.T) {
+	c := cluster(1, 1)
+	vm, mac, android := newBench(t, "linux", c), newBench(t, "mac", c), newBench(t, "android", c)
+	vm.hear(mac)
+	vm.hear(android)
+	vm.Beat()
+	vm.putFor("l1", 30*time.Second)
+
+	mac.now, android.now = mac.now.Add(40*time.Second), android.now.Add(40*time.Second)
+	vm.HearBeat(mac.Beat(), events.PathNATS)
+	if !vm.Date().Equal(vm.now) {
+		t.Errorf("one node of three has moved the expiry clock by %v", vm.Date().Sub(vm.now))
+	}
+	vm.putFor("l2", 30*time.Second)
+	vm.HearBeat(android.Beat(), events.PathNATS)
+	vm.want(vm.one(events.OpGet, key("l1")), events.StatusDeleted, "")
+	if got, want := vm.one(events.OpGet, key("l2")).Expires, mac.now.Add(30*time.Second).UnixMilli(); got != want {
+		t.Errorf("a TTL given after the pause is off by %d ms", got-want)
+	}
+}
+
+// With several copies, one wrong wall clock must not expire the values of the whole cluster.
+func TestExpiry_StartsAlone(t *testing.T) {
+	c := cluster(1, 3)
+	b, mac := newBench(t, "linux", c), newBench(t, "mac", c)
+	if err := b.Refilled(events.Version{}); err != nil {
+		t.Fatal(err)
+	}
+	b.want(b.one(events.OpAccept, events.Request{Key: []byte("k"), Value: []byte("v"), Version: b.Clock.Next(),
+		Expires: b.now.Add(time.Minute).UnixMilli()}), events.StatusStored, "")
+	b.now = b.now.Add(2 * time.Hour)
+	b.start("linux", c)
+	b.Begin()
+	b.want(b.one(events.OpGet, key("k")), events.StatusError, events.ErrOwnerOffline)
+	b.want(b.one(events.OpGet, events.Request{Key: []byte("k"), Level: events.LevelOne}), events.StatusDeleted, "")
+	b.hear(mac)
+	b.want(b.one(events.OpGet, key("k")), events.StatusFound, "")
+}

@@ -1,0 +1,78 @@
+package sim
+
+import (
+	"io"
+	"time"
+)
+
+// RunSleep is like [Run], but machines sleep, are paused and restart quickly, while many values expire. Keys have one
+// copy or three. Messages are not lost, so that the expiry clocks must agree closely.
+func RunSleep(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.weather = s.forecast()
+	w := &s.weather
+	if w.copies = 3; s.chance(0.5) {
+		s.oneCopy(w)
+	}
+	w.changes, w.within = pick(s, 0, 0, 1), longest
+	w.loss, w.twice, w.late, w.calm, w.absence, w.fresh = 0, 0, 0, 0, 0, false
+	w.delay, w.sync = min(w.delay, 2*time.Millisecond), min(w.sync, time.Millisecond)
+	w.skew, w.steps = s.chance(0.2), pick(s, 0, 0, 20*time.Second)
+	w.requests, w.think, w.lent, w.entered = 60, longest/60, 20, 0.5
+	s.after(time.Second, s.interrupt)
+	return s.live()
+}
+
+// interrupt suspends or restarts a machine, and plans the next time.
+func (s *Simulation) interrupt() {
+	const longestSleep = 20 * time.Second
+	if s.now >= longest {
+		return
+	}
+	s.after(s.about(3*time.Second), s.interrupt)
+	m := s.machines[s.IntN(len(s.machines))]
+	if m.life == nil || !m.life.serves || s.now < m.wakes || s.now < s.pausedTo {
+		return
+	}
+	switch d := min(s.upTo(longestSleep), longest-s.now); {
+	case s.chance(0.4):
+		m.sleep(d)
+	case s.chance(0.3) && s.isWell():
+		m.pause(d)
+	default:
+		m.crash()
+		s.after(s.upTo(200*time.Millisecond), m.start)
+		s.calmFrom = max(s.calmFrom, s.now+settles)
+	}
+}
+
+// suspend stops the machine for d. Its timers do not run meanwhile, and messages wait for it.
+func (m *machine) suspend(d time.Duration) {
+	m.wakes, m.life.asleep = m.now+d, m.now+d
+	m.calmFrom = max(m.calmFrom, m.wakes+settles)
+}
+
+// sleep suspends a machine whose hardware clock keeps running. If that clock is changed meanwhile, as by another system
+// on the same machine, the node overestimates the sleep and its expiry clock is ahead of all others.
+func (m *machine) sleep(d time.Duration) {
+	m.log(m.name, "sleeps for %v", d)
+	m.suspend(d)
+	m.watch.slept += d
+	if m.weather.steps > 0 && m.chance(0.3) {
+		excess := m.upTo(time.Minute)
+		m.watch.overslept += excess
+		m.watch.setOff(m.watch.off + excess)
+		m.misled = true
+	}
+}
+
+// pause stops a virtual machine with all its clocks. Its wall clock is corrected later. The node can notice the pause
+// only from the other nodes' heartbeats.
+func (m *machine) pause(d time.Duration) {
+	m.log(m.name, "is paused for %v", d)
+	m.suspend(d)
+	m.watch.paused += d
+	m.watch.setOff(m.watch.off - d)
+	m.after(d+m.upTo(10*time.Second), func() { m.watch.setOff(0) })
+	m.pausedTo = m.wakes + 1100*time.Millisecond
+}
