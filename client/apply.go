@@ -66,10 +66,14 @@ func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
 	return answer, answered, err
 }
 
-// Answers reports whether a node answers, which need have no place in the cluster yet. Over
-// TCP only nodes that have one can be asked: there it is taken for granted.
+// Answers reports whether a node responds and is able to serve. It need not be in the cluster map yet. Over TCP only
+// members can be reached, so the result is always true there.
 func (c *Client) Answers(ctx context.Context, node string) (answers bool) {
-	return busOf(c.transport) == nil || c.infoFrom(ctx, node) != nil
+	if busOf(c.transport) == nil {
+		return true
+	}
+	info := c.infoFrom(ctx, node)
+	return info != nil && !info.Unavailable
 }
 
 // checkHashTags refuses next if a node might ignore its hash tags. The nodes check this too, but a node of an older

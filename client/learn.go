@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/uptime"
 	"dht/events/quorum"
 	"dht/nodes/placement"
 )
@@ -207,7 +208,7 @@ func (c *Client) learnDate(d *discovery) {
 		info := &d.infos[i]
 		dates[i] = time.UnixMilli(cmp.Or(info.Date, info.Time)).Add(time.Since(d.between[info.Node][1]))
 	}
-	calendar := events.NewCalendar(time.Now)
+	calendar := events.NewCalendarWithSleep(time.Now, uptime.New().Slept)
 	calendar.Begin(dates, time.Time{})
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -49,6 +49,10 @@ type Beat struct {
 	// Filling says that it takes part in nothing: its folder is new, and it has yet to take over what the others
 	// hold, or another process is this node, too.
 	Filling bool `json:"filling,omitempty"`
+	// Unavailable is set with Filling when the node will serve nothing until an operator acts.
+	Unavailable bool `json:"unavailable,omitempty"`
+
+	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]
 }
 
 // Message is the beat as it travels.

@@ -31,7 +31,7 @@ type anchor struct {
 	at    time.Time     // the machine's clock
 	date  time.Time     // the expiry clock
 	slept time.Duration // sleep that date includes
-	lead  time.Duration // of the latest other node; see Latest
+	lead  time.Duration // of the latest other node; see Bounds
 	slew  time.Duration // -1, 0 or 1: runs slow, true or fast
 }
 
@@ -77,11 +77,11 @@ func (c *Calendar) At(now time.Time) time.Time {
 	return date
 }
 
-// Latest returns the date of the node that is furthest ahead, as told to [Calendar.Follow]. A TTL counts from it, so
-// that no node expires the value early.
-func (c *Calendar) Latest() time.Time {
+// Bounds returns the date, and that of the node that is furthest ahead, as told to [Calendar.Follow]. A TTL counts from
+// latest, so that no node expires the value early.
+func (c *Calendar) Bounds() (date, latest time.Time) {
 	date, lead := c.read(c.now())
-	return date.Add(lead)
+	return date, date.Add(lead)
 }
 
 func (c *Calendar) read(now time.Time) (date time.Time, lead time.Duration) {
@@ -183,7 +183,7 @@ func (c *Calendar) Begun() time.Time {
 }
 
 // Follow sets the clock ahead to a date that other nodes have reached, if it is behind, and records the latest date on
-// any node for [Calendar.Latest]. It does nothing before the clock has begun.
+// any node for [Calendar.Bounds]. It does nothing before the clock has begun.
 func (c *Calendar) Follow(reached, latest time.Time) {
 	c.update(func(a *anchor) {
 		if c.begun.IsZero() {

@@ -44,9 +44,10 @@ func TestCalendar_Follow(t *testing.T) {
 	c, start := m.calendar(), m.now
 	want := func(now, latest, agreed time.Duration) {
 		t.Helper()
-		got := [3]time.Duration{c.Now().Sub(start), c.Latest().Sub(start), c.Agreed().Sub(start)}
+		date, bound := c.Bounds()
+		got := [3]time.Duration{date.Sub(start), bound.Sub(start), c.Agreed().Sub(start)}
 		if got != [3]time.Duration{now, latest, agreed} {
-			t.Errorf("Now, Latest, Agreed = %v, want %v, %v, %v", got, now, latest, agreed)
+			t.Errorf("date, latest, agreed = %v, want %v, %v, %v", got, now, latest, agreed)
 		}
 	}
 	c.Follow(start.Add(-time.Hour), start.Add(time.Minute))

@@ -19,10 +19,13 @@ type Info struct {
 	Misplaced    int          `json:"misplaced"`         // live keys held that belong to other nodes
 	Clean        bool         `json:"settled"`           // no record held, a tombstone neither, belongs to another node
 	Filling      bool         `json:"filling,omitempty"` // see [Beat], as for what follows
+	Unavailable  bool         `json:"unavailable,omitempty"`
+	Origin       Version      `json:"origin,omitzero"`
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"`
 	Newest       Version      `json:"newest,omitzero"` // of all records it holds
 	// Remembers is what other nodes have said to hold, see [Beat.Newest].
 	Remembers  map[string]Version `json:"remembers,omitempty"`
+	Origins    map[string]Version `json:"origins,omitempty"` // in which stores, see [Origin.Peers]
 	Bytes      int64              `json:"bytes"`
 	Started    time.Time          `json:"started"`
 	UptimeMS   int64              `json:"uptime_ms"`              // by the node's own clock
@@ -30,6 +33,7 @@ type Info struct {
 	Date       int64              `json:"date,omitempty"`         // by which its values end, see [Calendar]
 	ClockOffMS int64              `json:"clock_off_ms,omitempty"` // how far its clock is ahead of the other nodes'
 	Unready    string             `json:"unready,omitempty"`      // why it serves nothing now, or reads only
+	Warning    string             `json:"warning,omitempty"`      // about its data, though it serves
 	Build      string             `json:"build"`
 	OS         string             `json:"os"`
 	Outcomes   bool               `json:"outcomes,omitempty"`        // it brings requests to their ends, see [Request.Outcome]

@@ -15,7 +15,7 @@ const (
 	OpKeys   Op = "keys"
 	OpInfo   Op = "info"
 	OpUpdate Op = "update" // a write that depends on what stands, see [Update]
-	OpApply  Op = "apply"  // one node is to put the cluster map in Value to the vote; without a value: Map has won
+	OpApply  Op = "apply"  // one node is to put the cluster map in Value to the vote; without a value: Map has won; or see [ConfirmLoss]
 	OpWatch  Op = "watch"  // like info; and for the next [WatchFor] the node publishes each answer that it gives
 
 	// What only nodes ask of nodes, see [PeerOps].

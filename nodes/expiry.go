@@ -152,7 +152,8 @@ func (n *Node) reportedDate() int64 {
 func (n *Node) Expires(r *events.Request) int64 {
 	expires := r.Expires
 	if r.TTL > 0 {
-		expires = n.Calendar.Latest().UnixMilli() + r.TTL
+		_, latest := n.Calendar.Bounds()
+		expires = latest.UnixMilli() + r.TTL
 	}
 	if expires == events.IntentExpires && !r.Raw { // a user's value must never pass for an intent
 		expires++

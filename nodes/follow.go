@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/members"
 	"dht/nodes/placement"
 )
 
@@ -24,9 +25,16 @@ func (n *Node) Follow(m *placement.Map, earlier []*placement.Map) error {
 	if m.Epoch() <= before.Epoch() || m.Name() != before.Name() {
 		return nil
 	}
-	if m.Lost(n.Name) > before.Epoch() && !n.Store.Newest().IsZero() {
-		return fmt.Errorf("%w: %s was given up by epoch %d, and what it holds must not come back: "+
-			"start it with an empty data folder", events.ErrWrongFolder, n.Name, m.Lost(n.Name))
+	switch {
+	case m.Lost(n.Name) <= before.Epoch():
+	case !n.Store.Newest().IsZero():
+		return &members.ObsoleteError{GivenUp: true, Maps: clusters(m, earlier), Reason: fmt.Sprintf(
+			"%s was given up by epoch %d, and what it holds must not come back: start it with an empty data folder",
+			n.Name, m.Lost(n.Name))}
+	case n.missing.Load(): // giving the node up has confirmed the loss
+		if err := n.acceptStore(); err != nil {
+			return err
+		}
 	}
 	if err := n.goBy(m, n.succeeded(m, earlier)); err != nil {
 		return err

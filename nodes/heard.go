@@ -55,6 +55,7 @@ func (n *Node) Heard(info events.Info, path events.LinkPath) error {
 	n.beginClock()
 	n.heardDate(info.Date, now)
 	n.learnEarlier(info)
+	n.checkStore(&info)
 	n.forgetIfClean()
 	return nil
 }
@@ -96,17 +97,39 @@ func (n *Node) Yield(info events.Info) {
 			n.mismatch(info.Map, info.Node)
 		}
 	case members.Superseded:
-		err := n.followInfo(info)
-		if err == nil {
-			return
+		if err := n.adopt(info); err != nil {
+			n.Notify(events.Event{Type: events.EventMapMismatch,
+				Detail: fmt.Sprintf("map %s is in force, so says %s: %s holds %s and answers nothing by it any more: %v",
+					info.Map, info.Node, n.Name, n.Map().ID(), err)})
 		}
-		why := err.Error()
-		n.behind.Store(&why)
-		n.Notify(events.Event{Type: events.EventMapMismatch,
-			Detail: fmt.Sprintf("map %s is in force, so says %s: %s holds %s and answers nothing by it any more: %v",
-				info.Map, info.Node, n.Name, n.Map().ID(), err)})
+	case members.Unchanged:
+		if newer := n.members.View().Newer; n.stuck() != nil && newer != nil && *newer == info.Map {
+			_ = n.adopt(info) // the cause, such as a full disk, may be gone
+		}
 	}
 }
+
+// adopt follows the newer map of a member. If that fails, the node is unavailable.
+func (n *Node) adopt(info events.Info) error {
+	err := n.followInfo(info)
+	if err == nil {
+		n.behind.Store(nil)
+		n.checkStore(&info)
+		return nil
+	}
+	why := err.Error()
+	if n.behind.Store(&why); errors.Is(err, members.ErrOlder) {
+		select {
+		case n.obsolete <- err:
+		default:
+		}
+	}
+	return err
+}
+
+// Obsolete delivers a [*members.ObsoleteError] when the node learns that it was removed from the cluster while it was
+// down. It is unavailable until it is started again with an empty store.
+func (n *Node) Obsolete() <-chan error { return n.obsolete }
 
 // followInfo goes by the map that another node goes by.
 func (n *Node) followInfo(info events.Info) error {

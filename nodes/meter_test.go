@@ -30,6 +30,7 @@ func (inline) Forget(events.Version)                           {}
 func (inline) Stats() events.StoreStats                        { return events.StoreStats{} }
 func (inline) Newest() events.Version                          { return events.Version{} }
 func (inline) Remembered() map[string]events.Version           { return nil }
+func (inline) Origin() events.Origin                           { return events.Origin{} }
 func (inline) Reserved() events.Version                        { return events.Version{} }
 func (inline) Ended() time.Time                                { return time.Time{} }
 func (inline) New() bool                                       { return false }

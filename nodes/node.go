@@ -67,6 +67,10 @@ type Store interface {
 	Remember(newest map[string]events.Version, done func(error))
 	// Remembered is what was remembered last.
 	Remembered() map[string]events.Version
+	// ChangeOrigin durably applies change to the store's origin. done is as that of Reserve.
+	ChangeOrigin(change func(*events.Origin), done func(error))
+	// Origin returns the origin, which is zero until it is changed.
+	Origin() events.Origin
 	// New reports whether the folder was empty when it was first opened, and [Store.Filled] was not
 	// called since, over restarts: what it once held may have been lost with a disk.
 	New() bool
@@ -141,10 +145,14 @@ type Node struct {
 	batches        sync.Pool                      // of *batch, answered
 	readings       sync.Pool                      // of *reading, answered
 	forgotten      atomic.Pointer[events.Version] // tombstones up to here
+	missing        atomic.Bool                    // see Missing
+	warning        atomic.Pointer[string]         // see Warning
+	obsolete       chan error                     // see Obsolete
 	behind         atomic.Pointer[string]         // why the node cannot go by the map in force
 	rival          atomic.Pointer[rival]          // nil: there was none
 	repaired       atomic.Pointer[events.MapID]   // by this map the owners have what is recorded here
-	remembered     atomic.Int64                   // when it wrote down how far the others are, in nanoseconds since started
+	remembering    atomic.Bool                    // held while remember runs, and until its write is done
+	remembered     time.Time                      // when it wrote last; guarded by remembering
 	beatsFastUntil atomic.Int64                   // in nanoseconds since started, see beatFastFor
 	provisional    atomic.Bool                    // the date is an estimate; see Begin
 	dateOffset     atomic.Int64                   // see jumped
@@ -152,8 +160,7 @@ type Node struct {
 	repair         struct{ left, done, bytes atomic.Int64 }
 }
 
-// New makes a node over a store, counting the keys in it that belong elsewhere.
-func New(o Options) (*Node, error) {
+func (o *Options) setDefaults() {
 	if o.Notify == nil {
 		o.Notify = func(events.Event) {}
 	}
@@ -173,20 +180,28 @@ func New(o Options) (*Node, error) {
 		o.Calendar = events.NewCalendar(o.Clock.Now)
 		o.Calendar.Begin(nil, o.Store.Ended().Add(-WatermarkLead))
 	}
+}
+
+// New makes a node over a store, counting the keys in it that belong elsewhere.
+func New(o Options) (*Node, error) {
+	o.setDefaults()
 	// The clock goes on from what an earlier life may have stamped. What damage has made up stands, and
 	// what replaces it is stamped after it, see [events.Clock.NextAfter].
 	for _, v := range []events.Version{o.Store.Newest(), o.Store.Reserved()} {
 		_ = o.Clock.Admit(time.Time{}, v)
 	}
-	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now()}
+	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
 	n.promises, n.intents.since = newPromises(o.Store), map[string]time.Time{}
+	if err := n.initOrigin(); err != nil {
+		return nil, err
+	}
 	if n.refilling.Store(o.Map.Copies() > 1 && o.Store.New()); !n.Refilling() && o.Store.New() {
 		if err := o.Store.Filled(); err != nil { // the only copy is what there is
 			return nil, fmt.Errorf("begin the records of %s: %w", o.Name, err)
 		}
 	}
 	self := members.Self{Name: o.Name, Run: n.id, Started: n.started, Leased: o.Stream != nil, BeatInterval: o.BeatInterval,
-		Remembered: o.Store.Remembered()}
+		Missing: n.missing.Load, Remembered: o.Store.Remembered(), Origins: o.Store.Origin().Peers}
 	if !n.Refilling() && o.Stream == nil {
 		self.Newest = o.Store.Newest
 	}
@@ -349,7 +364,7 @@ func (n *snapshot) current(op events.Op, r *events.Request) error {
 		return fmt.Errorf("%w: you believe in %s, %s holds %s", events.ErrStaleMap, r.Map, n.Name, n.Map.ID())
 	}
 	if op.Lists() || op == events.OpDigest || r.Repair {
-		return nil
+		return n.Missing()
 	}
 	return n.Ready()
 }
@@ -358,12 +373,17 @@ func (n *snapshot) Ready() error {
 	if err := n.abstains(); err != nil {
 		return err
 	}
-	newer := n.members.View().Newer
-	if newer == nil {
+	if newer := n.members.View().Newer; newer != nil {
+		return fmt.Errorf("%w: it is %s, and %s is about to follow it", events.ErrStaleMap, newer, n.Name)
+	}
+	return nil
+}
+
+// stuck returns an error if a newer map is in force that the node has failed to adopt.
+func (n *Node) stuck() error {
+	why, newer := n.behind.Load(), n.members.View().Newer
+	if why == nil || newer == nil {
 		return nil
 	}
-	if why := n.behind.Load(); why != nil {
-		return fmt.Errorf("%w: it is %s, and %s cannot go by it: %s", events.ErrStaleMap, newer, n.Name, *why)
-	}
-	return fmt.Errorf("%w: it is %s, and %s is about to follow it", events.ErrStaleMap, newer, n.Name)
+	return fmt.Errorf("%w: it is %s, and %s cannot go by it: %s", events.ErrStaleMap, newer, n.Name, *why)
 }

@@ -26,6 +26,11 @@ func (n *Node) Refilled(promised events.Version) error {
 		n.promises.raise(promised)
 		_ = n.Clock.Admit(time.Time{}, promised)
 	}
+	if n.members.View().Replicated() && !n.missing.Load() {
+		if err := n.acceptStore(); err != nil {
+			return err
+		}
+	}
 	if err := n.Store.Filled(); err != nil {
 		return fmt.Errorf("remember that %s has its records: %w", n.Name, err)
 	}

@@ -33,4 +33,4 @@ func (n *Node) contested() error {
 }
 
 // abstains is why the node takes part in nothing for now: others coordinate its keys.
-func (n *snapshot) abstains() error { return cmp.Or(n.contested(), n.filled()) }
+func (n *snapshot) abstains() error { return cmp.Or(n.unavailable(), n.contested(), n.filled()) }

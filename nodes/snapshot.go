@@ -100,7 +100,7 @@ func (n *snapshot) survey(rest func() error) error {
 		}
 	}
 	repaired := n.repaired.Load()
-	n.clean = n.elsewhere == 0 && !n.damaged &&
+	n.clean = n.elsewhere == 0 && !n.damaged && !n.missing.Load() &&
 		(n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1 || repaired != nil && *repaired == n.Map.ID())
 	return nil
 }

@@ -240,7 +240,7 @@ func (a *app) groups() []group {
 		}},
 		{cobra.Group{ID: "cluster", Title: "The cluster:"}, true, []*cobra.Command{
 			a.statusCommand(), a.topCommand(), a.monitorCommand(), a.watchCommand(), a.rulesCommand(), a.applyCommand(),
-			a.drainCommand(), a.replaceCommand(), a.benchCommand(),
+			a.drainCommand(), a.replaceCommand(), a.confirmLossCommand(), a.benchCommand(),
 		}},
 		{cobra.Group{ID: "run", Title: "Run it:"}, false, []*cobra.Command{
 			a.demoCommand(), a.upCommand(), a.shellCommand(), a.nodeCommand(), a.brokerCommand(),

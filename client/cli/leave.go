@@ -97,7 +97,7 @@ func giveUp(list []client.NodeStatus, before, after *placement.Map, loseKeys boo
 	keys, share := 0, 0.0
 	for _, n := range list {
 		switch {
-		case n.Up:
+		case n.Up && !n.Info.Unavailable:
 			keys += n.Info.Keys
 		case after.Index(n.Name) < 0:
 			gone = append(gone, n.Name)

@@ -102,21 +102,33 @@ func keepIn(data string, how *host.Options) error {
 	return nil
 }
 
-// runNode runs a node until ctx ends. Where its folder is an older copy it begins with an empty one, as after a lost
-// disk: the other nodes hold what was written since.
+// runNode runs a node until ctx ends. It opens the node again when its missing data directory returns, and once with an
+// empty directory if the one that it has is obsolete.
 func runNode(ctx context.Context, how host.Options, join joining, reload <-chan struct{}) error {
-	err := runFolder(ctx, how, join, reload)
-	if !errors.Is(err, members.ErrOlder) {
-		return err
+	for setAside := false; ; {
+		err := runFolder(ctx, how, join, reload)
+		how.TCP, how.Maps, how.Older = nil, nil, "" // these were for that run
+		var obsolete *members.ObsoleteError
+		switch {
+		case errors.Is(err, host.ErrDataReturned):
+			continue
+		case !errors.As(err, &obsolete) || setAside:
+			return err
+		}
+		kept, failed := host.SetAside(how.Config, how.Node)
+		if failed != nil {
+			return errors.Join(err, failed)
+		}
+		setAside, how.Maps = true, obsolete.Maps
+		if obsolete.GivenUp {
+			how.Logger.Warn("the node was removed from the cluster while it was down: it starts as a new node",
+				"old data kept as", kept)
+			continue
+		}
+		how.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",
+			"because", err, "kept as", kept)
+		how.Older = kept
 	}
-	kept, failed := host.SetAside(how.Config, how.Node)
-	if failed != nil {
-		return errors.Join(err, failed)
-	}
-	how.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",
-		"because", err, "kept as", kept)
-	how.Older = kept
-	return runFolder(ctx, how, join, reload)
 }
 
 // runFolder runs a node over its folder until ctx ends. When reload says so it reads its certificate and its users
@@ -134,7 +146,7 @@ func runFolder(ctx context.Context, how host.Options, join joining, reload <-cha
 	case !hasPlace(r.Info().Cluster, how.Node.Name):
 		sayNoPlace(how.Logger, r.Info(), how.Config.File)
 	}
-	if r.Filled(ctx) == nil && ctx.Err() == nil { // else it was interrupted
+	if r.Filled(ctx) == nil && ctx.Err() == nil { // else it was interrupted, or has failed
 		described(how, r).Info("ready")
 	}
 	return runUntilDone(ctx, how, r, reload)
@@ -168,7 +180,11 @@ func awaitEnd(ctx context.Context, how host.Options, r *host.Node, reload <-chan
 			described(how, r).Info("shutting down", "because", context.Cause(ctx))
 			return nil
 		case failure := <-r.Failed():
-			described(how, r).Error("shutting down", "because", failure)
+			if errors.Is(failure, host.ErrDataReturned) || errors.Is(failure, members.ErrOlder) {
+				described(how, r).Info("restarting", "because", failure)
+			} else {
+				described(how, r).Error("shutting down", "because", failure)
+			}
 			return failure
 		}
 	}

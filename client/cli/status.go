@@ -22,7 +22,8 @@ func (a *app) statusCommand() *cobra.Command {
 		SuggestFor: []string{"info", "nodes", "ps"},
 		Short:      "Show the nodes at a glance",
 		Long: "Show the nodes at a glance, and what is wrong with them. Rates and latencies are those since each node's start,\n" +
-			"or with --over those of so long from now on. A wide terminal shows more. With a node down the exit status is 5.",
+			"or with --over those of so long from now on. A wide terminal shows more.\n" +
+			"The exit status is 5 if a node is down or serves no keys.",
 		Example: "  dht status\n  dht status --over 5s\n  dht status --json | jq -r 'select(.up|not).name'",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -83,18 +84,24 @@ func leaving(list []client.Leaving) string {
 	return strings.Join(parts, ", ")
 }
 
-// silent is an error while a node is down: for scripts, which see no table.
+// silent is an error while a node is down or serves nothing: for scripts, which see no table.
 func silent(cards []monitor.Card) error {
-	var down []string
+	var down, idle []string
 	for _, c := range cards {
-		if !c.Up {
+		switch {
+		case !c.Up:
 			down = append(down, c.Name)
+		case c.ServesNothing:
+			idle = append(idle, c.Name)
 		}
 	}
-	if len(down) == 0 {
-		return nil
+	switch {
+	case len(down) > 0:
+		return fmt.Errorf("%w from %s", events.ErrUnreachable, strings.Join(down, ", "))
+	case len(idle) > 0:
+		return fmt.Errorf("%w: no keys are served by %s", events.ErrOwnerOffline, strings.Join(idle, ", "))
 	}
-	return fmt.Errorf("%w from %s", events.ErrUnreachable, strings.Join(down, ", "))
+	return nil
 }
 
 // look asks the nodes how they are; when rates are to be measured, twice.

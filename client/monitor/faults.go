@@ -27,6 +27,9 @@ func Faults(cards []Card) (list []string) {
 		if c.Unready != "" {
 			list = append(list, fmt.Sprintf("%s is not ready: %s.", c.Name, c.Unready))
 		}
+		if c.Warning != "" {
+			list = append(list, fmt.Sprintf("%s serves, but %s.", c.Name, c.Warning))
+		}
 	}
 	list = append(append(list, endings(cards, time.Now())...), wrongClocks(cards)...)
 	list = append(list, brokenLinks(cards, down)...)

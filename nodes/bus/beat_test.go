@@ -59,13 +59,17 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 	if err := conn.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	want := events.Beat{Node: "mac", Run: mac.Info().ID, Map: mac.Map().ID(), Clean: true}
+	want := events.Beat{Node: "mac", Run: mac.Info().ID, Map: mac.Map().ID(), Clean: true,
+		Origin: mac.Store.Origin().ID}
 	for range 2 {
 		got := await(t, "a beat", heard)
 		if off := time.Since(time.UnixMilli(got.Time)); off.Abs() > time.Minute {
 			t.Errorf("its clock shows %d", got.Time)
 		}
-		if got.Time = 0; got != want {
+		if off := time.Since(time.UnixMilli(got.Date)); off.Abs() > time.Minute {
+			t.Errorf("its expiry clock shows %d", got.Date)
+		}
+		if got.Time, got.Date = 0, 0; got != want {
 			t.Errorf("it says %+v, want %+v", got, want)
 		}
 	}

@@ -191,8 +191,10 @@ func (s *Server) hear(subject string, handle nats.MsgHandler) error {
 
 func (s *Server) handle(op events.Op, m *nats.Msg) {
 	reqs, err := events.DecodeRequestsOf(op, m.Data)
+	var user *access.User
 	if err == nil {
-		err = cmp.Or(answerable(reqs), s.authorize(op, reqs, m.Subject))
+		user, err = s.authorize(op, reqs, m.Subject)
+		err = cmp.Or(answerable(reqs), err)
 	}
 	if err != nil {
 		s.respond(m, []events.Answer{s.node.Refuse(err)})
@@ -204,7 +206,7 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		fallthrough
 	case events.OpInfo:
 		s.noteAsker(m.Data)
-		s.respondInfo(m)
+		s.respondInfo(m, user)
 		return
 	}
 	if s.InDoubt() {
@@ -265,17 +267,17 @@ func (s *Server) finish(op events.Op, reqs []events.Request, m *nats.Msg) {
 	})
 }
 
-// authorize returns nil if the user to whom subject belongs, if any, may do op with the keys of reqs.
-func (s *Server) authorize(op events.Op, reqs []events.Request, subject string) error {
+// authorize returns the user that subject belongs to, if any, and an error unless it may do op with the keys of reqs.
+func (s *Server) authorize(op events.Op, reqs []events.Request, subject string) (*access.User, error) {
 	name := s.Subjects.UserOf(subject)
 	if name == "" {
-		return nil
+		return nil, nil
 	}
 	user, err := s.Users.Find(name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return user.Check(op, reqs)
+	return user, user.Check(op, reqs)
 }
 
 // entryHead is what an answer takes beside its value, about.

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes/access"
 )
 
 // respond sends answers, if anybody asked for them. What does not fit the bus is
@@ -96,12 +97,13 @@ func tooLarge(size int64, entries, limit int) error {
 		events.ErrTooLarge, limit)
 }
 
-func (s *Server) respondInfo(m *nats.Msg) {
+// respondInfo answers with what user may see of the node. user is nil on the subjects that are everybody's.
+func (s *Server) respondInfo(m *nats.Msg, user *access.User) {
 	info := s.node.Info()
 	info.Outcomes = s.Coordinator != nil
 	message, err := events.EncodeInfo(info)
 	if err == nil {
-		err = m.Respond(message)
+		err = m.Respond(user.Redact(events.OpInfo, message))
 	}
 	if errors.Is(err, nats.ErrMaxPayload) {
 		err = fmt.Errorf("%w: what this node says of itself has %d bytes, the bus carries %d",

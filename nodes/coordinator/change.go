@@ -28,10 +28,13 @@ func (c *Rounds) Apply(message []byte) events.Answer {
 		return c.Node.Refuse(err)
 	}
 	decided := reqs[0].Map
-	if len(reqs[0].Value) == 0 && decided != (events.MapID{}) {
+	switch value := reqs[0].Value; {
+	case len(value) == 0 && decided != (events.MapID{}):
 		err = c.Node.Commit(decided)
-	} else {
-		decided, err = c.propose(reqs[0].Value)
+	case string(value) == events.ConfirmLoss:
+		decided, err = c.Node.Map().ID(), c.Node.ConfirmLoss()
+	default:
+		decided, err = c.propose(value)
 	}
 	if err != nil {
 		return c.Node.Refuse(err)

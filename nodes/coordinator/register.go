@@ -56,9 +56,9 @@ type register struct {
 // have given theirs with the last one.
 type lead struct {
 	stamp  events.Version // that was promised; zero: none
-	since  time.Time
-	record events.Record // that stands
-	head   bool          // its value is too long to be kept
+	since  time.Time      // on the expiry clock, which counts sleep
+	record events.Record  // that stands
+	head   bool           // its value is too long to be kept
 	by     events.MapID
 }
 

@@ -58,7 +58,7 @@ func newRun(g *register, requests []*request) *run {
 	switch {
 	case !slices.ContainsFunc(requests, func(q *request) bool { return !q.reads() }):
 		r.read()
-	case last.by == r.m.ID() && last.isFresh(c.Node.Clock.Now()) && (!last.head || r.blind()) &&
+	case last.by == r.m.ID() && last.isFresh(c.Node.Date()) && (!last.head || r.blind()) &&
 		last.stamp == c.Node.Promised(g.key) && r.reaches() && r.evaluate(last.record, last.stamp):
 		r.next = c.Node.Clock.Next()
 		r.accept(last.stamp, true)
@@ -324,7 +324,7 @@ func (r *run) finish() {
 		if long {
 			record.Value = nil
 		}
-		r.register.lead = lead{stamp: r.next, since: c.Node.Clock.Now(), record: record, head: long,
+		r.register.lead = lead{stamp: r.next, since: c.Node.Date(), record: record, head: long,
 			by: r.m.ID()}
 	}
 	if written && !r.present.write.IsZero() && (record.Deleted || record.IsIntent()) {

@@ -41,19 +41,17 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		return false
 	}
 	m := t.member(b.Node)
-	m.holds(b.Newest, b.Filling)
+	t.hearHolding(b.Node, b.Newest, b.Origin, b.Filling)
 	if b.Going {
 		t.presence.Going(b.Node, b.Run, now)
 		return false
 	}
-	m.heard[path], m.filling = now, b.Filling
+	m.heard[path] = now
 	m.clock.set(b.Time, now)
 	if b.Run == m.run {
 		m.date.hear(b.Run, b.Date, now)
 	}
-	if !b.Filling {
-		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // which run it is now the node itself has to say
-	}
+	t.hearState(m, b, now)
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
 }
 

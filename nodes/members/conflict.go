@@ -13,10 +13,6 @@ import (
 // It may do so while the conflict is looked at, so that comparing the epochs again would not do.
 var ErrNewerMap = fmt.Errorf("%w", events.ErrStaleMap)
 
-// ErrOlder is the conflict of a node whose folder was put back from an older copy: what it would vote with was
-// replaced since, and what it has promised it does not know.
-var ErrOlder = fmt.Errorf("%w", events.ErrWrongFolder)
-
 // Conflict is why this node and the one that says info cannot be on the same bus, such as
 // [ErrNewerMap]; nil when they can.
 func (t *Table) Conflict(info events.Info) error {
@@ -39,36 +35,10 @@ func (t *Table) Conflict(info events.Info) error {
 	case info.Map.Epoch > mine.Epoch:
 		return fmt.Errorf("%w: %s has epoch %d, this file is epoch %d: use the newer cluster file",
 			ErrNewerMap, info.Node, info.Map.Epoch, mine.Epoch)
-	case inForce.Copies() > 1 && t.isOlder(info.Remembers[t.self.Name]):
-		return fmt.Errorf("%w: the folder of %s is an older copy: %s remembers newer records of it",
-			ErrOlder, t.self.Name, info.Node)
+	case inForce.Copies() > 1:
+		return t.olderStore(info)
 	}
 	return nil
-}
-
-// isOlder reports whether this node has held more than it does now.
-func (t *Table) isOlder(held events.Version) bool {
-	return t.self.Newest != nil && held.Compare(t.self.Newest()) > 0
-}
-
-// holds notes the newest version that the node holds. One that takes part in nothing yet begins anew.
-func (m *member) holds(newest events.Version, filling bool) {
-	if filling || newest.Compare(m.newest) > 0 {
-		m.newest = newest
-	}
-}
-
-// Remembered are the newest versions that other nodes have said to hold.
-func (t *Table) Remembered() map[string]events.Version {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	all := map[string]events.Version{}
-	for _, name := range t.next.others() {
-		if newest := t.member(name).newest; !newest.IsZero() {
-			all[name] = newest
-		}
-	}
-	return all
 }
 
 // Younger compares how long this node and the one that says info have run, each by

@@ -9,6 +9,7 @@
 package members
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,8 +29,10 @@ type Self struct {
 	BeatInterval events.BeatInterval
 	// Newest is the newest version that the node holds; nil where its folder is new.
 	Newest func() events.Version
-	// Remembered is what the others held when the node ran before.
-	Remembered map[string]events.Version
+	// Missing reports whether the node knows that its store is the wrong one. It may be nil.
+	Missing func() bool
+	// Remembered is what the others held when the node ran before, and Origins in which stores.
+	Remembered, Origins map[string]events.Version
 }
 
 // Table is what one node knows of the others. Safe for concurrent use.
@@ -41,6 +44,7 @@ type Table struct {
 	mu       sync.Mutex // guards what follows
 	next     View       // the view that is published when a change is complete
 	members  map[string]*member
+	holdings map[string]holding     // of the nodes that have reported records
 	doubter  events.Version         // the run that named a newer map; zero: none, or several did
 	named    recent[events.MapID]   // other maps that were reported
 	asked    recent[events.Version] // runs that have asked who is there
@@ -55,7 +59,7 @@ type member struct {
 	run          events.Version           // of its process
 	held         events.MapID             // the map that it holds
 	clean        bool                     // by that map
-	filling      bool                     // it takes part in nothing yet
+	filling      bool                     // it takes part in nothing yet, and is expected to soon
 	noIntents    bool                     // it is of a version without them
 	hashTags     bool                     // it supports them
 	beatInterval events.BeatInterval
@@ -63,7 +67,6 @@ type member struct {
 	clock        reading // its wall clock
 	date         expiryClock
 	roundTrip    time.Duration
-	newest       events.Version // that it has said to hold, also before it was started again
 }
 
 // View is what requests need to know of the other nodes. It never changes.
@@ -89,10 +92,14 @@ type View struct {
 // New makes a table of the nodes of m, of which nothing was heard so far.
 func New(self Self, m *placement.Map, earlier []*placement.Map) *Table {
 	t := &Table{self: self, presence: presence.New(self.Started, presence.UpFor(self.BeatInterval)),
-		members: map[string]*member{}, claims: map[string]claim{},
+		members: map[string]*member{}, holdings: map[string]holding{}, claims: map[string]claim{},
 		named: newRecent[events.MapID](mostNamed), asked: newRecent[events.Version](mostAskers),
 		reported: newRecent[events.Version](mostRuns)}
 	t.next.self = self.Name
+	for name, newest := range self.Remembered {
+		origin, known := self.Origins[name]
+		t.holdings[name] = holding{newest, origin, known}
+	}
 	t.SetMap(m, earlier, false)
 	return t
 }
@@ -112,7 +119,9 @@ func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 	if t.next.Map == nil || t.next.Map.ID() != m.ID() {
 		t.next.doubted = time.Time{}
 	}
+	before := cmp.Or(t.next.Map, m).Epoch()
 	t.next.Map, t.next.Earlier, t.next.clean = m, earlier, clean
+	t.forgetHoldings(before)
 	names := t.next.others()
 	t.presence.SetNames(names)
 	for name := range t.members {
@@ -168,20 +177,29 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.heard[path], m.answered[path] = now, true
 	m.clock.set(info.Time, now)
 	m.date.hear(info.ID, info.Date, now)
-	m.holds(info.Newest, info.Filling)
+	t.hearHolding(info.Node, info.Newest, info.Origin, info.Filling)
 	m.noIntents, m.hashTags = !info.Intents, info.HashTags
-	m.run, m.held, m.clean, m.filling, m.beatInterval = info.ID, info.Map, info.Clean, info.Filling, info.BeatInterval
-	if !info.Filling { // else it is asked in vain
-		t.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
-	}
+	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
+	t.hearState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
+		Unavailable: info.Unavailable}, now)
 	t.publish()
+}
+
+// hearState counts a node as up unless it says that it serves nothing. The mutex is held.
+func (t *Table) hearState(m *member, b events.Beat, now time.Time) {
+	m.filling = b.Filling && !b.Unavailable
+	switch {
+	case b.Unavailable:
+		t.presence.Unanswered(b.Node, now, now)
+	case !b.Filling:
+		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // only the node's answer says which run it is
+	}
 }
 
 func (t *Table) member(name string) *member {
 	m := t.members[name]
 	if m == nil {
-		m = &member{heard: map[events.LinkPath]time.Time{}, answered: map[events.LinkPath]bool{},
-			newest: t.self.Remembered[name]}
+		m = &member{heard: map[events.LinkPath]time.Time{}, answered: map[events.LinkPath]bool{}}
 		t.members[name] = m
 	}
 	return m

@@ -18,6 +18,7 @@ func (j *Journal) Reserve(v events.Version, done func(error)) {
 func (j *Journal) Reserved() events.Version { return j.owner.Load().Reserved }
 
 // endAhead is how far ahead of the date that is marked values may end: not each of them costs a note.
+// It must not exceed nodes.WatermarkLead.
 const endAhead = time.Second
 
 // End makes it durable that values have ended up to t: that nothing comes back which had ended, though a restart
@@ -41,6 +42,15 @@ func (j *Journal) Remember(newest map[string]events.Version, done func(error)) {
 
 // Remembered is what was remembered last.
 func (j *Journal) Remembered() map[string]events.Version { return j.owner.Load().Others }
+
+// ChangeOrigin durably applies change to the journal's origin. change must not modify the map that it finds there.
+// done is as that of [Journal.Apply].
+func (j *Journal) ChangeOrigin(change func(*events.Origin), done func(error)) {
+	j.note(func(w *Ownership) { change(&w.Origin) }, done)
+}
+
+// Origin returns the journal's origin.
+func (j *Journal) Origin() events.Origin { return j.owner.Load().Origin }
 
 // HandOver leaves a note for the next process that opens the journal, and waits for the disk.
 func (j *Journal) HandOver(note []byte) error {

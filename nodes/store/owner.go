@@ -9,6 +9,10 @@ import (
 	"dht/events"
 )
 
+// ErrGivenUp reports that the node was removed from the cluster after its log was last written. It wraps
+// [events.ErrWrongFolder].
+var ErrGivenUp = fmt.Errorf("%w", events.ErrWrongFolder)
+
 // Owner says whose folder a data folder is.
 type Owner struct {
 	Cluster string       `json:"cluster"`
@@ -28,7 +32,8 @@ type Ownership struct {
 	New      bool           `json:"new,omitempty"`     // see [Journal.New]
 	Ended    int64          `json:"ended,omitempty"`   // unix milliseconds, see [Journal.End]
 
-	Others   map[string]events.Version `json:"others,omitempty"`   // see [Journal.Remember]
+	Others   map[string]events.Version `json:"others,omitempty"` // see [Journal.Remember]
+	Origin   events.Origin             `json:"origin,omitzero"`
 	Handover []byte                    `json:"handover,omitempty"` // see [Journal.HandOver]
 }
 
@@ -43,6 +48,10 @@ func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 	known, err := j.log.Owner(ctx)
 	if err != nil {
 		return err
+	}
+	if lost := c.Lost[o.Node]; known.Node == o.Node && known.Cluster == o.Cluster && lost > known.Map.Epoch {
+		return fmt.Errorf("%w: %s is of epoch %d, and %s was given up by epoch %d: its records must not come back",
+			ErrGivenUp, j.name, known.Map.Epoch, o.Node, lost)
 	}
 	next, err := known.succeed(o, j.name)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 type step struct {
 	session *session
 	now     time.Time // of all its commands, so that no key expires between two of them
+	latest  time.Time // from which TTLs count, see [events.Calendar.Bounds]
 	memory  *footprint
 	keys    map[string]*standing
 	answers []events.Answer
@@ -55,6 +56,9 @@ func (t *step) ask(op events.Op, r events.Request) {
 }
 
 func (t *step) change(at *standing, op events.Op, r events.Request) (events.Answer, error) {
+	if r.TTL > 0 {
+		r.Expires = max(r.Expires, t.latest.UnixMilli()+r.TTL) // the sum may overflow
+	}
 	next, a, err := nodes.Evaluate(op, &r, at.record, t.session.server.node.Clock.Next(), t.now)
 	if err != nil || !next.Known() {
 		return a, err

@@ -118,7 +118,8 @@ func (s *session) attempt(units []*unit) error {
 // run carries the unit out on what the units before it have made of the copies. If it fails, they stay as they are.
 func (u *unit) run(copies map[string]*standing, memory *footprint) {
 	s := u.session
-	t := &step{session: s, now: s.server.node.Date(), memory: memory, keys: make(map[string]*standing, len(u.keys))}
+	t := &step{session: s, memory: memory, keys: make(map[string]*standing, len(u.keys))}
+	t.now, t.latest = s.server.node.Calendar.Bounds()
 	for _, key := range u.keys {
 		t.keys[string(key)] = copies[string(key)].next(t.now)
 	}

@@ -38,11 +38,13 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 		case !n.Up && slices.Contains(here, n.Name):
 		case !n.Up:
 			list = append(list, Finding{check, Warn, n.Name + " does not answer", "start it, or look what it logs"})
-		case n.Info.Map != newest:
+		case n.Info.Map != newest && !n.Info.Unavailable:
 			list = append(list, Finding{check, Warn, fmt.Sprintf("%s goes by map %s, others by %s", n.Name, n.Info.Map, newest),
 				"wait until all have heard of the change: dht status"})
 		case n.Info.Unready != "":
 			list = append(list, Finding{check, Bad, n.Name + " is up, but not ready: " + n.Info.Unready, ""})
+		case n.Info.Warning != "":
+			list = append(list, Finding{check, Warn, n.Name + " serves, but " + n.Info.Warning, ""})
 		}
 	}
 	if waiting := placeless(here, status); len(waiting) > 0 {

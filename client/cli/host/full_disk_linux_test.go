@@ -109,3 +109,35 @@ func TestNode_FullDisk(t *testing.T) {
 		t.Errorf("a put with room again: %d %s", status, text)
 	}
 }
+
+// A node that has filled its disk can delete its keys, also after a restart, and then accepts values again.
+func TestNode_DeleteOnFullDisk(t *testing.T) {
+	folder := t.TempDir()
+	if err := syscall.Mount("none", folder, "tmpfs", 0, "size=4m"); err != nil {
+		t.Skipf("a small disk cannot be mounted here: %v", err)
+	}
+	defer syscall.Unmount(folder, 0)
+	defer http.DefaultClient.CloseIdleConnections()
+	node := openOne(t, filepath.Join(folder, "linux"))
+	defer func() { node.Close() }()
+	ask, value, keys := asking(t, node), strings.Repeat("v", 20_000), 0
+	for status := 200; status == 200; keys++ {
+		status, _ = ask("PUT", fmt.Sprint("v1/keys/", keys), value)
+	}
+	node.Close()
+	if err := os.WriteFile(filepath.Join(folder, "filler"), make([]byte, 4<<20), 0o600); err == nil {
+		t.Fatal("the disk is not full")
+	}
+	node = openOne(t, filepath.Join(folder, "linux"))
+	ask = asking(t, node)
+	for i := range keys - 1 {
+		if status, text := ask("DELETE", fmt.Sprint("v1/keys/", i), ""); status != 200 {
+			t.Fatalf("delete %d of %d: %d %s", i, keys, status, text)
+		}
+	}
+	for i := range keys / 2 {
+		if status, text := ask("PUT", fmt.Sprint("v1/keys/", i), value); status != 200 {
+			t.Fatalf("put %d after the deletes: %d %s", i, status, text)
+		}
+	}
+}

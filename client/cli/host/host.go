@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -35,7 +36,7 @@ import (
 type Options struct {
 	Config     *configs.Config  // the cluster file, which must not change any more
 	Node       configs.Node     // of Config, or one that has no place in it yet: then Maps are needed
-	Maps       []events.Cluster // that of Config, and those before it that are not over; nil: the data folder knows
+	Maps       []events.Cluster // the one in force, and earlier ones that are not over; nil: the data folder knows
 	Insecure   bool             // listen where other machines can reach
 	NoBus      bool             // TCP only
 	AllowFlush bool             // FLUSHDB deletes
@@ -56,24 +57,25 @@ type Node struct {
 	self   configs.Node
 	log    *slog.Logger
 	security
-	parts   []part
-	broker  *broker.Broker // nil with outside NATS servers
-	conn    *nats.Conn     // nil without a bus
-	peers   *bus.Peers     // nil without a bus
-	bus     *bus.Server    // nil without a bus
-	tcp     *tcp.Server    // nil without a tcp address
-	page    *web.Server    // nil without an http address
-	store   *store.Journal
-	stream  func() *events.Stream // nil, as what follows: the journal is in a folder
-	inDoubt func() bool           // another process may be the node by now
-	node    *nodes.Node
-	repair  *repair.Repair
-	rounds  *coordinator.Rounds
-	opened  time.Time      // when it began to meet the others
-	began   *placement.Map // by which it did
-	failed  chan error
-	stop    context.CancelFunc
-	done    chan struct{}
+	parts     []part
+	broker    *broker.Broker // nil with outside NATS servers
+	conn      *nats.Conn     // nil without a bus
+	peers     *bus.Peers     // nil without a bus
+	bus       *bus.Server    // nil without a bus
+	tcp       *tcp.Server    // nil without a tcp address
+	page      *web.Server    // nil without an http address
+	store     *store.Journal
+	directory os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
+	stream    func() *events.Stream // nil, as what follows: the journal is in a folder
+	inDoubt   func() bool           // another process may be the node by now
+	node      *nodes.Node
+	repair    *repair.Repair
+	rounds    *coordinator.Rounds
+	opened    time.Time      // when it began to meet the others
+	began     *placement.Map // by which it did
+	failed    chan error
+	stop      context.CancelFunc
+	done      chan struct{}
 }
 
 // part is one running thing of a node, closed in the reverse order of opening.
@@ -113,6 +115,11 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	}
 	for _, damage := range n.store.Damage() {
 		n.node.Notify(events.Event{Type: events.EventCorrupt, Detail: damage})
+	}
+	select {
+	case err := <-n.obsolete():
+		return nil, err
+	default:
 	}
 	n.watch()
 	return n, nil
@@ -252,16 +259,36 @@ func (n *Node) watch() {
 		defer n.watchUsers(ctx)()
 		defer n.watchCertificate(ctx)()
 		defer n.watchClock(ctx)()
+		defer n.watchData(ctx)()
 		select {
 		case <-ctx.Done():
 		case err := <-brokerFailed:
-			n.failed <- err
+			n.fail(err)
 		case err := <-busFailed:
-			n.failed <- err
+			n.fail(err)
 		case err := <-tcpFailed:
-			n.failed <- err
+			n.fail(err)
+		case err := <-n.obsolete():
+			n.fail(err)
 		case <-n.store.Failed():
-			n.failed <- n.store.Err()
+			n.fail(cmp.Or(n.dataReturned(), n.store.Err()))
 		}
 	}()
+}
+
+// fail delivers the first reason why the node cannot go on.
+func (n *Node) fail(err error) {
+	select {
+	case n.failed <- err:
+	default:
+	}
+}
+
+// obsolete delivers the reason to set the data directory aside. A stream is left to the operator: its node stays up,
+// serves nothing, and says why.
+func (n *Node) obsolete() <-chan error {
+	if n.stream != nil {
+		return nil
+	}
+	return n.node.Obsolete()
 }

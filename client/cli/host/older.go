@@ -12,7 +12,7 @@ import (
 )
 
 // SetAside gives the folder of a node another name, which it returns: the next start begins with an empty one. It is
-// for a folder that was put back from an older copy, see [members.ErrOlder].
+// for a folder that the node must not use any more, see [members.ErrOlder].
 func SetAside(config *configs.Config, node configs.Node) (kept string, err error) {
 	folder := config.DataFolder(node)
 	kept = folder + ".older-" + time.Now().Format("20060102-150405")

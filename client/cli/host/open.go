@@ -17,6 +17,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
+	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/repair"
 	"dht/nodes/store"
@@ -128,10 +129,14 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, of *nodes.Option
 		return err
 	}
 	n.parts = append(n.parts, part{"store", n.store.Close})
-	if n.o.Maps != nil {
-		return n.store.SetMaps(m.ID(), n.o.Maps)
+	if len(n.o.Maps) == 0 {
+		return nil
 	}
-	return nil
+	inForce, err := placement.Parse(n.o.Maps[0])
+	if err != nil {
+		return err
+	}
+	return n.store.SetMaps(inForce.ID(), n.o.Maps)
 }
 
 func (n *Node) openFolder(o store.Options) (err error) {
@@ -139,8 +144,16 @@ func (n *Node) openFolder(o store.Options) (err error) {
 	if err := os.MkdirAll(filepath.Dir(folder), 0o700); err != nil {
 		return fmt.Errorf("make data folder of node %s: %w", n.self.Name, err)
 	}
-	n.store, err = store.Open(folder, o)
-	return err
+	o.ReserveSpace = true
+	switch n.store, err = store.Open(folder, o); {
+	case errors.Is(err, store.ErrGivenUp):
+		return &members.ObsoleteError{GivenUp: true, Reason: fmt.Sprintf(
+			"%s was given up by epoch %d, and what it holds must not come back", n.self.Name, o.Map.Lost[n.self.Name])}
+	case err != nil:
+		return err
+	}
+	n.directory, _ = os.Stat(folder) // without it, the node only misses the return of a missing directory
+	return nil
 }
 
 // openStream opens a journal on the bus. A supervisor may ask meanwhile whether the process lives; one that stands

@@ -59,3 +59,27 @@ func TestAccess_RightsChange(t *testing.T) {
 		use(change.uses)
 	}
 }
+
+// On the bus, too, a user with some keys does not learn how many others there are.
+func TestAccess_CountsOnTheBus(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "alice",
+		Password: "secret", Timeout: 30 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Put(t.Context(), []byte("alice/x"), []byte("1")); err != nil {
+		t.Fatal(err)
+	}
+	nodes, err := c.Status(t.Context())
+	if err != nil || l.Info().Keys == 0 {
+		t.Fatalf("the node holds %d keys: %v", l.Info().Keys, err)
+	}
+	for _, n := range nodes {
+		if n.Info.Keys != 0 || n.Info.Bytes != 0 {
+			t.Errorf("alice sees %d keys and %d bytes on %s", n.Info.Keys, n.Info.Bytes, n.Name)
+		}
+	}
+}

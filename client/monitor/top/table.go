@@ -68,7 +68,7 @@ func columns(cards []monitor.Card) []column {
 }
 
 func state(c monitor.Card) string {
-	if c.Up {
+	if c.Up && !c.ServesNothing {
 		return "up"
 	}
 	return "down"

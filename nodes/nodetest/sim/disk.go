@@ -19,6 +19,7 @@ type disk struct {
 	ended    time.Time
 	filled   bool
 	others   map[string]events.Version
+	origin   events.Origin
 	maps     []events.Cluster
 	next     events.Record
 	file     events.Cluster // which its machine was started with
@@ -271,6 +272,13 @@ func (s *store) Remember(newest map[string]events.Version, done func(error)) {
 }
 
 func (s *store) Remembered() map[string]events.Version { return s.others }
+
+func (s *store) ChangeOrigin(change func(*events.Origin), done func(error)) {
+	change(&s.origin)
+	done(nil)
+}
+
+func (s *store) Origin() events.Origin { return s.origin }
 
 func (s *store) Reserved() events.Version { return s.reserved }
 

@@ -127,7 +127,7 @@ var single = []variant{
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
 var folders = []variant{
-	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1 && t.isOlder", "case false && t.isOlder", "3"},
+	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "3"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
 		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "94"},
 }

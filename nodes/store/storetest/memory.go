@@ -32,6 +32,7 @@ type Memory struct {
 	filled   bool
 	ended    time.Time
 	others   map[string]events.Version
+	origin   events.Origin
 	maps     []events.Cluster
 	law      events.MapID // in force
 	next     events.Record
@@ -255,6 +256,23 @@ func (m *Memory) Remembered() map[string]events.Version {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.others
+}
+
+// ChangeOrigin applies change to the store's origin; see [store.Journal.ChangeOrigin].
+func (m *Memory) ChangeOrigin(change func(*events.Origin), done func(error)) {
+	m.queue(func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		change(&m.origin)
+		return nil
+	}, done)
+}
+
+// Origin returns the store's origin.
+func (m *Memory) Origin() events.Origin {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.origin
 }
 
 // New reports whether Filled was not called yet.

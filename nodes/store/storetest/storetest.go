@@ -33,6 +33,8 @@ type Store interface {
 	Ended() time.Time
 	Remember(newest map[string]events.Version, done func(error))
 	Remembered() map[string]events.Version
+	ChangeOrigin(change func(*events.Origin), done func(error))
+	Origin() events.Origin
 	New() bool
 	Filled() error
 	Maps() []events.Cluster

@@ -1,0 +1,51 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+)
+
+// ErrDataReturned is delivered by [Node.Failed] when a node whose data is missing finds another data directory in the
+// place of its empty one, as after the disk was mounted. The caller should close the node and open it again.
+var ErrDataReturned = errors.New("the data directory was replaced")
+
+// dataReturned returns [ErrDataReturned] if the node's data is missing and its data directory has been replaced.
+func (n *Node) dataReturned() error {
+	if n.directory == nil || n.node.Missing() == nil {
+		return nil
+	}
+	if now, err := os.Stat(n.config.DataFolder(n.self)); err != nil || os.SameFile(now, n.directory) {
+		return nil
+	}
+	return ErrDataReturned
+}
+
+// watchData logs it when the node's data is missing or older than it should be, and looks for a missing data directory
+// to return. It runs until ctx ends; stop waits for that.
+func (n *Node) watchData(ctx context.Context) (stop func()) {
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for wasMissing, warned := false, false; ; {
+			missing, warning := n.node.Missing(), n.node.Warning()
+			switch {
+			case missing != nil && !wasMissing:
+				n.log.Error("serving no keys", "data", n.Journal(), "because", missing)
+			case missing == nil && wasMissing:
+				n.log.Warn("the loss of the data is confirmed: serving again", "data", n.Journal())
+			case warning != "" && !warned:
+				n.log.Warn("serving, but "+warning, "data", n.Journal())
+				warned = true
+			}
+			wasMissing = missing != nil
+			if err := n.dataReturned(); err != nil {
+				n.fail(err)
+			}
+			if wait(ctx, n.node.UntilBeat()) != nil {
+				return
+			}
+		}
+	})
+	return watching.Wait
+}

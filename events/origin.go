@@ -1,0 +1,16 @@
+package events
+
+// Origin is what a node records in its store to tell an empty store that was created by mistake, as on a disk that is
+// not mounted, from the store that holds its keys.
+type Origin struct {
+	// ID is given to a store that is created empty. It is zero for a store that is known to be the right one, and for
+	// that of an earlier release.
+	ID Version `json:"id,omitzero"`
+	// Missing is the newest version that other nodes remember in a different store of this node.
+	Missing Version `json:"missing,omitzero"`
+	// Peers has, for each other node, the ID of the store in which it first reported records.
+	Peers map[string]Version `json:"peers,omitempty"`
+}
+
+// ConfirmLoss is the value of an [OpApply] request that tells a node that its missing data is lost for good.
+const ConfirmLoss = "confirm-loss"

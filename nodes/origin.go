@@ -1,0 +1,138 @@
+package nodes
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"time"
+
+	"dht/events"
+)
+
+// A node cannot tell from an empty store that its keys are absent: the disk may not be mounted. So each node remembers
+// the newest version that every other has held, and in which store. With several copies a node with the wrong store is
+// refilled by the others. With one copy it serves nothing until the store is back or an operator confirms the loss.
+
+// initOrigin gives a store that was just created its ID.
+func (n *Node) initOrigin() error {
+	if n.Store.New() && n.Store.Origin().ID.IsZero() {
+		return n.changeOrigin(func(o *events.Origin) { o.ID = n.id })
+	}
+	n.missing.Store(isMissing(n.Store.Origin()))
+	return nil
+}
+
+func isMissing(o events.Origin) bool { return !o.ID.IsZero() && !o.Missing.IsZero() }
+
+// changeOrigin updates the store's origin and waits for the disk.
+func (n *Node) changeOrigin(change func(*events.Origin)) error {
+	done := make(chan error, 1)
+	n.Store.ChangeOrigin(change, func(err error) { done <- err })
+	if err := <-done; err != nil {
+		return fmt.Errorf("record the origin of the data of %s: %w", n.Name, err)
+	}
+	n.missing.Store(isMissing(n.Store.Origin()))
+	return nil
+}
+
+// storeState is how a node's store compares with what another node remembers of it.
+type storeState int
+
+const (
+	storeCurrent storeState = iota
+	storeOlder              // restored from a backup
+	storeMissing            // created empty in the place of the right one
+)
+
+// compareStore compares the store of the node called name, whose newest version is newest, with what peer remembers.
+func compareStore(name string, origin events.Origin, newest events.Version, peer *events.Info) storeState {
+	held := peer.Remembers[name]
+	id, known := peer.Origins[name] // a node of an earlier release does not know
+	switch {
+	case held.IsZero():
+		return storeCurrent
+	case !origin.ID.IsZero() && (known && id != origin.ID || !known && newest.IsZero()):
+		return storeMissing
+	case held.Compare(later(newest, origin.Missing)) > 0:
+		return storeOlder
+	}
+	return storeCurrent
+}
+
+// checkStore acts on what another node remembers of this one's store, where no other node has copies of its keys.
+func (n *Node) checkStore(peer *events.Info) {
+	view := n.members.View()
+	if peer.Map != view.Map.ID() || view.Map.Index(peer.Node) < 0 || view.Replicated() || n.missing.Load() {
+		return
+	}
+	held := peer.Remembers[n.Name]
+	switch compareStore(n.Name, n.Store.Origin(), n.Store.Newest(), peer) {
+	case storeMissing:
+		n.missing.Store(true)
+		_ = n.changeOrigin(func(o *events.Origin) { o.Missing = held }) // the peer still knows after a restart
+		_ = n.Survey(func() error { return nil })                       // the node is not clean; repair surveys again
+	case storeOlder:
+		warning := fmt.Sprintf("its data is an older copy: %s remembers writes up to %s, which are not in it",
+			peer.Node, held.Time().UTC().Format(time.DateTime+" MST"))
+		n.warning.CompareAndSwap(nil, &warning)
+	}
+}
+
+// Missing returns an error while the node serves nothing because its store is not the one that held its keys.
+func (n *Node) Missing() error {
+	if !n.missing.Load() {
+		return nil
+	}
+	return fmt.Errorf("%w: the data of %s is missing: it started with an empty data directory, but other nodes remember "+
+		"that it stored keys. Mount or restore the directory. If it is lost for good, run: dht confirm-loss %s",
+		events.ErrOwnerOffline, n.Name, n.Name)
+}
+
+// Warning describes a loss of data that does not keep the node from serving. It is empty if there is none.
+func (n *Node) Warning() string {
+	if w := n.warning.Load(); w != nil {
+		return *w
+	}
+	return ""
+}
+
+// ConfirmLoss lets a node whose data is missing serve from the store that it has. It waits for the disk.
+func (n *Node) ConfirmLoss() error {
+	if !n.missing.Load() {
+		return fmt.Errorf("%w: the data of %s is not missing; nothing was changed", events.ErrRefused, n.Name)
+	}
+	if err := n.acceptStore(); err != nil {
+		return err
+	}
+	return n.Survey(func() error { return nil })
+}
+
+// acceptStore records that the store is the right one, whatever other nodes remember.
+func (n *Node) acceptStore() error {
+	return n.changeOrigin(func(o *events.Origin) { o.ID = events.Version{} })
+}
+
+// rememberEvery is how often the node writes down the other nodes' newest versions, if they have changed.
+const rememberEvery = 10 * time.Second
+
+// remember writes down what the other nodes hold, for when this node is the only one that knows. That a node holds
+// anything at all, or has left, is written at once. A full disk does not keep the node from serving.
+func (n *Node) remember(now time.Time) {
+	if !n.remembering.CompareAndSwap(false, true) { // the last write is still waiting for the store
+		return
+	}
+	newest, origins := n.members.Remembered(), n.members.Origins()
+	changed := !maps.Equal(origins, n.Store.Origin().Peers)
+	if !changed && (now.Sub(n.remembered) < rememberEvery || maps.Equal(newest, n.Store.Remembered())) {
+		n.remembering.Store(false)
+		return
+	}
+	n.remembered = now
+	if changed {
+		n.Store.ChangeOrigin(func(o *events.Origin) { o.Peers = origins }, func(error) {})
+	}
+	n.Store.Remember(newest, func(error) { n.remembering.Store(false) })
+}
+
+// unavailable is why the node serves nothing until an operator acts.
+func (n *snapshot) unavailable() error { return cmp.Or(n.Missing(), n.stuck()) }
