@@ -46,7 +46,7 @@ func open(r *bufio.Reader, o *ReadOptions) (_ source, line int, err error) {
 	if syntax == envSyntax {
 		return &envFile{text: string(text), options: o}, 0, nil
 	}
-	return &yamlFile{in: yaml.NewDecoder(bytes.NewReader(text)), parse: o.parser()}, 0, nil
+	return &yamlFile{text: text, in: yaml.NewDecoder(bytes.NewReader(text)), parse: o.parser()}, 0, nil
 }
 
 // syntax is the kind of a text that is neither JSON nor a table.
@@ -72,7 +72,7 @@ func lineSyntax(line string) syntax {
 	switch line = strings.TrimSpace(line); {
 	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="):
 		return envSyntax
-	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t="']+)\s*:)(\s|$)`).MatchString(line):
+	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t="']+)\s*:)([\s\x{a0}]|$)`).MatchString(line):
 		return yamlSyntax
 	}
 	return otherSyntax

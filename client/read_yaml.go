@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,11 +14,13 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"dht/events/jsontext"
+	"dht/events/textfile"
 )
 
 // yamlFile is the source for YAML. It converts each document, or each element of a document that is a sequence, to a
 // JSON object, so that both formats follow the same rules.
 type yamlFile struct {
+	text    []byte
 	in      *yaml.Decoder
 	parse   parser
 	pending []*yaml.Node
@@ -54,13 +57,19 @@ func (y *yamlFile) next() ([]Item, error) {
 	return y.parse(raw)
 }
 
-// syntaxError moves the line number from the library's message to y.line.
+// syntaxError moves the line number from the library's message to y.line, and adds a likely cause.
 func (y *yamlFile) syntaxError(err error) error {
 	if errors.Is(err, io.EOF) {
 		return err
 	}
 	parts := regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`).FindStringSubmatch(err.Error())
 	y.line, _ = strconv.Atoi(parts[1])
+	switch {
+	case bytes.Contains(y.text, []byte(":\u00a0")):
+		parts[2] += "; after a colon, " + textfile.Meant('\u00a0')
+	case regexp.MustCompile(`(?m)^ *\t`).Match(y.text):
+		parts[2] += "; indent with spaces, not tabs"
+	}
 	return fmt.Errorf("invalid YAML: %s", parts[2])
 }
 
@@ -76,6 +85,8 @@ func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, e
 		return y.appendJSON(b, node.Alias, depth+1)
 	case node.Tag == "!!binary" || !strings.HasPrefix(node.Tag, "!!"):
 		return nil, fmt.Errorf("the YAML tag %s is not supported", node.Tag)
+	case node.Style == 0 && strings.Contains(node.Value, ":\u00a0"): // meant as a mapping
+		return nil, errors.New(textfile.Meant('\u00a0'))
 	case node.Tag == "!!null":
 		return append(b, "null"...), nil
 	case (node.Tag == "!!int" || node.Tag == "!!float" || node.Tag == "!!bool") && json.Valid([]byte(node.Value)):
