@@ -46,8 +46,8 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 	return p.dictionary(fields)
 }
 
-// errNested reports an object that only [ReadOptions.Flatten] can store. If the next object shows that both are records,
-// that error is the more useful one.
+// errNested reports an object that only [ReadOptions.Flatten] can store. If the next object shows that both are
+// records, that error is the more useful one.
 type errNested struct{ error }
 
 // dictionary makes an item of each field.

@@ -70,8 +70,9 @@ func (o *ReadOptions) keyedObject(name string, raw []byte) ([]Item, error) {
 //   - .env files;
 //   - the exports of Consul, etcd and redis-dump.
 //
-// Objects follow each other, or are the elements of an array. Nothing is yielded of an object that is none of these, nor
-// of records: dictionaries that have a name of the one before. Errors name the line and are [events.ErrBadRequest].
+// Objects follow each other, or are the elements of an array. Nothing is yielded of an object that is none of these,
+// nor of records: dictionaries that have a name of the one before. Errors name the line and are
+// [events.ErrBadRequest].
 func Read(r io.Reader, o ReadOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		text := &watched{Reader: r}

@@ -20,7 +20,8 @@ type etcdExport struct {
 
 // beginsEtcdExport reports whether head is the start of such an object.
 func beginsEtcdExport(head []byte) bool {
-	return regexp.MustCompile(`^\{\s*("count"\s*:\s*\d+\s*,\s*)?"header"\s*:\s*\{[^{}]*\}\s*,\s*"kvs"\s*:\s*\[`).Match(head)
+	const pattern = `^\{\s*("count"\s*:\s*\d+\s*,\s*)?"header"\s*:\s*\{[^{}]*\}\s*,\s*"kvs"\s*:\s*\[`
+	return regexp.MustCompile(pattern).Match(head)
 }
 
 func newEtcdExport(r io.Reader) *etcdExport {

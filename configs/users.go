@@ -44,7 +44,8 @@ func LoadUsers(path string) (list []access.Account, err error) {
 			return nil, located(path, text, inTable(i, "", fmt.Errorf("%w: user %q %w", events.ErrConfig, u.Name, err)))
 		}
 		if slices.ContainsFunc(list, func(l access.Account) bool { return l.Name == u.Name }) {
-			return nil, located(path, text, inTable(i, "name", fmt.Errorf("%w: two users are named %q", events.ErrConfig, u.Name)))
+			err := fmt.Errorf("%w: two users are named %q", events.ErrConfig, u.Name)
+			return nil, located(path, text, inTable(i, "name", err))
 		}
 		list = append(list, access.Account{User: access.User{Name: u.Name, Role: access.Role(u.Role), Keys: u.Keys},
 			Hash: u.Password, Nkey: u.Nkey})

@@ -19,8 +19,8 @@ func (a *app) dumpCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dump",
 		Short: "Print every key with its value as JSON lines, for dht load",
-		Long: "Print every key with its value as JSON lines, for dht load. A dump that fails ends with a line that says so,\n" +
-			"and dht load fails on that line. With -o, FILE is replaced only by a complete dump.",
+		Long: "Print every key with its value as JSON lines, for dht load. A dump that fails ends with a line that\n" +
+			"says so, and dht load fails on that line. With -o, FILE is replaced only by a complete dump.",
 		Example: "  dht dump -o backup.jsonl\n  dht dump --node linux --prefix user/\n" +
 			"  dht dump --data FOLDER         while its node is down",
 		Args: cobra.NoArgs,

@@ -83,6 +83,7 @@ func resolveIntents(dir string, intents []events.Record) (resolved []events.Reco
 	if len(locked) == 0 {
 		return resolved, nil
 	}
-	return resolved, fmt.Errorf("%w: the dump lacks %s of a transaction whose outcome this directory does not record: %s; "+
-		"start the node and dump the running cluster", events.ErrBusy, plural(len(locked), "key"), strings.Join(locked, ", "))
+	return resolved, fmt.Errorf("%w: the dump lacks %s of a transaction whose outcome this directory does not "+
+		"record: %s; start the node and dump the running cluster",
+		events.ErrBusy, plural(len(locked), "key"), strings.Join(locked, ", "))
 }

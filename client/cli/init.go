@@ -169,7 +169,7 @@ func (a *app) certsCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&names, "name", nil, "add `HOST`, a name or an IP address, to all certificates; may be repeated")
+	cmd.Flags().StringSliceVar(&names, "name", nil, "add the name or IP address `HOST` to all certificates; repeatable")
 	return cmd
 }
 

@@ -42,8 +42,8 @@ func (a *app) loadCommand() *cobra.Command {
 			"  an export     of Consul, etcdctl or redis-dump\n\n" +
 			"With --key each object or row is stored whole, under the key in its FIELD. An error ends the load and names its\n" +
 			"line; the keys before it stay. --dry-run finds such errors first. FILE may be compressed by gzip. - reads stdin.",
-		Example: "  dht load backup.jsonl\n  dht load backup.jsonl --prefix user/ --dry-run\n  dht load app.yaml --flatten\n" +
-			"  dht dump | dht -c other.toml load -\n  dht load people.jsonl --key id\n" +
+		Example: "  dht load backup.jsonl\n  dht load backup.jsonl --prefix user/ --dry-run\n" +
+			"  dht load app.yaml --flatten\n  dht dump | dht -c other.toml load -\n  dht load people.jsonl --key id\n" +
 			"  dht load prices.csv --key article --encoding windows-1252",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeFirst(completeFile("jsonl", "json", "yaml", "yml", "env", "csv", "tsv", "gz")),

@@ -64,5 +64,6 @@ func checkHost(name string) error {
 	if net.ParseIP(name) != nil || regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`).MatchString(name) {
 		return nil
 	}
-	return fmt.Errorf("%w: %q is not a host name or an IP address: write it without a scheme or port", events.ErrConfig, name)
+	return fmt.Errorf("%w: %q is not a host name or an IP address: write it without a scheme or port",
+		events.ErrConfig, name)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -66,7 +67,7 @@ func envValue(text string) (value, rest string, err error) {
 	}
 	value, comment := strings.TrimSpace(line[:at]), line[at+len(" #"):]
 	// "COLOR = #fff" and "TITLE=Room #5" are unlikely to be comments.
-	if comment != "" && (value == "" && !strings.ContainsAny(comment[:1], " \t#") || strings.ContainsAny(comment[:1], "0123456789")) {
+	if c, _ := utf8.DecodeRuneInString(comment); unicode.IsDigit(c) || value == "" && unicode.IsLetter(c) {
 		return "", "", errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	}
 	return value, rest, nil

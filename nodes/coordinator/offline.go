@@ -24,5 +24,6 @@ func ResolveLocally(r, primary events.Record) (_ events.Record, ok bool) {
 
 // intentIn returns the intent that r holds, or nil.
 func intentIn(r events.Record) *intent {
-	return intentOf(r.Key, &events.Answer{Status: events.StatusFound, Value: r.Value, Expires: r.Expires, Version: r.Version})
+	a := events.Answer{Status: events.StatusFound, Value: r.Value, Expires: r.Expires, Version: r.Version}
+	return intentOf(r.Key, &a)
 }
