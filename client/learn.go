@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/events/uptime"
 	"dht/events/quorum"
+	"dht/events/uptime"
 	"dht/nodes/placement"
 )
 
