@@ -93,8 +93,16 @@ func (j *joining) prepare(ctx context.Context, how *host.Options, name, data str
 	case err != nil:
 		return err
 	}
-	if err := r.admits(name, folder); err != nil {
+	givenUp, err := r.admits(name, folder)
+	if err != nil {
 		return err
+	}
+	if givenUp {
+		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: folder})
+		if err != nil {
+			return err
+		}
+		j.log.Warn(startsAsNew, "old data kept as", aside)
 	}
 	r.file.File = filepath.Join(folder, configs.Kept)
 	how.Config = r.file
@@ -105,27 +113,32 @@ func (j *joining) prepare(ctx context.Context, how *host.Options, name, data str
 	return err
 }
 
-// admits refuses a node whose name another machine has, and a folder with keys of an earlier life.
-func (r running) admits(name, folder string) error {
+// admits refuses a node whose name another machine has, and a folder with keys of an earlier life. givenUp reports
+// that the folder is from before the node was removed while it was down, and has to be set aside.
+func (r running) admits(name, folder string) (givenUp bool, err error) {
 	hasPlace := r.m.Index(name) >= 0
 	report, err := store.Check(folder, store.Options{})
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
 		if hasPlace {
-			return fmt.Errorf("%w: %s has a node %s already, and its keys are not here: take another name",
-				events.ErrNameTaken, r.m.Name(), name)
+			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: take another name\n"+
+				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
+				events.ErrNameTaken, r.m.Name(), name, folder)
 		}
 	case err != nil:
-		return err
+		return false, err
+	case !hasPlace && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
+		r.m.Lost(name) > report.Owner.Map.Epoch:
+		givenUp = true
 	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
-		return fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
+		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
 			events.ErrWrongFolder, folder, name)
 	}
 	if !hasPlace && r.maps == nil {
-		return fmt.Errorf("%w: the nodes of %s have yet to take over a newer cluster file: wait until all are up",
+		return false, fmt.Errorf("%w: the nodes of %s have yet to take over a newer cluster file: wait until all are up",
 			events.ErrBusy, r.m.Name())
 	}
-	return nil
+	return givenUp, nil
 }
 
 // mostBeside is how many ports are tried of each kind.

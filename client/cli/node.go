@@ -102,6 +102,8 @@ func keepIn(data string, how *host.Options) error {
 	return nil
 }
 
+const startsAsNew = "the node was removed from the cluster while it was down: it starts as a new node"
+
 // runNode runs a node until ctx ends. It opens the node again when its missing data directory returns, and once with an
 // empty directory if the one that it has is obsolete.
 func runNode(ctx context.Context, how host.Options, join joining, reload <-chan struct{}) error {
@@ -121,8 +123,7 @@ func runNode(ctx context.Context, how host.Options, join joining, reload <-chan 
 		}
 		setAside, how.Maps = true, obsolete.Maps
 		if obsolete.GivenUp {
-			how.Logger.Warn("the node was removed from the cluster while it was down: it starts as a new node",
-				"old data kept as", kept)
+			how.Logger.Warn(startsAsNew, "old data kept as", kept)
 			continue
 		}
 		how.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"dht/configs"
@@ -11,13 +12,21 @@ import (
 	"dht/nodes/store"
 )
 
-// SetAside gives the folder of a node another name, which it returns: the next start begins with an empty one. It is
-// for a folder that the node must not use any more, see [members.ErrOlder].
+// SetAside moves the data that a node must not use any more (see [members.ErrOlder]) to a new directory, which it
+// returns. The next start begins with an empty store.
+//
+// It renames the data directory if it can. The data goes into a subdirectory instead if the directory is a mount point
+// or a symbolic link, or holds the cluster file of a node that has joined.
 func SetAside(config *configs.Config, node configs.Node) (kept string, err error) {
-	folder := config.DataFolder(node)
-	kept = folder + ".older-" + time.Now().Format("20060102-150405")
-	if err := os.Rename(folder, kept); err != nil {
-		return "", fmt.Errorf("set the older data folder of %s aside: %w", node.Name, err)
+	dir, name := filepath.Clean(config.DataFolder(node)), "older-"+time.Now().Format("20060102-150405")
+	_, notLink := os.Readlink(dir)
+	_, notJoined := os.Stat(filepath.Join(dir, configs.Kept))
+	if kept = dir + "." + name; notLink != nil && notJoined != nil && os.Rename(dir, kept) == nil {
+		return kept, nil
+	}
+	kept = filepath.Join(dir, name)
+	if err := store.Move(dir, kept); err != nil {
+		return "", fmt.Errorf("set the data of %s aside: %w", node.Name, err)
 	}
 	return kept, nil
 }
