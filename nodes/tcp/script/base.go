@@ -43,8 +43,8 @@ func (m *machine) openBase() (string, map[string]lua.LValue) {
 	all := m.library(map[string]lua.LGFunction{
 		"assert": assert, "error": raiseValue, "collectgarbage": returnZero, "gcinfo": returnZero,
 		"getmetatable": m.getMetatable, "setmetatable": m.setMetatable, "load": m.load, "loadstring": m.loadString,
-		"pcall": m.pcall, "xpcall": m.xpcall, "rawget": baseRawGet, "rawset": m.baseRawSet, "select": selectArgs,
-		"next": next, "pairs": m.iterator(next, lua.LNil), "ipairs": m.iterator(nextItem, lua.LNumber(0)),
+		"pcall": m.pcall, "xpcall": m.xpcall, "rawget": m.baseRawGet, "rawset": m.baseRawSet, "select": selectArgs,
+		"next": m.baseNext, "pairs": m.iterator(m.baseNext, lua.LNil), "ipairs": m.iterator(nextItem, lua.LNumber(0)),
 		"tonumber": toNumber, "tostring": toString, "unpack": unpack,
 	})
 	maps.Copy(all, m.theirs(lua.OpenBase, "", "rawequal", "type"))
@@ -59,6 +59,7 @@ func (m *machine) newEnv() *lua.LTable {
 	for name, f := range map[string]lua.LGFunction{
 		nameConcat: m.concat, nameTable: m.completeTable, nameKey: constructorKey, nameGet: getField, nameSet: m.setField,
 		nameLength: lengthOf, nameMod: operator("__mod", modulo), namePow: operator("__pow", power), nameFor: forBound,
+		nameCount: m.count,
 	} {
 		env.RawSetString(name, m.lua.NewFunction(func(l *lua.LState) int {
 			m.budget.steps += 2 // the call replaces one instruction by at least three
@@ -68,13 +69,24 @@ func (m *machine) newEnv() *lua.LTable {
 	return env
 }
 
+// count counts the memory of a value that gopher-lua has just created, a function or the table arg, and returns it.
+func (m *machine) count(l *lua.LState) int {
+	switch v := l.Get(1).(type) {
+	case *lua.LFunction:
+		m.budget.takeForFunction(l, v)
+	case *lua.LTable:
+		m.budget.takeForTable(l, v, tableCost+int(lua.LVAsNumber(v.RawGetString("n")))*itemCost)
+	}
+	return 1
+}
+
 func returnZero(l *lua.LState) int {
 	l.Push(lua.LNumber(0))
 	return 1
 }
 
-func baseRawGet(l *lua.LState) int {
-	l.Push(rawGet(l.CheckTable(1), l.CheckAny(2)))
+func (m *machine) baseRawGet(l *lua.LState) int {
+	l.Push(rawGet(m.readable(l, 1), l.CheckAny(2)))
 	return 1
 }
 

@@ -120,6 +120,14 @@ func (b *budget) takeForTable(l *lua.LState, t *lua.LTable, bytes int) {
 	b.track((*byte)(unsafe.Pointer(t)), bytes)
 }
 
+// takeForFunction is like take, for a new function and the variables that it has captured.
+func (b *budget) takeForFunction(l *lua.LState, f *lua.LFunction) {
+	const functionCost, variableCost = 128, 64
+	bytes := functionCost + variableCost*len(f.Upvalues)
+	b.take(l, bytes)
+	b.track((*byte)(unsafe.Pointer(f)), bytes)
+}
+
 // trackString notes that len(s) bytes, which take has counted, are freed with s.
 func (b *budget) trackString(s string) {
 	const minTracked = 64 // a shorter string is smaller than its entry

@@ -85,7 +85,7 @@ func (m *machine) resume(l, thread *lua.LState, args []lua.LValue) (results []lu
 		m.coroutines[caller].status = "running"
 	}
 	if m.budget.check(l); co.err != nil {
-		return []lua.LValue{raised(co.err)}, false
+		return []lua.LValue{m.raised(l, co.err)}, false
 	}
 	return co.values, true
 }

@@ -9,15 +9,16 @@ import (
 )
 
 // commandError is what a command that failed raises, and pcall returns as a text.
-func commandError(l *lua.LState, text string) *lua.LTable {
+func (m *machine) commandError(l *lua.LState, text string) *lua.LTable {
 	t := l.CreateTable(0, 1)
+	m.budget.takeForTable(l, t, tableCost)
 	t.RawSetString("err", lua.LString(text))
 	return t
 }
 
 // raise ends the script with an error in Redis's words, unless it catches it.
-func raise(l *lua.LState, text string) {
-	l.Error(commandError(l, text), 0)
+func (m *machine) raise(l *lua.LState, text string) {
+	l.Error(m.commandError(l, text), 0)
 }
 
 var line = regexp.MustCompile(source + `:(\d+)`)

@@ -57,10 +57,10 @@ type machine struct {
 	run    *Run
 	proto  int // of the replies to its commands
 
-	globals *lua.LTable              // what scripts find by name
-	env     *lua.LTable              // globals, as scripts see them
-	frozen  map[*lua.LTable]struct{} // tables that scripts must not write to
-	null    *lua.LUserData           // of JSON
+	globals *lua.LTable                 // what scripts find by name
+	env     *lua.LTable                 // globals, as scripts see them
+	frozen  map[*lua.LTable]*lua.LTable // read-only tables, and the tables that hold their fields
+	null    *lua.LUserData              // of JSON
 	random  uint64
 	replies []byte // room for the reply to a command
 
@@ -77,7 +77,7 @@ const (
 )
 
 func newMachine(most bounds) *machine {
-	m := &machine{frozen: map[*lua.LTable]struct{}{}, coroutines: map[*lua.LState]*coroutine{},
+	m := &machine{frozen: map[*lua.LTable]*lua.LTable{}, coroutines: map[*lua.LState]*coroutine{},
 		budget: newBudget(most)}
 	m.lua = lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: mostDepth, MinimizeStackMemory: true,
 		RegistrySize: firstRegisters, RegistryMaxSize: mostRegisters, RegistryGrowStep: firstRegisters})
@@ -119,7 +119,7 @@ func (m *machine) freeze(t *lua.LTable) *lua.LTable {
 	}))
 	meta.RawSetString("__metatable", lua.LFalse)
 	cover.Metatable = meta
-	m.frozen[cover] = struct{}{}
+	m.frozen[cover] = t
 	return cover
 }
 
@@ -130,6 +130,15 @@ func (m *machine) writable(l *lua.LState, n int) *lua.LTable {
 	t := l.CheckTable(n)
 	if _, ok := m.frozen[t]; ok {
 		l.Error(lua.LString(readOnly), 0)
+	}
+	return t
+}
+
+// readable returns the table that holds the fields of argument n. It must not become a value of the script.
+func (m *machine) readable(l *lua.LState, n int) *lua.LTable {
+	t := l.CheckTable(n)
+	if t.Metatable != lua.LNil && m.frozen[t] != nil {
+		return m.frozen[t]
 	}
 	return t
 }

@@ -1,6 +1,8 @@
 package script
 
 import (
+	"strings"
+
 	lua "github.com/yuin/gopher-lua"
 )
 
@@ -22,7 +24,7 @@ func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (resu
 	if err != nil {
 		thread.SetTop(0)
 		m.threads = append(m.threads, thread)
-		return []lua.LValue{raised(err)}, false
+		return []lua.LValue{m.raised(l, err)}, false
 	}
 	results = arguments(thread, 1)
 	thread.SetTop(0)
@@ -49,14 +51,17 @@ func (m *machine) newThread(l *lua.LState) *lua.LState {
 	return thread
 }
 
-// raised is what an error is to who catches it.
-func raised(err error) lua.LValue {
+// raised returns the value of a caught error. A message is a new string, so its memory is counted.
+func (m *machine) raised(l *lua.LState, err error) lua.LValue {
 	api, ok := err.(*lua.ApiError)
 	if !ok {
 		return lua.LString(err.Error())
 	}
 	if words, ok := api.Object.(lua.LString); ok {
-		return lua.LString(wording(string(words)))
+		message := strings.Clone(wording(string(words))) // a constant cannot be tracked
+		m.budget.take(l, len(message))
+		m.budget.trackString(message)
+		return lua.LString(message)
 	}
 	return api.Object
 }

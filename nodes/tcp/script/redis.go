@@ -17,7 +17,7 @@ const (
 func (m *machine) openRedis() (string, map[string]lua.LValue) {
 	all := m.library(map[string]lua.LGFunction{
 		"call": m.call, "pcall": m.callSafely, "sha1hex": m.sha1Hex, "error_reply": m.errorReply,
-		"status_reply": m.statusReply, "log": log, "setresp": m.setProto,
+		"status_reply": m.statusReply, "log": m.log, "setresp": m.setProto,
 		// There is no replication of scripts, and no debugger.
 		"replicate_commands": returnTrue, "set_repl": returnNothing, "breakpoint": returnFalse, "debug": returnNothing,
 	})
@@ -44,20 +44,20 @@ func returnFalse(l *lua.LState) int {
 	return 1
 }
 
-func log(l *lua.LState) int {
+func (m *machine) log(l *lua.LState) int {
 	if l.GetTop() < 2 {
-		raise(l, "ERR redis.log() requires two arguments or more.")
+		m.raise(l, "ERR redis.log() requires two arguments or more.")
 	}
 	return 0
 }
 
 func (m *machine) setProto(l *lua.LState) int {
 	if l.GetTop() != 1 {
-		raise(l, "ERR redis.setresp() requires one argument.")
+		m.raise(l, "ERR redis.setresp() requires one argument.")
 	}
 	proto := number(l, 1, 0)
 	if proto != 2 && proto != 3 {
-		raise(l, "ERR RESP version must be 2 or 3.")
+		m.raise(l, "ERR RESP version must be 2 or 3.")
 	}
 	m.proto = proto
 	return 0
@@ -65,7 +65,7 @@ func (m *machine) setProto(l *lua.LState) int {
 
 func (m *machine) sha1Hex(l *lua.LState) int {
 	if l.GetTop() != 1 {
-		raise(l, "ERR wrong number of arguments")
+		m.raise(l, "ERR wrong number of arguments")
 	}
 	s := text(l, 1)
 	m.budget.work(l, len(s)/16)
@@ -74,11 +74,11 @@ func (m *machine) sha1Hex(l *lua.LState) int {
 }
 
 func (m *machine) statusReply(l *lua.LState) int {
-	return single1(l, "ok", func(s string) string { return s })
+	return m.single1(l, "ok", func(s string) string { return s })
 }
 
 func (m *machine) errorReply(l *lua.LState) int {
-	return single1(l, "err", func(s string) string {
+	return m.single1(l, "err", func(s string) string {
 		if len(s) > 0 && s[0] == '-' {
 			s = s[1:]
 		} else if !slices.Contains([]byte(s), ' ') {
@@ -89,13 +89,14 @@ func (m *machine) errorReply(l *lua.LState) int {
 }
 
 // single1 makes a table with one field of the one argument.
-func single1(l *lua.LState, field string, change func(string) string) int {
+func (m *machine) single1(l *lua.LState, field string, change func(string) string) int {
 	s, ok := l.Get(1).(lua.LString)
 	if l.GetTop() != 1 || !ok {
-		l.Push(commandError(l, "ERR wrong number or type of arguments"))
+		l.Push(m.commandError(l, "ERR wrong number or type of arguments"))
 		return 1
 	}
 	t := l.CreateTable(0, 1)
+	m.budget.takeForTable(l, t, tableCost+len(s))
 	t.RawSetString(field, lua.LString(change(string(s))))
 	l.Push(t)
 	return 1
@@ -120,21 +121,21 @@ func (m *machine) callSafely(l *lua.LState) int {
 func (m *machine) command(l *lua.LState) lua.LValue {
 	n := l.GetTop()
 	if n == 0 {
-		return commandError(l, "ERR Please specify at least one argument for this redis lib call")
+		return m.commandError(l, "ERR Please specify at least one argument for this redis lib call")
 	}
-	args, size := make([][]byte, n), 0
+	args := make([][]byte, n)
 	for i := range args {
 		switch v := l.Get(i + 1).(type) {
 		case lua.LString:
+			m.budget.take(l, len(v)) // before the copy: all arguments may be the same long string
 			args[i] = []byte(v)
 		case lua.LNumber:
 			args[i] = appendNumber(nil, float64(v), 17)
+			m.budget.take(l, len(args[i]))
 		default:
-			return commandError(l, "ERR Lua redis lib command arguments must be strings or integers")
+			return m.commandError(l, "ERR Lua redis lib command arguments must be strings or integers")
 		}
-		size += len(args[i])
 	}
-	m.budget.take(l, size)
 	m.budget.work(l, 100)
 	out := resp.Writer{Buf: m.replies[:0], Proto: m.proto}
 	m.run.Call(&out, args, m.run.ReadOnly)
@@ -143,8 +144,11 @@ func (m *machine) command(l *lua.LState) lua.LValue {
 		m.replies = nil
 	}
 	value, _ := m.value(out.Buf)
-	if s, ok := value.(lua.LString); ok {
-		m.budget.trackString(string(s))
+	switch v := value.(type) {
+	case lua.LString:
+		m.budget.trackString(string(v))
+	case *lua.LTable:
+		m.budget.takeForTable(l, v, tableCost+v.Len()*itemCost)
 	}
 	return value
 }

@@ -18,6 +18,7 @@ const (
 	nameMod    = "(mod)"    // a % b
 	namePow    = "(pow)"    // a ^ b
 	nameFor    = "(for)"    // converts a bound of a numeric for loop
+	nameCount  = "(count)"  // counts the memory of a new function, or of the table arg
 	nameNil    = "(nil)"    // a local variable of the chunk that is always nil
 )
 
@@ -28,6 +29,7 @@ type rewriter struct {
 	gotoAlias string // replaces the word "goto" in the parsed text, if not empty
 	depth     int
 	functions int // function bodies seen so far
+	args      int // uses of the name arg seen so far
 	constants int // literals and names seen so far
 }
 
@@ -39,8 +41,7 @@ const (
 )
 
 func (r *rewriter) chunk(stmts []ast.Stmt) []ast.Stmt {
-	r.block(stmts)
-	return append([]ast.Stmt{&ast.LocalAssignStmt{Names: []string{nameNil}}}, stmts...)
+	return append([]ast.Stmt{&ast.LocalAssignStmt{Names: []string{nameNil}}}, r.block(stmts)...)
 }
 
 // enter descends one level, and returns a function that ascends again. Like the compiler, it panics on an error.
@@ -72,7 +73,9 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.StringExpr:
 		e.Value = r.text(e.Value)
 	case *ast.IdentExpr:
-		r.constants++
+		if r.constants++; e.Value == "arg" {
+			r.args++
+		}
 	case *ast.AttrGetExpr:
 		if e.Object, e.Key = r.expr(e.Object), r.expr(e.Key); !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
@@ -100,12 +103,26 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.UnaryLenOpExpr:
 		return call(nameLength, e, single(r.expr(e.Expr)))
 	case *ast.FunctionExpr:
-		r.functions++
-		r.block(e.Stmts)
+		r.function(e)
+		return call(nameCount, e, e)
 	case *ast.StringConcatOpExpr:
 		return r.concat(e)
 	}
 	return expr
+}
+
+// function rewrites the body of e. Lua 5.1 gives a variadic function its arguments in a new table, arg.
+func (r *rewriter) function(e *ast.FunctionExpr) {
+	r.functions++
+	before := r.args
+	if e.Stmts = r.block(e.Stmts); e.ParList.HasVargs && r.args > before {
+		e.Stmts = append([]ast.Stmt{countStmt("arg", e)}, e.Stmts...)
+	}
+}
+
+// countStmt returns a statement that counts the memory of a variable's value.
+func countStmt(name string, pos ast.PositionHolder) ast.Stmt {
+	return at(&ast.FuncCallStmt{Expr: call(nameCount, pos, ident(name, pos))}, pos)
 }
 
 // text returns a string constant as the script spelled it.

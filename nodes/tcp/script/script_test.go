@@ -3,6 +3,7 @@ package script
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -82,7 +83,8 @@ func TestDo_Bounded(t *testing.T) {
 func TestDo_Alone(t *testing.T) {
 	all := NewMachines(time.Minute)
 	for _, text := range []string{"x=1", "string.format=1", "rawset(string,'x',1)", "ARGV.x=1", "_G.x=1", "redis.x=1",
-		"getmetatable('').__index.x=1", "table.insert(_G,1)", "cjson.null=1", "KEYS=nil", "getmetatable(_G).__index.x=1"} {
+		"getmetatable('').__index.x=1", "table.insert(_G,1)", "cjson.null=1", "KEYS=nil", "getmetatable(_G).__index.x=1",
+		"select(2,pairs(string)).x=1", "rawget(_G,'string').x=1"} {
 		for range cap(all.free) {
 			_, _ = run(t, all, text)
 		}
@@ -135,6 +137,10 @@ func TestDo_Values(t *testing.T) {
 		{"local t={} t[20260101]=5 return t[20260101]+#t", 5},
 		{"local t={[1000]=1} table.insert(t,2) return t[1]", 2},
 		{"local t,n={1,2,3,a=4},0 for k,v in pairs(t) do n=n+v if k==3 then table.remove(t) end end return n", 10},
+		{"local m={} for k,v in pairs(math) do m[k]=v end return m.floor(1.5)", 1},
+		{"return rawget(rawget(_G,'string'),'len')('abc')", 3},
+		{"local a={b={n=2}} function a.b:f(...) return self.n+arg.n end return a.b:f(1,1,1)", 5},
+		{"local function f(n) return n>0 and n+f(n-1) or 0 end local g=f function f() return 1 end return g(3)", 4},
 		{"return math.mod(-5,3)", -2},
 		{"return math.log10(1e15)", 15},
 		{"local t={goto=1} return t['go'..'to']", 1},
@@ -168,10 +174,40 @@ func TestDo_Garbage(t *testing.T) {
 		"for i=1,3000 do local t={i} t[i]=i end",
 		"for i=1,3000 do local s=string.rep('x',1000):upper() end",
 		"for i=1,3000 do cjson.decode('{\"a\":[1]}') end",
+		"for i=1,30000 do local function f() return i end end",
+		"for i=1,3000 do pcall(error,string.rep('x',1000)) redis.call('ping') end",
 		"local t={} for i=1,30000 do t[ARGV[1]]=i end",
 	} {
 		if got, err := run(t, all, text+" return 1", "k"); got != ":1\r\n" || err != nil {
 			t.Errorf("%s returns %q, %v", text, got, err)
+		}
+	}
+}
+
+// Each script would hold many times its limit, and must be stopped before it has allocated that much.
+func TestDo_MemoryLimit(t *testing.T) {
+	all := NewMachines(time.Minute)
+	all.mostBytes = 1 << 20
+	const prelude = "local s,t,u=string.rep('x',1e5),{},{} for i=1,1000 do u[i]=s end "
+	for _, text := range []string{
+		"redis.call('mset',unpack(u))",
+		"for i=1,1000 do t[i]=select(2,pcall(assert,false,s)) end",
+		"for i=1,1000 do t[i]=select(2,coroutine.resume(coroutine.create(function() error(s) end))) end",
+		"for i=1,1000 do t[i]=redis.error_reply(s) end",
+		"for i=1,2e4 do t[i]=redis.call('ping') end",
+		"for i=1,2e4 do t[i]=redis.pcall() end",
+		"s='^'..s for i=1,1000 do t[i]=s:gmatch(s) end",
+		"local function f(...) return arg end for i=1,1000 do t[i]=f(unpack(u)) end",
+		"for i=1,1e5 do local before=t t=function() return before end end",
+		"for i=1,1e5 do local before=t local function f() return before end t=f end",
+		"for i=1,1e5 do local before=t.f function t:f() return before end end",
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := run(t, all, prelude+text)
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrStopped) || allocated > 32<<20 {
+			t.Errorf("%s allocates %d bytes, and ends with %v", text, allocated, err)
 		}
 	}
 }

@@ -7,11 +7,17 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-func (r *rewriter) block(stmts []ast.Stmt) {
+func (r *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	defer r.enter()()
-	for i, stmt := range stmts {
-		stmts[i] = r.stmt(stmt)
+	for _, stmt := range stmts {
+		if s, ok := stmt.(*ast.LocalAssignStmt); ok && localFunction(s) != nil {
+			r.function(localFunction(s))
+			rewritten = append(rewritten, s, countStmt(s.Names[0], s))
+		} else {
+			rewritten = append(rewritten, r.stmt(stmt))
+		}
 	}
+	return rewritten
 }
 
 func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
@@ -19,43 +25,50 @@ func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
 	case *ast.AssignStmt:
 		return r.assign(s)
 	case *ast.LocalAssignStmt:
-		r.local(s)
+		r.exprs(s.Exprs)
+		padValues(s)
 	case *ast.FuncCallStmt:
 		s.Expr = r.expr(s.Expr)
 	case *ast.DoBlockStmt:
-		r.block(s.Stmts)
+		s.Stmts = r.block(s.Stmts)
 	case *ast.WhileStmt:
 		s.Condition, s.Stmts = r.expr(s.Condition), r.loopBody(s.Stmts, s)
 	case *ast.RepeatStmt:
 		s.Condition, s.Stmts = r.expr(s.Condition), r.loopBody(s.Stmts, s)
 	case *ast.IfStmt:
 		s.Condition = r.expr(s.Condition)
-		r.block(s.Then)
-		r.block(s.Else)
+		s.Then, s.Else = r.block(s.Then), r.block(s.Else)
 	case *ast.NumberForStmt:
 		s.Init, s.Limit, s.Step = r.bound(s.Init, "initial value"), r.bound(s.Limit, "limit"), r.bound(s.Step, "step")
 		s.Stmts = r.loopBody(s.Stmts, s)
 	case *ast.GenericForStmt:
 		return r.genericFor(s)
 	case *ast.FuncDefStmt:
-		s.Name.Func, s.Name.Receiver, s.Name.Method = r.expr(s.Name.Func), r.expr(s.Name.Receiver), r.text(s.Name.Method)
-		r.expr(s.Func)
+		return r.assign(asAssignment(s))
 	case *ast.ReturnStmt:
 		r.exprs(s.Exprs)
 	}
 	return stmt
 }
 
-func (r *rewriter) local(s *ast.LocalAssignStmt) {
-	r.exprs(s.Exprs)
-	// gopher-lua compiles "local f = function" like "local function f", whose body sees the new f. An extra value
-	// prevents that. The parser sets the last line only for the second form.
-	if len(s.Exprs) == 1 && s.LastLine() == 0 {
-		if _, ok := s.Exprs[0].(*ast.FunctionExpr); ok {
-			s.Exprs = append(s.Exprs, ident(nameNil, s))
-		}
+// localFunction returns the function of "local function f", or nil. The parser sets the last line only for this
+// form, and not for "local f = function", whose body does not see the new f.
+func localFunction(s *ast.LocalAssignStmt) *ast.FunctionExpr {
+	if len(s.Exprs) != 1 || s.LastLine() == 0 {
+		return nil
 	}
-	padValues(s)
+	f, _ := s.Exprs[0].(*ast.FunctionExpr)
+	return f
+}
+
+// asAssignment turns "function a.b:c()" into "a.b.c = function(self)".
+func asAssignment(s *ast.FuncDefStmt) *ast.AssignStmt {
+	target := s.Name.Func
+	if target == nil {
+		target = at(&ast.AttrGetExpr{Object: s.Name.Receiver, Key: at(&ast.StringExpr{Value: s.Name.Method}, s)}, s)
+		s.Func.ParList.Names = append([]string{"self"}, s.Func.ParList.Names...)
+	}
+	return at(&ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{s.Func}}, s)
 }
 
 // padValues gives each name of s an explicit value, and returns s. See [rewriter.expr] on nil.
@@ -149,7 +162,7 @@ func (r *rewriter) genericFor(s *ast.GenericForStmt) ast.Stmt {
 //	local v if false then v = function() return v end end
 func (r *rewriter) loopBody(stmts []ast.Stmt, loop ast.Stmt) []ast.Stmt {
 	before := r.functions
-	if r.block(stmts); r.functions == before {
+	if stmts = r.block(stmts); r.functions == before {
 		return stmts
 	}
 	temps := at(&ast.LocalAssignStmt{}, loop)

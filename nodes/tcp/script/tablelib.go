@@ -114,7 +114,7 @@ func (m *machine) sort(l *lua.LState) int {
 }
 
 func (m *machine) forEach(l *lua.LState) int {
-	t, f := l.CheckTable(1), l.CheckFunction(2)
+	t, f := m.readable(l, 1), l.CheckFunction(2)
 	for key, value := range eachField(t) {
 		if m.visit(l, f, key, value) {
 			return 1
@@ -143,8 +143,8 @@ func (m *machine) visit(l *lua.LState, f, key, value lua.LValue) (pushed bool) {
 	return result != lua.LNil
 }
 
-func next(l *lua.LState) int {
-	key, value := nextField(l.CheckTable(1), l.Get(2))
+func (m *machine) baseNext(l *lua.LState) int {
+	key, value := nextField(m.readable(l, 1), l.Get(2))
 	if l.Push(key); key == lua.LNil {
 		return 1
 	}

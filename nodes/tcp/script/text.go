@@ -167,9 +167,10 @@ func (m *machine) firstMatch(l *lua.LState) int {
 func (m *machine) eachMatch(l *lua.LState) int {
 	s, pattern, at := text(l, 1), text(l, 2), 0
 	if strings.HasPrefix(pattern, "^") { // not an anchor here
+		m.budget.take(l, len(pattern))
 		pattern = "%" + pattern
 	}
-	l.Push(l.NewFunction(func(l *lua.LState) int {
+	iterator := l.NewFunction(func(l *lua.LState) int {
 		match := m.matcher(l, s, pattern)
 		from, to := -1, -1
 		if at <= len(s) {
@@ -182,7 +183,9 @@ func (m *machine) eachMatch(l *lua.LState) int {
 			at++
 		}
 		return match.push(l, from, to, true)
-	}))
+	})
+	m.budget.takeForFunction(l, iterator)
+	l.Push(iterator)
 	return 1
 }
 
