@@ -22,20 +22,25 @@ type scripts struct {
 
 type knownScript struct {
 	*script.Script
-	used   int  // the last time, as uses counts
-	loaded bool // by SCRIPT LOAD on this node
+	used   int    // the last time, as uses counts
+	loaded bool   // by SCRIPT LOAD on this node
+	loader string // the name of a user with some keys, if nobody else has loaded it
 }
 
-// evictedBefore reports whether k is evicted before other.
-func (k *knownScript) evictedBefore(other *knownScript) bool {
-	if k.loaded != other.loaded {
+// evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses.
+func (k *knownScript) evictedBefore(other *knownScript, shares map[string]int) bool {
+	switch {
+	case k.loaded != other.loaded:
 		return other.loaded
+	case k.loader != other.loader && shares[k.loader] != shares[other.loader]:
+		return shares[k.loader] > shares[other.loader]
 	}
 	return k.used < other.used
 }
 
 // Limits of the script cache. The least recently used script is evicted, but those of SCRIPT LOAD only when no others
-// are left: a client that uses EVAL has the text at hand, and one that uses EVALSHA may not.
+// are left: a client that uses EVAL has the text at hand, and one that uses EVALSHA may not. Of those, the loader with
+// the largest share loses one, so that a user with some keys cannot push out the scripts of the others.
 const (
 	mostScripts     = 1000
 	mostScriptBytes = 4 << 20
@@ -58,8 +63,8 @@ func (s *scripts) find(sha string) *script.Script {
 	return known.Script
 }
 
-// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD.
-func (s *scripts) compile(text []byte, loaded bool) (code *script.Script, err error) {
+// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD, see [knownScript] for loader.
+func (s *scripts) compile(text []byte, loaded bool, loader string) (code *script.Script, err error) {
 	if code = s.find(script.Name(text)); code != nil && !loaded {
 		return code, nil
 	}
@@ -77,7 +82,11 @@ func (s *scripts) compile(text []byte, loaded bool) (code *script.Script, err er
 		s.known[code.SHA] = known
 		s.size += len(code.Text)
 	}
-	known.loaded = known.loaded || loaded
+	if loaded && !known.loaded {
+		known.loaded, known.loader = true, loader
+	} else if loaded && known.loader != loader {
+		known.loader = ""
+	}
 	for len(s.known) > mostScripts || s.size > mostScriptBytes {
 		s.evict()
 	}
@@ -85,9 +94,15 @@ func (s *scripts) compile(text []byte, loaded bool) (code *script.Script, err er
 }
 
 func (s *scripts) evict() {
+	shares := map[string]int{}
+	for _, known := range s.known {
+		if known.loaded {
+			shares[known.loader] += max(len(known.Text), mostScriptBytes/mostScripts)
+		}
+	}
 	var oldest *knownScript
 	for _, known := range s.known {
-		if oldest == nil || known.evictedBefore(oldest) {
+		if oldest == nil || known.evictedBefore(oldest, shares) {
 			oldest = known
 		}
 	}
@@ -125,7 +140,7 @@ func (s *Server) findScript(name []byte) *script.Script {
 	if text == nil {
 		return nil
 	}
-	code, _ := s.scripts.compile(text, false)
+	code, _ := s.scripts.compile(text, false, "")
 	return code
 }
 

@@ -27,3 +27,22 @@ func TestScripts_EvalEvictedFirst(t *testing.T) {
 	}
 	v.want("SCRIPT EXISTS "+sha("return 1")+" "+sha("return 2")+" "+sha("return 3"), "*3\r\n:1\r\n:1\r\n:0\r\n")
 }
+
+// A user with some keys who loads too many scripts loses only its own.
+func TestScripts_LimitedUserEvictsItsOwn(t *testing.T) {
+	t.Parallel()
+	login := withAlice(t)
+	admin, alice := login("admin"), login("alice")
+	admin.ask(`SCRIPT LOAD "return 1"`)
+	alice.ask(`SCRIPT LOAD "return 1"`)
+	alice.ask(`SCRIPT LOAD "return 2"`)
+	admin.ask(`SCRIPT LOAD "return 2"`)
+	alice.ask(`SCRIPT LOAD "return 3"`)
+	for i := range 1100 {
+		alice.ask(fmt.Sprintf(`SCRIPT LOAD "return 0 --%d"`, i))
+	}
+	for text, want := range map[string]string{"return 1": "1", "return 2": "1", "return 3": "0",
+		"return 0 --1099": "1"} {
+		admin.want("SCRIPT EXISTS "+script.Name([]byte(text)), "*1\r\n:"+want+"\r\n")
+	}
+}

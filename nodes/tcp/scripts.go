@@ -140,11 +140,15 @@ func (s *session) script(c *call) (*script.Script, error) {
 		}
 		return code, nil
 	}
-	return s.server.scripts.compile(c.args[1], false)
+	return s.server.scripts.compile(c.args[1], false, "")
 }
 
 func replyScriptLoad(s *session, c *call) error {
-	code, err := s.server.scripts.compile(c.args[2], true)
+	loader := ""
+	if !s.user.Owns(nil) {
+		loader = s.user.Name
+	}
+	code, err := s.server.scripts.compile(c.args[2], true, loader)
 	if err == nil {
 		s.out.Text(code.SHA)
 	}
