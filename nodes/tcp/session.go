@@ -52,6 +52,7 @@ type session struct {
 
 	transaction *transaction // since MULTI; nil: there is none
 	watched     []watched
+	renewAt     time.Time    // see [session.renewWatches]
 	step        *step        // that commands are part of now; nil: each is one
 	rewind      rewind       // for a listing within a transaction
 	held        bool         // replies are kept back
@@ -152,6 +153,7 @@ func (s *session) answerAll() (more bool) {
 		return false
 	}
 	s.in.Release()
+	s.renewWatches()
 	s.watch(begun > 0)
 	s.batch.ForgetSilence()
 	return true
@@ -226,18 +228,21 @@ func (s *session) watch(complete bool) {
 const restAfter = 10 * time.Second
 
 // rests reports whether nothing came for so long that the connection rests from now
-// on, and waits without end.
+// on. It then has no read deadline, except to renew its watches.
 func (s *session) rests(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) || s.in.Partial() || !s.authenticated.Load() {
 		return false
 	}
+	s.renewWatches()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining {
 		return false
 	}
-	_ = s.conn.SetReadDeadline(time.Time{})
-	s.restAt = time.Time{}
+	if s.restAt = (time.Time{}); len(s.watched) > 0 {
+		s.restAt = time.Now().Add(restAfter)
+	}
+	_ = s.conn.SetReadDeadline(s.restAt)
 	s.in.Rest()
 	s.out.Buf, s.message = nil, nil
 	s.calls = nil

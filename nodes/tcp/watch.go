@@ -14,7 +14,7 @@ type watched struct {
 	key     []byte
 	found   bool
 	version events.Version // of its value or tombstone; zero if it had neither
-	since   time.Time
+	since   time.Time      // when it was last known to be unchanged
 	by      events.MapID
 }
 
@@ -22,11 +22,16 @@ const (
 	mostWatched = 1024 // keys
 	// tombstonesLast is less than the minute for which a store keeps every tombstone.
 	tombstonesLast = 50 * time.Second
+	// renewEvery leaves time for another try, also if the client is idle and each try is late by [restAfter].
+	renewEvery = 12 * time.Second
 )
 
 func replyWatch(s *session, c *call) error {
 	if s.transaction != nil {
 		return errWatchHere
+	}
+	if len(s.watched) == 0 {
+		s.renewAt = s.date().Add(renewEvery)
 	}
 	defer s.batch.Reset()
 	for _, key := range c.args[1:] {
@@ -51,6 +56,30 @@ func replyWatch(s *session, c *call) error {
 func replyUnwatch(s *session, c *call) error {
 	s.watched = nil
 	return replyOK(s, c)
+}
+
+// renewWatches confirms from time to time that the watched keys which were absent have not been written. A WATCH can so
+// last longer than a tombstone. It must be called between commands.
+func (s *session) renewWatches() {
+	if len(s.watched) == 0 || s.date().Before(s.renewAt) {
+		return
+	}
+	s.renewAt = s.date().Add(renewEvery)
+	defer s.batch.Reset()
+	for i := range s.watched {
+		w, now := &s.watched[i], s.date()
+		if w.found {
+			continue
+		}
+		s.batch.Reset()
+		stood, err := s.current(w.key)
+		if err != nil {
+			return // EXEC fails unless a later try succeeds in time
+		}
+		if changed, err := s.hasChanged(w, &standing{stood: stood}); err == nil && !changed {
+			w.version, w.since = stood.Version, now
+		}
+	}
 }
 
 // hasChanged reports whether a watched key was written, or may have been. at is the key as a step has read it.

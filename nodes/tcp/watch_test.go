@@ -59,6 +59,28 @@ func TestWatch_OlderThanTombstones(t *testing.T) {
 	deleted.wantExec(executed, "SET l2 mine")
 }
 
+// A WATCH of an absent key outlasts tombstones, and still notices a write.
+func TestWatch_Renewed(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		s := clusterOf(t, copies)
+		v, other := connect(t, s.addr("mac")), connect(t, s.addr("android"))
+		for key, want := range map[string]string{"l1": executed, "l2": discarded} {
+			v.want("WATCH "+key, "+OK\r\n")
+			for i := range 6 {
+				if i == 2 && want == discarded {
+					other.want("SET "+key+" 1", "+OK\r\n")
+					other.want("DEL "+key, ":1\r\n")
+				}
+				s.cluster.Advance(15 * time.Second)
+				v.want("PING", "+PONG\r\n")
+				v.want("PING", "+PONG\r\n") // the renewal follows the first reply
+			}
+			v.wantExec(want, "SET "+key+" mine")
+		}
+	}
+}
+
 // pausingStore calls a function before the first changes that it is given after the function was set.
 type pausingStore struct {
 	nodes.Store
