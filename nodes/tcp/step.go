@@ -15,13 +15,14 @@ import (
 // step is what several commands do to some keys, before anybody else sees it: they are carried out on copies of the
 // records, which are then written on condition that nothing else stands by now.
 type step struct {
-	session *session
-	now     time.Time // of all its commands, so that no key expires between two of them
-	latest  time.Time // from which TTLs count, see [events.Calendar.Bounds]
-	memory  *footprint
-	keys    map[string]*standing
-	answers []events.Answer
-	errs    []error
+	session  *session
+	now      time.Time // of all its commands, so that no key expires between two of them
+	latest   time.Time // from which TTLs count, see [events.Calendar.Bounds]
+	memory   *footprint
+	keys     map[string]*standing
+	answers  []events.Answer
+	errs     []error
+	answered int // bytes of the values that the current command has read
 
 	messages []published // that are published when it is done
 }
@@ -39,6 +40,9 @@ type standing struct {
 
 const errUndeclared replyError = "ERR Script attempted to access a key that is not among its KEYS"
 
+var errRepeatedKeys = fmt.Errorf("%w: one command of a transaction or a script may read %d bytes",
+	events.ErrTooLarge, maxStepBytes)
+
 // ask carries out a request at once.
 func (t *step) ask(op events.Op, r events.Request) {
 	err := cmp.Or(t.memory.err, coordinator.Admissible(&r))
@@ -51,6 +55,10 @@ func (t *step) ask(op events.Op, r events.Request) {
 		a, err = t.rename(at, r)
 	default:
 		a, err = t.change(at, op, r)
+	}
+	// A command that names one key many times would otherwise run on beyond the time limit of its script.
+	if t.answered += len(a.Value); t.answered > maxStepBytes {
+		a, err = events.Answer{}, errRepeatedKeys
 	}
 	t.answers, t.errs = append(t.answers, a), append(t.errs, err)
 }
@@ -156,7 +164,9 @@ func (s *session) do(c *call) error {
 	if s.database != 0 && c.cmd.keyspace { // selected within the script
 		return errElsewhere
 	}
-	s.reset()
+	if s.reset(); s.step != nil {
+		s.step.answered = 0
+	}
 	if c.cmd.begin != nil {
 		if err := c.cmd.begin(s, c); err != nil {
 			return err

@@ -86,3 +86,14 @@ func TestStep_CountsWhatItWrites(t *testing.T) {
 		v.wantExec("*70 :0 ", numbered("SETBIT l1 80000%02d 1", 70)...) // a value counts once
 	}
 }
+
+// The timer cannot stop a script within a command, so a command must not read one value without bound.
+func TestStep_CountsRepeatedKeys(t *testing.T) {
+	t.Parallel()
+	v := connect(t, cluster(t).addr("linux"))
+	v.want("SETRANGE l1 999999 x", ":1000000\r\n")
+	got := v.ask(`EVAL "local t={} for i=1,100 do t[i]=KEYS[1] end return redis.call('bitop','or',unpack(t))" 1 l1`)
+	if !strings.HasPrefix(got, "-TOOLARGE ") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -187,7 +187,7 @@ func (m *machine) load(l *lua.LState) int {
 }
 
 func (m *machine) loadText(l *lua.LState, chunk, name string) int {
-	m.budget.take(l, 100*len(chunk))
+	m.budget.take(l, 100*len(chunk)+len(name)) // an error message repeats the name
 	m.budget.work(l, 10*len(chunk))
 	code, err := compile(chunk, name, m.budget.steps)
 	if err != nil {
@@ -297,7 +297,7 @@ func appendNumber(dst []byte, n float64, digits int) []byte {
 func toString(l *lua.LState) int {
 	v := l.CheckAny(1)
 	if isText(v) {
-		l.Push(lua.LString(appendText(nil, v)))
+		l.Push(lua.LString(text(l, 1)))
 		return 1
 	}
 	l.Push(l.ToStringMeta(v))

@@ -32,6 +32,11 @@ func (m *machine) format(l *lua.LState) int {
 		if next++; next > l.GetTop() {
 			l.ArgError(next, "no value")
 		}
+		if layout[end] == 'q' { // a byte may become four
+			longest := 4 * min(len(text(l, next)), m.budget.mostBytes)
+			m.budget.take(l, longest)
+			m.budget.bytes += longest
+		}
 		out = appendFormat(l, out, layout[i:end], layout[end], next)
 		m.budget.take(l, len(out)-counted)
 		i, counted = end, len(out)

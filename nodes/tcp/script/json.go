@@ -40,11 +40,15 @@ func (e *jsonEncoder) pay() {
 	e.paid = len(e.out)
 }
 
-func (e *jsonEncoder) value(v lua.LValue, depth int) {
-	e.m.budget.work(e.l, 1)
+func (e *jsonEncoder) payIfDue() {
 	if len(e.out)-e.paid > 1<<16 {
 		e.pay()
 	}
+}
+
+func (e *jsonEncoder) value(v lua.LValue, depth int) {
+	e.m.budget.work(e.l, 1)
+	e.payIfDue()
 	switch v := v.(type) {
 	case lua.LString:
 		e.text(string(v))
@@ -132,6 +136,7 @@ func (e *jsonEncoder) text(s string) {
 	const short = "btn?fr" // \b to \r
 	e.out = append(e.out, '"')
 	for i := range len(s) {
+		e.payIfDue()
 		switch c := s[i]; {
 		case c == '"' || c == '\\' || c == '/':
 			e.out = append(e.out, '\\', c)

@@ -145,6 +145,7 @@ func (m *machine) unpack(l *lua.LState, most, from int, tells bool) int {
 	u := unpacker{m: m, l: l, data: data[from:]}
 	values := []lua.LValue{}
 	for len(u.data) > 0 && len(values) < most {
+		m.budget.take(l, 2*itemCost) // here and on the stack
 		values = append(values, u.value(0))
 	}
 	n := 0

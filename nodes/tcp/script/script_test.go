@@ -196,6 +196,11 @@ func TestDo_MemoryLimit(t *testing.T) {
 		"for i=1,1000 do t[i]=redis.error_reply(s) end",
 		"for i=1,2e4 do t[i]=redis.call('ping') end",
 		"for i=1,2e4 do t[i]=redis.pcall() end",
+		"for i=1,1000 do t[i]=tostring(s) end s:rep(100)",
+		"for i=1,1000 do t[i]=select(2,loadstring('(',s)) end",
+		"cmsgpack.unpack(s:rep(8))",
+		"cjson.encode(string.rep('\\1',8e5))",
+		"string.format('%q',string.rep('\\0',8e5))",
 		"s='^'..s for i=1,1000 do t[i]=s:gmatch(s) end",
 		"local function f(...) return arg end for i=1,1000 do t[i]=f(unpack(u)) end",
 		"for i=1,1e5 do local before=t t=function() return before end end",
@@ -206,7 +211,7 @@ func TestDo_MemoryLimit(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		_, err := run(t, all, prelude+text)
 		runtime.ReadMemStats(&after)
-		if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrStopped) || allocated > 32<<20 {
+		if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrStopped) || allocated > 12<<20 {
 			t.Errorf("%s allocates %d bytes, and ends with %v", text, allocated, err)
 		}
 	}
