@@ -7,6 +7,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"dht/events/textfile"
 )
 
 const (
@@ -22,33 +24,43 @@ const (
 // findColumns reads up to the line that names the columns. What stands above it is a title. If there is no such line,
 // t.rows stays nil, and it returns the lines that it has read.
 func (t *table) findColumns() (head []string, err error) {
-	for titles, size := 0, 0; titles < mostTitles && size < readAhead && err == nil; {
+	var content []string // head without blank lines and comments
+	for size := 0; len(content) < mostTitles && size < readAhead && err == nil; {
 		var text []byte
 		if text, err = t.in.ReadSlice('\n'); err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
 			return nil, err
 		}
 		t.above++
-		if line := strings.TrimRight(string(text), "\r\n"); !continuesDocument(head, line) {
+		if line := strings.TrimRight(string(text), "\r\n"); isFilled(line) && !continuesDocument(content, line) {
 			if err := t.tryHeader(line); err != nil || t.rows != nil {
 				t.line = t.above
 				return nil, err
 			}
 		}
 		if head, size = append(head, string(text)), size+len(text); !isComment(string(text)) {
-			titles++
+			content = append(content, string(text))
 		}
 	}
 	return head, nil
 }
 
-// continuesDocument reports whether a line after head is part of a YAML or .env file, so that it is no header even if
-// it lists key and value.
-func continuesDocument(head []string, line string) bool {
-	if syntaxOf(append(slices.Clip(head), line)) == otherSyntax {
+// continuesDocument reports whether a line is part of a YAML or .env file, so that it is no header even if it lists
+// key and value. before are the earlier lines that are neither blank nor comments.
+func continuesDocument(before []string, line string) bool {
+	switch syntax := syntaxOf(append(slices.Clip(before), line)); {
+	case syntax == otherSyntax:
 		return false
+	case syntax == envSyntax && endsInQuote(before):
+		return true
 	}
-	return strings.HasPrefix(line, "# ") || strings.HasPrefix(line, " ") && !isComment(strings.Join(head, "")) ||
+	return strings.HasPrefix(line, "# ") || strings.HasPrefix(line, " ") && len(before) > 0 ||
 		lineSyntax(line) != otherSyntax
+}
+
+// endsInQuote reports whether lines of a .env file end within a quoted value.
+func endsInQuote(lines []string) bool {
+	_, err := textfile.ParseEnv(strings.Join(lines, ""))
+	return errors.Is(err, textfile.ErrOpenQuote)
 }
 
 // tryHeader begins the rows if line names the columns. The error says why the rows below such names cannot be read.
@@ -167,7 +179,7 @@ func (t *table) noColumns(lines []string) error {
 			names, row := cellsOf(lines[i], separator), cellsOf(lines[i+1], separator)
 			if len(names) >= 2 && len(row) == len(names) {
 				t.line = i + 1
-				return t.wrongColumns(names, row)
+				return t.wrongColumns(names, lines[i+1:], separator)
 			}
 		}
 	}
@@ -175,16 +187,34 @@ func (t *table) noColumns(lines []string) error {
 }
 
 // wrongColumns is the error for a table that lacks the wanted columns.
-func (t *table) wrongColumns(names, firstRow []string) error {
+func (t *table) wrongColumns(names, rows []string, separator rune) error {
 	columns := strings.Join(names, ", ")
 	if t.options.Key != "" {
 		return fmt.Errorf("no column is called %q; there are %s", t.options.Key, columns)
 	}
 	err := fmt.Errorf("this is a table with the columns %s, and key and value are wanted", columns)
 	for i, name := range names {
-		if name != "" && firstRow[i] != "" && !hasDuplicates(names) {
+		if name != "" && !hasDuplicates(names) && identifies(i, rows, separator) {
 			return fmt.Errorf("%w; %s stores each row as a JSON object", err, keyFlag(name))
 		}
 	}
 	return err
+}
+
+// identifies reports whether a column can be the key of rows: its cells are filled and differ.
+func identifies(column int, rows []string, separator rune) bool {
+	seen := map[string]bool{"": true}
+	for _, row := range rows {
+		cells := cellsOf(row, separator)
+		if !slices.ContainsFunc(cells, isFilled) {
+			continue
+		}
+		if column >= len(cells) || seen[cells[column]] {
+			return false
+		}
+		if seen[cells[column]] = true; strings.Count(row, `"`)%2 == 1 {
+			break // the next lines continue a cell
+		}
+	}
+	return true
 }

@@ -34,16 +34,28 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 		return p.redisDump(raw)
 	case names["key"] && names["flags"] && names["value"], names["Key"] && names["CreateIndex"]:
 		return consulExport(raw)
-	case names["header"] && (names["kvs"] || len(fields) == 1 && bytes.Contains(raw, []byte(`"cluster_id"`))):
+	case names["header"] && (names["kvs"] || isEmptyEtcdExport(fields)):
 		return newEtcdExport(bytes.NewReader(raw)).batch()
 	case (names["key"] || names["key64"]) && (!p.options.Flatten || names["value"] || names["value64"]):
 		item, err := entryOf(fields)
 		if _, keyErr := keyIn(fields, "key"); errors.As(err, new(errNoEntry)) && keyErr == nil {
 			err = fmt.Errorf("%w; --key key stores whole objects", err)
 		}
+		if err != nil && !names["value"] && !names["value64"] {
+			err = suggestFlatten(err, fields)
+		}
 		return []Item{item}, err
 	}
 	return p.dictionary(fields)
+}
+
+// suggestFlatten adds --flatten to the error about an object that has a field called key, if the object is nested.
+func suggestFlatten(err error, fields []field) error {
+	isNested := func(f field) bool { return f.is('{') || f.is('[') }
+	if _, flatErr := flatten("", fields); flatErr != nil || !slices.ContainsFunc(fields, isNested) {
+		return err
+	}
+	return fmt.Errorf("%w; --flatten stores each nested value under its path", err)
 }
 
 // errNested reports an object that only [ReadOptions.Flatten] can store. If the next object shows that both are
@@ -54,8 +66,8 @@ type errNested struct{ error }
 func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	for _, f := range fields {
 		if !p.options.Flatten && (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) {
-			return nil, fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
-				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name)
+			return nil, suggestFlatten(fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
+				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name), fields)
 		}
 	}
 	err := areRecords(p.before, fields)

@@ -2,14 +2,11 @@ package client
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 
 	"dht/events/textfile"
 )
@@ -46,7 +43,7 @@ func open(r *bufio.Reader, o *ReadOptions) (_ source, line int, err error) {
 	if syntax == envSyntax {
 		return &envFile{text: string(text), options: o}, 0, nil
 	}
-	return &yamlFile{text: text, in: yaml.NewDecoder(bytes.NewReader(text)), parse: o.parser()}, 0, nil
+	return newYAMLFile(text, o.parser()), 0, nil
 }
 
 // syntax is the kind of a text that is neither JSON nor a table.
@@ -70,7 +67,8 @@ func syntaxOf(lines []string) syntax {
 
 func lineSyntax(line string) syntax {
 	switch line = strings.TrimSpace(line); {
-	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="):
+	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="),
+		regexp.MustCompile(`^(set -(a|o allexport)|export \w+)$`).MatchString(line): // of a file that a shell reads too
 		return envSyntax
 	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t="']+)\s*:)([\s\x{a0}]|$)`).MatchString(line):
 		return yamlSyntax

@@ -1,11 +1,13 @@
 package client
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 )
 
 // etcdExport reads the output of "etcdctl get --prefix -w json", which is one object of any length, in batches.
@@ -22,6 +24,13 @@ type etcdExport struct {
 func beginsEtcdExport(head []byte) bool {
 	const pattern = `^\{\s*("count"\s*:\s*\d+\s*,\s*)?"header"\s*:\s*\{[^{}]*\}\s*,\s*"kvs"\s*:\s*\[`
 	return regexp.MustCompile(pattern).Match(head)
+}
+
+// isEmptyEtcdExport reports whether fields are those of an export without entries: a header, and perhaps a count.
+func isEmptyEtcdExport(fields []field) bool {
+	return !slices.ContainsFunc(fields, func(f field) bool {
+		return f.name != "count" && (f.name != "header" || !bytes.Contains(f.value, []byte(`"cluster_id"`)))
+	})
 }
 
 func newEtcdExport(r io.Reader) *etcdExport {
@@ -90,7 +99,7 @@ func (e *etcdExport) entry() (Item, error) {
 			"store such keys without a TTL", kv.Key)
 	}
 	item := Item{Key: kv.Key, Value: kv.Value}
-	e.hasValue = e.hasValue || kv.Value != nil
+	e.hasValue = e.hasValue || len(kv.Value) > 0
 	return item, checkItem(item)
 }
 

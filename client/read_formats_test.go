@@ -32,11 +32,16 @@ func TestRead_Scalars(t *testing.T) {
 		"---\nv: 1.10\nzip: 007\nok: no\nday: 2026-01-31\n":                      "v=1.10 zip=007 ok=no day=2026-01-31",
 		"# a, key, value\nmy name: 'A: b' # c\n":                                 "my name=A: b",
 		"text: |\n  key,value\n  a,1\n":                                          "text=key,value\na,1\n",
+		"# c\n%YAML 1.2\n---\na: 1\n":                                            "a=1",
+		strings.Repeat("\n", 60_000) + "a: 1":                                    "a=1",
 		"- key: a\n  value: 1\n- key: b\n  value: x\n":                           "a=1 b=x",
 
-		`{"db":{"host":"h"}}`: `!bad request: line 1: .* --flatten stores its values under keys such as "db/host"`,
-		"\napp:\n  name: x\n": `!bad request: line 2: .* --flatten stores its values under keys such as "app/name"`,
-		`{"a":null}`:          "!bad request: line 1: .* --flatten skips it",
+		`{"db":{"host":"h"}}`:         `!bad request: line 1: .* --flatten stores its values under keys such as "db/host"`,
+		"\napp:\n  name: x\n":         `!bad request: line 2: .* --flatten stores its values under keys such as "app/name"`,
+		`{"key":{"bits":1}}`:          "!bad request: line 1: .* --flatten",
+		`{"key":"k","db":{"port":1}}`: "!bad request: line 1: .* --flatten",
+		`{"Key":"k","db":{"port":1}}`: "!bad request: line 1: .* --flatten",
+		`{"a":null}`:                  "!bad request: line 1: .* --flatten skips it",
 		`{"id":1,"a":{"b":1}}` + "\n" + `{"id":2,"a":{"b":1}}`: "!bad request: line 2: .* records, .* --key id ",
 	})
 }
@@ -67,12 +72,23 @@ func TestRead_Flatten(t *testing.T) {
 	})
 }
 
+// Each mapping merges all earlier ones, which takes quadratic time and adds nothing to the output.
+func TestRead_YAMLMergeChain(t *testing.T) {
+	text := []byte("m0: &m0 {}\n")
+	for i := range 2000 {
+		text = fmt.Appendf(text, "m%d: &m%[1]d {<<: *m%d}\n", i+1, i)
+	}
+	checkReads(t, client.ReadOptions{Flatten: true}, map[string]string{string(text): "!bad request: line .*: the aliases expand"})
+}
+
 func TestRead_Env(t *testing.T) {
 	checkReads(t, client.ReadOptions{}, map[string]string{
 		"# port=old\nexport APP_NAME=\"Living room\"\nAPP_PORT=8080 # web\n": "APP_NAME=Living room APP_PORT=8080",
 		strings.Repeat("# comment\n", 50) + "A=1":                            "A=1",
 		"COLUMNS=id,key,value\nauth = x\n":                                   "COLUMNS=id,key,value auth=x",
 		"A=1\nstray\n":                                                       "A=1 ?skipped line 2, which is not NAME=VALUE",
+		"A='x\nkey,value\nb,c'\n":                                            "A=x\nkey,value\nb,c",
+		"set -a\nA=1\n":                                                      "A=1 ?skipped line 1, which is not NAME=VALUE",
 		"# nothing\n":                                                        "",
 		"A=1\nB='open\n":                                                     "!bad request: line 2: the quote is not closed",
 		"a = 1\n[db]\na = 2\n":                                               "!bad request: line 2: [db] begins a section",
@@ -132,6 +148,8 @@ func TestRead_Exports(t *testing.T) {
 		redis + `"ttl":-2,"value":"","size":0}`:           ` ?skipped "a", which was gone when redis-dump read it`,
 
 		`{"header":{"revision":5},"kvs":[{"key":"YQ==","version":1},{"key":"Yg=="}],"count":2}`: "!bad request: line 1: no entry has a value",
+		`{"header":{"revision":5},"kvs":[{"key":"YQ==","value":""}]}`:                           "!bad request: line 1: no entry has a value",
+		`{"header":{"cluster_id":1},"count":3}`:                                                 "",
 		`{"header":{"cluster_id":1,"revision":5}}`:                                              "",
 	})
 }

@@ -25,6 +25,19 @@ type yamlFile struct {
 	parse   parser
 	pending []*yaml.Node
 	line    int
+	budget  int // how many more nodes may be visited
+}
+
+// maxAliasNodes is how many nodes aliases and merges may add to a file.
+const maxAliasNodes = 1 << 20
+
+var errManyAliases = errors.New("the aliases expand to more than a million values")
+
+func newYAMLFile(text []byte, parse parser) *yamlFile {
+	// The library refuses to read version 1.2. Scalars are kept as they are written, so the version does not matter.
+	text = regexp.MustCompile(`\A((?:\s|#.*\n)*%YAML +1\.)2`).ReplaceAll(text, []byte("${1}1"))
+	return &yamlFile{text: text, in: yaml.NewDecoder(bytes.NewReader(text)), parse: parse,
+		budget: 2*len(text) + maxAliasNodes}
 }
 
 func (y *yamlFile) place() int { return max(y.line, 1) }
@@ -78,7 +91,10 @@ const maxYAMLDepth = 100
 
 // appendJSON appends node as JSON. Scalars keep their spelling: 1.10, 007 and no are not normalized.
 func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, err error) {
+	y.budget--
 	switch y.line = node.Line; {
+	case y.budget < 0:
+		return nil, errManyAliases
 	case depth > maxYAMLDepth || len(b) > maxObject:
 		return nil, fmt.Errorf("the document is nested too deeply, or longer than %d MiB with its aliases", maxObject>>20)
 	case node.Kind == yaml.AliasNode:
@@ -109,11 +125,12 @@ func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, e
 }
 
 func (y *yamlFile) appendMapping(b []byte, node *yaml.Node, depth int) ([]byte, error) {
-	m := mapping{names: map[string]*yaml.Node{}}
+	m := mapping{names: map[string]*yaml.Node{}, added: map[*yaml.Node]bool{}}
 	if bad, err := m.add(node); err != nil {
 		y.line = bad.Line
 		return nil, err
 	}
+	y.budget -= m.visited
 	b = append(b, '{')
 	for i, e := range m.entries {
 		if i > 0 {
@@ -131,7 +148,8 @@ func (y *yamlFile) appendMapping(b []byte, node *yaml.Node, depth int) ([]byte, 
 type mapping struct {
 	entries []yamlEntry
 	names   map[string]*yaml.Node // the mapping that each name came from
-	added   []*yaml.Node
+	added   map[*yaml.Node]bool
+	visited int // mappings and entries, including those that were overridden
 }
 
 type yamlEntry struct {
@@ -144,12 +162,13 @@ func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
-	if slices.Contains(m.added, node) {
+	if m.visited++; m.added[node] {
 		return nil, nil
 	}
-	if m.added = append(m.added, node); node.Kind != yaml.MappingNode {
+	if m.added[node] = true; node.Kind != yaml.MappingNode {
 		return node, errors.New("<< merges mappings only")
 	}
+	m.visited += len(node.Content) / 2
 	var merged []*yaml.Node
 	for pair := range slices.Chunk(node.Content, 2) {
 		switch key, value := pair[0], pair[1]; {

@@ -34,7 +34,8 @@ func (a *app) dumpCommand() *cobra.Command {
 				}
 				return a.dump(cmd.Context(), w, l)
 			}
-			if output != "" && output != "-" {
+			// /dev/stdout links to the file that the shell may be appending to, which must not be replaced.
+			if output != "" && output != "-" && output != "/dev/stdout" {
 				return replaceFile(output, dump)
 			}
 			err := dump(a.out)

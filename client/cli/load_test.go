@@ -28,6 +28,8 @@ func TestLoad_Suggestions(t *testing.T) {
 		"records":       {text: `[{"ok":true,"tags":[],"user's id":1},{"ok":false,"tags":[1],"user's id":2}]`},
 		"unknown field": {text: `{"key":"a","value":"b","type":"c"}`},
 		"other columns": {text: ",Order no,price\n0,7,1.5\n"},
+		"sparse column": {text: "note,id\nx,1\n,2\n"},
+		"nested key":    {text: "key:\n  size: 2048\n"},
 		"two key cases": {text: "ID,Id\n1,2\n", flags: "--key id"},
 		"windows-1252":  {text: "key,value\nZ\xfcrich,1\n"},
 		"failed dump":   {text: `{"dht_dump_incomplete":true,"error":"down"}`},

@@ -12,6 +12,9 @@ import (
 // EnvAssignment is a regular expression for the start of a line that sets a variable. Its group is the name.
 const EnvAssignment = `^(?:export\s+)?([\pL\pN_./-]+)\s*=`
 
+// ErrOpenQuote reports that a .env file ends within a quoted value.
+var ErrOpenQuote = errors.New("the quote is not closed")
+
 // EnvLine is a line of a .env file that is neither blank nor a comment.
 type EnvLine struct {
 	Number      int
@@ -82,7 +85,7 @@ func quotedEnvValue(text string) (value, rest string, err error) {
 		}
 	}
 	if end >= len(text) {
-		return "", "", errors.New("the quote is not closed")
+		return "", "", ErrOpenQuote
 	}
 	value = text[1:end]
 	tail, rest, _ := strings.Cut(text[end+1:], "\n")
