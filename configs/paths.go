@@ -23,10 +23,23 @@ func (c *Config) DataFolder(n Node) string {
 }
 
 // TLSFolder is where the cluster's certificates are; empty where it has none.
-func (c *Config) TLSFolder() string { return c.path(c.TLS) }
+func (c *Config) TLSFolder() string { return c.credentials(c.TLS) }
 
 // UsersFile says who may do what; empty where everybody may do everything.
-func (c *Config) UsersFile() string { return c.path(c.Users) }
+func (c *Config) UsersFile() string { return c.credentials(c.Users) }
+
+// credentials is like path. If the cluster file is a symbolic link, as [MakeFound] creates, a file that is missing
+// beside the link may be beside its target.
+func (c *Config) credentials(name string) string {
+	path := c.path(name)
+	if name == "" || exists(path) {
+		return path
+	}
+	if target := (&Config{File: Find(c.File)}); target.File != "" && exists(target.path(name)) {
+		return target.path(name)
+	}
+	return path
+}
 
 // path is a file that the cluster file names, seen from here.
 func (c *Config) path(name string) string {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
@@ -100,7 +99,7 @@ func SaveUsers(path string, list []access.Account) error {
 }
 
 // LoginFile holds the user and password of whoever works on this machine. It is beside the cluster file.
-func (c *Config) LoginFile() string { return filepath.Join(filepath.Dir(c.File), "login") }
+func (c *Config) LoginFile() string { return c.credentials("login") }
 
 // LoadLogin reads a user's name and password from the first line of a file; both are empty where there is none.
 func LoadLogin(path string) (name, password string, err error) {

@@ -197,7 +197,7 @@ func (a *app) changeFiles(change func(*configs.Config) error) error {
 	}
 	changed, err := setup.Distribute(c)
 	if changed {
-		a.note("copy what is in %s to the machines", filepath.Join(filepath.Dir(c.File), "hosts"))
+		a.note("copy what is in %s to the machines", filepath.Join(filepath.Dir(c.LoginFile()), "hosts"))
 	}
 	return err
 }

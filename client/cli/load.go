@@ -34,7 +34,7 @@ func (a *app) loadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "load FILE",
 		Short: "Put every key of a dump, or of a JSON, YAML, CSV or .env file",
-		Long: "Put every key of a file, overwriting existing values. The format is detected from the content:\n\n" +
+		Long: "Put every key of a file, overwriting existing values. The format is detected from the content.\n\n" +
 			"  a dump        the output of dht dump\n" +
 			"  JSON, YAML    {\"name\": \"value\", \"port\": 8080}; nested values need --flatten\n" +
 			"  CSV           columns key and value, optionally ttl (seconds, or as in 7d)\n" +

@@ -205,11 +205,11 @@ func HasHosts(c *configs.Config) bool {
 
 // hostFolder is what the machine of a node needs.
 func hostFolder(c *configs.Config, node string) string {
-	return filepath.Join(filepath.Dir(c.File), hostsFolder, node)
+	return filepath.Join(filepath.Dir(c.LoginFile()), hostsFolder, node)
 }
 
 func distribute(c *configs.Config, node string) (changed bool, err error) {
-	from, to := filepath.Dir(c.File), hostFolder(c, node)
+	from, to := filepath.Dir(c.LoginFile()), hostFolder(c, node)
 	if err := os.MkdirAll(filepath.Join(to, c.TLS), 0o700); err != nil {
 		return false, err
 	}
