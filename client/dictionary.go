@@ -66,8 +66,9 @@ type errNested struct{ error }
 func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	for _, f := range fields {
 		if !p.options.Flatten && (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) {
-			return nil, suggestFlatten(fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
-				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name), fields)
+			err := fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
+				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name)
+			return nil, suggestFlatten(err, fields)
 		}
 	}
 	err := areRecords(p.before, fields)
