@@ -58,6 +58,9 @@ func (r *run) resend() {
 	if a.nodes = r.write.Missing(); r.times == 1 && a.phase == quorum.Preparing && !r.moved {
 		a.nodes = r.enough(a.nodes)
 	}
+	if a.op == events.OpAccept {
+		r.mayStore += len(a.nodes)
+	}
 	r.ask = &a
 	r.after(wait, r.resend)
 }
@@ -182,7 +185,13 @@ func (r *run) heard(to *ask, a *events.Answer) {
 	if g.run == r && !r.over {
 		before := r.verdict()
 		r.write.Add(to.phase, to.ballot, a)
+		readOnly := to.op == events.OpAccept && a.Status == events.StatusReadOnly
+		if readOnly {
+			r.mayStore--
+		}
 		switch verdict := r.verdict(); {
+		case readOnly && r.mayStore == 0:
+			r.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
 		case isNext(g.key) && a.Status == events.StatusStaleMap:
 			r.fail(fmt.Errorf("%w: %s goes by another one already", events.ErrStaleMap, a.Node))
 		case verdict != before:

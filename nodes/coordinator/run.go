@@ -27,6 +27,7 @@ type run struct {
 	present  attempt   // what the owners are to store
 	attempts []attempt // of them those that may stand
 	next     events.Version
+	mayStore int  // accept requests that were sent, less those that a read-only owner has refused
 	whole    bool // the value that stands is wanted, of every owner
 
 	ask   *ask // yet to be sent

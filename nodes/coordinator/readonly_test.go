@@ -1,0 +1,38 @@
+package coordinator_test
+
+import (
+	"testing"
+
+	"dht/events"
+	"dht/nodes"
+)
+
+// fullStore refuses every change.
+type fullStore struct{ nodes.Store }
+
+func (s fullStore) Apply(changes []events.Change, done func(error)) {
+	var err error
+	for _, c := range changes {
+		current, _ := s.Get(c.Key)
+		if _, write := c.Decide(current); write {
+			err = events.ErrReadOnly
+		}
+	}
+	done(err)
+}
+
+// A write is refused if no owner can store it. If one owner has stored it, the outcome is unknown.
+func TestRounds_FullDisks(t *testing.T) {
+	for want, full := range map[events.Code][]string{
+		events.ErrReadOnly: {"linux", "mac", "android"},
+		events.ErrUnknown:  {"linux", "mac"},
+	} {
+		r := newReplicas(t, 3)
+		for _, name := range full {
+			r.Nodes[name].Store = fullStore{r.Nodes[name].Store}
+		}
+		if a := r.do(t, "linux", events.OpPut, events.Request{Key: []byte("l1"), Value: []byte("v")}); a.Code != want {
+			t.Errorf("with full disks on %v: %+v, want %s", full, a, want)
+		}
+	}
+}
