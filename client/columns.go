@@ -31,7 +31,8 @@ func (t *table) findColumns() (head []string, err error) {
 			return nil, err
 		}
 		t.above++
-		if line := strings.TrimRight(string(text), "\r\n"); isFilled(line) && !continuesDocument(content, line) {
+		line := strings.TrimRight(string(text), "\r\n")
+		if isFilled(line) && (t.notYAML || !continuesDocument(content, line)) {
 			if err := t.tryHeader(line); err != nil || t.rows != nil {
 				t.line = t.above
 				return nil, err

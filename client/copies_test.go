@@ -118,6 +118,9 @@ func TestCopies_Survive(t *testing.T) {
 			if err := c.up["mac"].Filled(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+			if !tt.lost {
+				c.until(func() bool { return cl.ConfirmLoss(t.Context(), "mac") == nil }, "the loss cannot be confirmed")
+			}
 			c.eachUp(cl)
 			if got := readable(); got != tt.lost {
 				t.Errorf("after a lost disk all keys are there: %v", got)

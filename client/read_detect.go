@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -42,6 +43,12 @@ func open(r *bufio.Reader, o *ReadOptions) (_ source, line int, err error) {
 	}
 	if syntax == envSyntax {
 		return &envFile{text: string(text), options: o}, 0, nil
+	}
+	if !parsesAsYAML(text) { // a header such as "name: first,key,value" only looks like YAML
+		t = &table{in: bufio.NewReaderSize(bytes.NewReader(text), readAhead), options: o, notYAML: true}
+		if _, err := t.findColumns(); err == nil && t.rows != nil {
+			return t, t.place(), nil
+		}
 	}
 	return newYAMLFile(text, o.parser()), 0, nil
 }

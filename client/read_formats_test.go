@@ -99,6 +99,9 @@ func TestRead_Columns(t *testing.T) {
 	checkReads(t, client.ReadOptions{}, map[string]string{
 		"Remarks,key,value,Owner\nx,a,1,y\nx,b,2\n":            "a=1 b=2 ?skipped the columns Remarks, Owner",
 		",key,value\n0,a,1\n":                                  "a=1 ?skipped the first column, which has no name",
+		"name: first,key,value\nx,a,1\n":                       "a=1 ?skipped the column name: first",
+		"Report: May\n key,value\na,1\n":                       "a=1",
+		"columns: id,key,value\n":                              "columns=id,key,value",
 		"Report: May\nkey,value\na,1\n":                        "a=1",
 		"key,value\r\na,\"1\r\n\"\"2\n3\r4\r\r\n\"\r\nb,5\r\n": "a=1\r\n\"2\n3\r4\r\r\n b=5",
 

@@ -40,6 +40,9 @@ func newYAMLFile(text []byte, parse parser) *yamlFile {
 		budget: 2*len(text) + maxAliasNodes}
 }
 
+// parsesAsYAML reports whether the first document of text has no syntax error.
+func parsesAsYAML(text []byte) bool { return newYAMLFile(text, nil).in.Decode(new(yaml.Node)) == nil }
+
 func (y *yamlFile) place() int { return max(y.line, 1) }
 
 // waits is true because the whole text is in memory.

@@ -26,6 +26,7 @@ type table struct {
 	numbered  bool        // the first column has no name, like the row numbers that pandas and R write
 	rows      *csv.Reader // nil until the columns are known
 	room      *io.LimitedReader
+	notYAML   bool // a line may be the header even if it looks like YAML
 }
 
 func (t *table) place() int { return max(t.line, 1) }

@@ -147,7 +147,7 @@ func runFolder(ctx context.Context, how host.Options, join joining, reload <-cha
 	case !hasPlace(r.Info().Cluster, how.Node.Name):
 		sayNoPlace(how.Logger, r.Info(), how.Config.File)
 	}
-	if r.Filled(ctx) == nil && ctx.Err() == nil { // else it was interrupted, or has failed
+	if r.Filled(ctx) == nil && ctx.Err() == nil && !r.Info().Unavailable {
 		described(how, r).Info("ready")
 	}
 	return runUntilDone(ctx, how, r, reload)

@@ -20,11 +20,10 @@ const (
 
 // Filled waits until the node takes part: it has to meet those that are up. Where keys have
 // several copies, one whose folder is new first takes over what the others hold, and needs
-// them all for that. One whose data is missing waits for an operator. If the node fails meanwhile, Filled returns an
-// error and leaves the reason to [Node.Failed].
+// them all for that. If the node fails meanwhile, Filled returns an error and leaves the reason to [Node.Failed].
 func (n *Node) Filled(ctx context.Context) error {
 	said := false
-	for begun := time.Now(); n.node.Refilling() || n.metAll() != nil || n.node.Missing() != nil; {
+	for begun := time.Now(); n.node.Refilling() || n.metAll() != nil; {
 		if len(n.failed) > 0 {
 			return fmt.Errorf("%w before it was ready", events.ErrStopped)
 		}
@@ -32,11 +31,7 @@ func (n *Node) Filled(ctx context.Context) error {
 			said = true
 			n.log.Info("waiting for all other nodes: the data folder is new, and they may hold records for it")
 		}
-		pause := 10 * time.Millisecond
-		if n.node.Missing() != nil { // that may take days
-			pause = n.node.UntilBeat()
-		}
-		if err := wait(ctx, pause); err != nil {
+		if err := wait(ctx, 10*time.Millisecond); err != nil {
 			return fmt.Errorf("take over what the other nodes hold: %w", err)
 		}
 	}
