@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -34,7 +35,6 @@ const (
 
 	lookOften = 20 * time.Millisecond
 	lookMore  = 20 * time.Microsecond // for each client: to look at one takes 1 µs
-	sayAgain  = time.Minute
 )
 
 // reader is a client that has something waiting for it.
@@ -95,8 +95,8 @@ type watcher struct {
 	wait      sync.WaitGroup
 	readers   map[uint64]reader // at the last look
 
-	said   time.Time // when the log has named those who were cut off
-	unsaid int       // how many were since
+	logging rate.Sometimes
+	cutOff  int // clients since the last warning
 
 	heard    map[uint64]heard // by route
 	listened time.Time        // when that was
@@ -106,7 +106,7 @@ type watcher struct {
 func watch(b *Broker, pollEvery time.Duration) *watcher {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &watcher{broker: b, log: b.log.log, pollEvery: cmp.Or(pollEvery, time.Second), collected: make(chan struct{}, 1),
-		stop: stop}
+		logging: rate.Sometimes{Interval: time.Minute}, stop: stop}
 	w.hearCollections(ctx)
 	w.wait.Go(func() { w.run(ctx) })
 	return w
@@ -156,15 +156,17 @@ func (w *watcher) look(now time.Time) {
 	follow(w.readers, readers)
 	for _, id := range tooDeaf(readers) {
 		if err := w.broker.server.DisconnectClientByID(id); err == nil { // else it has gone by itself
-			w.unsaid++
+			w.cutOff++
 		}
 		delete(readers, id)
 	}
 	w.readers = readers
-	if w.unsaid > 0 && now.Sub(w.said) >= sayAgain {
-		w.log.Warn("clients are cut off that do not read: too much waits for them",
-			"clients", w.unsaid, "most_bytes", maxPending)
-		w.said, w.unsaid = now, 0
+	if w.cutOff > 0 {
+		w.logging.Do(func() {
+			w.log.Warn("clients are cut off that do not read: too much waits for them",
+				"clients", w.cutOff, "most_bytes", maxPending)
+			w.cutOff = 0
+		})
 	}
 }
 

@@ -15,9 +15,8 @@ type Result struct {
 	Node    string         // that the status rests on
 	Before  events.Version // put, delete with a condition: of what stood until then; zero when nothing did
 
-	owners  []string         // who has stored a write, where a node said so that knows them all
-	answers []events.Answer  // of every node; nil:
-	heard   []*events.Answer // of those that had answered, beside Node
+	owners  []string        // who has stored a write, where a node said so that knows them all
+	answers []events.Answer // of every node; nil if only Node has answered
 	by      *placement.Map
 }
 
@@ -31,11 +30,6 @@ func (r Result) Answers() []events.Answer {
 		all[i] = events.Answer{Node: r.by.NodeName(i), Status: events.StatusSilent}
 		if all[i].Node == r.Node {
 			all[i] = r.answer(r.by)
-		}
-	}
-	for _, a := range r.heard {
-		if i := r.by.Index(a.Node); i >= 0 {
-			all[i] = *a
 		}
 	}
 	return all

@@ -152,11 +152,6 @@ func (t *Tally) haveAnswered(names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool { return t.answer(name).Status == events.StatusSilent })
 }
 
-// Decided reports whether no answer that may still come is wanted.
-func (t *Tally) Decided() bool {
-	return t.missing == 0 && t.haveAnswered(t.toAsk()) || !t.q.All && t.Certain()
-}
-
 // Certain reports whether no answer that may still come can change the outcome.
 func (t *Tally) Certain() bool {
 	if t.q.Need > 0 {

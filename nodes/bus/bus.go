@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"golang.org/x/time/rate"
 
 	"dht/events"
 	"dht/nodes"
@@ -63,7 +64,6 @@ type Server struct {
 	failed    chan error
 	closed    sync.Once
 	publisher *Publisher
-	alien     alienReplies
 	texts     sync.Pool   // of *[]byte, for messages as long as they are sent
 	ready     atomic.Bool // Serve has begun
 
@@ -71,6 +71,9 @@ type Server struct {
 	unsure chan string     // nodes that are to be asked who they are
 	needs  map[string]bool // subjects without which the node does not hear what is asked
 	denied atomic.Pointer[denial]
+
+	badReplies atomic.Int64 // requests refused for their reply subject since the last warning
+	logging    rate.Sometimes
 }
 
 // outbox is how many replies may wait to be sent without holding up the store's
@@ -85,7 +88,8 @@ func New(conn *nats.Conn, node *nodes.Node, publisher *Publisher, o Options) *Se
 	}
 	return &Server{Options: o, conn: conn, node: node, run: node.Info().ID, publisher: publisher,
 		needs: map[string]bool{}, out: make(chan func(), outbox), gone: make(chan struct{}),
-		failed: make(chan error, 1), unsure: make(chan string, mostPending)}
+		failed: make(chan error, 1), unsure: make(chan string, mostPending),
+		logging: rate.Sometimes{Interval: time.Minute}}
 }
 
 // Serve looks for others of the same name or another map, then subscribes and

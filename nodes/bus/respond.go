@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -113,16 +111,6 @@ func (s *Server) respondInfo(m *nats.Msg, user *access.User) {
 	s.logError("answer info", err)
 }
 
-// alienReplies counts requests whose answer would be somebody's request.
-type alienReplies struct {
-	mu    sync.Mutex // guards what follows
-	count int
-	said  time.Time
-}
-
-// sayAgain is how often such requests are logged.
-const sayAgain = time.Minute
-
 // mayAnswer reports whether an answer may go to a subject. Below the cluster's own
 // prefix every node would take it for a request, and below a $ the NATS server
 // might: whoever may not ask them himself must not let a node do it.
@@ -130,22 +118,10 @@ func (s *Server) mayAnswer(subject string) bool {
 	if !s.Subjects.Own(subject) && !strings.HasPrefix(subject, "$") {
 		return true
 	}
-	if n := s.alien.add(s.node.Clock.Now()); n > 0 {
+	s.badReplies.Add(1)
+	s.logging.Do(func() {
 		s.Logger.Warn("refused a request whose reply would be a request itself",
-			"reply", subject, "since the last such line", n)
-	}
+			"reply", subject, "since the last such line", s.badReplies.Swap(0))
+	})
 	return false
-}
-
-// add counts one more, and returns how many to log: 0 as long as the last line is
-// not old enough.
-func (a *alienReplies) add(now time.Time) (n int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.count++
-	if now.Sub(a.said) < sayAgain {
-		return 0
-	}
-	n, a.count, a.said = a.count, 0, now
-	return n
 }

@@ -197,17 +197,6 @@ func (b *Batch) AskHere(op events.Op, reqs []events.Request) {
 	}
 }
 
-// ListHere asks this node for keys, behind everything that was asked before, and
-// waits. The answers are no question's.
-func (b *Batch) ListHere(r events.Request) []events.Answer {
-	b.begin()
-	at := b.enqueue(b.roster.self, events.OpKeys, &r)
-	b.Wait()
-	answers := at.group.answers
-	at.group.answers = nil // a listing of many pages holds one at a time
-	return answers
-}
-
 // Refuse asks nobody: this node's refusal is the answer.
 func (b *Batch) Refuse(op events.Op, err error) {
 	b.begin()

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"dht/events"
 )
 
@@ -15,8 +17,8 @@ import (
 type committer struct {
 	journal  *Journal
 	batch    batch
-	full     bool      // the log was, when it was last written to
-	logged   time.Time // when that was last logged
+	full     bool           // the log was, when it was last written to
+	logging  rate.Sometimes // of that
 	lookup   lookup
 	promised bool // the index has reserved room for what is in the batch
 }
@@ -140,9 +142,10 @@ func (c *committer) nowFull(full bool, why error) {
 	}
 	j := c.journal
 	c.full = full
-	if now := j.options.Now(); full && now.Sub(c.logged) >= time.Minute {
-		c.logged = now
-		j.options.Log.Error("the disk takes no writes: they are refused until it does", "journal", j.name, "err", why)
+	if full {
+		c.logging.Do(func() {
+			j.options.Log.Error("the disk takes no writes: they are refused until it does", "journal", j.name, "err", why)
+		})
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()

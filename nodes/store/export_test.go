@@ -1,5 +1,10 @@
 package store
 
+import "dht/events"
+
+// Earlier returns the cluster maps that were in force before the present one.
+func (j *Journal) Earlier() []events.MapID { return j.owner.Load().Earlier }
+
 // WithPages bounds what keys take in memory, in MiB.
 func (o Options) WithPages(n int) Options {
 	o.pages = n

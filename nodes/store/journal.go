@@ -60,11 +60,6 @@ type doubt struct {
 	places  []string                 // for people
 }
 
-// Earlier lists the cluster maps that were in force before the present one
-// while this log was in use, oldest first. As long as there were none, it
-// holds no record by another map's rules.
-func (j *Journal) Earlier() []events.MapID { return slices.Clone(j.owner.Load().Earlier) }
-
 // Name is where the journal is, for people: the path of a folder, or "stream" and its name.
 func (j *Journal) Name() string { return j.name }
 

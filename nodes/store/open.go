@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"dht/events"
 	"dht/nodes/store/index"
 	"dht/nodes/store/segment"
@@ -138,7 +140,7 @@ func New(name string, l Log, o Options) *Journal {
 // Open loads what is in the log, and begins to serve. It gives up when ctx ends. Errors are those of the function
 // [Open]; after one nothing may be called any more. The journal must be closed.
 func (j *Journal) Open(ctx context.Context) error {
-	j.committer = committer{journal: j}
+	j.committer = committer{journal: j, logging: rate.Sometimes{Interval: time.Minute}}
 	j.committer.batch.reset()
 	j.expirer = newExpirer(j)
 	err := j.claim(ctx, j.options.Owner, j.options.Map)

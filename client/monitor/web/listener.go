@@ -8,12 +8,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
-const (
-	acceptAgain = 50 * time.Millisecond
-	sayAgain    = time.Minute
-)
+const acceptAgain = 50 * time.Millisecond
 
 // listener goes on accepting when the process has no files left: it makes room
 // among its own connections, and says so once a minute.
@@ -24,8 +23,8 @@ type listener struct {
 	done  chan struct{}
 	once  sync.Once
 
-	said   time.Time // only Accept uses these
-	unsaid int
+	logging  rate.Sometimes
+	failures int // since the last warning; only Accept uses it
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -37,7 +36,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 			return conn, err
 		}
-		l.say(err, time.Now())
+		l.warn(err)
 		l.spare()
 		select {
 		case <-time.After(acceptAgain):
@@ -46,12 +45,12 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *listener) say(err error, now time.Time) {
-	if l.unsaid++; now.Sub(l.said) < sayAgain {
-		return
-	}
-	l.log.Warn("no HTTP connection can be accepted: out of files; raise ulimit -n", "err", err, "times", l.unsaid)
-	l.said, l.unsaid = now, 0
+func (l *listener) warn(err error) {
+	l.failures++
+	l.logging.Do(func() {
+		l.log.Warn("no HTTP connection can be accepted: out of files; raise ulimit -n", "err", err, "times", l.failures)
+		l.failures = 0
+	})
 }
 
 func (l *listener) Close() error {

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 // short has no files for the first few connections.
@@ -32,15 +34,16 @@ func TestListener_OutOfFiles(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	spared := 0
-	l := &listener{Listener: &short{left: 3}, spare: func() { spared++ }, log: slog.New(slog.NewTextHandler(&log, nil)), done: make(chan struct{})}
+	l := &listener{Listener: &short{left: 3}, spare: func() { spared++ }, log: slog.New(slog.NewTextHandler(&log, nil)),
+		done: make(chan struct{}), logging: rate.Sometimes{Interval: time.Minute}}
 	if _, err := l.Accept(); !errors.Is(err, errDone) {
 		t.Errorf("%v", err)
 	}
 	if spared != 3 || strings.Count(log.String(), "\n") != 1 || !strings.Contains(log.String(), "out of files") {
 		t.Errorf("it made room %d times, and says %q", spared, log.String())
 	}
-	l.said = l.said.Add(-sayAgain)
-	l.say(syscall.EMFILE, time.Now())
+	l.logging = rate.Sometimes{} // as after its interval
+	l.warn(syscall.EMFILE)
 	if !strings.Contains(log.String(), "times=3") {
 		t.Errorf("a minute later it says %q", log.String())
 	}

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"dht/client"
 	"dht/client/monitor"
 	"dht/events"
@@ -89,7 +91,7 @@ func Listen(addr string, o Options) (*Server, error) {
 	go func() {
 		defer close(s.serving)
 		accept := net.Listener(&listener{Listener: tcpListener, spare: s.conns.spare, log: o.Logger,
-			done: make(chan struct{})})
+			logging: rate.Sometimes{Interval: time.Minute}, done: make(chan struct{})})
 		if o.TLS != nil {
 			accept = tls.NewListener(accept, o.TLS)
 		}

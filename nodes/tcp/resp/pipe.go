@@ -209,14 +209,9 @@ func (p *Pipe) hand(reply Reply) error {
 
 // Fail ends the pipe and closes its connection; everybody who waits gets
 // err. Only the first call counts.
-func (p *Pipe) Fail(err error) { p.fail(err, false) }
-
-// FailUnused does that where nobody waits.
-func (p *Pipe) FailUnused(err error) { p.fail(err, true) }
-
-func (p *Pipe) fail(err error, unused bool) {
+func (p *Pipe) Fail(err error) {
 	p.mu.Lock()
-	if p.err != nil || unused && len(p.waiting) > 0 {
+	if p.err != nil {
 		p.mu.Unlock()
 		return
 	}
