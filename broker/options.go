@@ -50,7 +50,7 @@ const (
 	slowWrites = 30 * time.Second
 	// Clients that are idle must not take the process's last files, which the journal
 	// and whoever asks for its health want, too.
-	mostClients  = 64 << 10
+	maxClients   = 64 << 10
 	leastClients = 8
 	filesShare   = 8 // one in so many of the process's files may be a client's
 	// leafDials is how soon a leaf dials another hub when its own is gone.
@@ -59,7 +59,7 @@ const (
 
 // clientsOf is how many clients there may be in a process of so many files.
 func clientsOf(files uint64) int {
-	return int(min(mostClients, max(leastClients, files/filesShare)))
+	return int(min(maxClients, max(leastClients, files/filesShare)))
 }
 
 func (o Options) server() (*server.Options, error) {

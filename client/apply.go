@@ -27,7 +27,7 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	if err != nil {
 		return err
 	}
-	defer c.doubt(m)
+	defer c.invalidateMap(m)
 	if err := c.checkHashTags(ctx, m, next); err != nil {
 		return err
 	}

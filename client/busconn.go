@@ -107,7 +107,7 @@ func (b *busConn) goOn(q *busQueue) {
 }
 
 const (
-	mostShared  = 256 << 10 // bytes of the requests that share a message, and of their answers
+	maxShared   = 256 << 10 // bytes of the requests that share a message, and of their answers
 	usualAnswer = 256       // bytes of an answer without a value, at most
 )
 
@@ -115,7 +115,7 @@ const (
 func (b *busConn) next(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	room, most := min(mostShared, b.client.transport.MaxMessage()), events.MaxEntries
+	room, most := min(maxShared, b.client.transport.MaxMessage()), events.MaxEntries
 	if b.client.unshared {
 		most = 1
 	}

@@ -105,7 +105,7 @@ func Connect(o Options) (*Client, error) {
 // Timeout, Level, Now, Cluster, Met, Unshared, Route and NoBeats count.
 func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
-		presence: presence.New(time.Now(), hearsFor(t)), cluster: o.Cluster, met: o.Met}
+		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, met: o.Met}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.requests.New = c.makePending
 	c.route, c.noBeats, c.unshared = o.Route, o.NoBeats, o.Unshared

@@ -17,7 +17,7 @@ const (
 	columnTTL     = "ttl"
 	columnExpires = "expires"
 
-	mostTitles = 20     // lines that may stand above the names of the columns, besides comments
+	maxTitles  = 20     // lines that may stand above the names of the columns, besides comments
 	separators = ",;\t" // of cells
 )
 
@@ -25,7 +25,7 @@ const (
 // t.rows stays nil, and it returns the lines that it has read.
 func (t *table) findColumns() (head []string, err error) {
 	var content []string // head without blank lines and comments
-	for size := 0; len(content) < mostTitles && size < readAhead && err == nil; {
+	for size := 0; len(content) < maxTitles && size < readAhead && err == nil; {
 		var text []byte
 		if text, err = t.in.ReadSlice('\n'); err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
 			return nil, err

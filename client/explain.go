@@ -36,7 +36,7 @@ func (c *Client) Explain(ctx context.Context, key []byte) (Explanation, error) {
 	}
 	result, err := c.look(ctx, m, key)
 	if errors.Is(err, events.ErrStaleMap) {
-		c.doubt(m)
+		c.invalidateMap(m)
 		if m, err = c.Map(ctx); err == nil {
 			result, err = c.look(ctx, m, key)
 		}

@@ -25,11 +25,11 @@ func (c *Client) learn(o quorum.Outcome, m *placement.Map, next *options) bool {
 		next.clock = events.NewClock(cmp.Or(next.clock, c.clock).Now)
 		return next.clock.Overtake(o.Winner.Version)
 	case errors.Is(o.Err, events.ErrStaleMap):
-		c.doubt(m)
+		c.invalidateMap(m)
 		return true
 	case errors.Is(o.Err, events.ErrOwnerOffline), errors.Is(o.Err, events.ErrUnknown):
 		if isDoubtful(o.Answers) {
-			c.doubt(m)
+			c.invalidateMap(m)
 		}
 		return m.Copies() > 1 && errors.As(o.Err, new(*unreached)) // another owner can coordinate
 	}
@@ -63,8 +63,8 @@ func (c *Client) trust(clock *events.Clock, stamped events.Version) {
 	}
 }
 
-// doubt forgets a map: what the nodes hold is asked anew.
-func (c *Client) doubt(m *placement.Map) {
+// invalidateMap forgets a map: what the nodes hold is asked anew.
+func (c *Client) invalidateMap(m *placement.Map) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m == m {

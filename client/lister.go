@@ -39,7 +39,7 @@ func (c *Client) newLister(ctx context.Context) (*lister, error) {
 func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bool) {
 	list := l.ask(ctx, what)
 	if l.stale {
-		l.client.doubt(l.m)
+		l.client.invalidateMap(l.m)
 		if next, err := l.client.newLister(ctx); err == nil {
 			*l = *next
 			list = l.ask(ctx, what)

@@ -24,8 +24,8 @@ import (
 // have answered.
 const downFor = 50 * time.Millisecond
 
-// hearsFor is for how long a node counts as up that was heard by way of t: over TCP there are no beats.
-func hearsFor(t Transport) time.Duration {
+// livenessTTL is for how long a node counts as up that was heard by way of t: over TCP there are no beats.
+func livenessTTL(t Transport) time.Duration {
 	if _, overTCP := t.(*tcpTransport); overTCP {
 		return presence.Ever
 	}

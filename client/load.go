@@ -12,7 +12,7 @@ import (
 
 const (
 	loadsAtOnce = 64             // calls of PutMany that a load has under way, at most
-	mostLoaded  = 4 * manyAtOnce // items in them, and that wait for one: all are to be stored well within a timeout
+	maxLoaded   = 4 * manyAtOnce // items in them, and that wait for one: all are to be stored well within a timeout
 	loadRoom    = 2 << 20        // bytes of those
 )
 
@@ -90,7 +90,7 @@ func (l *loader) add(ctx context.Context, item Item) bool {
 	defer l.mu.Unlock()
 	for {
 		_, isBusy := l.busy[string(item.Key)]
-		isFull := len(l.waiting) == manyAtOnce || len(l.busy) >= mostLoaded || l.bytes > loadRoom
+		isFull := len(l.waiting) == manyAtOnce || len(l.busy) >= maxLoaded || l.bytes > loadRoom
 		if l.failed != nil || ctx.Err() != nil {
 			return false
 		}

@@ -104,8 +104,8 @@ func TestClient_LoadKeepsOrder(t *testing.T) {
 // underWay notes how many puts, and bytes of values, nodes have before them.
 type underWay struct {
 	*inProcess
-	mu                          sync.Mutex
-	puts, most, bytes, mostSize int
+	mu                         sync.Mutex
+	puts, most, bytes, maxSize int
 }
 
 func (u *underWay) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
@@ -126,7 +126,7 @@ func (u *underWay) count(puts, size int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.puts, u.bytes = u.puts+puts, u.bytes+size
-	u.most, u.mostSize = max(u.most, u.puts), max(u.mostSize, u.bytes)
+	u.most, u.maxSize = max(u.most, u.puts), max(u.maxSize, u.bytes)
 }
 
 // However much there is to load, nodes get no more at once than they can store before a put's time is over.
@@ -149,8 +149,8 @@ func TestClient_LoadIsBounded(t *testing.T) {
 				t.Errorf("values of %d bytes: %d of %d are loaded, %v", size, n, items, err)
 			}
 			_ = cl.Close() // waits for what is under way
-			if bus.most > 4*events.MaxEntries || bus.mostSize > 2<<20+size {
-				t.Errorf("values of %d bytes: %d puts of %d bytes were under way at once", size, bus.most, bus.mostSize)
+			if bus.most > 4*events.MaxEntries || bus.maxSize > 2<<20+size {
+				t.Errorf("values of %d bytes: %d puts of %d bytes were under way at once", size, bus.most, bus.maxSize)
 			}
 		})
 	}

@@ -70,7 +70,7 @@ func (c *Client) some(ctx context.Context, op events.Op, reqs []events.Request, 
 		}
 	}
 	end := func(i int) {
-		if results[i].Result, results[i].Err = sent[i].end(ctx, &each[i]); errors.Is(results[i].Err, errNotDone) {
+		if results[i].Result, results[i].Err = sent[i].end(ctx, &each[i]); errors.Is(results[i].Err, errNoDirectRoute) {
 			others.Go(func() { results[i].Result, results[i].Err = c.askAll(ctx, op, reqs[i], &each[i]) })
 		}
 	}

@@ -24,14 +24,14 @@ type pending struct {
 	entry  []byte // as it is sent
 
 	asked   []string // nodes
-	tries   [mostTries]try
+	tries   [maxTries]try
 	replies chan *try // has room for all of them
 	open    int       // tries without a reply
 	timer   *time.Timer
 }
 
-// mostTries is how many nodes are asked for one thing.
-const mostTries = 4
+// maxTries is how many nodes are asked for one thing.
+const maxTries = 4
 
 // try is one node that was asked, and its answer.
 type try struct {
@@ -56,7 +56,7 @@ func (t *try) Receive(reply []byte, err error) {
 }
 
 func (c *Client) makePending() any {
-	q := &pending{client: c, replies: make(chan *try, mostTries), timer: time.NewTimer(time.Hour)}
+	q := &pending{client: c, replies: make(chan *try, maxTries), timer: time.NewTimer(time.Hour)}
 	for i := range q.tries {
 		q.tries[i].request = q
 	}
@@ -77,7 +77,7 @@ func (q *pending) free() {
 		q.tries[i] = try{request: q, answer: events.Answer{Node: q.tries[i].answer.Node}}
 	}
 	clear(q.asked)
-	if q.asked, q.key, q.m = q.asked[:0], nil, nil; cap(q.entry) > mostShared {
+	if q.asked, q.key, q.m = q.asked[:0], nil, nil; cap(q.entry) > maxShared {
 		q.entry = nil
 	}
 	q.client.requests.Put(q)
@@ -88,7 +88,7 @@ const silentAfter = 50 * time.Millisecond
 
 // send asks the next node; false: there is none left.
 func (q *pending) send(now time.Time) bool {
-	for len(q.asked) < mostTries {
+	for len(q.asked) < maxTries {
 		node, by := q.client.router.next(q.m, q.key, q.asked, now)
 		if by == nil {
 			return false
@@ -181,17 +181,17 @@ func (q *pending) failed(t *try) error {
 	case q.send(time.Now()), q.open > 0:
 		return nil
 	}
-	return errNotDone
+	return errNoDirectRoute
 }
 
-// errNotDone is that no node could be asked to bring a request to its end: nothing was done. Everybody is asked
+// errNoDirectRoute is that no node could be asked to bring a request to its end: nothing was done. Everybody is asked
 // then.
-var errNotDone = errors.New("no node can be asked alone")
+var errNoDirectRoute = errors.New("no node can be asked alone")
 
 // silent asks another node, as no answer has come for a while: for what only reads.
 func (q *pending) silent() {
 	last := &q.tries[len(q.asked)-1]
-	q.client.router.doubt(last)
+	q.client.router.pingSlowNode(last)
 	if !q.op.Writes() {
 		q.send(time.Now())
 	}

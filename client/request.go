@@ -39,7 +39,7 @@ func (c *Client) Delete(ctx context.Context, key []byte, opts ...Option) (Result
 func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
 	o.until = c.deadline(ctx)
 	if q := c.begin(ctx, op, r, o); q != nil {
-		if result, err := q.end(ctx, o); !errors.Is(err, errNotDone) {
+		if result, err := q.end(ctx, o); !errors.Is(err, errNoDirectRoute) {
 			return result, err
 		}
 	}
@@ -73,13 +73,13 @@ func (c *Client) begin(ctx context.Context, op events.Op, r events.Request, o *o
 	return q
 }
 
-// end waits for the outcome. It may be [errNotDone].
+// end waits for the outcome. It may be [errNoDirectRoute].
 func (q *pending) end(ctx context.Context, o *options) (Result, error) {
 	defer q.free()
 	a, err := q.await(ctx)
 	switch {
 	case err == nil && a.Status == events.StatusNotStored: // a node of an earlier version has said what it has itself
-		return Result{}, errNotDone
+		return Result{}, errNoDirectRoute
 	case err != nil:
 		return Result{Key: q.key, Status: events.StatusError}, orEnded(ctx, err)
 	}
@@ -89,7 +89,7 @@ func (q *pending) end(ctx context.Context, o *options) (Result, error) {
 // outcome is what a node's final answer says.
 func (c *Client) outcome(op events.Op, a *events.Answer, key []byte, m *placement.Map, o *options) (Result, error) {
 	if a.Map != m.ID() && a.Map != (events.MapID{}) {
-		c.doubt(m)
+		c.invalidateMap(m)
 	}
 	result := Result{Key: key, Status: a.Status, Version: a.Version, Value: a.Value, Expires: a.Expires, Node: a.Node,
 		Before: a.Before, owners: a.Owners, by: m}

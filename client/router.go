@@ -198,10 +198,10 @@ func (r *router) serve(to *route, conn *mux.Conn) error {
 	return nil
 }
 
-// doubt finds out whether a node is there at all that has not answered for a while. If it is not, others are asked
+// pingSlowNode finds out whether a node is there at all that has not answered for a while. If it is not, others are asked
 // from now on, until it is heard again. Then it may be another process, elsewhere: a connection on which nothing has
 // come for the time of a request leads nowhere, and ends.
-func (r *router) doubt(t *try) {
+func (r *router) pingSlowNode(t *try) {
 	conn, ok := t.by.(*mux.Conn)
 	if entry, isEntry := t.by.(*entryConn); isEntry {
 		conn, ok = entry.Conn, true

@@ -67,7 +67,7 @@ func (c *overTCP) startWith(name string, o tcp.Options) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	o.Rounds = c.Rounds(name, func(other string) coordinator.Peer { return c.servers[name].Peer(other) })
+	o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return c.servers[name].Peer(other) })
 	c.servers[name] = tcp.New(l, c.Nodes[name], o)
 	c.servers[name].Serve()
 }

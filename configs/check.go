@@ -93,13 +93,13 @@ func (c *Config) checkAddresses() error {
 	return nil
 }
 
-// mostReplicas is how many copies of a stream JetStream keeps at most.
-const mostReplicas = 5
+// maxReplicas is how many copies of a stream JetStream keeps at most.
+const maxReplicas = 5
 
 func (c *Config) checkJournals() error {
-	if c.Replicas < 0 || c.Replicas > mostReplicas {
+	if c.Replicas < 0 || c.Replicas > maxReplicas {
 		return inKey("replicas",
-			fmt.Errorf("%w: replicas = %d: a stream has 1 to %d", events.ErrConfig, c.Replicas, mostReplicas))
+			fmt.Errorf("%w: replicas = %d: a stream has 1 to %d", events.ErrConfig, c.Replicas, maxReplicas))
 	}
 	inStream := false
 	for i, where := range append([]Node{{Journal: c.Journal}}, c.Nodes...) { // i-1 is topLevel for the first

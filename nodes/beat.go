@@ -9,9 +9,9 @@ import (
 // beatFastFor is how long after a change of the map every node beats each second: the others wait for it.
 const beatFastFor = 30 * time.Second
 
-// UntilBeat is how long to wait until the node's next beat. Whatever it does now and then it does at a beat: it is
+// UntilHeartbeat is how long to wait until the node's next beat. Whatever it does now and then it does at a beat: it is
 // awake then.
-func (n *Node) UntilBeat() time.Duration {
+func (n *Node) UntilHeartbeat() time.Duration {
 	now, interval := n.Clock.Now(), n.BeatInterval
 	if int64(now.Sub(n.started)) < n.beatsFastUntil.Load() {
 		interval = 0
@@ -19,8 +19,8 @@ func (n *Node) UntilBeat() time.Duration {
 	return interval.UntilBeat(now)
 }
 
-// Beat is what the node says at each beat.
-func (n *Node) Beat() events.Beat {
+// Heartbeat is what the node says at each beat.
+func (n *Node) Heartbeat() events.Beat {
 	s, now := n.at.Load(), n.Clock.Now()
 	n.followClocks(now)
 	n.remember(now)
@@ -29,9 +29,9 @@ func (n *Node) Beat() events.Beat {
 		Filling: s.abstains() != nil, Unavailable: s.unavailable() != nil, Time: now.UnixMilli(), Date: n.reportedDate()}
 }
 
-// HearBeat processes a heartbeat. It reports whether the sender should be asked for its [events.Info]; see
+// HandleHeartbeat processes a heartbeat. It reports whether the sender should be asked for its [events.Info]; see
 // [members.Table.Beat].
-func (n *Node) HearBeat(b events.Beat, path events.LinkPath) (ask bool) {
+func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (ask bool) {
 	now := n.Clock.Now()
 	ask = n.members.Beat(b, path, now)
 	n.heardDate(b.Date, now)

@@ -28,7 +28,7 @@ func TestNode_NothingMadeUpMovesItsClock(t *testing.T) {
 		"info": func(b *bench, v events.Version) {
 			info := newBench(b.t, "mac", cluster(2, 1)).Info()
 			info.Clean, info.Newest = false, v
-			if err := b.Heard(info, events.PathNATS); err != nil {
+			if err := b.HandlePeerInfo(info, events.PathNATS); err != nil {
 				b.t.Error(err)
 			}
 		},
@@ -113,7 +113,7 @@ func TestNode_HearsMembersOnly(t *testing.T) {
 	b := newBench(t, "linux", cluster(2, 1))
 	info := newBench(t, "mac", cluster(2, 1)).Info()
 	info.Node, info.Clean, info.Newest = "toaster", false, b.stampedAt(time.Hour)
-	if err := b.Heard(info, events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(info, events.PathNATS); err != nil {
 		t.Error(err)
 	}
 	if a := b.put("l1", "x", events.Version{}); a.Version.Compare(info.Newest) > 0 {

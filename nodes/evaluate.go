@@ -85,9 +85,9 @@ func Blind(op events.Op, r *events.Request) bool {
 	return false
 }
 
-// Updatable refuses an update that makes no sense, whoever owns the key.
-func Updatable(r *events.Request) error {
-	if err := sensible(r); err != nil {
+// ValidateReplicatedUpdate refuses an update that makes no sense, whoever owns the key.
+func ValidateReplicatedUpdate(r *events.Request) error {
+	if err := validateUpdate(r); err != nil {
 		return err
 	}
 	if r.Update == events.UpdateInstall || r.Update == events.UpdateStep {

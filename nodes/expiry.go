@@ -9,21 +9,21 @@ import (
 	"dht/nodes/members"
 )
 
-// WatermarkLead is how far [Store.Ended] may be ahead of the latest time that was passed to [Store.End].
+// WatermarkLead is how far [Store.ExpiryWatermark] may be ahead of the latest time that was passed to [Store.End].
 const WatermarkLead = time.Second
 
-// Begin starts the expiry clock; see [events.Calendar]. Call it after the other nodes had time to answer, and wait for
+// StartExpiryClock starts the expiry clock; see [events.Calendar]. Call it after the other nodes had time to answer, and wait for
 // the returned duration before serving: the previous process may have reported values as expired that are only about to
 // expire by this clock. Setting the clock ahead instead would cut all other TTLs short.
 //
 // With several copies, a node that has heard no other only estimates the date, and begins when it hears one.
-func (n *Node) Begin() (wait time.Duration) {
+func (n *Node) StartExpiryClock() (wait time.Duration) {
 	n.provisional.Store(n.Calendar.Begun().IsZero())
 	n.beginClock()
 	if n.at.Load().replicated() { // a tombstone records each reported expiry
 		return 0
 	}
-	return max(0, n.lastExpired.Sub(n.Date()))
+	return max(0, n.lastExpired.Sub(n.ExpiryNow()))
 }
 
 // beginClock starts a provisional expiry clock by the clocks that were heard so far.
@@ -32,15 +32,15 @@ func (n *Node) beginClock() {
 		return
 	}
 	now := n.Clock.Now()
-	peers := n.members.Clocks(now, n.Date())
-	date := startingDate(peers, now.Round(0), n.Store.Ended().Add(-WatermarkLead))
+	peers := n.members.Clocks(now, n.ExpiryNow())
+	date := startingDate(peers, now.Round(0), n.Store.ExpiryWatermark().Add(-WatermarkLead))
 	if len(peers) == 0 && n.at.Load().replicated() {
 		n.Calendar.Estimate(date)
 		return
 	}
 	n.Calendar.BeginAt(date)
 	n.provisional.Store(false)
-	n.Store.End(n.Date(), func(error) {}) // values may have expired while the node was down
+	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) {}) // values may have expired while the node was down
 	n.followClocks(now)
 }
 
@@ -119,7 +119,7 @@ func (n *Node) followClocks(now time.Time) {
 	}
 	n.Calendar.Hear(walls, nodes)
 	if n.jumped(now) { // the store's timer for the next expiry does not know
-		n.Store.End(n.Date(), func(error) {})
+		n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) {})
 	}
 }
 
@@ -137,15 +137,15 @@ func (n *Node) heardDate(date int64, now time.Time) {
 	}
 }
 
-// Date returns the time on the expiry clock.
-func (n *Node) Date() time.Time { return n.Calendar.Now() }
+// ExpiryNow returns the time on the expiry clock.
+func (n *Node) ExpiryNow() time.Time { return n.Calendar.Now() }
 
 // reportedDate is the date for other nodes, in unix milliseconds; 0 until the expiry clock has begun.
 func (n *Node) reportedDate() int64 {
 	if n.Calendar.Begun().IsZero() {
 		return 0
 	}
-	return n.Date().UnixMilli()
+	return n.ExpiryNow().UnixMilli()
 }
 
 // Expires returns the expiry time of the value that r writes. A TTL counts from now.
@@ -165,7 +165,7 @@ func (n *Node) Expires(r *events.Request) int64 {
 // a restart with a clock that is behind would bring back. Where keys have several copies a tombstone says so, see
 // package coordinator.
 func (n *snapshot) ended(then func()) {
-	n.Store.End(n.Date(), func(error) { then() }) // a full disk keeps nobody from reading
+	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) { then() }) // a full disk keeps nobody from reading
 }
 
 // tellsEnd reports whether one of the answers to gets says that a value has ended.

@@ -13,11 +13,11 @@ import (
 // leadingStore writes its watermark ahead, as the journal does.
 type leadingStore struct{ *storetest.Memory }
 
-func (s leadingStore) End(t time.Time, done func(error)) {
-	if t.After(s.Ended()) {
+func (s leadingStore) AdvanceExpiryWatermark(t time.Time, done func(error)) {
+	if t.After(s.ExpiryWatermark()) {
 		t = t.Add(nodes.WatermarkLead)
 	}
-	s.Memory.End(t, done)
+	s.Memory.AdvanceExpiryWatermark(t, done)
 }
 
 // start is like restart, but the node's expiry clock has yet to begin.
@@ -37,7 +37,7 @@ func (b *bench) start(name string, c events.Cluster) {
 
 func (b *bench) hear(other *bench) {
 	b.t.Helper()
-	if err := b.Heard(other.Info(), events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(other.Info(), events.PathNATS); err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -52,8 +52,8 @@ func TestExpiry_QuickRestart(t *testing.T) {
 	b := newBench(t, "linux", cluster(1, 1))
 	for range 5 {
 		b.start("linux", cluster(1, 1))
-		if wait := b.Begin(); wait != 0 || !b.Date().Equal(b.now) {
-			t.Fatalf("a restart waits for %v, with its expiry clock %v ahead", wait, b.Date().Sub(b.now))
+		if wait := b.StartExpiryClock(); wait != 0 || !b.ExpiryNow().Equal(b.now) {
+			t.Fatalf("a restart waits for %v, with its expiry clock %v ahead", wait, b.ExpiryNow().Sub(b.now))
 		}
 	}
 	b.putFor("l1", 400*time.Millisecond)
@@ -64,7 +64,7 @@ func TestExpiry_QuickRestart(t *testing.T) {
 
 	b.now = b.now.Add(-time.Hour) // the wall clock is of no help
 	b.start("linux", cluster(1, 1))
-	wait := b.Begin()
+	wait := b.StartExpiryClock()
 	if wait != 900*time.Millisecond {
 		t.Errorf("waits for %v, want until the last expiry below the watermark", wait)
 	}
@@ -79,16 +79,16 @@ func TestExpiry_AfterAPause(t *testing.T) {
 	vm, mac, android := newBench(t, "linux", c), newBench(t, "mac", c), newBench(t, "android", c)
 	vm.hear(mac)
 	vm.hear(android)
-	vm.Beat()
+	vm.Heartbeat()
 	vm.putFor("l1", 30*time.Second)
 
 	mac.now, android.now = mac.now.Add(40*time.Second), android.now.Add(40*time.Second)
-	vm.HearBeat(mac.Beat(), events.PathNATS)
-	if !vm.Date().Equal(vm.now) {
-		t.Errorf("one node of three has moved the expiry clock by %v", vm.Date().Sub(vm.now))
+	vm.HandleHeartbeat(mac.Heartbeat(), events.PathNATS)
+	if !vm.ExpiryNow().Equal(vm.now) {
+		t.Errorf("one node of three has moved the expiry clock by %v", vm.ExpiryNow().Sub(vm.now))
 	}
 	vm.putFor("l2", 30*time.Second)
-	vm.HearBeat(android.Beat(), events.PathNATS)
+	vm.HandleHeartbeat(android.Heartbeat(), events.PathNATS)
 	vm.want(vm.one(events.OpGet, key("l1")), events.StatusDeleted, "")
 	if got, want := vm.one(events.OpGet, key("l2")).Expires, mac.now.Add(30*time.Second).UnixMilli(); got != want {
 		t.Errorf("a TTL given after the pause is off by %d ms", got-want)
@@ -99,14 +99,14 @@ func TestExpiry_AfterAPause(t *testing.T) {
 func TestExpiry_StartsAlone(t *testing.T) {
 	c := cluster(1, 3)
 	b, mac := newBench(t, "linux", c), newBench(t, "mac", c)
-	if err := b.Refilled(events.Version{}); err != nil {
+	if err := b.FinishRefill(events.Version{}); err != nil {
 		t.Fatal(err)
 	}
 	b.want(b.one(events.OpAccept, events.Request{Key: []byte("k"), Value: []byte("v"), Version: b.Clock.Next(),
 		Expires: b.now.Add(time.Minute).UnixMilli()}), events.StatusStored, "")
 	b.now = b.now.Add(2 * time.Hour)
 	b.start("linux", c)
-	b.Begin()
+	b.StartExpiryClock()
 	b.want(b.one(events.OpGet, key("k")), events.StatusError, events.ErrOwnerOffline)
 	b.want(b.one(events.OpGet, events.Request{Key: []byte("k"), Level: events.LevelOne}), events.StatusDeleted, "")
 	b.hear(mac)

@@ -10,7 +10,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// Follow makes a newer map the one in force, while the node serves: it is durable before
+// AdoptMap makes a newer map the one in force, while the node serves: it is durable before
 // anything is answered by it. earlier are the maps before it that are not over, as whoever
 // follows it already knows them; nil: nobody does. It is nothing to do where the node's map
 // is as new. A node that is not in m any more keeps what it holds until the owners have it.
@@ -18,7 +18,7 @@ import (
 //
 // Writes that were begun by the map before are refused as stale-map when they have not been
 // decided yet.
-func (n *Node) Follow(m *placement.Map, earlier []*placement.Map) error {
+func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 	n.changing.Lock()
 	defer n.changing.Unlock()
 	before := n.Map()
@@ -36,7 +36,7 @@ func (n *Node) Follow(m *placement.Map, earlier []*placement.Map) error {
 			return err
 		}
 	}
-	if err := n.goBy(m, n.succeeded(m, earlier)); err != nil {
+	if err := n.installMap(m, n.succeeded(m, earlier)); err != nil {
 		return err
 	}
 	n.followed = true
@@ -44,10 +44,10 @@ func (n *Node) Follow(m *placement.Map, earlier []*placement.Map) error {
 	return nil
 }
 
-// Attend lets a node that has never held anything go by the map of a running cluster in which
+// AdoptMapAsNonMember lets a node that has never held anything go by the map of a running cluster in which
 // it has no place yet, until it gets one: its own file is ahead of the cluster. It reports
 // whether that is so.
-func (n *Node) Attend(info events.Info) bool {
+func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
 	m, earlier, err := mapsOf(info)
 	if err != nil || m.Name() != n.Map().Name() || m.Index(n.Name) >= 0 || !n.Store.Newest().IsZero() {
 		return false
@@ -59,11 +59,11 @@ func (n *Node) Attend(info events.Info) bool {
 	if !mayBeAhead && before.Epoch() >= m.Epoch() {
 		return before.ID() == m.ID()
 	}
-	return n.goBy(m, earlier) == nil
+	return n.installMap(m, earlier) == nil
 }
 
-// goBy makes m the map in force. The mutex is held.
-func (n *Node) goBy(m *placement.Map, earlier []*placement.Map) error {
+// installMap makes m the map in force. The mutex is held.
+func (n *Node) installMap(m *placement.Map, earlier []*placement.Map) error {
 	// Who asks by the new map sees all that was decided by the one before, and nothing is
 	// decided by that any more. That comes first: the store forgets what this node has voted for.
 	before := n.decides.Swap(m)
@@ -81,8 +81,8 @@ func (n *Node) goBy(m *placement.Map, earlier []*placement.Map) error {
 	return nil
 }
 
-// Changed is closed when another map is in force than now.
-func (n *Node) Changed() <-chan struct{} { return n.at.Load().over }
+// MapChanged is closed when another map is in force than now.
+func (n *Node) MapChanged() <-chan struct{} { return n.at.Load().over }
 
 // overlap is why nothing new may be written yet under a key: an owner by an earlier map may still
 // decide about it by that one. That it seems to be down does not say that nobody reaches it.
@@ -140,9 +140,9 @@ func clusters(m *placement.Map, earlier []*placement.Map) (all []events.Cluster)
 	return all
 }
 
-// EndChange forgets the earlier maps when no node holds records by them any more. It waits
+// FinishMapChange forgets the earlier maps when no node holds records by them any more. It waits
 // for the disk.
-func (n *Node) EndChange() error {
+func (n *Node) FinishMapChange() error {
 	n.changing.Lock()
 	defer n.changing.Unlock()
 	v := n.members.View()

@@ -25,11 +25,11 @@ func TestNode_WaitsForTheOwnerBefore(t *testing.T) {
 	mac, linux := newBench(t, "mac", cluster(1, 1)), newBench(t, "linux", cluster(1, 1))
 	hear := func() {
 		t.Helper()
-		if err := mac.Heard(linux.Info(), events.PathTCP); err != nil {
+		if err := mac.HandlePeerInfo(linux.Info(), events.PathTCP); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := mac.Follow(m, []*placement.Map{}); err != nil {
+	if err := mac.AdoptMap(m, []*placement.Map{}); err != nil {
 		t.Fatal(err)
 	}
 	mac.want(mac.put("l1", "x", events.Version{}), events.StatusStaleMap, events.ErrStaleMap)
@@ -38,7 +38,7 @@ func TestNode_WaitsForTheOwnerBefore(t *testing.T) {
 	mac.Members().Gone("linux", mac.Clock.Now(), mac.Clock.Now())
 	mac.want(mac.put("l1", "x", events.Version{}), events.StatusError, events.ErrOwnerOffline)
 	mac.want(mac.put("a1", "x", events.Version{}), events.StatusNotStored, "")
-	if err := linux.Follow(m, []*placement.Map{}); err != nil {
+	if err := linux.AdoptMap(m, []*placement.Map{}); err != nil {
 		t.Fatal(err)
 	}
 	hear()
@@ -72,7 +72,7 @@ func TestNode_FollowsAtOnce(t *testing.T) {
 		law.Nodes[0].Rule, law.Nodes[1].Rule = law.Nodes[1].Rule, law.Nodes[0].Rule
 		m, err := placement.New(law)
 		if err == nil {
-			err = mac.Follow(m, []*placement.Map{})
+			err = mac.AdoptMap(m, []*placement.Map{})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -117,7 +117,7 @@ func TestNode_DecidesNothingByTheMapBefore(t *testing.T) {
 			asked++
 		}
 	}}
-	if err := mac.Follow(m, []*placement.Map{}); err != nil {
+	if err := mac.AdoptMap(m, []*placement.Map{}); err != nil {
 		t.Fatal(err)
 	}
 	if asked != len(updates) {
@@ -158,7 +158,7 @@ func TestNode_VotesForNoSecondMap(t *testing.T) {
 		mac.want(mac.do(events.OpPrepare, events.Request{Map: before, Version: mac.Clock.Next()})[0],
 			events.StatusStaleMap, events.ErrStaleMap)
 	}}
-	if err := mac.Follow(m, []*placement.Map{}); err != nil || !asked {
+	if err := mac.AdoptMap(m, []*placement.Map{}); err != nil || !asked {
 		t.Error(asked, err)
 	}
 }
@@ -173,7 +173,7 @@ func TestNode_KnowsItsOwnMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	mac := newBench(t, "mac", cluster(1, 1))
-	if err := mac.Follow(m, nil); err != nil {
+	if err := mac.AdoptMap(m, nil); err != nil {
 		t.Fatal(err)
 	}
 	if asked := mac.Members().View().AlsoAsk([]byte("l1")); len(asked) != 1 || asked[0] != "linux" {
@@ -191,7 +191,7 @@ func TestNode_HearsWhileItFollows(t *testing.T) {
 	for epoch := uint64(2); epoch < uint64(needs.Many(400)); epoch++ {
 		m, err := placement.New(cluster(epoch, 1))
 		if err == nil {
-			err = linux.Follow(m, []*placement.Map{})
+			err = linux.AdoptMap(m, []*placement.Map{})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -201,7 +201,7 @@ func TestNode_HearsWhileItFollows(t *testing.T) {
 		var paths sync.WaitGroup
 		for _, path := range []events.LinkPath{events.PathNATS, events.PathTCP} {
 			paths.Go(func() {
-				if err := mac.Heard(said, path); err != nil {
+				if err := mac.HandlePeerInfo(said, path); err != nil {
 					t.Errorf("epoch %d by %s: %v", epoch, path, err)
 				}
 			})
@@ -217,13 +217,13 @@ func TestNode_AttendsUntilItHasAPlace(t *testing.T) {
 	without.Nodes = slices.DeleteFunc(without.Nodes, func(n events.Member) bool { return n.Name == "mac" })
 	mac, linux := newBench(t, "mac", cluster(2, 1)), newBench(t, "linux", without)
 	withPlace := mac.Map()
-	if !mac.Attend(linux.Info()) || mac.Map().ID() != linux.Map().ID() {
+	if !mac.AdoptMapAsNonMember(linux.Info()) || mac.Map().ID() != linux.Map().ID() {
 		t.Fatalf("with a file that is ahead it goes by map %s", mac.Map().ID())
 	}
-	if err := mac.Follow(withPlace, nil); err != nil {
+	if err := mac.AdoptMap(withPlace, nil); err != nil {
 		t.Fatal(err)
 	}
-	if mac.Attend(linux.Info()) || mac.Map().ID() != withPlace.ID() {
+	if mac.AdoptMapAsNonMember(linux.Info()) || mac.Map().ID() != withPlace.ID() {
 		t.Errorf("it had a place, and is back at map %s", mac.Map().ID())
 	}
 }

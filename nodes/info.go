@@ -61,7 +61,7 @@ func (n *snapshot) Info() events.Info {
 		Addresses:    n.Addresses,
 		Stream:       n.streamed(),
 
-		CertificateEnds: n.CertificateEnds(),
+		CertificateEnds: n.CertificateExpiry(),
 	}
 }
 

@@ -29,11 +29,11 @@ func (inline) Scan([]byte, int) ([]events.Record, bool, error) { return nil, fal
 func (inline) Forget(events.Version)                           {}
 func (inline) Stats() events.StoreStats                        { return events.StoreStats{} }
 func (inline) Newest() events.Version                          { return events.Version{} }
-func (inline) Remembered() map[string]events.Version           { return nil }
+func (inline) PeerVersions() map[string]events.Version         { return nil }
 func (inline) Origin() events.Origin                           { return events.Origin{} }
 func (inline) Reserved() events.Version                        { return events.Version{} }
-func (inline) Ended() time.Time                                { return time.Time{} }
-func (inline) New() bool                                       { return false }
+func (inline) ExpiryWatermark() time.Time                      { return time.Time{} }
+func (inline) IsNew() bool                                     { return false }
 func (inline) Maps() []events.Cluster                          { return nil }
 func (inline) SetMaps(events.MapID, []events.Cluster) error    { return nil }
 

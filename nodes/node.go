@@ -38,9 +38,9 @@ type Store interface {
 	// says whether limit cut the listing. With [events.ErrCorrupt] come the
 	// keys that are certain.
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
-	// Scanned returns live keys with prefix in the order of [events.ScanPlace], from there on, at least
+	// ListByHash returns live keys with prefix in the order of [events.ScanPlace], from there on, at least
 	// limit of them where there are as many: keys of one place stay together. more says whether others follow.
-	Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
+	ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
 	// Scan returns everything recorded behind after, tombstones and what has expired
 	// included, without values, in byte order; more says whether limit cut it. No
 	// lock is held between two calls. With [events.ErrCorrupt] comes what is certain.
@@ -52,40 +52,40 @@ type Store interface {
 	Stats() events.StoreStats
 	// Newest is the newest version ever recorded.
 	Newest() events.Version
-	// End makes it durable that values have ended up to t. done is as that of Reserve, and may be called at once.
-	End(t time.Time, done func(error))
-	// Ended is up to when that is so: at least as late as what End was called with before, and at most
+	// AdvanceExpiryWatermark makes it durable that values have ended up to t. done is as that of Reserve, and may be called at once.
+	AdvanceExpiryWatermark(t time.Time, done func(error))
+	// ExpiryWatermark is up to when that is so: at least as late as what End was called with before, and at most
 	// [WatermarkLead] later.
-	Ended() time.Time
+	ExpiryWatermark() time.Time
 	// Reserve makes it durable that the node may have stamped and promised versions up
 	// to v, which replaces what was reserved before, be it later or earlier. done is called
 	// once, when that is durable or with the error because of which it may not be; it must not block.
 	Reserve(v events.Version, done func(error))
 	// Reserved is what stood when the store was opened, or was reserved since.
 	Reserved() events.Version
-	// Remember makes it durable which newest versions other nodes have said to hold. done is as that of Reserve.
-	Remember(newest map[string]events.Version, done func(error))
-	// Remembered is what was remembered last.
-	Remembered() map[string]events.Version
+	// SavePeerVersions makes it durable which newest versions other nodes have said to hold. done is as that of Reserve.
+	SavePeerVersions(newest map[string]events.Version, done func(error))
+	// PeerVersions is what was remembered last.
+	PeerVersions() map[string]events.Version
 	// ChangeOrigin durably applies change to the store's origin. done is as that of Reserve.
 	ChangeOrigin(change func(*events.Origin), done func(error))
 	// Origin returns the origin, which is zero until it is changed.
 	Origin() events.Origin
-	// New reports whether the folder was empty when it was first opened, and [Store.Filled] was not
+	// IsNew reports whether the folder was empty when it was first opened, and [Store.Filled] was not
 	// called since, over restarts: what it once held may have been lost with a disk.
-	New() bool
-	// Filled makes it durable that the store holds what it should.
-	Filled() error
+	IsNew() bool
+	// MarkFilled makes it durable that the store holds what it should.
+	MarkFilled() error
 	// SetMaps makes it durable that the cluster map called m is in force, and what [Store.Maps]
 	// returns from then on. It waits.
 	SetMaps(m events.MapID, maps []events.Cluster) error
 	// Maps are the cluster map in force, and all those before it by which some node may still
 	// hold records, the newest first. There are none where nobody knows which those are.
 	Maps() []events.Cluster
-	// Next decides on the record of the cluster map that is to follow the one in force, which
+	// UpdatePendingMap decides on the record of the cluster map that is to follow the one in force, which
 	// has no key. SetMaps forgets it where that changes the map. decide and done are as those
 	// of Apply.
-	Next(decide func(events.Record) (events.Record, bool), done func(error))
+	UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error))
 }
 
 // Options make a node.
@@ -98,7 +98,7 @@ type Options struct {
 	Name  string // of this node in Map; others know it by nothing else
 	Store Store
 	Clock *events.Clock
-	// Calendar says when values end; nil: one over Clock, which has begun. See [Node.Begin].
+	// Calendar says when values end; nil: one over Clock, which has begun. See [Node.StartExpiryClock].
 	Calendar *events.Calendar
 	Build    string // shown in [events.Info]
 	// Notify gets each durable change before the reply, and what is wrong; it adds
@@ -117,10 +117,10 @@ type Options struct {
 	// Stream says how the stream is in which the journal is, for [events.Info], and that a lease says which process
 	// is the node. nil: the journal is in a folder.
 	Stream func() *events.Stream
-	// CertificateEnds is for [events.Info]. May be nil.
-	CertificateEnds func() time.Time
-	Addresses       events.Addresses    // where others reach the node
-	BeatInterval    events.BeatInterval // between two words that it is up
+	// CertificateExpiry is for [events.Info]. May be nil.
+	CertificateExpiry func() time.Time
+	Addresses         events.Addresses    // where others reach the node
+	BeatInterval      events.BeatInterval // between two words that it is up
 }
 
 // maxInFlight bounds the writes that wait for the disk, of those who cannot be held back.
@@ -170,15 +170,15 @@ func (o *Options) setDefaults() {
 	if o.Health == nil {
 		o.Health = func() error { return nil }
 	}
-	if o.CertificateEnds == nil {
-		o.CertificateEnds = func() time.Time { return time.Time{} }
+	if o.CertificateExpiry == nil {
+		o.CertificateExpiry = func() time.Time { return time.Time{} }
 	}
 	if o.Links == nil {
 		o.Links = func() []events.Link { return nil }
 	}
 	if o.Calendar == nil {
 		o.Calendar = events.NewCalendar(o.Clock.Now)
-		o.Calendar.Begin(nil, o.Store.Ended().Add(-WatermarkLead))
+		o.Calendar.Begin(nil, o.Store.ExpiryWatermark().Add(-WatermarkLead))
 	}
 }
 
@@ -195,13 +195,13 @@ func New(o Options) (*Node, error) {
 	if err := n.initOrigin(); err != nil {
 		return nil, err
 	}
-	if n.refilling.Store(o.Map.Copies() > 1 && o.Store.New()); !n.Refilling() && o.Store.New() {
-		if err := o.Store.Filled(); err != nil { // the only copy is what there is
+	if n.refilling.Store(o.Map.Copies() > 1 && o.Store.IsNew()); !n.Refilling() && o.Store.IsNew() {
+		if err := o.Store.MarkFilled(); err != nil { // the only copy is what there is
 			return nil, fmt.Errorf("begin the records of %s: %w", o.Name, err)
 		}
 	}
 	self := members.Self{Name: o.Name, Run: n.id, Started: n.started, Leased: o.Stream != nil, BeatInterval: o.BeatInterval,
-		Missing: n.missing.Load, Remembered: o.Store.Remembered(), Origins: o.Store.Origin().Peers}
+		Missing: n.missing.Load, Remembered: o.Store.PeerVersions(), Origins: o.Store.Origin().Peers}
 	if !n.Refilling() && o.Stream == nil {
 		self.Newest = o.Store.Newest
 	}
@@ -211,7 +211,7 @@ func New(o Options) (*Node, error) {
 	if n.at.Load().index < 0 && o.Earlier == nil { // one that has left, or waits for a place, knows them
 		return nil, fmt.Errorf("%w: the cluster map has no node %q", events.ErrConfig, o.Name)
 	}
-	if err := n.Survey(func() error { return nil }); err != nil {
+	if err := n.CountMisplaced(func() error { return nil }); err != nil {
 		return nil, err
 	}
 	n.lastExpired = time.UnixMilli(n.at.Load().lastExpired)
@@ -233,10 +233,10 @@ func (n *Node) Do(op events.Op, reqs []events.Request, reply func([]events.Answe
 	n.at.Load().do(op, reqs, nil, maxInFlight, reply)
 }
 
-// Carry is Do for who bounds by himself how many writes wait for the disk, and can
+// DoUnbounded is Do for who bounds by himself how many writes wait for the disk, and can
 // hold his own callers back: it never answers busy. The answers stand in room, as far
 // as that is large enough.
-func (n *Node) Carry(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
+func (n *Node) DoUnbounded(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
 	n.at.Load().do(op, reqs, room, math.MaxInt64, reply)
 }
 
@@ -295,9 +295,9 @@ func (n *Node) Admit(op events.Op, r *events.Request) error {
 	return n.errProvisional()
 }
 
-// Answered counts answers that were found out elsewhere, by a coordinator, and has them
+// RecordAnswers counts answers that were found out elsewhere, by a coordinator, and has them
 // observed.
-func (n *Node) Answered(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
+func (n *Node) RecordAnswers(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
 	n.answered(op, reqs, answers, begun)
 }
 

@@ -138,7 +138,7 @@ func TestNode_StampsAboveWhatOthersHold(t *testing.T) {
 	swapped.Nodes[1].Rule = `prefix "n"`
 	left.restart("mac", swapped)
 	b.restart("linux", swapped)
-	if err := b.Heard(left.Info(), events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(left.Info(), events.PathNATS); err != nil {
 		t.Fatal(err)
 	}
 	if a := b.put("l1", "x", b.stampedAt(0)); a.Status != events.StatusStored || a.Version.Compare(newest) <= 0 {
@@ -333,7 +333,7 @@ func TestNode_AbsentNamesWhomToAsk(t *testing.T) {
 		peer := newBench(t, name, cluster(2, 1))
 		info := peer.Info()
 		info.Clean = clean
-		if err := b.Heard(info, events.PathNATS); err != nil {
+		if err := b.HandlePeerInfo(info, events.PathNATS); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -368,14 +368,14 @@ func TestNode_HeardTellsTheYounger(t *testing.T) {
 		// The newcomer's clock is far behind: it must not pass for the elder.
 		tt.newcomer.now = tt.newcomer.now.Add(-1000 * time.Hour)
 		tt.newcomer.restart(tt.newcomer.Name, tt.newcomer.Map().Cluster())
-		if err := tt.newcomer.Heard(elder.Info(), events.PathNATS); !errors.Is(err, tt.want) {
+		if err := tt.newcomer.HandlePeerInfo(elder.Info(), events.PathNATS); !errors.Is(err, tt.want) {
 			t.Errorf("%s: the newcomer hears %v, want %s", name, err, tt.want)
 		}
-		if err := elder.Heard(tt.newcomer.Info(), events.PathNATS); err != nil {
+		if err := elder.HandlePeerInfo(tt.newcomer.Info(), events.PathNATS); err != nil {
 			t.Errorf("%s: the elder hears %v", name, err)
 		}
 	}
-	if err := elder.Heard(elder.Info(), events.PathNATS); err != nil {
+	if err := elder.HandlePeerInfo(elder.Info(), events.PathNATS); err != nil {
 		t.Errorf("a node takes itself for another: %v", err)
 	}
 }

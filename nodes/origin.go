@@ -15,7 +15,7 @@ import (
 
 // initOrigin gives a store that was just created its ID.
 func (n *Node) initOrigin() error {
-	if n.Store.New() && n.Store.Origin().ID.IsZero() {
+	if n.Store.IsNew() && n.Store.Origin().ID.IsZero() {
 		return n.changeOrigin(func(o *events.Origin) { o.ID = n.id })
 	}
 	n.missing.Store(isMissing(n.Store.Origin()))
@@ -70,7 +70,7 @@ func (n *Node) checkStore(peer *events.Info) {
 	case storeMissing:
 		n.missing.Store(true)
 		_ = n.changeOrigin(func(o *events.Origin) { o.Missing = held }) // the peer still knows after a restart
-		_ = n.Survey(func() error { return nil })                       // the node is not clean; repair surveys again
+		_ = n.CountMisplaced(func() error { return nil })               // the node is not clean; repair surveys again
 	case storeOlder:
 		warning := fmt.Sprintf("its data is an older copy: %s remembers writes up to %s, which are not in it",
 			peer.Node, held.Time().UTC().Format(time.DateTime+" MST"))
@@ -104,7 +104,7 @@ func (n *Node) ConfirmLoss() error {
 	if err := n.acceptStore(); err != nil {
 		return err
 	}
-	return n.Survey(func() error { return nil })
+	return n.CountMisplaced(func() error { return nil })
 }
 
 // acceptStore records that the store is the right one, whatever other nodes remember.
@@ -123,7 +123,7 @@ func (n *Node) remember(now time.Time) {
 	}
 	newest, origins := n.members.Remembered(), n.members.Origins()
 	changed := !maps.Equal(origins, n.Store.Origin().Peers)
-	if !changed && (now.Sub(n.remembered) < rememberEvery || maps.Equal(newest, n.Store.Remembered())) {
+	if !changed && (now.Sub(n.remembered) < rememberEvery || maps.Equal(newest, n.Store.PeerVersions())) {
 		n.remembering.Store(false)
 		return
 	}
@@ -131,7 +131,7 @@ func (n *Node) remember(now time.Time) {
 	if changed {
 		n.Store.ChangeOrigin(func(o *events.Origin) { o.Peers = origins }, func(error) {})
 	}
-	n.Store.Remember(newest, func(error) { n.remembering.Store(false) })
+	n.Store.SavePeerVersions(newest, func(error) { n.remembering.Store(false) })
 }
 
 // unavailable is why the node serves nothing until an operator acts.

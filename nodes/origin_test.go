@@ -59,7 +59,7 @@ func TestOrigin_BesideAnEarlierRelease(t *testing.T) {
 	right := newBench(t, "linux", cluster(1, 1))
 	info := mac.Info()
 	info.Origins, info.Remembers["linux"] = nil, right.put("l1", "x", events.Version{}).Version
-	if err := errors.Join(linux.Heard(info, events.PathNATS), right.Heard(info, events.PathNATS)); err != nil {
+	if err := errors.Join(linux.HandlePeerInfo(info, events.PathNATS), right.HandlePeerInfo(info, events.PathNATS)); err != nil {
 		t.Fatal(err)
 	}
 	if linux.Missing() == nil || right.Missing() != nil {
@@ -116,7 +116,7 @@ func TestNode_AdoptsAMapWhenItCan(t *testing.T) {
 	linux.Store = fullStore{leadingStore{linux.store}, &full}
 	next, err := placement.New(cluster(2, 1))
 	if err == nil {
-		err = mac.Follow(next, []*placement.Map{})
+		err = mac.AdoptMap(next, []*placement.Map{})
 	}
 	if err != nil {
 		t.Fatal(err)

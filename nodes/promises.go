@@ -30,16 +30,16 @@ type cover struct {
 }
 
 const (
-	// mostPromises bounds the memory that promises take. Where there are more, the floor
+	// maxPromises bounds the memory that promises take. Where there are more, the floor
 	// rises above them all: coordinators whose stamps are older have to stamp anew.
-	mostPromises = 65_536
+	maxPromises = 65_536
 	// reserveAhead is how far ahead of what is promised the durable mark is moved.
 	reserveAhead = 500 * time.Millisecond
 )
 
 func newPromises(s Store) *promises {
 	floor := s.Reserved()
-	if s.New() { // it has promised nothing, and is to take records of any age
+	if s.IsNew() { // it has promised nothing, and is to take records of any age
 		floor = events.Version{}
 	}
 	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[string]events.Version{}}
@@ -68,7 +68,7 @@ func (p *promises) give(key []byte, v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.newest = later(p.newest, v)
-	if len(p.keys) >= mostPromises {
+	if len(p.keys) >= maxPromises {
 		p.floor = p.newest
 		clear(p.keys)
 	}
@@ -91,8 +91,8 @@ func (p *promises) mark() events.Version {
 	return p.reserved
 }
 
-// cover calls then when versions up to v may be promised: mostly at once.
-func (p *promises) cover(v events.Version, then func(error)) {
+// reserveUpTo calls then when versions up to v may be promised: mostly at once.
+func (p *promises) reserveUpTo(v events.Version, then func(error)) {
 	p.mu.Lock()
 	covered := v.Compare(p.reserved) <= 0
 	if !covered {
@@ -125,7 +125,7 @@ func (p *promises) moved(to events.Version, err error) {
 		if err != nil || w.until.Compare(to) <= 0 {
 			w.then(err)
 		} else {
-			p.cover(w.until, w.then)
+			p.reserveUpTo(w.until, w.then)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Tim
 	date := n.Calendar.At(now)
 	answers := answersIn(room, len(reqs))
 	if limit := reqs[0].Limit; len(reqs) == 1 && !reqs[0].Head && (limit == 0 || limit >= events.MaxValue) {
-		if verdict, may := n.mayKnow(&reqs[0], &answers[0], now); may {
+		if verdict, may := n.needsStoreLookup(&reqs[0], &answers[0], now); may {
 			record, err := n.Store.Get(reqs[0].Key)
 			answers[0] = n.known(&record, err, &reqs[0], verdict, now, date)
 		}
@@ -57,7 +57,7 @@ func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Tim
 		r.room = reqs[0].Limit
 	}
 	for i := range reqs {
-		if verdict, may := n.mayKnow(&reqs[i], &answers[i], now); may {
+		if verdict, may := n.needsStoreLookup(&reqs[i], &answers[i], now); may {
 			r.keys, r.asked = append(r.keys, reqs[i].Key), append(r.asked, lookup{entry: i, verdict: verdict})
 		}
 	}
@@ -91,7 +91,7 @@ func (g *reading) free() {
 	clear(g.keys)
 	clear(g.asked)
 	*g = reading{keys: g.keys[:0], asked: g.asked[:0]}
-	if cap(g.keys) <= mostSpare {
+	if cap(g.keys) <= maxSpare {
 		spare.Put(g)
 	}
 }
@@ -135,10 +135,10 @@ func errNoRoom(size int) error {
 		"ask for fewer keys at a time, or over TCP", events.ErrTooLarge, size)
 }
 
-// mayKnow reports whether the store may know something of the key asked for;
+// needsStoreLookup reports whether the store may know something of the key asked for;
 // otherwise it gives the answer. A node that is no owner still says what it
 // knows of a key, deleted or not: an earlier map may have put it there.
-func (n *snapshot) mayKnow(r *events.Request, a *events.Answer, now time.Time) (v placement.Verdict, may bool) {
+func (n *snapshot) needsStoreLookup(r *events.Request, a *events.Answer, now time.Time) (v placement.Verdict, may bool) {
 	if err := n.admit(events.OpGet, r); err != nil {
 		*a = n.Refuse(err)
 		return v, false
@@ -278,7 +278,7 @@ func (n *snapshot) listed(r *events.Request, limit int) (keys []events.KeyInfo, 
 		return nil, false, fmt.Errorf("%w: fields \"after\" and \"scan\" are places in different orders: say one",
 			events.ErrBadRequest)
 	}
-	return n.Store.Scanned(r.Prefix, r.Scan, limit)
+	return n.Store.ListByHash(r.Prefix, r.Scan, limit)
 }
 
 // countKeys answers how many live keys are stored here, as its bytes.

@@ -59,8 +59,8 @@ func keysOf(m *placement.Map, owned func(owners []int) bool) func(key []byte) bo
 	return func(key []byte) bool { return owned(m.Owners(key, room[:0])) }
 }
 
-// Both is true of keys that two nodes own, by their indices.
-func Both(a, b int) func(owners []int) bool {
+// OwnedByBoth is true of keys that two nodes own, by their indices.
+func OwnedByBoth(a, b int) func(owners []int) bool {
 	return func(owners []int) bool { return slices.Contains(owners, a) && slices.Contains(owners, b) }
 }
 
@@ -68,8 +68,8 @@ func Both(a, b int) func(owners []int) bool {
 // bytes long. Tombstones up to gone, which one of the two may have forgotten, are left out.
 func (n *Node) Digest(with int, after, upTo []byte, most int, gone events.Version) (
 	sum, last []byte, more bool, err error) {
-	all, now := sha256.New(), n.Date()
-	last, more, err = n.Walk(after, upTo, most, Both(with, n.Map().Index(n.Name)), func(r *events.Record) bool {
+	all, now := sha256.New(), n.ExpiryNow()
+	last, more, err = n.Walk(after, upTo, most, OwnedByBoth(with, n.Map().Index(n.Name)), func(r *events.Record) bool {
 		if !r.Gone(gone, now) {
 			_, _ = all.Write(r.Version[:])
 			_, _ = all.Write(r.Key)
@@ -98,7 +98,7 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("drop records that belong elsewhere: %w", err)
 	}
-	if s, now := n.at.Load(), n.Date(); s.Map == m {
+	if s, now := n.at.Load(), n.ExpiryNow(); s.Map == m {
 		for i := range records {
 			if records[i].Live(now) {
 				s.dropped.Add(1)
@@ -108,26 +108,26 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	return nil
 }
 
-// Repairing counts for [events.Info] the records that were found to be missing somewhere; fewer
+// AddRepairBacklog counts for [events.Info] the records that were found to be missing somewhere; fewer
 // than none are not looked after any more.
-func (n *Node) Repairing(found int) { n.repair.left.Add(int64(found)) }
+func (n *Node) AddRepairBacklog(found int) { n.repair.left.Add(int64(found)) }
 
-// Copied counts records that are not missing any more.
-func (n *Node) Copied(records int, bytes int64) {
-	n.Repairing(-records)
+// RecordRepaired counts records that are not missing any more.
+func (n *Node) RecordRepaired(records int, bytes int64) {
+	n.AddRepairBacklog(-records)
 	n.repair.done.Add(int64(records))
 	n.repair.bytes.Add(bytes)
 }
 
-// Elsewhere is how many records here belong to other nodes, tombstones included.
-func (n *Node) Elsewhere() int { return n.at.Load().elsewhere }
+// MisplacedRecords is how many records here belong to other nodes, tombstones included.
+func (n *Node) MisplacedRecords() int { return n.at.Load().elsewhere }
 
 // Clean reports whether no other node needs what is recorded here from before its map.
 func (n *Node) Clean() bool { return n.at.Load().clean }
 
-// Repaired notes that by map m the owners have everything that is recorded here. The next survey
+// MarkRepaired notes that by map m the owners have everything that is recorded here. The next survey
 // goes by that.
-func (n *Node) Repaired(m events.MapID) { n.repaired.Store(&m) }
+func (n *Node) MarkRepaired(m events.MapID) { n.repaired.Store(&m) }
 
 // sameRecords answers an asker's digest of what both own: unchanged when this node's is
 // the same, else found; up to where this node may have forgotten tombstones; and, as before,
@@ -137,8 +137,8 @@ func (n *snapshot) sameRecords(r *events.Request) []events.Answer {
 	if err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
-	forgotten := n.Forgotten()
-	sum, _, more, err := n.Digest(asker, r.After, r.UpTo, mostCompared, later(r.Version, forgotten))
+	forgotten := n.PurgedUpTo()
+	sum, _, more, err := n.Digest(asker, r.After, r.UpTo, maxCompared, later(r.Version, forgotten))
 	if err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
@@ -146,13 +146,13 @@ func (n *snapshot) sameRecords(r *events.Request) []events.Answer {
 	if !more && bytes.Equal(sum, r.Value) {
 		a.Status = events.StatusUnchanged
 	}
-	a.Version, a.Before = forgotten, n.Passed()
+	a.Version, a.Before = forgotten, n.ClockWatermark()
 	return []events.Answer{a}
 }
 
 const (
-	mostCompared = 16_384 // records, for one digest
-	mostListed   = 2048   // records that are looked at for one list: clients wait meanwhile
+	maxCompared  = 16_384 // records, for one digest
+	maxListed    = 2048   // records that are looked at for one list: clients wait meanwhile
 	recordsEnd   = 4 << 10
 	recordStatus = len(`"status":"deleted",`)
 )
@@ -169,7 +169,7 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 	var answers []events.Answer
 	room := cmp.Or(int(r.Room), listRoom) - recordsEnd
 	theirs := func(owners []int) bool { return slices.Contains(owners, asker) }
-	upTo, more, err := n.Walk(r.After, r.UpTo, mostListed, theirs, func(record *events.Record) bool {
+	upTo, more, err := n.Walk(r.After, r.UpTo, maxListed, theirs, func(record *events.Record) bool {
 		if record.Version.Compare(r.Version) <= 0 {
 			return true
 		}

@@ -14,12 +14,12 @@ import (
 // Refilling reports whether the node waits for what the others hold.
 func (n *Node) Refilling() bool { return n.refilling.Load() }
 
-// Refilled lets the node take part. It may have given its word up to a version in an earlier
+// FinishRefill lets the node take part. It may have given its word up to a version in an earlier
 // life, unless that is zero: nothing as old is promised or stored any more.
-func (n *Node) Refilled(promised events.Version) error {
+func (n *Node) FinishRefill(promised events.Version) error {
 	if !promised.IsZero() {
 		covered := make(chan error, 1)
-		n.promises.cover(promised, func(err error) { covered <- err })
+		n.promises.reserveUpTo(promised, func(err error) { covered <- err })
 		if err := <-covered; err != nil {
 			return fmt.Errorf("remember what %s may have promised: %w", n.Name, err)
 		}
@@ -31,7 +31,7 @@ func (n *Node) Refilled(promised events.Version) error {
 			return err
 		}
 	}
-	if err := n.Store.Filled(); err != nil {
+	if err := n.Store.MarkFilled(); err != nil {
 		return fmt.Errorf("remember that %s has its records: %w", n.Name, err)
 	}
 	now := n.Clock.Next()

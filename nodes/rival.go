@@ -18,9 +18,9 @@ type rival struct {
 // take over what others have stored meanwhile.
 const rivalFor = 2 * time.Duration(events.LeafInterval) * events.BeatEvery
 
-// Contest has the node answer nothing as long as another process is this node, too, and says so now and then: each of
+// FenceDuplicate has the node answer nothing as long as another process is this node, too, and says so now and then: each of
 // them misses what the other one has promised and stored, and neither can know which of them is right.
-func (n *Node) Contest(why error) {
+func (n *Node) FenceDuplicate(why error) {
 	why = fmt.Errorf("%w: stop one of the two, until then neither answers", why)
 	n.rival.Store(&rival{why, n.Clock.Now().Add(rivalFor)})
 }

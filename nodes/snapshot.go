@@ -36,9 +36,9 @@ func (n *Node) snapshotOf(m *placement.Map) *snapshot {
 	return &snapshot{Node: n, Map: m, index: m.Index(n.Name), over: make(chan struct{})}
 }
 
-// Survey counts anew what is recorded here and belongs to other nodes. Nothing is held up
+// CountMisplaced counts anew what is recorded here and belongs to other nodes. Nothing is held up
 // meanwhile; rest is called now and then, and an error of it ends the survey.
-func (n *Node) Survey(rest func() error) error {
+func (n *Node) CountMisplaced(rest func() error) error {
 	before := n.at.Load()
 	s := &snapshot{Node: n, Map: before.Map, index: before.index, over: before.over}
 	if err := s.survey(rest); err != nil {
@@ -73,7 +73,7 @@ func (n *snapshot) replaced() error {
 // survey finds what an earlier map has left here. That never grows: a node that
 // is no owner never stores a put.
 func (n *snapshot) survey(rest func() error) error {
-	now, before, watermark := n.Date(), n.before(), n.Store.Ended().UnixMilli()
+	now, before, watermark := n.ExpiryNow(), n.before(), n.Store.ExpiryWatermark().UnixMilli()
 	for after, more := []byte(nil), true; more; {
 		records, left, err := n.Store.Scan(after, surveyPage)
 		if errors.Is(err, events.ErrCorrupt) { // it still serves what is certain

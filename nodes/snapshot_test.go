@@ -41,7 +41,7 @@ func TestNode_AnOperationGoesByOneMap(t *testing.T) {
 				return
 			default:
 			}
-			if err := n.Follow(next(epoch), nil); err != nil {
+			if err := n.AdoptMap(next(epoch), nil); err != nil {
 				t.Error(err)
 			}
 		}
@@ -87,7 +87,7 @@ func TestNode_LeavesTheMap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Follow(other, []*placement.Map{}); err != nil || n.Info().Map != other.ID() || n.Info().Rule != "" {
+	if err := n.AdoptMap(other, []*placement.Map{}); err != nil || n.Info().Map != other.ID() || n.Info().Rule != "" {
 		t.Errorf("%v, and it says %+v", err, n.Info())
 	}
 	n.Do(events.OpPut, []events.Request{{Key: []byte("k")}}, func(answers []events.Answer) {

@@ -46,7 +46,7 @@ func (n *snapshot) updatesOf(r *events.Request, b *batch) (updates []events.Requ
 			err = n.admit(events.OpUpdate, &u)
 		}
 		if err == nil {
-			err = sensible(&u)
+			err = validateUpdate(&u)
 		}
 		if err == nil && u.Update != events.UpdateSet && u.Update != events.UpdateDelete && u.Update != events.UpdateRead {
 			err = fmt.Errorf("%w: no %s within a step", events.ErrBadRequest, u.Update)
@@ -68,7 +68,7 @@ func (n *snapshot) updatesOf(r *events.Request, b *batch) (updates []events.Requ
 // isMet reports whether one update of a step may be done, and stamps it. Otherwise the answer says why not.
 func (b *batch) isMet(i int, u *events.Request, current *events.Record) (ok bool) {
 	a := &b.answers[i]
-	if !b.sees(a, u, current) {
+	if !b.checkPrecondition(a, u, current) {
 		if len(a.AlsoAsk) > 0 {
 			*a = b.refuse(a.Owner, fmt.Errorf("%w: %q is on its way here from an earlier owner", events.ErrBusy, u.Key))
 		}

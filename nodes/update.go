@@ -35,8 +35,8 @@ func (b *batch) update(i int, r *events.Request) {
 	}})
 }
 
-// sensible refuses an update that nobody could carry out.
-func sensible(r *events.Request) error {
+// validateUpdate refuses an update that nobody could carry out.
+func validateUpdate(r *events.Request) error {
 	if !slices.Contains([]events.Update{events.UpdateSet, events.UpdateAdd, events.UpdateAppend, events.UpdateTouch,
 		events.UpdateDelete, events.UpdateRename, events.UpdateRead, events.UpdateInstall, events.UpdateStep}, r.Update) {
 		return fmt.Errorf("%w: no update %q", events.ErrBadRequest, r.Update)
@@ -58,7 +58,7 @@ func sensible(r *events.Request) error {
 // updatable refuses what could not be one atomic step, or makes no sense.
 func (n *snapshot) updatable(r *events.Request) error {
 	// What is read, or installed as it is, no other owner contradicts.
-	switch err := sensible(r); {
+	switch err := validateUpdate(r); {
 	case err != nil || r.Update == events.UpdateRead:
 		return err
 	case r.Update == events.UpdateInstall:
@@ -102,7 +102,7 @@ func blind(r *events.Request) bool {
 // decideUpdate decides one update by what stands.
 func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (events.Record, bool) {
 	a, n := &b.answers[i], b.node
-	if !b.sees(a, r, &current) {
+	if !b.checkPrecondition(a, r, &current) {
 		return events.Record{}, false
 	}
 	if r.Update == events.UpdateInstall {
@@ -113,7 +113,7 @@ func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (e
 		n.noteIntent(&installed)
 		return installed, a.Status == events.StatusStored
 	}
-	next, err := updated(current, r, n.Date())
+	next, err := updated(current, r, n.ExpiryNow())
 	if err != nil {
 		*a = b.refuse(a.Owner, err)
 		return events.Record{}, false
@@ -153,14 +153,14 @@ func (b *batch) refuse(owner int, err error) events.Answer {
 	return a
 }
 
-// sees says what stands in the answer, and reports whether the update is to be
+// checkPrecondition says what stands in the answer, and reports whether the update is to be
 // done.
-func (b *batch) sees(a *events.Answer, r *events.Request, current *events.Record) bool {
+func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *events.Record) bool {
 	if b.isReplaced(a) || r.Update != events.UpdateInstall && b.isLocked(a, r, current) {
 		return false
 	}
 	n := b.node
-	now := n.Date()
+	now := n.ExpiryNow()
 	if current.Corrupt {
 		*a = b.refuse(a.Owner, fmt.Errorf("%w: what stands under %q cannot be read: put it anew",
 			events.ErrCorrupt, r.Key))
@@ -317,7 +317,7 @@ func (b *batch) rename(i int, r *events.Request) {
 	moved, gone, done := events.Record{}, events.Record{Key: r.Key, Deleted: true}, false
 	read := func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
-		done = b.sees(a, r, &current) && string(r.Key) != string(r.Other)
+		done = b.checkPrecondition(a, r, &current) && string(r.Key) != string(r.Other)
 		if done {
 			gone.Version, done = b.stamp(i, &current)
 		}

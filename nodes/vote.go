@@ -33,7 +33,7 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, re
 		b.answer()
 		return
 	}
-	n.promises.cover(newest, func(err error) {
+	n.promises.reserveUpTo(newest, func(err error) {
 		if err != nil {
 			b.finish(err)
 			return
@@ -154,9 +154,9 @@ func later(v, w events.Version) events.Version {
 	return w
 }
 
-// leave answers a write at several copies: only the node that it names runs it, which
+// deferToCoordinator answers a write at several copies: only the node that it names runs it, which
 // hears it by way of a coordinator.
-func (n *snapshot) leave(r *events.Request, owner int) events.Answer {
+func (n *snapshot) deferToCoordinator(r *events.Request, owner int) events.Answer {
 	a := n.answer(events.StatusLeft)
 	if a.Owner, a.To = owner, r.To; a.To == "" {
 		var room [8]int

@@ -44,8 +44,8 @@ type batch struct {
 	done    func(error) // finish
 }
 
-// mostSpare is for how many entries of a message memory is kept.
-const mostSpare = 256
+// maxSpare is for how many entries of a message memory is kept.
+const maxSpare = 256
 
 func (n *snapshot) newBatch(op events.Op, reqs []events.Request, begun time.Time, reply func([]events.Answer)) *batch {
 	b, ok := n.batches.Get().(*batch)
@@ -63,7 +63,7 @@ func (b *batch) free() {
 	clear(b.changes)
 	clear(b.written)
 	*b = batch{changes: b.changes[:0], entries: b.entries[:0], written: b.written[:0], done: b.done}
-	if cap(b.changes) <= mostSpare {
+	if cap(b.changes) <= maxSpare {
 		spare.Put(b)
 	}
 }
@@ -87,7 +87,7 @@ func (b *batch) entry(i int, r *events.Request) {
 		return
 	}
 	if n.replicated() {
-		b.answers[i] = n.leave(r, verdict.Owner)
+		b.answers[i] = n.deferToCoordinator(r, verdict.Owner)
 		return
 	}
 	if err := n.overlap(r, b.begun); err != nil {
@@ -152,7 +152,7 @@ func (b *batch) deletes(a *events.Answer, key []byte, current *events.Record) bo
 	if len(a.AlsoAsk) > 0 || b.node.Map.Copies() == events.EveryMatch {
 		a.Before = current.Version
 	}
-	date := b.node.Date()
+	date := b.node.ExpiryNow()
 	b.ended = b.ended || current.HasEnded(date)
 	return current.Live(date)
 }

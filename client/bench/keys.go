@@ -76,8 +76,8 @@ func NewKeys(count, size int) *Keys {
 const (
 	// atOnce is how many keys are put or deleted at the same time, where that is not measured.
 	atOnce = 64
-	// mostTries is how often a key is tried then that takes too long: a disk that gets long values has to catch up.
-	mostTries = 10
+	// maxTries is how often a key is tried then that takes too long: a disk that gets long values has to catch up.
+	maxTries = 10
 )
 
 // Fill puts every key, and calls done after each, maybe from several goroutines. The first error ends it.
@@ -100,7 +100,7 @@ func (k *Keys) each(ctx context.Context, done func(), do func(ctx context.Contex
 		group.Go(func() error {
 			defer done()
 			err := do(inner, key)
-			for try := 1; try < mostTries && errors.Is(err, context.DeadlineExceeded) && inner.Err() == nil; try++ {
+			for try := 1; try < maxTries && errors.Is(err, context.DeadlineExceeded) && inner.Err() == nil; try++ {
 				err = do(inner, key)
 			}
 			return err

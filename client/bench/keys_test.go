@@ -22,7 +22,7 @@ func (s *slow) Put(context.Context, []byte, []byte) error {
 
 // A store may stand still for a while as it is filled; not for ever.
 func TestKeys_FillWaits(t *testing.T) {
-	for late, want := range map[int64]error{mostTries - 1: nil, 1000: context.DeadlineExceeded} {
+	for late, want := range map[int64]error{maxTries - 1: nil, 1000: context.DeadlineExceeded} {
 		s := &slow{}
 		s.late.Store(late)
 		if err := NewKeys(3, 10).Fill(t.Context(), s, func() {}); !errors.Is(err, want) {

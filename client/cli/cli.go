@@ -113,10 +113,10 @@ func (a *app) complain(ctx context.Context, err error) {
 		_ = term.WriteJSON(a.err, struct {
 			Error string      `json:"error"`
 			Code  events.Code `json:"code"`
-		}{plainly(err), code})
+		}{userMessage(err), code})
 	case a.quiet && errors.Is(err, events.ErrNotFound):
 	default:
-		text := strings.Replace(plainly(err), "is the cluster up?", "is the cluster up? dht doctor says what is wrong", 1)
+		text := strings.Replace(userMessage(err), "is the cluster up?", "is the cluster up? dht doctor says what is wrong", 1)
 		fmt.Fprintf(a.err, "dht: %s\n", term.Escaped(text, "\n"))
 	}
 }
@@ -137,22 +137,22 @@ func codeOf(err error) events.Code {
 	return code
 }
 
-// stays is an error of a service that no new start will mend.
-type stays struct{ error }
+// permanentError is an error of a service that no new start will mend.
+type permanentError struct{ error }
 
-func (s stays) Unwrap() error { return s.error }
+func (s permanentError) Unwrap() error { return s.error }
 
 // untilMended marks what somebody has to mend before a node can run: the unit file does not start it again.
 func untilMended(err error) error {
 	if errors.Is(err, events.ErrConfig) || errors.Is(err, events.ErrWrongFolder) ||
 		errors.Is(err, events.ErrWrongCluster) {
-		return stays{err}
+		return permanentError{err}
 	}
 	return err
 }
 
 func exitStatus(ctx context.Context, err error) int {
-	if errors.As(err, new(stays)) && ctx.Err() == nil {
+	if errors.As(err, new(permanentError)) && ctx.Err() == nil {
 		return exitStays
 	}
 	if status := exited(0); errors.As(err, &status) {

@@ -137,8 +137,8 @@ func TestDeploy_UnitPrograms(t *testing.T) {
 	}
 }
 
-// mostExposure is how much systemd-analyze security may find to say against the unit, from 0 to 100.
-const mostExposure = "15"
+// maxExposure is how much systemd-analyze security may find to say against the unit, from 0 to 100.
+const maxExposure = "15"
 
 // TestDeploy_Unit lets systemd read the unit, with this test's binary in the place of the one that is installed.
 func TestDeploy_Unit(t *testing.T) {
@@ -152,7 +152,7 @@ func TestDeploy_Unit(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	security := []string{"security", "--offline=true", "--threshold=" + mostExposure, file}
+	security := []string{"security", "--offline=true", "--threshold=" + maxExposure, file}
 	for _, args := range [][]string{{"verify", file}, security} {
 		out, err := exec.Command("systemd-analyze", args...).CombinedOutput()
 		if err != nil || args[0] == "verify" && len(out) > 0 {

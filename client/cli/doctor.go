@@ -45,7 +45,7 @@ func (a *app) doctorCommand() *cobra.Command {
 // inWords is an error that says what it says in plain words.
 type inWords struct{ error }
 
-func (w inWords) Error() string { return plainly(w.error) }
+func (w inWords) Error() string { return userMessage(w.error) }
 
 func (w inWords) Unwrap() error { return w.error }
 
@@ -59,7 +59,7 @@ func (a *app) examine(ctx context.Context, args []string) ([]doctor.Finding, err
 	}
 	c, err := a.load()
 	if err != nil {
-		broken := doctor.Finding{Check: "file", Level: doctor.Bad, Says: plainly(err),
+		broken := doctor.Finding{Check: "file", Level: doctor.Bad, Says: userMessage(err),
 			Do: "mend it, or name another one with -c"}
 		return append([]doctor.Finding{broken}, doctor.System(os.Getenv)...), nil
 	}

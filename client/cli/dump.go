@@ -40,7 +40,7 @@ func (a *app) dumpCommand() *cobra.Command {
 			}
 			err := dump(a.out)
 			if err != nil && !a.out.Live() {
-				_ = a.printJSON(client.IncompleteDump{Incomplete: true, Error: plainly(err)})
+				_ = a.printJSON(client.IncompleteDump{Incomplete: true, Error: userMessage(err)})
 			}
 			return err
 		},

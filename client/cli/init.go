@@ -136,7 +136,7 @@ func (a *app) makeFound(file string) {
 	}
 	switch {
 	case err != nil:
-		a.note("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", plainly(err), whole)
+		a.note("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", userMessage(err), whole)
 	case found == whole:
 		a.note("Your commands here find it without -c, by %s.", configs.UserFile())
 	default:

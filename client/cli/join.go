@@ -141,8 +141,8 @@ func (r running) admits(name, folder string) (givenUp bool, err error) {
 	return givenUp, nil
 }
 
-// mostBeside is how many ports are tried of each kind.
-const mostBeside = 100
+// maxBeside is how many ports are tried of each kind.
+const maxBeside = 100
 
 // listen finds free ports for n. The listener on its tcp address keeps others, which may join at
 // the same time, from taking them.
@@ -151,7 +151,7 @@ func (r running) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err e
 	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.here) }) {
 		first = r.m.Len() // nodes that are down now want their ports back
 	}
-	for place := first; place < first+mostBeside; place++ {
+	for place := first; place < first+maxBeside; place++ {
 		n = r.file.Listening(n, r.here, place)
 		if tcp, err = reserve(n); err == nil {
 			return n, tcp, nil

@@ -15,9 +15,9 @@ import (
 	"dht/configs"
 )
 
-// plainly is what err says, with our words where those of the system and of
+// userMessage is what err says, with our words where those of the system and of
 // libraries stand in it: they name calls, not what to do.
-func plainly(err error) string {
+func userMessage(err error) string {
 	text := err.Error()
 	eachCause(err, func(cause error) {
 		if said := ours(cause); said != "" {

@@ -43,12 +43,12 @@ func TestPlainly(t *testing.T) {
 		context.DeadlineExceeded:                    "it does not answer in time",
 		errors.New("nats: Authorization Violation"): "it wants a user that it knows",
 	} {
-		got := plainly(fmt.Errorf("start: %w", errors.Join(err)))
+		got := userMessage(fmt.Errorf("start: %w", errors.Join(err)))
 		if !strings.HasPrefix(got, "start: "+want) || strings.Contains(got, "secret") {
 			t.Errorf("%v is said as %q, want %q", err, got, want)
 		}
 	}
-	if got := plainly(context.Canceled); got != "context canceled" {
+	if got := userMessage(context.Canceled); got != "context canceled" {
 		t.Errorf("what needs no words is said as %q", got)
 	}
 }

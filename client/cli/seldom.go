@@ -10,7 +10,7 @@ import (
 
 const (
 	seldomEvery = time.Minute
-	mostSeldom  = 1024 // warnings that are remembered: what is asked in anger must not fill the memory
+	maxSeldom   = 1024 // warnings that are remembered: what is asked in anger must not fill the memory
 )
 
 // seldom is a log handler that shows the same warning once a minute, with a count
@@ -77,7 +77,7 @@ func (s *seen) admit(name string, now time.Time) (kept int, show bool) {
 	if known != nil {
 		kept = known.kept
 	}
-	if len(s.shown) >= mostSeldom {
+	if len(s.shown) >= maxSeldom {
 		clear(s.shown)
 	}
 	s.shown[name] = &repeats{last: now}

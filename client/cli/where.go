@@ -79,8 +79,8 @@ func (g *global) advise(err error) error {
 }
 
 const (
-	apart     = 100 // ports between two places where the example may listen
-	mostApart = 50  // places that are tried
+	apart    = 100 // ports between two places where the example may listen
+	maxApart = 50  // places that are tried
 )
 
 // besideOthers lets the example listen elsewhere while other programs have its ports. Commands of this user find it
@@ -102,7 +102,7 @@ func (a *app) besideOthers(ctx context.Context, list []process) (forget func(), 
 	if taken == "" {
 		return forget, nil
 	}
-	for n := apart; n <= apart*mostApart; n += apart {
+	for n := apart; n <= apart*maxApart; n += apart {
 		if c := usual.Higher(n); takenPort(c) == "" {
 			a.note("Another program has %s, so all ports are higher by %d. Your commands find the nodes there.", taken, n)
 			return func() { _ = configs.ForgetExample() }, configs.SaveExample(c)

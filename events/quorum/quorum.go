@@ -80,14 +80,14 @@ func New(q Question) *Tally {
 	return t
 }
 
-// mostFormer bounds the answers of nodes that have left the map, or that somebody makes up.
-const mostFormer = 16
+// maxFormer bounds the answers of nodes that have left the map, or that somebody makes up.
+const maxFormer = 16
 
 // Add takes one answer. A node's second answer (to a request sent again) is ignored. That of
 // a node which is not in the map counts only when an owner names it as one to ask.
 func (t *Tally) Add(a events.Answer) {
 	i := slices.Index(t.q.Nodes, a.Node)
-	if i < 0 && len(t.former) < mostFormer && !t.underAnother(&a) && t.answer(a.Node).Status == events.StatusSilent {
+	if i < 0 && len(t.former) < maxFormer && !t.underAnother(&a) && t.answer(a.Node).Status == events.StatusSilent {
 		t.former = append(t.former, a)
 	}
 	if i < 0 || t.answers[i].Status != events.StatusSilent {

@@ -6,26 +6,26 @@ import (
 	"dht/events"
 )
 
-// rests reports whether this node beats so seldom that the others' beats would keep it awake. It does not hear
+// isLeaf reports whether this node beats so seldom that the others' beats would keep it awake. It does not hear
 // them, and asks who is up.
-func (s *Server) rests() bool { return s.node.BeatInterval.Duration() > events.BeatEvery }
+func (s *Server) isLeaf() bool { return s.node.BeatInterval.Duration() > events.BeatEvery }
 
 // heardBeats are those that this node hears: its own, at least.
 func (s *Server) heardBeats() string {
-	if s.rests() {
+	if s.isLeaf() {
 		return s.Subjects.Beat(s.node.Name)
 	}
 	return s.Subjects.Beats()
 }
 
-// Beat says at once what the node says at each beat: something has changed.
-func (s *Server) Beat() { s.beat(false) }
+// SendHeartbeat says at once what the node says at each beat: something has changed.
+func (s *Server) SendHeartbeat() { s.beat(false) }
 
 // beat says that this node is up, or that it is going. Where there is no server nobody
 // would hear it.
 func (s *Server) beat(going bool) {
 	if s.conn.IsConnected() {
-		b := s.node.Beat()
+		b := s.node.Heartbeat()
 		b.Going = going
 		s.logError("say that the node is up", s.conn.Publish(s.Subjects.Beat(b.Node), b.Message()))
 	}
@@ -35,16 +35,16 @@ func (s *Server) beat(going bool) {
 // knows nothing of others.
 func (s *Server) hearBeat(m *nats.Msg) {
 	b, err := events.DecodeBeat(m.Data)
-	if err == nil && m.Subject == s.Subjects.Beat(b.Node) && s.node.HearBeat(b, events.PathNATS) {
-		s.doubt(b.Node)
+	if err == nil && m.Subject == s.Subjects.Beat(b.Node) && s.node.HandleHeartbeat(b, events.PathNATS) {
+		s.scheduleProbe(b.Node)
 	}
 }
 
-// Ask has a node asked who it is, soon: when it answers it is up.
-func (s *Server) Ask(name string) { s.doubt(name) }
+// Probe has a node asked who it is, soon: when it answers it is up.
+func (s *Server) Probe(name string) { s.scheduleProbe(name) }
 
-// doubt has a node asked who it is, soon. What does not fit is asked for anyway, later.
-func (s *Server) doubt(name string) {
+// scheduleProbe has a node asked who it is, soon. What does not fit is asked for anyway, later.
+func (s *Server) scheduleProbe(name string) {
 	select {
 	case s.unsure <- name:
 	default:

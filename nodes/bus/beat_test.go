@@ -127,7 +127,7 @@ func TestServer_HearsayTakesNobodyDown(t *testing.T) {
 	}
 	t.Parallel()
 	conn, linux, mac, _ := pair(t)
-	b := mac.Beat()
+	b := mac.Heartbeat()
 	b.Going = true
 	up := func() bool { return linux.Members().Up("mac", time.Now()) }
 	forge := func(check func()) {
@@ -177,7 +177,7 @@ func TestServer_Rests(t *testing.T) {
 	}
 	c.Epoch = 2
 	begun := time.Now()
-	if err := awake.Follow(mapOf(t, c), nil); err != nil {
+	if err := awake.AdoptMap(mapOf(t, c), nil); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "it does not follow the newer map", func() bool { return resting.Map().Epoch() == 2 })

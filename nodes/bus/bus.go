@@ -30,10 +30,10 @@ import (
 type Options struct {
 	Subjects events.Subjects
 	Logger   *slog.Logger
-	// Heard gets each request that can be read, before it is answered; it
+	// OnRequest gets each request that can be read, before it is answered; it
 	// must neither block nor keep anything. May be nil.
-	Heard  func(op events.Op, reqs []events.Request)
-	Rounds *coordinator.Rounds // run the writes that this node coordinates
+	OnRequest func(op events.Op, reqs []events.Request)
+	Proposer  *coordinator.Proposer // run the writes that this node coordinates
 	// Coordinator brings to their ends the requests that want that. nil: this node does not do it.
 	Coordinator *coordinator.Coordinator
 	// Interest reports whether anybody listens to a subject. Without it every event
@@ -88,7 +88,7 @@ func New(conn *nats.Conn, node *nodes.Node, publisher *Publisher, o Options) *Se
 	}
 	return &Server{Options: o, conn: conn, node: node, run: node.Info().ID, publisher: publisher,
 		needs: map[string]bool{}, out: make(chan func(), outbox), gone: make(chan struct{}),
-		failed: make(chan error, 1), unsure: make(chan string, mostPending),
+		failed: make(chan error, 1), unsure: make(chan string, maxPending),
 		logging: rate.Sometimes{Interval: time.Minute}}
 }
 
@@ -105,7 +105,7 @@ func (s *Server) Serve(ctx context.Context) error {
 		h.close()
 		return err
 	}
-	time.Sleep(s.node.Begin()) // a second at most
+	time.Sleep(s.node.StartExpiryClock()) // a second at most
 	s.wait.Go(s.send)
 	if err := s.begin(ctx, h); err != nil {
 		h.close()
@@ -223,8 +223,8 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	if op == events.OpGet {
 		s.limit(reqs)
 	}
-	if s.Heard != nil {
-		s.Heard(op, reqs)
+	if s.OnRequest != nil {
+		s.OnRequest(op, reqs)
 	}
 	if reqs[0].Values > 0 {
 		s.publisher.follow(m, &reqs[0])
@@ -246,7 +246,7 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		part = func(answers []events.Answer) { s.post(func() { s.respond(m, answers) }) }
 	}
 	s.writes.Add(1)
-	s.Rounds.DoInParts(op, reqs, name, part, func(answers []events.Answer) {
+	s.Proposer.DoInParts(op, reqs, name, part, func(answers []events.Answer) {
 		if quiet(reqs, answers) {
 			s.writes.Done()
 			return

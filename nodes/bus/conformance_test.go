@@ -36,7 +36,7 @@ func openPath(t *testing.T, c *nodetest.Cluster) nodetest.Path {
 		}
 		p.conns[name], p.peers = conn, append(p.peers, peers)
 		p.servers[name] = serverOf(conn, node, bus.NewPublisher(c.Map.Name(), name, node.Clock), func(o *bus.Options) {
-			o.Rounds = c.Rounds(name, func(other string) coordinator.Peer { return peers.Peer(other) })
+			o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return peers.Peer(other) })
 		})
 	}
 	begin(t, slices.Collect(maps.Values(p.servers))...)

@@ -27,8 +27,8 @@ type follower struct {
 }
 
 const (
-	mostFollowers = 64       // further ones hear of changes without values
-	mostValues    = 16 << 20 // bytes of values that wait; further ones are left out
+	maxFollowers = 64       // further ones hear of changes without values
+	maxValues    = 16 << 20 // bytes of values that wait; further ones are left out
 )
 
 // follow lets who has asked for the keys of r hear of their changes for a while, with values.
@@ -44,7 +44,7 @@ func (p *Publisher) follow(m *nats.Msg, r *events.Request) {
 	list := slices.DeleteFunc(p.followers.list, func(old follower) bool {
 		return old.subject == f.subject || old.until.Before(p.clock.Now())
 	})
-	if len(list) < mostFollowers {
+	if len(list) < maxFollowers {
 		list = append(list, f)
 	}
 	p.followers.list = list
@@ -53,7 +53,7 @@ func (p *Publisher) follow(m *nats.Msg, r *events.Request) {
 // keep returns a copy of the value of e if somebody wants it, else nil. The mutex is held.
 func (f *followers) keep(e *events.Event) []byte {
 	wanted := func(by follower) bool { return by.wants(e) }
-	if e.Type != events.EventPut || f.bytes+len(e.Value) > mostValues || !slices.ContainsFunc(f.list, wanted) {
+	if e.Type != events.EventPut || f.bytes+len(e.Value) > maxValues || !slices.ContainsFunc(f.list, wanted) {
 		return nil
 	}
 	f.bytes += len(e.Value)

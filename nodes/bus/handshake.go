@@ -21,7 +21,7 @@ const (
 	answerFor   = 5 * time.Second        // answers to a question are heard
 	askPause    = time.Second            // between two questions that something else gave rise to
 	askNodeEach = 100 * time.Millisecond // one node is not asked more often
-	mostPending = 16                     // questions to single nodes that are open
+	maxPending  = 16                     // questions to single nodes that are open
 	// newcomer is how long after its start a node leaves when another is in its
 	// place. From then on it stays, whatever is said.
 	newcomer = 10 * time.Second
@@ -92,7 +92,7 @@ func (h *handshake) askNode(name string, lasting time.Duration) {
 			pending++
 		}
 	}
-	if pending < mostPending {
+	if pending < maxPending {
 		h.put(h.server.Subjects.Node(name, events.OpInfo), inquiry{name, now, now.Add(lasting)})
 	}
 }
@@ -147,7 +147,7 @@ func (h *handshake) hear(msg *nats.Msg) (info events.Info, conflict error) {
 			h.members.Locate(info)
 		}
 		h.members.RoundTrip(info.Node, time.Since(q.asked))
-		return info, h.server.node.Heard(info, events.PathNATS)
+		return info, h.server.node.HandlePeerInfo(info, events.PathNATS)
 	case q.to == info.Node:
 		h.await(h.members.Claim(msg.Subject, info, time.Now()))
 		return info, conflict
@@ -169,7 +169,7 @@ func (h *handshake) believe() {
 	infos, waiting := h.members.Undenied(time.Now())
 	h.await(waiting)
 	for _, info := range infos {
-		h.server.node.Yield(info)
+		h.server.node.AdoptNewerMap(info)
 	}
 }
 
@@ -184,14 +184,14 @@ func (h *handshake) run(ctx context.Context) {
 	s, tries := h.server, 1
 	defer h.close()
 	defer s.beat(true)
-	beat := time.NewTimer(s.node.UntilBeat())
+	beat := time.NewTimer(s.node.UntilHeartbeat())
 	defer beat.Stop()
 	connected := s.conn.StatusChanged(nats.CONNECTED)
 	defer s.conn.RemoveStatusListener(connected)
 	// The first question does not go by the timer, which news can put off: a node that starts waits for its answers.
 	timer := time.NewTimer(h.askAll(tries))
 	defer timer.Stop()
-	changed := s.node.Changed()
+	changed := s.node.MapChanged()
 	for {
 		select {
 		case <-ctx.Done():
@@ -201,11 +201,11 @@ func (h *handshake) run(ctx context.Context) {
 			timer.Reset(h.askAll(tries))
 		case <-beat.C:
 			s.beat(false)
-			beat.Reset(s.node.UntilBeat())
+			beat.Reset(s.node.UntilHeartbeat())
 		case <-changed: // the others are to hear of it at once
-			changed = s.node.Changed()
+			changed = s.node.MapChanged()
 			s.beat(false)
-			beat.Reset(s.node.UntilBeat())
+			beat.Reset(s.node.UntilHeartbeat())
 			for _, name := range h.members.Unaware() {
 				h.askNode(name, confirmFor)
 			}
@@ -243,8 +243,8 @@ func (h *handshake) pause(tries int) time.Duration {
 	now, pause := h.server.node.Clock.Now(), members.Backoff(tries)
 	pause -= rand.N(pause / 8)
 	switch {
-	case h.server.rests():
-		return min(pause, h.server.node.UntilBeat())
+	case h.server.isLeaf():
+		return min(pause, h.server.node.UntilHeartbeat())
 	case pause < events.LeafInterval.Duration():
 		return pause
 	}
@@ -258,13 +258,13 @@ func (h *handshake) take(msg *nats.Msg) error {
 	switch {
 	case info.ID == h.server.run:
 		h.server.permitted()
-	case info.Node != "" && h.server.node.Attend(info): // it has started before it could hear the others
+	case info.Node != "" && h.server.node.AdoptMapAsNonMember(info): // it has started before it could hear the others
 	case conflict == nil, errors.Is(conflict, members.ErrNewerMap): // that map is followed, see believe
 	case h.leaves(info):
 		return conflict
 	default: // one that is new leaves by itself
 		if errors.Is(conflict, events.ErrNameTaken) && !isNew(info) && h.members.HasAsked(info.ID, time.Now()) {
-			h.server.node.Contest(conflict)
+			h.server.node.FenceDuplicate(conflict)
 		}
 		h.report(info, conflict)
 	}
@@ -301,10 +301,10 @@ func (s *Server) noteAsker(message []byte) {
 		return
 	}
 	if s.node.Members().NoteAsker(a.Run, time.Now()) {
-		s.Handshake()
+		s.ProbeAll()
 	}
 	if a.From == s.node.Name || a.Map.Epoch > s.node.Map().Epoch() && isName(a.From) {
-		s.doubt(a.From)
+		s.scheduleProbe(a.From)
 	}
 }
 

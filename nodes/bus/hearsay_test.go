@@ -82,7 +82,7 @@ func TestServer_HearsayEndsNobody(t *testing.T) {
 				b, law := one(t)
 				server := serve(t, b, law, "linux")
 				asked := forge(t, connect(t, b), subject, change)
-				server.Handshake()
+				server.ProbeAll()
 				first, second := await(t, "a question", asked), await(t, "a question", asked)
 				if first == second {
 					t.Errorf("two questions have one inbox, %s", first)
@@ -221,7 +221,7 @@ func TestServer_HearsayMutesNobody(t *testing.T) {
 	newer.Epoch, newer.Nodes = 99, []events.Member{{Name: "linux", Rule: `prefix "x"`}, c.Nodes[1]}
 	id := mapOf(t, newer).ID()
 	asked := forge(t, connect(t, b), "dht.>", func(i *events.Info) { i.Node, i.Cluster, i.Map = "mac", newer, id })
-	server.Handshake()
+	server.ProbeAll()
 	for range 12 {
 		await(t, "a question", asked)
 	}
@@ -229,11 +229,11 @@ func TestServer_HearsayMutesNobody(t *testing.T) {
 		t.Errorf("it answers %+v", got)
 	}
 	mac.Close() // now nobody says the opposite
-	server.Handshake()
+	server.ProbeAll()
 	for deadline := time.Now().Add(20 * time.Second); putLamp(t, conn).Status != "not-stored"; {
 		if time.Now().After(deadline) {
 			t.Fatal("it does not follow a newer map that is confirmed")
 		}
-		server.Handshake()
+		server.ProbeAll()
 	}
 }

@@ -17,9 +17,9 @@ import (
 // Peers asks other nodes over NATS, for a coordinator: nodes to which no TCP path
 // leads. Safe for concurrent use.
 type Peers struct {
-	// Unanswered is called with a node that has not answered in time, and when it was asked. It must not block, and is
+	// OnTimeout is called with a node that has not answered in time, and when it was asked. It must not block, and is
 	// set before anybody is asked.
-	Unanswered func(node string, asked time.Time)
+	OnTimeout func(node string, asked time.Time)
 
 	conn     *nats.Conn
 	subjects events.Subjects
@@ -38,7 +38,7 @@ func NewPeers(conn *nats.Conn, subjects events.Subjects, clock *events.Clock, ti
 	if err != nil {
 		return nil, err
 	}
-	return &Peers{Unanswered: func(string, time.Time) {}, conn: conn, subjects: subjects, clock: clock,
+	return &Peers{OnTimeout: func(string, time.Time) {}, conn: conn, subjects: subjects, clock: clock,
 		timeout: timeout, inbox: replies}, nil
 }
 
@@ -237,7 +237,7 @@ func (p *Peers) publish(m *message) {
 			}
 			overdue := errors.Is(err, inbox.ErrOverdue)
 			if overdue {
-				p.Unanswered(m.peer.name, asked)
+				p.OnTimeout(m.peer.name, asked)
 			}
 			sent := overdue || errors.Is(err, inbox.ErrClosed)
 			m.end(reply{}, &coordinator.NoAnswer{Sent: sent, Overdue: overdue, Cause: err})

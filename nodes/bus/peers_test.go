@@ -59,20 +59,20 @@ func TestPeers_KeepTheOrder(t *testing.T) {
 			case 0:
 				model[key] = random.IntN(1000)
 				r.Value = strconv.AppendInt(nil, int64(model[key]), 10)
-				batch.Ask(events.OpPut, r)
+				batch.Submit(events.OpPut, r)
 				want = append(want, "stored")
 			case 1:
 				model[key]++
 				r.Update, r.Value = events.UpdateAdd, []byte("1")
-				batch.Ask(events.OpUpdate, r)
+				batch.Submit(events.OpUpdate, r)
 				want = append(want, fmt.Sprint("stored ", model[key]))
 			case 2:
 				_, stood := model[key]
 				delete(model, key)
-				batch.Ask(events.OpDelete, r)
+				batch.Submit(events.OpDelete, r)
 				want = append(want, map[bool]string{true: "deleted", false: "absent"}[stood])
 			default:
-				batch.Ask(events.OpGet, r)
+				batch.Submit(events.OpGet, r)
 				if value, stands := model[key]; stands {
 					want = append(want, fmt.Sprint("found ", value))
 				} else {
@@ -104,10 +104,10 @@ func TestPeers_Split(t *testing.T) {
 	}
 	batch := asks.NewBatch(nothing, nothing)
 	for i := range 5 {
-		batch.Ask(events.OpPut, events.Request{Key: fmt.Append(nil, "m", i), Value: []byte(strings.Repeat(fmt.Sprint(i), 400_000))})
+		batch.Submit(events.OpPut, events.Request{Key: fmt.Append(nil, "m", i), Value: []byte(strings.Repeat(fmt.Sprint(i), 400_000))})
 	}
 	for i := range 3 {
-		batch.Ask(events.OpUpdate, events.Request{Key: fmt.Append(nil, "m", i), Update: events.UpdateDelete, Old: true})
+		batch.Submit(events.OpUpdate, events.Request{Key: fmt.Append(nil, "m", i), Update: events.UpdateDelete, Old: true})
 	}
 	batch.Wait()
 	for i := range 8 {
@@ -118,7 +118,7 @@ func TestPeers_Split(t *testing.T) {
 	}
 	batch.Reset()
 	for i := 3; i < 5; i++ {
-		batch.Ask(events.OpGet, events.Request{Key: fmt.Append(nil, "m", i)})
+		batch.Submit(events.OpGet, events.Request{Key: fmt.Append(nil, "m", i)})
 	}
 	batch.Wait()
 	for i := range 2 {
@@ -217,7 +217,7 @@ func TestPeers_OnlyThePeerAnswers(t *testing.T) {
 	}
 	batch := asks.NewBatch(nothing, nothing)
 	for i := range 50 {
-		batch.Ask(events.OpPut, events.Request{Key: fmt.Append(nil, "m", i)})
+		batch.Submit(events.OpPut, events.Request{Key: fmt.Append(nil, "m", i)})
 		batch.Wait()
 		if a, err := batch.Outcome(0); err != nil || a.Node != "mac" || a.Version.IsZero() {
 			t.Fatalf("put %d: %+v (%v)", i, a, err)
@@ -236,9 +236,9 @@ func TestPeers_Silent(t *testing.T) {
 	asks, p, peers := openPeers(t, time.Second)
 	p.conns["mac"].Close() // it says nothing any more, and not that it is going
 	batch := asks.NewBatch(nothing, nothing)
-	batch.Ask(events.OpPut, events.Request{Key: []byte("m1")})
-	batch.Ask(events.OpDelete, events.Request{Key: []byte("m1")})
-	batch.Ask(events.OpPut, events.Request{Key: []byte("a1")})
+	batch.Submit(events.OpPut, events.Request{Key: []byte("m1")})
+	batch.Submit(events.OpDelete, events.Request{Key: []byte("m1")})
+	batch.Submit(events.OpPut, events.Request{Key: []byte("a1")})
 	batch.Wait()
 	for i, want := range []error{events.ErrUnknown, events.ErrOwnerOffline, nil} {
 		if _, err := batch.Outcome(i); !errors.Is(err, want) {

@@ -62,11 +62,11 @@ func (h *handshake) probe(ctx context.Context) error {
 func (p *probe) take(msg *nats.Msg) error {
 	info, conflict := p.hear(msg)
 	switch {
-	case info.Node == "", p.server.node.Attend(info):
+	case info.Node == "", p.server.node.AdoptMapAsNonMember(info):
 	case conflict == nil: // who holds this node for down would have heard another one of its name
 		p.taken = p.taken || !slices.Contains(info.Down, p.server.node.Name)
 	case errors.Is(conflict, members.ErrNewerMap):
-		p.server.node.Yield(info) // a newer map is there to be followed
+		p.server.node.AdoptNewerMap(info) // a newer map is there to be followed
 	default:
 		return conflict
 	}

@@ -48,7 +48,7 @@ func TestServer_WaitsForNobodyWhoIsAbsent(t *testing.T) {
 func TestServer_AsksAsSoonAsItServes(t *testing.T) {
 	t.Parallel()
 	server, said := alone(t)
-	server.Handshake()
+	server.ProbeAll()
 	begin(t, server)
 	server.Close()
 	for asked := 0; asked < 2; {

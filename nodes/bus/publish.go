@@ -22,9 +22,9 @@ func (p *Publisher) Notify(e events.Event) {
 	}
 }
 
-// Handshake asks the other nodes who they are, soon: a link is back, or somebody
+// ProbeAll asks the other nodes who they are, soon: a link is back, or somebody
 // believes in another map.
-func (s *Server) Handshake() { signal(s.publisher.anew) }
+func (s *Server) ProbeAll() { signal(s.publisher.anew) }
 
 // Observe publishes answers while somebody watches, as many a second as were
 // asked for, and costs nothing otherwise. What coordinators ask of owners is a part of

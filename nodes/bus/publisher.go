@@ -54,8 +54,8 @@ type backlog struct {
 const (
 	askAgain    = 20 * time.Millisecond // whether somebody listens, after nobody did
 	gather      = 2 * time.Millisecond  // between two sendings, where nobody can be asked
-	mostWaiting = 16_384                // events that wait to be sent; further ones are lost
-	mostKeys    = 4 << 20               // bytes of their keys
+	maxWaiting  = 16_384                // events that wait to be sent; further ones are lost
+	maxKeys     = 4 << 20               // bytes of their keys
 	manyWaiting = 2048                  // events that do not wait any longer for somebody to listen
 )
 
@@ -91,7 +91,7 @@ func (p *Publisher) add(e events.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := &p.waits
-	if len(w.events) >= mostWaiting || len(w.keys) >= mostKeys {
+	if len(w.events) >= maxWaiting || len(w.keys) >= maxKeys {
 		p.lost++
 		return
 	}

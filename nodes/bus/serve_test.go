@@ -21,7 +21,7 @@ import (
 // serverOf makes the server of a node as tests want it: silent, and with change.
 func serverOf(conn *nats.Conn, node *nodes.Node, p *bus.Publisher, change ...func(*bus.Options)) *bus.Server {
 	o := bus.Options{Subjects: events.NewSubjects(""), Logger: slog.New(slog.DiscardHandler),
-		Rounds: coordinator.NewRounds(coordinator.RoundsOptions{Node: node})} // at one copy they ask nobody
+		Proposer: coordinator.NewProposer(coordinator.ProposerOptions{Node: node})} // at one copy they ask nobody
 	for _, f := range change {
 		f(&o)
 	}

@@ -53,7 +53,7 @@ func isRefusal(err error) bool {
 
 // isUnsent reports whether a write has not reached the node that was to coordinate it, and another
 // one can.
-func (b *Batch) isUnsent(q *question) bool {
+func (b *Batch) isUnsent(q *batchItem) bool {
 	if q.req.To == "" {
 		return false
 	}
@@ -65,7 +65,7 @@ func (b *Batch) isUnsent(q *question) bool {
 // mayAskAgain waits a moment where question i was refused by the map that is in force here:
 // another node has yet to follow it, or this one a newer one.
 func (b *Batch) mayAskAgain(i int) bool {
-	changed := b.shared.Node.Changed()
+	changed := b.shared.Node.MapChanged()
 	if b.questions[i].req.Map != b.shared.Node.Members().View().Map.ID() {
 		return true
 	}
@@ -79,7 +79,7 @@ func (b *Batch) mayAskAgain(i int) bool {
 }
 
 // refused reports whether a question was refused for its map, by all that were to do it, or never sent.
-func (b *Batch) refused(q *question) bool {
+func (b *Batch) refused(q *batchItem) bool {
 	some, all := false, true
 	for _, at := range b.slots[q.first : q.first+q.n] {
 		stale := at.index < len(at.group.answers) && at.group.answers[at.index].Status == events.StatusStaleMap

@@ -19,7 +19,7 @@ func (b *bench) follow(c events.Cluster, names ...string) {
 		b.t.Fatal(err)
 	}
 	for _, name := range names {
-		if err := b.cluster.Nodes[name].Follow(m, []*placement.Map{}); err != nil {
+		if err := b.cluster.Nodes[name].AdoptMap(m, []*placement.Map{}); err != nil {
 			b.t.Fatal(err)
 		}
 	}
@@ -48,7 +48,7 @@ func TestBatch_AsksAgainByTheNewerMap(t *testing.T) {
 	linux, mac := b.cluster.Nodes["linux"], b.cluster.Nodes["mac"]
 	follow := func() {
 		b.follow(nodetest.Swapped(2), "linux")
-		if err := linux.Heard(mac.Info(), events.PathTCP); err != nil {
+		if err := linux.HandlePeerInfo(mac.Info(), events.PathTCP); err != nil {
 			t.Error(err)
 		}
 	}
@@ -57,16 +57,16 @@ func TestBatch_AsksAgainByTheNewerMap(t *testing.T) {
 		Peer: func(name string) coordinator.Peer { return peers[name] }})
 	batch := c.NewBatch(func() {}, func() {})
 	add := events.Request{Key: []byte("m1"), Value: []byte("1"), Update: events.UpdateAdd}
-	batch.Ask(events.OpPut, put("m1", "5"))
-	b.want("before", outcomes(batch), "stored mac")
+	batch.Submit(events.OpPut, put("m1", "5"))
+	b.want("before", dedupCache(batch), "stored mac")
 	b.follow(nodetest.Swapped(2), "mac", "android")
 	for _, value := range []string{"7", "8"} {
-		batch.Ask(events.OpPut, put("m1", value))
-		batch.Ask(events.OpUpdate, add)
-		batch.Ask(events.OpPut, put("a"+value, value))
+		batch.Submit(events.OpPut, put("m1", value))
+		batch.Submit(events.OpUpdate, add)
+		batch.Submit(events.OpPut, put("a"+value, value))
 	}
-	batch.Ask(events.OpGet, put("m1", ""))
-	b.want("then", outcomes(batch), strings.Repeat("stored linux, stored linux, stored android, ", 2)+"linux=9")
+	batch.Submit(events.OpGet, put("m1", ""))
+	b.want("then", dedupCache(batch), strings.Repeat("stored linux, stored linux, stored android, ", 2)+"linux=9")
 }
 
 // Nobody coordinates what is asked again by a map with one copy; who was to do it may have left.
@@ -78,7 +78,7 @@ func TestBatch_AsksAgainAtOneCopy(t *testing.T) {
 	follow := func() {
 		b.follow(law, "linux")
 		for _, owner := range []string{"linux", "mac"} { // until now, as far as android knows
-			if err := android.Heard(b.cluster.Nodes[owner].Info(), events.PathTCP); err != nil {
+			if err := android.HandlePeerInfo(b.cluster.Nodes[owner].Info(), events.PathTCP); err != nil {
 				t.Error(err)
 			}
 		}
@@ -88,8 +88,8 @@ func TestBatch_AsksAgainAtOneCopy(t *testing.T) {
 	c := coordinator.New(coordinator.Options{Context: t.Context(), Node: linux,
 		Peer: func(name string) coordinator.Peer { return peers[name] }})
 	batch := c.NewBatch(func() {}, func() {})
-	batch.Ask(events.OpPut, put("m1", "5"))
-	b.want("at one copy", outcomes(batch), "stored android")
+	batch.Submit(events.OpPut, put("m1", "5"))
+	b.want("at one copy", dedupCache(batch), "stored android")
 }
 
 // Where one owner has done it and another has refused, nobody can say that nothing was done.
@@ -100,7 +100,7 @@ func TestBatch_PartlyDone(t *testing.T) {
 	law.Epoch = 2
 	b.follow(law, "mac")
 	batch := b.batch()
-	batch.Ask(events.OpPut, put("l1", "v"))
+	batch.Submit(events.OpPut, put("l1", "v"))
 	batch.Wait()
 	_, err := batch.Outcome(0)
 	if events.CodeOf(err) != events.ErrUnknown || !strings.Contains(err.Error(), "linux has done it") {

@@ -11,7 +11,7 @@ import (
 
 // ask is a request that is to be sent to some owners.
 type ask struct {
-	run    *run
+	run    *proposal
 	nodes  []string
 	op     events.Op
 	r      events.Request
@@ -22,8 +22,8 @@ type ask struct {
 
 const (
 	sendAgain  = 250 * time.Millisecond // what was not answered: a message may be lost
-	mostTimes  = 3                      // that a phase is sent, before another round may begin
-	mostLost   = 3                      // rounds, while too few owners seem to be up
+	maxTimes   = 3                      // that a phase is sent, before another round may begin
+	maxLost    = 3                      // rounds, while too few owners seem to be up
 	downFor    = 50 * time.Millisecond  // is what owners have that seem to be down
 	firstPause = 4 * time.Millisecond   // after a round that others have disturbed
 	lastPause  = 80 * time.Millisecond
@@ -32,20 +32,20 @@ const (
 )
 
 // send asks the owners for the present phase, now and again.
-func (r *run) send(op events.Op, q events.Request) {
+func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key, q.Map = r.register.key, r.m.ID()
 	r.asked = ask{run: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(), whole: r.whole}
 	r.times = 0
 	r.resend()
 }
 
-func (r *run) resend() {
+func (r *proposal) resend() {
 	short := !r.reaches()
 	switch {
 	case r.times > 0 && short && !r.write.Attempted():
 		r.fail(r.overdue())
 		return
-	case r.times >= mostTimes && (short || r.isStuck()):
+	case r.times >= maxTimes && (short || r.isStuck()):
 		r.again()
 		return
 	}
@@ -67,18 +67,18 @@ func (r *run) resend() {
 
 // isStuck reports whether another round could end better than the present one. Owners that are only slow would be too
 // late for each new round, and so the present one goes on.
-func (r *run) isStuck() bool {
+func (r *proposal) isStuck() bool {
 	return r.write.Refused() || r.m.ID() != r.register.rounds.Node.Map().ID()
 }
 
 // isUp reports whether a node seems to be up, and answers requests of a kind.
-func (c *Rounds) isUp(name string, k kind, now time.Time) bool {
+func (c *Proposer) isUp(name string, k kind, now time.Time) bool {
 	return name == c.Node.Name || c.Node.Members().Up(name, now) && !c.router.silence(name).turns(k)
 }
 
 // reaches reports whether enough owners seem to be up. That may be wrong: all are asked in any case, but not
 // waited for.
-func (r *run) reaches() bool {
+func (r *proposal) reaches() bool {
 	c := r.register.rounds
 	now, n := c.Node.Clock.Now(), 0
 	for _, name := range r.owners {
@@ -91,7 +91,7 @@ func (r *run) reaches() bool {
 
 // enough leaves out the owners whose promise is not needed, as long as others give theirs:
 // those that are down, and the last ones.
-func (r *run) enough(nodes []string) []string {
+func (r *proposal) enough(nodes []string) []string {
 	c := r.register.rounds
 	now, left := c.Node.Clock.Now(), r.need
 	var asked []string
@@ -114,7 +114,7 @@ func (r *run) enough(nodes []string) []string {
 
 // after lets then happen unless something else is waited for until then. Who asked is to
 // hear the outcome in time: nothing is waited for beyond that.
-func (r *run) after(d time.Duration, then func()) {
+func (r *proposal) after(d time.Duration, then func()) {
 	if left := r.until.Sub(r.register.rounds.Node.Clock.Now()); d >= left {
 		d, then = max(left, 0), func() { r.fail(r.overdue()) }
 	}
@@ -131,7 +131,7 @@ func (r *run) after(d time.Duration, then func()) {
 }
 
 // take is what is to be sent now.
-func (r *run) take() *ask {
+func (r *proposal) take() *ask {
 	if r == nil {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (a *ask) send() {
 				answer = events.Answer{Status: events.StatusSilent}
 			}
 			answer.Node = node
-			if a.op == events.OpAccept && answer.Status != events.StatusStored && !isNext(a.r.Key) {
+			if a.op == events.OpAccept && answer.Status != events.StatusStored && !isMapKey(a.r.Key) {
 				c.Missed(a.r.Key)
 			}
 			a.run.heard(a, &answer)
@@ -179,7 +179,7 @@ func (a *ask) others() {
 }
 
 // heard takes what an owner answers.
-func (r *run) heard(to *ask, a *events.Answer) {
+func (r *proposal) heard(to *ask, a *events.Answer) {
 	g := r.register
 	g.mu.Lock()
 	if g.run == r && !r.over {
@@ -192,7 +192,7 @@ func (r *run) heard(to *ask, a *events.Answer) {
 		switch verdict := r.verdict(); {
 		case readOnly && r.mayStore == 0:
 			r.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
-		case isNext(g.key) && a.Status == events.StatusStaleMap:
+		case isMapKey(g.key) && a.Status == events.StatusStaleMap:
 			r.fail(fmt.Errorf("%w: %s goes by another one already", events.ErrStaleMap, a.Node))
 		case verdict != before:
 			r.step(verdict)

@@ -22,7 +22,7 @@ type Batch struct {
 
 	roster    *roster // by the map that was in force when it asked first; nil: it has not
 	changing  bool    // the map, see again
-	questions []question
+	questions []batchItem
 	slots     []slot
 	open      []*group // by the index of the node; nil where nothing is to be sent
 	used      []*group // sent or open
@@ -50,8 +50,8 @@ type Batch struct {
 	lookUntil time.Time // there are no more
 }
 
-// question is one request for one key to all its owners.
-type question struct {
+// batchItem is one request for one key to all its owners.
+type batchItem struct {
 	op    events.Op
 	req   events.Request
 	first int // of its slots, one for each owner that is asked
@@ -102,7 +102,7 @@ const (
 
 // NewBatch returns a batch. answerEarlier is called while something is being asked
 // for which what was asked before must be answered first: it reads the outcomes and
-// lets them go, see [Batch.Forget]. giveUp is called when there is no room for a value
+// lets them go, see [Batch.ReleaseValues]. giveUp is called when there is no room for a value
 // in time: the caller is to be left.
 func (c *Coordinator) NewBatch(answerEarlier, giveUp func()) *Batch {
 	b := &Batch{shared: c, answerEarlier: answerEarlier, giveUp: giveUp, wake: make(chan struct{}, 1)}
@@ -118,9 +118,9 @@ func (b *Batch) Full() bool {
 	return len(b.questions) >= maxQuestions || b.expected >= groupRoom || b.taken >= MaxValues
 }
 
-// Ask puts r to every owner of its key. What no node would take is not sent to one.
-func (b *Batch) Ask(op events.Op, r events.Request) {
-	if err := Admissible(&r); err != nil {
+// Submit puts r to every owner of its key. What no node would take is not sent to one.
+func (b *Batch) Submit(op events.Op, r events.Request) {
+	if err := ValidateRequest(&r); err != nil {
 		b.Refuse(op, err)
 		return
 	}
@@ -128,7 +128,7 @@ func (b *Batch) Ask(op events.Op, r events.Request) {
 	if r.Old {
 		b.reserve()
 	}
-	b.questions = append(b.questions, question{op: op, req: r, owned: true})
+	b.questions = append(b.questions, batchItem{op: op, req: r, owned: true})
 	b.ask(len(b.questions) - 1)
 }
 
@@ -165,8 +165,8 @@ func (b *Batch) ask(i int) {
 	}
 }
 
-// AskHere puts the requests of one message to this node alone.
-func (b *Batch) AskHere(op events.Op, reqs []events.Request) {
+// SubmitLocal puts the requests of one message to this node alone.
+func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 	b.begin()
 	if op.Lists() {
 		b.Wait() // what was written before is listed
@@ -189,7 +189,7 @@ func (b *Batch) AskHere(op events.Op, reqs []events.Request) {
 			b.orderWrite(maphash.Bytes(hashSeed, r.Other), false)
 			b.note(ordered{hash: maphash.Bytes(hashSeed, r.Other), question: len(b.questions), write: true, size: unsure})
 		}
-		q := question{op: op, req: *r, n: 1}
+		q := batchItem{op: op, req: *r, n: 1}
 		asked := b.order(len(b.questions), op, r, false)
 		q.first = len(b.slots)
 		b.questions = append(b.questions, q)
@@ -234,7 +234,7 @@ func (b *Batch) Await(name string, op events.Op, writes int, start func(done fun
 
 // question notes that the answer will stand in one slot.
 func (b *Batch) question(op events.Op, answer slot) {
-	b.questions = append(b.questions, question{op: op, first: len(b.slots), n: 1})
+	b.questions = append(b.questions, batchItem{op: op, first: len(b.slots), n: 1})
 	b.slots = append(b.slots, answer)
 }
 
@@ -284,7 +284,7 @@ func (b *Batch) send(g *group) {
 		g.heard(nil, &NoAnswer{Cause: errClosing})
 	case g.index == b.roster.self:
 		g.room = slices.Grow(g.room, len(g.reqs))
-		b.shared.Rounds.Carry(g.op, g.reqs, g.room, g.replied)
+		b.shared.Proposer.DoUnbounded(g.op, g.reqs, g.room, g.replied)
 	case b.isSilent(g):
 		g.heard(nil, &NoAnswer{Cause: errSilent})
 	case b.shared.isDown(g.node.name):
@@ -347,8 +347,8 @@ func (s slot) answer() (events.Answer, error) {
 	return s.group.answers[s.index], nil
 }
 
-// Forget lets go of the values that answer questions from to before to.
-func (b *Batch) Forget(from, to int) {
+// ReleaseValues lets go of the values that answer questions from to before to.
+func (b *Batch) ReleaseValues(from, to int) {
 	for _, q := range b.questions[from:to] {
 		for _, at := range b.slots[q.first : q.first+q.n] {
 			if at.index < len(at.group.answers) {
@@ -378,11 +378,11 @@ func (b *Batch) Reset() {
 	b.forgetKeys()
 	b.release()
 	if cap(b.questions) > maxQuestions { // after a command with very many keys
-		b.Rest()
+		b.ReleaseBuffers()
 	}
 }
 
-// Rest gives back the memory of a batch that was reset, until it is used again.
-func (b *Batch) Rest() {
+// ReleaseBuffers gives back the memory of a batch that was reset, until it is used again.
+func (b *Batch) ReleaseBuffers() {
 	b.questions, b.slots, b.used, b.spare, b.keys = nil, nil, nil, nil, nil
 }

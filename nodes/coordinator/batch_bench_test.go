@@ -21,7 +21,7 @@ func BenchmarkBatch(b *testing.B) {
 					if i%2 == 1 {
 						r.Key = []byte("m")
 					}
-					batch.Ask(op, r)
+					batch.Submit(op, r)
 				}
 				batch.Wait()
 				for i := range 16 {

@@ -23,7 +23,7 @@ const (
 
 // requeue puts the requests of a run that has met an intent back in front, so that they keep their order. Those whose
 // time is over stay in the run, and are answered busy. mu must be held.
-func (g *register) requeue(r *run) {
+func (g *register) requeue(r *proposal) {
 	if !r.present.record.IsIntent() {
 		g.blocker.paused = false
 		return
@@ -63,7 +63,7 @@ func (g *register) pause(v events.Version, now time.Time) {
 
 // beginRaw begins the first raw request that waits, if there is one. It is folded with no other: watchers hear only of
 // the last write of a run, and nothing of an intent.
-func (g *register) beginRaw() *run {
+func (g *register) beginRaw() *proposal {
 	i := slices.IndexFunc(g.waiting, func(q *request) bool { return q.r.Raw })
 	if i < 0 {
 		return nil

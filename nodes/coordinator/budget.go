@@ -132,11 +132,11 @@ func (b *Batch) release() {
 // hadNoRoom reports whether the answer to a get lacks a value that it would have.
 func hadNoRoom(a *events.Answer) bool { return a.Bytes > 0 && a.Code == events.ErrTooLarge }
 
-// Lacks reports whether a node's answer to question i lacks the value, for want of
+// ValueOmitted reports whether a node's answer to question i lacks the value, for want of
 // room beside others: [Batch.Outcome] asks for it again, alone.
-func (b *Batch) Lacks(i int) bool { return b.lacks(&b.questions[i]) }
+func (b *Batch) ValueOmitted(i int) bool { return b.lacks(&b.questions[i]) }
 
-func (b *Batch) lacks(q *question) bool {
+func (b *Batch) lacks(q *batchItem) bool {
 	if q.op != events.OpGet {
 		return false
 	}
@@ -151,7 +151,7 @@ func (b *Batch) lacks(q *question) bool {
 var errNoRoom = errors.New("no room for a value in time")
 
 // fetch asks again, alone, for a value that had no room beside others.
-func (b *Batch) fetch(q *question) error {
+func (b *Batch) fetch(q *batchItem) error {
 	if !b.takeWhole() {
 		return errNoRoom
 	}

@@ -9,12 +9,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// isNext reports whether key is that of the cluster map that is to follow the one in force:
+// isMapKey reports whether key is that of the cluster map that is to follow the one in force:
 // it has none. All nodes of the map own it.
-func isNext(key []byte) bool { return len(key) == 0 }
+func isMapKey(key []byte) bool { return len(key) == 0 }
 
 func ownersOf(m *placement.Map, key []byte) []string {
-	if isNext(key) {
+	if isMapKey(key) {
 		return m.Names(nil)
 	}
 	return m.Names(m.Owners(key, nil))
@@ -22,7 +22,7 @@ func ownersOf(m *placement.Map, key []byte) []string {
 
 // Apply answers a message that asks for another cluster map, see [events.OpApply]. It waits until
 // that is decided; one is at a time.
-func (c *Rounds) Apply(message []byte) events.Answer {
+func (c *Proposer) Apply(message []byte) events.Answer {
 	reqs, err := events.DecodeRequestsOf(events.OpApply, message)
 	if err != nil {
 		return c.Node.Refuse(err)
@@ -30,7 +30,7 @@ func (c *Rounds) Apply(message []byte) events.Answer {
 	decided := reqs[0].Map
 	switch value := reqs[0].Value; {
 	case len(value) == 0 && decided != (events.MapID{}):
-		err = c.Node.Commit(decided)
+		err = c.Node.CommitMap(decided)
 	case string(value) == events.ConfirmLoss:
 		decided, err = c.Node.Map().ID(), c.Node.ConfirmLoss()
 	default:
@@ -43,7 +43,7 @@ func (c *Rounds) Apply(message []byte) events.Answer {
 }
 
 // propose puts a cluster map to the vote, and announces the one that wins.
-func (c *Rounds) propose(value []byte) (events.MapID, error) {
+func (c *Proposer) propose(value []byte) (events.MapID, error) {
 	var next events.Cluster
 	if err := json.Unmarshal(value, &next); err != nil {
 		return events.MapID{}, fmt.Errorf("%w: the value is no cluster map: %v", events.ErrBadRequest, err)
@@ -53,7 +53,7 @@ func (c *Rounds) propose(value []byte) (events.MapID, error) {
 	}
 	defer c.applying.Store(false)
 	before := c.Node.Map()
-	m, err := c.Change(next)
+	m, err := c.ChangeMap(next)
 	if m.ID() != before.ID() {
 		c.announce(m.ID(), before.Names(nil))
 	}
@@ -62,7 +62,7 @@ func (c *Rounds) propose(value []byte) (events.MapID, error) {
 
 // announce tells the voters which map has won. Nobody waits for their answers: a node that misses this learns the map
 // from the next beat.
-func (c *Rounds) announce(decided events.MapID, voters []string) {
+func (c *Proposer) announce(decided events.MapID, voters []string) {
 	for _, name := range voters {
 		if name != c.Node.Name {
 			c.Peer(name).Send(events.OpApply, []events.Request{{Map: decided}}, func([]events.Answer, error) {})
@@ -70,12 +70,12 @@ func (c *Rounds) announce(decided events.MapID, voters []string) {
 	}
 }
 
-// Change has the nodes decide that next follows the cluster map in force, and then lets this
+// ChangeMap has the nodes decide that next follows the cluster map in force, and then lets this
 // node go by it. More than half of them must be up. It waits, and
 // returns the map that is in force then: another one with [events.ErrSuperseded] where
 // somebody else's was decided first. An error of [events.ErrUnknown] says that it may yet be
 // decided; to ask again for the same is safe.
-func (c *Rounds) Change(next events.Cluster) (*placement.Map, error) {
+func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	m := c.Node.Map()
 	wanted, err := placement.New(next)
 	if err != nil {
@@ -101,7 +101,7 @@ func (c *Rounds) Change(next events.Cluster) (*placement.Map, error) {
 	if err != nil {
 		return m, err
 	}
-	if err := c.Node.Follow(decided, []*placement.Map{}); err != nil {
+	if err := c.Node.AdoptMap(decided, []*placement.Map{}); err != nil {
 		return m, err
 	}
 	if decided.ID() != wanted.ID() {
@@ -122,7 +122,7 @@ func follows(next, m *placement.Map) error {
 }
 
 // decide has all nodes of m agree on the map that follows it.
-func (c *Rounds) decide(m, next *placement.Map) (*placement.Map, error) {
+func (c *Proposer) decide(m, next *placement.Map) (*placement.Map, error) {
 	value, err := json.Marshal(next.Cluster())
 	if err != nil {
 		return nil, fmt.Errorf("encode map %s: %w", next.ID(), err)

@@ -31,12 +31,12 @@ func TestRounds_Change(t *testing.T) {
 					c := r.Nodes[name].Map().Cluster()
 					c.Epoch = epoch
 					c.Nodes[1].Rule = fmt.Sprintf("prefix %q", name)
-					m, err := rounds.Change(c)
+					m, err := rounds.ChangeMap(c)
 					for m.Epoch() < epoch {
 						for _, other := range r.Nodes { // which may go by the next map already
-							_ = r.Nodes[name].Heard(other.Info(), events.PathNATS)
+							_ = r.Nodes[name].HandlePeerInfo(other.Info(), events.PathNATS)
 						}
-						m, err = rounds.Change(c)
+						m, err = rounds.ChangeMap(c)
 					}
 					mu.Lock()
 					defer mu.Unlock()
@@ -57,7 +57,7 @@ func TestRounds_Change(t *testing.T) {
 // TestRounds_ChangeMissed: a node that has missed the decision on the next map lacks no record.
 func TestRounds_ChangeMissed(t *testing.T) {
 	r := newReplicas(t, 3)
-	rounds := coordinator.NewRounds(coordinator.RoundsOptions{Node: r.Nodes["linux"],
+	rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: r.Nodes["linux"],
 		Missed: func(key []byte) { t.Errorf("%q is to be repaired", key) },
 		Peer: func(name string) coordinator.Peer {
 			away := new(atomic.Bool)
@@ -66,7 +66,7 @@ func TestRounds_ChangeMissed(t *testing.T) {
 		}})
 	c := r.Map.Cluster()
 	c.Epoch, c.Nodes[1].Rule = 2, "otherwise"
-	if _, err := rounds.Change(c); err != nil {
+	if _, err := rounds.ChangeMap(c); err != nil {
 		t.Error(err)
 	}
 }
@@ -81,7 +81,7 @@ func TestRounds_ChangeAfterALateVote(t *testing.T) {
 	}
 	for _, n := range r.Nodes {
 		done := make(chan error, 1)
-		n.Store.Next(func(events.Record) (events.Record, bool) {
+		n.Store.UpdatePendingMap(func(events.Record) (events.Record, bool) {
 			return events.Record{Version: n.Clock.Next(), Value: value}, true
 		}, func(err error) { done <- err })
 		if err := <-done; err != nil {
@@ -90,7 +90,7 @@ func TestRounds_ChangeAfterALateVote(t *testing.T) {
 	}
 	c := r.Map.Cluster()
 	c.Epoch, c.Nodes[1].Rule = 2, "otherwise"
-	if m, err := r.rounds["linux"].Change(c); err != nil || m.Epoch() != 2 {
+	if m, err := r.rounds["linux"].ChangeMap(c); err != nil || m.Epoch() != 2 {
 		t.Errorf("map %s, %v", m.ID(), err)
 	}
 }
@@ -102,7 +102,7 @@ func TestRounds_ChangeRefuses(t *testing.T) {
 		c := r.Map.Cluster()
 		c.Epoch = 2
 		f(&c)
-		return r.rounds["linux"].Change(c)
+		return r.rounds["linux"].ChangeMap(c)
 	}
 	for name, tt := range map[string]struct {
 		change func(*events.Cluster)
@@ -133,7 +133,7 @@ func TestRounds_SentAgainAtOneCopy(t *testing.T) {
 	c.Epoch, c.Copies = 2, 1
 	m, err := placement.New(c)
 	if err == nil {
-		err = r.Nodes["linux"].Follow(m, []*placement.Map{})
+		err = r.Nodes["linux"].AdoptMap(m, []*placement.Map{})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestRounds_SentAgainAtOneCopy(t *testing.T) {
 // voter is a node that takes announcements, too.
 type voter struct {
 	direct
-	rounds *coordinator.Rounds
+	rounds *coordinator.Proposer
 }
 
 func (v voter) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {

@@ -193,8 +193,8 @@ func (k rawKeys) release(in *intent, committed bool, done func(error)) {
 	})
 }
 
-// mostAtOnce is how many keys of a transaction are asked for at the same time.
-const mostAtOnce = 256
+// maxAtOnce is how many keys of a transaction are asked for at the same time.
+const maxAtOnce = 256
 
 // forEach runs n tasks, a limited number at once, and then calls done with the first error. After an error it begins no
 // further group.
@@ -205,7 +205,7 @@ func forEach(n int, task func(i int, done func(error)), done func(error)) {
 	}
 	var mu sync.Mutex
 	var failed error
-	rest := max(0, n-mostAtOnce)
+	rest := max(0, n-maxAtOnce)
 	running := n - rest
 	for i := rest; i < n; i++ {
 		task(i, func(err error) {

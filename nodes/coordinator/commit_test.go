@@ -54,7 +54,7 @@ func (l ledgerLink) Send(op events.Op, reqs []events.Request, done func([]events
 		done(nil, &coordinator.NoAnswer{Sent: true, Cause: errors.New("android has stopped")})
 		return
 	}
-	l.engines[l.to].Rounds.Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
+	l.engines[l.to].Proposer.Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
 }
 
 // send asks linux, and returns what waits for the answer.
@@ -166,9 +166,9 @@ func TestCommit_LeftToOneCopy(t *testing.T) {
 				l.want("busy busy")
 				l.Advance(time.Minute)
 				for _, n := range l.Nodes {
-					_ = l.Nodes["linux"].Heard(n.Info(), events.PathNATS)
+					_ = l.Nodes["linux"].HandlePeerInfo(n.Info(), events.PathNATS)
 				}
-				l.engines["linux"].Rounds.Resolve(l.Nodes["linux"].StaleIntents()...)
+				l.engines["linux"].Proposer.Resolve(l.Nodes["linux"].StaleIntents()...)
 				synctest.Wait()
 				l.dropMisplaced()
 				l.want(valuesAfter(writes))

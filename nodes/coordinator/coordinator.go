@@ -45,7 +45,7 @@ type Options struct {
 	Context  context.Context // ends when nothing is waited for any more
 	Node     *nodes.Node
 	Peer     func(name string) Peer // another node, of this cluster map or an earlier one
-	Rounds   *Rounds                // run what this node coordinates; nil: its own, where nobody else asks the node
+	Proposer *Proposer              // run what this node coordinates; nil: its own, where nobody else asks the node
 	Patience time.Duration          // what a caller waits for room that others must give back
 	Timeout  time.Duration          // and for nodes to go by the same map; 0: 2 s
 	// Await returns when something has happened, or after a while unless that is 0. nil: as the
@@ -63,8 +63,8 @@ type Coordinator struct {
 
 // New returns a coordinator.
 func New(o Options) *Coordinator {
-	if o.Rounds == nil {
-		o.Rounds = NewRounds(RoundsOptions{Node: o.Node, Peer: o.Peer, Timeout: o.Timeout})
+	if o.Proposer == nil {
+		o.Proposer = NewProposer(ProposerOptions{Node: o.Node, Peer: o.Peer, Timeout: o.Timeout})
 	}
 	if o.Timeout <= 0 {
 		o.Timeout = writeWithin
@@ -95,8 +95,8 @@ var (
 	errDown    = errors.New("it is down")                       // the same
 )
 
-// Silence says what it means that a node did not answer a request for op.
-func Silence(name string, op events.Op, err error) error {
+// NoAnswerError says what it means that a node did not answer a request for op.
+func NoAnswerError(name string, op events.Op, err error) error {
 	var none *NoAnswer
 	switch {
 	case !errors.As(err, &none):
@@ -111,8 +111,8 @@ func Silence(name string, op events.Op, err error) error {
 	return fmt.Errorf("%w: %s does not answer, the %s may have been applied: %w", events.ErrUnknown, name, op, err)
 }
 
-// Admissible says why no node would take a request: then it need not be sent to one.
-func Admissible(r *events.Request) error {
+// ValidateRequest says why no node would take a request: then it need not be sent to one.
+func ValidateRequest(r *events.Request) error {
 	if r.Update == events.UpdateRename {
 		if err := events.CheckKey(r.Other); err != nil {
 			return err

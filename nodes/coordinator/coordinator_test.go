@@ -75,8 +75,8 @@ func newBench(t testing.TB, c *nodetest.Cluster) *bench {
 
 func (b *bench) batch() *coordinator.Batch { return b.coordinator.NewBatch(func() {}, func() {}) }
 
-// outcomes waits, and gives each outcome as "stored mac" or as the code of its error.
-func outcomes(batch *coordinator.Batch) string {
+// dedupCache waits, and gives each outcome as "stored mac" or as the code of its error.
+func dedupCache(batch *coordinator.Batch) string {
 	batch.Wait()
 	var list []string
 	for i := range batch.Len() {
@@ -111,15 +111,15 @@ func TestBatch_OneMessageForEachNode(t *testing.T) {
 	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 	batch := b.batch()
 	for _, key := range []string{"l1", "m1", "a1", "m2", "l2", "a2"} {
-		batch.Ask(events.OpPut, put(key, "v"+key))
+		batch.Submit(events.OpPut, put(key, "v"+key))
 	}
-	b.want("puts", outcomes(batch), "stored linux, stored mac, stored android, stored mac, stored linux, stored android")
+	b.want("puts", dedupCache(batch), "stored linux, stored mac, stored android, stored mac, stored linux, stored android")
 	b.want("mac was asked", b.mac.seen(), "put m1 m2")
 	b.want("android was asked", b.android.seen(), "put a1 a2")
 	for _, key := range []string{"m2", "l1", "a3"} {
-		batch.Ask(events.OpGet, put(key, ""))
+		batch.Submit(events.OpGet, put(key, ""))
 	}
-	b.want("gets", outcomes(batch), "mac=vm2, linux=vl1, absent android")
+	b.want("gets", dedupCache(batch), "mac=vm2, linux=vl1, absent android")
 }
 
 // A get behind a put of the same key goes the way of the writes: one message.
@@ -128,12 +128,12 @@ func TestBatch_SeesWhatItWrote(t *testing.T) {
 	for key, node := range map[string]string{"l1": "linux", "m1": "mac"} {
 		batch := b.batch()
 		for _, value := range []string{"one", "two"} {
-			batch.Ask(events.OpPut, put(key, value))
-			batch.Ask(events.OpGet, put(key, ""))
+			batch.Submit(events.OpPut, put(key, value))
+			batch.Submit(events.OpGet, put(key, ""))
 		}
-		batch.Ask(events.OpDelete, put(key, ""))
-		batch.Ask(events.OpGet, put(key, ""))
-		got := outcomes(batch)
+		batch.Submit(events.OpDelete, put(key, ""))
+		batch.Submit(events.OpGet, put(key, ""))
+		got := dedupCache(batch)
 		b.want(key, got, strings.ReplaceAll("stored NODE, NODE=one, stored NODE, NODE=two, deleted NODE, deleted NODE", "NODE", node))
 	}
 	b.want("mac was asked", b.mac.seen(), "put m1 m1 m1 m1, delete m1 m1")
@@ -153,25 +153,25 @@ func TestBatch_SilentPeer(t *testing.T) {
 	} {
 		b.mac.fail(&tt.why)
 		batch := b.batch()
-		batch.Ask(events.OpGet, put("m1", ""))
-		batch.Ask(events.OpPut, put("l1", "v"))
-		b.want("get", outcomes(batch), string(tt.get)+", stored linux")
-		batch.Ask(events.OpPut, put("m1", "v"))
-		b.want("put", outcomes(batch), string(tt.put))
+		batch.Submit(events.OpGet, put("m1", ""))
+		batch.Submit(events.OpPut, put("l1", "v"))
+		b.want("get", dedupCache(batch), string(tt.get)+", stored linux")
+		batch.Submit(events.OpPut, put("m1", "v"))
+		b.want("put", dedupCache(batch), string(tt.put))
 		b.mac.seen()
-		batch.Ask(events.OpPut, put("m1", "v"))
-		outcomes(batch)
+		batch.Submit(events.OpPut, put("m1", "v"))
+		dedupCache(batch)
 		again := map[bool]string{false: "put m1", true: ""}[tt.why.Overdue]
 		b.want("asked again", b.mac.seen(), again)
-		batch.ForgetSilence()
-		batch.Ask(events.OpPut, put("m1", "v"))
-		outcomes(batch)
+		batch.RetryUnresponsive()
+		batch.Submit(events.OpPut, put("m1", "v"))
+		dedupCache(batch)
 		b.want("asked later", b.mac.seen(), "put m1")
 	}
 	b.mac.fail(errors.New("nonsense"))
 	batch := b.batch()
-	batch.Ask(events.OpGet, put("m1", ""))
-	b.want("a peer that says something else", outcomes(batch), string(events.ErrInternal))
+	batch.Submit(events.OpGet, put("m1", ""))
+	b.want("a peer that says something else", dedupCache(batch), string(events.ErrInternal))
 }
 
 // After a change of rules the owner is brought what another node still holds before
@@ -180,19 +180,19 @@ func TestBatch_BringsHome(t *testing.T) {
 	cluster := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	b := newBench(t, cluster)
 	batch := b.batch()
-	batch.Ask(events.OpPut, put("l1", "41"))
-	batch.Ask(events.OpPut, put("l2", "old"))
-	b.want("before", outcomes(batch), "stored linux, stored linux")
+	batch.Submit(events.OpPut, put("l1", "41"))
+	batch.Submit(events.OpPut, put("l2", "old"))
+	b.want("before", dedupCache(batch), "stored linux, stored linux")
 	cluster.Change(nodetest.Swapped(2))
 	b = newBench(t, cluster)
 	batch = b.batch()
-	batch.Ask(events.OpGet, put("l1", ""))
-	batch.Ask(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("1"), Update: events.UpdateAdd})
-	batch.Ask(events.OpDelete, put("l2", ""))
-	b.want("after", outcomes(batch), "linux=41, stored mac, deleted mac")
-	batch.Ask(events.OpGet, put("l1", ""))
-	batch.Ask(events.OpGet, put("l2", ""))
-	b.want("then", outcomes(batch), "mac=42, deleted mac")
+	batch.Submit(events.OpGet, put("l1", ""))
+	batch.Submit(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("1"), Update: events.UpdateAdd})
+	batch.Submit(events.OpDelete, put("l2", ""))
+	b.want("after", dedupCache(batch), "linux=41, stored mac, deleted mac")
+	batch.Submit(events.OpGet, put("l1", ""))
+	batch.Submit(events.OpGet, put("l2", ""))
+	b.want("then", dedupCache(batch), "mac=42, deleted mac")
 }
 
 // What awaits a way of the caller's own counts like any message; a closing
@@ -216,8 +216,8 @@ func TestBatch_Await(t *testing.T) {
 func TestBatch_Refuses(t *testing.T) {
 	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 	batch := b.batch()
-	batch.Ask(events.OpPut, put("", "v"))
-	batch.Ask(events.OpPut, events.Request{Key: []byte("m"), Value: make([]byte, events.MaxValue+1)})
-	b.want("refused", outcomes(batch), "bad-request, too-large")
+	batch.Submit(events.OpPut, put("", "v"))
+	batch.Submit(events.OpPut, events.Request{Key: []byte("m"), Value: make([]byte, events.MaxValue+1)})
+	b.want("refused", dedupCache(batch), "bad-request, too-large")
 	b.want("mac was asked", b.mac.seen(), "")
 }

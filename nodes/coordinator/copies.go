@@ -12,7 +12,7 @@ import (
 // askCopies asks for a key with several copies: a write its coordinator, a get as many
 // owners as must agree, and this node first where it is one of them. A get of what this
 // pipeline writes goes the way of the writes.
-func (b *Batch) askCopies(q *question, op events.Op, r events.Request, owners []int) {
+func (b *Batch) askCopies(q *batchItem, op events.Op, r events.Request, owners []int) {
 	q.n, q.need, q.first = 1, 0, len(b.slots)
 	if op == events.OpGet {
 		q.need = quorum.Needed(r.Level, len(owners))
@@ -36,7 +36,7 @@ func (b *Batch) askCopies(q *question, op events.Op, r events.Request, owners []
 
 // agreed is the answer to a get where all owners that were asked hold the same: mostly
 // they do.
-func (b *Batch) agreed(q *question) *events.Answer {
+func (b *Batch) agreed(q *batchItem) *events.Answer {
 	var first *events.Answer
 	for _, at := range b.slots[q.first : q.first+q.n] {
 		if at.group.err != nil {
@@ -46,7 +46,7 @@ func (b *Batch) agreed(q *question) *events.Answer {
 		if first == nil {
 			first = a
 		}
-		if !plain(a) || a.HasEnded() || a.Under() != first.Under() {
+		if !isFinal(a) || a.HasEnded() || a.Under() != first.Under() {
 			return nil
 		}
 	}
@@ -100,7 +100,7 @@ func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 	up, now := 0, c.Node.Clock.Now()
 	for i, owner := range owners {
-		if !c.Rounds.isUp(m.NodeName(owner), k, now) {
+		if !c.Proposer.isUp(m.NodeName(owner), k, now) {
 			continue
 		}
 		copy(owners[up+1:i+1], owners[up:i])

@@ -34,7 +34,7 @@ import (
 // asks bounds how much he has under way: each answer may hold a value of [events.MaxValue] bytes. An ID names one
 // request only, and is best left out: what is handed to Do is run once.
 func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
-	if err := Admissible(&r); err != nil {
+	if err := ValidateRequest(&r); err != nil {
 		reply(c.Node.Refuse(err), err)
 		return
 	}
@@ -129,7 +129,7 @@ func (p *pending) ask(owners []string) {
 func (p *pending) coordinate(i int) {
 	name := p.owners[i]
 	p.answers, p.missing, p.decided = nil, 1, false
-	p.shared.Rounds.router.node(name).reach(func(err error) {
+	p.shared.Proposer.router.node(name).reach(func(err error) {
 		if err != nil && !p.patient && i+1 < len(p.owners) {
 			p.coordinate(i + 1)
 			return
@@ -151,7 +151,7 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(n
 	done := func(a events.Answer, err error) { take(nodeAnswer{name, a, err}) }
 	switch {
 	case name == c.Node.Name:
-		c.Rounds.Do(op, []events.Request{*r}, func(answers []events.Answer) { done(answers[0], nil) })
+		c.Proposer.Do(op, []events.Request{*r}, func(answers []events.Answer) { done(answers[0], nil) })
 	case c.isDown(name):
 		done(events.Answer{}, &NoAnswer{Cause: errDown})
 	default:
@@ -162,13 +162,13 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(n
 		if op == events.OpGet {
 			e.done = func(a events.Answer, err error) {
 				if err == nil && hadNoRoom(&a) { // beside others
-					c.Rounds.router.node(name).send(&entry{op: op, request: e.request, done: done, alone: true})
+					c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: done, alone: true})
 					return
 				}
 				done(a, err)
 			}
 		}
-		c.Rounds.router.node(name).send(e)
+		c.Proposer.router.node(name).send(e)
 	}
 }
 
@@ -245,7 +245,7 @@ func (p *pending) agreed() (first *events.Answer) {
 		if s.err != nil {
 			continue
 		}
-		if !plain(&s.answer) || p.need > 0 && s.answer.HasEnded() || first != nil && s.answer.Under() != first.Under() {
+		if !isFinal(&s.answer) || p.need > 0 && s.answer.HasEnded() || first != nil && s.answer.Under() != first.Under() {
 			return nil
 		}
 		if given++; first == nil || len(s.answer.Value) > len(first.Value) {
@@ -283,7 +283,7 @@ func (p *pending) hand(s *nodeAnswer) {
 		if p.request.Update == events.UpdateRead {
 			op = events.OpGet
 		}
-		p.operation.Tally().NoAnswer(s.node, Silence(s.node, op, s.err))
+		p.operation.Tally().NoAnswer(s.node, NoAnswerError(s.node, op, s.err))
 		return
 	}
 	p.operation.Tally().Add(s.answer)
@@ -359,6 +359,6 @@ func (p *pending) again() bool {
 	if c.Context.Err() != nil || c.Node.Clock.Now().Add(pause).After(p.until) {
 		return false
 	}
-	c.Rounds.After(pause, p.begin)
+	c.Proposer.After(pause, p.begin)
 	return true
 }

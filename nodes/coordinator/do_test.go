@@ -28,7 +28,7 @@ func newEngines(tb testing.TB, of events.Cluster) *engines {
 	for name, node := range e.Nodes {
 		peer := func(name string) coordinator.Peer { return engine{e, name} }
 		e.byName[name] = coordinator.New(coordinator.Options{Context: tb.Context(), Node: node, Peer: peer,
-			Rounds: e.Rounds(name, peer)})
+			Proposer: e.Rounds(name, peer)})
 	}
 	return e
 }
@@ -49,7 +49,7 @@ func (p engine) Send(op events.Op, reqs []events.Request, done func([]events.Ans
 	if delay := time.Duration(p.all.delay.Load()); delay > 0 {
 		reply = func(a []events.Answer) { time.AfterFunc(delay, func() { done(a, nil) }) }
 	}
-	p.all.byName[p.name].Rounds.Do(op, append([]events.Request(nil), reqs...), reply)
+	p.all.byName[p.name].Proposer.Do(op, append([]events.Request(nil), reqs...), reply)
 }
 
 // do asks a node for one request, and gives its outcome in words.
@@ -254,13 +254,13 @@ func slowNode(t *testing.T) {
 	synctest.Wait() // until the third owner has it, too
 	e.delay.Store(int64(200 * time.Millisecond))
 	batch := e.byName["mac"].NewBatch(func() {}, func() {})
-	batch.Ask(events.OpGet, put("l2", ""))
-	if got := outcomes(batch); got != "mac=2" {
+	batch.Submit(events.OpGet, put("l2", ""))
+	if got := dedupCache(batch); got != "mac=2" {
 		t.Errorf("a get beside a node that takes long: %s", got)
 	}
-	batch.Ask(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("tail"), Update: events.UpdateAppend})
-	batch.Ask(events.OpGet, put("l1", "")) // behind that, and too long to come with it
-	if got := outcomes(batch); got != "stored linux, linux="+long+"tail" {
+	batch.Submit(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("tail"), Update: events.UpdateAppend})
+	batch.Submit(events.OpGet, put("l1", "")) // behind that, and too long to come with it
+	if got := dedupCache(batch); got != "stored linux, linux="+long+"tail" {
 		t.Errorf("a long value behind a write: %.100s", got)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"dht/events"
 )
 
-// gathering waits for the answers to the entries of one message. Safe for concurrent use.
-type gathering struct {
+// collector waits for the answers to the entries of one message. Safe for concurrent use.
+type collector struct {
 	reply func([]events.Answer)
 	part  func([]events.Answer) // gets what there is when others take long; may be nil
 	left  events.Answer         // stands there for what is missing
@@ -25,7 +25,7 @@ type gathering struct {
 // partAfter is how long answers wait for those to other entries of their message.
 const partAfter = 20 * time.Millisecond
 
-func (g *gathering) take(i int, a events.Answer) {
+func (g *collector) take(i int, a events.Answer) {
 	g.mu.Lock()
 	g.answers[i] = a
 	g.missing--
@@ -43,7 +43,7 @@ func (g *gathering) take(i int, a events.Answer) {
 }
 
 // flush hands over what there is.
-func (g *gathering) flush() {
+func (g *collector) flush() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.missing == 0 {

@@ -15,7 +15,7 @@ func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 2))
 	cut := map[string]*atomic.Bool{"linux": {}, "mac": {}, "android": {}}
 	cut["mac"].Store(true)
-	rounds := coordinator.NewRounds(coordinator.RoundsOptions{Node: c.Nodes["android"], Timeout: 500 * time.Millisecond,
+	rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 500 * time.Millisecond,
 		Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], cut[name]} }})
 	reqs := []events.Request{
 		{Key: []byte("m"), To: "android"}, // mac's, too
@@ -40,7 +40,7 @@ func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
 func TestRounds_KnownToBeDown(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 2))
 	var cut atomic.Bool
-	rounds := coordinator.NewRounds(coordinator.RoundsOptions{Node: c.Nodes["android"], Timeout: 10 * time.Second,
+	rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 10 * time.Second,
 		Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], &cut} }})
 	put := func() events.Answer {
 		answers := make(chan []events.Answer, 1)

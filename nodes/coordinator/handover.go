@@ -13,12 +13,12 @@ type recentWrite struct {
 	Answers []byte `json:"answers"`
 }
 
-// mostHandedOver bounds the bytes of a handover, which delays a node's stop and start.
-const mostHandedOver = 1 << 20
+// maxHandedOver bounds the bytes of a handover, which delays a node's stop and start.
+const maxHandedOver = 1 << 20
 
-// Handover lists what became of the recent writes, for [Rounds.Resume] after a restart. It is called when the node
+// Handover lists what became of the recent writes, for [Proposer.Resume] after a restart. It is called when the node
 // takes no more requests. It returns nil unless it can list them all.
-func (c *Rounds) Handover() []byte {
+func (c *Proposer) Handover() []byte {
 	o := c.ids
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -32,7 +32,7 @@ func (c *Rounds) Handover() []byte {
 				return nil
 			}
 			w := recentWrite{[]byte(id), events.AppendAnswers(nil, outcome.list()...)}
-			if size += len(w.ID) + len(w.Answers); size > mostHandedOver {
+			if size += len(w.ID) + len(w.Answers); size > maxHandedOver {
 				return nil
 			}
 			recent = append(recent, w)
@@ -44,7 +44,7 @@ func (c *Rounds) Handover() []byte {
 
 // Resume takes the handover of the node's last run, before the first request. A write that is sent again then gets
 // its first answer, or is run if it never arrived. Without a handover its outcome is unknown, unless the node is new.
-func (c *Rounds) Resume(handover []byte) {
+func (c *Proposer) Resume(handover []byte) {
 	var recent []recentWrite
 	if json.Unmarshal(handover, &recent) != nil && !c.isNew() {
 		return
@@ -66,7 +66,7 @@ func (c *Rounds) Resume(handover []byte) {
 
 // isNew reports whether no earlier run of this node can have left a write anywhere: it has always kept the only copy
 // of its keys, and has no record.
-func (c *Rounds) isNew() bool {
+func (c *Proposer) isNew() bool {
 	m := c.Node.Map()
 	return m.Epoch() == 1 && m.Copies() == 1 && c.Node.Store.Newest().IsZero()
 }

@@ -15,7 +15,7 @@ func TestRounds_ChangeToHashTags(t *testing.T) {
 		for name, n := range r.Nodes {
 			info := n.Info()
 			info.HashTags = info.HashTags && name != older
-			if err := r.Nodes["linux"].Heard(info, events.PathNATS); err != nil {
+			if err := r.Nodes["linux"].HandlePeerInfo(info, events.PathNATS); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -23,12 +23,12 @@ func TestRounds_ChangeToHashTags(t *testing.T) {
 	next := r.Map.Cluster()
 	next.Epoch, next.HashTags = 2, true
 	hear("mac")
-	if m, err := r.rounds["linux"].Change(next); !errors.Is(err, events.ErrRefused) ||
+	if m, err := r.rounds["linux"].ChangeMap(next); !errors.Is(err, events.ErrRefused) ||
 		!strings.Contains(err.Error(), "mac") || m.ID() != r.Map.ID() {
 		t.Errorf("beside an older node: map %s, %v", m.ID(), err)
 	}
 	hear("")
-	if m, err := r.rounds["linux"].Change(next); err != nil || !m.HashTags() {
+	if m, err := r.rounds["linux"].ChangeMap(next); err != nil || !m.HashTags() {
 		t.Errorf("after its upgrade: map %s, %v", m.ID(), err)
 	}
 }

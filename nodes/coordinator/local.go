@@ -33,7 +33,7 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 	}
 	h.op, h.within, h.reply, h.asked[0] = op, within, reply, *r
 	h.asked[0].Map, h.asked[0].To, h.asked[0].Owner = m.ID(), "", 1
-	c.Rounds.Carry(op, h.asked[:], h.room[:], h.take)
+	c.Proposer.DoUnbounded(op, h.asked[:], h.room[:], h.take)
 	return true
 }
 
@@ -43,7 +43,7 @@ func (h *localRequest) answered(answers []events.Answer) {
 	c, op, r, within, reply, a := h.shared, h.op, h.asked[0], h.within, h.reply, answers[0]
 	*h = localRequest{shared: c, take: h.take}
 	c.spare.Put(h)
-	if plain(&a) {
+	if isFinal(&a) {
 		reply(a, nil)
 		return
 	}

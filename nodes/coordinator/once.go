@@ -8,9 +8,9 @@ import (
 )
 
 // once has the node carry out a message where nobody coordinates it: writes only once, whoever sends them again. They
-// are known by their own ids, or all together by the message's name, see [Rounds.DoInParts]. What has neither nobody
+// are known by their own ids, or all together by the message's name, see [Proposer.DoInParts]. What has neither nobody
 // sends again.
-func (c *Rounds) once(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
+func (c *Proposer) once(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
 	do func(events.Op, []events.Request, func([]events.Answer))) {
 	id, alike := message, true
 	if op.Writes() && message == "" {
@@ -21,7 +21,7 @@ func (c *Rounds) once(op events.Op, reqs []events.Request, message string, reply
 		do(op, reqs, reply)
 		return
 	case !alike: // they may be sent again one by one
-		all := &gathering{reply: reply, answers: make([]events.Answer, len(reqs)), missing: len(reqs)}
+		all := &collector{reply: reply, answers: make([]events.Answer, len(reqs)), missing: len(reqs)}
 		for i := range reqs {
 			c.once(op, reqs[i:i+1], "", func(answers []events.Answer) { all.take(i, answers[0]) }, do)
 		}

@@ -42,7 +42,7 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	}
 	if op != events.OpGet {
 		b.orderWrite(t.hash, remote)
-		t.write, t.size = true, left(op, r)
+		t.write, t.size = true, sizeAfterWrite(op, r)
 		b.note(t)
 		return op
 	}
@@ -68,8 +68,8 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	return events.OpUpdate
 }
 
-// left is how long the value is that a write leaves.
-func left(op events.Op, r *events.Request) int {
+// sizeAfterWrite is how long the value is that a write leaves.
+func sizeAfterWrite(op events.Op, r *events.Request) int {
 	switch {
 	case op == events.OpPut, r.Update == events.UpdateSet && r.If == "":
 		return len(r.Value)
@@ -152,7 +152,7 @@ func (b *Batch) lastWrite(hash uint64) (size int, ok bool) {
 
 // rewritten reports whether a command behind q, which was begun already, changes
 // its key.
-func (b *Batch) rewritten(q *question) bool {
+func (b *Batch) rewritten(q *batchItem) bool {
 	hash := maphash.Bytes(hashSeed, q.req.Key)
 	for i := range b.keys {
 		t := &b.keys[i]

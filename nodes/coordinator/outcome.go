@@ -55,18 +55,18 @@ func (b *Batch) outcome(i int) (events.Answer, error) {
 }
 
 // settled is the outcome if the first answers are enough for it, else nil.
-func (b *Batch) settled(q *question) *events.Answer {
+func (b *Batch) settled(q *batchItem) *events.Answer {
 	if q.need > 1 {
 		return b.agreed(q)
 	}
-	if at := b.slots[q.first]; q.n == 1 && at.group.err == nil && plain(&at.group.answers[at.index]) {
+	if at := b.slots[q.first]; q.n == 1 && at.group.err == nil && isFinal(&at.group.answers[at.index]) {
 		return &at.group.answers[at.index]
 	}
 	return nil
 }
 
-// plain reports whether the only owner's answer is the outcome.
-func plain(a *events.Answer) bool {
+// isFinal reports whether the only owner's answer is the outcome.
+func isFinal(a *events.Answer) bool {
 	switch a.Status {
 	case events.StatusFound, events.StatusStored, events.StatusDeleted, events.StatusUnchanged, events.StatusAbsent:
 		return len(a.AlsoAsk) == 0
@@ -82,8 +82,8 @@ type decision struct {
 
 // undecided is question i, and the gets right behind a get that need a decision too, as far as there is room for their
 // values. What has hit one get has mostly hit many, and each would take its own round trips.
-func (b *Batch) undecided(i int) []*question {
-	together := []*question{&b.questions[i]}
+func (b *Batch) undecided(i int) []*batchItem {
+	together := []*batchItem{&b.questions[i]}
 	for ; i+1 < len(b.questions) && b.questions[i].isGet() && b.questions[i+1].isGet(); i++ {
 		q := &b.questions[i+1]
 		if q.decision != nil || b.lacks(q) || b.settled(q) != nil {
@@ -98,10 +98,10 @@ func (b *Batch) undecided(i int) []*question {
 }
 
 // isGet reports whether q is a get that its owners have been asked.
-func (q *question) isGet() bool { return q.op == events.OpGet && q.owned && q.n > 0 }
+func (q *batchItem) isGet() bool { return q.op == events.OpGet && q.owned && q.n > 0 }
 
 // decide lets the engine find out what the answers to some questions amount to.
-func (b *Batch) decide(questions []*question) {
+func (b *Batch) decide(questions []*batchItem) {
 	var left atomic.Int32
 	left.Store(int32(len(questions)))
 	done := make(chan struct{}, 1)
@@ -116,7 +116,7 @@ func (b *Batch) decide(questions []*question) {
 }
 
 // handOver gives the engine a question with its first answers.
-func (b *Batch) handOver(q *question, reply func(events.Answer, error)) {
+func (b *Batch) handOver(q *batchItem, reply func(events.Answer, error)) {
 	p := b.shared.newPending(q.op, q.req, 0, reply)
 	p.once, p.m, p.need, p.missing = true, b.roster.m, q.need, q.n
 	asked := b.slots[q.first : q.first+q.n]
@@ -140,7 +140,7 @@ func (b *Batch) handOver(q *question, reply func(events.Answer, error)) {
 func (b *Batch) Failure(i int) error {
 	q := &b.questions[i]
 	if g := b.slots[q.first].group; g.err != nil {
-		return Silence(g.node.name, q.op, g.err)
+		return NoAnswerError(g.node.name, q.op, g.err)
 	}
 	return nil
 }
@@ -148,10 +148,10 @@ func (b *Batch) Failure(i int) error {
 // Answers are all answers in the message that answers question i.
 func (b *Batch) Answers(i int) []events.Answer { return b.slots[b.questions[i].first].group.answers }
 
-// AnswersHere are this node's answers to the n questions of one message, from first
-// on, see [Batch.AskHere]. To gets they have room for so many bytes of values as the
+// LocalAnswers are this node's answers to the n questions of one message, from first
+// on, see [Batch.SubmitLocal]. To gets they have room for so many bytes of values as the
 // message says, or any one value.
-func (b *Batch) AnswersHere(first, n int) ([]events.Answer, error) {
+func (b *Batch) LocalAnswers(first, n int) ([]events.Answer, error) {
 	q := &b.questions[first]
 	if n == 1 && !b.lacks(q) {
 		at := b.slots[q.first]
@@ -176,7 +176,7 @@ func (b *Batch) AnswersHere(first, n int) ([]events.Answer, error) {
 }
 
 // answerHere is one of them, with a value of that size at most.
-func (b *Batch) answerHere(q *question, room int) (events.Answer, error) {
+func (b *Batch) answerHere(q *batchItem, room int) (events.Answer, error) {
 	at := &b.slots[q.first]
 	if b.lacks(q) && at.group.answers[at.index].Bytes <= int64(room) {
 		if err := b.fetch(q); err != nil {

@@ -34,7 +34,7 @@ func getManyKeys(t *testing.T, e *engines, suffix string) {
 	batch, begun := e.byName["linux"].NewBatch(func() {}, func() {}), time.Now()
 	defer batch.Reset()
 	for i := range manyKeys {
-		batch.Ask(events.OpGet, put(keyOfMany(i), ""))
+		batch.Submit(events.OpGet, put(keyOfMany(i), ""))
 	}
 	batch.Wait()
 	for i := range manyKeys {

@@ -81,25 +81,25 @@ func (e *entry) size() int {
 }
 
 const (
-	mostUnder    = 2        // messages to one node at once
-	mostLong     = 32       // where answers take long: each message waits for its slowest entry
-	mostWaiting  = 16_384   // requests that wait for one
-	mostWaitFor  = 64 << 20 // their bytes
+	maxUnder     = 2        // messages to one node at once
+	maxLong      = 32       // where answers take long: each message waits for its slowest entry
+	maxWaiting   = 16_384   // requests that wait for one
+	maxWaitFor   = 64 << 20 // their bytes
 	entryOutside = 128      // bytes of an entry beside key and value, about
 )
 
 // send asks for what e says, whose done is called once, maybe before send returns.
 func (q *queue) send(e *entry) {
 	q.mu.Lock()
-	if e.elsewhere && silence(q.node.silence.Load()).turns(q.kind) {
+	if e.elsewhere && peerHealth(q.node.silence.Load()).turns(q.kind) {
 		q.mu.Unlock()
 		e.done(events.Answer{}, &NoAnswer{Cause: errSilent})
 		return
 	}
-	if e.late != nil && silence(q.node.silence.Load()) != answers {
+	if e.late != nil && peerHealth(q.node.silence.Load()) != answers {
 		q.reportLate(e, 0)
 	}
-	if len(q.waiting) >= mostWaiting || q.bytes+e.size() > mostWaitFor {
+	if len(q.waiting) >= maxWaiting || q.bytes+e.size() > maxWaitFor {
 		q.mu.Unlock()
 		e.done(events.Answer{}, &NoAnswer{Cause: fmt.Errorf("%w: too much waits for it", events.ErrBusy)})
 		return
@@ -132,9 +132,9 @@ func (q *queue) goOn() {
 // next takes from what waits as much as one message may have, unless enough is under
 // way. mu must be held.
 func (q *queue) next() *message {
-	most := mostUnder
+	most := maxUnder
 	if q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw {
-		most = mostLong
+		most = maxLong
 	}
 	if len(q.under) >= most || len(q.waiting) == 0 {
 		return nil
@@ -211,7 +211,7 @@ func (q *queue) watch(m *message, since time.Time, times int) (stop func() bool)
 	if n.name == n.router.self {
 		return func() bool { return true }
 	}
-	patience := n.patience()
+	patience := n.hedgeDelay()
 	return n.router.after(patience, func() {
 		q.mu.Lock()
 		isUnder := slices.Contains(q.under, m)
@@ -224,10 +224,10 @@ func (q *queue) watch(m *message, since time.Time, times int) (stop func() bool)
 		case !q.kind.isQuick(): // a write takes as long as a disk; is the node there?
 			n.ping()
 		case times == 1:
-			n.fall(silent)
+			n.markUnresponsive(silent)
 			q.watch(m, now, 2)
 		default:
-			n.fall(lost)
+			n.markUnresponsive(lost)
 		}
 	})
 }
@@ -249,8 +249,8 @@ func (q *queue) reportLate(e *entry, waited time.Duration) {
 	})
 }
 
-// giveBack lets those turn to other nodes who may. A write that was sent is never sent again.
-func (q *queue) giveBack(s silence) {
+// failOver lets those turn to other nodes who may. A write that was sent is never sent again.
+func (q *queue) failOver(s peerHealth) {
 	if !s.turns(q.kind) {
 		return
 	}

@@ -29,7 +29,7 @@ func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, e
 				a.Value, a.Bytes = nil, int64(len(a.Value))
 			}
 			return a, nil
-		case !b.followedBy(i, func(q *question) bool { return q.op != events.OpGet }):
+		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):
 			if a, err = b.reask(i); err != nil {
 				return a, err
 			}
@@ -65,11 +65,11 @@ func (b *Batch) unlock(i int, err error) bool {
 	resolved := make(chan struct{}, 1)
 	rawKeys{b.shared, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
 	b.shared.Await(resolved, 0)
-	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *question) bool { return !b.wasLocked(later) })
+	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
 }
 
 // wasLocked reports whether all nodes that were asked have refused a question because of an intent.
-func (b *Batch) wasLocked(q *question) bool {
+func (b *Batch) wasLocked(q *batchItem) bool {
 	return !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
 		a, err := at.answer()
 		return err != nil || !nodes.IsLocked(a.Err())
@@ -77,7 +77,7 @@ func (b *Batch) wasLocked(q *question) bool {
 }
 
 // followedBy reports whether match is true of a question behind i that may be about the same key.
-func (b *Batch) followedBy(i int, match func(*question) bool) bool {
+func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
 	key := b.questions[i].req.Key
 	for j := i + 1; j < len(b.questions); j++ {
 		q := &b.questions[j]

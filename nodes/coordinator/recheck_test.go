@@ -17,15 +17,15 @@ func TestBatch_GetsNeverGoBack(t *testing.T) {
 		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 		set := func(key, value string) {
 			other := b.batch()
-			other.Ask(events.OpPut, put(key, value))
-			b.want("put", outcomes(other), "stored mac")
+			other.Submit(events.OpPut, put(key, value))
+			b.want("put", dedupCache(other), "stored mac")
 		}
 		set("m1", strings.Repeat("x", 600_000))
 		set("m2", strings.Repeat("x", 600_000))
 		batch := b.batch()
-		batch.Ask(events.OpGet, put("m1", ""))
-		batch.Ask(events.OpGet, put("m2", ""))
-		batch.Ask(events.OpGet, events.Request{Key: []byte("m2"), Head: true})
+		batch.Submit(events.OpGet, put("m1", ""))
+		batch.Submit(events.OpGet, put("m2", ""))
+		batch.Submit(events.OpGet, events.Request{Key: []byte("m2"), Head: true})
 		batch.Wait()
 		set("m2", newer)
 		first, errFirst := batch.Outcome(1)
@@ -52,12 +52,12 @@ func TestBatch_IntentsLeftToOneCopy(t *testing.T) {
 				t.Errorf("stale at once: %q", stale)
 			}
 			batch := l.engines["linux"].NewBatch(func() {}, func() {})
-			batch.Ask(events.OpGet, put("l1", ""))
-			batch.Ask(events.OpPut, put("m1", "first"))
-			batch.Ask(events.OpPut, put("m1", "second"))
-			batch.Ask(events.OpGet, put("m1", ""))
+			batch.Submit(events.OpGet, put("l1", ""))
+			batch.Submit(events.OpPut, put("m1", "first"))
+			batch.Submit(events.OpPut, put("m1", "second"))
+			batch.Submit(events.OpGet, put("m1", ""))
 			want := "linux=" + valuesAfter(writes)[:3] + ", stored mac, stored mac, mac=second"
-			if got := outcomes(batch); got != want {
+			if got := dedupCache(batch); got != want {
 				t.Errorf("outcomes: %s, want %s", got, want)
 			}
 		})

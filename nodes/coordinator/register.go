@@ -8,7 +8,7 @@ import (
 	"dht/events"
 )
 
-func (o RoundsOptions) withDefaults() RoundsOptions {
+func (o ProposerOptions) withDefaults() ProposerOptions {
 	if o.Timeout <= 0 {
 		o.Timeout = writeWithin
 	}
@@ -38,7 +38,7 @@ func (q *request) reads() bool {
 
 // register is one key that this node coordinates.
 type register struct {
-	rounds *Rounds
+	rounds *Proposer
 	key    []byte
 
 	users   int  // requests; guarded by rounds.mu
@@ -46,15 +46,15 @@ type register struct {
 
 	mu      sync.Mutex // guards what follows, and the run
 	waiting []*request
-	run     *run // nil: nothing is under way
-	lead    lead
+	run     *proposal // nil: nothing is under way
+	lead    preparedBallot
 	blocker blocker
 	origin  origin
 }
 
-// lead is what lets the next write of a key do without a round of promises: the owners
+// preparedBallot is what lets the next write of a key do without a round of promises: the owners
 // have given theirs with the last one.
-type lead struct {
+type preparedBallot struct {
 	stamp  events.Version // that was promised; zero: none
 	since  time.Time      // on the expiry clock, which counts sleep
 	record events.Record  // that stands
@@ -63,12 +63,12 @@ type lead struct {
 }
 
 // isFresh reports whether the stamp still says when a record is written that gets it now.
-func (l *lead) isFresh(now time.Time) bool { return now.Sub(l.since) < leadHolds }
+func (l *preparedBallot) isFresh(now time.Time) bool { return now.Sub(l.since) < leadHolds }
 
 const (
-	mostFolded = 256
-	leadHolds  = 3 * time.Second
-	mostLead   = 1 << 10 // bytes of a value that is kept for the next write
+	maxFolded = 256
+	leadHolds = 3 * time.Second
+	maxLead   = 1 << 10 // bytes of a value that is kept for the next write
 )
 
 // add lets a request take part in the next write.
@@ -109,12 +109,12 @@ func (g *register) unlock() {
 }
 
 // begin folds what waits into one write, as far as it is of one level.
-func (g *register) begin() *run {
+func (g *register) begin() *proposal {
 	if g.blocker.paused || g.waiting[0].r.Raw {
 		return g.beginRaw()
 	}
 	n := 1
-	for n < min(len(g.waiting), mostFolded) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
+	for n < min(len(g.waiting), maxFolded) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
 		n++
 	}
 	requests := g.waiting[:n:n]

@@ -14,7 +14,7 @@ import (
 // its own coordinator, and the old one deleted only if it still is what was moved. So
 // others may find both meanwhile, never none.
 type rename struct {
-	rounds *Rounds
+	rounds *Proposer
 	m      *placement.Map
 	q      *request
 
@@ -69,7 +69,7 @@ func (n *rename) write(stands events.Answer) {
 	put.To, put.Map = to, n.m.ID()
 	n.rounds.ask(to, &entry{op: events.OpPut, request: put, done: func(a events.Answer, err error) {
 		if err != nil {
-			a = n.rounds.Node.Refuse(Silence(to, events.OpPut, err))
+			a = n.rounds.Node.Refuse(NoAnswerError(to, events.OpPut, err))
 		}
 		n.remove(a)
 	}})

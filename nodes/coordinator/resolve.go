@@ -9,7 +9,7 @@ import (
 // Resolve ends the intents that keys hold, for a node that seems to have stopped while it committed. A transaction
 // that is committed is completed, any other is aborted. That is safe at any time, also by several nodes at once. It
 // does not wait. What fails is tried again by whoever meets the intent next.
-func (c *Rounds) Resolve(keys ...[]byte) {
+func (c *Proposer) Resolve(keys ...[]byte) {
 	k := rawKeys{c.engine, events.LevelQuorum}
 	forEach(len(keys), func(i int, done func(error)) {
 		k.resolve(keys[i], func(error) { done(nil) })

@@ -27,7 +27,7 @@ func (c *Coordinator) roster() *roster {
 	view := members.View()
 	r := &roster{m: view.Map, names: view.Names()}
 	for _, name := range r.names {
-		r.nodes = append(r.nodes, c.Rounds.router.node(name))
+		r.nodes = append(r.nodes, c.Proposer.router.node(name))
 	}
 	r.self = r.index(c.Node.Name)
 	c.last.Store(r)

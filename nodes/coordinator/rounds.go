@@ -15,8 +15,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// RoundsOptions make rounds. Node and Peer are needed.
-type RoundsOptions struct {
+// ProposerOptions make rounds. Node and Peer are needed.
+type ProposerOptions struct {
 	Node *nodes.Node
 	Peer func(name string) Peer // another node of the map
 
@@ -32,13 +32,13 @@ type RoundsOptions struct {
 	Random func(n int64) int64
 }
 
-// Rounds run writes where keys have several copies: those that name this node as the
+// Proposer run writes where keys have several copies: those that name this node as the
 // coordinator. One write of a key is run at a time; what waits meanwhile is folded into
 // the next one. Package quorum says what answers amount to, the owners decide by
 // themselves what they promise and store. Safe for concurrent use.
-type Rounds struct {
-	RoundsOptions
-	ids      *outcomes
+type Proposer struct {
+	ProposerOptions
+	ids      *dedupCache
 	applying atomic.Bool // another cluster map is being decided on
 	router   *router
 	engine   *Coordinator // resolves intents, whoever owns their keys
@@ -51,51 +51,51 @@ type Rounds struct {
 }
 
 const (
-	mostRequests = 16_384   // that wait for their rounds
-	mostBytes    = 64 << 20 // of their values
-	mostIdle     = 16_384   // keys whose next write is cheap
-	writeWithin  = 2 * time.Second
+	maxRequests = 16_384   // that wait for their rounds
+	maxBytes    = 64 << 20 // of their values
+	maxIdle     = 16_384   // keys whose next write is cheap
+	writeWithin = 2 * time.Second
 )
 
-// NewRounds returns rounds for a node's writes.
-func NewRounds(o RoundsOptions) *Rounds {
+// NewProposer returns rounds for a node's writes.
+func NewProposer(o ProposerOptions) *Proposer {
 	o = o.withDefaults()
-	c := &Rounds{RoundsOptions: o, ids: newOutcomes(o), registers: map[string]*register{}}
+	c := &Proposer{ProposerOptions: o, ids: newOutcomes(o), registers: map[string]*register{}}
 	c.router = newRouter(&o, c.peer)
-	c.engine = New(Options{Context: context.Background(), Node: o.Node, Peer: o.Peer, Rounds: c, Timeout: o.Timeout})
+	c.engine = New(Options{Context: context.Background(), Node: o.Node, Peer: o.Peer, Proposer: c, Timeout: o.Timeout})
 	return c
 }
 
 // Do answers a message as [nodes.Node.Do] does, and runs what names this node as its
 // coordinator, or names nobody and has this node as first owner.
-func (c *Rounds) Do(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
+func (c *Proposer) Do(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
 	c.DoInParts(op, reqs, "", nil, reply)
 }
 
 // DoInParts is Do for who need not have all answers at once: when some take longer than the others,
 // part gets what there is by then. What is missing is left to this node, and comes later. message names
 // the message where its sender has given the requests no ids: if it is sent again it has the same name.
-func (c *Rounds) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
+func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
 	if !c.run(op, reqs, part, reply) {
 		c.once(op, reqs, message, reply, c.Node.Do)
 	}
 }
 
-// Carry is to [nodes.Node.Carry] what Do is to [nodes.Node.Do].
-func (c *Rounds) Carry(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
+// DoUnbounded is to [nodes.Node.DoUnbounded] what Do is to [nodes.Node.Do].
+func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
 	switch {
 	case c.run(op, reqs, nil, reply):
 	case haveIDs(reqs):
 		c.once(op, reqs, "", reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
-			c.Node.Carry(op, reqs, nil, reply)
+			c.Node.DoUnbounded(op, reqs, nil, reply)
 		})
 	default:
-		c.Node.Carry(op, reqs, room, reply)
+		c.Node.DoUnbounded(op, reqs, room, reply)
 	}
 }
 
 // coordinates reports whether this node is to run r.
-func (c *Rounds) coordinates(m *placement.Map, op events.Op, r *events.Request) bool {
+func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request) bool {
 	if r.To != "" {
 		return r.To == c.Node.Name
 	}
@@ -109,17 +109,17 @@ func (c *Rounds) coordinates(m *placement.Map, op events.Op, r *events.Request) 
 // run answers a message of which some entries are to be coordinated here, and the others
 // left; it reports false when there is no such entry. Where keys have one copy by now that is only
 // a write which was sent before: it may have been begun.
-func (c *Rounds) run(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) bool {
+func (c *Proposer) run(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) bool {
 	m := c.Node.Map()
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
 		!slices.ContainsFunc(reqs, func(r events.Request) bool { return c.coordinates(m, op, &r) }) {
 		return false
 	}
 	begun := c.Node.Clock.Now()
-	all := &gathering{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, after: c.After,
+	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, after: c.After,
 		left: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: m.ID()}}
 	all.reply = func(answers []events.Answer) {
-		c.Node.Answered(op, reqs, answers, begun)
+		c.Node.RecordAnswers(op, reqs, answers, begun)
 		reply(answers)
 	}
 	c.router.cork.during(func() { c.each(m, op, reqs, 0, all) })
@@ -127,7 +127,7 @@ func (c *Rounds) run(op events.Op, reqs []events.Request, part, reply func([]eve
 }
 
 // each runs the entries from one on. What stands behind a rename sees what that has done.
-func (c *Rounds) each(m *placement.Map, op events.Op, reqs []events.Request, from int, all *gathering) {
+func (c *Proposer) each(m *placement.Map, op events.Op, reqs []events.Request, from int, all *collector) {
 	for i := from; i < len(reqs); i++ {
 		switch r := &reqs[i]; {
 		case !c.coordinates(m, op, r):
@@ -147,7 +147,7 @@ func (c *Rounds) each(m *placement.Map, op events.Op, reqs []events.Request, fro
 // write runs one request, entry i of its message, once in this node's life: who sends it
 // again gets the same answer. That comes before all else: a copy that is too late by now
 // says nothing of what became of the first one.
-func (c *Rounds) write(m *placement.Map, op events.Op, r *events.Request, i int, reply func(events.Answer)) {
+func (c *Proposer) write(m *placement.Map, op events.Op, r *events.Request, i int, reply func(events.Answer)) {
 	if op.Writes() && len(r.ID) > 0 {
 		first := reply
 		end, run := c.ids.begin(nameAt(r, i), 1, r.Sent != 0, func(answers []events.Answer) { first(answers[0]) })
@@ -176,7 +176,7 @@ func (c *Rounds) write(m *placement.Map, op events.Op, r *events.Request, i int,
 const wayBack = 100 * time.Millisecond
 
 // until is when r must have its outcome: who asked is to hear it.
-func (c *Rounds) until(r *events.Request) time.Time {
+func (c *Proposer) until(r *events.Request) time.Time {
 	now, within := c.Node.Clock.Now(), c.Timeout-min(c.Timeout/10, wayBack)
 	if r.Left != 0 {
 		left := time.Duration(min(r.Left, within.Milliseconds()+wayBack.Milliseconds())) * time.Millisecond
@@ -186,7 +186,7 @@ func (c *Rounds) until(r *events.Request) time.Time {
 }
 
 // queue lets a request wait for its round.
-func (c *Rounds) queue(q *request) {
+func (c *Proposer) queue(q *request) {
 	g, err := c.register(q)
 	if err != nil {
 		q.reply(c.Node.Refuse(err))
@@ -195,7 +195,7 @@ func (c *Rounds) queue(q *request) {
 	g.add(q)
 }
 
-func (c *Rounds) admissible(m *placement.Map, op events.Op, r *events.Request) error {
+func (c *Proposer) admissible(m *placement.Map, op events.Op, r *events.Request) error {
 	if err := c.Node.Admit(op, r); err != nil {
 		return err
 	}
@@ -208,17 +208,17 @@ func (c *Rounds) admissible(m *placement.Map, op events.Op, r *events.Request) e
 	if op != events.OpUpdate {
 		return nil
 	}
-	if err := nodes.Updatable(r); err != nil || r.Update != events.UpdateRename {
+	if err := nodes.ValidateReplicatedUpdate(r); err != nil || r.Update != events.UpdateRename {
 		return err
 	}
 	return movable(m, r)
 }
 
 // register finds the register of a key, and makes room for one more request.
-func (c *Rounds) register(q *request) (*register, error) {
+func (c *Proposer) register(q *request) (*register, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.waiting >= mostRequests || c.bytes+len(q.r.Value) > mostBytes {
+	if c.waiting >= maxRequests || c.bytes+len(q.r.Value) > maxBytes {
 		return nil, fmt.Errorf("%w: %s has %d writes under way", events.ErrBusy, c.Node.Name, c.waiting)
 	}
 	c.waiting++
@@ -234,7 +234,7 @@ func (c *Rounds) register(q *request) (*register, error) {
 
 // release gives back the room of requests that are answered, and forgets registers
 // that were not used for the longest time.
-func (c *Rounds) release(g *register, requests []*request) {
+func (c *Proposer) release(g *register, requests []*request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, q := range requests {
@@ -248,7 +248,7 @@ func (c *Rounds) release(g *register, requests []*request) {
 		g.resting = true
 		c.idle = append(c.idle, g)
 	}
-	for len(c.idle) > mostIdle {
+	for len(c.idle) > maxIdle {
 		last := c.idle[0]
 		c.idle[0], c.idle = nil, c.idle[1:]
 		if last.resting = false; last.users == 0 {
@@ -258,8 +258,8 @@ func (c *Rounds) release(g *register, requests []*request) {
 }
 
 // ask sends one request to a node.
-func (c *Rounds) ask(node string, e *entry) {
-	if !isNext(e.request.Key) {
+func (c *Proposer) ask(node string, e *entry) {
+	if !isMapKey(e.request.Key) {
 		c.router.node(node).send(e)
 		return
 	}
@@ -272,7 +272,7 @@ func (c *Rounds) ask(node string, e *entry) {
 	})
 }
 
-func (c *Rounds) peer(node string) Peer {
+func (c *Proposer) peer(node string) Peer {
 	if node == c.Node.Name {
 		return self{c.Node}
 	}

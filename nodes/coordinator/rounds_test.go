@@ -34,15 +34,15 @@ func (d direct) Send(op events.Op, reqs []events.Request, done func([]events.Ans
 // replicas are the nodes of a cluster whose keys have several copies, each with its rounds.
 type replicas struct {
 	*nodetest.Cluster
-	rounds map[string]*coordinator.Rounds
+	rounds map[string]*coordinator.Proposer
 	cut    atomic.Bool // no node reaches another
 }
 
 func newReplicas(tb testing.TB, copies events.Copies) *replicas {
 	c := nodetest.NewCluster(tb, nodetest.Three(1, copies))
-	r := &replicas{Cluster: c, rounds: map[string]*coordinator.Rounds{}}
+	r := &replicas{Cluster: c, rounds: map[string]*coordinator.Proposer{}}
 	for name, node := range c.Nodes {
-		r.rounds[name] = coordinator.NewRounds(coordinator.RoundsOptions{Node: node,
+		r.rounds[name] = coordinator.NewProposer(coordinator.ProposerOptions{Node: node,
 			Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], &r.cut} }})
 	}
 	return r
@@ -289,7 +289,7 @@ func TestRounds_LateCopyOfARefusal(t *testing.T) {
 		t.Fatalf("mac, which has yet to follow, answers %+v", a)
 	}
 	for _, node := range r.Nodes {
-		if err := node.Follow(next, []*placement.Map{}); err != nil {
+		if err := node.AdoptMap(next, []*placement.Map{}); err != nil {
 			t.Fatal(err)
 		}
 	}

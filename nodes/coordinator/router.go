@@ -27,7 +27,7 @@ type router struct {
 	nodes atomic.Pointer[map[string]*node] // which itself never does
 }
 
-func newRouter(o *RoundsOptions, peer func(name string) Peer) *router {
+func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
 	r := &router{self: o.Node.Name, clock: o.Node.Clock, begun: o.Node.Clock.Now(), peer: peer, after: o.After,
 		known: func() []string { return o.Node.Members().View().Names() }}
 	r.nodes.Store(&map[string]*node{})
@@ -61,24 +61,24 @@ func (r *router) add(name string) *node {
 }
 
 // silence is how a node answers at the moment.
-func (r *router) silence(name string) silence {
+func (r *router) silence(name string) peerHealth {
 	if n := (*r.nodes.Load())[name]; n != nil {
-		return silence(n.silence.Load())
+		return peerHealth(n.silence.Load())
 	}
 	return answers
 }
 
-// silence says how long a node has not answered what takes no time.
-type silence int32
+// peerHealth says how long a node has not answered what takes no time.
+type peerHealth int32
 
 const (
-	answers silence = iota
-	silent          // for so long that reads turn to other nodes
-	lost            // and writes that have yet to be sent
+	answers peerHealth = iota
+	silent             // for so long that reads turn to other nodes
+	lost               // and writes that have yet to be sent
 )
 
 // turns reports whether requests of a kind turn to other nodes.
-func (s silence) turns(k kind) bool {
+func (s peerHealth) turns(k kind) bool {
 	return s == lost || s == silent && k != kindWrite && k != kindRaw
 }
 
@@ -90,7 +90,7 @@ type node struct {
 	queues [kinds]queue
 	writes *semaphore.Weighted // room for those that it has waiting, of all batches
 
-	silence atomic.Int32 // see [silence]
+	silence atomic.Int32 // see [peerHealth]
 	last    atomic.Int64 // when it has answered: nanoseconds since the router has begun
 	late    atomic.Int64 // the same, when an answer came late
 	usually atomic.Int64 // nanoseconds that it takes to answer what takes no time
@@ -105,16 +105,16 @@ func (n *node) send(e *entry) { n.queues[kindOf(e.op, &e.request)].send(e) }
 
 const (
 	leastPatience = 50 * time.Millisecond
-	mostPatience  = time.Second
+	maxPatience   = time.Second
 	// patienceApart is how long an owner may take where each rule acts alone: without its answer a get may miss what
 	// is newest.
 	patienceApart = 250 * time.Millisecond
 )
 
-// patience is how long the node may take before others are asked: where answers usually take
+// hedgeDelay is how long the node may take before others are asked: where answers usually take
 // long, over a slow link or with long values, more than elsewhere.
-func (n *node) patience() time.Duration {
-	return min(max(leastPatience, 4*time.Duration(n.usually.Load())), mostPatience)
+func (n *node) hedgeDelay() time.Duration {
+	return min(max(leastPatience, 4*time.Duration(n.usually.Load())), maxPatience)
 }
 
 // heard notes that a message of that kind was answered, or will not be: then it may be tried again.
@@ -137,7 +137,7 @@ func (n *node) measure(sent, answered time.Duration) {
 		return
 	}
 	took := answered - sent
-	if patience := n.patience(); took > patience {
+	if patience := n.hedgeDelay(); took > patience {
 		n.late.Store(int64(answered))
 		took = min(took, 2*patience)
 	}
@@ -145,13 +145,13 @@ func (n *node) measure(sent, answered time.Duration) {
 	n.usually.Store(usually + (int64(took)-usually)/8)
 }
 
-// fall notes that the node does not answer, and lets those turn to others who may. A lost node stays lost until it is
+// markUnresponsive notes that the node does not answer, and lets those turn to others who may. A lost node stays lost until it is
 // heard.
-func (n *node) fall(to silence) {
-	to = max(to, silence(n.silence.Load()))
+func (n *node) markUnresponsive(to peerHealth) {
+	to = max(to, peerHealth(n.silence.Load()))
 	n.silence.Store(int32(to))
 	for i := range n.queues {
-		n.queues[i].giveBack(to)
+		n.queues[i].failOver(to)
 	}
 	if to == lost {
 		n.reached(&NoAnswer{Cause: errSilent})
@@ -161,7 +161,7 @@ func (n *node) fall(to silence) {
 // isThere reports whether the node has answered just now, and is not known to be silent.
 func (n *node) isThere() bool {
 	since := n.router.clock.Now().Sub(n.router.begun) - time.Duration(n.last.Load())
-	return n.name == n.router.self || silence(n.silence.Load()) == answers && since < n.patience()
+	return n.name == n.router.self || peerHealth(n.silence.Load()) == answers && since < n.hedgeDelay()
 }
 
 // reach calls then when the node is there, or with why it seems not to be: it is asked, unless it

@@ -12,9 +12,9 @@ import (
 	"dht/nodes/placement"
 )
 
-// run is one write of a key that is under way: that of one request, or of several that
+// proposal is one write of a key that is under way: that of one request, or of several that
 // are folded into one. It is guarded by its register's mutex.
-type run struct {
+type proposal struct {
 	register *register
 	m        *placement.Map
 	owners   []string
@@ -49,17 +49,17 @@ type attempt struct {
 }
 
 // newRun begins the write of requests, which are of one level.
-func newRun(g *register, requests []*request) *run {
+func newRun(g *register, requests []*request) *proposal {
 	c := g.rounds
-	r := &run{register: g, requests: requests, until: requests[len(requests)-1].until, write: &quorum.Write{},
+	r := &proposal{register: g, requests: requests, until: requests[len(requests)-1].until, write: &quorum.Write{},
 		stop: func() bool { return false }}
 	r.follow()
 	last := g.lead
-	g.lead = lead{}
+	g.lead = preparedBallot{}
 	switch {
 	case !slices.ContainsFunc(requests, func(q *request) bool { return !q.reads() }):
 		r.read()
-	case last.by == r.m.ID() && last.isFresh(c.Node.Date()) && (!last.head || r.blind()) &&
+	case last.by == r.m.ID() && last.isFresh(c.Node.ExpiryNow()) && (!last.head || r.blind()) &&
 		last.stamp == c.Node.Promised(g.key) && r.reaches() && r.evaluate(last.record, last.stamp):
 		r.next = c.Node.Clock.Next()
 		r.accept(last.stamp, true)
@@ -70,7 +70,7 @@ func newRun(g *register, requests []*request) *run {
 }
 
 // follow lets the write go by the map that is in force now, unless it does.
-func (r *run) follow() {
+func (r *proposal) follow() {
 	c := r.register.rounds
 	view := c.Node.Members().View()
 	if r.m != nil && r.m.ID() == view.Map.ID() {
@@ -84,7 +84,7 @@ func (r *run) follow() {
 	if level == events.LevelOne { // the others get it afterwards
 		group.Nodes, before = []string{c.Node.Name}, nil
 	}
-	if isNext(r.register.key) {
+	if isMapKey(r.register.key) {
 		before = nil
 	}
 	for i := range before {
@@ -98,18 +98,18 @@ func (r *run) follow() {
 }
 
 // read asks for what is recorded: mostly the owners agree.
-func (r *run) read() {
+func (r *proposal) read() {
 	r.write.Read()
 	r.send(events.OpGet, events.Request{Raw: true})
 }
 
 // prepare begins a round.
-func (r *run) prepare() {
-	if isNext(r.register.key) && r.m.ID() != r.register.rounds.Node.Map().ID() {
+func (r *proposal) prepare() {
+	if isMapKey(r.register.key) && r.m.ID() != r.register.rounds.Node.Map().ID() {
 		r.fail(fmt.Errorf("%w: it has changed meanwhile", events.ErrStaleMap))
 		return
 	}
-	if r.follow(); r.m.Copies() < 2 && !isNext(r.register.key) {
+	if r.follow(); r.m.Copies() < 2 && !isMapKey(r.register.key) {
 		r.fail(r.uncoordinated())
 		return
 	}
@@ -124,14 +124,14 @@ func (r *run) prepare() {
 }
 
 // blind reports whether nobody needs the value that stands.
-func (r *run) blind() bool {
+func (r *proposal) blind() bool {
 	return !r.whole && !slices.ContainsFunc(r.requests, func(q *request) bool { return !nodes.Blind(q.op, &q.r) })
 }
 
 // evaluate computes what the requests, one after the other, make of the record that
 // stands; b is the version that is to be written. It reports whether they change it.
-func (r *run) evaluate(stands events.Record, b events.Version) (changes bool) {
-	now := r.register.rounds.Node.Date()
+func (r *proposal) evaluate(stands events.Record, b events.Version) (changes bool) {
+	now := r.register.rounds.Node.ExpiryNow()
 	current, answers := stands, make([]events.Answer, len(r.requests))
 	write := r.register.origin.of(&stands)
 	for i, q := range r.requests {
@@ -175,7 +175,7 @@ func (a *attempt) stamp(v events.Version) {
 
 // accept asks the owners to store the present record under version b: it stays that of who
 // has written it. effect says that the requests may have changed it.
-func (r *run) accept(b events.Version, effect bool) {
+func (r *proposal) accept(b events.Version, effect bool) {
 	r.present.record = r.present.record.Under(b)
 	r.write.Accept(b, effect)
 	if effect {
@@ -189,14 +189,14 @@ func (r *run) accept(b events.Version, effect bool) {
 
 // restores reports whether the write puts back what stood before an intent. Of a value that has ended meanwhile
 // watchers must hear.
-func (r *run) restores() bool {
+func (r *proposal) restores() bool {
 	q := &r.requests[0].r
 	return q.Restores() && r.present.record.Deleted == (q.Update == events.UpdateDelete)
 }
 
 // verdict says what has become of the phase. This node's own answer may be wanted for its
 // value.
-func (r *run) verdict() quorum.Verdict {
+func (r *proposal) verdict() quorum.Verdict {
 	v := r.write.Verdict()
 	if v == quorum.Won && r.write.Lacks() && slices.Contains(r.write.Missing(), r.register.rounds.Node.Name) {
 		return quorum.Open
@@ -205,7 +205,7 @@ func (r *run) verdict() quorum.Verdict {
 }
 
 // step goes on when a phase is decided.
-func (r *run) step(verdict quorum.Verdict) {
+func (r *proposal) step(verdict quorum.Verdict) {
 	switch {
 	case verdict == quorum.Lost:
 		r.again()
@@ -226,7 +226,7 @@ func (r *run) step(verdict quorum.Verdict) {
 
 // afterRead returns what enough owners hold. A record that fewer hold is brought to the
 // others as it is, for it may have been acknowledged, or read, before.
-func (r *run) afterRead() {
+func (r *proposal) afterRead() {
 	base, _ := r.write.Base()
 	if r.hasEnded(&base) {
 		r.prepare()
@@ -242,7 +242,7 @@ func (r *run) afterRead() {
 }
 
 // afterPrepare computes the write on the newest record.
-func (r *run) afterPrepare() {
+func (r *proposal) afterPrepare() {
 	b := r.write.Ballot()
 	r.next = r.register.rounds.Node.Clock.Next()
 	base, basis := r.write.Base()
@@ -270,17 +270,17 @@ func (r *run) afterPrepare() {
 }
 
 // hasEnded reports whether the time of the newest record has come, by this node's calendar or that of an owner.
-func (r *run) hasEnded(newest *events.Record) bool {
-	return r.write.Ended() || newest.HasEnded(r.register.rounds.Node.Date())
+func (r *proposal) hasEnded(newest *events.Record) bool {
+	return r.write.Ended() || newest.HasEnded(r.register.rounds.Node.ExpiryNow())
 }
 
 // again begins another round in a while, as long as there is time.
-func (r *run) again() {
+func (r *proposal) again() {
 	c := r.register.rounds
 	pause := min(firstPause<<min(r.lost, 8), lastPause)
 	pause = pause/2 + time.Duration(c.Random(int64(pause/2)))
 	r.lost++
-	hopeless := r.lost > mostLost && !r.write.Attempted() && !r.reaches()
+	hopeless := r.lost > maxLost && !r.write.Attempted() && !r.reaches()
 	if hopeless || !c.Node.Clock.Now().Add(pause).Before(r.until) {
 		r.fail(r.overdue())
 		return
@@ -289,7 +289,7 @@ func (r *run) again() {
 }
 
 // uncoordinated is why there is no other round where each key has one owner by now.
-func (r *run) uncoordinated() error {
+func (r *proposal) uncoordinated() error {
 	if r.write.Attempted() {
 		return fmt.Errorf("%w: by map %s nobody coordinates, and it may have been applied before",
 			events.ErrUnknown, r.m.ID())
@@ -298,7 +298,7 @@ func (r *run) uncoordinated() error {
 }
 
 // overdue is why there was no time for another round.
-func (r *run) overdue() error {
+func (r *proposal) overdue() error {
 	if r.write.Attempted() {
 		return fmt.Errorf("%w: too few of %s have answered in time; it may have been applied",
 			events.ErrUnknown, strings.Join(r.owners, ", "))
@@ -308,7 +308,7 @@ func (r *run) overdue() error {
 }
 
 // fail answers every request with err.
-func (r *run) fail(err error) {
+func (r *proposal) fail(err error) {
 	r.present.answers = make([]events.Answer, len(r.requests))
 	for i := range r.present.answers {
 		r.present.answers[i] = r.register.rounds.Node.Refuse(err)
@@ -317,15 +317,15 @@ func (r *run) fail(err error) {
 }
 
 // finish answers the requests: what they have done stands.
-func (r *run) finish() {
+func (r *proposal) finish() {
 	c, record, written := r.register.rounds, r.present.record, r.write.Phase() == quorum.Accepting
 	one := r.requests[0].r.Level == events.LevelOne // others have promised nothing
 	if written && !one && !r.next.IsZero() && r.write.Granted() {
-		long := len(record.Value) > mostLead
+		long := len(record.Value) > maxLead
 		if long {
 			record.Value = nil
 		}
-		r.register.lead = lead{stamp: r.next, since: c.Node.Date(), record: record, head: long,
+		r.register.lead = preparedBallot{stamp: r.next, since: c.Node.ExpiryNow(), record: record, head: long,
 			by: r.m.ID()}
 	}
 	if written && !r.present.write.IsZero() && (record.Deleted || record.IsIntent()) {
@@ -339,14 +339,14 @@ func (r *run) finish() {
 }
 
 // spread brings what this node has stored to the other owners. Nobody waits for them.
-func (r *run) spread() {
+func (r *proposal) spread() {
 	a, self := r.asked, r.register.rounds.Node.Name
 	a.r.Next = events.Version{}
 	a.nodes = slices.DeleteFunc(slices.Clone(r.owners), func(name string) bool { return name == self })
 	r.ask = &a
 }
 
-func (r *run) end() {
+func (r *proposal) end() {
 	r.stop()
 	r.over, r.ask = true, nil
 	c := r.register.rounds

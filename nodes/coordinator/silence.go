@@ -27,7 +27,7 @@ func (b *Batch) patience() (longest time.Duration) {
 	}
 	for _, g := range b.used {
 		if g.turns() {
-			longest = max(longest, g.node.patience())
+			longest = max(longest, g.node.hedgeDelay())
 		}
 	}
 	return longest
@@ -41,12 +41,12 @@ func (b *Batch) leaveSilent() {
 	now := b.shared.Node.Clock.Now()
 	for _, g := range b.used {
 		waited := now.Sub(g.sent)
-		isLate := g.turns() && waited >= g.node.patience()
+		isLate := g.turns() && waited >= g.node.hedgeDelay()
 		if !isLate || !b.canDoWithout(g, waited) || !g.over.CompareAndSwap(false, true) {
 			continue
 		}
 		g.err, g.silent = &NoAnswer{Sent: true, Overdue: true, Cause: errSilent}, true
-		g.node.fall(silent)
+		g.node.markUnresponsive(silent)
 		b.failed.Store(true)
 		b.left.Add(-1)
 	}
@@ -101,5 +101,5 @@ func (b *Batch) isSilent(g *group) bool {
 	})
 }
 
-// ForgetSilence waits again for nodes that did not answer in time.
-func (b *Batch) ForgetSilence() { b.silent = b.silent[:0] }
+// RetryUnresponsive waits again for nodes that did not answer in time.
+func (b *Batch) RetryUnresponsive() { b.silent = b.silent[:0] }

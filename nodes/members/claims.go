@@ -15,8 +15,8 @@ type claim struct {
 
 const (
 	// ClaimFor is how long a claim may be denied.
-	ClaimFor   = 200 * time.Millisecond
-	mostClaims = 16
+	ClaimFor  = 200 * time.Millisecond
+	maxClaims = 16
 )
 
 // Claim takes such an answer to a question that only this node was asked. It reports
@@ -40,7 +40,7 @@ func (t *Table) Deny(question string, now time.Time) (first bool) {
 }
 
 func (t *Table) claim(question string, info events.Info, now time.Time) (first bool) {
-	if _, claimed := t.claims[question]; claimed || len(t.claims) >= mostClaims {
+	if _, claimed := t.claims[question]; claimed || len(t.claims) >= maxClaims {
 		return false
 	}
 	t.claims[question] = claim{info, now}

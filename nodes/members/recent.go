@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	lately    = time.Minute
-	mostNamed = 64 // what is named in anger must not fill the memory
-	mostRuns  = 256
+	lately   = time.Minute
+	maxNamed = 64 // what is named in anger must not fill the memory
+	maxRuns  = 256
 	// Who has asked is remembered of a large cluster, too: each one that is forgotten
 	// is new when it asks again, and all nodes then ask for each other.
-	mostAskers = 16_384
+	maxAskers = 16_384
 )
 
 // recent remembers what was met lately, of so many things at most: when there are

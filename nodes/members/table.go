@@ -93,8 +93,8 @@ type View struct {
 func New(self Self, m *placement.Map, earlier []*placement.Map) *Table {
 	t := &Table{self: self, presence: presence.New(self.Started, presence.UpFor(self.BeatInterval)),
 		members: map[string]*member{}, holdings: map[string]holding{}, claims: map[string]claim{},
-		named: newRecent[events.MapID](mostNamed), asked: newRecent[events.Version](mostAskers),
-		reported: newRecent[events.Version](mostRuns)}
+		named: newRecent[events.MapID](maxNamed), asked: newRecent[events.Version](maxAskers),
+		reported: newRecent[events.Version](maxRuns)}
 	t.next.self = self.Name
 	for name, newest := range self.Remembered {
 		origin, known := self.Origins[name]

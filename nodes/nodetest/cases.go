@@ -261,7 +261,7 @@ func newerMap(p *probe) {
 		p.Fatal(err)
 	}
 	info.Map = m.ID()
-	p.cluster.Nodes["linux"].Yield(info)
+	p.cluster.Nodes["linux"].AdoptNewerMap(info)
 	for name, want := range map[string]error{"linux": events.ErrStaleMap, "mac": nil} {
 		if err := p.cluster.Nodes[name].Ready(); !errors.Is(err, want) {
 			p.Errorf("whether %s is ready: %v", name, err)

@@ -81,7 +81,7 @@ func (c *Cluster) Change(to events.Cluster) {
 		c.Nodes[name], err = nodes.New(nodes.Options{Map: m, Name: name, Store: s, Clock: events.NewClock(c.Now),
 			Notify: c.notify})
 		if err == nil && c.Nodes[name].Refilling() { // all are new
-			err = c.Nodes[name].Refilled(events.Version{})
+			err = c.Nodes[name].FinishRefill(events.Version{})
 		}
 		if err != nil {
 			c.tb.Fatal(err)
@@ -89,7 +89,7 @@ func (c *Cluster) Change(to events.Cluster) {
 	}
 	for _, n := range c.Nodes {
 		for _, other := range c.Nodes {
-			if err := n.Heard(other.Info(), events.PathNATS); err != nil {
+			if err := n.HandlePeerInfo(other.Info(), events.PathNATS); err != nil {
 				c.tb.Fatal(err)
 			}
 		}
@@ -98,8 +98,8 @@ func (c *Cluster) Change(to events.Cluster) {
 
 // Rounds let the node called name coordinate writes, for the path by which peer leads
 // to the others.
-func (c *Cluster) Rounds(name string, peer func(name string) coordinator.Peer) *coordinator.Rounds {
-	return coordinator.NewRounds(coordinator.RoundsOptions{Node: c.Nodes[name], Peer: peer, Timeout: c.Patience})
+func (c *Cluster) Rounds(name string, peer func(name string) coordinator.Peer) *coordinator.Proposer {
+	return coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes[name], Peer: peer, Timeout: c.Patience})
 }
 
 func (c *Cluster) notify(e events.Event) {

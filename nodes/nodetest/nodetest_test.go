@@ -14,7 +14,7 @@ import (
 // direct calls the nodes: the path that the others are held to.
 type direct struct {
 	cluster *nodetest.Cluster
-	rounds  map[string]*coordinator.Rounds
+	rounds  map[string]*coordinator.Proposer
 	mu      sync.Mutex
 	stopped map[string]bool
 }
@@ -73,7 +73,7 @@ func (d *direct) Close() {}
 
 func TestDirect(t *testing.T) {
 	nodetest.Test(t, func(_ *testing.T, c *nodetest.Cluster) nodetest.Path {
-		d := &direct{cluster: c, rounds: map[string]*coordinator.Rounds{}, stopped: map[string]bool{}}
+		d := &direct{cluster: c, rounds: map[string]*coordinator.Proposer{}, stopped: map[string]bool{}}
 		for name := range c.Nodes {
 			d.rounds[name] = c.Rounds(name, func(name string) coordinator.Peer { return peer{d, name} })
 		}

@@ -6,8 +6,8 @@ import (
 	"dht/events"
 )
 
-// mostChanges is how many changes a map remembers: it travels with each answer about a node.
-const mostChanges = 32
+// maxChanges is how many changes a map remembers: it travels with each answer about a node.
+const maxChanges = 32
 
 // After is the map, and remembers what it has changed of the one before it.
 func (m *Map) After(before *Map) *Map {
@@ -35,7 +35,7 @@ func (m *Map) After(before *Map) *Map {
 		}
 	}
 	next := *m
-	next.changes = changes[max(0, len(changes)-mostChanges):]
+	next.changes = changes[max(0, len(changes)-maxChanges):]
 	return &next
 }
 

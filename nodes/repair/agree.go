@@ -9,16 +9,16 @@ import (
 	"dht/events"
 )
 
-// mostApart bounds the keys that are noted one by one. Where there are more, everything is
+// maxApart bounds the keys that are noted one by one. Where there are more, everything is
 // compared.
-const mostApart = 4096
+const maxApart = 4096
 
 // Disagree notes that the owners of a key may hold different records: one has not stored
 // what it was asked to. Soon after all of them are up they hold the same.
 func (r *Repair) Disagree(key []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.overflow = r.overflow || len(r.apart) >= mostApart; !r.overflow {
+	if r.overflow = r.overflow || len(r.apart) >= maxApart; !r.overflow {
 		r.apart[string(key)] = struct{}{}
 	}
 }

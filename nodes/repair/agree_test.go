@@ -17,7 +17,7 @@ import (
 // network leads to nodes in this process; mac may be out of reach.
 type network struct {
 	*nodetest.Cluster
-	rounds map[string]*coordinator.Rounds
+	rounds map[string]*coordinator.Proposer
 	away   atomic.Bool
 }
 
@@ -47,9 +47,9 @@ func (n *network) ask(_ context.Context, name string, op events.Op, reqs []event
 }
 
 func newNetwork(t *testing.T, missed func(key []byte)) *network {
-	n := &network{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 3)), rounds: map[string]*coordinator.Rounds{}}
+	n := &network{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 3)), rounds: map[string]*coordinator.Proposer{}}
 	for name, node := range n.Nodes {
-		n.rounds[name] = coordinator.NewRounds(coordinator.RoundsOptions{Node: node, Missed: missed,
+		n.rounds[name] = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, Missed: missed,
 			Peer: func(name string) coordinator.Peer { return peer{n, name} }})
 	}
 	return n

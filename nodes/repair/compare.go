@@ -40,7 +40,7 @@ func (r *Repair) compareRange(ctx context.Context, with string, after, upTo []by
 	for more := true; more; {
 		var sum, last []byte
 		var err error
-		o.forgotten(r.Node.Forgotten())
+		o.forgotten(r.Node.PurgedUpTo())
 		if sum, last, more, err = r.Node.Digest(index, after, upTo, size, o.gone); err != nil {
 			return err
 		}
@@ -79,9 +79,9 @@ func (r *Repair) compareRange(ctx context.Context, with string, after, upTo []by
 // reconcile lists what both nodes hold of a range, and copies what is newer. A tombstone that
 // one of them may have forgotten is not brought back where it hides nothing.
 func (r *Repair) reconcile(ctx context.Context, with string, after, upTo []byte) error {
-	m, now, gone := r.by, r.Node.Date(), r.nodes[with].gone
+	m, now, gone := r.by, r.Node.ExpiryNow(), r.nodes[with].gone
 	mine := map[string]events.Record{}
-	both := nodes.Both(m.Index(with), m.Index(r.Node.Name))
+	both := nodes.OwnedByBoth(m.Index(with), m.Index(r.Node.Name))
 	_, _, err := r.Node.Walk(after, upTo, 1<<30, both, func(record *events.Record) bool {
 		mine[string(record.Key)] = *record
 		return true

@@ -28,7 +28,7 @@ func (r *Repair) copy(ctx context.Context, from, to string, keys [][]byte) error
 	r.copied = copied{}
 	left := len(keys)
 	defer func() {
-		r.Node.Repairing(-left) // what could not be copied is found again
+		r.Node.AddRepairBacklog(-left) // what could not be copied is found again
 		if r.copied.records > 0 {
 			r.Node.Notify(events.Event{Type: events.EventRepair, Bytes: r.copied.bytes,
 				Detail: fmt.Sprintf("%d records copied from %s to %s", r.copied.records, from, to)})
@@ -40,7 +40,7 @@ func (r *Repair) copy(ctx context.Context, from, to string, keys [][]byte) error
 			return err
 		}
 		left -= len(some)
-		r.Node.Copied(len(some), r.copied.bytes-before)
+		r.Node.RecordRepaired(len(some), r.copied.bytes-before)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (r *Repair) expect(ctx context.Context, since map[string]events.Version) (s
 				}
 			}
 			r.expected += found
-			r.Node.Repairing(found)
+			r.Node.AddRepairBacklog(found)
 			return nil
 		})
 		if err == nil && !newer {
@@ -48,11 +48,11 @@ func (r *Repair) expect(ctx context.Context, since map[string]events.Version) (s
 func (r *Repair) found(records int) {
 	known := min(r.expected, records)
 	r.expected -= known
-	r.Node.Repairing(records - known)
+	r.Node.AddRepairBacklog(records - known)
 }
 
 // expectNothing forgets what has not come: others have copied it, or written something newer.
 func (r *Repair) expectNothing() {
-	r.Node.Repairing(-r.expected)
+	r.Node.AddRepairBacklog(-r.expected)
 	r.expected = 0
 }

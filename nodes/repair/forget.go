@@ -26,7 +26,7 @@ func (r *Repair) forget() {
 	}
 	if !r.shared.upTo.IsZero() {
 		if now.Sub(r.shared.since) > untilOver {
-			r.Node.Forget(r.shared.upTo)
+			r.Node.PurgeTombstones(r.shared.upTo)
 			r.shared = known{}
 		}
 		return
@@ -49,7 +49,7 @@ func (o *other) forgotten(v events.Version) { o.gone = later(o.gone, v) }
 // nothing is forgotten.
 func (r *Repair) hearClock(o *other, v events.Version) {
 	o.clock = v
-	all := r.Node.Passed()
+	all := r.Node.ClockWatermark()
 	for _, o := range r.nodes {
 		if o.clock.Compare(all) < 0 {
 			all = o.clock

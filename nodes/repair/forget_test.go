@@ -28,7 +28,7 @@ func TestRepair_ForgetsTombstones(t *testing.T) {
 		}
 		// What it has promised is durable first; the store does one thing after the other.
 		n.one(t, "linux", events.OpAccept, events.Request{Key: []byte("l2"), Version: linux.Clock.Next()})
-		return linux.Forgotten().Compare(deleted) >= 0
+		return linux.PurgedUpTo().Compare(deleted) >= 0
 	}
 	n.away.Store(true)
 	if forgets(20) {

@@ -17,7 +17,7 @@ const untilRead = 5 * time.Second
 // bringHome copies what is recorded here of other nodes' keys to their owners. Only when
 // nobody can ask for it here any more is it dropped.
 func (r *Repair) bringHome(ctx context.Context) error {
-	if r.Node.Elsewhere() == 0 {
+	if r.Node.MisplacedRecords() == 0 {
 		return nil
 	}
 	if err := r.sweep(ctx, r.belongsElsewhere, false); err != nil {
@@ -61,10 +61,10 @@ func (r *Repair) sweep(ctx context.Context, which func(owners []int) bool, drop 
 	m := r.by
 	ahead := 0 // records that are sure to be copied: of several copies the owners may have some
 	if !drop && m.Copies() == 1 {
-		ahead = r.Node.Elsewhere()
+		ahead = r.Node.MisplacedRecords()
 	}
-	r.Node.Repairing(ahead)
-	defer func() { r.Node.Repairing(-ahead) }()
+	r.Node.AddRepairBacklog(ahead)
+	defer func() { r.Node.AddRepairBacklog(-ahead) }()
 	for after, more := []byte(nil), true; more; {
 		var records []events.Record
 		var err error
@@ -86,7 +86,7 @@ func (r *Repair) sweep(ctx context.Context, which func(owners []int) bool, drop 
 			missing, err := r.missing(ctx, owner, homes[owner], drop)
 			reached := min(ahead, len(homes[owner]))
 			ahead -= reached
-			r.Node.Repairing(-reached) // copy counts what is missing
+			r.Node.AddRepairBacklog(-reached) // copy counts what is missing
 			if err == nil && !drop {
 				err = r.copy(ctx, r.Node.Name, owner, missing)
 			}
@@ -136,7 +136,7 @@ func (r *Repair) missing(ctx context.Context, owner string, records []events.Rec
 			under := answers[i].Under()
 			forgotten := drop && some[i].Deleted && under.IsZero()
 			// Here it has ended, and somebody may have heard so.
-			lives := under == some[i].Version && answers[i].Status == events.StatusFound && some[i].HasEnded(r.Node.Date())
+			lives := under == some[i].Version && answers[i].Status == events.StatusFound && some[i].HasEnded(r.Node.ExpiryNow())
 			if lives || under.Compare(some[i].Version) < 0 && !forgotten {
 				keys = append(keys, some[i].Key)
 			}

@@ -42,8 +42,8 @@ func TestRepair_SaysWhatIsLeft(t *testing.T) {
 	if len(left) == 0 || left[0] != moves || !slices.IsSortedFunc(left, func(a, b int) int { return b - a }) {
 		t.Errorf("of %d records these are left, one moment after the other: %v", moves, left)
 	}
-	if said := android.Info().Repair; said.Left != 0 || said.Done != moves || android.Elsewhere() != 0 {
-		t.Errorf("in the end it says %+v, and %d belong elsewhere", said, android.Elsewhere())
+	if said := android.Info().Repair; said.Left != 0 || said.Done != moves || android.MisplacedRecords() != 0 {
+		t.Errorf("in the end it says %+v, and %d belong elsewhere", said, android.MisplacedRecords())
 	}
 }
 

@@ -34,7 +34,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			if err := r.bringBack(ctx, others); err != nil {
 				r.Failed(fmt.Errorf("bring back what only the older folder has: %w", err))
 			}
-			err = r.Node.Refilled(promised)
+			err = r.Node.FinishRefill(promised)
 		}
 		if err != nil {
 			return err

@@ -129,17 +129,17 @@ func (r *Repair) follow(ctx context.Context) error {
 	if m.Epoch() == 1 || !r.Node.Members().View().Over() {
 		return nil
 	}
-	return r.Node.EndChange()
+	return r.Node.FinishMapChange()
 }
 
 // survey looks what belongs elsewhere.
 func (r *Repair) survey(ctx context.Context) error {
-	return r.Node.Survey(func() error { return r.rest(ctx) })
+	return r.Node.CountMisplaced(func() error { return r.rest(ctx) })
 }
 
 // repaired notes that the owners have everything that is recorded here.
 func (r *Repair) repaired(ctx context.Context) error {
-	r.Node.Repaired(r.by.ID())
+	r.Node.MarkRepaired(r.by.ID())
 	return r.survey(ctx)
 }
 
@@ -151,7 +151,7 @@ func (r *Repair) Run(ctx context.Context) error {
 	}
 	for {
 		r.Round(ctx)
-		if err := r.wait(ctx, r.Node.UntilBeat()); err != nil {
+		if err := r.wait(ctx, r.Node.UntilHeartbeat()); err != nil {
 			return err
 		}
 	}

@@ -29,7 +29,7 @@ type journals struct {
 	folder string
 	stores map[string]*store.Journal
 	nodes  map[string]*nodes.Node
-	rounds map[string]*coordinator.Rounds
+	rounds map[string]*coordinator.Proposer
 	bytes  int // of messages between two nodes
 
 	mu       sync.Mutex // guards repaired
@@ -43,10 +43,10 @@ func openJournals(tb testing.TB, law events.Cluster) *journals {
 		tb.Fatal(err)
 	}
 	j := &journals{tb: tb, law: m, folder: tb.TempDir(),
-		stores: map[string]*store.Journal{}, nodes: map[string]*nodes.Node{}, rounds: map[string]*coordinator.Rounds{}}
+		stores: map[string]*store.Journal{}, nodes: map[string]*nodes.Node{}, rounds: map[string]*coordinator.Proposer{}}
 	for _, name := range m.Names(nil) {
 		j.open(name)
-		if err := j.nodes[name].Refilled(events.Version{}); err != nil {
+		if err := j.nodes[name].FinishRefill(events.Version{}); err != nil {
 			tb.Fatal(err)
 		}
 	}
@@ -72,7 +72,7 @@ func (j *journals) open(name string) {
 	if err != nil {
 		j.tb.Fatal(err)
 	}
-	j.rounds[name] = coordinator.NewRounds(coordinator.RoundsOptions{Node: j.nodes[name],
+	j.rounds[name] = coordinator.NewProposer(coordinator.ProposerOptions{Node: j.nodes[name],
 		Peer: func(name string) coordinator.Peer { return neighbour{j, name} }})
 }
 
@@ -113,7 +113,7 @@ func (j *journals) change(law events.Cluster) {
 	}
 	for _, n := range j.nodes {
 		for _, other := range j.nodes {
-			if err := n.Heard(other.Info(), events.PathNATS); err != nil {
+			if err := n.HandlePeerInfo(other.Info(), events.PathNATS); err != nil {
 				j.tb.Fatal(err)
 			}
 		}
@@ -141,7 +141,7 @@ func (j *journals) fill(keys int) {
 		}
 		for _, n := range j.nodes {
 			wait.Add(1)
-			n.Carry(events.OpAccept, reqs, nil, func(answers []events.Answer) {
+			n.DoUnbounded(events.OpAccept, reqs, nil, func(answers []events.Answer) {
 				if a := answers[0]; a.Status != events.StatusStored && a.Status != events.StatusNotStored {
 					j.tb.Errorf("fill: %+v", a)
 				}
@@ -158,7 +158,7 @@ func (j *journals) fill(keys int) {
 // ask asks a node for another one.
 func (j *journals) ask(self, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 	answers := make(chan []events.Answer, 1)
-	j.rounds[to].Carry(op, reqs, nil, func(a []events.Answer) { answers <- a })
+	j.rounds[to].DoUnbounded(op, reqs, nil, func(a []events.Answer) { answers <- a })
 	got := <-answers
 	if to != self {
 		j.bytes += len(events.AppendRequests(nil, reqs...)) + len(events.AppendAnswers(nil, got...))
@@ -170,7 +170,7 @@ func (j *journals) ask(self, to string, op events.Op, reqs []events.Request) ([]
 func (j *journals) vote(name string, op events.Op, r events.Request) {
 	j.tb.Helper()
 	done := make(chan []events.Answer, 1)
-	j.nodes[name].Carry(op, []events.Request{r}, nil, func(a []events.Answer) { done <- a })
+	j.nodes[name].DoUnbounded(op, []events.Request{r}, nil, func(a []events.Answer) { done <- a })
 	if a := (<-done)[0]; a.Status == events.StatusSuperseded || a.Code != "" {
 		j.tb.Fatalf("%s %s at %s: %+v", op, r.Key, name, a)
 	}
@@ -179,7 +179,7 @@ func (j *journals) vote(name string, op events.Op, r events.Request) {
 // get is what a node has of a key by itself.
 func (j *journals) get(name, key string) events.Answer {
 	answers := make(chan []events.Answer, 1)
-	j.nodes[name].Carry(events.OpGet, []events.Request{{Key: []byte(key)}}, nil, func(a []events.Answer) { answers <- a })
+	j.nodes[name].DoUnbounded(events.OpGet, []events.Request{{Key: []byte(key)}}, nil, func(a []events.Answer) { answers <- a })
 	return (<-answers)[0]
 }
 
@@ -230,7 +230,7 @@ func TestRepair_BothDirections(t *testing.T) {
 			r.Value = []byte("only at " + name)
 		}
 		done := make(chan []events.Answer, 1)
-		j.nodes[name].Carry(events.OpAccept, []events.Request{r}, nil, func(a []events.Answer) { done <- a })
+		j.nodes[name].DoUnbounded(events.OpAccept, []events.Request{r}, nil, func(a []events.Answer) { done <- a })
 		if a := (<-done)[0]; a.Status != events.StatusStored {
 			t.Fatalf("accept %s at %s: %+v", key, name, a)
 		}
@@ -273,8 +273,8 @@ func TestRepair_ToNewOwners(t *testing.T) {
 		}
 	}
 	for name, n := range j.nodes {
-		if !n.Clean() || n.Elsewhere() > 0 {
-			t.Errorf("%s is clean: %t; %d records belong elsewhere", name, n.Clean(), n.Elsewhere())
+		if !n.Clean() || n.MisplacedRecords() > 0 {
+			t.Errorf("%s is clean: %t; %d records belong elsewhere", name, n.Clean(), n.MisplacedRecords())
 		}
 	}
 	for i := range 300 {
@@ -298,7 +298,7 @@ func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 	before := j.law
 	j.change(swapped)
 	key, from, lacks := moved(t, before, j.law)
-	if n := j.nodes[from].Elsewhere(); n < 10 {
+	if n := j.nodes[from].MisplacedRecords(); n < 10 {
 		t.Fatalf("only %d records of %s belong elsewhere", n, from)
 	}
 	r := repair.New(repair.Options{Node: j.nodes[from],
@@ -316,7 +316,7 @@ func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 	for range 3 {
 		r.Round(t.Context())
 	}
-	if n := j.nodes[from].Elsewhere(); n != 1 {
+	if n := j.nodes[from].MisplacedRecords(); n != 1 {
 		t.Errorf("%d records are left, want the one that %s does not take", n, lacks)
 	}
 	if a := j.get(from, key); a.Status != events.StatusFound {

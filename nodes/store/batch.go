@@ -13,14 +13,14 @@ type batch struct {
 	last    map[uint64]int // by hash of the key: the last one decided
 }
 
-// mostSpareLast is how many entries a batch keeps room for.
-const mostSpareLast = 4 << 10
+// maxSpareLast is how many entries a batch keeps room for.
+const maxSpareLast = 4 << 10
 
 // reset empties the batch. What only a large one needs is given back.
 func (b *batch) reset() {
 	clear(b.entries) // the callers' slices
 	b.entries, b.bytes = b.entries[:0], 0
-	if cap(b.entries) > mostSpareLast || b.last == nil {
+	if cap(b.entries) > maxSpareLast || b.last == nil {
 		b.entries, b.last = nil, map[uint64]int{}
 	}
 	clear(b.last)

@@ -55,8 +55,8 @@ func (j *Journal) write() {
 	j.committer.rest()
 }
 
-// mostBytes is how much is written at once, about.
-const mostBytes = 16 << 20
+// maxBytes is how much is written at once, about.
+const maxBytes = 16 << 20
 
 // commit decides, writes and answers what was asked for.
 func (c *committer) commit(requests []request) {
@@ -66,7 +66,7 @@ func (c *committer) commit(requests []request) {
 		if c.full { // a delete must not fail because it shares a batch with a value
 			together = 1
 		}
-		for err == nil && n < together && c.batch.bytes < mostBytes {
+		for err == nil && n < together && c.batch.bytes < maxBytes {
 			n += c.decide(requests[n:together])
 		}
 		if err == nil && len(c.batch.entries) > 0 {

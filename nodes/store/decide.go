@@ -21,7 +21,7 @@ func join(requests []request) (n int) {
 func (c *committer) decide(requests []request) (n int) {
 	requests = requests[:join(requests)]
 	c.lookup.look(c.journal, requests)
-	for i := 0; n < len(requests) && c.batch.bytes < mostBytes; n++ {
+	for i := 0; n < len(requests) && c.batch.bytes < maxBytes; n++ {
 		before, err := len(c.batch.entries), requests[n].err
 		for k := range requests[n].changes {
 			if err == nil {

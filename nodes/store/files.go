@@ -128,8 +128,8 @@ func (f *files) Begin(context.Context) error {
 	return f.sealAndAdd()
 }
 
-// mostSpareLines is how much room for lines is kept from batch to batch.
-const mostSpareLines = 4 << 20
+// maxSpareLines is how much room for lines is kept from batch to batch.
+const maxSpareLines = 4 << 20
 
 // Append writes a line for each entry, and syncs them.
 func (f *files) Append(_ context.Context, batch []Entry) (err error) {
@@ -138,7 +138,7 @@ func (f *files) Append(_ context.Context, batch []Entry) (err error) {
 	} else {
 		err = f.appendValues(batch)
 	}
-	if cap(f.lines) > mostSpareLines {
+	if cap(f.lines) > maxSpareLines {
 		f.lines = nil
 	}
 	return err

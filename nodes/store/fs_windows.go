@@ -35,7 +35,7 @@ func rename(from, to string) error {
 	defer root.Close()
 	for wait := time.Millisecond; ; wait *= 2 {
 		err = replace(root, filepath.Base(from), filepath.Base(to))
-		if !keptBusy(err) || wait > mostWait {
+		if !keptBusy(err) || wait > maxWait {
 			break
 		}
 		time.Sleep(wait)
@@ -50,8 +50,8 @@ func rename(from, to string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// mostWait is the longest of the pauses, of which each is as long as all before it.
-const mostWait = 500 * time.Millisecond
+// maxWait is the longest of the pauses, of which each is as long as all before it.
+const maxWait = 500 * time.Millisecond
 
 func keptBusy(err error) bool {
 	return errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)

@@ -194,12 +194,12 @@ func (m *merger) reclaim() bool {
 	if m.files.mayMerge() != nil {
 		return false
 	}
-	run, clean := m.files.mostToGain()
+	run, clean := m.files.bestMergeWhenFull()
 	return len(run) > 0 && m.succeeded(m.merge(run, clean))
 }
 
-// mostToGain is like worthMerging, for a full disk.
-func (f *files) mostToGain() (run []*segment.Segment, clean uint32) {
+// bestMergeWhenFull is like worthMerging, for a full disk.
+func (f *files) bestMergeWhenFull() (run []*segment.Segment, clean uint32) {
 	j := f.journal
 	j.mu.RLock()
 	defer j.mu.RUnlock()

@@ -88,7 +88,7 @@ func (j *Journal) expire() {
 	if !j.due(date) {
 		return
 	}
-	j.End(date, func(error) {}) // nobody may have asked for any of them
+	j.AdvanceExpiryWatermark(date, func(error) {}) // nobody may have asked for any of them
 	for j.due(date) {
 		j.tellExpired(date)
 	}

@@ -20,10 +20,10 @@ func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, 
 	return keys, more, err
 }
 
-// Scanned returns the live keys that begin with prefix in the order of [events.ScanPlace], from there on: at least
+// ListByHash returns the live keys that begin with prefix in the order of [events.ScanPlace], from there on: at least
 // limit of them, as far as there are as many, for keys of one place stay together. more says whether others follow.
 // As with [Journal.List], damage may hide some. A key that is there all the time is found whatever else changes.
-func (j *Journal) Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
+func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	j.expire()
 	for part := index.PartOf(from); part < index.Parts && len(keys) <= limit; part++ {
 		_, err = j.walkSome(nil, func([]byte) index.Page {

@@ -42,7 +42,7 @@ func (l *lookup) look(j *Journal, requests []request) {
 
 // reset forgets everything, and gives back what only many changes need.
 func (l *lookup) reset() {
-	if cap(l.changes) > mostSpareLast {
+	if cap(l.changes) > maxSpareLast {
 		*l = lookup{}
 	}
 	clear(l.changes) // the callers' slices

@@ -39,7 +39,7 @@ type notes struct {
 	filled   bool
 }
 
-func notesOf(j *store.Journal) notes { return notes{j.Reserved(), !j.New()} }
+func notesOf(j *store.Journal) notes { return notes{j.Reserved(), !j.IsNew()} }
 
 func newModel(t testing.TB, seed uint64) *model {
 	m := &model{t: t, rand: rand.New(rand.NewPCG(seed, 0)), disk: storetest.NewDisk(), may: map[string][]events.Record{},
@@ -105,7 +105,7 @@ func (m *model) note() {
 	var err error
 	if m.rand.IntN(20) == 0 {
 		last.filled = true
-		err = m.journal.Filled()
+		err = m.journal.MarkFilled()
 	} else {
 		last.reserved = m.Clock.Next()
 		err = m.Reserve(last.reserved)

@@ -21,10 +21,10 @@ func (j *Journal) Reserved() events.Version { return j.owner.Load().Reserved }
 // It must not exceed nodes.WatermarkLead.
 const endAhead = time.Second
 
-// End makes it durable that values have ended up to t: that nothing comes back which had ended, though a restart
+// AdvanceExpiryWatermark makes it durable that values have ended up to t: that nothing comes back which had ended, though a restart
 // finds a clock that is behind. done is as that of [Journal.Apply], or is called at once: mostly it is so already.
-func (j *Journal) End(t time.Time, done func(error)) {
-	if !t.After(j.Ended()) {
+func (j *Journal) AdvanceExpiryWatermark(t time.Time, done func(error)) {
+	if !t.After(j.ExpiryWatermark()) {
 		done(nil)
 		return
 	}
@@ -32,16 +32,16 @@ func (j *Journal) End(t time.Time, done func(error)) {
 	j.expirer.wake() // the date may have been set ahead
 }
 
-// Ended is up to when values may have ended.
-func (j *Journal) Ended() time.Time { return time.UnixMilli(j.owner.Load().Ended) }
+// ExpiryWatermark is up to when values may have ended.
+func (j *Journal) ExpiryWatermark() time.Time { return time.UnixMilli(j.owner.Load().Ended) }
 
-// Remember makes it durable which newest versions other nodes have said to hold. done is as that of [Journal.Apply].
-func (j *Journal) Remember(newest map[string]events.Version, done func(error)) {
+// SavePeerVersions makes it durable which newest versions other nodes have said to hold. done is as that of [Journal.Apply].
+func (j *Journal) SavePeerVersions(newest map[string]events.Version, done func(error)) {
 	j.note(func(w *Ownership) { w.Others = newest }, done)
 }
 
-// Remembered is what was remembered last.
-func (j *Journal) Remembered() map[string]events.Version { return j.owner.Load().Others }
+// PeerVersions is what was remembered last.
+func (j *Journal) PeerVersions() map[string]events.Version { return j.owner.Load().Others }
 
 // ChangeOrigin durably applies change to the journal's origin. change must not modify the map that it finds there.
 // done is as that of [Journal.Apply].
@@ -69,12 +69,12 @@ func (j *Journal) TakeOver() []byte {
 	return note
 }
 
-// New reports whether the folder was empty when it was first opened, and [Journal.Filled]
+// IsNew reports whether the folder was empty when it was first opened, and [Journal.MarkFilled]
 // was not called since, over restarts: what it once held may have been lost with a disk.
-func (j *Journal) New() bool { return j.owner.Load().New }
+func (j *Journal) IsNew() bool { return j.owner.Load().New }
 
-// Filled makes it durable that the journal holds what it should. It waits for the disk.
-func (j *Journal) Filled() error {
+// MarkFilled makes it durable that the journal holds what it should. It waits for the disk.
+func (j *Journal) MarkFilled() error {
 	done := make(chan error, 1)
 	j.note(func(w *Ownership) { w.New = false }, func(err error) { done <- err })
 	return <-done
@@ -99,9 +99,9 @@ func (j *Journal) SetMaps(m events.MapID, maps []events.Cluster) error {
 	return <-done
 }
 
-// Next decides on the record of the cluster map that is to follow the one in force: it has no
+// UpdatePendingMap decides on the record of the cluster map that is to follow the one in force: it has no
 // key, and is forgotten when another map is. decide and done are as those of [Journal.Apply].
-func (j *Journal) Next(decide func(events.Record) (events.Record, bool), done func(error)) {
+func (j *Journal) UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error)) {
 	j.note(func(w *Ownership) {
 		var current events.Record
 		if w.Next != nil {

@@ -46,7 +46,7 @@ func TestNotes_Kept(t *testing.T) {
 			t.Fatalf("got %v, want %v", got, want)
 		}
 		want.filled = true
-		if err := j.Filled(); err != nil || notesOf(j) != want {
+		if err := j.MarkFilled(); err != nil || notesOf(j) != want {
 			t.Fatalf("filled: got %v, %v, want %v", notesOf(j), err, want)
 		}
 		must(j.Close())
@@ -126,7 +126,7 @@ func TestNotes_Fate(t *testing.T) {
 				m.refuses()
 				continue
 			}
-			if err := errors.Join(m.journal.Filled(), m.journal.Ready()); err != nil {
+			if err := errors.Join(m.journal.MarkFilled(), m.journal.Ready()); err != nil {
 				t.Fatalf("%s, %v: the next note: %v", op, errno, err)
 			}
 			must(m.journal.Close())
@@ -167,7 +167,7 @@ func TestSetMaps_Kept(t *testing.T) {
 		{Name: owner.Cluster, Epoch: owner.Map.Epoch, Copies: 1}}
 	next := func(decide func(events.Record) (events.Record, bool)) {
 		done := make(chan error, 1)
-		j.Next(decide, func(err error) { done <- err })
+		j.UpdatePendingMap(decide, func(err error) { done <- err })
 		must(<-done)
 	}
 	must(j.SetMaps(newer, maps))

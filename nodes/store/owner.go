@@ -25,14 +25,14 @@ type Ownership struct {
 	Owner
 	Earlier []events.MapID   `json:"earlier,omitempty"` // maps that were in force before
 	Maps    []events.Cluster `json:"maps,omitempty"`    // see [Journal.Maps]
-	Next    *nextMap         `json:"next,omitempty"`    // see [Journal.Next]
+	Next    *nextMap         `json:"next,omitempty"`    // see [Journal.UpdatePendingMap]
 	End     mark             `json:"end,omitzero"`      // of a folder's segments, at the last start or clean stop
 
 	Reserved events.Version `json:"reserved,omitzero"` // see [Journal.Reserve]
-	New      bool           `json:"new,omitempty"`     // see [Journal.New]
-	Ended    int64          `json:"ended,omitempty"`   // unix milliseconds, see [Journal.End]
+	New      bool           `json:"new,omitempty"`     // see [Journal.IsNew]
+	Ended    int64          `json:"ended,omitempty"`   // unix milliseconds, see [Journal.AdvanceExpiryWatermark]
 
-	Others   map[string]events.Version `json:"others,omitempty"` // see [Journal.Remember]
+	Others   map[string]events.Version `json:"others,omitempty"` // see [Journal.SavePeerVersions]
 	Origin   events.Origin             `json:"origin,omitzero"`
 	Handover []byte                    `json:"handover,omitempty"` // see [Journal.HandOver]
 }
@@ -109,16 +109,16 @@ func (w Ownership) under(m events.MapID) Ownership {
 	return w
 }
 
-// mostMaps is how many cluster maps are kept: who changes them that often before a change
+// maxMaps is how many cluster maps are kept: who changes them that often before a change
 // is over has to have every node up until all is.
-const mostMaps = 8
+const maxMaps = 8
 
 // succession is what [Journal.Maps] are when c is in force.
 func succession(maps []events.Cluster, c events.Cluster) []events.Cluster {
 	switch {
 	case len(maps) > 0 && maps[0].Epoch == c.Epoch:
 		return maps
-	case c.Epoch == 1 || len(maps) > 0 && len(maps) < mostMaps:
+	case c.Epoch == 1 || len(maps) > 0 && len(maps) < maxMaps:
 		return slices.Insert(slices.Clone(maps), 0, c)
 	}
 	return nil

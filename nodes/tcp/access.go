@@ -43,7 +43,7 @@ func userLimits() resp.Limits {
 
 // identify authenticates a client by its certificate, if it has one. Where there are no users that is not needed.
 func (s *session) identify() error {
-	s.authUntil = time.Now().Add(s.server.Slow / 3)
+	s.authUntil = time.Now().Add(s.server.ClientTimeout / 3)
 	if s.server.TLS != nil {
 		if err := s.handshakeTLS(); err != nil {
 			return err
@@ -88,7 +88,7 @@ func (s *session) logOut() {
 	}
 	s.user, s.usersChanged, s.peer = nil, nil, false
 	s.authenticated.Store(false)
-	s.preAuthCount, s.authUntil = 0, time.Now().Add(s.server.Slow/3)
+	s.preAuthCount, s.authUntil = 0, time.Now().Add(s.server.ClientTimeout/3)
 	s.in.Limit(preAuthLimits())
 }
 

@@ -24,7 +24,7 @@ func withAlice(t *testing.T) (login func(user string) *rawClient) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
 	s := serveEach(t, c, tcp.Options{Timeout: 20 * time.Second}, func(o *tcp.Options) {
-		if o.Channels, o.Users = (&wireEnd{bus}), nil; o.Rounds.Node.Name == "linux" {
+		if o.Channels, o.Users = (&wireEnd{bus}), nil; o.Proposer.Node.Name == "linux" {
 			o.Users = users
 		}
 	})

@@ -41,7 +41,7 @@ func replyBitField(s *session, c *call) error {
 		return next, nil
 	}
 	if size > 0 {
-		err = s.change(c.args[1], decide)
+		err = s.compareAndSwap(c.args[1], decide)
 	} else {
 		defer s.reset()
 		var a events.Answer
@@ -136,10 +136,10 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 func (e encoding) offset(arg []byte) (int64, error) {
 	text, counted := bytes.CutPrefix(arg, []byte("#"))
 	n, err := integer(text)
-	if counted && n < mostBits {
+	if counted && n < maxBits {
 		n *= int64(e.bits)
 	}
-	if err != nil || n < 0 || n >= mostBits {
+	if err != nil || n < 0 || n >= maxBits {
 		return 0, errBitOffset
 	}
 	return n, nil

@@ -12,19 +12,19 @@ func bitmapCommands() []command {
 	return []command{
 		{name: "BITCOUNT", arity: -2, begin: get, reply: replyBitCount, keys: oneKey, since: "2.6.0",
 			help: "key [start end [BYTE|BIT]]\nCount the bits that are set."},
-		{name: "BITFIELD", arity: -2, alone: true, reply: replyBitField, write: true, keys: oneKey, since: "3.2.0",
+		{name: "BITFIELD", arity: -2, barrier: true, reply: replyBitField, write: true, keys: oneKey, since: "3.2.0",
 			help: "key [GET encoding offset|[OVERFLOW WRAP|SAT|FAIL] SET encoding offset value|" +
 				"INCRBY encoding offset increment ...]\n" +
 				"Read and write numbers of any size in a value."},
-		{name: "BITFIELD_RO", arity: -2, alone: true, reply: replyBitField, keys: oneKey, since: "6.0.0",
+		{name: "BITFIELD_RO", arity: -2, barrier: true, reply: replyBitField, keys: oneKey, since: "6.0.0",
 			help: "key [GET encoding offset ...]\nRead numbers of any size in a value."},
-		{name: "BITOP", arity: -4, alone: true, reply: replyBitOp, write: true, keys: restKeys, since: "2.6.0",
+		{name: "BITOP", arity: -4, barrier: true, reply: replyBitOp, write: true, keys: restKeys, since: "2.6.0",
 			help: "operation destkey key [key ...]\nStore what AND, OR, XOR or NOT makes of values."},
 		{name: "BITPOS", arity: -3, begin: get, reply: replyBitPos, keys: oneKey, since: "2.8.7",
 			help: "key bit [start [end [BYTE|BIT]]]\nReturn where the first bit stands that is 1, or 0."},
 		{name: "GETBIT", arity: 3, begin: beginGetBit, reply: replyGetBit, keys: oneKey, since: "2.2.0",
 			help: "key offset\nReturn one bit of a value."},
-		{name: "SETBIT", arity: 4, alone: true, reply: replySetBit, write: true, keys: oneKey, since: "2.2.0",
+		{name: "SETBIT", arity: 4, barrier: true, reply: replySetBit, write: true, keys: oneKey, since: "2.2.0",
 			help: "key offset value\nChange one bit of a value, and return what it was."},
 	}
 }
@@ -32,12 +32,12 @@ func bitmapCommands() []command {
 const (
 	errBitOffset replyError = "ERR bit offset is not an integer or out of range"
 	errBit       replyError = "ERR bit is not an integer or out of range"
-	mostBits                = 1 << 32 // of a value in Redis
+	maxBits                 = 1 << 32 // of a value in Redis
 )
 
 func bitOffset(arg []byte) (int64, error) {
 	n, err := integer(arg)
-	if err != nil || n < 0 || n >= mostBits {
+	if err != nil || n < 0 || n >= maxBits {
 		return 0, errBitOffset
 	}
 	return n, nil
@@ -77,7 +77,7 @@ func replySetBit(s *session, c *call) error {
 		return errBit
 	}
 	was := int64(0)
-	err = s.change(c.args[1], func(current []byte) (next []byte, err error) {
+	err = s.compareAndSwap(c.args[1], func(current []byte) (next []byte, err error) {
 		was = bitAt(current, place)
 		if next, err = grown(current, place>>3+1); err == nil {
 			setBit(next, place, bit)

@@ -16,9 +16,9 @@ func (s *session) one(op events.Op, r events.Request) (events.Answer, error) {
 	return s.outcome(s.asked() - 1)
 }
 
-// change makes one atomic step of reading a value, deciding, and writing what comes of it: when somebody else has
+// compareAndSwap makes one atomic step of reading a value, deciding, and writing what comes of it: when somebody else has
 // written in between, it begins anew. The key keeps its expiry. decide returns nil where nothing is to be written.
-func (s *session) change(key []byte, decide func(current []byte) (next []byte, err error)) error {
+func (s *session) compareAndSwap(key []byte, decide func(current []byte) (next []byte, err error)) error {
 	defer s.reset()
 	const pause = time.Millisecond
 	for begun := time.Now(); time.Since(begun) < s.server.Timeout; {
@@ -84,7 +84,7 @@ func replySetRange(s *session, c *call) error {
 		return replyError("ERR offset is out of range")
 	}
 	part, size := c.args[3], 0
-	err = s.change(c.args[1], func(current []byte) (next []byte, err error) {
+	err = s.compareAndSwap(c.args[1], func(current []byte) (next []byte, err error) {
 		if size = len(current); len(part) == 0 {
 			return nil, nil
 		}
@@ -107,7 +107,7 @@ func replyIncrByFloat(s *session, c *call) error {
 		return err
 	}
 	var sum []byte
-	err = s.change(c.args[1], func(current []byte) (next []byte, err error) {
+	err = s.compareAndSwap(c.args[1], func(current []byte) (next []byte, err error) {
 		sum, err = addFloat(current, by)
 		return sum, err
 	})
@@ -156,15 +156,15 @@ func (s *session) replyFound(c *call, reply func(events.Answer) error) error {
 	return reply(a)
 }
 
-// mostEmbedded is the longest value that Redis keeps in one piece with its key.
-const mostEmbedded = 44
+// maxEmbedded is the longest value that Redis keeps in one piece with its key.
+const maxEmbedded = 44
 
 func replyEncoding(s *session, c *call) error {
 	return s.replyFound(c, func(a events.Answer) error {
 		switch _, err := integer(a.Value); {
 		case err == nil:
 			s.out.Text("int")
-		case len(a.Value) <= mostEmbedded:
+		case len(a.Value) <= maxEmbedded:
 			s.out.Text("embstr")
 		default:
 			s.out.Text("raw")

@@ -74,13 +74,13 @@ func (g *growing) meet(name string) {
 func (g *growing) change(name string, c events.Cluster) {
 	g.Helper()
 	m := lawOf(g.T, c)
-	if err := g.nodes[name].Follow(m, []*placement.Map{}); err != nil {
+	if err := g.nodes[name].AdoptMap(m, []*placement.Map{}); err != nil {
 		g.Fatal(err)
 	}
 	for name, n := range g.nodes {
 		for n.Map().Epoch() < m.Epoch() {
 			select {
-			case <-n.Changed():
+			case <-n.MapChanged():
 			case <-time.After(20 * time.Second):
 				g.Fatalf("%s does not follow map %s", name, m.ID())
 			}

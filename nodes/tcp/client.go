@@ -9,7 +9,7 @@ import (
 
 func clientCommands() []command {
 	return []command{container("CLIENT", "2.4.0",
-		command{name: "CACHING", arity: 3, alone: true, reply: replyCaching, since: "6.0.0",
+		command{name: "CACHING", arity: 3, barrier: true, reply: replyCaching, since: "6.0.0",
 			help: "(YES|NO)\nSay whether the client keeps what the next command reads."},
 		command{name: "GETNAME", arity: 2, reply: replyGetName, since: "2.6.9",
 			help: "\nReturn the name of the current connection."},
@@ -35,7 +35,7 @@ func clientCommands() []command {
 			help: "(LIB-NAME|LIB-VER) <value>\nSet what the client library says of itself."},
 		command{name: "SETNAME", arity: 3, reply: replySetName, since: "2.6.9",
 			help: "<name>\nAssign the name <name> to the current connection."},
-		command{name: "TRACKING", arity: -3, alone: true, reply: replyTracking, since: "6.0.0",
+		command{name: "TRACKING", arity: -3, barrier: true, reply: replyTracking, since: "6.0.0",
 			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n" +
 				"Tell the client when a key changes that it has read."},
 		command{name: "TRACKINGINFO", arity: 2, reply: replyTrackingInfo, since: "6.2.0",

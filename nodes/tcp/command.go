@@ -15,11 +15,11 @@ import (
 type command struct {
 	name  string // of a subcommand: CLIENT|LIST
 	arity int    // with the name itself; negative: at least so many
-	// alone makes all earlier commands of a pipeline be answered first, and later
+	// barrier makes all earlier commands of a pipeline be answered first, and later
 	// ones begin only afterwards.
-	alone bool
-	begin func(*session, *call) error // asks nodes; may be nil
-	reply func(*session, *call) error // writes the reply, or returns an error
+	barrier bool
+	begin   func(*session, *call) error // asks nodes; may be nil
+	reply   func(*session, *call) error // writes the reply, or returns an error
 
 	quiet    bool // MONITOR does not show it as it came
 	keyspace bool // refused to a client that monitors

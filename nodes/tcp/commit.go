@@ -73,13 +73,13 @@ func (s *Server) splitError(err replyError) error {
 }
 
 // readAll returns copies of what stands, as [session.current] does for one key.
-func (s *session) readAll(keys [][]byte, memory *footprint) (map[string]*standing, error) {
+func (s *session) readAll(keys [][]byte, memory *footprint) (map[string]*txnKey, error) {
 	level := s.level
 	if s.level == events.LevelOne {
 		s.level = events.LevelQuorum
 	}
 	defer func() { s.level = level }()
-	copies := make(map[string]*standing, len(keys))
+	copies := make(map[string]*txnKey, len(keys))
 	for ; len(keys) > 0; keys = keys[s.batch.Len():] {
 		s.batch.Reset()
 		for i := 0; i < len(keys) && !s.batch.Full(); i++ {
@@ -95,24 +95,24 @@ func (s *session) readAll(keys [][]byte, memory *footprint) (map[string]*standin
 				return nil, err
 			}
 			copies[string(key)] = newStanding(key, stood)
-			s.batch.Forget(i, i+1)
+			s.batch.ReleaseValues(i, i+1)
 		}
 	}
 	return copies, nil
 }
 
-func newStanding(key []byte, stood events.Answer) *standing {
+func newStanding(key []byte, stood events.Answer) *txnKey {
 	found := stood.Status == events.StatusFound
 	if stood.Value = bytes.Clone(stood.Value); !found {
 		stood.Value = nil
 	}
-	return &standing{key: key, stood: stood,
+	return &txnKey{key: key, stood: stood,
 		record: events.Record{Key: key, Value: stood.Value, Version: stood.Version, Expires: stood.Expires, Deleted: !found}}
 }
 
 // writeAll writes the copies in one step. It is [coordinator.ErrConflict] if a key has changed since it was read, also
 // one that is not written: what was read must have stood at one moment.
-func (s *session) writeAll(keys [][]byte, copies map[string]*standing) error {
+func (s *session) writeAll(keys [][]byte, copies map[string]*txnKey) error {
 	writes := make([]events.Request, len(keys))
 	for i, key := range keys {
 		writes[i] = copies[string(key)].request()
@@ -170,7 +170,7 @@ func (s *session) writeAtOwner(writes []events.Request) error {
 }
 
 // request is what writes the key as long as it stands as it stood, or only makes sure of that.
-func (at *standing) request() events.Request {
+func (at *txnKey) request() events.Request {
 	found := at.stood.Status == events.StatusFound
 	r := events.Request{Key: at.key, Update: events.UpdateRead, If: events.IfVersion, Before: at.stood.Version}
 	switch {

@@ -73,7 +73,7 @@ func TestScripts_CrossSlot(t *testing.T) {
 		released := s.cluster.Nodes["linux"].Info()
 		released.Intents = false
 		v := connect(t, s.addr("mac"))
-		if err := s.cluster.Nodes["mac"].Heard(released, events.PathNATS); err != nil {
+		if err := s.cluster.Nodes["mac"].HandlePeerInfo(released, events.PathNATS); err != nil {
 			t.Fatal(err)
 		}
 		if got := v.ask(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") {

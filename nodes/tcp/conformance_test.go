@@ -45,7 +45,7 @@ func serveEach(tb testing.TB, c *nodetest.Cluster, o tcp.Options, own func(*tcp.
 		listeners[name], o.Peers[name] = l, l.Addr().String()
 	}
 	for name, l := range listeners {
-		o.Rounds = c.Rounds(name, func(other string) coordinator.Peer { return s.byName[name].Peer(other) })
+		o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return s.byName[name].Peer(other) })
 		own(&o)
 		s.byName[name] = tcp.New(l, c.Nodes[name], o)
 	}

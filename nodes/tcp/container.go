@@ -14,7 +14,7 @@ func container(name, since string, subs ...command) command {
 	subs = append(subs, command{name: "HELP", arity: 2, reply: replyHelp, since: "5.0.0", help: "\nPrint this help."})
 	for _, sub := range subs {
 		word := sub.name
-		sub.name, sub.alone = name+"|"+word, true
+		sub.name, sub.barrier = name+"|"+word, true
 		c.subs[word] = &sub
 	}
 	return c

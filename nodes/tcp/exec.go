@@ -161,7 +161,7 @@ func (e *execution) runInStep(p *part) error {
 		for _, m := range t.messages {
 			messages += m.size()
 		}
-		if t.messages, p.size = nil, len(s.out.Buf)+messages; e.size+p.size > mostReplied {
+		if t.messages, p.size = nil, len(s.out.Buf)+messages; e.size+p.size > maxReplied {
 			return errReplies
 		}
 	}
@@ -170,7 +170,7 @@ func (e *execution) runInStep(p *part) error {
 
 // isUnchanged reports whether no watched key was written. Otherwise there are no replies, not even those of an attempt
 // before.
-func (e *execution) isUnchanged(t *step) (_ bool, err error) {
+func (e *execution) isUnchanged(t *txnView) (_ bool, err error) {
 	for i := range e.watched {
 		at := t.keys[string(e.watched[i].key)]
 		if e.changed, err = e.session.hasChanged(&e.watched[i], at); e.changed {
@@ -189,7 +189,7 @@ func (e *execution) alone(indices ...int) {
 	}
 	for _, i := range indices {
 		reply, err := e.session.keep(e.session.out.Empty(), func() error { e.reply(i); return nil })
-		if e.executed = true; err != nil || e.size+len(reply) > mostReplied {
+		if e.executed = true; err != nil || e.size+len(reply) > maxReplied {
 			e.fail(errReplies, i)
 			continue
 		}

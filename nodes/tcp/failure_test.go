@@ -199,7 +199,7 @@ func (p inProcess) Forward(op events.Op, message []byte, _ time.Duration, done f
 func TestServer_Elsewhere(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serveAt(t, "127.0.0.1:0", c.Nodes["linux"],
-		tcp.Options{Elsewhere: func(name string) tcp.Peer { return inProcess{c.Nodes[name]} }})
+		tcp.Options{FallbackPeer: func(name string) tcp.Peer { return inProcess{c.Nodes[name]} }})
 	v := connect(t, s.Addr().String())
 	v.want("MSET l1 a m1 b a1 c", "+OK\r\n")
 	v.want("INCR m2", ":1\r\n")
@@ -260,7 +260,7 @@ func TestServer_SlowClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{Slow: 300 * time.Millisecond})
+	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{ClientTimeout: 300 * time.Millisecond})
 	idle := connect(t, s.addr("linux"))
 	idle.want("SET l1 "+strings.Repeat("v", 1000), "+OK\r\n")
 	slow := connect(t, s.addr("linux"))
@@ -368,7 +368,7 @@ func TestServer_StreamingIsNotSlow(t *testing.T) {
 		t.Skip("takes long")
 	}
 	const slow = 200 * time.Millisecond
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{Slow: slow})
+	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{ClientTimeout: slow})
 	v := connect(t, s.addr("linux"))
 	v.send("SET l1 ")
 	for began := time.Now(); time.Since(began) < 3*slow; {

@@ -20,8 +20,8 @@ type feed struct {
 	closed bool
 }
 
-// mostFed is how many bytes may wait in all feeds together.
-const mostFed = 128 << 20
+// maxFed is how many bytes may wait in all feeds together.
+const maxFed = 128 << 20
 
 func newFeed(s *session) feed {
 	return feed{session: s, user: s.user, usersChanged: s.usersChanged, ended: make(chan struct{}),
@@ -35,7 +35,7 @@ func (f *feed) add(text []byte, most int) bool {
 	if f.closed {
 		return true
 	}
-	fits := len(f.unread)+len(text) <= most && f.fed().Add(int64(len(text))) <= mostFed
+	fits := len(f.unread)+len(text) <= most && f.fed().Add(int64(len(text))) <= maxFed
 	switch {
 	case fits:
 		f.unread = append(f.unread, text...)

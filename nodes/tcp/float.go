@@ -9,7 +9,7 @@ import (
 // longest floating point number, and 17 digits behind the point.
 const (
 	floatPrecision = 64
-	mostExponent   = 16384
+	maxExponent    = 16384
 	floatDigits    = 17
 )
 
@@ -30,7 +30,7 @@ func parseFloat(text []byte) (*big.Float, error) {
 		return nil, errNotFloat
 	}
 	f, _, err := big.ParseFloat(string(text), 10, floatPrecision, big.ToNearestEven)
-	if err != nil || f.IsInf() || f.MantExp(nil) > mostExponent {
+	if err != nil || f.IsInf() || f.MantExp(nil) > maxExponent {
 		return nil, errNotFloat
 	}
 	return f, nil
@@ -46,7 +46,7 @@ func addFloat(value []byte, by *big.Float) ([]byte, error) {
 		}
 		sum.Set(number)
 	}
-	if sum.IsInf() || by.IsInf() || sum.Add(sum, by).MantExp(nil) > mostExponent {
+	if sum.IsInf() || by.IsInf() || sum.Add(sum, by).MantExp(nil) > maxExponent {
 		return nil, errNotFinite
 	}
 	text := sum.Text('f', floatDigits)

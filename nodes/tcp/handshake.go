@@ -37,12 +37,12 @@ func (s *session) beginHello(c *call, args [][]byte) error {
 		return fmt.Errorf("%w: the hello cannot be read: %v", events.ErrBadRequest, err)
 	}
 	mine := s.server.hello(theirs.Node, theirs.Asked)
-	s.unfit = mine.Admits(theirs)
+	s.handshakeErr = mine.Admits(theirs)
 	if isClient := theirs.Node == "" && theirs.Numbered; !isClient {
-		s.unfit = cmp.Or(s.unfit, s.isNode(theirs.Node))
-		s.peer = s.unfit == nil && theirs.Run != mine.Run
+		s.handshakeErr = cmp.Or(s.handshakeErr, s.isNode(theirs.Node))
+		s.peer = s.handshakeErr == nil && theirs.Run != mine.Run
 	}
-	if s.unfit == nil && theirs.Numbered {
+	if s.handshakeErr == nil && theirs.Numbered {
 		mine.Numbered, s.requests = true, newRequests(s)
 	}
 	if s.peer {
@@ -62,6 +62,6 @@ func (s *session) beginBeat(c *call, args [][]byte) error {
 		return fmt.Errorf("%w: DHT BEAT is for other nodes, which begin with DHT HELLO", events.ErrRefused)
 	}
 	s.server.hearBeat(args[0])
-	c.flags, c.args = flagHello, [][]byte{s.server.node.Beat().Message()}
+	c.flags, c.args = flagHello, [][]byte{s.server.node.Heartbeat().Message()}
 	return nil
 }

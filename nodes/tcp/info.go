@@ -21,7 +21,7 @@ const redisVersion = "7.0.15"
 // replyTime answers with the date of the cluster: limiters compare what it says at one node with what it said at
 // another.
 func replyTime(s *session, _ *call) error {
-	now := s.server.node.Date()
+	now := s.server.node.ExpiryNow()
 	s.out.Array(2)
 	s.out.Text(strconv.FormatInt(now.Unix(), 10))
 	s.out.Text(strconv.Itoa(now.Nanosecond() / 1000))

@@ -151,9 +151,9 @@ func replySize(s *session, _ *call) error {
 	return err
 }
 
-// mostCounted is how many keys are counted one by one. Of more it does not matter whether the last copy of one that is
+// maxCounted is how many keys are counted one by one. Of more it does not matter whether the last copy of one that is
 // being written is there yet.
-const mostCounted = 10_000
+const maxCounted = 10_000
 
 // countAll is how many keys the nodes have, through the copies of each; certain is false where that may be wrong.
 func (s *session) countAll() (n int64, certain bool) {
@@ -169,7 +169,7 @@ func (s *session) countAll() (n int64, certain bool) {
 	case !l.view.Over() || copies < 1:
 		return 0, false
 	}
-	return (n + copies/2) / copies, copies == 1 || n > mostCounted*copies
+	return (n + copies/2) / copies, copies == 1 || n > maxCounted*copies
 }
 
 // replyRandomKey gives the next key behind a random place.

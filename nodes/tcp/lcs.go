@@ -8,9 +8,9 @@ import (
 	"dht/events"
 )
 
-// mostCompared bounds the memory and the time that LCS takes: it compares each byte of one value with each of the
+// maxCompared bounds the memory and the time that LCS takes: it compares each byte of one value with each of the
 // other.
-const mostCompared = 16 << 20
+const maxCompared = 16 << 20
 
 // match is a part that two values have in common, by the places where it begins and ends in both.
 type match struct{ from, to [2]int }
@@ -96,7 +96,7 @@ func replyLCS(s *session, c *call) error {
 		return err
 	}
 	a, b := found(answers[0]), found(answers[1])
-	if (len(a)+1)*(len(b)+1) > mostCompared {
+	if (len(a)+1)*(len(b)+1) > maxCompared {
 		return replyError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 	}
 	if !s.waitFor(s.server.rooms.huge, 1) {

@@ -194,7 +194,7 @@ func TestLimits_SendsAllBeforeItReads(t *testing.T) {
 // askForMuch is a client that has asked so many times for a large value, and has read nothing yet.
 func askForMuch(t *testing.T, slow time.Duration, count int) *rawClient {
 	t.Helper()
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{Slow: slow})
+	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{ClientTimeout: slow})
 	v := connect(t, s.addr("linux"))
 	v.send(command("SET", "l1", string(large)))
 	v.reply()

@@ -41,9 +41,9 @@ const (
 	// soon is how often others are asked, for a while, whether they follow a newer map.
 	soon    = events.BeatEvery / 20
 	soonFor = 2 * time.Second
-	// mostTried is how many lost peers are tried at each beat, in turn. Where a hundred nodes start on a busy
+	// maxTried is how many lost peers are tried at each beat, in turn. Where a hundred nodes start on a busy
 	// machine and each tries all others, none has time to answer, and they never meet.
-	mostTried = 10
+	maxTried = 10
 	// dead is how soon nobody listens any more where a process has ended.
 	dead = 100 * time.Millisecond
 )
@@ -57,19 +57,19 @@ func (s *Server) follow() {
 		silent = s.node.BeatInterval.Duration() / 2
 		s.beatAll(s.others())
 	}
-	again := time.NewTimer(s.node.UntilBeat())
+	again := time.NewTimer(s.node.UntilHeartbeat())
 	defer again.Stop()
 	look := time.NewTicker(soon) // for who is behind
 	defer look.Stop()
-	changed, until := s.node.Changed(), time.Now()
+	changed, until := s.node.MapChanged(), time.Now()
 	for {
 		select {
 		case <-again.C:
-			again.Reset(s.node.UntilBeat())
+			again.Reset(s.node.UntilHeartbeat())
 		case <-changed:
-			changed, until = s.node.Changed(), time.Now().Add(soonFor)
+			changed, until = s.node.MapChanged(), time.Now().Add(soonFor)
 			look.Reset(soon)
-			again.Reset(s.node.UntilBeat())
+			again.Reset(s.node.UntilHeartbeat())
 			s.beatAll(s.others())
 			continue
 		case now := <-look.C:
@@ -94,7 +94,7 @@ func (s *Server) follow() {
 func (s *Server) beat(silent time.Duration) {
 	members, now := s.node.Members(), s.node.Clock.Now()
 	if s.Meet { // nothing else shows that this node listens
-		members.Beat(s.node.Beat(), events.PathTCP, now)
+		members.Beat(s.node.Heartbeat(), events.PathTCP, now)
 	}
 	s.forget()
 	names, lost := members.Silent("", now.Add(-silent)), []*peer(nil)
@@ -106,10 +106,10 @@ func (s *Server) beat(silent time.Duration) {
 			s.Beat(name)
 		}
 	}
-	for i := range min(len(lost), mostTried) {
+	for i := range min(len(lost), maxTried) {
 		lost[(s.turn+i)%len(lost)].beat()
 	}
-	s.turn += mostTried
+	s.turn += maxTried
 	s.beatAll(members.View().Behind)
 }
 
@@ -131,7 +131,7 @@ func (s *Server) Beat(name string) (tried bool) {
 	return tried
 }
 
-func (p *peer) beat() { p.exchange(opBeat, p.server.node.Beat().Message(), p.server.hearBeat) }
+func (p *peer) beat() { p.exchange(opBeat, p.server.node.Heartbeat().Message(), p.server.hearBeat) }
 
 // exchange asks the peer something about itself, unless that is under way.
 func (p *peer) exchange(op events.Op, message []byte, take func(reply []byte)) {
@@ -149,7 +149,7 @@ func (p *peer) exchange(op events.Op, message []byte, take func(reply []byte)) {
 // hearBeat takes another node's beat, and asks that node itself for what is new.
 func (s *Server) hearBeat(message []byte) {
 	b, err := events.DecodeBeat(message)
-	if err != nil || !s.node.HearBeat(b, events.PathTCP) {
+	if err != nil || !s.node.HandleHeartbeat(b, events.PathTCP) {
 		return
 	}
 	if b.Node == s.node.Name {

@@ -18,7 +18,7 @@ func TestServer_AsksNobodyWhoIsDown(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	v := connect(t, serve(t, c, tcp.Options{}).addr("mac"))
 	v.want("SET l1 v", "+OK\r\n")
-	going := c.Nodes["linux"].Beat()
+	going := c.Nodes["linux"].Heartbeat()
 	going.Going = true
 	v.ask("DHT BEAT '" + string(going.Message()) + "'")
 	for _, command := range []string{"GET l1", "SET l1 x", "DEL l1", "INCR l1", "DHT NODE linux get '{\"key\":\"l1\"}'"} {
@@ -29,7 +29,7 @@ func TestServer_AsksNobodyWhoIsDown(t *testing.T) {
 	}
 	v.want("SET m1 v", "+OK\r\n")
 	c.Advance(events.BeatEvery)
-	v.ask("DHT BEAT '" + string(c.Nodes["linux"].Beat().Message()) + "'")
+	v.ask("DHT BEAT '" + string(c.Nodes["linux"].Heartbeat().Message()) + "'")
 	v.want("GET l1", "$1\r\nv\r\n")
 }
 

@@ -149,7 +149,7 @@ func (l *listing) askEach() {
 			}
 		case <-giveUp:
 			for i := range waiting {
-				l.failed[i] = coordinator.Silence(l.names[i], events.OpKeys, &coordinator.NoAnswer{Cause: mux.ErrOverdue})
+				l.failed[i] = coordinator.NoAnswerError(l.names[i], events.OpKeys, &coordinator.NoAnswer{Cause: mux.ErrOverdue})
 			}
 			return
 		}
@@ -248,11 +248,11 @@ func (s *Server) askKeys(name string, r events.Request, done func([]events.Answe
 			done(answers, refused(name, answers))
 		})
 	case !members.Up(name, now) && !members.Refuses(name, now):
-		done(nil, coordinator.Silence(name, events.OpKeys, &coordinator.NoAnswer{Cause: errDown}))
+		done(nil, coordinator.NoAnswerError(name, events.OpKeys, &coordinator.NoAnswer{Cause: errDown}))
 	default:
 		s.Peer(name).Send(events.OpKeys, []events.Request{r}, func(answers []events.Answer, err error) {
 			if err != nil {
-				done(nil, coordinator.Silence(name, events.OpKeys, err))
+				done(nil, coordinator.NoAnswerError(name, events.OpKeys, err))
 				return
 			}
 			done(answers, refused(name, answers))

@@ -206,7 +206,7 @@ func TestMonitor_SlowReader(t *testing.T) {
 		t.Skip("takes long")
 	}
 	const patience = 5 * time.Minute // for the race detector, on a busy machine
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{Slow: patience})
+	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{ClientTimeout: patience})
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
 	small := watcher.Conn.(*net.TCPConn).SetReadBuffer(64 << 10) // or the system may hold all that is shown
 	if err := errors.Join(small, watcher.SetDeadline(time.Now().Add(patience)), v.SetDeadline(time.Now().Add(patience))); err != nil {
@@ -244,7 +244,7 @@ func TestMonitor_DeafClient(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{Slow: 300 * time.Millisecond})
+	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), tcp.Options{ClientTimeout: 300 * time.Millisecond})
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
 	command := "EXISTS" + strings.Repeat(" l"+strings.Repeat("x", 1000), 60)
 	for end := time.Now().Add(20 * time.Second); strings.Contains(v.ask("CLIENT LIST"), watcher.LocalAddr().String()); v.ask(command) {

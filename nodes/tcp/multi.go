@@ -13,8 +13,8 @@ type transaction struct {
 }
 
 const (
-	mostQueued  = 4 << 20  // bytes of one transaction
-	mostReplied = 16 << 20 // bytes of all its replies
+	maxQueued  = 4 << 20  // bytes of one transaction
+	maxReplied = 16 << 20 // bytes of all its replies
 )
 
 const (
@@ -40,8 +40,8 @@ func (s *session) queue(cmd *command, args [][]byte) error {
 	case !cmd.inTransaction():
 		t.wrong = true
 		return replyError("ERR " + cmd.name + " is not possible in a transaction")
-	case t.size+size > mostQueued || s.server.fed.Add(size) > mostFed:
-		if t.size+size <= mostQueued {
+	case t.size+size > maxQueued || s.server.fed.Add(size) > maxFed:
+		if t.size+size <= maxQueued {
 			s.server.fed.Add(-size)
 		}
 		t.wrong = true

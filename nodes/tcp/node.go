@@ -30,8 +30,8 @@ func beginNode(s *session, c *call) error {
 	if resp.Is(args[0], "VIEW") {
 		return s.beginView(c, args[1:])
 	}
-	if s.unfit != nil {
-		return s.unfit
+	if s.handshakeErr != nil {
+		return s.handshakeErr
 	}
 	if resp.Is(args[0], string(opBeat)) {
 		return s.beginBeat(c, args[1:])
@@ -153,9 +153,9 @@ func (s *session) beginHere(c *call, args [][]byte, ops []events.Op) error {
 		c.flags = flagInfo
 	case op.Lists():
 		c.flags = flagWhole
-		s.batch.AskHere(op, reqs)
+		s.batch.SubmitLocal(op, reqs)
 	default:
-		s.batch.AskHere(op, reqs)
+		s.batch.SubmitLocal(op, reqs)
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func replyNode(s *session, c *call) error {
 		}
 		return err
 	case flagApply:
-		s.bulk(events.AppendAnswers(nil, s.server.Rounds.Apply(c.forwarded.message)))
+		s.bulk(events.AppendAnswers(nil, s.server.Proposer.Apply(c.forwarded.message)))
 		return nil
 	case flagRaw:
 		if err := s.batch.Failure(c.first); err != nil {
@@ -261,7 +261,7 @@ func replyNode(s *session, c *call) error {
 	answers := s.batch.Answers(c.first)
 	if c.flags != flagWhole {
 		var err error
-		if answers, err = s.batch.AnswersHere(c.first, c.n); err != nil {
+		if answers, err = s.batch.LocalAnswers(c.first, c.n); err != nil {
 			return err
 		}
 	}

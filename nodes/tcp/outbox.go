@@ -25,10 +25,10 @@ type outbox struct {
 }
 
 const (
-	chunkSize   = 16 << 10
-	mostUnread  = 64 << 20 / chunkSize // chunks that may wait for one client
-	firstTry    = time.Second          // at most, that a client may take nothing before replies wait for it here
-	leastChunks = 1                    // that need no room of others
+	chunkSize       = 16 << 10
+	maxUnreadChunks = 64 << 20 / chunkSize // chunks that may wait for one client
+	firstTry        = time.Second          // at most, that a client may take nothing before replies wait for it here
+	leastChunks     = 1                    // that need no room of others
 )
 
 func (o *outbox) init(s *session) {
@@ -48,7 +48,7 @@ func (o *outbox) write(b []byte) error {
 		return err
 	}
 	if !running {
-		o.session.allow(time.Now(), min(firstTry, o.session.server.Slow))
+		o.session.setWriteDeadline(time.Now(), min(firstTry, o.session.server.ClientTimeout))
 		n, err := o.session.conn.Write(b)
 		if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) || o.session.ending() {
 			return err
@@ -88,7 +88,7 @@ func (o *outbox) room() bool {
 	switch {
 	case len(o.chunks)-o.shared < leastChunks:
 		return true
-	case len(o.chunks) < mostUnread && o.session.server.rooms.unread.TryAcquire(chunkSize):
+	case len(o.chunks) < maxUnreadChunks && o.session.server.rooms.unread.TryAcquire(chunkSize):
 		o.shared++
 		return true
 	}
@@ -128,7 +128,7 @@ func (o *outbox) run() {
 // writeSlowly writes b. The client may take its time, as long as it takes some.
 func (s *session) writeSlowly(b []byte) error {
 	for {
-		s.allow(time.Now(), s.server.Slow)
+		s.setWriteDeadline(time.Now(), s.server.ClientTimeout)
 		n, err := s.conn.Write(b)
 		if n == 0 || !errors.Is(err, os.ErrDeadlineExceeded) || s.ending() {
 			return err

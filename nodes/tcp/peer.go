@@ -53,8 +53,8 @@ type peer struct {
 func newPeer(s *Server, name string) *peer {
 	p := &peer{server: s, name: name, addr: s.Peers[name],
 		messages: sync.Pool{New: func() any { return new([]byte) }}}
-	if s.Elsewhere != nil && p.addr == "" {
-		p.elsewhere = s.Elsewhere(name)
+	if s.FallbackPeer != nil && p.addr == "" {
+		p.elsewhere = s.FallbackPeer(name)
 	}
 	return p
 }
@@ -304,7 +304,7 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 		_ = conn.Close()
 		return nil, false, fmt.Errorf("ask who is at %s: %w", addr, err)
 	}
-	return quick(conn), ordered, conn.SetDeadline(time.Time{})
+	return wrapRawSocket(conn), ordered, conn.SetDeadline(time.Time{})
 }
 
 // encrypted is conn where nodes speak TLS with each other: another node at its end has shown its certificate.
@@ -312,7 +312,7 @@ func (p *peer) encrypted(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	if p.server.Dial == nil {
 		return conn, nil
 	}
-	encrypted := tls.Client(quick(conn), p.server.Dial)
+	encrypted := tls.Client(wrapRawSocket(conn), p.server.Dial)
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}

@@ -23,8 +23,8 @@ func (s *Server) peer(name string) *peer {
 	return p
 }
 
-// mostSaid bounds the addresses of nodes that nobody has to know.
-const mostSaid = 256
+// maxSaid bounds the addresses of nodes that nobody has to know.
+const maxSaid = 256
 
 // locate notes where a node says that it is reached, and from where it has begun a connection. It may be about to
 // join, by a map that this one has yet to follow.
@@ -36,15 +36,15 @@ func (s *Server) locate(name, addr string, from net.Addr) {
 	}
 	s.peersMu.Lock()
 	defer s.peersMu.Unlock()
-	if len(s.said) >= mostSaid {
+	if len(s.said) >= maxSaid {
 		clear(s.said)
 	}
-	s.said[name] = said{addr, net.JoinHostPort(host, port)}
+	s.said[name] = advertisedAddr{addr, net.JoinHostPort(host, port)}
 }
 
-// said is where a node is reached: as it says, and by the address from which it was heard. That one is right where the
+// advertisedAddr is where a node is reached: as it says, and by the address from which it was heard. That one is right where the
 // node's has changed while it runs.
-type said struct{ addr, seen string }
+type advertisedAddr struct{ addr, seen string }
 
 // address is where a node says that it is reached. What it said when it was asked itself counts
 // more than what anybody may say.

@@ -42,7 +42,7 @@ func (s *session) begin(args [][]byte) {
 		cmd = cmd.sliced()
 	}
 	// At several copies the two keys of a rename may have coordinators that know nothing of each other.
-	alone := err == nil && (cmd.alone || cmd.keys == twoKeys && s.server.node.Map().Copies() > 1)
+	alone := err == nil && (cmd.barrier || cmd.keys == twoKeys && s.server.node.Map().Copies() > 1)
 	if s.mute == muteNext {
 		alone, s.mute = true, muteThis
 	}
@@ -84,7 +84,7 @@ func (s *session) ask(op events.Op, r events.Request) {
 		return
 	}
 	r.Level = s.level
-	s.batch.Ask(op, r)
+	s.batch.Submit(op, r)
 }
 
 // finish answers everything that was begun.
@@ -151,7 +151,7 @@ func (s *session) answerEarlier() {
 	if last == 0 {
 		return
 	}
-	s.batch.Forget(0, s.calls[last].first)
+	s.batch.ReleaseValues(0, s.calls[last].first)
 	for i := range s.calls[:last] {
 		s.calls[i].forwarded = nil
 	}

@@ -32,10 +32,10 @@ type requests struct {
 }
 
 const (
-	mostRequests = 4096    // of one connection without a reply
-	mostReplies  = 4 << 20 // bytes of replies that are expected, or wait to be written: then nothing more is read
-	mostAnswer   = 1 << 20 // bytes of values in the answer to a message of several gets
-	firstGuess   = 16 << 10
+	maxRequests = 4096    // of one connection without a reply
+	maxReplies  = 4 << 20 // bytes of replies that are expected, or wait to be written: then nothing more is read
+	maxAnswer   = 1 << 20 // bytes of values in the answer to a message of several gets
+	firstGuess  = 16 << 10
 )
 
 func newRequests(s *session) *requests {
@@ -54,7 +54,7 @@ func (r *requests) answer() (more bool) {
 	var begun bool
 	var failed error
 	for full := true; full && r.hasRoom(mine); {
-		s.server.coordinator.Together(func() {
+		s.server.coordinator.Coalesce(func() {
 			for full = false; !full && failed == nil; begun = true {
 				args, ok, err := s.in.Next()
 				if failed = err; !ok {
@@ -72,7 +72,7 @@ func (r *requests) answer() (more bool) {
 		return false
 	}
 	s.in.Release()
-	s.watch(begun)
+	s.setReadDeadline(begun)
 	return !s.quit && !r.isLost()
 }
 
@@ -98,7 +98,7 @@ func (r *requests) hasRoom(mine bool) bool {
 
 // isFull reports whether replies have to be written before another request is read. mu must be held.
 func (r *requests) isFull() bool {
-	return r.open >= mostRequests || len(r.out)+r.open*r.usual >= mostReplies
+	return r.open >= maxRequests || len(r.out)+r.open*r.usual >= maxReplies
 }
 
 func (r *requests) isLost() bool {
@@ -145,7 +145,7 @@ func (r *requests) do(number uint64, q *mux.Request) error {
 		return fmt.Errorf("%w: the user was removed, or changed", events.ErrRefused)
 	case q.Op == opBeat && s.peer:
 		s.server.hearBeat(q.Message)
-		r.reply(number, node.Beat().Message())
+		r.reply(number, node.Heartbeat().Message())
 		return nil
 	case q.Op == opScript && s.peer:
 		r.reply(number, s.server.scripts.answer(q.Message))
@@ -184,7 +184,7 @@ func (r *requests) carry(p *pending, q *mux.Request) error {
 		}
 		server.peer(q.Node).Forward(op, message, s.patience(message), func(text []byte, err error) {
 			if err != nil {
-				r.answered(number, server.node.Refuse(coordinator.Silence(node, op, err)))
+				r.answered(number, server.node.Refuse(coordinator.NoAnswerError(node, op, err)))
 				return
 			}
 			r.reply(number, user.Redact(op, text))
@@ -196,7 +196,7 @@ func (r *requests) carry(p *pending, q *mux.Request) error {
 		}
 		r.reply(number, s.user.Redact(op, text))
 	case q.Op == events.OpApply: // which takes as long as others take to agree
-		r.writer.Go(func() { r.answered(number, server.coordinator.Rounds.Apply(message)) })
+		r.writer.Go(func() { r.answered(number, server.coordinator.Proposer.Apply(message)) })
 	case reqs[0].Outcome && !s.peer:
 		engine := server.coordinator
 		if len(reqs) == 1 {
@@ -206,10 +206,10 @@ func (r *requests) carry(p *pending, q *mux.Request) error {
 		engine.DoAll(q.Op, reqs, nil, p.reply)
 	default:
 		if q.Op == events.OpGet && len(reqs) > 1 { // what has no room is asked for again, alone
-			reqs[0].Limit = min(cmp.Or(reqs[0].Limit, mostAnswer), mostAnswer)
+			reqs[0].Limit = min(cmp.Or(reqs[0].Limit, maxAnswer), maxAnswer)
 		}
 		p.answers = slices.Grow(p.answers, len(reqs))
-		server.coordinator.Rounds.Carry(q.Op, reqs, p.answers, p.reply)
+		server.coordinator.Proposer.DoUnbounded(q.Op, reqs, p.answers, p.reply)
 	}
 	return nil
 }

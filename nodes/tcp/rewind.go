@@ -23,7 +23,7 @@ type rewind struct {
 }
 
 // existence returns for each key of a call whether it exists now, or nothing unless wanted.
-func (t *step) existence(c *call, wanted bool) (keys []flip) {
+func (t *txnView) existence(c *call, wanted bool) (keys []flip) {
 	if !wanted {
 		return nil
 	}
@@ -35,8 +35,8 @@ func (t *step) existence(c *call, wanted bool) (keys []flip) {
 	return keys
 }
 
-// flipped returns those results of [step.existence] that are no longer true.
-func (t *step) flipped(before []flip) []flip {
+// flipped returns those results of [txnView.existence] that are no longer true.
+func (t *txnView) flipped(before []flip) []flip {
 	return slices.DeleteFunc(before, func(f flip) bool { return t.exists(f.key) == f.existed })
 }
 

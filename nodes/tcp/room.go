@@ -19,11 +19,11 @@ const (
 	inputUnit  = 3 << 20   // for one of them: the largest value fits
 )
 
-// rooms are what all connections share.
-type rooms struct{ unread, input, huge, steps *semaphore.Weighted }
+// memoryLimits are what all connections share.
+type memoryLimits struct{ unread, input, huge, steps *semaphore.Weighted }
 
-func newRooms() *rooms {
-	return &rooms{unread: semaphore.NewWeighted(unreadRoom), input: semaphore.NewWeighted(inputRoom),
+func newRooms() *memoryLimits {
+	return &memoryLimits{unread: semaphore.NewWeighted(unreadRoom), input: semaphore.NewWeighted(inputRoom),
 		huge: semaphore.NewWeighted(hugeRoom), steps: semaphore.NewWeighted(sharedStepBytes)}
 }
 
@@ -64,7 +64,7 @@ func (s *session) waitFor(room *semaphore.Weighted, n int64) bool {
 	if room.TryAcquire(n) {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(s.server.ctx, s.server.Slow)
+	ctx, cancel := context.WithTimeout(s.server.ctx, s.server.ClientTimeout)
 	defer cancel()
 	return room.Acquire(ctx, n) == nil
 }

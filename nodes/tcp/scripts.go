@@ -12,13 +12,13 @@ import (
 func scriptCommands() []command {
 	const args = " numkeys [key [key ...]] [arg [arg ...]]\n"
 	return []command{
-		{name: "EVAL", arity: -3, alone: true, reply: replyEval, write: true, keys: countedKeys, since: "2.6.0",
+		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: countedKeys, since: "2.6.0",
 			help: "script" + args + "Run a script in Lua as one step."},
-		{name: "EVALSHA", arity: -3, alone: true, reply: replyEval, write: true, keys: countedKeys, since: "2.6.0",
+		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: countedKeys, since: "2.6.0",
 			help: "sha1" + args + "Run a script that was loaded."},
-		{name: "EVALSHA_RO", arity: -3, alone: true, reply: replyEval, keys: countedKeys, since: "7.0.0",
+		{name: "EVALSHA_RO", arity: -3, barrier: true, reply: replyEval, keys: countedKeys, since: "7.0.0",
 			help: "sha1" + args + "Run a script that was loaded, and writes nothing."},
-		{name: "EVAL_RO", arity: -3, alone: true, reply: replyEval, keys: countedKeys, since: "7.0.0",
+		{name: "EVAL_RO", arity: -3, barrier: true, reply: replyEval, keys: countedKeys, since: "7.0.0",
 			help: "script" + args + "Run a script that writes nothing."},
 	}
 }

@@ -78,7 +78,7 @@ func TestSecure_SlowButSteady(t *testing.T) {
 	}
 	t.Parallel()
 	const slow = time.Second // while the client's window is closed the system tries it more and more seldom
-	v := serveSecurely(t, tcp.Options{Slow: slow}).connect(t, access.Writer)
+	v := serveSecurely(t, tcp.Options{ClientTimeout: slow}).connect(t, access.Writer)
 	v.send(command("SET", "l1", string(large)))
 	v.reply()
 	const count = 12
@@ -94,7 +94,7 @@ func TestSecure_PreAuthLimits(t *testing.T) {
 		t.Skip("takes long")
 	}
 	t.Parallel()
-	s := serveSecurely(t, tcp.Options{Slow: 3 * time.Second}) // a third of it is for authentication
+	s := serveSecurely(t, tcp.Options{ClientTimeout: 3 * time.Second}) // a third of it is for authentication
 	for _, line := range []string{"RESET", "AUTH reader wrong", "HELLO 3", "GET x"} {
 		many, steady := s.connect(t, ""), s.connect(t, "")
 		many.send(strings.Repeat(line+"\r\n", 100))
@@ -144,7 +144,7 @@ func TestSecure_ResetForgetsTheUser(t *testing.T) {
 
 // A handshake is short. The node neither waits for a long one nor keeps it.
 func TestSecure_LongHandshake(t *testing.T) {
-	conn, err := net.Dial("tcp", serveSecurely(t, tcp.Options{Slow: time.Hour}).addr)
+	conn, err := net.Dial("tcp", serveSecurely(t, tcp.Options{ClientTimeout: time.Hour}).addr)
 	if err != nil {
 		t.Fatal(err)
 	}

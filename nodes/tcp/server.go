@@ -21,24 +21,24 @@ type Options struct {
 	// Peers is where the other nodes listen, by name, as far as that is known beforehand: a
 	// node that joins later says so itself.
 	Peers map[string]string
-	// Elsewhere asks the node of that name by another way, as long as no address of it is
+	// FallbackPeer asks the node of that name by another way, as long as no address of it is
 	// known. nil: such nodes cannot be asked.
-	Elsewhere func(name string) Peer
+	FallbackPeer func(name string) Peer
 
 	// Channels bring what clients publish to the other nodes. nil: where there are others, nobody can publish.
 	Channels Channels
 
-	// Rounds run the writes that this node coordinates. nil: the server's own, where no other
+	// Proposer run the writes that this node coordinates. nil: the server's own, where no other
 	// way leads to the node.
-	Rounds *coordinator.Rounds
+	Proposer *coordinator.Proposer
 
 	TLS   *tls.Config   // for who connects; nodes show their certificate; nil: in plain
 	Dial  *tls.Config   // to other nodes; nil: in plain
 	Users *access.Users // nil: everybody may do everything
 
-	Timeout  time.Duration // how long a peer may take to answer; 0: 2 s
-	MaxConns int           // connections at once; 0: 10,000
-	Slow     time.Duration // how long a client may take to send one command, or to take its replies; 0: 30 s
+	Timeout       time.Duration // how long a peer may take to answer; 0: 2 s
+	MaxConns      int           // connections at once; 0: 10,000
+	ClientTimeout time.Duration // how long a client may take to send one command, or to take its replies; 0: 30 s
 	// Meet the peers at once, and exchange beats with them all the time: without a bus
 	// nobody hears of the others otherwise.
 	Meet       bool
@@ -58,8 +58,8 @@ func (o Options) withDefaults() Options {
 	if n, ok := descriptors(); ok {
 		o.MaxConns = min(o.MaxConns, clientsOf(n))
 	}
-	if o.Slow <= 0 {
-		o.Slow = 30 * time.Second
+	if o.ClientTimeout <= 0 {
+		o.ClientTimeout = 30 * time.Second
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -84,14 +84,14 @@ type Server struct {
 	listener net.Listener
 	node     *nodes.Node
 	run      events.Version // of this process
-	rooms    *rooms
+	rooms    *memoryLimits
 	ctx      context.Context // ends when nothing is waited for any more
 
 	coordinator *coordinator.Coordinator
 
 	commands      map[string]*command
 	scripts       *scripts
-	turns         turns
+	turns         groupCommit
 	stats         stats
 	monitors      monitors
 	subscriptions subscriptions
@@ -114,7 +114,7 @@ type Server struct {
 
 	peersMu sync.Mutex // guards what follows
 	peers   map[string]*peer
-	said    map[string]said // of nodes that began a connection
+	said    map[string]advertisedAddr // of nodes that began a connection
 }
 
 // stats counts what INFO reports.
@@ -127,12 +127,12 @@ type stats struct {
 func New(listener net.Listener, node *nodes.Node, o Options) *Server {
 	s := &Server{Options: o.withDefaults(), listener: listener, node: node, run: node.Info().ID, rooms: newRooms(),
 		commands: commands(), failed: make(chan error, 1), lost: make(chan struct{}, 1), stopping: make(chan struct{}),
-		sessions: map[*session]struct{}{}, peers: map[string]*peer{}, said: map[string]said{}}
+		sessions: map[*session]struct{}{}, peers: map[string]*peer{}, said: map[string]advertisedAddr{}}
 	s.subscriptions.channels, s.scripts = o.Channels, newScripts(s.Timeout)
 	s.turns.queues = map[string]*turnQueue{}
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	s.coordinator = coordinator.New(coordinator.Options{Context: s.ctx, Node: node, Rounds: s.Rounds, Peer: s.Peer,
-		Patience: s.Slow, Timeout: s.Timeout})
+	s.coordinator = coordinator.New(coordinator.Options{Context: s.ctx, Node: node, Proposer: s.Proposer, Peer: s.Peer,
+		Patience: s.ClientTimeout, Timeout: s.Timeout})
 	return s
 }
 
@@ -192,7 +192,7 @@ func (s *Server) start(conn net.Conn) {
 		return
 	}
 	s.lastID++
-	session := newSession(s, quick(keptAlive(conn)), s.lastID)
+	session := newSession(s, wrapRawSocket(keptAlive(conn)), s.lastID)
 	s.sessions[session] = struct{}{}
 	s.served.Go(func() {
 		if err := session.identify(); err != nil {
@@ -284,7 +284,7 @@ func (s *Server) Failed() <-chan error { return s.failed }
 
 // heard passes on what a peer says of itself.
 func (s *Server) heard(info events.Info) error {
-	err := s.node.Heard(info, events.PathTCP)
+	err := s.node.HandlePeerInfo(info, events.PathTCP)
 	if err != nil {
 		select {
 		case s.failed <- err:

@@ -29,31 +29,31 @@ type session struct {
 	outbox outbox
 	client
 	authentication
-	batch      *coordinator.Batch
-	calls      []call      // begun and not yet reset
-	answered   int         // of calls, those that are replied to
-	message    []byte      // room to encode one in
-	monitor    *monitor    // nil unless the client said MONITOR
-	subscriber *subscriber // nil unless it has subscribed to something
-	tracker    *tracker    // nil unless it is told what changes
-	shared     bool        // somebody else writes, too, while turn is free
-	turn       sync.Mutex  // held while commands are answered, from then on
-	last       *command    // that was begun
-	batches    int         // answered so far
-	quit       bool        // nothing more is served
-	lost       bool        // the client takes no replies
-	peer       bool        // it is a connection of another node
-	unfit      error       // why this is a connection of another node, but of no peer
-	requests   *requests   // nil unless each request has a number
-	partial    bool        // a command has arrived in part, and has a deadline
-	restAt     time.Time
-	large      bool // it has room for a command that is not small
-	huge       bool // and for a very large one
+	batch        *coordinator.Batch
+	calls        []call      // begun and not yet reset
+	answered     int         // of calls, those that are replied to
+	message      []byte      // room to encode one in
+	monitor      *monitor    // nil unless the client said MONITOR
+	subscriber   *subscriber // nil unless it has subscribed to something
+	tracker      *tracker    // nil unless it is told what changes
+	shared       bool        // somebody else writes, too, while turn is free
+	turn         sync.Mutex  // held while commands are answered, from then on
+	last         *command    // that was begun
+	batches      int         // answered so far
+	quit         bool        // nothing more is served
+	lost         bool        // the client takes no replies
+	peer         bool        // it is a connection of another node
+	handshakeErr error       // why this is a connection of another node, but of no peer
+	requests     *requests   // nil unless each request has a number
+	partial      bool        // a command has arrived in part, and has a deadline
+	restAt       time.Time
+	large        bool // it has room for a command that is not small
+	huge         bool // and for a very large one
 
 	transaction *transaction // since MULTI; nil: there is none
 	watched     []watched
 	renewAt     time.Time    // see [session.renewWatches]
-	step        *step        // that commands are part of now; nil: each is one
+	step        *txnView     // that commands are part of now; nil: each is one
 	rewind      rewind       // for a listing within a transaction
 	held        bool         // replies are kept back
 	tooLong     bool         // and one of them was left out
@@ -154,8 +154,8 @@ func (s *session) answerAll() (more bool) {
 	}
 	s.in.Release()
 	s.renewWatches()
-	s.watch(begun > 0)
-	s.batch.ForgetSilence()
+	s.setReadDeadline(begun > 0)
+	s.batch.RetryUnresponsive()
 	return true
 }
 
@@ -194,10 +194,10 @@ func (s *session) take() (begun int, err error) {
 	return begun, nil
 }
 
-// watch gives a command that has begun to arrive a deadline, so that a client
+// setReadDeadline gives a command that has begun to arrive a deadline, so that a client
 // that sends a byte now and then holds nothing for long. It is another command
 // when some were complete since the last time.
-func (s *session) watch(complete bool) {
+func (s *session) setReadDeadline(complete bool) {
 	partial := s.in.Partial()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,7 +215,7 @@ func (s *session) watch(complete bool) {
 	if s.draining {
 		return
 	}
-	until := now.Add(s.server.Slow)
+	until := now.Add(s.server.ClientTimeout)
 	if !partial {
 		until = now.Add(restAfter)
 		s.restAt = until
@@ -246,7 +246,7 @@ func (s *session) rests(err error) bool {
 	s.in.Rest()
 	s.out.Buf, s.message = nil, nil
 	s.calls = nil
-	s.batch.Rest()
+	s.batch.ReleaseBuffers()
 	return true
 }
 
@@ -297,9 +297,9 @@ func (s *session) write(b []byte) error {
 	return err
 }
 
-// allow gives the client so long, or half of it at least, to take what is written
+// setWriteDeadline gives the client so long, or half of it at least, to take what is written
 // now, unless the server closes and has set a time.
-func (s *session) allow(now time.Time, long time.Duration) {
+func (s *session) setWriteDeadline(now time.Time, long time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.active = now
@@ -318,7 +318,7 @@ func (s *session) ending() bool {
 
 // bulk replies with a string; a long one is not copied first.
 func (s *session) bulk(b []byte) {
-	if s.held && len(s.out.Buf)+len(b) > mostReplied {
+	if s.held && len(s.out.Buf)+len(b) > maxReplied {
 		s.tooLong = true
 		return
 	}

@@ -13,9 +13,9 @@ func (c *command) sliced() *command {
 	switch {
 	case c.begin == nil: // it is a step of its own, and sees to it
 	case c.name == "MGET":
-		return &command{name: c.name, alone: true, counts: c.counts, reply: replySlicedValues}
+		return &command{name: c.name, barrier: true, counts: c.counts, reply: replySlicedValues}
 	case c.keys == allKeys, c.keys == pairKeys:
-		return &command{name: c.name, alone: true, counts: c.counts,
+		return &command{name: c.name, barrier: true, counts: c.counts,
 			reply: func(s *session, whole *call) error { return s.replySliced(c, whole) }}
 	}
 	return c
@@ -82,7 +82,7 @@ func (s *session) element(i int) {
 	} else {
 		s.value(a)
 	}
-	s.batch.Forget(i, i+1)
+	s.batch.ReleaseValues(i, i+1)
 	if len(s.out.Buf) >= flushAt {
 		_ = s.flush()
 	}

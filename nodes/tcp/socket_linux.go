@@ -36,12 +36,12 @@ type half struct {
 	errno syscall.Errno
 }
 
-// mostAtOnce bounds the bytes of one system call, and so the time for which
+// maxAtOnce bounds the bytes of one system call, and so the time for which
 // nobody can have the processor.
-const mostAtOnce = 64 << 10
+const maxAtOnce = 64 << 10
 
-// quick makes the most of a TCP connection; others stay as they are.
-func quick(conn net.Conn) net.Conn {
+// wrapRawSocket makes the most of a TCP connection; others stay as they are.
+func wrapRawSocket(conn net.Conn) net.Conn {
 	t, ok := conn.(*net.TCPConn)
 	if !ok {
 		return conn
@@ -65,9 +65,9 @@ func (s *socket) Read(b []byte) (int, error) {
 	case len(b) == 0:
 		return 0, nil
 	case s.fd != 0:
-		return s.take(b[:min(len(b), mostAtOnce)])
+		return s.take(b[:min(len(b), maxAtOnce)])
 	}
-	n, err := s.in.move("read", b[:min(len(b), mostAtOnce)])
+	n, err := s.in.move("read", b[:min(len(b), maxAtOnce)])
 	if n == 0 && err == nil {
 		err = io.EOF
 	}
@@ -99,7 +99,7 @@ func (h *half) read(fd uintptr) bool {
 func (h *half) write(fd uintptr) bool {
 	for h.n < len(h.buf) {
 		var n int
-		b := h.buf[h.n:min(len(h.buf), h.n+mostAtOnce)]
+		b := h.buf[h.n:min(len(h.buf), h.n+maxAtOnce)]
 		n, h.errno = transfer(syscall.SYS_WRITE, fd, unsafe.Pointer(unsafe.SliceData(b)), len(b))
 		if h.errno != 0 {
 			return h.errno != syscall.EAGAIN

@@ -29,7 +29,7 @@ func sockets(t *testing.T) (near, far net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	near = quick(near)
+	near = wrapRawSocket(near)
 	t.Cleanup(func() { near.Close() })
 	return near, far
 }

@@ -12,14 +12,14 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// step is what several commands do to some keys, before anybody else sees it: they are carried out on copies of the
+// txnView is what several commands do to some keys, before anybody else sees it: they are carried out on copies of the
 // records, which are then written on condition that nothing else stands by now.
-type step struct {
+type txnView struct {
 	session  *session
 	now      time.Time // of all its commands, so that no key expires between two of them
 	latest   time.Time // from which TTLs count, see [events.Calendar.Bounds]
 	memory   *footprint
-	keys     map[string]*standing
+	keys     map[string]*txnKey
 	answers  []events.Answer
 	errs     []error
 	answered int // bytes of the values that the current command has read
@@ -27,8 +27,8 @@ type step struct {
 	messages []published // that are published when it is done
 }
 
-// standing is one key of a step.
-type standing struct {
+// txnKey is one key of a step.
+type txnKey struct {
 	key     []byte
 	stood   events.Answer // before
 	record  events.Record // as the step leaves it
@@ -44,8 +44,8 @@ var errRepeatedKeys = fmt.Errorf("%w: one command of a transaction or a script m
 	events.ErrTooLarge, maxStepBytes)
 
 // ask carries out a request at once.
-func (t *step) ask(op events.Op, r events.Request) {
-	err := cmp.Or(t.memory.err, coordinator.Admissible(&r))
+func (t *txnView) ask(op events.Op, r events.Request) {
+	err := cmp.Or(t.memory.err, coordinator.ValidateRequest(&r))
 	var a events.Answer
 	switch at := t.keys[string(r.Key)]; {
 	case err != nil:
@@ -63,7 +63,7 @@ func (t *step) ask(op events.Op, r events.Request) {
 	t.answers, t.errs = append(t.answers, a), append(t.errs, err)
 }
 
-func (t *step) change(at *standing, op events.Op, r events.Request) (events.Answer, error) {
+func (t *txnView) change(at *txnKey, op events.Op, r events.Request) (events.Answer, error) {
 	if r.TTL > 0 {
 		r.Expires = max(r.Expires, t.latest.UnixMilli()+r.TTL) // the sum may overflow
 	}
@@ -80,10 +80,10 @@ func (t *step) change(at *standing, op events.Op, r events.Request) (events.Answ
 }
 
 // exists reports whether one of the step's keys has a value now.
-func (t *step) exists(key []byte) bool { return t.keys[string(key)].record.Live(t.now) }
+func (t *txnView) exists(key []byte) bool { return t.keys[string(key)].record.Live(t.now) }
 
 // publish keeps a message until the step is committed.
-func (t *step) publish(m published) error {
+func (t *txnView) publish(m published) error {
 	err := t.memory.add(0, m.size())
 	if err == nil {
 		t.messages = append(t.messages, m)
@@ -91,7 +91,7 @@ func (t *step) publish(m published) error {
 	return err
 }
 
-func (t *step) rename(from *standing, r events.Request) (events.Answer, error) {
+func (t *txnView) rename(from *txnKey, r events.Request) (events.Answer, error) {
 	to := t.keys[string(r.Other)]
 	if to == nil {
 		return events.Answer{}, errUndeclared
@@ -104,11 +104,11 @@ func (t *step) rename(from *standing, r events.Request) (events.Answer, error) {
 	return a, err
 }
 
-func (t *step) reset() { t.answers, t.errs = nil, nil }
+func (t *txnView) reset() { t.answers, t.errs = nil, nil }
 
 // save returns what undoes all that follows.
-func (t *step) save() (undo func()) {
-	saved := make(map[*standing]standing, len(t.keys))
+func (t *txnView) save() (undo func()) {
+	saved := make(map[*txnKey]txnKey, len(t.keys))
 	for _, at := range t.keys {
 		saved[at] = *at
 	}
@@ -149,10 +149,10 @@ func (s *session) date() time.Time {
 	if s.step != nil {
 		return s.step.now
 	}
-	return s.server.node.Date()
+	return s.server.node.ExpiryNow()
 }
 
-func (s *session) lacks(i int) bool { return s.step == nil && s.batch.Lacks(i) }
+func (s *session) lacks(i int) bool { return s.step == nil && s.batch.ValueOmitted(i) }
 
 // notNumber says what is wrong with a number in Redis's words alone.
 func notNumber(text string) error {
@@ -179,7 +179,7 @@ func (s *session) do(c *call) error {
 
 // errReplies is why a reply is not sent that had to be kept back.
 var errReplies = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
-	events.ErrTooLarge, mostReplied)
+	events.ErrTooLarge, maxReplied)
 
 // keep calls do, and returns what it has replied to out instead of sending it.
 func (s *session) keep(out resp.Writer, do func() error) (reply []byte, err error) {

@@ -275,7 +275,7 @@ func checkEntries(args [][]byte, step int) error {
 		if step == 2 {
 			r.Value = args[i+1]
 		}
-		if err := coordinator.Admissible(&r); err != nil {
+		if err := coordinator.ValidateRequest(&r); err != nil {
 			return err
 		}
 	}

@@ -28,8 +28,8 @@ type subscriber struct {
 	channels, patterns map[string]bool // of its session alone; true: it hears notifications by that
 }
 
-// mostHeard is how many bytes of messages may wait for one client to read; then it is cut off, as in Redis.
-const mostHeard = 8 << 20
+// maxHeard is how many bytes of messages may wait for one client to read; then it is cut off, as in Redis.
+const maxHeard = 8 << 20
 
 // newSubscriber begins to write to a client beside its replies.
 func newSubscriber(s *session) *subscriber {
@@ -56,7 +56,7 @@ func (one *subscriber) table(patterns bool) map[string]bool {
 
 // hear queues a message, or leaves a client that reads too slowly.
 func (one *subscriber) hear(pattern, channel, text []byte) {
-	if !one.add(appendMessage(nil, int(one.proto.Load()), pattern, channel, text), mostHeard) {
+	if !one.add(appendMessage(nil, int(one.proto.Load()), pattern, channel, text), maxHeard) {
 		_ = one.session.conn.Close()
 	}
 }
@@ -107,8 +107,8 @@ func (h *subscriptions) table(patterns bool) *map[string]map[*subscriber]bool {
 	return &h.byName
 }
 
-// mostSubscribed is how many bytes the subscriptions of all clients may take.
-const mostSubscribed = 64 << 20
+// maxSubscribed is how many bytes the subscriptions of all clients may take.
+const maxSubscribed = 64 << 20
 
 const errSubscriptions replyError = "ERR the clients of this node have too many subscriptions"
 
@@ -123,7 +123,7 @@ func (h *subscriptions) add(one *subscriber, name string, patterns bool) error {
 	isNoticed := h.isNoticed(name, patterns)
 	h.changing.Lock()
 	defer h.changing.Unlock()
-	if h.size.Load()+subscriptionSize(name) > mostSubscribed {
+	if h.size.Load()+subscriptionSize(name) > maxSubscribed {
 		return errSubscriptions
 	}
 	if h.channels != nil {
@@ -244,7 +244,7 @@ type change struct {
 	version events.Version
 }
 
-const mostSeen = 16_384
+const maxSeen = 16_384
 
 func (s *seenChanges) isNew(e events.Event) bool {
 	one := change{e.Type, e.Version}
@@ -256,7 +256,7 @@ func (s *seenChanges) isNew(e events.Event) bool {
 	if s.known == nil {
 		s.known = map[change]bool{}
 	}
-	if len(s.order) == mostSeen {
+	if len(s.order) == maxSeen {
 		delete(s.known, s.order[0])
 		s.order = s.order[1:]
 	}

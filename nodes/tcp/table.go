@@ -4,17 +4,17 @@ import "dht/nodes/access"
 
 func connectionCommands() []command {
 	return []command{
-		{name: "AUTH", arity: -2, alone: true, reply: replyAuth, preAuth: true, since: "1.0.0",
+		{name: "AUTH", arity: -2, barrier: true, reply: replyAuth, preAuth: true, since: "1.0.0",
 			help: "[username] password\nLog in."},
 		{name: "ECHO", arity: 2, reply: replyEcho, since: "1.0.0",
 			help: "message\nReturn the message."},
-		{name: "HELLO", arity: -1, alone: true, reply: replyHello, preAuth: true, since: "6.0.0",
+		{name: "HELLO", arity: -1, barrier: true, reply: replyHello, preAuth: true, since: "6.0.0",
 			help: "[protover [AUTH username password] [SETNAME clientname]]\nChoose RESP2 or RESP3, and log in."},
 		{name: "PING", arity: -1, reply: replyPing, since: "1.0.0",
 			help: "[message]\nAnswer PONG, or the message."},
-		{name: "QUIT", arity: -1, alone: true, quiet: true, reply: replyQuit, inMulti: true, preAuth: true, since: "1.0.0",
+		{name: "QUIT", arity: -1, barrier: true, quiet: true, reply: replyQuit, inMulti: true, preAuth: true, since: "1.0.0",
 			help: "\nClose the connection."},
-		{name: "RESET", arity: 1, alone: true, begin: beginReset, reply: replyReset, inMulti: true, preAuth: true,
+		{name: "RESET", arity: 1, barrier: true, begin: beginReset, reply: replyReset, inMulti: true, preAuth: true,
 			since: "6.2.0",
 			help:  "\nMake the connection as if it were new."},
 		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK, since: "1.0.0",
@@ -24,24 +24,24 @@ func connectionCommands() []command {
 
 func multiCommands() []command {
 	return []command{
-		{name: "DISCARD", arity: 1, alone: true, reply: replyDiscard, inMulti: true, since: "2.0.0",
+		{name: "DISCARD", arity: 1, barrier: true, reply: replyDiscard, inMulti: true, since: "2.0.0",
 			help: "\nForget the commands since MULTI."},
-		{name: "EXEC", arity: -1, alone: true, reply: replyExec, inMulti: true, since: "1.2.0",
+		{name: "EXEC", arity: -1, barrier: true, reply: replyExec, inMulti: true, since: "1.2.0",
 			help: "\nExecute the commands since MULTI; at one copy atomically for each owner."},
-		{name: "MULTI", arity: 1, alone: true, reply: replyMulti, inMulti: true, since: "1.2.0",
+		{name: "MULTI", arity: 1, barrier: true, reply: replyMulti, inMulti: true, since: "1.2.0",
 			help: "\nKeep the commands that follow until EXEC."},
-		{name: "UNWATCH", arity: 1, alone: true, reply: replyUnwatch, since: "2.2.0",
+		{name: "UNWATCH", arity: 1, barrier: true, reply: replyUnwatch, since: "2.2.0",
 			help: "\nLet EXEC do its work whatever has changed."},
-		{name: "WATCH", arity: -2, alone: true, reply: replyWatch, inMulti: true, keys: allKeys, since: "2.2.0",
+		{name: "WATCH", arity: -2, barrier: true, reply: replyWatch, inMulti: true, keys: allKeys, since: "2.2.0",
 			help: "key [key ...]\nLet EXEC do nothing if one of the keys has changed by then."},
 	}
 }
 
 func serverCommands() []command {
 	return []command{
-		{name: "INFO", arity: -1, alone: true, reply: replyInfo, since: "1.0.0",
+		{name: "INFO", arity: -1, barrier: true, reply: replyInfo, since: "1.0.0",
 			help: "[section ...]\nReturn what there is to know of the node."},
-		{name: "MONITOR", arity: 1, alone: true, quiet: true, reply: replyMonitor, role: access.Admin, since: "1.0.0",
+		{name: "MONITOR", arity: 1, barrier: true, quiet: true, reply: replyMonitor, role: access.Admin, since: "1.0.0",
 			help: "\nShow every command that the node is sent."},
 		{name: "TIME", arity: 1, reply: replyTime, since: "2.6.0",
 			help: "\nReturn the node's time in seconds and microseconds."},
@@ -71,7 +71,7 @@ func stringCommands() []command {
 			help: "key\nAdd one to a number."},
 		{name: "INCRBY", arity: 3, begin: beginIncr, reply: replySum, write: true, keys: oneKey, since: "1.0.0",
 			help: "key increment\nAdd to a number."},
-		{name: "INCRBYFLOAT", arity: 3, alone: true, reply: replyIncrByFloat, write: true, keys: oneKey, since: "2.6.0",
+		{name: "INCRBYFLOAT", arity: 3, barrier: true, reply: replyIncrByFloat, write: true, keys: oneKey, since: "2.6.0",
 			help: "key increment\nAdd to a number with a fraction."},
 		{name: "LCS", arity: -3, begin: beginLCS, reply: replyLCS, keys: twoKeys, since: "7.0.0",
 			help: "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]\n" +
@@ -80,7 +80,7 @@ func stringCommands() []command {
 			help: "key [key ...]\nReturn the values of keys."},
 		{name: "MSET", arity: -3, begin: beginMSet, reply: replyStored, write: true, keys: pairKeys, since: "1.0.1",
 			help: "key value [key value ...]\nStore several values."},
-		{name: "MSETNX", arity: -3, alone: true, reply: inOneStep(replyMSetNX), write: true, keys: pairKeys,
+		{name: "MSETNX", arity: -3, barrier: true, reply: inOneStep(replyMSetNX), write: true, keys: pairKeys,
 			since: "1.0.1",
 			help:  "key value [key value ...]\nStore several values, or none where one of the keys exists."},
 		{name: "PSETEX", arity: 4, begin: beginSetEx, reply: replyStored, write: true, keys: oneKey, since: "2.6.0",
@@ -93,7 +93,7 @@ func stringCommands() []command {
 			help: "key seconds value\nStore a value that expires."},
 		{name: "SETNX", arity: 3, begin: beginSetNX, reply: replyDone, write: true, keys: oneKey, since: "1.0.0",
 			help: "key value\nStore a value unless the key exists."},
-		{name: "SETRANGE", arity: 4, alone: true, reply: replySetRange, write: true, keys: oneKey, since: "2.2.0",
+		{name: "SETRANGE", arity: 4, barrier: true, reply: replySetRange, write: true, keys: oneKey, since: "2.2.0",
 			help: "key offset value\nOverwrite a part of a value."},
 		{name: "STRLEN", arity: 2, begin: head, reply: replyLength, keys: oneKey, since: "2.2.0",
 			help: "key\nReturn how many bytes a value has."},
@@ -104,22 +104,22 @@ func stringCommands() []command {
 
 func keyCommands() []command {
 	return []command{
-		{name: "COPY", arity: -3, alone: true, reply: replyCopy, write: true, keys: twoKeys, since: "6.2.0",
+		{name: "COPY", arity: -3, barrier: true, reply: replyCopy, write: true, keys: twoKeys, since: "6.2.0",
 			help: "source destination [DB destination-db] [REPLACE]\nStore the value of a key under another one, too."},
 		{name: "DEL", arity: -2, begin: beginDelete, reply: replyDeleted, write: true, keys: allKeys, since: "1.0.0",
 			help: "key [key ...]\nDelete keys."},
 		{name: "EXISTS", arity: -2, begin: head, reply: replyExists, keys: allKeys, since: "1.0.0",
 			help: "key [key ...]\nCount which of the keys exist."},
-		{name: "KEYS", arity: 2, alone: true, reply: replyKeys, since: "1.0.0",
+		{name: "KEYS", arity: 2, barrier: true, reply: replyKeys, since: "1.0.0",
 			help: "pattern\nReturn all keys that match a pattern."},
-		{name: "RANDOMKEY", arity: 1, alone: true, reply: replyRandomKey, since: "1.0.0",
+		{name: "RANDOMKEY", arity: 1, barrier: true, reply: replyRandomKey, since: "1.0.0",
 			help: "\nReturn any key."},
 		{name: "RENAME", arity: 3, begin: beginRename, reply: replyRename, write: true, keys: twoKeys, since: "1.0.0",
 			help: "key newkey\nGive a value another key; at one copy it must have the same owner."},
-		{name: "RENAMENX", arity: 3, alone: true, reply: inOneStep(replyRenameNX), write: true, keys: twoKeys,
+		{name: "RENAMENX", arity: 3, barrier: true, reply: inOneStep(replyRenameNX), write: true, keys: twoKeys,
 			since: "1.0.0",
 			help:  "key newkey\nGive a value another key, unless that exists."},
-		{name: "SCAN", arity: -2, alone: true, reply: replyScan, since: "2.8.0",
+		{name: "SCAN", arity: -2, barrier: true, reply: replyScan, since: "2.8.0",
 			help: "cursor [MATCH pattern] [COUNT count] [TYPE type]\nReturn keys page by page."},
 		{name: "TOUCH", arity: -2, begin: head, reply: replyExists, keys: allKeys, since: "3.2.1",
 			help: "key [key ...]\nCount which of the keys exist."},
@@ -155,11 +155,11 @@ func expiryCommands() []command {
 
 func databaseCommands() []command {
 	return []command{
-		{name: "DBSIZE", arity: 1, alone: true, reply: replySize, since: "1.0.0",
+		{name: "DBSIZE", arity: 1, barrier: true, reply: replySize, since: "1.0.0",
 			help: "\nCount the keys."},
-		{name: "FLUSHALL", arity: -1, alone: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
+		{name: "FLUSHALL", arity: -1, barrier: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
 			help: "[ASYNC|SYNC]\nDelete all keys, where the node is allowed to."},
-		{name: "FLUSHDB", arity: -1, alone: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
+		{name: "FLUSHDB", arity: -1, barrier: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
 			help: "[ASYNC|SYNC]\nDelete all keys, where the node is allowed to."},
 	}
 }

@@ -49,8 +49,8 @@ type tracking struct {
 	trackers map[*tracker]bool
 }
 
-// mostTracked is how many keys are known to be read; whoever has read another one is told that it has changed.
-const mostTracked = 1 << 20
+// maxTracked is how many keys are known to be read; whoever has read another one is told that it has changed.
+const maxTracked = 1 << 20
 
 func (t *tracking) add(one *tracker) {
 	t.mu.Lock()
@@ -79,7 +79,7 @@ func (t *tracking) read(one *tracker, key []byte) {
 		return
 	}
 	for old, readers := range t.readers {
-		if len(t.readers) < mostTracked {
+		if len(t.readers) < maxTracked {
 			break
 		}
 		t.invalidate(readers, []byte(old))
@@ -132,7 +132,7 @@ func (t *tracker) invalidate(key []byte) {
 		w.Array(1)
 		w.Bulk(key)
 	}
-	if !t.to.add(w.Buf, mostHeard) {
+	if !t.to.add(w.Buf, maxHeard) {
 		_ = t.to.session.conn.Close()
 	}
 }

@@ -2,9 +2,9 @@ package tcp
 
 import "sync"
 
-// turns queues the units of this node that share a key, so that they are written together. Otherwise each of many
+// groupCommit queues the units of this node that share a key, so that they are written together. Otherwise each of many
 // clients that change a key at once would wait for the disk alone, and disturb the others. Safe for concurrent use.
-type turns struct {
+type groupCommit struct {
 	mu     sync.Mutex
 	queues map[string]*turnQueue // by level and key, while a session writes that key
 }
@@ -15,12 +15,12 @@ type turnQueue struct {
 	waiting []*unit
 }
 
-// mostTogether is how many units are written together.
-const mostTogether = 64
+// maxTogether is how many units are written together.
+const maxTogether = 64
 
 // join returns a queue when it is the turn of the unit's own session to write. It returns nil when another session has
 // written the unit with its own.
-func (t *turns) join(u *unit) *turnQueue {
+func (t *groupCommit) join(u *unit) *turnQueue {
 	if len(u.keys) <= fewKeys { // a larger unit fills a write by itself
 		group := string(u.session.level)             // all want as many owners
 		if user := u.session.user; !user.Owns(nil) { // an error that they share may name a key
@@ -46,7 +46,7 @@ func (t *turns) join(u *unit) *turnQueue {
 }
 
 // claim leads those keys of a unit to q that have no queue. mu must be held.
-func (t *turns) claim(q *turnQueue, u *unit) {
+func (t *groupCommit) claim(q *turnQueue, u *unit) {
 	for _, name := range u.names {
 		if t.queues[name] == nil {
 			t.queues[name], q.names = q, append(q.names, name)
@@ -55,7 +55,7 @@ func (t *turns) claim(q *turnQueue, u *unit) {
 }
 
 // take returns some of the units that wait.
-func (t *turns) take(q *turnQueue, most int) []*unit {
+func (t *groupCommit) take(q *turnQueue, most int) []*unit {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := min(len(q.waiting), most)
@@ -68,7 +68,7 @@ func (t *turns) take(q *turnQueue, most int) []*unit {
 }
 
 // leave hands the queue to the next session.
-func (t *turns) leave(q *turnQueue) {
+func (t *groupCommit) leave(q *turnQueue) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, name := range q.names {

@@ -18,7 +18,7 @@ type unit struct {
 	// do carries it out, maybe several times, and replies. After an error nothing was done.
 	do func() error
 	// mayBegin may refuse what stands; nil: it never does.
-	mayBegin func(*step) (bool, error)
+	mayBegin func(*txnView) (bool, error)
 
 	messages []published // to be sent after the commit
 	reply    []byte      // that do has made
@@ -26,7 +26,7 @@ type unit struct {
 
 	session *session
 	names   []string        // of its keys, see turns
-	turn    chan *turnQueue // see [turns.join]
+	turn    chan *turnQueue // see [groupCommit.join]
 }
 
 // replyAtomically carries out one command as a step, or within the step that is under way.
@@ -59,7 +59,7 @@ func (s *session) atomically(u *unit) {
 	defer s.batch.Reset()
 	all := []*unit{u}
 	err := s.optimistically(func() []*unit {
-		all = append(all, turns.take(q, mostTogether-len(all))...)
+		all = append(all, turns.take(q, maxTogether-len(all))...)
 		return all
 	})
 	apart := len(all) > 1 && errors.Is(err, events.ErrTooLarge) // each may fit by itself
@@ -116,9 +116,9 @@ func (s *session) attempt(units []*unit) error {
 }
 
 // run carries the unit out on what the units before it have made of the copies. If it fails, they stay as they are.
-func (u *unit) run(copies map[string]*standing, memory *footprint) {
+func (u *unit) run(copies map[string]*txnKey, memory *footprint) {
 	s := u.session
-	t := &step{session: s, memory: memory, keys: make(map[string]*standing, len(u.keys))}
+	t := &txnView{session: s, memory: memory, keys: make(map[string]*txnKey, len(u.keys))}
 	t.now, t.latest = s.server.node.Calendar.Bounds()
 	for _, key := range u.keys {
 		t.keys[string(key)] = copies[string(key)].next(t.now)
@@ -140,8 +140,8 @@ func (u *unit) run(copies map[string]*standing, memory *footprint) {
 }
 
 // next is the key as the following unit finds it.
-func (at *standing) next(now time.Time) *standing {
-	next := &standing{key: at.key, stood: at.stood, record: at.record, pending: at.written}
+func (at *txnKey) next(now time.Time) *txnKey {
+	next := &txnKey{key: at.key, stood: at.stood, record: at.record, pending: at.written}
 	if at.written {
 		next.stood = events.Answer{Status: events.StatusFound, Version: at.record.Version}
 	}

@@ -19,7 +19,7 @@ type watched struct {
 }
 
 const (
-	mostWatched = 1024 // keys
+	maxWatched = 1024 // keys
 	// tombstonesLast is less than the minute for which a store keeps every tombstone.
 	tombstonesLast = 50 * time.Second
 	// renewEvery leaves time for another try, also if the client is idle and each try is late by [restAfter].
@@ -38,7 +38,7 @@ func replyWatch(s *session, c *call) error {
 		if slices.ContainsFunc(s.watched, func(w watched) bool { return bytes.Equal(w.key, key) }) {
 			continue
 		}
-		if len(s.watched) == mostWatched {
+		if len(s.watched) == maxWatched {
 			return errWatchMany
 		}
 		s.batch.Reset()
@@ -76,14 +76,14 @@ func (s *session) renewWatches() {
 		if err != nil {
 			return // EXEC fails unless a later try succeeds in time
 		}
-		if changed, err := s.hasChanged(w, &standing{stood: stood}); err == nil && !changed {
+		if changed, err := s.hasChanged(w, &txnKey{stood: stood}); err == nil && !changed {
 			w.version, w.since = stood.Version, now
 		}
 	}
 }
 
 // hasChanged reports whether a watched key was written, or may have been. at is the key as a step has read it.
-func (s *session) hasChanged(w *watched, at *standing) (bool, error) {
+func (s *session) hasChanged(w *watched, at *txnKey) (bool, error) {
 	now := &at.stood
 	switch found := now.Status == events.StatusFound; {
 	case found != w.found:
@@ -102,7 +102,7 @@ func (s *session) hasChanged(w *watched, at *standing) (bool, error) {
 	// The key's coordinator knows whether the tombstone is new because of a write.
 	defer s.batch.Reset()
 	s.batch.Reset()
-	s.batch.Ask(events.OpUpdate, events.Request{Key: w.key, Update: events.UpdateRead, Head: true})
+	s.batch.Submit(events.OpUpdate, events.Request{Key: w.key, Update: events.UpdateRead, Head: true})
 	s.batch.Wait()
 	a, err := s.batch.Outcome(0)
 	if err != nil || a.Status == events.StatusFound {

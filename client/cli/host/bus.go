@@ -183,8 +183,8 @@ func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range now {
 		if !before[peer] {
 			n.log.Info("the route to a peer is there", "peer", peer)
-			n.bus.Beat() // whoever beats seldom would not be heard for long
-			n.bus.Handshake()
+			n.bus.SendHeartbeat() // whoever beats seldom would not be heard for long
+			n.bus.ProbeAll()
 		}
 	}
 }

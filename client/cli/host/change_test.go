@@ -66,7 +66,7 @@ func (c *changing) change(first string, law events.Cluster) {
 	c.Helper()
 	m, err := placement.New(law)
 	if err == nil {
-		err = c.nodes[first].node.Follow(m, []*placement.Map{})
+		err = c.nodes[first].node.AdoptMap(m, []*placement.Map{})
 	}
 	if err != nil {
 		c.Fatal(err)

@@ -14,7 +14,7 @@ func (n *Node) watchClock(ctx context.Context) (stop func()) {
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		said := time.Duration(0)
-		for wait(ctx, time.Minute+n.node.UntilBeat()) == nil { // the machine is awake for the beat
+		for wait(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // the machine is awake for the beat
 			said = remarkClock(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), said)
 		}
 	})

@@ -42,7 +42,7 @@ func (n *Node) watchData(ctx context.Context) (stop func()) {
 			if err := n.dataReturned(); err != nil {
 				n.fail(err)
 			}
-			if wait(ctx, n.node.UntilBeat()) != nil {
+			if wait(ctx, n.node.UntilHeartbeat()) != nil {
 				return
 			}
 		}

@@ -70,7 +70,7 @@ type Node struct {
 	inDoubt   func() bool           // another process may be the node by now
 	node      *nodes.Node
 	repair    *repair.Repair
-	rounds    *coordinator.Rounds
+	rounds    *coordinator.Proposer
 	opened    time.Time      // when it began to meet the others
 	began     *placement.Map // by which it did
 	failed    chan error

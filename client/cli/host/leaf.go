@@ -51,7 +51,7 @@ func (n *Node) watchHub(ctx context.Context) (stop func()) {
 	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for alone := false; wait(ctx, n.node.UntilBeat()) == nil; {
+		for alone := false; wait(ctx, n.node.UntilHeartbeat()) == nil; {
 			n.dial(true)
 			if wait(ctx, answerWithin) != nil {
 				return

@@ -12,7 +12,7 @@ func (n *Node) watchMap(ctx context.Context) (stop func()) {
 	var wait sync.WaitGroup
 	wait.Go(func() {
 		for epoch := n.began.Epoch(); ; {
-			changed := n.node.Changed() // before the look at the map, so that none is missed
+			changed := n.node.MapChanged() // before the look at the map, so that none is missed
 			if now := n.Info(); now.Map.Epoch > epoch {
 				epoch = now.Map.Epoch
 				n.logMap(now)

@@ -41,7 +41,7 @@ func (n *Node) Filled(ctx context.Context) error {
 // sayFilled lets the others know that the node takes part from now on: they may wait for it.
 func (n *Node) sayFilled() {
 	if n.bus != nil {
-		n.bus.Beat()
+		n.bus.SendHeartbeat()
 		return
 	}
 	for _, other := range n.config.Nodes {

@@ -36,7 +36,7 @@ func (n *Node) open(ctx context.Context) error {
 		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
 		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self)}
 	if n.certs != nil {
-		o.CertificateEnds = n.certs.Ends
+		o.CertificateExpiry = n.certs.Ends
 	}
 	var publisher *bus.Publisher
 	if !n.o.NoBus {
@@ -76,7 +76,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.ask, Wait: n.waitForMap, Failed: n.logRepair,
 		Older: n.older, Resolve: func(keys ...[]byte) { n.rounds.Resolve(keys...) }})
 	n.opened, n.began = n.node.Clock.Now(), o.Map
-	n.rounds = coordinator.NewRounds(coordinator.RoundsOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
+	n.rounds = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
 	n.resumeWrites()
 	if listener != nil {
 		n.tcp = tcp.New(listener, n.node, n.tcpOptions())
@@ -235,7 +235,7 @@ func (n *Node) openPeers(clock *events.Clock) (err error) {
 	if n.peers, err = bus.NewPeers(n.conn, events.NewSubjects(n.config.Prefix), clock, 0); err != nil {
 		return fmt.Errorf("node %s: %w", n.self.Name, err)
 	}
-	n.peers.Unanswered = n.unanswered
+	n.peers.OnTimeout = n.unanswered
 	n.parts = append(n.parts, part{"peers on the bus", n.peers.Close})
 	return nil
 }
@@ -243,7 +243,7 @@ func (n *Node) openPeers(clock *events.Clock) (err error) {
 // unanswered holds another node for down, and asks it whether it is.
 func (n *Node) unanswered(name string, asked time.Time) {
 	n.node.Members().Unanswered(name, asked, n.node.Clock.Now())
-	n.bus.Ask(name)
+	n.bus.Probe(name)
 }
 
 // listen reserves the address for Redis clients and the other nodes, where the
@@ -270,13 +270,13 @@ func (n *Node) listen() (net.Listener, error) {
 
 func (n *Node) tcpOptions() tcp.Options {
 	o := tcp.Options{Peers: map[string]string{}, Meet: n.o.NoBus, AllowFlush: n.o.AllowFlush, Logger: n.log,
-		Rounds: n.rounds, OwnView: n.config.RedisView == configs.NodeView}
+		Proposer: n.rounds, OwnView: n.config.RedisView == configs.NodeView}
 	for _, other := range n.config.Nodes {
 		o.Peers[other.Name] = other.Reached().TCP
 	}
 	n.secureTCP(&o)
 	if n.peers != nil {
-		o.Elsewhere = func(name string) tcp.Peer { return n.peers.Peer(name) }
+		o.FallbackPeer = func(name string) tcp.Peer { return n.peers.Peer(name) }
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
 		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
 		o.Channels = channels
@@ -299,11 +299,11 @@ func (n *Node) coordinator() *coordinator.Coordinator {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	n.parts = append(n.parts, part{"coordinator", func() error { stop(); return nil }})
-	return coordinator.New(coordinator.Options{Context: ctx, Node: n.node, Rounds: n.rounds, Peer: n.peer})
+	return coordinator.New(coordinator.Options{Context: ctx, Node: n.node, Proposer: n.rounds, Peer: n.peer})
 }
 
 func (n *Node) busOptions() bus.Options {
-	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Rounds: n.rounds,
+	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.rounds,
 		Coordinator: n.coordinator(), InDoubt: n.inDoubt, Users: n.users}
 	if n.broker != nil {
 		o.Interest = n.broker.Interest
@@ -313,7 +313,7 @@ func (n *Node) busOptions() bus.Options {
 	}
 	if n.tcp != nil {
 		// for those who monitor the node there
-		o.Heard = func(op events.Op, reqs []events.Request) { n.tcp.Heard("bus", op, reqs) }
+		o.OnRequest = func(op events.Op, reqs []events.Request) { n.tcp.Heard("bus", op, reqs) }
 	}
 	return o
 }
@@ -325,7 +325,7 @@ func (n *Node) serve(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := wait(ctx, n.node.Begin()); err != nil {
+	if err := wait(ctx, n.node.StartExpiryClock()); err != nil {
 		return err
 	}
 	if n.tcp != nil {

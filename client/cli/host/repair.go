@@ -43,7 +43,7 @@ func (n *Node) ask(ctx context.Context, node string, op events.Op, reqs []events
 	}
 	done := make(chan outcome, 1)
 	if node == n.self.Name {
-		n.rounds.Carry(op, reqs, nil, func(answers []events.Answer) { done <- outcome{answers, nil} })
+		n.rounds.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done <- outcome{answers, nil} })
 	} else {
 		n.peer(node).Send(op, reqs, func(answers []events.Answer, err error) { done <- outcome{answers, err} })
 	}
@@ -61,7 +61,7 @@ func (n *Node) waitForMap(ctx context.Context, d time.Duration) error {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case <-n.node.Changed():
+	case <-n.node.MapChanged():
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

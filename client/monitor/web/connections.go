@@ -35,14 +35,14 @@ type connection struct {
 }
 
 const (
-	mostConns  = 1024
+	maxConns   = 1024
 	leastConns = 8
 	filesShare = 8 // one in so many of the process's files may be such a connection
 	spareShare = 8 // one in so many connections is for health and metrics alone
 )
 
 func newConnections(files uint64) *connections {
-	most := min(mostConns, max(leastConns, files/filesShare))
+	most := min(maxConns, max(leastConns, files/filesShare))
 	return &connections{most: int(most), open: map[net.Conn]*connection{}}
 }
 

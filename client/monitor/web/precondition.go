@@ -119,9 +119,9 @@ func precisely(stands events.Version) client.Option {
 	return client.IfVersion(stands)
 }
 
-// mostTries is how often a write is tried whose precondition others keep true
+// maxTries is how often a write is tried whose precondition others keep true
 // while they change what stands.
-const mostTries = 16
+const maxTries = 16
 
 // write does a put or delete if p holds, in one step with the look at what
 // stands. Where it does not hold, the result's status is unchanged, and its Before
@@ -138,7 +138,7 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 	if err != nil {
 		return client.Result{}, err
 	}
-	for range mostTries {
+	for range maxTries {
 		if !p.allows(stands) {
 			return client.Result{Key: key, Status: events.StatusUnchanged, Before: stands},
 				fmt.Errorf("%w: the precondition does not hold", events.ErrRefused)

@@ -24,13 +24,13 @@ type site struct {
 	broker chan struct{}
 }
 
-// mostOfBroker is how many requests may be under way to the embedded NATS server.
-const mostOfBroker = 4
+// maxOfBroker is how many requests may be under way to the embedded NATS server.
+const maxOfBroker = 4
 
 func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	s := &site{Backend: b, users: o.Users, scheme: o.scheme(), mux: http.NewServeMux(),
 		bodies: newShare(forBodies, "values", conns.relieve), work: newShare(forWork, "requests", conns.relieve),
-		broker: make(chan struct{}, mostOfBroker)}
+		broker: make(chan struct{}, maxOfBroker)}
 	s.hub = &hub{look: s.look, watch: b.Watch, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	if err := mountAssets(s.mux); err != nil {
 		return nil, fmt.Errorf("mount the page: %w", err)
@@ -127,6 +127,6 @@ func (s *site) nats(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.broker }()
 		http.StripPrefix("/nats", s.NATS).ServeHTTP(w, r)
 	default:
-		fail(w, fmt.Errorf("%w: %d requests to the NATS server are under way", events.ErrBusy, mostOfBroker))
+		fail(w, fmt.Errorf("%w: %d requests to the NATS server are under way", events.ErrBusy, maxOfBroker))
 	}
 }

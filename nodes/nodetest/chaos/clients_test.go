@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	clients  = 16
-	atOnce   = 3 // keys that are used
-	mostAsks = 400
-	// mostUnknown outcomes has a key before another one is taken instead: each may double
+	clients = 16
+	atOnce  = 3 // keys that are used
+	maxAsks = 400
+	// maxUnknown outcomes has a key before another one is taken instead: each may double
 	// the work of judging.
-	mostUnknown = 5
-	usualThink  = 10 * time.Millisecond
+	maxUnknown = 5
+	usualThink = 10 * time.Millisecond
 )
 
 // load is what clients do meanwhile, and what they were answered.
@@ -133,7 +133,7 @@ func (l *load) pick() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	used := slices.DeleteFunc(slices.Clone(l.keys[max(0, len(l.keys)-2*atOnce):]), func(k *key) bool {
-		return k.asks >= mostAsks || k.unknown >= mostUnknown
+		return k.asks >= maxAsks || k.unknown >= maxUnknown
 	})
 	if len(used) < atOnce {
 		used = append(used, &key{name: fmt.Sprint("key-", len(l.keys))})

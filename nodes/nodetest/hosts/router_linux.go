@@ -10,8 +10,8 @@ import (
 
 const (
 	largest = 64 << 10 // bytes of a packet
-	// mostQueued packets of a host are on their way, as in a router's buffer: the next ones are lost.
-	mostQueued = 16 << 10
+	// maxQueued packets of a host are on their way, as in a router's buffer: the next ones are lost.
+	maxQueued = 16 << 10
 )
 
 // packet is on its way.
@@ -22,7 +22,7 @@ type packet struct {
 
 // route passes on what a host sends, in that order, until its device is closed.
 func (n *Network) route(from *Host, draw *rand.Rand) {
-	queue := make(chan packet, mostQueued)
+	queue := make(chan packet, maxQueued)
 	var wait sync.WaitGroup
 	defer wait.Wait()
 	defer close(queue)

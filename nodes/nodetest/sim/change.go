@@ -47,7 +47,7 @@ func (s *Simulation) change() {
 	s.law, s.fewestNodes = lawOf(c), min(s.fewestNodes, len(c.Nodes))
 	s.noteWrongClocks()
 	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.law.ID(), c.Copies, c.Nodes)
-	s.machines[i].life.note(s.machines[i].life.node.Follow(s.law, []*placement.Map{}))
+	s.machines[i].life.note(s.machines[i].life.node.AdoptMap(s.law, []*placement.Map{}))
 	last := c.Nodes[len(c.Nodes)-1].Name
 	if !slices.ContainsFunc(s.machines, func(m *machine) bool { return m.name == last }) {
 		s.join(c)

@@ -253,8 +253,8 @@ func (s *store) Scan(after []byte, _ int) (records []events.Record, more bool, e
 	return records, false, nil
 }
 
-// End takes as long as a batch.
-func (s *store) End(t time.Time, done func(error)) {
+// AdvanceExpiryWatermark takes as long as a batch.
+func (s *store) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	if !t.After(s.ended) || s.closing {
 		done(nil)
 		return
@@ -262,16 +262,16 @@ func (s *store) End(t time.Time, done func(error)) {
 	s.add(request{ended: t.Add(nodes.WatermarkLead), done: done})
 }
 
-func (s *store) Ended() time.Time { return s.ended }
+func (s *store) ExpiryWatermark() time.Time { return s.ended }
 
 func (s *store) Newest() events.Version { return s.newest }
 
-func (s *store) Remember(newest map[string]events.Version, done func(error)) {
+func (s *store) SavePeerVersions(newest map[string]events.Version, done func(error)) {
 	s.others = newest
 	done(nil)
 }
 
-func (s *store) Remembered() map[string]events.Version { return s.others }
+func (s *store) PeerVersions() map[string]events.Version { return s.others }
 
 func (s *store) ChangeOrigin(change func(*events.Origin), done func(error)) {
 	change(&s.origin)
@@ -311,7 +311,7 @@ func (s *store) merge() {
 
 func (s *store) Stats() events.StoreStats { return events.StoreStats{} }
 
-func (s *store) New() bool { return !s.filled }
+func (s *store) IsNew() bool { return !s.filled }
 
 func (s *store) Maps() []events.Cluster { return s.maps }
 
@@ -320,12 +320,12 @@ func (s *store) SetMaps(_ events.MapID, maps []events.Cluster) error {
 	return nil
 }
 
-func (s *store) Next(decide func(events.Record) (events.Record, bool), done func(error)) {
+func (s *store) UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error)) {
 	decide(s.disk.next)
 	done(nil)
 }
 
-func (s *store) Filled() error {
+func (s *store) MarkFilled() error {
 	s.filled = true
 	return nil
 }

@@ -30,7 +30,7 @@ type wait struct {
 func newGateway(l *life) *gateway {
 	g := &gateway{life: l}
 	g.shared = coordinator.New(coordinator.Options{Context: context.Background(), Node: l.node, Peer: l.peer,
-		Rounds: l.rounds, Await: g.await})
+		Proposer: l.rounds, Await: g.await})
 	return g
 }
 
@@ -58,7 +58,7 @@ func (g *gateway) serve(op events.Op, r events.Request, reply func(*events.Answe
 		}()
 		g.runs = self
 		b := g.shared.NewBatch(func() {}, func() {})
-		b.Ask(op, r)
+		b.Submit(op, r)
 		b.Wait()
 		a, err := b.Outcome(0)
 		if a.Status == "" { // nobody has anything

@@ -27,16 +27,16 @@ func oneCopy() porcupine.Model {
 	}
 }
 
-// mostKeys is how many keys a history with transactions has.
-const mostKeys = 3
+// maxKeys is how many keys a history with transactions has.
+const maxKeys = 3
 
 // oneTable is one copy of all keys together: transactions tie their histories to each other.
 func oneTable() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(all []porcupine.Operation) [][]porcupine.Operation { return [][]porcupine.Operation{all} },
-		Init:      func() any { return [mostKeys]State{} },
+		Init:      func() any { return [maxKeys]State{} },
 		Step: func(state, input, _ any) (bool, any) {
-			o, table := input.(*Operation), state.([mostKeys]State)
+			o, table := input.(*Operation), state.([maxKeys]State)
 			of := func(key string) *State { return &table[key[0]-'a'] }
 			if o.Kind != Transact {
 				next, answer := o.Apply(*of(o.Key))

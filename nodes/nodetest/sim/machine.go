@@ -30,7 +30,7 @@ type life struct {
 	clock     *events.Clock
 	calendar  *events.Calendar
 	store     *store
-	rounds    *coordinator.Rounds
+	rounds    *coordinator.Proposer
 	node      *nodes.Node
 	begun     time.Duration
 	resumes   time.Duration // until then it answers nothing
@@ -66,12 +66,12 @@ func (m *machine) start() {
 	l.probe()
 	r := l.newRepair()
 	l.repairs = newRoutine(func() { _ = r.Run(context.Background()) })
-	l.rounds = coordinator.NewRounds(coordinator.RoundsOptions{Node: node, After: l.after, Random: m.Int64N, Peer: l.peer,
+	l.rounds = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, After: l.after, Random: m.Int64N, Peer: l.peer,
 		Missed: r.Disagree})
 	l.gateway = newGateway(l)
 	l.after(l.resumes-m.now, func() {
 		var wait time.Duration
-		l.begins(func() { wait = l.node.Begin() })
+		l.begins(func() { wait = l.node.StartExpiryClock() })
 		l.resumes = m.now + wait
 		l.after(wait, func() {
 			l.serves = true
@@ -85,7 +85,7 @@ func (m *machine) start() {
 // beat says each second that the node is up, to itself, too. Its store merges as often.
 func (l *life) beat() {
 	l.store.merge()
-	b := l.node.Beat()
+	b := l.node.Heartbeat()
 	for _, m := range l.machine.machines {
 		hear := func() {
 			if other := m.life; other != nil {
@@ -104,7 +104,7 @@ func (l *life) beat() {
 // hearBeat takes another node's beat, and asks it about itself where something is new, and now
 // and then all the same: it may be of no map that this one knows.
 func (l *life) hearBeat(b events.Beat, from *machine) {
-	isNew := l.node.HearBeat(b, events.PathNATS) || l.machine.chance(0.1)
+	isNew := l.node.HandleHeartbeat(b, events.PathNATS) || l.machine.chance(0.1)
 	if !isNew || from == l.machine {
 		return
 	}
@@ -123,7 +123,7 @@ func (l *life) identify(from *machine) {
 						var err error
 						l.node.Members().RoundTrip(info.Node, l.clock.Now().Sub(asked))
 						l.heardDate = l.heardDate || info.Date != 0
-						l.begins(func() { err = l.node.Heard(info, events.PathNATS) })
+						l.begins(func() { err = l.node.HandlePeerInfo(info, events.PathNATS) })
 						l.note(err)
 					})
 				})

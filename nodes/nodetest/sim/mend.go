@@ -85,7 +85,7 @@ type self struct{ *life }
 // Send implements [coordinator.Peer].
 func (s self) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	s.repairs.asks = true
-	s.rounds.Carry(op, reqs, nil, func(answers []events.Answer) { done(answers, nil) })
+	s.rounds.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done(answers, nil) })
 	s.repairs.asks = false
 }
 

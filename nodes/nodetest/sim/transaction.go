@@ -32,7 +32,7 @@ func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 }
 
 func (s *Simulation) withTransactions(w *weather) {
-	w.keys, w.transactions = mostKeys, pick(s, 0.3, 0.7)
+	w.keys, w.transactions = maxKeys, pick(s, 0.3, 0.7)
 	w.twice = 0 // no connection brings a message twice
 	w.lent, w.unknown = 0, 1
 }
@@ -52,7 +52,7 @@ func (c *client) transact(then func()) {
 		return
 	}
 	o := Operation{Client: c.number, Kind: Transact, Call: c.steps}
-	keys, waits := c.Perm(mostKeys)[c.IntN(2):], true
+	keys, waits := c.Perm(maxKeys)[c.IntN(2):], true
 	var changes []coordinator.Change
 	end := func(err error) {
 		if !waits {

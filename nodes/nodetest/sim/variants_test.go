@@ -19,8 +19,8 @@ type variant struct {
 	seed     string // that caught it last, and is tried first: a change of the code may change every run
 }
 
-// mostSeeds are searched for one that catches a variant.
-const mostSeeds = "5000"
+// maxSeeds are searched for one that catches a variant.
+const maxSeeds = "5000"
 
 var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/run.go",
@@ -37,9 +37,9 @@ var variants = []variant{
 		"case len(w.attempts) == 0 ||", "case true ||", "1"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
 		"return w.newest, Overtaken", "return w.newest, Untouched", "50"},
-	{"a write that is sent again is run again", "nodes/coordinator/outcomes.go",
+	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
 		"known := o.find(id)", `known := o.find("")`, "3"},
-	{"a write that is sent again is run again after a restart", "nodes/coordinator/outcomes.go",
+	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
 		"case again && ", "case false && ", "225"},
 	{"a copy that comes too late is not known", "nodes/coordinator/rounds.go",
 		"if op.Writes() && len(r.ID) > 0 {",
@@ -60,13 +60,13 @@ var variants = []variant{
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"waited, others := false, anew{}",
-		"waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.Refilled(events.Version{})\n}", "49"},
+		"waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "49"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"if err := r.compare(ctx, name); err != nil {", "if err := error(nil); err != nil {", "1"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
 		"r.Disagree(records[i].Key)", "_ = done", "41"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.Forget(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "116"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "116"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
 		"case v.Over():", "case true:", "386"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
@@ -104,7 +104,7 @@ var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
 		"slept := max(a.slept, c.slept())", "slept := a.slept", "3"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
-		"n.Store.Ended().Add(-WatermarkLead))", "n.Store.Ended())", "57"},
+		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "57"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
 		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "70"},
 	{"that a value has ended is not written", "events/answer.go",
@@ -170,7 +170,7 @@ func TestVariants(t *testing.T) {
 func (v *variant) wantCaught(t *testing.T, program, test string) {
 	t.Parallel()
 	var out []byte
-	for _, seeds := range [][2]string{{v.seed, v.seed}, {"1", mostSeeds}} {
+	for _, seeds := range [][2]string{{v.seed, v.seed}, {"1", maxSeeds}} {
 		cmd := exec.Command(program, "-test.run", test, "-test.v")
 		cmd.Env = append(os.Environ(), "DHT_VARIANT="+v.name, "DHT_FIRST="+seeds[0], "DHT_SEEDS="+seeds[1], "DHT_SEED=")
 		out, _ = cmd.CombinedOutput() // it is to fail
@@ -179,5 +179,5 @@ func (v *variant) wantCaught(t *testing.T, program, test string) {
 			return
 		}
 	}
-	t.Errorf("not caught within %s seeds:\n%s", mostSeeds, out)
+	t.Errorf("not caught within %s seeds:\n%s", maxSeeds, out)
 }

@@ -299,7 +299,7 @@ func (x *Index) add(key []byte, hash uint64) (Ref, error) {
 		return r, nil
 	}
 	x.order.add(&x.arena, r)
-	if len(x.order.added) > 2*x.known+mostStale {
+	if len(x.order.added) > 2*x.known+maxStale {
 		x.order.prune(&x.arena)
 	}
 	return r, nil

@@ -173,7 +173,7 @@ func TestIndex_ComeAndGo(t *testing.T) {
 	defer x.Close()
 	x.Loaded()
 	want, most := map[string]events.Record{}, 0
-	for i := range 3 * mostStale {
+	for i := range 3 * maxStale {
 		r := events.Record{Key: fmt.Appendf(nil, "key %d", i%1000), Version: events.Version{1}}
 		if err := x.Set(&r, x.Hash(r.Key), 0, segment.Place{File: 1, Off: uint32(i), Size: 1}); err != nil {
 			t.Fatal(err)
@@ -185,7 +185,7 @@ func TestIndex_ComeAndGo(t *testing.T) {
 		x.Remove(r.Key, x.Hash(r.Key))
 		most = max(most, len(x.order.added))
 	}
-	if most > mostStale+10 {
+	if most > maxStale+10 {
 		t.Fatalf("%d entries wait to be sorted in", most)
 	}
 	compareOrder(t, x, want)

@@ -8,9 +8,9 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// mostStale is how many entries may wait to be sorted in beside twice those that
+// maxStale is how many entries may wait to be sorted in beside twice those that
 // live: keys that come and go while nobody lists any.
-const mostStale = 1 << 16
+const maxStale = 1 << 16
 
 // Page is a part of a walk through the order: up to where it went, and whether
 // there is more than it was to give.

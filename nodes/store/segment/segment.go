@@ -41,14 +41,14 @@ type Segment struct {
 }
 
 // A segment is filled with blanks ahead of its lines, so that a sync need not
-// commit its growth: from leastFill on twice as far each time, up to mostFill.
+// commit its growth: from leastFill on twice as far each time, up to fillLimit.
 //
 // Long lines go without: their blanks would take the disk longer than to commit the
 // growth. At 64 KB a value that doubled what was written.
 const (
-	leastFill   = 4 << 10
-	mostFill    = 1 << 20
-	mostWorthIt = 64 << 10 // bytes written at once
+	leastFill  = 4 << 10
+	fillLimit  = 1 << 20
+	maxWorthIt = 64 << 10 // bytes written at once
 )
 
 // Read returns the record of key that stands at at.
@@ -117,7 +117,7 @@ func (s *Segment) fillAhead(end int64, written int) error {
 		return nil
 	}
 	s.Space = end
-	if written > mostWorthIt {
+	if written > maxWorthIt {
 		return nil
 	}
 	s.fill = min(max(2*s.fill, leastFill), s.maxFill)
@@ -153,7 +153,7 @@ func (s *Segment) Trim() error {
 }
 
 // FillUpTo bounds how many blanks are written ahead at once.
-func (s *Segment) FillUpTo(most int64) { s.maxFill = min(most, mostFill) }
+func (s *Segment) FillUpTo(most int64) { s.maxFill = min(most, fillLimit) }
 
 // Mend makes the segment end in a newline, durably, and nothing else.
 func (s *Segment) Mend() error {

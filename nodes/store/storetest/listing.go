@@ -204,7 +204,7 @@ func testScanned(t *testing.T, h *Harness) {
 	h.Advance(time.Minute)
 	from, seen := uint32(1), map[string]bool{}
 	for page := 0; ; page++ {
-		some, more, err := h.Store.Scanned([]byte("user:"), from, 100)
+		some, more, err := h.Store.ListByHash([]byte("user:"), from, 100)
 		if err != nil || len(some) < 100 && more || len(some) > 105 {
 			t.Fatalf("page %d: %d keys, more %v, %v", page, len(some), more, err)
 		}

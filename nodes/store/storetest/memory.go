@@ -191,8 +191,8 @@ func (m *Memory) List(prefix, after []byte, limit int) (keys []events.KeyInfo, m
 	return keys, false, nil
 }
 
-// Scanned returns live keys; see [store.Journal.Scanned].
-func (m *Memory) Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
+// ListByHash returns live keys; see [store.Journal.ListByHash].
+func (m *Memory) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	all, _, err := m.List(prefix, nil, math.MaxInt)
 	keys = slices.DeleteFunc(all, func(k events.KeyInfo) bool { return events.ScanPlace(k.Key) < from })
 	slices.SortFunc(keys, events.KeyInfo.CompareScan)
@@ -241,8 +241,8 @@ func (m *Memory) Reserved() events.Version {
 	return m.reserved
 }
 
-// Remember keeps what other nodes have said to hold; see [store.Journal.Remember].
-func (m *Memory) Remember(newest map[string]events.Version, done func(error)) {
+// SavePeerVersions keeps what other nodes have said to hold; see [store.Journal.SavePeerVersions].
+func (m *Memory) SavePeerVersions(newest map[string]events.Version, done func(error)) {
 	m.queue(func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -251,8 +251,8 @@ func (m *Memory) Remember(newest map[string]events.Version, done func(error)) {
 	}, done)
 }
 
-// Remembered is what was remembered last.
-func (m *Memory) Remembered() map[string]events.Version {
+// PeerVersions is what was remembered last.
+func (m *Memory) PeerVersions() map[string]events.Version {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.others
@@ -275,15 +275,15 @@ func (m *Memory) Origin() events.Origin {
 	return m.origin
 }
 
-// New reports whether Filled was not called yet.
-func (m *Memory) New() bool {
+// IsNew reports whether Filled was not called yet.
+func (m *Memory) IsNew() bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return !m.filled
 }
 
-// Filled says that the store holds what it should.
-func (m *Memory) Filled() error {
+// MarkFilled says that the store holds what it should.
+func (m *Memory) MarkFilled() error {
 	done := make(chan error, 1)
 	m.queue(func() error {
 		m.mu.Lock()
@@ -316,8 +316,8 @@ func (m *Memory) SetMaps(law events.MapID, maps []events.Cluster) error {
 	return <-done
 }
 
-// Next decides on the record of the next cluster map; see [store.Journal.Next].
-func (m *Memory) Next(decide func(events.Record) (events.Record, bool), done func(error)) {
+// UpdatePendingMap decides on the record of the next cluster map; see [store.Journal.UpdatePendingMap].
+func (m *Memory) UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error)) {
 	m.queue(func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -347,8 +347,8 @@ func (m *Memory) Scan(after []byte, limit int) (records []events.Record, more bo
 	return records, false, nil
 }
 
-// End notes that values have ended up to t.
-func (m *Memory) End(t time.Time, done func(error)) {
+// AdvanceExpiryWatermark notes that values have ended up to t.
+func (m *Memory) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	m.mu.Lock()
 	if t.After(m.ended) {
 		m.ended = t
@@ -357,8 +357,8 @@ func (m *Memory) End(t time.Time, done func(error)) {
 	done(nil)
 }
 
-// Ended is up to when they have.
-func (m *Memory) Ended() time.Time {
+// ExpiryWatermark is up to when they have.
+func (m *Memory) ExpiryWatermark() time.Time {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.ended

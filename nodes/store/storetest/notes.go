@@ -56,26 +56,26 @@ func testReserve(t *testing.T, h *Harness) {
 // testFilled: a store is new until it is said to be filled, whatever is written to it.
 func testFilled(t *testing.T, h *Harness) {
 	h.Put("k", "v")
-	if !h.Store.New() {
+	if !h.Store.IsNew() {
 		t.Fatal("what was empty is not new")
 	}
 	for range 2 {
-		if err := h.Store.Filled(); err != nil || h.Store.New() {
-			t.Fatalf("filled: %v, new %v", err, h.Store.New())
+		if err := h.Store.MarkFilled(); err != nil || h.Store.IsNew() {
+			t.Fatalf("filled: %v, new %v", err, h.Store.IsNew())
 		}
 	}
 	v := h.Clock.Next()
 	if err := errors.Join(h.Reserve(v), h.Store.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Store.Filled(); !errors.Is(err, events.ErrStopped) {
+	if err := h.Store.MarkFilled(); !errors.Is(err, events.ErrStopped) {
 		t.Fatalf("filled after close: %v, want %v", err, events.ErrStopped)
 	}
 	if err := h.Reserve(h.Clock.Next()); !errors.Is(err, events.ErrStopped) {
 		t.Fatalf("reserve after close: %v, want %v", err, events.ErrStopped)
 	}
-	if h.Store.Reserved() != v || h.Store.New() {
-		t.Fatalf("after close: reserved %v, new %v, want %v, false", h.Store.Reserved(), h.Store.New(), v)
+	if h.Store.Reserved() != v || h.Store.IsNew() {
+		t.Fatalf("after close: reserved %v, new %v, want %v, false", h.Store.Reserved(), h.Store.IsNew(), v)
 	}
 }
 
@@ -86,7 +86,7 @@ func testSetMaps(t *testing.T, h *Harness) {
 	}
 	propose := func(v events.Version) (before events.Record) {
 		done := make(chan error, 1)
-		h.Store.Next(func(current events.Record) (events.Record, bool) {
+		h.Store.UpdatePendingMap(func(current events.Record) (events.Record, bool) {
 			before = current
 			before.Value = bytes.Clone(current.Value)
 			return events.Record{Version: v, Value: []byte(`{"epoch":9}`)}, !v.IsZero()

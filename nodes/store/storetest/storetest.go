@@ -22,23 +22,23 @@ type Store interface {
 	GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error))
 	Apply(changes []events.Change, done func(error))
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
-	Scanned(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
+	ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
 	Stats() events.StoreStats
 	Newest() events.Version
 	Scan(after []byte, limit int) (records []events.Record, more bool, err error)
 	Forget(v events.Version)
 	Reserve(v events.Version, done func(error))
 	Reserved() events.Version
-	End(t time.Time, done func(error))
-	Ended() time.Time
-	Remember(newest map[string]events.Version, done func(error))
-	Remembered() map[string]events.Version
+	AdvanceExpiryWatermark(t time.Time, done func(error))
+	ExpiryWatermark() time.Time
+	SavePeerVersions(newest map[string]events.Version, done func(error))
+	PeerVersions() map[string]events.Version
 	ChangeOrigin(change func(*events.Origin), done func(error))
 	Origin() events.Origin
-	New() bool
-	Filled() error
+	IsNew() bool
+	MarkFilled() error
 	Maps() []events.Cluster
-	Next(decide func(events.Record) (events.Record, bool), done func(error))
+	UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error))
 	SetMaps(m events.MapID, maps []events.Cluster) error
 	Close() error
 }

@@ -26,9 +26,9 @@ const (
 	cleanEvery = time.Minute
 	// lookAfter is how much is written at least before it looks around: a quarter of what stands, if that is more.
 	lookAfter = 1 << 20
-	// mostGarbage is what a stream may take beside twice what stands: in a small one writes would wait for a purge
+	// maxGarbage is what a stream may take beside twice what stands: in a small one writes would wait for a purge
 	// every second.
-	mostGarbage = 16 << 20
+	maxGarbage = 16 << 20
 	// step is which part of the stream is cleaned at once at least: writes wait for a purge. atOnce is how many
 	// entries, and atOnceBytes how many bytes, are written anew together.
 	step        = 4
@@ -114,7 +114,7 @@ func (c *cleaner) room(ripe bool, most int64) int64 {
 		keep += stands.Dead
 	}
 	c.enough.Store(keep / 4)
-	room := 2*keep + mostGarbage
+	room := 2*keep + maxGarbage
 	if most > 0 { // a stream that is full takes nothing that is written anew
 		room = min(room, max(most/2, keep*5/4))
 	}

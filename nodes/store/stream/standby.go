@@ -74,12 +74,12 @@ func (l *log) takeLease(ctx context.Context) error {
 	}
 }
 
-// mostPause is how long following rests at most after it has failed.
-const mostPause = 30 * time.Second
+// maxPause is how long following rests at most after it has failed.
+const maxPause = 30 * time.Second
 
 // follow replays the stream as it is written, until ctx ends. Where that misses something it begins anew.
 func (l *log) follow(ctx context.Context) *store.Journal {
-	for pause := lookEvery; ; pause = min(2*pause, mostPause) {
+	for pause := lookEvery; ; pause = min(2*pause, maxPause) {
 		j := l.newJournal()
 		err := l.replay(ctx, j, math.MaxUint64)
 		if ctx.Err() != nil {

@@ -65,8 +65,8 @@ var (
 )
 
 const (
-	mostOpen    = 8192      // requests without a reply
-	mostQueued  = 64 << 20  // bytes that are not written yet
+	maxOpen     = 8192      // requests without a reply
+	maxQueued   = 64 << 20  // bytes that are not written yet
 	smallWrite  = 4 << 10   // a lone request up to this size is written by who sends it
 	keptBuffer  = 256 << 10 // the largest buffer that is kept for the next read or write
 	writeWithin = 5 * time.Second
@@ -127,7 +127,7 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	switch {
 	case c.err != nil:
 		err = c.err
-	case c.open >= mostOpen || len(c.out)+len(r.Message) > mostQueued:
+	case c.open >= maxOpen || len(c.out)+len(r.Message) > maxQueued:
 		err = errBusy
 	}
 	if err != nil {

@@ -19,8 +19,8 @@ const (
 	// stalled is how long a node that is sending may pause: what waits behind large replies is not overdue while
 	// bytes come.
 	stalled = time.Second
-	// mostLate is by how much a reply may be late all the same.
-	mostLate = 30 * time.Second
+	// maxLate is by how much a reply may be late all the same.
+	maxLate = 30 * time.Second
 )
 
 // end is when w is given up, where bytes came last at heard.
@@ -29,8 +29,8 @@ func (w *waiting) end(heard time.Time) time.Time {
 	switch {
 	case !heard.After(w.sent), late.Before(w.until):
 		return w.until
-	case late.Sub(w.until) > mostLate:
-		return w.until.Add(mostLate)
+	case late.Sub(w.until) > maxLate:
+		return w.until.Add(maxLate)
 	}
 	return late
 }

@@ -162,8 +162,8 @@ const (
 	// stalled is how long a peer that is sending may pause: what waits behind
 	// large replies, or for the rest of one, is not overdue while bytes come.
 	stalled = time.Second
-	// mostLate is by how much a reply may be late all the same.
-	mostLate = 30 * time.Second
+	// maxLate is by how much a reply may be late all the same.
+	maxLate = 30 * time.Second
 )
 
 // watch lets the next read end when the oldest request is overdue.
@@ -184,8 +184,8 @@ func overdue(until, came time.Time) time.Time {
 	switch late := came.Add(stalled); {
 	case late.Before(until):
 		return until
-	case late.Sub(until) > mostLate:
-		return until.Add(mostLate)
+	case late.Sub(until) > maxLate:
+		return until.Add(maxLate)
 	default:
 		return late
 	}

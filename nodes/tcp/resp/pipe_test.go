@@ -70,7 +70,7 @@ func TestPipe_SlowIsNotSilent(t *testing.T) {
 func TestOverdue(t *testing.T) {
 	until := time.Unix(1000, 0)
 	for _, test := range []struct{ came, want time.Duration }{
-		{-time.Hour, 0}, {-time.Second, 0}, {-time.Second / 2, time.Second / 2}, {10 * time.Second, 11 * time.Second}, {time.Hour, mostLate},
+		{-time.Hour, 0}, {-time.Second, 0}, {-time.Second / 2, time.Second / 2}, {10 * time.Second, 11 * time.Second}, {time.Hour, maxLate},
 	} {
 		if got := overdue(until, until.Add(test.came)); got.Sub(until) != test.want {
 			t.Errorf("bytes came %v after: %v late, want %v", test.came, got.Sub(until), test.want)

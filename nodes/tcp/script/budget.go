@@ -14,12 +14,12 @@ import (
 
 // bounds are the limits of one run.
 type bounds struct {
-	mostSteps, mostBytes int
-	within               time.Duration
+	maxSteps, maxBytes int
+	within             time.Duration
 }
 
-// mostDepth limits nested calls. A stack trace takes time quadratic in the depth.
-const mostDepth = 1_000
+// maxCallDepth limits nested calls. A stack trace takes time quadratic in the depth.
+const maxCallDepth = 1_000
 
 // ErrStopped reports that a script exceeded a limit. The caller must discard its writes.
 var ErrStopped = errors.New("the script was stopped")
@@ -46,7 +46,7 @@ func newBudget(most bounds) budget {
 
 // begin starts a run. The caller must call end.
 func (b *budget) begin() {
-	b.steps, b.bytes, b.err = b.mostSteps, b.mostBytes, nil
+	b.steps, b.bytes, b.err = b.maxSteps, b.maxBytes, nil
 	if b.timer != nil {
 		b.timer.Reset(b.within)
 		return
@@ -75,7 +75,7 @@ func (b *budget) exhausted() bool {
 	switch {
 	case b.err != nil:
 	case b.steps < 0:
-		b.err = fmt.Errorf("%w: it took more than %d steps", ErrStopped, b.mostSteps)
+		b.err = fmt.Errorf("%w: it took more than %d steps", ErrStopped, b.maxSteps)
 	case b.timedOut.Load():
 		b.err = fmt.Errorf("%w: it took too long", ErrStopped)
 	}
@@ -107,8 +107,8 @@ func (b *budget) work(l *lua.LState, steps int) {
 // take counts memory that is about to be allocated, and calls check.
 func (b *budget) take(l *lua.LState, bytes int) {
 	// Require some headroom after a collection, or a script near its limit would collect all the time.
-	if bytes > b.bytes && b.err == nil && (b.collect() < b.mostBytes/8 || bytes > b.bytes) {
-		b.err = fmt.Errorf("%w: it took more than %d MiB of memory", ErrStopped, b.mostBytes>>20)
+	if bytes > b.bytes && b.err == nil && (b.collect() < b.maxBytes/8 || bytes > b.bytes) {
+		b.err = fmt.Errorf("%w: it took more than %d MiB of memory", ErrStopped, b.maxBytes>>20)
 	}
 	b.bytes -= bytes
 	b.check(l)
@@ -138,7 +138,7 @@ func (b *budget) trackString(s string) {
 
 func (b *budget) track(object *byte, bytes int) {
 	if b.tracked == nil {
-		if b.bytes > b.mostBytes-b.mostBytes/4 {
+		if b.bytes > b.maxBytes-b.maxBytes/4 {
 			return
 		}
 		b.tracked = map[weak.Pointer[byte]]int{}

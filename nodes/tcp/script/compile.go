@@ -26,8 +26,8 @@ type replyError string
 
 func (e replyError) Error() string { return string(e) }
 
-// MostText is how long a script may be.
-const MostText = 256 << 10
+// MaxText is how long a script may be.
+const MaxText = 256 << 10
 
 // Name is the SHA-1 of a text, in hexadecimal.
 func Name(text []byte) string {
@@ -37,8 +37,8 @@ func Name(text []byte) string {
 
 // Compile makes a script of its text, which must stay as it is. Errors are what Redis clients see.
 func Compile(text []byte) (*Script, error) {
-	if len(text) > MostText {
-		return nil, fmt.Errorf("a script is at most %d bytes long, this one %d", MostText, len(text))
+	if len(text) > MaxText {
+		return nil, fmt.Errorf("a script is at most %d bytes long, this one %d", MaxText, len(text))
 	}
 	s := &Script{SHA: Name(text), Text: text}
 	if bytes.HasPrefix(text, []byte("#!")) {

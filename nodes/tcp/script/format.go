@@ -33,7 +33,7 @@ func (m *machine) format(l *lua.LState) int {
 			l.ArgError(next, "no value")
 		}
 		if layout[end] == 'q' { // a byte may become four
-			longest := 4 * min(len(text(l, next)), m.budget.mostBytes)
+			longest := 4 * min(len(text(l, next)), m.budget.maxBytes)
 			m.budget.take(l, longest)
 			m.budget.bytes += longest
 		}

@@ -25,7 +25,7 @@ func FuzzDo(f *testing.F) {
 		f.Add(text)
 	}
 	all := NewMachines(time.Second)
-	all.mostSteps, all.mostBytes = 20_000, 1<<20
+	all.maxSteps, all.maxBytes = 20_000, 1<<20
 	f.Fuzz(func(t *testing.T, text string) {
 		code, err := Compile([]byte(text))
 		if err != nil {

@@ -8,8 +8,8 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// mostJSON is how many lists and objects may stand within each other.
-const mostJSON = 1000
+// maxJSON is how many lists and objects may stand within each other.
+const maxJSON = 1000
 
 func (m *machine) openJSON() (string, map[string]lua.LValue) {
 	all := m.library(map[string]lua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
@@ -57,7 +57,7 @@ func (e *jsonEncoder) value(v lua.LValue, depth int) {
 	case lua.LBool:
 		e.out = strconv.AppendBool(e.out, bool(v))
 	case *lua.LTable:
-		if depth++; depth > mostJSON {
+		if depth++; depth > maxJSON {
 			e.l.RaiseError("Cannot serialise, excessive nesting (%d)", depth)
 		}
 		if n := e.length(v); n > 0 {

@@ -65,7 +65,7 @@ func (d *jsonDecoder) any(depth int) lua.LValue {
 	case jsonText, jsonNumber, jsonBool, jsonNull:
 		return d.scalar
 	case jsonList, jsonObject:
-		if depth++; depth > mostJSON {
+		if depth++; depth > maxJSON {
 			d.l.RaiseError("Found too many nested data structures (%d) at character %d", depth, d.at)
 		}
 		t := d.l.CreateTable(0, 1)

@@ -73,14 +73,14 @@ type machine struct {
 
 const (
 	firstRegisters = 1 << 10
-	mostRegisters  = 1 << 18
+	maxRegisters   = 1 << 18
 )
 
 func newMachine(most bounds) *machine {
 	m := &machine{frozen: map[*lua.LTable]*lua.LTable{}, coroutines: map[*lua.LState]*coroutine{},
 		budget: newBudget(most)}
-	m.lua = lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: mostDepth, MinimizeStackMemory: true,
-		RegistrySize: firstRegisters, RegistryMaxSize: mostRegisters, RegistryGrowStep: firstRegisters})
+	m.lua = lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, MinimizeStackMemory: true,
+		RegistrySize: firstRegisters, RegistryMaxSize: maxRegisters, RegistryGrowStep: firstRegisters})
 	m.null = m.lua.NewUserData()
 	m.globals = m.lua.NewTable()
 	for _, open := range []func() (name string, functions map[string]lua.LValue){m.openBase, m.openTable, m.openMath,

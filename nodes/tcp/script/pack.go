@@ -7,8 +7,8 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// mostPacked is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
-const mostPacked = 16
+// maxPacked is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
+const maxPacked = 16
 
 func (m *machine) openPack() (string, map[string]lua.LValue) {
 	all := m.library(map[string]lua.LGFunction{"pack": m.pack, "unpack": m.unpackAll, "unpack_one": m.unpackOne,
@@ -44,7 +44,7 @@ func (m *machine) appendPacked(l *lua.LState, out []byte, v lua.LValue, depth in
 		}
 		return append(out, 0xc2)
 	case *lua.LTable:
-		if depth < mostPacked {
+		if depth < maxPacked {
 			return m.packTable(l, out, v, depth+1)
 		}
 	}
@@ -188,7 +188,7 @@ func (u *unpacker) uint(size int) (n uint64) {
 
 func (u *unpacker) value(depth int) lua.LValue {
 	u.m.budget.work(u.l, 1)
-	if depth > mostJSON {
+	if depth > maxJSON {
 		u.l.RaiseError("Bad data format in input.")
 	}
 	switch c := byte(u.uint(1)); {

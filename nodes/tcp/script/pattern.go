@@ -11,7 +11,7 @@ type matcher struct {
 	budget    *budget
 	text      string
 	pattern   string
-	captures  [mostCaptures]capture
+	captures  [maxCaptures]capture
 	n         int // of captures
 	depth     int
 	remaining int // steps that are paid for
@@ -21,8 +21,8 @@ type matcher struct {
 type capture struct{ from, size int }
 
 const (
-	mostCaptures = 32
-	mostRecursed = 10_000
+	maxCaptures  = 32
+	maxRecursed  = 10_000
 	captureOpen  = -1
 	capturePlace = -2
 )
@@ -60,7 +60,7 @@ func (m *matcher) find(at int) (from, to int) {
 
 // match returns where the text from s on ends that the pattern from p on matches, or -1.
 func (m *matcher) match(s, p int) int {
-	if m.depth++; m.depth > mostRecursed {
+	if m.depth++; m.depth > maxRecursed {
 		m.l.RaiseError("pattern too complex")
 	}
 	defer func() { m.depth-- }()
@@ -222,7 +222,7 @@ func (m *matcher) least(s, p, end int) int {
 }
 
 func (m *matcher) open(s, p, kind int) int {
-	if m.n == mostCaptures {
+	if m.n == maxCaptures {
 		m.l.RaiseError("too many captures")
 	}
 	m.captures[m.n] = capture{s, kind}

@@ -6,13 +6,13 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// mostProtected is how many protected calls may stand within each other.
-const mostProtected = 150
+// maxProtected is how many protected calls may stand within each other.
+const maxProtected = 150
 
 // protect calls f, and returns what it returns or raises. It runs on a thread of its own: where an error ends a call,
 // gopher-lua takes the variables that functions share from each other on the whole thread.
 func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (results []lua.LValue, ok bool) {
-	if m.protected++; m.protected > mostProtected {
+	if m.protected++; m.protected > maxProtected {
 		m.protected--
 		l.RaiseError("stack overflow")
 	}

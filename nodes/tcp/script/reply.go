@@ -80,13 +80,13 @@ func (m *machine) members(kind byte, n int, rest []byte) (lua.LValue, []byte) {
 
 // Bounds of what a script returns.
 const (
-	mostReplied = 16 << 20 // bytes
-	mostInside  = 128      // tables within each other
+	maxReplied = 16 << 20 // bytes
+	maxInside  = 128      // tables within each other
 )
 
 // reply writes what a script returns.
 func (m *machine) reply(out *resp.Writer, v lua.LValue) error {
-	if err := m.write(out, v, len(out.Buf)+mostReplied, 0); err != nil {
+	if err := m.write(out, v, len(out.Buf)+maxReplied, 0); err != nil {
 		m.budget.err = err
 	}
 	return m.budget.err
@@ -96,9 +96,9 @@ func (m *machine) write(out *resp.Writer, v lua.LValue, most, depth int) error {
 	if m.budget.exhausted() {
 		return m.budget.err
 	}
-	if len(out.Buf) > most || depth > mostInside {
-		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, mostReplied,
-			mostInside)
+	if len(out.Buf) > most || depth > maxInside {
+		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, maxReplied,
+			maxInside)
 	}
 	switch v := v.(type) {
 	case lua.LString:

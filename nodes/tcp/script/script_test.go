@@ -32,7 +32,7 @@ func TestDo_Bounded(t *testing.T) {
 		t.Skip("takes a second")
 	}
 	all := NewMachines(time.Minute)
-	all.mostSteps, all.mostBytes = 100_000, 1<<20
+	all.maxSteps, all.maxBytes = 100_000, 1<<20
 	for _, text := range []string{
 		"while true do end",
 		"while true do pcall(function() while true do end end) end",
@@ -168,7 +168,7 @@ func TestDo_HiddenFunctions(t *testing.T) {
 // Garbage does not count toward the memory limit.
 func TestDo_Garbage(t *testing.T) {
 	all := NewMachines(time.Minute)
-	all.mostBytes = 1 << 20
+	all.maxBytes = 1 << 20
 	for _, text := range []string{
 		"local s='' for i=1,3000 do s=s..'x' end",
 		"for i=1,3000 do local t={i} t[i]=i end",
@@ -187,7 +187,7 @@ func TestDo_Garbage(t *testing.T) {
 // Each script would hold many times its limit, and must be stopped before it has allocated that much.
 func TestDo_MemoryLimit(t *testing.T) {
 	all := NewMachines(time.Minute)
-	all.mostBytes = 1 << 20
+	all.maxBytes = 1 << 20
 	const prelude = "local s,t,u=string.rep('x',1e5),{},{} for i=1,1000 do u[i]=s end "
 	for _, text := range []string{
 		"redis.call('mset',unpack(u))",

@@ -178,7 +178,7 @@ func (m *machine) iterator(step lua.LGFunction, first lua.LValue) lua.LGFunction
 func unpack(l *lua.LState) int {
 	t := l.CheckTable(1)
 	from, to := number(l, 2, 1), number(l, 3, t.Len())
-	if int64(to)-int64(from) >= mostRegisters {
+	if int64(to)-int64(from) >= maxRegisters {
 		l.RaiseError("too many results to unpack")
 	}
 	top := l.GetTop()

@@ -84,8 +84,8 @@ func (m *machine) repeat(l *lua.LState) int {
 	s, n := text(l, 1), max(0, checkInt(l, 2))
 	if len(s) == 0 {
 		n = 0
-	} else if n > m.budget.mostBytes/len(s) {
-		m.budget.take(l, m.budget.mostBytes+1)
+	} else if n > m.budget.maxBytes/len(s) {
+		m.budget.take(l, m.budget.maxBytes+1)
 	}
 	m.budget.take(l, n*len(s))
 	return m.pushString(l, strings.Repeat(s, n))

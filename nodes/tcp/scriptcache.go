@@ -42,8 +42,8 @@ func (k *knownScript) evictedBefore(other *knownScript, shares map[string]int) b
 // are left: a client that uses EVAL has the text at hand, and one that uses EVALSHA may not. Of those, the loader with
 // the largest share loses one, so that a user with some keys cannot push out the scripts of the others.
 const (
-	mostScripts     = 1000
-	mostScriptBytes = 4 << 20
+	maxScripts     = 1000
+	maxScriptBytes = 4 << 20
 )
 
 func newScripts(within time.Duration) *scripts {
@@ -87,7 +87,7 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *script
 	} else if loaded && known.loader != loader {
 		known.loader = ""
 	}
-	for len(s.known) > mostScripts || s.size > mostScriptBytes {
+	for len(s.known) > maxScripts || s.size > maxScriptBytes {
 		s.evict()
 	}
 	return code, nil
@@ -97,7 +97,7 @@ func (s *scripts) evict() {
 	shares := map[string]int{}
 	for _, known := range s.known {
 		if known.loaded {
-			shares[known.loader] += max(len(known.Text), mostScriptBytes/mostScripts)
+			shares[known.loader] += max(len(known.Text), maxScriptBytes/maxScripts)
 		}
 	}
 	var oldest *knownScript

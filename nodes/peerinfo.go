@@ -15,21 +15,21 @@ import (
 // Members is what the node knows of the others.
 func (n *Node) Members() *members.Table { return n.members }
 
-// Heard takes what a node says of itself, this one's own words included, and the
+// HandlePeerInfo takes what a node says of itself, this one's own words included, and the
 // path on which it said so. An error says why this node cannot be on the same bus:
 // another process has its name ([events.ErrNameTaken]), another map is in force at
 // the same epoch or a newer one ([events.ErrStaleMap]), another cluster uses the same
 // subjects ([events.ErrConfig]). Of two in conflict the one that has run for the
 // shorter time has to go; the other learns nothing. A newer map of the same cluster is no
-// conflict: the node follows it, see [Node.Yield].
+// conflict: the node follows it, see [Node.AdoptNewerMap].
 //
 // What is no answer to a question of this node's may be made up: whoever brings it
 // asks its sender again where [members.Table.Conflict] is an error, and passes on
-// that answer only, here or to [Node.Yield].
-func (n *Node) Heard(info events.Info, path events.LinkPath) error {
+// that answer only, here or to [Node.AdoptNewerMap].
+func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	now := n.Clock.Now()
 	if conflict := n.members.Conflict(info); conflict != nil {
-		n.Yield(info)
+		n.AdoptNewerMap(info)
 		switch conflict = n.members.Conflict(info); { // it may follow the other one's map by now
 		case conflict == nil:
 		case errors.Is(conflict, members.ErrOlder):
@@ -81,8 +81,8 @@ func (n *Node) learnEarlier(info events.Info) {
 	}
 }
 
-// Yield lets the node follow the map that info comes under, which its sender has confirmed,
-// where that is a newer one of the same cluster, see [Node.Follow]. If it cannot, for want of
+// AdoptNewerMap lets the node follow the map that info comes under, which its sender has confirmed,
+// where that is a newer one of the same cluster, see [Node.AdoptMap]. If it cannot, for want of
 // a disk or because it does not understand that map, it answers nothing but stale-map from
 // then on: by the newer map others may own, and by now have stored, what this node would say
 // is absent.
@@ -90,7 +90,7 @@ func (n *Node) learnEarlier(info events.Info) {
 // Anybody on the bus can make up a node that this map does not know. Its word is enough for a
 // map that this node has accepted itself, see [Store.Next]; else the node serves on, and only
 // says of nothing that it is absent, as long as it hears of that map.
-func (n *Node) Yield(info events.Info) {
+func (n *Node) AdoptNewerMap(info events.Info) {
 	switch n.members.Yield(info, n.Clock.Now()) {
 	case members.Doubted:
 		if n.accepted(info.Map) == nil || n.followInfo(info) != nil {
@@ -138,7 +138,7 @@ func (n *Node) followInfo(info events.Info) error {
 		return err
 	}
 	_ = n.Clock.Admit(time.Time{}, info.Newest) // what is written by the new map stands against that
-	return n.Follow(m, earlier)
+	return n.AdoptMap(m, earlier)
 }
 
 // mapsOf are the map that a node holds, and those before it that are not over.

@@ -20,14 +20,14 @@ func (b *batch) voteNext(r *events.Request) {
 	}
 	b.answers[0] = n.answer("")
 	b.answers[0].Owner = n.index + 1
-	n.promises.cover(later(r.Version, r.Next), func(err error) {
+	n.promises.reserveUpTo(later(r.Version, r.Next), func(err error) {
 		if err != nil {
 			b.answers[0] = n.Refuse(err)
 			b.answer()
 			return
 		}
 		decide := b.ballot(0, r)
-		n.Store.Next(func(current events.Record) (events.Record, bool) {
+		n.Store.UpdatePendingMap(func(current events.Record) (events.Record, bool) {
 			if !n.precedes(current.Value) {
 				current = events.Record{}
 			}
@@ -63,7 +63,7 @@ func (n *snapshot) votesNext(b *batch, r *events.Request) error {
 func (n *Node) accepted(id events.MapID) *placement.Map {
 	var accepted events.Cluster
 	done := make(chan struct{})
-	n.Store.Next(func(current events.Record) (events.Record, bool) {
+	n.Store.UpdatePendingMap(func(current events.Record) (events.Record, bool) {
 		_ = json.Unmarshal(current.Value, &accepted) // there may be none
 		return events.Record{}, false
 	}, func(error) { close(done) })
@@ -75,11 +75,11 @@ func (n *Node) accepted(id events.MapID) *placement.Map {
 	return next
 }
 
-// Commit follows the map called id, which has won the vote. A node that has not voted for it refuses, and learns
+// CommitMap follows the map called id, which has won the vote. A node that has not voted for it refuses, and learns
 // the map from the next beat of another node. It waits for the disk.
-func (n *Node) Commit(id events.MapID) error {
+func (n *Node) CommitMap(id events.MapID) error {
 	if next := n.accepted(id); next != nil {
-		return n.Follow(next, []*placement.Map{})
+		return n.AdoptMap(next, []*placement.Map{})
 	}
 	if n.Map().ID() != id {
 		return fmt.Errorf("%w: %s has not voted for map %s", events.ErrStaleMap, n.Name, id)

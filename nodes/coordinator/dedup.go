@@ -9,11 +9,11 @@ import (
 	"dht/events"
 )
 
-// outcomes remember what became of writes by their ids, so that none is run twice: whoever sends one again gets
+// dedupCache remember what became of writes by their ids, so that none is run twice: whoever sends one again gets
 // the same answers. What is older than a sender would send again is forgotten, and what began first where there is
 // too much. Of what was sent before, and is not known here, nobody can say what became as long as that may have been
 // forgotten, or done by an earlier life of the node. Safe for concurrent use.
-type outcomes struct {
+type dedupCache struct {
 	refuse func(error) events.Answer
 	after  func(d time.Duration, f func()) (stop func() bool)
 	now    func() time.Time
@@ -51,22 +51,22 @@ type brief struct {
 const (
 	// rememberFor is longer than anybody sends a write again after its first sending.
 	rememberFor = 10 * time.Second
-	// mostKept is how many bytes the outcomes of one generation take.
-	mostKept     = 32 << 20
+	// maxKept is how many bytes the outcomes of one generation take.
+	maxKept      = 32 << 20
 	outcomeBytes = 200 // one without its answers
 	answerBytes  = 400 // one without its value
 	briefBytes   = 40
 )
 
-func newOutcomes(o RoundsOptions) *outcomes {
+func newOutcomes(o ProposerOptions) *dedupCache {
 	begun := o.Node.Clock.Now()
-	return &outcomes{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now, unsure: begun.Add(rememberFor),
+	return &dedupCache{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now, unsure: begun.Add(rememberFor),
 		young: generation{byID: map[string]*outcome{}, begun: begun}}
 }
 
 // begin reports whether n writes are to be run; their answers are then given to what is returned. Otherwise reply
 // gets those of the first time. again says that they were sent before.
-func (o *outcomes) begin(id string, n int, again bool, reply func([]events.Answer)) (func([]events.Answer), bool) {
+func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Answer)) (func([]events.Answer), bool) {
 	o.mu.Lock()
 	known := o.find(id)
 	switch {
@@ -90,15 +90,15 @@ func (o *outcomes) begin(id string, n int, again bool, reply func([]events.Answe
 	return func(answers []events.Answer) { o.end(begun, answers, reply) }, true
 }
 
-func (o *outcomes) find(id string) *outcome {
+func (o *dedupCache) find(id string) *outcome {
 	if known := o.young.byID[id]; known != nil {
 		return known
 	}
 	return o.old.byID[id]
 }
 
-func (o *outcomes) add(id string, n *outcome) {
-	if o.young.bytes > mostKept {
+func (o *dedupCache) add(id string, n *outcome) {
+	if o.young.bytes > maxKept {
 		o.turn()
 	}
 	o.young.byID[id] = n
@@ -110,7 +110,7 @@ func (o *outcomes) add(id string, n *outcome) {
 }
 
 // age forgets what is old, also when nobody writes any more.
-func (o *outcomes) age() {
+func (o *dedupCache) age() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.turn(); len(o.old.byID) > 0 {
@@ -121,7 +121,7 @@ func (o *outcomes) age() {
 }
 
 // turn forgets the older generation, and begins another one. mu must be held.
-func (o *outcomes) turn() {
+func (o *dedupCache) turn() {
 	now := o.now()
 	if until := o.young.begun.Add(rememberFor); len(o.old.byID) > 0 && until.After(o.unsure) {
 		o.unsure = until
@@ -129,7 +129,7 @@ func (o *outcomes) turn() {
 	o.old, o.young = o.young, generation{byID: map[string]*outcome{}, begun: now}
 }
 
-func (o *outcomes) end(n *outcome, answers []events.Answer, reply func([]events.Answer)) {
+func (o *dedupCache) end(n *outcome, answers []events.Answer, reply func([]events.Answer)) {
 	o.mu.Lock()
 	o.young.bytes += n.keep(answers)
 	n.done = true

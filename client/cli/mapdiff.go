@@ -151,7 +151,7 @@ func (a *app) changeNotes(before, after *placement.Map, c placement.Change, now 
 	if c.Tagged {
 		notes = append(notes, "Keys that contain a {tag} are placed anew, because hash_tags changes.")
 	}
-	if more := len(c.Moves) - mostMoves; more > 0 {
+	if more := len(c.Moves) - maxMoves; more > 0 {
 		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", plural(more, "more move")))
 	}
 	if slices.Contains(now.of(c), nil) {
@@ -253,7 +253,7 @@ func held(n placement.NodeShare, exact bool) string {
 	return fraction(n.Share, exact) + " of all keys"
 }
 
-const mostMoves = 20 // that are drawn
+const maxMoves = 20 // that are drawn
 
 func (a *app) drawMoves(c placement.Change, prefixes bool, now *holdings) {
 	head := []string{"FROM", "TO", "MOVES"}
@@ -266,7 +266,7 @@ func (a *app) drawMoves(c placement.Change, prefixes bool, now *holdings) {
 	}
 	var rows [][]string
 	var shares []float64
-	for i, m := range c.Moves[:min(mostMoves, len(c.Moves))] {
+	for i, m := range c.Moves[:min(maxMoves, len(c.Moves))] {
 		row := []string{cmp.Or(m.From, "new copy"), cmp.Or(m.To, "given up"), fraction(m.Share, c.Exact && !m.Tagged)}
 		if prefixes || c.Tagged {
 			row = append(row, movedKeys(m))

@@ -27,7 +27,7 @@ func TestNode_ANewerMapInForce(t *testing.T) {
 		b.put("p1", "1", events.Version{})
 		older := b.Map().ID()
 		newer := newBench(t, "mac", grown(epochs[1]))
-		if err := b.Heard(newer.Info(), events.PathNATS); err != nil || b.Map().ID() != newer.Map().ID() {
+		if err := b.HandlePeerInfo(newer.Info(), events.PathNATS); err != nil || b.Map().ID() != newer.Map().ID() {
 			t.Errorf("it holds map %s, %v", b.Map().ID(), err)
 		}
 		for op, r := range map[events.Op]events.Request{
@@ -48,11 +48,11 @@ func TestNode_ANewerMapInForce(t *testing.T) {
 		if i := b.Info(); i.Clean {
 			t.Error("it says at once that it is clean")
 		}
-		if err := b.Survey(func() error { return nil }); err != nil || b.Info().Misplaced != 1 {
+		if err := b.CountMisplaced(func() error { return nil }); err != nil || b.Info().Misplaced != 1 {
 			t.Errorf("misplaced are %d, %v", b.Info().Misplaced, err)
 		}
 		// One that has not heard yet changes nothing.
-		b.Heard(newBench(t, "mac", cluster(epochs[0], 1)).Info(), events.PathNATS)
+		b.HandlePeerInfo(newBench(t, "mac", cluster(epochs[0], 1)).Info(), events.PathNATS)
 		b.want(b.one(events.OpGet, key("p1")), events.StatusFound, "")
 		if got := strings.Join(b.notified, ", "); got != "put p1, map, map-mismatch" {
 			t.Errorf("notified of %s", got)
@@ -66,13 +66,13 @@ func TestNode_NoPlaceInTheNewerMap(t *testing.T) {
 	b.put("l1", "1", events.Version{})
 	without := cluster(2, 1)
 	without.Nodes = without.Nodes[1:]
-	if err := b.Heard(newBench(t, "mac", without).Info(), events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(newBench(t, "mac", without).Info(), events.PathNATS); err != nil {
 		t.Error(err)
 	}
 	b.want(b.one(events.OpGet, key("l1")), events.StatusFound, "")
 	b.want(b.one(events.OpGet, key("absent")), events.StatusNotStored, "")
 	b.want(b.put("l1", "2", events.Version{}), events.StatusNotStored, "")
-	if err := b.Survey(func() error { return nil }); err != nil {
+	if err := b.CountMisplaced(func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if i := b.Info(); i.Clean || i.Misplaced != 1 || i.Rule != "" || i.Map.Epoch != 2 {
@@ -92,7 +92,7 @@ func TestNode_CannotFollowTheNewerMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	info.Map = m.ID()
-	if err := b.Heard(info, events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(info, events.PathNATS); err != nil {
 		t.Errorf("the elder has to go: %v", err)
 	}
 	for _, k := range []string{"l1", "absent"} {
@@ -111,14 +111,14 @@ func TestNode_HearsThatAChangeIsOver(t *testing.T) {
 	without.Nodes = without.Nodes[1:] // linux has left
 	info := newBench(t, "mac", without).Info()
 	info.Earlier = []events.Cluster{cluster(1, 1)}
-	if err := b.Heard(info, events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(info, events.PathNATS); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.Members().View().Unclean; !slices.Contains(got, "linux") {
 		t.Fatalf("at first it waits for %v", got)
 	}
 	info.Earlier = []events.Cluster{}
-	if err := b.Heard(info, events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(info, events.PathNATS); err != nil {
 		t.Fatal(err)
 	}
 	if v := b.Members().View(); !v.Over() {
@@ -135,7 +135,7 @@ func TestNode_GivenUp(t *testing.T) {
 		if !empty {
 			b.put("l1", "1", events.Version{})
 		}
-		if err := b.Heard(newBench(t, "mac", newer).Info(), events.PathNATS); err != nil {
+		if err := b.HandlePeerInfo(newBench(t, "mac", newer).Info(), events.PathNATS); err != nil {
 			t.Error(err)
 		}
 		if follows := b.Map().Epoch() == 2; follows != empty {
@@ -153,7 +153,7 @@ func TestNode_ANewerMapOfANodeNotKnown(t *testing.T) {
 	b := newBench(t, "android", cluster(1, 1))
 	b.put("p1", "1", events.Version{})
 	b.now = b.now.Add(time.Second)
-	if err := b.Heard(newBench(t, "pi", grown(2)).Info(), events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(newBench(t, "pi", grown(2)).Info(), events.PathNATS); err != nil {
 		t.Error(err)
 	}
 	b.want(b.one(events.OpGet, key("p1")), events.StatusFound, "")
@@ -177,7 +177,7 @@ func TestNode_WhatIsNoNewerMap(t *testing.T) {
 	} {
 		b := newBench(t, "android", cluster(2, 1))
 		b.now = b.now.Add(time.Second)
-		if err := b.Heard(newBench(t, "mac", c).Info(), events.PathNATS); err != nil {
+		if err := b.HandlePeerInfo(newBench(t, "mac", c).Info(), events.PathNATS); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		b.want(b.put("a1", "x", events.Version{}), events.StatusStored, "")
@@ -186,7 +186,7 @@ func TestNode_WhatIsNoNewerMap(t *testing.T) {
 	b.now = b.now.Add(time.Second)
 	made := newBench(t, "mac", cluster(2, 1)).Info()
 	made.Map.Epoch = 99 // its cluster does not say so
-	if err := b.Heard(made, events.PathNATS); err != nil {
+	if err := b.HandlePeerInfo(made, events.PathNATS); err != nil {
 		t.Error(err)
 	}
 	b.want(b.put("a1", "x", events.Version{}), events.StatusStored, "")
