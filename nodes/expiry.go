@@ -9,7 +9,7 @@ import (
 	"dht/nodes/members"
 )
 
-// WatermarkLead is how far [Store.ExpiryWatermark] may be ahead of the latest time that was passed to [Store.End].
+// WatermarkLead is how far [Store.ExpiryWatermark] may be ahead of the latest time that was passed to [Store.AdvanceExpiryWatermark].
 const WatermarkLead = time.Second
 
 // StartExpiryClock starts the expiry clock; see [events.Calendar]. Call it after the other nodes had time to answer, and wait for

@@ -32,7 +32,7 @@
 //
 // EXEC runs the commands since MULTI on copies of the records, which are then written on condition that no key has
 // changed; otherwise it runs them again. That is one atomic step for all keys of the same owners, and at several copies
-// for any 256 keys. Other transactions are split into several steps. A script, see package script, is always one step.
+// for any 256 keys. Other transactions are split into several steps. A script, see package lua, is always one step.
 //
 // # Forwarding
 //

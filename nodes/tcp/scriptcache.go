@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes/tcp/script"
+	"dht/nodes/redis/lua"
 )
 
 // scripts are those that clients have sent, and what runs them. Safe for concurrent use.
@@ -21,7 +21,7 @@ type scripts struct {
 }
 
 type knownScript struct {
-	*script.Script
+	*lua.Script
 	used   int    // the last time, as uses counts
 	loaded bool   // by SCRIPT LOAD on this node
 	loader string // the name of a user with some keys, if nobody else has loaded it
@@ -51,7 +51,7 @@ func newScripts(within time.Duration) *scripts {
 }
 
 // find is the script of that SHA-1, or nil.
-func (s *scripts) find(sha string) *script.Script {
+func (s *scripts) find(sha string) *lua.Script {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.known[sha]
@@ -64,12 +64,12 @@ func (s *scripts) find(sha string) *script.Script {
 }
 
 // compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD, see [knownScript] for loader.
-func (s *scripts) compile(text []byte, loaded bool, loader string) (code *script.Script, err error) {
-	if code = s.find(script.Name(text)); code != nil && !loaded {
+func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Script, err error) {
+	if code = s.find(lua.Name(text)); code != nil && !loaded {
 		return code, nil
 	}
 	if code == nil {
-		if code, err = script.Compile(bytes.Clone(text)); err != nil {
+		if code, err = lua.Compile(bytes.Clone(text)); err != nil {
 			return nil, replyError("ERR " + err.Error())
 		}
 	}
@@ -131,7 +131,7 @@ func (s *scripts) answer(sha []byte) []byte {
 }
 
 // findScript is the script of that SHA-1, which this node or another one knows, or nil.
-func (s *Server) findScript(name []byte) *script.Script {
+func (s *Server) findScript(name []byte) *lua.Script {
 	sha := strings.ToLower(string(name))
 	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
 		return known
@@ -164,7 +164,7 @@ func (s *Server) askForScripts(sha []byte) (text []byte) {
 	for range asked {
 		select {
 		case text := <-texts:
-			if len(text) > 0 && script.Name(text) == string(sha) {
+			if len(text) > 0 && lua.Name(text) == string(sha) {
 				return text
 			}
 		case <-giveUp:

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"dht/nodes/access"
+	"dht/nodes/redis/lua"
 	"dht/nodes/tcp/resp"
-	"dht/nodes/tcp/script"
 )
 
 func scriptCommands() []command {
@@ -66,7 +66,7 @@ func replyEval(s *session, c *call) error {
 		return s.server.splitError(errManyKeys)
 	}
 	return s.replyAtomically(keys, func() error {
-		r := script.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
+		r := lua.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
 		return s.run(code, &r)
 	})
 }
@@ -86,7 +86,7 @@ func cutKeys(args [][]byte) (keys, others [][]byte, err error) {
 }
 
 // run runs a script within a step. What it wrote does not count where it was stopped.
-func (s *session) run(code *script.Script, r *script.Run) error {
+func (s *session) run(code *lua.Script, r *lua.Run) error {
 	database, undo := s.database, s.step.save()
 	err := s.server.scripts.machines.Do(code, r)
 	s.database = database
@@ -132,7 +132,7 @@ func (s *session) doForScript(args [][]byte, readOnly bool) error {
 }
 
 // script is what a command is to run.
-func (s *session) script(c *call) (*script.Script, error) {
+func (s *session) script(c *call) (*lua.Script, error) {
 	if strings.HasPrefix(c.cmd.name, "EVALSHA") {
 		code := s.server.findScript(c.args[1])
 		if code == nil {

@@ -1,4 +1,4 @@
-package script
+package lua
 
 import (
 	"strconv"
@@ -6,10 +6,10 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
-func (m *machine) decodeJSON(l *lua.LState) int {
+func (m *machine) decodeJSON(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		l.ArgError(1, "expected 1 argument")
 	}
@@ -40,13 +40,13 @@ const (
 
 type jsonDecoder struct {
 	m    *machine
-	l    *lua.LState
+	l    *glua.LState
 	text string
 	at   int
 
 	kind   string // of the last that was read
 	from   int    // where that stands
-	scalar lua.LValue
+	scalar glua.LValue
 }
 
 func (d *jsonDecoder) want(kind, what string) {
@@ -60,7 +60,7 @@ func (d *jsonDecoder) fail(what string) {
 }
 
 // any is the value that begins with what was read last.
-func (d *jsonDecoder) any(depth int) lua.LValue {
+func (d *jsonDecoder) any(depth int) glua.LValue {
 	switch d.kind {
 	case jsonText, jsonNumber, jsonBool, jsonNull:
 		return d.scalar
@@ -79,7 +79,7 @@ func (d *jsonDecoder) any(depth int) lua.LValue {
 	return nil
 }
 
-func (d *jsonDecoder) list(t *lua.LTable, depth int) lua.LValue {
+func (d *jsonDecoder) list(t *glua.LTable, depth int) glua.LValue {
 	if d.next(); d.kind == jsonListEnd {
 		return t
 	}
@@ -94,13 +94,13 @@ func (d *jsonDecoder) list(t *lua.LTable, depth int) lua.LValue {
 	}
 }
 
-func (d *jsonDecoder) object(t *lua.LTable, depth int) lua.LValue {
+func (d *jsonDecoder) object(t *glua.LTable, depth int) glua.LValue {
 	if d.next(); d.kind == jsonObjectEnd {
 		return t
 	}
 	for {
 		d.want(jsonText, "object key string")
-		key := d.scalar.(lua.LString)
+		key := d.scalar.(glua.LString)
 		d.next()
 		d.want(jsonColon, "colon")
 		d.next()
@@ -120,7 +120,7 @@ func (d *jsonDecoder) next() {
 	for d.at < len(d.text) && strings.IndexByte(" \t\r\n", d.text[d.at]) >= 0 {
 		d.at++
 	}
-	d.from, d.scalar = d.at, lua.LNil
+	d.from, d.scalar = d.at, glua.LNil
 	if d.at == len(d.text) {
 		d.kind = jsonEnd
 		return
@@ -138,9 +138,9 @@ func (d *jsonDecoder) next() {
 	}
 	switch rest := d.text[d.at:]; {
 	case strings.HasPrefix(rest, "true"):
-		d.kind, d.scalar, d.at = jsonBool, lua.LTrue, d.at+4
+		d.kind, d.scalar, d.at = jsonBool, glua.LTrue, d.at+4
 	case strings.HasPrefix(rest, "false"):
-		d.kind, d.scalar, d.at = jsonBool, lua.LFalse, d.at+5
+		d.kind, d.scalar, d.at = jsonBool, glua.LFalse, d.at+5
 	case strings.HasPrefix(rest, "null"):
 		d.kind, d.scalar, d.at = jsonNull, d.m.null, d.at+4
 	default:
@@ -157,7 +157,7 @@ func (d *jsonDecoder) readNumber() {
 	for ; end > d.at; end-- {
 		d.m.budget.check(d.l)
 		if n, ok := parseNumber(d.text[d.at:end]); ok && d.text[d.at] != '+' {
-			d.kind, d.scalar, d.at = jsonNumber, lua.LNumber(n), end
+			d.kind, d.scalar, d.at = jsonNumber, glua.LNumber(n), end
 			return
 		}
 	}
@@ -167,7 +167,7 @@ func (d *jsonDecoder) readNumber() {
 func (d *jsonDecoder) readText() {
 	rest := d.text[d.at+1:]
 	if end := strings.IndexAny(rest, `"\`); end >= 0 && rest[end] == '"' {
-		d.kind, d.scalar, d.at = jsonText, lua.LString(rest[:end]), d.at+end+2
+		d.kind, d.scalar, d.at = jsonText, glua.LString(rest[:end]), d.at+end+2
 		return
 	}
 	var out []byte
@@ -180,7 +180,7 @@ func (d *jsonDecoder) readText() {
 		if c == '"' {
 			d.at++
 			d.m.budget.take(d.l, len(out))
-			d.kind, d.scalar = jsonText, lua.LString(out)
+			d.kind, d.scalar = jsonText, glua.LString(out)
 			return
 		}
 		if c != '\\' {

@@ -1,4 +1,4 @@
-package script
+package lua
 
 import (
 	"bytes"
@@ -9,7 +9,7 @@ import (
 	"math"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 	"github.com/yuin/gopher-lua/parse"
 )
 
@@ -18,7 +18,7 @@ type Script struct {
 	SHA      string // by which clients name it
 	Text     []byte
 	ReadOnly bool // its first line says that it writes nothing
-	code     *lua.FunctionProto
+	code     *glua.FunctionProto
 }
 
 // replyError is an error in Redis's words.
@@ -85,7 +85,7 @@ func (s *Script) options(line string) error {
 
 // compile parses, rewrites and compiles a chunk. The timer cannot interrupt it, so it fails early if it would take
 // longer than maxSteps instructions.
-func compile(text, name string, maxSteps int) (code *lua.FunctionProto, err error) {
+func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err error) {
 	defer func() { // the rewriter and the compiler report some errors by a panic
 		if r := recover(); r != nil {
 			code, err = nil, fmt.Errorf("%s: %v", name, r)
@@ -116,5 +116,5 @@ func compile(text, name string, maxSteps int) (code *lua.FunctionProto, err erro
 	if n := int64(r.constants); n*n/32 > int64(maxSteps) { // the compiler searches its constants linearly
 		return nil, fmt.Errorf("%s: chunk has too many constants", name)
 	}
-	return lua.Compile(chunk, name)
+	return glua.Compile(chunk, name)
 }

@@ -1,23 +1,23 @@
-package script
+package lua
 
 import (
 	"errors"
 	"regexp"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // commandError is what a command that failed raises, and pcall returns as a text.
-func (m *machine) commandError(l *lua.LState, text string) *lua.LTable {
+func (m *machine) commandError(l *glua.LState, text string) *glua.LTable {
 	t := l.CreateTable(0, 1)
 	m.budget.takeForTable(l, t, tableCost)
-	t.RawSetString("err", lua.LString(text))
+	t.RawSetString("err", glua.LString(text))
 	return t
 }
 
 // raise ends the script with an error in Redis's words, unless it catches it.
-func (m *machine) raise(l *lua.LState, text string) {
+func (m *machine) raise(l *glua.LState, text string) {
 	l.Error(m.commandError(l, text), 0)
 }
 
@@ -26,12 +26,12 @@ var line = regexp.MustCompile(source + `:(\d+)`)
 // failure is what a client reads of an error that ended a script.
 func failure(err error, sha string) string {
 	text, trace := err.Error(), ""
-	if raised := (*lua.ApiError)(nil); errors.As(err, &raised) {
+	if raised := (*glua.ApiError)(nil); errors.As(err, &raised) {
 		trace = raised.StackTrace
-		text = "ERR " + wording(lua.LVAsString(raised.Object))
-		if t, ok := raised.Object.(*lua.LTable); ok {
-			text = lua.LVAsString(t.RawGetString("err"))
-		} else if raised.Object == lua.LNil {
+		text = "ERR " + wording(glua.LVAsString(raised.Object))
+		if t, ok := raised.Object.(*glua.LTable); ok {
+			text = glua.LVAsString(t.RawGetString("err"))
+		} else if raised.Object == glua.LNil {
 			text = "ERR nil"
 		}
 	}

@@ -1,15 +1,15 @@
-package script
+package lua
 
 import (
 	"math"
 	"math/bits"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
-func (m *machine) openMath() (string, map[string]lua.LValue) {
+func (m *machine) openMath() (string, map[string]glua.LValue) {
 	const radiansPerDegree = math.Pi / 180
-	functions := map[string]lua.LGFunction{
+	functions := map[string]glua.LGFunction{
 		"random": m.rand, "randomseed": m.seed, "frexp": frexp, "modf": modf,
 		"max": extreme(func(a, b float64) bool { return a > b }), "min": extreme(func(a, b float64) bool { return a < b }),
 	}
@@ -20,32 +20,32 @@ func (m *machine) openMath() (string, map[string]lua.LValue) {
 		"deg": func(x float64) float64 { return x / radiansPerDegree },
 		"rad": func(x float64) float64 { return x * radiansPerDegree },
 	} {
-		functions[name] = func(l *lua.LState) int { return pushNumbers(l, f(checkNumber(l, 1))) }
+		functions[name] = func(l *glua.LState) int { return pushNumbers(l, f(checkNumber(l, 1))) }
 	}
 	for name, f := range map[string]func(a, b float64) float64{
 		"atan2": math.Atan2, "fmod": math.Mod, "mod": math.Mod, "pow": power,
 		"ldexp": func(a, b float64) float64 { return math.Ldexp(a, int(b)) },
 	} {
-		functions[name] = func(l *lua.LState) int { return pushNumbers(l, f(checkNumber(l, 1), checkNumber(l, 2))) }
+		functions[name] = func(l *glua.LState) int { return pushNumbers(l, f(checkNumber(l, 1), checkNumber(l, 2))) }
 	}
 	all := m.library(functions)
-	all["huge"], all["pi"] = lua.LNumber(math.Inf(1)), lua.LNumber(math.Pi)
+	all["huge"], all["pi"] = glua.LNumber(math.Inf(1)), glua.LNumber(math.Pi)
 	return "math", all
 }
 
-func pushNumbers(l *lua.LState, numbers ...float64) int {
+func pushNumbers(l *glua.LState, numbers ...float64) int {
 	for _, n := range numbers {
-		l.Push(lua.LNumber(n))
+		l.Push(glua.LNumber(n))
 	}
 	return len(numbers)
 }
 
-func frexp(l *lua.LState) int {
+func frexp(l *glua.LState) int {
 	fraction, exponent := math.Frexp(checkNumber(l, 1))
 	return pushNumbers(l, fraction, float64(exponent))
 }
 
-func modf(l *lua.LState) int {
+func modf(l *glua.LState) int {
 	whole, fraction := math.Modf(checkNumber(l, 1))
 	if math.IsInf(whole, 0) {
 		fraction = 0
@@ -54,8 +54,8 @@ func modf(l *lua.LState) int {
 }
 
 // extreme returns a function that selects the argument which beats all others.
-func extreme(beats func(a, b float64) bool) lua.LGFunction {
-	return func(l *lua.LState) int {
+func extreme(beats func(a, b float64) bool) glua.LGFunction {
+	return func(l *glua.LState) int {
 		best := checkNumber(l, 1)
 		for i := 2; i <= l.GetTop(); i++ {
 			if n := checkNumber(l, i); beats(n, best) {
@@ -72,16 +72,16 @@ func (m *machine) next() float64 {
 	return float64(m.random >> 17)
 }
 
-func (m *machine) seed(l *lua.LState) int {
+func (m *machine) seed(l *glua.LState) int {
 	m.random = uint64(uint32(int64(checkNumber(l, 1))))<<16 | 0x330E
 	return 0
 }
 
-func (m *machine) rand(l *lua.LState) int {
+func (m *machine) rand(l *glua.LState) int {
 	r, from, to := math.Mod(m.next(), 1<<31-1)/(1<<31-1), 1, 0
 	switch l.GetTop() {
 	case 0:
-		l.Push(lua.LNumber(r))
+		l.Push(glua.LNumber(r))
 		return 1
 	case 1:
 		to = checkInt(l, 1)
@@ -96,24 +96,24 @@ func (m *machine) rand(l *lua.LState) int {
 	return pushNumbers(l, math.Floor(r*(float64(to)-float64(from)+1))+float64(from))
 }
 
-func (m *machine) openBit() (string, map[string]lua.LValue) {
-	fold := func(f func(a, b int32) int32) lua.LGFunction {
-		return func(l *lua.LState) int {
+func (m *machine) openBit() (string, map[string]glua.LValue) {
+	fold := func(f func(a, b int32) int32) glua.LGFunction {
+		return func(l *glua.LState) int {
 			n := bitsOf(l, 1)
 			for i := 2; i <= l.GetTop(); i++ {
 				n = f(n, bitsOf(l, i))
 			}
-			l.Push(lua.LNumber(n))
+			l.Push(glua.LNumber(n))
 			return 1
 		}
 	}
-	shift := func(f func(a int32, by int) int32) lua.LGFunction {
-		return func(l *lua.LState) int {
-			l.Push(lua.LNumber(f(bitsOf(l, 1), int(bitsOf(l, 2)&31))))
+	shift := func(f func(a int32, by int) int32) glua.LGFunction {
+		return func(l *glua.LState) int {
+			l.Push(glua.LNumber(f(bitsOf(l, 1), int(bitsOf(l, 2)&31))))
 			return 1
 		}
 	}
-	return "bit", m.library(map[string]lua.LGFunction{
+	return "bit", m.library(map[string]glua.LGFunction{
 		"tobit":   fold(func(a, _ int32) int32 { return a }),
 		"band":    fold(func(a, b int32) int32 { return a & b }),
 		"bor":     fold(func(a, b int32) int32 { return a | b }),
@@ -129,19 +129,19 @@ func (m *machine) openBit() (string, map[string]lua.LValue) {
 	})
 }
 
-func shift1(f func(int32) int32) lua.LGFunction {
-	return func(l *lua.LState) int {
-		l.Push(lua.LNumber(f(bitsOf(l, 1))))
+func shift1(f func(int32) int32) glua.LGFunction {
+	return func(l *glua.LState) int {
+		l.Push(glua.LNumber(f(bitsOf(l, 1))))
 		return 1
 	}
 }
 
 // bitsOf is argument n modulo 2^32.
-func bitsOf(l *lua.LState, n int) int32 {
+func bitsOf(l *glua.LState, n int) int32 {
 	return int32(uint32(int64(math.Mod(math.RoundToEven(checkNumber(l, n)), 1<<32))))
 }
 
-func toHex(l *lua.LState) int {
+func toHex(l *glua.LState) int {
 	value, digits := uint32(bitsOf(l, 1)), 8
 	letters := "0123456789abcdef"
 	if l.GetTop() > 1 {
@@ -155,6 +155,6 @@ func toHex(l *lua.LState) int {
 		hex[i] = letters[value&15]
 		value >>= 4
 	}
-	l.Push(lua.LString(hex))
+	l.Push(glua.LString(hex))
 	return 1
 }

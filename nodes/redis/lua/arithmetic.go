@@ -1,36 +1,36 @@
-package script
+package lua
 
 import (
 	"math"
 	"math/big"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // asNumber converts a number or a numeric string. gopher-lua's own conversion reads "010" as octal.
-func asNumber(v lua.LValue) (float64, bool) {
+func asNumber(v glua.LValue) (float64, bool) {
 	switch v := v.(type) {
-	case lua.LNumber:
+	case glua.LNumber:
 		return float64(v), true
-	case lua.LString:
+	case glua.LString:
 		return parseNumber(string(v))
 	}
 	return 0, false
 }
 
 // checkNumber returns argument n, which must be a number or a numeric string.
-func checkNumber(l *lua.LState, n int) float64 {
+func checkNumber(l *glua.LState, n int) float64 {
 	f, ok := asNumber(l.Get(n))
 	if n > l.GetTop() {
 		l.ArgError(n, "number expected, got no value")
 	} else if !ok {
-		l.TypeError(n, lua.LTNumber)
+		l.TypeError(n, glua.LTNumber)
 	}
 	return f
 }
 
 // checkInt is checkNumber, truncated and clamped to 32 bits.
-func checkInt(l *lua.LState, n int) int {
+func checkInt(l *glua.LState, n int) int {
 	f := checkNumber(l, n)
 	if math.IsNaN(f) {
 		return 0
@@ -39,17 +39,17 @@ func checkInt(l *lua.LState, n int) int {
 }
 
 // operator returns a binary operator that converts numeric strings, and otherwise calls the metamethod event.
-func operator(event string, f func(a, b float64) float64) lua.LGFunction {
-	return func(l *lua.LState) int {
+func operator(event string, f func(a, b float64) float64) glua.LGFunction {
+	return func(l *glua.LState) int {
 		left, right := l.Get(1), l.Get(2)
 		a, leftOK := asNumber(left)
 		b, rightOK := asNumber(right)
 		if leftOK && rightOK {
-			l.Push(lua.LNumber(f(a, b)))
+			l.Push(glua.LNumber(f(a, b)))
 			return 1
 		}
-		for _, operand := range []lua.LValue{left, right} {
-			if handler := l.GetMetaField(operand, event); handler != lua.LNil && operand.Type() == lua.LTTable {
+		for _, operand := range []glua.LValue{left, right} {
+			if handler := l.GetMetaField(operand, event); handler != glua.LNil && operand.Type() == glua.LTTable {
 				l.Push(callValue(l, handler, left, right))
 				return 1
 			}
@@ -63,14 +63,14 @@ func operator(event string, f func(a, b float64) float64) lua.LGFunction {
 }
 
 // stringOperators returns metamethods for strings. gopher-lua tries them before its own conversion to a number.
-func stringOperators() map[string]lua.LGFunction {
+func stringOperators() map[string]glua.LGFunction {
 	minus := operator("__unm", func(a, _ float64) float64 { return -a })
-	return map[string]lua.LGFunction{
+	return map[string]glua.LGFunction{
 		"__add": operator("__add", func(a, b float64) float64 { return a + b }),
 		"__sub": operator("__sub", func(a, b float64) float64 { return a - b }),
 		"__mul": operator("__mul", func(a, b float64) float64 { return a * b }),
 		"__div": operator("__div", func(a, b float64) float64 { return a / b }),
-		"__unm": func(l *lua.LState) int {
+		"__unm": func(l *glua.LState) int {
 			l.Push(l.Get(1))
 			return minus(l)
 		},
@@ -78,12 +78,12 @@ func stringOperators() map[string]lua.LGFunction {
 }
 
 // forBound takes a bound of a numeric for loop and its role, and returns the bound as a number.
-func forBound(l *lua.LState) int {
+func forBound(l *glua.LState) int {
 	n, ok := asNumber(l.Get(1))
 	if !ok {
 		l.RaiseError("'for' %s must be a number", l.Get(2))
 	}
-	l.Push(lua.LNumber(n))
+	l.Push(glua.LNumber(n))
 	return 1
 }
 

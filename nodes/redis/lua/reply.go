@@ -1,4 +1,4 @@
-package script
+package lua
 
 import (
 	"bytes"
@@ -7,41 +7,41 @@ import (
 	"strconv"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 
 	"dht/nodes/tcp/resp"
 )
 
 // value is the reply at the beginning of b as scripts see it, and what follows it. b is well-formed: this node wrote
 // it.
-func (m *machine) value(b []byte) (v lua.LValue, rest []byte) {
+func (m *machine) value(b []byte) (v glua.LValue, rest []byte) {
 	kind := b[0]
 	head, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
 	switch kind {
 	case '+':
-		return m.fields("ok", lua.LString(head)), rest
+		return m.fields("ok", glua.LString(head)), rest
 	case '-':
-		return m.fields("err", lua.LString(head)), rest
+		return m.fields("err", glua.LString(head)), rest
 	case ':':
 		n, _ := strconv.ParseInt(string(head), 10, 64)
-		return lua.LNumber(n), rest
+		return glua.LNumber(n), rest
 	case ',':
 		f, _ := strconv.ParseFloat(string(head), 64)
-		return m.fields("double", lua.LNumber(f)), rest
+		return m.fields("double", glua.LNumber(f)), rest
 	case '#':
-		return lua.LBool(string(head) == "t"), rest
+		return glua.LBool(string(head) == "t"), rest
 	case '_':
-		return lua.LNil, rest
+		return glua.LNil, rest
 	}
 	n, _ := strconv.Atoi(string(head))
 	switch {
 	case n < 0:
-		return lua.LFalse, rest
+		return glua.LFalse, rest
 	case kind == '$':
-		return lua.LString(rest[:n]), rest[n+2:]
+		return glua.LString(rest[:n]), rest[n+2:]
 	case kind == '=':
-		text := m.fields("format", lua.LString(rest[:3]))
-		text.RawSetString("string", lua.LString(rest[4:n]))
+		text := m.fields("format", glua.LString(rest[:3]))
+		text.RawSetString("string", glua.LString(rest[4:n]))
 		return m.fields("verbatim_string", text), rest[n+2:]
 	case kind == '%' || kind == '~':
 		return m.members(kind, n, rest)
@@ -55,22 +55,22 @@ func (m *machine) value(b []byte) (v lua.LValue, rest []byte) {
 	return list, rest
 }
 
-func (m *machine) fields(name string, v lua.LValue) *lua.LTable {
+func (m *machine) fields(name string, v glua.LValue) *glua.LTable {
 	t := m.lua.CreateTable(0, 1)
 	t.RawSetString(name, v)
 	return t
 }
 
 // members is a map or a set of RESP3.
-func (m *machine) members(kind byte, n int, rest []byte) (lua.LValue, []byte) {
+func (m *machine) members(kind byte, n int, rest []byte) (glua.LValue, []byte) {
 	all, name := m.lua.CreateTable(0, n), "set"
 	if kind == '%' {
 		name = "map"
 	}
 	for range n {
-		var key, value lua.LValue
+		var key, value glua.LValue
 		key, rest = m.value(rest)
-		if value = lua.LTrue; kind == '%' {
+		if value = glua.LTrue; kind == '%' {
 			value, rest = m.value(rest)
 		}
 		all.RawSet(key, value)
@@ -85,14 +85,14 @@ const (
 )
 
 // reply writes what a script returns.
-func (m *machine) reply(out *resp.Writer, v lua.LValue) error {
+func (m *machine) reply(out *resp.Writer, v glua.LValue) error {
 	if err := m.write(out, v, len(out.Buf)+maxReplied, 0); err != nil {
 		m.budget.err = err
 	}
 	return m.budget.err
 }
 
-func (m *machine) write(out *resp.Writer, v lua.LValue, most, depth int) error {
+func (m *machine) write(out *resp.Writer, v glua.LValue, most, depth int) error {
 	if m.budget.exhausted() {
 		return m.budget.err
 	}
@@ -101,14 +101,14 @@ func (m *machine) write(out *resp.Writer, v lua.LValue, most, depth int) error {
 			maxInside)
 	}
 	switch v := v.(type) {
-	case lua.LString:
+	case glua.LString:
 		out.Text(string(v))
-	case lua.LNumber:
+	case glua.LNumber:
 		out.Int(truncated(float64(v)))
-	case lua.LBool:
+	case glua.LBool:
 		switch {
 		case m.proto == 3 && out.Proto == 3:
-			out.Buf = append(out.Buf, map[lua.LBool]string{true: "#t\r\n", false: "#f\r\n"}[v]...)
+			out.Buf = append(out.Buf, map[glua.LBool]string{true: "#t\r\n", false: "#f\r\n"}[v]...)
 		case bool(v):
 			out.Int(1)
 		case m.proto == 3:
@@ -116,7 +116,7 @@ func (m *machine) write(out *resp.Writer, v lua.LValue, most, depth int) error {
 		default:
 			out.Null()
 		}
-	case *lua.LTable:
+	case *glua.LTable:
 		return m.writeTable(out, v, most, depth)
 	default:
 		out.Null()
@@ -135,16 +135,16 @@ func truncated(f float64) int64 {
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
 // writeTable writes what a table stands for: by one of its fields, or a list up to the first nil.
-func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) error {
-	if text, ok := t.RawGetString("err").(lua.LString); ok {
+func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, most, depth int) error {
+	if text, ok := t.RawGetString("err").(glua.LString); ok {
 		out.Error(string(text))
 		return nil
 	}
-	if text, ok := t.RawGetString("ok").(lua.LString); ok {
+	if text, ok := t.RawGetString("ok").(glua.LString); ok {
 		out.Simple(oneLine.Replace(string(text)))
 		return nil
 	}
-	if f, ok := t.RawGetString("double").(lua.LNumber); ok {
+	if f, ok := t.RawGetString("double").(glua.LNumber); ok {
 		if text := appendNumber(nil, float64(f), 17); out.Proto == 3 {
 			out.Buf = append(append(append(out.Buf, ','), text...), "\r\n"...)
 		} else {
@@ -152,7 +152,7 @@ func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) e
 		}
 		return nil
 	}
-	if digits, ok := t.RawGetString("big_number").(lua.LString); ok {
+	if digits, ok := t.RawGetString("big_number").(glua.LString); ok {
 		if text := oneLine.Replace(string(digits)); out.Proto == 3 {
 			out.Buf = append(out.Buf, "("+text+"\r\n"...)
 		} else {
@@ -160,14 +160,14 @@ func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) e
 		}
 		return nil
 	}
-	if all, ok := t.RawGetString("map").(*lua.LTable); ok {
+	if all, ok := t.RawGetString("map").(*glua.LTable); ok {
 		return m.writeMembers(out, all, true, most, depth)
 	}
-	if all, ok := t.RawGetString("set").(*lua.LTable); ok {
+	if all, ok := t.RawGetString("set").(*glua.LTable); ok {
 		return m.writeMembers(out, all, false, most, depth)
 	}
 	n := 0
-	for t.RawGetInt(n+1) != lua.LNil {
+	for t.RawGetInt(n+1) != glua.LNil {
 		n++
 	}
 	out.Array(n)
@@ -179,7 +179,7 @@ func (m *machine) writeTable(out *resp.Writer, t *lua.LTable, most, depth int) e
 	return nil
 }
 
-func (m *machine) writeMembers(out *resp.Writer, t *lua.LTable, pairs bool, most, depth int) (err error) {
+func (m *machine) writeMembers(out *resp.Writer, t *glua.LTable, pairs bool, most, depth int) (err error) {
 	n := 0
 	for range eachField(t) {
 		n++

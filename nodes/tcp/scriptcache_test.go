@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 
-	"dht/nodes/tcp/script"
+	"dht/nodes/redis/lua"
 )
 
 // Scripts sent by EVAL do not evict those of SCRIPT LOAD, neither by their number nor by their size.
 func TestScripts_EvalEvictedFirst(t *testing.T) {
 	t.Parallel()
 	v := connect(t, cluster(t).addr("linux"))
-	sha := func(text string) string { return script.Name([]byte(text)) }
+	sha := func(text string) string { return lua.Name([]byte(text)) }
 	v.ask(`SCRIPT LOAD "return 1"`)
 	v.want(`EVAL "return 2" 0`, ":2\r\n")
 	v.ask(`SCRIPT LOAD "return 2"`)
@@ -43,6 +43,6 @@ func TestScripts_LimitedUserEvictsItsOwn(t *testing.T) {
 	}
 	for text, want := range map[string]string{"return 1": "1", "return 2": "1", "return 3": "0",
 		"return 0 --1099": "1"} {
-		admin.want("SCRIPT EXISTS "+script.Name([]byte(text)), "*1\r\n:"+want+"\r\n")
+		admin.want("SCRIPT EXISTS "+lua.Name([]byte(text)), "*1\r\n:"+want+"\r\n")
 	}
 }

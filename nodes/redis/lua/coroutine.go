@@ -1,52 +1,52 @@
-package script
+package lua
 
 import (
 	"iter"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // coroutine runs a function on its own Lua thread and goroutine. The coroutines of gopher-lua lose values and crash
 // when resume passes fewer values than yield expects.
 type coroutine struct {
-	status string       // as coroutine.status reports it
-	values []lua.LValue // passed by resume, yield or return
-	err    error        // raised by the function
+	status string        // as coroutine.status reports it
+	values []glua.LValue // passed by resume, yield or return
+	err    error         // raised by the function
 	resume func() (struct{}, bool)
 	yield  func(struct{}) bool
 	stop   func()
 }
 
-func (m *machine) openCoroutine() (string, map[string]lua.LValue) {
-	return "coroutine", m.library(map[string]lua.LGFunction{
+func (m *machine) openCoroutine() (string, map[string]glua.LValue) {
+	return "coroutine", m.library(map[string]glua.LGFunction{
 		"create": m.create, "wrap": m.wrap, "yield": m.yield, "running": m.runningCoroutine,
-		"resume": func(l *lua.LState) int {
+		"resume": func(l *glua.LState) int {
 			results, ok := m.resume(l, m.checkCoroutine(l), arguments(l, 2))
-			l.Push(lua.LBool(ok))
+			l.Push(glua.LBool(ok))
 			return 1 + push(l, results)
 		},
-		"status": func(l *lua.LState) int {
-			l.Push(lua.LString(m.coroutines[m.checkCoroutine(l)].status))
+		"status": func(l *glua.LState) int {
+			l.Push(glua.LString(m.coroutines[m.checkCoroutine(l)].status))
 			return 1
 		},
 	})
 }
 
-func (m *machine) checkCoroutine(l *lua.LState) *lua.LState {
-	thread, _ := l.Get(1).(*lua.LState)
+func (m *machine) checkCoroutine(l *glua.LState) *glua.LState {
+	thread, _ := l.Get(1).(*glua.LState)
 	if m.coroutines[thread] == nil {
 		l.ArgError(1, "coroutine expected")
 	}
 	return thread
 }
 
-func (m *machine) create(l *lua.LState) int {
+func (m *machine) create(l *glua.LState) int {
 	f := l.CheckFunction(1)
 	thread, co := m.newThread(l), &coroutine{status: "suspended"}
 	co.resume, co.stop = iter.Pull(func(yield func(struct{}) bool) {
 		co.yield = yield
 		thread.Push(f)
-		co.err = thread.PCall(push(thread, co.values), lua.MultRet, nil)
+		co.err = thread.PCall(push(thread, co.values), glua.MultRet, nil)
 		co.values = arguments(thread, 1)
 	})
 	m.coroutines[thread] = co
@@ -54,10 +54,10 @@ func (m *machine) create(l *lua.LState) int {
 	return 1
 }
 
-func (m *machine) wrap(l *lua.LState) int {
+func (m *machine) wrap(l *glua.LState) int {
 	m.create(l)
-	thread := l.Get(-1).(*lua.LState)
-	l.Push(l.NewFunction(func(l *lua.LState) int {
+	thread := l.Get(-1).(*glua.LState)
+	l.Push(l.NewFunction(func(l *glua.LState) int {
 		results, ok := m.resume(l, thread, arguments(l, 1))
 		if !ok {
 			l.Error(results[0], 1)
@@ -68,10 +68,10 @@ func (m *machine) wrap(l *lua.LState) int {
 }
 
 // resume runs a coroutine until it yields or ends, and returns its values, or its error and false.
-func (m *machine) resume(l, thread *lua.LState, args []lua.LValue) (results []lua.LValue, ok bool) {
+func (m *machine) resume(l, thread *glua.LState, args []glua.LValue) (results []glua.LValue, ok bool) {
 	co, caller := m.coroutines[thread], m.current
 	if co.status != "suspended" {
-		return []lua.LValue{lua.LString("cannot resume " + co.status + " coroutine")}, false
+		return []glua.LValue{glua.LString("cannot resume " + co.status + " coroutine")}, false
 	}
 	if caller != nil {
 		m.coroutines[caller].status = "normal"
@@ -85,26 +85,26 @@ func (m *machine) resume(l, thread *lua.LState, args []lua.LValue) (results []lu
 		m.coroutines[caller].status = "running"
 	}
 	if m.budget.check(l); co.err != nil {
-		return []lua.LValue{m.raised(l, co.err)}, false
+		return []glua.LValue{m.raised(l, co.err)}, false
 	}
 	return co.values, true
 }
 
-func (m *machine) yield(l *lua.LState) int {
+func (m *machine) yield(l *glua.LState) int {
 	co := m.coroutines[l]
 	if co == nil { // the main thread, or that of a protected call
-		l.Error(lua.LString("attempt to yield across metamethod/C-call boundary"), 0)
+		l.Error(glua.LString("attempt to yield across metamethod/C-call boundary"), 0)
 		return 0
 	}
 	if co.values = arguments(l, 1); !co.yield(struct{}{}) {
-		l.Error(lua.LString("the script has ended"), 0)
+		l.Error(glua.LString("the script has ended"), 0)
 	}
 	return push(l, co.values)
 }
 
-func (m *machine) runningCoroutine(l *lua.LState) int {
+func (m *machine) runningCoroutine(l *glua.LState) int {
 	if m.current == nil {
-		l.Push(lua.LNil)
+		l.Push(glua.LNil)
 	} else {
 		l.Push(m.current)
 	}
@@ -120,8 +120,8 @@ func (m *machine) stopCoroutines() {
 }
 
 // arguments returns the arguments of a function, beginning with number from.
-func arguments(l *lua.LState, from int) []lua.LValue {
-	values := make([]lua.LValue, max(0, l.GetTop()-from+1))
+func arguments(l *glua.LState, from int) []glua.LValue {
+	values := make([]glua.LValue, max(0, l.GetTop()-from+1))
 	for i := range values {
 		values[i] = l.Get(from + i)
 	}
@@ -129,7 +129,7 @@ func arguments(l *lua.LState, from int) []lua.LValue {
 }
 
 // push pushes values, and returns their number.
-func push(l *lua.LState, values []lua.LValue) int {
+func push(l *glua.LState, values []glua.LValue) int {
 	for _, v := range values {
 		l.Push(v)
 	}

@@ -1,11 +1,11 @@
-package script
+package lua
 
 import (
 	"math/rand/v2"
 	"runtime"
 	"time"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 
 	"dht/nodes/tcp/resp"
 )
@@ -52,23 +52,23 @@ func (all *Machines) Do(s *Script, r *Run) error {
 
 // machine is a Lua state that runs one script after the other.
 type machine struct {
-	lua    *lua.LState
+	lua    *glua.LState
 	budget budget
 	run    *Run
 	proto  int // of the replies to its commands
 
-	globals *lua.LTable                 // what scripts find by name
-	env     *lua.LTable                 // globals, as scripts see them
-	frozen  map[*lua.LTable]*lua.LTable // read-only tables, and the tables that hold their fields
-	null    *lua.LUserData              // of JSON
+	globals *glua.LTable                  // what scripts find by name
+	env     *glua.LTable                  // globals, as scripts see them
+	frozen  map[*glua.LTable]*glua.LTable // read-only tables, and the tables that hold their fields
+	null    *glua.LUserData               // of JSON
 	random  uint64
 	replies []byte // room for the reply to a command
 
-	threads   []*lua.LState // for protected calls, see protect
-	protected int           // such calls that are under way
+	threads   []*glua.LState // for protected calls, see protect
+	protected int            // such calls that are under way
 
-	coroutines map[*lua.LState]*coroutine // of this run
-	current    *lua.LState                // the running coroutine, or nil
+	coroutines map[*glua.LState]*coroutine // of this run
+	current    *glua.LState                // the running coroutine, or nil
 }
 
 const (
@@ -77,13 +77,13 @@ const (
 )
 
 func newMachine(most bounds) *machine {
-	m := &machine{frozen: map[*lua.LTable]*lua.LTable{}, coroutines: map[*lua.LState]*coroutine{},
+	m := &machine{frozen: map[*glua.LTable]*glua.LTable{}, coroutines: map[*glua.LState]*coroutine{},
 		budget: newBudget(most)}
-	m.lua = lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, MinimizeStackMemory: true,
+	m.lua = glua.NewState(glua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, MinimizeStackMemory: true,
 		RegistrySize: firstRegisters, RegistryMaxSize: maxRegisters, RegistryGrowStep: firstRegisters})
 	m.null = m.lua.NewUserData()
 	m.globals = m.lua.NewTable()
-	for _, open := range []func() (name string, functions map[string]lua.LValue){m.openBase, m.openTable, m.openMath,
+	for _, open := range []func() (name string, functions map[string]glua.LValue){m.openBase, m.openTable, m.openMath,
 		m.openCoroutine, m.openString, m.openBit, m.openJSON, m.openPack, m.openRedis} {
 		name, functions := open()
 		library := m.globals
@@ -104,20 +104,20 @@ func newMachine(most bounds) *machine {
 	return m
 }
 
-func noGlobal(l *lua.LState) int {
-	l.RaiseError("Script attempted to access nonexistent global variable '%s'", lua.LVAsString(l.Get(2)))
+func noGlobal(l *glua.LState) int {
+	l.RaiseError("Script attempted to access nonexistent global variable '%s'", glua.LVAsString(l.Get(2)))
 	return 0
 }
 
 // freeze is a table that reads as t, and cannot be written to.
-func (m *machine) freeze(t *lua.LTable) *lua.LTable {
+func (m *machine) freeze(t *glua.LTable) *glua.LTable {
 	cover, meta := m.lua.NewTable(), m.lua.NewTable()
 	meta.RawSetString("__index", t)
-	meta.RawSetString("__newindex", m.lua.NewFunction(func(l *lua.LState) int {
+	meta.RawSetString("__newindex", m.lua.NewFunction(func(l *glua.LState) int {
 		l.RaiseError(readOnly)
 		return 0
 	}))
-	meta.RawSetString("__metatable", lua.LFalse)
+	meta.RawSetString("__metatable", glua.LFalse)
 	cover.Metatable = meta
 	m.frozen[cover] = t
 	return cover
@@ -126,18 +126,18 @@ func (m *machine) freeze(t *lua.LTable) *lua.LTable {
 const readOnly = "Attempt to modify a readonly table"
 
 // writable is the table that is argument n of a function which writes to it.
-func (m *machine) writable(l *lua.LState, n int) *lua.LTable {
+func (m *machine) writable(l *glua.LState, n int) *glua.LTable {
 	t := l.CheckTable(n)
 	if _, ok := m.frozen[t]; ok {
-		l.Error(lua.LString(readOnly), 0)
+		l.Error(glua.LString(readOnly), 0)
 	}
 	return t
 }
 
 // readable returns the table that holds the fields of argument n. It must not become a value of the script.
-func (m *machine) readable(l *lua.LState, n int) *lua.LTable {
+func (m *machine) readable(l *glua.LState, n int) *glua.LTable {
 	t := l.CheckTable(n)
-	if t.Metatable != lua.LNil && m.frozen[t] != nil {
+	if t.Metatable != glua.LNil && m.frozen[t] != nil {
 		return m.frozen[t]
 	}
 	return t
@@ -170,16 +170,16 @@ func (m *machine) do(s *Script, r *Run) error {
 }
 
 // function is code that sees the globals.
-func (m *machine) function(code *lua.FunctionProto) *lua.LFunction {
+func (m *machine) function(code *glua.FunctionProto) *glua.LFunction {
 	f := m.lua.NewFunctionFromProto(code)
 	f.Env = m.env
 	return f
 }
 
-func (m *machine) list(texts [][]byte) *lua.LTable {
+func (m *machine) list(texts [][]byte) *glua.LTable {
 	t := m.lua.CreateTable(len(texts), 0)
 	for i, text := range texts {
-		t.RawSetInt(i+1, lua.LString(text))
+		t.RawSetInt(i+1, glua.LString(text))
 	}
 	return t
 }

@@ -1,9 +1,9 @@
-package script
+package lua
 
 import (
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // maxProtected is how many protected calls may stand within each other.
@@ -11,7 +11,7 @@ const maxProtected = 150
 
 // protect calls f, and returns what it returns or raises. It runs on a thread of its own: where an error ends a call,
 // gopher-lua takes the variables that functions share from each other on the whole thread.
-func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (results []lua.LValue, ok bool) {
+func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
 	if m.protected++; m.protected > maxProtected {
 		m.protected--
 		l.RaiseError("stack overflow")
@@ -19,12 +19,12 @@ func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (resu
 	defer func() { m.protected-- }()
 	thread := m.thread(l)
 	thread.Push(f)
-	err := thread.PCall(push(thread, args), lua.MultRet, nil)
+	err := thread.PCall(push(thread, args), glua.MultRet, nil)
 	m.budget.check(l)
 	if err != nil {
 		thread.SetTop(0)
 		m.threads = append(m.threads, thread)
-		return []lua.LValue{m.raised(l, err)}, false
+		return []glua.LValue{m.raised(l, err)}, false
 	}
 	results = arguments(thread, 1)
 	thread.SetTop(0)
@@ -33,7 +33,7 @@ func (m *machine) protect(l *lua.LState, f lua.LValue, args ...lua.LValue) (resu
 }
 
 // thread is one that runs nothing.
-func (m *machine) thread(l *lua.LState) *lua.LState {
+func (m *machine) thread(l *glua.LState) *glua.LState {
 	if last := len(m.threads) - 1; last >= 0 {
 		thread := m.threads[last]
 		m.threads = m.threads[:last]
@@ -42,7 +42,7 @@ func (m *machine) thread(l *lua.LState) *lua.LState {
 	return m.newThread(l)
 }
 
-func (m *machine) newThread(l *lua.LState) *lua.LState {
+func (m *machine) newThread(l *glua.LState) *glua.LState {
 	m.budget.take(l, threadCost)
 	l.RemoveContext() // else the thread gets a context of its own, with a goroutine
 	defer l.SetContext(&m.budget)
@@ -52,25 +52,25 @@ func (m *machine) newThread(l *lua.LState) *lua.LState {
 }
 
 // raised returns the value of a caught error. A message is a new string, so its memory is counted.
-func (m *machine) raised(l *lua.LState, err error) lua.LValue {
-	api, ok := err.(*lua.ApiError)
+func (m *machine) raised(l *glua.LState, err error) glua.LValue {
+	api, ok := err.(*glua.ApiError)
 	if !ok {
-		return lua.LString(err.Error())
+		return glua.LString(err.Error())
 	}
-	if words, ok := api.Object.(lua.LString); ok {
+	if words, ok := api.Object.(glua.LString); ok {
 		message := strings.Clone(wording(string(words))) // a constant cannot be tracked
 		m.budget.take(l, len(message))
 		m.budget.trackString(message)
-		return lua.LString(message)
+		return glua.LString(message)
 	}
 	return api.Object
 }
 
 // pcall returns the text of an error that a command has made, as Redis does.
-func (m *machine) pcall(l *lua.LState) int {
+func (m *machine) pcall(l *glua.LState) int {
 	results, ok := m.protect(l, l.CheckAny(1), arguments(l, 2)...)
-	if t, isTable := first(results).(*lua.LTable); isTable && !ok {
-		if words, ok := t.RawGetString("err").(lua.LString); ok {
+	if t, isTable := first(results).(*glua.LTable); isTable && !ok {
+		if words, ok := t.RawGetString("err").(glua.LString); ok {
 			results[0] = words
 		}
 	}
@@ -78,7 +78,7 @@ func (m *machine) pcall(l *lua.LState) int {
 }
 
 // xpcall lets a function make something of the error.
-func (m *machine) xpcall(l *lua.LState) int {
+func (m *machine) xpcall(l *glua.LState) int {
 	f, handler := l.CheckAny(1), l.CheckAny(2)
 	results, ok := m.protect(l, f)
 	if !ok {
@@ -90,14 +90,14 @@ func (m *machine) xpcall(l *lua.LState) int {
 	return pushAll(l, ok, results)
 }
 
-func first(results []lua.LValue) lua.LValue {
+func first(results []glua.LValue) glua.LValue {
 	if len(results) == 0 {
-		return lua.LNil
+		return glua.LNil
 	}
 	return results[0]
 }
 
-func pushAll(l *lua.LState, ok bool, results []lua.LValue) int {
-	l.Push(lua.LBool(ok))
+func pushAll(l *glua.LState, ok bool, results []glua.LValue) int {
+	l.Push(glua.LBool(ok))
 	return 1 + push(l, results)
 }

@@ -1,4 +1,4 @@
-package script
+package lua
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // threadCost is what a coroutine takes.
@@ -17,8 +17,8 @@ const threadCost = 32 << 10
 const textCost = 32
 
 // library makes functions of Lua of those of Go.
-func (m *machine) library(functions map[string]lua.LGFunction) map[string]lua.LValue {
-	all := make(map[string]lua.LValue, len(functions))
+func (m *machine) library(functions map[string]glua.LGFunction) map[string]glua.LValue {
+	all := make(map[string]glua.LValue, len(functions))
 	for name, f := range functions {
 		all[name] = m.lua.NewFunction(f)
 	}
@@ -26,42 +26,42 @@ func (m *machine) library(functions map[string]lua.LGFunction) map[string]lua.LV
 }
 
 // theirs are functions of a library of gopher-lua.
-func (m *machine) theirs(open lua.LGFunction, library string, names ...string) map[string]lua.LValue {
+func (m *machine) theirs(open glua.LGFunction, library string, names ...string) map[string]glua.LValue {
 	m.lua.Push(m.lua.NewFunction(open))
-	m.lua.Push(lua.LString(library))
+	m.lua.Push(glua.LString(library))
 	m.lua.Call(1, 1)
-	from := m.lua.Get(-1).(*lua.LTable)
+	from := m.lua.Get(-1).(*glua.LTable)
 	m.lua.Pop(1)
-	all := map[string]lua.LValue{}
+	all := map[string]glua.LValue{}
 	for _, name := range names {
 		all[name] = from.RawGetString(name)
 	}
 	return all
 }
 
-func (m *machine) openBase() (string, map[string]lua.LValue) {
-	all := m.library(map[string]lua.LGFunction{
+func (m *machine) openBase() (string, map[string]glua.LValue) {
+	all := m.library(map[string]glua.LGFunction{
 		"assert": assert, "error": raiseValue, "collectgarbage": returnZero, "gcinfo": returnZero,
 		"getmetatable": m.getMetatable, "setmetatable": m.setMetatable, "load": m.load, "loadstring": m.loadString,
 		"pcall": m.pcall, "xpcall": m.xpcall, "rawget": m.baseRawGet, "rawset": m.baseRawSet, "select": selectArgs,
-		"next": m.baseNext, "pairs": m.iterator(m.baseNext, lua.LNil), "ipairs": m.iterator(nextItem, lua.LNumber(0)),
+		"next": m.baseNext, "pairs": m.iterator(m.baseNext, glua.LNil), "ipairs": m.iterator(nextItem, glua.LNumber(0)),
 		"tonumber": toNumber, "tostring": toString, "unpack": unpack,
 	})
-	maps.Copy(all, m.theirs(lua.OpenBase, "", "rawequal", "type"))
-	all["_VERSION"] = lua.LString("Lua 5.1")
+	maps.Copy(all, m.theirs(glua.OpenBase, "", "rawequal", "type"))
+	all["_VERSION"] = glua.LString("Lua 5.1")
 	return "", all
 }
 
 // newEnv returns the environment of scripts: the globals, and the functions that rewritten code calls. These trust
 // their arguments, so the table must never become a value of a script.
-func (m *machine) newEnv() *lua.LTable {
+func (m *machine) newEnv() *glua.LTable {
 	env := m.freeze(m.globals)
-	for name, f := range map[string]lua.LGFunction{
+	for name, f := range map[string]glua.LGFunction{
 		nameConcat: m.concat, nameTable: m.completeTable, nameKey: constructorKey, nameGet: getField, nameSet: m.setField,
 		nameLength: lengthOf, nameMod: operator("__mod", modulo), namePow: operator("__pow", power), nameFor: forBound,
 		nameCount: m.count,
 	} {
-		env.RawSetString(name, m.lua.NewFunction(func(l *lua.LState) int {
+		env.RawSetString(name, m.lua.NewFunction(func(l *glua.LState) int {
 			m.budget.steps += 2 // the call replaces one instruction by at least three
 			return f(l)
 		}))
@@ -70,36 +70,36 @@ func (m *machine) newEnv() *lua.LTable {
 }
 
 // count counts the memory of a value that gopher-lua has just created, a function or the table arg, and returns it.
-func (m *machine) count(l *lua.LState) int {
+func (m *machine) count(l *glua.LState) int {
 	switch v := l.Get(1).(type) {
-	case *lua.LFunction:
+	case *glua.LFunction:
 		m.budget.takeForFunction(l, v)
-	case *lua.LTable:
-		m.budget.takeForTable(l, v, tableCost+int(lua.LVAsNumber(v.RawGetString("n")))*itemCost)
+	case *glua.LTable:
+		m.budget.takeForTable(l, v, tableCost+int(glua.LVAsNumber(v.RawGetString("n")))*itemCost)
 	}
 	return 1
 }
 
-func returnZero(l *lua.LState) int {
-	l.Push(lua.LNumber(0))
+func returnZero(l *glua.LState) int {
+	l.Push(glua.LNumber(0))
 	return 1
 }
 
-func (m *machine) baseRawGet(l *lua.LState) int {
+func (m *machine) baseRawGet(l *glua.LState) int {
 	l.Push(rawGet(m.readable(l, 1), l.CheckAny(2)))
 	return 1
 }
 
-func (m *machine) baseRawSet(l *lua.LState) int {
+func (m *machine) baseRawSet(l *glua.LState) int {
 	m.rawSet(l, m.writable(l, 1), l.CheckAny(2), l.CheckAny(3))
 	l.SetTop(1)
 	return 1
 }
 
-func selectArgs(l *lua.LState) int {
+func selectArgs(l *glua.LState) int {
 	count := l.GetTop() - 1
-	if s, ok := l.Get(1).(lua.LString); ok && strings.HasPrefix(string(s), "#") {
-		l.Push(lua.LNumber(count))
+	if s, ok := l.Get(1).(glua.LString); ok && strings.HasPrefix(string(s), "#") {
+		l.Push(glua.LNumber(count))
 		return 1
 	}
 	from := checkInt(l, 1)
@@ -113,27 +113,27 @@ func selectArgs(l *lua.LState) int {
 }
 
 // pushString returns s as the only result of a library function, which has counted its memory.
-func (m *machine) pushString(l *lua.LState, s string) int {
+func (m *machine) pushString(l *glua.LState, s string) int {
 	m.budget.trackString(s)
-	l.Push(lua.LString(s))
+	l.Push(glua.LString(s))
 	return 1
 }
 
-func (m *machine) getMetatable(l *lua.LState) int {
+func (m *machine) getMetatable(l *glua.LState) int {
 	l.CheckAny(1)
 	l.Push(l.GetMetatable(l.Get(1)))
-	if t, ok := l.Get(-1).(*lua.LTable); ok {
-		if hidden := t.RawGetString("__metatable"); hidden != lua.LNil {
+	if t, ok := l.Get(-1).(*glua.LTable); ok {
+		if hidden := t.RawGetString("__metatable"); hidden != glua.LNil {
 			l.Push(hidden)
 		}
 	}
 	return 1
 }
 
-func (m *machine) setMetatable(l *lua.LState) int {
+func (m *machine) setMetatable(l *glua.LState) int {
 	t := m.writable(l, 1)
-	l.CheckTypes(2, lua.LTNil, lua.LTTable)
-	if old, ok := t.Metatable.(*lua.LTable); ok && old.RawGetString("__metatable") != lua.LNil {
+	l.CheckTypes(2, glua.LTNil, glua.LTTable)
+	if old, ok := t.Metatable.(*glua.LTable); ok && old.RawGetString("__metatable") != glua.LNil {
 		l.RaiseError("cannot change a protected metatable")
 	}
 	l.SetMetatable(t, l.Get(2))
@@ -141,11 +141,11 @@ func (m *machine) setMetatable(l *lua.LState) int {
 	return 1
 }
 
-func assert(l *lua.LState) int {
+func assert(l *glua.LState) int {
 	l.CheckAny(1)
 	if !l.ToBool(1) {
 		message := "assertion failed!"
-		if l.Get(2) != lua.LNil {
+		if l.Get(2) != glua.LNil {
 			message = text(l, 2)
 		}
 		l.RaiseError("%s", message)
@@ -153,10 +153,10 @@ func assert(l *lua.LState) int {
 	return l.GetTop()
 }
 
-func raiseValue(l *lua.LState) int {
+func raiseValue(l *glua.LState) int {
 	value, level := l.Get(1), number(l, 2, 1)
 	if level > 0 && isText(value) {
-		value = lua.LString(text(l, 1))
+		value = glua.LString(text(l, 1))
 	}
 	if _, ok := l.GetStack(level); !ok { // there is no position to prepend
 		level = 0
@@ -165,17 +165,17 @@ func raiseValue(l *lua.LState) int {
 	return 0
 }
 
-func (m *machine) loadString(l *lua.LState) int {
+func (m *machine) loadString(l *glua.LState) int {
 	return m.loadText(l, text(l, 1), l.OptString(2, "string"))
 }
 
-func (m *machine) load(l *lua.LState) int {
+func (m *machine) load(l *glua.LState) int {
 	f, name := l.CheckFunction(1), l.OptString(2, "=(load)")
 	var all strings.Builder
 	for {
 		l.Push(f)
 		l.Call(0, 1)
-		part, ok := l.Get(-1).(lua.LString)
+		part, ok := l.Get(-1).(glua.LString)
 		l.Pop(1)
 		if !ok || part == "" {
 			break
@@ -186,13 +186,13 @@ func (m *machine) load(l *lua.LState) int {
 	return m.loadText(l, all.String(), name)
 }
 
-func (m *machine) loadText(l *lua.LState, chunk, name string) int {
+func (m *machine) loadText(l *glua.LState, chunk, name string) int {
 	m.budget.take(l, 100*len(chunk)+len(name)) // an error message repeats the name
 	m.budget.work(l, 10*len(chunk))
 	code, err := compile(chunk, name, m.budget.steps)
 	if err != nil {
-		l.Push(lua.LNil)
-		l.Push(lua.LString(err.Error()))
+		l.Push(glua.LNil)
+		l.Push(glua.LString(err.Error()))
 		return 2
 	}
 	l.Push(m.function(code))
@@ -200,7 +200,7 @@ func (m *machine) loadText(l *lua.LState, chunk, name string) int {
 }
 
 // concat is what a..b..c calls.
-func (m *machine) concat(l *lua.LState) int {
+func (m *machine) concat(l *glua.LState) int {
 	const numberSize = 24 // at most
 	n := l.GetTop()
 	size := 0
@@ -208,7 +208,7 @@ func (m *machine) concat(l *lua.LState) int {
 		if !isText(l.Get(i)) {
 			return m.concatPairs(l, n)
 		}
-		if s, ok := l.Get(i).(lua.LString); ok {
+		if s, ok := l.Get(i).(glua.LString); ok {
 			size += len(s)
 		} else {
 			size += numberSize
@@ -224,21 +224,21 @@ func (m *machine) concat(l *lua.LState) int {
 }
 
 // concatPairs joins from the right, by the metatable of what is no text.
-func (m *machine) concatPairs(l *lua.LState, n int) int {
+func (m *machine) concatPairs(l *glua.LState, n int) int {
 	right := l.Get(n)
 	for i := n - 1; i > 0; i-- {
 		left := l.Get(i)
 		if isText(left) && isText(right) {
 			joined := appendText(appendText(nil, left), right)
 			m.budget.take(l, len(joined))
-			right = lua.LString(joined)
+			right = glua.LString(joined)
 			continue
 		}
 		join := l.GetMetaField(left, "__concat")
-		if join == lua.LNil {
+		if join == glua.LNil {
 			join = l.GetMetaField(right, "__concat")
 		}
-		if join == lua.LNil {
+		if join == glua.LNil {
 			wrong := left
 			if isText(left) {
 				wrong = right
@@ -251,28 +251,28 @@ func (m *machine) concatPairs(l *lua.LState, n int) int {
 	return 1
 }
 
-func isText(v lua.LValue) bool { return v.Type() == lua.LTString || v.Type() == lua.LTNumber }
+func isText(v glua.LValue) bool { return v.Type() == glua.LTString || v.Type() == glua.LTNumber }
 
 // appendText appends a string or a number as Lua writes it.
-func appendText(dst []byte, v lua.LValue) []byte {
-	if n, ok := v.(lua.LNumber); ok {
+func appendText(dst []byte, v glua.LValue) []byte {
+	if n, ok := v.(glua.LNumber); ok {
 		return appendNumber(dst, float64(n), 14)
 	}
-	return append(dst, v.(lua.LString)...)
+	return append(dst, v.(glua.LString)...)
 }
 
 // text is argument n, a string or a number.
-func text(l *lua.LState, n int) string {
-	if n, ok := l.Get(n).(lua.LNumber); ok {
+func text(l *glua.LState, n int) string {
+	if n, ok := l.Get(n).(glua.LNumber); ok {
 		return string(appendNumber(nil, float64(n), 14))
 	}
-	if s, ok := l.Get(n).(lua.LString); ok {
+	if s, ok := l.Get(n).(glua.LString); ok {
 		return string(s)
 	}
 	if n > l.GetTop() {
 		l.ArgError(n, "string expected, got no value")
 	}
-	l.TypeError(n, lua.LTString)
+	l.TypeError(n, glua.LTString)
 	return ""
 }
 
@@ -294,17 +294,17 @@ func appendNumber(dst []byte, n float64, digits int) []byte {
 	return strconv.AppendFloat(dst, n, 'g', digits, 64)
 }
 
-func toString(l *lua.LState) int {
+func toString(l *glua.LState) int {
 	v := l.CheckAny(1)
 	if isText(v) {
-		l.Push(lua.LString(text(l, 1)))
+		l.Push(glua.LString(text(l, 1)))
 		return 1
 	}
 	l.Push(l.ToStringMeta(v))
 	return 1
 }
 
-func toNumber(l *lua.LState) int {
+func toNumber(l *glua.LState) int {
 	v, base := l.CheckAny(1), number(l, 2, 10)
 	if base != 10 {
 		digits, negative := strings.CutPrefix(strings.ToLower(strings.TrimSpace(text(l, 1))), "-")
@@ -321,16 +321,16 @@ func toNumber(l *lua.LState) int {
 			if negative && err == nil {
 				n = -n // wraps around, like C's strtoul
 			}
-			l.Push(lua.LNumber(n))
+			l.Push(glua.LNumber(n))
 			return 1
 		}
-		l.Push(lua.LNil)
+		l.Push(glua.LNil)
 		return 1
 	}
 	if n, ok := asNumber(v); ok {
-		l.Push(lua.LNumber(n))
+		l.Push(glua.LNumber(n))
 	} else {
-		l.Push(lua.LNil)
+		l.Push(glua.LNil)
 	}
 	return 1
 }

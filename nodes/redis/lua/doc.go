@@ -1,4 +1,4 @@
-// Package script runs the Lua scripts of EVAL as Redis 7 does, within bounds.
+// Package lua runs the Lua scripts of EVAL as Redis 7 does, within bounds.
 //
 // A script is compiled once, see [Compile], and run by one of a few [Machines]. It decides alone: what it calls is
 // carried out by [Run.Call], and what it returns is a reply in the Redis protocol. One that takes too many steps,
@@ -21,4 +21,4 @@
 //   - Calls nest 1,000 deep, and protected calls 150 deep. Redis allows about 20,000 and 200.
 //   - getmetatable returns false for a string, a library and _G.
 //   - struct, getfenv, setfenv, string.dump and the settings of cjson are missing. collectgarbage does nothing.
-package script
+package lua

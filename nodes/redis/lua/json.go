@@ -1,24 +1,24 @@
-package script
+package lua
 
 import (
 	"fmt"
 	"math"
 	"strconv"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // maxJSON is how many lists and objects may stand within each other.
 const maxJSON = 1000
 
-func (m *machine) openJSON() (string, map[string]lua.LValue) {
-	all := m.library(map[string]lua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
+func (m *machine) openJSON() (string, map[string]glua.LValue) {
+	all := m.library(map[string]glua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
 	all["null"] = m.null
-	all["_NAME"], all["_VERSION"] = lua.LString("cjson"), lua.LString("2.1.0")
+	all["_NAME"], all["_VERSION"] = glua.LString("cjson"), glua.LString("2.1.0")
 	return "cjson", all
 }
 
-func (m *machine) encodeJSON(l *lua.LState) int {
+func (m *machine) encodeJSON(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		l.ArgError(1, "expected 1 argument")
 	}
@@ -30,7 +30,7 @@ func (m *machine) encodeJSON(l *lua.LState) int {
 
 type jsonEncoder struct {
 	m    *machine
-	l    *lua.LState
+	l    *glua.LState
 	out  []byte
 	paid int // bytes of out
 }
@@ -46,17 +46,17 @@ func (e *jsonEncoder) payIfDue() {
 	}
 }
 
-func (e *jsonEncoder) value(v lua.LValue, depth int) {
+func (e *jsonEncoder) value(v glua.LValue, depth int) {
 	e.m.budget.work(e.l, 1)
 	e.payIfDue()
 	switch v := v.(type) {
-	case lua.LString:
+	case glua.LString:
 		e.text(string(v))
-	case lua.LNumber:
+	case glua.LNumber:
 		e.number(float64(v))
-	case lua.LBool:
+	case glua.LBool:
 		e.out = strconv.AppendBool(e.out, bool(v))
-	case *lua.LTable:
+	case *glua.LTable:
 		if depth++; depth > maxJSON {
 			e.l.RaiseError("Cannot serialise, excessive nesting (%d)", depth)
 		}
@@ -66,7 +66,7 @@ func (e *jsonEncoder) value(v lua.LValue, depth int) {
 			e.object(v, depth)
 		}
 	default:
-		if v != lua.LNil && v != lua.LValue(e.m.null) {
+		if v != glua.LNil && v != glua.LValue(e.m.null) {
 			e.l.RaiseError("Cannot serialise %s: type not supported", v.Type())
 		}
 		e.out = append(e.out, "null"...)
@@ -81,12 +81,12 @@ func (e *jsonEncoder) number(f float64) {
 }
 
 // length is how long a list is that t stands for, 0 where it is an object.
-func (e *jsonEncoder) length(t *lua.LTable) int {
+func (e *jsonEncoder) length(t *glua.LTable) int {
 	const dense, alwaysTaken = 2, 10
 	most, n := 0, 0
 	for key := range eachField(t) {
-		i, ok := key.(lua.LNumber)
-		if !ok || i < 1 || i != lua.LNumber(math.Floor(float64(i))) {
+		i, ok := key.(glua.LNumber)
+		if !ok || i < 1 || i != glua.LNumber(math.Floor(float64(i))) {
 			return 0
 		}
 		most, n = max(most, int(min(i, math.MaxInt32))), n+1
@@ -97,7 +97,7 @@ func (e *jsonEncoder) length(t *lua.LTable) int {
 	return most
 }
 
-func (e *jsonEncoder) list(t *lua.LTable, n, depth int) {
+func (e *jsonEncoder) list(t *glua.LTable, n, depth int) {
 	e.out = append(e.out, '[')
 	for i := range n {
 		if i > 0 {
@@ -108,7 +108,7 @@ func (e *jsonEncoder) list(t *lua.LTable, n, depth int) {
 	e.out = append(e.out, ']')
 }
 
-func (e *jsonEncoder) object(t *lua.LTable, depth int) {
+func (e *jsonEncoder) object(t *glua.LTable, depth int) {
 	e.out = append(e.out, '{')
 	first := true
 	for key, v := range eachField(t) {
@@ -117,9 +117,9 @@ func (e *jsonEncoder) object(t *lua.LTable, depth int) {
 		}
 		first = false
 		switch k := key.(type) {
-		case lua.LString:
+		case glua.LString:
 			e.text(string(k))
-		case lua.LNumber:
+		case glua.LNumber:
 			e.out = append(e.out, '"')
 			e.number(float64(k))
 			e.out = append(e.out, '"')

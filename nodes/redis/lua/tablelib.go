@@ -1,27 +1,27 @@
-package script
+package lua
 
 import (
 	"sort"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
-func (m *machine) openTable() (string, map[string]lua.LValue) {
-	return "table", m.library(map[string]lua.LGFunction{
+func (m *machine) openTable() (string, map[string]glua.LValue) {
+	return "table", m.library(map[string]glua.LGFunction{
 		"concat": m.join, "foreach": m.forEach, "foreachi": m.forEachI, "getn": getN, "insert": m.insert,
 		"maxn": maxN, "remove": m.remove, "sort": m.sort,
 	})
 }
 
-func getN(l *lua.LState) int {
-	l.Push(lua.LNumber(l.CheckTable(1).Len()))
+func getN(l *glua.LState) int {
+	l.Push(glua.LNumber(l.CheckTable(1).Len()))
 	return 1
 }
 
-func maxN(l *lua.LState) int {
-	largest := lua.LNumber(0)
+func maxN(l *glua.LState) int {
+	largest := glua.LNumber(0)
 	for key := range eachField(l.CheckTable(1)) {
-		if n, ok := key.(lua.LNumber); ok {
+		if n, ok := key.(glua.LNumber); ok {
 			largest = max(largest, n)
 		}
 	}
@@ -29,9 +29,9 @@ func maxN(l *lua.LState) int {
 	return 1
 }
 
-func (m *machine) join(l *lua.LState) int {
+func (m *machine) join(l *glua.LState) int {
 	t, separator := l.CheckTable(1), ""
-	if l.Get(2) != lua.LNil {
+	if l.Get(2) != glua.LNil {
 		separator = text(l, 2)
 	}
 	from, to := number(l, 3, 1), number(l, 4, t.Len())
@@ -51,7 +51,7 @@ func (m *machine) join(l *lua.LState) int {
 	return m.pushString(l, string(joined))
 }
 
-func (m *machine) insert(l *lua.LState) int {
+func (m *machine) insert(l *glua.LState) int {
 	t := m.writable(l, 1)
 	end := t.Len() + 1
 	at, value := end, l.Get(l.GetTop())
@@ -70,14 +70,14 @@ func (m *machine) insert(l *lua.LState) int {
 	} else {
 		for i := end; i > at; i-- {
 			m.budget.work(l, 1)
-			m.rawSet(l, t, lua.LNumber(i), item(t, i-1))
+			m.rawSet(l, t, glua.LNumber(i), item(t, i-1))
 		}
 	}
-	m.rawSet(l, t, lua.LNumber(at), value)
+	m.rawSet(l, t, glua.LNumber(at), value)
 	return 0
 }
 
-func (m *machine) remove(l *lua.LState) int {
+func (m *machine) remove(l *glua.LState) int {
 	t := m.writable(l, 1)
 	size := t.Len()
 	at := number(l, 2, size)
@@ -90,14 +90,14 @@ func (m *machine) remove(l *lua.LState) int {
 	return 1
 }
 
-func (m *machine) sort(l *lua.LState) int {
+func (m *machine) sort(l *glua.LState) int {
 	t := m.writable(l, 1)
 	less := l.LessThan
-	if l.Get(2) != lua.LNil {
+	if l.Get(2) != glua.LNil {
 		f := l.CheckFunction(2)
-		less = func(a, b lua.LValue) bool { return lua.LVAsBool(callValue(l, f, a, b)) }
+		less = func(a, b glua.LValue) bool { return glua.LVAsBool(callValue(l, f, a, b)) }
 	}
-	values := make([]lua.LValue, t.Len())
+	values := make([]glua.LValue, t.Len())
 	m.budget.take(l, itemCost*len(values))
 	for i := range values {
 		values[i] = t.RawGetInt(i + 1)
@@ -113,7 +113,7 @@ func (m *machine) sort(l *lua.LState) int {
 	return 0
 }
 
-func (m *machine) forEach(l *lua.LState) int {
+func (m *machine) forEach(l *glua.LState) int {
 	t, f := m.readable(l, 1), l.CheckFunction(2)
 	for key, value := range eachField(t) {
 		if m.visit(l, f, key, value) {
@@ -123,10 +123,10 @@ func (m *machine) forEach(l *lua.LState) int {
 	return 0
 }
 
-func (m *machine) forEachI(l *lua.LState) int {
+func (m *machine) forEachI(l *glua.LState) int {
 	t, f := l.CheckTable(1), l.CheckFunction(2)
 	for i := range t.Len() {
-		if m.visit(l, f, lua.LNumber(i+1), item(t, i+1)) {
+		if m.visit(l, f, glua.LNumber(i+1), item(t, i+1)) {
 			return 1
 		}
 	}
@@ -134,39 +134,39 @@ func (m *machine) forEachI(l *lua.LState) int {
 }
 
 // visit calls f, and pushes its result unless that is nil.
-func (m *machine) visit(l *lua.LState, f, key, value lua.LValue) (pushed bool) {
+func (m *machine) visit(l *glua.LState, f, key, value glua.LValue) (pushed bool) {
 	m.budget.work(l, 1)
 	result := callValue(l, f, key, value)
-	if result != lua.LNil {
+	if result != glua.LNil {
 		l.Push(result)
 	}
-	return result != lua.LNil
+	return result != glua.LNil
 }
 
-func (m *machine) baseNext(l *lua.LState) int {
+func (m *machine) baseNext(l *glua.LState) int {
 	key, value := nextField(m.readable(l, 1), l.Get(2))
-	if l.Push(key); key == lua.LNil {
+	if l.Push(key); key == glua.LNil {
 		return 1
 	}
 	l.Push(value)
 	return 2
 }
 
-func nextItem(l *lua.LState) int {
+func nextItem(l *glua.LState) int {
 	i := checkInt(l, 2) + 1
 	value := item(l.CheckTable(1), i)
-	if value == lua.LNil {
+	if value == glua.LNil {
 		return 0
 	}
-	l.Push(lua.LNumber(i))
+	l.Push(glua.LNumber(i))
 	l.Push(value)
 	return 2
 }
 
 // iterator returns a function such as pairs, which begins a traversal by step at the key first.
-func (m *machine) iterator(step lua.LGFunction, first lua.LValue) lua.LGFunction {
+func (m *machine) iterator(step glua.LGFunction, first glua.LValue) glua.LGFunction {
 	f := m.lua.NewFunction(step)
-	return func(l *lua.LState) int {
+	return func(l *glua.LState) int {
 		t := l.CheckTable(1)
 		l.Push(f)
 		l.Push(t)
@@ -175,7 +175,7 @@ func (m *machine) iterator(step lua.LGFunction, first lua.LValue) lua.LGFunction
 	}
 }
 
-func unpack(l *lua.LState) int {
+func unpack(l *glua.LState) int {
 	t := l.CheckTable(1)
 	from, to := number(l, 2, 1), number(l, 3, t.Len())
 	if int64(to)-int64(from) >= maxRegisters {

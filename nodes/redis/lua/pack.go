@@ -1,23 +1,23 @@
-package script
+package lua
 
 import (
 	"encoding/binary"
 	"math"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // maxPacked is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
 const maxPacked = 16
 
-func (m *machine) openPack() (string, map[string]lua.LValue) {
-	all := m.library(map[string]lua.LGFunction{"pack": m.pack, "unpack": m.unpackAll, "unpack_one": m.unpackOne,
+func (m *machine) openPack() (string, map[string]glua.LValue) {
+	all := m.library(map[string]glua.LGFunction{"pack": m.pack, "unpack": m.unpackAll, "unpack_one": m.unpackOne,
 		"unpack_limit": m.unpackLimit})
-	all["_NAME"], all["_VERSION"] = lua.LString("cmsgpack"), lua.LString("lua-cmsgpack 0.4.0")
+	all["_NAME"], all["_VERSION"] = glua.LString("cmsgpack"), glua.LString("lua-cmsgpack 0.4.0")
 	return "cmsgpack", all
 }
 
-func (m *machine) pack(l *lua.LState) int {
+func (m *machine) pack(l *glua.LState) int {
 	if l.GetTop() == 0 {
 		l.ArgError(0, "MessagePack pack needs input.")
 	}
@@ -28,22 +28,22 @@ func (m *machine) pack(l *lua.LState) int {
 	return m.pushString(l, string(out))
 }
 
-func (m *machine) appendPacked(l *lua.LState, out []byte, v lua.LValue, depth int) []byte {
+func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth int) []byte {
 	m.budget.work(l, 1)
 	switch v := v.(type) {
-	case lua.LString:
+	case glua.LString:
 		m.budget.take(l, len(v)+5)
 		out = appendSize(out, len(v), 0xa0, 31, 0xd9)
 		return append(out, v...)
-	case lua.LNumber:
+	case glua.LNumber:
 		m.budget.take(l, 9)
 		return packNumber(out, float64(v))
-	case lua.LBool:
+	case glua.LBool:
 		if v {
 			return append(out, 0xc3)
 		}
 		return append(out, 0xc2)
-	case *lua.LTable:
+	case *glua.LTable:
 		if depth < maxPacked {
 			return m.packTable(l, out, v, depth+1)
 		}
@@ -101,16 +101,16 @@ func packNumber(out []byte, f float64) []byte {
 }
 
 // packTable packs a list where the keys are 1, 2, 3 …, else a map.
-func (m *machine) packTable(l *lua.LState, out []byte, t *lua.LTable, depth int) []byte {
+func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth int) []byte {
 	n, list := 0, true
-	most := lua.LNumber(0)
+	most := glua.LNumber(0)
 	for key := range eachField(t) {
-		i, ok := key.(lua.LNumber)
-		list = list && ok && i >= 1 && i == lua.LNumber(math.Floor(float64(i)))
+		i, ok := key.(glua.LNumber)
+		list = list && ok && i >= 1 && i == glua.LNumber(math.Floor(float64(i)))
 		most, n = max(most, i), n+1
 	}
 	m.budget.work(l, n)
-	if list && most == lua.LNumber(n) {
+	if list && most == glua.LNumber(n) {
 		out = appendSize(out, n, 0x90, 15, 0xdc)
 		for i := range n {
 			out = m.appendPacked(l, out, item(t, i+1), depth)
@@ -124,35 +124,35 @@ func (m *machine) packTable(l *lua.LState, out []byte, t *lua.LTable, depth int)
 	return out
 }
 
-func (m *machine) unpackAll(l *lua.LState) int {
+func (m *machine) unpackAll(l *glua.LState) int {
 	return m.unpack(l, math.MaxInt, 0, false)
 }
 
-func (m *machine) unpackOne(l *lua.LState) int {
+func (m *machine) unpackOne(l *glua.LState) int {
 	return m.unpack(l, 1, number(l, 2, 0), true)
 }
 
-func (m *machine) unpackLimit(l *lua.LState) int {
+func (m *machine) unpackLimit(l *glua.LState) int {
 	return m.unpack(l, max(0, number(l, 2, 0)), number(l, 3, 0), true)
 }
 
 // unpack gives at most so many values from a place on; in front of them where it stopped, -1 at the end.
-func (m *machine) unpack(l *lua.LState, most, from int, tells bool) int {
+func (m *machine) unpack(l *glua.LState, most, from int, tells bool) int {
 	data := text(l, 1)
 	if from < 0 || from > len(data) {
 		l.RaiseError("Start offset %d greater than input length %d.", from, len(data))
 	}
 	u := unpacker{m: m, l: l, data: data[from:]}
-	values := []lua.LValue{}
+	values := []glua.LValue{}
 	for len(u.data) > 0 && len(values) < most {
 		m.budget.take(l, 2*itemCost) // here and on the stack
 		values = append(values, u.value(0))
 	}
 	n := 0
 	if tells {
-		at := lua.LNumber(-1)
+		at := glua.LNumber(-1)
 		if len(u.data) > 0 {
-			at = lua.LNumber(len(data) - len(u.data))
+			at = glua.LNumber(len(data) - len(u.data))
 		}
 		l.Push(at)
 		n++
@@ -165,7 +165,7 @@ func (m *machine) unpack(l *lua.LState, most, from int, tells bool) int {
 
 type unpacker struct {
 	m    *machine
-	l    *lua.LState
+	l    *glua.LState
 	data string
 }
 
@@ -186,38 +186,38 @@ func (u *unpacker) uint(size int) (n uint64) {
 	return n
 }
 
-func (u *unpacker) value(depth int) lua.LValue {
+func (u *unpacker) value(depth int) glua.LValue {
 	u.m.budget.work(u.l, 1)
 	if depth > maxJSON {
 		u.l.RaiseError("Bad data format in input.")
 	}
 	switch c := byte(u.uint(1)); {
 	case c < 0x80 || c >= 0xe0:
-		return lua.LNumber(int8(c))
+		return glua.LNumber(int8(c))
 	case c < 0x90:
 		return u.table(int(c&15), true, depth)
 	case c < 0xa0:
 		return u.table(int(c&15), false, depth)
 	case c < 0xc0:
-		return lua.LString(u.cut(int(c & 31)))
+		return glua.LString(u.cut(int(c & 31)))
 	case c == 0xc0:
-		return lua.LNil
+		return glua.LNil
 	case c == 0xc2 || c == 0xc3:
-		return lua.LBool(c == 0xc3)
+		return glua.LBool(c == 0xc3)
 	case c >= 0xc4 && c <= 0xc6:
-		return lua.LString(u.cut(int(u.uint(1 << (c - 0xc4)))))
+		return glua.LString(u.cut(int(u.uint(1 << (c - 0xc4)))))
 	case c == 0xca:
-		return lua.LNumber(math.Float32frombits(uint32(u.uint(4))))
+		return glua.LNumber(math.Float32frombits(uint32(u.uint(4))))
 	case c == 0xcb:
-		return lua.LNumber(math.Float64frombits(u.uint(8)))
+		return glua.LNumber(math.Float64frombits(u.uint(8)))
 	case c >= 0xcc && c <= 0xcf:
-		return lua.LNumber(u.uint(1 << (c - 0xcc)))
+		return glua.LNumber(u.uint(1 << (c - 0xcc)))
 	case c >= 0xd0 && c <= 0xd3:
 		bytes := 1 << (c - 0xd0)
 		free := 64 - 8*bytes
-		return lua.LNumber(int64(u.uint(bytes)<<free) >> free)
+		return glua.LNumber(int64(u.uint(bytes)<<free) >> free)
 	case c >= 0xd9 && c <= 0xdb:
-		return lua.LString(u.cut(int(u.uint(1 << (c - 0xd9)))))
+		return glua.LString(u.cut(int(u.uint(1 << (c - 0xd9)))))
 	case c >= 0xdc && c <= 0xdf:
 		return u.table(int(u.uint(2<<(c&1))), c >= 0xde, depth)
 	}
@@ -225,18 +225,18 @@ func (u *unpacker) value(depth int) lua.LValue {
 	return nil
 }
 
-func (u *unpacker) table(n int, pairs bool, depth int) lua.LValue {
+func (u *unpacker) table(n int, pairs bool, depth int) glua.LValue {
 	t := u.l.CreateTable(0, 0)
 	u.m.budget.takeForTable(u.l, t, tableCost)
 	for i := range n {
-		key := lua.LValue(lua.LNumber(i + 1))
+		key := glua.LValue(glua.LNumber(i + 1))
 		if pairs {
 			key = u.value(depth + 1)
 		}
-		if key == lua.LNil {
+		if key == glua.LNil {
 			u.l.RaiseError("Bad data format in input.")
 		}
-		if f, ok := key.(lua.LNumber); ok && math.IsNaN(float64(f)) {
+		if f, ok := key.(glua.LNumber); ok && math.IsNaN(float64(f)) {
 			u.l.RaiseError("Bad data format in input.")
 		}
 		u.m.rawSet(u.l, t, key, u.value(depth+1))

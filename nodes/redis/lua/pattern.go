@@ -1,13 +1,13 @@
-package script
+package lua
 
 import (
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // matcher finds a pattern of Lua in a text, as Lua's own library does. What it does is counted: some patterns take
 // longer than anybody waits.
 type matcher struct {
-	l         *lua.LState
+	l         *glua.LState
 	budget    *budget
 	text      string
 	pattern   string
@@ -27,7 +27,7 @@ const (
 	capturePlace = -2
 )
 
-func (m *machine) matcher(l *lua.LState, text, pattern string) *matcher {
+func (m *machine) matcher(l *glua.LState, text, pattern string) *matcher {
 	return &matcher{l: l, budget: &m.budget, text: text, pattern: pattern}
 }
 
@@ -306,26 +306,26 @@ func (m *matcher) again(s int, digit byte) int {
 }
 
 // value is capture i of a match from..to; the whole match where there are none.
-func (m *matcher) value(i, from, to int) lua.LValue {
+func (m *matcher) value(i, from, to int) glua.LValue {
 	if i >= m.n {
 		if i != 0 {
 			m.l.RaiseError("invalid capture index")
 		}
-		return lua.LString(m.text[from:to])
+		return glua.LString(m.text[from:to])
 	}
 	switch c := m.captures[i]; c.size {
 	case captureOpen:
 		m.l.RaiseError("unfinished capture")
-		return lua.LNil
+		return glua.LNil
 	case capturePlace:
-		return lua.LNumber(c.from + 1)
+		return glua.LNumber(c.from + 1)
 	default:
-		return lua.LString(m.text[c.from : c.from+c.size])
+		return glua.LString(m.text[c.from : c.from+c.size])
 	}
 }
 
 // push leaves all captures, or the whole match where there are none and whole is true.
-func (m *matcher) push(l *lua.LState, from, to int, whole bool) int {
+func (m *matcher) push(l *glua.LState, from, to int, whole bool) int {
 	n := m.n
 	if n == 0 && whole {
 		n = 1

@@ -1,4 +1,4 @@
-package script
+package lua
 
 import (
 	"errors"
@@ -9,7 +9,7 @@ import (
 	"unsafe"
 	"weak"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // bounds are the limits of one run.
@@ -92,20 +92,20 @@ func (b *budget) Deadline() (time.Time, bool) { return time.Time{}, false }
 func (b *budget) Value(any) any { return nil }
 
 // check stops the run if it has exceeded a limit. Every library loop of unbounded length must call it.
-func (b *budget) check(l *lua.LState) {
+func (b *budget) check(l *glua.LState) {
 	if b.exhausted() {
 		l.RaiseError("%s", b.err.Error())
 	}
 }
 
 // work counts steps of a library function, and calls check.
-func (b *budget) work(l *lua.LState, steps int) {
+func (b *budget) work(l *glua.LState, steps int) {
 	b.steps -= steps
 	b.check(l)
 }
 
 // take counts memory that is about to be allocated, and calls check.
-func (b *budget) take(l *lua.LState, bytes int) {
+func (b *budget) take(l *glua.LState, bytes int) {
 	// Require some headroom after a collection, or a script near its limit would collect all the time.
 	if bytes > b.bytes && b.err == nil && (b.collect() < b.maxBytes/8 || bytes > b.bytes) {
 		b.err = fmt.Errorf("%w: it took more than %d MiB of memory", ErrStopped, b.maxBytes>>20)
@@ -115,13 +115,13 @@ func (b *budget) take(l *lua.LState, bytes int) {
 }
 
 // takeForTable is like take, for memory that is freed with t.
-func (b *budget) takeForTable(l *lua.LState, t *lua.LTable, bytes int) {
+func (b *budget) takeForTable(l *glua.LState, t *glua.LTable, bytes int) {
 	b.take(l, bytes)
 	b.track((*byte)(unsafe.Pointer(t)), bytes)
 }
 
 // takeForFunction is like take, for a new function and the variables that it has captured.
-func (b *budget) takeForFunction(l *lua.LState, f *lua.LFunction) {
+func (b *budget) takeForFunction(l *glua.LState, f *glua.LFunction) {
 	const functionCost, variableCost = 128, 64
 	bytes := functionCost + variableCost*len(f.Upvalues)
 	b.take(l, bytes)

@@ -1,15 +1,15 @@
-package script
+package lua
 
 import (
 	"fmt"
 	"math"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // format writes values as C's printf does.
-func (m *machine) format(l *lua.LState) int {
+func (m *machine) format(l *glua.LState) int {
 	layout, next := text(l, 1), 1
 	var out []byte
 	counted := 0
@@ -46,7 +46,7 @@ func (m *machine) format(l *lua.LState) int {
 }
 
 // appendFormat writes argument n by one verb, with what stands between % and that.
-func appendFormat(l *lua.LState, out []byte, flags string, verb byte, n int) []byte {
+func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []byte {
 	width, digits, precise := strings.Cut(strings.TrimLeft(flags, "-+ #0"), ".")
 	if len(width) > 2 || len(digits) > 2 || strings.ContainsAny(width+digits, "-+ #.") {
 		l.RaiseError("invalid format (width or precision too long)")

@@ -1,9 +1,9 @@
-package script
+package lua
 
 import (
 	"slices"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 
 	"dht/nodes/tcp/resp"
 )
@@ -14,44 +14,44 @@ const (
 	redisVersionNum = 7<<16 | 15
 )
 
-func (m *machine) openRedis() (string, map[string]lua.LValue) {
-	all := m.library(map[string]lua.LGFunction{
+func (m *machine) openRedis() (string, map[string]glua.LValue) {
+	all := m.library(map[string]glua.LGFunction{
 		"call": m.call, "pcall": m.callSafely, "sha1hex": m.sha1Hex, "error_reply": m.errorReply,
 		"status_reply": m.statusReply, "log": m.log, "setresp": m.setProto,
 		// There is no replication of scripts, and no debugger.
 		"replicate_commands": returnTrue, "set_repl": returnNothing, "breakpoint": returnFalse, "debug": returnNothing,
 	})
 	for i, name := range []string{"LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"} {
-		all[name] = lua.LNumber(i)
+		all[name] = glua.LNumber(i)
 	}
-	for name, n := range map[string]lua.LNumber{"REPL_NONE": 0, "REPL_AOF": 1, "REPL_SLAVE": 2, "REPL_REPLICA": 2,
+	for name, n := range map[string]glua.LNumber{"REPL_NONE": 0, "REPL_AOF": 1, "REPL_SLAVE": 2, "REPL_REPLICA": 2,
 		"REPL_ALL": 3, "REDIS_VERSION_NUM": redisVersionNum} {
 		all[name] = n
 	}
-	all["REDIS_VERSION"] = lua.LString(redisVersion)
+	all["REDIS_VERSION"] = glua.LString(redisVersion)
 	return "redis", all
 }
 
-func returnNothing(*lua.LState) int { return 0 }
+func returnNothing(*glua.LState) int { return 0 }
 
-func returnTrue(l *lua.LState) int {
-	l.Push(lua.LTrue)
+func returnTrue(l *glua.LState) int {
+	l.Push(glua.LTrue)
 	return 1
 }
 
-func returnFalse(l *lua.LState) int {
-	l.Push(lua.LFalse)
+func returnFalse(l *glua.LState) int {
+	l.Push(glua.LFalse)
 	return 1
 }
 
-func (m *machine) log(l *lua.LState) int {
+func (m *machine) log(l *glua.LState) int {
 	if l.GetTop() < 2 {
 		m.raise(l, "ERR redis.log() requires two arguments or more.")
 	}
 	return 0
 }
 
-func (m *machine) setProto(l *lua.LState) int {
+func (m *machine) setProto(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		m.raise(l, "ERR redis.setresp() requires one argument.")
 	}
@@ -63,21 +63,21 @@ func (m *machine) setProto(l *lua.LState) int {
 	return 0
 }
 
-func (m *machine) sha1Hex(l *lua.LState) int {
+func (m *machine) sha1Hex(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		m.raise(l, "ERR wrong number of arguments")
 	}
 	s := text(l, 1)
 	m.budget.work(l, len(s)/16)
-	l.Push(lua.LString(Name([]byte(s))))
+	l.Push(glua.LString(Name([]byte(s))))
 	return 1
 }
 
-func (m *machine) statusReply(l *lua.LState) int {
+func (m *machine) statusReply(l *glua.LState) int {
 	return m.single1(l, "ok", func(s string) string { return s })
 }
 
-func (m *machine) errorReply(l *lua.LState) int {
+func (m *machine) errorReply(l *glua.LState) int {
 	return m.single1(l, "err", func(s string) string {
 		if len(s) > 0 && s[0] == '-' {
 			s = s[1:]
@@ -89,23 +89,23 @@ func (m *machine) errorReply(l *lua.LState) int {
 }
 
 // single1 makes a table with one field of the one argument.
-func (m *machine) single1(l *lua.LState, field string, change func(string) string) int {
-	s, ok := l.Get(1).(lua.LString)
+func (m *machine) single1(l *glua.LState, field string, change func(string) string) int {
+	s, ok := l.Get(1).(glua.LString)
 	if l.GetTop() != 1 || !ok {
 		l.Push(m.commandError(l, "ERR wrong number or type of arguments"))
 		return 1
 	}
 	t := l.CreateTable(0, 1)
 	m.budget.takeForTable(l, t, tableCost+len(s))
-	t.RawSetString(field, lua.LString(change(string(s))))
+	t.RawSetString(field, glua.LString(change(string(s))))
 	l.Push(t)
 	return 1
 }
 
 // call carries out a command. What goes wrong ends the script.
-func (m *machine) call(l *lua.LState) int {
+func (m *machine) call(l *glua.LState) int {
 	value := m.command(l)
-	if t, ok := value.(*lua.LTable); ok && t.RawGetString("err") != lua.LNil {
+	if t, ok := value.(*glua.LTable); ok && t.RawGetString("err") != glua.LNil {
 		l.Error(t, 0)
 	}
 	l.Push(value)
@@ -113,12 +113,12 @@ func (m *machine) call(l *lua.LState) int {
 }
 
 // callSafely carries out a command, and returns what goes wrong.
-func (m *machine) callSafely(l *lua.LState) int {
+func (m *machine) callSafely(l *glua.LState) int {
 	l.Push(m.command(l))
 	return 1
 }
 
-func (m *machine) command(l *lua.LState) lua.LValue {
+func (m *machine) command(l *glua.LState) glua.LValue {
 	n := l.GetTop()
 	if n == 0 {
 		return m.commandError(l, "ERR Please specify at least one argument for this redis lib call")
@@ -126,10 +126,10 @@ func (m *machine) command(l *lua.LState) lua.LValue {
 	args := make([][]byte, n)
 	for i := range args {
 		switch v := l.Get(i + 1).(type) {
-		case lua.LString:
+		case glua.LString:
 			m.budget.take(l, len(v)) // before the copy: all arguments may be the same long string
 			args[i] = []byte(v)
-		case lua.LNumber:
+		case glua.LNumber:
 			args[i] = appendNumber(nil, float64(v), 17)
 			m.budget.take(l, len(args[i]))
 		default:
@@ -145,9 +145,9 @@ func (m *machine) command(l *lua.LState) lua.LValue {
 	}
 	value, _ := m.value(out.Buf)
 	switch v := value.(type) {
-	case lua.LString:
+	case glua.LString:
 		m.budget.trackString(string(v))
-	case *lua.LTable:
+	case *glua.LTable:
 		m.budget.takeForTable(l, v, tableCost+v.Len()*itemCost)
 	}
 	return value

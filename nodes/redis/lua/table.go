@@ -1,10 +1,10 @@
-package script
+package lua
 
 import (
 	"math"
 	"slices"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // gopher-lua keeps every positive integer key of a table in one slice, so t[20260101] = 1 would take 300 MB and make
@@ -26,13 +26,13 @@ const (
 // internal makes a Go type storable in a table. Scripts never see such values.
 type internal struct{}
 
-func (internal) String() string       { return "internal" }
-func (internal) Type() lua.LValueType { return lua.LTUserData }
+func (internal) String() string        { return "internal" }
+func (internal) Type() glua.LValueType { return glua.LTUserData }
 
 // sparse holds the integer keys of a table that lie beyond its slice. It is stored under the key internal{}.
 type sparse struct {
 	internal
-	values   map[int]lua.LValue // a deleted key stays, with the value nil
+	values   map[int]glua.LValue // a deleted key stays, with the value nil
 	keys     []int
 	unsorted bool
 }
@@ -44,31 +44,31 @@ type pendingKey struct {
 }
 
 // sliceIndex returns key as an integer, if gopher-lua would keep it in the slice.
-func sliceIndex(key lua.LValue) (int, bool) {
-	n, ok := key.(lua.LNumber)
-	if !ok || !(n >= 1 && n < lua.LNumber(lua.MaxArrayIndex)) {
+func sliceIndex(key glua.LValue) (int, bool) {
+	n, ok := key.(glua.LNumber)
+	if !ok || !(n >= 1 && n < glua.LNumber(glua.MaxArrayIndex)) {
 		return 0, false
 	}
-	return int(n), lua.LNumber(int(n)) == n
+	return int(n), glua.LNumber(int(n)) == n
 }
 
 // sparsePart returns nil if t has none.
-func sparsePart(t *lua.LTable) *sparse {
+func sparsePart(t *glua.LTable) *sparse {
 	s, _ := t.RawGetH(internal{}).(*sparse)
 	return s
 }
 
-func (s *sparse) get(i int) lua.LValue {
+func (s *sparse) get(i int) glua.LValue {
 	if s == nil || s.values[i] == nil {
-		return lua.LNil
+		return glua.LNil
 	}
 	return s.values[i]
 }
 
 // after returns the first field with a key above i, or nil.
-func (s *sparse) after(i int) (key, value lua.LValue) {
+func (s *sparse) after(i int) (key, value glua.LValue) {
 	if s == nil {
-		return lua.LNil, lua.LNil
+		return glua.LNil, glua.LNil
 	}
 	if s.unsorted {
 		slices.Sort(s.keys)
@@ -76,62 +76,62 @@ func (s *sparse) after(i int) (key, value lua.LValue) {
 	}
 	from, _ := slices.BinarySearch(s.keys, i+1)
 	for _, k := range s.keys[from:] {
-		if v := s.values[k]; v != lua.LNil {
-			return lua.LNumber(k), v
+		if v := s.values[k]; v != glua.LNil {
+			return glua.LNumber(k), v
 		}
 	}
-	return lua.LNil, lua.LNil
+	return glua.LNil, glua.LNil
 }
 
-func rawGet(t *lua.LTable, key lua.LValue) lua.LValue {
+func rawGet(t *glua.LTable, key glua.LValue) glua.LValue {
 	if i, ok := sliceIndex(key); ok && i > t.Len() {
 		return sparsePart(t).get(i)
 	}
 	return t.RawGet(key)
 }
 
-func item(t *lua.LTable, i int) lua.LValue { return rawGet(t, lua.LNumber(i)) }
+func item(t *glua.LTable, i int) glua.LValue { return rawGet(t, glua.LNumber(i)) }
 
 // rawSet stores a field without metamethods, and counts its memory.
-func (m *machine) rawSet(l *lua.LState, t *lua.LTable, key, value lua.LValue) {
+func (m *machine) rawSet(l *glua.LState, t *glua.LTable, key, value glua.LValue) {
 	if i, ok := sliceIndex(key); ok {
 		m.setItem(l, t, i, value)
 		return
 	}
-	if n, ok := key.(lua.LNumber); ok && math.IsNaN(float64(n)) {
+	if n, ok := key.(glua.LNumber); ok && math.IsNaN(float64(n)) {
 		l.RaiseError("table index is NaN")
-	} else if key == lua.LNil {
+	} else if key == glua.LNil {
 		l.RaiseError("table index is nil")
 	}
-	if value != lua.LNil && t.RawGetH(key) == lua.LNil {
+	if value != glua.LNil && t.RawGetH(key) == glua.LNil {
 		m.budget.takeForTable(l, t, fieldCost)
 	}
 	t.RawSetH(key, value)
 }
 
 // setItem is rawSet for a key that sliceIndex accepts.
-func (m *machine) setItem(l *lua.LState, t *lua.LTable, i int, value lua.LValue) {
+func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LValue) {
 	size := t.Len()
 	if i <= size {
-		if t.RawSetInt(i, value); i == size && value == lua.LNil {
+		if t.RawSetInt(i, value); i == size && value == glua.LNil {
 			trim(t, size)
 		}
 		return
 	}
 	s := sparsePart(t)
 	if i == size+1 {
-		for value != lua.LNil {
+		for value != glua.LNil {
 			m.budget.takeForTable(l, t, itemCost)
 			t.RawSetInt(i, value)
 			i++
-			if value = s.get(i); value != lua.LNil {
-				s.values[i] = lua.LNil
+			if value = s.get(i); value != glua.LNil {
+				s.values[i] = glua.LNil
 			}
 		}
 		return
 	}
 	if s == nil {
-		s = &sparse{values: map[int]lua.LValue{}}
+		s = &sparse{values: map[int]glua.LValue{}}
 		t.RawSetH(internal{}, s)
 	}
 	if s.values[i] == nil {
@@ -143,24 +143,24 @@ func (m *machine) setItem(l *lua.LState, t *lua.LTable, i int, value lua.LValue)
 }
 
 // trim removes trailing nils from the slice of t, which has at most size elements.
-func trim(t *lua.LTable, size int) {
-	for ; size > 0 && t.RawGetInt(size) == lua.LNil; size-- {
+func trim(t *glua.LTable, size int) {
+	for ; size > 0 && t.RawGetInt(size) == glua.LNil; size-- {
 		t.Remove(size)
 	}
 }
 
 // nextField is Lua's next. It yields positive integer keys in ascending order, then the others in insertion order.
-func nextField(t *lua.LTable, key lua.LValue) (k, v lua.LValue) {
-	if i, ok := sliceIndex(key); ok || key == lua.LNil {
+func nextField(t *glua.LTable, key glua.LValue) (k, v glua.LValue) {
+	if i, ok := sliceIndex(key); ok || key == glua.LNil {
 		size := t.Len()
 		if i < size {
 			return t.Next(key)
 		}
-		if k, v = sparsePart(t).after(i); k != lua.LNil {
+		if k, v = sparsePart(t).after(i); k != glua.LNil {
 			return k, v
 		}
-		if key = lua.LNil; size > 0 {
-			key = lua.LNumber(size)
+		if key = glua.LNil; size > 0 {
+			key = glua.LNumber(size)
 		}
 	}
 	if k, v = t.Next(key); k == (internal{}) {
@@ -170,9 +170,9 @@ func nextField(t *lua.LTable, key lua.LValue) (k, v lua.LValue) {
 }
 
 // eachField iterates over t in the order of nextField.
-func eachField(t *lua.LTable) func(yield func(key, value lua.LValue) bool) {
-	return func(yield func(key, value lua.LValue) bool) {
-		for k, v := nextField(t, lua.LNil); k != lua.LNil && yield(k, v); {
+func eachField(t *glua.LTable) func(yield func(key, value glua.LValue) bool) {
+	return func(yield func(key, value glua.LValue) bool) {
+		for k, v := nextField(t, glua.LNil); k != glua.LNil && yield(k, v); {
 			k, v = nextField(t, k)
 		}
 	}
@@ -182,20 +182,20 @@ func eachField(t *lua.LTable) func(yield func(key, value lua.LValue) bool) {
 const maxIndexChain = 100
 
 // index returns object[key], with metamethods.
-func index(l *lua.LState, object, key lua.LValue) lua.LValue {
+func index(l *glua.LState, object, key glua.LValue) glua.LValue {
 	for range maxIndexChain {
-		t, isTable := object.(*lua.LTable)
+		t, isTable := object.(*glua.LTable)
 		if isTable {
-			if v := rawGet(t, key); v != lua.LNil || t.Metatable == lua.LNil {
+			if v := rawGet(t, key); v != glua.LNil || t.Metatable == glua.LNil {
 				return v
 			}
 		}
 		switch handler := l.GetMetaField(object, "__index"); {
-		case handler == lua.LNil && isTable:
-			return lua.LNil
-		case handler == lua.LNil:
+		case handler == glua.LNil && isTable:
+			return glua.LNil
+		case handler == glua.LNil:
 			l.RaiseError("attempt to index a %s value", object.Type())
-		case handler.Type() == lua.LTFunction:
+		case handler.Type() == glua.LTFunction:
 			return callValue(l, handler, object, key)
 		default:
 			object = handler
@@ -206,7 +206,7 @@ func index(l *lua.LState, object, key lua.LValue) lua.LValue {
 }
 
 // callValue calls f, and returns its first result.
-func callValue(l *lua.LState, f lua.LValue, args ...lua.LValue) lua.LValue {
+func callValue(l *glua.LState, f glua.LValue, args ...glua.LValue) glua.LValue {
 	l.Push(f)
 	for _, arg := range args {
 		l.Push(arg)
@@ -217,22 +217,22 @@ func callValue(l *lua.LState, f lua.LValue, args ...lua.LValue) lua.LValue {
 	return result
 }
 
-func getField(l *lua.LState) int {
+func getField(l *glua.LState) int {
 	l.Push(index(l, l.Get(1), l.Get(2)))
 	return 1
 }
 
-func (m *machine) setField(l *lua.LState) int {
+func (m *machine) setField(l *glua.LState) int {
 	object, key, value := l.Get(1), l.Get(2), l.Get(3)
 	for range maxIndexChain {
-		t, isTable := object.(*lua.LTable)
+		t, isTable := object.(*glua.LTable)
 		switch handler := l.GetMetaField(object, "__newindex"); {
-		case isTable && (handler == lua.LNil || rawGet(t, key) != lua.LNil):
+		case isTable && (handler == glua.LNil || rawGet(t, key) != glua.LNil):
 			m.rawSet(l, t, key, value)
 			return 0
-		case handler == lua.LNil:
+		case handler == glua.LNil:
 			l.RaiseError("attempt to index a %s value", object.Type())
-		case handler.Type() == lua.LTFunction:
+		case handler.Type() == glua.LTFunction:
 			callValue(l, handler, object, key, value)
 			return 0
 		default:
@@ -244,12 +244,12 @@ func (m *machine) setField(l *lua.LState) int {
 }
 
 // lengthOf implements #v. Lua 5.1 ignores __len on tables.
-func lengthOf(l *lua.LState) int {
+func lengthOf(l *glua.LState) int {
 	switch v := l.Get(1).(type) {
-	case lua.LString:
-		l.Push(lua.LNumber(len(v)))
-	case *lua.LTable:
-		l.Push(lua.LNumber(v.Len()))
+	case glua.LString:
+		l.Push(glua.LNumber(len(v)))
+	case *glua.LTable:
+		l.Push(glua.LNumber(v.Len()))
 	default:
 		l.RaiseError("attempt to get length of a %s value", v.Type())
 	}
@@ -257,7 +257,7 @@ func lengthOf(l *lua.LState) int {
 }
 
 // constructorKey keeps a computed key of a table constructor out of the slice.
-func constructorKey(l *lua.LState) int {
+func constructorKey(l *glua.LState) int {
 	if i, ok := sliceIndex(l.Get(1)); ok {
 		l.Replace(1, pendingKey{index: i})
 	}
@@ -266,7 +266,7 @@ func constructorKey(l *lua.LState) int {
 
 // completeTable takes a table fresh from its constructor, the number of its list items, and the values of a final
 // call or "...". It establishes the invariants, counts the memory, and returns the table.
-func (m *machine) completeTable(l *lua.LState) int {
+func (m *machine) completeTable(l *glua.LState) int {
 	t, items := l.CheckTable(1), checkInt(l, 2)
 	for i := 3; i <= l.GetTop(); i++ {
 		items++
@@ -274,13 +274,13 @@ func (m *machine) completeTable(l *lua.LState) int {
 	}
 	m.budget.takeForTable(l, t, tableCost+items*itemCost)
 	trim(t, items)
-	last := lua.LValue(lua.LNil)
+	last := glua.LValue(glua.LNil)
 	if t.Len() > 0 {
-		last = lua.LNumber(t.Len())
+		last = glua.LNumber(t.Len())
 	}
-	for k, v := t.Next(last); k != lua.LNil; k, v = t.Next(k) {
+	for k, v := t.Next(last); k != glua.LNil; k, v = t.Next(k) {
 		if pending, ok := k.(pendingKey); ok {
-			if t.RawSetH(k, lua.LNil); pending.index > items { // else a list item overrides it
+			if t.RawSetH(k, glua.LNil); pending.index > items { // else a list item overrides it
 				m.setItem(l, t, pending.index, v)
 			}
 		}

@@ -1,15 +1,15 @@
-package script
+package lua
 
 import (
 	"slices"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	glua "github.com/yuin/gopher-lua"
 )
 
 // openString makes the functions for strings, which are methods of each.
-func (m *machine) openString() (string, map[string]lua.LValue) {
-	all := m.library(map[string]lua.LGFunction{
+func (m *machine) openString() (string, map[string]glua.LValue) {
+	all := m.library(map[string]glua.LGFunction{
 		"byte": toBytes, "char": m.fromBytes, "find": m.find, "format": m.format, "gmatch": m.eachMatch,
 		"gfind": m.eachMatch, "gsub": m.replace, "len": length, "lower": m.mapBytes(lowerByte), "match": m.firstMatch,
 		"rep": m.repeat, "reverse": m.reverse, "sub": part, "upper": m.mapBytes(upperByte),
@@ -19,8 +19,8 @@ func (m *machine) openString() (string, map[string]lua.LValue) {
 		methods.RawSetString(name, f)
 	}
 	meta.RawSetString("__index", methods)
-	meta.RawSetString("__metatable", lua.LFalse)
-	m.lua.SetMetatable(lua.LString(""), meta)
+	meta.RawSetString("__metatable", glua.LFalse)
+	m.lua.SetMetatable(glua.LString(""), meta)
 	return "string", all
 }
 
@@ -33,41 +33,41 @@ func position(n, size int) int {
 }
 
 // number is argument n, or what it is without.
-func number(l *lua.LState, n, without int) int {
-	if l.Get(n) == lua.LNil {
+func number(l *glua.LState, n, without int) int {
+	if l.Get(n) == glua.LNil {
 		return without
 	}
 	return checkInt(l, n)
 }
 
-func length(l *lua.LState) int {
-	l.Push(lua.LNumber(len(text(l, 1))))
+func length(l *glua.LState) int {
+	l.Push(glua.LNumber(len(text(l, 1))))
 	return 1
 }
 
-func part(l *lua.LState) int {
+func part(l *glua.LState) int {
 	s := text(l, 1)
 	from, to := max(1, position(checkInt(l, 2), len(s))), min(position(number(l, 3, -1), len(s)), len(s))
 	if from > to {
-		l.Push(lua.LString(""))
+		l.Push(glua.LString(""))
 	} else {
-		l.Push(lua.LString(s[from-1 : to]))
+		l.Push(glua.LString(s[from-1 : to]))
 	}
 	return 1
 }
 
-func toBytes(l *lua.LState) int {
+func toBytes(l *glua.LState) int {
 	s := text(l, 1)
 	from := position(number(l, 2, 1), len(s))
 	to := min(position(number(l, 3, from), len(s)), len(s))
 	from = max(1, from)
 	for i := from; i <= to; i++ {
-		l.Push(lua.LNumber(s[i-1]))
+		l.Push(glua.LNumber(s[i-1]))
 	}
 	return max(0, to-from+1)
 }
 
-func (m *machine) fromBytes(l *lua.LState) int {
+func (m *machine) fromBytes(l *glua.LState) int {
 	s := make([]byte, l.GetTop())
 	m.budget.take(l, len(s))
 	for i := range s {
@@ -80,7 +80,7 @@ func (m *machine) fromBytes(l *lua.LState) int {
 	return m.pushString(l, string(s))
 }
 
-func (m *machine) repeat(l *lua.LState) int {
+func (m *machine) repeat(l *glua.LState) int {
 	s, n := text(l, 1), max(0, checkInt(l, 2))
 	if len(s) == 0 {
 		n = 0
@@ -91,7 +91,7 @@ func (m *machine) repeat(l *lua.LState) int {
 	return m.pushString(l, strings.Repeat(s, n))
 }
 
-func (m *machine) reverse(l *lua.LState) int {
+func (m *machine) reverse(l *glua.LState) int {
 	s := text(l, 1)
 	m.budget.take(l, len(s))
 	b := []byte(s)
@@ -113,8 +113,8 @@ func upperByte(c byte) byte {
 	return c
 }
 
-func (m *machine) mapBytes(f func(byte) byte) lua.LGFunction {
-	return func(l *lua.LState) int {
+func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
+	return func(l *glua.LState) int {
 		s := text(l, 1)
 		m.budget.take(l, len(s))
 		b := []byte(s)
@@ -128,49 +128,49 @@ func (m *machine) mapBytes(f func(byte) byte) lua.LGFunction {
 // special are the characters that mean more than themselves in a pattern.
 const special = "^$*+?.([%-"
 
-func (m *machine) find(l *lua.LState) int {
+func (m *machine) find(l *glua.LState) int {
 	s, pattern := text(l, 1), text(l, 2)
 	at := max(0, min(position(number(l, 3, 1), len(s))-1, len(s)))
 	if l.ToBool(4) || !strings.ContainsAny(pattern, special) {
 		m.budget.work(l, len(s)/16)
 		from := strings.Index(s[at:], pattern)
 		if from < 0 {
-			l.Push(lua.LNil)
+			l.Push(glua.LNil)
 			return 1
 		}
-		l.Push(lua.LNumber(at + from + 1))
-		l.Push(lua.LNumber(at + from + len(pattern)))
+		l.Push(glua.LNumber(at + from + 1))
+		l.Push(glua.LNumber(at + from + len(pattern)))
 		return 2
 	}
 	match := m.matcher(l, s, pattern)
 	from, to := match.find(at)
 	if from < 0 {
-		l.Push(lua.LNil)
+		l.Push(glua.LNil)
 		return 1
 	}
-	l.Push(lua.LNumber(from + 1))
-	l.Push(lua.LNumber(to))
+	l.Push(glua.LNumber(from + 1))
+	l.Push(glua.LNumber(to))
 	return 2 + match.push(l, from, to, false)
 }
 
-func (m *machine) firstMatch(l *lua.LState) int {
+func (m *machine) firstMatch(l *glua.LState) int {
 	s := text(l, 1)
 	match := m.matcher(l, s, text(l, 2))
 	from, to := match.find(max(0, min(position(number(l, 3, 1), len(s))-1, len(s))))
 	if from < 0 {
-		l.Push(lua.LNil)
+		l.Push(glua.LNil)
 		return 1
 	}
 	return match.push(l, from, to, true)
 }
 
-func (m *machine) eachMatch(l *lua.LState) int {
+func (m *machine) eachMatch(l *glua.LState) int {
 	s, pattern, at := text(l, 1), text(l, 2), 0
 	if strings.HasPrefix(pattern, "^") { // not an anchor here
 		m.budget.take(l, len(pattern))
 		pattern = "%" + pattern
 	}
-	iterator := l.NewFunction(func(l *lua.LState) int {
+	iterator := l.NewFunction(func(l *glua.LState) int {
 		match := m.matcher(l, s, pattern)
 		from, to := -1, -1
 		if at <= len(s) {
@@ -189,9 +189,9 @@ func (m *machine) eachMatch(l *lua.LState) int {
 	return 1
 }
 
-func (m *machine) replace(l *lua.LState) int {
+func (m *machine) replace(l *glua.LState) int {
 	s, pattern, with := text(l, 1), text(l, 2), l.Get(3)
-	if !isText(with) && with.Type() != lua.LTTable && with.Type() != lua.LTFunction {
+	if !isText(with) && with.Type() != glua.LTTable && with.Type() != glua.LTFunction {
 		l.ArgError(3, "string/function/table expected")
 	}
 	most := number(l, 4, len(s)+1)
@@ -226,12 +226,12 @@ func (m *machine) replace(l *lua.LState) int {
 }
 
 // substitute appends what is to stand in place of a match.
-func (m *matcher) substitute(out []byte, with lua.LValue, from, to int) []byte {
-	var value lua.LValue
+func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte {
+	var value glua.LValue
 	switch w := with.(type) {
-	case *lua.LTable:
+	case *glua.LTable:
 		value = index(m.l, w, m.value(0, from, to))
-	case *lua.LFunction:
+	case *glua.LFunction:
 		m.l.Push(w)
 		m.l.Call(m.push(m.l, from, to, true), 1)
 		value = m.l.Get(-1)
@@ -239,7 +239,7 @@ func (m *matcher) substitute(out []byte, with lua.LValue, from, to int) []byte {
 	default:
 		return m.expand(out, string(appendText(nil, with)), from, to)
 	}
-	if lua.LVIsFalse(value) {
+	if glua.LVIsFalse(value) {
 		return append(out, m.text[from:to]...)
 	}
 	if !isText(value) {
