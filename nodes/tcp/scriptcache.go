@@ -12,7 +12,7 @@ import (
 
 // scripts are those that clients have sent, and what runs them. Safe for concurrent use.
 type scripts struct {
-	machines *script.Machines
+	machines *lua.Machines
 
 	mu    sync.Mutex // guards what follows
 	known map[string]*knownScript
@@ -47,7 +47,7 @@ const (
 )
 
 func newScripts(within time.Duration) *scripts {
-	return &scripts{machines: script.NewMachines(within), known: map[string]*knownScript{}}
+	return &scripts{machines: lua.NewMachines(within), known: map[string]*knownScript{}}
 }
 
 // find is the script of that SHA-1, or nil.
