@@ -14,8 +14,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// changing is how a change of the cluster map is to go.
-type changing struct {
+// changeOptions is how a change of the cluster map is to go.
+type changeOptions struct {
 	yes      bool // without a question
 	dryRun   bool // only show it
 	now      bool // though another one is on its way
@@ -25,7 +25,7 @@ type changing struct {
 	file    *configs.Config // that somebody has edited; nil where the change starts from the map in force
 }
 
-func (o *changing) flags(cmd *cobra.Command) {
+func (o *changeOptions) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "change it without a question")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "only show what would change")
 	cmd.Flags().BoolVar(&o.now, "now", false, "do not wait until another change is over")
@@ -34,8 +34,8 @@ func (o *changing) flags(cmd *cobra.Command) {
 		"refuse it unless the epoch in force is `N`, so that no other change is undone")
 }
 
-func (a *app) applyCommand() *cobra.Command {
-	var o changing
+func (a *App) Apply() *cobra.Command {
+	var o changeOptions
 	cmd := &cobra.Command{
 		Use:   "apply FILE",
 		Short: "Change the nodes, rules or copies of a running cluster",
@@ -48,17 +48,17 @@ func (a *app) applyCommand() *cobra.Command {
 			"Without -c it reaches the cluster as FILE says.",
 		Example:           "  dht apply new.toml --dry-run\n  dht apply new.toml",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: completeFirst(completeFile("toml")),
+		ValidArgsFunction: CompleteFirst(CompleteFile("toml")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			config, err := configs.Load(args[0])
 			if err != nil {
 				return err
 			}
-			if !a.isSaid() || a.isExample() {
-				a.choose(args[0]) // whose nodes run at its addresses already, but for new ones
+			if !a.ConfigGiven() || a.IsExample() {
+				a.SetConfig(args[0]) // whose nodes run at its addresses already, but for new ones
 			}
 			o.file = config
-			return a.change(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
+			return a.changeMap(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
 				if _, err := config.Map(); err != nil { // which names the file
 					return events.Cluster{}, err
 				}
@@ -70,52 +70,52 @@ func (a *app) applyCommand() *cobra.Command {
 			})
 		},
 	}
-	o.flags(cmd)
+	o.register(cmd)
 	return cmd
 }
 
-// change lets the cluster go by what wanted makes of its map, and watches.
-func (a *app) change(ctx context.Context, o changing,
+// changeMap lets the cluster go by what wanted makes of its map, and watches.
+func (a *App) changeMap(ctx context.Context, o changeOptions,
 	wanted func(before *placement.Map) (events.Cluster, error)) error {
-	if !o.yes && !o.dryRun && !a.mayAsk() {
-		return fmt.Errorf("%wnobody can be asked here whether to change the cluster: say --yes, or --dry-run", errUsage)
+	if !o.yes && !o.dryRun && !a.CanPrompt() {
+		return fmt.Errorf("%wnobody can be asked here whether to change the cluster: say --yes, or --dry-run", ErrUsage)
 	}
-	ctx, stop := untilInterrupted(ctx)
+	ctx, stop := WithInterrupt(ctx)
 	defer stop()
-	c, err := a.anyPath(ctx)
+	c, err := a.ClientWithFallback(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	nodes, before, after, err := a.inTurn(ctx, c, o, wanted)
+	nodes, before, after, err := a.planChange(ctx, c, o, wanted)
 	switch {
 	case err != nil:
 		return err
 	case after == nil && o.dryRun:
-		return a.foresee(ctx, c, nodes, before, before)
+		return a.previewChange(ctx, c, nodes, before, before)
 	case after == nil:
-		a.note("The cluster goes by this already, with epoch %d.", before.Epoch())
+		a.Notef("The cluster goes by this already, with epoch %d.", before.Epoch())
 		return a.watchChange(ctx, c)
 	}
 	if !o.dryRun {
-		if err := startedFirst(ctx, c, before, after); err != nil {
+		if err := checkNewNodesUp(ctx, c, before, after); err != nil {
 			return err
 		}
 	}
-	if after, err = giveUp(nodes, before, after, o.loseKeys); err != nil {
+	if after, err = markLost(nodes, before, after, o.loseKeys); err != nil {
 		return err
 	}
-	if err := a.foresee(ctx, c, nodes, before, after); err != nil {
+	if err := a.previewChange(ctx, c, nodes, before, after); err != nil {
 		return err
 	}
-	if err := a.undo(ctx, o, before, after); err != nil || o.dryRun {
+	if err := a.confirmUndo(ctx, o, before, after); err != nil || o.dryRun {
 		return err
 	}
-	return a.goBy(ctx, c, before, after, o.yes)
+	return a.commitChange(ctx, c, before, after, o.yes)
 }
 
-// undo says which changes a file takes back that was written before them, and asks whether it may.
-func (a *app) undo(ctx context.Context, o changing, before, after *placement.Map) error {
+// confirmUndo says which changes a file takes back that was written before them, and asks whether it may.
+func (a *App) confirmUndo(ctx context.Context, o changeOptions, before, after *placement.Map) error {
 	if o.file == nil {
 		return nil
 	}
@@ -128,20 +128,20 @@ func (a *app) undo(ctx context.Context, o changing, before, after *placement.Map
 		if c.Epoch == 0 {
 			when = "perhaps since"
 		}
-		a.note("%s %s: %s, of epoch %d, would undo that.", a.err.Warn(changeText(c, before)), when, o.file.File, o.file.Epoch)
+		a.Notef("%s %s: %s, of epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File, o.file.Epoch)
 	}
 	if o.yes || o.dryRun {
 		return nil
 	}
-	if sure, err := a.ask(ctx, "undo it? [y/N] "); err != nil || !sure {
+	if sure, err := a.Confirm(ctx, "undo it? [y/N] "); err != nil || !sure {
 		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; dht rules --live prints what is in force, to edit",
 			events.ErrRefused))
 	}
 	return nil
 }
 
-// changeText says what led to the map in force.
-func changeText(c events.MapChange, m *placement.Map) string {
+// describeChange says what led to the map in force.
+func describeChange(c events.MapChange, m *placement.Map) string {
 	switch c.Kind {
 	case events.NodeJoined:
 		return c.Node + " joined"
@@ -155,16 +155,16 @@ func changeText(c events.MapChange, m *placement.Map) string {
 	return "copies became " + m.Copies().String()
 }
 
-// foresee shows what a change would move, of what the nodes hold now.
-func (a *app) foresee(ctx context.Context, c *client.Client, nodes []client.NodeStatus,
+// previewChange shows what a change would move, of what the nodes hold now.
+func (a *App) previewChange(ctx context.Context, c *client.Client, nodes []client.NodeStatus,
 	before, after *placement.Map) error {
 	change := placement.Compare(before, after)
-	return a.showChange(before, after, change, holdingsOf(ctx, c, nodes, before, &change))
+	return a.showChange(before, after, change, measureUsage(ctx, c, nodes, before, &change))
 }
 
-// inTurn is how the nodes are, the map in force, and the one that is to follow it: when no other
+// planChange is how the nodes are, the map in force, and the one that is to follow it: when no other
 // change is on its way. That is nil where nothing would be different.
-func (a *app) inTurn(ctx context.Context, c *client.Client, o changing,
+func (a *App) planChange(ctx context.Context, c *client.Client, o changeOptions,
 	wanted func(before *placement.Map) (events.Cluster, error)) (
 	nodes []client.NodeStatus, before, after *placement.Map, err error) {
 	for waits := !o.now && !o.dryRun; ; waits = false {
@@ -178,7 +178,7 @@ func (a *app) inTurn(ctx context.Context, c *client.Client, o changing,
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		after, err = next(cluster, before)
+		after, err = nextMap(cluster, before)
 		if after != nil && o.ifEpoch != 0 && before.Epoch() != o.ifEpoch {
 			err = fmt.Errorf("%w, of epoch %d: nothing was changed", events.ErrStaleMap, before.Epoch())
 		}
@@ -189,7 +189,7 @@ func (a *app) inTurn(ctx context.Context, c *client.Client, o changing,
 		if err != nil || len(change.Left) == 0 {
 			return nodes, before, after, err
 		}
-		a.note("Epoch %d is still on its way, and this change waits for that. To change at once: --now", before.Epoch())
+		a.Notef("Epoch %d is still on its way, and this change waits for that. To change at once: --now", before.Epoch())
 		if err := a.watchChange(ctx, c); err != nil {
 			return nil, nil, nil, err
 		}
@@ -199,10 +199,10 @@ func (a *app) inTurn(ctx context.Context, c *client.Client, o changing,
 // isChanging reports whether a node says that the last change of the map is not over.
 func isChanging(n client.NodeStatus) bool { return n.Up && !(n.Info.Clean && n.Info.ChangeOver()) }
 
-// goBy asks, and has the nodes go by another map.
-func (a *app) goBy(ctx context.Context, c *client.Client, before, after *placement.Map, sure bool) error {
+// commitChange asks, and has the nodes go by another map.
+func (a *App) commitChange(ctx context.Context, c *client.Client, before, after *placement.Map, sure bool) error {
 	if !sure {
-		sure, err := a.ask(ctx, "change the cluster? [y/N] ")
+		sure, err := a.Confirm(ctx, "change the cluster? [y/N] ")
 		if err != nil {
 			return err
 		}
@@ -213,21 +213,21 @@ func (a *app) goBy(ctx context.Context, c *client.Client, before, after *placeme
 	if err := c.Apply(ctx, after.Cluster()); err != nil {
 		return err
 	}
-	a.note("The cluster goes by epoch %d now, and serves. Keys are on their way.", after.Epoch())
+	a.Notef("The cluster goes by epoch %d now, and serves. Keys are on their way.", after.Epoch())
 	if err := a.watchChange(ctx, c); err != nil {
 		return err
 	}
 	for _, name := range before.Names(nil) {
 		if after.Index(name) < 0 && after.Cluster().Lost[name] != after.Epoch() {
-			a.note("%s may be stopped.", name)
+			a.Notef("%s may be stopped.", name)
 		}
 	}
 	return nil
 }
 
-// startedFirst refuses a node that is to join and does not answer: its share of the keys would
+// checkNewNodesUp refuses a node that is to join and does not answer: its share of the keys would
 // be offline at once.
-func startedFirst(ctx context.Context, c *client.Client, before, after *placement.Map) error {
+func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *placement.Map) error {
 	for _, name := range after.Names(nil) {
 		if before.Index(name) < 0 && !c.Answers(ctx, name) {
 			return fmt.Errorf("%w from %s, to join: start it first, and it waits for its place; nothing was changed",
@@ -237,9 +237,9 @@ func startedFirst(ctx context.Context, c *client.Client, before, after *placemen
 	return nil
 }
 
-// next is the wanted map with the epoch that follows the one in force; nil where nothing else
+// nextMap is the wanted map with the epoch that follows the one in force; nil where nothing else
 // is different.
-func next(wanted events.Cluster, before *placement.Map) (*placement.Map, error) {
+func nextMap(wanted events.Cluster, before *placement.Map) (*placement.Map, error) {
 	wanted.Epoch, wanted.Lost = before.Epoch(), before.Cluster().Lost
 	same, err := placement.New(wanted)
 	if err != nil || same.ID() == before.ID() {

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// knownCommand refuses a word that is no command, on one line.
-func knownCommand(root *cobra.Command, args []string) error {
+// rejectUnknownCommand refuses a word that is no command, on one line.
+func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
@@ -24,8 +24,8 @@ func knownCommand(root *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q; help lists them all", args[0])
 }
 
-// saysHow makes the error of args that do not fit say what does.
-func saysHow(args cobra.PositionalArgs) cobra.PositionalArgs {
+// withUsageError makes the error of args that do not fit say what does.
+func withUsageError(args cobra.PositionalArgs) cobra.PositionalArgs {
 	if args == nil {
 		return nil
 	}
@@ -37,25 +37,25 @@ func saysHow(args cobra.PositionalArgs) cobra.PositionalArgs {
 	}
 }
 
-// helpOnWhatIs makes help refuse what is no command: cobra's shows all of them,
+// initHelp makes help refuse what is no command: cobra's shows all of them,
 // as if it had been asked to.
-func helpOnWhatIs(root *cobra.Command) {
+func initHelp(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
-	called(root, "help").SuggestFor = []string{"docs", "man", "manual", "doc"}
-	called(root, "help").Args = func(_ *cobra.Command, words []string) error {
+	subcommand(root, "help").SuggestFor = []string{"docs", "man", "manual", "doc"}
+	subcommand(root, "help").Args = func(_ *cobra.Command, words []string) error {
 		if found, _, _ := root.Find(words); found == root {
-			return knownCommand(root, words)
+			return rejectUnknownCommand(root, words)
 		}
 		return nil
 	}
 }
 
-// completeForWhatIs makes completion refuse a shell that it does not know, rather
+// initCompletion makes completion refuse a shell that it does not know, rather
 // than print its help into the file that was to be the script.
-func completeForWhatIs(root *cobra.Command) {
+func initCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
-	completion := called(root, "completion")
-	completeBash(completion)
+	completion := subcommand(root, "completion")
+	initBashCompletion(completion)
 	completion.Args = func(_ *cobra.Command, words []string) error {
 		if len(words) == 0 {
 			return nil
@@ -69,7 +69,7 @@ func completeForWhatIs(root *cobra.Command) {
 	completion.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 }
 
-func called(root *cobra.Command, name string) *cobra.Command {
+func subcommand(root *cobra.Command, name string) *cobra.Command {
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == name {
 			return cmd

@@ -8,15 +8,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// withoutPackage is what cobra's script for bash takes from Debian's package
+// bashFallbacks is what cobra's script for bash takes from Debian's package
 // bash-completion, for those who have it not: there Tab said nothing.
 //
 //go:embed bash.sh
-var withoutPackage string
+var bashFallbacks string
 
-// completeBash makes completion bash print a script that needs no package.
-func completeBash(completion *cobra.Command) {
-	bash := called(completion, "bash")
+// initBashCompletion makes completion bash print a script that needs no package.
+func initBashCompletion(completion *cobra.Command) {
+	bash := subcommand(completion, "bash")
 	bash.Long = "Print the completion script for bash: source it, or put it where bash-completion looks. It needs nothing else.\n\n" +
 		"  source <(dht completion bash)                                       for this shell\n" +
 		"  dht completion bash > ~/.local/share/bash-completion/completions/dht  for all, with the package bash-completion\n" +
@@ -33,7 +33,7 @@ func completeBash(completion *cobra.Command) {
 		own := strings.NewReplacer(
 			`_get_comp_words_by_ref "$@" cur prev words cword`, `__dht_words "$@"`,
 			"_filedir", "__dht_filedir").Replace(script.String())
-		_, err = fmt.Fprint(cmd.OutOrStdout(), own, withoutPackage)
+		_, err = fmt.Fprint(cmd.OutOrStdout(), own, bashFallbacks)
 		return err
 	}
 }

@@ -25,7 +25,7 @@ type benchmark struct {
 	rounds      int
 }
 
-func (a *app) benchCommand() *cobra.Command {
+func (a *App) Bench() *cobra.Command {
 	b := benchmark{Load: bench.Load{Callers: 64, Duration: 3 * time.Second}, bytes: 100, keys: 10_000, rounds: 1}
 	cmd := &cobra.Command{
 		Use:   "bench [put|get|mixed]…",
@@ -50,26 +50,26 @@ func (a *app) benchCommand() *cobra.Command {
 			for _, arg := range args {
 				b.ops = append(b.ops, bench.Op(arg))
 			}
-			if b.raw && a.tcp != "" {
-				return fmt.Errorf("%w--raw measures the bus, not --tcp", errUsage)
+			if b.raw && a.TCP != "" {
+				return fmt.Errorf("%w--raw measures the bus, not --tcp", ErrUsage)
 			}
 			err := b.check()
-			a.many = true
+			a.Bulk = true
 			if b.route != "auto" {
-				a.route = client.Route(b.route)
+				a.Route = client.Route(b.route)
 			}
 			if err == nil {
-				err = a.checkChart(b.chart)
+				err = a.CheckChart(b.chart)
 			}
 			if b.Count > 0 && !cmd.Flags().Changed("duration") {
 				b.Duration = 0
 			}
 			return err
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.bench(cmd.Context(), b) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.runBench(cmd.Context(), b) },
 	}
 	b.register(cmd)
-	cmd.Flags().BoolVar(&a.apart, "unshared", false, "callers share no messages")
+	cmd.Flags().BoolVar(&a.Unshared, "unshared", false, "callers share no messages")
 	return cmd
 }
 
@@ -97,14 +97,14 @@ func (b *benchmark) register(cmd *cobra.Command) {
 func (b *benchmark) check() error {
 	switch {
 	case b.Callers < 1 || b.keys < 1 || b.rounds < 1:
-		return fmt.Errorf("%w--callers %d --keys %d --rounds %d: at least one of each", errUsage,
+		return fmt.Errorf("%w--callers %d --keys %d --rounds %d: at least one of each", ErrUsage,
 			b.Callers, b.keys, b.rounds)
 	case b.bytes < 0 || b.Count < 0 || b.Rate < 0 || b.Duration <= 0:
-		return fmt.Errorf("%w--bytes %d --count %d --rate %v --duration %v: none can be less than nothing", errUsage,
+		return fmt.Errorf("%w--bytes %d --count %d --rate %v --duration %v: none can be less than nothing", ErrUsage,
 			b.bytes, b.Count, b.Rate, b.Duration)
 	}
 	if b.route != "auto" && b.route != broadcast && b.route != addressed {
-		return fmt.Errorf("%w--route %s: it is broadcast, addressed or auto", errUsage, b.route)
+		return fmt.Errorf("%w--route %s: it is broadcast, addressed or auto", ErrUsage, b.route)
 	}
 	for _, name := range b.against {
 		if err := checkStore(name); err != nil {
@@ -117,32 +117,32 @@ func (b *benchmark) check() error {
 // series is all rounds of one measurement.
 type series struct {
 	op bench.Op
-	contender
+	target
 	rounds []bench.Measured
 }
 
-// bench fills the stores with keys, measures, and deletes them though it was interrupted.
-func (a *app) bench(ctx context.Context, b benchmark) (err error) {
+// runBench fills the stores with keys, measures, and deletes them though it was interrupted.
+func (a *App) runBench(ctx context.Context, b benchmark) (err error) {
 	keys := bench.NewKeys(b.keys, b.bytes)
-	contenders, err := a.contenders(ctx, b, keys)
-	defer func() { err = oneLine(errors.Join(err, closeAll(contenders))) }()
+	contenders, err := a.startTargets(ctx, b, keys)
+	defer func() { err = OneLine(errors.Join(err, closeAll(contenders))) }()
 	if err != nil {
 		return err
 	}
 	var list []series
 	for _, op := range b.ops {
 		for _, c := range contenders {
-			list = append(list, series{op: op, contender: c})
+			list = append(list, series{op: op, target: c})
 		}
 	}
 	if !b.keep {
 		defer func() {
 			if !errors.Is(err, events.ErrRefused) { // who may not put has put nothing
-				err = errors.Join(err, a.deleteBench(context.WithoutCancel(ctx), contenders, keys, b.keys))
+				err = errors.Join(err, a.deleteBenchKeys(context.WithoutCancel(ctx), contenders, keys, b.keys))
 			}
 		}()
 	}
-	err = a.forEach(contenders, "put", b.keys, func(c contender, step func()) error {
+	err = a.forEachTarget(contenders, "put", b.keys, func(c target, step func()) error {
 		return keys.Fill(ctx, c.store, step)
 	})
 	if err == nil {
@@ -154,10 +154,10 @@ func (a *app) bench(ctx context.Context, b benchmark) (err error) {
 	return a.showBench(b, list)
 }
 
-// deleteBench deletes the keys where they would stay.
-func (a *app) deleteBench(ctx context.Context, list []contender, keys *bench.Keys, count int) error {
-	err := a.forEach(list, "delete", count, func(c contender, step func()) error {
-		if c.ends {
+// deleteBenchKeys deletes the keys where they would stay.
+func (a *App) deleteBenchKeys(ctx context.Context, list []target, keys *bench.Keys, count int) error {
+	err := a.forEachTarget(list, "delete", count, func(c target, step func()) error {
+		if c.ephemeral {
 			return nil
 		}
 		return keys.Delete(ctx, c.store, step)
@@ -168,10 +168,10 @@ func (a *app) deleteBench(ctx context.Context, list []contender, keys *bench.Key
 	return nil
 }
 
-// forEach does something with all keys of each contender in turn.
-func (a *app) forEach(list []contender, what string, keys int, do func(c contender, step func()) error) error {
+// forEachTarget does something with all keys of each contender in turn.
+func (a *App) forEachTarget(list []target, what string, keys int, do func(c target, step func()) error) error {
 	for _, c := range list {
-		step, end := a.progress(keys, c.name+": "+what+" keys")
+		step, end := a.Progress(keys, c.name+": "+what+" keys")
 		err := do(c, step)
 		end()
 		if err != nil {
@@ -183,7 +183,7 @@ func (a *app) forEach(list []contender, what string, keys int, do func(c contend
 
 // measure goes from one measurement to the next in each round, so that what the machine does meanwhile
 // meets them all alike.
-func (a *app) measure(ctx context.Context, keys *bench.Keys, b benchmark, list []series) error {
+func (a *App) measure(ctx context.Context, keys *bench.Keys, b benchmark, list []series) error {
 	for round := range b.rounds {
 		for i := range list {
 			s := &list[i]
@@ -199,10 +199,10 @@ func (a *app) measure(ctx context.Context, keys *bench.Keys, b benchmark, list [
 }
 
 // benchProgress shows on a terminal how many requests are done.
-func (a *app) benchProgress(what string) (show func(done int), clear func()) {
-	if !a.err.Live() {
+func (a *App) benchProgress(what string) (show func(done int), clear func()) {
+	if !a.Err.Live() {
 		return nil, func() {}
 	}
-	line := a.line()
-	return func(done int) { line(fmt.Sprintf("%s: %s", what, plural(done, "request"))) }, func() { line("") }
+	line := a.StatusLine()
+	return func(done int) { line(fmt.Sprintf("%s: %s", what, Plural(done, "request"))) }, func() { line("") }
 }

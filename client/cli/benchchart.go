@@ -18,14 +18,14 @@ var benchSVG string
 
 // Lengths of a chart of latencies, beside those of a scatter.
 const (
-	latencyLeft  = 84 // room for the latencies
-	panelTop     = 124
-	panelHead    = 24 // from an operation's name to its lines
-	panelHeight  = 200
-	panelFoot    = 52
-	latencySteps = 120 // of which a line is drawn
-	chartColours = 6
-	quickest     = 1 // percent of the requests that tell nothing
+	latencyLeft   = 84 // room for the latencies
+	panelTop      = 124
+	panelHead     = 24 // from an operation's name to its lines
+	panelHeight   = 200
+	panelFoot     = 52
+	latencySteps  = 120 // of which a line is drawn
+	chartColours  = 6
+	minPercentile = 1 // percent of the requests that tell nothing
 )
 
 // latencyChart has a panel for each operation, and a line in it for each store.
@@ -49,7 +49,7 @@ type chartStore struct {
 type latencyPanel struct {
 	Op                string
 	Head, Top, Bottom int
-	Latencies, Shares []tick
+	Latencies, Shares []Tick
 	Lines             []latencyLine
 }
 
@@ -57,11 +57,11 @@ type latencyLine struct{ Title, Class, Points string }
 
 // writeLatencies draws how long requests took: the further to the right, the fewer took as long.
 func writeLatencies(w io.Writer, b benchmark, list []series) error {
-	c := latencyChart{Width: chartWidth, Title: "How long requests take", Margin: chartSide,
+	c := latencyChart{Width: ChartWidth, Title: "How long requests take", Margin: ChartMargin,
 		Subtitle: b.String() + ". So many of the requests took no longer:",
-		Left:     latencyLeft, Right: chartWidth - chartSide - 12}
+		Left:     latencyLeft, Right: ChartWidth - ChartMargin - 12}
 	class := map[string]string{}
-	at := chartSide
+	at := ChartMargin
 	for _, s := range list {
 		if class[s.name] == "" {
 			class[s.name] = fmt.Sprintf("s%d", len(class)%chartColours)
@@ -70,7 +70,7 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 		}
 	}
 	for top := panelTop; len(list) > 0; top += panelHead + panelHeight + panelFoot {
-		next := slices.IndexFunc(list[1:], func(s series) bool { return s.name == itself }) + 1
+		next := slices.IndexFunc(list[1:], func(s series) bool { return s.name == selfName }) + 1
 		if next == 0 {
 			next = len(list)
 		}
@@ -96,7 +96,7 @@ func (c *latencyChart) panel(top int, list []series, class map[string]string) la
 	for i, s := range list {
 		all[i] = bench.Merge(s.rounds)
 		if n := all[i].Took.TotalCount(); n > 0 {
-			least, most, requests = min(least, all[i].At(quickest)), max(most, all[i].At(100)), max(requests, n)
+			least, most, requests = min(least, all[i].At(minPercentile)), max(most, all[i].At(100)), max(requests, n)
 		}
 	}
 	least = min(max(least, time.Microsecond), most/2)
@@ -108,21 +108,21 @@ func (c *latencyChart) panel(top int, list []series, class map[string]string) la
 	}
 	for _, share := range []float64{50, 90, 99, 99.9, 99.99, 99.999} {
 		if rarity := -math.Log10(1 - share/100); rarity <= nines+0.001 {
-			p.Shares = append(p.Shares, tick{x(rarity), fmt.Sprint(share, "%")})
+			p.Shares = append(p.Shares, Tick{x(rarity), fmt.Sprint(share, "%")})
 		}
 	}
 	for _, took := range latencyTicks(least, most) {
-		p.Latencies = append(p.Latencies, tick{y(took), tookText(took)})
+		p.Latencies = append(p.Latencies, Tick{y(took), FormatLatency(took)})
 	}
 	for i, m := range all {
 		var points strings.Builder
 		for step := range latencySteps + 1 {
 			rarity := nines * float64(step) / latencySteps
-			fmt.Fprintf(&points, "%.1f,%.1f ", x(rarity), y(m.At(max(quickest, 100*(1-math.Pow(10, -rarity))))))
+			fmt.Fprintf(&points, "%.1f,%.1f ", x(rarity), y(m.At(max(minPercentile, 100*(1-math.Pow(10, -rarity))))))
 		}
 		p.Lines = append(p.Lines, latencyLine{Class: class[list[i].name], Points: strings.TrimSpace(points.String()),
-			Title: fmt.Sprintf("%s, %s: half took up to %s, 99%% up to %s.", list[i].name, p.Op, tookText(m.At(50)),
-				tookText(m.At(99)))})
+			Title: fmt.Sprintf("%s, %s: half took up to %s, 99%% up to %s.", list[i].name, p.Op, FormatLatency(m.At(50)),
+				FormatLatency(m.At(99)))})
 	}
 	return p
 }

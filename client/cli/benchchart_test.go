@@ -28,8 +28,8 @@ func TestWriteLatencies(t *testing.T) {
 	var list []series
 	synctest.Test(t, func(t *testing.T) {
 		for _, op := range []bench.Op{bench.Put, bench.Get} {
-			for _, name := range []string{itself, "<raw>"} {
-				s := series{op: op, contender: contender{name: name}}
+			for _, name := range []string{selfName, "<raw>"} {
+				s := series{op: op, target: target{name: name}}
 				for range b.rounds {
 					s.rounds = append(s.rounds, b.Run(t.Context(), slowAtTimes, nil))
 				}

@@ -22,13 +22,13 @@ import (
 // What dht bench measures beside the cluster are processes of their own, as nodes are: this program again, which
 // gets its work on stdin, says a line when it is ready, and ends when stdin does, so that none outlives its parent.
 
-// work is what such a process does: one of these.
-type work struct {
+// childTask is what such a process does: one of these.
+type childTask struct {
 	Respond *bench.Responder `json:"respond,omitempty"`
 	Serve   string           `json:"serve,omitempty"` // a store, which says its address
 }
 
-func (a *app) childCommand() *cobra.Command {
+func (a *App) Child() *cobra.Command {
 	return &cobra.Command{
 		Use:    "bench-child",
 		Short:  "What dht bench runs beside the cluster",
@@ -38,16 +38,16 @@ func (a *app) childCommand() *cobra.Command {
 			// Ctrl-C reaches every process of a terminal: the parent says when it is over.
 			ctx, stop := context.WithCancel(context.WithoutCancel(cmd.Context()))
 			defer stop()
-			in := bufio.NewReader(piped(ctx, a.openStdin))
+			in := bufio.NewReader(CancelableReader(ctx, a.OpenStdin))
 			line, err := in.ReadBytes('\n')
-			var w work
+			var w childTask
 			if err = errors.Join(err, json.Unmarshal(line, &w)); err != nil {
 				return fmt.Errorf("read what to do: %w", err)
 			}
 			var working sync.WaitGroup
 			working.Go(func() {
 				defer stop()
-				err = a.work(ctx, w)
+				err = a.runTask(ctx, w)
 			})
 			_, _ = io.Copy(io.Discard, in)
 			stop()
@@ -57,15 +57,15 @@ func (a *app) childCommand() *cobra.Command {
 	}
 }
 
-func (a *app) work(ctx context.Context, w work) error {
+func (a *App) runTask(ctx context.Context, w childTask) error {
 	ready := func(text string) error {
-		_, err := fmt.Fprintln(a.out, text)
+		_, err := fmt.Fprintln(a.Out, text)
 		return err
 	}
 	if w.Respond == nil {
-		return serve(ctx, w.Serve, ready)
+		return serveStore(ctx, w.Serve, ready)
 	}
-	conn, err := client.Dial(client.Options{Servers: w.Respond.Servers, NATS: credentials()})
+	conn, err := client.Dial(client.Options{Servers: w.Respond.Servers, NATS: Credentials()})
 	if err != nil {
 		return err
 	}
@@ -73,8 +73,8 @@ func (a *app) work(ctx context.Context, w work) error {
 	return w.Respond.Serve(ctx, conn, func() error { return ready("ready") })
 }
 
-// child starts such a process, and returns what it says when it is ready.
-func (a *app) child(w work) (said string, stop func() error, err error) {
+// startChild starts such a process, and returns what it says when it is ready.
+func (a *App) startChild(w childTask) (said string, stop func() error, err error) {
 	order, err := json.Marshal(w)
 	if err != nil {
 		return "", nil, fmt.Errorf("write what to do: %w", err)

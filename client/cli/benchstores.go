@@ -34,47 +34,49 @@ const jetStreamSync = "jetstream-sync"
 func checkStore(name string) error {
 	addr, found := strings.CutPrefix(name, redisAt)
 	switch {
-	case name == jetStream, name == bucket, name == redis, isSelf(name), found && configs.CheckAddress(addr) == nil:
+	case name == jetStream, name == bucket, name == redis, isClusterVariant(name), found && configs.CheckAddress(addr) == nil:
 		return nil
 	}
 	return fmt.Errorf("%w--against %s: it is jetstream, bucket, redis, redis://HOST:PORT, broadcast, "+
-		"addressed or unshared", errUsage, client.Addresses(name))
+		"addressed or unshared", ErrUsage, client.Addresses(name))
 }
 
-// isSelf reports whether a name of --against is the cluster itself, asked otherwise.
-func isSelf(name string) bool { return name == broadcast || name == addressed || name == unshared }
+// isClusterVariant reports whether a name of --against is the cluster itself, asked otherwise.
+func isClusterVariant(name string) bool {
+	return name == broadcast || name == addressed || name == unshared
+}
 
-// otherwise is the cluster, asked by another client.
-func (a *app) otherwise(ctx context.Context, name string) (c contender, err error) {
-	other := a.global
-	if other.session = nil; name == unshared {
-		other.apart = true
+// clusterVariant is the cluster, asked by another client.
+func (a *App) clusterVariant(ctx context.Context, name string) (c target, err error) {
+	other := a.Flags
+	if other.Session = nil; name == unshared {
+		other.Unshared = true
 	} else {
-		other.route = client.Route(name)
+		other.Route = client.Route(name)
 	}
-	reached, err := other.connect(ctx)
+	reached, err := other.Connect(ctx)
 	if err != nil {
 		return c, err
 	}
-	c = contender{name: name, store: bench.Cluster{Client: reached}, close: reached.Close, ends: true,
+	c = target{name: name, store: bench.Cluster{Client: reached}, close: reached.Close, ephemeral: true,
 		about: "the same nodes, asked by a client with this option"}
-	c.route, err = a.routeOf(ctx, reached)
+	c.route, err = a.routeName(ctx, reached)
 	return c, err
 }
 
-// otherStores starts what a name of --against means.
-func (a *app) otherStores(ctx context.Context, name string) (list []contender, err error) {
-	if isSelf(name) {
-		c, err := a.otherwise(ctx, name)
-		return []contender{c}, err
+// startStores starts what a name of --against means.
+func (a *App) startStores(ctx context.Context, name string) (list []target, err error) {
+	if isClusterVariant(name) {
+		c, err := a.clusterVariant(ctx, name)
+		return []target{c}, err
 	}
 	if name == bucket {
-		c, err := a.ownBucket(ctx)
-		return []contender{c}, err
+		c, err := a.createBucket(ctx)
+		return []target{c}, err
 	}
 	if name != jetStream {
 		c, err := a.startRedis(ctx, strings.TrimPrefix(name, redisAt))
-		return []contender{c}, err
+		return []target{c}, err
 	}
 	for _, name := range []string{jetStream, jetStreamSync} {
 		c, err := a.startJetStream(ctx, name)
@@ -86,9 +88,9 @@ func (a *app) otherStores(ctx context.Context, name string) (list []contender, e
 }
 
 // startJetStream starts a NATS server with JetStream.
-func (a *app) startJetStream(ctx context.Context, name string) (c contender, err error) {
-	c = contender{name: name, route: addressed, ends: true}
-	url, stop, err := a.child(work{Serve: name})
+func (a *App) startJetStream(ctx context.Context, name string) (c target, err error) {
+	c = target{name: name, route: addressed, ephemeral: true}
+	url, stop, err := a.startChild(childTask{Serve: name})
 	if err != nil {
 		return c, err
 	}
@@ -104,17 +106,17 @@ func (a *app) startJetStream(ctx context.Context, name string) (c contender, err
 	}
 	c.about = fmt.Sprintf("nats-server %s, 1 process, a key-value bucket with 1 replica in %s, %s",
 		conn.ConnectedServerVersion(), os.TempDir(), said)
-	c.store, err = bench.NewJetStream(ctx, conn, 1, a.timeout)
+	c.store, err = bench.NewJetStream(ctx, conn, 1, a.Timeout)
 	return c, err
 }
 
-// ownBucket makes a bucket on the NATS servers of the cluster file, as safe as the nodes' streams there.
-func (a *app) ownBucket(ctx context.Context) (c contender, err error) {
-	config, err := a.load()
+// createBucket makes a bucket on the NATS servers of the cluster file, as safe as the nodes' streams there.
+func (a *App) createBucket(ctx context.Context) (c target, err error) {
+	config, err := a.LoadConfig()
 	if err != nil {
 		return c, err
 	}
-	o, err := a.clientOptions(config)
+	o, err := a.ClientOptions(config)
 	if err != nil {
 		return c, err
 	}
@@ -122,28 +124,28 @@ func (a *app) ownBucket(ctx context.Context) (c contender, err error) {
 	if err != nil {
 		return c, err
 	}
-	c = contender{name: bucket, route: addressed, ends: true, close: func() error { conn.Close(); return nil }}
-	store, err := bench.NewJetStream(ctx, conn, config.Replicas, a.timeout)
+	c = target{name: bucket, route: addressed, ephemeral: true, close: func() error { conn.Close(); return nil }}
+	store, err := bench.NewJetStream(ctx, conn, config.Replicas, a.Timeout)
 	if err != nil {
 		return c, err
 	}
 	c.about = fmt.Sprintf("a key-value bucket with %s on the cluster's NATS servers",
-		plural(max(config.Replicas, 1), "replica"))
+		Plural(max(config.Replicas, 1), "replica"))
 	c.store, c.close = store, func() error { defer conn.Close(); return store.Close(context.WithoutCancel(ctx)) }
 	return c, nil
 }
 
 // startRedis reaches the server at addr, or starts one that syncs each write, as nodes do.
-func (a *app) startRedis(ctx context.Context, addr string) (c contender, err error) {
-	c = contender{name: redis, route: overTCP, ends: addr == redis}
+func (a *App) startRedis(ctx context.Context, addr string) (c target, err error) {
+	c = target{name: redis, route: overTCP, ephemeral: addr == redis}
 	stop, where := func() error { return nil }, ""
-	if c.ends {
-		if addr, stop, err = a.child(work{Serve: redis}); err != nil {
+	if c.ephemeral {
+		if addr, stop, err = a.startChild(childTask{Serve: redis}); err != nil {
 			return c, err
 		}
 		c.close, where = stop, " in "+os.TempDir()
 	}
-	store, err := bench.NewRedis(ctx, addr, a.timeout)
+	store, err := bench.NewRedis(ctx, addr, a.Timeout)
 	if err != nil {
 		return c, err
 	}
@@ -153,8 +155,8 @@ func (a *app) startRedis(ctx context.Context, addr string) (c contender, err err
 	return c, err
 }
 
-// serve runs a store with its files in a temporary folder until ctx ends, and calls ready with its address.
-func serve(ctx context.Context, name string, ready func(addr string) error) (err error) {
+// serveStore runs a store with its files in a temporary folder until ctx ends, and calls ready with its address.
+func serveStore(ctx context.Context, name string, ready func(addr string) error) (err error) {
 	folder, err := os.MkdirTemp("", "dht-bench-")
 	if err != nil {
 		return fmt.Errorf("make a temporary folder: %w", err)
@@ -163,7 +165,7 @@ func serve(ctx context.Context, name string, ready func(addr string) error) (err
 	if name == redis {
 		return runRedis(ctx, folder, ready)
 	}
-	b, err := broker.Open(ctx, broker.Options{Name: "dht-bench", Listen: freePort,
+	b, err := broker.Open(ctx, broker.Options{Name: "dht-bench", Listen: FreePort,
 		Storage: broker.Storage{Folder: folder, Sync: name == jetStreamSync}})
 	if err != nil {
 		return err
@@ -176,7 +178,7 @@ func serve(ctx context.Context, name string, ready func(addr string) error) (err
 
 // runRedis runs the redis-server of this machine until ctx ends, and calls ready with its address.
 func runRedis(ctx context.Context, folder string, ready func(addr string) error) error {
-	free, err := net.Listen("tcp", freePort)
+	free, err := net.Listen("tcp", FreePort)
 	if err != nil {
 		return fmt.Errorf("find a free port: %w", err)
 	}
@@ -187,7 +189,7 @@ func runRedis(ctx context.Context, folder string, ready func(addr string) error)
 		return fmt.Errorf("run redis-server: %w", err)
 	}
 	running, stop := context.WithCancel(ctx)
-	cmd := systemShell(running, "redis-server -") // which Ctrl-C does not reach
+	cmd := Command(running, "redis-server -") // which Ctrl-C does not reach
 	cmd.Stdin = strings.NewReader(fmt.Sprintf(
 		"bind 127.0.0.1\nport %s\ndir %q\nsave \"\"\nappendonly yes\nappendfsync always\n", port, folder))
 	var end sync.WaitGroup
@@ -196,7 +198,7 @@ func runRedis(ctx context.Context, folder string, ready func(addr string) error)
 		defer stop()
 		failed = cmd.Run()
 	})
-	if err = untilListens(running, addr); err == nil {
+	if err = awaitListener(running, addr); err == nil {
 		err = ready(addr)
 	}
 	if err != nil {
@@ -209,7 +211,7 @@ func runRedis(ctx context.Context, folder string, ready func(addr string) error)
 	return fmt.Errorf("run redis-server: %w", cmp.Or(failed, err))
 }
 
-func untilListens(ctx context.Context, addr string) error {
+func awaitListener(ctx context.Context, addr string) error {
 	for {
 		conn, err := net.Dial("tcp", addr)
 		if err == nil {

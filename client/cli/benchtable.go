@@ -33,46 +33,46 @@ type benchJSON struct {
 }
 
 // showBench prints what was measured. That requests failed is an error, of the first that did.
-func (a *app) showBench(b benchmark, list []series) (err error) {
+func (a *App) showBench(b benchmark, list []series) (err error) {
 	var lines []benchJSON
 	var ours series // what the next ones are compared with
 	for _, s := range list {
 		sum := bench.Summarize(s.rounds)
 		if sum.Failed > 0 && err == nil {
-			err = fmt.Errorf("%s %s: %s failed; first: %w", s.name, s.op, plural(sum.Failed, "request"), sum.First)
+			err = fmt.Errorf("%s %s: %s failed; first: %w", s.name, s.op, Plural(sum.Failed, "request"), sum.First)
 		}
 		line := benchJSON{Op: s.op, Route: s.route, Callers: b.Callers, Bytes: b.bytes, Rate: b.Rate,
 			PerSecond: math.Round(sum.PerSecond), P50: sum.P50.Microseconds(), P99: sum.P99.Microseconds(), Errors: sum.Failed}
-		if s.name == itself {
+		if s.name == selfName {
 			ours = s
 		} else {
 			rate, latency := bench.Ratio(ours.rounds, s.rounds)
-			line.Store, line.About, line.Ratio, line.P50Ratio = s.name, s.about, thousandths(rate), thousandths(latency)
+			line.Store, line.About, line.Ratio, line.P50Ratio = s.name, s.about, roundRatio(rate), roundRatio(latency)
 		}
 		lines = append(lines, line)
 	}
 	draw := func(w io.Writer) error { return writeLatencies(w, b, list) }
 	switch {
 	case b.chart == "-":
-		return errors.Join(err, draw(a.out))
+		return errors.Join(err, draw(a.Out))
 	case b.chart != "":
-		err = errors.Join(err, saveSVG(b.chart, draw))
+		err = errors.Join(err, SaveChart(b.chart, draw))
 	}
-	if !a.json {
+	if !a.JSON {
 		a.drawBench(b, lines)
 		return err
 	}
 	for _, line := range lines {
-		err = errors.Join(err, a.printJSON(line))
+		err = errors.Join(err, a.PrintJSON(line))
 	}
 	return err
 }
 
-func thousandths(x float64) float64 { return math.Round(1000*x) / 1000 }
+func roundRatio(x float64) float64 { return math.Round(1000*x) / 1000 }
 
 // drawBench is a table, and below it what there is to know of those that the cluster is compared with.
-func (a *app) drawBench(b benchmark, lines []benchJSON) {
-	fmt.Fprintf(a.out, "%s\n\n", b)
+func (a *App) drawBench(b benchmark, lines []benchJSON) {
+	fmt.Fprintf(a.Out, "%s\n\n", b)
 	compared := slices.ContainsFunc(lines, func(l benchJSON) bool { return l.Store != "" })
 	head := []string{"OP", "ROUTE", "OPS/S", "P50", "P99", "ERRORS"}
 	if compared {
@@ -81,10 +81,10 @@ func (a *app) drawBench(b benchmark, lines []benchJSON) {
 	var rows [][]string
 	var notes []string
 	for _, l := range lines {
-		row := []string{string(l.Op), l.Route, fmt.Sprint(l.PerSecond), tookText(time.Duration(l.P50) * time.Microsecond),
-			tookText(time.Duration(l.P99) * time.Microsecond), fmt.Sprint(l.Errors)}
+		row := []string{string(l.Op), l.Route, fmt.Sprint(l.PerSecond), FormatLatency(time.Duration(l.P50) * time.Microsecond),
+			FormatLatency(time.Duration(l.P99) * time.Microsecond), fmt.Sprint(l.Errors)}
 		if compared {
-			row = append(slices.Insert(row, 1, cmp.Or(l.Store, itself)), "")
+			row = append(slices.Insert(row, 1, cmp.Or(l.Store, selfName)), "")
 		}
 		if l.Ratio > 0 {
 			row[len(row)-1] = fmt.Sprintf("%.2f × ops/s, %.2f × p50", l.Ratio, l.P50Ratio)
@@ -94,18 +94,18 @@ func (a *app) drawBench(b benchmark, lines []benchJSON) {
 		}
 		rows = append(rows, row)
 	}
-	a.out.Table(head, rows)
+	a.Out.Table(head, rows)
 	for i, note := range notes {
 		if i == 0 {
-			fmt.Fprintln(a.out)
+			fmt.Fprintln(a.Out)
 		}
-		fmt.Fprintln(a.out, note)
+		fmt.Fprintln(a.Out, note)
 	}
 }
 
 // String is what all measurements have in common.
 func (b benchmark) String() string {
-	text := fmt.Sprintf("%s, values of %s", plural(b.Callers, "caller"), plural(b.bytes, "byte"))
+	text := fmt.Sprintf("%s, values of %s", Plural(b.Callers, "caller"), Plural(b.bytes, "byte"))
 	if b.Rate > 0 {
 		text += fmt.Sprintf(", %v requests due each second", b.Rate)
 	}

@@ -12,30 +12,30 @@ import (
 	"dht/events"
 )
 
-func (a *app) brokerCommand() *cobra.Command {
+func (a *App) Broker() *cobra.Command {
 	listen := "127.0.0.1:4222"
 	var insecure bool
 	var storage broker.Storage
-	var logs logging
+	var logs LogFlags
 	cmd := &cobra.Command{
 		Use:     "broker",
 		Short:   "Run one NATS server alone, for nodes whose file names it with nats = […]",
 		Example: "  dht broker --listen 127.0.0.1:4222\n  dht broker --jetstream /var/lib/streams",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			defer func() { err = untilMended(err) }()
+			defer func() { err = MarkPermanent(err) }()
 			if err := configs.CheckAddress(listen); err != nil && !strings.HasSuffix(listen, ":0") { // any free port
-				return fmt.Errorf("%w--listen %s %w", errUsage, listen, err)
+				return fmt.Errorf("%w--listen %s %w", ErrUsage, listen, err)
 			}
 			if !configs.Loopback(listen) && !insecure {
 				return fmt.Errorf("%w: the broker would listen on %s, which other machines reach, without TLS or users: bind a loopback address, or say --insecure", events.ErrConfig, listen)
 			}
 			storage.Sync = true
-			log, err := logs.logger(a)
+			log, err := logs.Logger(a)
 			if err != nil {
 				return err
 			}
-			ctx, stop := a.outliveHangup(cmd.Context(), log, nil)
+			ctx, stop := a.handleHangup(cmd.Context(), log, nil)
 			defer stop()
 			b, err := broker.Open(ctx, broker.Options{Name: "dht-broker", Listen: listen, Storage: storage, Logger: log})
 			if err != nil {
@@ -51,7 +51,7 @@ func (a *app) brokerCommand() *cobra.Command {
 	cmd.Flags().StringVar(&storage.Folder, "jetstream", "",
 		"keep streams in `FOLDER`, each write synced: for journal = \"jetstream\"")
 	_ = cmd.MarkFlagDirname("jetstream")
-	logs.register(cmd)
+	logs.Register(cmd)
 	cmd.Flags().BoolVar(&insecure, "insecure", false, "listen where other machines can reach, without TLS or users")
 	return cmd
 }

@@ -22,20 +22,20 @@ import (
 	"dht/events"
 )
 
-// exitDone is the exit status of a command that did its work. Package events says
+// ExitOK is the exit status of a command that did its work. Package events says
 // which status a failure has.
-const exitDone = 0
+const ExitOK = 0
 
-// exitStays is that of a node or broker which would fail again: EX_CONFIG of sysexits.h.
-const exitStays = 78
+// exitConfig is that of a node or broker which would fail again: EX_CONFIG of sysexits.h.
+const exitConfig = 78
 
 // Main runs the program on the process's arguments and returns its exit status.
 // The first interrupt ends a command gently, a second one at once.
 func Main() int {
 	if os.Getenv("GOGC") == "" {
-		collectSeldom(collection{})
+		tuneGC(gcCycle{})
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), append(terminations(), os.Interrupt)...)
+	ctx, stop := signal.NotifyContext(context.Background(), append(terminationSignals(), os.Interrupt)...)
 	defer stop()
 	context.AfterFunc(ctx, func() {
 		// A terminal that closes sends a SIGHUP, and its shell another. That one is received as well, not
@@ -46,8 +46,8 @@ func Main() int {
 	return Run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 }
 
-// terminations are the signals that ask the program to end.
-func terminations() []os.Signal {
+// terminationSignals are the signals that ask the program to end.
+func terminationSignals() []os.Signal {
 	if signal.Ignored(syscall.SIGHUP) { // nohup says so
 		return []os.Signal{syscall.SIGTERM}
 	}
@@ -56,82 +56,82 @@ func terminations() []os.Signal {
 
 // Run runs one command line and returns its exit status.
 func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := &app{in: stdin, out: term.New(stdout), err: term.New(stderr), global: defaults()}
-	a.met = func(cluster string) { a.note("this is the cluster %q", cluster) }
-	root := a.root(a.groups())
-	completeForWhatIs(root)
+	a := &App{In: stdin, Out: term.New(stdout), Err: term.New(stderr), Flags: DefaultFlags()}
+	a.OnClusterName = func(cluster string) { a.Notef("this is the cluster %q", cluster) }
+	root := a.newRoot(a.commandGroups())
+	initCompletion(root)
 	_, err := a.execute(ctx, root, args)
 	if err == nil {
-		return exitDone
+		return ExitOK
 	}
-	a.complain(ctx, err)
-	return exitStatus(ctx, err)
+	a.PrintError(ctx, err)
+	return ExitStatus(ctx, err)
 }
 
 // execute runs one command line on a tree of commands that was made for it, and
 // returns the command that ran. What cannot be understood is errUsage.
-func (a *app) execute(ctx context.Context, root *cobra.Command, args []string) (*cobra.Command, error) {
+func (a *App) execute(ctx context.Context, root *cobra.Command, args []string) (*cobra.Command, error) {
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError(args))
-	root.SetIn(a.in)
-	root.SetOut(a.out)
-	root.SetErr(a.err)
+	root.SetIn(a.In)
+	root.SetOut(a.Out)
+	root.SetErr(a.Err)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
-		err = a.out.Err()
+		err = a.Out.Err()
 	}
-	if err != nil && !a.started {
-		err = fmt.Errorf("%w%w", errUsage, err)
-		a.json = a.json || slices.Contains(args, "--json")
+	if err != nil && !a.Started {
+		err = fmt.Errorf("%w%w", ErrUsage, err)
+		a.JSON = a.JSON || slices.Contains(args, "--json")
 	}
 	return cmd, err
 }
 
-// errUsage marks a command line that could not be understood. It adds no words:
+// ErrUsage marks a command line that could not be understood. It adds no words:
 // the error behind it has them.
-const errUsage = mark("")
+const ErrUsage = markerError("")
 
-type mark string
+type markerError string
 
-func (m mark) Error() string { return string(m) }
+func (m markerError) Error() string { return string(m) }
 
-// exited is the status of a process that did this one's work, and said why.
-type exited int
+// ExitError is the status of a process that did this one's work, and said why.
+type ExitError int
 
-func (e exited) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
+func (e ExitError) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-func (a *app) complain(ctx context.Context, err error) {
-	if errors.As(err, new(reported)) {
+func (a *App) PrintError(ctx context.Context, err error) {
+	if errors.As(err, new(reportedError)) {
 		return
 	}
 	if ctx.Err() != nil && !errors.Is(err, events.ErrInterrupted) { // whatever it was that did not succeed any more
 		err = events.ErrInterrupted
 	}
 	switch {
-	case a.json:
-		code := codeOf(err)
-		_ = term.WriteJSON(a.err, struct {
+	case a.JSON:
+		code := errorCode(err)
+		_ = term.WriteJSON(a.Err, struct {
 			Error string      `json:"error"`
 			Code  events.Code `json:"code"`
-		}{userMessage(err), code})
-	case a.quiet && errors.Is(err, events.ErrNotFound):
+		}{UserMessage(err), code})
+	case a.Quiet && errors.Is(err, events.ErrNotFound):
 	default:
-		text := strings.Replace(userMessage(err), "is the cluster up?", "is the cluster up? dht doctor says what is wrong", 1)
-		fmt.Fprintf(a.err, "dht: %s\n", term.Escaped(text, "\n"))
+		text := strings.Replace(UserMessage(err), "is the cluster up?", "is the cluster up? dht doctor says what is wrong", 1)
+		fmt.Fprintf(a.Err, "dht: %s\n", term.Escaped(text, "\n"))
 	}
 }
 
-// untilInterrupted is ctx for work that says, when it is interrupted, how far it
+// WithInterrupt is ctx for work that says, when it is interrupted, how far it
 // has come.
-func untilInterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
+func WithInterrupt(ctx context.Context) (context.Context, context.CancelFunc) {
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { cancel(events.ErrInterrupted) })
 	return inner, func() { stop(); cancel(nil) }
 }
 
-func codeOf(err error) events.Code {
+func errorCode(err error) events.Code {
 	code := events.CodeOf(err)
-	if code == events.ErrInternal && errors.Is(err, errUsage) {
+	if code == events.ErrInternal && errors.Is(err, ErrUsage) {
 		return events.ErrUsage
 	}
 	return code
@@ -142,8 +142,8 @@ type permanentError struct{ error }
 
 func (s permanentError) Unwrap() error { return s.error }
 
-// untilMended marks what somebody has to mend before a node can run: the unit file does not start it again.
-func untilMended(err error) error {
+// MarkPermanent marks what somebody has to mend before a node can run: the unit file does not start it again.
+func MarkPermanent(err error) error {
 	if errors.Is(err, events.ErrConfig) || errors.Is(err, events.ErrWrongFolder) ||
 		errors.Is(err, events.ErrWrongCluster) {
 		return permanentError{err}
@@ -151,14 +151,14 @@ func untilMended(err error) error {
 	return err
 }
 
-func exitStatus(ctx context.Context, err error) int {
+func ExitStatus(ctx context.Context, err error) int {
 	if errors.As(err, new(permanentError)) && ctx.Err() == nil {
-		return exitStays
+		return exitConfig
 	}
-	if status := exited(0); errors.As(err, &status) {
+	if status := ExitError(0); errors.As(err, &status) {
 		return int(status)
 	}
-	code := codeOf(err)
+	code := errorCode(err)
 	interrupted := ctx.Err() != nil || errors.Is(err, events.ErrInterrupted)
 	if interrupted && code.ExitStatus() != events.ErrUsage.ExitStatus() {
 		code = events.ErrInterrupted
@@ -166,16 +166,16 @@ func exitStatus(ctx context.Context, err error) int {
 	return code.ExitStatus()
 }
 
-// app is what every command shares.
-type app struct {
-	in       io.Reader
-	out, err *term.Terminal
-	started  bool          // the command line was understood
-	replies  *bufio.Reader // to what was asked; nil before the first question
-	global
+// App is what every command shares.
+type App struct {
+	In       io.Reader
+	Out, Err *term.Terminal
+	Started  bool          // the command line was understood
+	answers  *bufio.Reader // to what was asked; nil before the first question
+	Flags
 }
 
-func (a *app) root(groups []group) *cobra.Command {
+func (a *App) newRoot(groups []group) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "dht",
 		Short: "A hash table spread over the machines you already have",
@@ -187,27 +187,27 @@ func (a *app) root(groups []group) *cobra.Command {
 			"  dht shell                   the same at a prompt\n" +
 			"  dht help put                what a command does, with examples\n" +
 			"  dht doctor                  what is wrong on this machine, and what to do",
-		Version:                    version(),
+		Version:                    BuildVersion(),
 		SilenceUsage:               true,
 		SilenceErrors:              true,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownCommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			err := emptyFlags(cmd)
+			err := rejectEmptyFlags(cmd)
 			if err == nil {
-				err = a.check()
+				err = a.Check()
 			}
-			if err == nil && a.session == nil { // in a shell others may be looking names up
-				a.useDNS()
+			if err == nil && a.Session == nil { // in a shell others may be looking names up
+				a.UseDNS()
 			}
-			a.started = err == nil
+			a.Started = err == nil
 			return err
 		},
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
-	a.global.register(root.PersistentFlags())
+	a.Flags.Register(root.PersistentFlags())
 	_ = root.MarkPersistentFlagFilename("config", "toml")
 	_ = root.RegisterFlagCompletionFunc("level", cobra.FixedCompletions(
 		[]cobra.Completion{"one", "quorum", "all"}, cobra.ShellCompDirectiveNoFileComp))
@@ -215,12 +215,12 @@ func (a *app) root(groups []group) *cobra.Command {
 		root.AddGroup(&group.Group)
 		for _, cmd := range group.commands {
 			cmd.GroupID = group.ID
-			cmd.Args = saysHow(cmd.Args)
+			cmd.Args = withUsageError(cmd.Args)
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(a.childCommand())
-	helpOnWhatIs(root)
+	root.AddCommand(a.Child())
+	initHelp(root)
 	acceptDays(root)
 	return root
 }
@@ -232,22 +232,22 @@ type group struct {
 	commands []*cobra.Command
 }
 
-func (a *app) groups() []group {
+func (a *App) commandGroups() []group {
 	return []group{
 		{cobra.Group{ID: "keys", Title: "Keys:"}, true, []*cobra.Command{
-			a.putCommand(), a.getCommand(), a.deleteCommand(), a.keysCommand(), a.explainCommand(),
-			a.dumpCommand(), a.loadCommand(), a.scatterCommand(),
+			a.Put(), a.Get(), a.Delete(), a.Keys(), a.Explain(),
+			a.Dump(), a.Load(), a.Scatter(),
 		}},
 		{cobra.Group{ID: "cluster", Title: "The cluster:"}, true, []*cobra.Command{
-			a.statusCommand(), a.topCommand(), a.monitorCommand(), a.watchCommand(), a.rulesCommand(), a.applyCommand(),
-			a.drainCommand(), a.replaceCommand(), a.confirmLossCommand(), a.benchCommand(),
+			a.Status(), a.Top(), a.Monitor(), a.Watch(), a.Rules(), a.Apply(),
+			a.Drain(), a.Replace(), a.ConfirmLoss(), a.Bench(),
 		}},
 		{cobra.Group{ID: "run", Title: "Run it:"}, false, []*cobra.Command{
-			a.demoCommand(), a.upCommand(), a.shellCommand(), a.nodeCommand(), a.brokerCommand(),
-			a.fsckCommand(), a.journalCommand(),
+			a.Demo(), a.Up(), a.shellCommand(), a.Node(), a.Broker(),
+			a.Fsck(), a.Journal(),
 		}},
 		{cobra.Group{ID: "machines", Title: "Over several machines:"}, false, []*cobra.Command{
-			a.initCommand(), a.doctorCommand(), a.certsCommand(), a.usersCommand(),
+			a.Init(), a.Doctor(), a.Certs(), a.Users(),
 		}},
 	}
 }

@@ -18,7 +18,7 @@ func TestGarbageFor(t *testing.T) {
 		{4 * mib, mib, 32 * mib, 800}, {4 * mib, mib, 1 << 40, 1500}, {32 * mib, mib, 1 << 40, 100},
 		{128 * mib, mib, 1 << 40, 25},
 	} {
-		if got := garbageFor(c.live, c.scanned, c.soon); got != c.want {
+		if got := gcPercent(c.live, c.scanned, c.soon); got != c.want {
 			t.Errorf("%+v: %d %%", c, got)
 		}
 	}
@@ -26,11 +26,11 @@ func TestGarbageFor(t *testing.T) {
 
 func TestCollection_Soon(t *testing.T) {
 	begin := time.Now()
-	last, now := collection{begin, 1000}, collection{begin.Add(collectEvery / 4), 3000}
-	if got := now.soon(last); got != 8000 {
+	last, now := gcCycle{begin, 1000}, gcCycle{begin.Add(minGCInterval / 4), 3000}
+	if got := now.projectedAlloc(last); got != 8000 {
 		t.Errorf("2000 bytes in a quarter of the time: %d in all of it, want 8000", got)
 	}
-	if got := last.soon(last); got != 0 {
+	if got := last.projectedAlloc(last); got != 0 {
 		t.Errorf("nothing in no time: %d, want 0", got)
 	}
 }

@@ -2,7 +2,7 @@ package cli
 
 import "github.com/spf13/cobra"
 
-func (a *app) confirmLossCommand() *cobra.Command {
+func (a *App) ConfirmLoss() *cobra.Command {
 	return &cobra.Command{
 		Use:   "confirm-loss NODE",
 		Short: "Let a node whose data is lost for good serve again, without it",
@@ -11,9 +11,9 @@ func (a *app) confirmLossCommand() *cobra.Command {
 			"is lost. The node then reports its former keys as not found, and accepts writes.",
 		Example:           "  dht confirm-loss mac\n  dht load monday.jsonl",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: a.completeNode,
+		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.anyPath(cmd.Context())
+			c, err := a.ClientWithFallback(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -21,7 +21,7 @@ func (a *app) confirmLossCommand() *cobra.Command {
 			if err := c.ConfirmLoss(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			a.note("%s serves again, without the keys that it had.", args[0])
+			a.Notef("%s serves again, without the keys that it had.", args[0])
 			return nil
 		},
 	}

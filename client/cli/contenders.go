@@ -10,23 +10,23 @@ import (
 	"dht/events"
 )
 
-// contender is what is measured: the cluster first, then what it is compared with.
-type contender struct {
-	name  string
-	route string
-	about string // what a reader must know to compare it
-	store bench.Store
-	close func() error // nil: nothing to do
-	ends  bool         // with close, and its keys with it
+// target is what is measured: the cluster first, then what it is compared with.
+type target struct {
+	name      string
+	route     string
+	about     string // what a reader must know to compare it
+	store     bench.Store
+	close     func() error // nil: nothing to do
+	ephemeral bool         // with close, and its keys with it
 }
 
-// itself is what the cluster is called beside others.
-const itself = "dht"
+// selfName is what the cluster is called beside others.
+const selfName = "dht"
 
-// contenders starts what is to be measured. Whatever it returns is to be closed, though it fails.
-func (a *app) contenders(ctx context.Context, b benchmark, keys *bench.Keys) (list []contender, err error) {
-	if list, err = a.cluster(ctx); err == nil && b.raw {
-		var raw contender
+// startTargets starts what is to be measured. Whatever it returns is to be closed, though it fails.
+func (a *App) startTargets(ctx context.Context, b benchmark, keys *bench.Keys) (list []target, err error) {
+	if list, err = a.clusterTarget(ctx); err == nil && b.raw {
+		var raw target
 		raw, err = a.startRaw(ctx, keys)
 		list = append(list, raw)
 	}
@@ -34,24 +34,24 @@ func (a *app) contenders(ctx context.Context, b benchmark, keys *bench.Keys) (li
 		if err != nil {
 			return list, err
 		}
-		var others []contender
-		others, err = a.otherStores(ctx, name)
+		var others []target
+		others, err = a.startStores(ctx, name)
 		list = append(list, others...)
 	}
 	return list, err
 }
 
-func (a *app) cluster(ctx context.Context) ([]contender, error) {
-	c, err := a.client(ctx)
+func (a *App) clusterTarget(ctx context.Context) ([]target, error) {
+	c, err := a.Client(ctx)
 	if err != nil {
 		return nil, err
 	}
-	route, err := a.routeOf(ctx, c)
-	return []contender{{name: itself, route: route, store: bench.Cluster{Client: c}, close: c.Close}}, err
+	route, err := a.routeName(ctx, c)
+	return []target{{name: selfName, route: route, store: bench.Cluster{Client: c}, close: c.Close}}, err
 }
 
 // closeAll closes the last first: it may use what the first has opened.
-func closeAll(list []contender) (err error) {
+func closeAll(list []target) (err error) {
 	for i := len(list) - 1; i >= 0; i-- {
 		if list[i].close != nil {
 			err = errors.Join(err, list[i].close())
@@ -67,17 +67,17 @@ const (
 	overTCP   = "tcp"
 )
 
-// routeOf is how a client's requests go to the nodes.
-func (a *app) routeOf(ctx context.Context, c *client.Client) (string, error) {
-	config, err := a.load()
+// routeName is how a client's requests go to the nodes.
+func (a *App) routeName(ctx context.Context, c *client.Client) (string, error) {
+	config, err := a.LoadConfig()
 	if err != nil {
 		return "", err
 	}
-	o, err := a.clientOptions(config)
+	o, err := a.ClientOptions(config)
 	if err != nil {
 		return "", err
 	}
-	if a.tcp != "" || len(o.Servers) == 0 {
+	if a.TCP != "" || len(o.Servers) == 0 {
 		return overTCP, nil
 	}
 	m, err := c.Map(ctx)
@@ -87,13 +87,13 @@ func (a *app) routeOf(ctx context.Context, c *client.Client) (string, error) {
 	return string(c.RouteIn(m)), nil
 }
 
-// bus is a client whose connection others can use.
-func (a *app) bus() (*bench.Bus, error) {
-	config, err := a.load()
+// dialBus is a client whose connection others can use.
+func (a *App) dialBus() (*bench.Bus, error) {
+	config, err := a.LoadConfig()
 	if err != nil {
 		return nil, err
 	}
-	o, err := a.clientOptions(config)
+	o, err := a.ClientOptions(config)
 	if err != nil {
 		return nil, err
 	}
@@ -105,12 +105,12 @@ func (a *app) bus() (*bench.Bus, error) {
 		o.Conn.Close()
 		return nil, err
 	}
-	return &bench.Bus{Client: c, Conn: o.Conn, Subjects: events.NewSubjects(o.Prefix), Timeout: a.timeout}, nil
+	return &bench.Bus{Client: c, Conn: o.Conn, Subjects: events.NewSubjects(o.Prefix), Timeout: a.Timeout}, nil
 }
 
 // startRaw starts a process in the place of each node.
-func (a *app) startRaw(ctx context.Context, keys *bench.Keys) (c contender, err error) {
-	bus, err := a.bus()
+func (a *App) startRaw(ctx context.Context, keys *bench.Keys) (c target, err error) {
+	bus, err := a.dialBus()
 	if err != nil {
 		return c, err
 	}
@@ -120,16 +120,16 @@ func (a *app) startRaw(ctx context.Context, keys *bench.Keys) (c contender, err 
 		return c, err
 	}
 	stops := []func() error{raw.Close, c.close}
-	c = contender{name: "raw", route: broadcast, store: raw, ends: true, close: func() (err error) {
+	c = target{name: "raw", route: broadcast, store: raw, ephemeral: true, close: func() (err error) {
 		for _, stop := range stops {
 			err = errors.Join(err, stop())
 		}
 		return err
 	}}
 	c.about = fmt.Sprintf("the same messages, answered by %s that do nothing else, each at a node's NATS server",
-		counted(len(responders), "process", "processes"))
+		Count(len(responders), "process", "processes"))
 	for _, r := range responders {
-		_, stop, err := a.child(work{Respond: &r})
+		_, stop, err := a.startChild(childTask{Respond: &r})
 		if err != nil {
 			return c, err
 		}

@@ -13,13 +13,13 @@ import (
 	"dht/events"
 )
 
-// identify says to a client how to speak with the nodes of a cluster file, and who it is: as the environment says, else
+// setCredentials says to a client how to speak with the nodes of a cluster file, and who it is: as the environment says, else
 // [configs.Config.LoginFile].
-func identify(c *configs.Config, o *client.Options) (err error) {
-	if err := checkCredentials(); err != nil {
+func setCredentials(c *configs.Config, o *client.Options) (err error) {
+	if err := CheckCredentials(); err != nil {
 		return err
 	}
-	o.NATS = credentials()
+	o.NATS = Credentials()
 	if folder := c.TLSFolder(); folder != "" {
 		files, err := certs.Open(folder, "")
 		if err != nil {
@@ -37,9 +37,9 @@ func identify(c *configs.Config, o *client.Options) (err error) {
 	return err
 }
 
-// credentials come from the environment that other NATS tools read, never from
+// Credentials come from the environment that other NATS tools read, never from
 // flags, which every user of a machine can see.
-func credentials() (opts []nats.Option) {
+func Credentials() (opts []nats.Option) {
 	if user := os.Getenv("NATS_USER"); user != "" {
 		opts = append(opts, nats.UserInfo(user, os.Getenv("NATS_PASSWORD")))
 	}
@@ -57,9 +57,9 @@ func credentials() (opts []nats.Option) {
 	return opts
 }
 
-// checkCredentials says what is wrong with the files that the environment names,
+// CheckCredentials says what is wrong with the files that the environment names,
 // before the NATS library reads them to their end.
-func checkCredentials() error {
+func CheckCredentials() error {
 	for _, f := range []struct{ variable, holds, what string }{
 		{"NATS_CREDS", "BEGIN NATS USER JWT", "credentials of a NATS user"},
 		{"NATS_NKEY", "SU", "seed of a NATS user's key"},

@@ -16,7 +16,7 @@ import (
 	"dht/events"
 )
 
-func (a *app) deleteCommand() *cobra.Command {
+func (a *App) Delete() *cobra.Command {
 	var prefix string
 	var yes bool
 	cmd := &cobra.Command{
@@ -33,15 +33,15 @@ func (a *app) deleteCommand() *cobra.Command {
 			}
 			return nil
 		},
-		ValidArgsFunction: a.completeKey,
+		ValidArgsFunction: a.CompleteKey,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if prefix != "" && !yes && !a.mayAsk() {
-				return fmt.Errorf("%wnobody can be asked here whether to delete all that begins with %q: say --yes", errUsage,
+			if prefix != "" && !yes && !a.CanPrompt() {
+				return fmt.Errorf("%wnobody can be asked here whether to delete all that begins with %q: say --yes", ErrUsage,
 					prefix)
 			}
-			ctx, stop := untilInterrupted(cmd.Context())
+			ctx, stop := WithInterrupt(cmd.Context())
 			defer stop()
-			c, err := a.client(ctx)
+			c, err := a.Client(ctx)
 			if err != nil {
 				return err
 			}
@@ -54,9 +54,9 @@ func (a *app) deleteCommand() *cobra.Command {
 			}
 			return a.deleteKeys(ctx, c, args, func(r client.Result) {
 				if r.Status == events.StatusAbsent {
-					a.note("%s: absent", term.Legible(r.Key))
+					a.Notef("%s: absent", term.Legible(r.Key))
 				} else {
-					a.note("%s: deleted from %s", term.Legible(r.Key), a.err.Bold(listed(r.Holders())))
+					a.Notef("%s: deleted from %s", term.Legible(r.Key), a.Err.Bold(JoinNames(r.Holders())))
 				}
 			})
 		},
@@ -66,35 +66,35 @@ func (a *app) deleteCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) deleteOne(ctx context.Context, c *client.Client, key []byte) error {
-	result, err := c.Delete(ctx, key, a.answers()...)
+func (a *App) deleteOne(ctx context.Context, c *client.Client, key []byte) error {
+	result, err := c.Delete(ctx, key, a.writeOptions()...)
 	switch {
 	case err != nil:
 		return err
-	case a.json:
-		return a.printJSON(result.Report())
+	case a.JSON:
+		return a.PrintJSON(result.Report())
 	case result.Status == events.StatusAbsent:
-		a.note("absent: %s had nothing to delete", term.Visible(result.Node))
+		a.Notef("absent: %s had nothing to delete", term.Visible(result.Node))
 	default:
-		a.note("deleted from %s", a.err.Bold(listed(result.Holders())))
+		a.Notef("deleted from %s", a.Err.Bold(JoinNames(result.Holders())))
 	}
 	return nil
 }
 
-// answers is what a write wants that is printed as JSON: all of them.
-func (a *app) answers() (opts []client.Option) {
-	if a.json {
+// writeOptions is what a write wants that is printed as JSON: all of them.
+func (a *App) writeOptions() (opts []client.Option) {
+	if a.JSON {
 		opts = append(opts, client.AllAnswers())
 	}
 	return opts
 }
 
-// mayAsk reports whether there is somebody at a terminal to ask.
-func (a *app) mayAsk() bool { return a.onTerminal() && a.err.Live() && !a.json && !a.quiet }
+// CanPrompt reports whether there is somebody at a terminal to ask.
+func (a *App) CanPrompt() bool { return a.StdinIsTerminal() && a.Err.Live() && !a.JSON && !a.Quiet }
 
 // deletePrefix deletes what the nodes list, though some may be silent: that is
 // said in the end.
-func (a *app) deletePrefix(ctx context.Context, c *client.Client, prefix string, yes bool) error {
+func (a *App) deletePrefix(ctx context.Context, c *client.Client, prefix string, yes bool) error {
 	var keys []string
 	var faults error
 	for k, err := range c.List(ctx, []byte(prefix)) {
@@ -106,7 +106,7 @@ func (a *app) deletePrefix(ctx context.Context, c *client.Client, prefix string,
 	}
 	if len(keys) > 0 && !yes {
 		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
-		sure, err := a.ask(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", plural(len(keys), "key"), first, last))
+		sure, err := a.Confirm(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", Plural(len(keys), "key"), first, last))
 		if err != nil {
 			return err
 		}
@@ -114,37 +114,37 @@ func (a *app) deletePrefix(ctx context.Context, c *client.Client, prefix string,
 			return fmt.Errorf("%w: nothing was deleted", events.ErrRefused)
 		}
 	}
-	return oneLine(errors.Join(a.deleteKeys(ctx, c, keys, func(client.Result) {}), faults))
+	return OneLine(errors.Join(a.deleteKeys(ctx, c, keys, func(client.Result) {}), faults))
 }
 
-// ask waits for a line on the terminal.
-func (a *app) ask(ctx context.Context, question string) (yes bool, err error) {
-	fmt.Fprint(a.err, question)
-	if a.replies == nil { // one for all questions: the first would go on reading
-		a.replies = bufio.NewReader(piped(ctx, a.openStdin))
+// Confirm waits for a line on the terminal.
+func (a *App) Confirm(ctx context.Context, question string) (yes bool, err error) {
+	fmt.Fprint(a.Err, question)
+	if a.answers == nil { // one for all questions: the first would go on reading
+		a.answers = bufio.NewReader(CancelableReader(ctx, a.OpenStdin))
 	}
-	line, err := a.replies.ReadString('\n')
+	line, err := a.answers.ReadString('\n')
 	if ctx.Err() != nil {
 		return false, context.Cause(ctx)
 	}
 	if err != nil {
-		fmt.Fprintln(a.err) // Ctrl-D leaves the question's line open
+		fmt.Fprintln(a.Err) // Ctrl-D leaves the question's line open
 	}
 	word := strings.ToLower(strings.TrimSpace(line))
 	return word == "y" || word == "yes", nil
 }
 
-// deleteAtOnce is how many deletes are under way at a time.
-const deleteAtOnce = 64
+// maxConcurrentDeletes is how many deletes are under way at a time.
+const maxConcurrentDeletes = 64
 
-// deleted counts what became of keys.
-type deleted struct {
-	gone, absent, failed int
-	first                error // why the first could not be deleted
+// deleteStats counts what became of keys.
+type deleteStats struct {
+	deleted, absent, failed int
+	first                   error // why the first could not be deleted
 }
 
-func (d deleted) String() string {
-	text := "deleted " + plural(d.gone, "key")
+func (d deleteStats) String() string {
+	text := "deleted " + Plural(d.deleted, "key")
 	if d.absent > 0 {
 		text += fmt.Sprintf(", %d not there", d.absent)
 	}
@@ -155,19 +155,19 @@ func (d deleted) String() string {
 }
 
 // deleteKeys deletes many at once and shows each in its turn, then the sum.
-func (a *app) deleteKeys(ctx context.Context, c *client.Client, keys []string, show func(client.Result)) error {
-	var sum deleted
-	for some := range slices.Chunk(keys, deleteAtOnce) {
+func (a *App) deleteKeys(ctx context.Context, c *client.Client, keys []string, show func(client.Result)) error {
+	var sum deleteStats
+	for some := range slices.Chunk(keys, maxConcurrentDeletes) {
 		results, errs := make([]client.Result, len(some)), make([]error, len(some))
 		var wait sync.WaitGroup
 		for i, key := range some {
-			wait.Go(func() { results[i], errs[i] = c.Delete(ctx, []byte(key), a.answers()...) })
+			wait.Go(func() { results[i], errs[i] = c.Delete(ctx, []byte(key), a.writeOptions()...) })
 		}
 		wait.Wait()
 		for i, r := range results {
 			sum.add(r, errs[i])
-			if a.json {
-				if err := a.printJSON(r.Report()); err != nil {
+			if a.JSON {
+				if err := a.PrintJSON(r.Report()); err != nil {
 					return err
 				}
 			} else if errs[i] == nil {
@@ -181,11 +181,11 @@ func (a *app) deleteKeys(ctx context.Context, c *client.Client, keys []string, s
 	if sum.failed > 0 {
 		return fmt.Errorf("%v; first: %w", sum, sum.first)
 	}
-	a.note("%v", sum)
+	a.Notef("%v", sum)
 	return nil
 }
 
-func (d *deleted) add(r client.Result, err error) {
+func (d *deleteStats) add(r client.Result, err error) {
 	switch {
 	case err != nil:
 		if d.failed++; d.first == nil {
@@ -194,6 +194,6 @@ func (d *deleted) add(r client.Result, err error) {
 	case r.Status == events.StatusAbsent:
 		d.absent++
 	default:
-		d.gone++
+		d.deleted++
 	}
 }

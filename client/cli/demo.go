@@ -20,7 +20,7 @@ import (
 	"dht/nodes/placement"
 )
 
-func (a *app) demoCommand() *cobra.Command {
+func (a *App) Demo() *cobra.Command {
 	copies := 1
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -33,14 +33,14 @@ func (a *app) demoCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if copies < 1 || copies > 3 {
-				return fmt.Errorf("%w--copies %d: the demo has three nodes, so 1, 2 or 3", errUsage, copies)
+				return fmt.Errorf("%w--copies %d: the demo has three nodes, so 1, 2 or 3", ErrUsage, copies)
 			}
 			folder, err := os.MkdirTemp("", "dht-demo-")
 			if err != nil {
 				return fmt.Errorf("make a temporary folder: %w", err)
 			}
 			defer os.RemoveAll(folder)
-			return a.demo(cmd, folder, events.Copies(copies))
+			return a.runDemo(cmd, folder, events.Copies(copies))
 		},
 	}
 	cmd.Flags().IntVar(&copies, "copies", copies, "of each key")
@@ -49,35 +49,35 @@ func (a *app) demoCommand() *cobra.Command {
 
 const (
 	demoKeys = 100
-	freePort = "127.0.0.1:0"
+	FreePort = "127.0.0.1:0"
 )
 
-// demoSays is how the demo begins, for each number of copies.
-var demoSays = map[events.Copies]string{
+// demoIntro is how the demo begins, for each number of copies.
+var demoIntro = map[events.Copies]string{
 	1: "Putting %d random keys over the bus; every node decides by itself:",
 	2: "Putting %d random keys over the bus, two copies of each, both on disk before a put is done:",
 	3: "Putting %d random keys over the bus, three copies of each; a put is done when two are on disk:",
 }
 
-func (a *app) demo(cmd *cobra.Command, folder string, copies events.Copies) error {
+func (a *App) runDemo(cmd *cobra.Command, folder string, copies events.Copies) error {
 	began := time.Now()
 	c, err := a.startCluster(cmd.Context(), folder, copies)
 	if err != nil {
 		return err
 	}
 	defer func() { c.Close() }()
-	text := io.Writer(a.out)
-	if a.json {
+	text := io.Writer(a.Out)
+	if a.JSON {
 		text = io.Discard
 	}
-	fmt.Fprintf(text, "Three nodes, each with its own NATS server, joined: no central server.\n"+demoSays[copies]+"\n\n",
+	fmt.Fprintf(text, "Three nodes, each with its own NATS server, joined: no central server.\n"+demoIntro[copies]+"\n\n",
 		demoKeys)
 	keys, err := a.demoScatter(cmd, c.Client)
 	if err != nil {
 		return err
 	}
 	if copies > 2 {
-		if err := a.withoutOne(cmd.Context(), c, keys, text); err != nil {
+		if err := a.readWithNodeDown(cmd.Context(), c, keys, text); err != nil {
 			return err
 		}
 	}
@@ -94,36 +94,36 @@ func (a *app) demo(cmd *cobra.Command, folder string, copies events.Copies) erro
 	fmt.Fprintf(text, "All nodes stopped and started again: %d of %d keys read back.\n", found, demoKeys)
 	for _, n := range c.nodes {
 		if err := a.readBackOverTCP(cmd.Context(), n, keys); err != nil {
-			return oneLine(err)
+			return OneLine(err)
 		}
 	}
 	fmt.Fprintf(text, "And over TCP, as any Redis client does, whichever node is asked: %d of %d keys.\n",
 		found, demoKeys)
-	next := "Next: " + a.typed("dht up")
+	next := "Next: " + a.CommandLine("dht up")
 	if copies > 1 {
 		next = fmt.Sprintf("Write copies = %s into a cluster file for the same.", copies)
 	}
-	fmt.Fprintf(text, "%s\n", a.out.Dim(fmt.Sprintf("It took %.1f s. %s", time.Since(began).Seconds(), next)))
+	fmt.Fprintf(text, "%s\n", a.Out.Dim(fmt.Sprintf("It took %.1f s. %s", time.Since(began).Seconds(), next)))
 	return nil
 }
 
 // demoScatter puts random keys, shows where they went and holds that to the rules.
-func (a *app) demoScatter(cmd *cobra.Command, c *client.Client) (keys [][]byte, err error) {
+func (a *App) demoScatter(cmd *cobra.Command, c *client.Client) (keys [][]byte, err error) {
 	scattered, m, err := a.scatter(cmd, c, demoKeys)
 	if err == nil {
 		err = a.showScatter(m, scattered, "", nil)
 	}
 	if err == nil {
-		err = fault(scattered)
+		err = scatterError(scattered)
 	}
 	if err == nil {
-		err = kept(cmd.Context(), c, m, scattered.ByNode)
+		err = verifyListing(cmd.Context(), c, m, scattered.ByNode)
 	}
 	return scattered.Names, err
 }
 
-// withoutOne stops the last node, reads every key back, and starts it again.
-func (a *app) withoutOne(ctx context.Context, c *cluster, keys [][]byte, text io.Writer) error {
+// readWithNodeDown stops the last node, reads every key back, and starts it again.
+func (a *App) readWithNodeDown(ctx context.Context, c *demoCluster, keys [][]byte, text io.Writer) error {
 	last := len(c.nodes) - 1
 	name := c.config.Nodes[last].Name
 	if err := c.nodes[last].Close(); err != nil {
@@ -140,17 +140,17 @@ func (a *app) withoutOne(ctx context.Context, c *cluster, keys [][]byte, text io
 	return nil
 }
 
-func (a *app) readBack(ctx context.Context, c *client.Client, keys [][]byte) (found int, err error) {
-	step, end := a.progress(len(keys), "read back")
+func (a *App) readBack(ctx context.Context, c *client.Client, keys [][]byte) (found int, err error) {
+	step, end := a.Progress(len(keys), "read back")
 	defer end()
 	found, err = c.ReadBack(ctx, keys, step)
-	return found, oneLine(err)
+	return found, OneLine(err)
 }
 
 // readBackOverTCP gets every key through one node, which forwards what it does
 // not own.
-func (a *app) readBackOverTCP(ctx context.Context, n *host.Node, keys [][]byte) error {
-	c, err := client.ConnectTCP(ctx, n.TCPAddr().String(), client.Options{Timeout: a.timeout})
+func (a *App) readBackOverTCP(ctx context.Context, n *host.Node, keys [][]byte) error {
+	c, err := client.ConnectTCP(ctx, n.TCPAddr().String(), client.Options{Timeout: a.Timeout})
 	if err != nil {
 		return err
 	}
@@ -159,8 +159,8 @@ func (a *app) readBackOverTCP(ctx context.Context, n *host.Node, keys [][]byte) 
 	return err
 }
 
-// kept holds what the nodes list to the rules, and to what they answered.
-func kept(ctx context.Context, c *client.Client, m *placement.Map, byNode map[string]int) error {
+// verifyListing holds what the nodes list to the rules, and to what they answered.
+func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNode map[string]int) error {
 	listed := map[string]int{}
 	for k, err := range c.Keys(ctx, "", nil) {
 		if err != nil {
@@ -179,8 +179,8 @@ func kept(ctx context.Context, c *client.Client, m *placement.Map, byNode map[st
 	return nil
 }
 
-// cluster is the built-in cluster in this process, with a client.
-type cluster struct {
+// demoCluster is the built-in cluster in this process, with a client.
+type demoCluster struct {
 	*client.Client
 	config    *configs.Config // with the addresses that nodes have
 	listeners []net.Listener  // of the nodes' tcp addresses
@@ -188,13 +188,13 @@ type cluster struct {
 }
 
 // startCluster starts every node of the built-in cluster file on free ports.
-func (a *app) startCluster(ctx context.Context, folder string, copies events.Copies) (_ *cluster, err error) {
+func (a *App) startCluster(ctx context.Context, folder string, copies events.Copies) (_ *demoCluster, err error) {
 	config, err := configs.Load("")
 	if err != nil {
 		return nil, err
 	}
 	config.Copies = copies
-	c := &cluster{config: config}
+	c := &demoCluster{config: config}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
@@ -205,7 +205,7 @@ func (a *app) startCluster(ctx context.Context, folder string, copies events.Cop
 	}
 	for i := range config.Nodes { // a cluster that is up on the usual ports is none of ours
 		n := &config.Nodes[i]
-		*n = configs.Node{Name: n.Name, Rule: n.Rule, TCP: c.listeners[i].Addr().String(), Bus: freePort,
+		*n = configs.Node{Name: n.Name, Rule: n.Rule, TCP: c.listeners[i].Addr().String(), Bus: FreePort,
 			Data: filepath.Join(folder, n.Name)}
 	}
 	for i := range config.Nodes {
@@ -220,17 +220,17 @@ func (a *app) startCluster(ctx context.Context, folder string, copies events.Cop
 			return nil, err
 		}
 	}
-	c.Client, err = client.Connect(client.Options{Servers: []string{c.nodes[0].NATSAddr()}, Timeout: a.timeout,
+	c.Client, err = client.Connect(client.Options{Servers: []string{c.nodes[0].NATSAddr()}, Timeout: a.Timeout,
 		Route: client.RouteBroadcast})
 	return c, err
 }
 
 // start starts node i, which joins those that run.
-func (c *cluster) start(ctx context.Context, i int) (*host.Node, error) {
-	c.config.Nodes[i].Route = freePort
+func (c *demoCluster) start(ctx context.Context, i int) (*host.Node, error) {
+	c.config.Nodes[i].Route = FreePort
 	known := *c.config // a node reads it as long as it runs
 	known.Nodes = slices.Clone(c.config.Nodes)
-	n, err := host.Open(ctx, host.Options{Config: &known, Node: known.Nodes[i], TCP: c.listeners[i], Build: version()})
+	n, err := host.Open(ctx, host.Options{Config: &known, Node: known.Nodes[i], TCP: c.listeners[i], Build: BuildVersion()})
 	if err == nil {
 		c.config.Nodes[i].Route = n.RouteAddr().String() // the next ones join it there
 	}
@@ -238,7 +238,7 @@ func (c *cluster) start(ctx context.Context, i int) (*host.Node, error) {
 }
 
 // restart starts node i again, which was closed, where the others know it to be.
-func (c *cluster) restart(ctx context.Context, i int) (err error) {
+func (c *demoCluster) restart(ctx context.Context, i int) (err error) {
 	if c.listeners[i], err = net.Listen("tcp", c.config.Nodes[i].TCP); err != nil {
 		return err
 	}
@@ -251,9 +251,9 @@ func (c *cluster) restart(ctx context.Context, i int) (err error) {
 
 // listen reserves n tcp addresses: the nodes must know them of each other before
 // the first one starts, and nobody else may take one meanwhile.
-func (c *cluster) listen(n int) error {
+func (c *demoCluster) listen(n int) error {
 	for range n {
-		l, err := net.Listen("tcp", freePort)
+		l, err := net.Listen("tcp", FreePort)
 		if err != nil {
 			return fmt.Errorf("find a free port: %w", err)
 		}
@@ -263,7 +263,7 @@ func (c *cluster) listen(n int) error {
 }
 
 // Close stops the client and every node. It is idempotent.
-func (c *cluster) Close() (err error) {
+func (c *demoCluster) Close() (err error) {
 	if c.Client != nil {
 		err = c.Client.Close()
 	}

@@ -11,18 +11,18 @@ import (
 	"strings"
 )
 
-// dnsVariable says --dns, to the nodes that dht up starts, too.
-const dnsVariable = "DHT_DNS"
+// DNSVariable says --dns, to the nodes that dht up starts, too.
+const DNSVariable = "DHT_DNS"
 
-// resolvers is where Go finds out which DNS servers there are. Android has no such file: Go then asks
+// resolvConf is where Go finds out which DNS servers there are. Android has no such file: Go then asks
 // its own machine, where nobody answers.
-const resolvers = "/etc/resolv.conf"
+const resolvConf = "/etc/resolv.conf"
 
-// useDNS makes this process ask the server that --dns names, or where the system names none Termux's.
+// UseDNS makes this process ask the server that --dns names, or where the system names none Termux's.
 // It replaces a global of the standard library, before anything else runs: the NATS client and the
 // NATS server look names up by that, and take no other.
-func (g *global) useDNS() {
-	server, err := dnsServer(g.dns)
+func (g *Flags) UseDNS() {
+	server, err := dnsServer(g.DNS)
 	if err != nil {
 		if server = termuxDNS(os.ReadFile, os.Getenv("PREFIX")); server == "" {
 			return
@@ -49,10 +49,10 @@ func dnsServer(text string) (string, error) {
 // termuxDNS is the first server in the file that Termux has in the place of the system's, which is not
 // there; empty where there is none.
 func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
-	if _, err := read(resolvers); !errors.Is(err, os.ErrNotExist) || prefix == "" {
+	if _, err := read(resolvConf); !errors.Is(err, os.ErrNotExist) || prefix == "" {
 		return ""
 	}
-	text, err := read(filepath.Join(prefix, resolvers))
+	text, err := read(filepath.Join(prefix, resolvConf))
 	if err != nil {
 		return ""
 	}
@@ -66,11 +66,11 @@ func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 	return ""
 }
 
-// noDNS reports whether nobody has said which server knows names, where Go cannot find it out.
-func (g *global) noDNS() bool {
+// NoDNS reports whether nobody has said which server knows names, where Go cannot find it out.
+func (g *Flags) NoDNS() bool {
 	if runtime.GOOS == "windows" || runtime.GOOS == "darwin" { // there Go asks the system, as other programs do
 		return false
 	}
-	_, err := os.Stat(resolvers)
-	return g.dns == "" && errors.Is(err, os.ErrNotExist)
+	_, err := os.Stat(resolvConf)
+	return g.DNS == "" && errors.Is(err, os.ErrNotExist)
 }

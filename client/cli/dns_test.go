@@ -25,7 +25,7 @@ func TestTermuxDNS(t *testing.T) {
 		want  string
 	}{
 		{map[string]string{theirs: "# none\nnameserver\nnameserver 8.8.8.8\nnameserver 8.8.4.4\n"}, "8.8.8.8:53"},
-		{map[string]string{theirs: "nameserver 8.8.8.8", resolvers: "nameserver 10.0.0.1"}, ""},
+		{map[string]string{theirs: "nameserver 8.8.8.8", resolvConf: "nameserver 10.0.0.1"}, ""},
 		{nil, ""},
 	} {
 		read := func(path string) ([]byte, error) {
@@ -59,7 +59,7 @@ func TestUseDNS(t *testing.T) {
 		answering.Wait()
 	})
 	var out, errs strings.Builder
-	if Run(t.Context(), []string{"rules", "--dns", server.LocalAddr().String()}, nil, &out, &errs) != exitDone {
+	if Run(t.Context(), []string{"rules", "--dns", server.LocalAddr().String()}, nil, &out, &errs) != ExitOK {
 		t.Fatal(errs.String())
 	}
 	addrs, err := net.LookupHost("node.dht.example")

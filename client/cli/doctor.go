@@ -15,7 +15,7 @@ import (
 	"dht/configs"
 )
 
-func (a *app) doctorCommand() *cobra.Command {
+func (a *App) Doctor() *cobra.Command {
 	return &cobra.Command{
 		Use:        "doctor [NODE]",
 		SuggestFor: []string{"check", "diagnose"},
@@ -28,42 +28,42 @@ func (a *app) doctorCommand() *cobra.Command {
 		Example: "  dht doctor\n  dht -c mine.toml doctor phone\n" +
 			"  dht doctor --json | jq -r 'select(.level==\"bad\").do'",
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: completeFirst(a.completeOwnNode),
+		ValidArgsFunction: CompleteFirst(a.CompleteConfigNode),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			findings, err := a.examine(cmd.Context(), args)
+			findings, err := a.runChecks(cmd.Context(), args)
 			if err == nil {
 				err = a.showFindings(findings)
 			}
 			if err == nil && slices.ContainsFunc(findings, func(f doctor.Finding) bool { return f.Level == doctor.Bad }) {
-				return reported{exited(1)}
+				return reportedError{ExitError(1)}
 			}
 			return err
 		},
 	}
 }
 
-// inWords is an error that says what it says in plain words.
-type inWords struct{ error }
+// userError is an error that says what it says in plain words.
+type userError struct{ error }
 
-func (w inWords) Error() string { return userMessage(w.error) }
+func (w userError) Error() string { return UserMessage(w.error) }
 
-func (w inWords) Unwrap() error { return w.error }
+func (w userError) Unwrap() error { return w.error }
 
-// examine runs the checks, for the node that args name or those that are here. Without a cluster file that can be
+// runChecks runs the checks, for the node that args name or those that are here. Without a cluster file that can be
 // read there is little to check.
-func (a *app) examine(ctx context.Context, args []string) ([]doctor.Finding, error) {
-	if a.isExample() && len(args) == 1 { // a node that has joined without a cluster file has one of its own
+func (a *App) runChecks(ctx context.Context, args []string) ([]doctor.Finding, error) {
+	if a.IsExample() && len(args) == 1 { // a node that has joined without a cluster file has one of its own
 		if kept, err := configs.FindKept(args[0], ""); err == nil {
-			a.config = kept
+			a.ConfigFile = kept
 		}
 	}
-	c, err := a.load()
+	c, err := a.LoadConfig()
 	if err != nil {
-		broken := doctor.Finding{Check: "file", Level: doctor.Bad, Says: userMessage(err),
+		broken := doctor.Finding{Check: "file", Level: doctor.Bad, Says: UserMessage(err),
 			Do: "mend it, or name another one with -c"}
 		return append([]doctor.Finding{broken}, doctor.System(os.Getenv)...), nil
 	}
-	m := doctor.Machine{Config: c, Within: a.timeout, Getenv: os.Getenv, NoDNS: a.noDNS()}
+	m := doctor.Machine{Config: c, Within: a.Timeout, Getenv: os.Getenv, NoDNS: a.NoDNS()}
 	if len(args) == 1 {
 		n, err := c.Node(args[0])
 		if err != nil {
@@ -71,19 +71,19 @@ func (a *app) examine(ctx context.Context, args []string) ([]doctor.Finding, err
 		}
 		m.Nodes = []configs.Node{n}
 	} else {
-		m.Nodes = a.here(ctx, c)
+		m.Nodes = a.LocalNodes(ctx, c)
 	}
-	if m.Status, err = a.nodes(ctx); err != nil {
-		if known := (advised{}); errors.As(err, &known) {
+	if m.Status, err = a.NodeStatus(ctx); err != nil {
+		if known := (adviceError{}); errors.As(err, &known) {
 			err = known.error
 		}
-		m.Silence = inWords{err}
+		m.Silence = userError{err}
 	}
 	return m.Examine(ctx), nil
 }
 
-func (a *app) nodes(ctx context.Context) ([]client.NodeStatus, error) {
-	c, err := a.anyPath(ctx)
+func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
+	c, err := a.ClientWithFallback(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -91,31 +91,31 @@ func (a *app) nodes(ctx context.Context) ([]client.NodeStatus, error) {
 	return c.Status(ctx)
 }
 
-func (a *app) showFindings(findings []doctor.Finding) error {
-	if a.json {
+func (a *App) showFindings(findings []doctor.Finding) error {
+	if a.JSON {
 		for _, f := range findings {
-			if err := a.printJSON(f); err != nil {
+			if err := a.PrintJSON(f); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	colour := map[doctor.Level]func(string) string{doctor.OK: a.out.Good, doctor.Warn: a.out.Warn, doctor.Bad: a.out.Bad}
+	colour := map[doctor.Level]func(string) string{doctor.OK: a.Out.Good, doctor.Warn: a.Out.Warn, doctor.Bad: a.Out.Bad}
 	var rows [][]string
 	for _, f := range findings {
 		says := term.Visible(strings.ReplaceAll(f.Says, "\n", "; "))
 		if f.Do != "" {
-			says += " → " + a.out.Bold(f.Do)
+			says += " → " + a.Out.Bold(f.Do)
 		}
 		rows = append(rows, []string{f.Check, colour[f.Level](string(f.Level)), says})
 	}
-	a.out.Table([]string{"CHECK", "IS", "BECAUSE"}, rows)
+	a.Out.Table([]string{"CHECK", "IS", "BECAUSE"}, rows)
 	return nil
 }
 
-// here are the nodes of the file that run on this machine.
-func (a *app) here(ctx context.Context, c *configs.Config) []configs.Node {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+// LocalNodes are the nodes of the file that run on this machine.
+func (a *App) LocalNodes(ctx context.Context, c *configs.Config) []configs.Node {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	return doctor.Here(c, func(name string) bool { return doctor.HasKey(c, name) },
 		func(host string) bool { return doctor.Local(ctx, host) })

@@ -13,8 +13,8 @@ import (
 	"dht/events"
 )
 
-func (a *app) dumpCommand() *cobra.Command {
-	var l listing
+func (a *App) Dump() *cobra.Command {
+	var l keyFilter
 	var folder, output string
 	cmd := &cobra.Command{
 		Use:   "dump",
@@ -26,21 +26,21 @@ func (a *app) dumpCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if folder != "" && l.node != "" {
-				return fmt.Errorf("%w--data reads a folder, --node asks a node: say one", errUsage)
+				return fmt.Errorf("%w--data reads a folder, --node asks a node: say one", ErrUsage)
 			}
 			dump := func(w io.Writer) error {
 				if folder != "" {
 					return a.dumpDirectory(cmd.Context(), w, folder, []byte(l.prefix))
 				}
-				return a.dump(cmd.Context(), w, l)
+				return a.dumpCluster(cmd.Context(), w, l)
 			}
 			// /dev/stdout links to the file that the shell may be appending to, which must not be replaced.
 			if output != "" && output != "-" && output != "/dev/stdout" {
 				return replaceFile(output, dump)
 			}
-			err := dump(a.out)
-			if err != nil && !a.out.Live() {
-				_ = a.printJSON(client.IncompleteDump{Incomplete: true, Error: userMessage(err)})
+			err := dump(a.Out)
+			if err != nil && !a.Out.Live() {
+				_ = a.PrintJSON(client.IncompleteDump{Incomplete: true, Error: UserMessage(err)})
 			}
 			return err
 		},
@@ -53,15 +53,15 @@ func (a *app) dumpCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) dump(ctx context.Context, w io.Writer, l listing) error {
-	c, err := a.client(ctx)
+func (a *App) dumpCluster(ctx context.Context, w io.Writer, l keyFilter) error {
+	c, err := a.Client(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	step, end := func() {}, func() {}
-	if w != a.out || !a.out.Live() { // what is printed on a terminal shows how far it is
-		step, end = a.progress(-1, "dump")
+	if w != a.Out || !a.Out.Live() { // what is printed on a terminal shows how far it is
+		step, end = a.Progress(-1, "dump")
 	}
 	defer end()
 	var faults error
@@ -81,5 +81,5 @@ func (a *app) dump(ctx context.Context, w io.Writer, l listing) error {
 	if ctx.Err() != nil {
 		return events.ErrInterrupted
 	}
-	return oneLine(faults)
+	return OneLine(faults)
 }

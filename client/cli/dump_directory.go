@@ -18,7 +18,7 @@ import (
 )
 
 // dumpDirectory dumps a data directory without its node. Keys that a transaction has locked come last.
-func (a *app) dumpDirectory(ctx context.Context, w io.Writer, dir string, prefix []byte) error {
+func (a *App) dumpDirectory(ctx context.Context, w io.Writer, dir string, prefix []byte) error {
 	report, err := store.Check(dir, store.Options{})
 	if err != nil {
 		return err
@@ -53,9 +53,9 @@ func (a *app) dumpDirectory(ctx context.Context, w io.Writer, dir string, prefix
 		}
 	}
 	if len(resolved) > 0 {
-		a.note("resolved %s of unfinished transactions from this directory alone", plural(len(resolved), "key"))
+		a.Notef("resolved %s of unfinished transactions from this directory alone", Plural(len(resolved), "key"))
 	}
-	return oneLine(errors.Join(err, unresolved))
+	return OneLine(errors.Join(err, unresolved))
 }
 
 // resolveIntents resolves the intents whose primary key is in dir. The error names the others.
@@ -85,5 +85,5 @@ func resolveIntents(dir string, intents []events.Record) (resolved []events.Reco
 	}
 	return resolved, fmt.Errorf("%w: the dump lacks %s of a transaction whose outcome this directory does not "+
 		"record: %s; start the node and dump the running cluster",
-		events.ErrBusy, plural(len(locked), "key"), strings.Join(locked, ", "))
+		events.ErrBusy, Plural(len(locked), "key"), strings.Join(locked, ", "))
 }

@@ -16,20 +16,20 @@ import (
 	"dht/nodes/placement"
 )
 
-func (a *app) explainCommand() *cobra.Command {
+func (a *App) Explain() *cobra.Command {
 	return &cobra.Command{
 		Use:               "explain KEY",
 		Short:             "Show where a key belongs and why, and what each node answers now",
 		Example:           "  dht explain greeting",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: completeFirst(a.completeKey),
+		ValidArgsFunction: CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			e, source, err := a.explain(cmd, []byte(args[0]))
 			switch {
 			case err != nil:
 				return err
-			case a.json:
-				return a.printJSON(e.Report(source))
+			case a.JSON:
+				return a.PrintJSON(e.Report(source))
 			}
 			a.printExplanation(e)
 			return nil
@@ -40,11 +40,11 @@ func (a *app) explainCommand() *cobra.Command {
 // explain asks the cluster; where no node answers, the cluster file's rules are
 // explained. That the key is not there, or its owner is not, is part of the
 // explanation and no error.
-func (a *app) explain(cmd *cobra.Command, key []byte) (e client.Explanation, source string, err error) {
+func (a *App) explain(cmd *cobra.Command, key []byte) (e client.Explanation, source string, err error) {
 	if err := events.CheckKey(key); err != nil {
 		return e, "", err
 	}
-	c, err := a.client(cmd.Context())
+	c, err := a.Client(cmd.Context())
 	if err == nil {
 		defer c.Close()
 		if e, err = c.Explain(cmd.Context(), key); e.Owners != nil {
@@ -54,7 +54,7 @@ func (a *app) explain(cmd *cobra.Command, key []byte) (e client.Explanation, sou
 	if !errors.Is(err, events.ErrUnreachable) {
 		return e, "", err
 	}
-	config, err := a.load()
+	config, err := a.LoadConfig()
 	if err != nil {
 		return e, "", err
 	}
@@ -62,7 +62,7 @@ func (a *app) explain(cmd *cobra.Command, key []byte) (e client.Explanation, sou
 	if err != nil {
 		return e, "", err
 	}
-	a.note("no node answers; this is what the rules of %s say", config.File)
+	a.Notef("no node answers; this is what the rules of %s say", config.File)
 	e = client.Explanation{Key: key, Explanation: m.Explain(key)}
 	for _, name := range m.Names(nil) {
 		e.Answers = append(e.Answers, events.Answer{Node: name, Status: events.StatusSilent})
@@ -70,8 +70,8 @@ func (a *app) explain(cmd *cobra.Command, key []byte) (e client.Explanation, sou
 	return e, config.File, nil
 }
 
-func (a *app) printExplanation(e client.Explanation) {
-	out := a.out
+func (a *App) printExplanation(e client.Explanation) {
+	out := a.Out
 	hashed := "key " + out.Bold(term.Legible(e.Key))
 	if e.Tag != nil {
 		tag := out.Bold(term.Legible(e.Tag))
@@ -101,29 +101,29 @@ func (a *app) printExplanation(e client.Explanation) {
 	fmt.Fprintf(out, "\nSo it belongs to %s.", out.Bold(strings.Join(e.Owners, ", then ")))
 	fmt.Fprint(out, " Asked now, the nodes answer:\n\n")
 	rows = nil
-	for _, answer := range inOrder(e) {
-		why := term.Visible(detail(e, answer))
+	for _, answer := range sortedAnswers(e) {
+		why := term.Visible(describeAnswer(e, answer))
 		if e.Behind(answer.Node) {
 			why = out.Warn(why)
 		}
-		rows = append(rows, []string{"  " + answer.Node, a.status(answer.Status), why})
+		rows = append(rows, []string{"  " + answer.Node, a.styleStatus(answer.Status), why})
 	}
 	out.Table([]string{"  NODE", "ANSWER", ""}, rows)
 }
 
-func (a *app) status(s events.Status) string {
+func (a *App) styleStatus(s events.Status) string {
 	switch s {
 	case events.StatusFound, events.StatusStored:
-		return a.out.Good(string(s))
+		return a.Out.Good(string(s))
 	case events.StatusNotStored, events.StatusAbsent, events.StatusDeleted:
-		return a.out.Dim(string(s))
+		return a.Out.Dim(string(s))
 	}
-	return a.out.Bad(string(s))
+	return a.Out.Bad(string(s))
 }
 
-// inOrder are the answers as they are to be read: where a key has several copies its
+// sortedAnswers are the answers as they are to be read: where a key has several copies its
 // owners come first, in their order.
-func inOrder(e client.Explanation) []events.Answer {
+func sortedAnswers(e client.Explanation) []events.Answer {
 	list := slices.Clone(e.Answers)
 	if e.Copies > 1 {
 		rank := func(a events.Answer) int {
@@ -137,22 +137,22 @@ func inOrder(e client.Explanation) []events.Answer {
 	return list
 }
 
-// detail says in words what an answer means.
-func detail(e client.Explanation, a events.Answer) string {
+// describeAnswer says in words what an answer means.
+func describeAnswer(e client.Explanation, a events.Answer) string {
 	owns := slices.Contains(e.Owners, a.Node)
 	switch a.Status {
 	case events.StatusFound, events.StatusDeleted, events.StatusAbsent:
-		return holding(e, a, owns)
+		return describeCopy(e, a, owns)
 	case events.StatusNotStored:
 		return a.Reason
 	case events.StatusSilent:
-		return silence(e, owns)
+		return describeNoAnswer(e, owns)
 	}
 	return a.Error
 }
 
-// silence says what it means that a node does not answer.
-func silence(e client.Explanation, owns bool) string {
+// describeNoAnswer says what it means that a node does not answer.
+func describeNoAnswer(e client.Explanation, owns bool) string {
 	switch {
 	case !owns:
 		return "no answer"
@@ -164,8 +164,8 @@ func silence(e client.Explanation, owns bool) string {
 	return "no answer: too few owners are up, so the key can be neither read nor written now"
 }
 
-// holding says what a node has of the key.
-func holding(e client.Explanation, a events.Answer, owns bool) string {
+// describeCopy says what a node has of the key.
+func describeCopy(e client.Explanation, a events.Answer, owns bool) string {
 	written := writtenAt(a.Version, time.Now())
 	switch behind := e.Behind(a.Node); {
 	case behind && a.Version.IsZero():
@@ -177,9 +177,9 @@ func holding(e client.Explanation, a events.Answer, owns bool) string {
 	case a.Status == events.StatusAbsent:
 		return "it owns the key, and nothing is stored"
 	case !owns:
-		return plural(len(a.Value), "byte") + ", " + written + ", kept from before the rules changed"
+		return Plural(len(a.Value), "byte") + ", " + written + ", kept from before the rules changed"
 	}
-	return plural(len(a.Value), "byte") + ", " + written
+	return Plural(len(a.Value), "byte") + ", " + written
 }
 
 // writtenAt is when a version was written, as far as that is known: versions go on from the newest one, so they are

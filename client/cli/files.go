@@ -10,9 +10,9 @@ import (
 	"dht/configs"
 )
 
-// readFile reads a file that somebody has named, which may be a pipe, until ctx
+// OpenFile reads a file that somebody has named, which may be a pipe, until ctx
 // ends.
-func readFile(ctx context.Context, what, path string) (io.Reader, error) {
+func OpenFile(ctx context.Context, what, path string) (io.Reader, error) {
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
 		err = syscall.EISDIR
@@ -20,5 +20,5 @@ func readFile(ctx context.Context, what, path string) (io.Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", what, configs.InWords(path, err))
 	}
-	return piped(ctx, func() (io.ReadCloser, error) { return os.Open(path) }), nil
+	return CancelableReader(ctx, func() (io.ReadCloser, error) { return os.Open(path) }), nil
 }

@@ -17,55 +17,55 @@ import (
 	"dht/nodes/placement"
 )
 
-// running is a cluster as it was found.
-type running struct {
-	file *configs.Config // that says the same
-	m    *placement.Map
-	maps []events.Cluster // m, and those before it that are not over; nil where nobody knows them
-	here string           // the host under which the cluster reaches this machine
+// discoveredCluster is a cluster as it was found.
+type discoveredCluster struct {
+	file      *configs.Config // that says the same
+	m         *placement.Map
+	maps      []events.Cluster // m, and those before it that are not over; nil where nobody knows them
+	localHost string           // the host under which the cluster reaches this machine
 }
 
-// find finds the cluster, below whatever prefix it is.
-func (j *joining) find(ctx context.Context) (r running, err error) {
-	conn, err := client.Dial(client.Options{Servers: []string{j.server}, NATS: credentials()})
+// discover finds the cluster, below whatever prefix it is.
+func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
+	conn, err := client.Dial(client.Options{Servers: []string{j.server}, NATS: Credentials()})
 	if errors.Is(err, nats.ErrTLS) {
-		return r, needsFiles(j.server)
+		return r, credentialsRequiredError(j.server)
 	} else if err != nil {
 		return r, err
 	}
 	defer conn.Close()
-	r, err = j.ask(ctx, conn, j.prefix)
+	r, err = j.queryCluster(ctx, conn, j.prefix)
 	if !errors.Is(err, events.ErrUnreachable) || j.prefix != "" {
 		return r, err
 	}
-	switch prefixes := heardBelow(ctx, conn); len(prefixes) {
+	switch prefixes := discoverPrefixes(ctx, conn); len(prefixes) {
 	case 0:
 		return r, err
 	case 1:
-		return j.ask(ctx, conn, prefixes[0])
+		return j.queryCluster(ctx, conn, prefixes[0])
 	default:
 		return r, fmt.Errorf("%w: several clusters share the NATS server: say --prefix %s", events.ErrConfig,
 			strings.Join(prefixes, ", or "))
 	}
 }
 
-// needsFiles says how a machine joins a cluster that knows its nodes by certificates, and asks who a client is.
-func needsFiles(server string) error {
+// credentialsRequiredError says how a machine joins a cluster that knows its nodes by certificates, and asks who a client is.
+func credentialsRequiredError(server string) error {
 	return fmt.Errorf("%w: %s lets in only whom it knows. Where the cluster's files are, "+
 		"dht init CLUSTER NODE=HOST makes those of this machine; for somebody's own NATS servers NATS_CA names ca.pem",
 		events.ErrConfig, client.Addresses(server))
 }
 
-// beatWithin is longer than from one beat of a node to the next.
-const beatWithin = 1500 * time.Millisecond
+// heartbeatWait is longer than from one beat of a node to the next.
+const heartbeatWait = 1500 * time.Millisecond
 
-// heardBelow are the prefixes below which nodes say that they are up.
-func heardBelow(ctx context.Context, conn *nats.Conn) (prefixes []string) {
+// discoverPrefixes are the prefixes below which nodes say that they are up.
+func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) {
 	beats, err := conn.SubscribeSync(events.NewSubjects("*").Beats())
 	if err != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, beatWithin)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatWait)
 	defer cancel()
 	for {
 		beat, err := beats.NextMsgWithContext(ctx)
@@ -79,9 +79,9 @@ func heardBelow(ctx context.Context, conn *nats.Conn) (prefixes []string) {
 	}
 }
 
-// ask asks the cluster for its map, and its nodes where they are reached.
-func (j *joining) ask(ctx context.Context, conn *nats.Conn, prefix string) (r running, err error) {
-	if r.here, _, err = net.SplitHostPort(conn.LocalAddr()); err != nil {
+// queryCluster asks the cluster for its map, and its nodes where they are reached.
+func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix string) (r discoveredCluster, err error) {
+	if r.localHost, _, err = net.SplitHostPort(conn.LocalAddr()); err != nil {
 		return r, fmt.Errorf("find this machine's address: %w", err)
 	}
 	c, err := client.Connect(client.Options{Conn: conn, Prefix: prefix, Timeout: j.timeout})
@@ -101,17 +101,17 @@ func (j *joining) ask(ctx context.Context, conn *nats.Conn, prefix string) (r ru
 			r.maps = append([]events.Cluster{r.m.Cluster()}, n.Info.Earlier...)
 		}
 	}
-	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), addresses(nodes))
+	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), NodeAddresses(nodes))
 	if len(r.file.Servers()) == 0 {
 		r.file.NATS = []string{j.server}
 	} else if conn.TLSRequired() || conn.AuthRequired() { // without files this node would let everybody in
-		return r, needsFiles(j.server)
+		return r, credentialsRequiredError(j.server)
 	}
 	return r, nil
 }
 
-// addresses are where the nodes that are up say that they are reached.
-func addresses(nodes []client.NodeStatus) map[string]events.Addresses {
+// NodeAddresses are where the nodes that are up say that they are reached.
+func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 	at := map[string]events.Addresses{}
 	for _, n := range nodes {
 		if n.Up {

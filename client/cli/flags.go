@@ -21,13 +21,13 @@ func flagError(words []string) func(*cobra.Command, error) error {
 		var invalid *pflag.InvalidValueError
 		switch {
 		case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "":
-			return noFlag(cmd, words, unknown.GetSpecifiedShortnames())
+			return unknownShorthandError(cmd, words, unknown.GetSpecifiedShortnames())
 		case errors.As(err, &missing):
-			return fmt.Errorf("%s needs a value: %s", dashed(missing.GetFlag()), wanted(missing.GetFlag()))
+			return fmt.Errorf("%s needs a value: %s", longName(missing.GetFlag()), valueHint(missing.GetFlag()))
 		case errors.As(err, &invalid) && invalid.GetValue() == "":
-			return emptyFlag(invalid.GetFlag())
+			return emptyFlagError(invalid.GetFlag())
 		case errors.As(err, &invalid):
-			return fmt.Errorf("%s %s: %s", dashed(invalid.GetFlag()), invalid.GetValue(), wanted(invalid.GetFlag()))
+			return fmt.Errorf("%s %s: %s", longName(invalid.GetFlag()), invalid.GetValue(), valueHint(invalid.GetFlag()))
 		case errors.As(err, new(*pflag.InvalidSyntaxError)):
 			_, what, _ := strings.Cut(err.Error(), ": ")
 			return fmt.Errorf("%s is no flag", what)
@@ -36,10 +36,10 @@ func flagError(words []string) func(*cobra.Command, error) error {
 	}
 }
 
-func dashed(f *pflag.Flag) string { return "--" + f.Name }
+func longName(f *pflag.Flag) string { return "--" + f.Name }
 
-// wanted is what a flag's value looks like.
-func wanted(f *pflag.Flag) string {
+// valueHint is what a flag's value looks like.
+func valueHint(f *pflag.Flag) string {
 	switch f.Value.Type() {
 	case "duration":
 		return "write a time with its unit, as in 10s, 5m or 24h"
@@ -49,31 +49,31 @@ func wanted(f *pflag.Flag) string {
 		return "write true or false"
 	}
 	name, _ := pflag.UnquoteUsage(f)
-	return "write " + dashed(f) + " " + strings.ToUpper(name)
+	return "write " + longName(f) + " " + strings.ToUpper(name)
 }
 
-// emptyFlags refuses a flag whose value is nothing, as a variable is that nobody
+// rejectEmptyFlags refuses a flag whose value is nothing, as a variable is that nobody
 // has set: it would be taken for no flag.
-func emptyFlags(cmd *cobra.Command) (err error) {
+func rejectEmptyFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		empty := f.Value.String() == "" && f.Name != "prefix" // every key begins with nothing
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			empty = len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")
 		}
 		if empty {
-			err = emptyFlag(f)
+			err = emptyFlagError(f)
 		}
 	})
 	return err
 }
 
-func emptyFlag(f *pflag.Flag) error {
-	return fmt.Errorf("%s has an empty value: %s", dashed(f), wanted(f))
+func emptyFlagError(f *pflag.Flag) error {
+	return fmt.Errorf("%s has an empty value: %s", longName(f), valueHint(f))
 }
 
-// noFlag says how to write the word that begins with - and holds letters that are
+// unknownShorthandError says how to write the word that begins with - and holds letters that are
 // no flags, -5.
-func noFlag(cmd *cobra.Command, words []string, letters string) error {
+func unknownShorthandError(cmd *cobra.Command, words []string, letters string) error {
 	at := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "-") && strings.HasSuffix(w, letters) })
 	if at < 0 {
 		return fmt.Errorf("-%s is no flag", letters)

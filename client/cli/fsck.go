@@ -24,7 +24,7 @@ type fsckJSON struct {
 	Repaired bool           `json:"repaired"`
 }
 
-func (a *app) fsckCommand() *cobra.Command {
+func (a *App) Fsck() *cobra.Command {
 	var repair bool
 	cmd := &cobra.Command{
 		Use:   "fsck [FOLDER]",
@@ -34,9 +34,9 @@ func (a *app) fsckCommand() *cobra.Command {
 			"aside, and what they may have held is said to be lost: until then it is answered corrupt, never absent.",
 		Example:           "  dht fsck\n  dht fsck /var/lib/dht/linux --repair",
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: completeFirst(cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)),
+		ValidArgsFunction: CompleteFirst(cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)),
 		RunE: func(_ *cobra.Command, args []string) error {
-			folders, err := a.folders(args)
+			folders, err := a.dataDirs(args)
 			if err != nil {
 				return err
 			}
@@ -47,17 +47,17 @@ func (a *app) fsckCommand() *cobra.Command {
 	return cmd
 }
 
-// folders is the one that was named, or all of the cluster file's that exist.
-func (a *app) folders(args []string) (folders []string, err error) {
+// dataDirs is the one that was named, or all of the cluster file's that exist.
+func (a *App) dataDirs(args []string) (folders []string, err error) {
 	if len(args) == 1 {
 		return args, nil
 	}
-	config, err := a.load()
+	config, err := a.LoadConfig()
 	if err != nil {
 		return nil, err
 	}
 	for _, n := range config.Nodes {
-		if folder := config.DataFolder(n); isFolder(folder) {
+		if folder := config.DataFolder(n); isDir(folder) {
 			folders = append(folders, folder)
 		}
 	}
@@ -67,12 +67,12 @@ func (a *app) folders(args []string) (folders []string, err error) {
 	return folders, nil
 }
 
-func isFolder(path string) bool {
+func isDir(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.IsDir()
 }
 
-func (a *app) fsck(folders []string, repair bool) error {
+func (a *App) fsck(folders []string, repair bool) error {
 	damaged := 0
 	var faults error
 	for _, folder := range folders {
@@ -83,38 +83,38 @@ func (a *app) fsck(folders []string, repair bool) error {
 		report, err := examine(folder, store.Options{})
 		if err == nil {
 			damaged += len(report.Damage)
-			err = a.report(folder, report, repair)
+			err = a.printFsckReport(folder, report, repair)
 		}
 		faults = errors.Join(faults, err)
 	}
 	if damaged > 0 && !repair {
 		faults = errors.Join(faults, fmt.Errorf("%w: %s cannot be trusted; --repair moves bad lines aside",
-			events.ErrCorrupt, plural(damaged, "place")))
+			events.ErrCorrupt, Plural(damaged, "place")))
 	}
-	return oneLine(faults)
+	return OneLine(faults)
 }
 
-func (a *app) report(folder string, r store.Report, repaired bool) error {
-	if a.json {
+func (a *App) printFsckReport(folder string, r store.Report, repaired bool) error {
+	if a.JSON {
 		r.Damage = append([]store.Damage{}, r.Damage...) // an empty list, not null
-		return a.printJSON(fsckJSON{folder, r.Owner.Cluster, r.Owner.Node, r.Segments, r.Bytes, r.Keys, r.Torn, r.Damage,
+		return a.PrintJSON(fsckJSON{folder, r.Owner.Cluster, r.Owner.Node, r.Segments, r.Bytes, r.Keys, r.Torn, r.Damage,
 			repaired && len(r.Damage) > 0})
 	}
-	verdict := a.out.Good("sound")
+	verdict := a.Out.Good("sound")
 	switch {
 	case len(r.Damage) > 0 && repaired:
-		verdict = a.out.Bad("repaired")
+		verdict = a.Out.Bad("repaired")
 	case len(r.Damage) > 0:
-		verdict = a.out.Bad("damaged")
+		verdict = a.Out.Bad("damaged")
 	}
-	fmt.Fprintf(a.out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(folder), term.Visible(r.Owner.Node),
-		term.Visible(r.Owner.Cluster), plural(r.Keys, "key"), plural(r.Segments, "segment"))
+	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(folder), term.Visible(r.Owner.Node),
+		term.Visible(r.Owner.Cluster), Plural(r.Keys, "key"), Plural(r.Segments, "segment"))
 	for _, d := range r.Damage {
-		fmt.Fprintf(a.out, "  %s\n", term.Visible(d.String()))
+		fmt.Fprintf(a.Out, "  %s\n", term.Visible(d.String()))
 	}
 	if r.Torn > 0 {
-		fmt.Fprintf(a.out, "  %s of writes that a crash cut off before they were confirmed: the next start drops them\n",
-			plural(int(r.Torn), "byte"))
+		fmt.Fprintf(a.Out, "  %s of writes that a crash cut off before they were confirmed: the next start drops them\n",
+			Plural(int(r.Torn), "byte"))
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ type getJSON struct {
 	Node    string         `json:"node"`
 }
 
-func (a *app) getCommand() *cobra.Command {
+func (a *App) Get() *cobra.Command {
 	return &cobra.Command{
 		Use:        "get KEY",
 		SuggestFor: []string{"cat", "read"},
@@ -30,8 +30,8 @@ func (a *app) getCommand() *cobra.Command {
 			"written as \\x1b, for a terminal would obey it.",
 		Example:           "  dht get greeting\n  dht get photo > photo.jpg",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: completeFirst(a.completeKey),
-		RunE: a.onCluster(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		ValidArgsFunction: CompleteFirst(a.CompleteKey),
+		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			result, err := c.Get(cmd.Context(), []byte(args[0]))
 			if err != nil {
 				return err
@@ -41,33 +41,33 @@ func (a *app) getCommand() *cobra.Command {
 	}
 }
 
-func (a *app) printValue(r client.Result) error {
-	if a.json {
+func (a *App) printValue(r client.Result) error {
+	if a.JSON {
 		out := getJSON{KeyText: client.TextOf(r.Key), Version: r.Version, Expires: r.Expires, Node: r.Node}
 		if text := string(r.Value); utf8.ValidString(text) {
 			out.Value = &text
 		} else {
 			out.Value64 = r.Value
 		}
-		return a.printJSON(out)
+		return a.PrintJSON(out)
 	}
-	if a.out.Live() {
-		r.Value = a.displayed(r.Value)
+	if a.Out.Live() {
+		r.Value = a.escapeValue(r.Value)
 	}
-	if a.out.Live() || a.session != nil {
+	if a.Out.Live() || a.Session != nil {
 		r.Value = append(r.Value, '\n')
 	}
-	if _, err := a.out.Write(r.Value); err != nil {
+	if _, err := a.Out.Write(r.Value); err != nil {
 		return fmt.Errorf("print value: %w", err)
 	}
 	return nil
 }
 
-// displayed is a value for a terminal, which must not obey what is stored.
-func (a *app) displayed(value []byte) []byte {
+// escapeValue is a value for a terminal, which must not obey what is stored.
+func (a *App) escapeValue(value []byte) []byte {
 	text := term.Escaped(string(value), "\n\t")
 	if text != string(value) {
-		a.note("what is no text is written as \\x1b; a file or a pipe gets the bytes themselves")
+		a.Notef("what is no text is written as \\x1b; a file or a pipe gets the bytes themselves")
 	}
 	return []byte(text)
 }

@@ -20,52 +20,52 @@ import (
 	"dht/events"
 )
 
-// global holds the flags that every command takes. Flags win over the
+// Flags holds the flags that every command takes. Flags win over the
 // environment, the environment over the cluster file.
-type global struct {
-	config  string // FILE; empty is the example
-	found   string // the cluster file that config is where nobody has named one
-	servers []string
-	tcp     string
-	json    bool
-	quiet   bool
-	timeout time.Duration
-	level   string
-	dns     string
-	many    bool                 // the command asks for very many keys
-	route   client.Route         // for dht bench, as is what follows
-	apart   bool                 // callers share no messages
-	session *session             // of a shell, whose lines share one connection
-	met     func(cluster string) // gets the name of the cluster, where nobody has named one
+type Flags struct {
+	ConfigFile    string // FILE; empty is the example
+	foundFile     string // the cluster file that config is where nobody has named one
+	servers       []string
+	TCP           string
+	JSON          bool
+	Quiet         bool
+	Timeout       time.Duration
+	level         string
+	DNS           string
+	Bulk          bool                 // the command asks for very many keys
+	Route         client.Route         // for dht bench, as is what follows
+	Unshared      bool                 // callers share no messages
+	Session       *Session             // of a shell, whose lines share one connection
+	OnClusterName func(cluster string) // gets the name of the cluster, where nobody has named one
 }
 
-// defaults are the flags when none is given.
-func defaults() global {
-	g := global{config: os.Getenv("DHT_CONFIG"), dns: os.Getenv(dnsVariable), timeout: client.DefaultTimeout}
-	g.locate()
+// DefaultFlags are the flags when none is given.
+func DefaultFlags() Flags {
+	g := Flags{ConfigFile: os.Getenv("DHT_CONFIG"), DNS: os.Getenv(DNSVariable), Timeout: client.DefaultTimeout}
+	g.findConfig()
 	return g
 }
 
-// register makes what g holds the default of each flag.
-func (g *global) register(f *pflag.FlagSet) {
+// Register makes what g holds the default of each flag.
+func (g *Flags) Register(f *pflag.FlagSet) {
 	f.VarP(configFlag{g}, "config", "c",
 		"cluster `FILE`; without one that of this user or machine, else three nodes here, which is -c example (DHT_CONFIG)")
 	f.VarP(&serverList{list: &g.servers}, "server", "s", "NATS `URL` to connect to; may be repeated (NATS_URL)")
-	f.StringVar(&g.tcp, "tcp", g.tcp, "talk to the node at `ADDR` over TCP instead of the bus")
-	f.BoolVar(&g.json, "json", g.json, "print JSON; errors too")
-	f.BoolVarP(&g.quiet, "quiet", "q", g.quiet, "print data and errors only")
-	f.DurationVar(&g.timeout, "timeout", g.timeout, "how long a request may take")
-	f.StringVar(&g.dns, "dns", g.dns,
-		"ask the DNS server at `ADDR` for names, where the system does not say which ("+dnsVariable+")")
+	f.StringVar(&g.TCP, "tcp", g.TCP, "talk to the node at `ADDR` over TCP instead of the bus")
+	f.BoolVar(&g.JSON, "json", g.JSON, "print JSON; errors too")
+	f.BoolVarP(&g.Quiet, "quiet", "q", g.Quiet, "print data and errors only")
+	f.DurationVar(&g.Timeout, "timeout", g.Timeout, "how long a request may take")
+	f.StringVar(&g.DNS, "dns", g.DNS,
+		"ask the DNS server at `ADDR` for names, where the system does not say which ("+DNSVariable+")")
 	f.StringVar(&g.level, "level", g.level,
 		"`LEVEL` at which a key's owners must agree: one, quorum (more than half, the default) or all")
 }
 
 // configFlag is -c. A file that it names counts as chosen, even if it is the one that would be found anyway.
-type configFlag struct{ g *global }
+type configFlag struct{ g *Flags }
 
-func (f configFlag) Set(file string) error { f.g.choose(file); return nil }
-func (f configFlag) String() string        { return f.g.config }
+func (f configFlag) Set(file string) error { f.g.SetConfig(file); return nil }
+func (f configFlag) String() string        { return f.g.ConfigFile }
 func (f configFlag) Type() string          { return "string" }
 
 // serverList is a flag that takes addresses, with commas between them, as often as
@@ -93,75 +93,75 @@ func (l *serverList) GetSlice() []string          { return *l.list }
 func (l *serverList) Append(text string) error    { *l.list = append(*l.list, text); return nil }
 func (l *serverList) Replace(list []string) error { *l.list = list; return nil }
 
-// check refuses flags that make no sense.
-func (g *global) check() error {
-	if g.timeout <= 0 {
-		return fmt.Errorf("%w--timeout %v: a request takes some time", errUsage, g.timeout)
+// Check refuses flags that make no sense.
+func (g *Flags) Check() error {
+	if g.Timeout <= 0 {
+		return fmt.Errorf("%w--timeout %v: a request takes some time", ErrUsage, g.Timeout)
 	}
 	if _, err := events.ParseLevel(g.level); g.level != "" && err != nil {
-		return fmt.Errorf("%w--level %s: it is one, quorum or all", errUsage, g.level)
+		return fmt.Errorf("%w--level %s: it is one, quorum or all", ErrUsage, g.level)
 	}
-	if _, err := dnsServer(g.dns); g.dns != "" && err != nil {
-		return fmt.Errorf("%w--dns %s: %w", errUsage, g.dns, err)
+	if _, err := dnsServer(g.DNS); g.DNS != "" && err != nil {
+		return fmt.Errorf("%w--dns %s: %w", ErrUsage, g.DNS, err)
 	}
-	if g.session != nil && g.dns != g.session.dns {
-		return fmt.Errorf("%w--dns is for all lines: dht shell --dns %s", errUsage, g.dns)
+	if g.Session != nil && g.DNS != g.Session.DNS {
+		return fmt.Errorf("%w--dns is for all lines: dht shell --dns %s", ErrUsage, g.DNS)
 	}
-	if err := configs.CheckAddress(g.tcp); g.tcp != "" && err != nil {
-		return fmt.Errorf("%w--tcp %s %w", errUsage, client.Addresses(g.tcp), err) // a URL with a password, for one
-	}
-	return nil
-}
-
-// busOnly refuses --tcp where a command needs the bus.
-func (g *global) busOnly(cmd *cobra.Command) error {
-	if g.tcp != "" {
-		return fmt.Errorf("%w%s works on the bus only, not with --tcp", errUsage, cmd.Name())
+	if err := configs.CheckAddress(g.TCP); g.TCP != "" && err != nil {
+		return fmt.Errorf("%w--tcp %s %w", ErrUsage, client.Addresses(g.TCP), err) // a URL with a password, for one
 	}
 	return nil
 }
 
-// client reaches the cluster as the flags, the environment and the cluster file
+// RequireBus refuses --tcp where a command needs the bus.
+func (g *Flags) RequireBus(cmd *cobra.Command) error {
+	if g.TCP != "" {
+		return fmt.Errorf("%w%s works on the bus only, not with --tcp", ErrUsage, cmd.Name())
+	}
+	return nil
+}
+
+// Client reaches the cluster as the flags, the environment and the cluster file
 // say.
-func (g *global) client(ctx context.Context) (*client.Client, error) {
-	if g.session.reaches(g) {
-		return g.session.share(ctx, client.Options{Timeout: g.timeout, Level: events.Level(g.level),
-			Route: g.routeOf(), Unshared: g.apart})
+func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
+	if g.Session.matches(g) {
+		return g.Session.share(ctx, client.Options{Timeout: g.Timeout, Level: events.Level(g.level),
+			Route: g.requestRoute(), Unshared: g.Unshared})
 	}
-	return g.connect(ctx)
+	return g.Connect(ctx)
 }
 
-func (g *global) connect(ctx context.Context) (*client.Client, error) {
-	c, err := g.loadForClient()
+func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
+	c, err := g.loadClientConfig()
 	if err != nil {
 		return nil, err
 	}
-	o, err := g.clientOptions(c)
+	o, err := g.ClientOptions(c)
 	if err != nil {
 		return nil, err
 	}
-	if g.tcp != "" {
-		return client.ConnectTCP(ctx, g.tcp, o)
+	if g.TCP != "" {
+		return client.ConnectTCP(ctx, g.TCP, o)
 	}
 	if len(o.Servers) == 0 { // a cluster without a bus
 		return connectAny(ctx, c, o)
 	}
 	reached, err := client.Connect(o)
-	return reached, g.advise(err)
+	return reached, g.adviseUnreachable(err)
 }
 
-// anyPath is client, but goes over TCP too when the bus of the cluster file
+// ClientWithFallback is client, but goes over TCP too when the bus of the cluster file
 // cannot be reached: the nodes may run without one.
-func (g *global) anyPath(ctx context.Context) (*client.Client, error) {
-	reached, err := g.client(ctx)
-	if err == nil || g.tcp != "" || g.serversNamed() {
+func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) {
+	reached, err := g.Client(ctx)
+	if err == nil || g.TCP != "" || g.serversGiven() {
 		return reached, err
 	}
-	c, loadErr := g.load()
+	c, loadErr := g.LoadConfig()
 	if loadErr != nil {
 		return nil, loadErr
 	}
-	o, optionsErr := g.clientOptions(c)
+	o, optionsErr := g.ClientOptions(c)
 	if optionsErr != nil {
 		return nil, optionsErr
 	}
@@ -171,13 +171,13 @@ func (g *global) anyPath(ctx context.Context) (*client.Client, error) {
 	return nil, err
 }
 
-// serversNamed reports whether somebody has said which NATS servers to use.
-func (g *global) serversNamed() bool { return len(g.servers) > 0 || os.Getenv("NATS_URL") != "" }
+// serversGiven reports whether somebody has said which NATS servers to use.
+func (g *Flags) serversGiven() bool { return len(g.servers) > 0 || os.Getenv("NATS_URL") != "" }
 
-// onCluster is what a command runs when all its work is done with a client.
-func (g *global) onCluster(work func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
+// WithClient is what a command runs when all its work is done with a client.
+func (g *Flags) WithClient(work func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		c, err := g.client(cmd.Context())
+		c, err := g.Client(cmd.Context())
 		if err != nil {
 			return err
 		}
@@ -196,17 +196,17 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (reach
 	return nil, err
 }
 
-// routeOf is whom requests are sent to: everybody hears those that a person types, so that each node can be seen to
+// requestRoute is whom requests are sent to: everybody hears those that a person types, so that each node can be seen to
 // decide. What sends very many goes straight to one node each.
-func (g *global) routeOf() client.Route {
-	if g.route == client.RouteAuto && !g.many && g.tcp == "" {
+func (g *Flags) requestRoute() client.Route {
+	if g.Route == client.RouteAuto && !g.Bulk && g.TCP == "" {
 		return client.RouteBroadcast
 	}
-	return g.route
+	return g.Route
 }
 
-// clientOptions say how to reach the cluster of a file, and who the user is there.
-func (g *global) clientOptions(c *configs.Config) (client.Options, error) {
+// ClientOptions say how to reach the cluster of a file, and who the user is there.
+func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	servers := g.servers
 	if url := os.Getenv("NATS_URL"); len(servers) == 0 && url != "" {
 		servers = []string{url}
@@ -214,26 +214,26 @@ func (g *global) clientOptions(c *configs.Config) (client.Options, error) {
 	if len(servers) == 0 {
 		servers = c.Servers()
 	}
-	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.timeout,
-		Level: events.Level(g.level), Route: g.routeOf(), Unshared: g.apart}
-	if err := identify(c, &o); err != nil {
+	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.Timeout,
+		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
+	if err := setCredentials(c, &o); err != nil {
 		return o, err
 	}
-	o.NATS = append(o.NATS, nats.Timeout(min(g.timeout, time.Second)))
+	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
 	if c.File != configs.Default {
 		o.Cluster = c.Name
 		return o, nil
 	}
 	o.Met = func(cluster string) {
-		if cluster != c.Name && g.met != nil {
-			g.met(cluster)
+		if cluster != c.Name && g.OnClusterName != nil {
+			g.OnClusterName(cluster)
 		}
 	}
 	return o, nil
 }
 
-// version is what the binary was built from.
-func version() string {
+// BuildVersion is what the binary was built from.
+func BuildVersion() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return "unknown"

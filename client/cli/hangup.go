@@ -12,11 +12,11 @@ import (
 
 var errHangup = errors.New("the terminal was closed")
 
-// outliveHangup keeps SIGHUP from ending a command that runs until it is stopped:
+// handleHangup keeps SIGHUP from ending a command that runs until it is stopped:
 // by it a daemon is asked to read its settings anew, as again hears; nil: it has none. The
 // returned context ends with ctx, or when the terminal in which the command was
 // started is closed.
-func (a *app) outliveHangup(ctx context.Context, log *slog.Logger, again chan<- struct{}) (_ context.Context,
+func (a *App) handleHangup(ctx context.Context, log *slog.Logger, again chan<- struct{}) (_ context.Context,
 	stop func()) {
 	signal.Reset(syscall.SIGHUP) // which ends every other command
 	hangups := make(chan os.Signal, 1)
@@ -30,7 +30,7 @@ func (a *app) outliveHangup(ctx context.Context, log *slog.Logger, again chan<- 
 				return
 			case <-hangups:
 			}
-			if a.err.Closed() {
+			if a.Err.Closed() {
 				cancel(errHangup)
 				return
 			}

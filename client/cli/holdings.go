@@ -13,12 +13,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// holdings are what nodes hold; nil where nobody was asked.
-type holdings struct {
-	nodes  map[string]*amount        // by their names; who is down is not in it
-	pinned map[string]amount         // what of it begins with a prefix of a rule, or moves by its hash tag
-	moves  map[placement.Move]amount // of those; nil where they could not be counted
-	hidden bool                      // some keys may be on none of nodes
+// usage are what nodes hold; nil where nobody was asked.
+type usage struct {
+	nodes      map[string]*amount        // by their names; who is down is not in it
+	pinned     map[string]amount         // what of it begins with a prefix of a rule, or moves by its hash tag
+	moves      map[placement.Move]amount // of those; nil where they could not be counted
+	incomplete bool                      // some keys may be on none of nodes
 }
 
 type amount struct {
@@ -26,11 +26,11 @@ type amount struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// holdingsOf is what nodes hold. The keys that begin with a prefix of a rule are counted one by one,
+// measureUsage is what nodes hold. The keys that begin with a prefix of a rule are counted one by one,
 // where a change moves any: how many there are the rules do not say.
-func holdingsOf(ctx context.Context, c *client.Client, nodes []client.NodeStatus, before *placement.Map,
-	change *placement.Change) *holdings {
-	h := &holdings{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{}}
+func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStatus, before *placement.Map,
+	change *placement.Change) *usage {
+	h := &usage{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{}}
 	for _, n := range nodes {
 		if n.Up {
 			h.nodes[n.Name] = &amount{n.Info.Keys, n.Info.Bytes}
@@ -38,7 +38,7 @@ func holdingsOf(ctx context.Context, c *client.Client, nodes []client.NodeStatus
 	}
 	isDown := func(name string) bool { return h.nodes[name] == nil }
 	down := slices.DeleteFunc(before.Names(nil), func(name string) bool { return !isDown(name) })
-	h.hidden = len(down) >= max(1, int(before.Copies()))
+	h.incomplete = len(down) >= max(1, int(before.Copies()))
 	if len(change.Moves) == 0 {
 		return h
 	}
@@ -64,7 +64,7 @@ func holdingsOf(ctx context.Context, c *client.Client, nodes []client.NodeStatus
 }
 
 // count takes a key that a node holds. Of several that do only one counts for what moves.
-func (h *holdings) count(key client.Key, before *placement.Map, change *placement.Change) {
+func (h *usage) count(key client.Key, before *placement.Map, change *placement.Change) {
 	hasPrefix := func(p string) bool { return strings.HasPrefix(string(key.Key), p) }
 	if !slices.ContainsFunc(change.Prefixes, hasPrefix) && placement.Tag(key.Key) == nil {
 		return
@@ -81,47 +81,47 @@ func (h *holdings) count(key client.Key, before *placement.Map, change *placemen
 	}
 }
 
-// of is how much each move of a change is: counted where it is of keys with a prefix, else
+// moveSizes is how much each move of a change is: counted where it is of keys with a prefix, else
 // estimated by the rules. It is nil where nobody knows of any, and one is where nobody knows of that.
-func (h *holdings) of(c placement.Change) (list []*amount) {
+func (h *usage) moveSizes(c placement.Change) (list []*amount) {
 	if h == nil || h.moves == nil {
 		return nil
 	}
 	for _, m := range c.Moves {
 		if m.Prefix != "" || m.Tagged {
-			list = append(list, h.counted(m))
+			list = append(list, h.countedMove(m))
 			continue
 		}
-		held, share := h.before(c, m.From)
+		held, share := h.hashedUsage(c, m.From)
 		if share == 0 {
 			return nil
 		}
-		about := held.times(float(m.Share) / share)
+		about := held.times(Float(m.Share) / share)
 		list = append(list, &about)
 	}
 	return list
 }
 
-// counted is how much a move of keys with a prefix is; nil where those who may hold them are down.
-func (h *holdings) counted(m placement.Move) *amount {
-	if h.hidden && h.nodes[m.From] == nil {
+// countedMove is how much a move of keys with a prefix is; nil where those who may hold them are down.
+func (h *usage) countedMove(m placement.Move) *amount {
+	if h.incomplete && h.nodes[m.From] == nil {
 		return nil
 	}
 	counted := h.moves[placement.Move{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To}]
 	return &counted
 }
 
-// at is what a node holds; nil where nobody knows.
-func (h *holdings) at(node string) *amount {
+// ofNode is what a node holds; nil where nobody knows.
+func (h *usage) ofNode(node string) *amount {
 	if h == nil {
 		return nil
 	}
 	return h.nodes[node]
 }
 
-// before is what a node holds of the keys that no prefix claims, and which share of them that is; of
+// hashedUsage is what a node holds of the keys that no prefix claims, and which share of them that is; of
 // all nodes together where it is down, or a copy is new.
-func (h *holdings) before(c placement.Change, node string) (sum amount, share float64) {
+func (h *usage) hashedUsage(c placement.Change, node string) (sum amount, share float64) {
 	for _, n := range c.Nodes {
 		held := h.nodes[n.Name]
 		if held == nil || n.Before == nil {
@@ -129,9 +129,9 @@ func (h *holdings) before(c placement.Change, node string) (sum amount, share fl
 		}
 		others := held.plus(h.pinned[n.Name].times(-1))
 		if n.Name == node {
-			return others, float(n.Before.Share)
+			return others, Float(n.Before.Share)
 		}
-		sum, share = sum.plus(others), share+float(n.Before.Share)
+		sum, share = sum.plus(others), share+Float(n.Before.Share)
 	}
 	return sum, share
 }
@@ -152,8 +152,8 @@ func (a amount) times(f float64) amount {
 	return amount{int(math.Round(float64(a.Keys) * f)), int64(math.Round(float64(a.Bytes) * f))}
 }
 
-// about is an estimate in words, with no more digits than it is worth.
-func (a *amount) about() string {
+// estimate is an estimate in words, with no more digits than it is worth.
+func (a *amount) estimate() string {
 	if a == nil {
 		return "?"
 	}
@@ -169,7 +169,7 @@ func (a *amount) about() string {
 }
 
 // cells are what a node holds, for a table.
-func (h *holdings) cells(n placement.NodeChange) []string {
+func (h *usage) cells(n placement.NodeChange) []string {
 	switch held := h.nodes[n.Name]; {
 	case held != nil:
 		return []string{humanize.Comma(int64(held.Keys)), humanize.Bytes(uint64(held.Bytes))}

@@ -52,7 +52,7 @@ func TestLines_Hostile(t *testing.T) {
 			if to.Profile() != profile {
 				t.Fatalf("the colours are %v, want %v", to.Profile(), profile)
 			}
-			if err := (lines{to}).show(l); err != nil {
+			if err := (linePrinter{to}).show(l); err != nil {
 				t.Fatal(err)
 			}
 			if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) {
@@ -66,9 +66,9 @@ func TestLines_Hostile(t *testing.T) {
 func TestComplain_Hostile(t *testing.T) {
 	for _, asJSON := range []bool{false, true} {
 		var out bytes.Buffer
-		a := &app{err: term.New(&out)}
-		a.json = asJSON
-		a.complain(context.Background(), errors.New("linux says: "+strings.ReplaceAll(hostile, "\n", "")))
+		a := &App{Err: term.New(&out)}
+		a.JSON = asJSON
+		a.PrintError(context.Background(), errors.New("linux says: "+strings.ReplaceAll(hostile, "\n", "")))
 		if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) || !strings.Contains(out.String(), "linux says") {
 			t.Errorf("a terminal would obey %q", &out)
 		}

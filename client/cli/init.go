@@ -15,7 +15,7 @@ import (
 	"dht/events"
 )
 
-func (a *app) initCommand() *cobra.Command {
+func (a *App) Init() *cobra.Command {
 	var copies int
 	var folder string
 	cmd := &cobra.Command{
@@ -34,12 +34,12 @@ func (a *app) initCommand() *cobra.Command {
 			for _, arg := range args[1:] {
 				name, host, _ := strings.Cut(arg, "=")
 				if strings.Contains(arg, "=") && host == "" {
-					return fmt.Errorf("%w%s: write NODE=HOST, or NODE alone where it only dials out", errUsage, arg)
+					return fmt.Errorf("%w%s: write NODE=HOST, or NODE alone where it only dials out", ErrUsage, arg)
 				}
 				hosts = append(hosts, setup.Host{Node: name, Address: host})
 			}
 			name := strings.TrimRight(args[0], `/\`) // which Tab adds to a folder's name
-			return a.init(name, cmp.Or(folder, name), copies, hosts)
+			return a.initCluster(name, cmp.Or(folder, name), copies, hosts)
 		},
 	}
 	cmd.Flags().IntVar(&copies, "copies", 0, "how many nodes keep each key; 3 unless there are fewer")
@@ -48,31 +48,31 @@ func (a *app) initCommand() *cobra.Command {
 	return cmd
 }
 
-func isReached(h setup.Host) bool { return h.Address != "" }
+func hasAddress(h setup.Host) bool { return h.Address != "" }
 
-func (a *app) init(name, folder string, copies int, hosts []setup.Host) error {
+func (a *App) initCluster(name, folder string, copies int, hosts []setup.Host) error {
 	if _, err := os.Stat(setup.File(folder)); err == nil {
 		if copies != 0 {
-			return fmt.Errorf("%w--copies: %s says how many there are", errUsage, setup.File(folder))
+			return fmt.Errorf("%w--copies: %s says how many there are", ErrUsage, setup.File(folder))
 		}
-		return a.grow(setup.File(folder), name, hosts)
+		return a.addNodes(setup.File(folder), name, hosts)
 	}
-	if !slices.ContainsFunc(hosts, isReached) {
-		return fmt.Errorf("%wsay where the others reach a machine, as in %s=10.0.0.5: who only dials out needs one", errUsage,
+	if !slices.ContainsFunc(hosts, hasAddress) {
+		return fmt.Errorf("%wsay where the others reach a machine, as in %s=10.0.0.5: who only dials out needs one", ErrUsage,
 			hosts[0].Node)
 	}
 	if copies == 0 {
-		copies = min(len(hosts), usualCopies)
+		copies = min(len(hosts), defaultCopies)
 	}
 	c, err := setup.Create(folder, setup.ClusterFile(name, copies, hosts))
 	if err != nil {
 		return err
 	}
-	return a.sayNext(c, c.Nodes, "")
+	return a.printNextSteps(c, c.Nodes, "")
 }
 
-// grow adds nodes to a cluster that has its files.
-func (a *app) grow(file, name string, hosts []setup.Host) error {
+// addNodes adds nodes to a cluster that has its files.
+func (a *App) addNodes(file, name string, hosts []setup.Host) error {
 	c, err := configs.Load(file)
 	if err != nil {
 		return err
@@ -84,15 +84,15 @@ func (a *app) grow(file, name string, hosts []setup.Host) error {
 	if err != nil {
 		return err
 	}
-	return a.sayNext(grown, grown.Nodes[len(c.Nodes):], "Then:   dht apply "+file+"\n")
+	return a.printNextSteps(grown, grown.Nodes[len(c.Nodes):], "Then:   dht apply "+file+"\n")
 }
 
-// usualCopies outlive the loss of one machine, and of two if none is written to meanwhile.
-const usualCopies = 3
+// defaultCopies outlive the loss of one machine, and of two if none is written to meanwhile.
+const defaultCopies = 3
 
-// sayNext prints what brings each machine its folder, and starts its node.
-func (a *app) sayNext(c *configs.Config, nodes []configs.Node, then string) error {
-	if a.quiet {
+// printNextSteps prints what brings each machine its folder, and starts its node.
+func (a *App) printNextSteps(c *configs.Config, nodes []configs.Node, then string) error {
+	if a.Quiet {
 		return nil
 	}
 	folder := filepath.Dir(c.File)
@@ -116,16 +116,16 @@ func (a *app) sayNext(c *configs.Config, nodes []configs.Node, then string) erro
 		}
 		rows = append(rows, []string{n.Name, bring})
 	}
-	fmt.Fprintf(a.out, "The files of %s are in %s. Bring each machine its own:\n\n", c.Name, folder)
-	a.out.Table([]string{"NODE", "COPY"}, rows)
-	fmt.Fprintf(a.out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
+	fmt.Fprintf(a.Out, "The files of %s are in %s. Bring each machine its own:\n\n", c.Name, folder)
+	a.Out.Table([]string{"NODE", "COPY"}, rows)
+	fmt.Fprintf(a.Out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
 		filepath.Base(c.File), then, c.File)
-	a.makeFound(c.File)
+	a.linkUserConfig(c.File)
 	return nil
 }
 
-// makeFound lets commands of this user find a cluster file by themselves, unless they find another one.
-func (a *app) makeFound(file string) {
+// linkUserConfig lets commands of this user find a cluster file by themselves, unless they find another one.
+func (a *App) linkUserConfig(file string) {
 	whole, err := filepath.Abs(file)
 	if err == nil {
 		whole, err = filepath.EvalSymlinks(whole)
@@ -136,15 +136,15 @@ func (a *app) makeFound(file string) {
 	}
 	switch {
 	case err != nil:
-		a.note("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", userMessage(err), whole)
+		a.Notef("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", UserMessage(err), whole)
 	case found == whole:
-		a.note("Your commands here find it without -c, by %s.", configs.UserFile())
+		a.Notef("Your commands here find it without -c, by %s.", configs.UserFile())
 	default:
-		a.note("Without -c your commands here go to the cluster of %s.", found)
+		a.Notef("Without -c your commands here go to the cluster of %s.", found)
 	}
 }
 
-func (a *app) certsCommand() *cobra.Command {
+func (a *App) Certs() *cobra.Command {
 	var names []string
 	cmd := &cobra.Command{
 		Use:   "certs",
@@ -157,13 +157,13 @@ func (a *app) certsCommand() *cobra.Command {
 		Example: "  dht -c home/cluster.toml certs\n  dht certs --name dht --name dht.default.svc",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return a.changeFiles(func(c *configs.Config) error {
+			return a.updateFiles(func(c *configs.Config) error {
 				if err := setup.AddNames(c, names); err != nil {
 					return err
 				}
 				made, err := setup.Certify(c)
 				if err == nil {
-					a.note("%s", orNone(made, "made certificates for ", "all certificates are good for 60 days or more"))
+					a.Notef("%s", listOrNone(made, "made certificates for ", "all certificates are good for 60 days or more"))
 				}
 				return err
 			})
@@ -173,20 +173,20 @@ func (a *app) certsCommand() *cobra.Command {
 	return cmd
 }
 
-func orNone(names []string, some, none string) string {
+func listOrNone(names []string, some, none string) string {
 	if len(names) == 0 {
 		return none
 	}
 	return some + strings.Join(names, ", ")
 }
 
-// changeFiles changes something beside the cluster file, and then the folders that its machines are to get.
-func (a *app) changeFiles(change func(*configs.Config) error) error {
-	c, err := a.load()
+// updateFiles changes something beside the cluster file, and then the folders that its machines are to get.
+func (a *App) updateFiles(change func(*configs.Config) error) error {
+	c, err := a.LoadConfig()
 	if err != nil {
 		return err
 	}
-	if a.isExample() {
+	if a.IsExample() {
 		return fmt.Errorf("%w: say which cluster, as in -c home/cluster.toml; dht init makes one", events.ErrConfig)
 	}
 	if err := change(c); err != nil {
@@ -197,7 +197,7 @@ func (a *app) changeFiles(change func(*configs.Config) error) error {
 	}
 	changed, err := setup.Distribute(c)
 	if changed {
-		a.note("copy what is in %s to the machines", filepath.Join(filepath.Dir(c.LoginFile()), "hosts"))
+		a.Notef("copy what is in %s to the machines", filepath.Join(filepath.Dir(c.LoginFile()), "hosts"))
 	}
 	return err
 }

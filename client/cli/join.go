@@ -23,18 +23,18 @@ import (
 	"dht/nodes/store"
 )
 
-// joining makes a machine that has no cluster file a node of a running cluster.
-type joining struct {
+// joiner makes a machine that has no cluster file a node of a running cluster.
+type joiner struct {
 	server string // a NATS server of the cluster; empty: there is a cluster file
 	rule   string
 	prefix string // of the cluster's subjects; empty: to be found out
 
-	timeout time.Duration // of each request
-	log     *slog.Logger
-	kept    bool // the node has a cluster file: it has joined before
+	timeout   time.Duration // of each request
+	log       *slog.Logger
+	rejoining bool // the node has a cluster file: it has joined before
 }
 
-func (j *joining) flags(cmd *cobra.Command) {
+func (j *joiner) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&j.server, "join", "",
 		"without a cluster file: join the running cluster that has a NATS server at `ADDR`")
 	cmd.Flags().StringVar(&j.rule, "rule", "otherwise", "with --join: the `RULE` by which the node claims keys")
@@ -43,16 +43,16 @@ func (j *joining) flags(cmd *cobra.Command) {
 }
 
 // check refuses flags that do not go together.
-func (j *joining) check(cmd *cobra.Command) error {
+func (j *joiner) check(cmd *cobra.Command) error {
 	given := cmd.Flags().Changed
 	switch {
 	case j.server == "" && given("rule"):
-		return fmt.Errorf("%w--rule goes with --join: a cluster file has the rules of its nodes", errUsage)
+		return fmt.Errorf("%w--rule goes with --join: a cluster file has the rules of its nodes", ErrUsage)
 	case j.server == "" && given("prefix"):
-		return fmt.Errorf("%w--prefix goes with --join: a cluster file has its own", errUsage)
+		return fmt.Errorf("%w--prefix goes with --join: a cluster file has its own", ErrUsage)
 	case j.server != "" && (given("config") || given("no-bus")):
 		return fmt.Errorf("%w--join takes the cluster map from the bus: leave out --config and --no-bus, "+
-			"or --join where there is a cluster file", errUsage)
+			"or --join where there is a cluster file", ErrUsage)
 	}
 	if _, err := placement.ParseRule(j.rule); err != nil {
 		return fmt.Errorf("--rule: %w", err)
@@ -65,11 +65,11 @@ func (j *joining) check(cmd *cobra.Command) error {
 
 // prepare says how to run the node called name: as the cluster file says that it has kept since
 // it joined; else as one that has no place yet, in a cluster that is as it was found.
-func (j *joining) prepare(ctx context.Context, how *host.Options, name, data string) error {
+func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data string) error {
 	if err := placement.CheckName("node", name); err != nil {
 		return err
 	}
-	r, err := j.find(ctx)
+	r, err := j.discover(ctx)
 	if err != nil && !errors.Is(err, events.ErrUnreachable) {
 		return err
 	}
@@ -85,7 +85,7 @@ func (j *joining) prepare(ctx context.Context, how *host.Options, name, data str
 		if err != nil {
 			j.log.Warn("the cluster does not answer there: the node starts by what it knows", "file", kept, "err", err)
 		}
-		j.kept = true
+		j.rejoining = true
 		if how.Config, err = configs.Load(kept); err == nil {
 			how.Node, err = how.Config.Node(name)
 		}
@@ -93,7 +93,7 @@ func (j *joining) prepare(ctx context.Context, how *host.Options, name, data str
 	case err != nil:
 		return err
 	}
-	givenUp, err := r.admits(name, folder)
+	givenUp, err := r.checkJoin(name, folder)
 	if err != nil {
 		return err
 	}
@@ -113,9 +113,9 @@ func (j *joining) prepare(ctx context.Context, how *host.Options, name, data str
 	return err
 }
 
-// admits refuses a node whose name another machine has, and a folder with keys of an earlier life. givenUp reports
+// checkJoin refuses a node whose name another machine has, and a folder with keys of an earlier life. givenUp reports
 // that the folder is from before the node was removed while it was down, and has to be set aside.
-func (r running) admits(name, folder string) (givenUp bool, err error) {
+func (r discoveredCluster) checkJoin(name, folder string) (givenUp bool, err error) {
 	hasPlace := r.m.Index(name) >= 0
 	report, err := store.Check(folder, store.Options{})
 	switch {
@@ -141,23 +141,23 @@ func (r running) admits(name, folder string) (givenUp bool, err error) {
 	return givenUp, nil
 }
 
-// maxBeside is how many ports are tried of each kind.
-const maxBeside = 100
+// maxPortAttempts is how many ports are tried of each kind.
+const maxPortAttempts = 100
 
 // listen finds free ports for n. The listener on its tcp address keeps others, which may join at
 // the same time, from taking them.
-func (r running) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err error) {
+func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err error) {
 	first := 0
-	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.here) }) {
+	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.localHost) }) {
 		first = r.m.Len() // nodes that are down now want their ports back
 	}
-	for place := first; place < first+maxBeside; place++ {
-		n = r.file.Listening(n, r.here, place)
+	for place := first; place < first+maxPortAttempts; place++ {
+		n = r.file.Listening(n, r.localHost, place)
 		if tcp, err = reserve(n); err == nil {
 			return n, tcp, nil
 		}
 	}
-	return n, nil, fmt.Errorf("find free ports on %s: %w", r.here, err)
+	return n, nil, fmt.Errorf("find free ports on %s: %w", r.localHost, err)
 }
 
 // reserve returns a listener on the node's tcp address, if it has one, when all others are free.
@@ -182,28 +182,28 @@ func reserve(n configs.Node) (tcp net.Listener, err error) {
 }
 
 const (
-	askEach    = time.Second           // a cluster that has not given the node a place
-	followEach = 20 * time.Millisecond // the node itself, which is about to hear that it has one
+	joinRetryInterval = time.Second           // a cluster that has not given the node a place
+	joinPollInterval  = 20 * time.Millisecond // the node itself, which is about to hear that it has one
 )
 
 // join gets the node a place in the cluster, unless it has one. From then on it keeps a cluster file.
-func (j *joining) join(ctx context.Context, r *host.Node, how host.Options) error {
+func (j *joiner) join(ctx context.Context, r *host.Node, how host.Options) error {
 	servers := how.Config.NATS
 	if own := r.NATSAddr(); own != "" {
 		servers = []string{own}
 	}
-	c, err := client.Connect(client.Options{Servers: servers, NATS: credentials(), Prefix: how.Config.Prefix,
+	c, err := client.Connect(client.Options{Servers: servers, NATS: Credentials(), Prefix: how.Config.Prefix,
 		Cluster: how.Config.Name, Timeout: j.timeout})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	asked, err := j.getPlace(ctx, c, r, how.Node)
+	asked, err := j.awaitMembership(ctx, c, r, how.Node)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
 	nodes, _ := c.Status(ctx) // who does not answer is where it was
-	if err := j.keep(r.Info().Cluster, addresses(nodes), how); err != nil || !asked {
+	if err := j.saveConfig(r.Info().Cluster, NodeAddresses(nodes), how); err != nil || !asked {
 		return err
 	}
 	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are on their way", how.Config.Name, how.Node.Name, how.Node.Rule),
@@ -211,17 +211,17 @@ func (j *joining) join(ctx context.Context, r *host.Node, how host.Options) erro
 	return nil
 }
 
-// getPlace asks for a place until the node goes by a map in which it stands, or ctx ends: others
+// awaitMembership asks for a place until the node goes by a map in which it stands, or ctx ends: others
 // may join at the same time, or too few nodes be up.
-func (j *joining) getPlace(ctx context.Context, c *client.Client, r *host.Node,
+func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
 	n configs.Node) (asked bool, err error) {
-	for ; !hasPlace(r.Info().Cluster, n.Name); asked = true {
-		pause := followEach
-		if err := askForPlace(ctx, c, n); errors.Is(err, events.ErrConfig) {
+	for ; !isMember(r.Info().Cluster, n.Name); asked = true {
+		pause := joinPollInterval
+		if err := requestMembership(ctx, c, n); errors.Is(err, events.ErrConfig) {
 			return asked, err
 		} else if err != nil && ctx.Err() == nil {
 			j.log.Warn("the cluster has not given the node a place yet", "err", err)
-			pause = askEach
+			pause = joinRetryInterval
 		}
 		select {
 		case <-time.After(pause):
@@ -234,12 +234,12 @@ func (j *joining) getPlace(ctx context.Context, c *client.Client, r *host.Node,
 	return asked, nil
 }
 
-func hasPlace(m events.Cluster, node string) bool {
+func isMember(m events.Cluster, node string) bool {
 	return slices.ContainsFunc(m.Nodes, func(m events.Member) bool { return m.Name == node })
 }
 
-// askForPlace has the nodes decide on a map with n in it, unless theirs is one.
-func askForPlace(ctx context.Context, c *client.Client, n configs.Node) error {
+// requestMembership has the nodes decide on a map with n in it, unless theirs is one.
+func requestMembership(ctx context.Context, c *client.Client, n configs.Node) error {
 	m, err := c.Map(ctx)
 	if err != nil || m.Index(n.Name) >= 0 {
 		return err
@@ -256,10 +256,10 @@ func askForPlace(ctx context.Context, c *client.Client, n configs.Node) error {
 	return c.Apply(ctx, next)
 }
 
-// keep writes into the data folder what a cluster file says, where that is new.
-func (j *joining) keep(m events.Cluster, at map[string]events.Addresses, how host.Options) error {
+// saveConfig writes into the data folder what a cluster file says, where that is new.
+func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, how host.Options) error {
 	file, self := *how.Config, how.Node
-	if !j.kept {
+	if !j.rejoining {
 		file.Nodes = append([]configs.Node{self}, file.Nodes...)
 	}
 	delete(at, self.Name) // that is for the file to say

@@ -14,7 +14,7 @@ import (
 	"dht/nodes/store/stream"
 )
 
-func (a *app) journalCommand() *cobra.Command {
+func (a *App) Journal() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "journal",
 		Short: "Move a node's records from a folder to a JetStream stream, or back",
@@ -33,19 +33,19 @@ func (a *app) journalCommand() *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if to != configs.InJetStream && to != "folder" {
-				return fmt.Errorf("%w--to %q: it is jetstream or folder", errUsage, to)
+				return fmt.Errorf("%w--to %q: it is jetstream or folder", ErrUsage, to)
 			}
 			return a.copyJournal(cmd.Context(), args[0], to == configs.InJetStream)
 		},
-		ValidArgsFunction: completeFirst(a.completeOwnNode),
+		ValidArgsFunction: CompleteFirst(a.CompleteConfigNode),
 	}
 	move.Flags().StringVar(&to, "to", "", "where to: `jetstream` or folder")
 	cmd.AddCommand(move)
 	return cmd
 }
 
-func (a *app) copyJournal(ctx context.Context, name string, toStream bool) (err error) {
-	config, err := a.load()
+func (a *App) copyJournal(ctx context.Context, name string, toStream bool) (err error) {
+	config, err := a.LoadConfig()
 	if err != nil {
 		return err
 	}
@@ -78,17 +78,17 @@ func (a *app) copyJournal(ctx context.Context, name string, toStream bool) (err 
 		from, to, where = inStream, folder, "folder"
 	}
 	n, err := store.Copy(from, to)
-	if err == nil && !a.quiet {
-		fmt.Fprintf(a.out, "%s copied to %s, and compared\nWrite journal = %q for %s in %s before it starts.\n",
-			plural(n, "record"), to.Name(), where, name, config.File)
+	if err == nil && !a.Quiet {
+		fmt.Fprintf(a.Out, "%s copied to %s, and compared\nWrite journal = %q for %s in %s before it starts.\n",
+			Plural(n, "record"), to.Name(), where, name, config.File)
 	}
 	return err
 }
 
 // openStream opens a node's journal on the NATS servers of the cluster file.
-func (a *app) openStream(ctx context.Context, c *configs.Config, o store.Options) (
+func (a *App) openStream(ctx context.Context, c *configs.Config, o store.Options) (
 	*store.Journal, func() error, error) {
-	reach, err := a.clientOptions(c)
+	reach, err := a.ClientOptions(c)
 	if err != nil {
 		return nil, nil, err
 	}

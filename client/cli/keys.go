@@ -13,17 +13,17 @@ import (
 	"dht/events"
 )
 
-// listing holds the flags of commands that go through keys.
-type listing struct{ node, prefix string }
+// keyFilter holds the flags of commands that go through keys.
+type keyFilter struct{ node, prefix string }
 
-func (l *listing) register(a *app, cmd *cobra.Command) {
+func (l *keyFilter) register(a *App, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.node, "node", "", "only the keys of the node called `NAME`")
 	cmd.Flags().StringVar(&l.prefix, "prefix", "", "only keys that begin with `TEXT`")
-	_ = cmd.RegisterFlagCompletionFunc("node", a.completeNode)
+	_ = cmd.RegisterFlagCompletionFunc("node", a.CompleteNode)
 }
 
-func (a *app) keysCommand() *cobra.Command {
-	var l listing
+func (a *App) Keys() *cobra.Command {
+	var l keyFilter
 	cmd := &cobra.Command{
 		Use:        "keys [NODE | PREFIX]",
 		SuggestFor: []string{"ls", "list", "scan"},
@@ -33,20 +33,20 @@ func (a *app) keysCommand() *cobra.Command {
 			"the owners of each answer. Otherwise what the others have is listed, and the exit status is 5.",
 		Example:           "  dht keys\n  dht keys linux\n  dht keys user/\n  dht keys --prefix user/ --json",
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: completeFirst(a.completeNode),
-		RunE: a.onCluster(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			if err := l.take(cmd.Context(), c, args); err != nil {
+		ValidArgsFunction: CompleteFirst(a.CompleteNode),
+		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			if err := l.parseArgs(cmd.Context(), c, args); err != nil {
 				return err
 			}
-			return a.keys(cmd.Context(), c, l)
+			return a.listKeys(cmd.Context(), c, l)
 		}),
 	}
 	l.register(a, cmd)
 	return cmd
 }
 
-// take takes the argument: a node of the cluster, else a prefix.
-func (l *listing) take(ctx context.Context, c *client.Client, args []string) error {
+// parseArgs takes the argument: a node of the cluster, else a prefix.
+func (l *keyFilter) parseArgs(ctx context.Context, c *client.Client, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
@@ -57,14 +57,14 @@ func (l *listing) take(ctx context.Context, c *client.Client, args []string) err
 	case m.Index(args[0]) >= 0:
 		l.node = args[0]
 	case l.prefix != "":
-		return fmt.Errorf("%w%q is no node, and --prefix says already what the keys begin with", errUsage, args[0])
+		return fmt.Errorf("%w%q is no node, and --prefix says already what the keys begin with", ErrUsage, args[0])
 	default:
 		l.prefix = args[0]
 	}
 	return nil
 }
 
-func (a *app) keys(ctx context.Context, c *client.Client, l listing) error {
+func (a *App) listKeys(ctx context.Context, c *client.Client, l keyFilter) error {
 	list := c.List(ctx, []byte(l.prefix))
 	if l.node != "" {
 		list = c.Keys(ctx, l.node, []byte(l.prefix))
@@ -77,32 +77,32 @@ func (a *app) keys(ctx context.Context, c *client.Client, l listing) error {
 		case err != nil:
 			faults = errors.Join(faults, err)
 			continue
-		case a.json:
-			err = a.printJSON(k.Report())
+		case a.JSON:
+			err = a.PrintJSON(k.Report())
 		default:
 			nodes := k.Node
 			if len(k.Nodes) > 1 {
 				nodes = strings.Join(k.Nodes, ",")
 			}
-			_, err = fmt.Fprintf(a.out, "%s\t%s\t%d\n", term.Visible(nodes), term.Legible(k.Key), k.Bytes)
+			_, err = fmt.Fprintf(a.Out, "%s\t%s\t%d\n", term.Visible(nodes), term.Legible(k.Key), k.Bytes)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return oneLine(faults)
+	return OneLine(faults)
 }
 
-// oneLine puts joined errors on one line.
-func oneLine(err error) error {
+// OneLine puts joined errors on one line.
+func OneLine(err error) error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok || !strings.Contains(err.Error(), "\n") { // other errors than joined ones have several causes, too
 		return err
 	}
 	all := joined.Unwrap()
 	if len(all) == 1 {
-		return oneLine(all[0])
+		return OneLine(all[0])
 	}
-	rest := oneLine(errors.Join(all[1:]...))
-	return fmt.Errorf("%w; %w", oneLine(all[0]), rest)
+	rest := OneLine(errors.Join(all[1:]...))
+	return fmt.Errorf("%w; %w", OneLine(all[0]), rest)
 }

@@ -13,8 +13,8 @@ import (
 	"dht/nodes/placement"
 )
 
-func (a *app) drainCommand() *cobra.Command {
-	var o changing
+func (a *App) Drain() *cobra.Command {
+	var o changeOptions
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
 		Short: "Take a node out of a running cluster: its keys go to the others first",
@@ -22,10 +22,10 @@ func (a *app) drainCommand() *cobra.Command {
 			"it may be stopped. Take it out of the cluster file, too.",
 		Example:           "  dht drain mac",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: a.completeNode,
+		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := a.change(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
-				c, i, err := placeOf(before, args[0])
+			err := a.changeMap(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
+				c, i, err := findNode(before, args[0])
 				if err != nil {
 					return c, err
 				}
@@ -37,37 +37,37 @@ func (a *app) drainCommand() *cobra.Command {
 				return c, err
 			})
 			if err == nil && !o.dryRun {
-				a.remindOfFile(args[0])
+				a.warnStillInFile(args[0])
 			}
 			return err
 		},
 	}
-	o.flags(cmd)
+	o.register(cmd)
 	return cmd
 }
 
-// remindOfFile says that the cluster file still names a node that has left: dht apply would bring it back.
-func (a *app) remindOfFile(node string) {
-	if a.isExample() {
+// warnStillInFile says that the cluster file still names a node that has left: dht apply would bring it back.
+func (a *App) warnStillInFile(node string) {
+	if a.IsExample() {
 		return
 	}
-	if c, err := a.load(); err == nil {
+	if c, err := a.LoadConfig(); err == nil {
 		if _, err := c.Node(node); err == nil {
-			a.note("Take %s out of %s, too: dht apply would bring it back.", node, c.File)
+			a.Notef("Take %s out of %s, too: dht apply would bring it back.", node, c.File)
 		}
 	}
 }
 
-// placeOf is the map, to be changed, and the place of one of its nodes.
-func placeOf(m *placement.Map, node string) (c events.Cluster, place int, err error) {
+// findNode is the map, to be changed, and the place of one of its nodes.
+func findNode(m *placement.Map, node string) (c events.Cluster, place int, err error) {
 	if place = m.Index(node); place < 0 {
 		err = fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, node)
 	}
 	return m.Cluster(), place, err
 }
 
-func (a *app) replaceCommand() *cobra.Command {
-	var o changing
+func (a *App) Replace() *cobra.Command {
+	var o changeOptions
 	cmd := &cobra.Command{
 		Use:   "replace OLD NEW",
 		Short: "Put a new machine in the place of one that is gone for good",
@@ -75,10 +75,10 @@ func (a *app) replaceCommand() *cobra.Command {
 			"names it. Where keys have several copies it takes over what the others hold.",
 		Example:           "  dht replace mac mini",
 		Args:              cobra.ExactArgs(2),
-		ValidArgsFunction: a.completeNode,
+		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.change(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
-				c, i, err := placeOf(before, args[0])
+			return a.changeMap(cmd.Context(), o, func(before *placement.Map) (events.Cluster, error) {
+				c, i, err := findNode(before, args[0])
 				if err == nil {
 					c.Nodes[i].Name = args[1]
 				}
@@ -86,13 +86,13 @@ func (a *app) replaceCommand() *cobra.Command {
 			})
 		},
 	}
-	o.flags(cmd)
+	o.register(cmd)
 	return cmd
 }
 
-// giveUp lets after say which nodes leave that are down: nobody waits for what they hold. Where
+// markLost lets after say which nodes leave that are down: nobody waits for what they hold. Where
 // they may be the only ones that hold some keys, that wants loseKeys.
-func giveUp(list []client.NodeStatus, before, after *placement.Map, loseKeys bool) (*placement.Map, error) {
+func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys bool) (*placement.Map, error) {
 	var gone []string
 	keys, share := 0, 0.0
 	for _, n := range list {
@@ -109,7 +109,7 @@ func giveUp(list []client.NodeStatus, before, after *placement.Map, loseKeys boo
 	}
 	if enough := before.Majority(); len(gone) >= enough && !loseKeys {
 		const text = "%w: down: %s, and with that about %s that nobody else may have: start it first, or say --lose-keys"
-		return nil, fmt.Errorf(text, events.ErrRefused, listed(gone), plural(lostKeys(keys, share), "key"))
+		return nil, fmt.Errorf(text, events.ErrRefused, JoinNames(gone), Plural(estimateLostKeys(keys, share), "key"))
 	}
 	next := after.Cluster()
 	next.Lost = maps.Clone(next.Lost)
@@ -122,8 +122,8 @@ func giveUp(list []client.NodeStatus, before, after *placement.Map, loseKeys boo
 	return placement.New(next)
 }
 
-// lostKeys estimates how many keys nodes hold that are down, by their share and what the
+// estimateLostKeys estimates how many keys nodes hold that are down, by their share and what the
 // others hold.
-func lostKeys(others int, share float64) int {
+func estimateLostKeys(others int, share float64) int {
 	return int(math.Round(float64(others) * share / max(1-share, 0.01)))
 }

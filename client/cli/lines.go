@@ -15,24 +15,24 @@ import (
 	"dht/events"
 )
 
-// lines prints what a monitor sees, in columns that fit the terminal.
-type lines struct{ *term.Terminal }
+// linePrinter prints what a monitor sees, in columns that fit the terminal.
+type linePrinter struct{ *term.Terminal }
 
 const (
-	timeColumn  = "15:04:05.000"
-	whatColumn  = 6
-	sizeColumn  = 7
-	tookColumn  = 6
-	fixedWidth  = len(timeColumn) + 1 + whatColumn + 1 + 1 + sizeColumn + 1 + tookColumn + 2
-	answerWidth = 28 // what three nodes say
-	narrowKey   = 12
-	wideKey     = 36
-	plainKey    = 20 // where nothing is cut
+	timeColumn    = "15:04:05.000"
+	opColumn      = 6
+	sizeColumn    = 7
+	latencyColumn = 6
+	fixedWidth    = len(timeColumn) + 1 + opColumn + 1 + 1 + sizeColumn + 1 + latencyColumn + 2
+	answerWidth   = 28 // what three nodes say
+	narrowKey     = 12
+	wideKey       = 36
+	plainKey      = 20 // where nothing is cut
 )
 
-func (v lines) show(l monitor.Line) error {
+func (v linePrinter) show(l monitor.Line) error {
 	width := v.Width()
-	text := v.line(l, width)
+	text := v.format(l, width)
 	if width > 0 {
 		text = ansi.Truncate(text, width, "…")
 	}
@@ -40,35 +40,35 @@ func (v lines) show(l monitor.Line) error {
 	return err
 }
 
-func (v lines) line(l monitor.Line, width int) string {
+func (v linePrinter) format(l monitor.Line, width int) string {
 	at := v.Dim(l.Time.Local().Format(timeColumn)) + " "
 	switch {
 	case l.Lost > 0:
-		return at + v.Warn(pad("…", whatColumn)+" "+unshown(l.Lost)+": "+l.Detail)
+		return at + v.Warn(pad("…", opColumn)+" "+droppedText(l.Lost)+": "+l.Detail)
 	case l.Op == "" && l.Event == "":
-		return at + v.Warn(pad("bus", whatColumn)+" "+l.Detail)
+		return at + v.Warn(pad("bus", opColumn)+" "+l.Detail)
 	}
 	size, took := "", ""
 	if l.Bytes > 0 {
 		size = humanize.Bytes(uint64(l.Bytes))
 	}
 	if l.Took > 0 {
-		took = tookText(l.Took)
+		took = FormatLatency(l.Took)
 	}
 	subject := l.Key
 	if l.Event != "" && len(subject) == 0 {
 		subject, l.Node = []byte(l.Node), ""
 	}
-	return at + v.what(l) + " " + key(subject, width) + " " + v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, tookColumn)) + "  " + v.answers(l)
+	return at + v.operation(l) + " " + keyCell(subject, width) + " " + v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, latencyColumn)) + "  " + v.answers(l)
 }
 
-// unshown is how much a monitor left out. It is no loss: what the messages did is
+// droppedText is how much a monitor left out. It is no loss: what the messages did is
 // done.
-func unshown(messages int64) string { return plural(int(messages), "message") + " not shown" }
+func droppedText(messages int64) string { return Plural(int(messages), "message") + " not shown" }
 
-// what is the operation, or what happened.
-func (v lines) what(l monitor.Line) string {
-	word := pad(string(l.Op)+string(l.Event), whatColumn)
+// operation is the operation, or what happened.
+func (v linePrinter) operation(l monitor.Line) string {
+	word := pad(string(l.Op)+string(l.Event), opColumn)
 	switch l.Event {
 	case events.EventUp:
 		return v.Good(word)
@@ -78,8 +78,8 @@ func (v lines) what(l monitor.Line) string {
 	return v.Bold(word)
 }
 
-// key is cut to what is left of the terminal's width, and padded.
-func key(k []byte, width int) string {
+// keyCell is cut to what is left of the terminal's width, and padded.
+func keyCell(k []byte, width int) string {
 	text := term.Legible(k)
 	if width == 0 {
 		return pad(text, plainKey)
@@ -90,12 +90,12 @@ func key(k []byte, width int) string {
 
 // answers is who said what: those who did something, then who was silent, then who
 // refused to own the key; the end may be cut.
-func (v lines) answers(l monitor.Line) string {
+func (v linePrinter) answers(l monitor.Line) string {
 	if l.Event != "" {
 		return strings.TrimSpace(term.Visible(l.Node) + " " + v.eventWord(l.Event) + " " + v.Dim(l.Detail))
 	}
 	var parts, refused, silent, left []string
-	for _, group := range alike(l.Answers) {
+	for _, group := range groupAnswers(l.Answers) {
 		switch group[0].Status {
 		case events.StatusNotStored:
 			refused = namesOf(group)
@@ -125,7 +125,7 @@ func (v lines) answers(l monitor.Line) string {
 	return strings.Join(parts, "  ")
 }
 
-func (v lines) eventWord(t events.EventType) string {
+func (v linePrinter) eventWord(t events.EventType) string {
 	switch t {
 	case events.EventPut:
 		return v.Good("stored")
@@ -135,8 +135,8 @@ func (v lines) eventWord(t events.EventType) string {
 	return ""
 }
 
-// alike puts answers together that say the same.
-func alike(answers []monitor.Answer) (groups [][]monitor.Answer) {
+// groupAnswers puts answers together that say the same.
+func groupAnswers(answers []monitor.Answer) (groups [][]monitor.Answer) {
 	for _, a := range answers {
 		i := slices.IndexFunc(groups, func(group []monitor.Answer) bool {
 			first := group[0]
@@ -159,7 +159,7 @@ func namesOf(group []monitor.Answer) (names []string) {
 }
 
 // answer is what nodes say alike, as a does.
-func (v lines) answer(names []string, a monitor.Answer) string {
+func (v linePrinter) answer(names []string, a monitor.Answer) string {
 	node, word := strings.Join(names, " "), string(a.Status)
 	switch a.Status {
 	case events.StatusStored, events.StatusFound, events.StatusDeleted, events.StatusListed:
@@ -183,18 +183,18 @@ func padLeft(text string, width int) string {
 	return strings.Repeat(" ", max(0, width-ansi.StringWidth(text))) + text
 }
 
-// tookText is a duration in three digits.
-func tookText(d time.Duration) string {
+// FormatLatency is a duration in three digits.
+func FormatLatency(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
 		return strconv.FormatInt(d.Microseconds(), 10) + " µs"
 	case d < time.Second:
-		return threeDigits(float64(d)/float64(time.Millisecond)) + " ms"
+		return formatNumber(float64(d)/float64(time.Millisecond)) + " ms"
 	}
-	return threeDigits(d.Seconds()) + " s"
+	return formatNumber(d.Seconds()) + " s"
 }
 
-func threeDigits(x float64) string {
+func formatNumber(x float64) string {
 	if x >= 9.95 {
 		return strconv.FormatFloat(x, 'f', 0, 64)
 	}

@@ -17,8 +17,8 @@ import (
 	"dht/events/textfile"
 )
 
-// loading is one run of dht load.
-type loading struct {
+// loader is one run of dht load.
+type loader struct {
 	read     client.ReadOptions
 	encoding string
 	prefix   string
@@ -29,8 +29,8 @@ type loading struct {
 	warnings []string
 }
 
-func (a *app) loadCommand() *cobra.Command {
-	var l loading
+func (a *App) Load() *cobra.Command {
+	var l loader
 	cmd := &cobra.Command{
 		Use:   "load FILE",
 		Short: "Put every key of a dump, or of a JSON, YAML, CSV or .env file",
@@ -46,19 +46,19 @@ func (a *app) loadCommand() *cobra.Command {
 			"  dht load app.yaml --flatten\n  dht dump | dht -c other.toml load -\n  dht load people.jsonl --key id\n" +
 			"  dht load prices.csv --key article --encoding windows-1252",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: completeFirst(completeFile("jsonl", "json", "yaml", "yml", "env", "csv", "tsv", "gz")),
+		ValidArgsFunction: CompleteFirst(CompleteFile("jsonl", "json", "yaml", "yml", "env", "csv", "tsv", "gz")),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, stop := untilInterrupted(cmd.Context())
+			ctx, stop := WithInterrupt(cmd.Context())
 			defer stop()
 			var in io.Reader
 			var err error
-			if args[0] == "-" && a.in != nil {
-				in = a.stdin(ctx, "keys and values")
-			} else if in, err = readFile(ctx, "load", args[0]); err != nil {
+			if args[0] == "-" && a.In != nil {
+				in = a.Stdin(ctx, "keys and values")
+			} else if in, err = OpenFile(ctx, "load", args[0]); err != nil {
 				return err
 			}
 			if in, err = textfile.NewReader(in, l.encoding); err != nil {
-				return fmt.Errorf("%w--encoding: %w", errUsage, err)
+				return fmt.Errorf("%w--encoding: %w", ErrUsage, err)
 			}
 			return a.loadFrom(ctx, &l, in)
 		},
@@ -69,19 +69,19 @@ func (a *app) loadCommand() *cobra.Command {
 	f.BoolVar(&l.read.AllowIncomplete, "allow-incomplete", false, "accept a dump that failed before its end")
 	f.StringVar(&l.prefix, "prefix", "", "load only the keys that begin with `PREFIX`")
 	f.BoolVar(&l.dryRun, "dry-run", false, "check the file and list its keys without storing them")
-	registerEncoding(cmd, &l.encoding)
+	RegisterEncoding(cmd, &l.encoding)
 	return cmd
 }
 
-// registerEncoding lets people say what a text is in that does not say it itself.
-func registerEncoding(cmd *cobra.Command, encoding *string) {
+// RegisterEncoding lets people say what a text is in that does not say it itself.
+func RegisterEncoding(cmd *cobra.Command, encoding *string) {
 	cmd.Flags().StringVar(encoding, "encoding", "", "the text is in `ENCODING`, as in windows-1252; UTF-8 and UTF-16 are known")
 }
 
 // maxWarnings is how many warnings a load reports.
 const maxWarnings = 20
 
-func (l *loading) warn(message string) {
+func (l *loader) warn(message string) {
 	switch n := len(l.warnings); {
 	case n < maxWarnings:
 		l.warnings = append(l.warnings, message)
@@ -91,7 +91,7 @@ func (l *loading) warn(message string) {
 }
 
 // selected yields the items in the file whose keys have the prefix.
-func (l *loading) selected(in io.Reader) iter.Seq2[client.Item, error] {
+func (l *loader) selected(in io.Reader) iter.Seq2[client.Item, error] {
 	l.read.Warn = l.warn
 	return func(yield func(client.Item, error) bool) {
 		for item, err := range client.Read(in, l.read) {
@@ -110,25 +110,25 @@ func (l *loading) selected(in io.Reader) iter.Seq2[client.Item, error] {
 	}
 }
 
-func (a *app) loadFrom(ctx context.Context, l *loading, in io.Reader) error {
+func (a *App) loadFrom(ctx context.Context, l *loader, in io.Reader) error {
 	if l.dryRun {
 		loaded, err := a.listItems(l.selected(in))
 		return a.reportLoad(l, loaded, err)
 	}
-	a.many = true
-	c, err := a.client(ctx)
+	a.Bulk = true
+	c, err := a.Client(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	step, end := a.progress(-1, "load")
+	step, end := a.Progress(-1, "load")
 	loaded, err := c.LoadItems(ctx, l.selected(in), step)
 	end()
 	return a.reportLoad(l, loaded, err)
 }
 
 // listItems prints the keys that a load would store, and counts them as it would. It needs no cluster.
-func (a *app) listItems(items iter.Seq2[client.Item, error]) (loaded client.Loaded, _ error) {
+func (a *App) listItems(items iter.Seq2[client.Item, error]) (loaded client.Loaded, _ error) {
 	seed, seen := maphash.MakeSeed(), map[uint64]bool{}
 	for item, err := range items {
 		switch hash := maphash.Bytes(seed, item.Key); {
@@ -140,8 +140,8 @@ func (a *app) listItems(items iter.Seq2[client.Item, error]) (loaded client.Load
 			loaded.Again++
 		default:
 			seen[hash] = true
-			if loaded.Keys++; !a.json {
-				fmt.Fprintln(a.out, term.Legible(item.Key))
+			if loaded.Keys++; !a.JSON {
+				fmt.Fprintln(a.Out, term.Legible(item.Key))
 			}
 		}
 	}
@@ -149,12 +149,12 @@ func (a *app) listItems(items iter.Seq2[client.Item, error]) (loaded client.Load
 }
 
 // reportLoad prints the warnings and counts of a load that ended with err.
-func (a *app) reportLoad(l *loading, loaded client.Loaded, err error) error {
+func (a *App) reportLoad(l *loader, loaded client.Loaded, err error) error {
 	for _, w := range l.warnings {
-		a.note("%s %s", a.err.Warn("warning:"), term.Visible(w))
+		a.Notef("%s %s", a.Err.Warn("warning:"), term.Visible(w))
 	}
-	if a.json {
-		err = errors.Join(err, a.printJSON(struct {
+	if a.JSON {
+		err = errors.Join(err, a.PrintJSON(struct {
 			Loaded   int      `json:"loaded"`
 			Again    int      `json:"again,omitempty"`
 			Ended    int      `json:"ended,omitempty"`
@@ -163,9 +163,9 @@ func (a *app) reportLoad(l *loading, loaded client.Loaded, err error) error {
 			Warnings []string `json:"warnings,omitempty"`
 		}{loaded.Keys, loaded.Again, loaded.Ended, l.skipped, l.dryRun, l.warnings}))
 	}
-	says := "loaded " + plural(loaded.Keys, "key")
+	says := "loaded " + Plural(loaded.Keys, "key")
 	if l.dryRun {
-		says = "would load " + plural(loaded.Keys, "key")
+		says = "would load " + Plural(loaded.Keys, "key")
 	}
 	if loaded.Again > 0 {
 		says += fmt.Sprintf("; %d came again, and the last one stands", loaded.Again)
@@ -177,8 +177,8 @@ func (a *app) reportLoad(l *loading, loaded client.Loaded, err error) error {
 		says += fmt.Sprintf("; skipped %d without the prefix", l.skipped)
 	}
 	if err != nil {
-		return fmt.Errorf("%s, then: %w", says, oneLine(err))
+		return fmt.Errorf("%s, then: %w", says, OneLine(err))
 	}
-	a.note("%s", says)
+	a.Notef("%s", says)
 	return nil
 }

@@ -14,15 +14,15 @@ import (
 	"dht/client/cli/term"
 )
 
-// logging holds the flags of commands that run until they are stopped.
-type logging struct{ level string }
+// LogFlags holds the flags of commands that run until they are stopped.
+type LogFlags struct{ level string }
 
 // logVariable in the environment asks for lines for people though stderr is no
 // terminal. dht up sets it.
 const (
-	logVariable = "DHT_LOG"
-	logToFile   = "text"     // with dates
-	logToScreen = "terminal" // a process between shows them to one
+	logVariable   = "DHT_LOG"
+	logToFile     = "text"     // with dates
+	logToTerminal = "terminal" // a process between shows them to one
 )
 
 const (
@@ -30,35 +30,35 @@ const (
 	dateAndTime = "2006-01-02 15:04:05"
 )
 
-// logFormat is what dht up asks its nodes for.
-func (a *app) logFormat() string {
-	if a.err.Live() || os.Getenv(logVariable) == logToScreen {
-		return logVariable + "=" + logToScreen
+// LogFormatEnv is what dht up asks its nodes for.
+func (a *App) LogFormatEnv() string {
+	if a.Err.Live() || os.Getenv(logVariable) == logToTerminal {
+		return logVariable + "=" + logToTerminal
 	}
 	return logVariable + "=" + logToFile
 }
 
-func (l *logging) register(cmd *cobra.Command) {
+func (l *LogFlags) Register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.level, "log-level", "info", "log `LEVEL` and above: debug, info, warn or error")
-	_ = cmd.RegisterFlagCompletionFunc("log-level", cobra.FixedCompletions([]cobra.Completion{"debug", "info", "warn", "error"}, keepOrder))
+	_ = cmd.RegisterFlagCompletionFunc("log-level", cobra.FixedCompletions([]cobra.Completion{"debug", "info", "warn", "error"}, KeepOrder))
 }
 
-// logger writes lines for people on a terminal, JSON otherwise. Keys are logged
+// Logger writes lines for people on a terminal, JSON otherwise. Keys are logged
 // where damage hides them; values and secrets never.
-func (l *logging) logger(a *app) (*slog.Logger, error) {
+func (l *LogFlags) Logger(a *App) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
-		return nil, fmt.Errorf("%w--log-level %s: use debug, info, warn or error", errUsage, l.level)
+		return nil, fmt.Errorf("%w--log-level %s: use debug, info, warn or error", ErrUsage, l.level)
 	}
 	format, when := os.Getenv(logVariable), timeOfDay
-	if !a.err.Live() && format != logToFile && format != logToScreen {
-		return slog.New(newSeldom(slog.NewJSONHandler(a.err, &slog.HandlerOptions{Level: level}), time.Now)), nil
+	if !a.Err.Live() && format != logToFile && format != logToTerminal {
+		return slog.New(newRepeatLimiter(slog.NewJSONHandler(a.Err, &slog.HandlerOptions{Level: level}), time.Now)), nil
 	}
-	if !a.err.Live() && format == logToFile {
+	if !a.Err.Live() && format == logToFile {
 		when = dateAndTime
 	}
-	noColour := !a.err.Live() || os.Getenv("NO_COLOR") != ""
-	return slog.New(newSeldom(textLogger(a.err, level, noColour, when).Handler(), time.Now)), nil
+	noColour := !a.Err.Live() || os.Getenv("NO_COLOR") != ""
+	return slog.New(newRepeatLimiter(textLogger(a.Err, level, noColour, when).Handler(), time.Now)), nil
 }
 
 func textLogger(w io.Writer, level slog.Level, noColour bool, when string) *slog.Logger {

@@ -29,13 +29,13 @@ type mapJSON struct {
 }
 
 type nodeChangeJSON struct {
-	Name    string    `json:"name"`
-	Before  *keptJSON `json:"before,omitempty"`
-	After   *keptJSON `json:"after,omitempty"`
-	*amount           // that it holds now; absent: it was not asked, or is down
+	Name    string     `json:"name"`
+	Before  *shareJSON `json:"before,omitempty"`
+	After   *shareJSON `json:"after,omitempty"`
+	*amount            // that it holds now; absent: it was not asked, or is down
 }
 
-type keptJSON struct {
+type shareJSON struct {
 	Rule  string  `json:"rule"`
 	Share float64 `json:"share"`
 }
@@ -49,8 +49,8 @@ type moveJSON struct {
 	*amount         // that it is, about; absent: nobody knows
 }
 
-// against shows what the wanted file would change where another one is in force.
-func (a *app) against(wanted *configs.Config, other string) error {
+// compareFiles shows what the wanted file would change where another one is in force.
+func (a *App) compareFiles(wanted *configs.Config, other string) error {
 	config, err := configs.Load(other)
 	if err != nil {
 		return err
@@ -70,32 +70,32 @@ func (a *app) against(wanted *configs.Config, other string) error {
 }
 
 // showChange shows what happens to the keys, in figures too where nodes have said what they hold.
-func (a *app) showChange(before, after *placement.Map, change placement.Change, now *holdings) error {
-	if a.json {
-		return a.printJSON(changeOf(before, after, change, now))
+func (a *App) showChange(before, after *placement.Map, change placement.Change, now *usage) error {
+	if a.JSON {
+		return a.PrintJSON(newChangeJSON(before, after, change, now))
 	}
 	a.drawChange(before, after, change, now)
 	return nil
 }
 
-func changeOf(before, after *placement.Map, c placement.Change, now *holdings) changeJSON {
+func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage) changeJSON {
 	out := changeJSON{
 		Before: mapJSON{before.Name(), before.Epoch(), before.Copies(), before.HashTags()},
 		After:  mapJSON{after.Name(), after.Epoch(), after.Copies(), after.HashTags()},
 		Exact:  c.Exact, Moves: []moveJSON{}}
-	kept := func(n *placement.NodeShare) *keptJSON {
+	kept := func(n *placement.NodeShare) *shareJSON {
 		if n == nil {
 			return nil
 		}
-		return &keptJSON{n.Rule, float(n.Share)}
+		return &shareJSON{n.Rule, Float(n.Share)}
 	}
 	for _, n := range c.Nodes {
-		out.Nodes = append(out.Nodes, nodeChangeJSON{n.Name, kept(n.Before), kept(n.After), now.at(n.Name)})
+		out.Nodes = append(out.Nodes, nodeChangeJSON{n.Name, kept(n.Before), kept(n.After), now.ofNode(n.Name)})
 	}
-	sizes := now.of(c)
+	sizes := now.moveSizes(c)
 	for i, m := range c.Moves {
 		out.Moves = append(out.Moves, moveJSON{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To,
-			Share: float(m.Share)})
+			Share: Float(m.Share)})
 		if sizes != nil {
 			out.Moves[i].amount = sizes[i]
 		}
@@ -106,9 +106,9 @@ func changeOf(before, after *placement.Map, c placement.Change, now *holdings) c
 	return out
 }
 
-func (a *app) drawChange(before, after *placement.Map, c placement.Change, now *holdings) {
-	fmt.Fprintf(a.out, "%s, epoch %s, copies = %s%s\n\n", a.out.Bold(became(before.Name(), after.Name())),
-		became(before.Epoch(), after.Epoch()), became(before.Copies(), after.Copies()), hashTagsText(before, after))
+func (a *App) drawChange(before, after *placement.Map, c placement.Change, now *usage) {
+	fmt.Fprintf(a.Out, "%s, epoch %s, copies = %s%s\n\n", a.Out.Bold(transition(before.Name(), after.Name())),
+		transition(before.Epoch(), after.Epoch()), transition(before.Copies(), after.Copies()), hashTagsText(before, after))
 	head := []string{"NODE", "RULE", "BEFORE", "AFTER", ""}
 	if now != nil {
 		head = slices.Insert(head, 2, "KEYS", "DATA")
@@ -116,50 +116,50 @@ func (a *app) drawChange(before, after *placement.Map, c placement.Change, now *
 	var rows [][]string
 	prefixes := false
 	for _, n := range c.Nodes {
-		row := a.nodeChange(n, c.Exact)
+		row := a.nodeChangeRow(n, c.Exact)
 		if now != nil {
 			row = slices.Insert(row, 2, now.cells(n)...)
 		}
 		rows = append(rows, row)
 		prefixes = prefixes || n.Before != nil && n.Before.Prefix || n.After != nil && n.After.Prefix
 	}
-	a.out.Table(head, rows)
-	fmt.Fprintln(a.out)
+	a.Out.Table(head, rows)
+	fmt.Fprintln(a.Out)
 	if len(c.Moves) > 0 {
 		a.drawMoves(c, prefixes, now)
 	}
 	notes := a.changeNotes(before, after, c, now)
 	if prefixes {
-		notes = append(notes, ofWhichKeys)
+		notes = append(notes, prefixNote)
 	}
 	if len(c.Moves) > 0 && len(notes) > 0 {
-		fmt.Fprintln(a.out)
+		fmt.Fprintln(a.Out)
 	}
 	for _, note := range notes {
-		fmt.Fprintln(a.out, note)
+		fmt.Fprintln(a.Out, note)
 	}
 }
 
 // changeNotes are what the tables do not say.
-func (a *app) changeNotes(before, after *placement.Map, c placement.Change, now *holdings) (notes []string) {
+func (a *App) changeNotes(before, after *placement.Map, c placement.Change, now *usage) (notes []string) {
 	switch copies := before.Copies(); {
 	case len(c.Moves) == 0:
 		notes = append(notes, "No key moves.")
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
-		notes = inAll(c, copies, now)
+		notes = totalNote(c, copies, now)
 	}
 	if c.Tagged {
 		notes = append(notes, "Keys that contain a {tag} are placed anew, because hash_tags changes.")
 	}
 	if more := len(c.Moves) - maxMoves; more > 0 {
-		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", plural(more, "more move")))
+		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", Plural(more, "more move")))
 	}
-	if slices.Contains(now.of(c), nil) {
+	if slices.Contains(now.moveSizes(c), nil) {
 		notes = append(notes, "?: who may hold those keys is down.")
 	}
 	for _, n := range c.Stranded {
 		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they are brought away.", n.Name,
-			a.out.Bad(held(n, c.Exact))))
+			a.Out.Bad(describeShare(n, c.Exact))))
 	}
 	if !c.Exact {
 		notes = append(notes, "Counted over random keys: there are too many cases to count exactly.")
@@ -167,12 +167,12 @@ func (a *app) changeNotes(before, after *placement.Map, c placement.Change, now 
 	return notes
 }
 
-// inAll adds up what moves: without figures, of the keys that no prefix claims.
-func inAll(c placement.Change, copies events.Copies, now *holdings) []string {
-	sum, sizes := new(big.Rat), now.of(c)
+// totalNote adds up what moves: without figures, of the keys that no prefix claims.
+func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
+	sum, sizes := new(big.Rat), now.moveSizes(c)
 	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
 		sum := total(sizes)
-		return []string{"In all about " + sum.about() + " move."}
+		return []string{"In all about " + sum.estimate() + " move."}
 	}
 	for _, m := range c.Moves {
 		if m.Prefix == "" && !m.Tagged {
@@ -190,13 +190,13 @@ func inAll(c placement.Change, copies events.Copies, now *holdings) []string {
 	text := fmt.Sprintf("In all %s of the %s move", fraction(sum, c.Exact), what)
 	if sizes != nil {
 		sum := total(sizes)
-		text += ": about " + sum.about()
+		text += ": about " + sum.estimate()
 	}
 	return []string{text + "."}
 }
 
-// became shows both where something changes.
-func became[T comparable](before, after T) string {
+// transition shows both where something changes.
+func transition[T comparable](before, after T) string {
 	if before == after {
 		return fmt.Sprint(after)
 	}
@@ -208,7 +208,7 @@ func hashTagsText(before, after *placement.Map) string {
 	if !before.HashTags() && !after.HashTags() {
 		return ""
 	}
-	return ", hash_tags = " + became(before.HashTags(), after.HashTags())
+	return ", hash_tags = " + transition(before.HashTags(), after.HashTags())
 }
 
 // movedKeys describes the keys that a move applies to.
@@ -224,29 +224,29 @@ func movedKeys(m placement.Move) string {
 	return "others"
 }
 
-// nodeChange is a node's row.
-func (a *app) nodeChange(n placement.NodeChange, exact bool) []string {
+// nodeChangeRow is a node's row.
+func (a *App) nodeChangeRow(n placement.NodeChange, exact bool) []string {
 	switch before, after := n.Before, n.After; {
 	case before == nil:
-		return []string{n.Name, after.Rule, "", keeps(after, exact), a.out.Good("joins")}
+		return []string{n.Name, after.Rule, "", shareCell(after, exact), a.Out.Good("joins")}
 	case after == nil:
-		return []string{n.Name, before.Rule, keeps(before, exact), "", a.out.Warn("leaves")}
+		return []string{n.Name, before.Rule, shareCell(before, exact), "", a.Out.Warn("leaves")}
 	case before.Rule != after.Rule:
-		return []string{n.Name, after.Rule, keeps(before, exact), keeps(after, exact), "was " + before.Rule}
+		return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), "was " + before.Rule}
 	default:
-		return []string{n.Name, after.Rule, keeps(before, exact), keeps(after, exact), ""}
+		return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), ""}
 	}
 }
 
-func keeps(n *placement.NodeShare, exact bool) string {
+func shareCell(n *placement.NodeShare, exact bool) string {
 	if n.Prefix {
 		return "its prefix"
 	}
 	return fraction(n.Share, exact)
 }
 
-// held is what a node keeps, in a sentence.
-func held(n placement.NodeShare, exact bool) string {
+// describeShare is what a node keeps, in a sentence.
+func describeShare(n placement.NodeShare, exact bool) string {
 	if n.Prefix {
 		return "the keys of " + n.Rule
 	}
@@ -255,12 +255,12 @@ func held(n placement.NodeShare, exact bool) string {
 
 const maxMoves = 20 // that are drawn
 
-func (a *app) drawMoves(c placement.Change, prefixes bool, now *holdings) {
+func (a *App) drawMoves(c placement.Change, prefixes bool, now *usage) {
 	head := []string{"FROM", "TO", "MOVES"}
 	if prefixes || c.Tagged {
 		head = append(head, "OF KEYS")
 	}
-	sizes := now.of(c)
+	sizes := now.moveSizes(c)
 	if sizes != nil {
 		head = append(head, "ABOUT")
 	}
@@ -272,9 +272,9 @@ func (a *app) drawMoves(c placement.Change, prefixes bool, now *holdings) {
 			row = append(row, movedKeys(m))
 		}
 		if sizes != nil {
-			row = append(row, sizes[i].about())
+			row = append(row, sizes[i].estimate())
 		}
-		rows, shares = append(rows, row), append(shares, float(m.Share))
+		rows, shares = append(rows, row), append(shares, Float(m.Share))
 	}
-	a.out.Bars(head, rows, shares)
+	a.Out.Bars(head, rows, shares)
 }

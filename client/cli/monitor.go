@@ -16,8 +16,8 @@ import (
 	"dht/events"
 )
 
-func (a *app) monitorCommand() *cobra.Command {
-	var limit lasting
+func (a *App) Monitor() *cobra.Command {
+	var limit timeLimit
 	var rate int
 	cmd := &cobra.Command{
 		Use:   "monitor [SUBJECT]",
@@ -34,9 +34,9 @@ func (a *app) monitorCommand() *cobra.Command {
 				pattern = args[0]
 			}
 			if rate < 1 {
-				return fmt.Errorf("%w--rate %d: at least one answer a second", errUsage, rate)
+				return fmt.Errorf("%w--rate %d: at least one answer a second", ErrUsage, rate)
 			}
-			return limit.run(cmd, func(ctx context.Context) error { return a.monitor(ctx, pattern, rate) })
+			return limit.run(cmd, func(ctx context.Context) error { return a.runMonitor(ctx, pattern, rate) })
 		},
 	}
 	limit.register(cmd)
@@ -45,22 +45,22 @@ func (a *app) monitorCommand() *cobra.Command {
 	return cmd
 }
 
-// lasting holds the flag of commands that go on until they are interrupted, or
+// timeLimit holds the flag of commands that go on until they are interrupted, or
 // until their time is over.
-type lasting struct{ time time.Duration }
+type timeLimit struct{ duration time.Duration }
 
-func (l *lasting) register(cmd *cobra.Command) {
-	cmd.Flags().DurationVar(&l.time, "for", 0, "stop after this long")
+func (l *timeLimit) register(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&l.duration, "for", 0, "stop after this long")
 }
 
-func (l *lasting) run(cmd *cobra.Command, run func(context.Context) error) error {
+func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) error {
 	ctx := cmd.Context()
 	limited, cancel := ctx, context.CancelFunc(func() {})
 	if cmd.Flags().Changed("for") {
-		if l.time <= 0 {
-			return fmt.Errorf("%w--for %v: it must last for some time; without --for it goes on until Ctrl-C", errUsage, l.time)
+		if l.duration <= 0 {
+			return fmt.Errorf("%w--for %v: it must last for some time; without --for it goes on until Ctrl-C", ErrUsage, l.duration)
 		}
-		limited, cancel = context.WithTimeout(ctx, l.time)
+		limited, cancel = context.WithTimeout(ctx, l.duration)
 	}
 	defer cancel()
 	err := run(limited)
@@ -73,8 +73,8 @@ func (l *lasting) run(cmd *cobra.Command, run func(context.Context) error) error
 	return err
 }
 
-func (a *app) monitor(ctx context.Context, pattern string, rate int) error {
-	config, options, err := a.listening("monitor", "redis-cli -h %s -p %s monitor shows what that node is sent")
+func (a *App) runMonitor(ctx context.Context, pattern string, rate int) error {
+	config, options, err := a.busOptions("monitor", "redis-cli -h %s -p %s monitor shows what that node is sent")
 	if err != nil {
 		return err
 	}
@@ -87,22 +87,22 @@ func (a *app) monitor(ctx context.Context, pattern string, rate int) error {
 		return err
 	}
 	defer conn.Close()
-	if err := isOf(ctx, conn, options); err != nil {
+	if err := checkClusterName(ctx, conn, options); err != nil {
 		return err
 	}
-	a.note("watching %s on %s", filter, client.Addresses(conn.ConnectedUrl()))
+	a.Notef("watching %s on %s", filter, client.Addresses(conn.ConnectedUrl()))
 	left := int64(0)
 	err = monitor.Watch(ctx, conn, filter, rate, func(l monitor.Line) error {
 		left += l.Lost
 		return a.showLine(l)
 	})
-	a.noteUnshown(left)
+	a.noteDropped(left)
 	return err
 }
 
-// isOf is [events.ErrWrongCluster] when the nodes on conn are of another cluster
+// checkClusterName is [events.ErrWrongCluster] when the nodes on conn are of another cluster
 // than the one that was asked for.
-func isOf(ctx context.Context, conn *nats.Conn, o client.Options) error {
+func checkClusterName(ctx context.Context, conn *nats.Conn, o client.Options) error {
 	if o.Cluster == "" {
 		return nil
 	}
@@ -118,39 +118,39 @@ func isOf(ctx context.Context, conn *nats.Conn, o client.Options) error {
 	return err
 }
 
-func (a *app) showLine(l monitor.Line) error {
-	if a.json {
-		return a.printJSON(l)
+func (a *App) showLine(l monitor.Line) error {
+	if a.JSON {
+		return a.PrintJSON(l)
 	}
-	return lines{a.out}.show(l)
+	return linePrinter{a.Out}.show(l)
 }
 
-// noteUnshown says in the end what was said when it happened.
-func (a *app) noteUnshown(n int64) {
+// noteDropped says in the end what was said when it happened.
+func (a *App) noteDropped(n int64) {
 	if n > 0 {
-		a.note("%s in all", unshown(n))
+		a.Notef("%s in all", droppedText(n))
 	}
 }
 
-// unprinted keeps the library from printing what a subscription could not take:
+// ignoreAsyncErrors keeps the library from printing what a subscription could not take:
 // a monitor counts and shows that, and lines of JSON stay such.
-func unprinted() nats.Option {
+func ignoreAsyncErrors() nats.Option {
 	return nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 }
 
-// listening is where to listen to the bus. Where there is none, the error says
+// busOptions is where to listen to the bus. Where there is none, the error says
 // what else to do, at that host and port.
-func (g *global) listening(what, instead string) (*configs.Config, client.Options, error) {
-	config, err := g.load()
+func (g *Flags) busOptions(what, instead string) (*configs.Config, client.Options, error) {
+	config, err := g.LoadConfig()
 	if err != nil {
 		return nil, client.Options{}, err
 	}
-	options, err := g.clientOptions(config)
+	options, err := g.ClientOptions(config)
 	if err != nil {
 		return nil, client.Options{}, err
 	}
-	options.NATS = append(options.NATS, unprinted())
-	addr := g.tcp
+	options.NATS = append(options.NATS, ignoreAsyncErrors())
+	addr := g.TCP
 	if addr == "" && len(options.Servers) == 0 {
 		addr = config.Nodes[0].TCP
 	}
@@ -160,6 +160,6 @@ func (g *global) listening(what, instead string) (*configs.Config, client.Option
 	if host, port, err := net.SplitHostPort(addr); err == nil && instead != "" {
 		instead = "; " + fmt.Sprintf(instead, host, port)
 	}
-	return nil, client.Options{}, fmt.Errorf("%w%s listens to the bus, and over TCP there is none%s", errUsage, what,
+	return nil, client.Options{}, fmt.Errorf("%w%s listens to the bus, and over TCP there is none%s", ErrUsage, what,
 		instead)
 }

@@ -17,13 +17,13 @@ import (
 	"dht/nodes/members"
 )
 
-// insecureVariable says --insecure to every node that dht up starts.
-const insecureVariable = "DHT_INSECURE"
+// InsecureVariable says --insecure to every node that dht up starts.
+const InsecureVariable = "DHT_INSECURE"
 
-func (a *app) nodeCommand() *cobra.Command {
+func (a *App) Node() *cobra.Command {
 	var how host.Options
-	var logs logging
-	var join joining
+	var logs LogFlags
+	var join joiner
 	var data string
 	cmd := &cobra.Command{
 		Use:   "node NAME",
@@ -34,16 +34,16 @@ func (a *app) nodeCommand() *cobra.Command {
 			"place. It keeps what it has learned in its data folder. The same command starts it again.",
 		Example:           "  dht node linux\n  dht -c mine.toml node phone\n  dht node pi --join 192.168.1.5:4222",
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: completeFirst(a.completeOwnNode),
+		ValidArgsFunction: CompleteFirst(a.CompleteConfigNode),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			defer func() { err = untilMended(adviseNode(err, args[0])) }()
+			defer func() { err = MarkPermanent(adviseBusyPort(err, args[0])) }()
 			if err := join.check(cmd); err != nil {
 				return err
 			}
-			if err := checkCredentials(); err != nil {
+			if err := CheckCredentials(); err != nil {
 				return err
 			}
-			if how.Logger, err = logs.logger(a); err != nil {
+			if how.Logger, err = logs.Logger(a); err != nil {
 				return err
 			}
 			if data != "" { // a flag is relative to where it was typed, not to the file
@@ -52,19 +52,19 @@ func (a *app) nodeCommand() *cobra.Command {
 				}
 			}
 			reload := make(chan struct{}, 1)
-			ctx, stop := a.outliveHangup(cmd.Context(), how.Logger, reload)
+			ctx, stop := a.handleHangup(cmd.Context(), how.Logger, reload)
 			defer stop()
-			how.Build, how.NATS = version(), credentials()
-			join.timeout, join.log = a.timeout, how.Logger
+			how.Build, how.NATS = BuildVersion(), Credentials()
+			join.timeout, join.log = a.Timeout, how.Logger
 			if join.server != "" {
 				err = join.prepare(ctx, &how, args[0], data)
-			} else if how.Config, err = a.load(); err == nil {
+			} else if how.Config, err = a.LoadConfig(); err == nil {
 				how.Node, err = how.Config.Node(args[0])
 			}
 			if err != nil {
 				return err
 			}
-			if err := keepIn(data, &how); err != nil {
+			if err := setDataDir(data, &how); err != nil {
 				return err
 			}
 			return runNode(ctx, how, join, reload)
@@ -72,31 +72,31 @@ func (a *app) nodeCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&how.NoBus, "no-bus", false, "answer over TCP only, without NATS")
 	cmd.Flags().BoolVar(&how.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
-	cmd.Flags().BoolVar(&how.Insecure, "insecure", os.Getenv(insecureVariable) != "",
-		"listen where other machines can reach, without TLS or users ("+insecureVariable+")")
+	cmd.Flags().BoolVar(&how.Insecure, "insecure", os.Getenv(InsecureVariable) != "",
+		"listen where other machines can reach, without TLS or users ("+InsecureVariable+")")
 	cmd.Flags().BoolVar(&how.Standby, "standby", false, "wait until the process that is this node has gone, and take over")
 	cmd.Flags().StringVar(&data, "data", "", "keep the keys in `FOLDER`")
 	_ = cmd.MarkFlagDirname("data")
-	join.flags(cmd)
-	logs.register(cmd)
+	join.register(cmd)
+	logs.Register(cmd)
 	return cmd
 }
 
-// adviseNode names what finds out who has the ports of a node.
-func adviseNode(err error, node string) error {
+// adviseBusyPort names what finds out who has the ports of a node.
+func adviseBusyPort(err error, node string) error {
 	if err == nil || !strings.Contains(err.Error(), "address already in use") {
 		return err
 	}
-	return advised{err, "dht doctor " + node + " looks at all its ports"}
+	return adviceError{err, "dht doctor " + node + " looks at all its ports"}
 }
 
-// keepIn takes the folder that --data names, if any.
-func keepIn(data string, how *host.Options) error {
+// setDataDir takes the folder that --data names, if any.
+func setDataDir(data string, how *host.Options) error {
 	switch {
 	case data == "":
 		return nil
 	case how.Config.InStream(how.Node):
-		return fmt.Errorf("%w--data names a folder, and %s keeps its journal in a stream", errUsage, how.Node.Name)
+		return fmt.Errorf("%w--data names a folder, and %s keeps its journal in a stream", ErrUsage, how.Node.Name)
 	}
 	how.Node.Data = data
 	return nil
@@ -106,9 +106,9 @@ const startsAsNew = "the node was removed from the cluster while it was down: it
 
 // runNode runs a node until ctx ends. It opens the node again when its missing data directory returns, and once with an
 // empty directory if the one that it has is obsolete.
-func runNode(ctx context.Context, how host.Options, join joining, reload <-chan struct{}) error {
+func runNode(ctx context.Context, how host.Options, join joiner, reload <-chan struct{}) error {
 	for setAside := false; ; {
-		err := runFolder(ctx, how, join, reload)
+		err := runNodeOnce(ctx, how, join, reload)
 		how.TCP, how.Maps, how.Older = nil, nil, "" // these were for that run
 		var obsolete *members.ObsoleteError
 		switch {
@@ -132,9 +132,9 @@ func runNode(ctx context.Context, how host.Options, join joining, reload <-chan 
 	}
 }
 
-// runFolder runs a node over its folder until ctx ends. When reload says so it reads its certificate and its users
+// runNodeOnce runs a node over its folder until ctx ends. When reload says so it reads its certificate and its users
 // anew.
-func runFolder(ctx context.Context, how host.Options, join joining, reload <-chan struct{}) error {
+func runNodeOnce(ctx context.Context, how host.Options, join joiner, reload <-chan struct{}) error {
 	r, err := host.Open(ctx, how)
 	if err != nil {
 		return err
@@ -144,17 +144,17 @@ func runFolder(ctx context.Context, how host.Options, join joining, reload <-cha
 		if err := join.join(ctx, r, how); err != nil {
 			return errors.Join(err, r.Close())
 		}
-	case !hasPlace(r.Info().Cluster, how.Node.Name):
-		sayNoPlace(how.Logger, r.Info(), how.Config.File)
+	case !isMember(r.Info().Cluster, how.Node.Name):
+		warnNotMember(how.Logger, r.Info(), how.Config.File)
 	}
 	if r.Filled(ctx) == nil && ctx.Err() == nil && !r.Info().Unavailable {
-		described(how, r).Info("ready")
+		nodeLogger(how, r).Info("ready")
 	}
 	return runUntilDone(ctx, how, r, reload)
 }
 
-// described logs lines that say which node it is, with the rule by which it keeps keys now.
-func described(how host.Options, r *host.Node) *slog.Logger {
+// nodeLogger logs lines that say which node it is, with the rule by which it keeps keys now.
+func nodeLogger(how host.Options, r *host.Node) *slog.Logger {
 	log := how.Logger.With("node", how.Node.Name, "rule", cmp.Or(r.Info().Rule, "none"),
 		"data", r.Journal())
 	if page := r.PageURL(); page != "" {
@@ -164,36 +164,36 @@ func described(how host.Options, r *host.Node) *slog.Logger {
 }
 
 func runUntilDone(ctx context.Context, how host.Options, r *host.Node, reload <-chan struct{}) error {
-	failure := awaitEnd(ctx, how, r, reload)
+	failure := awaitStop(ctx, how, r, reload)
 	if err := r.Close(); err != nil && failure == nil {
 		return fmt.Errorf("stop node: %w", err)
 	}
 	return failure
 }
 
-// awaitEnd returns why the node cannot go on, or nil when ctx has ended.
-func awaitEnd(ctx context.Context, how host.Options, r *host.Node, reload <-chan struct{}) error {
+// awaitStop returns why the node cannot go on, or nil when ctx has ended.
+func awaitStop(ctx context.Context, how host.Options, r *host.Node, reload <-chan struct{}) error {
 	for {
 		select {
 		case <-reload:
 			r.Reload()
 		case <-ctx.Done():
-			described(how, r).Info("shutting down", "because", context.Cause(ctx))
+			nodeLogger(how, r).Info("shutting down", "because", context.Cause(ctx))
 			return nil
 		case failure := <-r.Failed():
 			if errors.Is(failure, host.ErrDataReturned) || errors.Is(failure, members.ErrOlder) {
-				described(how, r).Info("restarting", "because", failure)
+				nodeLogger(how, r).Info("restarting", "because", failure)
 			} else {
-				described(how, r).Error("shutting down", "because", failure)
+				nodeLogger(how, r).Error("shutting down", "because", failure)
 			}
 			return failure
 		}
 	}
 }
 
-// sayNoPlace says what to do with a node that is not in the map: its file is ahead of the
+// warnNotMember says what to do with a node that is not in the map: its file is ahead of the
 // cluster, or else the node has left, and by an old file others would leave, too.
-func sayNoPlace(log *slog.Logger, i events.Info, file string) {
+func warnNotMember(log *slog.Logger, i events.Info, file string) {
 	if i.Newest.IsZero() {
 		log.Warn("the cluster has no place for this node yet", "give it one", "dht apply "+file)
 		return

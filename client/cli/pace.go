@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	lookEach = 500 * time.Millisecond // how often the nodes are asked how far they are
-	barCells = 20
+	pollInterval = 500 * time.Millisecond // how often the nodes are asked how far they are
+	barCells     = 20
 )
 
 // watchChange says how far the nodes are with a change, until it is over.
-func (a *app) watchChange(ctx context.Context, c *client.Client) error {
-	show := a.line()
-	err := untilOver(ctx, c, func(p monitor.Progress) {
-		if a.err.Live() {
+func (a *App) watchChange(ctx context.Context, c *client.Client) error {
+	show := a.StatusLine()
+	err := pollChange(ctx, c, func(p monitor.Progress) {
+		if a.Err.Live() {
 			show(strings.TrimSpace(p.Bar(barCells) + "  " + p.Text))
 		} else {
 			show(p.Text)
@@ -29,14 +29,14 @@ func (a *app) watchChange(ctx context.Context, c *client.Client) error {
 	show("")
 	switch {
 	case ctx.Err() != nil:
-		a.note("The change goes on by itself. To see how far it is: dht apply with the same file")
+		a.Notef("The change goes on by itself. To see how far it is: dht apply with the same file")
 	case err == nil:
-		a.note("Every key is where it belongs.")
+		a.Notef("Every key is where it belongs.")
 	}
 	return err
 }
 
-func untilOver(ctx context.Context, c *client.Client, show func(monitor.Progress)) error {
+func pollChange(ctx context.Context, c *client.Client, show func(monitor.Progress)) error {
 	var pace monitor.Pace
 	for {
 		change, err := c.Moving(ctx)
@@ -54,7 +54,7 @@ func untilOver(ctx context.Context, c *client.Client, show func(monitor.Progress
 			show(progress)
 		}
 		select {
-		case <-time.After(lookEach):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 		}
 	}

@@ -15,12 +15,12 @@ import (
 	"dht/configs"
 )
 
-// userMessage is what err says, with our words where those of the system and of
+// UserMessage is what err says, with our words where those of the system and of
 // libraries stand in it: they name calls, not what to do.
-func userMessage(err error) string {
+func UserMessage(err error) string {
 	text := err.Error()
-	eachCause(err, func(cause error) {
-		if said := ours(cause); said != "" {
+	walkCauses(err, func(cause error) {
+		if said := describeCause(cause); said != "" {
 			text = strings.ReplaceAll(text, cause.Error(), said)
 		}
 	})
@@ -38,28 +38,28 @@ func userMessage(err error) string {
 	return text
 }
 
-// eachCause calls visit with err and all that it wraps, the outermost first.
-func eachCause(err error, visit func(error)) {
+// walkCauses calls visit with err and all that it wraps, the outermost first.
+func walkCauses(err error, visit func(error)) {
 	visit(err)
 	switch e := err.(type) {
 	case interface{ Unwrap() error }:
 		if inner := e.Unwrap(); inner != nil {
-			eachCause(inner, visit)
+			walkCauses(inner, visit)
 		}
 	case interface{ Unwrap() []error }:
 		for _, inner := range e.Unwrap() {
-			eachCause(inner, visit)
+			walkCauses(inner, visit)
 		}
 	}
 }
 
-const inTime = "it does not answer in time"
+const timeoutMessage = "it does not answer in time"
 
-// ours says in our words what an error of the system or the network means, empty
+// describeCause says in our words what an error of the system or the network means, empty
 // where its own will do.
-func ours(err error) string {
+func describeCause(err error) string {
 	if err == context.DeadlineExceeded { // not what wraps it, and has words of its own
-		return inTime
+		return timeoutMessage
 	}
 	switch e := err.(type) {
 	case *fs.PathError:
@@ -69,7 +69,7 @@ func ours(err error) string {
 	case *url.Error: // which shows the whole URL, with its password
 		return "its address is not of the form nats://host:port"
 	case *net.OpError:
-		return networkWords(e)
+		return describeNetError(e)
 	case *net.DNSError:
 		return fmt.Sprintf("there is no host called %q", e.Name)
 	case tls.RecordHeaderError:
@@ -78,7 +78,7 @@ func ours(err error) string {
 	return ""
 }
 
-func networkWords(e *net.OpError) string {
+func describeNetError(e *net.OpError) string {
 	var dns *net.DNSError
 	var wrong *net.AddrError
 	where := ""
@@ -99,7 +99,7 @@ func networkWords(e *net.OpError) string {
 	case errors.Is(e, fs.ErrPermission):
 		return "you may not listen" + where + ": ports below 1024 are for the system"
 	case e.Timeout():
-		return inTime
+		return timeoutMessage
 	}
 	return ""
 }

@@ -43,18 +43,18 @@ func TestPlainly(t *testing.T) {
 		context.DeadlineExceeded:                    "it does not answer in time",
 		errors.New("nats: Authorization Violation"): "it wants a user that it knows",
 	} {
-		got := userMessage(fmt.Errorf("start: %w", errors.Join(err)))
+		got := UserMessage(fmt.Errorf("start: %w", errors.Join(err)))
 		if !strings.HasPrefix(got, "start: "+want) || strings.Contains(got, "secret") {
 			t.Errorf("%v is said as %q, want %q", err, got, want)
 		}
 	}
-	if got := userMessage(context.Canceled); got != "context canceled" {
+	if got := UserMessage(context.Canceled); got != "context canceled" {
 		t.Errorf("what needs no words is said as %q", got)
 	}
 }
 
 func TestNoFlag(t *testing.T) {
-	a := &app{out: term.New(&strings.Builder{}), err: term.New(&strings.Builder{}), global: defaults()}
+	a := &App{Out: term.New(&strings.Builder{}), Err: term.New(&strings.Builder{}), Flags: DefaultFlags()}
 	for line, want := range map[string]string{
 		"put temperature -5":    "dht put temperature -- -5",
 		"put -q temperature -5": "dht put -q temperature -- -5",
@@ -71,7 +71,7 @@ func TestNoFlag(t *testing.T) {
 		for _, w := range words {
 			args = append(args, w.Text)
 		}
-		_, err := a.execute(t.Context(), a.root(a.groups()), args)
+		_, err := a.execute(t.Context(), a.newRoot(a.commandGroups()), args)
 		if err == nil || !strings.HasSuffix(err.Error(), " is no flag; as a key or value write it last, behind --: "+want) {
 			t.Errorf("dht %s says %v, want %s", line, err, want)
 		}

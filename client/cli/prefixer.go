@@ -11,7 +11,7 @@ import (
 	"dht/client/cli/term"
 )
 
-func widest(list []process) (width int) {
+func maxNameWidth(list []process) (width int) {
 	for _, p := range list {
 		width = max(width, len(p.name))
 	}
@@ -34,7 +34,7 @@ func (p *prefixer) writer(i int, name string) io.WriteCloser {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		lines := bufio.NewReaderSize(in, longestLine)
+		lines := bufio.NewReaderSize(in, maxLineLength)
 		for {
 			line, err := lines.ReadSlice('\n')
 			if text := strings.TrimRight(string(line), "\r\n"); text != "" {
@@ -50,8 +50,8 @@ func (p *prefixer) writer(i int, name string) io.WriteCloser {
 	return &lineWriter{out, done}
 }
 
-// longestLine is where a line that has no end is broken.
-const longestLine = 64 << 10
+// maxLineLength is where a line that has no end is broken.
+const maxLineLength = 64 << 10
 
 type lineWriter struct {
 	*io.PipeWriter

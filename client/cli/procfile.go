@@ -46,7 +46,7 @@ func readProcfile(path string, env map[string]string) (list []process, err error
 		parts := processLine.FindStringSubmatch(line)
 		if parts == nil {
 			return nil, fmt.Errorf("%w: %s:%d: %q is not \"name: command\"%s", events.ErrConfig, path, number, line,
-				because(line))
+				lookalikeHint(line))
 		}
 		command := strings.TrimSpace(parts[2])
 		if err := checkCommand(command); err != nil {
@@ -60,8 +60,8 @@ func readProcfile(path string, env map[string]string) (list []process, err error
 	return list, nil
 }
 
-// because names a letter that is not what it looks like.
-func because(line string) string {
+// lookalikeHint names a letter that is not what it looks like.
+func lookalikeHint(line string) string {
 	if meant := textfile.FirstMeant(line); meant != "" {
 		return ": " + meant
 	}
@@ -76,7 +76,7 @@ func checkCommand(command string) error {
 			return errors.New(textfile.Meant(blank))
 		}
 	}
-	return curlyQuote(command, words)
+	return CheckCurlyQuotes(command, words)
 }
 
 // basePort is the first process's PORT.
@@ -120,8 +120,8 @@ func readEnvironment(path string) (map[string]string, error) {
 	return env, nil
 }
 
-// choose keeps the processes called names, all of them when there are none.
-func choose(list []process, names []string) ([]process, error) {
+// selectProcesses keeps the processes called names, all of them when there are none.
+func selectProcesses(list []process, names []string) ([]process, error) {
 	if len(names) == 0 {
 		return list, nil
 	}

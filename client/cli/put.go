@@ -9,7 +9,7 @@ import (
 	"dht/client"
 )
 
-func (a *app) putCommand() *cobra.Command {
+func (a *App) Put() *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use:        "put KEY [VALUE]",
@@ -19,16 +19,16 @@ func (a *app) putCommand() *cobra.Command {
 			"when it is asked for, with '' or -. What begins with - goes behind --.",
 		Example:           "  dht put greeting hello\n  dht put photo < photo.jpg\n  dht put session abc --ttl 10m\n  dht put temperature -- -5",
 		Args:              cobra.RangeArgs(1, 2),
-		ValidArgsFunction: completeFirst(a.completeKey),
+		ValidArgsFunction: CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var opts []client.Option
 			if cmd.Flags().Changed("ttl") {
 				if ttl <= 0 {
-					return fmt.Errorf("%w--ttl %v: a value must live for some time", errUsage, ttl)
+					return fmt.Errorf("%w--ttl %v: a value must live for some time", ErrUsage, ttl)
 				}
 				opts = append(opts, client.TTL(ttl))
 			}
-			value, err := a.value(cmd.Context(), args[1:])
+			value, err := a.readValue(cmd.Context(), args[1:])
 			if err != nil {
 				return err
 			}
@@ -39,19 +39,19 @@ func (a *app) putCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) put(cmd *cobra.Command, key string, value []byte, opts []client.Option) error {
-	c, err := a.client(cmd.Context())
+func (a *App) put(cmd *cobra.Command, key string, value []byte, opts []client.Option) error {
+	c, err := a.Client(cmd.Context())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	result, err := c.Put(cmd.Context(), []byte(key), value, append(opts, a.answers()...)...)
+	result, err := c.Put(cmd.Context(), []byte(key), value, append(opts, a.writeOptions()...)...)
 	if err != nil {
 		return err
 	}
-	if a.json {
-		return a.printJSON(result.Report())
+	if a.JSON {
+		return a.PrintJSON(result.Report())
 	}
-	a.note("stored on %s", a.err.Bold(listed(result.Holders())))
+	a.Notef("stored on %s", a.Err.Bold(JoinNames(result.Holders())))
 	return nil
 }

@@ -10,11 +10,11 @@ import (
 	"syscall"
 )
 
-// reaping runs this command line once more, as a child, and takes the part of the
+// runAsInit runs this command line once more, as a child, and takes the part of the
 // first process of a container: it hands signals on, reaps the orphans that the
 // system gives it, and ends as the child does. The child alone waits for the
 // processes that it started, so that nobody takes their status from it.
-func reaping() error {
+func runAsInit() error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
@@ -52,9 +52,9 @@ func reap(pid int) error {
 			return fmt.Errorf("wait for process %d: %w", pid, err)
 		case ended != pid:
 		case status.Signaled():
-			return reported{exited(128 + int(status.Signal()))}
-		case status.ExitStatus() != exitDone:
-			return reported{exited(status.ExitStatus())}
+			return reportedError{ExitError(128 + int(status.Signal()))}
+		case status.ExitStatus() != ExitOK:
+			return reportedError{ExitError(status.ExitStatus())}
 		default:
 			return nil
 		}

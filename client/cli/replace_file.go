@@ -23,7 +23,7 @@ func replaceFile(path string, write func(io.Writer) error) error {
 	}
 	if info, err := os.Lstat(path); err == nil {
 		if mode = info.Mode(); !mode.IsRegular() {
-			return fmt.Errorf("%w%s is not a regular file", errUsage, path)
+			return fmt.Errorf("%w%s is not a regular file", ErrUsage, path)
 		}
 	}
 	dir := filepath.Dir(path)

@@ -11,13 +11,13 @@ import (
 	"dht/client/cli/term"
 )
 
-// progress shows how far a long command is, on a terminal only.
-func (a *app) progress(total int, what string) (step, end func()) {
-	if !a.err.Live() || a.json || a.quiet {
+// Progress shows how far a long command is, on a terminal only.
+func (a *App) Progress(total int, what string) (step, end func()) {
+	if !a.Err.Live() || a.JSON || a.Quiet {
 		return func() {}, func() {}
 	}
 	bar := progressbar.NewOptions(total,
-		progressbar.OptionSetWriter(a.err),
+		progressbar.OptionSetWriter(a.Err),
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowCount(),
 		progressbar.OptionThrottle(50_000_000),
@@ -25,52 +25,52 @@ func (a *app) progress(total int, what string) (step, end func()) {
 	return func() { _ = bar.Add(1) }, func() { _ = bar.Finish() }
 }
 
-// noteEach is how often a line is printed that cannot be redrawn.
-const noteEach = 10 * time.Second
+// statusLineInterval is how often a line is printed that cannot be redrawn.
+const statusLineInterval = 10 * time.Second
 
-// line returns what shows a person a line that changes: in its place on a terminal, where an empty
+// StatusLine returns what shows a person a line that changes: in its place on a terminal, where an empty
 // one clears it, else now and then.
-func (a *app) line() (show func(text string)) {
-	if a.err.Live() && !a.quiet && !a.json {
-		return a.err.Redraw
+func (a *App) StatusLine() (show func(text string)) {
+	if a.Err.Live() && !a.Quiet && !a.JSON {
+		return a.Err.Redraw
 	}
 	var last time.Time
 	return func(text string) {
-		if now := time.Now(); text != "" && now.Sub(last) >= noteEach {
+		if now := time.Now(); text != "" && now.Sub(last) >= statusLineInterval {
 			last = now
-			a.note("%s", text)
+			a.Notef("%s", text)
 		}
 	}
 }
 
-// printJSON writes one line.
-func (a *app) printJSON(v any) error {
-	if err := term.WriteJSON(a.out, v); err != nil {
+// PrintJSON writes one line.
+func (a *App) PrintJSON(v any) error {
+	if err := term.WriteJSON(a.Out, v); err != nil {
 		return fmt.Errorf("print result: %w", err)
 	}
 	return nil
 }
 
-// note says to a person what is no data.
-func (a *app) note(format string, args ...any) {
-	if !a.quiet && !a.json {
-		fmt.Fprintf(a.err, format+"\n", args...)
+// Notef says to a person what is no data.
+func (a *App) Notef(format string, args ...any) {
+	if !a.Quiet && !a.JSON {
+		fmt.Fprintf(a.Err, format+"\n", args...)
 	}
 }
 
-func percent(share float64) string { return strconv.FormatFloat(100*share, 'f', 1, 64) + "%" }
+func Percent(share float64) string { return strconv.FormatFloat(100*share, 'f', 1, 64) + "%" }
 
-func plural(n int, one string) string { return counted(n, one, one+"s") }
+func Plural(n int, one string) string { return Count(n, one, one+"s") }
 
-func counted(n int, one, many string) string {
+func Count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
 	return strconv.Itoa(n) + " " + many
 }
 
-// listed writes names as in a sentence: a, b and c.
-func listed(names []string) string {
+// JoinNames writes names as in a sentence: a, b and c.
+func JoinNames(names []string) string {
 	last := len(names) - 1
 	if last < 1 {
 		return strings.Join(names, "")

@@ -10,8 +10,8 @@ import (
 // TestLine_NoTerminal: what cannot be redrawn is printed now and then only.
 func TestLine_NoTerminal(t *testing.T) {
 	var out bytes.Buffer
-	a := &app{err: term.New(&out)}
-	show := a.line()
+	a := &App{Err: term.New(&out)}
+	show := a.StatusLine()
 	for _, text := range []string{"", "one", "two", ""} {
 		show(text)
 	}
@@ -19,8 +19,8 @@ func TestLine_NoTerminal(t *testing.T) {
 		t.Errorf("it prints %q", &out)
 	}
 	out.Reset()
-	a.quiet = true
-	a.line()("one")
+	a.Quiet = true
+	a.StatusLine()("one")
 	if out.Len() > 0 {
 		t.Errorf("in spite of --quiet it prints %q", &out)
 	}

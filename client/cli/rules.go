@@ -34,7 +34,7 @@ type rulesJSON struct {
 	Overlaps []overlapJSON `json:"overlaps,omitempty"`
 }
 
-func (a *app) rulesCommand() *cobra.Command {
+func (a *App) Rules() *cobra.Command {
 	against, live := "", false
 	cmd := &cobra.Command{
 		Use:   "rules [FILE]",
@@ -47,15 +47,15 @@ func (a *app) rulesCommand() *cobra.Command {
 			"keys that are says dht apply FILE --dry-run, which asks the nodes.",
 		Example:           "  dht rules\n  dht rules configs/three.toml\n  dht rules new.toml --against old.toml",
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: completeFirst(completeFile("toml")),
+		ValidArgsFunction: CompleteFirst(CompleteFile("toml")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if live {
 				if len(args) > 0 || against != "" {
-					return fmt.Errorf("%w--live asks the nodes: leave out FILE and --against", errUsage)
+					return fmt.Errorf("%w--live asks the nodes: leave out FILE and --against", ErrUsage)
 				}
-				return a.live(cmd.Context())
+				return a.printLiveConfig(cmd.Context())
 			}
-			load := a.load
+			load := a.LoadConfig
 			if len(args) == 1 {
 				load = func() (*configs.Config, error) { return configs.Load(args[0]) }
 			}
@@ -64,13 +64,13 @@ func (a *app) rulesCommand() *cobra.Command {
 				return err
 			}
 			if against != "" {
-				return a.against(config, against)
+				return a.compareFiles(config, against)
 			}
 			m, err := placement.Parse(config.Cluster())
 			if err != nil {
 				return err
 			}
-			return a.rules(config, m)
+			return a.checkRules(config, m)
 		},
 	}
 	cmd.Flags().StringVar(&against, "against", "", "show what would change where the cluster file `OTHER` is in force")
@@ -79,10 +79,10 @@ func (a *app) rulesCommand() *cobra.Command {
 	return cmd
 }
 
-// live prints a cluster file with the map in force. What is no part of that is as the cluster file here has it, and the
+// printLiveConfig prints a cluster file with the map in force. What is no part of that is as the cluster file here has it, and the
 // addresses of nodes that are not in it as they say.
-func (a *app) live(ctx context.Context) error {
-	c, err := a.anyPath(ctx)
+func (a *App) printLiveConfig(ctx context.Context) error {
+	c, err := a.ClientWithFallback(ctx)
 	if err != nil {
 		return err
 	}
@@ -95,31 +95,31 @@ func (a *app) live(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	known, err := a.load()
+	known, err := a.LoadConfig()
 	if err != nil {
 		return err
 	}
 	if known.Name != m.Name() {
 		known = &configs.Config{Name: m.Name(), Prefix: known.Prefix}
 	}
-	at := addresses(nodes)
+	at := NodeAddresses(nodes)
 	for _, n := range known.Nodes {
 		delete(at, n.Name)
 	}
 	text, err := known.Under(m.Cluster(), at).Text()
 	if err == nil {
-		_, err = a.out.Write(text)
+		_, err = a.Out.Write(text)
 	}
 	return err
 }
 
-func (a *app) rules(config *configs.Config, m *placement.Map) error {
+func (a *App) checkRules(config *configs.Config, m *placement.Map) error {
 	shares := m.Shares()
 	example, gap := m.Gap()
-	if a.json {
-		report := rulesOf(shares, example, gap)
+	if a.JSON {
+		report := newRulesJSON(shares, example, gap)
 		report.HashTags = m.HashTags()
-		if err := a.printJSON(report); err != nil {
+		if err := a.PrintJSON(report); err != nil {
 			return err
 		}
 	} else {
@@ -127,82 +127,82 @@ func (a *app) rules(config *configs.Config, m *placement.Map) error {
 	}
 	for _, n := range config.Nodes {
 		for _, flag := range config.Wants(n) {
-			a.note("%s starts only with %s", n.Name, flag)
+			a.Notef("%s starts only with %s", n.Name, flag)
 		}
 	}
 	_, err := config.Map()
 	return err
 }
 
-func rulesOf(s placement.Shares, example string, gap bool) rulesJSON {
+func newRulesJSON(s placement.Shares, example string, gap bool) rulesJSON {
 	out := rulesJSON{Gaps: gap, Example: example, Exact: s.Exact}
 	for _, n := range s.Nodes {
-		out.Nodes = append(out.Nodes, ruleJSON{n.Name, n.Rule, float(n.Claims), float(n.Share)})
+		out.Nodes = append(out.Nodes, ruleJSON{n.Name, n.Rule, Float(n.Claims), Float(n.Share)})
 	}
 	for _, o := range s.Overlaps {
-		out.Overlaps = append(out.Overlaps, overlapJSON{o.Nodes, float(o.Share)})
+		out.Overlaps = append(out.Overlaps, overlapJSON{o.Nodes, Float(o.Share)})
 	}
 	return out
 }
 
-func float(r *big.Rat) float64 {
+func Float(r *big.Rat) float64 {
 	f, _ := r.Float64()
 	return f
 }
 
-// ofWhichKeys stands below shares where a rule is a prefix.
-const ofWhichKeys = "Shares are of the keys that no prefix claims: how many begin so depends on the keys."
+// prefixNote stands below shares where a rule is a prefix.
+const prefixNote = "Shares are of the keys that no prefix claims: how many begin so depends on the keys."
 
 // maxDenominator is the largest denominator of a share that is shown as a fraction.
 const maxDenominator = 24
 
 // fraction formats a share: as a fraction if that is exact and small, otherwise as a percentage.
 func fraction(r *big.Rat, exact bool) string {
-	share := float(r)
+	share := Float(r)
 	switch {
 	case exact && r.Denom().Cmp(big.NewInt(maxDenominator)) <= 0:
 		return r.RatString()
 	case share > 0 && share < 0.001: // which must not look like none
 		return "< 0.1%"
 	case exact:
-		return percent(share)
+		return Percent(share)
 	}
-	return "≈ " + percent(share)
+	return "≈ " + Percent(share)
 }
 
-func (a *app) drawRules(m *placement.Map, s placement.Shares) {
-	fmt.Fprintf(a.out, "%s, epoch %d, copies = %s%s\n\n", a.out.Bold(m.Name()), m.Epoch(), m.Copies(), hashTagsText(m, m))
+func (a *App) drawRules(m *placement.Map, s placement.Shares) {
+	fmt.Fprintf(a.Out, "%s, epoch %d, copies = %s%s\n\n", a.Out.Bold(m.Name()), m.Epoch(), m.Copies(), hashTagsText(m, m))
 	show := func(r *big.Rat) string { return fraction(r, s.Exact) }
 	var rows [][]string
 	var shares []float64
 	prefixes := false
 	for _, n := range s.Nodes {
-		claims, share, drawn := show(n.Claims), show(n.Share), float(n.Share)
+		claims, share, drawn := show(n.Claims), show(n.Share), Float(n.Share)
 		if n.Prefix {
 			prefixes = true
 			claims, share, drawn = "its prefix", "its prefix", -1
 		}
 		rows, shares = append(rows, []string{n.Name, n.Rule, claims, share}), append(shares, drawn)
 	}
-	a.out.Bars([]string{"NODE", "RULE", "CLAIMS", "KEEPS"}, rows, shares)
-	fmt.Fprintln(a.out)
+	a.Out.Bars([]string{"NODE", "RULE", "CLAIMS", "KEEPS"}, rows, shares)
+	fmt.Fprintln(a.Out)
 	for _, o := range s.Overlaps {
-		fmt.Fprintf(a.out, "%s of all keys are claimed by %s: %s.\n", show(o.Share), strings.Join(o.Nodes, " and "),
-			resolution(m.Copies(), o.Nodes))
+		fmt.Fprintf(a.Out, "%s of all keys are claimed by %s: %s.\n", show(o.Share), strings.Join(o.Nodes, " and "),
+			describeOverlap(m.Copies(), o.Nodes))
 	}
 	if prefixes {
-		fmt.Fprintln(a.out, ofWhichKeys)
+		fmt.Fprintln(a.Out, prefixNote)
 	}
 	if !s.Exact {
-		fmt.Fprintln(a.out, "Counted over random keys: these moduli are too large together to count exactly.")
+		fmt.Fprintln(a.Out, "Counted over random keys: these moduli are too large together to count exactly.")
 	}
 	if s.Gap.Sign() > 0 {
-		fmt.Fprintf(a.out, "%s of all keys are kept by nobody.\n", a.out.Bad(show(s.Gap)))
+		fmt.Fprintf(a.Out, "%s of all keys are kept by nobody.\n", a.Out.Bad(show(s.Gap)))
 	}
 }
 
-// resolution says who keeps keys that several nodes claim.
-func resolution(copies events.Copies, claimants []string) string {
+// describeOverlap says who keeps keys that several nodes claim.
+func describeOverlap(copies events.Copies, claimants []string) string {
 	switch {
 	case copies == events.EveryMatch:
 		return "each of them keeps them"

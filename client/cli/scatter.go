@@ -22,7 +22,7 @@ type scatterJSON struct {
 	Removed    *int           `json:"removed,omitempty"` // with --clean
 }
 
-func (a *app) scatterCommand() *cobra.Command {
+func (a *App) Scatter() *cobra.Command {
 	count, chart, clean := 100, "", false
 	cmd := &cobra.Command{
 		Use:     "scatter",
@@ -32,24 +32,24 @@ func (a *app) scatterCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		PreRunE: func(*cobra.Command, []string) error {
 			if count < 1 {
-				return fmt.Errorf("%w--count %d: at least one key", errUsage, count)
+				return fmt.Errorf("%w--count %d: at least one key", ErrUsage, count)
 			}
-			return a.checkChart(chart)
+			return a.CheckChart(chart)
 		},
-		RunE: a.onCluster(func(cmd *cobra.Command, c *client.Client, _ []string) error {
+		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			s, m, err := a.scatter(cmd, c, count)
 			var removed *int
 			var left error
 			if clean {
-				removed, left = a.clean(cmd, c, s)
+				removed, left = a.cleanScatter(cmd, c, s)
 			}
 			if err == nil {
 				err = a.showScatter(m, s, chart, removed)
 			}
 			if err == nil {
-				err = fault(s)
+				err = scatterError(s)
 			}
-			return oneLine(errors.Join(err, left))
+			return OneLine(errors.Join(err, left))
 		}),
 	}
 	cmd.Flags().IntVar(&count, "count", count, "how many keys")
@@ -60,8 +60,8 @@ func (a *app) scatterCommand() *cobra.Command {
 }
 
 // scatter puts random keys, and returns the map that they were held to.
-func (a *app) scatter(cmd *cobra.Command, c *client.Client, count int) (s client.Scattered, m *placement.Map, err error) {
-	step, end := a.progress(count, "scatter")
+func (a *App) scatter(cmd *cobra.Command, c *client.Client, count int) (s client.Scattered, m *placement.Map, err error) {
+	step, end := a.Progress(count, "scatter")
 	s, err = c.Scatter(cmd.Context(), count, step)
 	end()
 	if err == nil {
@@ -70,25 +70,25 @@ func (a *app) scatter(cmd *cobra.Command, c *client.Client, count int) (s client
 	return s, m, err
 }
 
-// clean deletes what was scattered, though the scatter was interrupted.
-func (a *app) clean(cmd *cobra.Command, c *client.Client, s client.Scattered) (*int, error) {
-	step, end := a.progress(len(s.Tried), "clean")
+// cleanScatter deletes what was scattered, though the scatter was interrupted.
+func (a *App) cleanScatter(cmd *cobra.Command, c *client.Client, s client.Scattered) (*int, error) {
+	step, end := a.Progress(len(s.Tried), "clean")
 	defer end()
 	removed, err := c.Clean(context.WithoutCancel(cmd.Context()), s, step)
 	if err != nil {
-		return &removed, fmt.Errorf("%s deleted again, %d not: %w", plural(removed, "key"), len(s.Tried)-removed, err)
+		return &removed, fmt.Errorf("%s deleted again, %d not: %w", Plural(removed, "key"), len(s.Tried)-removed, err)
 	}
-	a.note("%s deleted again", plural(removed, "key"))
+	a.Notef("%s deleted again", Plural(removed, "key"))
 	return &removed, nil
 }
 
-func (a *app) showScatter(m *placement.Map, s client.Scattered, chart string, removed *int) error {
+func (a *App) showScatter(m *placement.Map, s client.Scattered, chart string, removed *int) error {
 	switch {
 	case chart == "-":
-		return writeSVG(a.out, m, s)
-	case a.json:
+		return writeSVG(a.Out, m, s)
+	case a.JSON:
 		out := scatterJSON{s.Keys, s.Stored, s.Missing, s.Duplicates, s.ByNode, s.Repair, removed}
-		if err := a.printJSON(out); err != nil {
+		if err := a.PrintJSON(out); err != nil {
 			return err
 		}
 	default:
@@ -97,11 +97,11 @@ func (a *app) showScatter(m *placement.Map, s client.Scattered, chart string, re
 	if chart == "" {
 		return nil
 	}
-	return saveSVG(chart, func(w io.Writer) error { return writeSVG(w, m, s) })
+	return SaveChart(chart, func(w io.Writer) error { return writeSVG(w, m, s) })
 }
 
-// fault is why a scatter does not hold.
-func fault(s client.Scattered) error {
+// scatterError is why a scatter does not hold.
+func scatterError(s client.Scattered) error {
 	if s.Missing+s.Duplicates == 0 {
 		return nil
 	}
@@ -109,43 +109,43 @@ func fault(s client.Scattered) error {
 		s.Duplicates, s.Faults[0])
 }
 
-// verdict is what there is to say of a scatter, in one line.
-func verdict(s client.Scattered) string {
+// scatterSummary is what there is to say of a scatter, in one line.
+func scatterSummary(s client.Scattered) string {
 	if s.Missing+s.Duplicates > 0 {
 		return fmt.Sprintf("%d stored, %d missing, %d kept twice.", s.Stored, s.Missing, s.Duplicates)
 	}
 	if s.Repair > 0 {
 		return fmt.Sprintf("%d of %d keys stored, none where the rules do not say; %s to be repaired.", s.Stored, s.Keys,
-			counted(s.Repair, "copy", "copies"))
+			Count(s.Repair, "copy", "copies"))
 	}
 	return fmt.Sprintf("%d of %d keys stored, each where the rules say and nowhere else.", s.Stored, s.Keys)
 }
 
-func (a *app) drawScatter(m *placement.Map, s client.Scattered) {
+func (a *App) drawScatter(m *placement.Map, s client.Scattered) {
 	var rows [][]string
 	var shares []float64
 	for _, n := range m.Shares().Nodes {
-		kept, expected := share(s.ByNode[n.Name], s.Keys), float(n.Share)
-		expectation := percent(expected)
+		kept, expected := ratio(s.ByNode[n.Name], s.Keys), Float(n.Share)
+		expectation := Percent(expected)
 		if n.Prefix {
 			expectation = "its prefix"
 		}
-		rows = append(rows, []string{n.Name, n.Rule, fmt.Sprint(s.ByNode[n.Name]), percent(kept), expectation})
+		rows = append(rows, []string{n.Name, n.Rule, fmt.Sprint(s.ByNode[n.Name]), Percent(kept), expectation})
 		shares = append(shares, kept)
 	}
 	held := "KEYS"
 	if m.Copies() > 1 { // so that nobody adds them up to as many keys
 		held = "COPIES"
 	}
-	a.out.Bars([]string{"NODE", "RULE", held, "SHARE", "EXPECTED"}, rows, shares)
-	style := a.out.Good
+	a.Out.Bars([]string{"NODE", "RULE", held, "SHARE", "EXPECTED"}, rows, shares)
+	style := a.Out.Good
 	if s.Missing+s.Duplicates > 0 {
-		style = a.out.Bad
+		style = a.Out.Bad
 	}
-	fmt.Fprintf(a.out, "\n%s\n", style(verdict(s)))
+	fmt.Fprintf(a.Out, "\n%s\n", style(scatterSummary(s)))
 }
 
-func share(part, whole int) float64 {
+func ratio(part, whole int) float64 {
 	if whole == 0 {
 		return 0
 	}

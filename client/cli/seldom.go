@@ -9,40 +9,40 @@ import (
 )
 
 const (
-	seldomEvery = time.Minute
-	maxSeldom   = 1024 // warnings that are remembered: what is asked in anger must not fill the memory
+	repeatInterval     = time.Minute
+	maxTrackedWarnings = 1024 // warnings that are remembered: what is asked in anger must not fill the memory
 )
 
-// seldom is a log handler that shows the same warning once a minute, with a count
+// repeatLimiter is a log handler that shows the same warning once a minute, with a count
 // of those it has kept back. Two are the same when they differ in their error
 // alone, which may name another port each time.
-type seldom struct {
+type repeatLimiter struct {
 	slog.Handler
 	now   func() time.Time
 	attrs string // that all records have
-	state *seen
+	state *warningLog
 }
 
-// seen is what handlers of one log share.
-type seen struct {
+// warningLog is what handlers of one log share.
+type warningLog struct {
 	mu    sync.Mutex // guards what follows
-	shown map[string]*repeats
+	shown map[string]*warningState
 }
 
-type repeats struct {
-	last time.Time // it was shown
-	kept int       // since then
+type warningState struct {
+	last       time.Time // it was shown
+	suppressed int       // since then
 }
 
-func newSeldom(h slog.Handler, now func() time.Time) *seldom {
-	return &seldom{Handler: h, now: now, state: &seen{shown: map[string]*repeats{}}}
+func newRepeatLimiter(h slog.Handler, now func() time.Time) *repeatLimiter {
+	return &repeatLimiter{Handler: h, now: now, state: &warningLog{shown: map[string]*warningState{}}}
 }
 
-func (s *seldom) Handle(ctx context.Context, r slog.Record) error {
+func (s *repeatLimiter) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level < slog.LevelWarn {
 		return s.Handler.Handle(ctx, r)
 	}
-	kept, show := s.state.admit(s.name(r), s.now())
+	kept, show := s.state.admit(s.key(r), s.now())
 	if !show {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (s *seldom) Handle(ctx context.Context, r slog.Record) error {
 	return s.Handler.Handle(ctx, r)
 }
 
-func (s *seldom) name(r slog.Record) string {
+func (s *repeatLimiter) key(r slog.Record) string {
 	name := strings.Builder{}
 	name.WriteString(r.Message + s.attrs)
 	r.Attrs(func(a slog.Attr) bool {
@@ -66,25 +66,25 @@ func (s *seldom) name(r slog.Record) string {
 }
 
 // admit reports whether a warning is shown now, and how many were kept back.
-func (s *seen) admit(name string, now time.Time) (kept int, show bool) {
+func (s *warningLog) admit(name string, now time.Time) (kept int, show bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.shown[name]
-	if known != nil && now.Sub(known.last) < seldomEvery {
-		known.kept++
+	if known != nil && now.Sub(known.last) < repeatInterval {
+		known.suppressed++
 		return 0, false
 	}
 	if known != nil {
-		kept = known.kept
+		kept = known.suppressed
 	}
-	if len(s.shown) >= maxSeldom {
+	if len(s.shown) >= maxTrackedWarnings {
 		clear(s.shown)
 	}
-	s.shown[name] = &repeats{last: now}
+	s.shown[name] = &warningState{last: now}
 	return kept, true
 }
 
-func (s *seldom) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (s *repeatLimiter) WithAttrs(attrs []slog.Attr) slog.Handler {
 	with := *s
 	with.Handler = s.Handler.WithAttrs(attrs)
 	for _, a := range attrs {
@@ -93,7 +93,7 @@ func (s *seldom) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return &with
 }
 
-func (s *seldom) WithGroup(name string) slog.Handler {
+func (s *repeatLimiter) WithGroup(name string) slog.Handler {
 	with := *s
 	with.Handler = s.Handler.WithGroup(name)
 	with.attrs += "\x00" + name

@@ -13,7 +13,7 @@ import (
 func TestSeldom_ShowsAWarningOnceAMinute(t *testing.T) {
 	var out strings.Builder
 	now := time.Unix(1000, 0)
-	log := slog.New(newSeldom(slog.NewTextHandler(&out, nil), func() time.Time { return now }))
+	log := slog.New(newRepeatLimiter(slog.NewTextHandler(&out, nil), func() time.Time { return now }))
 	shown := func() string {
 		defer out.Reset()
 		return out.String()
@@ -28,7 +28,7 @@ func TestSeldom_ShowsAWarningOnceAMinute(t *testing.T) {
 		strings.Count(got, "ready") != 2 {
 		t.Errorf("at first it shows\n%s", got)
 	}
-	now = now.Add(seldomEvery)
+	now = now.Add(repeatInterval)
 	log.Warn("lost", "peer", "mac", "err", errors.New("third"))
 	if got := shown(); !strings.Contains(got, "third") || !strings.Contains(got, "repeated=2") {
 		t.Errorf("a minute later it shows %q", got)

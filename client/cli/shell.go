@@ -22,7 +22,7 @@ import (
 	"dht/events/textfile"
 )
 
-func (a *app) shellCommand() *cobra.Command {
+func (a *App) shellCommand() *cobra.Command {
 	encoding := ""
 	cmd := &cobra.Command{
 		Use:   "shell",
@@ -37,34 +37,34 @@ func (a *app) shellCommand() *cobra.Command {
 		Example: "  dht shell\n  printf 'put greeting hello\\nget greeting\\n' | dht shell",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s := &interpreter{app: a, session: &session{global: a.global}}
-			defer s.session.drop()
-			if in, ok := a.in.(*os.File); ok && xterm.IsTerminal(int(in.Fd())) && a.out.Live() {
-				return s.converse(cmd.Context())
+			s := &interpreter{App: a, session: &Session{Flags: a.Flags}}
+			defer s.session.Disconnect()
+			if in, ok := a.In.(*os.File); ok && xterm.IsTerminal(int(in.Fd())) && a.Out.Live() {
+				return s.runInteractive(cmd.Context())
 			}
-			text, err := textfile.NewReader(a.stdin(cmd.Context(), "commands"), encoding)
+			text, err := textfile.NewReader(a.Stdin(cmd.Context(), "commands"), encoding)
 			if err != nil {
-				return fmt.Errorf("%w--encoding: %w", errUsage, err)
+				return fmt.Errorf("%w--encoding: %w", ErrUsage, err)
 			}
-			return s.script(cmd.Context(), text)
+			return s.runScript(cmd.Context(), text)
 		},
 	}
-	registerEncoding(cmd, &encoding)
+	RegisterEncoding(cmd, &encoding)
 	return cmd
 }
 
 // interpreter runs lines, each as if it had been given to dht.
 type interpreter struct {
-	*app
-	session  *session
+	*App
+	session  *Session
 	greeting sync.WaitGroup
-	left     bool // exit was typed
+	exited   bool // exit was typed
 }
 
-// reported is an error that was shown already.
-type reported struct{ error }
+// reportedError is an error that was shown already.
+type reportedError struct{ error }
 
-func (r reported) Unwrap() error { return r.error }
+func (r reportedError) Unwrap() error { return r.error }
 
 // run runs one line, and shows its error behind prefix. It also returns the
 // line as history files may keep it, empty when they may not.
@@ -80,57 +80,57 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	if len(args) == 0 || strings.HasPrefix(args[0], "#") {
 		return "", nil
 	}
-	a := s.line()
+	a := s.lineApp()
 	if err = checkLine(line, words, closed); err == nil {
 		var cmd *cobra.Command
-		if cmd, err = a.execute(ctx, s.verbs(a), args); a.started {
-			kept = keep(line, cmd)
+		if cmd, err = a.execute(ctx, s.lineRoot(a), args); a.Started {
+			kept = historyEntry(line, cmd)
 		}
 	}
 	if err == nil {
 		return kept, nil
 	}
-	a.complain(ctx, fmt.Errorf("%s%w", prefix, err))
+	a.PrintError(ctx, fmt.Errorf("%s%w", prefix, err))
 	if errors.Is(err, events.ErrUnreachable) {
-		s.session.drop()
+		s.session.Disconnect()
 	}
-	return kept, reported{err}
+	return kept, reportedError{err}
 }
 
 // checkLine refuses what would be taken for other words than it was meant for.
 func checkLine(line string, words []shell.Word, closed bool) error {
 	if _, err := textfile.CheckUTF8([]byte(line)); err != nil {
-		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", errUsage, err)
+		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", ErrUsage, err)
 	}
 	if !closed {
-		return fmt.Errorf("%wa quote is not closed", errUsage)
+		return fmt.Errorf("%wa quote is not closed", ErrUsage)
 	}
-	return curlyQuote(line, words)
+	return CheckCurlyQuotes(line, words)
 }
 
-// curlyQuote refuses a word that begins with a quote which is none here: text editors write “ for ".
-func curlyQuote(line string, words []shell.Word) error {
+// CheckCurlyQuotes refuses a word that begins with a quote which is none here: text editors write “ for ".
+func CheckCurlyQuotes(line string, words []shell.Word) error {
 	for _, w := range words {
 		if first, _ := utf8.DecodeRuneInString(line[w.From:]); strings.ContainsRune("“”„«‘", first) {
-			return fmt.Errorf("%w%s; as a part of the text write it in quotes: %s", errUsage, textfile.Meant(first),
+			return fmt.Errorf("%w%s; as a part of the text write it in quotes: %s", ErrUsage, textfile.Meant(first),
 				shell.InQuotes(w.Text))
 		}
 	}
 	return nil
 }
 
-// line is the app for one line, with the flags that dht shell was given.
-func (s *interpreter) line() *app {
-	a := &app{out: s.out, err: s.err, global: s.session.global}
-	a.session = s.session
+// lineApp is the app for one line, with the flags that dht shell was given.
+func (s *interpreter) lineApp() *App {
+	a := &App{Out: s.Out, Err: s.Err, Flags: s.session.Flags}
+	a.Session = s.session
 	return a
 }
 
-// verbs are the commands that a line may have.
-func (s *interpreter) verbs(a *app) *cobra.Command {
+// lineRoot are the commands that a line may have.
+func (s *interpreter) lineRoot(a *App) *cobra.Command {
 	var groups []group
 	outside := map[string]bool{}
-	for _, g := range a.groups() {
+	for _, g := range a.commandGroups() {
 		if g.inShell {
 			groups = append(groups, g)
 			continue
@@ -139,14 +139,14 @@ func (s *interpreter) verbs(a *app) *cobra.Command {
 			outside[cmd.Name()] = true
 		}
 	}
-	root := a.root(append(groups, group{cobra.Group{ID: "shell", Title: "This prompt:"}, true,
+	root := a.newRoot(append(groups, group{cobra.Group{ID: "shell", Title: "This prompt:"}, true,
 		[]*cobra.Command{s.exitCommand()}}))
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.Args = func(root *cobra.Command, args []string) error {
 		if len(args) > 0 && outside[args[0]] {
 			return fmt.Errorf("%s is no command of this prompt: type it in another terminal", args[0])
 		}
-		return knownCommand(root, args)
+		return rejectUnknownCommand(root, args)
 	}
 	root.InitDefaultHelpCmd()
 	help := root.HelpFunc()
@@ -155,7 +155,7 @@ func (s *interpreter) verbs(a *app) *cobra.Command {
 			help(cmd, args)
 			return
 		}
-		a.menu(groups)
+		a.printMenu(groups)
 	})
 	for _, cmd := range root.Commands() {
 		switch cmd.Name() {
@@ -174,35 +174,35 @@ func (s *interpreter) exitCommand() *cobra.Command {
 		Aliases: []string{"quit"},
 		Short:   "Leave",
 		Args:    cobra.NoArgs,
-		Run:     func(*cobra.Command, []string) { s.left = true },
+		Run:     func(*cobra.Command, []string) { s.exited = true },
 	}
 }
 
-// menu shows what can be typed, one line each.
-func (a *app) menu(groups []group) {
+// printMenu shows what can be typed, one line each.
+func (a *App) printMenu(groups []group) {
 	for _, group := range groups {
 		for _, cmd := range group.commands {
-			a.menuLine(cmd.Use, cmd.Short[:strings.IndexAny(cmd.Short+",", ",;:")])
+			a.printMenuLine(cmd.Use, cmd.Short[:strings.IndexAny(cmd.Short+",", ",;:")])
 		}
 	}
-	a.menuLine("help VERB", "More about one of them, with its flags")
-	a.menuLine("exit", "Leave; Ctrl-D does too")
+	a.printMenuLine("help VERB", "More about one of them, with its flags")
+	a.printMenuLine("exit", "Leave; Ctrl-D does too")
 }
 
-func (a *app) menuLine(what, says string) {
-	fmt.Fprintf(a.out, "  %s %s\n", a.out.Bold(fmt.Sprintf("%-18s", what)), says)
+func (a *App) printMenuLine(what, says string) {
+	fmt.Fprintf(a.Out, "  %s %s\n", a.Out.Bold(fmt.Sprintf("%-18s", what)), says)
 }
 
-// script runs the lines of a text, all of them: its error is the first one.
-func (s *interpreter) script(ctx context.Context, text io.Reader) (first error) {
+// runScript runs the lines of a text, all of them: its error is the first one.
+func (s *interpreter) runScript(ctx context.Context, text io.Reader) (first error) {
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, 4*events.MaxValue)
-	for number := 1; !s.left && lines.Scan(); number++ {
+	for number := 1; !s.exited && lines.Scan(); number++ {
 		_, err := s.run(ctx, strings.TrimPrefix(lines.Text(), "\ufeff"), fmt.Sprintf("line %d: ", number))
 		if first == nil {
 			first = err
 		}
-		if ctx.Err() != nil || s.out.Err() != nil {
+		if ctx.Err() != nil || s.Out.Err() != nil {
 			return first
 		}
 	}
@@ -212,11 +212,11 @@ func (s *interpreter) script(ctx context.Context, text io.Reader) (first error) 
 	return first
 }
 
-// converse reads lines at a prompt until the person leaves. An interrupt ends
+// runInteractive reads lines at a prompt until the person leaves. An interrupt ends
 // only the command under way; what else asks the program to end, ends it.
-func (s *interpreter) converse(ctx context.Context) error {
+func (s *interpreter) runInteractive(ctx context.Context) error {
 	defer s.greeting.Wait()
-	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), terminations()...)
+	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), terminationSignals()...)
 	defer stop()
 	late := make(chan os.Signal, 1) // an interrupt that finds no command to end
 	signal.Notify(late, os.Interrupt)
@@ -224,59 +224,59 @@ func (s *interpreter) converse(ctx context.Context) error {
 	p := shell.NewPrompt(func(line string, cursor int) (string, []string, string) { return s.complete(ctx, line, cursor) })
 	defer p.Close()
 	name := s.greet(ctx)
-	for !s.left && s.out.Err() == nil {
+	for !s.exited && s.Out.Err() == nil {
 		line, err := p.Read(ctx, name+"> ")
 		switch {
 		case errors.Is(err, io.EOF):
-			fmt.Fprintln(s.out)
+			fmt.Fprintln(s.Out)
 			return nil
 		case ctx.Err() != nil: // perhaps before the program's own context has ended
 			return events.ErrInterrupted
 		case err != nil:
 			return err
 		}
-		kept, _ := s.interruptible(ctx, line)
+		kept, _ := s.runInterruptible(ctx, line)
 		p.Remember(line, kept)
 	}
 	return nil
 }
 
-func (s *interpreter) interruptible(ctx context.Context, line string) (kept string, err error) {
+func (s *interpreter) runInterruptible(ctx context.Context, line string) (kept string, err error) {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
 	return s.run(ctx, line, "")
 }
 
-// greetWithin bounds how long the first prompt waits for the cluster.
-const greetWithin = 80 * time.Millisecond
+// greetingTimeout bounds how long the first prompt waits for the cluster.
+const greetingTimeout = 80 * time.Millisecond
 
 // greet says where the person is and what to type, and returns the cluster's
 // name.
 func (s *interpreter) greet(ctx context.Context) string {
 	known := make(chan [2]string, 1)
 	s.greeting.Go(func() {
-		name, nodes := s.look(ctx)
+		name, nodes := s.summarizeCluster(ctx)
 		known <- [2]string{name, nodes}
 	})
 	name, nodes := "dht", "no answer yet, still trying"
 	select {
 	case look := <-known:
 		name, nodes = look[0], look[1]
-	case <-time.After(greetWithin):
+	case <-time.After(greetingTimeout):
 	}
-	s.note("%s: %s.  Type %s for what there is, Tab to complete, Ctrl-D to leave.", s.err.Bold(name),
-		term.Visible(nodes), s.err.Bold("help"))
+	s.Notef("%s: %s.  Type %s for what there is, Tab to complete, Ctrl-D to leave.", s.Err.Bold(name),
+		term.Visible(nodes), s.Err.Bold("help"))
 	return name
 }
 
-// look is the cluster's name, and which nodes answer at once.
-func (s *interpreter) look(ctx context.Context) (name, nodes string) {
-	c, err := s.line().client(ctx)
+// summarizeCluster is the cluster's name, and which nodes answer at once.
+func (s *interpreter) summarizeCluster(ctx context.Context) (name, nodes string) {
+	c, err := s.lineApp().Client(ctx)
 	if err != nil {
 		return "dht", err.Error()
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, greetWithin*5/8)
+	ctx, cancel := context.WithTimeout(ctx, greetingTimeout*5/8)
 	defer cancel()
 	m, err := c.Map(ctx)
 	if err != nil {
@@ -284,7 +284,7 @@ func (s *interpreter) look(ctx context.Context) (name, nodes string) {
 	}
 	list, err := c.Status(ctx)
 	if err != nil {
-		return m.Name(), plural(m.Len(), "node")
+		return m.Name(), Plural(m.Len(), "node")
 	}
 	var silent []string
 	for _, n := range list {
@@ -293,14 +293,14 @@ func (s *interpreter) look(ctx context.Context) (name, nodes string) {
 		}
 	}
 	if len(silent) == 0 {
-		return m.Name(), plural(m.Len(), "node") + ", all up"
+		return m.Name(), Plural(m.Len(), "node") + ", all up"
 	}
-	return m.Name(), plural(m.Len(), "node") + ", no answer from " + strings.Join(silent, ", ")
+	return m.Name(), Plural(m.Len(), "node") + ", no answer from " + strings.Join(silent, ", ")
 }
 
-// keep is what a history file may have of a line that ran cmd: no value that was
+// historyEntry is what a history file may have of a line that ran cmd: no value that was
 // put, and nothing when it begins with a blank.
-func keep(line string, cmd *cobra.Command) string {
+func historyEntry(line string, cmd *cobra.Command) string {
 	args := cmd.Flags().Args()
 	switch {
 	case strings.HasPrefix(line, " "):

@@ -30,30 +30,30 @@ func (s *interpreter) complete(ctx context.Context, line string, cursor int) (he
 		}
 	}
 	var out bytes.Buffer
-	a := s.line()
-	a.out, a.err = term.New(&out), term.New(io.Discard)
-	if _, err := a.execute(ctx, s.verbs(a), append(args, begun.Text)); err != nil {
+	a := s.lineApp()
+	a.Out, a.Err = term.New(&out), term.New(io.Discard)
+	if _, err := a.execute(ctx, s.lineRoot(a), append(args, begun.Text)); err != nil {
 		return head, nil, tail
 	}
-	return head[:begun.From], offersOf(out.String(), begun.Text), tail
+	return head[:begun.From], parseCompletions(out.String(), begun.Text), tail
 }
 
-// offersOf reads what cobra answers a shell's completion script: an offer a
+// parseCompletions reads what cobra answers a shell's completion script: an offer a
 // line, then a directive. With the blank that follows it, each is a whole word.
-func offersOf(answer, begun string) (offers []string) {
+func parseCompletions(answer, begun string) (offers []string) {
 	lines := strings.Split(strings.TrimSpace(answer), "\n")
 	last := len(lines) - 1
 	number, _ := strconv.Atoi(strings.TrimPrefix(lines[last], ":"))
 	directive, lines := cobra.ShellCompDirective(number), lines[:last]
 	switch {
 	case directive&cobra.ShellCompDirectiveFilterFileExt != 0:
-		return files(begun, func(name string) bool {
+		return fileCompletions(begun, func(name string) bool {
 			return slices.Contains(lines, strings.TrimPrefix(filepath.Ext(name), "."))
 		})
 	case directive&cobra.ShellCompDirectiveFilterDirs != 0:
-		return files(begun, func(string) bool { return false })
+		return fileCompletions(begun, func(string) bool { return false })
 	case directive&cobra.ShellCompDirectiveNoFileComp == 0 && len(lines) == 0:
-		return files(begun, func(string) bool { return true })
+		return fileCompletions(begun, func(string) bool { return true })
 	}
 	write := func(offer string) string { return offer }
 	if slices.ContainsFunc(lines, func(offer string) bool { return !shell.IsPlain(offer) }) {
@@ -69,8 +69,8 @@ func offersOf(answer, begun string) (offers []string) {
 	return offers
 }
 
-// files are the folders whose path begins so, and the files that are wanted.
-func files(begun string, wanted func(name string) bool) (offers []string) {
+// fileCompletions are the folders whose path begins so, and the files that are wanted.
+func fileCompletions(begun string, wanted func(name string) bool) (offers []string) {
 	folder, _ := filepath.Split(begun)
 	entries, _ := os.ReadDir(cmp.Or(folder, "."))
 	for _, entry := range entries {

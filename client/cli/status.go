@@ -15,7 +15,7 @@ import (
 	"dht/events"
 )
 
-func (a *app) statusCommand() *cobra.Command {
+func (a *App) Status() *cobra.Command {
 	var over time.Duration
 	cmd := &cobra.Command{
 		Use:        "status",
@@ -28,22 +28,22 @@ func (a *app) statusCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if over < 0 {
-				return fmt.Errorf("%w--over %v: how long to look cannot be negative", errUsage, over)
+				return fmt.Errorf("%w--over %v: how long to look cannot be negative", ErrUsage, over)
 			}
-			c, err := a.anyPath(cmd.Context())
+			c, err := a.ClientWithFallback(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			cards, err := look(cmd.Context(), c, over)
+			cards, err := sampleStatus(cmd.Context(), c, over)
 			if err != nil {
 				return err
 			}
 			if err := a.showStatus(cards, over); err != nil {
 				return err
 			}
-			a.showLeft(cmd.Context(), c, cards)
-			return silent(cards)
+			a.showLeaving(cmd.Context(), c, cards)
+			return availabilityError(cards)
 		},
 	}
 	cmd.Flags().DurationVar(&over, "over", 0,
@@ -51,9 +51,9 @@ func (a *app) statusCommand() *cobra.Command {
 	return cmd
 }
 
-// showLeft says which nodes are not done that have left the map, and so are in no table.
-func (a *app) showLeft(ctx context.Context, c *client.Client, cards []monitor.Card) {
-	if a.quiet || a.json {
+// showLeaving says which nodes are not done that have left the map, and so are in no table.
+func (a *App) showLeaving(ctx context.Context, c *client.Client, cards []monitor.Card) {
+	if a.Quiet || a.JSON {
 		return
 	}
 	change, err := c.Moving(ctx)
@@ -64,19 +64,19 @@ func (a *app) showLeft(ctx context.Context, c *client.Client, cards []monitor.Ca
 		return slices.ContainsFunc(cards, func(c monitor.Card) bool { return c.Name == l.Node })
 	})
 	if len(left) > 0 {
-		fmt.Fprintln(a.out, a.out.Bad("Leaving the cluster: "+leaving(left)+"."))
+		fmt.Fprintln(a.Out, a.Out.Bad("Leaving the cluster: "+describeLeaving(left)+"."))
 	}
 }
 
-// leaving says of each node what it has yet to do.
-func leaving(list []client.Leaving) string {
+// describeLeaving says of each node what it has yet to do.
+func describeLeaving(list []client.Leaving) string {
 	var parts []string
 	for _, l := range list {
 		switch {
 		case !l.Up:
 			parts = append(parts, l.Node+" is down and waited for")
 		case l.Records > 0:
-			parts = append(parts, fmt.Sprintf("%s brings away %s", l.Node, plural(l.Records, "key")))
+			parts = append(parts, fmt.Sprintf("%s brings away %s", l.Node, Plural(l.Records, "key")))
 		default:
 			parts = append(parts, l.Node+" looks through its keys")
 		}
@@ -84,8 +84,8 @@ func leaving(list []client.Leaving) string {
 	return strings.Join(parts, ", ")
 }
 
-// silent is an error while a node is down or serves nothing: for scripts, which see no table.
-func silent(cards []monitor.Card) error {
+// availabilityError is an error while a node is down or serves nothing: for scripts, which see no table.
+func availabilityError(cards []monitor.Card) error {
 	var down, idle []string
 	for _, c := range cards {
 		switch {
@@ -104,8 +104,8 @@ func silent(cards []monitor.Card) error {
 	return nil
 }
 
-// look asks the nodes how they are; when rates are to be measured, twice.
-func look(ctx context.Context, c *client.Client, over time.Duration) ([]monitor.Card, error) {
+// sampleStatus asks the nodes how they are; when rates are to be measured, twice.
+func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) ([]monitor.Card, error) {
 	list, err := c.Status(ctx)
 	first := monitor.Snapshot{}.Next(list)
 	if err != nil || over == 0 {
@@ -120,33 +120,33 @@ func look(ctx context.Context, c *client.Client, over time.Duration) ([]monitor.
 	return first.Next(list).Cards, err
 }
 
-func (a *app) showStatus(cards []monitor.Card, over time.Duration) error {
-	if a.json {
+func (a *App) showStatus(cards []monitor.Card, over time.Duration) error {
+	if a.JSON {
 		for _, card := range cards {
-			if err := a.printJSON(card); err != nil {
+			if err := a.PrintJSON(card); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	for _, line := range top.Table(cards, a.out.Columns()) {
-		fmt.Fprintln(a.out, a.out.Plain(line))
+	for _, line := range top.Table(cards, a.Out.Columns()) {
+		fmt.Fprintln(a.Out, a.Out.Plain(line))
 	}
-	if a.quiet {
+	if a.Quiet {
 		return nil
 	}
 	since := "since each node's start"
 	if over > 0 {
 		since = fmt.Sprintf("over %v", over)
 	}
-	fmt.Fprintln(a.out, a.out.Dim("Rates and latencies "+since+"."))
+	fmt.Fprintln(a.Out, a.Out.Dim("Rates and latencies "+since+"."))
 	for _, card := range cards {
 		if journal := monitor.Journal(card.Stream); journal != "" {
-			fmt.Fprintln(a.out, a.out.Dim(card.Name+" "+journal+"."))
+			fmt.Fprintln(a.Out, a.Out.Dim(card.Name+" "+journal+"."))
 		}
 	}
 	for _, fault := range monitor.Faults(cards) {
-		fmt.Fprintln(a.out, a.out.Bad(fault))
+		fmt.Fprintln(a.Out, a.Out.Bad(fault))
 	}
 	return nil
 }

@@ -23,34 +23,34 @@ var scatterSVG string
 
 // Lengths of the chart, in units of its view box.
 const (
-	chartWidth = 720
-	chartSide  = 32 // margin left and right
-	chartTop   = 128
-	chartRow   = 56
-	chartFoot  = 80
-	chartBar   = 16
-	chartChars = 44 // of a node's name and rule, to leave room for the numbers
+	ChartWidth     = 720
+	ChartMargin    = 32 // margin left and right
+	chartTop       = 128
+	chartRowHeight = 56
+	chartFooter    = 80
+	chartBar       = 16
+	chartChars     = 44 // of a node's name and rule, to leave room for the numbers
 )
 
-// chart is a scatter as its template wants it: every length worked out.
-type chart struct {
+// scatterChart is a scatter as its template wants it: every length worked out.
+type scatterChart struct {
 	Width, Height   int
 	Title, Subtitle string
 	Summary         string // for those who do not see the picture
 	Verdict         string
 	Faulty          bool
-	Rows            []chartRowOf
-	Ticks           []tick
+	Rows            []scatterRow
+	Ticks           []Tick
 	Left, Right     int // ends of the axis
 	Top, Bottom     int
 	Bar             int
 	Foot            int
 }
 
-func (c chart) Inner() int       { return c.Width - 1 }
-func (c chart) InnerHeight() int { return c.Height - 1 }
+func (c scatterChart) Inner() int       { return c.Width - 1 }
+func (c scatterChart) InnerHeight() int { return c.Height - 1 }
 
-type chartRowOf struct {
+type scatterRow struct {
 	Name, Rule, Title string
 	Kept, Expected    string
 	Text, Y           int // baseline of the words, top of the bar
@@ -58,42 +58,42 @@ type chartRowOf struct {
 	Marked            bool // the rules give it a share
 }
 
-func (r chartRowOf) MarkTop() int    { return r.Y - 3 }
-func (r chartRowOf) MarkBottom() int { return r.Y + chartBar + 3 }
+func (r scatterRow) MarkTop() int    { return r.Y - 3 }
+func (r scatterRow) MarkBottom() int { return r.Y + chartBar + 3 }
 
-type tick struct {
+type Tick struct {
 	X    float64
 	Text string
 }
 
-func chartOf(m *placement.Map, s client.Scattered) chart {
+func newScatterChart(m *placement.Map, s client.Scattered) scatterChart {
 	nodes := m.Shares().Nodes
-	c := chart{
-		Width: chartWidth, Height: chartTop + len(nodes)*chartRow + chartFoot,
-		Title: fmt.Sprintf("Where %s went", plural(s.Keys, "random key")),
-		Subtitle: shorten(fmt.Sprintf("Share of all keys, by node. Cluster %s, epoch %d, copies = %s", m.Name(), m.Epoch(),
+	c := scatterChart{
+		Width: ChartWidth, Height: chartTop + len(nodes)*chartRowHeight + chartFooter,
+		Title: fmt.Sprintf("Where %s went", Plural(s.Keys, "random key")),
+		Subtitle: truncate(fmt.Sprintf("Share of all keys, by node. Cluster %s, epoch %d, copies = %s", m.Name(), m.Epoch(),
 			m.Copies()), 90),
-		Verdict: verdict(s), Faulty: s.Missing+s.Duplicates > 0,
-		Left: chartSide, Right: chartWidth - chartSide,
-		Top: chartTop, Bottom: chartTop + len(nodes)*chartRow, Bar: chartBar,
+		Verdict: scatterSummary(s), Faulty: s.Missing+s.Duplicates > 0,
+		Left: ChartMargin, Right: ChartWidth - ChartMargin,
+		Top: chartTop, Bottom: chartTop + len(nodes)*chartRowHeight, Bar: chartBar,
 	}
 	c.Foot = c.Bottom + 56
 	most := 0.01
 	for _, n := range nodes {
-		most = max(most, share(s.ByNode[n.Name], s.Keys), float(n.Share))
+		most = max(most, ratio(s.ByNode[n.Name], s.Keys), Float(n.Share))
 	}
 	step := tickStep(most)
 	end := min(1, math.Ceil(most*1.02/step)*step)
 	position := func(share float64) float64 { return float64(c.Left) + share/end*float64(c.Right-c.Left) }
 	for at := 0.0; at < end+step/2; at += step {
-		c.Ticks = append(c.Ticks, tick{position(at), fmt.Sprintf("%.0f%%", 100*at)})
+		c.Ticks = append(c.Ticks, Tick{position(at), fmt.Sprintf("%.0f%%", 100*at)})
 	}
 	for i, n := range nodes {
-		row := rowOf(n, s.ByNode[n.Name], s.Keys)
-		row.Text = c.Top + i*chartRow + 18
+		row := newScatterRow(n, s.ByNode[n.Name], s.Keys)
+		row.Text = c.Top + i*chartRowHeight + 18
 		row.Y = row.Text + 9
-		row.Bar = position(share(s.ByNode[n.Name], s.Keys)) - float64(c.Left)
-		row.Mark = position(float(n.Share))
+		row.Bar = position(ratio(s.ByNode[n.Name], s.Keys)) - float64(c.Left)
+		row.Mark = position(Float(n.Share))
 		c.Rows = append(c.Rows, row)
 		c.Summary += row.Title + " "
 	}
@@ -101,10 +101,10 @@ func chartOf(m *placement.Map, s client.Scattered) chart {
 	return c
 }
 
-func rowOf(n placement.NodeShare, kept, keys int) chartRowOf {
-	row := chartRowOf{Name: shorten(n.Name, chartChars), Kept: plural(kept, "key") + ", " + percent(share(kept, keys)),
-		Expected: "expected " + percent(float(n.Share)), Marked: !n.Prefix}
-	row.Rule = shorten(n.Rule, chartChars-utf8.RuneCountInString(row.Name))
+func newScatterRow(n placement.NodeShare, kept, keys int) scatterRow {
+	row := scatterRow{Name: truncate(n.Name, chartChars), Kept: Plural(kept, "key") + ", " + Percent(ratio(kept, keys)),
+		Expected: "expected " + Percent(Float(n.Share)), Marked: !n.Prefix}
+	row.Rule = truncate(n.Rule, chartChars-utf8.RuneCountInString(row.Name))
 	if n.Prefix {
 		row.Expected = "by its prefix"
 	}
@@ -122,7 +122,7 @@ func tickStep(most float64) float64 {
 	return 0.2
 }
 
-func shorten(text string, most int) string {
+func truncate(text string, most int) string {
 	if most < 2 {
 		return ""
 	}
@@ -135,14 +135,14 @@ func shorten(text string, most int) string {
 // writeSVG draws the scatter for a browser, a document or a slide.
 func writeSVG(w io.Writer, m *placement.Map, s client.Scattered) error {
 	text := template.Must(template.New("scatter").Parse(scatterSVG))
-	if err := text.Execute(w, chartOf(m, s)); err != nil {
+	if err := text.Execute(w, newScatterChart(m, s)); err != nil {
 		return fmt.Errorf("write chart: %w", err)
 	}
 	return nil
 }
 
-// saveSVG draws into a file.
-func saveSVG(path string, draw func(io.Writer) error) error {
+// SaveChart draws into a file.
+func SaveChart(path string, draw func(io.Writer) error) error {
 	var drawn bytes.Buffer
 	if err := draw(&drawn); err != nil {
 		return err
@@ -153,20 +153,20 @@ func saveSVG(path string, draw func(io.Writer) error) error {
 	return nil
 }
 
-// checkChart refuses a --svg that cannot be done.
-func (a *app) checkChart(path string) error {
+// CheckChart refuses a --svg that cannot be done.
+func (a *App) CheckChart(path string) error {
 	switch {
-	case path == "-" && a.json:
-		return fmt.Errorf("%w--svg - and --json both want stdout: name a file for the chart", errUsage)
+	case path == "-" && a.JSON:
+		return fmt.Errorf("%w--svg - and --json both want stdout: name a file for the chart", ErrUsage)
 	case path == "", path == "-":
 		return nil
 	}
-	return mayWrite(path)
+	return checkWritable(path)
 }
 
-// mayWrite refuses a file that cannot be written, before much is done for it. It
+// checkWritable refuses a file that cannot be written, before much is done for it. It
 // leaves things as they are; what is no file, such as a pipe, it leaves alone.
-func mayWrite(path string) error {
+func checkWritable(path string) error {
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
 		return fmt.Errorf("write chart: %w", configs.InWords(path, syscall.EISDIR))

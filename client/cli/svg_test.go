@@ -142,7 +142,7 @@ bus = "127.0.0.1:3"
 		name.Span[0] != "" {
 		t.Errorf("a long name is drawn as %+v", name)
 	}
-	if width, err := strconv.ParseFloat(d.Groups[2].Bar.Width, 64); err != nil || width != chartWidth-2*chartSide {
+	if width, err := strconv.ParseFloat(d.Groups[2].Bar.Width, 64); err != nil || width != ChartWidth-2*ChartMargin {
 		t.Errorf("all keys are drawn %v long, %v", width, err)
 	}
 	if last := d.Texts[len(d.Texts)-1]; last.Class != "fault" || last.Text != "1 stored, 1 missing, 0 kept twice." {

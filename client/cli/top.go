@@ -18,7 +18,7 @@ import (
 	"dht/events"
 )
 
-func (a *app) topCommand() *cobra.Command {
+func (a *App) Top() *cobra.Command {
 	var every time.Duration
 	cmd := &cobra.Command{
 		Use:   "top",
@@ -30,43 +30,43 @@ func (a *app) topCommand() *cobra.Command {
 		Example: "  dht top\n  dht top --every 5s\n  dht top --tcp 127.0.0.1:7401",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			keyboard, ok := a.keyboard()
+			keyboard, ok := a.terminalInput()
 			switch {
 			case !ok:
-				return fmt.Errorf("%wtop draws on a terminal: dht status --json says the same to a script", errUsage)
+				return fmt.Errorf("%wtop draws on a terminal: dht status --json says the same to a script", ErrUsage)
 			case every < 100*time.Millisecond:
-				return fmt.Errorf("%w--every %v: ten times a second is the most", errUsage, every)
+				return fmt.Errorf("%w--every %v: ten times a second is the most", ErrUsage, every)
 			}
-			return a.top(cmd.Context(), keyboard, every)
+			return a.runTop(cmd.Context(), keyboard, every)
 		},
 	}
 	cmd.Flags().DurationVar(&every, "every", time.Second, "how often to look")
 	return cmd
 }
 
-// keyboard is the terminal that a person types on, when there is one and what is
+// terminalInput is the terminal that a person types on, when there is one and what is
 // printed is seen there.
-func (a *app) keyboard() (*os.File, bool) {
-	in, ok := a.in.(*os.File)
-	if a.session != nil { // a line of the shell has no input, but the shell's terminal
+func (a *App) terminalInput() (*os.File, bool) {
+	in, ok := a.In.(*os.File)
+	if a.Session != nil { // a line of the shell has no input, but the shell's terminal
 		in, ok = os.Stdin, true
 	}
-	return in, ok && !a.json && a.out.Live() && term.IsTerminal(int(in.Fd())) && os.Getenv("TERM") != "dumb"
+	return in, ok && !a.JSON && a.Out.Live() && term.IsTerminal(int(in.Fd())) && os.Getenv("TERM") != "dumb"
 }
 
-// frames is how often a second the screen may change: enough for a finger on a
+// maxFPS is how often a second the screen may change: enough for a finger on a
 // key, little for a slow line.
-const frames = 20
+const maxFPS = 20
 
-func (a *app) top(ctx context.Context, keyboard *os.File, every time.Duration) error {
+func (a *App) runTop(ctx context.Context, keyboard *os.File, every time.Duration) error {
 	looking, stop := context.WithCancel(ctx)
-	o := &onlooker{global: a.global}
-	o.timeout = min(a.timeout, max(every, time.Second/2)) // a node that is silent for longer is down, for now
+	o := &poller{Flags: a.Flags}
+	o.Timeout = min(a.Timeout, max(every, time.Second/2)) // a node that is silent for longer is down, for now
 	defer o.close()
 	defer stop()
-	_, err := tea.NewProgram(top.New(func() top.Look { return o.look(looking) }, every),
-		tea.WithContext(ctx), tea.WithInput(keyboard), tea.WithOutput(a.out.Output()), tea.WithoutSignalHandler(),
-		tea.WithFPS(frames), tea.WithColorProfile(a.out.Profile())).Run()
+	_, err := tea.NewProgram(top.New(func() top.Look { return o.poll(looking) }, every),
+		tea.WithContext(ctx), tea.WithInput(keyboard), tea.WithOutput(a.Out.Output()), tea.WithoutSignalHandler(),
+		tea.WithFPS(maxFPS), tea.WithColorProfile(a.Out.Profile())).Run()
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -76,50 +76,50 @@ func (a *app) top(ctx context.Context, keyboard *os.File, every time.Duration) e
 	return nil
 }
 
-// onlooker asks a cluster again and again, over a connection that it makes anew
+// poller asks a cluster again and again, over a connection that it makes anew
 // when the old one does not help any more.
-type onlooker struct {
-	global
+type poller struct {
+	Flags
 
-	mu        sync.Mutex // held while asking
-	connected *client.Client
+	mu   sync.Mutex // held while asking
+	conn *client.Client
 }
 
-func (o *onlooker) look(ctx context.Context) top.Look {
+func (o *poller) poll(ctx context.Context) top.Look {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	list, err := o.status(ctx)
-	if errors.Is(err, events.ErrUnreachable) && o.connected != nil { // it may lead through a node that is gone
-		o.drop()
+	if errors.Is(err, events.ErrUnreachable) && o.conn != nil { // it may lead through a node that is gone
+		o.disconnect()
 		list, err = o.status(ctx)
 	}
 	look := top.Look{Nodes: list, Err: err}
 	if slices.ContainsFunc(list, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
-		look.Moving, _ = o.connected.Moving(ctx) // where that fails the next look shows it
+		look.Moving, _ = o.conn.Moving(ctx) // where that fails the next look shows it
 	}
 	look.At = time.Now()
 	return look
 }
 
-func (o *onlooker) status(ctx context.Context) (list []client.NodeStatus, err error) {
-	if o.connected == nil {
-		if o.connected, err = o.anyPath(ctx); err != nil {
+func (o *poller) status(ctx context.Context) (list []client.NodeStatus, err error) {
+	if o.conn == nil {
+		if o.conn, err = o.ClientWithFallback(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return o.connected.Status(ctx)
+	return o.conn.Status(ctx)
 }
 
-func (o *onlooker) drop() {
-	if o.connected != nil {
-		_ = o.connected.Close()
-		o.connected = nil
+func (o *poller) disconnect() {
+	if o.conn != nil {
+		_ = o.conn.Close()
+		o.conn = nil
 	}
 }
 
 // close waits until nothing is asked any more.
-func (o *onlooker) close() {
+func (o *poller) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.drop()
+	o.disconnect()
 }

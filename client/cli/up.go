@@ -19,7 +19,7 @@ import (
 	"dht/events"
 )
 
-func (a *app) upCommand() *cobra.Command {
+func (a *App) Up() *cobra.Command {
 	var procfile string
 	var insecure bool
 	cmd := &cobra.Command{
@@ -36,22 +36,22 @@ func (a *app) upCommand() *cobra.Command {
 			return a.completeProcess(cmd.Context(), procfile, names, begun)
 		},
 		RunE: func(cmd *cobra.Command, names []string) error {
-			if err := a.busOnly(cmd); err != nil {
+			if err := a.RequireBus(cmd); err != nil {
 				return err
 			}
-			list, err := a.processes(cmd.Context(), procfile, names)
+			list, err := a.listProcesses(cmd.Context(), procfile, names)
 			if err != nil {
 				return err
 			}
 			if insecure {
 				for i := range list {
-					list[i].env = append(list[i].env, insecureVariable+"=1")
+					list[i].env = append(list[i].env, InsecureVariable+"=1")
 				}
 			}
 			if os.Getpid() == 1 { // whose orphans somebody has to reap
-				return reaping()
+				return runAsInit()
 			}
-			return a.up(cmd.Context(), list)
+			return a.runAll(cmd.Context(), list)
 		},
 	}
 	cmd.Flags().StringVarP(&procfile, "file", "f", "", "`FILE` to run; without it, ./Procfile")
@@ -59,26 +59,26 @@ func (a *app) upCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) processes(ctx context.Context, procfile string, names []string) (list []process, err error) {
-	if procfile == "" && !a.isSaid() {
+func (a *App) listProcesses(ctx context.Context, procfile string, names []string) (list []process, err error) {
+	if procfile == "" && !a.ConfigGiven() {
 		if _, err := os.Stat("Procfile"); err == nil {
 			procfile = "Procfile"
 		}
 	}
 	if procfile != "" {
-		list, err = a.procfile(procfile)
+		list, err = a.loadProcfile(procfile)
 	} else {
-		list, err = a.everyNode(ctx, len(names) > 0)
+		list, err = a.nodeProcesses(ctx, len(names) > 0)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return choose(list, names)
+	return selectProcesses(list, names)
 }
 
-// procfile reads a Procfile with the environment beside it, which may name the
+// loadProcfile reads a Procfile with the environment beside it, which may name the
 // cluster file.
-func (a *app) procfile(path string) ([]process, error) {
+func (a *App) loadProcfile(path string) ([]process, error) {
 	env, err := readEnvironment(filepath.Join(filepath.Dir(path), ".env"))
 	if err != nil {
 		return nil, err
@@ -87,23 +87,23 @@ func (a *app) procfile(path string) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if file := env["DHT_CONFIG"]; file != "" && !a.isSaid() {
-		a.choose(file)
+	if file := env["DHT_CONFIG"]; file != "" && !a.ConfigGiven() {
+		a.SetConfig(file)
 	}
-	_, err = a.load() // one error here, rather than one of each node
+	_, err = a.LoadConfig() // one error here, rather than one of each node
 	return list, err
 }
 
-// everyNode is the Procfile of the cluster file: each node a process of its own. Those of other machines are left out
+// nodeProcesses is the Procfile of the cluster file: each node a process of its own. Those of other machines are left out
 // unless chosen: the folder in which a cluster was made has the keys of all, and they would start here, too.
-func (a *app) everyNode(ctx context.Context, chosen bool) (list []process, err error) {
-	config, err := a.load()
+func (a *App) nodeProcesses(ctx context.Context, chosen bool) (list []process, err error) {
+	config, err := a.LoadConfig()
 	if err != nil {
 		return nil, err
 	}
 	nodes := config.Nodes
 	if !chosen && slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Advertise != "" }) {
-		if nodes = a.here(ctx, config); len(nodes) == 0 {
+		if nodes = a.LocalNodes(ctx, config); len(nodes) == 0 {
 			return nil, fmt.Errorf("%w: no node of %s is on this machine, by its addresses: name one, as in dht up %s",
 				events.ErrConfig, config.File, config.Nodes[0].Name)
 		}
@@ -114,23 +114,23 @@ func (a *app) everyNode(ctx context.Context, chosen bool) (list []process, err e
 	return list, nil
 }
 
-// simple is a command without anything that only a shell understands.
-var simple = regexp.MustCompile(`^[\w./-]+( [\w./:=@%,+-]+)*$`)
+// simpleCommand is a command without anything that only a shell understands.
+var simpleCommand = regexp.MustCompile(`^[\w./-]+( [\w./:=@%,+-]+)*$`)
 
 // killAfter is how long a process has to end after SIGTERM.
 const killAfter = 5 * time.Second
 
-// up runs processes until ctx ends or all have ended. It fails when one did.
-func (a *app) up(ctx context.Context, list []process) error {
-	forget, err := a.besideOthers(ctx, list)
+// runAll runs processes until ctx ends or all have ended. It fails when one did.
+func (a *App) runAll(ctx context.Context, list []process) error {
+	forget, err := a.relocateExample(ctx, list)
 	if err != nil {
 		return err
 	}
 	defer forget()
-	if err := keepTogether(); err != nil {
+	if err := KillChildrenOnExit(); err != nil {
 		return err
 	}
-	env, remove, err := a.environment()
+	env, remove, err := a.childEnv()
 	if err != nil {
 		return err
 	}
@@ -138,13 +138,13 @@ func (a *app) up(ctx context.Context, list []process) error {
 	began := time.Now()
 	running, oneEnded := context.WithCancel(ctx)
 	defer oneEnded()
-	logs := &prefixer{out: a.err, width: widest(list)}
+	logs := &prefixer{out: a.Err, width: maxNameWidth(list)}
 	failures := make([]error, len(list))
 	var wait, announcing sync.WaitGroup
 	for i, p := range list {
 		wait.Go(func() {
 			defer oneEnded()
-			failures[i] = a.run(ctx, p, env, logs.writer(i, p.name))
+			failures[i] = a.runProcess(ctx, p, env, logs.writer(i, p.name))
 		})
 	}
 	announcing.Go(func() { a.announceReady(ctx, running, list, began) })
@@ -152,14 +152,14 @@ func (a *app) up(ctx context.Context, list []process) error {
 	announcing.Wait()
 	failure := errors.Join(failures...)
 	if failure != nil && ctx.Err() == nil {
-		failure = errors.Join(failure, a.alreadyUp(ctx, list, began))
+		failure = errors.Join(failure, a.alreadyRunningError(ctx, list, began))
 	}
-	return oneLine(failure)
+	return OneLine(failure)
 }
 
-// environment puts this binary first on PATH, under the name that Procfiles
+// childEnv puts this binary first on PATH, under the name that Procfiles
 // know, asks for lines that people read, and hands the cluster file on.
-func (a *app) environment() (env []string, remove func(), err error) {
+func (a *App) childEnv() (env []string, remove func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, nil, fmt.Errorf("find this program: %w", err)
@@ -168,34 +168,34 @@ func (a *app) environment() (env []string, remove func(), err error) {
 	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
 		if folder, err = os.MkdirTemp("", "dht-up-"); err == nil {
 			remove = func() { _ = os.RemoveAll(folder) }
-			err = callDHT(self, folder)
+			err = InstallAsDHT(self, folder)
 		}
 		if err != nil {
 			return nil, remove, fmt.Errorf("make dht known to the Procfile: %w", err)
 		}
 	}
-	env = append(os.Environ(), a.logFormat(), "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
-	if a.dns != "" {
-		env = append(env, dnsVariable+"="+a.dns)
+	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
+	if a.DNS != "" {
+		env = append(env, DNSVariable+"="+a.DNS)
 	}
-	if a.isExample() {
-		return append(env, "DHT_CONFIG="+example), remove, nil
+	if a.IsExample() {
+		return append(env, "DHT_CONFIG="+ExampleConfig), remove, nil
 	}
-	config, err := filepath.Abs(a.config)
+	config, err := filepath.Abs(a.ConfigFile)
 	if err != nil {
 		return nil, remove, fmt.Errorf("find cluster file: %w", err)
 	}
 	return append(env, "DHT_CONFIG="+config), remove, nil
 }
 
-// run runs one process. Its end is no failure when ctx asked for it.
-func (a *app) run(ctx context.Context, p process, env []string, out io.WriteCloser) error {
+// runProcess runs one process. Its end is no failure when ctx asked for it.
+func (a *App) runProcess(ctx context.Context, p process, env []string, out io.WriteCloser) error {
 	defer out.Close()
-	cmd := systemShell(ctx, p.command)
+	cmd := Command(ctx, p.command)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(slices.Clip(env), p.env...), out, out
 	cmd.WaitDelay = killAfter
 	err := cmd.Run()
-	endGroup(cmd)
+	KillGroup(cmd)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -203,18 +203,18 @@ func (a *app) run(ctx context.Context, p process, env []string, out io.WriteClos
 		fmt.Fprintln(out, "ended")
 		return nil
 	}
-	fmt.Fprintf(out, "%s; start it again with: %s\n", a.err.Bad(err.Error()), a.typed(p.command))
+	fmt.Fprintf(out, "%s; start it again with: %s\n", a.Err.Bad(err.Error()), a.CommandLine(p.command))
 	return fmt.Errorf("%s: %w", p.name, err)
 }
 
-// typed is how the person at the terminal would write a dht command.
-func (a *app) typed(command string) string {
+// CommandLine is how the person at the terminal would write a dht command.
+func (a *App) CommandLine(command string) string {
 	rest, ours := strings.CutPrefix(command, "dht ")
 	if !ours {
 		return command
 	}
-	if a.config != os.Getenv("DHT_CONFIG") && a.isSaid() {
-		rest = "-c " + a.config + " " + rest
+	if a.ConfigFile != os.Getenv("DHT_CONFIG") && a.ConfigGiven() {
+		rest = "-c " + a.ConfigFile + " " + rest
 	}
 	if self, _ := os.Executable(); strings.Contains(self, "go-build") {
 		return "go run . " + rest

@@ -4,5 +4,5 @@ package cli
 
 import "syscall"
 
-// groupOfItsOwn: macOS has no signal for the death of a parent. Nodes go on there when dht up is killed.
-func groupOfItsOwn() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+// newProcessGroup: macOS has no signal for the death of a parent. Nodes go on there when dht up is killed.
+func newProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

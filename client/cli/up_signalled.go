@@ -4,8 +4,8 @@ package cli
 
 import "syscall"
 
-// groupOfItsOwn also lets the kernel end the process when dht up is killed, so
+// newProcessGroup also lets the kernel end the process when dht up is killed, so
 // that no node stays behind and holds its folder.
-func groupOfItsOwn() *syscall.SysProcAttr {
+func newProcessGroup() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 }

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// systemShell is a command as the system's shell runs it. When ctx ends it has a while to end by itself: Windows has no
+// Command is a command as the system's shell runs it. When ctx ends it has a while to end by itself: Windows has no
 // SIGTERM, but all programs at a console hear Ctrl+C, and that it is closed.
-func systemShell(ctx context.Context, command string) *exec.Cmd {
+func Command(ctx context.Context, command string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "cmd", "/c", command)
-	if words := strings.Fields(command); words[0] == "dht" && simple.MatchString(command) { // no shell stays between
+	if words := strings.Fields(command); words[0] == "dht" && simpleCommand.MatchString(command) { // no shell stays between
 		if self, err := os.Executable(); err == nil {
 			cmd = exec.CommandContext(ctx, self, words[1:]...)
 		}
@@ -25,12 +25,12 @@ func systemShell(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
-// endGroup leaves what a command has left running to keepTogether.
-func endGroup(*exec.Cmd) {}
+// KillGroup leaves what a command has left running to KillChildrenOnExit.
+func KillGroup(*exec.Cmd) {}
 
-// keepTogether lets the system end all that this process starts when it ends, however it does: a node that stays
+// KillChildrenOnExit lets the system end all that this process starts when it ends, however it does: a node that stays
 // behind would hold its folder.
-func keepTogether() error {
+func KillChildrenOnExit() error {
 	job, err := windows.CreateJobObject(nil, nil) // never closed: it ends with this process
 	if err != nil {
 		return fmt.Errorf("make a job: %w", err)
@@ -48,8 +48,8 @@ func keepTogether() error {
 	return nil
 }
 
-// callDHT puts a copy of this program into a folder as dht.exe: a link takes rights that only an administrator has.
-func callDHT(self, folder string) error {
+// InstallAsDHT puts a copy of this program into a folder as dht.exe: a link takes rights that only an administrator has.
+func InstallAsDHT(self, folder string) error {
 	program, err := os.ReadFile(self)
 	if err != nil {
 		return err
@@ -57,5 +57,5 @@ func callDHT(self, folder string) error {
 	return os.WriteFile(filepath.Join(folder, "dht.exe"), program, 0o700)
 }
 
-// reaping is never needed: Windows gives nobody orphans.
-func reaping() error { return nil }
+// runAsInit is never needed: Windows gives nobody orphans.
+func runAsInit() error { return nil }

@@ -15,7 +15,7 @@ import (
 	"dht/nodes/access"
 )
 
-func (a *app) usersCommand() *cobra.Command {
+func (a *App) Users() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "users",
 		Short: "Say who may do what: add, list and remove users",
@@ -34,13 +34,13 @@ func (a *app) usersCommand() *cobra.Command {
 		Example: "  dht -c home/cluster.toml users remove alice",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return a.changeFiles(func(c *configs.Config) error { return setup.RemoveUser(c, args[0]) })
+			return a.updateFiles(func(c *configs.Config) error { return setup.RemoveUser(c, args[0]) })
 		},
 	})
 	return cmd
 }
 
-func (a *app) addUserCommand() *cobra.Command {
+func (a *App) addUserCommand() *cobra.Command {
 	account := access.Account{}
 	ownPassword := false
 	cmd := &cobra.Command{
@@ -58,7 +58,7 @@ func (a *app) addUserCommand() *cobra.Command {
 				password, account.Hash, err = a.newPassword(cmd.Context(), ownPassword)
 			}
 			if err == nil {
-				err = a.changeFiles(func(c *configs.Config) error {
+				err = a.updateFiles(func(c *configs.Config) error {
 					if err := setup.AddUser(c, account); err != nil || password == "" {
 						return err
 					}
@@ -66,7 +66,7 @@ func (a *app) addUserCommand() *cobra.Command {
 				})
 			}
 			if err == nil && password != "" && !ownPassword {
-				fmt.Fprintln(a.out, password)
+				fmt.Fprintln(a.Out, password)
 			}
 			return err
 		},
@@ -79,11 +79,11 @@ func (a *app) addUserCommand() *cobra.Command {
 }
 
 // newPassword is a random one, or what stands on stdin, with its hash.
-func (a *app) newPassword(ctx context.Context, own bool) (password, hash string, err error) {
+func (a *App) newPassword(ctx context.Context, own bool) (password, hash string, err error) {
 	if !own {
 		return access.NewPassword()
 	}
-	in, err := textfile.NewReader(a.stdin(ctx, "the password"), "") // PowerShell writes a byte order mark before it
+	in, err := textfile.NewReader(a.Stdin(ctx, "the password"), "") // PowerShell writes a byte order mark before it
 	if err != nil {
 		return "", "", err
 	}
@@ -92,16 +92,16 @@ func (a *app) newPassword(ctx context.Context, own bool) (password, hash string,
 		return "", "", fmt.Errorf("read the password from stdin: %w", err)
 	}
 	password = strings.TrimRight(string(text), "\r\n")
-	if len(password) < leastPassword {
-		return "", "", fmt.Errorf("%wthe password on stdin has %d characters: %d is the least", errUsage, len(password),
-			leastPassword)
+	if len(password) < minPasswordLength {
+		return "", "", fmt.Errorf("%wthe password on stdin has %d characters: %d is the least", ErrUsage, len(password),
+			minPasswordLength)
 	}
 	hash, err = access.Hash(password)
 	return password, hash, err
 }
 
-// leastPassword is how many characters a password has that somebody has made up.
-const leastPassword = 12
+// minPasswordLength is how many characters a password has that somebody has made up.
+const minPasswordLength = 12
 
 type userJSON struct {
 	Name string      `json:"name"`
@@ -109,8 +109,8 @@ type userJSON struct {
 	Keys []string    `json:"keys,omitempty"`
 }
 
-func (a *app) listUsers() error {
-	c, err := a.load()
+func (a *App) listUsers() error {
+	c, err := a.LoadConfig()
 	if err != nil {
 		return err
 	}
@@ -123,8 +123,8 @@ func (a *app) listUsers() error {
 	}
 	var rows [][]string
 	for _, l := range list {
-		if a.json {
-			if err := a.printJSON(userJSON{l.Name, l.Role, l.Keys}); err != nil {
+		if a.JSON {
+			if err := a.PrintJSON(userJSON{l.Name, l.Role, l.Keys}); err != nil {
 				return err
 			}
 			continue
@@ -135,8 +135,8 @@ func (a *app) listUsers() error {
 		}
 		rows = append(rows, []string{l.Name, string(l.Role), own})
 	}
-	if !a.json {
-		a.out.Table([]string{"USER", "ROLE", "KEYS"}, rows)
+	if !a.JSON {
+		a.Out.Table([]string{"USER", "ROLE", "KEYS"}, rows)
 	}
 	return nil
 }

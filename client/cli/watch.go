@@ -12,8 +12,8 @@ import (
 	"dht/client/monitor"
 )
 
-func (a *app) watchCommand() *cobra.Command {
-	var limit lasting
+func (a *App) Watch() *cobra.Command {
+	var limit timeLimit
 	var values bool
 	cmd := &cobra.Command{
 		Use:   "watch [PREFIX]",
@@ -29,9 +29,9 @@ func (a *app) watchCommand() *cobra.Command {
 				o.Prefix = []byte(args[0])
 			}
 			if values {
-				o.Values = longestShown
+				o.Values = maxWatchedValue
 			}
-			return limit.run(cmd, func(ctx context.Context) error { return a.watch(ctx, o) })
+			return limit.run(cmd, func(ctx context.Context) error { return a.runWatch(ctx, o) })
 		},
 	}
 	limit.register(cmd)
@@ -39,11 +39,11 @@ func (a *app) watchCommand() *cobra.Command {
 	return cmd
 }
 
-// longestShown is how long a value may be that comes with its change.
-const longestShown = 64 << 10
+// maxWatchedValue is how long a value may be that comes with its change.
+const maxWatchedValue = 64 << 10
 
-func (a *app) watch(ctx context.Context, o client.WatchOptions) error {
-	_, options, err := a.listening("watch", "")
+func (a *App) runWatch(ctx context.Context, o client.WatchOptions) error {
+	_, options, err := a.busOptions("watch", "")
 	if err != nil {
 		return err
 	}
@@ -56,15 +56,15 @@ func (a *app) watch(ctx context.Context, o client.WatchOptions) error {
 	if err != nil {
 		return err
 	}
-	var losses losses
+	var losses lossReporter
 	for change, err := range changes {
 		var lost *client.LostError
 		switch {
 		case errors.As(err, &lost):
 			err = losses.add(lost, a.showLine)
 		case err != nil:
-		case a.json:
-			err = a.printJSON(change.Report())
+		case a.JSON:
+			err = a.PrintJSON(change.Report())
 		default:
 			err = a.showLine(monitor.Line{Time: change.ID.Time(), Event: change.Type, Node: change.Node, Key: change.Key,
 				Bytes: change.Bytes, Detail: term.Legible(change.Value)})
@@ -76,34 +76,34 @@ func (a *app) watch(ctx context.Context, o client.WatchOptions) error {
 	if err := losses.flush(a.showLine); err != nil {
 		return err
 	}
-	a.noteUnshown(losses.total)
+	a.noteDropped(losses.total)
 	return nil
 }
 
-// losses are shown once a second: whoever is too slow loses something with each
+// lossReporter are shown once a second: whoever is too slow loses something with each
 // change that he sees.
-type losses struct {
-	total int64
-	open  monitor.Line // of what was not shown yet
-	shown time.Time
+type lossReporter struct {
+	total   int64
+	pending monitor.Line // of what was not shown yet
+	shown   time.Time
 }
 
-func (l *losses) add(lost *client.LostError, show func(monitor.Line) error) error {
+func (l *lossReporter) add(lost *client.LostError, show func(monitor.Line) error) error {
 	l.total += lost.Events
-	l.open.Lost += lost.Events
-	l.open.Detail = lost.Why
+	l.pending.Lost += lost.Events
+	l.pending.Detail = lost.Why
 	if time.Since(l.shown) < time.Second {
 		return nil
 	}
 	return l.flush(show)
 }
 
-func (l *losses) flush(show func(monitor.Line) error) error {
-	if l.open.Detail == "" {
+func (l *lossReporter) flush(show func(monitor.Line) error) error {
+	if l.pending.Detail == "" {
 		return nil
 	}
-	line := l.open
-	l.open, l.shown = monitor.Line{}, time.Now()
+	line := l.pending
+	l.pending, l.shown = monitor.Line{}, time.Now()
 	line.Time = l.shown
 	return show(line)
 }

@@ -12,110 +12,110 @@ import (
 	"dht/events"
 )
 
-// example is what -c and DHT_CONFIG call the built-in cluster file, for those who have another one that would be found.
-const example = "example"
+// ExampleConfig is what -c and DHT_CONFIG call the built-in cluster file, for those who have another one that would be found.
+const ExampleConfig = "example"
 
-// locate finds a cluster file where the environment names none.
-func (g *global) locate() {
-	if g.config == "" {
-		g.found = configs.Find(configs.UserFile(), configs.MachineFile())
-		g.config = g.found
+// findConfig finds a cluster file where the environment names none.
+func (g *Flags) findConfig() {
+	if g.ConfigFile == "" {
+		g.foundFile = configs.Find(configs.UserFile(), configs.MachineFile())
+		g.ConfigFile = g.foundFile
 	}
 }
 
-// isExample reports whether the cluster file is the built-in one.
-func (g *global) isExample() bool {
-	if g.config == example {
-		_, err := os.Stat(example)
+// IsExample reports whether the cluster file is the built-in one.
+func (g *Flags) IsExample() bool {
+	if g.ConfigFile == ExampleConfig {
+		_, err := os.Stat(ExampleConfig)
 		return err != nil
 	}
-	return g.config == ""
+	return g.ConfigFile == ""
 }
 
-// choose makes file the cluster file, as one that the user has named.
-func (g *global) choose(file string) { g.config, g.found = file, "" }
+// SetConfig makes file the cluster file, as one that the user has named.
+func (g *Flags) SetConfig(file string) { g.ConfigFile, g.foundFile = file, "" }
 
-// isSaid reports whether somebody has said which cluster file to use.
-func (g *global) isSaid() bool { return g.config != g.found }
+// ConfigGiven reports whether somebody has said which cluster file to use.
+func (g *Flags) ConfigGiven() bool { return g.ConfigFile != g.foundFile }
 
-func (g *global) load() (*configs.Config, error) {
-	if g.isExample() {
+func (g *Flags) LoadConfig() (*configs.Config, error) {
+	if g.IsExample() {
 		return configs.LoadExample()
 	}
-	return configs.Load(g.config)
+	return configs.Load(g.ConfigFile)
 }
 
-// loadForClient is load for who wants to reach the nodes. A file that was only found says nothing of servers that
+// loadClientConfig is load for who wants to reach the nodes. A file that was only found says nothing of servers that
 // somebody has named, and they are to hear no password of it.
-func (g *global) loadForClient() (*configs.Config, error) {
-	if !g.isSaid() && (g.tcp != "" || g.serversNamed()) {
+func (g *Flags) loadClientConfig() (*configs.Config, error) {
+	if !g.ConfigGiven() && (g.TCP != "" || g.serversGiven()) {
 		return configs.LoadExample()
 	}
-	return g.load()
+	return g.LoadConfig()
 }
 
-// advised is an error with what to do. Who does just that takes it off.
-type advised struct {
+// adviceError is an error with what to do. Who does just that takes it off.
+type adviceError struct {
 	error
 	advice string
 }
 
-func (a advised) Error() string { return a.error.Error() + "; " + a.advice }
+func (a adviceError) Error() string { return a.error.Error() + "; " + a.advice }
 
-func (a advised) Unwrap() error { return a.error }
+func (a adviceError) Unwrap() error { return a.error }
 
-// advise says what to do where no node of the cluster file can be reached, and which file that is where nobody has
+// adviseUnreachable says what to do where no node of the cluster file can be reached, and which file that is where nobody has
 // named it.
-func (g *global) advise(err error) error {
+func (g *Flags) adviseUnreachable(err error) error {
 	switch {
-	case !errors.Is(err, events.ErrUnreachable) || g.tcp != "" || g.serversNamed():
+	case !errors.Is(err, events.ErrUnreachable) || g.TCP != "" || g.serversGiven():
 		return err
-	case g.isExample():
-		return advised{err, "dht up starts three nodes on this machine"}
-	case g.isSaid():
-		return advised{err, "dht doctor says what is wrong"}
+	case g.IsExample():
+		return adviceError{err, "dht up starts three nodes on this machine"}
+	case g.ConfigGiven():
+		return adviceError{err, "dht doctor says what is wrong"}
 	}
-	return advised{err, "the cluster file is " + g.config + ", and dht doctor says what is wrong"}
+	return adviceError{err, "the cluster file is " + g.ConfigFile + ", and dht doctor says what is wrong"}
 }
 
 const (
-	apart    = 100 // ports between two places where the example may listen
-	maxApart = 50  // places that are tried
+	portStep     = 100 // ports between two places where the example may listen
+	maxPortSteps = 50  // places that are tried
 )
 
-// besideOthers lets the example listen elsewhere while other programs have its ports. Commands of this user find it
+// relocateExample lets the example listen elsewhere while other programs have its ports. Commands of this user find it
 // there, until forget.
-func (a *app) besideOthers(ctx context.Context, list []process) (forget func(), err error) {
+func (a *App) relocateExample(ctx context.Context, list []process) (forget func(), err error) {
 	forget = func() {}
 	hasNodes := slices.ContainsFunc(list, func(p process) bool { return p.node() != "" })
-	if !hasNodes || !a.isExample() || a.isUp(ctx) {
+	if !hasNodes || !a.IsExample() || a.anyNodeUp(ctx) {
 		return forget, nil
 	}
 	if err := configs.ForgetExample(); err != nil { // somebody has killed it
 		return forget, err
 	}
-	usual, err := a.load()
+	usual, err := a.LoadConfig()
 	if err != nil {
 		return forget, err
 	}
-	taken := takenPort(usual)
+	taken := busyAddress(usual)
 	if taken == "" {
 		return forget, nil
 	}
-	for n := apart; n <= apart*maxApart; n += apart {
-		if c := usual.Higher(n); takenPort(c) == "" {
-			a.note("Another program has %s, so all ports are higher by %d. Your commands find the nodes there.", taken, n)
+	for n := portStep; n <= portStep*maxPortSteps; n += portStep {
+		if c := usual.Higher(n); busyAddress(c) == "" {
+			a.Notef("Another program has %s, so all ports are higher by %d. Your commands find the nodes there.", taken, n)
 			return func() { _ = configs.ForgetExample() }, configs.SaveExample(c)
 		}
 	}
 	return forget, nil // the nodes say which ports they want
 }
 
-// isUp reports whether some node of the cluster file answers.
-func (a *app) isUp(ctx context.Context) bool {
+// anyNodeUp reports whether some node of the cluster file answers.
+func (a *App) anyNodeUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	nodes, err := a.nodes(ctx)
+	nodes, err := a.NodeStatus(ctx)
 	for _, n := range nodes {
 		if err == nil && n.Up {
 			return true
@@ -124,8 +124,8 @@ func (a *app) isUp(ctx context.Context) bool {
 	return false
 }
 
-// takenPort is an address of the file on which nobody can listen, empty where there is none.
-func takenPort(c *configs.Config) string {
+// busyAddress is an address of the file on which nobody can listen, empty where there is none.
+func busyAddress(c *configs.Config) string {
 	for _, n := range c.Nodes {
 		for _, l := range n.Listens() {
 			free, err := net.Listen("tcp", l.Addr)
