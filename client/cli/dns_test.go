@@ -1,48 +1,13 @@
 package cli
 
 import (
-	"errors"
 	"net"
-	"os"
 	"strings"
 	"sync"
 	"testing"
+
+	"dht/client/cli/internal/app"
 )
-
-func TestDNSServer(t *testing.T) {
-	for text, want := range map[string]string{"192.168.1.1": "192.168.1.1:53", "127.0.0.1:5353": "127.0.0.1:5353",
-		"fd00::1": "[fd00::1]:53", "[fd00::1]": "[fd00::1]:53", "[fd00::1]:54": "[fd00::1]:54", "router": "", "": ""} {
-		if got, err := dnsServer(text); got != want || (err == nil) != (want != "") {
-			t.Errorf("%q is %q, %v, want %q", text, got, err, want)
-		}
-	}
-}
-
-func TestTermuxDNS(t *testing.T) {
-	const theirs = "/termux/etc/resolv.conf"
-	for _, test := range []struct {
-		files map[string]string
-		want  string
-	}{
-		{map[string]string{theirs: "# none\nnameserver\nnameserver 8.8.8.8\nnameserver 8.8.4.4\n"}, "8.8.8.8:53"},
-		{map[string]string{theirs: "nameserver 8.8.8.8", resolvConf: "nameserver 10.0.0.1"}, ""},
-		{nil, ""},
-	} {
-		read := func(path string) ([]byte, error) {
-			if text, there := test.files[path]; there {
-				return []byte(text), nil
-			}
-			return nil, os.ErrNotExist
-		}
-		if got := termuxDNS(read, "/termux"); got != test.want {
-			t.Errorf("%v: %q, want %q", test.files, got, test.want)
-		}
-	}
-	unreadable := func(string) ([]byte, error) { return nil, errors.New("no") }
-	if got := termuxDNS(unreadable, "/termux"); got != "" {
-		t.Errorf("the system has a file, and %s is asked", got)
-	}
-}
 
 // TestUseDNS asks a DNS server that knows one address for every name.
 func TestUseDNS(t *testing.T) {
@@ -59,7 +24,7 @@ func TestUseDNS(t *testing.T) {
 		answering.Wait()
 	})
 	var out, errs strings.Builder
-	if Run(t.Context(), []string{"rules", "--dns", server.LocalAddr().String()}, nil, &out, &errs) != ExitOK {
+	if Run(t.Context(), []string{"rules", "--dns", server.LocalAddr().String()}, nil, &out, &errs) != app.ExitOK {
 		t.Fatal(errs.String())
 	}
 	addrs, err := net.LookupHost("node.dht.example")

@@ -11,18 +11,18 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	xterm "golang.org/x/term"
 
+	"dht/client/cli/internal/app"
 	"dht/client/cli/shell"
 	"dht/client/cli/term"
 	"dht/events"
 	"dht/events/textfile"
 )
 
-func (a *App) shellCommand() *cobra.Command {
+func shellCommand(a *app.App) *cobra.Command {
 	encoding := ""
 	cmd := &cobra.Command{
 		Use:   "shell",
@@ -37,34 +37,29 @@ func (a *App) shellCommand() *cobra.Command {
 		Example: "  dht shell\n  printf 'put greeting hello\\nget greeting\\n' | dht shell",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s := &interpreter{App: a, session: &Session{Flags: a.Flags}}
+			s := &interpreter{App: a, session: &app.Session{Flags: a.Flags}}
 			defer s.session.Disconnect()
 			if in, ok := a.In.(*os.File); ok && xterm.IsTerminal(int(in.Fd())) && a.Out.Live() {
 				return s.runInteractive(cmd.Context())
 			}
 			text, err := textfile.NewReader(a.Stdin(cmd.Context(), "commands"), encoding)
 			if err != nil {
-				return fmt.Errorf("%w--encoding: %w", ErrUsage, err)
+				return fmt.Errorf("%w--encoding: %w", app.ErrUsage, err)
 			}
 			return s.runScript(cmd.Context(), text)
 		},
 	}
-	RegisterEncoding(cmd, &encoding)
+	app.RegisterEncoding(cmd, &encoding)
 	return cmd
 }
 
 // interpreter runs lines, each as if it had been given to dht.
 type interpreter struct {
-	*App
-	session  *Session
+	*app.App
+	session  *app.Session
 	greeting sync.WaitGroup
 	exited   bool // exit was typed
 }
-
-// reportedError is an error that was shown already.
-type reportedError struct{ error }
-
-func (r reportedError) Unwrap() error { return r.error }
 
 // run runs one line, and shows its error behind prefix. It also returns the
 // line as history files may keep it, empty when they may not.
@@ -83,7 +78,7 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	a := s.lineApp()
 	if err = checkLine(line, words, closed); err == nil {
 		var cmd *cobra.Command
-		if cmd, err = a.execute(ctx, s.lineRoot(a), args); a.Started {
+		if cmd, err = execute(ctx, a, s.lineRoot(a), args); a.Started {
 			kept = historyEntry(line, cmd)
 		}
 	}
@@ -94,43 +89,32 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	if errors.Is(err, events.ErrUnreachable) {
 		s.session.Disconnect()
 	}
-	return kept, reportedError{err}
+	return kept, app.Reported(err)
 }
 
 // checkLine refuses what would be taken for other words than it was meant for.
 func checkLine(line string, words []shell.Word, closed bool) error {
 	if _, err := textfile.CheckUTF8([]byte(line)); err != nil {
-		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", ErrUsage, err)
+		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", app.ErrUsage, err)
 	}
 	if !closed {
-		return fmt.Errorf("%wa quote is not closed", ErrUsage)
+		return fmt.Errorf("%wa quote is not closed", app.ErrUsage)
 	}
-	return CheckCurlyQuotes(line, words)
-}
-
-// CheckCurlyQuotes refuses a word that begins with a quote which is none here: text editors write “ for ".
-func CheckCurlyQuotes(line string, words []shell.Word) error {
-	for _, w := range words {
-		if first, _ := utf8.DecodeRuneInString(line[w.From:]); strings.ContainsRune("“”„«‘", first) {
-			return fmt.Errorf("%w%s; as a part of the text write it in quotes: %s", ErrUsage, textfile.Meant(first),
-				shell.InQuotes(w.Text))
-		}
-	}
-	return nil
+	return app.CheckCurlyQuotes(line, words)
 }
 
 // lineApp is the app for one line, with the flags that dht shell was given.
-func (s *interpreter) lineApp() *App {
-	a := &App{Out: s.Out, Err: s.Err, Flags: s.session.Flags}
+func (s *interpreter) lineApp() *app.App {
+	a := &app.App{Out: s.Out, Err: s.Err, Flags: s.session.Flags}
 	a.Session = s.session
 	return a
 }
 
 // lineRoot are the commands that a line may have.
-func (s *interpreter) lineRoot(a *App) *cobra.Command {
+func (s *interpreter) lineRoot(a *app.App) *cobra.Command {
 	var groups []group
 	outside := map[string]bool{}
-	for _, g := range a.commandGroups() {
+	for _, g := range commandGroups(a) {
 		if g.inShell {
 			groups = append(groups, g)
 			continue
@@ -139,7 +123,7 @@ func (s *interpreter) lineRoot(a *App) *cobra.Command {
 			outside[cmd.Name()] = true
 		}
 	}
-	root := a.newRoot(append(groups, group{cobra.Group{ID: "shell", Title: "This prompt:"}, true,
+	root := newRoot(a, append(groups, group{cobra.Group{ID: "shell", Title: "This prompt:"}, true,
 		[]*cobra.Command{s.exitCommand()}}))
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.Args = func(root *cobra.Command, args []string) error {
@@ -155,7 +139,7 @@ func (s *interpreter) lineRoot(a *App) *cobra.Command {
 			help(cmd, args)
 			return
 		}
-		a.printMenu(groups)
+		printMenu(a, groups)
 	})
 	for _, cmd := range root.Commands() {
 		switch cmd.Name() {
@@ -179,17 +163,17 @@ func (s *interpreter) exitCommand() *cobra.Command {
 }
 
 // printMenu shows what can be typed, one line each.
-func (a *App) printMenu(groups []group) {
+func printMenu(a *app.App, groups []group) {
 	for _, group := range groups {
 		for _, cmd := range group.commands {
-			a.printMenuLine(cmd.Use, cmd.Short[:strings.IndexAny(cmd.Short+",", ",;:")])
+			printMenuLine(a, cmd.Use, cmd.Short[:strings.IndexAny(cmd.Short+",", ",;:")])
 		}
 	}
-	a.printMenuLine("help VERB", "More about one of them, with its flags")
-	a.printMenuLine("exit", "Leave; Ctrl-D does too")
+	printMenuLine(a, "help VERB", "More about one of them, with its flags")
+	printMenuLine(a, "exit", "Leave; Ctrl-D does too")
 }
 
-func (a *App) printMenuLine(what, says string) {
+func printMenuLine(a *app.App, what, says string) {
 	fmt.Fprintf(a.Out, "  %s %s\n", a.Out.Bold(fmt.Sprintf("%-18s", what)), says)
 }
 
@@ -284,7 +268,7 @@ func (s *interpreter) summarizeCluster(ctx context.Context) (name, nodes string)
 	}
 	list, err := c.Status(ctx)
 	if err != nil {
-		return m.Name(), Plural(m.Len(), "node")
+		return m.Name(), app.Plural(m.Len(), "node")
 	}
 	var silent []string
 	for _, n := range list {
@@ -293,9 +277,9 @@ func (s *interpreter) summarizeCluster(ctx context.Context) (name, nodes string)
 		}
 	}
 	if len(silent) == 0 {
-		return m.Name(), Plural(m.Len(), "node") + ", all up"
+		return m.Name(), app.Plural(m.Len(), "node") + ", all up"
 	}
-	return m.Name(), Plural(m.Len(), "node") + ", no answer from " + strings.Join(silent, ", ")
+	return m.Name(), app.Plural(m.Len(), "node") + ", no answer from " + strings.Join(silent, ", ")
 }
 
 // historyEntry is what a history file may have of a line that ran cmd: no value that was

@@ -32,7 +32,7 @@ func (s *interpreter) complete(ctx context.Context, line string, cursor int) (he
 	var out bytes.Buffer
 	a := s.lineApp()
 	a.Out, a.Err = term.New(&out), term.New(io.Discard)
-	if _, err := a.execute(ctx, s.lineRoot(a), append(args, begun.Text)); err != nil {
+	if _, err := execute(ctx, a, s.lineRoot(a), append(args, begun.Text)); err != nil {
 		return head, nil, tail
 	}
 	return head[:begun.From], parseCompletions(out.String(), begun.Text), tail

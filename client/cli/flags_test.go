@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/shell"
+	"dht/client/cli/term"
+)
+
+func TestNoFlag(t *testing.T) {
+	a := &app.App{Out: term.New(&strings.Builder{}), Err: term.New(&strings.Builder{}), Flags: app.DefaultFlags()}
+	for line, want := range map[string]string{
+		"put temperature -5":    "dht put temperature -- -5",
+		"put -q temperature -5": "dht put -q temperature -- -5",
+		"put -3 -5.5":           "dht put -- -3 -5.5",
+		"put 'low est' -5":      "dht put 'low est' -- -5",
+		"put t -5 --ttl 1h":     "dht put … -- -5",
+		"get -1e3":              "dht get -- -1e3",
+		"put k -uiet":           "dht put k -- -uiet",
+		"delete a -2":           "dht delete a -- -2",
+		"--timeout 1s put t -5": "dht --timeout 1s put t -- -5",
+	} {
+		words, _, _ := shell.Split(line)
+		var args []string
+		for _, w := range words {
+			args = append(args, w.Text)
+		}
+		_, err := execute(t.Context(), a, newRoot(a, commandGroups(a)), args)
+		if err == nil || !strings.HasSuffix(err.Error(), " is no flag; as a key or value write it last, behind --: "+want) {
+			t.Errorf("dht %s says %v, want %s", line, err, want)
+		}
+	}
+}

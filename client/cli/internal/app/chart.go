@@ -1,0 +1,72 @@
+package app
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"dht/configs"
+)
+
+// Dimensions that all charts share, in units of the SVG view box.
+const (
+	ChartWidth  = 720
+	ChartMargin = 32 // left and right
+)
+
+// Tick is a labeled position on an axis.
+type Tick struct {
+	X    float64
+	Text string
+}
+
+// SaveChart draws into a file.
+func SaveChart(path string, draw func(io.Writer) error) error {
+	var drawn bytes.Buffer
+	if err := draw(&drawn); err != nil {
+		return err
+	}
+	if err := os.WriteFile(path, drawn.Bytes(), 0o644); err != nil {
+		return fmt.Errorf("write chart: %w", err)
+	}
+	return nil
+}
+
+// CheckChart refuses a --svg that cannot be done.
+func (a *App) CheckChart(path string) error {
+	switch {
+	case path == "-" && a.JSON:
+		return fmt.Errorf("%w--svg - and --json both want stdout: name a file for the chart", ErrUsage)
+	case path == "", path == "-":
+		return nil
+	}
+	return checkWritable(path)
+}
+
+// checkWritable refuses a file that cannot be written, before much is done for it. It
+// leaves things as they are; what is no file, such as a pipe, it leaves alone.
+func checkWritable(path string) error {
+	info, err := os.Stat(path)
+	if err == nil && info.IsDir() {
+		return fmt.Errorf("write chart: %w", configs.InWords(path, syscall.EISDIR))
+	}
+	if err == nil && !info.Mode().IsRegular() {
+		return nil
+	}
+	missing := errors.Is(err, fs.ErrNotExist)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err == nil {
+		err = f.Close()
+	}
+	if err == nil && missing {
+		err = os.Remove(path)
+	}
+	if err != nil {
+		return fmt.Errorf("write chart: %w", err)
+	}
+	return nil
+}

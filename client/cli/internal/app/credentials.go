@@ -1,0 +1,89 @@
+package app
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/events"
+)
+
+// setCredentials says to a client how to speak with the nodes of a cluster file, and who it is: as the environment says, else
+// [configs.Config.LoginFile].
+func setCredentials(c *configs.Config, o *client.Options) (err error) {
+	if err := CheckCredentials(); err != nil {
+		return err
+	}
+	o.NATS = Credentials()
+	if folder := c.TLSFolder(); folder != "" {
+		files, err := certs.Open(folder, "")
+		if err != nil {
+			return fmt.Errorf("%w: %w", events.ErrConfig, err)
+		}
+		o.TLS = files.Client()
+	}
+	if c.Users == "" { // whoever asks who it is are other people's servers
+		return nil
+	}
+	o.User, o.Password = os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD")
+	if o.User == "" && os.Getenv("NATS_CREDS") == "" && os.Getenv("NATS_NKEY") == "" {
+		o.User, o.Password, err = configs.LoadLogin(c.LoginFile())
+	}
+	return err
+}
+
+// Credentials come from the environment that other NATS tools read, never from
+// flags, which every user of a machine can see.
+func Credentials() (opts []nats.Option) {
+	if user := os.Getenv("NATS_USER"); user != "" {
+		opts = append(opts, nats.UserInfo(user, os.Getenv("NATS_PASSWORD")))
+	}
+	if file := os.Getenv("NATS_CREDS"); file != "" {
+		opts = append(opts, nats.UserCredentials(file))
+	}
+	if file := os.Getenv("NATS_NKEY"); file != "" {
+		if key, err := nats.NkeyOptionFromSeed(file); err == nil { // checkCredentials says what is wrong with it
+			opts = append(opts, key)
+		}
+	}
+	if file := os.Getenv("NATS_CA"); file != "" {
+		opts = append(opts, nats.RootCAs(file))
+	}
+	return opts
+}
+
+// CheckCredentials says what is wrong with the files that the environment names,
+// before the NATS library reads them to their end.
+func CheckCredentials() error {
+	for _, f := range []struct{ variable, holds, what string }{
+		{"NATS_CREDS", "BEGIN NATS USER JWT", "credentials of a NATS user"},
+		{"NATS_NKEY", "SU", "seed of a NATS user's key"},
+		{"NATS_CA", "BEGIN CERTIFICATE", "certificate in PEM"},
+	} {
+		path := os.Getenv(f.variable)
+		if path == "" {
+			continue
+		}
+		saved, err := configs.ReadFile(path)
+		var text []byte
+		if err == nil {
+			text, err = configs.ReadText(path)
+		}
+		switch {
+		case err != nil:
+		case !bytes.Contains(text, []byte(f.holds)):
+			err = fmt.Errorf("%s holds no %s", path, f.what)
+		case !bytes.Equal(saved, text): // the library takes it as it is
+			err = fmt.Errorf("%s is to be plain text: save it as UTF-8, without a byte order mark", path)
+		}
+		if err != nil {
+			return fmt.Errorf("%w: %s: %w", events.ErrConfig, f.variable, err)
+		}
+	}
+	return nil
+}

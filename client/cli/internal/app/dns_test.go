@@ -1,0 +1,42 @@
+package app
+
+import (
+	"errors"
+	"os"
+	"testing"
+)
+
+func TestDNSServer(t *testing.T) {
+	for text, want := range map[string]string{"192.168.1.1": "192.168.1.1:53", "127.0.0.1:5353": "127.0.0.1:5353",
+		"fd00::1": "[fd00::1]:53", "[fd00::1]": "[fd00::1]:53", "[fd00::1]:54": "[fd00::1]:54", "router": "", "": ""} {
+		if got, err := dnsServer(text); got != want || (err == nil) != (want != "") {
+			t.Errorf("%q is %q, %v, want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestTermuxDNS(t *testing.T) {
+	const theirs = "/termux/etc/resolv.conf"
+	for _, test := range []struct {
+		files map[string]string
+		want  string
+	}{
+		{map[string]string{theirs: "# none\nnameserver\nnameserver 8.8.8.8\nnameserver 8.8.4.4\n"}, "8.8.8.8:53"},
+		{map[string]string{theirs: "nameserver 8.8.8.8", resolvConf: "nameserver 10.0.0.1"}, ""},
+		{nil, ""},
+	} {
+		read := func(path string) ([]byte, error) {
+			if text, there := test.files[path]; there {
+				return []byte(text), nil
+			}
+			return nil, os.ErrNotExist
+		}
+		if got := termuxDNS(read, "/termux"); got != test.want {
+			t.Errorf("%v: %q, want %q", test.files, got, test.want)
+		}
+	}
+	unreadable := func(string) ([]byte, error) { return nil, errors.New("no") }
+	if got := termuxDNS(unreadable, "/termux"); got != "" {
+		t.Errorf("the system has a file, and %s is asked", got)
+	}
+}

@@ -1,0 +1,145 @@
+package benchcmd
+
+import (
+	_ "embed"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"text/template"
+	"time"
+
+	"dht/client/bench"
+	"dht/client/cli/internal/app"
+)
+
+//go:embed bench.svg.tmpl
+var benchSVG string
+
+// Lengths of a chart of latencies, beside those of a scatter.
+const (
+	latencyLeft   = 84 // room for the latencies
+	panelTop      = 124
+	panelHead     = 24 // from an operation's name to its lines
+	panelHeight   = 200
+	panelFoot     = 52
+	latencySteps  = 120 // of which a line is drawn
+	chartColours  = 6
+	minPercentile = 1 // percent of the requests that tell nothing
+)
+
+// latencyChart has a panel for each operation, and a line in it for each store.
+type latencyChart struct {
+	Width, Height       int
+	Title, Subtitle     string
+	Summary             string // for those who do not see the picture
+	Margin, Left, Right int
+	Stores              []chartStore
+	Panels              []latencyPanel
+}
+
+func (c latencyChart) Inner() int       { return c.Width - 1 }
+func (c latencyChart) InnerHeight() int { return c.Height - 1 }
+
+type chartStore struct {
+	X           int
+	Name, Class string
+}
+
+type latencyPanel struct {
+	Op                string
+	Head, Top, Bottom int
+	Latencies, Shares []app.Tick
+	Lines             []latencyLine
+}
+
+type latencyLine struct{ Title, Class, Points string }
+
+// writeLatencies draws how long requests took: the further to the right, the fewer took as long.
+func writeLatencies(w io.Writer, b benchmark, list []series) error {
+	c := latencyChart{Width: app.ChartWidth, Title: "How long requests take", Margin: app.ChartMargin,
+		Subtitle: b.String() + ". So many of the requests took no longer:",
+		Left:     latencyLeft, Right: app.ChartWidth - app.ChartMargin - 12}
+	class := map[string]string{}
+	at := app.ChartMargin
+	for _, s := range list {
+		if class[s.name] == "" {
+			class[s.name] = fmt.Sprintf("s%d", len(class)%chartColours)
+			c.Stores = append(c.Stores, chartStore{at, s.name, class[s.name]})
+			at += 50 + 8*len(s.name)
+		}
+	}
+	for top := panelTop; len(list) > 0; top += panelHead + panelHeight + panelFoot {
+		next := slices.IndexFunc(list[1:], func(s series) bool { return s.name == selfName }) + 1
+		if next == 0 {
+			next = len(list)
+		}
+		panel := c.panel(top, list[:next], class)
+		for _, line := range panel.Lines {
+			c.Summary += line.Title + " "
+		}
+		c.Panels = append(c.Panels, panel)
+		c.Height = panel.Bottom + panelFoot
+		list = list[next:]
+	}
+	if err := template.Must(template.New("bench").Parse(benchSVG)).Execute(w, c); err != nil {
+		return fmt.Errorf("write chart: %w", err)
+	}
+	return nil
+}
+
+// panel draws one operation. Both axes are logarithmic: of the requests by how few take longer.
+func (c *latencyChart) panel(top int, list []series, class map[string]string) latencyPanel {
+	p := latencyPanel{Op: string(list[0].op), Head: top + 12, Top: top + panelHead, Bottom: top + panelHead + panelHeight}
+	least, most, requests := time.Hour, time.Microsecond, int64(10)
+	all := make([]bench.Measured, len(list))
+	for i, s := range list {
+		all[i] = bench.Merge(s.rounds)
+		if n := all[i].Took.TotalCount(); n > 0 {
+			least, most, requests = min(least, all[i].At(minPercentile)), max(most, all[i].At(100)), max(requests, n)
+		}
+	}
+	least = min(max(least, time.Microsecond), most/2)
+	nines := min(math.Log10(float64(requests)), 5)
+	x := func(rarity float64) float64 { return float64(c.Left) + rarity/nines*float64(c.Right-c.Left) }
+	y := func(took time.Duration) float64 {
+		share := math.Log(float64(max(took, least))/float64(least)) / math.Log(float64(most)/float64(least))
+		return float64(p.Bottom) - share*panelHeight
+	}
+	for _, share := range []float64{50, 90, 99, 99.9, 99.99, 99.999} {
+		if rarity := -math.Log10(1 - share/100); rarity <= nines+0.001 {
+			p.Shares = append(p.Shares, app.Tick{X: x(rarity), Text: fmt.Sprint(share, "%")})
+		}
+	}
+	for _, took := range latencyTicks(least, most) {
+		p.Latencies = append(p.Latencies, app.Tick{X: y(took), Text: app.FormatLatency(took)})
+	}
+	for i, m := range all {
+		var points strings.Builder
+		for step := range latencySteps + 1 {
+			rarity := nines * float64(step) / latencySteps
+			fmt.Fprintf(&points, "%.1f,%.1f ", x(rarity), y(m.At(max(minPercentile, 100*(1-math.Pow(10, -rarity))))))
+		}
+		p.Lines = append(p.Lines, latencyLine{Class: class[list[i].name], Points: strings.TrimSpace(points.String()),
+			Title: fmt.Sprintf("%s, %s: half took up to %s, 99%% up to %s.", list[i].name, p.Op, app.FormatLatency(m.At(50)),
+				app.FormatLatency(m.At(99)))})
+	}
+	return p
+}
+
+// latencyTicks are powers of ten, with 2 and 5 between them where there are few.
+func latencyTicks(least, most time.Duration) (ticks []time.Duration) {
+	between := []time.Duration{1, 2, 5}
+	if most > 1000*least {
+		between = between[:1]
+	}
+	for power := time.Microsecond; power <= most; power *= 10 {
+		for _, n := range between {
+			if took := n * power; took >= least && took <= most {
+				ticks = append(ticks, took)
+			}
+		}
+	}
+	return ticks
+}

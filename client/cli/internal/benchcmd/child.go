@@ -1,0 +1,115 @@
+package benchcmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/bench"
+	"dht/client/cli/internal/app"
+)
+
+// What dht bench measures beside the cluster are processes of their own, as nodes are: this program again, which
+// gets its work on stdin, says a line when it is ready, and ends when stdin does, so that none outlives its parent.
+
+// childTask is what such a process does: one of these.
+type childTask struct {
+	Respond *bench.Responder `json:"respond,omitempty"`
+	Serve   string           `json:"serve,omitempty"` // a store, which says its address
+}
+
+func Child(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:    "bench-child",
+		Short:  "What dht bench runs beside the cluster",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			// Ctrl-C reaches every process of a terminal: the parent says when it is over.
+			ctx, stop := context.WithCancel(context.WithoutCancel(cmd.Context()))
+			defer stop()
+			in := bufio.NewReader(app.CancelableReader(ctx, a.OpenStdin))
+			line, err := in.ReadBytes('\n')
+			var w childTask
+			if err = errors.Join(err, json.Unmarshal(line, &w)); err != nil {
+				return fmt.Errorf("read what to do: %w", err)
+			}
+			var working sync.WaitGroup
+			working.Go(func() {
+				defer stop()
+				err = runTask(ctx, a, w)
+			})
+			_, _ = io.Copy(io.Discard, in)
+			stop()
+			working.Wait()
+			return err
+		},
+	}
+}
+
+func runTask(ctx context.Context, a *app.App, w childTask) error {
+	ready := func(text string) error {
+		_, err := fmt.Fprintln(a.Out, text)
+		return err
+	}
+	if w.Respond == nil {
+		return serveStore(ctx, w.Serve, ready)
+	}
+	conn, err := client.Dial(client.Options{Servers: w.Respond.Servers, NATS: app.Credentials()})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return w.Respond.Serve(ctx, conn, func() error { return ready("ready") })
+}
+
+// startChild starts such a process, and returns what it says when it is ready.
+func startChild(a *app.App, w childTask) (said string, stop func() error, err error) {
+	order, err := json.Marshal(w)
+	if err != nil {
+		return "", nil, fmt.Errorf("write what to do: %w", err)
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return "", nil, fmt.Errorf("find this program: %w", err)
+	}
+	cmd := exec.Command(self, "bench-child")
+	var complaint strings.Builder
+	cmd.Args[0], cmd.Stderr = "dht", &complaint
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return "", nil, fmt.Errorf("start a process to measure: %w", err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("start a process to measure: %w", err)
+	}
+	stop = func() error {
+		_ = in.Close() // fails when the process has ended
+		if err := cmd.Wait(); err != nil {
+			return errors.New(strings.TrimSpace(strings.TrimPrefix(complaint.String(), "dht: ")))
+		}
+		return nil
+	}
+	if _, err = in.Write(append(order, '\n')); err == nil {
+		said, err = bufio.NewReader(out).ReadString('\n')
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("start a process to measure: %w", cmp.Or(stop(), err))
+	}
+	return strings.TrimSpace(said), stop, nil
+}

@@ -1,0 +1,228 @@
+package benchcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/broker"
+	"dht/client"
+	"dht/client/bench"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/proc"
+	"dht/configs"
+)
+
+// What --against takes.
+const (
+	jetStream = "jetstream"
+	bucket    = "bucket" // of JetStream, on the cluster's own NATS servers
+	redis     = "redis"
+	redisAt   = "redis://"
+	unshared  = "unshared" // the cluster itself, each request in a message of its own; broadcast and addressed as well
+)
+
+// jetStreamSync is measured with jetStream: the one that can be compared with nodes, which sync as well.
+const jetStreamSync = "jetstream-sync"
+
+// checkStore refuses what --against does not know.
+func checkStore(name string) error {
+	addr, found := strings.CutPrefix(name, redisAt)
+	switch {
+	case name == jetStream, name == bucket, name == redis, isClusterVariant(name), found && configs.CheckAddress(addr) == nil:
+		return nil
+	}
+	return fmt.Errorf("%w--against %s: it is jetstream, bucket, redis, redis://HOST:PORT, broadcast, "+
+		"addressed or unshared", app.ErrUsage, client.Addresses(name))
+}
+
+// isClusterVariant reports whether a name of --against is the cluster itself, asked otherwise.
+func isClusterVariant(name string) bool {
+	return name == broadcast || name == addressed || name == unshared
+}
+
+// clusterVariant is the cluster, asked by another client.
+func clusterVariant(ctx context.Context, a *app.App, name string) (c target, err error) {
+	other := a.Flags
+	if other.Session = nil; name == unshared {
+		other.Unshared = true
+	} else {
+		other.Route = client.Route(name)
+	}
+	reached, err := other.Connect(ctx)
+	if err != nil {
+		return c, err
+	}
+	c = target{name: name, store: bench.Cluster{Client: reached}, close: reached.Close, ephemeral: true,
+		about: "the same nodes, asked by a client with this option"}
+	c.route, err = routeName(ctx, a, reached)
+	return c, err
+}
+
+// startStores starts what a name of --against means.
+func startStores(ctx context.Context, a *app.App, name string) (list []target, err error) {
+	if isClusterVariant(name) {
+		c, err := clusterVariant(ctx, a, name)
+		return []target{c}, err
+	}
+	if name == bucket {
+		c, err := createBucket(ctx, a)
+		return []target{c}, err
+	}
+	if name != jetStream {
+		c, err := startRedis(ctx, a, strings.TrimPrefix(name, redisAt))
+		return []target{c}, err
+	}
+	for _, name := range []string{jetStream, jetStreamSync} {
+		c, err := startJetStream(ctx, a, name)
+		if list = append(list, c); err != nil {
+			return list, err
+		}
+	}
+	return list, nil
+}
+
+// startJetStream starts a NATS server with JetStream.
+func startJetStream(ctx context.Context, a *app.App, name string) (c target, err error) {
+	c = target{name: name, route: addressed, ephemeral: true}
+	url, stop, err := startChild(a, childTask{Serve: name})
+	if err != nil {
+		return c, err
+	}
+	c.close = stop
+	conn, err := client.Dial(client.Options{Servers: []string{url}})
+	if err != nil {
+		return c, err
+	}
+	c.close = func() error { conn.Close(); return stop() }
+	said := "acknowledges what is not on disk yet"
+	if name == jetStreamSync {
+		said = "syncs each write"
+	}
+	c.about = fmt.Sprintf("nats-server %s, 1 process, a key-value bucket with 1 replica in %s, %s",
+		conn.ConnectedServerVersion(), os.TempDir(), said)
+	c.store, err = bench.NewJetStream(ctx, conn, 1, a.Timeout)
+	return c, err
+}
+
+// createBucket makes a bucket on the NATS servers of the cluster file, as safe as the nodes' streams there.
+func createBucket(ctx context.Context, a *app.App) (c target, err error) {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return c, err
+	}
+	o, err := a.ClientOptions(config)
+	if err != nil {
+		return c, err
+	}
+	conn, err := client.Dial(o)
+	if err != nil {
+		return c, err
+	}
+	c = target{name: bucket, route: addressed, ephemeral: true, close: func() error { conn.Close(); return nil }}
+	store, err := bench.NewJetStream(ctx, conn, config.Replicas, a.Timeout)
+	if err != nil {
+		return c, err
+	}
+	c.about = fmt.Sprintf("a key-value bucket with %s on the cluster's NATS servers",
+		app.Plural(max(config.Replicas, 1), "replica"))
+	c.store, c.close = store, func() error { defer conn.Close(); return store.Close(context.WithoutCancel(ctx)) }
+	return c, nil
+}
+
+// startRedis reaches the server at addr, or starts one that syncs each write, as nodes do.
+func startRedis(ctx context.Context, a *app.App, addr string) (c target, err error) {
+	c = target{name: redis, route: overTCP, ephemeral: addr == redis}
+	stop, where := func() error { return nil }, ""
+	if c.ephemeral {
+		if addr, stop, err = startChild(a, childTask{Serve: redis}); err != nil {
+			return c, err
+		}
+		c.close, where = stop, " in "+os.TempDir()
+	}
+	store, err := bench.NewRedis(ctx, addr, a.Timeout)
+	if err != nil {
+		return c, err
+	}
+	c.store, c.close = store, func() error { return errors.Join(store.Close(), stop()) }
+	c.about, err = store.About(ctx)
+	c.about += where
+	return c, err
+}
+
+// serveStore runs a store with its files in a temporary folder until ctx ends, and calls ready with its address.
+func serveStore(ctx context.Context, name string, ready func(addr string) error) (err error) {
+	folder, err := os.MkdirTemp("", "dht-bench-")
+	if err != nil {
+		return fmt.Errorf("make a temporary folder: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(folder)) }()
+	if name == redis {
+		return runRedis(ctx, folder, ready)
+	}
+	b, err := broker.Open(ctx, broker.Options{Name: "dht-bench", Listen: app.FreePort,
+		Storage: broker.Storage{Folder: folder, Sync: name == jetStreamSync}})
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	err = ready(b.URL())
+	<-ctx.Done()
+	return err
+}
+
+// runRedis runs the redis-server of this machine until ctx ends, and calls ready with its address.
+func runRedis(ctx context.Context, folder string, ready func(addr string) error) error {
+	free, err := net.Listen("tcp", app.FreePort)
+	if err != nil {
+		return fmt.Errorf("find a free port: %w", err)
+	}
+	addr := free.Addr().String()
+	_, port, _ := net.SplitHostPort(addr)
+	_ = free.Close()
+	if _, err := exec.LookPath("redis-server"); err != nil {
+		return fmt.Errorf("run redis-server: %w", err)
+	}
+	running, stop := context.WithCancel(ctx)
+	cmd := proc.Command(running, "redis-server -") // which Ctrl-C does not reach
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(
+		"bind 127.0.0.1\nport %s\ndir %q\nsave \"\"\nappendonly yes\nappendfsync always\n", port, folder))
+	var end sync.WaitGroup
+	var failed error
+	end.Go(func() {
+		defer stop()
+		failed = cmd.Run()
+	})
+	if err = awaitListener(running, addr); err == nil {
+		err = ready(addr)
+	}
+	if err != nil {
+		stop()
+	}
+	end.Wait()
+	if ctx.Err() != nil { // it was killed
+		return nil
+	}
+	return fmt.Errorf("run redis-server: %w", cmp.Or(failed, err))
+}
+
+func awaitListener(ctx context.Context, addr string) error {
+	for {
+		conn, err := net.Dial("tcp", addr)
+		if err == nil {
+			return conn.Close()
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}

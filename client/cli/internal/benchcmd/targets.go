@@ -1,0 +1,140 @@
+package benchcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"dht/client"
+	"dht/client/bench"
+	"dht/client/cli/internal/app"
+	"dht/events"
+)
+
+// target is what is measured: the cluster first, then what it is compared with.
+type target struct {
+	name      string
+	route     string
+	about     string // what a reader must know to compare it
+	store     bench.Store
+	close     func() error // nil: nothing to do
+	ephemeral bool         // with close, and its keys with it
+}
+
+// selfName is what the cluster is called beside others.
+const selfName = "dht"
+
+// startTargets starts what is to be measured. Whatever it returns is to be closed, though it fails.
+func startTargets(ctx context.Context, a *app.App, b benchmark, keys *bench.Keys) (list []target, err error) {
+	if list, err = clusterTarget(ctx, a); err == nil && b.raw {
+		var raw target
+		raw, err = startRaw(ctx, a, keys)
+		list = append(list, raw)
+	}
+	for _, name := range b.against {
+		if err != nil {
+			return list, err
+		}
+		var others []target
+		others, err = startStores(ctx, a, name)
+		list = append(list, others...)
+	}
+	return list, err
+}
+
+func clusterTarget(ctx context.Context, a *app.App) ([]target, error) {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	route, err := routeName(ctx, a, c)
+	return []target{{name: selfName, route: route, store: bench.Cluster{Client: c}, close: c.Close}}, err
+}
+
+// closeAll closes the last first: it may use what the first has opened.
+func closeAll(list []target) (err error) {
+	for i := len(list) - 1; i >= 0; i-- {
+		if list[i].close != nil {
+			err = errors.Join(err, list[i].close())
+		}
+	}
+	return err
+}
+
+// The routes that requests can go.
+const (
+	broadcast = string(client.RouteBroadcast)
+	addressed = string(client.RouteAddressed)
+	overTCP   = "tcp"
+)
+
+// routeName is how a client's requests go to the nodes.
+func routeName(ctx context.Context, a *app.App, c *client.Client) (string, error) {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return "", err
+	}
+	o, err := a.ClientOptions(config)
+	if err != nil {
+		return "", err
+	}
+	if a.TCP != "" || len(o.Servers) == 0 {
+		return overTCP, nil
+	}
+	m, err := c.Map(ctx)
+	if err != nil {
+		return "", err
+	}
+	return string(c.RouteIn(m)), nil
+}
+
+// dialBus is a client whose connection others can use.
+func dialBus(a *app.App) (*bench.Bus, error) {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return nil, err
+	}
+	o, err := a.ClientOptions(config)
+	if err != nil {
+		return nil, err
+	}
+	if o.Conn, err = client.Dial(o); err != nil {
+		return nil, err
+	}
+	c, err := client.Connect(o)
+	if err != nil {
+		o.Conn.Close()
+		return nil, err
+	}
+	return &bench.Bus{Client: c, Conn: o.Conn, Subjects: events.NewSubjects(o.Prefix), Timeout: a.Timeout}, nil
+}
+
+// startRaw starts a process in the place of each node.
+func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err error) {
+	bus, err := dialBus(a)
+	if err != nil {
+		return c, err
+	}
+	c.close = func() error { defer bus.Conn.Close(); return bus.Client.Close() }
+	raw, responders, err := bench.NewRaw(ctx, bus, keys)
+	if err != nil {
+		return c, err
+	}
+	stops := []func() error{raw.Close, c.close}
+	c = target{name: "raw", route: broadcast, store: raw, ephemeral: true, close: func() (err error) {
+		for _, stop := range stops {
+			err = errors.Join(err, stop())
+		}
+		return err
+	}}
+	c.about = fmt.Sprintf("the same messages, answered by %s that do nothing else, each at a node's NATS server",
+		app.Count(len(responders), "process", "processes"))
+	for _, r := range responders {
+		_, stop, err := startChild(a, childTask{Respond: &r})
+		if err != nil {
+			return c, err
+		}
+		stops = append(stops, stop)
+	}
+	return c, raw.Meet(ctx, responders)
+}

@@ -1,0 +1,304 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/monitor"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// changeOptions is how a change of the cluster map is to go.
+type changeOptions struct {
+	yes      bool // without a question
+	dryRun   bool // only show it
+	now      bool // though another one is on its way
+	loseKeys bool // those that only a node has which is down
+
+	ifEpoch uint64          // only while this one is in force; 0 is any
+	file    *configs.Config // that somebody has edited; nil where the change starts from the map in force
+}
+
+func (o *changeOptions) register(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&o.yes, "yes", false, "change it without a question")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "only show what would change")
+	cmd.Flags().BoolVar(&o.now, "now", false, "do not wait until another change is over")
+	cmd.Flags().BoolVar(&o.loseKeys, "lose-keys", false, "give up keys that only a node has which is down and leaves")
+	cmd.Flags().Uint64Var(&o.ifEpoch, "if-epoch", 0,
+		"refuse it unless the epoch in force is `N`, so that no other change is undone")
+}
+
+func Apply(a *app.App) *cobra.Command {
+	var o changeOptions
+	cmd := &cobra.Command{
+		Use:   "apply FILE",
+		Short: "Change the nodes, rules or copies of a running cluster",
+		Long: "Let a running cluster go by the nodes, rules and copies of a cluster file. It shows what moves, and asks;\n" +
+			"then the nodes bring their keys to whom they belong, while they serve. The epoch is raised by itself,\n" +
+			"whatever the file says. Where it is lower there than in force, others may have changed the cluster since: what\n" +
+			"that would undo is said, and asked for by itself. dht rules --live prints a file with what is in force, to edit.\n" +
+			"Ctrl-C ends the watching, not the change; to apply the same file again is safe. Start a new machine before: it\n" +
+			"waits until it has a place. Keep one that leaves running until its keys are gone.\n" +
+			"Without -c it reaches the cluster as FILE says.",
+		Example:           "  dht apply new.toml --dry-run\n  dht apply new.toml",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: app.CompleteFirst(app.CompleteFile("toml")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			config, err := configs.Load(args[0])
+			if err != nil {
+				return err
+			}
+			if !a.ConfigGiven() || a.IsExample() {
+				a.SetConfig(args[0]) // whose nodes run at its addresses already, but for new ones
+			}
+			o.file = config
+			return changeMap(cmd.Context(), a, o, func(before *placement.Map) (events.Cluster, error) {
+				if _, err := config.Map(); err != nil { // which names the file
+					return events.Cluster{}, err
+				}
+				if config.Name != before.Name() {
+					return events.Cluster{}, fmt.Errorf("%w: %s is of cluster %q, the nodes that answer are of %q",
+						events.ErrWrongCluster, config.File, config.Name, before.Name())
+				}
+				return config.Cluster(), nil
+			})
+		},
+	}
+	o.register(cmd)
+	return cmd
+}
+
+// changeMap lets the cluster go by what wanted makes of its map, and watches.
+func changeMap(ctx context.Context, a *app.App, o changeOptions,
+	wanted func(before *placement.Map) (events.Cluster, error)) error {
+	if !o.yes && !o.dryRun && !a.CanPrompt() {
+		return fmt.Errorf("%wnobody can be asked here whether to change the cluster: say --yes, or --dry-run", app.ErrUsage)
+	}
+	ctx, stop := app.WithInterrupt(ctx)
+	defer stop()
+	c, err := a.ClientWithFallback(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	nodes, before, after, err := planChange(ctx, a, c, o, wanted)
+	switch {
+	case err != nil:
+		return err
+	case after == nil && o.dryRun:
+		return previewChange(ctx, a, c, nodes, before, before)
+	case after == nil:
+		a.Notef("The cluster goes by this already, with epoch %d.", before.Epoch())
+		return watchChange(ctx, a, c)
+	}
+	if !o.dryRun {
+		if err := checkNewNodesUp(ctx, c, before, after); err != nil {
+			return err
+		}
+	}
+	if after, err = markLost(nodes, before, after, o.loseKeys); err != nil {
+		return err
+	}
+	if err := previewChange(ctx, a, c, nodes, before, after); err != nil {
+		return err
+	}
+	if err := confirmUndo(ctx, a, o, before, after); err != nil || o.dryRun {
+		return err
+	}
+	return commitChange(ctx, a, c, before, after, o.yes)
+}
+
+// confirmUndo says which changes a file takes back that was written before them, and asks whether it may.
+func confirmUndo(ctx context.Context, a *app.App, o changeOptions, before, after *placement.Map) error {
+	if o.file == nil {
+		return nil
+	}
+	undone := before.Undone(after, o.file.Epoch)
+	if len(undone) == 0 {
+		return nil
+	}
+	for _, c := range undone {
+		when := fmt.Sprintf("since, at epoch %d", c.Epoch)
+		if c.Epoch == 0 {
+			when = "perhaps since"
+		}
+		a.Notef("%s %s: %s, of epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File, o.file.Epoch)
+	}
+	if o.yes || o.dryRun {
+		return nil
+	}
+	if sure, err := a.Confirm(ctx, "undo it? [y/N] "); err != nil || !sure {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; dht rules --live prints what is in force, to edit",
+			events.ErrRefused))
+	}
+	return nil
+}
+
+// describeChange says what led to the map in force.
+func describeChange(c events.MapChange, m *placement.Map) string {
+	switch c.Kind {
+	case events.NodeJoined:
+		return c.Node + " joined"
+	case events.NodeLeft:
+		return c.Node + " left"
+	case events.ChangedHashTags:
+		return fmt.Sprint("hash_tags became ", m.HashTags())
+	case events.ChangedRule:
+		return fmt.Sprintf("the rule of %s became %s", c.Node, m.NodeRule(m.Index(c.Node)))
+	}
+	return "copies became " + m.Copies().String()
+}
+
+// previewChange shows what a change would move, of what the nodes hold now.
+func previewChange(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus,
+	before, after *placement.Map) error {
+	change := placement.Compare(before, after)
+	return showChange(a, before, after, change, measureUsage(ctx, c, nodes, before, &change))
+}
+
+// planChange is how the nodes are, the map in force, and the one that is to follow it: when no other
+// change is on its way. That is nil where nothing would be different.
+func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptions,
+	wanted func(before *placement.Map) (events.Cluster, error)) (
+	nodes []client.NodeStatus, before, after *placement.Map, err error) {
+	for waits := !o.now && !o.dryRun; ; waits = false {
+		if nodes, err = c.Status(ctx); err != nil { // first: of several nodes one may just go by the newest map
+			return nil, nil, nil, err
+		}
+		if before, err = c.Map(ctx); err != nil {
+			return nil, nil, nil, err
+		}
+		cluster, err := wanted(before)
+		if err != nil {
+			return nil, nil, nil, err
+		}
+		after, err = nextMap(cluster, before)
+		if after != nil && o.ifEpoch != 0 && before.Epoch() != o.ifEpoch {
+			err = fmt.Errorf("%w, of epoch %d: nothing was changed", events.ErrStaleMap, before.Epoch())
+		}
+		if err != nil || after == nil || !waits || !slices.ContainsFunc(nodes, isChanging) {
+			return nodes, before, after, err
+		}
+		change, err := c.Moving(ctx)
+		if err != nil || len(change.Left) == 0 {
+			return nodes, before, after, err
+		}
+		a.Notef("Epoch %d is still on its way, and this change waits for that. To change at once: --now", before.Epoch())
+		if err := watchChange(ctx, a, c); err != nil {
+			return nil, nil, nil, err
+		}
+	}
+}
+
+// isChanging reports whether a node says that the last change of the map is not over.
+func isChanging(n client.NodeStatus) bool { return n.Up && !(n.Info.Clean && n.Info.ChangeOver()) }
+
+// commitChange asks, and has the nodes go by another map.
+func commitChange(ctx context.Context, a *app.App, c *client.Client, before, after *placement.Map, sure bool) error {
+	if !sure {
+		sure, err := a.Confirm(ctx, "change the cluster? [y/N] ")
+		if err != nil {
+			return err
+		}
+		if !sure {
+			return fmt.Errorf("%w: nothing was changed", events.ErrRefused)
+		}
+	}
+	if err := c.Apply(ctx, after.Cluster()); err != nil {
+		return err
+	}
+	a.Notef("The cluster goes by epoch %d now, and serves. Keys are on their way.", after.Epoch())
+	if err := watchChange(ctx, a, c); err != nil {
+		return err
+	}
+	for _, name := range before.Names(nil) {
+		if after.Index(name) < 0 && after.Cluster().Lost[name] != after.Epoch() {
+			a.Notef("%s may be stopped.", name)
+		}
+	}
+	return nil
+}
+
+// checkNewNodesUp refuses a node that is to join and does not answer: its share of the keys would
+// be offline at once.
+func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *placement.Map) error {
+	for _, name := range after.Names(nil) {
+		if before.Index(name) < 0 && !c.Answers(ctx, name) {
+			return fmt.Errorf("%w from %s, to join: start it first, and it waits for its place; nothing was changed",
+				events.ErrUnreachable, name)
+		}
+	}
+	return nil
+}
+
+// nextMap is the wanted map with the epoch that follows the one in force; nil where nothing else
+// is different.
+func nextMap(wanted events.Cluster, before *placement.Map) (*placement.Map, error) {
+	wanted.Epoch, wanted.Lost = before.Epoch(), before.Cluster().Lost
+	same, err := placement.New(wanted)
+	if err != nil || same.ID() == before.ID() {
+		return nil, err
+	}
+	wanted.Epoch++
+	return placement.New(wanted)
+}
+
+const (
+	pollInterval = 500 * time.Millisecond // how often the nodes are asked how far they are
+	barCells     = 20
+)
+
+// watchChange says how far the nodes are with a change, until it is over.
+func watchChange(ctx context.Context, a *app.App, c *client.Client) error {
+	show := a.StatusLine()
+	err := pollChange(ctx, c, func(p monitor.Progress) {
+		if a.Err.Live() {
+			show(strings.TrimSpace(p.Bar(barCells) + "  " + p.Text))
+		} else {
+			show(p.Text)
+		}
+	})
+	show("")
+	switch {
+	case ctx.Err() != nil:
+		a.Notef("The change goes on by itself. To see how far it is: dht apply with the same file")
+	case err == nil:
+		a.Notef("Every key is where it belongs.")
+	}
+	return err
+}
+
+func pollChange(ctx context.Context, c *client.Client, show func(monitor.Progress)) error {
+	var pace monitor.Pace
+	for {
+		change, err := c.Moving(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, events.ErrUnreachable): // once is no reason to stop
+		case err != nil:
+			return err
+		case len(change.Left) == 0:
+			return nil
+		default:
+			var progress monitor.Progress
+			progress, pace = pace.Next(change, time.Now())
+			show(progress)
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+		}
+	}
+}

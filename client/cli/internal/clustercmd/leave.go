@@ -1,0 +1,155 @@
+package clustercmd
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+func Drain(a *app.App) *cobra.Command {
+	var o changeOptions
+	cmd := &cobra.Command{
+		Use:   "drain NODE",
+		Short: "Take a node out of a running cluster: its keys go to the others first",
+		Long: "Take a node out of a running cluster: it brings its keys to the others, while all serve. When that is done\n" +
+			"it may be stopped. Take it out of the cluster file, too.",
+		Example:           "  dht drain mac",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: a.CompleteNode,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			err := changeMap(cmd.Context(), a, o, func(before *placement.Map) (events.Cluster, error) {
+				c, i, err := findNode(before, args[0])
+				if err != nil {
+					return c, err
+				}
+				c.Nodes = slices.Delete(c.Nodes, i, i+1)
+				if len(c.Nodes) < int(before.Copies()) {
+					err = fmt.Errorf("%w: copies = %s needs as many nodes: add one before %s leaves, or apply a file with fewer "+
+						"copies", events.ErrRefused, before.Copies(), args[0])
+				}
+				return c, err
+			})
+			if err == nil && !o.dryRun {
+				warnStillInFile(a, args[0])
+			}
+			return err
+		},
+	}
+	o.register(cmd)
+	return cmd
+}
+
+// warnStillInFile says that the cluster file still names a node that has left: dht apply would bring it back.
+func warnStillInFile(a *app.App, node string) {
+	if a.IsExample() {
+		return
+	}
+	if c, err := a.LoadConfig(); err == nil {
+		if _, err := c.Node(node); err == nil {
+			a.Notef("Take %s out of %s, too: dht apply would bring it back.", node, c.File)
+		}
+	}
+}
+
+// findNode is the map, to be changed, and the place of one of its nodes.
+func findNode(m *placement.Map, node string) (c events.Cluster, place int, err error) {
+	if place = m.Index(node); place < 0 {
+		err = fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, node)
+	}
+	return m.Cluster(), place, err
+}
+
+func Replace(a *app.App) *cobra.Command {
+	var o changeOptions
+	cmd := &cobra.Command{
+		Use:   "replace OLD NEW",
+		Short: "Put a new machine in the place of one that is gone for good",
+		Long: "Give the place of a node, and its rule, to a new machine. Start that one before, with a cluster file that\n" +
+			"names it. Where keys have several copies it takes over what the others hold.",
+		Example:           "  dht replace mac mini",
+		Args:              cobra.ExactArgs(2),
+		ValidArgsFunction: a.CompleteNode,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return changeMap(cmd.Context(), a, o, func(before *placement.Map) (events.Cluster, error) {
+				c, i, err := findNode(before, args[0])
+				if err == nil {
+					c.Nodes[i].Name = args[1]
+				}
+				return c, err
+			})
+		},
+	}
+	o.register(cmd)
+	return cmd
+}
+
+// markLost lets after say which nodes leave that are down: nobody waits for what they hold. Where
+// they may be the only ones that hold some keys, that wants loseKeys.
+func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys bool) (*placement.Map, error) {
+	var gone []string
+	keys, share := 0, 0.0
+	for _, n := range list {
+		switch {
+		case n.Up && !n.Info.Unavailable:
+			keys += n.Info.Keys
+		case after.Index(n.Name) < 0:
+			gone = append(gone, n.Name)
+			share += n.Expected
+		}
+	}
+	if len(gone) == 0 {
+		return after, nil
+	}
+	if enough := before.Majority(); len(gone) >= enough && !loseKeys {
+		const text = "%w: down: %s, and with that about %s that nobody else may have: start it first, or say --lose-keys"
+		return nil, fmt.Errorf(text, events.ErrRefused, app.JoinNames(gone), app.Plural(estimateLostKeys(keys, share), "key"))
+	}
+	next := after.Cluster()
+	next.Lost = maps.Clone(next.Lost)
+	if next.Lost == nil {
+		next.Lost = map[string]uint64{}
+	}
+	for _, name := range gone {
+		next.Lost[name] = next.Epoch
+	}
+	return placement.New(next)
+}
+
+// estimateLostKeys estimates how many keys nodes hold that are down, by their share and what the
+// others hold.
+func estimateLostKeys(others int, share float64) int {
+	return int(math.Round(float64(others) * share / max(1-share, 0.01)))
+}
+
+func ConfirmLoss(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "confirm-loss NODE",
+		Short: "Let a node whose data is lost for good serve again, without it",
+		Long: "With one copy of each key, a node that starts with an empty data directory serves nothing if the other\n" +
+			"nodes remember that it stored keys: its disk may only be unmounted. This command confirms that the data\n" +
+			"is lost. The node then reports its former keys as not found, and accepts writes.",
+		Example:           "  dht confirm-loss mac\n  dht load monday.jsonl",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: a.CompleteNode,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.ClientWithFallback(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if err := c.ConfirmLoss(cmd.Context(), args[0]); err != nil {
+				return err
+			}
+			a.Notef("%s serves again, without the keys that it had.", args[0])
+			return nil
+		},
+	}
+}

@@ -1,0 +1,183 @@
+package clustercmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/charmbracelet/x/ansi"
+	"github.com/dustin/go-humanize"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/client/monitor"
+	"dht/events"
+)
+
+// linePrinter prints what a monitor sees, in columns that fit the terminal.
+type linePrinter struct{ *term.Terminal }
+
+const (
+	timeColumn    = "15:04:05.000"
+	opColumn      = 6
+	sizeColumn    = 7
+	latencyColumn = 6
+	fixedWidth    = len(timeColumn) + 1 + opColumn + 1 + 1 + sizeColumn + 1 + latencyColumn + 2
+	answerWidth   = 28 // what three nodes say
+	narrowKey     = 12
+	wideKey       = 36
+	plainKey      = 20 // where nothing is cut
+)
+
+func (v linePrinter) show(l monitor.Line) error {
+	width := v.Width()
+	text := v.format(l, width)
+	if width > 0 {
+		text = ansi.Truncate(text, width, "…")
+	}
+	_, err := fmt.Fprintln(v, strings.TrimRight(text, " "))
+	return err
+}
+
+func (v linePrinter) format(l monitor.Line, width int) string {
+	at := v.Dim(l.Time.Local().Format(timeColumn)) + " "
+	switch {
+	case l.Lost > 0:
+		return at + v.Warn(pad("…", opColumn)+" "+droppedText(l.Lost)+": "+l.Detail)
+	case l.Op == "" && l.Event == "":
+		return at + v.Warn(pad("bus", opColumn)+" "+l.Detail)
+	}
+	size, took := "", ""
+	if l.Bytes > 0 {
+		size = humanize.Bytes(uint64(l.Bytes))
+	}
+	if l.Took > 0 {
+		took = app.FormatLatency(l.Took)
+	}
+	subject := l.Key
+	if l.Event != "" && len(subject) == 0 {
+		subject, l.Node = []byte(l.Node), ""
+	}
+	return at + v.operation(l) + " " + keyCell(subject, width) + " " + v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, latencyColumn)) + "  " + v.answers(l)
+}
+
+// droppedText is how much a monitor left out. It is no loss: what the messages did is
+// done.
+func droppedText(messages int64) string { return app.Plural(int(messages), "message") + " not shown" }
+
+// operation is the operation, or what happened.
+func (v linePrinter) operation(l monitor.Line) string {
+	word := pad(string(l.Op)+string(l.Event), opColumn)
+	switch l.Event {
+	case events.EventUp:
+		return v.Good(word)
+	case events.EventDown, events.EventCorrupt, events.EventMapMismatch:
+		return v.Bad(word)
+	}
+	return v.Bold(word)
+}
+
+// keyCell is cut to what is left of the terminal's width, and padded.
+func keyCell(k []byte, width int) string {
+	text := term.Legible(k)
+	if width == 0 {
+		return pad(text, plainKey)
+	}
+	room := min(max(width-fixedWidth-answerWidth, narrowKey), wideKey)
+	return pad(ansi.Truncate(text, room, "…"), room)
+}
+
+// answers is who said what: those who did something, then who was silent, then who
+// refused to own the key; the end may be cut.
+func (v linePrinter) answers(l monitor.Line) string {
+	if l.Event != "" {
+		return strings.TrimSpace(term.Visible(l.Node) + " " + v.eventWord(l.Event) + " " + v.Dim(l.Detail))
+	}
+	var parts, refused, silent, left []string
+	for _, group := range groupAnswers(l.Answers) {
+		switch group[0].Status {
+		case events.StatusNotStored:
+			refused = namesOf(group)
+		case events.StatusSilent:
+			silent = namesOf(group)
+		case events.StatusLeft:
+			left = namesOf(group)
+		default:
+			parts = append(parts, v.answer(namesOf(group), group[0]))
+		}
+	}
+	if len(left) > 0 { // its coordinator brings it a copy
+		parts = append(parts, v.Dim(strings.Join(left, " ")+" later"))
+	}
+	if len(silent) > 0 {
+		parts = append(parts, v.Bad(strings.Join(silent, " ")+" silent"))
+	}
+	if len(refused) > 0 {
+		parts = append(parts, v.Dim(strings.Join(refused, " ")+" no"))
+	}
+	if l.Subject == "" {
+		parts = append(parts, v.Dim("over TCP"))
+	}
+	if l.Detail != "" {
+		parts = append(parts, v.Bad(l.Detail))
+	}
+	return strings.Join(parts, "  ")
+}
+
+func (v linePrinter) eventWord(t events.EventType) string {
+	switch t {
+	case events.EventPut:
+		return v.Good("stored")
+	case events.EventDelete:
+		return v.Good("deleted")
+	}
+	return ""
+}
+
+// groupAnswers puts answers together that say the same.
+func groupAnswers(answers []monitor.Answer) (groups [][]monitor.Answer) {
+	for _, a := range answers {
+		i := slices.IndexFunc(groups, func(group []monitor.Answer) bool {
+			first := group[0]
+			return first.Status == a.Status && (first.Detail == a.Detail || a.Status == events.StatusNotStored)
+		})
+		if i < 0 {
+			groups = append(groups, nil)
+			i = len(groups) - 1
+		}
+		groups[i] = append(groups[i], a)
+	}
+	return groups
+}
+
+func namesOf(group []monitor.Answer) (names []string) {
+	for _, a := range group {
+		names = append(names, term.Visible(a.Node))
+	}
+	return names
+}
+
+// answer is what nodes say alike, as a does.
+func (v linePrinter) answer(names []string, a monitor.Answer) string {
+	node, word := strings.Join(names, " "), string(a.Status)
+	switch a.Status {
+	case events.StatusStored, events.StatusFound, events.StatusDeleted, events.StatusListed:
+		return node + " " + v.Good(word)
+	case events.StatusAbsent, events.StatusUnchanged:
+		return node + " " + word
+	case events.StatusSuperseded:
+		return node + " " + v.Warn(word)
+	}
+	if a.Detail != "" {
+		word += ": " + a.Detail
+	}
+	return node + " " + v.Bad(word)
+}
+
+func pad(text string, width int) string {
+	return text + strings.Repeat(" ", max(0, width-ansi.StringWidth(text)))
+}
+
+func padLeft(text string, width int) string {
+	return strings.Repeat(" ", max(0, width-ansi.StringWidth(text))) + text
+}

@@ -1,0 +1,68 @@
+package clustercmd
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/charmbracelet/colorprofile"
+	"github.com/charmbracelet/x/ansi"
+
+	"dht/client/cli/term"
+	"dht/client/monitor"
+	"dht/events"
+)
+
+// TestLines_NotShownIsNotLost holds that what a monitor leaves out does not read
+// as if keys were gone.
+func TestLines_NotShownIsNotLost(t *testing.T) {
+	line := linePrinter{term.New(&strings.Builder{})}.format(monitor.Line{Lost: 9615, Detail: "this monitor is too slow"}, 0)
+	if !strings.HasSuffix(line, " 9615 messages not shown: this monitor is too slow") || strings.Contains(line, "lost") {
+		t.Errorf("it says %q", line)
+	}
+}
+
+// hostile sets a window's title, then turns to red in the 8-bit way, turns
+// writing round, and begins a line of its own.
+const hostile = "\x1b]0;title\a\u009b31m\u202e\x7f\n\r"
+
+// obeys reports whether a terminal would do something other than show out's
+// lines and colours.
+func obeys(out string) bool {
+	text := strings.ReplaceAll(ansi.Strip(out), "\n", "")
+	return term.Visible(text) != text || strings.Contains(out, "\x1b]") || strings.Contains(out, "\u009b")
+}
+
+// TestLines_Hostile shows what anybody can publish on the bus.
+func TestLines_Hostile(t *testing.T) {
+	t.Setenv("TERM", "xterm")
+	t.Setenv("NO_COLOR", "")
+	answer := monitor.Answer{Node: "n" + hostile, Status: events.Status("s" + hostile), Detail: hostile}
+	stored, silent, refused := answer, answer, answer
+	stored.Status, silent.Status, refused.Status = events.StatusStored, events.StatusSilent, events.StatusNotStored
+	for _, l := range []monitor.Line{
+		{Op: events.Op("get" + hostile), Key: []byte(hostile), Detail: hostile,
+			Answers: []monitor.Answer{answer, stored, silent, refused}},
+		{Event: events.EventType("put" + hostile), Node: hostile, Key: []byte("k"), Detail: hostile},
+		{Event: events.EventUp, Node: hostile},
+		{Lost: 2, Detail: hostile},
+		{Detail: hostile},
+	} {
+		l.Time = time.Unix(0, 0)
+		for force, profile := range map[string]colorprofile.Profile{"0": colorprofile.NoTTY, "1": colorprofile.ANSI} {
+			t.Setenv("CLICOLOR_FORCE", force)
+			var out bytes.Buffer
+			to := term.New(&out)
+			if to.Profile() != profile {
+				t.Fatalf("the colours are %v, want %v", to.Profile(), profile)
+			}
+			if err := (linePrinter{to}).show(l); err != nil {
+				t.Fatal(err)
+			}
+			if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) {
+				t.Errorf("a terminal would obey %q", &out)
+			}
+		}
+	}
+}

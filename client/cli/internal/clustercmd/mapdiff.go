@@ -1,0 +1,281 @@
+package clustercmd
+
+import (
+	"cmp"
+	"fmt"
+	"math/big"
+	"slices"
+	"strconv"
+
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+type changeJSON struct {
+	Before   mapJSON          `json:"before"`
+	After    mapJSON          `json:"after"`
+	Exact    bool             `json:"exact"`
+	Nodes    []nodeChangeJSON `json:"nodes"`
+	Moves    []moveJSON       `json:"moves"`
+	Stranded []string         `json:"stranded,omitempty"` // who leaves, and may have what nobody else has
+}
+
+type mapJSON struct {
+	Name     string        `json:"name"`
+	Epoch    uint64        `json:"epoch"`
+	Copies   events.Copies `json:"copies"`
+	HashTags bool          `json:"hash_tags,omitempty"`
+}
+
+type nodeChangeJSON struct {
+	Name    string     `json:"name"`
+	Before  *shareJSON `json:"before,omitempty"`
+	After   *shareJSON `json:"after,omitempty"`
+	*amount            // that it holds now; absent: it was not asked, or is down
+}
+
+type shareJSON struct {
+	Rule  string  `json:"rule"`
+	Share float64 `json:"share"`
+}
+
+type moveJSON struct {
+	Prefix  string  `json:"prefix,omitempty"`
+	Tagged  bool    `json:"tagged,omitempty"` // only keys with a hash tag
+	From    string  `json:"from,omitempty"`
+	To      string  `json:"to,omitempty"`
+	Share   float64 `json:"share"`
+	*amount         // that it is, about; absent: nobody knows
+}
+
+// compareFiles shows what the wanted file would change where another one is in force.
+func compareFiles(a *app.App, wanted *configs.Config, other string) error {
+	config, err := configs.Load(other)
+	if err != nil {
+		return err
+	}
+	before, err := config.Map()
+	if err != nil {
+		return err
+	}
+	after, err := wanted.Map()
+	if err != nil {
+		return err
+	}
+	if err := showChange(a, before, after, placement.Compare(before, after), nil); err != nil {
+		return err
+	}
+	return wanted.Follows(before)
+}
+
+// showChange shows what happens to the keys, in figures too where nodes have said what they hold.
+func showChange(a *app.App, before, after *placement.Map, change placement.Change, now *usage) error {
+	if a.JSON {
+		return a.PrintJSON(newChangeJSON(before, after, change, now))
+	}
+	drawChange(a, before, after, change, now)
+	return nil
+}
+
+func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage) changeJSON {
+	out := changeJSON{
+		Before: mapJSON{before.Name(), before.Epoch(), before.Copies(), before.HashTags()},
+		After:  mapJSON{after.Name(), after.Epoch(), after.Copies(), after.HashTags()},
+		Exact:  c.Exact, Moves: []moveJSON{}}
+	kept := func(n *placement.NodeShare) *shareJSON {
+		if n == nil {
+			return nil
+		}
+		return &shareJSON{n.Rule, app.Float(n.Share)}
+	}
+	for _, n := range c.Nodes {
+		out.Nodes = append(out.Nodes, nodeChangeJSON{n.Name, kept(n.Before), kept(n.After), now.ofNode(n.Name)})
+	}
+	sizes := now.moveSizes(c)
+	for i, m := range c.Moves {
+		out.Moves = append(out.Moves, moveJSON{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To,
+			Share: app.Float(m.Share)})
+		if sizes != nil {
+			out.Moves[i].amount = sizes[i]
+		}
+	}
+	for _, n := range c.Stranded {
+		out.Stranded = append(out.Stranded, n.Name)
+	}
+	return out
+}
+
+func drawChange(a *app.App, before, after *placement.Map, c placement.Change, now *usage) {
+	fmt.Fprintf(a.Out, "%s, epoch %s, copies = %s%s\n\n", a.Out.Bold(transition(before.Name(), after.Name())),
+		transition(before.Epoch(), after.Epoch()), transition(before.Copies(), after.Copies()), hashTagsText(before, after))
+	head := []string{"NODE", "RULE", "BEFORE", "AFTER", ""}
+	if now != nil {
+		head = slices.Insert(head, 2, "KEYS", "DATA")
+	}
+	var rows [][]string
+	prefixes := false
+	for _, n := range c.Nodes {
+		row := nodeChangeRow(a, n, c.Exact)
+		if now != nil {
+			row = slices.Insert(row, 2, now.cells(n)...)
+		}
+		rows = append(rows, row)
+		prefixes = prefixes || n.Before != nil && n.Before.Prefix || n.After != nil && n.After.Prefix
+	}
+	a.Out.Table(head, rows)
+	fmt.Fprintln(a.Out)
+	if len(c.Moves) > 0 {
+		drawMoves(a, c, prefixes, now)
+	}
+	notes := changeNotes(a, before, after, c, now)
+	if prefixes {
+		notes = append(notes, prefixNote)
+	}
+	if len(c.Moves) > 0 && len(notes) > 0 {
+		fmt.Fprintln(a.Out)
+	}
+	for _, note := range notes {
+		fmt.Fprintln(a.Out, note)
+	}
+}
+
+// changeNotes are what the tables do not say.
+func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, now *usage) (notes []string) {
+	switch copies := before.Copies(); {
+	case len(c.Moves) == 0:
+		notes = append(notes, "No key moves.")
+	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
+		notes = totalNote(c, copies, now)
+	}
+	if c.Tagged {
+		notes = append(notes, "Keys that contain a {tag} are placed anew, because hash_tags changes.")
+	}
+	if more := len(c.Moves) - maxMoves; more > 0 {
+		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", app.Plural(more, "more move")))
+	}
+	if slices.Contains(now.moveSizes(c), nil) {
+		notes = append(notes, "?: who may hold those keys is down.")
+	}
+	for _, n := range c.Stranded {
+		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they are brought away.", n.Name,
+			a.Out.Bad(describeShare(n, c.Exact))))
+	}
+	if !c.Exact {
+		notes = append(notes, "Counted over random keys: there are too many cases to count exactly.")
+	}
+	return notes
+}
+
+// totalNote adds up what moves: without figures, of the keys that no prefix claims.
+func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
+	sum, sizes := new(big.Rat), now.moveSizes(c)
+	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
+		sum := total(sizes)
+		return []string{"In all about " + sum.estimate() + " move."}
+	}
+	for _, m := range c.Moves {
+		if m.Prefix == "" && !m.Tagged {
+			sum.Add(sum, m.Share)
+		}
+	}
+	if sum.Sign() == 0 {
+		return nil
+	}
+	what := "keys"
+	if copies > 1 {
+		what = "copies"
+		sum.Quo(sum, big.NewRat(int64(copies), 1))
+	}
+	text := fmt.Sprintf("In all %s of the %s move", fraction(sum, c.Exact), what)
+	if sizes != nil {
+		sum := total(sizes)
+		text += ": about " + sum.estimate()
+	}
+	return []string{text + "."}
+}
+
+// transition shows both where something changes.
+func transition[T comparable](before, after T) string {
+	if before == after {
+		return fmt.Sprint(after)
+	}
+	return fmt.Sprint(before) + " → " + fmt.Sprint(after)
+}
+
+// hashTagsText continues a heading with the hash_tags setting, if either map has it.
+func hashTagsText(before, after *placement.Map) string {
+	if !before.HashTags() && !after.HashTags() {
+		return ""
+	}
+	return ", hash_tags = " + transition(before.HashTags(), after.HashTags())
+}
+
+// movedKeys describes the keys that a move applies to.
+func movedKeys(m placement.Move) string {
+	switch {
+	case m.Prefix != "" && m.Tagged:
+		return "prefix " + strconv.Quote(m.Prefix) + " with a {tag}"
+	case m.Prefix != "":
+		return "prefix " + strconv.Quote(m.Prefix)
+	case m.Tagged:
+		return "with a {tag}"
+	}
+	return "others"
+}
+
+// nodeChangeRow is a node's row.
+func nodeChangeRow(a *app.App, n placement.NodeChange, exact bool) []string {
+	switch before, after := n.Before, n.After; {
+	case before == nil:
+		return []string{n.Name, after.Rule, "", shareCell(after, exact), a.Out.Good("joins")}
+	case after == nil:
+		return []string{n.Name, before.Rule, shareCell(before, exact), "", a.Out.Warn("leaves")}
+	case before.Rule != after.Rule:
+		return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), "was " + before.Rule}
+	default:
+		return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), ""}
+	}
+}
+
+func shareCell(n *placement.NodeShare, exact bool) string {
+	if n.Prefix {
+		return "its prefix"
+	}
+	return fraction(n.Share, exact)
+}
+
+// describeShare is what a node keeps, in a sentence.
+func describeShare(n placement.NodeShare, exact bool) string {
+	if n.Prefix {
+		return "the keys of " + n.Rule
+	}
+	return fraction(n.Share, exact) + " of all keys"
+}
+
+const maxMoves = 20 // that are drawn
+
+func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
+	head := []string{"FROM", "TO", "MOVES"}
+	if prefixes || c.Tagged {
+		head = append(head, "OF KEYS")
+	}
+	sizes := now.moveSizes(c)
+	if sizes != nil {
+		head = append(head, "ABOUT")
+	}
+	var rows [][]string
+	var shares []float64
+	for i, m := range c.Moves[:min(maxMoves, len(c.Moves))] {
+		row := []string{cmp.Or(m.From, "new copy"), cmp.Or(m.To, "given up"), fraction(m.Share, c.Exact && !m.Tagged)}
+		if prefixes || c.Tagged {
+			row = append(row, movedKeys(m))
+		}
+		if sizes != nil {
+			row = append(row, sizes[i].estimate())
+		}
+		rows, shares = append(rows, row), append(shares, app.Float(m.Share))
+	}
+	a.Out.Bars(head, rows, shares)
+}

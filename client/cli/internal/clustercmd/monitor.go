@@ -1,0 +1,166 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/monitor"
+	"dht/configs"
+	"dht/events"
+)
+
+func Monitor(a *app.App) *cobra.Command {
+	var limit timeLimit
+	var rate int
+	cmd := &cobra.Command{
+		Use:   "monitor [SUBJECT]",
+		Short: "Show the live bus: each request with what every node answered",
+		Long: "Show what goes over the bus until interrupted: a line for each request, with what every node\n" +
+			"answered and how long it took, and for whatever else happens at a node. SUBJECT is a NATS\n" +
+			"pattern of the requests and events to show; without one, everything of the cluster is shown.\n" +
+			"What cannot be shown in time is counted and said; no node waits for a monitor.",
+		Example: "  dht monitor\n  dht monitor 'dht.event.linux.>'\n  dht monitor dht.put --for 10s --json",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			pattern := ""
+			if len(args) == 1 {
+				pattern = args[0]
+			}
+			if rate < 1 {
+				return fmt.Errorf("%w--rate %d: at least one answer a second", app.ErrUsage, rate)
+			}
+			return limit.run(cmd, func(ctx context.Context) error { return runMonitor(ctx, a, pattern, rate) })
+		},
+	}
+	limit.register(cmd)
+	cmd.Flags().IntVar(&rate, "rate", events.WatchRate,
+		"answers a second that each node publishes, and once as many in a burst; the others are counted")
+	return cmd
+}
+
+// timeLimit holds the flag of commands that go on until they are interrupted, or
+// until their time is over.
+type timeLimit struct{ duration time.Duration }
+
+func (l *timeLimit) register(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&l.duration, "for", 0, "stop after this long")
+}
+
+func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) error {
+	ctx := cmd.Context()
+	limited, cancel := ctx, context.CancelFunc(func() {})
+	if cmd.Flags().Changed("for") {
+		if l.duration <= 0 {
+			return fmt.Errorf("%w--for %v: it must last for some time; without --for it goes on until Ctrl-C", app.ErrUsage, l.duration)
+		}
+		limited, cancel = context.WithTimeout(ctx, l.duration)
+	}
+	defer cancel()
+	err := run(limited)
+	if limited.Err() != nil && errors.Is(err, context.DeadlineExceeded) { // it was over before it had begun
+		err = nil
+	}
+	if err == nil && ctx.Err() != nil {
+		return events.ErrInterrupted
+	}
+	return err
+}
+
+func runMonitor(ctx context.Context, a *app.App, pattern string, rate int) error {
+	config, options, err := busOptions(a, "monitor", "redis-cli -h %s -p %s monitor shows what that node is sent")
+	if err != nil {
+		return err
+	}
+	filter, err := monitor.NewFilter(events.NewSubjects(config.Prefix), pattern)
+	if err != nil {
+		return err
+	}
+	conn, err := client.Dial(options)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := checkClusterName(ctx, conn, options); err != nil {
+		return err
+	}
+	a.Notef("watching %s on %s", filter, client.Addresses(conn.ConnectedUrl()))
+	left := int64(0)
+	err = monitor.Watch(ctx, conn, filter, rate, func(l monitor.Line) error {
+		left += l.Lost
+		return showLine(a, l)
+	})
+	noteDropped(a, left)
+	return err
+}
+
+// checkClusterName is [events.ErrWrongCluster] when the nodes on conn are of another cluster
+// than the one that was asked for.
+func checkClusterName(ctx context.Context, conn *nats.Conn, o client.Options) error {
+	if o.Cluster == "" {
+		return nil
+	}
+	o.Conn = conn
+	c, err := client.Connect(o)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if _, err = c.Map(ctx); !errors.Is(err, events.ErrWrongCluster) {
+		return nil // a monitor may be there before the nodes are
+	}
+	return err
+}
+
+func showLine(a *app.App, l monitor.Line) error {
+	if a.JSON {
+		return a.PrintJSON(l)
+	}
+	return linePrinter{a.Out}.show(l)
+}
+
+// noteDropped says in the end what was said when it happened.
+func noteDropped(a *app.App, n int64) {
+	if n > 0 {
+		a.Notef("%s in all", droppedText(n))
+	}
+}
+
+// ignoreAsyncErrors keeps the library from printing what a subscription could not take:
+// a monitor counts and shows that, and lines of JSON stay such.
+func ignoreAsyncErrors() nats.Option {
+	return nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
+}
+
+// busOptions is where to listen to the bus. Where there is none, the error says
+// what else to do, at that host and port.
+func busOptions(a *app.App, what, instead string) (*configs.Config, client.Options, error) {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return nil, client.Options{}, err
+	}
+	options, err := a.ClientOptions(config)
+	if err != nil {
+		return nil, client.Options{}, err
+	}
+	options.NATS = append(options.NATS, ignoreAsyncErrors())
+	addr := a.TCP
+	if addr == "" && len(options.Servers) == 0 {
+		addr = config.Nodes[0].TCP
+	}
+	if addr == "" {
+		return config, options, nil
+	}
+	if host, port, err := net.SplitHostPort(addr); err == nil && instead != "" {
+		instead = "; " + fmt.Sprintf(instead, host, port)
+	}
+	return nil, client.Options{}, fmt.Errorf("%w%s listens to the bus, and over TCP there is none%s", app.ErrUsage, what,
+		instead)
+}

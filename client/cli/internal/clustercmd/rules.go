@@ -1,0 +1,213 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"math/big"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+type ruleJSON struct {
+	Name   string  `json:"name"`
+	Rule   string  `json:"rule"`
+	Claims float64 `json:"claims"`
+	Share  float64 `json:"share"`
+}
+
+type overlapJSON struct {
+	Nodes []string `json:"nodes"`
+	Share float64  `json:"share"`
+}
+
+type rulesJSON struct {
+	Gaps     bool          `json:"gaps"`
+	Example  string        `json:"example,omitempty"` // a key that nobody keeps
+	Exact    bool          `json:"exact"`
+	HashTags bool          `json:"hash_tags,omitempty"`
+	Nodes    []ruleJSON    `json:"nodes"`
+	Overlaps []overlapJSON `json:"overlaps,omitempty"`
+}
+
+func Rules(a *app.App) *cobra.Command {
+	against, live := "", false
+	cmd := &cobra.Command{
+		Use:   "rules [FILE]",
+		Short: "Check a cluster file: what share each node keeps, overlaps, gaps",
+		Long: "Check a cluster file without any node: what share of all keys each node's rule claims and the node keeps, which\n" +
+			"rules overlap, and whether there is anything that a node would refuse to start with (exit status 1): a key that\n" +
+			"nobody keeps, two nodes with one address, an address that others cannot dial.\n\n" +
+			"With --against it shows what FILE would change where OTHER is in force: which keys move from whom to whom, and\n" +
+			"whether nodes would take it in the place of OTHER (else the exit status is 1). It changes nothing. How many\n" +
+			"keys that are says dht apply FILE --dry-run, which asks the nodes.",
+		Example:           "  dht rules\n  dht rules configs/three.toml\n  dht rules new.toml --against old.toml",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: app.CompleteFirst(app.CompleteFile("toml")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if live {
+				if len(args) > 0 || against != "" {
+					return fmt.Errorf("%w--live asks the nodes: leave out FILE and --against", app.ErrUsage)
+				}
+				return printLiveConfig(cmd.Context(), a)
+			}
+			load := a.LoadConfig
+			if len(args) == 1 {
+				load = func() (*configs.Config, error) { return configs.Load(args[0]) }
+			}
+			config, err := load()
+			if err != nil {
+				return err
+			}
+			if against != "" {
+				return compareFiles(a, config, against)
+			}
+			m, err := placement.Parse(config.Cluster())
+			if err != nil {
+				return err
+			}
+			return checkRules(a, config, m)
+		},
+	}
+	cmd.Flags().StringVar(&against, "against", "", "show what would change where the cluster file `OTHER` is in force")
+	_ = cmd.MarkFlagFilename("against", "toml")
+	cmd.Flags().BoolVar(&live, "live", false, "print a cluster file with what is in force")
+	return cmd
+}
+
+// printLiveConfig prints a cluster file with the map in force. What is no part of that is as the cluster file here has it, and the
+// addresses of nodes that are not in it as they say.
+func printLiveConfig(ctx context.Context, a *app.App) error {
+	c, err := a.ClientWithFallback(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	m, err := c.Map(ctx)
+	if err != nil {
+		return err
+	}
+	known, err := a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	if known.Name != m.Name() {
+		known = &configs.Config{Name: m.Name(), Prefix: known.Prefix}
+	}
+	at := app.NodeAddresses(nodes)
+	for _, n := range known.Nodes {
+		delete(at, n.Name)
+	}
+	text, err := known.Under(m.Cluster(), at).Text()
+	if err == nil {
+		_, err = a.Out.Write(text)
+	}
+	return err
+}
+
+func checkRules(a *app.App, config *configs.Config, m *placement.Map) error {
+	shares := m.Shares()
+	example, gap := m.Gap()
+	if a.JSON {
+		report := newRulesJSON(shares, example, gap)
+		report.HashTags = m.HashTags()
+		if err := a.PrintJSON(report); err != nil {
+			return err
+		}
+	} else {
+		drawRules(a, m, shares)
+	}
+	for _, n := range config.Nodes {
+		for _, flag := range config.Wants(n) {
+			a.Notef("%s starts only with %s", n.Name, flag)
+		}
+	}
+	_, err := config.Map()
+	return err
+}
+
+func newRulesJSON(s placement.Shares, example string, gap bool) rulesJSON {
+	out := rulesJSON{Gaps: gap, Example: example, Exact: s.Exact}
+	for _, n := range s.Nodes {
+		out.Nodes = append(out.Nodes, ruleJSON{n.Name, n.Rule, app.Float(n.Claims), app.Float(n.Share)})
+	}
+	for _, o := range s.Overlaps {
+		out.Overlaps = append(out.Overlaps, overlapJSON{o.Nodes, app.Float(o.Share)})
+	}
+	return out
+}
+
+// prefixNote stands below shares where a rule is a prefix.
+const prefixNote = "Shares are of the keys that no prefix claims: how many begin so depends on the keys."
+
+// maxDenominator is the largest denominator of a share that is shown as a fraction.
+const maxDenominator = 24
+
+// fraction formats a share: as a fraction if that is exact and small, otherwise as a percentage.
+func fraction(r *big.Rat, exact bool) string {
+	share := app.Float(r)
+	switch {
+	case exact && r.Denom().Cmp(big.NewInt(maxDenominator)) <= 0:
+		return r.RatString()
+	case share > 0 && share < 0.001: // which must not look like none
+		return "< 0.1%"
+	case exact:
+		return app.Percent(share)
+	}
+	return "≈ " + app.Percent(share)
+}
+
+func drawRules(a *app.App, m *placement.Map, s placement.Shares) {
+	fmt.Fprintf(a.Out, "%s, epoch %d, copies = %s%s\n\n", a.Out.Bold(m.Name()), m.Epoch(), m.Copies(), hashTagsText(m, m))
+	show := func(r *big.Rat) string { return fraction(r, s.Exact) }
+	var rows [][]string
+	var shares []float64
+	prefixes := false
+	for _, n := range s.Nodes {
+		claims, share, drawn := show(n.Claims), show(n.Share), app.Float(n.Share)
+		if n.Prefix {
+			prefixes = true
+			claims, share, drawn = "its prefix", "its prefix", -1
+		}
+		rows, shares = append(rows, []string{n.Name, n.Rule, claims, share}), append(shares, drawn)
+	}
+	a.Out.Bars([]string{"NODE", "RULE", "CLAIMS", "KEEPS"}, rows, shares)
+	fmt.Fprintln(a.Out)
+	for _, o := range s.Overlaps {
+		fmt.Fprintf(a.Out, "%s of all keys are claimed by %s: %s.\n", show(o.Share), strings.Join(o.Nodes, " and "),
+			describeOverlap(m.Copies(), o.Nodes))
+	}
+	if prefixes {
+		fmt.Fprintln(a.Out, prefixNote)
+	}
+	if !s.Exact {
+		fmt.Fprintln(a.Out, "Counted over random keys: these moduli are too large together to count exactly.")
+	}
+	if s.Gap.Sign() > 0 {
+		fmt.Fprintf(a.Out, "%s of all keys are kept by nobody.\n", a.Out.Bad(show(s.Gap)))
+	}
+}
+
+// describeOverlap says who keeps keys that several nodes claim.
+func describeOverlap(copies events.Copies, claimants []string) string {
+	switch {
+	case copies == events.EveryMatch:
+		return "each of them keeps them"
+	case int(copies) >= len(claimants):
+		return "each of them keeps a copy"
+	}
+	verb := " keeps"
+	if copies > 1 {
+		verb = " keep"
+	}
+	return strings.Join(claimants[:copies], " and ") + verb + " them, coming first in the map"
+}

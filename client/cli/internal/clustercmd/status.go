@@ -1,0 +1,153 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/monitor"
+	"dht/client/monitor/top"
+	"dht/events"
+)
+
+func Status(a *app.App) *cobra.Command {
+	var over time.Duration
+	cmd := &cobra.Command{
+		Use:        "status",
+		SuggestFor: []string{"info", "nodes", "ps"},
+		Short:      "Show the nodes at a glance",
+		Long: "Show the nodes at a glance, and what is wrong with them. Rates and latencies are those since each node's start,\n" +
+			"or with --over those of so long from now on. A wide terminal shows more.\n" +
+			"The exit status is 5 if a node is down or serves no keys.",
+		Example: "  dht status\n  dht status --over 5s\n  dht status --json | jq -r 'select(.up|not).name'",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if over < 0 {
+				return fmt.Errorf("%w--over %v: how long to look cannot be negative", app.ErrUsage, over)
+			}
+			c, err := a.ClientWithFallback(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			cards, err := sampleStatus(cmd.Context(), c, over)
+			if err != nil {
+				return err
+			}
+			if err := showStatus(a, cards, over); err != nil {
+				return err
+			}
+			showLeaving(cmd.Context(), a, c, cards)
+			return availabilityError(cards)
+		},
+	}
+	cmd.Flags().DurationVar(&over, "over", 0,
+		"measure rates and latencies for this long, rather than since each node's start")
+	return cmd
+}
+
+// showLeaving says which nodes are not done that have left the map, and so are in no table.
+func showLeaving(ctx context.Context, a *app.App, c *client.Client, cards []monitor.Card) {
+	if a.Quiet || a.JSON {
+		return
+	}
+	change, err := c.Moving(ctx)
+	if err != nil { // the table says as much
+		return
+	}
+	left := slices.DeleteFunc(change.Left, func(l client.Leaving) bool {
+		return slices.ContainsFunc(cards, func(c monitor.Card) bool { return c.Name == l.Node })
+	})
+	if len(left) > 0 {
+		fmt.Fprintln(a.Out, a.Out.Bad("Leaving the cluster: "+describeLeaving(left)+"."))
+	}
+}
+
+// describeLeaving says of each node what it has yet to do.
+func describeLeaving(list []client.Leaving) string {
+	var parts []string
+	for _, l := range list {
+		switch {
+		case !l.Up:
+			parts = append(parts, l.Node+" is down and waited for")
+		case l.Records > 0:
+			parts = append(parts, fmt.Sprintf("%s brings away %s", l.Node, app.Plural(l.Records, "key")))
+		default:
+			parts = append(parts, l.Node+" looks through its keys")
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// availabilityError is an error while a node is down or serves nothing: for scripts, which see no table.
+func availabilityError(cards []monitor.Card) error {
+	var down, idle []string
+	for _, c := range cards {
+		switch {
+		case !c.Up:
+			down = append(down, c.Name)
+		case c.ServesNothing:
+			idle = append(idle, c.Name)
+		}
+	}
+	switch {
+	case len(down) > 0:
+		return fmt.Errorf("%w from %s", events.ErrUnreachable, strings.Join(down, ", "))
+	case len(idle) > 0:
+		return fmt.Errorf("%w: no keys are served by %s", events.ErrOwnerOffline, strings.Join(idle, ", "))
+	}
+	return nil
+}
+
+// sampleStatus asks the nodes how they are; when rates are to be measured, twice.
+func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) ([]monitor.Card, error) {
+	list, err := c.Status(ctx)
+	first := monitor.Snapshot{}.Next(list)
+	if err != nil || over == 0 {
+		return first.Cards, err
+	}
+	select {
+	case <-time.After(over):
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	list, err = c.Status(ctx)
+	return first.Next(list).Cards, err
+}
+
+func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
+	if a.JSON {
+		for _, card := range cards {
+			if err := a.PrintJSON(card); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, line := range top.Table(cards, a.Out.Columns()) {
+		fmt.Fprintln(a.Out, a.Out.Plain(line))
+	}
+	if a.Quiet {
+		return nil
+	}
+	since := "since each node's start"
+	if over > 0 {
+		since = fmt.Sprintf("over %v", over)
+	}
+	fmt.Fprintln(a.Out, a.Out.Dim("Rates and latencies "+since+"."))
+	for _, card := range cards {
+		if journal := monitor.Journal(card.Stream); journal != "" {
+			fmt.Fprintln(a.Out, a.Out.Dim(card.Name+" "+journal+"."))
+		}
+	}
+	for _, fault := range monitor.Faults(cards) {
+		fmt.Fprintln(a.Out, a.Out.Bad(fault))
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	tea "charm.land/bubbletea/v2"
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/monitor/top"
+	"dht/events"
+)
+
+func Top(a *app.App) *cobra.Command {
+	var every time.Duration
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Watch the nodes on a full screen",
+		Long: "Watch the nodes on a full screen: their keys, rates and latencies, what is wrong, and each one in detail.\n" +
+			"It fits 80×24, uses more when there is more, and works over ssh.\n\n" +
+			"s and S sort by the next column or the one before, r the other way round; / filters, Esc ends that;\n" +
+			"arrows, j, k, g, G and PgUp, PgDn choose a node; Enter hides its details or shows them; q ends it.",
+		Example: "  dht top\n  dht top --every 5s\n  dht top --tcp 127.0.0.1:7401",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			keyboard, ok := terminalInput(a)
+			switch {
+			case !ok:
+				return fmt.Errorf("%wtop draws on a terminal: dht status --json says the same to a script", app.ErrUsage)
+			case every < 100*time.Millisecond:
+				return fmt.Errorf("%w--every %v: ten times a second is the most", app.ErrUsage, every)
+			}
+			return runTop(cmd.Context(), a, keyboard, every)
+		},
+	}
+	cmd.Flags().DurationVar(&every, "every", time.Second, "how often to look")
+	return cmd
+}
+
+// terminalInput is the terminal that a person types on, when there is one and what is
+// printed is seen there.
+func terminalInput(a *app.App) (*os.File, bool) {
+	in, ok := a.In.(*os.File)
+	if a.Session != nil { // a line of the shell has no input, but the shell's terminal
+		in, ok = os.Stdin, true
+	}
+	return in, ok && !a.JSON && a.Out.Live() && term.IsTerminal(int(in.Fd())) && os.Getenv("TERM") != "dumb"
+}
+
+// maxFPS is how often a second the screen may change: enough for a finger on a
+// key, little for a slow line.
+const maxFPS = 20
+
+func runTop(ctx context.Context, a *app.App, keyboard *os.File, every time.Duration) error {
+	looking, stop := context.WithCancel(ctx)
+	o := &poller{Flags: a.Flags}
+	o.Timeout = min(a.Timeout, max(every, time.Second/2)) // a node that is silent for longer is down, for now
+	defer o.close()
+	defer stop()
+	_, err := tea.NewProgram(top.New(func() top.Look { return o.poll(looking) }, every),
+		tea.WithContext(ctx), tea.WithInput(keyboard), tea.WithOutput(a.Out.Output()), tea.WithoutSignalHandler(),
+		tea.WithFPS(maxFPS), tea.WithColorProfile(a.Out.Profile())).Run()
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case err != nil:
+		return fmt.Errorf("draw on the terminal: %w", err)
+	}
+	return nil
+}
+
+// poller asks a cluster again and again, over a connection that it makes anew
+// when the old one does not help any more.
+type poller struct {
+	app.Flags
+
+	mu   sync.Mutex // held while asking
+	conn *client.Client
+}
+
+func (o *poller) poll(ctx context.Context) top.Look {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	list, err := o.status(ctx)
+	if errors.Is(err, events.ErrUnreachable) && o.conn != nil { // it may lead through a node that is gone
+		o.disconnect()
+		list, err = o.status(ctx)
+	}
+	look := top.Look{Nodes: list, Err: err}
+	if slices.ContainsFunc(list, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
+		look.Moving, _ = o.conn.Moving(ctx) // where that fails the next look shows it
+	}
+	look.At = time.Now()
+	return look
+}
+
+func (o *poller) status(ctx context.Context) (list []client.NodeStatus, err error) {
+	if o.conn == nil {
+		if o.conn, err = o.ClientWithFallback(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return o.conn.Status(ctx)
+}
+
+func (o *poller) disconnect() {
+	if o.conn != nil {
+		_ = o.conn.Close()
+		o.conn = nil
+	}
+}
+
+// close waits until nothing is asked any more.
+func (o *poller) close() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.disconnect()
+}

@@ -1,0 +1,111 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/client/monitor"
+)
+
+func Watch(a *app.App) *cobra.Command {
+	var limit timeLimit
+	var values bool
+	cmd := &cobra.Command{
+		Use:   "watch [PREFIX]",
+		Short: "Print changes of keys as they happen",
+		Long: "Print a line for each put, delete and expiry of a key that begins with PREFIX, of every key without one, until\n" +
+			"interrupted. What could not be shown is said. With --values each put has its value, up to 64 KiB: the one of that\n" +
+			"change, never a newer one.",
+		Example: "  dht watch user/\n  dht watch user/ --values\n  dht watch config/ --json | jq -r --unbuffered .key",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var o client.WatchOptions
+			if len(args) == 1 {
+				o.Prefix = []byte(args[0])
+			}
+			if values {
+				o.Values = maxWatchedValue
+			}
+			return limit.run(cmd, func(ctx context.Context) error { return runWatch(ctx, a, o) })
+		},
+	}
+	limit.register(cmd)
+	cmd.Flags().BoolVar(&values, "values", false, "with the value of each put")
+	return cmd
+}
+
+// maxWatchedValue is how long a value may be that comes with its change.
+const maxWatchedValue = 64 << 10
+
+func runWatch(ctx context.Context, a *app.App, o client.WatchOptions) error {
+	_, options, err := busOptions(a, "watch", "")
+	if err != nil {
+		return err
+	}
+	c, err := client.Connect(options)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	changes, err := c.WatchWith(ctx, o)
+	if err != nil {
+		return err
+	}
+	var losses lossReporter
+	show := func(l monitor.Line) error { return showLine(a, l) }
+	for change, err := range changes {
+		var lost *client.LostError
+		switch {
+		case errors.As(err, &lost):
+			err = losses.add(lost, show)
+		case err != nil:
+		case a.JSON:
+			err = a.PrintJSON(change.Report())
+		default:
+			err = showLine(a, monitor.Line{Time: change.ID.Time(), Event: change.Type, Node: change.Node, Key: change.Key,
+				Bytes: change.Bytes, Detail: term.Legible(change.Value)})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := losses.flush(show); err != nil {
+		return err
+	}
+	noteDropped(a, losses.total)
+	return nil
+}
+
+// lossReporter are shown once a second: whoever is too slow loses something with each
+// change that he sees.
+type lossReporter struct {
+	total   int64
+	pending monitor.Line // of what was not shown yet
+	shown   time.Time
+}
+
+func (l *lossReporter) add(lost *client.LostError, show func(monitor.Line) error) error {
+	l.total += lost.Events
+	l.pending.Lost += lost.Events
+	l.pending.Detail = lost.Why
+	if time.Since(l.shown) < time.Second {
+		return nil
+	}
+	return l.flush(show)
+}
+
+func (l *lossReporter) flush(show func(monitor.Line) error) error {
+	if l.pending.Detail == "" {
+		return nil
+	}
+	line := l.pending
+	l.pending, l.shown = monitor.Line{}, time.Now()
+	line.Time = l.shown
+	return show(line)
+}

@@ -1,0 +1,178 @@
+package keycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/events"
+)
+
+func Delete(a *app.App) *cobra.Command {
+	var prefix string
+	var yes bool
+	cmd := &cobra.Command{
+		Use:        "delete KEY… | --prefix TEXT",
+		SuggestFor: []string{"rm", "del", "remove"},
+		Short:      "Remove keys; removing what is not there is no error",
+		Long: "Remove keys, one or several, or with --prefix all that begin so, after a question on a terminal, which --yes\n" +
+			"answers. Removing what is not there is no error. When some cannot be removed the others are all the same, and\n" +
+			"the exit status is that of the first that could not.",
+		Example: "  dht delete greeting\n  dht delete a b c\n  dht delete --prefix user/ --yes",
+		Args: func(_ *cobra.Command, args []string) error {
+			if (len(args) > 0) == (prefix != "") {
+				return errors.New("either keys or a prefix")
+			}
+			return nil
+		},
+		ValidArgsFunction: a.CompleteKey,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if prefix != "" && !yes && !a.CanPrompt() {
+				return fmt.Errorf("%wnobody can be asked here whether to delete all that begins with %q: say --yes", app.ErrUsage,
+					prefix)
+			}
+			ctx, stop := app.WithInterrupt(cmd.Context())
+			defer stop()
+			c, err := a.Client(ctx)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			switch {
+			case prefix != "":
+				return deletePrefix(ctx, a, c, prefix, yes)
+			case len(args) == 1:
+				return deleteOne(ctx, a, c, []byte(args[0]))
+			}
+			return deleteKeys(ctx, a, c, args, func(r client.Result) {
+				if r.Status == events.StatusAbsent {
+					a.Notef("%s: absent", term.Legible(r.Key))
+				} else {
+					a.Notef("%s: deleted from %s", term.Legible(r.Key), a.Err.Bold(app.JoinNames(r.Holders())))
+				}
+			})
+		},
+	}
+	cmd.Flags().StringVar(&prefix, "prefix", "", "delete every key that begins with `TEXT`")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete without a question")
+	return cmd
+}
+
+func deleteOne(ctx context.Context, a *app.App, c *client.Client, key []byte) error {
+	result, err := c.Delete(ctx, key, writeOptions(a)...)
+	switch {
+	case err != nil:
+		return err
+	case a.JSON:
+		return a.PrintJSON(result.Report())
+	case result.Status == events.StatusAbsent:
+		a.Notef("absent: %s had nothing to delete", term.Visible(result.Node))
+	default:
+		a.Notef("deleted from %s", a.Err.Bold(app.JoinNames(result.Holders())))
+	}
+	return nil
+}
+
+// writeOptions is what a write wants that is printed as JSON: all of them.
+func writeOptions(a *app.App) (opts []client.Option) {
+	if a.JSON {
+		opts = append(opts, client.AllAnswers())
+	}
+	return opts
+}
+
+// deletePrefix deletes what the nodes list, though some may be silent: that is
+// said in the end.
+func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix string, yes bool) error {
+	var keys []string
+	var faults error
+	for k, err := range c.List(ctx, []byte(prefix)) {
+		if err != nil {
+			faults = errors.Join(faults, err)
+			continue
+		}
+		keys = append(keys, string(k.Key))
+	}
+	if len(keys) > 0 && !yes {
+		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
+		sure, err := a.Confirm(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", app.Plural(len(keys), "key"), first, last))
+		if err != nil {
+			return err
+		}
+		if !sure {
+			return fmt.Errorf("%w: nothing was deleted", events.ErrRefused)
+		}
+	}
+	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), faults))
+}
+
+// maxConcurrentDeletes is how many deletes are under way at a time.
+const maxConcurrentDeletes = 64
+
+// deleteStats counts what became of keys.
+type deleteStats struct {
+	deleted, absent, failed int
+	first                   error // why the first could not be deleted
+}
+
+func (d deleteStats) String() string {
+	text := "deleted " + app.Plural(d.deleted, "key")
+	if d.absent > 0 {
+		text += fmt.Sprintf(", %d not there", d.absent)
+	}
+	if d.failed > 0 {
+		text += fmt.Sprintf(", %d not deleted", d.failed)
+	}
+	return text
+}
+
+// deleteKeys deletes many at once and shows each in its turn, then the sum.
+func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string, show func(client.Result)) error {
+	var sum deleteStats
+	for some := range slices.Chunk(keys, maxConcurrentDeletes) {
+		results, errs := make([]client.Result, len(some)), make([]error, len(some))
+		var wait sync.WaitGroup
+		for i, key := range some {
+			wait.Go(func() { results[i], errs[i] = c.Delete(ctx, []byte(key), writeOptions(a)...) })
+		}
+		wait.Wait()
+		for i, r := range results {
+			sum.add(r, errs[i])
+			if a.JSON {
+				if err := a.PrintJSON(r.Report()); err != nil {
+					return err
+				}
+			} else if errs[i] == nil {
+				show(r)
+			}
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("%v, then: %w", sum, context.Cause(ctx))
+		}
+	}
+	if sum.failed > 0 {
+		return fmt.Errorf("%v; first: %w", sum, sum.first)
+	}
+	a.Notef("%v", sum)
+	return nil
+}
+
+func (d *deleteStats) add(r client.Result, err error) {
+	switch {
+	case err != nil:
+		if d.failed++; d.first == nil {
+			d.first = fmt.Errorf("%s: %w", term.Legible(r.Key), err)
+		}
+	case r.Status == events.StatusAbsent:
+		d.absent++
+	default:
+		d.deleted++
+	}
+}

@@ -1,0 +1,275 @@
+package keycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/host"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+func Demo(a *app.App) *cobra.Command {
+	copies := 1
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "The whole experiment in one process: scatter, restart, read back",
+		Long: "Three nodes with a NATS server each, on free ports and a temporary folder: put 100 random keys\n" +
+			"over the bus, hold every answer to the rules, list what each node keeps, stop all nodes,\n" +
+			"start them again and read everything back. With --copies 3 one node is stopped before that,\n" +
+			"and everything read back without it. The exit status says whether it all held.",
+		Example: "  dht demo\n  dht demo --copies 3",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if copies < 1 || copies > 3 {
+				return fmt.Errorf("%w--copies %d: the demo has three nodes, so 1, 2 or 3", app.ErrUsage, copies)
+			}
+			folder, err := os.MkdirTemp("", "dht-demo-")
+			if err != nil {
+				return fmt.Errorf("make a temporary folder: %w", err)
+			}
+			defer os.RemoveAll(folder)
+			return runDemo(a, cmd, folder, events.Copies(copies))
+		},
+	}
+	cmd.Flags().IntVar(&copies, "copies", copies, "of each key")
+	return cmd
+}
+
+const demoKeys = 100
+
+// demoIntro is how the demo begins, for each number of copies.
+var demoIntro = map[events.Copies]string{
+	1: "Putting %d random keys over the bus; every node decides by itself:",
+	2: "Putting %d random keys over the bus, two copies of each, both on disk before a put is done:",
+	3: "Putting %d random keys over the bus, three copies of each; a put is done when two are on disk:",
+}
+
+func runDemo(a *app.App, cmd *cobra.Command, folder string, copies events.Copies) error {
+	began := time.Now()
+	c, err := startCluster(cmd.Context(), a, folder, copies)
+	if err != nil {
+		return err
+	}
+	defer func() { c.Close() }()
+	text := io.Writer(a.Out)
+	if a.JSON {
+		text = io.Discard
+	}
+	fmt.Fprintf(text, "Three nodes, each with its own NATS server, joined: no central server.\n"+demoIntro[copies]+"\n\n",
+		demoKeys)
+	keys, err := demoScatter(a, cmd, c.Client)
+	if err != nil {
+		return err
+	}
+	if copies > 2 {
+		if err := readWithNodeDown(cmd.Context(), a, c, keys, text); err != nil {
+			return err
+		}
+	}
+	if err := c.Close(); err != nil {
+		return err
+	}
+	if c, err = startCluster(cmd.Context(), a, folder, copies); err != nil {
+		return fmt.Errorf("start again: %w", err)
+	}
+	found, err := readBack(cmd.Context(), a, c.Client, keys)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(text, "All nodes stopped and started again: %d of %d keys read back.\n", found, demoKeys)
+	for _, n := range c.nodes {
+		if err := readBackOverTCP(cmd.Context(), a, n, keys); err != nil {
+			return app.OneLine(err)
+		}
+	}
+	fmt.Fprintf(text, "And over TCP, as any Redis client does, whichever node is asked: %d of %d keys.\n",
+		found, demoKeys)
+	next := "Next: " + a.CommandLine("dht up")
+	if copies > 1 {
+		next = fmt.Sprintf("Write copies = %s into a cluster file for the same.", copies)
+	}
+	fmt.Fprintf(text, "%s\n", a.Out.Dim(fmt.Sprintf("It took %.1f s. %s", time.Since(began).Seconds(), next)))
+	return nil
+}
+
+// demoScatter puts random keys, shows where they went and holds that to the rules.
+func demoScatter(a *app.App, cmd *cobra.Command, c *client.Client) (keys [][]byte, err error) {
+	scattered, m, err := scatter(a, cmd, c, demoKeys)
+	if err == nil {
+		err = showScatter(a, m, scattered, "", nil)
+	}
+	if err == nil {
+		err = scatterError(scattered)
+	}
+	if err == nil {
+		err = verifyListing(cmd.Context(), c, m, scattered.ByNode)
+	}
+	return scattered.Names, err
+}
+
+// readWithNodeDown stops the last node, reads every key back, and starts it again.
+func readWithNodeDown(ctx context.Context, a *app.App, c *demoCluster, keys [][]byte, text io.Writer) error {
+	last := len(c.nodes) - 1
+	name := c.config.Nodes[last].Name
+	if err := c.nodes[last].Close(); err != nil {
+		return fmt.Errorf("stop %s: %w", name, err)
+	}
+	found, err := readBack(ctx, a, c.Client, keys)
+	if err != nil {
+		return fmt.Errorf("while %s is down: %w", name, err)
+	}
+	if err := c.restart(ctx, last); err != nil {
+		return fmt.Errorf("start %s again: %w", name, err)
+	}
+	fmt.Fprintf(text, "%s was stopped: %d of %d keys read back without it. It is up again.\n", name, found, demoKeys)
+	return nil
+}
+
+func readBack(ctx context.Context, a *app.App, c *client.Client, keys [][]byte) (found int, err error) {
+	step, end := a.Progress(len(keys), "read back")
+	defer end()
+	found, err = c.ReadBack(ctx, keys, step)
+	return found, app.OneLine(err)
+}
+
+// readBackOverTCP gets every key through one node, which forwards what it does
+// not own.
+func readBackOverTCP(ctx context.Context, a *app.App, n *host.Node, keys [][]byte) error {
+	c, err := client.ConnectTCP(ctx, n.TCPAddr().String(), client.Options{Timeout: a.Timeout})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_, err = c.ReadBack(ctx, keys, func() {})
+	return err
+}
+
+// verifyListing holds what the nodes list to the rules, and to what they answered.
+func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNode map[string]int) error {
+	listed := map[string]int{}
+	for k, err := range c.Keys(ctx, "", nil) {
+		if err != nil {
+			return err
+		}
+		if m.Ordinal(m.Index(k.Node), k.Key) == 0 {
+			return fmt.Errorf("%s keeps %q, which belongs to others", k.Node, k.Key)
+		}
+		listed[k.Node]++
+	}
+	for name, n := range byNode {
+		if listed[name] != n {
+			return fmt.Errorf("%s answered that it has %d keys and lists %d", name, n, listed[name])
+		}
+	}
+	return nil
+}
+
+// demoCluster is the built-in cluster in this process, with a client.
+type demoCluster struct {
+	*client.Client
+	config    *configs.Config // with the addresses that nodes have
+	listeners []net.Listener  // of the nodes' tcp addresses
+	nodes     []*host.Node
+}
+
+// startCluster starts every node of the built-in cluster file on free ports.
+func startCluster(ctx context.Context, a *app.App, folder string, copies events.Copies) (_ *demoCluster, err error) {
+	config, err := configs.Load("")
+	if err != nil {
+		return nil, err
+	}
+	config.Copies = copies
+	c := &demoCluster{config: config}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, c.Close())
+		}
+	}()
+	if err := c.listen(len(config.Nodes)); err != nil {
+		return nil, err
+	}
+	for i := range config.Nodes { // a cluster that is up on the usual ports is none of ours
+		n := &config.Nodes[i]
+		*n = configs.Node{Name: n.Name, Rule: n.Rule, TCP: c.listeners[i].Addr().String(), Bus: app.FreePort,
+			Data: filepath.Join(folder, n.Name)}
+	}
+	for i := range config.Nodes {
+		started, err := c.start(ctx, i)
+		if err != nil {
+			return nil, err
+		}
+		c.nodes = append(c.nodes, started)
+	}
+	for _, n := range c.nodes {
+		if err := n.Filled(ctx); err != nil {
+			return nil, err
+		}
+	}
+	c.Client, err = client.Connect(client.Options{Servers: []string{c.nodes[0].NATSAddr()}, Timeout: a.Timeout,
+		Route: client.RouteBroadcast})
+	return c, err
+}
+
+// start starts node i, which joins those that run.
+func (c *demoCluster) start(ctx context.Context, i int) (*host.Node, error) {
+	c.config.Nodes[i].Route = app.FreePort
+	known := *c.config // a node reads it as long as it runs
+	known.Nodes = slices.Clone(c.config.Nodes)
+	n, err := host.Open(ctx, host.Options{Config: &known, Node: known.Nodes[i], TCP: c.listeners[i], Build: app.BuildVersion()})
+	if err == nil {
+		c.config.Nodes[i].Route = n.RouteAddr().String() // the next ones join it there
+	}
+	return n, err
+}
+
+// restart starts node i again, which was closed, where the others know it to be.
+func (c *demoCluster) restart(ctx context.Context, i int) (err error) {
+	if c.listeners[i], err = net.Listen("tcp", c.config.Nodes[i].TCP); err != nil {
+		return err
+	}
+	n, err := c.start(ctx, i)
+	if err == nil {
+		c.nodes[i] = n
+	}
+	return err
+}
+
+// listen reserves n tcp addresses: the nodes must know them of each other before
+// the first one starts, and nobody else may take one meanwhile.
+func (c *demoCluster) listen(n int) error {
+	for range n {
+		l, err := net.Listen("tcp", app.FreePort)
+		if err != nil {
+			return fmt.Errorf("find a free port: %w", err)
+		}
+		c.listeners = append(c.listeners, l)
+	}
+	return nil
+}
+
+// Close stops the client and every node. It is idempotent.
+func (c *demoCluster) Close() (err error) {
+	if c.Client != nil {
+		err = c.Client.Close()
+	}
+	for _, n := range c.nodes {
+		err = errors.Join(err, n.Close())
+	}
+	for _, l := range c.listeners {
+		_ = l.Close() // fails when its node was started, and has closed it
+	}
+	return err
+}

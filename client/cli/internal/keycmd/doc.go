@@ -1,0 +1,3 @@
+// Package keycmd implements the commands that read and write keys: put, get, delete, keys, explain, dump, load, scatter
+// and demo.
+package keycmd

@@ -1,0 +1,163 @@
+package keycmd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/store"
+)
+
+func Dump(a *app.App) *cobra.Command {
+	var l keyFilter
+	var folder, output string
+	cmd := &cobra.Command{
+		Use:   "dump",
+		Short: "Print every key with its value as JSON lines, for dht load",
+		Long: "Print every key with its value as JSON lines, for dht load. A dump that fails ends with a line that\n" +
+			"says so, and dht load fails on that line. With -o, FILE is replaced only by a complete dump.",
+		Example: "  dht dump -o backup.jsonl\n  dht dump --node linux --prefix user/\n" +
+			"  dht dump --data FOLDER         while its node is down",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if folder != "" && l.node != "" {
+				return fmt.Errorf("%w--data reads a folder, --node asks a node: say one", app.ErrUsage)
+			}
+			dump := func(w io.Writer) error {
+				if folder != "" {
+					return dumpDirectory(cmd.Context(), a, w, folder, []byte(l.prefix))
+				}
+				return dumpCluster(cmd.Context(), a, w, l)
+			}
+			// /dev/stdout links to the file that the shell may be appending to, which must not be replaced.
+			if output != "" && output != "-" && output != "/dev/stdout" {
+				return replaceFile(output, dump)
+			}
+			err := dump(a.Out)
+			if err != nil && !a.Out.Live() {
+				_ = a.PrintJSON(client.IncompleteDump{Incomplete: true, Error: app.UserMessage(err)})
+			}
+			return err
+		},
+	}
+	l.register(a, cmd)
+	cmd.Flags().StringVar(&folder, "data", "", "read the data folder `FOLDER` itself, while its node is down")
+	cmd.Flags().StringVarP(&output, "output", "o", "", "write to `FILE` atomically; compressed if its name ends in .gz")
+	_ = cmd.MarkFlagDirname("data")
+	_ = cmd.MarkFlagFilename("output", "jsonl", "gz")
+	return cmd
+}
+
+func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter) error {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	step, end := func() {}, func() {}
+	if w != a.Out || !a.Out.Live() { // what is printed on a terminal shows how far it is
+		step, end = a.Progress(-1, "dump")
+	}
+	defer end()
+	var faults error
+	for item, err := range c.Dump(ctx, l.node, []byte(l.prefix)) {
+		if errors.Is(err, events.ErrRefused) { // as it is by every other node
+			return err
+		}
+		if err != nil {
+			faults = errors.Join(faults, err)
+			continue
+		}
+		if err := term.WriteJSON(w, item); err != nil {
+			return fmt.Errorf("write the dump: %w", err)
+		}
+		step()
+	}
+	if ctx.Err() != nil {
+		return events.ErrInterrupted
+	}
+	return app.OneLine(faults)
+}
+
+// dumpDirectory dumps a data directory without its node. Keys that a transaction has locked come last.
+func dumpDirectory(ctx context.Context, a *app.App, w io.Writer, dir string, prefix []byte) error {
+	report, err := store.Check(dir, store.Options{})
+	if err != nil {
+		return err
+	}
+	write := func(r events.Record) error {
+		return term.WriteJSON(w, client.Item{Key: r.Key, Value: r.Value, Version: r.Version, Expires: r.Expires,
+			Node: report.Owner.Node})
+	}
+	var intents []events.Record
+	err = store.Dump(dir, store.Options{}, func(r events.Record) error {
+		switch {
+		case ctx.Err() != nil:
+			return events.ErrInterrupted
+		case !bytes.HasPrefix(r.Key, prefix):
+			return nil
+		case r.IsIntent():
+			intents = append(intents, r)
+			return nil
+		}
+		return write(r)
+	})
+	if len(intents) == 0 || err != nil && !errors.Is(err, events.ErrCorrupt) {
+		return err
+	}
+	resolved, unresolved := resolveIntents(dir, intents)
+	for _, r := range resolved {
+		if !r.Live(time.Now()) {
+			continue
+		}
+		if err := write(r); err != nil {
+			return err
+		}
+	}
+	if len(resolved) > 0 {
+		a.Notef("resolved %s of unfinished transactions from this directory alone", app.Plural(len(resolved), "key"))
+	}
+	return app.OneLine(errors.Join(err, unresolved))
+}
+
+// resolveIntents resolves the intents whose primary key is in dir. The error names the others.
+func resolveIntents(dir string, intents []events.Record) (resolved []events.Record, _ error) {
+	primaries := map[string]events.Record{}
+	for _, r := range intents {
+		primaries[string(coordinator.PrimaryOf(r))] = events.Record{}
+	}
+	// After an error some primaries stay unknown, which is reported below.
+	_ = store.Dump(dir, store.Options{}, func(r events.Record) error {
+		if _, wanted := primaries[string(r.Key)]; wanted {
+			primaries[string(r.Key)] = r
+		}
+		return nil
+	})
+	var locked []string
+	for _, r := range intents {
+		primary := primaries[string(coordinator.PrimaryOf(r))]
+		if value, ok := coordinator.ResolveLocally(r, primary); ok && primary.Known() {
+			resolved = append(resolved, value)
+		} else {
+			locked = append(locked, strconv.Quote(string(r.Key)))
+		}
+	}
+	if len(locked) == 0 {
+		return resolved, nil
+	}
+	return resolved, fmt.Errorf("%w: the dump lacks %s of a transaction whose outcome this directory does not "+
+		"record: %s; start the node and dump the running cluster",
+		events.ErrBusy, app.Plural(len(locked), "key"), strings.Join(locked, ", "))
+}

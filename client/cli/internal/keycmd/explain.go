@@ -1,0 +1,193 @@
+package keycmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+func Explain(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "explain KEY",
+		Short:             "Show where a key belongs and why, and what each node answers now",
+		Example:           "  dht explain greeting",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			e, source, err := explain(a, cmd, []byte(args[0]))
+			switch {
+			case err != nil:
+				return err
+			case a.JSON:
+				return a.PrintJSON(e.Report(source))
+			}
+			printExplanation(a, e)
+			return nil
+		},
+	}
+}
+
+// explain asks the cluster; where no node answers, the cluster file's rules are
+// explained. That the key is not there, or its owner is not, is part of the
+// explanation and no error.
+func explain(a *app.App, cmd *cobra.Command, key []byte) (e client.Explanation, source string, err error) {
+	if err := events.CheckKey(key); err != nil {
+		return e, "", err
+	}
+	c, err := a.Client(cmd.Context())
+	if err == nil {
+		defer c.Close()
+		if e, err = c.Explain(cmd.Context(), key); e.Owners != nil {
+			return e, client.FromCluster, nil
+		}
+	}
+	if !errors.Is(err, events.ErrUnreachable) {
+		return e, "", err
+	}
+	config, err := a.LoadConfig()
+	if err != nil {
+		return e, "", err
+	}
+	m, err := config.Map()
+	if err != nil {
+		return e, "", err
+	}
+	a.Notef("no node answers; this is what the rules of %s say", config.File)
+	e = client.Explanation{Key: key, Explanation: m.Explain(key)}
+	for _, name := range m.Names(nil) {
+		e.Answers = append(e.Answers, events.Answer{Node: name, Status: events.StatusSilent})
+	}
+	return e, config.File, nil
+}
+
+func printExplanation(a *app.App, e client.Explanation) {
+	out := a.Out
+	hashed := "key " + out.Bold(term.Legible(e.Key))
+	if e.Tag != nil {
+		tag := out.Bold(term.Legible(e.Tag))
+		fmt.Fprintf(out, "The %s is placed by its hash tag, %s.\n", hashed, tag)
+		hashed = "tag " + tag
+	}
+	if len(e.Hashes) > 0 {
+		fmt.Fprintf(out, "The %s has these hashes:\n\n", hashed)
+	} else {
+		fmt.Fprintf(out, "No rule takes a hash of the %s.\n", hashed)
+	}
+	for _, h := range placement.Hashes() {
+		if hex, ok := e.Hashes[h]; ok {
+			fmt.Fprintf(out, "  %-7s %s\n", h, hex)
+		}
+	}
+	fmt.Fprint(out, "\nEvery node tries its rule, in the order of the map:\n\n")
+	var rows [][]string
+	for _, t := range e.Trials {
+		claims := out.Dim("no")
+		if t.Claims {
+			claims = out.Good("yes")
+		}
+		rows = append(rows, []string{"  " + t.Node, t.Rule, claims, t.Why})
+	}
+	out.Table([]string{"  NODE", "RULE", "CLAIMS IT", "BECAUSE"}, rows)
+	fmt.Fprintf(out, "\nSo it belongs to %s.", out.Bold(strings.Join(e.Owners, ", then ")))
+	fmt.Fprint(out, " Asked now, the nodes answer:\n\n")
+	rows = nil
+	for _, answer := range sortedAnswers(e) {
+		why := term.Visible(describeAnswer(e, answer))
+		if e.Behind(answer.Node) {
+			why = out.Warn(why)
+		}
+		rows = append(rows, []string{"  " + answer.Node, styleStatus(a, answer.Status), why})
+	}
+	out.Table([]string{"  NODE", "ANSWER", ""}, rows)
+}
+
+func styleStatus(a *app.App, s events.Status) string {
+	switch s {
+	case events.StatusFound, events.StatusStored:
+		return a.Out.Good(string(s))
+	case events.StatusNotStored, events.StatusAbsent, events.StatusDeleted:
+		return a.Out.Dim(string(s))
+	}
+	return a.Out.Bad(string(s))
+}
+
+// sortedAnswers are the answers as they are to be read: where a key has several copies its
+// owners come first, in their order.
+func sortedAnswers(e client.Explanation) []events.Answer {
+	list := slices.Clone(e.Answers)
+	if e.Copies > 1 {
+		rank := func(a events.Answer) int {
+			if i := slices.Index(e.Owners, a.Node); i >= 0 {
+				return i
+			}
+			return len(e.Owners)
+		}
+		slices.SortStableFunc(list, func(a, b events.Answer) int { return cmp.Compare(rank(a), rank(b)) })
+	}
+	return list
+}
+
+// describeAnswer says in words what an answer means.
+func describeAnswer(e client.Explanation, a events.Answer) string {
+	owns := slices.Contains(e.Owners, a.Node)
+	switch a.Status {
+	case events.StatusFound, events.StatusDeleted, events.StatusAbsent:
+		return describeCopy(e, a, owns)
+	case events.StatusNotStored:
+		return a.Reason
+	case events.StatusSilent:
+		return describeNoAnswer(e, owns)
+	}
+	return a.Error
+}
+
+// describeNoAnswer says what it means that a node does not answer.
+func describeNoAnswer(e client.Explanation, owns bool) string {
+	switch {
+	case !owns:
+		return "no answer"
+	case e.Enough():
+		return "no answer; the other owners are enough"
+	case len(e.Owners) == 1:
+		return "no answer: it is the owner, so the key can be neither read nor written now"
+	}
+	return "no answer: too few owners are up, so the key can be neither read nor written now"
+}
+
+// describeCopy says what a node has of the key.
+func describeCopy(e client.Explanation, a events.Answer, owns bool) string {
+	written := writtenAt(a.Version, time.Now())
+	switch behind := e.Behind(a.Node); {
+	case behind && a.Version.IsZero():
+		return "does not have it yet"
+	case behind:
+		return "has an older version, " + written
+	case a.Status == events.StatusDeleted:
+		return "it was deleted, or has expired"
+	case a.Status == events.StatusAbsent:
+		return "it owns the key, and nothing is stored"
+	case !owns:
+		return app.Plural(len(a.Value), "byte") + ", " + written + ", kept from before the rules changed"
+	}
+	return app.Plural(len(a.Value), "byte") + ", " + written
+}
+
+// writtenAt is when a version was written, as far as that is known: versions go on from the newest one, so they are
+// ahead of the time for long where some clock once was.
+func writtenAt(v events.Version, now time.Time) string {
+	if v.Time().Sub(now) > time.Minute {
+		return "written at an unknown time, as a clock was wrong"
+	}
+	return "written " + v.Time().Format("2006-01-02 15:04:05.000")
+}

@@ -1,0 +1,74 @@
+package keycmd
+
+import (
+	"fmt"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/events"
+)
+
+// getJSON is a value and where it is.
+type getJSON struct {
+	client.KeyText
+	Value   *string        `json:"value,omitempty"`
+	Value64 []byte         `json:"value64,omitempty"`
+	Version events.Version `json:"version"`
+	Expires int64          `json:"expires,omitempty"`
+	Node    string         `json:"node"`
+}
+
+func Get(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:        "get KEY",
+		SuggestFor: []string{"cat", "read"},
+		Short:      "Print the value stored under a key",
+		Long: "Print the exact bytes stored under a key; in a shell, a newline after them. On a terminal what is no text is\n" +
+			"written as \\x1b, for a terminal would obey it.",
+		Example:           "  dht get greeting\n  dht get photo > photo.jpg",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
+		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			result, err := c.Get(cmd.Context(), []byte(args[0]))
+			if err != nil {
+				return err
+			}
+			return printValue(a, result)
+		}),
+	}
+}
+
+func printValue(a *app.App, r client.Result) error {
+	if a.JSON {
+		out := getJSON{KeyText: client.TextOf(r.Key), Version: r.Version, Expires: r.Expires, Node: r.Node}
+		if text := string(r.Value); utf8.ValidString(text) {
+			out.Value = &text
+		} else {
+			out.Value64 = r.Value
+		}
+		return a.PrintJSON(out)
+	}
+	if a.Out.Live() {
+		r.Value = escapeValue(a, r.Value)
+	}
+	if a.Out.Live() || a.Session != nil {
+		r.Value = append(r.Value, '\n')
+	}
+	if _, err := a.Out.Write(r.Value); err != nil {
+		return fmt.Errorf("print value: %w", err)
+	}
+	return nil
+}
+
+// escapeValue is a value for a terminal, which must not obey what is stored.
+func escapeValue(a *app.App, value []byte) []byte {
+	text := term.Escaped(string(value), "\n\t")
+	if text != string(value) {
+		a.Notef("what is no text is written as \\x1b; a file or a pipe gets the bytes themselves")
+	}
+	return []byte(text)
+}

@@ -1,0 +1,89 @@
+package keycmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+)
+
+func Put(a *app.App) *cobra.Command {
+	var ttl time.Duration
+	cmd := &cobra.Command{
+		Use:        "put KEY [VALUE]",
+		SuggestFor: []string{"set", "store"},
+		Short:      "Store a value under a key",
+		Long: "Store a value under a key. Without VALUE, or with -, the value is read from stdin; an empty one is stored only\n" +
+			"when it is asked for, with '' or -. What begins with - goes behind --.",
+		Example:           "  dht put greeting hello\n  dht put photo < photo.jpg\n  dht put session abc --ttl 10m\n  dht put temperature -- -5",
+		Args:              cobra.RangeArgs(1, 2),
+		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var opts []client.Option
+			if cmd.Flags().Changed("ttl") {
+				if ttl <= 0 {
+					return fmt.Errorf("%w--ttl %v: a value must live for some time", app.ErrUsage, ttl)
+				}
+				opts = append(opts, client.TTL(ttl))
+			}
+			value, err := readValue(cmd.Context(), a, args[1:])
+			if err != nil {
+				return err
+			}
+			return put(a, cmd, args[0], value, opts)
+		},
+	}
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "forget the value after this long: 10s, 5m, 24h, 7d")
+	return cmd
+}
+
+func put(a *app.App, cmd *cobra.Command, key string, value []byte, opts []client.Option) error {
+	c, err := a.Client(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	result, err := c.Put(cmd.Context(), []byte(key), value, append(opts, writeOptions(a)...)...)
+	if err != nil {
+		return err
+	}
+	if a.JSON {
+		return a.PrintJSON(result.Report())
+	}
+	a.Notef("stored on %s", a.Err.Bold(app.JoinNames(result.Holders())))
+	return nil
+}
+
+// missingValueHint is what to do where a value is missing: nothing is taken for none.
+const missingValueHint = "write the value after the key; '' is the empty one"
+
+// readValue is the argument, or all of stdin. Stdin that has nothing is an empty value
+// only where - asks for it.
+func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
+	said := len(args) == 1
+	switch {
+	case said && args[0] != "-":
+		return []byte(args[0]), nil
+	case a.In == nil:
+		return nil, fmt.Errorf("%w%s", app.ErrUsage, missingValueHint)
+	case !said && a.StdinIsTerminal() && (a.JSON || a.Quiet): // where a wait could not be explained
+		return nil, fmt.Errorf("%w%s, - reads what is typed", app.ErrUsage, missingValueHint)
+	}
+	value, err := io.ReadAll(io.LimitReader(a.Stdin(ctx, "the value"), events.MaxValue+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read the value from stdin: %w", err)
+	case len(value) > events.MaxValue:
+		return nil, fmt.Errorf("%w: a value is at most %d bytes long, and there is more on stdin", events.ErrTooLarge,
+			events.MaxValue)
+	case len(value) == 0 && !said:
+		return nil, fmt.Errorf("%wthere is nothing on stdin: %s, and so is - here", app.ErrUsage, missingValueHint)
+	}
+	return value, nil
+}

@@ -1,0 +1,154 @@
+package keycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/nodes/placement"
+)
+
+type scatterJSON struct {
+	Keys       int            `json:"keys"`
+	Stored     int            `json:"stored"`
+	Missing    int            `json:"missing"`
+	Duplicates int            `json:"duplicates"`
+	ByNode     map[string]int `json:"by_node"`           // copies
+	Repair     int            `json:"repair,omitempty"`  // copies that an owner does not have yet
+	Removed    *int           `json:"removed,omitempty"` // with --clean
+}
+
+func Scatter(a *app.App) *cobra.Command {
+	count, chart, clean := 100, "", false
+	cmd := &cobra.Command{
+		Use:     "scatter",
+		Short:   "Put random keys, hold every node's answers to the rules, show who keeps what",
+		Long:    "Put random alphanumeric keys, ask every node about each, and hold the answers to the rules. A key that is missing or kept twice makes the exit status 1. With --clean the keys are deleted in the end.",
+		Example: "  dht scatter --count 1000\n  dht scatter --count 1000 --svg scatter.svg\n  dht scatter --clean",
+		Args:    cobra.NoArgs,
+		PreRunE: func(*cobra.Command, []string) error {
+			if count < 1 {
+				return fmt.Errorf("%w--count %d: at least one key", app.ErrUsage, count)
+			}
+			return a.CheckChart(chart)
+		},
+		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
+			s, m, err := scatter(a, cmd, c, count)
+			var removed *int
+			var left error
+			if clean {
+				removed, left = cleanScatter(a, cmd, c, s)
+			}
+			if err == nil {
+				err = showScatter(a, m, s, chart, removed)
+			}
+			if err == nil {
+				err = scatterError(s)
+			}
+			return app.OneLine(errors.Join(err, left))
+		}),
+	}
+	cmd.Flags().IntVar(&count, "count", count, "how many keys")
+	cmd.Flags().BoolVar(&clean, "clean", false, "delete the keys again")
+	cmd.Flags().StringVar(&chart, "svg", "", "draw a chart into `FILE`; - prints it instead of the table")
+	_ = cmd.MarkFlagFilename("svg", "svg")
+	return cmd
+}
+
+// scatter puts random keys, and returns the map that they were held to.
+func scatter(a *app.App, cmd *cobra.Command, c *client.Client, count int) (s client.Scattered, m *placement.Map, err error) {
+	step, end := a.Progress(count, "scatter")
+	s, err = c.Scatter(cmd.Context(), count, step)
+	end()
+	if err == nil {
+		m, err = c.Map(cmd.Context())
+	}
+	return s, m, err
+}
+
+// cleanScatter deletes what was scattered, though the scatter was interrupted.
+func cleanScatter(a *app.App, cmd *cobra.Command, c *client.Client, s client.Scattered) (*int, error) {
+	step, end := a.Progress(len(s.Tried), "clean")
+	defer end()
+	removed, err := c.Clean(context.WithoutCancel(cmd.Context()), s, step)
+	if err != nil {
+		return &removed, fmt.Errorf("%s deleted again, %d not: %w", app.Plural(removed, "key"), len(s.Tried)-removed, err)
+	}
+	a.Notef("%s deleted again", app.Plural(removed, "key"))
+	return &removed, nil
+}
+
+func showScatter(a *app.App, m *placement.Map, s client.Scattered, chart string, removed *int) error {
+	switch {
+	case chart == "-":
+		return writeSVG(a.Out, m, s)
+	case a.JSON:
+		out := scatterJSON{s.Keys, s.Stored, s.Missing, s.Duplicates, s.ByNode, s.Repair, removed}
+		if err := a.PrintJSON(out); err != nil {
+			return err
+		}
+	default:
+		drawScatter(a, m, s)
+	}
+	if chart == "" {
+		return nil
+	}
+	return app.SaveChart(chart, func(w io.Writer) error { return writeSVG(w, m, s) })
+}
+
+// scatterError is why a scatter does not hold.
+func scatterError(s client.Scattered) error {
+	if s.Missing+s.Duplicates == 0 {
+		return nil
+	}
+	return fmt.Errorf("%d of %d keys are missing, %d are kept where the rules do not say; first: %w", s.Missing, s.Keys,
+		s.Duplicates, s.Faults[0])
+}
+
+// scatterSummary is what there is to say of a scatter, in one line.
+func scatterSummary(s client.Scattered) string {
+	if s.Missing+s.Duplicates > 0 {
+		return fmt.Sprintf("%d stored, %d missing, %d kept twice.", s.Stored, s.Missing, s.Duplicates)
+	}
+	if s.Repair > 0 {
+		return fmt.Sprintf("%d of %d keys stored, none where the rules do not say; %s to be repaired.", s.Stored, s.Keys,
+			app.Count(s.Repair, "copy", "copies"))
+	}
+	return fmt.Sprintf("%d of %d keys stored, each where the rules say and nowhere else.", s.Stored, s.Keys)
+}
+
+func drawScatter(a *app.App, m *placement.Map, s client.Scattered) {
+	var rows [][]string
+	var shares []float64
+	for _, n := range m.Shares().Nodes {
+		kept, expected := ratio(s.ByNode[n.Name], s.Keys), app.Float(n.Share)
+		expectation := app.Percent(expected)
+		if n.Prefix {
+			expectation = "its prefix"
+		}
+		rows = append(rows, []string{n.Name, n.Rule, fmt.Sprint(s.ByNode[n.Name]), app.Percent(kept), expectation})
+		shares = append(shares, kept)
+	}
+	held := "KEYS"
+	if m.Copies() > 1 { // so that nobody adds them up to as many keys
+		held = "COPIES"
+	}
+	a.Out.Bars([]string{"NODE", "RULE", held, "SHARE", "EXPECTED"}, rows, shares)
+	style := a.Out.Good
+	if s.Missing+s.Duplicates > 0 {
+		style = a.Out.Bad
+	}
+	fmt.Fprintf(a.Out, "\n%s\n", style(scatterSummary(s)))
+}
+
+func ratio(part, whole int) float64 {
+	if whole == 0 {
+		return 0
+	}
+	return float64(part) / float64(whole)
+}

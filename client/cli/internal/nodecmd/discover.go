@@ -1,0 +1,112 @@
+package nodecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// discoveredCluster is a cluster as it was found.
+type discoveredCluster struct {
+	file      *configs.Config // that says the same
+	m         *placement.Map
+	maps      []events.Cluster // m, and those before it that are not over; nil where nobody knows them
+	localHost string           // the host under which the cluster reaches this machine
+}
+
+// discover finds the cluster, below whatever prefix it is.
+func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
+	conn, err := client.Dial(client.Options{Servers: []string{j.server}, NATS: app.Credentials()})
+	if errors.Is(err, nats.ErrTLS) {
+		return r, credentialsRequiredError(j.server)
+	} else if err != nil {
+		return r, err
+	}
+	defer conn.Close()
+	r, err = j.queryCluster(ctx, conn, j.prefix)
+	if !errors.Is(err, events.ErrUnreachable) || j.prefix != "" {
+		return r, err
+	}
+	switch prefixes := discoverPrefixes(ctx, conn); len(prefixes) {
+	case 0:
+		return r, err
+	case 1:
+		return j.queryCluster(ctx, conn, prefixes[0])
+	default:
+		return r, fmt.Errorf("%w: several clusters share the NATS server: say --prefix %s", events.ErrConfig,
+			strings.Join(prefixes, ", or "))
+	}
+}
+
+// credentialsRequiredError says how a machine joins a cluster that knows its nodes by certificates, and asks who a client is.
+func credentialsRequiredError(server string) error {
+	return fmt.Errorf("%w: %s lets in only whom it knows. Where the cluster's files are, "+
+		"dht init CLUSTER NODE=HOST makes those of this machine; for somebody's own NATS servers NATS_CA names ca.pem",
+		events.ErrConfig, client.Addresses(server))
+}
+
+// heartbeatWait is longer than from one beat of a node to the next.
+const heartbeatWait = 1500 * time.Millisecond
+
+// discoverPrefixes are the prefixes below which nodes say that they are up.
+func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) {
+	beats, err := conn.SubscribeSync(events.NewSubjects("*").Beats())
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, heartbeatWait)
+	defer cancel()
+	for {
+		beat, err := beats.NextMsgWithContext(ctx)
+		if err != nil {
+			return prefixes
+		}
+		prefix := events.PrefixOf(beat.Subject)
+		if placement.CheckName("prefix", prefix) == nil && !slices.Contains(prefixes, prefix) {
+			prefixes = append(prefixes, prefix)
+		}
+	}
+}
+
+// queryCluster asks the cluster for its map, and its nodes where they are reached.
+func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix string) (r discoveredCluster, err error) {
+	if r.localHost, _, err = net.SplitHostPort(conn.LocalAddr()); err != nil {
+		return r, fmt.Errorf("find this machine's address: %w", err)
+	}
+	c, err := client.Connect(client.Options{Conn: conn, Prefix: prefix, Timeout: j.timeout})
+	if err != nil {
+		return r, err
+	}
+	defer c.Close()
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return r, err
+	}
+	if r.m, err = c.Map(ctx); err != nil {
+		return r, err
+	}
+	for _, n := range nodes {
+		if n.Info.Map == r.m.ID() && n.Info.Earlier != nil {
+			r.maps = append([]events.Cluster{r.m.Cluster()}, n.Info.Earlier...)
+		}
+	}
+	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), app.NodeAddresses(nodes))
+	if len(r.file.Servers()) == 0 {
+		r.file.NATS = []string{j.server}
+	} else if conn.TLSRequired() || conn.AuthRequired() { // without files this node would let everybody in
+		return r, credentialsRequiredError(j.server)
+	}
+	return r, nil
+}

@@ -1,0 +1,101 @@
+package nodecmd
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/doctor"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/configs"
+)
+
+func Doctor(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:        "doctor [NODE]",
+		SuggestFor: []string{"check", "diagnose"},
+		Short:      "Check this machine for its nodes of the cluster file, and say what to do",
+		Long: "Check whether this machine can run its nodes of the cluster file: that the file is good, and what is in\n" +
+			"force; that ports are free, other nodes reached, names known, clocks alike, disks writable and certificates\n" +
+			"valid. Which nodes those are it sees by their addresses; a leaf has none, so say its name. It changes\n" +
+			"nothing, and may run before the nodes are started, or beside them. The exit status is 1 where something is\n" +
+			"bad.",
+		Example: "  dht doctor\n  dht -c mine.toml doctor phone\n" +
+			"  dht doctor --json | jq -r 'select(.level==\"bad\").do'",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			findings, err := runChecks(cmd.Context(), a, args)
+			if err == nil {
+				err = showFindings(a, findings)
+			}
+			if err == nil && slices.ContainsFunc(findings, func(f doctor.Finding) bool { return f.Level == doctor.Bad }) {
+				return app.Reported(app.ExitError(1))
+			}
+			return err
+		},
+	}
+}
+
+// userError is an error that says what it says in plain words.
+type userError struct{ error }
+
+func (w userError) Error() string { return app.UserMessage(w.error) }
+
+func (w userError) Unwrap() error { return w.error }
+
+// runChecks runs the checks, for the node that args name or those that are here. Without a cluster file that can be
+// read there is little to check.
+func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding, error) {
+	if a.IsExample() && len(args) == 1 { // a node that has joined without a cluster file has one of its own
+		if kept, err := configs.FindKept(args[0], ""); err == nil {
+			a.ConfigFile = kept
+		}
+	}
+	c, err := a.LoadConfig()
+	if err != nil {
+		broken := doctor.Finding{Check: "file", Level: doctor.Bad, Says: app.UserMessage(err),
+			Do: "mend it, or name another one with -c"}
+		return append([]doctor.Finding{broken}, doctor.System(os.Getenv)...), nil
+	}
+	m := doctor.Machine{Config: c, Within: a.Timeout, Getenv: os.Getenv, NoDNS: a.NoDNS()}
+	if len(args) == 1 {
+		n, err := c.Node(args[0])
+		if err != nil {
+			return nil, err
+		}
+		m.Nodes = []configs.Node{n}
+	} else {
+		m.Nodes = a.LocalNodes(ctx, c)
+	}
+	if m.Status, err = a.NodeStatus(ctx); err != nil {
+		m.Silence = userError{app.WithoutAdvice(err)}
+	}
+	return m.Examine(ctx), nil
+}
+
+func showFindings(a *app.App, findings []doctor.Finding) error {
+	if a.JSON {
+		for _, f := range findings {
+			if err := a.PrintJSON(f); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	colour := map[doctor.Level]func(string) string{doctor.OK: a.Out.Good, doctor.Warn: a.Out.Warn, doctor.Bad: a.Out.Bad}
+	var rows [][]string
+	for _, f := range findings {
+		says := term.Visible(strings.ReplaceAll(f.Says, "\n", "; "))
+		if f.Do != "" {
+			says += " → " + a.Out.Bold(f.Do)
+		}
+		rows = append(rows, []string{f.Check, colour[f.Level](string(f.Level)), says})
+	}
+	a.Out.Table([]string{"CHECK", "IS", "BECAUSE"}, rows)
+	return nil
+}

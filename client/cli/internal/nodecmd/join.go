@@ -1,0 +1,272 @@
+package nodecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/host"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/placement"
+	"dht/nodes/store"
+)
+
+// joiner makes a machine that has no cluster file a node of a running cluster.
+type joiner struct {
+	server string // a NATS server of the cluster; empty: there is a cluster file
+	rule   string
+	prefix string // of the cluster's subjects; empty: to be found out
+
+	timeout   time.Duration // of each request
+	log       *slog.Logger
+	rejoining bool // the node has a cluster file: it has joined before
+}
+
+func (j *joiner) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&j.server, "join", "",
+		"without a cluster file: join the running cluster that has a NATS server at `ADDR`")
+	cmd.Flags().StringVar(&j.rule, "rule", "otherwise", "with --join: the `RULE` by which the node claims keys")
+	cmd.Flags().StringVar(&j.prefix, "prefix", "",
+		"with --join: the cluster's `PREFIX`, where several clusters share a NATS server")
+}
+
+// check refuses flags that do not go together.
+func (j *joiner) check(cmd *cobra.Command) error {
+	given := cmd.Flags().Changed
+	switch {
+	case j.server == "" && given("rule"):
+		return fmt.Errorf("%w--rule goes with --join: a cluster file has the rules of its nodes", app.ErrUsage)
+	case j.server == "" && given("prefix"):
+		return fmt.Errorf("%w--prefix goes with --join: a cluster file has its own", app.ErrUsage)
+	case j.server != "" && (given("config") || given("no-bus")):
+		return fmt.Errorf("%w--join takes the cluster map from the bus: leave out --config and --no-bus, "+
+			"or --join where there is a cluster file", app.ErrUsage)
+	}
+	if _, err := placement.ParseRule(j.rule); err != nil {
+		return fmt.Errorf("--rule: %w", err)
+	}
+	if j.server != "" && !strings.Contains(j.server, "://") { // as a cluster file has it
+		j.server = "nats://" + j.server
+	}
+	return nil
+}
+
+// prepare says how to run the node called name: as the cluster file says that it has kept since
+// it joined; else as one that has no place yet, in a cluster that is as it was found.
+func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data string) error {
+	if err := placement.CheckName("node", name); err != nil {
+		return err
+	}
+	r, err := j.discover(ctx)
+	if err != nil && !errors.Is(err, events.ErrUnreachable) {
+		return err
+	}
+	folder := data
+	if folder == "" && err == nil {
+		folder = r.file.DataFolder(configs.Node{Name: name})
+	}
+	kept, keptErr := configs.FindKept(name, folder)
+	switch {
+	case keptErr != nil:
+		return errors.Join(err, keptErr)
+	case kept != "":
+		if err != nil {
+			j.log.Warn("the cluster does not answer there: the node starts by what it knows", "file", kept, "err", err)
+		}
+		j.rejoining = true
+		if how.Config, err = configs.Load(kept); err == nil {
+			how.Node, err = how.Config.Node(name)
+		}
+		return err
+	case err != nil:
+		return err
+	}
+	givenUp, err := r.checkJoin(name, folder)
+	if err != nil {
+		return err
+	}
+	if givenUp {
+		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: folder})
+		if err != nil {
+			return err
+		}
+		j.log.Warn(startsAsNew, "old data kept as", aside)
+	}
+	r.file.File = filepath.Join(folder, configs.Kept)
+	how.Config = r.file
+	if r.m.Index(name) < 0 {
+		how.Maps = r.maps
+	}
+	how.Node, how.TCP, err = r.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
+	return err
+}
+
+// checkJoin refuses a node whose name another machine has, and a folder with keys of an earlier life. givenUp reports
+// that the folder is from before the node was removed while it was down, and has to be set aside.
+func (r discoveredCluster) checkJoin(name, folder string) (givenUp bool, err error) {
+	hasPlace := r.m.Index(name) >= 0
+	report, err := store.Check(folder, store.Options{})
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
+		if hasPlace {
+			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: take another name\n"+
+				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
+				events.ErrNameTaken, r.m.Name(), name, folder)
+		}
+	case err != nil:
+		return false, err
+	case !hasPlace && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
+		r.m.Lost(name) > report.Owner.Map.Epoch:
+		givenUp = true
+	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
+		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
+			events.ErrWrongFolder, folder, name)
+	}
+	if !hasPlace && r.maps == nil {
+		return false, fmt.Errorf("%w: the nodes of %s have yet to take over a newer cluster file: wait until all are up",
+			events.ErrBusy, r.m.Name())
+	}
+	return givenUp, nil
+}
+
+// maxPortAttempts is how many ports are tried of each kind.
+const maxPortAttempts = 100
+
+// listen finds free ports for n. The listener on its tcp address keeps others, which may join at
+// the same time, from taking them.
+func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err error) {
+	first := 0
+	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.localHost) }) {
+		first = r.m.Len() // nodes that are down now want their ports back
+	}
+	for place := first; place < first+maxPortAttempts; place++ {
+		n = r.file.Listening(n, r.localHost, place)
+		if tcp, err = reserve(n); err == nil {
+			return n, tcp, nil
+		}
+	}
+	return n, nil, fmt.Errorf("find free ports on %s: %w", r.localHost, err)
+}
+
+// reserve returns a listener on the node's tcp address, if it has one, when all others are free.
+func reserve(n configs.Node) (tcp net.Listener, err error) {
+	for _, addr := range []string{n.TCP, n.Bus, n.Route, n.HTTP} {
+		if addr == "" {
+			continue
+		}
+		l, err := net.Listen("tcp", addr)
+		switch {
+		case err != nil && tcp != nil:
+			return nil, errors.Join(err, tcp.Close())
+		case err != nil:
+			return nil, err
+		case addr == n.TCP:
+			tcp = l
+		default:
+			l.Close()
+		}
+	}
+	return tcp, nil
+}
+
+const (
+	joinRetryInterval = time.Second           // a cluster that has not given the node a place
+	joinPollInterval  = 20 * time.Millisecond // the node itself, which is about to hear that it has one
+)
+
+// join gets the node a place in the cluster, unless it has one. From then on it keeps a cluster file.
+func (j *joiner) join(ctx context.Context, r *host.Node, how host.Options) error {
+	servers := how.Config.NATS
+	if own := r.NATSAddr(); own != "" {
+		servers = []string{own}
+	}
+	c, err := client.Connect(client.Options{Servers: servers, NATS: app.Credentials(), Prefix: how.Config.Prefix,
+		Cluster: how.Config.Name, Timeout: j.timeout})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	asked, err := j.awaitMembership(ctx, c, r, how.Node)
+	if err != nil || ctx.Err() != nil {
+		return err
+	}
+	nodes, _ := c.Status(ctx) // who does not answer is where it was
+	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), how); err != nil || !asked {
+		return err
+	}
+	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are on their way", how.Config.Name, how.Node.Name, how.Node.Rule),
+		"cluster file", how.Config.File)
+	return nil
+}
+
+// awaitMembership asks for a place until the node goes by a map in which it stands, or ctx ends: others
+// may join at the same time, or too few nodes be up.
+func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
+	n configs.Node) (asked bool, err error) {
+	for ; !isMember(r.Info().Cluster, n.Name); asked = true {
+		pause := joinPollInterval
+		if err := requestMembership(ctx, c, n); errors.Is(err, events.ErrConfig) {
+			return asked, err
+		} else if err != nil && ctx.Err() == nil {
+			j.log.Warn("the cluster has not given the node a place yet", "err", err)
+			pause = joinRetryInterval
+		}
+		select {
+		case <-time.After(pause):
+		case err := <-r.Failed():
+			return asked, err
+		case <-ctx.Done():
+			return asked, nil
+		}
+	}
+	return asked, nil
+}
+
+func isMember(m events.Cluster, node string) bool {
+	return slices.ContainsFunc(m.Nodes, func(m events.Member) bool { return m.Name == node })
+}
+
+// requestMembership has the nodes decide on a map with n in it, unless theirs is one.
+func requestMembership(ctx context.Context, c *client.Client, n configs.Node) error {
+	m, err := c.Map(ctx)
+	if err != nil || m.Index(n.Name) >= 0 {
+		return err
+	}
+	next, at := m.Cluster(), m.Len()
+	if rule, _ := placement.ParseRule(n.Rule); !rule.IsOtherwise() {
+		at = 0 // or it would get only what the rules before it leave
+	}
+	next.Epoch++
+	next.Nodes = slices.Insert(next.Nodes, at, events.Member{Name: n.Name, Rule: n.Rule})
+	if _, err := placement.New(next); err != nil {
+		return err
+	}
+	return c.Apply(ctx, next)
+}
+
+// saveConfig writes into the data folder what a cluster file says, where that is new.
+func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, how host.Options) error {
+	file, self := *how.Config, how.Node
+	if !j.rejoining {
+		file.Nodes = append([]configs.Node{self}, file.Nodes...)
+	}
+	delete(at, self.Name) // that is for the file to say
+	next := file.Under(m, at)
+	if reflect.DeepEqual(next, how.Config) {
+		return nil
+	}
+	return next.Save()
+}

@@ -1,0 +1,107 @@
+package nodecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/store"
+	"dht/nodes/store/stream"
+)
+
+func Journal(a *app.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "journal",
+		Short: "Move a node's records from a folder to a JetStream stream, or back",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	var to string
+	move := &cobra.Command{
+		Use:   "copy NODE --to jetstream|folder",
+		Short: "Copy a node's journal while the node is down, and compare the two",
+		Long: "Copy a node's journal from its data folder to its stream on the NATS servers of the cluster file,\n" +
+			"or back, while the node is down, and compare the two. What was there before stays. The cluster file\n" +
+			"says which of them the node uses when it starts.",
+		Example: "  dht -c office.toml journal copy linux --to jetstream\n" +
+			"  dht -c office.toml journal copy linux --to folder",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if to != configs.InJetStream && to != "folder" {
+				return fmt.Errorf("%w--to %q: it is jetstream or folder", app.ErrUsage, to)
+			}
+			return copyJournal(cmd.Context(), a, args[0], to == configs.InJetStream)
+		},
+		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
+	}
+	move.Flags().StringVar(&to, "to", "", "where to: `jetstream` or folder")
+	cmd.AddCommand(move)
+	return cmd
+}
+
+func copyJournal(ctx context.Context, a *app.App, name string, toStream bool) (err error) {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	node, err := config.Node(name)
+	if err != nil {
+		return err
+	}
+	if len(config.NATS) == 0 {
+		return fmt.Errorf("%w: %s names no NATS servers: add nats = [\"nats://host:4222\"]", events.ErrConfig, config.File)
+	}
+	m, err := config.Map()
+	if err != nil {
+		return err
+	}
+	o := store.Options{Owner: store.Owner{Cluster: config.Name, Node: name, Map: m.ID()}, Map: m.Cluster()}
+	inFolder := o
+	inFolder.ReadOnly = toStream
+	folder, err := store.Open(config.DataFolder(node), inFolder)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, folder.Close()) }()
+	inStream, leave, err := openStream(ctx, a, config, o)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, leave()) }()
+	from, to, where := folder, inStream, configs.InJetStream
+	if !toStream {
+		from, to, where = inStream, folder, "folder"
+	}
+	n, err := store.Copy(from, to)
+	if err == nil && !a.Quiet {
+		fmt.Fprintf(a.Out, "%s copied to %s, and compared\nWrite journal = %q for %s in %s before it starts.\n",
+			app.Plural(n, "record"), to.Name(), where, name, config.File)
+	}
+	return err
+}
+
+// openStream opens a node's journal on the NATS servers of the cluster file.
+func openStream(ctx context.Context, a *app.App, c *configs.Config, o store.Options) (
+	*store.Journal, func() error, error) {
+	reach, err := a.ClientOptions(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	conn, err := client.Dial(reach)
+	if err != nil {
+		return nil, nil, err
+	}
+	j, err := stream.Open(ctx, stream.Options{Options: o, Conn: conn, Replicas: c.Replicas,
+		Subjects: events.NewSubjects(c.Prefix)})
+	if err != nil {
+		conn.Close()
+		return nil, nil, err
+	}
+	return j.Journal, func() error { defer conn.Close(); return j.Close() }, nil
+}

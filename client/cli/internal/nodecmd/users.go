@@ -1,0 +1,143 @@
+package nodecmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/events/textfile"
+	"dht/nodes/access"
+)
+
+func Users(a *app.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "users",
+		Short: "Say who may do what: add, list and remove users",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(addUserCommand(a), &cobra.Command{
+		Use:     "list",
+		Short:   "List users, their roles and the keys that they may use",
+		Example: "  dht -c home/cluster.toml users list",
+		Args:    cobra.NoArgs,
+		RunE:    func(*cobra.Command, []string) error { return listUsers(a) },
+	}, &cobra.Command{
+		Use:     "remove NAME",
+		Short:   "Let a user in no more",
+		Example: "  dht -c home/cluster.toml users remove alice",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return updateFiles(a, func(c *configs.Config) error { return setup.RemoveUser(c, args[0]) })
+		},
+	})
+	return cmd
+}
+
+func addUserCommand(a *app.App) *cobra.Command {
+	account := access.Account{}
+	ownPassword := false
+	cmd := &cobra.Command{
+		Use:   "add NAME",
+		Short: "Let a user in, with a new password, which is printed",
+		Long: "Let a user in, with a new password, which is printed once. Who is there already gets a new password, too,\n" +
+			"and keeps role and keys unless you say --role. A reader gets keys, a writer puts them, too, a monitor sees how\n" +
+			"the nodes are and no value, an admin does everything. Nodes take the changed file within seconds.",
+		Example: "  dht -c home/cluster.toml users add alice --role writer --keys alice/",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			account.Name = args[0]
+			password := ""
+			if account.Nkey == "" {
+				password, account.Hash, err = newPassword(cmd.Context(), a, ownPassword)
+			}
+			if err == nil {
+				err = updateFiles(a, func(c *configs.Config) error {
+					if err := setup.AddUser(c, account); err != nil || password == "" {
+						return err
+					}
+					return setup.ChangeLogin(c, account.Name, password)
+				})
+			}
+			if err == nil && password != "" && !ownPassword {
+				fmt.Fprintln(a.Out, password)
+			}
+			return err
+		},
+	}
+	cmd.Flags().StringVar((*string)(&account.Role), "role", "", "`ROLE`: "+configs.RoleNames()+"; a new user is a reader")
+	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil, "only keys that begin with `PREFIX`; may be repeated")
+	cmd.Flags().BoolVar(&ownPassword, "password-stdin", false, "read the password from stdin")
+	cmd.Flags().StringVar(&account.Nkey, "nkey", "", "no password: on the bus, who has this `PUBLIC` NATS key")
+	return cmd
+}
+
+// newPassword is a random one, or what stands on stdin, with its hash.
+func newPassword(ctx context.Context, a *app.App, own bool) (password, hash string, err error) {
+	if !own {
+		return access.NewPassword()
+	}
+	in, err := textfile.NewReader(a.Stdin(ctx, "the password"), "") // PowerShell writes a byte order mark before it
+	if err != nil {
+		return "", "", err
+	}
+	text, err := io.ReadAll(io.LimitReader(in, 1<<10))
+	if err != nil {
+		return "", "", fmt.Errorf("read the password from stdin: %w", err)
+	}
+	password = strings.TrimRight(string(text), "\r\n")
+	if len(password) < minPasswordLength {
+		return "", "", fmt.Errorf("%wthe password on stdin has %d characters: %d is the least", app.ErrUsage, len(password),
+			minPasswordLength)
+	}
+	hash, err = access.Hash(password)
+	return password, hash, err
+}
+
+// minPasswordLength is how many characters a password has that somebody has made up.
+const minPasswordLength = 12
+
+type userJSON struct {
+	Name string      `json:"name"`
+	Role access.Role `json:"role"`
+	Keys []string    `json:"keys,omitempty"`
+}
+
+func listUsers(a *app.App) error {
+	c, err := a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	if c.Users == "" {
+		return fmt.Errorf("%w: %s names no file of users: everybody may do everything", events.ErrConfig, c.File)
+	}
+	list, err := configs.LoadUsers(c.UsersFile())
+	if err != nil {
+		return err
+	}
+	var rows [][]string
+	for _, l := range list {
+		if a.JSON {
+			if err := a.PrintJSON(userJSON{l.Name, l.Role, l.Keys}); err != nil {
+				return err
+			}
+			continue
+		}
+		own := "all"
+		if len(l.Keys) > 0 {
+			own = strings.Join(l.Keys, "… ") + "…"
+		}
+		rows = append(rows, []string{l.Name, string(l.Role), own})
+	}
+	if !a.JSON {
+		a.Out.Table([]string{"USER", "ROLE", "KEYS"}, rows)
+	}
+	return nil
+}

@@ -1,0 +1,6 @@
+package upcmd
+
+var (
+	ReadProcfile    = readProcfile
+	ReadEnvironment = readEnvironment
+)

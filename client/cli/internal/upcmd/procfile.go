@@ -1,0 +1,149 @@
+package upcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/shell"
+	"dht/configs"
+	"dht/events"
+	"dht/events/textfile"
+)
+
+// process is one line of a Procfile.
+type process struct {
+	name, command string
+	env           []string // beside the environment of them all
+}
+
+var processLine = regexp.MustCompile(`^([A-Za-z0-9_-]+):\s*(\S.*)$`)
+
+// readProcfile reads a Procfile as foreman and its kin do: "name: command"
+// lines, blank lines and # comments. Each process gets env, and a PORT.
+func readProcfile(path string, env map[string]string) (list []process, err error) {
+	text, err := configs.ReadText(path)
+	if err != nil {
+		return nil, fmt.Errorf("%w: read Procfile: %w", events.ErrConfig, err)
+	}
+	port, err := basePort(env)
+	if err != nil {
+		return nil, err
+	}
+	number := 0
+	for line := range strings.Lines(string(text)) {
+		number++
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		parts := processLine.FindStringSubmatch(line)
+		if parts == nil {
+			return nil, fmt.Errorf("%w: %s:%d: %q is not \"name: command\"%s", events.ErrConfig, path, number, line,
+				lookalikeHint(line))
+		}
+		command := strings.TrimSpace(parts[2])
+		if err := checkCommand(command); err != nil {
+			return nil, fmt.Errorf("%w: %s:%d: %w", events.ErrConfig, path, number, err)
+		}
+		list = append(list, process{parts[1], command, withPort(env, port+100*len(list))})
+	}
+	if len(list) == 0 {
+		return nil, fmt.Errorf("%w: %s has no \"name: command\" line", events.ErrConfig, path)
+	}
+	return list, nil
+}
+
+// lookalikeHint names a letter that is not what it looks like.
+func lookalikeHint(line string) string {
+	if meant := textfile.FirstMeant(line); meant != "" {
+		return ": " + meant
+	}
+	return ""
+}
+
+// checkCommand refuses letters that a shell takes for parts of a word, and nobody who writes them does.
+func checkCommand(command string) error {
+	words, _, _ := shell.Split(command)
+	for _, w := range words {
+		if blank, _ := utf8.DecodeLastRuneInString(command[:w.From]); textfile.Meant(blank) != "" {
+			return errors.New(textfile.Meant(blank))
+		}
+	}
+	return app.CheckCurlyQuotes(command, words)
+}
+
+// basePort is the first process's PORT.
+func basePort(env map[string]string) (int, error) {
+	text := cmp.Or(env["PORT"], os.Getenv("PORT"), "5000")
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return 0, fmt.Errorf("%w: PORT=%s: write a number up to 65535", events.ErrConfig, text)
+	}
+	return int(port), nil
+}
+
+func withPort(env map[string]string, port int) (list []string) {
+	for name, value := range env {
+		if name != "PORT" {
+			list = append(list, name+"="+value)
+		}
+	}
+	return append(list, "PORT="+strconv.Itoa(port))
+}
+
+// readEnvironment reads a .env file, if there is one. Like foreman, it ignores lines that set nothing.
+func readEnvironment(path string) (map[string]string, error) {
+	text, err := configs.ReadText(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: read environment: %w", events.ErrConfig, err)
+	}
+	lines, err := textfile.ParseEnv(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s:%d: %w", events.ErrConfig, path, lines[len(lines)-1].Number, err)
+	}
+	env := map[string]string{}
+	for _, l := range lines {
+		if l.Name != "" {
+			env[l.Name] = l.Value
+		}
+	}
+	return env, nil
+}
+
+// selectProcesses keeps the processes called names, all of them when there are none.
+func selectProcesses(list []process, names []string) ([]process, error) {
+	if len(names) == 0 {
+		return list, nil
+	}
+	var known []string
+	for _, p := range list {
+		known = append(known, p.name)
+	}
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("%w: no process %q; there are %s", events.ErrConfig, name, strings.Join(known, ", "))
+		}
+	}
+	return slices.DeleteFunc(list, func(p process) bool { return !slices.Contains(names, p.name) }), nil
+}
+
+var nodeCommandLine = regexp.MustCompile(`\bdht\b.*\bnode\s+([a-z0-9-]+)`)
+
+// node is the name of the node that a process runs, if it runs one.
+func (p process) node() string {
+	if parts := nodeCommandLine.FindStringSubmatch(p.command); parts != nil {
+		return parts[1]
+	}
+	return ""
+}

@@ -1,0 +1,4 @@
+package upcmd
+
+// runAsInit is never needed: Windows gives nobody orphans.
+func runAsInit() error { return nil }

@@ -1,0 +1,158 @@
+package upcmd_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/unicode"
+
+	"dht/client"
+	"dht/client/cli"
+	"dht/client/cli/internal/upcmd"
+	"dht/configs"
+)
+
+// written is a file of a kind that people write, and what reads it. Editors and web pages may make another blank of its
+// ~, and other quotes of its ^.
+type written struct {
+	text string
+	read func(path string) (any, error)
+}
+
+const hashOfSecret = "$2a$04$cjbLxqXwgzDXNUYg2mYhtOq2whZ.yEgYTUlF7Q2Kq3oBbFWLJYrOi"
+
+var kinds = map[string]written{
+	"cluster file": {"# Zürich\nname~=~^x^\nepoch = 1\n[[node]]\nname = 'a'\nrule = 'md5~% 1 == 0'\nbus = '127.0.0.1:1'\n",
+		func(path string) (any, error) {
+			c, err := configs.Load(path)
+			if err != nil {
+				return nil, err
+			}
+			return c.Cluster(), nil
+		}},
+	"users": {"# Zürich\n[[user]]\nname~=~^a^\nrole = 'reader'\nkeys = ['a/']\npassword = '" + hashOfSecret + "'\n",
+		func(path string) (any, error) { return configs.LoadUsers(path) }},
+	"login": {"admin~Zürich\n", func(path string) (any, error) {
+		name, password, err := configs.LoadLogin(path)
+		return name + ":" + password, err
+	}},
+	"Procfile":   {"# Zürich\none:~echo~^a b^\n", func(path string) (any, error) { return upcmd.ReadProcfile(path, nil) }},
+	".env":       {"# Zürich\nA~=~^a b^\nexport B=c\n", func(path string) (any, error) { return upcmd.ReadEnvironment(path) }},
+	"dump":       {"{^key^:~^a^,^value^:^Zürich^}\n{^key^:^b^,^value^:^c^}\n", each(client.ReadItems)},
+	"dictionary": {"{^a^:~^Zürich^,\n~^b^:~^c^\n}\n", each(client.ReadItems)},
+	"table":      {"key;value\na;Zürich\n\"b;b\";c\n", each(client.ReadItems)},
+	"shell": {"rules~^Zürich.toml^\n", func(path string) (any, error) {
+		in, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer in.Close()
+		var out, says bytes.Buffer
+		if status := cli.Run(context.Background(), []string{"shell"}, in, &out, &says); status != 0 {
+			return nil, errors.New(says.String())
+		}
+		return out.String(), nil
+	}},
+}
+
+func each(read func(io.Reader) iter.Seq2[client.Item, error]) func(path string) (any, error) {
+	return func(path string) (any, error) {
+		in, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer in.Close()
+		var items []client.Item
+		for item, err := range read(in) {
+			if err != nil {
+				return nil, err
+			}
+			items = append(items, item)
+		}
+		return items, nil
+	}
+}
+
+// forms are the ways in which a text is saved or typed, and what the error names where it is not taken as it was meant.
+var forms = map[string]struct {
+	save func(text string) string
+	says string
+}{
+	"byte order mark": {func(text string) string { return "\ufeff" + text }, ""},
+	"UTF-16": {func(text string) string {
+		return encoded(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text))
+	}, ""},
+	"UTF-16, big": {func(text string) string {
+		return encoded(unicode.UTF16(unicode.BigEndian, unicode.UseBOM).NewEncoder().String(text))
+	}, ""},
+	"CRLF":         {func(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") }, ""},
+	"CR":           {func(text string) string { return strings.ReplaceAll(text, "\n", "\r") }, ""},
+	"no last line": {func(text string) string { return strings.TrimSuffix(text, "\n") }, ""},
+	"gzip": {func(text string) string {
+		var out bytes.Buffer
+		in := gzip.NewWriter(&out)
+		_, err := io.WriteString(in, text)
+		err = errors.Join(err, in.Close())
+		return encoded(out.String(), err)
+	}, ""},
+	"windows-1252": {func(text string) string { return encoded(charmap.Windows1252.NewEncoder().String(text)) },
+		`not UTF-8, but perhaps windows-1252, where it says "Zürich`},
+	"no-break space": {func(text string) string { return text }, "a no-break space stands there, and a plain one is wanted"},
+	"curly quotes":   {func(text string) string { return text }, `“ stands there, and " is wanted`},
+}
+
+func encoded(text string, err error) string {
+	if err != nil {
+		panic(err)
+	}
+	return text
+}
+
+// TestSaved gives every form to every file that people write: it is read as it was meant, or refused by what is wrong.
+func TestSaved(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cluster := "name = 'x'\nepoch = 1\n[[node]]\nname = 'a'\nrule = 'otherwise'\nbus = '127.0.0.1:1'\n"
+	if err := os.WriteFile("Zürich.toml", []byte(cluster), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	read := func(kind written, text string) (any, error) {
+		path := filepath.Join(t.TempDir(), "file")
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return kind.read(path)
+	}
+	for kindName, kind := range kinds {
+		plain := strings.NewReplacer("~", " ", "^", `"`)
+		want, err := read(kind, plain.Replace(kind.text))
+		if err != nil {
+			t.Errorf("%s: %v", kindName, err)
+		}
+		for formName, form := range forms {
+			typed := plain
+			switch formName {
+			case "no-break space":
+				typed = strings.NewReplacer("~", "\u00a0", "^", `"`)
+			case "curly quotes":
+				typed = strings.NewReplacer("~^", " “", "{^", "{“", "~", " ", "^", "”")
+			}
+			got, err := read(kind, form.save(typed.Replace(kind.text)))
+			switch {
+			case err != nil && (form.says == "" || !strings.Contains(err.Error(), form.says)):
+				t.Errorf("%s, %s: %v", kindName, formName, err)
+			case err == nil && !reflect.DeepEqual(got, want):
+				t.Errorf("%s, %s: %v, want %v", kindName, formName, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,221 @@
+// Package upcmd implements dht up, which runs the processes of a Procfile or the nodes of a cluster file.
+package upcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/proc"
+	"dht/configs"
+	"dht/events"
+)
+
+func Up(a *app.App) *cobra.Command {
+	var procfile string
+	var insecure bool
+	cmd := &cobra.Command{
+		Use:        "up [NAME…]",
+		SuggestFor: []string{"start", "run"},
+		Short:      "Run the Procfile: every node a process of its own",
+		Long: "Run the processes of the Procfile (or, where there is none, this machine's nodes of the cluster file)\n" +
+			"until interrupted, and say what to type next when the nodes are ready. A process that dies leaves the others\n" +
+			"running. As foreman does, it reads .env beside the Procfile, and gives each process a PORT: 5000, 5100 …, which\n" +
+			"nodes do not use.",
+		Example: "  dht up\n  dht up linux mac",
+		ValidArgsFunction: func(cmd *cobra.Command, names []string, begun string) (
+			[]cobra.Completion, cobra.ShellCompDirective) {
+			return completeProcess(cmd.Context(), a, procfile, names, begun)
+		},
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if err := a.RequireBus(cmd); err != nil {
+				return err
+			}
+			list, err := listProcesses(cmd.Context(), a, procfile, names)
+			if err != nil {
+				return err
+			}
+			if insecure {
+				for i := range list {
+					list[i].env = append(list[i].env, app.InsecureVariable+"=1")
+				}
+			}
+			if os.Getpid() == 1 { // whose orphans somebody has to reap
+				return runAsInit()
+			}
+			return runAll(cmd.Context(), a, list)
+		},
+	}
+	cmd.Flags().StringVarP(&procfile, "file", "f", "", "`FILE` to run; without it, ./Procfile")
+	cmd.Flags().BoolVar(&insecure, "insecure", false, "say --insecure to each node")
+	return cmd
+}
+
+func listProcesses(ctx context.Context, a *app.App, procfile string, names []string) (list []process, err error) {
+	if procfile == "" && !a.ConfigGiven() {
+		if _, err := os.Stat("Procfile"); err == nil {
+			procfile = "Procfile"
+		}
+	}
+	if procfile != "" {
+		list, err = loadProcfile(a, procfile)
+	} else {
+		list, err = nodeProcesses(ctx, a, len(names) > 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return selectProcesses(list, names)
+}
+
+// loadProcfile reads a Procfile with the environment beside it, which may name the
+// cluster file.
+func loadProcfile(a *app.App, path string) ([]process, error) {
+	env, err := readEnvironment(filepath.Join(filepath.Dir(path), ".env"))
+	if err != nil {
+		return nil, err
+	}
+	list, err := readProcfile(path, env)
+	if err != nil {
+		return nil, err
+	}
+	if file := env["DHT_CONFIG"]; file != "" && !a.ConfigGiven() {
+		a.SetConfig(file)
+	}
+	_, err = a.LoadConfig() // one error here, rather than one of each node
+	return list, err
+}
+
+// nodeProcesses is the Procfile of the cluster file: each node a process of its own. Those of other machines are left out
+// unless chosen: the folder in which a cluster was made has the keys of all, and they would start here, too.
+func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process, err error) {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return nil, err
+	}
+	nodes := config.Nodes
+	if !chosen && slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Advertise != "" }) {
+		if nodes = a.LocalNodes(ctx, config); len(nodes) == 0 {
+			return nil, fmt.Errorf("%w: no node of %s is on this machine, by its addresses: name one, as in dht up %s",
+				events.ErrConfig, config.File, config.Nodes[0].Name)
+		}
+	}
+	for _, n := range nodes {
+		list = append(list, process{name: n.Name, command: "dht node " + n.Name})
+	}
+	return list, nil
+}
+
+// killAfter is how long a process has to end after SIGTERM.
+const killAfter = 5 * time.Second
+
+// runAll runs processes until ctx ends or all have ended. It fails when one did.
+func runAll(ctx context.Context, a *app.App, list []process) error {
+	forget, err := relocateExample(ctx, a, list)
+	if err != nil {
+		return err
+	}
+	defer forget()
+	if err := proc.KillChildrenOnExit(); err != nil {
+		return err
+	}
+	env, remove, err := childEnv(a)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	began := time.Now()
+	running, oneEnded := context.WithCancel(ctx)
+	defer oneEnded()
+	logs := &prefixer{out: a.Err, width: maxNameWidth(list)}
+	failures := make([]error, len(list))
+	var wait, announcing sync.WaitGroup
+	for i, p := range list {
+		wait.Go(func() {
+			defer oneEnded()
+			failures[i] = runProcess(ctx, a, p, env, logs.writer(i, p.name))
+		})
+	}
+	announcing.Go(func() { announceReady(ctx, running, a, list, began) })
+	wait.Wait()
+	announcing.Wait()
+	failure := errors.Join(failures...)
+	if failure != nil && ctx.Err() == nil {
+		failure = errors.Join(failure, alreadyRunningError(ctx, a, list, began))
+	}
+	return app.OneLine(failure)
+}
+
+// childEnv puts this binary first on PATH, under the name that Procfiles
+// know, asks for lines that people read, and hands the cluster file on.
+func childEnv(a *app.App) (env []string, remove func(), err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, nil, fmt.Errorf("find this program: %w", err)
+	}
+	folder, remove := filepath.Dir(self), func() {}
+	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
+		if folder, err = os.MkdirTemp("", "dht-up-"); err == nil {
+			remove = func() { _ = os.RemoveAll(folder) }
+			err = proc.InstallAsDHT(self, folder)
+		}
+		if err != nil {
+			return nil, remove, fmt.Errorf("make dht known to the Procfile: %w", err)
+		}
+	}
+	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
+	if a.DNS != "" {
+		env = append(env, app.DNSVariable+"="+a.DNS)
+	}
+	if a.IsExample() {
+		return append(env, "DHT_CONFIG="+app.ExampleConfig), remove, nil
+	}
+	config, err := filepath.Abs(a.ConfigFile)
+	if err != nil {
+		return nil, remove, fmt.Errorf("find cluster file: %w", err)
+	}
+	return append(env, "DHT_CONFIG="+config), remove, nil
+}
+
+// runProcess runs one process. Its end is no failure when ctx asked for it.
+func runProcess(ctx context.Context, a *app.App, p process, env []string, out io.WriteCloser) error {
+	defer out.Close()
+	cmd := proc.Command(ctx, p.command)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(slices.Clip(env), p.env...), out, out
+	cmd.WaitDelay = killAfter
+	err := cmd.Run()
+	proc.KillGroup(cmd)
+	if ctx.Err() != nil {
+		return nil
+	}
+	if err == nil {
+		fmt.Fprintln(out, "ended")
+		return nil
+	}
+	fmt.Fprintf(out, "%s; start it again with: %s\n", a.Err.Bad(err.Error()), a.CommandLine(p.command))
+	return fmt.Errorf("%s: %w", p.name, err)
+}
+
+// completeProcess offers the processes of a Procfile that were not named yet.
+func completeProcess(ctx context.Context, a *app.App, procfile string, named []string, begun string) (
+	names []cobra.Completion, _ cobra.ShellCompDirective) {
+	list, err := listProcesses(ctx, a, procfile, nil)
+	if err != nil {
+		return cobra.AppendActiveHelp(nil, err.Error()), cobra.ShellCompDirectiveNoFileComp
+	}
+	for _, p := range list {
+		if !slices.Contains(named, p.name) {
+			names = append(names, cobra.CompletionWithDesc(p.name, p.command))
+		}
+	}
+	return app.FilterPrefix(names, begun), app.KeepOrder
+}
