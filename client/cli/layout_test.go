@@ -43,6 +43,7 @@ var allowed = map[string][]string{
 	"dht/nodes/coordinator": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
 	"dht/nodes/tcp": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator",
 		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp", "dht/nodes/redis/lua"},
+	"dht/nodes/txn":       {"dht/events", "dht/nodes", "dht/nodes/coordinator"},
 	"dht/nodes/tcp/mux":   {"dht/events", "dht/nodes/tcp/resp"},
 	"dht/nodes/tcp/resp":  {},
 	"dht/nodes/redis/lua": {"dht/nodes/tcp/resp"},

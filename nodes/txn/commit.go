@@ -1,0 +1,196 @@
+package txn
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/coordinator"
+)
+
+// MaxAcrossOwners is how many keys with different owners one transaction may have. Locking many more takes so long
+// that a client which waits for one of them aborts the transaction.
+const MaxAcrossOwners = 256
+
+// HasIntents reports whether keys can be locked for a two-phase commit: they have several copies, and no node would
+// mistake an intent for a value.
+func (m *Manager) HasIntents() bool {
+	view := m.node.Members().View()
+	return view.Map.Copies() > 1 && !view.WithoutIntents
+}
+
+// Partition names the set of keys that can always commit together with key: those with the same owners. The key is
+// alone in it where each owner decides for itself, or while some node would mistake an intent for a value.
+func (m *Manager) Partition(key []byte) string {
+	var buf [8]int
+	cluster := m.node.Map()
+	if cluster.Copies() != 1 && !m.HasIntents() {
+		return "key " + string(key)
+	}
+	owners := cluster.Owners(key, buf[:0])
+	slices.Sort(owners)
+	return "owners " + strings.Join(cluster.Names(owners), " ")
+}
+
+// SameOwners reports whether all keys are in one [Manager.Partition].
+func (m *Manager) SameOwners(keys [][]byte) bool {
+	if len(keys) < 2 {
+		return true
+	}
+	first := m.Partition(keys[0])
+	return !slices.ContainsFunc(keys[1:], func(key []byte) bool { return m.Partition(key) != first })
+}
+
+// CanCommit reports whether one transaction can change all keys.
+func (m *Manager) CanCommit(keys [][]byte) bool {
+	if m.HasIntents() {
+		var set KeySet
+		set.Add(keys...)
+		if len(set.Keys) <= MaxAcrossOwners {
+			return true
+		}
+	}
+	return m.SameOwners(keys)
+}
+
+// ReadLevel returns the level for a read that a conditional write depends on. It is at least a quorum, because the
+// condition would never hold for a stale value.
+func ReadLevel(level events.Level) events.Level {
+	if level == events.LevelOne {
+		return events.LevelQuorum
+	}
+	return level
+}
+
+// do submits one request and waits for its outcome.
+func do(batch *coordinator.Batch, level events.Level, op events.Op, r events.Request) (events.Answer, error) {
+	r.Level = level
+	batch.Submit(op, r)
+	batch.Wait()
+	return batch.Outcome(batch.Len() - 1)
+}
+
+// readAll returns copies of the current records of keys.
+func readAll(batch *coordinator.Batch, level events.Level, keys [][]byte, memory *footprint) (map[string]*entry, error) {
+	entries := make(map[string]*entry, len(keys))
+	for ; len(keys) > 0; keys = keys[batch.Len():] {
+		batch.Reset()
+		for i := 0; i < len(keys) && !batch.Full(); i++ {
+			batch.Submit(events.OpGet, events.Request{Key: keys[i], Level: ReadLevel(level)})
+		}
+		batch.Wait()
+		for i, key := range keys[:batch.Len()] {
+			a, err := batch.Outcome(i)
+			if err != nil {
+				return nil, err
+			}
+			if err := memory.add(len(a.Value), 0); err != nil {
+				return nil, err
+			}
+			entries[string(key)] = newEntry(key, a)
+			batch.ReleaseValues(i, i+1)
+		}
+	}
+	return entries, nil
+}
+
+func newEntry(key []byte, a events.Answer) *entry {
+	found := a.Status == events.StatusFound
+	a.Value = bytes.Clone(a.Value)
+	if !found {
+		a.Value = nil
+	}
+	return &entry{key: key, read: a,
+		record: events.Record{Key: key, Value: a.Value, Version: a.Version, Expires: a.Expires, Deleted: !found}}
+}
+
+// writeAll commits entries atomically. It returns [coordinator.ErrConflict] if any key has changed since it was read.
+func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys [][]byte, entries map[string]*entry) error {
+	writes := make([]events.Request, len(keys))
+	for i, key := range keys {
+		writes[i] = entries[string(key)].request()
+	}
+	switch {
+	case len(keys) == 0, len(keys) == 1 && writes[0].Update == events.UpdateRead:
+		return nil
+	case len(keys) == 1:
+		return writeIf(batch, level, writes[0])
+	case m.node.Map().Copies() < 2:
+		return m.writeAtOwner(batch, level, writes)
+	}
+	changes := make([]coordinator.Change, len(keys))
+	for i, key := range keys {
+		changes[i] = coordinator.Change{Read: entries[string(key)].read, Write: writes[i]}
+	}
+	var result error
+	done := make(chan struct{})
+	m.coordinator.Commit(changes, level, func(err error) {
+		result = err
+		close(done)
+	})
+	m.coordinator.Await(done, 0)
+	return result
+}
+
+// writeIf executes a conditional update, and returns [coordinator.ErrConflict] if its condition does not hold.
+func writeIf(batch *coordinator.Batch, level events.Level, r events.Request) error {
+	a, err := do(batch, level, events.OpUpdate, r)
+	if err == nil && a.Status != events.StatusStored && a.Status != events.StatusDeleted {
+		return coordinator.ErrConflict
+	}
+	return err
+}
+
+// writeAtOwner sends all writes to their only owner in one request. While keys move, the owner may not have them yet.
+// It fetches a key before it answers an update, even one whose condition never holds.
+func (m *Manager) writeAtOwner(batch *coordinator.Batch, level events.Level, writes []events.Request) error {
+	size := 0
+	for i := range writes {
+		size += len(writes[i].Value)
+	}
+	if size > events.MaxStep { // before they are copied into one message
+		return fmt.Errorf("%w: at one copy a transaction or a script may write %d bytes, not %d; nothing was done",
+			events.ErrTooLarge, events.MaxStep, size)
+	}
+	all := events.Request{Key: writes[0].Key, Update: events.UpdateStep, Value: events.AppendRequests(nil, writes...)}
+	if err := writeIf(batch, level, all); !errors.Is(err, events.ErrBusy) || errors.Is(err, coordinator.ErrConflict) {
+		return err
+	}
+	for i := range writes {
+		batch.Reset()
+		fetch := events.Request{Key: writes[i].Key, Update: events.UpdateDelete, If: events.IfVersion, Before: m.noVersion}
+		if _, err := do(batch, level, events.OpUpdate, fetch); err != nil {
+			return err
+		}
+		writes[i].AlsoAsked = true
+	}
+	all.Value = events.AppendRequests(nil, writes...)
+	return writeIf(batch, level, all)
+}
+
+// request returns the update that writes the entry if its key is unchanged. For an unwritten entry it only checks.
+func (e *entry) request() events.Request {
+	found := e.read.Status == events.StatusFound
+	r := events.Request{Key: e.key, Update: events.UpdateRead, If: events.IfVersion, Before: e.read.Version}
+	switch {
+	case !e.written:
+	case !e.record.Deleted:
+		r.Update, r.Value, r.Expires = events.UpdateSet, e.record.Value, e.record.Expires
+	case found:
+		r.Update = events.UpdateDelete
+	default: // it was set and deleted again, which a watch must notice
+		r.Update, r.Expires = events.UpdateSet, nodes.Erased
+	}
+	if !found {
+		r.If, r.Before = events.IfAbsent, events.Version{}
+	}
+	if !found && e.watched {
+		r.Since = cmp.Or(e.read.Version, events.Unwritten())
+	}
+	return r
+}

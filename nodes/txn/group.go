@@ -1,0 +1,83 @@
+package txn
+
+import "sync"
+
+// groupCommit queues transactions that share a key, so that one leader commits them together. Otherwise each of many
+// clients of a hot key would wait for its own disk sync, and conflict with the others. It is safe for concurrent use.
+type groupCommit struct {
+	mu     sync.Mutex
+	queues map[string]*commitQueue // by level, tenant and key, while a leader commits that key
+}
+
+// commitQueue holds the transactions that wait for one leader.
+type commitQueue struct {
+	names   []string // under which it is registered
+	waiting []*Txn
+}
+
+// maxGroup is how many transactions commit together.
+const maxGroup = 64
+
+// join makes t the leader of a new queue, or appends it to an existing one. In that case t must wait for t.woken.
+func (g *groupCommit) join(t *Txn) (leader bool) {
+	if len(t.Keys) <= fewKeys { // a larger transaction fills a commit by itself
+		prefix := string(t.level)
+		if t.Tenant != "" {
+			prefix += "/" + t.Tenant
+		}
+		for _, key := range t.Keys {
+			t.names = append(t.names, prefix+" "+string(key))
+		}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, name := range t.names {
+		if q := g.queues[name]; q != nil {
+			t.woken = make(chan struct{})
+			q.waiting = append(q.waiting, t)
+			return false
+		}
+	}
+	t.queue = &commitQueue{}
+	g.claim(t.queue, t)
+	return true
+}
+
+// claim registers q for those keys of t that have no queue. mu must be held.
+func (g *groupCommit) claim(q *commitQueue, t *Txn) {
+	for _, name := range t.names {
+		if g.queues[name] == nil {
+			g.queues[name], q.names = q, append(q.names, name)
+		}
+	}
+}
+
+// dequeue removes and returns up to limit waiting transactions.
+func (g *groupCommit) dequeue(q *commitQueue, limit int) []*Txn {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	n := min(len(q.waiting), limit)
+	group := q.waiting[:n:n]
+	q.waiting = q.waiting[n:]
+	for _, t := range group {
+		g.claim(q, t)
+	}
+	return group
+}
+
+// leave makes the first waiting transaction, if any, the leader of q.
+func (g *groupCommit) leave(q *commitQueue) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, name := range q.names {
+		delete(g.queues, name)
+	}
+	if len(q.waiting) == 0 {
+		return
+	}
+	next := q.waiting[0]
+	q.names, q.waiting = q.names[:0], q.waiting[1:]
+	g.claim(q, next)
+	next.queue = q
+	close(next.woken)
+}

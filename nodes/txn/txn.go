@@ -1,0 +1,205 @@
+// Package txn runs optimistic transactions over several keys, independently of any client protocol.
+//
+// A [Manager] reads the keys of a [Txn], lets it change private copies through a [View], and commits the copies on
+// condition that no key has changed. After a conflict it starts again.
+//
+// The package takes the time from the node's clock and randomness from the proposer, and blocks only in the
+// coordinator's Await option, so that a deterministic simulation can drive it.
+package txn
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/coordinator"
+)
+
+// Manager runs the transactions that one node coordinates. It is safe for concurrent use.
+//
+// Invariants:
+//   - Nothing that a transaction writes is visible before it commits, and it commits all of its keys or none.
+//   - The commit checks every key that was read, written or not, so all reads were current at one moment.
+//   - Transactions that wait for the same key commit as a group. Each sees the writes of those before it, and one
+//     that fails leaves no trace in the others.
+type Manager struct {
+	coordinator *coordinator.Coordinator
+	node        *nodes.Node
+	noVersion   events.Version      // a version that no record has: the ID of this process
+	memory      *semaphore.Weighted // see footprint
+	groups      groupCommit
+}
+
+// NewManager returns a manager that commits through c.
+func NewManager(c *coordinator.Coordinator) *Manager {
+	return &Manager{coordinator: c, node: c.Node, noVersion: c.Node.Info().ID, memory: semaphore.NewWeighted(sharedBytes),
+		groups: groupCommit{queues: map[string]*commitQueue{}}}
+}
+
+// Txn is one transaction. It may be run only once.
+type Txn struct {
+	KeySet // all keys that it reads, writes or watches
+
+	// Do is the body. It is called once for each attempt, possibly on the goroutine of another caller of
+	// [Manager.Run]. If it returns an error, its writes are discarded.
+	Do func(*View) error
+	// Watches must be unchanged for Do to be called. Otherwise Run sets Changed and writes nothing.
+	Watches []Watch
+	Changed bool
+	// Tenant separates group commits, because an error that a group shares may name a key.
+	Tenant string
+
+	batch *coordinator.Batch
+	level events.Level
+	hooks []Hook
+	err   error
+
+	names []string      // of its keys in groupCommit.queues
+	woken chan struct{} // closed when it has been committed by a leader, or has become the leader
+	queue *commitQueue  // the queue that it leads
+}
+
+// Run commits t at the given consistency level, and retries conflicts until the coordinator's timeout. It uses batch,
+// which must have no requests in flight, and may reset it. The keys must satisfy [Manager.CanCommit]. An error that
+// wraps [events.ErrUnknown] means that t may have committed; after any other it has not.
+func (m *Manager) Run(batch *coordinator.Batch, level events.Level, t *Txn) error {
+	for _, key := range t.Keys { // an invalid key must not fail the rest of the group
+		if err := events.CheckKey(key); err != nil {
+			return err
+		}
+	}
+	t.batch, t.level = batch, level
+	if !m.groups.join(t) {
+		m.coordinator.Await(t.woken, 0)
+	}
+	if t.queue != nil {
+		m.lead(t)
+	}
+	return t.err
+}
+
+// lead commits leader together with the transactions that wait in its queue, and wakes them.
+func (m *Manager) lead(leader *Txn) {
+	defer m.groups.leave(leader.queue)
+	defer leader.batch.Reset()
+	group := []*Txn{leader}
+	err := m.retry(leader, func() []*Txn {
+		group = append(group, m.groups.dequeue(leader.queue, maxGroup-len(group))...)
+		return group
+	})
+	separately := len(group) > 1 && errors.Is(err, events.ErrTooLarge) // each may fit by itself
+	for i, t := range group {
+		if separately {
+			err = m.retry(leader, func() []*Txn { return group[i : i+1] })
+		}
+		t.err = cmp.Or(t.err, err)
+		if t.err == nil {
+			RunHooks(t.hooks)
+		}
+		if t != leader {
+			close(t.woken)
+		}
+	}
+}
+
+// retry attempts to commit a group until it succeeds, fails permanently or times out.
+func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
+	const maxBackoff = time.Millisecond // short, because one of the contenders wins each round
+	c, start := m.coordinator, m.node.Clock.Now()
+	for {
+		group := nextGroup()
+		err := m.attempt(leader, group)
+		if errors.Is(err, errNoMemory) && len(group) > 1 {
+			return errTooLarge // the caller tries each by itself
+		}
+		transient := errors.Is(err, coordinator.ErrConflict) || errors.Is(err, coordinator.ErrAborted) ||
+			errors.Is(err, errNoMemory)
+		if !transient || m.node.Clock.Now().Sub(start) > c.Timeout {
+			return err
+		}
+		c.Await(nil, time.Duration(1+c.Proposer.Random(int64(maxBackoff))))
+	}
+}
+
+// attempt reads the keys of a group, runs its transactions in order, and writes the result unless a key has changed.
+func (m *Manager) attempt(leader *Txn, group []*Txn) error {
+	var set KeySet
+	for _, t := range group {
+		t.err = nil
+		set.Add(t.Keys...)
+	}
+	memory := &footprint{shared: m.memory}
+	defer memory.release()
+	entries, err := readAll(leader.batch, leader.level, set.Keys, memory)
+	if err != nil {
+		return err
+	}
+	for _, t := range group {
+		m.execute(t, entries, memory)
+		if memory.err != nil {
+			t.err = nil
+			return memory.err
+		}
+	}
+	return m.writeAll(leader.batch, leader.level, set.Keys, entries)
+}
+
+// execute runs the body of t on entries, as the transactions before it left them. A failure leaves them unchanged.
+func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) {
+	v := &View{clock: m.node.Clock, memory: memory, entries: make(map[string]*entry, len(t.Keys))}
+	v.now, v.latest = m.node.Calendar.Bounds()
+	for _, key := range t.Keys {
+		v.entries[string(key)] = entries[string(key)].fork(v.now)
+	}
+	t.hooks = nil
+	for i := range t.Watches {
+		e := v.entries[string(t.Watches[i].Key)]
+		t.Changed, t.err = m.hasChanged(t.batch, &t.Watches[i], e)
+		if t.Changed {
+			return
+		}
+		e.watched = true
+	}
+	t.err = t.Do(v)
+	t.hooks = v.hooks
+	for key, e := range v.entries {
+		shared := entries[key]
+		shared.watched = shared.watched || e.watched
+		if t.err == nil && e.written {
+			shared.record, shared.written = e.record, true
+		}
+	}
+}
+
+// KeySet is a set of keys in insertion order. The zero value is empty.
+type KeySet struct {
+	Keys  [][]byte            // read-only: use Add
+	index map[string]struct{} // nil up to fewKeys
+}
+
+const fewKeys = 32
+
+// Add adds those keys that the set lacks. It does not copy them.
+func (set *KeySet) Add(keys ...[]byte) {
+	for _, key := range keys {
+		if len(set.Keys) == fewKeys && set.index == nil {
+			set.index = map[string]struct{}{}
+			for _, key := range set.Keys {
+				set.index[string(key)] = struct{}{}
+			}
+		}
+		if set.index != nil {
+			if _, ok := set.index[string(key)]; !ok {
+				set.index[string(key)], set.Keys = struct{}{}, append(set.Keys, key)
+			}
+		} else if !slices.ContainsFunc(set.Keys, func(k []byte) bool { return bytes.Equal(k, key) }) {
+			set.Keys = append(set.Keys, key)
+		}
+	}
+}

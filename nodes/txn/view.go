@@ -1,0 +1,226 @@
+package txn
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/coordinator"
+)
+
+// View is a transaction's private copy of its keys during one attempt. It takes requests like a [coordinator.Batch],
+// but executes each at once and in memory. It is valid only until [Txn.Do] returns.
+type View struct {
+	clock   *events.Clock
+	now     time.Time // fixed, so that no key expires between two requests
+	latest  time.Time // from which TTLs count, see [events.Calendar.Bounds]
+	memory  *footprint
+	entries map[string]*entry
+	hooks   []Hook
+
+	answers   []events.Answer
+	errs      []error
+	readBytes int // of the values returned since BeginCommand
+}
+
+// entry is one key of a transaction.
+type entry struct {
+	key     []byte
+	read    events.Answer // its state before the transaction
+	record  events.Record // its state after the requests so far
+	written bool
+	pending bool // an earlier transaction of the same group has written it
+	watched bool // the commit must also fail if it was set and deleted again
+	size    int  // of the value that this transaction has written
+}
+
+// fork returns the entry as the next transaction of the group sees it.
+func (e *entry) fork(now time.Time) *entry {
+	next := &entry{key: e.key, read: e.read, record: e.record, pending: e.written}
+	if e.written {
+		next.read = events.Answer{Status: events.StatusFound, Version: e.record.Version}
+	}
+	if next.read.Status == events.StatusFound && !e.record.Live(now) {
+		next.read.Status = events.StatusDeleted
+	}
+	return next
+}
+
+// Submit executes a request. Requests are numbered from 0, see [View.Outcome].
+func (v *View) Submit(op events.Op, r events.Request) {
+	err := cmp.Or(v.memory.err, coordinator.ValidateRequest(&r))
+	var a events.Answer
+	switch e := v.entries[string(r.Key)]; {
+	case err != nil:
+	case e == nil:
+		err = errUndeclared
+	case r.Update == events.UpdateRename:
+		a, err = v.rename(e, r)
+	default:
+		a, err = v.apply(e, op, r)
+	}
+	if errors.Is(err, events.ErrNotNumber) { // as in the answer of a node
+		a.Error = err.Error()
+	}
+	// A command that names one key many times would otherwise run on beyond the time limit of its script.
+	v.readBytes += len(a.Value)
+	if v.readBytes > maxBytes {
+		a, err = events.Answer{}, errRepeatedKeys
+	}
+	v.answers, v.errs = append(v.answers, a), append(v.errs, err)
+}
+
+func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, error) {
+	if r.TTL > 0 {
+		r.Expires = max(r.Expires, v.latest.UnixMilli()+r.TTL) // the sum may overflow
+	}
+	next, a, err := nodes.Evaluate(op, &r, e.record, v.clock.Next(), v.now)
+	if err != nil || !next.Known() {
+		return a, err
+	}
+	if err := v.memory.add(0, len(next.Value)-e.size); err != nil {
+		return events.Answer{}, err
+	}
+	next.Key = e.key
+	e.record, e.written, e.size = next, true, len(next.Value)
+	return a, nil
+}
+
+func (v *View) rename(from *entry, r events.Request) (events.Answer, error) {
+	to := v.entries[string(r.Other)]
+	if to == nil {
+		return events.Answer{}, errUndeclared
+	}
+	value, expires := from.record.Value, from.record.Expires
+	a, err := v.apply(from, events.OpUpdate, events.Request{Key: r.Key, Update: events.UpdateDelete})
+	if err == nil && a.Status == events.StatusDeleted {
+		a, err = v.apply(to, events.OpPut, events.Request{Key: r.Other, Value: value, Expires: expires})
+	}
+	return a, err
+}
+
+// Outcome returns the result of request i.
+func (v *View) Outcome(i int) (events.Answer, error) { return v.answers[i], v.errs[i] }
+
+// Len returns the number of requests since the last Reset.
+func (v *View) Len() int { return len(v.answers) }
+
+// Reset forgets the outcomes. It keeps the writes.
+func (v *View) Reset() { v.answers, v.errs = nil, nil }
+
+// Wait does nothing: every request is complete when Submit returns.
+func (v *View) Wait() {}
+
+// Order does nothing: requests are executed in order.
+func (v *View) Order([]byte, bool) {}
+
+// ValueOmitted returns false: every outcome has its value.
+func (v *View) ValueOmitted(int) bool { return false }
+
+// ReleaseValues does nothing: the values belong to the transaction.
+func (v *View) ReleaseValues(_, _ int) {}
+
+// BeginCommand restarts the limit on how many bytes one client command may read.
+func (v *View) BeginCommand() { v.readBytes = 0 }
+
+// Now returns the time on the expiry clock, which is fixed for the whole attempt.
+func (v *View) Now() time.Time { return v.now }
+
+// Declared reports whether key is one of the transaction's keys.
+func (v *View) Declared(key []byte) bool { return v.entries[string(key)] != nil }
+
+// Exists reports whether a declared key has a value.
+func (v *View) Exists(key []byte) bool { return v.entries[string(key)].record.Live(v.now) }
+
+// Err returns the memory limit that the attempt has exceeded, if any. Such an attempt cannot commit.
+func (v *View) Err() error { return v.memory.err }
+
+// Savepoint returns a function that undoes all later writes and hooks.
+func (v *View) Savepoint() (rollback func()) {
+	saved := make(map[*entry]entry, len(v.entries))
+	for _, e := range v.entries {
+		saved[e] = *e
+	}
+	hooks, written := len(v.hooks), v.memory.written
+	return func() {
+		for e, before := range saved {
+			*e = before
+		}
+		v.hooks, v.memory.written = v.hooks[:hooks], written
+	}
+}
+
+// Hook is a side effect that must happen only if its transaction commits.
+type Hook struct {
+	Size int // bytes that it holds until then
+	Run  func()
+}
+
+// OnCommit registers a hook. It fails if the hook exceeds a memory limit.
+func (v *View) OnCommit(h Hook) error {
+	err := v.memory.add(0, h.Size)
+	if err == nil {
+		v.hooks = append(v.hooks, h)
+	}
+	return err
+}
+
+// DetachHooks removes and returns the hooks so far, for a caller that runs them itself.
+func (v *View) DetachHooks() (hooks []Hook) {
+	hooks, v.hooks = v.hooks, nil
+	return hooks
+}
+
+// RunHooks runs hooks in order.
+func RunHooks(hooks []Hook) {
+	for _, h := range hooks {
+		h.Run()
+	}
+}
+
+// A few bytes of commands can read or create megabytes of values, so transactions count what they hold.
+const (
+	maxBytes    = 64 << 20     // that one attempt may read, and again that it may write
+	freeBytes   = 2 << 20      // of each attempt, which never depend on other clients
+	sharedBytes = 2 * maxBytes // for all attempts of a node, beyond their free bytes
+)
+
+var (
+	errTooLarge = fmt.Errorf("%w: a transaction or a script may read %d bytes and write as many; nothing was done",
+		events.ErrTooLarge, maxBytes)
+	errRepeatedKeys = fmt.Errorf("%w: one command of a transaction or a script may read %d bytes",
+		events.ErrTooLarge, maxBytes)
+	errNoMemory   = fmt.Errorf("%w: other transactions are using this node's memory; nothing was done", events.ErrBusy)
+	errUndeclared = fmt.Errorf("%w: the transaction has not declared this key", events.ErrBadRequest)
+)
+
+// footprint is the memory that one attempt to commit holds.
+type footprint struct {
+	shared        *semaphore.Weighted
+	read, written int
+	reserved      int   // of shared
+	err           error // the first limit that was exceeded; the attempt must be abandoned
+}
+
+// add counts more bytes. written is negative when a value shrinks.
+func (f *footprint) add(read, written int) error {
+	f.read, f.written = f.read+read, f.written+written
+	switch missing := f.read + f.written - freeBytes - f.reserved; {
+	case f.err != nil:
+	case max(f.read, f.written) > maxBytes:
+		f.err = errTooLarge
+	case missing <= 0:
+	case f.shared.TryAcquire(int64(missing)): // waiting while holding some could deadlock
+		f.reserved += missing
+	default:
+		f.err = errNoMemory
+	}
+	return f.err
+}
+
+func (f *footprint) release() { f.shared.Release(int64(f.reserved)) }

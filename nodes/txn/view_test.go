@@ -1,0 +1,25 @@
+package txn
+
+import (
+	"errors"
+	"testing"
+
+	"golang.org/x/sync/semaphore"
+)
+
+func TestFootprint_SharedByAllClients(t *testing.T) {
+	shared := semaphore.NewWeighted(sharedBytes)
+	first, second, third := footprint{shared: shared}, footprint{shared: shared}, footprint{shared: shared}
+	if err := first.add(maxBytes, maxBytes); err != nil {
+		t.Fatalf("the largest transaction: %v", err)
+	}
+	if err := second.add(0, maxBytes); !errors.Is(err, errNoMemory) {
+		t.Errorf("a large transaction beside it: %v", err)
+	}
+	if err := third.add(0, freeBytes); err != nil {
+		t.Errorf("a small transaction beside it: %v", err)
+	}
+	if first.release(); third.add(0, maxBytes/2) != nil {
+		t.Errorf("after it has ended: %v", third.err)
+	}
+}

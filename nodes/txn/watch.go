@@ -1,0 +1,79 @@
+package txn
+
+import (
+	"bytes"
+	"cmp"
+	"time"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+)
+
+// Watch is the state of a key that a later transaction requires to be unchanged, see [Txn.Watches].
+type Watch struct {
+	Key     []byte
+	found   bool
+	version events.Version // of its value or tombstone; zero if it had neither
+	since   time.Time      // when it was last known to be unchanged
+	mapID   events.MapID
+}
+
+// tombstoneLifetime is less than the minute for which a store keeps every tombstone.
+const tombstoneLifetime = 50 * time.Second
+
+// Watch reads the current state of key. It resets batch.
+func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, key []byte) (Watch, error) {
+	defer batch.Reset()
+	batch.Reset()
+	w := Watch{Key: bytes.Clone(key), since: m.node.ExpiryNow(), mapID: m.node.Map().ID()}
+	a, err := do(batch, ReadLevel(level), events.OpGet, events.Request{Key: key})
+	w.found, w.version = a.Status == events.StatusFound, a.Version
+	return w, err
+}
+
+// Renew confirms that the watched keys which were absent have not been written. Without it such a watch counts as
+// changed after 50 seconds, when a tombstone may be gone. It resets batch.
+func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []Watch) {
+	defer batch.Reset()
+	for i := range watches {
+		w, now := &watches[i], m.node.ExpiryNow()
+		if w.found {
+			continue
+		}
+		batch.Reset()
+		a, err := do(batch, ReadLevel(level), events.OpGet, events.Request{Key: w.Key})
+		if err != nil {
+			return // the transaction fails unless a later renewal succeeds in time
+		}
+		if changed, err := m.hasChanged(batch, w, &entry{read: a}); err == nil && !changed {
+			w.version, w.since = a.Version, now
+		}
+	}
+}
+
+// hasChanged reports whether a watched key, which has just been read as e, was or may have been written.
+func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool, error) {
+	now := &e.read
+	switch found := now.Status == events.StatusFound; {
+	case found != w.found:
+		return true, nil
+	case found:
+		return now.Version != w.version, nil
+	case now.Version == w.version && !w.version.IsZero():
+		return false, nil
+	case m.node.ExpiryNow().Sub(w.since) > tombstoneLifetime || m.node.Map().ID() != w.mapID:
+		return true, nil // a write in between may have left no trace
+	case now.Version.IsZero():
+		return false, nil
+	case e.pending || m.node.Map().Copies() < 2:
+		return true, nil
+	}
+	// The key's coordinator knows whether the tombstone is new because of a write.
+	defer batch.Reset()
+	batch.Reset()
+	a, err := do(batch, "", events.OpUpdate, events.Request{Key: w.Key, Update: events.UpdateRead, Head: true})
+	if err != nil || a.Status == events.StatusFound {
+		return true, err
+	}
+	return cmp.Or(a.Before, a.Version).Compare(cmp.Or(w.version, events.Unwritten())) > 0, nil
+}
