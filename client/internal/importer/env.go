@@ -1,4 +1,4 @@
-package client
+package importer
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 // envFile is the source for a .env file. It is parsed whole, so nothing is yielded from a file with an error.
 type envFile struct {
 	text    string
-	options *ReadOptions
+	options *Options
 	line    int
 }
 

@@ -1,4 +1,4 @@
-package client_test
+package importer_test
 
 import (
 	"encoding/json"

@@ -1,18 +1,22 @@
-package client
+package importer
 
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
+
+	"dht/events"
 )
 
 // itemParser makes items of JSON objects. It remembers what tells records from dictionaries, and one database of Redis
 // from another.
 type itemParser struct {
-	options *ReadOptions
+	options *Options
 	before  []field // the last dictionary
 	redisDB string
 }
@@ -58,7 +62,7 @@ func suggestFlatten(err error, fields []field) error {
 	return fmt.Errorf("%w; --flatten stores each nested value under its path", err)
 }
 
-// errNested reports an object that only [ReadOptions.Flatten] can store. If the next object shows that both are
+// errNested reports an object that only [Options.Flatten] can store. If the next object shows that both are
 // records, that error is the more useful one.
 type errNested struct{ error }
 
@@ -119,7 +123,7 @@ func areRecords(before, fields []field) error {
 	return errRecords{err}
 }
 
-// canBeKey reports whether [ReadOptions.Key] may name the field.
+// canBeKey reports whether [Options.Key] may name the field.
 func (f field) canBeKey() bool {
 	_, err := keyIn([]field{f}, f.name)
 	return err == nil
@@ -132,4 +136,92 @@ func keyFlag(name string) string {
 		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
 	return "--key " + name
+}
+
+// flattener turns the scalars of nested JSON into items whose keys are their paths: db/host, servers/0.
+type flattener struct {
+	items   []Item
+	skipped []string // paths of nulls, and of empty objects and arrays
+	seen    map[string]bool
+	bytes   int
+}
+
+// maxFlattened bounds the keys of one object, each of which repeats its path.
+const maxFlattened = 16 * maxObject
+
+// flatten returns the items in fields, with prefix before each key.
+func flatten(prefix string, fields []field) (*flattener, error) {
+	fl := &flattener{seen: map[string]bool{}}
+	return fl, fl.addAll(prefix, fields)
+}
+
+func (fl *flattener) addAll(prefix string, fields []field) error {
+	for _, f := range fields {
+		if err := fl.add(prefix+f.name, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (fl *flattener) add(path string, f field) error {
+	if fl.bytes += len(path); fl.bytes > maxFlattened {
+		return fmt.Errorf("the keys of one object take more than %d MiB: split the file", maxFlattened>>20)
+	}
+	if !f.isScalar() && len(path) <= events.MaxKey {
+		children, err := f.children()
+		if len(children) == 0 {
+			fl.skipped = append(fl.skipped, path)
+			return err
+		}
+		return fl.addAll(path+"/", children)
+	}
+	item := Item{Key: []byte(path)}
+	err := checkItem(item)
+	if err == nil {
+		item.Value, err = f.scalar()
+	}
+	switch {
+	case err != nil:
+		return err
+	case fl.seen[path]:
+		return fmt.Errorf("two values would be stored under %q", path)
+	}
+	fl.seen[path], fl.items = true, append(fl.items, item)
+	return checkItem(item)
+}
+
+// report warns about what was skipped.
+func (fl *flattener) report(o *Options) {
+	switch n := len(fl.skipped); {
+	case n == 1:
+		o.warn("skipped %q, which is null or empty", fl.skipped[0])
+	case n > 1:
+		o.warn("skipped %q and %d more that are null or empty", fl.skipped[0], n-1)
+	}
+}
+
+// isScalar reports whether the field holds a string, a number or a boolean.
+func (f field) isScalar() bool { return !f.is('{') && !f.is('[') && !f.is('n') }
+
+// scalar returns the text of a string, and a number or boolean as it is written.
+func (f field) scalar() ([]byte, error) {
+	if !f.is('"') && f.isScalar() {
+		return f.value, nil
+	}
+	text, err := f.text()
+	return []byte(text), err
+}
+
+// children returns the fields of an object, or the elements of an array named by their indexes.
+func (f field) children() (fields []field, err error) {
+	if f.is('{') {
+		return fieldsOf(f.value)
+	}
+	var elements []json.RawMessage
+	err = json.Unmarshal(f.value, &elements)
+	for i, e := range elements {
+		fields = append(fields, field{strconv.Itoa(i), e})
+	}
+	return fields, err
 }

@@ -1,0 +1,181 @@
+// Package importer parses the files that can be loaded into a cluster: dumps, JSON, YAML, CSV, .env files, and the
+// exports of Consul, etcd and redis-dump. It implements client.Read, which documents the formats.
+package importer
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+
+	"dht/events"
+	"dht/events/textfile"
+)
+
+// Options configure [Read]. The fields are documented in client.ReadOptions, which is converted to this type.
+type Options struct {
+	Key             string
+	Flatten         bool
+	AllowIncomplete bool
+	Warn            func(message string)
+}
+
+func (o *Options) warn(format string, args ...any) {
+	if o.Warn != nil {
+		o.Warn(fmt.Sprintf(format, args...))
+	}
+}
+
+// parser returns the parser for the objects of one text.
+func (o *Options) parser() parser {
+	if o.Key == "" {
+		return checkingCompleteness((&itemParser{options: o}).items, o)
+	}
+	return checkingCompleteness(func(raw []byte) ([]Item, error) { return o.keyedObject(o.Key, raw) }, o)
+}
+
+// keyedObject returns the items of an object whose key is in the named field.
+func (o *Options) keyedObject(name string, raw []byte) ([]Item, error) {
+	fields, err := fieldsOf(raw)
+	if err != nil {
+		return nil, err
+	}
+	key, err := keyIn(fields, name)
+	if err != nil {
+		return nil, err
+	}
+	if !o.Flatten {
+		item := Item{Key: key, Value: raw}
+		return []Item{item}, checkItem(item)
+	}
+	flat, err := flatten(string(key)+"/", fields)
+	if err != nil {
+		return nil, err
+	}
+	flat.report(o)
+	return flat.items, nil
+}
+
+// Read detects the format of r and yields its items. An error ends the sequence and names the line.
+func Read(r io.Reader, o Options) iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		text := &watched{Reader: r}
+		decoded, err := textfile.NewReader(text, "")
+		if err != nil {
+			yield(Item{}, err)
+			return
+		}
+		in, line, err := open(bufio.NewReaderSize(decoded, readAhead), &o)
+		if err == nil {
+			line, err = eachItem(in, yield)
+		}
+		switch {
+		case err != nil && text.broken != nil:
+			yield(Item{}, fmt.Errorf("read line %d: %w", line, err))
+		case err != nil:
+			yield(Item{}, fmt.Errorf("%w: line %d: %w", events.ErrBadRequest, line, err))
+		}
+	}
+}
+
+// parser makes items of one JSON object.
+type parser func(raw []byte) ([]Item, error)
+
+// source is a text with items.
+type source interface {
+	// next are those of the next object or row; behind the last one the error is io.EOF.
+	next() ([]Item, error)
+	// place is the line on which that begins.
+	place() int
+	// waits reports whether another one is there already.
+	waits() bool
+}
+
+// errRecords says that an object is a record, and so is the one before, which [Read] has not yielded yet.
+type errRecords struct{ error }
+
+// readAhead is how much of a text is there at once, where the file has it. A first object that ends just there is
+// yielded before the next one can show what it is.
+const readAhead = 64 << 10
+
+// eachItem yields what an object has when the next one, if it is there, did not show that they are records. It returns
+// the error that ends the text, and its line.
+func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
+	all := func(items []Item) bool {
+		for _, item := range items {
+			if !yield(item, nil) {
+				return false
+			}
+		}
+		return true
+	}
+	for held := []Item(nil); ; {
+		items, err := in.next()
+		if !errors.As(err, new(errRecords)) && !all(held) || errors.Is(err, io.EOF) {
+			return 0, nil
+		}
+		if line = in.place(); errors.As(err, new(errNested)) && in.waits() {
+			if _, next := in.next(); errors.As(next, new(errRecords)) {
+				return in.place(), next
+			}
+		}
+		if err != nil {
+			return line, err
+		}
+		if held = nil; in.waits() {
+			held = items
+		} else if !all(items) {
+			return 0, nil
+		}
+	}
+}
+
+// firstLetter is the first byte that is no blank, 0 where there is none. It stays in the buffer.
+func firstLetter(in *bufio.Reader) byte {
+	for n := 1; ; n++ {
+		some, err := in.Peek(n)
+		if err != nil {
+			return 0
+		}
+		if c := some[n-1]; !isBlank(c) {
+			return c
+		}
+	}
+}
+
+func isBlank(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
+
+// watched remembers why a file cannot be read, which is nobody's request.
+type watched struct {
+	io.Reader
+	broken error
+}
+
+func (w *watched) Read(p []byte) (int, error) {
+	n, err := w.Reader.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) {
+		w.broken = err
+	}
+	return n, err
+}
+
+// checkingCompleteness wraps parse so that it recognizes the last line of a failed dump, client.IncompleteDump.
+func checkingCompleteness(parse parser, o *Options) parser {
+	return func(raw []byte) ([]Item, error) {
+		var dump struct {
+			Incomplete bool   `json:"dht_dump_incomplete"`
+			Error      string `json:"error"`
+		}
+		if !bytes.Contains(raw, []byte(`"dht_dump_incomplete"`)) || json.Unmarshal(raw, &dump) != nil || !dump.Incomplete {
+			return parse(raw)
+		}
+		if !o.AllowIncomplete {
+			return nil, fmt.Errorf("the dump is incomplete (%s); --allow-incomplete accepts it", dump.Error)
+		}
+		o.warn("the dump is incomplete (%s)", dump.Error)
+		return nil, nil
+	}
+}

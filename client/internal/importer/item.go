@@ -1,0 +1,178 @@
+package importer
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"dht/events"
+)
+
+// Item is one line of a dump: a key with its value, and where it was.
+type Item struct {
+	Key     []byte
+	Value   []byte
+	Version events.Version
+	Expires int64 // unix milliseconds; 0 is never
+	Node    string
+
+	TTL time.Duration // from the file, where that has no date: Expires then rests on this machine's clock
+}
+
+// setTTL makes the item expire ttl after it is loaded.
+func (i *Item) setTTL(ttl time.Duration) { i.TTL, i.Expires = ttl, time.Now().Add(ttl).UnixMilli() }
+
+// ParseItem parses one line of a dump. If b is a JSON object but not a valid item, it returns the fields that it could
+// read along with the error.
+func ParseItem(b []byte) (*Item, error) {
+	fields, err := fieldsOf(b)
+	if err != nil {
+		return nil, err
+	}
+	item, err := entryOf(fields)
+	return &item, err
+}
+
+// keyIn returns the key that the named field holds.
+func keyIn(fields []field, name string) ([]byte, error) {
+	at := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
+	if at < 0 {
+		return nil, fmt.Errorf("it has no %q, which is to be its key", name)
+	}
+	f := fields[at]
+	if !f.isScalar() || f.is('t') || f.is('f') {
+		return nil, fmt.Errorf("%q is to be its key, and is %s", name, f.kind())
+	}
+	key, err := f.scalar()
+	if err != nil {
+		return nil, err
+	}
+	return key, checkItem(Item{Key: key})
+}
+
+// entryOf is a line of a dump.
+func entryOf(fields []field) (item Item, err error) {
+	for _, f := range fields {
+		if err := item.take(f); err != nil {
+			return item, err
+		}
+	}
+	has := func(name string) bool {
+		return slices.ContainsFunc(fields, func(f field) bool { return f.name == name })
+	}
+	switch {
+	case has("key") && has("key64"):
+		return item, errors.New("it has key and key64: one of them")
+	case has("value") && has("value64"):
+		return item, errors.New("it has value and value64: one of them")
+	case item.Version.IsZero() && item.Expires >= 1e14: // the year 5138, but a dump's are as they were put
+		return item, fmt.Errorf("expires is milliseconds since 1970, and %d looks like a smaller unit", item.Expires)
+	case !has("value") && !has("value64"):
+		return item, errors.New("it has a key, and no value or value64; \"value\":\"\" is the empty one")
+	}
+	return item, checkItem(item)
+}
+
+// errNoEntry reports an object with a field that a dump does not have.
+type errNoEntry struct{ error }
+
+// take takes over what one field of an entry says.
+func (i *Item) take(f field) (err error) {
+	switch f.name {
+	case "key", "key64":
+		i.Key, err = f.bytes()
+	case "value":
+		i.Value, err = f.scalar()
+	case "value64":
+		i.Value, err = f.bytes()
+	case "node":
+		i.Node, err = f.text()
+	case "version":
+		var text string
+		if text, err = f.text(); err == nil && i.Version.UnmarshalText([]byte(text)) != nil {
+			err = fmt.Errorf("version %q is none", text)
+		}
+	case "expires":
+		i.Expires, err = milliseconds(f.value)
+	case "crc", "synced", "deleted", "dropped":
+		err = fmt.Errorf("%q is no field of a dump; dht dump --data FOLDER prints a node's folder as one", f.name)
+	default:
+		err = errNoEntry{fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary", f.name)}
+	}
+	return err
+}
+
+// milliseconds refuses what is seconds: from 2001 on those are as many as the milliseconds of some weeks in 1970.
+func milliseconds(text []byte) (int64, error) {
+	n, err := strconv.ParseInt(string(text), 10, 64)
+	switch {
+	case err != nil || n < 0:
+		return 0, fmt.Errorf("expires is milliseconds since 1970, as a number, not %s", text)
+	case n >= 1e9 && n < 1e11:
+		return 0, fmt.Errorf("expires is milliseconds since 1970, and %d looks like seconds: write %[1]d000", n)
+	}
+	return n, nil
+}
+
+// bytes are a text's, or what it means in base64 where the field's name says so.
+func (f field) bytes() ([]byte, error) {
+	text, err := f.text()
+	if err != nil || !strings.HasSuffix(f.name, "64") {
+		return []byte(text), err
+	}
+	b, err := base64.StdEncoding.Strict().DecodeString(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not base64", f.name)
+	}
+	return b, nil
+}
+
+func (f field) text() (text string, err error) {
+	if !f.is('"') {
+		return "", fmt.Errorf("%q is %s, not a text", f.name, f.kind())
+	}
+	if err := checkText(f.value); err != nil {
+		return "", err
+	}
+	return unquoted(f.value)
+}
+
+// checkText refuses half a surrogate pair, which encoding/json would change,
+// making two keys one.
+func checkText(raw []byte) error {
+	if !bytes.Contains(raw, []byte(`\u`)) {
+		return nil
+	}
+	text := strings.ReplaceAll(string(raw), `\\`, "")
+	for at := strings.Index(text, `\u`); at >= 0; at = strings.Index(text, `\u`) {
+		first := escaped(text[at:])
+		text = text[at+len(`\u`):]
+		if !utf16.IsSurrogate(first) {
+			continue
+		}
+		if rest := text[min(4, len(text)):]; utf16.DecodeRune(first, escaped(rest)) == utf8.RuneError {
+			return errors.New("it has half a surrogate pair: write such keys and values as base64 (key64, value64)")
+		}
+		text = text[min(4+len(`\u`), len(text)):]
+	}
+	return nil
+}
+
+// escaped is the code unit of the \uXXXX at the front of text, 0 when none is.
+func escaped(text string) rune {
+	if len(text) < 6 || text[:2] != `\u` {
+		return 0
+	}
+	n, err := strconv.ParseUint(text[2:6], 16, 16)
+	if err != nil {
+		return 0
+	}
+	return rune(n)
+}
