@@ -1,7 +1,7 @@
 // Package client is the Go library: it puts, gets, deletes and lists keys over
 // the bus, and reports what happened to each request.
 //
-// A client has one node bring a request to its end, see request.go: its answer is the outcome. Or it asks every
+// A client has one node bring a request to its end, see direct.go: its answer is the outcome. Or it asks every
 // node, see broadcast.go, and lets package quorum say what their answers amount to. It takes the cluster map from the
 // nodes, starts no node and knows no command line.
 package client
@@ -10,8 +10,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -125,37 +126,6 @@ func New(t Transport, o Options) *Client {
 	return c
 }
 
-// Dial reaches a NATS server as a client should, or returns
-// [events.ErrUnreachable].
-func Dial(o Options) (*nats.Conn, error) {
-	servers := strings.Join(o.Servers, ",")
-	if servers == "" {
-		servers = nats.DefaultURL
-	}
-	for _, server := range strings.Split(servers, ",") {
-		if err := CheckServer(server); err != nil {
-			return nil, err
-		}
-	}
-	options := append([]nats.Option{
-		nats.Name("dht client"),
-		// A put that timed out must not be delivered when the connection is back.
-		nats.ReconnectBufSize(-1),
-		nats.MaxReconnects(-1),
-		nats.ReconnectWait(250 * time.Millisecond),
-		Pings(5*time.Second, 2),
-		nats.Timeout(time.Second),
-		// whoever was let in once may be let in again
-		nats.IgnoreAuthErrorAbort(),
-		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // otherwise it prints
-	}, o.secured()...)
-	conn, err := nats.Connect(servers, options...)
-	if err != nil && !keptOut(err) {
-		err = cmp.Or(refusal(strings.Split(servers, ","), options), err)
-	}
-	return conn, dialError(servers, err)
-}
-
 // spawn runs f on a goroutine that [Client.Close] waits for, unless the client is closed.
 func (c *Client) spawn(f func()) {
 	c.mu.Lock()
@@ -190,3 +160,121 @@ func (c *Client) Share(o Options) *Client {
 type leaveOpen struct{ Transport }
 
 func (leaveOpen) Close() error { return nil }
+
+// Option changes one request.
+type Option func(*options)
+
+type options struct {
+	expires int64
+	ttl     time.Duration
+	all     bool
+	clock   *events.Clock // by which it is stamped; nil: the client's
+	partly  bool          // some owner may have done it
+	found   bool          // its owners are there, though they were held for down: they have all the time
+	until   time.Time     // when it is given up
+
+	level     events.Level
+	condition events.Condition
+	before    events.Version
+}
+
+// TTL lets a put's value expire d after it is stored, whatever this machine's clock says.
+func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
+
+// ExpireAt lets a put's value expire at t, unix milliseconds; 0 is never.
+func ExpireAt(t int64) Option { return func(o *options) { o.expires = t } }
+
+// AllAnswers waits until every node that is up has answered, rather than until the
+// answer is decided; from then on a quarter of the timeout at most.
+// Whoever's answer is lost is silent then, too.
+func AllAnswers() Option { return func(o *options) { o.all = true } }
+
+// optionsOf is what a caller wants, else what the client was made with.
+func (c *Client) optionsOf(opts []Option) options {
+	if len(opts) == 0 {
+		return options{level: c.level}
+	}
+	o := options{level: c.level} // options are called with its address, and so it needs memory of its own
+	for _, opt := range opts {
+		opt(&o)
+	}
+	return o
+}
+
+// deadline is when a request is given up that begins now.
+func (c *Client) deadline(ctx context.Context) time.Time {
+	until := time.Now().Add(c.timeout)
+	if caller, ok := ctx.Deadline(); ok && caller.Before(until) {
+		return caller
+	}
+	return until
+}
+
+// within is ctx until then at the latest. A deadline of the caller's own ends it by itself: then its error says so.
+func within(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
+	return context.WithDeadline(ctx, until.Add(time.Nanosecond))
+}
+
+// complete fills in what the library alone may say.
+func (c *Client) complete(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
+	r.Map, r.Level = m.ID(), o.level
+	r.Left = max(1, o.until.Sub(now).Milliseconds())
+	if op != events.OpPut && op != events.OpUpdate { // nothing else expires
+		return
+	}
+	r.Expires = o.expires
+	if o.ttl > 0 {
+		r.Expires, r.TTL = cmp.Or(o.clock, c.clock).Now().Add(o.ttl).UnixMilli(), max(1, o.ttl.Milliseconds())
+	}
+}
+
+// Route says whom requests are sent to.
+type Route string
+
+// Routes. A broadcast is heard, and can be watched, by everybody.
+const (
+	RouteAuto      Route = ""          // one node that brings the request to its end, over TCP where it can be reached
+	RouteBroadcast Route = "broadcast" // every node, each of which applies the rules
+	RouteAddressed Route = "addressed" // one node that brings the request to its end, over the bus
+)
+
+// RouteIn is whom the client sends requests to in a cluster with map m, mostly.
+func (c *Client) RouteIn(*placement.Map) Route {
+	if c.router == nil {
+		return RouteBroadcast
+	}
+	return RouteAddressed
+}
+
+// ended is why ctx is over, nil as long as it is not: what its Err says, and its
+// cause where that is another.
+func ended(ctx context.Context) error {
+	err := ctx.Err()
+	if cause := context.Cause(ctx); err != nil && cause != err {
+		return endedError{err, cause}
+	}
+	return err
+}
+
+// endedError is a context's end, in the words of its cause: who ended it says more
+// than that it is over.
+type endedError struct{ err, cause error }
+
+func (e endedError) Error() string   { return e.cause.Error() }
+func (e endedError) Unwrap() []error { return []error{e.err, e.cause} }
+
+// orEnded adds to err, if there is one, that the caller's ctx is over. A caller
+// who went away heard nobody: then the others' silence says nothing.
+func orEnded(ctx context.Context, err error) error {
+	over := ended(ctx)
+	switch {
+	case err == nil || over == nil:
+		return err
+	case errors.Is(over, context.Canceled) && (errors.Is(err, events.ErrOwnerOffline) ||
+		errors.Is(err, events.ErrUnreachable)):
+		return over
+	case errors.Is(err, ctx.Err()):
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, over)
+}

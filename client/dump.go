@@ -2,13 +2,73 @@ package client
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"iter"
+	"slices"
+	"sync"
+	"time"
+	"unicode/utf8"
 
+	"dht/client/internal/importer"
 	"dht/events"
 	"dht/events/quorum"
+	"dht/nodes/placement"
 )
+
+// Item is one line of a dump: a key with its value, and where it was.
+type Item struct {
+	Key     []byte
+	Value   []byte
+	Version events.Version
+	Expires int64 // unix milliseconds; 0 is never
+	Node    string
+
+	ttl time.Duration // from the file, where that has no date: Expires then rests on this machine's clock
+}
+
+// itemJSON is an Item as it is written: bytes that are not UTF-8 stand as
+// base64 under key64 and value64.
+type itemJSON struct {
+	Key     *string        `json:"key,omitempty"`
+	Key64   []byte         `json:"key64,omitempty"`
+	Value   *string        `json:"value,omitempty"`
+	Value64 []byte         `json:"value64,omitempty"`
+	Expires int64          `json:"expires,omitempty"`
+	Version events.Version `json:"version,omitzero"`
+	Node    string         `json:"node,omitempty"`
+}
+
+// MarshalJSON writes one line of a dump.
+func (i Item) MarshalJSON() ([]byte, error) {
+	out := itemJSON{Expires: i.Expires, Version: i.Version, Node: i.Node}
+	out.Key, out.Key64 = textOrBytes(i.Key)
+	out.Value, out.Value64 = textOrBytes(i.Value)
+	return json.Marshal(out)
+}
+
+func textOrBytes(b []byte) (*string, []byte) {
+	if !utf8.Valid(b) {
+		return nil, b
+	}
+	text := string(b)
+	return &text, nil
+}
+
+// UnmarshalJSON reads one line of a dump.
+func (i *Item) UnmarshalJSON(b []byte) error {
+	item, err := importer.ParseItem(b)
+	if item != nil {
+		*i = importedItem(item)
+	}
+	return err
+}
+
+func importedItem(i *importer.Item) Item {
+	return Item{Key: i.Key, Value: i.Value, Version: i.Version, Expires: i.Expires, Node: i.Node, ttl: i.TTL}
+}
 
 // Dump yields every key with prefix, each once, as a get would find it. With a
 // node named it yields all that this node keeps, misplaced copies included.
@@ -132,4 +192,210 @@ func (c *Client) values(ctx context.Context, keys []Key) ([]events.Answer, error
 		err = quorum.Refusal(answers[0])
 	}
 	return answers, err
+}
+
+// copies dumps keys that several nodes may have, each once: from an owner where enough agree, or
+// as a get finds it where they do not.
+func (d *dumper) copies(l *lister, prefix []byte) {
+	for what, more := (Listing{Prefix: prefix, Limit: listPage}), true; more; {
+		var keys []placement.Listed
+		if keys, more = l.page(d.ctx, what); more {
+			what.After = keys[len(keys)-1].Key
+		}
+		if !d.each(l, keys) {
+			return
+		}
+	}
+	for _, f := range l.missing() {
+		if !d.yield(Item{}, f.Err) {
+			return
+		}
+	}
+}
+
+// each dumps keys, node by node. Where too few answer to find out more, each as it is listed.
+func (d *dumper) each(l *lister, keys []placement.Listed) bool {
+	few := l.missing() != nil
+	var some []placement.Listed
+	for _, k := range keys {
+		if k.Agreed || few {
+			some = append(some, k)
+		} else if !d.found(k.Key) {
+			return false
+		}
+	}
+	slices.SortStableFunc(some, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
+	for _, k := range some {
+		if !d.take(l.key(k), nil) {
+			return false
+		}
+	}
+	return d.flush()
+}
+
+// found yields what a get of one key finds, if anything.
+func (d *dumper) found(key []byte) bool {
+	r, err := d.client.Get(d.ctx, key)
+	switch {
+	case errors.Is(err, events.ErrNotFound):
+		return true
+	case err != nil:
+		return d.yield(Item{}, err)
+	}
+	return d.yield(Item{Key: key, Value: r.Value, Version: r.Version, Expires: r.Expires, Node: r.Node}, nil)
+}
+
+const (
+	loadsAtOnce = 64             // calls of PutMany that a load has under way, at most
+	maxLoaded   = 4 * manyAtOnce // items in them, and that wait for one: all are to be stored well within a timeout
+	loadRoom    = 2 << 20        // bytes of those
+)
+
+// Load is [Client.LoadItems] for those who want to know how many items were put.
+func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done func()) (put int, err error) {
+	loaded, err := c.LoadItems(ctx, items, done)
+	return loaded.Keys + loaded.Again, err
+}
+
+// Loaded is what became of items.
+type Loaded struct {
+	Keys  int // that were put
+	Again int // items that were put in the place of another one, for they have its key
+	Ended int // items that had ended before, and were not put
+}
+
+// LoadItems puts every item anew, many at once, items of one key in their order.
+// It calls done after each, from one goroutine at a time. The first error ends it,
+// when those under way have had their answers, and so does ctx; whatever was put
+// stays. The error says how many others may or may not have been put.
+func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
+	l := loader{client: c, busy: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}}
+	var err error
+	l.changed.L = &l.mu
+	for item, readErr := range items {
+		if err = readErr; err != nil {
+			break
+		}
+		if item.ttl > 0 {
+			item.Expires = c.date(ctx).Add(item.ttl).UnixMilli()
+		}
+		if item.Expires != 0 && item.Expires <= c.date(ctx).UnixMilli() {
+			l.ended++
+		} else if !l.add(ctx, item) {
+			break
+		}
+	}
+	l.workers.Wait()
+	switch {
+	case ctx.Err() != nil:
+		err = ended(ctx)
+	case l.failed != nil:
+		err = l.failed
+	}
+	if err != nil && l.unknown > 0 {
+		err = fmt.Errorf("%w; %d more may be in or not", err, l.unknown)
+	}
+	return Loaded{Keys: len(l.known), Again: l.put - len(l.known), Ended: l.ended}, err
+}
+
+// loader puts what was read as soon as it can: what comes while others are under way goes together.
+type loader struct {
+	client  *Client
+	done    func()
+	workers sync.WaitGroup
+	seed    maphash.Seed
+	ended   int // items
+
+	mu      sync.Mutex          // guards what follows, and is held while done runs
+	changed sync.Cond           // some were put
+	busy    map[string]struct{} // keys that are yet to be put
+	bytes   int                 // of those, and their values
+	waiting []Item
+	working int
+	put     int
+	known   map[uint64]struct{} // hashes of the keys that were put
+	unknown int                 // what became of them
+	failed  error
+}
+
+// add lets an item be put when the one of its key before it was, and there is room. It reports whether the load
+// goes on.
+func (l *loader) add(ctx context.Context, item Item) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for {
+		_, isBusy := l.busy[string(item.Key)]
+		isFull := len(l.waiting) == manyAtOnce || len(l.busy) >= maxLoaded || l.bytes > loadRoom
+		if l.failed != nil || ctx.Err() != nil {
+			return false
+		}
+		if !isBusy && !isFull {
+			break
+		}
+		l.changed.Wait()
+	}
+	l.busy[string(item.Key)] = struct{}{}
+	l.waiting = append(l.waiting, item)
+	l.bytes += len(item.Key) + len(item.Value)
+	if l.working < loadsAtOnce {
+		l.working++
+		l.workers.Go(func() { l.work(ctx) })
+	}
+	return true
+}
+
+// work puts what waits, as long as there is something.
+func (l *loader) work(ctx context.Context) {
+	for items := l.next(ctx, nil); len(items) > 0; items = l.next(ctx, items) {
+		results := l.client.PutMany(ctx, items)
+		l.mu.Lock()
+		for i := range results {
+			l.note(ctx, &items[i], results[i].Err)
+		}
+		l.mu.Unlock()
+		l.changed.Broadcast()
+	}
+}
+
+// next takes what waits, unless the load has ended. The memory of the last ones is free again.
+func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.failed == nil && ctx.Err() == nil {
+		items = l.waiting
+	}
+	l.waiting = last[:0]
+	if len(items) == 0 {
+		l.working--
+	}
+	l.changed.Broadcast()
+	return items
+}
+
+// note counts what became of an item. mu must be held.
+func (l *loader) note(ctx context.Context, item *Item, err error) {
+	delete(l.busy, string(item.Key))
+	l.bytes -= len(item.Key) + len(item.Value)
+	if err == nil {
+		l.put++
+		l.known[maphash.Bytes(l.seed, item.Key)] = struct{}{}
+		l.done()
+		return
+	}
+	if l.failed == nil {
+		l.failed = fmt.Errorf("put %q: %w", item.Key, err)
+	}
+	if mayBePut(ctx, err) {
+		l.unknown++
+	}
+}
+
+// mayBePut reports whether a put that failed may have been carried out: nobody
+// said what became of it.
+func mayBePut(ctx context.Context, err error) bool {
+	switch events.CodeOf(err) {
+	case events.ErrUnknown, events.ErrInternal:
+		return true
+	}
+	return ctx.Err() != nil
 }

@@ -1,11 +1,14 @@
 package client
 
 import (
-	"cmp"
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"dht/events"
@@ -112,88 +115,343 @@ func (c *Client) askNode(ctx context.Context, node string, op events.Op, take fu
 	return orEnded(caller, err)
 }
 
-// NodeStatus is one member of the cluster map, as it is now.
-type NodeStatus struct {
-	Name     string
-	Rule     string
-	Up       bool
-	Expected float64     // share of all keys that the rules give it
-	Prefix   bool        // its rule is a prefix: Expected says nothing
-	Info     events.Info // of a node that is up
-	// Asked and Heard are when, by this machine's clock: the node's own was at Info.Time in between.
-	Asked, Heard time.Time
-}
-
-// Status asks every node how it is. Nodes that do not answer in time are down,
-// and so are, without much waiting, those that all who answer hold for down or have
-// lost their routes to; that nobody answers is [events.ErrUnreachable].
-func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
-	m, _ := c.known()
-	overBus := busOf(c.transport) != nil
-	d := c.newDiscovery()
-	isDown := func(name string) bool {
-		return d.round > 0 && heldForDown(d.infos, name) || lostToAll(d.infos, name, overBus)
-	}
-	enough := func() bool {
-		nodes := d.newest().Cluster.Nodes
-		if m != nil {
-			nodes = m.Cluster().Nodes
-		}
-		return !slices.ContainsFunc(nodes, func(n events.Member) bool {
-			return infoOf(d.infos, n.Name) == nil && !isDown(n.Name)
-		})
-	}
-	if err := c.discover(ctx, d, c.timeout, enough); err != nil {
-		return nil, err
-	}
-	if newest := d.newest(); m == nil || newest.Map.Epoch > m.Epoch() && newest.Cluster.Name == m.Name() {
-		adopted, err := c.adopt(ctx, d)
-		if err != nil {
-			return nil, err
-		}
-		m = cmp.Or(adopted, m)
-	}
-	if m != nil {
-		return d.statusOf(m), nil
-	}
-	if _, err := c.Map(ctx); err != nil { // nobody stands by the map that was named
-		return nil, err
-	}
-	return c.Status(ctx)
-}
-
-// lostToAll reports whether nobody who answered has a way to a node.
-func lostToAll(infos []events.Info, name string, overBus bool) bool {
-	return !slices.ContainsFunc(infos, func(i events.Info) bool { return !lost(i.Links, name, overBus) })
-}
-
-// lost reports whether a server that has these links has lost its route to a
-// node, and no other link to it works, or may work for who does not ask over the
-// bus.
-func lost(links []events.Link, name string, overBus bool) (route bool) {
-	for _, l := range links {
-		switch {
-		case l.To != name:
-		case l.State == events.LinkUp, l.State == events.LinkIdle && !overBus:
-			return false
-		case l.Path == events.PathRoute:
-			route = true
-		}
-	}
-	return route
-}
-
-func (d *discovery) statusOf(m *placement.Map) (list []NodeStatus) {
-	for _, share := range m.Shares().Nodes {
-		expected, _ := share.Share.Float64()
-		s := NodeStatus{Name: share.Name, Rule: share.Rule, Expected: expected, Prefix: share.Prefix}
-		for _, info := range d.infos {
-			if info.Node == s.Name && info.Cluster.Name == m.Name() {
-				s.Up, s.Info = true, info
-				s.Asked, s.Heard = d.between[s.Name][0], d.between[s.Name][1]
+// List lists the live keys of the whole cluster that begin with prefix, in byte order: each once, with all nodes that
+// hold it. Nothing is missing as long as more than half of the owners of each key answer. Otherwise the last errors
+// say who did not, as [events.ErrOwnerOffline]; what the others have is listed all the same. A key that only some of
+// its owners hold is looked up. If that fails it is listed, though it may have been deleted.
+func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
+	return func(yield func(Key, error) bool) {
+		l, err := c.newLister(ctx)
+		for what, more := (Listing{Prefix: prefix, Limit: listPage}), err == nil; more; {
+			var keys []placement.Listed
+			if keys, more = l.page(ctx, what); more {
+				what.After = keys[len(keys)-1].Key
+			}
+			for _, k := range l.certain(ctx, keys) {
+				if !yield(l.key(k), nil) {
+					return
+				}
+			}
+			if err = ended(ctx); err != nil {
+				break
 			}
 		}
-		list = append(list, s)
+		if err != nil {
+			yield(Key{}, err)
+			return
+		}
+		for _, fault := range l.missing() {
+			if !yield(Key{}, fault.Err) {
+				return
+			}
+		}
+	}
+}
+
+// listPage is how many keys of each node are listed at once.
+const listPage = 1000
+
+// pageOnce is [Client.Page] of keys that are there once each.
+func (c *Client) pageOnce(ctx context.Context, what Listing) (page Page, err error) {
+	l, err := c.newLister(ctx)
+	if err != nil {
+		return Page{}, err
+	}
+	for page.More = true; page.More && len(page.Keys) == 0; { // some may be gone
+		var keys []placement.Listed
+		keys, page.More = l.page(ctx, what)
+		if what.Limit > 0 && len(keys) > what.Limit {
+			keys, page.More = keys[:what.Limit], true
+		}
+		if page.More {
+			what.After = keys[len(keys)-1].Key
+		}
+		for _, k := range l.certain(ctx, keys) {
+			page.Keys = append(page.Keys, l.key(k))
+		}
+		if err := ended(ctx); err != nil {
+			return Page{}, err
+		}
+	}
+	page.Faults = l.missing()
+	if len(page.Keys) == 0 && len(l.faults) == len(l.names) {
+		return Page{}, l.faults[0].Err
+	}
+	return page, nil
+}
+
+// certain leaves those of some keys out that are not there: an owner has missed that they were deleted. Where too few
+// nodes answer to find that out they stay.
+func (l *lister) certain(ctx context.Context, keys []placement.Listed) []placement.Listed {
+	var doubtful []events.Request
+	for _, k := range keys {
+		if !k.Agreed {
+			doubtful = append(doubtful, events.Request{Key: k.Key, Head: true})
+		}
+	}
+	if len(doubtful) == 0 || l.missing() != nil {
+		return keys
+	}
+	gone := map[string]bool{}
+	for i, r := range l.client.many(ctx, events.OpGet, doubtful, nil) {
+		gone[string(doubtful[i].Key)] = errors.Is(r.Err, events.ErrNotFound)
+	}
+	there := keys[:0]
+	for _, k := range keys {
+		if !gone[string(k.Key)] {
+			there = append(there, k)
+		}
+	}
+	return there
+}
+
+// key is what the library says of a key.
+func (l *lister) key(k placement.Listed) Key {
+	nodes := make([]string, len(k.Nodes))
+	for i, n := range k.Nodes {
+		nodes[i] = l.names[n]
+	}
+	return Key{KeyInfo: k.KeyInfo, Node: nodes[0], Nodes: nodes}
+}
+
+// Listing says which keys to list.
+type Listing struct {
+	Node   string // that keeps them; empty: all nodes
+	Prefix []byte // of the keys
+	After  []byte // only keys behind this one
+	Limit  int    // at most so many, but for a key that several nodes hold
+	Once   bool   // each key of the cluster once, as [Client.List] does, whatever Node says
+}
+
+// Page is a part of a listing.
+type Page struct {
+	Keys   []Key   // in byte order; a key that several nodes hold is there once for each, unless Once was asked for
+	More   bool    // behind the last one
+	Faults []Fault // of nodes whose keys are not all there
+}
+
+// Fault is why a node's keys are missing.
+type Fault struct {
+	Node string
+	Err  error
+}
+
+// Page lists one page of keys, of all nodes at once. A node that does not answer
+// is a fault in the page; it is an error where that node alone is asked.
+func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
+	if l.Once {
+		return c.pageOnce(ctx, l)
+	}
+	names, err := c.nodes(ctx, l.Node)
+	if err != nil {
+		return Page{}, err
+	}
+	page := c.pageOver(ctx, names, l)
+	if err := ended(ctx); err != nil {
+		return Page{}, err
+	}
+	if len(page.Faults) == len(names) && len(page.Keys) == 0 {
+		return Page{}, page.Faults[0].Err
+	}
+	return page, nil
+}
+
+// pageOver is one page of the keys of some nodes.
+func (c *Client) pageOver(ctx context.Context, names []string, l Listing) Page {
+	pages := make([]Page, len(names))
+	var wait sync.WaitGroup
+	for i, name := range names {
+		wait.Go(func() { pages[i] = c.pageOf(ctx, name, l) })
+	}
+	wait.Wait()
+	return merge(pages, l.Limit)
+}
+
+func (c *Client) pageOf(ctx context.Context, node string, l Listing) (p Page) {
+	list, last, err := c.askPage(ctx, node, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
+	if err != nil {
+		return Page{Faults: []Fault{{node, err}}}
+	}
+	for i := range list {
+		p.Keys = append(p.Keys, Key{KeyInfo: infoOfKey(&list[i]), Node: node})
+	}
+	p.More = last.More
+	if last.Code != "" {
+		p.Faults = []Fault{{node, quorum.Refusal(last)}}
+	}
+	return p
+}
+
+// merge makes one page of those of several nodes. It ends where the first of
+// them ends that has more: behind it that node's keys are not known.
+func merge(pages []Page, limit int) (merged Page) {
+	var end []byte
+	for _, p := range pages {
+		merged.Keys = append(merged.Keys, p.Keys...)
+		merged.Faults = append(merged.Faults, p.Faults...)
+		if n := len(p.Keys); p.More && n > 0 && (end == nil || bytes.Compare(p.Keys[n-1].Key, end) < 0) {
+			end = p.Keys[n-1].Key
+		}
+	}
+	slices.SortStableFunc(merged.Keys, func(a, b Key) int { return bytes.Compare(a.Key, b.Key) })
+	if n := len(merged.Keys); limit > 0 && n > limit && (end == nil ||
+		bytes.Compare(merged.Keys[limit-1].Key, end) < 0) {
+		end = merged.Keys[limit-1].Key
+	}
+	if end == nil {
+		return merged
+	}
+	cut := slices.IndexFunc(merged.Keys, func(k Key) bool { return bytes.Compare(k.Key, end) > 0 })
+	if cut >= 0 {
+		merged.Keys = merged.Keys[:cut]
+	}
+	merged.More = cut >= 0 || slices.ContainsFunc(pages, func(p Page) bool { return p.More })
+	return merged
+}
+
+// lister goes through the keys of all nodes page by page. Who does not answer is not asked again.
+type lister struct {
+	client *Client
+	m      *placement.Map
+	names  []string // of the nodes: first those of the map, in its order, then others that may still hold keys
+	faults []Fault  // at most one of each node
+	spare  int      // how many nodes can be done without
+	moving bool     // keys are on their way to other nodes
+	stale  bool     // some node holds a newer map
+}
+
+func (c *Client) newLister(ctx context.Context) (*lister, error) {
+	caller := ctx
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	m, err := c.currentMap(ctx)
+	if err != nil {
+		return nil, orEnded(caller, err)
+	}
+	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies())}, nil
+}
+
+// page is one page of the keys of all nodes.
+func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bool) {
+	list := l.ask(ctx, what)
+	if l.stale {
+		l.client.invalidateMap(l.m)
+		if next, err := l.client.newLister(ctx); err == nil {
+			*l = *next
+			list = l.ask(ctx, what)
+		}
+	}
+	if l.moving && len(l.faults) > 0 {
+		l.spare = l.client.spareMeanwhile(ctx, l.m)
+	}
+	return list.Keys()
+}
+
+// ask asks every node for a page. While keys move to other nodes it does so twice: what one of them had passed on
+// before it was asked, the other one has by the second time.
+func (l *lister) ask(ctx context.Context, what Listing) *placement.Listing {
+	list := placement.NewListing(l.m)
+	for asked := 0; asked < len(l.names); { // some name others
+		from := asked
+		asked = len(l.names)
+		l.askFrom(ctx, from, list, what)
+	}
+	if l.moving {
+		l.askFrom(ctx, 0, list, what)
+	}
+	for i, name := range l.names {
+		if l.failed(name) {
+			list.Miss(i)
+		}
 	}
 	return list
+}
+
+func (l *lister) failed(node string) bool {
+	return slices.ContainsFunc(l.faults, func(f Fault) bool { return f.Node == node })
+}
+
+// askFrom asks all nodes from the one with that number on. Where the others are enough nobody waits long for the last
+// ones.
+func (l *lister) askFrom(ctx context.Context, from int, list *placement.Listing, what Listing) {
+	r := events.Request{Prefix: what.Prefix, After: what.After, Limit: what.Limit}
+	pages := make([]nodePage, len(l.names))
+	within, leave := context.WithCancel(ctx)
+	defer leave()
+	var wait sync.WaitGroup
+	var answered atomic.Int32
+	for i := from; i < len(pages); i++ {
+		if l.failed(l.names[i]) {
+			continue
+		}
+		wait.Go(func() {
+			p := &pages[i]
+			p.keys, p.last, p.err = l.client.askPage(within, l.names[i], r)
+			if p.err == nil && int(answered.Add(1)) == len(pages)-l.spare {
+				time.AfterFunc(l.client.timeout/graceShare, leave)
+			}
+		})
+	}
+	wait.Wait()
+	for i := range pages {
+		if pages[i].err != nil && within.Err() != nil && ctx.Err() == nil {
+			pages[i].err = fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, l.names[i])
+		}
+		l.take(i, &pages[i], list)
+	}
+}
+
+// nodePage is what one node has answered.
+type nodePage struct {
+	keys []events.Answer
+	last events.Answer
+	err  error
+}
+
+func (l *lister) take(node int, p *nodePage, list *placement.Listing) {
+	if p.err != nil { // whatever has come is not the node's
+		l.faults = append(l.faults, Fault{l.names[node], p.err})
+		return
+	}
+	if p.last.Code != "" { // the keys are those that are certain
+		l.faults = append(l.faults, Fault{l.names[node], quorum.Refusal(p.last)})
+	}
+	keys := make([]events.KeyInfo, len(p.keys))
+	for i := range p.keys {
+		keys[i] = infoOfKey(&p.keys[i])
+	}
+	list.Add(node, keys, p.last.More)
+	l.stale = l.stale || p.last.Map.Epoch > l.m.Epoch()
+	l.moving = l.moving || len(p.last.AlsoAsk) > 0
+	for _, name := range p.last.AlsoAsk {
+		if !slices.Contains(l.names, name) {
+			l.names = append(l.names, name)
+		}
+	}
+}
+
+func infoOfKey(a *events.Answer) events.KeyInfo {
+	return events.KeyInfo{Key: a.Key, Version: a.Version, Expires: a.Expires, Bytes: a.Bytes}
+}
+
+// missing is why keys may be missing: nothing, as long as enough nodes answer.
+func (l *lister) missing() []Fault {
+	if len(l.faults) <= l.spare {
+		return nil
+	}
+	return l.faults
+}
+
+// spareMeanwhile is how many nodes can be done without while a change to map m is under way: some keys may have no more
+// copies yet than they had before.
+func (c *Client) spareMeanwhile(ctx context.Context, m *placement.Map) int {
+	d := c.newDiscovery()
+	if err := c.discover(ctx, d, c.timeout, func() bool { return true }); err != nil || d.newest().Earlier == nil {
+		return 0
+	}
+	least := placement.Spare(m.Copies())
+	for _, earlier := range d.newest().Earlier {
+		least = min(least, placement.Spare(earlier.Copies))
+	}
+	return least
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -320,4 +321,85 @@ func (t *tcpTransport) Close() error {
 	t.mu.Unlock()
 	t.wait.Wait()
 	return nil
+}
+
+// nodeDialer says how nodes are reached over TCP.
+type nodeDialer struct {
+	tls      *tls.Config // nil: in plain
+	user     string      // empty: nobody asks who it is
+	password string
+	// far says that the NATS server is on another machine. An address of this machine is then not that of the node
+	// which tells it: whoever listens there must not get the password.
+	far bool
+}
+
+var errNoAddress = errors.New("the node tells no address that this machine can reach")
+
+// dialNode connects to the node that listens on addr, and says hello.
+func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello) (net.Conn, error) {
+	if host, _, err := net.SplitHostPort(addr); err != nil || d.far && isLoopback(host) {
+		return nil, errNoAddress
+	}
+	conn, err := d.dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	answer, err := hello.Greet(conn)
+	if err == nil && !answer.Numbered {
+		err = fmt.Errorf("%w: the node does not number requests", events.ErrBadRequest)
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, conn.SetDeadline(time.Time{})
+}
+
+func isLoopback(host string) bool {
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip != nil && ip.IsLoopback()
+}
+
+// dial connects to the node that listens on addr, and authenticates where there is a user.
+func (d *nodeDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	var network net.Dialer
+	conn, err := network.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	plain := conn
+	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
+	if d.tls != nil {
+		encrypted := tls.Client(conn, named(d.tls, addr))
+		conn, err = encrypted, encrypted.HandshakeContext(ctx)
+	}
+	if err == nil && d.user != "" {
+		err = authenticate(conn, d.user, d.password)
+	}
+	if err != nil {
+		_ = plain.Close()
+		return nil, err
+	}
+	return conn, conn.SetDeadline(time.Time{})
+}
+
+// named is config, for the host of addr unless it names whose certificate is wanted.
+func named(config *tls.Config, addr string) *tls.Config {
+	if config.ServerName == "" {
+		config = config.Clone()
+		config.ServerName, _, _ = net.SplitHostPort(addr)
+	}
+	return config
+}
+
+func authenticate(conn net.Conn, user, password string) error {
+	reply, err := resp.Once(conn, []byte("AUTH"), []byte(user), []byte(password))
+	switch {
+	case err != nil || reply.Kind != '-':
+		return err
+	case bytes.HasPrefix(reply.Text, []byte(events.ErrBusy.RESPWord())):
+		return fmt.Errorf("%w: too many clients log in to the node at once", events.ErrBusy)
+	}
+	return fmt.Errorf("%w: the node does not let %s in", events.ErrRefused, user)
 }
