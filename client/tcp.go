@@ -245,27 +245,19 @@ func (t *tcpTransport) lost(conn *entryConn) {
 func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err error) {
 	ctx, cancel := context.WithTimeout(t.ctx, t.timeout)
 	defer cancel()
-	wire, err := t.dialer.dial(ctx, t.addr)
+	var info events.Info
+	wire, ordered, err := t.dialer.dial(ctx, t.addr, func(wire net.Conn) (_ mux.Hello, err error) {
+		info, err = t.ask(wire)
+		return mux.Hello{Cluster: info.Cluster.Name, To: info.Node, Map: info.Map, Numbered: true}, err
+	})
 	if err != nil {
-		return nil, false, t.unreachable(err)
-	}
-	defer context.AfterFunc(ctx, func() { _ = wire.SetDeadline(time.Unix(1, 0)) })()
-	info, err := t.ask(wire)
-	if err == nil {
-		hello := mux.Hello{Cluster: info.Cluster.Name, To: info.Node, Map: info.Map, Numbered: true}
-		var answer mux.Hello
-		answer, err = hello.Greet(wire)
-		ordered = !answer.Numbered
-	}
-	if err != nil {
-		_ = wire.Close()
 		return nil, false, t.unreachable(err)
 	}
 	for _, member := range info.Cluster.Nodes {
 		conn.names = append(conn.names, member.Name)
 	}
 	conn.outcomes = info.Outcomes && !ordered
-	return wire, ordered, wire.SetDeadline(time.Time{})
+	return wire, ordered, nil
 }
 
 // ask is what the entry node says of itself.
@@ -340,20 +332,12 @@ func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello)
 	if host, _, err := net.SplitHostPort(addr); err != nil || d.far && isLoopback(host) {
 		return nil, errNoAddress
 	}
-	conn, err := d.dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	answer, err := hello.Greet(conn)
-	if err == nil && !answer.Numbered {
-		err = fmt.Errorf("%w: the node does not number requests", events.ErrBadRequest)
-	}
-	if err != nil {
+	conn, ordered, err := d.dial(ctx, addr, func(net.Conn) (mux.Hello, error) { return hello, nil })
+	if ordered {
 		_ = conn.Close()
-		return nil, err
+		return nil, fmt.Errorf("%w: the node does not number requests", events.ErrBadRequest)
 	}
-	return conn, conn.SetDeadline(time.Time{})
+	return conn, err
 }
 
 func isLoopback(host string) bool {
@@ -361,27 +345,38 @@ func isLoopback(host string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// dial connects to the node that listens on addr, and authenticates where there is a user.
-func (d *nodeDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
-	var network net.Dialer
-	conn, err := network.DialContext(ctx, "tcp", addr)
+// dial connects to the node at addr, logs in if there is a user, and exchanges hellos. newHello returns the hello to
+// send, and may query the node first. ordered reports that the node is of a release without numbered requests.
+func (d *nodeDialer) dial(ctx context.Context, addr string, newHello func(net.Conn) (mux.Hello, error)) (
+	conn net.Conn, ordered bool, err error) {
+	plain, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	plain := conn
 	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
+	conn = plain
 	if d.tls != nil {
-		encrypted := tls.Client(conn, named(d.tls, addr))
+		encrypted := tls.Client(plain, named(d.tls, addr))
 		conn, err = encrypted, encrypted.HandshakeContext(ctx)
 	}
 	if err == nil && d.user != "" {
 		err = authenticate(conn, d.user, d.password)
 	}
-	if err != nil {
-		_ = plain.Close()
-		return nil, err
+	var hello, answer mux.Hello
+	if err == nil {
+		hello, err = newHello(conn)
 	}
-	return conn, conn.SetDeadline(time.Time{})
+	if err == nil {
+		answer, err = hello.Greet(conn)
+	}
+	if err == nil {
+		err = conn.SetDeadline(time.Time{})
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, false, err
+	}
+	return conn, !answer.Numbered, nil
 }
 
 // named is config, for the host of addr unless it names whose certificate is wanted.
