@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// rejectUnknownCommand refuses a word that is no command, on one line.
+// rejectUnknownCommand returns a one-line error, with suggestions, if the first argument is not a command.
 func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -25,7 +25,7 @@ func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q; help lists them all", args[0])
 }
 
-// withUsageError makes the error of args that do not fit say what does.
+// withUsageError wraps an argument validator so that it fails with the command's usage line.
 func withUsageError(args cobra.PositionalArgs) cobra.PositionalArgs {
 	if args == nil {
 		return nil
@@ -38,8 +38,7 @@ func withUsageError(args cobra.PositionalArgs) cobra.PositionalArgs {
 	}
 }
 
-// initHelp makes help refuse what is no command: cobra's shows all of them,
-// as if it had been asked to.
+// initHelp makes the help command reject an unknown topic. By default cobra prints the general help instead.
 func initHelp(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	subcommand(root, "help").SuggestFor = []string{"docs", "man", "manual", "doc"}
@@ -51,8 +50,8 @@ func initHelp(root *cobra.Command) {
 	}
 }
 
-// initCompletion makes completion refuse a shell that it does not know, rather
-// than print its help into the file that was to be the script.
+// initCompletion makes the completion command reject an unknown shell. By default cobra prints its help, which would
+// end up in the file meant for the script.
 func initCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	completion := subcommand(root, "completion")
@@ -79,13 +78,13 @@ func subcommand(root *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// bashFallbacks is what cobra's script for bash takes from Debian's package
-// bash-completion, for those who have it not: there Tab said nothing.
+// bashFallbacks replaces the functions that cobra's bash script needs from the bash-completion package. Without them,
+// Tab does nothing where that package is missing.
 //
 //go:embed bash.sh
 var bashFallbacks string
 
-// initBashCompletion makes completion bash print a script that needs no package.
+// initBashCompletion makes "completion bash" print a script without dependencies.
 func initBashCompletion(completion *cobra.Command) {
 	bash := subcommand(completion, "bash")
 	bash.Long = "Print the completion script for bash: source it, or put it where bash-completion looks. It needs nothing else.\n\n" +

@@ -24,8 +24,8 @@ import (
 	"dht/client/cli/term"
 )
 
-// Main runs the program on the process's arguments and returns its exit status.
-// The first interrupt ends a command gently, a second one at once.
+// Main runs the program with the process's arguments and returns its exit status. The first interrupt cancels the
+// command; a second one kills the process.
 func Main() int {
 	if os.Getenv("GOGC") == "" {
 		tuneGC(gcCycle{})
@@ -33,20 +33,20 @@ func Main() int {
 	ctx, stop := signal.NotifyContext(context.Background(), append(terminationSignals(), os.Interrupt)...)
 	defer stop()
 	context.AfterFunc(ctx, func() {
-		// A terminal that closes sends a SIGHUP, and its shell another. That one is received as well, not
-		// ignored: Go dies of a signal that comes while it begins to ignore it.
+		// A closing terminal sends one SIGHUP and its shell another. Catch the second one instead of ignoring it: the
+		// Go runtime dies if a signal arrives while it is switching to ignoring that signal.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 		stop()
 	})
 	return Run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 }
 
-// terminationSignals are the signals that ask the program to end.
+// terminationSignals returns the signals, other than an interrupt, that stop the program.
 func terminationSignals() []os.Signal {
-	if signal.Ignored(syscall.SIGHUP) { // nohup says so
+	if signal.Ignored(syscall.SIGHUP) { // running under nohup
 		return []os.Signal{syscall.SIGTERM}
 	}
-	return []os.Signal{syscall.SIGTERM, syscall.SIGHUP} // SIGHUP: the terminal closes
+	return []os.Signal{syscall.SIGTERM, syscall.SIGHUP} // SIGHUP: the terminal was closed
 }
 
 // Run runs one command line and returns its exit status.
@@ -63,8 +63,8 @@ func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	return app.ExitStatus(ctx, err)
 }
 
-// execute runs one command line on a tree of commands that was made for it, and
-// returns the command that ran. What cannot be understood is errUsage.
+// execute runs one command line and returns the command that ran. root must be a fresh command tree, because it holds
+// the parsed flags. Errors from before the command started wrap [app.ErrUsage].
 func execute(ctx context.Context, a *app.App, root *cobra.Command, args []string) (*cobra.Command, error) {
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError(args))
@@ -105,7 +105,7 @@ func newRoot(a *app.App, groups []group) *cobra.Command {
 			if err == nil {
 				err = a.Check()
 			}
-			if err == nil && a.Session == nil { // in a shell others may be looking names up
+			if err == nil && a.Session == nil { // in a shell, other goroutines may be using the resolver
 				a.UseDNS()
 			}
 			a.Started = err == nil
@@ -132,10 +132,10 @@ func newRoot(a *app.App, groups []group) *cobra.Command {
 	return root
 }
 
-// group is commands that belong together.
+// group is a section of the command list in the help.
 type group struct {
 	cobra.Group
-	inShell  bool // the prompt has them too
+	inShell  bool // also available in dht shell
 	commands []*cobra.Command
 }
 

@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// flagError says in our words what is wrong with a flag, and how to write it.
+// flagError returns a cobra hook that rewrites pflag's errors to show how the flag should be written.
 func flagError(words []string) func(*cobra.Command, error) error {
 	return func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
@@ -39,7 +39,7 @@ func flagError(words []string) func(*cobra.Command, error) error {
 
 func longName(f *pflag.Flag) string { return "--" + f.Name }
 
-// valueHint is what a flag's value looks like.
+// valueHint describes the value that f expects.
 func valueHint(f *pflag.Flag) string {
 	switch f.Value.Type() {
 	case "duration":
@@ -53,11 +53,11 @@ func valueHint(f *pflag.Flag) string {
 	return "write " + longName(f) + " " + strings.ToUpper(name)
 }
 
-// rejectEmptyFlags refuses a flag whose value is nothing, as a variable is that nobody
-// has set: it would be taken for no flag.
+// rejectEmptyFlags rejects a flag with an empty value, typically an unset shell variable. It would otherwise be treated
+// as absent.
 func rejectEmptyFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		empty := f.Value.String() == "" && f.Name != "prefix" // every key begins with nothing
+		empty := f.Value.String() == "" && f.Name != "prefix" // the empty prefix is valid
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			empty = len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")
 		}
@@ -72,15 +72,14 @@ func emptyFlagError(f *pflag.Flag) error {
 	return fmt.Errorf("%s has an empty value: %s", longName(f), valueHint(f))
 }
 
-// unknownShorthandError says how to write the word that begins with - and holds letters that are
-// no flags, -5.
+// unknownShorthandError explains how to pass an argument such as -5, which pflag parsed as shorthand flags.
 func unknownShorthandError(cmd *cobra.Command, words []string, letters string) error {
 	at := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "-") && strings.HasSuffix(w, letters) })
 	if at < 0 {
 		return fmt.Errorf("-%s is no flag", letters)
 	}
 	line := cmd.CommandPath() + " … -- " + shell.Quoted(words[at])
-	if !slices.ContainsFunc(words[at+1:], isFlag) { // which -- would make a word
+	if !slices.ContainsFunc(words[at+1:], isFlag) { // -- would turn a later flag into an argument
 		line = quotedLine(slices.Concat([]string{"dht"}, words[:at], []string{"--"}, words[at:]))
 	}
 	return fmt.Errorf("%s is no flag; as a key or value write it last, behind --: %s", words[at], line)
@@ -94,7 +93,7 @@ func quotedLine(words []string) string {
 	return strings.Join(line, " ")
 }
 
-// isFlag reports whether a word looks like a flag, rather than like a number.
+// isFlag reports whether word looks like a flag rather than a negative number.
 func isFlag(word string) bool {
 	_, err := strconv.ParseFloat(word, 64)
 	return len(word) > 1 && word[0] == '-' && err != nil
@@ -107,7 +106,7 @@ func acceptDays(cmd *cobra.Command) {
 			return
 		}
 		if f.Value = (longDuration{f.Value}); f.DefValue == "0s" {
-			f.DefValue = "0" // which the help leaves out for any type
+			f.DefValue = "0" // the help omits a default of "0" for any type
 		}
 	}
 	cmd.Flags().VisitAll(extend)

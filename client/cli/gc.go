@@ -8,44 +8,44 @@ import (
 )
 
 const (
-	// minGarbage is how many bytes of garbage may be there before it is collected: a put at three copies then
-	// costs an eighth less, and a load takes a seventh less time, than with what Go allows small programs.
+	// minGarbage is how many bytes of garbage may always accumulate between collections. Compared with Go's default for
+	// small heaps, a put with three copies costs an eighth less and a load takes a seventh less time.
 	minGarbage = 16 << 20
-	// maxBusyHeap is how large a heap may become to be collected no more often than each collectEvery. Long values fill
-	// garbageRoom in a few milliseconds: a fifth of the processor time of their gets was for collections.
+	// The heap may grow to maxBusyHeap to keep collections minGCInterval apart. Large values use up minGarbage in a few
+	// milliseconds, and their gets spent a fifth of their CPU time in the collector.
 	maxBusyHeap   = 64 << 20
 	minGCInterval = 100 * time.Millisecond
-	// minHeap is what Go takes a smaller heap for when it applies a share.
+	// minHeap is the heap size to which Go applies the GC percentage when the live heap is smaller.
 	minHeap = 4 << 20
 )
 
-// gcCycle is when the last garbage was collected, and how many bytes had been allocated until then.
+// gcCycle records the time of a collection and the total bytes allocated until then.
 type gcCycle struct {
 	at        time.Time
 	allocated uint64
 }
 
-// tuneGC says how much garbage may be there, now and after each collection.
+// tuneGC sets the GC percentage, and arranges to be called again after the next collection.
 func tuneGC(last gcCycle) {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(heap)
 	live, scanned, now := heap[0].Value.Uint64(), heap[1].Value.Uint64(), heap[2].Value.Uint64()
-	added := max(now, live) - live // since the collection: who knows whether it lives
+	added := max(now, live) - live // allocated since the collection, so not known to be live
 	this := gcCycle{time.Now(), heap[3].Value.Uint64()}
 	debug.SetGCPercent(gcPercent(live, max(scanned, added)-added, this.projectedAlloc(last)))
-	runtime.AddCleanup(new([64]byte), tuneGC, this) // which the next collection finds
+	runtime.AddCleanup(new([64]byte), tuneGC, this) // runs after the next collection
 }
 
-// projectedAlloc is how many bytes are allocated in collectEvery, if it goes on as since the last collection.
+// projectedAlloc returns the bytes that would be allocated in minGCInterval at the rate between last and c.
 func (c gcCycle) projectedAlloc(last gcCycle) uint64 {
 	took := max(c.at.Sub(last.at), time.Microsecond)
 	return uint64(float64(c.allocated-last.allocated) * float64(minGCInterval) / float64(took))
 }
 
-// gcPercent is the share of garbage, in per cent, beside so many bytes that live, when so many are allocated soon. A
-// collection costs what it has to scan, and there may be as much garbage as that. Most of a large index is not scanned:
-// a quarter of it is enough.
+// gcPercent returns the GC percentage for a heap of live bytes, of which scanned contain pointers, when soon bytes are
+// about to be allocated. The cost of a collection is proportional to what it scans, so that much garbage is allowed.
+// Most of a large index is not scanned; there a quarter of the live heap is enough.
 func gcPercent(live, scanned, soon uint64) int {
 	room := max(minGarbage, scanned, live/4, min(soon, maxBusyHeap-min(live, maxBusyHeap)))
 	return int(room * 100 / max(live, minHeap))

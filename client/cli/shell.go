@@ -53,23 +53,24 @@ func shellCommand(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// interpreter runs lines, each as if it had been given to dht.
+// interpreter runs each line of dht shell as a dht command line. All lines share one connection, and each gets its own
+// App and command tree, so that flags do not carry over.
 type interpreter struct {
 	*app.App
 	session  *app.Session
 	greeting sync.WaitGroup
-	exited   bool // exit was typed
+	exited   bool // the exit command was run
 }
 
-// run runs one line, and shows its error behind prefix. It also returns the
-// line as history files may keep it, empty when they may not.
+// run runs one line and prints its error, if any, after prefix. It also returns the entry for the history file, which
+// is empty if the line must not be saved.
 func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string, err error) {
 	words, _, closed := shell.Split(line)
 	var args []string
 	for _, w := range words {
 		args = append(args, w.Text)
 	}
-	if len(args) > 0 && args[0] == "dht" { // as the README and the help have it
+	if len(args) > 0 && args[0] == "dht" { // allow lines pasted from the README or the help
 		args = args[1:]
 	}
 	if len(args) == 0 || strings.HasPrefix(args[0], "#") {
@@ -92,7 +93,7 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	return kept, app.Reported(err)
 }
 
-// checkLine refuses what would be taken for other words than it was meant for.
+// checkLine rejects a line that would be split or decoded differently than the user intended.
 func checkLine(line string, words []shell.Word, closed bool) error {
 	if _, err := textfile.CheckUTF8([]byte(line)); err != nil {
 		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", app.ErrUsage, err)
@@ -103,14 +104,14 @@ func checkLine(line string, words []shell.Word, closed bool) error {
 	return app.CheckCurlyQuotes(line, words)
 }
 
-// lineApp is the app for one line, with the flags that dht shell was given.
+// lineApp returns a new App for one line, with the flags that dht shell was given.
 func (s *interpreter) lineApp() *app.App {
 	a := &app.App{Out: s.Out, Err: s.Err, Flags: s.session.Flags}
 	a.Session = s.session
 	return a
 }
 
-// lineRoot are the commands that a line may have.
+// lineRoot returns the command tree for one line.
 func (s *interpreter) lineRoot(a *app.App) *cobra.Command {
 	var groups []group
 	outside := map[string]bool{}
@@ -162,7 +163,7 @@ func (s *interpreter) exitCommand() *cobra.Command {
 	}
 }
 
-// printMenu shows what can be typed, one line each.
+// printMenu lists the shell's commands, one per line.
 func printMenu(a *app.App, groups []group) {
 	for _, group := range groups {
 		for _, cmd := range group.commands {
@@ -177,7 +178,7 @@ func printMenuLine(a *app.App, what, says string) {
 	fmt.Fprintf(a.Out, "  %s %s\n", a.Out.Bold(fmt.Sprintf("%-18s", what)), says)
 }
 
-// runScript runs the lines of a text, all of them: its error is the first one.
+// runScript runs all lines of text, even after a failure, and returns the first error.
 func (s *interpreter) runScript(ctx context.Context, text io.Reader) (first error) {
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, 4*events.MaxValue)
@@ -196,13 +197,13 @@ func (s *interpreter) runScript(ctx context.Context, text io.Reader) (first erro
 	return first
 }
 
-// runInteractive reads lines at a prompt until the person leaves. An interrupt ends
-// only the command under way; what else asks the program to end, ends it.
+// runInteractive reads lines at a prompt until the user exits. An interrupt cancels only the running command; a
+// termination signal stops the shell.
 func (s *interpreter) runInteractive(ctx context.Context) error {
 	defer s.greeting.Wait()
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), terminationSignals()...)
 	defer stop()
-	late := make(chan os.Signal, 1) // an interrupt that finds no command to end
+	late := make(chan os.Signal, 1) // absorbs interrupts while no command is running
 	signal.Notify(late, os.Interrupt)
 	defer signal.Stop(late)
 	p := shell.NewPrompt(func(line string, cursor int) (string, []string, string) { return s.complete(ctx, line, cursor) })
@@ -214,7 +215,7 @@ func (s *interpreter) runInteractive(ctx context.Context) error {
 		case errors.Is(err, io.EOF):
 			fmt.Fprintln(s.Out)
 			return nil
-		case ctx.Err() != nil: // perhaps before the program's own context has ended
+		case ctx.Err() != nil: // possibly before the program's own context is canceled
 			return events.ErrInterrupted
 		case err != nil:
 			return err
@@ -234,8 +235,7 @@ func (s *interpreter) runInterruptible(ctx context.Context, line string) (kept s
 // greetingTimeout bounds how long the first prompt waits for the cluster.
 const greetingTimeout = 80 * time.Millisecond
 
-// greet says where the person is and what to type, and returns the cluster's
-// name.
+// greet prints the state of the cluster and a usage hint, and returns the name for the prompt.
 func (s *interpreter) greet(ctx context.Context) string {
 	known := make(chan [2]string, 1)
 	s.greeting.Go(func() {
@@ -253,7 +253,7 @@ func (s *interpreter) greet(ctx context.Context) string {
 	return name
 }
 
-// summarizeCluster is the cluster's name, and which nodes answer at once.
+// summarizeCluster returns the cluster's name and a summary of which nodes respond promptly.
 func (s *interpreter) summarizeCluster(ctx context.Context) (name, nodes string) {
 	c, err := s.lineApp().Client(ctx)
 	if err != nil {
@@ -282,8 +282,8 @@ func (s *interpreter) summarizeCluster(ctx context.Context) (name, nodes string)
 	return m.Name(), app.Plural(m.Len(), "node") + ", no answer from " + strings.Join(silent, ", ")
 }
 
-// historyEntry is what a history file may have of a line that ran cmd: no value that was
-// put, and nothing when it begins with a blank.
+// historyEntry returns what the history file may store of a line that ran cmd. It omits the value of a put, and returns
+// "" for a line that begins with a space.
 func historyEntry(line string, cmd *cobra.Command) string {
 	args := cmd.Flags().Args()
 	switch {

@@ -17,8 +17,8 @@ import (
 	"dht/client/cli/term"
 )
 
-// complete offers what the word before the cursor may become, as the completion of
-// the command line does: both ask cobra.
+// complete returns the completions for the word before the cursor. Like the completion scripts, it gets them from
+// cobra.
 func (s *interpreter) complete(ctx context.Context, line string, cursor int) (head string, offers []string, tail string) {
 	runes := []rune(line)
 	head, tail = string(runes[:cursor]), string(runes[cursor:])
@@ -38,8 +38,8 @@ func (s *interpreter) complete(ctx context.Context, line string, cursor int) (he
 	return head[:begun.From], parseCompletions(out.String(), begun.Text), tail
 }
 
-// parseCompletions reads what cobra answers a shell's completion script: an offer a
-// line, then a directive. With the blank that follows it, each is a whole word.
+// parseCompletions parses cobra's response to a completion request: one completion per line, then a directive.
+// Completions that finish a word get a trailing space.
 func parseCompletions(answer, begun string) (offers []string) {
 	lines := strings.Split(strings.TrimSpace(answer), "\n")
 	last := len(lines) - 1
@@ -57,7 +57,7 @@ func parseCompletions(answer, begun string) (offers []string) {
 	}
 	write := func(offer string) string { return offer }
 	if slices.ContainsFunc(lines, func(offer string) bool { return !shell.IsPlain(offer) }) {
-		write = shell.InQuotes // all of them, so that they begin alike
+		write = shell.InQuotes // quote all, so that they keep a common prefix
 	}
 	for _, offer := range lines {
 		if directive&cobra.ShellCompDirectiveNoSpace != 0 || strings.HasSuffix(offer, "=") {
@@ -69,7 +69,7 @@ func parseCompletions(answer, begun string) (offers []string) {
 	return offers
 }
 
-// fileCompletions are the folders whose path begins so, and the files that are wanted.
+// fileCompletions returns the directories, and the files accepted by wanted, whose path has the given prefix.
 func fileCompletions(begun string, wanted func(name string) bool) (offers []string) {
 	folder, _ := filepath.Split(begun)
 	entries, _ := os.ReadDir(cmp.Or(folder, "."))

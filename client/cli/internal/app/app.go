@@ -16,24 +16,28 @@ import (
 	"dht/events"
 )
 
-// App is what every command shares.
+// App is the environment of one command line: its standard streams and global flags.
+//
+// Commands write data to Out and messages to Err, never to the process's own streams. With --json or --quiet, messages
+// are suppressed; use [App.Notef] for them. An App holds no connection of its own: each command closes the client that
+// it opens. In is nil for a line of dht shell. The fields must not be modified while other goroutines use the App.
 type App struct {
 	In       io.Reader
 	Out, Err *term.Terminal
-	Started  bool          // the command line was understood
-	answers  *bufio.Reader // to what was asked; nil before the first question
+	Started  bool          // the command line was parsed and validated
+	answers  *bufio.Reader // reads replies to prompts; nil before the first prompt
 	Flags
 }
 
-// WithInterrupt is ctx for work that says, when it is interrupted, how far it
-// has come.
+// WithInterrupt returns a context that is canceled with the cause [events.ErrInterrupted] when ctx is done. It is for
+// commands that report their progress when interrupted.
 func WithInterrupt(ctx context.Context) (context.Context, context.CancelFunc) {
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { cancel(events.ErrInterrupted) })
 	return inner, func() { stop(); cancel(nil) }
 }
 
-// BuildVersion is what the binary was built from.
+// BuildVersion returns the module version, Go version and platform of this binary.
 func BuildVersion() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -46,10 +50,11 @@ func BuildVersion() string {
 // FreePort is a listen address for which the system picks a free loopback port.
 const FreePort = "127.0.0.1:0"
 
-// InsecureVariable says --insecure to every node that dht up starts.
+// InsecureVariable is the environment variable that sets --insecure. dht up passes it to its nodes.
 const InsecureVariable = "DHT_INSECURE"
 
-// CommandLine is how the person at the terminal would write a dht command.
+// CommandLine returns a dht command as the user would have to type it: with -c if needed, and with "go run ." if this
+// process was started that way.
 func (a *App) CommandLine(command string) string {
 	rest, ours := strings.CutPrefix(command, "dht ")
 	if !ours {

@@ -24,7 +24,7 @@ type Tick struct {
 	Text string
 }
 
-// SaveChart draws into a file.
+// SaveChart writes the output of draw to the file at path.
 func SaveChart(path string, draw func(io.Writer) error) error {
 	var drawn bytes.Buffer
 	if err := draw(&drawn); err != nil {
@@ -36,7 +36,7 @@ func SaveChart(path string, draw func(io.Writer) error) error {
 	return nil
 }
 
-// CheckChart refuses a --svg that cannot be done.
+// CheckChart validates the value of --svg.
 func (a *App) CheckChart(path string) error {
 	switch {
 	case path == "-" && a.JSON:
@@ -47,8 +47,8 @@ func (a *App) CheckChart(path string) error {
 	return checkWritable(path)
 }
 
-// checkWritable refuses a file that cannot be written, before much is done for it. It
-// leaves things as they are; what is no file, such as a pipe, it leaves alone.
+// checkWritable reports an unwritable path before any work is done. It leaves no new file behind, and does not open
+// special files such as pipes.
 func checkWritable(path string) error {
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {

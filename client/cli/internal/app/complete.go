@@ -13,14 +13,13 @@ import (
 	"dht/client"
 )
 
-// Completion waits for the cluster no longer than people do for Tab, and shows
-// no more keys than they read.
+// Limits that keep Tab completion responsive and readable.
 const (
 	completionTimeout = 200 * time.Millisecond
 	maxCompletedKeys  = 100
 )
 
-// CompleteFirst completes the first argument, and offers nothing for others.
+// CompleteFirst applies complete to the first argument, and offers nothing for the others.
 func CompleteFirst(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -30,13 +29,12 @@ func CompleteFirst(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	}
 }
 
-// CompleteFile offers files whose names end in one of the extensions.
+// CompleteFile completes the names of files with one of the extensions.
 func CompleteFile(extensions ...string) cobra.CompletionFunc {
 	return cobra.FixedCompletions(extensions, cobra.ShellCompDirectiveFilterFileExt)
 }
 
-// CompleteNode offers the nodes of the cluster that answers, or of the cluster
-// file when none does.
+// CompleteNode completes the node names of the running cluster, or those of the cluster file if no node responds.
 func (a *App) CompleteNode(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
@@ -53,10 +51,10 @@ func (a *App) CompleteNode(cmd *cobra.Command, _ []string, begun string) ([]cobr
 	return a.CompleteConfigNode(cmd, nil, begun)
 }
 
+// KeepOrder is the directive for completions that are not file names and must not be sorted.
 const KeepOrder = cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 
-// CompleteConfigNode offers the nodes of the cluster file: those that can be
-// started from it.
+// CompleteConfigNode completes the node names of the cluster file.
 func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, begun string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -68,7 +66,7 @@ func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, begun string) (na
 	return FilterPrefix(names, begun), KeepOrder
 }
 
-// CompleteKey offers keys that can be typed.
+// CompleteKey completes the keys stored in the cluster.
 func (a *App) CompleteKey(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
@@ -82,7 +80,7 @@ func (a *App) CompleteKey(cmd *cobra.Command, _ []string, begun string) ([]cobra
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	found := make([][]cobra.Completion, m.Len())
-	var asking sync.WaitGroup // all at once: one may be silent
+	var asking sync.WaitGroup // query in parallel: a node may be unresponsive
 	for i, node := range m.Names(nil) {
 		asking.Go(func() { found[i] = keyCompletions(ctx, c, node, begun) })
 	}
@@ -92,7 +90,7 @@ func (a *App) CompleteKey(cmd *cobra.Command, _ []string, begun string) ([]cobra
 	return slices.Compact(keys), cobra.ShellCompDirectiveNoFileComp
 }
 
-// keyCompletions are keys of one node that begin so.
+// keyCompletions returns up to maxCompletedKeys keys of one node that have the given prefix.
 func keyCompletions(ctx context.Context, c *client.Client, node, begun string) (keys []cobra.Completion) {
 	for k, err := range c.Keys(ctx, node, []byte(begun)) {
 		if err == nil && isCompletable(string(k.Key)) {
@@ -105,14 +103,14 @@ func keyCompletions(ctx context.Context, c *client.Client, node, begun string) (
 	return keys
 }
 
-// completionClient is client, for those who have no time.
+// completionClient is like [Flags.Client], with a short timeout and no messages.
 func (a *App) completionClient(ctx context.Context) (*client.Client, error) {
 	hasty := a.Flags
 	hasty.Timeout, hasty.OnClusterName = completionTimeout, nil
 	return hasty.Client(ctx)
 }
 
-// isCompletable reports whether the shells' completion can carry a key.
+// isCompletable reports whether key can pass through a shell's completion protocol.
 func isCompletable(key string) bool {
 	for _, r := range key {
 		if !unicode.IsPrint(r) || r == unicode.ReplacementChar {
@@ -122,6 +120,7 @@ func isCompletable(key string) bool {
 	return key == strings.TrimSpace(key) && !strings.HasPrefix(key, "-")
 }
 
+// FilterPrefix removes the completions that do not have the given prefix. It modifies all.
 func FilterPrefix(all []cobra.Completion, begun string) []cobra.Completion {
 	return slices.DeleteFunc(all, func(c cobra.Completion) bool { return !strings.HasPrefix(c, begun) })
 }

@@ -8,10 +8,11 @@ import (
 	"dht/configs"
 )
 
-// ExampleConfig is what -c and DHT_CONFIG call the built-in cluster file, for those who have another one that would be found.
+// ExampleConfig is the value of -c or DHT_CONFIG that selects the built-in cluster file, even if another would be
+// found.
 const ExampleConfig = "example"
 
-// findConfig finds a cluster file where the environment names none.
+// findConfig looks for a cluster file in the default locations, unless one is already set.
 func (g *Flags) findConfig() {
 	if g.ConfigFile == "" {
 		g.foundFile = configs.Find(configs.UserFile(), configs.MachineFile())
@@ -28,12 +29,13 @@ func (g *Flags) IsExample() bool {
 	return g.ConfigFile == ""
 }
 
-// SetConfig makes file the cluster file, as one that the user has named.
+// SetConfig selects a cluster file as if the user had named it.
 func (g *Flags) SetConfig(file string) { g.ConfigFile, g.foundFile = file, "" }
 
-// ConfigGiven reports whether somebody has said which cluster file to use.
+// ConfigGiven reports whether the user named the cluster file.
 func (g *Flags) ConfigGiven() bool { return g.ConfigFile != g.foundFile }
 
+// LoadConfig loads the selected cluster file.
 func (g *Flags) LoadConfig() (*configs.Config, error) {
 	if g.IsExample() {
 		return configs.LoadExample()
@@ -41,8 +43,8 @@ func (g *Flags) LoadConfig() (*configs.Config, error) {
 	return configs.Load(g.ConfigFile)
 }
 
-// loadClientConfig is load for who wants to reach the nodes. A file that was only found says nothing of servers that
-// somebody has named, and they are to hear no password of it.
+// loadClientConfig is like [Flags.LoadConfig], for connecting. If the user named a server but no cluster file, a file
+// from a default location is ignored: it may describe another cluster, and its password must not go to that server.
 func (g *Flags) loadClientConfig() (*configs.Config, error) {
 	if !g.ConfigGiven() && (g.TCP != "" || g.serversGiven()) {
 		return configs.LoadExample()
@@ -50,7 +52,7 @@ func (g *Flags) loadClientConfig() (*configs.Config, error) {
 	return g.LoadConfig()
 }
 
-// LocalNodes are the nodes of the file that run on this machine.
+// LocalNodes returns the nodes of c that belong on this machine.
 func (a *App) LocalNodes(ctx context.Context, c *configs.Config) []configs.Node {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()

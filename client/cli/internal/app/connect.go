@@ -14,8 +14,8 @@ import (
 	"dht/events"
 )
 
-// Client reaches the cluster as the flags, the environment and the cluster file
-// say.
+// Client connects to the cluster selected by the flags, the environment and the cluster file. In a shell it reuses the
+// session's connection if possible. The caller must close the client.
 func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
 	if g.Session.matches(g) {
 		return g.Session.share(ctx, client.Options{Timeout: g.Timeout, Level: events.Level(g.level),
@@ -24,6 +24,7 @@ func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
 	return g.Connect(ctx)
 }
 
+// Connect is like [Flags.Client], but always opens a new connection.
 func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 	c, err := g.loadClientConfig()
 	if err != nil {
@@ -43,8 +44,8 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 	return reached, g.adviseUnreachable(err)
 }
 
-// ClientWithFallback is client, but goes over TCP too when the bus of the cluster file
-// cannot be reached: the nodes may run without one.
+// ClientWithFallback is like [Flags.Client], but tries TCP if the bus of the cluster file is unreachable, because the
+// nodes may be running with --no-bus.
 func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) {
 	reached, err := g.Client(ctx)
 	if err == nil || g.TCP != "" || g.serversGiven() {
@@ -64,10 +65,10 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 	return nil, err
 }
 
-// serversGiven reports whether somebody has said which NATS servers to use.
+// serversGiven reports whether the user named the NATS servers.
 func (g *Flags) serversGiven() bool { return len(g.servers) > 0 || os.Getenv("NATS_URL") != "" }
 
-// WithClient is what a command runs when all its work is done with a client.
+// WithClient returns a cobra RunE function that connects, calls work, and closes the client.
 func (g *Flags) WithClient(work func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := g.Client(cmd.Context())
@@ -79,7 +80,7 @@ func (g *Flags) WithClient(work func(cmd *cobra.Command, c *client.Client, args 
 	}
 }
 
-// connectAny reaches the first node of c that answers over TCP.
+// connectAny connects to the first node of c that responds over TCP.
 func connectAny(ctx context.Context, c *configs.Config, o client.Options) (reached *client.Client, err error) {
 	for _, n := range c.Nodes {
 		if reached, err = client.ConnectTCP(ctx, n.Reached().TCP, o); err == nil || errors.Is(err, events.ErrWrongCluster) {
@@ -89,8 +90,8 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (reach
 	return nil, err
 }
 
-// requestRoute is whom requests are sent to: everybody hears those that a person types, so that each node can be seen to
-// decide. What sends very many goes straight to one node each.
+// requestRoute returns how requests are routed. Single requests are broadcast, so that the user can see each node's
+// decision. Bulk commands address the owners directly.
 func (g *Flags) requestRoute() client.Route {
 	if g.Route == client.RouteAuto && !g.Bulk && g.TCP == "" {
 		return client.RouteBroadcast
@@ -98,7 +99,7 @@ func (g *Flags) requestRoute() client.Route {
 	return g.Route
 }
 
-// ClientOptions say how to reach the cluster of a file, and who the user is there.
+// ClientOptions returns the addresses, credentials and settings for connecting to the cluster of c.
 func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	servers := g.servers
 	if url := os.Getenv("NATS_URL"); len(servers) == 0 && url != "" {
@@ -125,8 +126,8 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	return o, nil
 }
 
-// adviseUnreachable says what to do where no node of the cluster file can be reached, and which file that is where nobody has
-// named it.
+// adviseUnreachable adds a suggested next step to an error about unreachable nodes. It names the cluster file if that
+// came from a default location.
 func (g *Flags) adviseUnreachable(err error) error {
 	switch {
 	case !errors.Is(err, events.ErrUnreachable) || g.TCP != "" || g.serversGiven():
@@ -139,7 +140,7 @@ func (g *Flags) adviseUnreachable(err error) error {
 	return WithAdvice(err, "the cluster file is "+g.ConfigFile+", and dht doctor says what is wrong")
 }
 
-// NodeAddresses are where the nodes that are up say that they are reached.
+// NodeAddresses returns the addresses that the running nodes advertise, by node name.
 func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 	at := map[string]events.Addresses{}
 	for _, n := range nodes {
@@ -150,6 +151,7 @@ func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 	return at
 }
 
+// NodeStatus connects, and returns the status of every node.
 func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	c, err := a.ClientWithFallback(ctx)
 	if err != nil {

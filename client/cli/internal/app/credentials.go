@@ -13,8 +13,8 @@ import (
 	"dht/events"
 )
 
-// setCredentials says to a client how to speak with the nodes of a cluster file, and who it is: as the environment says, else
-// [configs.Config.LoginFile].
+// setCredentials sets the TLS configuration and the login for the cluster of c. The login comes from the environment,
+// or else from [configs.Config.LoginFile].
 func setCredentials(c *configs.Config, o *client.Options) (err error) {
 	if err := CheckCredentials(); err != nil {
 		return err
@@ -27,7 +27,7 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 		}
 		o.TLS = files.Client()
 	}
-	if c.Users == "" { // whoever asks who it is are other people's servers
+	if c.Users == "" { // only external NATS servers can require a login
 		return nil
 	}
 	o.User, o.Password = os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD")
@@ -37,8 +37,8 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 	return err
 }
 
-// Credentials come from the environment that other NATS tools read, never from
-// flags, which every user of a machine can see.
+// Credentials returns the NATS options for the credentials in the environment variables that other NATS tools use.
+// There are no flags for them, because other users of the machine can see a command line.
 func Credentials() (opts []nats.Option) {
 	if user := os.Getenv("NATS_USER"); user != "" {
 		opts = append(opts, nats.UserInfo(user, os.Getenv("NATS_PASSWORD")))
@@ -47,7 +47,7 @@ func Credentials() (opts []nats.Option) {
 		opts = append(opts, nats.UserCredentials(file))
 	}
 	if file := os.Getenv("NATS_NKEY"); file != "" {
-		if key, err := nats.NkeyOptionFromSeed(file); err == nil { // checkCredentials says what is wrong with it
+		if key, err := nats.NkeyOptionFromSeed(file); err == nil { // CheckCredentials reports the error
 			opts = append(opts, key)
 		}
 	}
@@ -57,8 +57,8 @@ func Credentials() (opts []nats.Option) {
 	return opts
 }
 
-// CheckCredentials says what is wrong with the files that the environment names,
-// before the NATS library reads them to their end.
+// CheckCredentials validates the credential files named in the environment. Call it before the NATS library reads them,
+// which it does without a size limit.
 func CheckCredentials() error {
 	for _, f := range []struct{ variable, holds, what string }{
 		{"NATS_CREDS", "BEGIN NATS USER JWT", "credentials of a NATS user"},
@@ -78,7 +78,7 @@ func CheckCredentials() error {
 		case err != nil:
 		case !bytes.Contains(text, []byte(f.holds)):
 			err = fmt.Errorf("%s holds no %s", path, f.what)
-		case !bytes.Equal(saved, text): // the library takes it as it is
+		case !bytes.Equal(saved, text): // the NATS library does not decode other encodings
 			err = fmt.Errorf("%s is to be plain text: save it as UTF-8, without a byte order mark", path)
 		}
 		if err != nil {

@@ -11,16 +11,16 @@ import (
 	"strings"
 )
 
-// DNSVariable says --dns, to the nodes that dht up starts, too.
+// DNSVariable is the environment variable that sets --dns. dht up passes it to its nodes.
 const DNSVariable = "DHT_DNS"
 
-// resolvConf is where Go finds out which DNS servers there are. Android has no such file: Go then asks
-// its own machine, where nobody answers.
+// resolvConf is where Go finds the DNS servers. Android has no such file, so Go queries localhost, which does not
+// respond.
 const resolvConf = "/etc/resolv.conf"
 
-// UseDNS makes this process ask the server that --dns names, or where the system names none Termux's.
-// It replaces a global of the standard library, before anything else runs: the NATS client and the
-// NATS server look names up by that, and take no other.
+// UseDNS makes this process use the DNS server given with --dns, or Termux's if the system configures none. It replaces
+// [net.DefaultResolver], because the NATS client and server accept no other resolver, so it must be called before any
+// lookup starts.
 func (g *Flags) UseDNS() {
 	server, err := dnsServer(g.DNS)
 	if err != nil {
@@ -34,7 +34,7 @@ func (g *Flags) UseDNS() {
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: dial}
 }
 
-// dnsServer is the host:port of a server given by its address.
+// dnsServer parses an IP address with an optional port, and returns it as host:port.
 func dnsServer(text string) (string, error) {
 	if at, err := netip.ParseAddrPort(text); err == nil {
 		return at.String(), nil
@@ -46,8 +46,8 @@ func dnsServer(text string) (string, error) {
 	return netip.AddrPortFrom(ip, 53).String(), nil
 }
 
-// termuxDNS is the first server in the file that Termux has in the place of the system's, which is not
-// there; empty where there is none.
+// termuxDNS returns the first server in Termux's resolv.conf. It returns "" if there is none, or if the system has its
+// own resolv.conf.
 func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 	if _, err := read(resolvConf); !errors.Is(err, os.ErrNotExist) || prefix == "" {
 		return ""
@@ -66,9 +66,9 @@ func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 	return ""
 }
 
-// NoDNS reports whether nobody has said which server knows names, where Go cannot find it out.
+// NoDNS reports whether neither --dns nor the system configures a DNS server.
 func (g *Flags) NoDNS() bool {
-	if runtime.GOOS == "windows" || runtime.GOOS == "darwin" { // there Go asks the system, as other programs do
+	if runtime.GOOS == "windows" || runtime.GOOS == "darwin" { // Go uses the system resolver there
 		return false
 	}
 	_, err := os.Stat(resolvConf)

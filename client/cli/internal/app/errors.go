@@ -17,31 +17,30 @@ import (
 	"dht/events"
 )
 
-// ExitOK is the exit status of a command that did its work. Package events says
-// which status a failure has.
+// ExitOK is the exit status of a successful command. Package events defines those of failures.
 const ExitOK = 0
 
-// exitConfig is that of a node or broker which would fail again: EX_CONFIG of sysexits.h.
+// exitConfig is the exit status of a node or broker that would fail again if restarted: EX_CONFIG of sysexits.h.
 const exitConfig = 78
 
-// ErrUsage marks a command line that could not be understood. It adds no words:
-// the error behind it has them.
+// ErrUsage marks an invalid command line. Its message is empty, so wrap it as in fmt.Errorf("%wmessage", ErrUsage).
 const ErrUsage = markerError("")
 
 type markerError string
 
 func (m markerError) Error() string { return string(m) }
 
-// ExitError is the status of a process that did this one's work, and said why.
+// ExitError makes the program exit with the given status, such as that of a child process.
 type ExitError int
 
 func (e ExitError) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
+// PrintError prints the error of a command to stderr, as JSON if --json is set.
 func (a *App) PrintError(ctx context.Context, err error) {
 	if errors.As(err, new(reportedError)) {
 		return
 	}
-	if ctx.Err() != nil && !errors.Is(err, events.ErrInterrupted) { // whatever it was that did not succeed any more
+	if ctx.Err() != nil && !errors.Is(err, events.ErrInterrupted) { // the failure is a consequence of the interrupt
 		err = events.ErrInterrupted
 	}
 	switch {
@@ -66,12 +65,13 @@ func errorCode(err error) events.Code {
 	return code
 }
 
-// permanentError is an error of a service that no new start will mend.
+// permanentError is a service error that a restart will not fix.
 type permanentError struct{ error }
 
 func (s permanentError) Unwrap() error { return s.error }
 
-// MarkPermanent marks what somebody has to mend before a node can run: the unit file does not start it again.
+// MarkPermanent marks errors that an operator must fix, so that they get an exit status on which the service manager
+// does not restart the process. It returns other errors unchanged.
 func MarkPermanent(err error) error {
 	if errors.Is(err, events.ErrConfig) || errors.Is(err, events.ErrWrongFolder) ||
 		errors.Is(err, events.ErrWrongCluster) {
@@ -80,6 +80,7 @@ func MarkPermanent(err error) error {
 	return err
 }
 
+// ExitStatus returns the exit status for a command that failed with err. ctx is the command's context.
 func ExitStatus(ctx context.Context, err error) int {
 	if errors.As(err, new(permanentError)) && ctx.Err() == nil {
 		return exitConfig
@@ -95,7 +96,7 @@ func ExitStatus(ctx context.Context, err error) int {
 	return code.ExitStatus()
 }
 
-// reportedError is an error that was shown already.
+// reportedError is an error that has already been shown.
 type reportedError struct{ error }
 
 func (r reportedError) Unwrap() error { return r.error }
@@ -103,7 +104,7 @@ func (r reportedError) Unwrap() error { return r.error }
 // Reported marks err as already shown to the user, so that [App.PrintError] skips it.
 func Reported(err error) error { return reportedError{err} }
 
-// adviceError is an error with what to do. Who does just that takes it off.
+// adviceError is an error with a suggested next step.
 type adviceError struct {
 	error
 	advice string
@@ -124,10 +125,10 @@ func WithoutAdvice(err error) error {
 	return err
 }
 
-// OneLine puts joined errors on one line.
+// OneLine rewrites an error made by [errors.Join] to separate its parts with semicolons instead of newlines.
 func OneLine(err error) error {
 	joined, ok := err.(interface{ Unwrap() []error })
-	if !ok || !strings.Contains(err.Error(), "\n") { // other errors than joined ones have several causes, too
+	if !ok || !strings.Contains(err.Error(), "\n") { // fmt.Errorf can wrap several errors too
 		return err
 	}
 	all := joined.Unwrap()
@@ -138,8 +139,8 @@ func OneLine(err error) error {
 	return fmt.Errorf("%w; %w", OneLine(all[0]), rest)
 }
 
-// UserMessage is what err says, with our words where those of the system and of
-// libraries stand in it: they name calls, not what to do.
+// UserMessage returns the message of err, with system and library errors reworded. Those name the call that failed, not
+// what the user can do about it.
 func UserMessage(err error) string {
 	text := err.Error()
 	walkCauses(err, func(cause error) {
@@ -161,7 +162,7 @@ func UserMessage(err error) string {
 	return text
 }
 
-// walkCauses calls visit with err and all that it wraps, the outermost first.
+// walkCauses calls visit for err and every error that it wraps, outermost first.
 func walkCauses(err error, visit func(error)) {
 	visit(err)
 	switch e := err.(type) {
@@ -178,10 +179,9 @@ func walkCauses(err error, visit func(error)) {
 
 const timeoutMessage = "it does not answer in time"
 
-// describeCause says in our words what an error of the system or the network means, empty
-// where its own will do.
+// describeCause returns a plain description of a file system or network error, or "" to keep its message.
 func describeCause(err error) string {
-	if err == context.DeadlineExceeded { // not what wraps it, and has words of its own
+	if err == context.DeadlineExceeded { // not errors.Is: a wrapper has its own message
 		return timeoutMessage
 	}
 	switch e := err.(type) {
@@ -189,7 +189,7 @@ func describeCause(err error) string {
 		return configs.InWords(e.Path, e).Error()
 	case *os.LinkError:
 		return configs.InWords(e.New, e).Error()
-	case *url.Error: // which shows the whole URL, with its password
+	case *url.Error: // its message contains the URL, including any password
 		return "its address is not of the form nats://host:port"
 	case *net.OpError:
 		return describeNetError(e)

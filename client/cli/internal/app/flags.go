@@ -14,11 +14,11 @@ import (
 	"dht/events"
 )
 
-// Flags holds the flags that every command takes. Flags win over the
-// environment, the environment over the cluster file.
+// Flags holds the global flags and selects the cluster from them. Flags override the environment, and the environment
+// overrides the cluster file. A command may copy Flags to connect with different settings.
 type Flags struct {
-	ConfigFile    string // FILE; empty is the example
-	foundFile     string // the cluster file that config is where nobody has named one
+	ConfigFile    string // empty selects the example
+	foundFile     string // the file found in a default location, if any
 	servers       []string
 	TCP           string
 	JSON          bool
@@ -26,21 +26,21 @@ type Flags struct {
 	Timeout       time.Duration
 	level         string
 	DNS           string
-	Bulk          bool                 // the command asks for very many keys
-	Route         client.Route         // for dht bench, as is what follows
-	Unshared      bool                 // callers share no messages
-	Session       *Session             // of a shell, whose lines share one connection
-	OnClusterName func(cluster string) // gets the name of the cluster, where nobody has named one
+	Bulk          bool                 // the command sends many requests
+	Route         client.Route         // set by dht bench
+	Unshared      bool                 // set by dht bench: one message per request
+	Session       *Session             // the shell's shared connection; nil outside a shell
+	OnClusterName func(cluster string) // called if the example's addresses lead to another cluster
 }
 
-// DefaultFlags are the flags when none is given.
+// DefaultFlags returns the flags that apply before the command line is parsed.
 func DefaultFlags() Flags {
 	g := Flags{ConfigFile: os.Getenv("DHT_CONFIG"), DNS: os.Getenv(DNSVariable), Timeout: client.DefaultTimeout}
 	g.findConfig()
 	return g
 }
 
-// Register makes what g holds the default of each flag.
+// Register adds the global flags to f, with the current values of g as defaults.
 func (g *Flags) Register(f *pflag.FlagSet) {
 	f.VarP(configFlag{g}, "config", "c",
 		"cluster `FILE`; without one that of this user or machine, else three nodes here, which is -c example (DHT_CONFIG)")
@@ -62,16 +62,15 @@ func (f configFlag) Set(file string) error { f.g.SetConfig(file); return nil }
 func (f configFlag) String() string        { return f.g.ConfigFile }
 func (f configFlag) Type() string          { return "string" }
 
-// serverList is a flag that takes addresses, with commas between them, as often as
-// it is given. It takes any text: an error of a flag shows it, and a password may
-// be part of it.
+// serverList is a repeatable flag that takes comma-separated addresses. It accepts any text, because pflag's errors
+// quote the value, which may contain a password.
 type serverList struct {
 	list  *[]string
 	given bool
 }
 
 func (l *serverList) Set(text string) error {
-	if !l.given { // the default does not count
+	if !l.given { // replace the default
 		*l.list, l.given = nil, true
 	}
 	*l.list = append(*l.list, strings.Split(text, ",")...)
@@ -81,13 +80,13 @@ func (l *serverList) Set(text string) error {
 func (l *serverList) Type() string   { return "strings" }
 func (l *serverList) String() string { return "" }
 
-// The methods of [pflag.SliceValue] let others see what was given.
+// These methods implement [pflag.SliceValue].
 
 func (l *serverList) GetSlice() []string          { return *l.list }
 func (l *serverList) Append(text string) error    { *l.list = append(*l.list, text); return nil }
 func (l *serverList) Replace(list []string) error { *l.list = list; return nil }
 
-// Check refuses flags that make no sense.
+// Check validates the global flags.
 func (g *Flags) Check() error {
 	if g.Timeout <= 0 {
 		return fmt.Errorf("%w--timeout %v: a request takes some time", ErrUsage, g.Timeout)
@@ -102,12 +101,12 @@ func (g *Flags) Check() error {
 		return fmt.Errorf("%w--dns is for all lines: dht shell --dns %s", ErrUsage, g.DNS)
 	}
 	if err := configs.CheckAddress(g.TCP); g.TCP != "" && err != nil {
-		return fmt.Errorf("%w--tcp %s %w", ErrUsage, client.Addresses(g.TCP), err) // a URL with a password, for one
+		return fmt.Errorf("%w--tcp %s %w", ErrUsage, client.Addresses(g.TCP), err) // Addresses hides a password
 	}
 	return nil
 }
 
-// RequireBus refuses --tcp where a command needs the bus.
+// RequireBus returns an error if --tcp was given.
 func (g *Flags) RequireBus(cmd *cobra.Command) error {
 	if g.TCP != "" {
 		return fmt.Errorf("%w%s works on the bus only, not with --tcp", ErrUsage, cmd.Name())

@@ -18,7 +18,8 @@ import (
 	"dht/events/textfile"
 )
 
-// Stdin is piped, and says what is read where a person types it.
+// Stdin returns a cancelable reader of standard input. On a terminal it first prints a note that names what is
+// expected.
 func (a *App) Stdin(ctx context.Context, what string) io.Reader {
 	if a.StdinIsTerminal() {
 		a.Notef("reading %s from the terminal; Ctrl-D ends it", what)
@@ -26,11 +27,11 @@ func (a *App) Stdin(ctx context.Context, what string) io.Reader {
 	return CancelableReader(ctx, a.OpenStdin)
 }
 
+// OpenStdin returns standard input, for use with [CancelableReader].
 func (a *App) OpenStdin() (io.ReadCloser, error) { return io.NopCloser(a.In), nil }
 
-// CancelableReader reads what open opens until ctx ends. Nothing can end a read from a
-// terminal or a pipe that has begun, nor its opening: the goroutine that waits in
-// it ends with the process.
+// CancelableReader returns a reader of the stream that open returns. Reads fail once ctx is done. Opening or reading a
+// terminal or pipe cannot be interrupted, so the goroutine that does it may stay blocked until the process exits.
 func CancelableReader(ctx context.Context, open func() (io.ReadCloser, error)) io.Reader {
 	out, in := io.Pipe()
 	context.AfterFunc(ctx, func() { in.CloseWithError(context.Cause(ctx)) })
@@ -45,14 +46,14 @@ func CancelableReader(ctx context.Context, open func() (io.ReadCloser, error)) i
 	return out
 }
 
-// StdinIsTerminal reports whether a person types what is read.
+// StdinIsTerminal reports whether standard input is a terminal.
 func (a *App) StdinIsTerminal() bool {
 	file, ok := a.In.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// OpenFile reads a file that somebody has named, which may be a pipe, until ctx
-// ends.
+// OpenFile returns a cancelable reader of the file at path, which may be a pipe. An error from checking the path is
+// prefixed with what.
 func OpenFile(ctx context.Context, what, path string) (io.Reader, error) {
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
@@ -64,7 +65,7 @@ func OpenFile(ctx context.Context, what, path string) (io.Reader, error) {
 	return CancelableReader(ctx, func() (io.ReadCloser, error) { return os.Open(path) }), nil
 }
 
-// CheckCurlyQuotes refuses a word that begins with a quote which is none here: text editors write “ for ".
+// CheckCurlyQuotes rejects a word that begins with a typographic quote, which editors often substitute for ".
 func CheckCurlyQuotes(line string, words []shell.Word) error {
 	for _, w := range words {
 		if first, _ := utf8.DecodeRuneInString(line[w.From:]); strings.ContainsRune("“”„«‘", first) {
@@ -75,13 +76,13 @@ func CheckCurlyQuotes(line string, words []shell.Word) error {
 	return nil
 }
 
-// CanPrompt reports whether there is somebody at a terminal to ask.
+// CanPrompt reports whether [App.Confirm] can reach a user at a terminal.
 func (a *App) CanPrompt() bool { return a.StdinIsTerminal() && a.Err.Live() && !a.JSON && !a.Quiet }
 
-// Confirm waits for a line on the terminal.
+// Confirm prints a question and reports whether the user answers yes.
 func (a *App) Confirm(ctx context.Context, question string) (yes bool, err error) {
 	fmt.Fprint(a.Err, question)
-	if a.answers == nil { // one for all questions: the first would go on reading
+	if a.answers == nil { // share one reader: an earlier one would consume later replies
 		a.answers = bufio.NewReader(CancelableReader(ctx, a.OpenStdin))
 	}
 	line, err := a.answers.ReadString('\n')
@@ -89,13 +90,13 @@ func (a *App) Confirm(ctx context.Context, question string) (yes bool, err error
 		return false, context.Cause(ctx)
 	}
 	if err != nil {
-		fmt.Fprintln(a.Err) // Ctrl-D leaves the question's line open
+		fmt.Fprintln(a.Err) // Ctrl-D does not end the prompt's line
 	}
 	word := strings.ToLower(strings.TrimSpace(line))
 	return word == "y" || word == "yes", nil
 }
 
-// RegisterEncoding lets people say what a text is in that does not say it itself.
+// RegisterEncoding adds the --encoding flag, for input whose encoding cannot be detected.
 func RegisterEncoding(cmd *cobra.Command, encoding *string) {
 	cmd.Flags().StringVar(encoding, "encoding", "", "the text is in `ENCODING`, as in windows-1252; UTF-8 and UTF-16 are known")
 }

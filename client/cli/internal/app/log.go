@@ -14,15 +14,14 @@ import (
 	"dht/client/cli/term"
 )
 
-// LogFlags holds the flags of commands that run until they are stopped.
+// LogFlags holds the logging flags of long-running commands.
 type LogFlags struct{ level string }
 
-// logVariable in the environment asks for lines for people though stderr is no
-// terminal. dht up sets it.
+// logVariable is the environment variable that selects text logs even if stderr is not a terminal. dht up sets it.
 const (
 	logVariable   = "DHT_LOG"
 	logToFile     = "text"     // with dates
-	logToTerminal = "terminal" // a process between shows them to one
+	logToTerminal = "terminal" // the parent process forwards the lines to a terminal
 )
 
 const (
@@ -30,7 +29,7 @@ const (
 	dateAndTime = "2006-01-02 15:04:05"
 )
 
-// LogFormatEnv is what dht up asks its nodes for.
+// LogFormatEnv returns the environment entry that selects the log format of the nodes that dht up starts.
 func (a *App) LogFormatEnv() string {
 	if a.Err.Live() || os.Getenv(logVariable) == logToTerminal {
 		return logVariable + "=" + logToTerminal
@@ -38,13 +37,14 @@ func (a *App) LogFormatEnv() string {
 	return logVariable + "=" + logToFile
 }
 
+// Register adds the logging flags to cmd.
 func (l *LogFlags) Register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.level, "log-level", "info", "log `LEVEL` and above: debug, info, warn or error")
 	_ = cmd.RegisterFlagCompletionFunc("log-level", cobra.FixedCompletions([]cobra.Completion{"debug", "info", "warn", "error"}, KeepOrder))
 }
 
-// Logger writes lines for people on a terminal, JSON otherwise. Keys are logged
-// where damage hides them; values and secrets never.
+// Logger returns a logger that writes text to a terminal and JSON otherwise. Logs may contain the keys of damaged
+// records, but never values or secrets.
 func (l *LogFlags) Logger(a *App) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
@@ -66,20 +66,19 @@ func textLogger(w io.Writer, level slog.Level, noColour bool, when string) *slog
 		ReplaceAttr: withoutEscapes}))
 }
 
-// withoutEscapes takes escape characters from a text: the handler quotes what is
-// hidden, but means colours to come through, and even makes them of a quoted
-// \x1b. A key that is damaged, or somebody's error, may hold any.
+// withoutEscapes replaces escape characters in an attribute. The text handler quotes control characters, but lets color
+// sequences through, and even turns a quoted \x1b into one. Damaged keys and remote errors can contain anything.
 func withoutEscapes(_ []string, a slog.Attr) slog.Attr {
 	if kind := a.Value.Kind(); kind != slog.KindString && kind != slog.KindAny {
 		return a
 	}
 	const shown = "␛"
 	text := a.Value.String()
-	if a.Key == slog.MessageKey { // the one that is not quoted
+	if a.Key == slog.MessageKey { // the handler does not quote the message
 		text = term.Visible(text)
 	}
 	text = strings.NewReplacer("\x1b", shown, `\x1b`, shown).Replace(text)
-	if text != a.Value.String() { // others keep their kind, and its colour
+	if text != a.Value.String() { // unchanged values keep their kind, and so their color
 		a.Value = slog.StringValue(text)
 	}
 	return a

@@ -10,28 +10,27 @@ import (
 
 const (
 	repeatInterval     = time.Minute
-	maxTrackedWarnings = 1024 // warnings that are remembered: what is asked in anger must not fill the memory
+	maxTrackedWarnings = 1024 // bounds memory when many distinct warnings arrive
 )
 
-// repeatLimiter is a log handler that shows the same warning once a minute, with a count
-// of those it has kept back. Two are the same when they differ in their error
-// alone, which may name another port each time.
+// repeatLimiter is a log handler that passes each distinct warning at most once a minute, with a count of the
+// suppressed repeats. The "err" attribute is ignored in the comparison, because it may name a different port each time.
 type repeatLimiter struct {
 	slog.Handler
 	now   func() time.Time
-	attrs string // that all records have
+	attrs string // added by WithAttrs and WithGroup
 	state *warningLog
 }
 
-// warningLog is what handlers of one log share.
+// warningLog is the state shared by a repeatLimiter and the handlers derived from it.
 type warningLog struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards shown
 	shown map[string]*warningState
 }
 
 type warningState struct {
-	last       time.Time // it was shown
-	suppressed int       // since then
+	last       time.Time // when the warning was last logged
+	suppressed int       // repeats since then
 }
 
 func newRepeatLimiter(h slog.Handler, now func() time.Time) *repeatLimiter {
@@ -65,7 +64,7 @@ func (s *repeatLimiter) key(r slog.Record) string {
 	return name.String()
 }
 
-// admit reports whether a warning is shown now, and how many were kept back.
+// admit reports whether to log a warning now, and if so how many repeats were suppressed.
 func (s *warningLog) admit(name string, now time.Time) (kept int, show bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

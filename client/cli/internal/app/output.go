@@ -12,7 +12,8 @@ import (
 	"dht/client/cli/term"
 )
 
-// Progress shows how far a long command is, on a terminal only.
+// Progress shows a progress bar if stderr is a terminal. Call step after each item and end when done. A total of -1
+// means unknown.
 func (a *App) Progress(total int, what string) (step, end func()) {
 	if !a.Err.Live() || a.JSON || a.Quiet {
 		return func() {}, func() {}
@@ -26,11 +27,11 @@ func (a *App) Progress(total int, what string) (step, end func()) {
 	return func() { _ = bar.Add(1) }, func() { _ = bar.Finish() }
 }
 
-// statusLineInterval is how often a line is printed that cannot be redrawn.
+// statusLineInterval is how often a status line is printed if it cannot be redrawn.
 const statusLineInterval = 10 * time.Second
 
-// StatusLine returns what shows a person a line that changes: in its place on a terminal, where an empty
-// one clears it, else now and then.
+// StatusLine returns a function that updates a status line. On a terminal the line is redrawn in place, and "" clears
+// it. Otherwise it is printed at most once per statusLineInterval.
 func (a *App) StatusLine() (show func(text string)) {
 	if a.Err.Live() && !a.Quiet && !a.JSON {
 		return a.Err.Redraw
@@ -44,7 +45,7 @@ func (a *App) StatusLine() (show func(text string)) {
 	}
 }
 
-// PrintJSON writes one line.
+// PrintJSON writes v to stdout as one line of JSON.
 func (a *App) PrintJSON(v any) error {
 	if err := term.WriteJSON(a.Out, v); err != nil {
 		return fmt.Errorf("print result: %w", err)
@@ -52,17 +53,20 @@ func (a *App) PrintJSON(v any) error {
 	return nil
 }
 
-// Notef says to a person what is no data.
+// Notef prints a message line to stderr, unless --quiet or --json is set.
 func (a *App) Notef(format string, args ...any) {
 	if !a.Quiet && !a.JSON {
 		fmt.Fprintf(a.Err, format+"\n", args...)
 	}
 }
 
+// Percent formats a share between 0 and 1 as a percentage.
 func Percent(share float64) string { return strconv.FormatFloat(100*share, 'f', 1, 64) + "%" }
 
+// Plural formats a count with a regular noun: "1 key", "2 keys".
 func Plural(n int, one string) string { return Count(n, one, one+"s") }
 
+// Count formats a count with the singular or plural noun.
 func Count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
@@ -70,7 +74,7 @@ func Count(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + many
 }
 
-// JoinNames writes names as in a sentence: a, b and c.
+// JoinNames joins names as in a sentence: "a, b and c".
 func JoinNames(names []string) string {
 	last := len(names) - 1
 	if last < 1 {
@@ -79,7 +83,7 @@ func JoinNames(names []string) string {
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
-// FormatLatency is a duration in three digits.
+// FormatLatency formats d in µs, ms or s, with about three digits.
 func FormatLatency(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
@@ -97,6 +101,7 @@ func formatNumber(x float64) string {
 	return strconv.FormatFloat(x, 'f', 1, 64)
 }
 
+// Float returns the float64 nearest to r.
 func Float(r *big.Rat) float64 {
 	f, _ := r.Float64()
 	return f

@@ -8,28 +8,28 @@ import (
 	"dht/client"
 )
 
-// Session is the connection that the lines of one shell share. It is made when
-// it is first needed. Safe for concurrent use.
+// Session is the connection that the lines of one shell share. It connects on first use, and is safe for concurrent
+// use.
 type Session struct {
-	Flags // as the shell was started
+	Flags // those that the shell was started with
 
-	mu   sync.Mutex     // guards what follows
-	conn *client.Client // nil before, and after it was dropped
+	mu   sync.Mutex     // guards conn
+	conn *client.Client // nil while disconnected
 }
 
-// matches reports whether g asks for what the session is connected to.
+// matches reports whether g selects the same cluster and servers as the session. A nil session matches nothing.
 func (s *Session) matches(g *Flags) bool {
 	return s != nil && s.ConfigFile == g.ConfigFile && s.foundFile == g.foundFile && s.TCP == g.TCP &&
 		slices.Equal(s.servers, g.servers)
 }
 
-// share returns a client over the session's connection, to be closed.
+// share returns a client that uses the session's connection. The caller must close it.
 func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn == nil {
 		g := s.Flags
-		g.Bulk = true // some lines may be
+		g.Bulk = true // a later line may be a bulk command
 		c, err := g.Connect(ctx)
 		if err != nil {
 			return nil, err
@@ -39,7 +39,7 @@ func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, 
 	return s.conn.Share(o), nil
 }
 
-// Disconnect closes the connection: the next one may reach another node.
+// Disconnect closes the connection. The next use reconnects, possibly to another node.
 func (s *Session) Disconnect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"dht/events"
 )
 
-// benchmark is what the flags of dht bench say.
+// benchmark holds the flags of dht bench.
 type benchmark struct {
 	bench.Load
 	ops         []bench.Op
@@ -27,6 +27,7 @@ type benchmark struct {
 	rounds      int
 }
 
+// Bench returns the bench command.
 func Bench(a *app.App) *cobra.Command {
 	b := benchmark{Load: bench.Load{Callers: 64, Duration: 3 * time.Second}, bytes: 100, keys: 10_000, rounds: 1}
 	cmd := &cobra.Command{
@@ -116,14 +117,14 @@ func (b *benchmark) check() error {
 	return nil
 }
 
-// series is all rounds of one measurement.
+// series holds all rounds of one operation on one target.
 type series struct {
 	op bench.Op
 	target
 	rounds []bench.Measured
 }
 
-// runBench fills the stores with keys, measures, and deletes them though it was interrupted.
+// runBench fills the targets with keys, measures them, and deletes the keys, even after an interrupt.
 func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 	keys := bench.NewKeys(b.keys, b.bytes)
 	contenders, err := startTargets(ctx, a, b, keys)
@@ -139,7 +140,7 @@ func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 	}
 	if !b.keep {
 		defer func() {
-			if !errors.Is(err, events.ErrRefused) { // who may not put has put nothing
+			if !errors.Is(err, events.ErrRefused) { // without write permission nothing was stored
 				err = errors.Join(err, deleteBenchKeys(context.WithoutCancel(ctx), a, contenders, keys, b.keys))
 			}
 		}()
@@ -156,7 +157,7 @@ func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 	return showBench(a, b, list)
 }
 
-// deleteBenchKeys deletes the keys where they would stay.
+// deleteBenchKeys deletes the keys from the targets that outlive the benchmark.
 func deleteBenchKeys(ctx context.Context, a *app.App, list []target, keys *bench.Keys, count int) error {
 	err := forEachTarget(a, list, "delete", count, func(c target, step func()) error {
 		if c.ephemeral {
@@ -170,7 +171,7 @@ func deleteBenchKeys(ctx context.Context, a *app.App, list []target, keys *bench
 	return nil
 }
 
-// forEachTarget does something with all keys of each contender in turn.
+// forEachTarget calls do for each target in turn, with a progress bar over the keys.
 func forEachTarget(a *app.App, list []target, what string, keys int, do func(c target, step func()) error) error {
 	for _, c := range list {
 		step, end := a.Progress(keys, c.name+": "+what+" keys")
@@ -183,8 +184,7 @@ func forEachTarget(a *app.App, list []target, what string, keys int, do func(c t
 	return nil
 }
 
-// measure goes from one measurement to the next in each round, so that what the machine does meanwhile
-// meets them all alike.
+// measure interleaves the measurements in each round, so that background load affects them all equally.
 func measure(ctx context.Context, a *app.App, keys *bench.Keys, b benchmark, list []series) error {
 	for round := range b.rounds {
 		for i := range list {
@@ -200,7 +200,7 @@ func measure(ctx context.Context, a *app.App, keys *bench.Keys, b benchmark, lis
 	return nil
 }
 
-// benchProgress shows on a terminal how many requests are done.
+// benchProgress shows the number of completed requests if stderr is a terminal.
 func benchProgress(a *app.App, what string) (show func(done int), clear func()) {
 	if !a.Err.Live() {
 		return nil, func() {}

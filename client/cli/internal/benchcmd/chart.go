@@ -17,23 +17,23 @@ import (
 //go:embed bench.svg.tmpl
 var benchSVG string
 
-// Lengths of a chart of latencies, beside those of a scatter.
+// Dimensions of the latency chart, in units of the SVG view box.
 const (
-	latencyLeft   = 84 // room for the latencies
+	latencyLeft   = 84 // space for the latency labels
 	panelTop      = 124
-	panelHead     = 24 // from an operation's name to its lines
+	panelHead     = 24 // from the operation's name to the plot
 	panelHeight   = 200
 	panelFoot     = 52
-	latencySteps  = 120 // of which a line is drawn
+	latencySteps  = 120 // segments per line
 	chartColours  = 6
-	minPercentile = 1 // percent of the requests that tell nothing
+	minPercentile = 1 // faster requests are outliers, and are not drawn
 )
 
-// latencyChart has a panel for each operation, and a line in it for each store.
+// latencyChart has one panel per operation, with one line per store.
 type latencyChart struct {
 	Width, Height       int
 	Title, Subtitle     string
-	Summary             string // for those who do not see the picture
+	Summary             string // for screen readers
 	Margin, Left, Right int
 	Stores              []chartStore
 	Panels              []latencyPanel
@@ -56,7 +56,7 @@ type latencyPanel struct {
 
 type latencyLine struct{ Title, Class, Points string }
 
-// writeLatencies draws how long requests took: the further to the right, the fewer took as long.
+// writeLatencies writes an SVG chart of latency by percentile.
 func writeLatencies(w io.Writer, b benchmark, list []series) error {
 	c := latencyChart{Width: app.ChartWidth, Title: "How long requests take", Margin: app.ChartMargin,
 		Subtitle: b.String() + ". So many of the requests took no longer:",
@@ -89,7 +89,7 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 	return nil
 }
 
-// panel draws one operation. Both axes are logarithmic: of the requests by how few take longer.
+// panel lays out one operation. Both axes are logarithmic; x is the fraction of requests that were slower.
 func (c *latencyChart) panel(top int, list []series, class map[string]string) latencyPanel {
 	p := latencyPanel{Op: string(list[0].op), Head: top + 12, Top: top + panelHead, Bottom: top + panelHead + panelHeight}
 	least, most, requests := time.Hour, time.Microsecond, int64(10)
@@ -128,7 +128,7 @@ func (c *latencyChart) panel(top int, list []series, class map[string]string) la
 	return p
 }
 
-// latencyTicks are powers of ten, with 2 and 5 between them where there are few.
+// latencyTicks returns the powers of ten in the range, and their multiples of 2 and 5 if the range is narrow.
 func latencyTicks(least, most time.Duration) (ticks []time.Duration) {
 	between := []time.Duration{1, 2, 5}
 	if most > 1000*least {

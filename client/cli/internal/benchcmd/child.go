@@ -20,15 +20,17 @@ import (
 	"dht/client/cli/internal/app"
 )
 
-// What dht bench measures beside the cluster are processes of their own, as nodes are: this program again, which
-// gets its work on stdin, says a line when it is ready, and ends when stdin does, so that none outlives its parent.
+// The stores that the cluster is compared with run in separate processes, as nodes do. Each is a child running this
+// program. It reads its task from stdin, prints one line when ready, and exits when stdin is closed, so that it cannot
+// outlive its parent.
 
-// childTask is what such a process does: one of these.
+// childTask is the task of a child process. Exactly one field is set.
 type childTask struct {
 	Respond *bench.Responder `json:"respond,omitempty"`
-	Serve   string           `json:"serve,omitempty"` // a store, which says its address
+	Serve   string           `json:"serve,omitempty"` // the store to run; the child prints its address
 }
 
+// Child returns the hidden command that dht bench runs in its child processes.
 func Child(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:    "bench-child",
@@ -36,7 +38,7 @@ func Child(a *app.App) *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			// Ctrl-C reaches every process of a terminal: the parent says when it is over.
+			// Ctrl-C reaches every process of the terminal. Ignore it, and let the parent decide when to stop.
 			ctx, stop := context.WithCancel(context.WithoutCancel(cmd.Context()))
 			defer stop()
 			in := bufio.NewReader(app.CancelableReader(ctx, a.OpenStdin))
@@ -74,7 +76,7 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 	return w.Respond.Serve(ctx, conn, func() error { return ready("ready") })
 }
 
-// startChild starts such a process, and returns what it says when it is ready.
+// startChild starts a child process, and returns the line that it prints when ready.
 func startChild(a *app.App, w childTask) (said string, stop func() error, err error) {
 	order, err := json.Marshal(w)
 	if err != nil {
@@ -99,7 +101,7 @@ func startChild(a *app.App, w childTask) (said string, stop func() error, err er
 		return "", nil, fmt.Errorf("start a process to measure: %w", err)
 	}
 	stop = func() error {
-		_ = in.Close() // fails when the process has ended
+		_ = in.Close() // fails if the process has already exited
 		if err := cmd.Wait(); err != nil {
 			return errors.New(strings.TrimSpace(strings.TrimPrefix(complaint.String(), "dht: ")))
 		}

@@ -20,19 +20,19 @@ import (
 	"dht/configs"
 )
 
-// What --against takes.
+// Values of --against. The routes broadcast and addressed are accepted too.
 const (
 	jetStream = "jetstream"
-	bucket    = "bucket" // of JetStream, on the cluster's own NATS servers
+	bucket    = "bucket" // a JetStream bucket on the cluster's own NATS servers
 	redis     = "redis"
 	redisAt   = "redis://"
-	unshared  = "unshared" // the cluster itself, each request in a message of its own; broadcast and addressed as well
+	unshared  = "unshared" // the cluster itself, with one message per request
 )
 
-// jetStreamSync is measured with jetStream: the one that can be compared with nodes, which sync as well.
+// jetStreamSync is always measured along with jetStream. It syncs every write, so it is the fair comparison with nodes.
 const jetStreamSync = "jetstream-sync"
 
-// checkStore refuses what --against does not know.
+// checkStore validates a value of --against.
 func checkStore(name string) error {
 	addr, found := strings.CutPrefix(name, redisAt)
 	switch {
@@ -43,12 +43,12 @@ func checkStore(name string) error {
 		"addressed or unshared", app.ErrUsage, client.Addresses(name))
 }
 
-// isClusterVariant reports whether a name of --against is the cluster itself, asked otherwise.
+// isClusterVariant reports whether a value of --against means the cluster itself with other client options.
 func isClusterVariant(name string) bool {
 	return name == broadcast || name == addressed || name == unshared
 }
 
-// clusterVariant is the cluster, asked by another client.
+// clusterVariant connects a second client to the cluster, with the option that name selects.
 func clusterVariant(ctx context.Context, a *app.App, name string) (c target, err error) {
 	other := a.Flags
 	if other.Session = nil; name == unshared {
@@ -66,7 +66,7 @@ func clusterVariant(ctx context.Context, a *app.App, name string) (c target, err
 	return c, err
 }
 
-// startStores starts what a name of --against means.
+// startStores starts the targets for one value of --against.
 func startStores(ctx context.Context, a *app.App, name string) (list []target, err error) {
 	if isClusterVariant(name) {
 		c, err := clusterVariant(ctx, a, name)
@@ -112,7 +112,7 @@ func startJetStream(ctx context.Context, a *app.App, name string) (c target, err
 	return c, err
 }
 
-// createBucket makes a bucket on the NATS servers of the cluster file, as safe as the nodes' streams there.
+// createBucket creates a bucket on the NATS servers of the cluster file, with as many replicas as the nodes' streams.
 func createBucket(ctx context.Context, a *app.App) (c target, err error) {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -137,7 +137,7 @@ func createBucket(ctx context.Context, a *app.App) (c target, err error) {
 	return c, nil
 }
 
-// startRedis reaches the server at addr, or starts one that syncs each write, as nodes do.
+// startRedis connects to the server at addr. If addr is "redis", it starts one that syncs every write, as nodes do.
 func startRedis(ctx context.Context, a *app.App, addr string) (c target, err error) {
 	c = target{name: redis, route: overTCP, ephemeral: addr == redis}
 	stop, where := func() error { return nil }, ""
@@ -157,7 +157,7 @@ func startRedis(ctx context.Context, a *app.App, addr string) (c target, err err
 	return c, err
 }
 
-// serveStore runs a store with its files in a temporary folder until ctx ends, and calls ready with its address.
+// serveStore runs a store in a temporary directory until ctx is done, and calls ready with its address.
 func serveStore(ctx context.Context, name string, ready func(addr string) error) (err error) {
 	folder, err := os.MkdirTemp("", "dht-bench-")
 	if err != nil {
@@ -178,7 +178,7 @@ func serveStore(ctx context.Context, name string, ready func(addr string) error)
 	return err
 }
 
-// runRedis runs the redis-server of this machine until ctx ends, and calls ready with its address.
+// runRedis runs the installed redis-server until ctx is done, and calls ready with its address.
 func runRedis(ctx context.Context, folder string, ready func(addr string) error) error {
 	free, err := net.Listen("tcp", app.FreePort)
 	if err != nil {
@@ -191,7 +191,7 @@ func runRedis(ctx context.Context, folder string, ready func(addr string) error)
 		return fmt.Errorf("run redis-server: %w", err)
 	}
 	running, stop := context.WithCancel(ctx)
-	cmd := proc.Command(running, "redis-server -") // which Ctrl-C does not reach
+	cmd := proc.Command(running, "redis-server -") // in its own process group, out of reach of Ctrl-C
 	cmd.Stdin = strings.NewReader(fmt.Sprintf(
 		"bind 127.0.0.1\nport %s\ndir %q\nsave \"\"\nappendonly yes\nappendfsync always\n", port, folder))
 	var end sync.WaitGroup
@@ -207,7 +207,7 @@ func runRedis(ctx context.Context, folder string, ready func(addr string) error)
 		stop()
 	}
 	end.Wait()
-	if ctx.Err() != nil { // it was killed
+	if ctx.Err() != nil { // stopped on request
 		return nil
 	}
 	return fmt.Errorf("run redis-server: %w", cmp.Or(failed, err))

@@ -19,24 +19,24 @@ type benchJSON struct {
 	Route     string   `json:"route"`
 	Callers   int      `json:"callers"`
 	Bytes     int      `json:"bytes"`
-	Rate      float64  `json:"rate,omitempty"` // that was asked for
+	Rate      float64  `json:"rate,omitempty"` // the requested rate
 	PerSecond float64  `json:"ops_per_s"`
 	P50       int64    `json:"p50_us"`
 	P99       int64    `json:"p99_us"`
 	Errors    int      `json:"errors"`
 
-	// Of what the cluster is compared with.
+	// The remaining fields are set only for the stores that the cluster is compared with.
 
 	Store    string  `json:"store,omitempty"`
-	Ratio    float64 `json:"ratio,omitempty"`     // of the cluster's rate to this one
-	P50Ratio float64 `json:"p50_ratio,omitempty"` // the same of the latency
+	Ratio    float64 `json:"ratio,omitempty"`     // the cluster's throughput divided by this store's
+	P50Ratio float64 `json:"p50_ratio,omitempty"` // the same for the median latency
 	About    string  `json:"about,omitempty"`
 }
 
-// showBench prints what was measured. That requests failed is an error, of the first that did.
+// showBench prints the results. If requests failed, it returns an error that wraps the first failure.
 func showBench(a *app.App, b benchmark, list []series) (err error) {
 	var lines []benchJSON
-	var ours series // what the next ones are compared with
+	var ours series // the cluster's series, the baseline for those that follow
 	for _, s := range list {
 		sum := bench.Summarize(s.rounds)
 		if sum.Failed > 0 && err == nil {
@@ -71,7 +71,7 @@ func showBench(a *app.App, b benchmark, list []series) (err error) {
 
 func roundRatio(x float64) float64 { return math.Round(1000*x) / 1000 }
 
-// drawBench is a table, and below it what there is to know of those that the cluster is compared with.
+// drawBench prints the result table, followed by a description of each compared store.
 func drawBench(a *app.App, b benchmark, lines []benchJSON) {
 	fmt.Fprintf(a.Out, "%s\n\n", b)
 	compared := slices.ContainsFunc(lines, func(l benchJSON) bool { return l.Store != "" })
@@ -104,7 +104,7 @@ func drawBench(a *app.App, b benchmark, lines []benchJSON) {
 	}
 }
 
-// String is what all measurements have in common.
+// String describes the settings that all measurements share.
 func (b benchmark) String() string {
 	text := fmt.Sprintf("%s, values of %s", app.Plural(b.Callers, "caller"), app.Plural(b.bytes, "byte"))
 	if b.Rate > 0 {

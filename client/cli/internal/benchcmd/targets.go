@@ -11,20 +11,20 @@ import (
 	"dht/events"
 )
 
-// target is what is measured: the cluster first, then what it is compared with.
+// target is a store to measure. In a list the cluster comes first, and the others are compared with it.
 type target struct {
 	name      string
 	route     string
-	about     string // what a reader must know to compare it
+	about     string // what a reader needs to know for a fair comparison
 	store     bench.Store
-	close     func() error // nil: nothing to do
-	ephemeral bool         // with close, and its keys with it
+	close     func() error // may be nil
+	ephemeral bool         // its keys need no separate cleanup
 }
 
-// selfName is what the cluster is called beside others.
+// selfName is the cluster's name in a comparison.
 const selfName = "dht"
 
-// startTargets starts what is to be measured. Whatever it returns is to be closed, though it fails.
+// startTargets starts all targets. The caller must close the returned ones even if there is an error.
 func startTargets(ctx context.Context, a *app.App, b benchmark, keys *bench.Keys) (list []target, err error) {
 	if list, err = clusterTarget(ctx, a); err == nil && b.raw {
 		var raw target
@@ -51,7 +51,7 @@ func clusterTarget(ctx context.Context, a *app.App) ([]target, error) {
 	return []target{{name: selfName, route: route, store: bench.Cluster{Client: c}, close: c.Close}}, err
 }
 
-// closeAll closes the last first: it may use what the first has opened.
+// closeAll closes the targets in reverse order, because later ones may depend on earlier ones.
 func closeAll(list []target) (err error) {
 	for i := len(list) - 1; i >= 0; i-- {
 		if list[i].close != nil {
@@ -61,14 +61,14 @@ func closeAll(list []target) (err error) {
 	return err
 }
 
-// The routes that requests can go.
+// Route names, as shown in the results.
 const (
 	broadcast = string(client.RouteBroadcast)
 	addressed = string(client.RouteAddressed)
 	overTCP   = "tcp"
 )
 
-// routeName is how a client's requests go to the nodes.
+// routeName returns the route that the requests of c take.
 func routeName(ctx context.Context, a *app.App, c *client.Client) (string, error) {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -88,7 +88,7 @@ func routeName(ctx context.Context, a *app.App, c *client.Client) (string, error
 	return string(c.RouteIn(m)), nil
 }
 
-// dialBus is a client whose connection others can use.
+// dialBus connects a client and exposes its NATS connection.
 func dialBus(a *app.App) (*bench.Bus, error) {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -109,7 +109,7 @@ func dialBus(a *app.App) (*bench.Bus, error) {
 	return &bench.Bus{Client: c, Conn: o.Conn, Subjects: events.NewSubjects(o.Prefix), Timeout: a.Timeout}, nil
 }
 
-// startRaw starts a process in the place of each node.
+// startRaw starts one responder process per node, to measure the bus alone.
 func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err error) {
 	bus, err := dialBus(a)
 	if err != nil {

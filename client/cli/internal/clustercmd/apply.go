@@ -19,15 +19,15 @@ import (
 	"dht/nodes/placement"
 )
 
-// changeOptions is how a change of the cluster map is to go.
+// changeOptions holds the options of the commands that change the cluster map.
 type changeOptions struct {
-	yes      bool // without a question
-	dryRun   bool // only show it
-	now      bool // though another one is on its way
-	loseKeys bool // those that only a node has which is down
+	yes      bool // do not ask for confirmation
+	dryRun   bool // only show the change
+	now      bool // do not wait for a change in progress
+	loseKeys bool // abandon keys stored only on removed nodes that are down
 
-	ifEpoch uint64          // only while this one is in force; 0 is any
-	file    *configs.Config // that somebody has edited; nil where the change starts from the map in force
+	ifEpoch uint64          // required current epoch; 0 means any
+	file    *configs.Config // the file to apply; nil if the change edits the current map
 }
 
 func (o *changeOptions) register(cmd *cobra.Command) {
@@ -39,6 +39,7 @@ func (o *changeOptions) register(cmd *cobra.Command) {
 		"refuse it unless the epoch in force is `N`, so that no other change is undone")
 }
 
+// Apply returns the apply command.
 func Apply(a *app.App) *cobra.Command {
 	var o changeOptions
 	cmd := &cobra.Command{
@@ -60,11 +61,11 @@ func Apply(a *app.App) *cobra.Command {
 				return err
 			}
 			if !a.ConfigGiven() || a.IsExample() {
-				a.SetConfig(args[0]) // whose nodes run at its addresses already, but for new ones
+				a.SetConfig(args[0]) // except for new nodes, its addresses are already in use
 			}
 			o.file = config
 			return changeMap(cmd.Context(), a, o, func(before *placement.Map) (events.Cluster, error) {
-				if _, err := config.Map(); err != nil { // which names the file
+				if _, err := config.Map(); err != nil { // this error names the file
 					return events.Cluster{}, err
 				}
 				if config.Name != before.Name() {
@@ -79,7 +80,7 @@ func Apply(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// changeMap lets the cluster go by what wanted makes of its map, and watches.
+// changeMap applies the map that wanted derives from the current one, and shows the progress until the keys have moved.
 func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	wanted func(before *placement.Map) (events.Cluster, error)) error {
 	if !o.yes && !o.dryRun && !a.CanPrompt() {
@@ -119,7 +120,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	return commitChange(ctx, a, c, before, after, o.yes)
 }
 
-// confirmUndo says which changes a file takes back that was written before them, and asks whether it may.
+// confirmUndo lists the newer changes that an outdated file would revert, and asks for confirmation.
 func confirmUndo(ctx context.Context, a *app.App, o changeOptions, before, after *placement.Map) error {
 	if o.file == nil {
 		return nil
@@ -145,7 +146,7 @@ func confirmUndo(ctx context.Context, a *app.App, o changeOptions, before, after
 	return nil
 }
 
-// describeChange says what led to the map in force.
+// describeChange describes one of the changes that led to m.
 func describeChange(c events.MapChange, m *placement.Map) string {
 	switch c.Kind {
 	case events.NodeJoined:
@@ -160,20 +161,20 @@ func describeChange(c events.MapChange, m *placement.Map) string {
 	return "copies became " + m.Copies().String()
 }
 
-// previewChange shows what a change would move, of what the nodes hold now.
+// previewChange shows what a change would move, based on what the nodes store now.
 func previewChange(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus,
 	before, after *placement.Map) error {
 	change := placement.Compare(before, after)
 	return showChange(a, before, after, change, measureUsage(ctx, c, nodes, before, &change))
 }
 
-// planChange is how the nodes are, the map in force, and the one that is to follow it: when no other
-// change is on its way. That is nil where nothing would be different.
+// planChange returns the status of the nodes, the current map and its successor. after is nil if nothing would change.
+// Unless --now or --dry-run is set, it waits once for a change in progress and then plans again.
 func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptions,
 	wanted func(before *placement.Map) (events.Cluster, error)) (
 	nodes []client.NodeStatus, before, after *placement.Map, err error) {
 	for waits := !o.now && !o.dryRun; ; waits = false {
-		if nodes, err = c.Status(ctx); err != nil { // first: of several nodes one may just go by the newest map
+		if nodes, err = c.Status(ctx); err != nil { // before Map: only one node may have the newest map yet
 			return nil, nil, nil, err
 		}
 		if before, err = c.Map(ctx); err != nil {
@@ -201,10 +202,10 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 	}
 }
 
-// isChanging reports whether a node says that the last change of the map is not over.
+// isChanging reports whether n is still working on the last map change.
 func isChanging(n client.NodeStatus) bool { return n.Up && !(n.Info.Clean && n.Info.ChangeOver()) }
 
-// commitChange asks, and has the nodes go by another map.
+// commitChange asks for confirmation unless sure is set, applies the new map, and waits for the keys to move.
 func commitChange(ctx context.Context, a *app.App, c *client.Client, before, after *placement.Map, sure bool) error {
 	if !sure {
 		sure, err := a.Confirm(ctx, "change the cluster? [y/N] ")
@@ -230,8 +231,8 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, before, aft
 	return nil
 }
 
-// checkNewNodesUp refuses a node that is to join and does not answer: its share of the keys would
-// be offline at once.
+// checkNewNodesUp returns an error if a joining node does not respond. Its share of the keys would be unavailable at
+// once.
 func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *placement.Map) error {
 	for _, name := range after.Names(nil) {
 		if before.Index(name) < 0 && !c.Answers(ctx, name) {
@@ -242,8 +243,7 @@ func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *place
 	return nil
 }
 
-// nextMap is the wanted map with the epoch that follows the one in force; nil where nothing else
-// is different.
+// nextMap returns the wanted map with the epoch after that of before, or nil if the two are otherwise equal.
 func nextMap(wanted events.Cluster, before *placement.Map) (*placement.Map, error) {
 	wanted.Epoch, wanted.Lost = before.Epoch(), before.Cluster().Lost
 	same, err := placement.New(wanted)
@@ -255,11 +255,11 @@ func nextMap(wanted events.Cluster, before *placement.Map) (*placement.Map, erro
 }
 
 const (
-	pollInterval = 500 * time.Millisecond // how often the nodes are asked how far they are
+	pollInterval = 500 * time.Millisecond // between requests for the progress of a change
 	barCells     = 20
 )
 
-// watchChange says how far the nodes are with a change, until it is over.
+// watchChange shows the progress of a map change until it is complete.
 func watchChange(ctx context.Context, a *app.App, c *client.Client) error {
 	show := a.StatusLine()
 	err := pollChange(ctx, c, func(p monitor.Progress) {
@@ -286,7 +286,7 @@ func pollChange(ctx context.Context, c *client.Client, show func(monitor.Progres
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, events.ErrUnreachable): // once is no reason to stop
+		case errors.Is(err, events.ErrUnreachable): // may be temporary: keep polling
 		case err != nil:
 			return err
 		case len(change.Left) == 0:

@@ -14,6 +14,7 @@ import (
 	"dht/nodes/placement"
 )
 
+// Drain returns the drain command.
 func Drain(a *app.App) *cobra.Command {
 	var o changeOptions
 	cmd := &cobra.Command{
@@ -47,7 +48,7 @@ func Drain(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// warnStillInFile says that the cluster file still names a node that has left: dht apply would bring it back.
+// warnStillInFile warns if the cluster file still lists a removed node, because dht apply would add it again.
 func warnStillInFile(a *app.App, node string) {
 	if a.IsExample() {
 		return
@@ -59,7 +60,7 @@ func warnStillInFile(a *app.App, node string) {
 	}
 }
 
-// findNode is the map, to be changed, and the place of one of its nodes.
+// findNode returns an editable form of m and the index of node in it.
 func findNode(m *placement.Map, node string) (c events.Cluster, place int, err error) {
 	if place = m.Index(node); place < 0 {
 		err = fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, node)
@@ -67,6 +68,7 @@ func findNode(m *placement.Map, node string) (c events.Cluster, place int, err e
 	return m.Cluster(), place, err
 }
 
+// Replace returns the replace command.
 func Replace(a *app.App) *cobra.Command {
 	var o changeOptions
 	cmd := &cobra.Command{
@@ -91,8 +93,8 @@ func Replace(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// markLost lets after say which nodes leave that are down: nobody waits for what they hold. Where
-// they may be the only ones that hold some keys, that wants loseKeys.
+// markLost returns after with the removed nodes that are down or unavailable marked as lost, so that the cluster does
+// not wait for their keys. If they may hold the only copies of some keys, loseKeys must be set.
 func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys bool) (*placement.Map, error) {
 	var gone []string
 	keys, share := 0, 0.0
@@ -123,12 +125,12 @@ func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys b
 	return placement.New(next)
 }
 
-// estimateLostKeys estimates how many keys nodes hold that are down, by their share and what the
-// others hold.
+// estimateLostKeys estimates the keys on the nodes that are down, from their share and the key count of the others.
 func estimateLostKeys(others int, share float64) int {
 	return int(math.Round(float64(others) * share / max(1-share, 0.01)))
 }
 
+// ConfirmLoss returns the confirm-loss command.
 func ConfirmLoss(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "confirm-loss NODE",

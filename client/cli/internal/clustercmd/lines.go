@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// linePrinter prints what a monitor sees, in columns that fit the terminal.
+// linePrinter prints monitor lines in columns that fit the terminal.
 type linePrinter struct{ *term.Terminal }
 
 const (
@@ -23,10 +23,10 @@ const (
 	sizeColumn    = 7
 	latencyColumn = 6
 	fixedWidth    = len(timeColumn) + 1 + opColumn + 1 + 1 + sizeColumn + 1 + latencyColumn + 2
-	answerWidth   = 28 // what three nodes say
+	answerWidth   = 28 // enough for the answers of three nodes
 	narrowKey     = 12
 	wideKey       = 36
-	plainKey      = 20 // where nothing is cut
+	plainKey      = 20 // key column when the width is unlimited
 )
 
 func (v linePrinter) show(l monitor.Line) error {
@@ -61,11 +61,11 @@ func (v linePrinter) format(l monitor.Line, width int) string {
 	return at + v.operation(l) + " " + keyCell(subject, width) + " " + v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, latencyColumn)) + "  " + v.answers(l)
 }
 
-// droppedText is how much a monitor left out. It is no loss: what the messages did is
-// done.
+// droppedText reports how many messages a monitor skipped. It avoids the word "lost", because the requests were
+// executed.
 func droppedText(messages int64) string { return app.Plural(int(messages), "message") + " not shown" }
 
-// operation is the operation, or what happened.
+// operation returns the styled name of the operation or event.
 func (v linePrinter) operation(l monitor.Line) string {
 	word := pad(string(l.Op)+string(l.Event), opColumn)
 	switch l.Event {
@@ -77,7 +77,7 @@ func (v linePrinter) operation(l monitor.Line) string {
 	return v.Bold(word)
 }
 
-// keyCell is cut to what is left of the terminal's width, and padded.
+// keyCell truncates and pads a key to the width that the other columns leave.
 func keyCell(k []byte, width int) string {
 	text := term.Legible(k)
 	if width == 0 {
@@ -87,8 +87,8 @@ func keyCell(k []byte, width int) string {
 	return pad(ansi.Truncate(text, room, "…"), room)
 }
 
-// answers is who said what: those who did something, then who was silent, then who
-// refused to own the key; the end may be cut.
+// answers summarizes the nodes' answers. The least interesting come last, because the line may be truncated: first the
+// nodes that acted, then the unresponsive ones, then those that do not own the key.
 func (v linePrinter) answers(l monitor.Line) string {
 	if l.Event != "" {
 		return strings.TrimSpace(term.Visible(l.Node) + " " + v.eventWord(l.Event) + " " + v.Dim(l.Detail))
@@ -106,7 +106,7 @@ func (v linePrinter) answers(l monitor.Line) string {
 			parts = append(parts, v.answer(namesOf(group), group[0]))
 		}
 	}
-	if len(left) > 0 { // its coordinator brings it a copy
+	if len(left) > 0 { // the coordinator sends these nodes a copy
 		parts = append(parts, v.Dim(strings.Join(left, " ")+" later"))
 	}
 	if len(silent) > 0 {
@@ -134,7 +134,7 @@ func (v linePrinter) eventWord(t events.EventType) string {
 	return ""
 }
 
-// groupAnswers puts answers together that say the same.
+// groupAnswers groups equivalent answers.
 func groupAnswers(answers []monitor.Answer) (groups [][]monitor.Answer) {
 	for _, a := range answers {
 		i := slices.IndexFunc(groups, func(group []monitor.Answer) bool {
@@ -157,7 +157,7 @@ func namesOf(group []monitor.Answer) (names []string) {
 	return names
 }
 
-// answer is what nodes say alike, as a does.
+// answer formats the answer a, which all the named nodes gave.
 func (v linePrinter) answer(names []string, a monitor.Answer) string {
 	node, word := strings.Join(names, " "), string(a.Status)
 	switch a.Status {

@@ -19,7 +19,7 @@ type changeJSON struct {
 	Exact    bool             `json:"exact"`
 	Nodes    []nodeChangeJSON `json:"nodes"`
 	Moves    []moveJSON       `json:"moves"`
-	Stranded []string         `json:"stranded,omitempty"` // who leaves, and may have what nobody else has
+	Stranded []string         `json:"stranded,omitempty"` // removed nodes that may hold the only copy
 }
 
 type mapJSON struct {
@@ -33,7 +33,7 @@ type nodeChangeJSON struct {
 	Name    string     `json:"name"`
 	Before  *shareJSON `json:"before,omitempty"`
 	After   *shareJSON `json:"after,omitempty"`
-	*amount            // that it holds now; absent: it was not asked, or is down
+	*amount            // stored now; omitted if not queried or down
 }
 
 type shareJSON struct {
@@ -47,10 +47,10 @@ type moveJSON struct {
 	From    string  `json:"from,omitempty"`
 	To      string  `json:"to,omitempty"`
 	Share   float64 `json:"share"`
-	*amount         // that it is, about; absent: nobody knows
+	*amount         // estimated; omitted if unknown
 }
 
-// compareFiles shows what the wanted file would change where another one is in force.
+// compareFiles shows what applying wanted would change in a cluster that uses the file other.
 func compareFiles(a *app.App, wanted *configs.Config, other string) error {
 	config, err := configs.Load(other)
 	if err != nil {
@@ -70,7 +70,7 @@ func compareFiles(a *app.App, wanted *configs.Config, other string) error {
 	return wanted.Follows(before)
 }
 
-// showChange shows what happens to the keys, in figures too where nodes have said what they hold.
+// showChange shows how a change moves keys. If now is not nil, it includes key counts and sizes.
 func showChange(a *app.App, before, after *placement.Map, change placement.Change, now *usage) error {
 	if a.JSON {
 		return a.PrintJSON(newChangeJSON(before, after, change, now))
@@ -141,7 +141,7 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 	}
 }
 
-// changeNotes are what the tables do not say.
+// changeNotes returns the notes to print below the tables.
 func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, now *usage) (notes []string) {
 	switch copies := before.Copies(); {
 	case len(c.Moves) == 0:
@@ -168,7 +168,7 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 	return notes
 }
 
-// totalNote adds up what moves: without figures, of the keys that no prefix claims.
+// totalNote sums up the moves. Without key counts it covers only the keys that no prefix rule claims.
 func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 	sum, sizes := new(big.Rat), now.moveSizes(c)
 	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
@@ -196,7 +196,7 @@ func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 	return []string{text + "."}
 }
 
-// transition shows both where something changes.
+// transition formats a setting as "before → after", or as one value if it is unchanged.
 func transition[T comparable](before, after T) string {
 	if before == after {
 		return fmt.Sprint(after)
@@ -225,7 +225,7 @@ func movedKeys(m placement.Move) string {
 	return "others"
 }
 
-// nodeChangeRow is a node's row.
+// nodeChangeRow returns the table row of a node.
 func nodeChangeRow(a *app.App, n placement.NodeChange, exact bool) []string {
 	switch before, after := n.Before, n.After; {
 	case before == nil:
@@ -246,7 +246,7 @@ func shareCell(n *placement.NodeShare, exact bool) string {
 	return fraction(n.Share, exact)
 }
 
-// describeShare is what a node keeps, in a sentence.
+// describeShare describes a node's share of the keys, for use in a sentence.
 func describeShare(n placement.NodeShare, exact bool) string {
 	if n.Prefix {
 		return "the keys of " + n.Rule
@@ -254,7 +254,7 @@ func describeShare(n placement.NodeShare, exact bool) string {
 	return fraction(n.Share, exact) + " of all keys"
 }
 
-const maxMoves = 20 // that are drawn
+const maxMoves = 20 // rows in the table of moves
 
 func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
 	head := []string{"FROM", "TO", "MOVES"}

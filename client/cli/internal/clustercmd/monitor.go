@@ -17,6 +17,7 @@ import (
 	"dht/events"
 )
 
+// Monitor returns the monitor command.
 func Monitor(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var rate int
@@ -46,8 +47,7 @@ func Monitor(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// timeLimit holds the flag of commands that go on until they are interrupted, or
-// until their time is over.
+// timeLimit holds the --for flag of commands that otherwise run until interrupted.
 type timeLimit struct{ duration time.Duration }
 
 func (l *timeLimit) register(cmd *cobra.Command) {
@@ -65,7 +65,7 @@ func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) err
 	}
 	defer cancel()
 	err := run(limited)
-	if limited.Err() != nil && errors.Is(err, context.DeadlineExceeded) { // it was over before it had begun
+	if limited.Err() != nil && errors.Is(err, context.DeadlineExceeded) { // the limit passed during startup
 		err = nil
 	}
 	if err == nil && ctx.Err() != nil {
@@ -101,8 +101,7 @@ func runMonitor(ctx context.Context, a *app.App, pattern string, rate int) error
 	return err
 }
 
-// checkClusterName is [events.ErrWrongCluster] when the nodes on conn are of another cluster
-// than the one that was asked for.
+// checkClusterName returns [events.ErrWrongCluster] if the nodes on conn belong to a cluster other than o.Cluster.
 func checkClusterName(ctx context.Context, conn *nats.Conn, o client.Options) error {
 	if o.Cluster == "" {
 		return nil
@@ -114,7 +113,7 @@ func checkClusterName(ctx context.Context, conn *nats.Conn, o client.Options) er
 	}
 	defer c.Close()
 	if _, err = c.Map(ctx); !errors.Is(err, events.ErrWrongCluster) {
-		return nil // a monitor may be there before the nodes are
+		return nil // a monitor may start before the nodes
 	}
 	return err
 }
@@ -126,21 +125,21 @@ func showLine(a *app.App, l monitor.Line) error {
 	return linePrinter{a.Out}.show(l)
 }
 
-// noteDropped says in the end what was said when it happened.
+// noteDropped prints the total number of skipped messages.
 func noteDropped(a *app.App, n int64) {
 	if n > 0 {
 		a.Notef("%s in all", droppedText(n))
 	}
 }
 
-// ignoreAsyncErrors keeps the library from printing what a subscription could not take:
-// a monitor counts and shows that, and lines of JSON stay such.
+// ignoreAsyncErrors stops the NATS library from printing slow-consumer errors. The monitor counts and reports dropped
+// messages itself, and JSON output must stay valid.
 func ignoreAsyncErrors() nats.Option {
 	return nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 }
 
-// busOptions is where to listen to the bus. Where there is none, the error says
-// what else to do, at that host and port.
+// busOptions returns the cluster file and the client options for the command what, which needs the bus. Without a bus
+// it fails, and suggests instead, a format string that takes a node's host and port.
 func busOptions(a *app.App, what, instead string) (*configs.Config, client.Options, error) {
 	config, err := a.LoadConfig()
 	if err != nil {

@@ -28,13 +28,14 @@ type overlapJSON struct {
 
 type rulesJSON struct {
 	Gaps     bool          `json:"gaps"`
-	Example  string        `json:"example,omitempty"` // a key that nobody keeps
+	Example  string        `json:"example,omitempty"` // a key without an owner
 	Exact    bool          `json:"exact"`
 	HashTags bool          `json:"hash_tags,omitempty"`
 	Nodes    []ruleJSON    `json:"nodes"`
 	Overlaps []overlapJSON `json:"overlaps,omitempty"`
 }
 
+// Rules returns the rules command.
 func Rules(a *app.App) *cobra.Command {
 	against, live := "", false
 	cmd := &cobra.Command{
@@ -80,8 +81,8 @@ func Rules(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// printLiveConfig prints a cluster file with the map in force. What is no part of that is as the cluster file here has it, and the
-// addresses of nodes that are not in it as they say.
+// printLiveConfig prints a cluster file with the current map. Settings outside the map come from the local cluster
+// file. Nodes missing from that file get the addresses that they advertise.
 func printLiveConfig(ctx context.Context, a *app.App) error {
 	c, err := a.ClientWithFallback(ctx)
 	if err != nil {
@@ -146,7 +147,7 @@ func newRulesJSON(s placement.Shares, example string, gap bool) rulesJSON {
 	return out
 }
 
-// prefixNote stands below shares where a rule is a prefix.
+// prefixNote is printed below the shares if there is a prefix rule.
 const prefixNote = "Shares are of the keys that no prefix claims: how many begin so depends on the keys."
 
 // maxDenominator is the largest denominator of a share that is shown as a fraction.
@@ -158,7 +159,7 @@ func fraction(r *big.Rat, exact bool) string {
 	switch {
 	case exact && r.Denom().Cmp(big.NewInt(maxDenominator)) <= 0:
 		return r.RatString()
-	case share > 0 && share < 0.001: // which must not look like none
+	case share > 0 && share < 0.001: // must not be rounded to zero
 		return "< 0.1%"
 	case exact:
 		return app.Percent(share)
@@ -197,7 +198,7 @@ func drawRules(a *app.App, m *placement.Map, s placement.Shares) {
 	}
 }
 
-// describeOverlap says who keeps keys that several nodes claim.
+// describeOverlap describes which nodes store the keys that several nodes claim.
 func describeOverlap(copies events.Copies, claimants []string) string {
 	switch {
 	case copies == events.EveryMatch:

@@ -16,6 +16,7 @@ import (
 	"dht/events"
 )
 
+// Status returns the status command.
 func Status(a *app.App) *cobra.Command {
 	var over time.Duration
 	cmd := &cobra.Command{
@@ -52,13 +53,14 @@ func Status(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// showLeaving says which nodes are not done that have left the map, and so are in no table.
+// showLeaving lists the removed nodes that are not finished yet. They are no longer in the map, so the table omits
+// them.
 func showLeaving(ctx context.Context, a *app.App, c *client.Client, cards []monitor.Card) {
 	if a.Quiet || a.JSON {
 		return
 	}
 	change, err := c.Moving(ctx)
-	if err != nil { // the table says as much
+	if err != nil { // the table already shows the problem
 		return
 	}
 	left := slices.DeleteFunc(change.Left, func(l client.Leaving) bool {
@@ -69,7 +71,7 @@ func showLeaving(ctx context.Context, a *app.App, c *client.Client, cards []moni
 	}
 }
 
-// describeLeaving says of each node what it has yet to do.
+// describeLeaving describes the remaining work of each removed node.
 func describeLeaving(list []client.Leaving) string {
 	var parts []string
 	for _, l := range list {
@@ -85,7 +87,7 @@ func describeLeaving(list []client.Leaving) string {
 	return strings.Join(parts, ", ")
 }
 
-// availabilityError is an error while a node is down or serves nothing: for scripts, which see no table.
+// availabilityError returns an error if a node is down or serves no keys, so that scripts can check the exit status.
 func availabilityError(cards []monitor.Card) error {
 	var down, idle []string
 	for _, c := range cards {
@@ -105,7 +107,8 @@ func availabilityError(cards []monitor.Card) error {
 	return nil
 }
 
-// sampleStatus asks the nodes how they are; when rates are to be measured, twice.
+// sampleStatus returns the status of the nodes. If over is not zero, it samples twice to measure rates over that
+// period.
 func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) ([]monitor.Card, error) {
 	list, err := c.Status(ctx)
 	first := monitor.Snapshot{}.Next(list)

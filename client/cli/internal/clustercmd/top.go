@@ -19,6 +19,7 @@ import (
 	"dht/events"
 )
 
+// Top returns the top command.
 func Top(a *app.App) *cobra.Command {
 	var every time.Duration
 	cmd := &cobra.Command{
@@ -45,24 +46,22 @@ func Top(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// terminalInput is the terminal that a person types on, when there is one and what is
-// printed is seen there.
+// terminalInput returns the keyboard input, and reports whether both input and output are a capable terminal.
 func terminalInput(a *app.App) (*os.File, bool) {
 	in, ok := a.In.(*os.File)
-	if a.Session != nil { // a line of the shell has no input, but the shell's terminal
+	if a.Session != nil { // a shell line has no stdin: use the shell's terminal
 		in, ok = os.Stdin, true
 	}
 	return in, ok && !a.JSON && a.Out.Live() && term.IsTerminal(int(in.Fd())) && os.Getenv("TERM") != "dumb"
 }
 
-// maxFPS is how often a second the screen may change: enough for a finger on a
-// key, little for a slow line.
+// maxFPS limits redraws: fast enough for key repeat, and light enough for a slow connection.
 const maxFPS = 20
 
 func runTop(ctx context.Context, a *app.App, keyboard *os.File, every time.Duration) error {
 	looking, stop := context.WithCancel(ctx)
 	o := &poller{Flags: a.Flags}
-	o.Timeout = min(a.Timeout, max(every, time.Second/2)) // a node that is silent for longer is down, for now
+	o.Timeout = min(a.Timeout, max(every, time.Second/2)) // a slower node is shown as down
 	defer o.close()
 	defer stop()
 	_, err := tea.NewProgram(top.New(func() top.Look { return o.poll(looking) }, every),
@@ -77,12 +76,11 @@ func runTop(ctx context.Context, a *app.App, keyboard *os.File, every time.Durat
 	return nil
 }
 
-// poller asks a cluster again and again, over a connection that it makes anew
-// when the old one does not help any more.
+// poller fetches the cluster's status repeatedly, and reconnects when the cluster becomes unreachable.
 type poller struct {
 	app.Flags
 
-	mu   sync.Mutex // held while asking
+	mu   sync.Mutex // held during a poll
 	conn *client.Client
 }
 
@@ -90,13 +88,13 @@ func (o *poller) poll(ctx context.Context) top.Look {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	list, err := o.status(ctx)
-	if errors.Is(err, events.ErrUnreachable) && o.conn != nil { // it may lead through a node that is gone
+	if errors.Is(err, events.ErrUnreachable) && o.conn != nil { // the connected node may be down
 		o.disconnect()
 		list, err = o.status(ctx)
 	}
 	look := top.Look{Nodes: list, Err: err}
 	if slices.ContainsFunc(list, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
-		look.Moving, _ = o.conn.Moving(ctx) // where that fails the next look shows it
+		look.Moving, _ = o.conn.Moving(ctx) // after an error the next poll retries
 	}
 	look.At = time.Now()
 	return look
@@ -118,7 +116,7 @@ func (o *poller) disconnect() {
 	}
 }
 
-// close waits until nothing is asked any more.
+// close waits for a running poll and disconnects.
 func (o *poller) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -14,12 +14,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// usage are what nodes hold; nil where nobody was asked.
+// usage describes what the nodes store. A nil *usage means that they were not queried.
 type usage struct {
-	nodes      map[string]*amount        // by their names; who is down is not in it
-	pinned     map[string]amount         // what of it begins with a prefix of a rule, or moves by its hash tag
-	moves      map[placement.Move]amount // of those; nil where they could not be counted
-	incomplete bool                      // some keys may be on none of nodes
+	nodes      map[string]*amount        // by name; omits nodes that are down
+	pinned     map[string]amount         // the part that is placed by a prefix rule or hash tag
+	moves      map[placement.Move]amount // moves of pinned keys; nil if counting failed
+	incomplete bool                      // some keys may be only on nodes that are down
 }
 
 type amount struct {
@@ -27,8 +27,8 @@ type amount struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// measureUsage is what nodes hold. The keys that begin with a prefix of a rule are counted one by one,
-// where a change moves any: how many there are the rules do not say.
+// measureUsage returns what the nodes store. If the change moves keys, those that match a prefix rule are listed and
+// counted, because their number cannot be derived from the rules.
 func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStatus, before *placement.Map,
 	change *placement.Change) *usage {
 	h := &usage{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{}}
@@ -49,11 +49,11 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 	}
 	for i, prefix := range prefixes {
 		if slices.ContainsFunc(prefixes[:i], func(p string) bool { return strings.HasPrefix(prefix, p) }) {
-			continue // they are among those
+			continue // covered by an earlier prefix
 		}
 		for name := range h.nodes {
 			for key, err := range c.Keys(ctx, name, []byte(prefix)) {
-				if err != nil { // the change may be what helps against that
+				if err != nil { // not fatal: the change may be meant to fix this
 					h.moves = nil
 					return h
 				}
@@ -64,7 +64,7 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 	return h
 }
 
-// count takes a key that a node holds. Of several that do only one counts for what moves.
+// count adds one listed key. Only the copy on the first running owner counts toward the moves.
 func (h *usage) count(key client.Key, before *placement.Map, change *placement.Change) {
 	hasPrefix := func(p string) bool { return strings.HasPrefix(string(key.Key), p) }
 	if !slices.ContainsFunc(change.Prefixes, hasPrefix) && placement.Tag(key.Key) == nil {
@@ -82,8 +82,8 @@ func (h *usage) count(key client.Key, before *placement.Map, change *placement.C
 	}
 }
 
-// moveSizes is how much each move of a change is: counted where it is of keys with a prefix, else
-// estimated by the rules. It is nil where nobody knows of any, and one is where nobody knows of that.
+// moveSizes returns the size of each move: counted for pinned keys, and estimated from the rules for the others. An
+// element is nil if that size is unknown, and the slice is nil if all are.
 func (h *usage) moveSizes(c placement.Change) (list []*amount) {
 	if h == nil || h.moves == nil {
 		return nil
@@ -103,7 +103,7 @@ func (h *usage) moveSizes(c placement.Change) (list []*amount) {
 	return list
 }
 
-// countedMove is how much a move of keys with a prefix is; nil where those who may hold them are down.
+// countedMove returns the size of a move of pinned keys, or nil if the nodes that may store them are down.
 func (h *usage) countedMove(m placement.Move) *amount {
 	if h.incomplete && h.nodes[m.From] == nil {
 		return nil
@@ -112,7 +112,7 @@ func (h *usage) countedMove(m placement.Move) *amount {
 	return &counted
 }
 
-// ofNode is what a node holds; nil where nobody knows.
+// ofNode returns what a node stores, or nil if that is unknown.
 func (h *usage) ofNode(node string) *amount {
 	if h == nil {
 		return nil
@@ -120,8 +120,8 @@ func (h *usage) ofNode(node string) *amount {
 	return h.nodes[node]
 }
 
-// hashedUsage is what a node holds of the keys that no prefix claims, and which share of them that is; of
-// all nodes together where it is down, or a copy is new.
+// hashedUsage returns the amount of unpinned keys on a node, and the node's share of such keys. If the node is down or
+// the move creates a new copy, it returns the sums over all running nodes.
 func (h *usage) hashedUsage(c placement.Change, node string) (sum amount, share float64) {
 	for _, n := range c.Nodes {
 		held := h.nodes[n.Name]
@@ -137,7 +137,7 @@ func (h *usage) hashedUsage(c placement.Change, node string) (sum amount, share 
 	return sum, share
 }
 
-// total adds up what is known.
+// total sums the known amounts.
 func total(list []*amount) (sum amount) {
 	for _, a := range list {
 		if a != nil {
@@ -153,7 +153,7 @@ func (a amount) times(f float64) amount {
 	return amount{int(math.Round(float64(a.Keys) * f)), int64(math.Round(float64(a.Bytes) * f))}
 }
 
-// estimate is an estimate in words, with no more digits than it is worth.
+// estimate formats a with the key count rounded to two significant digits.
 func (a *amount) estimate() string {
 	if a == nil {
 		return "?"
@@ -169,12 +169,12 @@ func (a *amount) estimate() string {
 	return fmt.Sprintf("%s %s, %s", humanize.Comma(int64(keys)), noun, humanize.Bytes(uint64(a.Bytes)))
 }
 
-// cells are what a node holds, for a table.
+// cells returns the KEYS and DATA cells of a node's row.
 func (h *usage) cells(n placement.NodeChange) []string {
 	switch held := h.nodes[n.Name]; {
 	case held != nil:
 		return []string{humanize.Comma(int64(held.Keys)), humanize.Bytes(uint64(held.Bytes))}
-	case n.Before == nil: // it joins
+	case n.Before == nil: // a joining node
 		return []string{"", ""}
 	}
 	return []string{"down", ""}

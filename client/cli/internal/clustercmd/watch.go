@@ -13,6 +13,7 @@ import (
 	"dht/client/monitor"
 )
 
+// Watch returns the watch command.
 func Watch(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var values bool
@@ -40,7 +41,7 @@ func Watch(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// maxWatchedValue is how long a value may be that comes with its change.
+// maxWatchedValue is the size limit for values that --values shows.
 const maxWatchedValue = 64 << 10
 
 func runWatch(ctx context.Context, a *app.App, o client.WatchOptions) error {
@@ -82,11 +83,11 @@ func runWatch(ctx context.Context, a *app.App, o client.WatchOptions) error {
 	return nil
 }
 
-// lossReporter are shown once a second: whoever is too slow loses something with each
-// change that he sees.
+// lossReporter reports dropped events at most once a second. A slow watcher drops some with every change that it
+// receives.
 type lossReporter struct {
 	total   int64
-	pending monitor.Line // of what was not shown yet
+	pending monitor.Line // losses not reported yet
 	shown   time.Time
 }
 

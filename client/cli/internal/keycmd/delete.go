@@ -15,6 +15,7 @@ import (
 	"dht/events"
 )
 
+// Delete returns the delete command.
 func Delete(a *app.App) *cobra.Command {
 	var prefix string
 	var yes bool
@@ -80,7 +81,7 @@ func deleteOne(ctx context.Context, a *app.App, c *client.Client, key []byte) er
 	return nil
 }
 
-// writeOptions is what a write wants that is printed as JSON: all of them.
+// writeOptions returns the options for a write. JSON output includes the answers of all nodes.
 func writeOptions(a *app.App) (opts []client.Option) {
 	if a.JSON {
 		opts = append(opts, client.AllAnswers())
@@ -88,8 +89,8 @@ func writeOptions(a *app.App) (opts []client.Option) {
 	return opts
 }
 
-// deletePrefix deletes what the nodes list, though some may be silent: that is
-// said in the end.
+// deletePrefix deletes the listed keys with a prefix. If some nodes do not respond, it deletes the rest and then
+// returns an error.
 func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix string, yes bool) error {
 	var keys []string
 	var faults error
@@ -113,13 +114,13 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), faults))
 }
 
-// maxConcurrentDeletes is how many deletes are under way at a time.
+// maxConcurrentDeletes limits the deletes in flight.
 const maxConcurrentDeletes = 64
 
-// deleteStats counts what became of keys.
+// deleteStats counts the outcomes of deletes.
 type deleteStats struct {
 	deleted, absent, failed int
-	first                   error // why the first could not be deleted
+	first                   error // the first failure
 }
 
 func (d deleteStats) String() string {
@@ -133,7 +134,7 @@ func (d deleteStats) String() string {
 	return text
 }
 
-// deleteKeys deletes many at once and shows each in its turn, then the sum.
+// deleteKeys deletes keys concurrently, shows the results in order, and prints a summary.
 func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string, show func(client.Result)) error {
 	var sum deleteStats
 	for some := range slices.Chunk(keys, maxConcurrentDeletes) {

@@ -21,6 +21,7 @@ import (
 	"dht/nodes/placement"
 )
 
+// Demo returns the demo command.
 func Demo(a *app.App) *cobra.Command {
 	copies := 1
 	cmd := &cobra.Command{
@@ -50,7 +51,7 @@ func Demo(a *app.App) *cobra.Command {
 
 const demoKeys = 100
 
-// demoIntro is how the demo begins, for each number of copies.
+// demoIntro is the demo's opening line for each number of copies.
 var demoIntro = map[events.Copies]string{
 	1: "Putting %d random keys over the bus; every node decides by itself:",
 	2: "Putting %d random keys over the bus, two copies of each, both on disk before a put is done:",
@@ -105,7 +106,7 @@ func runDemo(a *app.App, cmd *cobra.Command, folder string, copies events.Copies
 	return nil
 }
 
-// demoScatter puts random keys, shows where they went and holds that to the rules.
+// demoScatter puts random keys, shows their distribution, and verifies it against the rules.
 func demoScatter(a *app.App, cmd *cobra.Command, c *client.Client) (keys [][]byte, err error) {
 	scattered, m, err := scatter(a, cmd, c, demoKeys)
 	if err == nil {
@@ -120,7 +121,7 @@ func demoScatter(a *app.App, cmd *cobra.Command, c *client.Client) (keys [][]byt
 	return scattered.Names, err
 }
 
-// readWithNodeDown stops the last node, reads every key back, and starts it again.
+// readWithNodeDown stops the last node, reads every key back, and restarts the node.
 func readWithNodeDown(ctx context.Context, a *app.App, c *demoCluster, keys [][]byte, text io.Writer) error {
 	last := len(c.nodes) - 1
 	name := c.config.Nodes[last].Name
@@ -157,7 +158,7 @@ func readBackOverTCP(ctx context.Context, a *app.App, n *host.Node, keys [][]byt
 	return err
 }
 
-// verifyListing holds what the nodes list to the rules, and to what they answered.
+// verifyListing checks the nodes' key listings against the rules and against the counts in byNode.
 func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNode map[string]int) error {
 	listed := map[string]int{}
 	for k, err := range c.Keys(ctx, "", nil) {
@@ -177,11 +178,11 @@ func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNo
 	return nil
 }
 
-// demoCluster is the built-in cluster in this process, with a client.
+// demoCluster is the built-in cluster running in this process, with a client.
 type demoCluster struct {
 	*client.Client
-	config    *configs.Config // with the addresses that nodes have
-	listeners []net.Listener  // of the nodes' tcp addresses
+	config    *configs.Config // with the nodes' actual addresses
+	listeners []net.Listener  // on the nodes' TCP addresses
 	nodes     []*host.Node
 }
 
@@ -201,7 +202,7 @@ func startCluster(ctx context.Context, a *app.App, folder string, copies events.
 	if err := c.listen(len(config.Nodes)); err != nil {
 		return nil, err
 	}
-	for i := range config.Nodes { // a cluster that is up on the usual ports is none of ours
+	for i := range config.Nodes { // stay clear of a cluster on the default ports
 		n := &config.Nodes[i]
 		*n = configs.Node{Name: n.Name, Rule: n.Rule, TCP: c.listeners[i].Addr().String(), Bus: app.FreePort,
 			Data: filepath.Join(folder, n.Name)}
@@ -223,19 +224,19 @@ func startCluster(ctx context.Context, a *app.App, folder string, copies events.
 	return c, err
 }
 
-// start starts node i, which joins those that run.
+// start starts node i, which joins the running nodes.
 func (c *demoCluster) start(ctx context.Context, i int) (*host.Node, error) {
 	c.config.Nodes[i].Route = app.FreePort
-	known := *c.config // a node reads it as long as it runs
+	known := *c.config // a copy, because the node keeps reading it
 	known.Nodes = slices.Clone(c.config.Nodes)
 	n, err := host.Open(ctx, host.Options{Config: &known, Node: known.Nodes[i], TCP: c.listeners[i], Build: app.BuildVersion()})
 	if err == nil {
-		c.config.Nodes[i].Route = n.RouteAddr().String() // the next ones join it there
+		c.config.Nodes[i].Route = n.RouteAddr().String() // later nodes join through this address
 	}
 	return n, err
 }
 
-// restart starts node i again, which was closed, where the others know it to be.
+// restart starts the stopped node i on its previous TCP address.
 func (c *demoCluster) restart(ctx context.Context, i int) (err error) {
 	if c.listeners[i], err = net.Listen("tcp", c.config.Nodes[i].TCP); err != nil {
 		return err
@@ -247,8 +248,8 @@ func (c *demoCluster) restart(ctx context.Context, i int) (err error) {
 	return err
 }
 
-// listen reserves n tcp addresses: the nodes must know them of each other before
-// the first one starts, and nobody else may take one meanwhile.
+// listen reserves n TCP addresses. Every node must know all of them before the first one starts, and the listeners keep
+// other processes from taking them.
 func (c *demoCluster) listen(n int) error {
 	for range n {
 		l, err := net.Listen("tcp", app.FreePort)
@@ -269,7 +270,7 @@ func (c *demoCluster) Close() (err error) {
 		err = errors.Join(err, n.Close())
 	}
 	for _, l := range c.listeners {
-		_ = l.Close() // fails when its node was started, and has closed it
+		_ = l.Close() // fails if its node has already closed it
 	}
 	return err
 }

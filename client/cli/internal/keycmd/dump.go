@@ -20,6 +20,7 @@ import (
 	"dht/nodes/store"
 )
 
+// Dump returns the dump command.
 func Dump(a *app.App) *cobra.Command {
 	var l keyFilter
 	var folder, output string
@@ -67,13 +68,13 @@ func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter) erro
 	}
 	defer c.Close()
 	step, end := func() {}, func() {}
-	if w != a.Out || !a.Out.Live() { // what is printed on a terminal shows how far it is
+	if w != a.Out || !a.Out.Live() { // a dump to a terminal is its own progress display
 		step, end = a.Progress(-1, "dump")
 	}
 	defer end()
 	var faults error
 	for item, err := range c.Dump(ctx, l.node, []byte(l.prefix)) {
-		if errors.Is(err, events.ErrRefused) { // as it is by every other node
+		if errors.Is(err, events.ErrRefused) { // every other node would refuse too
 			return err
 		}
 		if err != nil {

@@ -17,6 +17,7 @@ import (
 	"dht/nodes/placement"
 )
 
+// Explain returns the explain command.
 func Explain(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "explain KEY",
@@ -38,9 +39,8 @@ func Explain(a *app.App) *cobra.Command {
 	}
 }
 
-// explain asks the cluster; where no node answers, the cluster file's rules are
-// explained. That the key is not there, or its owner is not, is part of the
-// explanation and no error.
+// explain queries the cluster about a key. If no node responds, it explains the rules of the cluster file instead. A
+// missing key or an offline owner is part of the explanation, not an error.
 func explain(a *app.App, cmd *cobra.Command, key []byte) (e client.Explanation, source string, err error) {
 	if err := events.CheckKey(key); err != nil {
 		return e, "", err
@@ -122,8 +122,7 @@ func styleStatus(a *app.App, s events.Status) string {
 	return a.Out.Bad(string(s))
 }
 
-// sortedAnswers are the answers as they are to be read: where a key has several copies its
-// owners come first, in their order.
+// sortedAnswers returns the answers in display order. With several copies, the owners come first, in placement order.
 func sortedAnswers(e client.Explanation) []events.Answer {
 	list := slices.Clone(e.Answers)
 	if e.Copies > 1 {
@@ -138,7 +137,7 @@ func sortedAnswers(e client.Explanation) []events.Answer {
 	return list
 }
 
-// describeAnswer says in words what an answer means.
+// describeAnswer explains a node's answer.
 func describeAnswer(e client.Explanation, a events.Answer) string {
 	owns := slices.Contains(e.Owners, a.Node)
 	switch a.Status {
@@ -152,7 +151,7 @@ func describeAnswer(e client.Explanation, a events.Answer) string {
 	return a.Error
 }
 
-// describeNoAnswer says what it means that a node does not answer.
+// describeNoAnswer explains the consequence of an unresponsive node.
 func describeNoAnswer(e client.Explanation, owns bool) string {
 	switch {
 	case !owns:
@@ -165,7 +164,7 @@ func describeNoAnswer(e client.Explanation, owns bool) string {
 	return "no answer: too few owners are up, so the key can be neither read nor written now"
 }
 
-// describeCopy says what a node has of the key.
+// describeCopy describes a node's copy of the key.
 func describeCopy(e client.Explanation, a events.Answer, owns bool) string {
 	written := writtenAt(a.Version, time.Now())
 	switch behind := e.Behind(a.Node); {
@@ -183,8 +182,8 @@ func describeCopy(e client.Explanation, a events.Answer, owns bool) string {
 	return app.Plural(len(a.Value), "byte") + ", " + written
 }
 
-// writtenAt is when a version was written, as far as that is known: versions go on from the newest one, so they are
-// ahead of the time for long where some clock once was.
+// writtenAt describes when v was written. Versions never decrease, so after a clock was once ahead they can lie far in
+// the future; their time is then reported as unknown.
 func writtenAt(v events.Version, now time.Time) string {
 	if v.Time().Sub(now) > time.Minute {
 		return "written at an unknown time, as a clock was wrong"

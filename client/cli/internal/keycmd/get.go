@@ -12,7 +12,7 @@ import (
 	"dht/events"
 )
 
-// getJSON is a value and where it is.
+// getJSON is the JSON output of dht get.
 type getJSON struct {
 	client.KeyText
 	Value   *string        `json:"value,omitempty"`
@@ -22,6 +22,7 @@ type getJSON struct {
 	Node    string         `json:"node"`
 }
 
+// Get returns the get command.
 func Get(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:        "get KEY",
@@ -64,7 +65,7 @@ func printValue(a *app.App, r client.Result) error {
 	return nil
 }
 
-// escapeValue is a value for a terminal, which must not obey what is stored.
+// escapeValue escapes control characters, so that a stored value cannot control the terminal.
 func escapeValue(a *app.App, value []byte) []byte {
 	text := term.Escaped(string(value), "\n\t")
 	if text != string(value) {

@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// keyFilter holds the flags of commands that go through keys.
+// keyFilter holds the --node and --prefix flags of commands that iterate over keys.
 type keyFilter struct{ node, prefix string }
 
 func (l *keyFilter) register(a *app.App, cmd *cobra.Command) {
@@ -23,6 +23,7 @@ func (l *keyFilter) register(a *app.App, cmd *cobra.Command) {
 	_ = cmd.RegisterFlagCompletionFunc("node", a.CompleteNode)
 }
 
+// Keys returns the keys command.
 func Keys(a *app.App) *cobra.Command {
 	var l keyFilter
 	cmd := &cobra.Command{
@@ -46,7 +47,7 @@ func Keys(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// parseArgs takes the argument: a node of the cluster, else a prefix.
+// parseArgs interprets the argument as a node name if the cluster has such a node, and as a prefix otherwise.
 func (l *keyFilter) parseArgs(ctx context.Context, c *client.Client, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -73,7 +74,7 @@ func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) er
 	var faults error
 	for k, err := range list {
 		switch {
-		case errors.Is(err, events.ErrRefused): // as it is by every other node
+		case errors.Is(err, events.ErrRefused): // every other node would refuse too
 			return err
 		case err != nil:
 			faults = errors.Join(faults, err)

@@ -18,7 +18,7 @@ import (
 	"dht/events/textfile"
 )
 
-// loader is one run of dht load.
+// loader holds the flags and state of one run of dht load.
 type loader struct {
 	read     client.ReadOptions
 	encoding string
@@ -30,6 +30,7 @@ type loader struct {
 	warnings []string
 }
 
+// Load returns the load command.
 func Load(a *app.App) *cobra.Command {
 	var l loader
 	cmd := &cobra.Command{

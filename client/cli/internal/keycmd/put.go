@@ -13,6 +13,7 @@ import (
 	"dht/events"
 )
 
+// Put returns the put command.
 func Put(a *app.App) *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
@@ -60,11 +61,10 @@ func put(a *app.App, cmd *cobra.Command, key string, value []byte, opts []client
 	return nil
 }
 
-// missingValueHint is what to do where a value is missing: nothing is taken for none.
+// missingValueHint is the advice for a put without a value. A missing value is never treated as an empty one.
 const missingValueHint = "write the value after the key; '' is the empty one"
 
-// readValue is the argument, or all of stdin. Stdin that has nothing is an empty value
-// only where - asks for it.
+// readValue returns the value argument, or else all of stdin. Empty stdin is accepted only if the argument is "-".
 func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
 	said := len(args) == 1
 	switch {
@@ -72,7 +72,7 @@ func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
 		return []byte(args[0]), nil
 	case a.In == nil:
 		return nil, fmt.Errorf("%w%s", app.ErrUsage, missingValueHint)
-	case !said && a.StdinIsTerminal() && (a.JSON || a.Quiet): // where a wait could not be explained
+	case !said && a.StdinIsTerminal() && (a.JSON || a.Quiet): // no note could explain the wait
 		return nil, fmt.Errorf("%w%s, - reads what is typed", app.ErrUsage, missingValueHint)
 	}
 	value, err := io.ReadAll(io.LimitReader(a.Stdin(ctx, "the value"), events.MaxValue+1))

@@ -68,7 +68,7 @@ func writeBuffered(w io.Writer, compress bool, write func(io.Writer) error) erro
 
 // syncDir makes a rename in dir durable.
 func syncDir(dir string) error {
-	if runtime.GOOS == "windows" { // which cannot sync directories
+	if runtime.GOOS == "windows" { // Windows cannot sync directories
 		return nil
 	}
 	f, err := os.Open(dir)

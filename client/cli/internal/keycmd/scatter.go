@@ -18,11 +18,12 @@ type scatterJSON struct {
 	Stored     int            `json:"stored"`
 	Missing    int            `json:"missing"`
 	Duplicates int            `json:"duplicates"`
-	ByNode     map[string]int `json:"by_node"`           // copies
+	ByNode     map[string]int `json:"by_node"`           // copies per node
 	Repair     int            `json:"repair,omitempty"`  // copies that an owner does not have yet
 	Removed    *int           `json:"removed,omitempty"` // with --clean
 }
 
+// Scatter returns the scatter command.
 func Scatter(a *app.App) *cobra.Command {
 	count, chart, clean := 100, "", false
 	cmd := &cobra.Command{
@@ -60,7 +61,7 @@ func Scatter(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// scatter puts random keys, and returns the map that they were held to.
+// scatter puts random keys, and also returns the map that they were verified against.
 func scatter(a *app.App, cmd *cobra.Command, c *client.Client, count int) (s client.Scattered, m *placement.Map, err error) {
 	step, end := a.Progress(count, "scatter")
 	s, err = c.Scatter(cmd.Context(), count, step)
@@ -71,7 +72,7 @@ func scatter(a *app.App, cmd *cobra.Command, c *client.Client, count int) (s cli
 	return s, m, err
 }
 
-// cleanScatter deletes what was scattered, though the scatter was interrupted.
+// cleanScatter deletes the scattered keys, even after an interrupt.
 func cleanScatter(a *app.App, cmd *cobra.Command, c *client.Client, s client.Scattered) (*int, error) {
 	step, end := a.Progress(len(s.Tried), "clean")
 	defer end()
@@ -101,7 +102,7 @@ func showScatter(a *app.App, m *placement.Map, s client.Scattered, chart string,
 	return app.SaveChart(chart, func(w io.Writer) error { return writeSVG(w, m, s) })
 }
 
-// scatterError is why a scatter does not hold.
+// scatterError returns an error if any key is missing or misplaced.
 func scatterError(s client.Scattered) error {
 	if s.Missing+s.Duplicates == 0 {
 		return nil
@@ -110,7 +111,7 @@ func scatterError(s client.Scattered) error {
 		s.Duplicates, s.Faults[0])
 }
 
-// scatterSummary is what there is to say of a scatter, in one line.
+// scatterSummary summarizes a scatter in one line.
 func scatterSummary(s client.Scattered) string {
 	if s.Missing+s.Duplicates > 0 {
 		return fmt.Sprintf("%d stored, %d missing, %d kept twice.", s.Stored, s.Missing, s.Duplicates)
@@ -135,7 +136,7 @@ func drawScatter(a *app.App, m *placement.Map, s client.Scattered) {
 		shares = append(shares, kept)
 	}
 	held := "KEYS"
-	if m.Copies() > 1 { // so that nobody adds them up to as many keys
+	if m.Copies() > 1 { // the column sums to more than the number of keys
 		held = "COPIES"
 	}
 	a.Out.Bars([]string{"NODE", "RULE", held, "SHARE", "EXPECTED"}, rows, shares)

@@ -16,20 +16,20 @@ import (
 //go:embed scatter.svg.tmpl
 var scatterSVG string
 
-// Lengths of the chart, in units of its view box.
+// Dimensions of the scatter chart, in units of the SVG view box.
 const (
 	chartTop       = 128
 	chartRowHeight = 56
 	chartFooter    = 80
 	chartBar       = 16
-	chartChars     = 44 // of a node's name and rule, to leave room for the numbers
+	chartChars     = 44 // limit for a node's name and rule, to leave space for the numbers
 )
 
-// scatterChart is a scatter as its template wants it: every length worked out.
+// scatterChart is the input of the SVG template, with all positions computed.
 type scatterChart struct {
 	Width, Height   int
 	Title, Subtitle string
-	Summary         string // for those who do not see the picture
+	Summary         string // for screen readers
 	Verdict         string
 	Faulty          bool
 	Rows            []scatterRow
@@ -46,9 +46,9 @@ func (c scatterChart) InnerHeight() int { return c.Height - 1 }
 type scatterRow struct {
 	Name, Rule, Title string
 	Kept, Expected    string
-	Text, Y           int // baseline of the words, top of the bar
+	Text, Y           int // baseline of the text, top of the bar
 	Bar, Mark         float64
-	Marked            bool // the rules give it a share
+	Marked            bool // it has an expected share to mark
 }
 
 func (r scatterRow) MarkTop() int    { return r.Y - 3 }
@@ -100,7 +100,7 @@ func newScatterRow(n placement.NodeShare, kept, keys int) scatterRow {
 	return row
 }
 
-// tickStep divides an axis that must reach most into six parts or less.
+// tickStep returns a tick spacing that divides an axis up to most into at most six parts.
 func tickStep(most float64) float64 {
 	for _, step := range []float64{0.01, 0.02, 0.05, 0.1} {
 		if most*1.02 <= 6*step {
@@ -120,7 +120,7 @@ func truncate(text string, most int) string {
 	return text
 }
 
-// writeSVG draws the scatter for a browser, a document or a slide.
+// writeSVG writes the result of a scatter as an SVG chart.
 func writeSVG(w io.Writer, m *placement.Map, s client.Scattered) error {
 	text := template.Must(template.New("scatter").Parse(scatterSVG))
 	if err := text.Execute(w, newScatterChart(m, s)); err != nil {

@@ -13,6 +13,7 @@ import (
 	"dht/events"
 )
 
+// Broker returns the broker command.
 func Broker(a *app.App) *cobra.Command {
 	listen := "127.0.0.1:4222"
 	var insecure bool

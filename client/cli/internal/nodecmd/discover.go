@@ -18,15 +18,16 @@ import (
 	"dht/nodes/placement"
 )
 
-// discoveredCluster is a cluster as it was found.
+// discoveredCluster describes the running cluster that a node is about to join.
 type discoveredCluster struct {
-	file      *configs.Config // that says the same
+	file      *configs.Config // an equivalent cluster file
 	m         *placement.Map
-	maps      []events.Cluster // m, and those before it that are not over; nil where nobody knows them
-	localHost string           // the host under which the cluster reaches this machine
+	maps      []events.Cluster // m, then earlier maps that are still in use; nil if unknown
+	localHost string           // this machine's address as the cluster sees it
 }
 
-// discover finds the cluster, below whatever prefix it is.
+// discover finds the cluster on the NATS server. Without --prefix it tries the default prefix, then listens for
+// heartbeats.
 func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
 	conn, err := client.Dial(client.Options{Servers: []string{j.server}, NATS: app.Credentials()})
 	if errors.Is(err, nats.ErrTLS) {
@@ -50,17 +51,17 @@ func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) 
 	}
 }
 
-// credentialsRequiredError says how a machine joins a cluster that knows its nodes by certificates, and asks who a client is.
+// credentialsRequiredError explains how to join a cluster that requires certificates or a login.
 func credentialsRequiredError(server string) error {
 	return fmt.Errorf("%w: %s lets in only whom it knows. Where the cluster's files are, "+
 		"dht init CLUSTER NODE=HOST makes those of this machine; for somebody's own NATS servers NATS_CA names ca.pem",
 		events.ErrConfig, client.Addresses(server))
 }
 
-// heartbeatWait is longer than from one beat of a node to the next.
+// heartbeatWait is longer than a node's heartbeat interval.
 const heartbeatWait = 1500 * time.Millisecond
 
-// discoverPrefixes are the prefixes below which nodes say that they are up.
+// discoverPrefixes returns the subject prefixes under which nodes send heartbeats.
 func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) {
 	beats, err := conn.SubscribeSync(events.NewSubjects("*").Beats())
 	if err != nil {
@@ -80,7 +81,7 @@ func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) 
 	}
 }
 
-// queryCluster asks the cluster for its map, and its nodes where they are reached.
+// queryCluster fetches the cluster's map and the addresses of its nodes.
 func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix string) (r discoveredCluster, err error) {
 	if r.localHost, _, err = net.SplitHostPort(conn.LocalAddr()); err != nil {
 		return r, fmt.Errorf("find this machine's address: %w", err)
@@ -105,7 +106,7 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), app.NodeAddresses(nodes))
 	if len(r.file.Servers()) == 0 {
 		r.file.NATS = []string{j.server}
-	} else if conn.TLSRequired() || conn.AuthRequired() { // without files this node would let everybody in
+	} else if conn.TLSRequired() || conn.AuthRequired() { // without its own files this node would be unprotected
 		return r, credentialsRequiredError(j.server)
 	}
 	return r, nil

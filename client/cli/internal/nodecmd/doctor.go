@@ -14,6 +14,7 @@ import (
 	"dht/configs"
 )
 
+// Doctor returns the doctor command.
 func Doctor(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:        "doctor [NODE]",
@@ -41,17 +42,17 @@ func Doctor(a *app.App) *cobra.Command {
 	}
 }
 
-// userError is an error that says what it says in plain words.
+// userError is an error whose message is reworded by [app.UserMessage].
 type userError struct{ error }
 
 func (w userError) Error() string { return app.UserMessage(w.error) }
 
 func (w userError) Unwrap() error { return w.error }
 
-// runChecks runs the checks, for the node that args name or those that are here. Without a cluster file that can be
-// read there is little to check.
+// runChecks runs the checks for the node named in args, or else for this machine's nodes. If the cluster file is
+// unreadable, it runs only the system checks.
 func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding, error) {
-	if a.IsExample() && len(args) == 1 { // a node that has joined without a cluster file has one of its own
+	if a.IsExample() && len(args) == 1 { // a node started with --join has saved its own cluster file
 		if kept, err := configs.FindKept(args[0], ""); err == nil {
 			a.ConfigFile = kept
 		}

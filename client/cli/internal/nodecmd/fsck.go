@@ -25,6 +25,7 @@ type fsckJSON struct {
 	Repaired bool           `json:"repaired"`
 }
 
+// Fsck returns the fsck command.
 func Fsck(a *app.App) *cobra.Command {
 	var repair bool
 	cmd := &cobra.Command{
@@ -48,7 +49,7 @@ func Fsck(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// dataDirs is the one that was named, or all of the cluster file's that exist.
+// dataDirs returns the directory named in args, or else the existing data directories of the cluster file.
 func dataDirs(a *app.App, args []string) (folders []string, err error) {
 	if len(args) == 1 {
 		return args, nil

@@ -14,13 +14,12 @@ import (
 
 var errHangup = errors.New("the terminal was closed")
 
-// handleHangup keeps SIGHUP from ending a command that runs until it is stopped:
-// by it a daemon is asked to read its settings anew, as again hears; nil: it has none. The
-// returned context ends with ctx, or when the terminal in which the command was
-// started is closed.
+// handleHangup keeps SIGHUP from stopping a daemon, and signals again instead, so that it reloads its settings. again
+// is nil if there is nothing to reload. The returned context is done when ctx is, or when the command's terminal is
+// closed.
 func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<- struct{}) (_ context.Context,
 	stop func()) {
-	signal.Reset(syscall.SIGHUP) // which ends every other command
+	signal.Reset(syscall.SIGHUP) // undo Main, which treats SIGHUP as termination
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -42,7 +41,7 @@ func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<
 			}
 			select {
 			case again <- struct{}{}:
-			default: // it is about to do so
+			default: // a reload is already pending
 			}
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"dht/events"
 )
 
+// Init returns the init command.
 func Init(a *app.App) *cobra.Command {
 	var copies int
 	var folder string
@@ -39,7 +40,7 @@ func Init(a *app.App) *cobra.Command {
 				}
 				hosts = append(hosts, setup.Host{Node: name, Address: host})
 			}
-			name := strings.TrimRight(args[0], `/\`) // which Tab adds to a folder's name
+			name := strings.TrimRight(args[0], `/\`) // Tab completion appends a separator
 			return initCluster(a, name, cmp.Or(folder, name), copies, hosts)
 		},
 	}
@@ -72,7 +73,7 @@ func initCluster(a *app.App, name, folder string, copies int, hosts []setup.Host
 	return printNextSteps(a, c, c.Nodes, "")
 }
 
-// addNodes adds nodes to a cluster that has its files.
+// addNodes adds nodes to the files of an existing cluster.
 func addNodes(a *app.App, file, name string, hosts []setup.Host) error {
 	c, err := configs.Load(file)
 	if err != nil {
@@ -88,10 +89,10 @@ func addNodes(a *app.App, file, name string, hosts []setup.Host) error {
 	return printNextSteps(a, grown, grown.Nodes[len(c.Nodes):], "Then:   dht apply "+file+"\n")
 }
 
-// defaultCopies outlive the loss of one machine, and of two if none is written to meanwhile.
+// defaultCopies survives the loss of one machine, or of two if there are no writes in the meantime.
 const defaultCopies = 3
 
-// printNextSteps prints what brings each machine its folder, and starts its node.
+// printNextSteps prints the commands that copy each machine's directory to it and start its node.
 func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then string) error {
 	if a.Quiet {
 		return nil
@@ -107,7 +108,7 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 		case strings.Contains(to, ":"):
 			to = "[" + to + "]"
 		}
-		if brought[to] && !n.Leaf { // into the folder that is there by now
+		if brought[to] && !n.Leaf { // the target directory exists by now
 			from += "/."
 		}
 		brought[to] = true
@@ -125,7 +126,7 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 	return nil
 }
 
-// linkUserConfig lets commands of this user find a cluster file by themselves, unless they find another one.
+// linkUserConfig makes file this user's default cluster file, unless there already is one.
 func linkUserConfig(a *app.App, file string) {
 	whole, err := filepath.Abs(file)
 	if err == nil {
@@ -145,6 +146,7 @@ func linkUserConfig(a *app.App, file string) {
 	}
 }
 
+// Certs returns the certs command.
 func Certs(a *app.App) *cobra.Command {
 	var names []string
 	cmd := &cobra.Command{
@@ -181,7 +183,7 @@ func listOrNone(names []string, some, none string) string {
 	return some + strings.Join(names, ", ")
 }
 
-// updateFiles changes something beside the cluster file, and then the folders that its machines are to get.
+// updateFiles calls change to edit the files beside the cluster file, then updates the per-machine directories.
 func updateFiles(a *app.App, change func(*configs.Config) error) error {
 	c, err := a.LoadConfig()
 	if err != nil {

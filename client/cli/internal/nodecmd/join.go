@@ -24,15 +24,15 @@ import (
 	"dht/nodes/store"
 )
 
-// joiner makes a machine that has no cluster file a node of a running cluster.
+// joiner implements dht node --join, which adds a machine without a cluster file to a running cluster.
 type joiner struct {
-	server string // a NATS server of the cluster; empty: there is a cluster file
+	server string // a NATS server of the cluster; empty without --join
 	rule   string
-	prefix string // of the cluster's subjects; empty: to be found out
+	prefix string // the cluster's subject prefix; empty to discover it
 
-	timeout   time.Duration // of each request
+	timeout   time.Duration // per request
 	log       *slog.Logger
-	rejoining bool // the node has a cluster file: it has joined before
+	rejoining bool // the node has joined before and saved a cluster file
 }
 
 func (j *joiner) register(cmd *cobra.Command) {
@@ -43,7 +43,7 @@ func (j *joiner) register(cmd *cobra.Command) {
 		"with --join: the cluster's `PREFIX`, where several clusters share a NATS server")
 }
 
-// check refuses flags that do not go together.
+// check validates the flags, and completes the server's URL.
 func (j *joiner) check(cmd *cobra.Command) error {
 	given := cmd.Flags().Changed
 	switch {
@@ -58,14 +58,14 @@ func (j *joiner) check(cmd *cobra.Command) error {
 	if _, err := placement.ParseRule(j.rule); err != nil {
 		return fmt.Errorf("--rule: %w", err)
 	}
-	if j.server != "" && !strings.Contains(j.server, "://") { // as a cluster file has it
+	if j.server != "" && !strings.Contains(j.server, "://") { // host:port, as in a cluster file
 		j.server = "nats://" + j.server
 	}
 	return nil
 }
 
-// prepare says how to run the node called name: as the cluster file says that it has kept since
-// it joined; else as one that has no place yet, in a cluster that is as it was found.
+// prepare fills in how for the node called name. A node that has joined before uses its saved cluster file. Otherwise
+// it starts as a non-member of the discovered cluster.
 func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data string) error {
 	if err := placement.CheckName("node", name); err != nil {
 		return err
@@ -114,8 +114,8 @@ func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data stri
 	return err
 }
 
-// checkJoin refuses a node whose name another machine has, and a folder with keys of an earlier life. givenUp reports
-// that the folder is from before the node was removed while it was down, and has to be set aside.
+// checkJoin rejects a name that another machine uses, and a data directory with keys from an earlier membership.
+// givenUp reports that the node was removed while it was down, so its directory must be set aside.
 func (r discoveredCluster) checkJoin(name, folder string) (givenUp bool, err error) {
 	hasPlace := r.m.Index(name) >= 0
 	report, err := store.Check(folder, store.Options{})
@@ -145,12 +145,12 @@ func (r discoveredCluster) checkJoin(name, folder string) (givenUp bool, err err
 // maxPortAttempts is how many ports are tried of each kind.
 const maxPortAttempts = 100
 
-// listen finds free ports for n. The listener on its tcp address keeps others, which may join at
-// the same time, from taking them.
+// listen finds free ports for n. It keeps the listener on the TCP address open, so that a node joining at the same time
+// does not choose the same ports.
 func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err error) {
 	first := 0
 	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.localHost) }) {
-		first = r.m.Len() // nodes that are down now want their ports back
+		first = r.m.Len() // skip the ports of members, which may only be down
 	}
 	for place := first; place < first+maxPortAttempts; place++ {
 		n = r.file.Listening(n, r.localHost, place)
@@ -161,7 +161,7 @@ func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Liste
 	return n, nil, fmt.Errorf("find free ports on %s: %w", r.localHost, err)
 }
 
-// reserve returns a listener on the node's tcp address, if it has one, when all others are free.
+// reserve checks that all addresses of n are free, and returns a listener on its TCP address, if it has one.
 func reserve(n configs.Node) (tcp net.Listener, err error) {
 	for _, addr := range []string{n.TCP, n.Bus, n.Route, n.HTTP} {
 		if addr == "" {
@@ -183,11 +183,11 @@ func reserve(n configs.Node) (tcp net.Listener, err error) {
 }
 
 const (
-	joinRetryInterval = time.Second           // a cluster that has not given the node a place
-	joinPollInterval  = 20 * time.Millisecond // the node itself, which is about to hear that it has one
+	joinRetryInterval = time.Second           // after a failed request to join
+	joinPollInterval  = 20 * time.Millisecond // while the node is about to adopt the new map
 )
 
-// join gets the node a place in the cluster, unless it has one. From then on it keeps a cluster file.
+// join adds the node to the cluster map unless it is a member, and saves a cluster file for later starts.
 func (j *joiner) join(ctx context.Context, r *host.Node, how host.Options) error {
 	servers := how.Config.NATS
 	if own := r.NATSAddr(); own != "" {
@@ -203,7 +203,7 @@ func (j *joiner) join(ctx context.Context, r *host.Node, how host.Options) error
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
-	nodes, _ := c.Status(ctx) // who does not answer is where it was
+	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
 	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), how); err != nil || !asked {
 		return err
 	}
@@ -212,8 +212,8 @@ func (j *joiner) join(ctx context.Context, r *host.Node, how host.Options) error
 	return nil
 }
 
-// awaitMembership asks for a place until the node goes by a map in which it stands, or ctx ends: others
-// may join at the same time, or too few nodes be up.
+// awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries
+// because other nodes may be joining at the same time, or too few may be up.
 func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
 	n configs.Node) (asked bool, err error) {
 	for ; !isMember(r.Info().Cluster, n.Name); asked = true {
@@ -239,7 +239,7 @@ func isMember(m events.Cluster, node string) bool {
 	return slices.ContainsFunc(m.Nodes, func(m events.Member) bool { return m.Name == node })
 }
 
-// requestMembership has the nodes decide on a map with n in it, unless theirs is one.
+// requestMembership proposes a map that includes n, unless the current one does.
 func requestMembership(ctx context.Context, c *client.Client, n configs.Node) error {
 	m, err := c.Map(ctx)
 	if err != nil || m.Index(n.Name) >= 0 {
@@ -247,7 +247,7 @@ func requestMembership(ctx context.Context, c *client.Client, n configs.Node) er
 	}
 	next, at := m.Cluster(), m.Len()
 	if rule, _ := placement.ParseRule(n.Rule); !rule.IsOtherwise() {
-		at = 0 // or it would get only what the rules before it leave
+		at = 0 // go first, or earlier rules would claim its keys
 	}
 	next.Epoch++
 	next.Nodes = slices.Insert(next.Nodes, at, events.Member{Name: n.Name, Rule: n.Rule})
@@ -257,13 +257,13 @@ func requestMembership(ctx context.Context, c *client.Client, n configs.Node) er
 	return c.Apply(ctx, next)
 }
 
-// saveConfig writes into the data folder what a cluster file says, where that is new.
+// saveConfig writes the cluster file to the data directory if it has changed.
 func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, how host.Options) error {
 	file, self := *how.Config, how.Node
 	if !j.rejoining {
 		file.Nodes = append([]configs.Node{self}, file.Nodes...)
 	}
-	delete(at, self.Name) // that is for the file to say
+	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
 	if reflect.DeepEqual(next, how.Config) {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"dht/nodes/store/stream"
 )
 
+// Journal returns the journal command.
 func Journal(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "journal",

@@ -18,6 +18,7 @@ import (
 	"dht/nodes/members"
 )
 
+// Node returns the node command.
 func Node(a *app.App) *cobra.Command {
 	var how host.Options
 	var logs app.LogFlags
@@ -44,7 +45,7 @@ func Node(a *app.App) *cobra.Command {
 			if how.Logger, err = logs.Logger(a); err != nil {
 				return err
 			}
-			if data != "" { // a flag is relative to where it was typed, not to the file
+			if data != "" { // relative to the working directory, not to the cluster file
 				if data, err = filepath.Abs(data); err != nil {
 					return fmt.Errorf("find --data %s: %w", data, err)
 				}
@@ -80,7 +81,7 @@ func Node(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// adviseBusyPort names what finds out who has the ports of a node.
+// adviseBusyPort suggests dht doctor if err is about a port that is in use.
 func adviseBusyPort(err error, node string) error {
 	if err == nil || !strings.Contains(err.Error(), "address already in use") {
 		return err
@@ -88,7 +89,7 @@ func adviseBusyPort(err error, node string) error {
 	return app.WithAdvice(err, "dht doctor "+node+" looks at all its ports")
 }
 
-// setDataDir takes the folder that --data names, if any.
+// setDataDir applies the --data flag.
 func setDataDir(data string, how *host.Options) error {
 	switch {
 	case data == "":
@@ -102,12 +103,12 @@ func setDataDir(data string, how *host.Options) error {
 
 const startsAsNew = "the node was removed from the cluster while it was down: it starts as a new node"
 
-// runNode runs a node until ctx ends. It opens the node again when its missing data directory returns, and once with an
-// empty directory if the one that it has is obsolete.
+// runNode runs a node until ctx is done. It reopens the node when its missing data directory returns, and once with an
+// empty directory if the current one is obsolete.
 func runNode(ctx context.Context, how host.Options, join joiner, reload <-chan struct{}) error {
 	for setAside := false; ; {
 		err := runNodeOnce(ctx, how, join, reload)
-		how.TCP, how.Maps, how.Older = nil, nil, "" // these were for that run
+		how.TCP, how.Maps, how.Older = nil, nil, "" // valid for one run only
 		var obsolete *members.ObsoleteError
 		switch {
 		case errors.Is(err, host.ErrDataReturned):
@@ -130,8 +131,8 @@ func runNode(ctx context.Context, how host.Options, join joiner, reload <-chan s
 	}
 }
 
-// runNodeOnce runs a node over its folder until ctx ends. When reload says so it reads its certificate and its users
-// anew.
+// runNodeOnce opens a node and runs it until it fails or ctx is done. On a signal from reload, the node rereads its
+// certificate and users.
 func runNodeOnce(ctx context.Context, how host.Options, join joiner, reload <-chan struct{}) error {
 	r, err := host.Open(ctx, how)
 	if err != nil {
@@ -151,7 +152,7 @@ func runNodeOnce(ctx context.Context, how host.Options, join joiner, reload <-ch
 	return runUntilDone(ctx, how, r, reload)
 }
 
-// nodeLogger logs lines that say which node it is, with the rule by which it keeps keys now.
+// nodeLogger returns a logger with the node's name, current rule, data location and web UI address.
 func nodeLogger(how host.Options, r *host.Node) *slog.Logger {
 	log := how.Logger.With("node", how.Node.Name, "rule", cmp.Or(r.Info().Rule, "none"),
 		"data", r.Journal())
@@ -169,7 +170,7 @@ func runUntilDone(ctx context.Context, how host.Options, r *host.Node, reload <-
 	return failure
 }
 
-// awaitStop returns why the node cannot go on, or nil when ctx has ended.
+// awaitStop handles reloads until the node fails or ctx is done. It returns the failure, if any.
 func awaitStop(ctx context.Context, how host.Options, r *host.Node, reload <-chan struct{}) error {
 	for {
 		select {
@@ -189,8 +190,8 @@ func awaitStop(ctx context.Context, how host.Options, r *host.Node, reload <-cha
 	}
 }
 
-// warnNotMember says what to do with a node that is not in the map: its file is ahead of the
-// cluster, or else the node has left, and by an old file others would leave, too.
+// warnNotMember logs advice for a node that is not in the map. Either its file is ahead of the cluster and should be
+// applied, or the node was removed. In that case applying its old file could remove other nodes.
 func warnNotMember(log *slog.Logger, i events.Info, file string) {
 	if i.Newest.IsZero() {
 		log.Warn("the cluster has no place for this node yet", "give it one", "dht apply "+file)

@@ -16,6 +16,7 @@ import (
 	"dht/nodes/access"
 )
 
+// Users returns the users command.
 func Users(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "users",
@@ -79,12 +80,12 @@ func addUserCommand(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// newPassword is a random one, or what stands on stdin, with its hash.
+// newPassword returns a password and its hash. The password is read from stdin if own is set, and random otherwise.
 func newPassword(ctx context.Context, a *app.App, own bool) (password, hash string, err error) {
 	if !own {
 		return access.NewPassword()
 	}
-	in, err := textfile.NewReader(a.Stdin(ctx, "the password"), "") // PowerShell writes a byte order mark before it
+	in, err := textfile.NewReader(a.Stdin(ctx, "the password"), "") // PowerShell prepends a byte order mark
 	if err != nil {
 		return "", "", err
 	}
@@ -101,7 +102,7 @@ func newPassword(ctx context.Context, a *app.App, own bool) (password, hash stri
 	return password, hash, err
 }
 
-// minPasswordLength is how many characters a password has that somebody has made up.
+// minPasswordLength applies to passwords that the user chooses.
 const minPasswordLength = 12
 
 type userJSON struct {

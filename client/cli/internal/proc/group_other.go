@@ -4,5 +4,6 @@ package proc
 
 import "syscall"
 
-// newProcessGroup: macOS has no signal for the death of a parent. Nodes go on there when dht up is killed.
+// newProcessGroup returns the attributes for a child in its own process group. These systems have no parent-death
+// signal, so children keep running if dht up is killed.
 func newProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -3,5 +3,5 @@ package proc
 
 import "regexp"
 
-// simpleCommand is a command without anything that only a shell understands.
+// simpleCommand matches a command without shell syntax.
 var simpleCommand = regexp.MustCompile(`^[\w./-]+( [\w./:=@%,+-]+)*$`)

@@ -10,12 +10,11 @@ import (
 	"syscall"
 )
 
-// Command is a command as the system's shell runs it, in a process group of its
-// own: an interrupt at the terminal reaches dht up alone, which then ends the
-// group with SIGTERM, and with SIGKILL when that does not help.
+// Command returns a command that the system shell runs in its own process group, so that Ctrl-C reaches only the
+// parent. When ctx is done the group gets SIGTERM. Use [KillGroup] for whatever survives that.
 func Command(ctx context.Context, command string) *exec.Cmd {
 	if simpleCommand.MatchString(command) {
-		command = "exec " + command // no shell stays between
+		command = "exec " + command // replace the shell
 	}
 	cmd := exec.CommandContext(ctx, "sh", "-c", command)
 	cmd.SysProcAttr = newProcessGroup()
@@ -23,13 +22,13 @@ func Command(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
-// KillChildrenOnExit does nothing: see groupOfItsOwn.
+// KillChildrenOnExit does nothing on Unix: see newProcessGroup.
 func KillChildrenOnExit() error { return nil }
 
-// InstallAsDHT makes this program known in a folder as dht.
+// InstallAsDHT makes the executable self available as dht in a directory.
 func InstallAsDHT(self, folder string) error { return os.Symlink(self, filepath.Join(folder, "dht")) }
 
-// KillGroup kills what a command that has ended left running.
+// KillGroup kills the processes that a finished command left running.
 func KillGroup(cmd *exec.Cmd) {
 	if cmd.Process != nil {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Command is a command as the system's shell runs it. When ctx ends it has a while to end by itself: Windows has no
-// SIGTERM, but all programs at a console hear Ctrl+C, and that it is closed.
+// Command returns a command that the system shell runs. When ctx is done, it gets its WaitDelay to exit by itself:
+// Windows has no SIGTERM, but every program on a console is notified of Ctrl+C and of the console closing.
 func Command(ctx context.Context, command string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "cmd", "/c", command)
-	if words := strings.Fields(command); words[0] == "dht" && simpleCommand.MatchString(command) { // no shell stays between
+	if words := strings.Fields(command); words[0] == "dht" && simpleCommand.MatchString(command) { // bypass the shell
 		if self, err := os.Executable(); err == nil {
 			cmd = exec.CommandContext(ctx, self, words[1:]...)
 		}
@@ -25,13 +25,13 @@ func Command(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
-// KillGroup leaves what a command has left running to KillChildrenOnExit.
+// KillGroup does nothing on Windows: see [KillChildrenOnExit].
 func KillGroup(*exec.Cmd) {}
 
-// KillChildrenOnExit lets the system end all that this process starts when it ends, however it does: a node that stays
-// behind would hold its folder.
+// KillChildrenOnExit makes the system kill all descendants when this process exits for any reason. An orphaned node
+// would keep its data directory locked.
 func KillChildrenOnExit() error {
-	job, err := windows.CreateJobObject(nil, nil) // never closed: it ends with this process
+	job, err := windows.CreateJobObject(nil, nil) // closed by the system when this process exits
 	if err != nil {
 		return fmt.Errorf("make a job: %w", err)
 	}
@@ -48,7 +48,7 @@ func KillChildrenOnExit() error {
 	return nil
 }
 
-// InstallAsDHT puts a copy of this program into a folder as dht.exe: a link takes rights that only an administrator has.
+// InstallAsDHT copies the executable self into a directory as dht.exe. A symbolic link would need administrator rights.
 func InstallAsDHT(self, folder string) error {
 	program, err := os.ReadFile(self)
 	if err != nil {

@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	portStep     = 100 // ports between two places where the example may listen
-	maxPortSteps = 50  // places that are tried
+	portStep     = 100 // offset between the port ranges to try
+	maxPortSteps = 50  // how many ranges to try
 )
 
-// relocateExample lets the example listen elsewhere while other programs have its ports. Commands of this user find it
-// there, until forget.
+// relocateExample moves the example cluster to higher ports if another program uses one of its own. It saves the new
+// ports for this user's other commands, until forget is called.
 func relocateExample(ctx context.Context, a *app.App, list []process) (forget func(), err error) {
 	forget = func() {}
 	hasNodes := slices.ContainsFunc(list, func(p process) bool { return p.node() != "" })
 	if !hasNodes || !a.IsExample() || anyNodeUp(ctx, a) {
 		return forget, nil
 	}
-	if err := configs.ForgetExample(); err != nil { // somebody has killed it
+	if err := configs.ForgetExample(); err != nil { // left over if dht up was killed
 		return forget, err
 	}
 	usual, err := a.LoadConfig()
@@ -40,10 +40,10 @@ func relocateExample(ctx context.Context, a *app.App, list []process) (forget fu
 			return func() { _ = configs.ForgetExample() }, configs.SaveExample(c)
 		}
 	}
-	return forget, nil // the nodes say which ports they want
+	return forget, nil // the nodes will report the busy ports
 }
 
-// anyNodeUp reports whether some node of the cluster file answers.
+// anyNodeUp reports whether any node of the cluster file responds.
 func anyNodeUp(ctx context.Context, a *app.App) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -56,7 +56,7 @@ func anyNodeUp(ctx context.Context, a *app.App) bool {
 	return false
 }
 
-// busyAddress is an address of the file on which nobody can listen, empty where there is none.
+// busyAddress returns an address in c that cannot be bound, or "" if all are free.
 func busyAddress(c *configs.Config) string {
 	for _, n := range c.Nodes {
 		for _, l := range n.Listens() {

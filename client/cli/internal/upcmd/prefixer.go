@@ -18,15 +18,15 @@ func maxNameWidth(list []process) (width int) {
 	return width
 }
 
-// prefixer merges the output of processes, each line behind its name, and shows
-// the control characters in it: a terminal would obey them.
+// prefixer merges the output of processes, and prefixes each line with the process's name. It escapes control
+// characters, so that they cannot control the terminal.
 type prefixer struct {
 	out   *term.Terminal
 	width int
 	mu    sync.Mutex // guards out
 }
 
-// writer returns where process i writes, to be closed when it has ended.
+// writer returns the output for process i. Close it after the process has exited.
 func (p *prefixer) writer(i int, name string) io.WriteCloser {
 	colours := []string{"6", "3", "5", "2", "4", "1"}
 	prefix := p.out.Colour(fmt.Sprintf("%-*s │", p.width, name), colours[i%len(colours)])
@@ -50,7 +50,7 @@ func (p *prefixer) writer(i int, name string) io.WriteCloser {
 	return &lineWriter{out, done}
 }
 
-// maxLineLength is where a line that has no end is broken.
+// maxLineLength is the length at which a line is split.
 const maxLineLength = 64 << 10
 
 type lineWriter struct {
@@ -58,7 +58,7 @@ type lineWriter struct {
 	done chan struct{}
 }
 
-// Close returns when the last line is out.
+// Close waits until the last line has been written.
 func (w *lineWriter) Close() error {
 	err := w.PipeWriter.Close()
 	<-w.done

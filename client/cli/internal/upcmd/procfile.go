@@ -22,13 +22,13 @@ import (
 // process is one line of a Procfile.
 type process struct {
 	name, command string
-	env           []string // beside the environment of them all
+	env           []string // added to the common environment
 }
 
 var processLine = regexp.MustCompile(`^([A-Za-z0-9_-]+):\s*(\S.*)$`)
 
-// readProcfile reads a Procfile as foreman and its kin do: "name: command"
-// lines, blank lines and # comments. Each process gets env, and a PORT.
+// readProcfile parses a Procfile as foreman does: "name: command" lines, blank lines and # comments. Each process gets
+// env and its own PORT.
 func readProcfile(path string, env map[string]string) (list []process, err error) {
 	text, err := configs.ReadText(path)
 	if err != nil {
@@ -61,7 +61,7 @@ func readProcfile(path string, env map[string]string) (list []process, err error
 	return list, nil
 }
 
-// lookalikeHint names a letter that is not what it looks like.
+// lookalikeHint returns an error suffix that names the first lookalike character in line, or "" if there is none.
 func lookalikeHint(line string) string {
 	if meant := textfile.FirstMeant(line); meant != "" {
 		return ": " + meant
@@ -69,7 +69,7 @@ func lookalikeHint(line string) string {
 	return ""
 }
 
-// checkCommand refuses letters that a shell takes for parts of a word, and nobody who writes them does.
+// checkCommand rejects Unicode spaces and typographic quotes, which the shell would treat as part of a word.
 func checkCommand(command string) error {
 	words, _, _ := shell.Split(command)
 	for _, w := range words {
@@ -80,7 +80,7 @@ func checkCommand(command string) error {
 	return app.CheckCurlyQuotes(command, words)
 }
 
-// basePort is the first process's PORT.
+// basePort returns the PORT of the first process.
 func basePort(env map[string]string) (int, error) {
 	text := cmp.Or(env["PORT"], os.Getenv("PORT"), "5000")
 	port, err := strconv.ParseUint(text, 10, 16)
@@ -121,7 +121,7 @@ func readEnvironment(path string) (map[string]string, error) {
 	return env, nil
 }
 
-// selectProcesses keeps the processes called names, all of them when there are none.
+// selectProcesses returns the named processes, or all if names is empty.
 func selectProcesses(list []process, names []string) ([]process, error) {
 	if len(names) == 0 {
 		return list, nil
@@ -140,7 +140,7 @@ func selectProcesses(list []process, names []string) ([]process, error) {
 
 var nodeCommandLine = regexp.MustCompile(`\bdht\b.*\bnode\s+([a-z0-9-]+)`)
 
-// node is the name of the node that a process runs, if it runs one.
+// node returns the name of the node that p runs, or "" if it runs none.
 func (p process) node() string {
 	if parts := nodeCommandLine.FindStringSubmatch(p.command); parts != nil {
 		return parts[1]

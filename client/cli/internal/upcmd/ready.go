@@ -13,8 +13,8 @@ import (
 	"dht/client/cli/internal/app"
 )
 
-// announceReady says, once every node of list answers that was started since began,
-// what to type next; or, when running ends before, that it did not come to that.
+// announceReady waits until every node in list responds from a process started after began, then prints what to try
+// next. If running is done first, because a process exited, it reports that instead.
 func announceReady(ctx, running context.Context, a *app.App, list []process, began time.Time) {
 	if !slices.ContainsFunc(list, func(p process) bool { return p.node() != "" }) {
 		return
@@ -29,7 +29,7 @@ func announceReady(ctx, running context.Context, a *app.App, list []process, beg
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-	// One write, so that no line of a node comes in between.
+	// Use a single write, so that no log line of a node is interleaved.
 	text := fmt.Sprintf("%s  Try, in another terminal:  %s\n",
 		a.Err.Good("Ready."), a.Err.Bold(a.CommandLine("dht put greeting hello")))
 	if page := webUIURL(a, list); page != "" {
@@ -38,7 +38,7 @@ func announceReady(ctx, running context.Context, a *app.App, list []process, beg
 	a.Notef("\n%s", text)
 }
 
-// webUIURL is where a browser finds the first of the nodes that has one.
+// webUIURL returns the URL of the first node in list that serves the web UI, or "".
 func webUIURL(a *app.App, list []process) string {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -52,7 +52,7 @@ func webUIURL(a *app.App, list []process) string {
 	return ""
 }
 
-// allReady reports whether all of list's nodes answer, and running has not ended.
+// allReady reports whether all nodes in list are ready and running is not done.
 func allReady(a *app.App, running context.Context, list []process, began time.Time) bool {
 	c, err := a.ClientWithFallback(running)
 	if err != nil {
@@ -60,7 +60,7 @@ func allReady(a *app.App, running context.Context, list []process, began time.Ti
 	}
 	defer c.Close()
 	status, err := c.Status(running)
-	up := map[string]bool{"": true} // a process that is no node
+	up := map[string]bool{"": true} // processes that are not nodes count as ready
 	for _, n := range status {
 		up[n.Name] = n.Up && n.Info.Unready == "" && !startedBefore(n, began)
 	}
@@ -68,12 +68,12 @@ func allReady(a *app.App, running context.Context, list []process, began time.Ti
 	return err == nil && !missing && running.Err() == nil
 }
 
-// startedBefore reports whether a node was up already when we began: another process.
+// startedBefore reports whether n was already running at began, and so is not one of our processes.
 func startedBefore(n client.NodeStatus, began time.Time) bool {
 	return n.Up && time.Duration(n.Info.UptimeMS)*time.Millisecond > time.Since(began)
 }
 
-// foreignNodes names the nodes of list that answer from other processes.
+// foreignNodes returns the nodes in list that respond from processes that we did not start.
 func foreignNodes(ctx context.Context, a *app.App, list []process, began time.Time) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -91,7 +91,7 @@ func foreignNodes(ctx context.Context, a *app.App, list []process, began time.Ti
 	return names
 }
 
-// alreadyRunningError says that nodes answer which up did not start, when they do.
+// alreadyRunningError returns an error if any node in list was already running before dht up started.
 func alreadyRunningError(ctx context.Context, a *app.App, list []process, began time.Time) error {
 	names := foreignNodes(ctx, a, list, began)
 	if len(names) == 0 {

@@ -12,10 +12,9 @@ import (
 	"dht/client/cli/internal/app"
 )
 
-// runAsInit runs this command line once more, as a child, and takes the part of the
-// first process of a container: it hands signals on, reaps the orphans that the
-// system gives it, and ends as the child does. The child alone waits for the
-// processes that it started, so that nobody takes their status from it.
+// runAsInit acts as PID 1 of a container. It runs the same command line as a child, forwards signals to it, reaps
+// orphans, and exits with the child's status. The split keeps the reaper from consuming the exit statuses of the
+// processes that the child waits for.
 func runAsInit() error {
 	self, err := os.Executable()
 	if err != nil {
@@ -26,7 +25,7 @@ func runAsInit() error {
 	defer signal.Stop(signals)
 	child, err := os.StartProcess(self, os.Args, &os.ProcAttr{
 		Files: []*os.File{os.Stdin, os.Stdout, os.Stderr},
-		Sys:   &syscall.SysProcAttr{Setpgid: true}, // a terminal's interrupt comes once, from here
+		Sys:   &syscall.SysProcAttr{Setpgid: true}, // so that Ctrl-C reaches it only once, forwarded
 	})
 	if err != nil {
 		return fmt.Errorf("start this program once more: %w", err)
@@ -43,7 +42,7 @@ func runAsInit() error {
 	}
 }
 
-// reap takes the status of every process that ends, until the one called pid has.
+// reap reaps processes until pid exits, and returns its status as an error.
 func reap(pid int) error {
 	for {
 		var status syscall.WaitStatus

@@ -1,4 +1,4 @@
 package upcmd
 
-// runAsInit is never needed: Windows gives nobody orphans.
+// runAsInit is never called on Windows, which does not reparent orphans.
 func runAsInit() error { return nil }

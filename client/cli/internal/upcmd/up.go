@@ -20,6 +20,7 @@ import (
 	"dht/events"
 )
 
+// Up returns the up command.
 func Up(a *app.App) *cobra.Command {
 	var procfile string
 	var insecure bool
@@ -49,7 +50,7 @@ func Up(a *app.App) *cobra.Command {
 					list[i].env = append(list[i].env, app.InsecureVariable+"=1")
 				}
 			}
-			if os.Getpid() == 1 { // whose orphans somebody has to reap
+			if os.Getpid() == 1 { // PID 1 must reap orphans
 				return runAsInit()
 			}
 			return runAll(cmd.Context(), a, list)
@@ -77,8 +78,7 @@ func listProcesses(ctx context.Context, a *app.App, procfile string, names []str
 	return selectProcesses(list, names)
 }
 
-// loadProcfile reads a Procfile with the environment beside it, which may name the
-// cluster file.
+// loadProcfile reads a Procfile and the .env file beside it, which may select the cluster file.
 func loadProcfile(a *app.App, path string) ([]process, error) {
 	env, err := readEnvironment(filepath.Join(filepath.Dir(path), ".env"))
 	if err != nil {
@@ -91,12 +91,12 @@ func loadProcfile(a *app.App, path string) ([]process, error) {
 	if file := env["DHT_CONFIG"]; file != "" && !a.ConfigGiven() {
 		a.SetConfig(file)
 	}
-	_, err = a.LoadConfig() // one error here, rather than one of each node
+	_, err = a.LoadConfig() // fail once here instead of in every node
 	return list, err
 }
 
-// nodeProcesses is the Procfile of the cluster file: each node a process of its own. Those of other machines are left out
-// unless chosen: the folder in which a cluster was made has the keys of all, and they would start here, too.
+// nodeProcesses returns one process for each node of the cluster file. Unless the user has chosen nodes by name, it
+// omits those of other machines: the directory of dht init has every node's keys, so they would start here too.
 func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process, err error) {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -115,10 +115,10 @@ func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process
 	return list, nil
 }
 
-// killAfter is how long a process has to end after SIGTERM.
+// killAfter is how long a process has to exit after SIGTERM.
 const killAfter = 5 * time.Second
 
-// runAll runs processes until ctx ends or all have ended. It fails when one did.
+// runAll runs the processes until ctx is done or all have exited. It returns an error if any failed.
 func runAll(ctx context.Context, a *app.App, list []process) error {
 	forget, err := relocateExample(ctx, a, list)
 	if err != nil {
@@ -155,8 +155,8 @@ func runAll(ctx context.Context, a *app.App, list []process) error {
 	return app.OneLine(failure)
 }
 
-// childEnv puts this binary first on PATH, under the name that Procfiles
-// know, asks for lines that people read, and hands the cluster file on.
+// childEnv returns the environment for the processes. It puts this binary first on PATH as dht, selects text logs, and
+// passes on the cluster file. remove deletes any temporary files.
 func childEnv(a *app.App) (env []string, remove func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -186,7 +186,7 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 	return append(env, "DHT_CONFIG="+config), remove, nil
 }
 
-// runProcess runs one process. Its end is no failure when ctx asked for it.
+// runProcess runs one process. An exit after ctx is done is not an error.
 func runProcess(ctx context.Context, a *app.App, p process, env []string, out io.WriteCloser) error {
 	defer out.Close()
 	cmd := proc.Command(ctx, p.command)
@@ -205,7 +205,7 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 	return fmt.Errorf("%s: %w", p.name, err)
 }
 
-// completeProcess offers the processes of a Procfile that were not named yet.
+// completeProcess completes the process names that are not on the command line yet.
 func completeProcess(ctx context.Context, a *app.App, procfile string, named []string, begun string) (
 	names []cobra.Completion, _ cobra.ShellCompDirective) {
 	list, err := listProcesses(ctx, a, procfile, nil)
