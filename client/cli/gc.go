@@ -47,6 +47,6 @@ func (c gcCycle) projectedAlloc(last gcCycle) uint64 {
 // about to be allocated. The cost of a collection is proportional to what it scans, so that much garbage is allowed.
 // Most of a large index is not scanned; there a quarter of the live heap is enough.
 func gcPercent(live, scanned, soon uint64) int {
-	room := max(minGarbage, scanned, live/4, min(soon, maxBusyHeap-min(live, maxBusyHeap)))
-	return int(room * 100 / max(live, minHeap))
+	limit := max(minGarbage, scanned, live/4, min(soon, maxBusyHeap-min(live, maxBusyHeap)))
+	return int(limit * 100 / max(live, minHeap))
 }

@@ -174,8 +174,8 @@ func printMenu(a *app.App, groups []group) {
 	printMenuLine(a, "exit", "Leave; Ctrl-D does too")
 }
 
-func printMenuLine(a *app.App, what, says string) {
-	fmt.Fprintf(a.Out, "  %s %s\n", a.Out.Bold(fmt.Sprintf("%-18s", what)), says)
+func printMenuLine(a *app.App, what, text string) {
+	fmt.Fprintf(a.Out, "  %s %s\n", a.Out.Bold(fmt.Sprintf("%-18s", what)), text)
 }
 
 // runScript runs all lines of text, even after a failure, and returns the first error.

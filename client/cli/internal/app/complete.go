@@ -21,11 +21,11 @@ const (
 
 // CompleteFirst applies complete to the first argument, and offers nothing for the others.
 func CompleteFirst(complete cobra.CompletionFunc) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return complete(cmd, args, begun)
+		return complete(cmd, args, prefix)
 	}
 }
 
@@ -35,7 +35,7 @@ func CompleteFile(extensions ...string) cobra.CompletionFunc {
 }
 
 // CompleteNode completes the node names of the running cluster, or those of the cluster file if no node responds.
-func (a *App) CompleteNode(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (a *App) CompleteNode(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	if c, err := a.completionClient(ctx); err == nil {
@@ -45,17 +45,17 @@ func (a *App) CompleteNode(cmd *cobra.Command, _ []string, begun string) ([]cobr
 			for _, n := range m.Cluster().Nodes {
 				names = append(names, cobra.CompletionWithDesc(n.Name, n.Rule))
 			}
-			return FilterPrefix(names, begun), KeepOrder
+			return FilterPrefix(names, prefix), KeepOrder
 		}
 	}
-	return a.CompleteConfigNode(cmd, nil, begun)
+	return a.CompleteConfigNode(cmd, nil, prefix)
 }
 
 // KeepOrder is the directive for completions that are not file names and must not be sorted.
 const KeepOrder = cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 
 // CompleteConfigNode completes the node names of the cluster file.
-func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, begun string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
+func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, prefix string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 	config, err := a.LoadConfig()
 	if err != nil {
 		return cobra.AppendActiveHelp(nil, err.Error()), cobra.ShellCompDirectiveNoFileComp
@@ -63,11 +63,11 @@ func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, begun string) (na
 	for _, n := range config.Nodes {
 		names = append(names, cobra.CompletionWithDesc(n.Name, n.Rule))
 	}
-	return FilterPrefix(names, begun), KeepOrder
+	return FilterPrefix(names, prefix), KeepOrder
 }
 
 // CompleteKey completes the keys stored in the cluster.
-func (a *App) CompleteKey(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (a *App) CompleteKey(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	c, err := a.completionClient(ctx)
@@ -80,19 +80,19 @@ func (a *App) CompleteKey(cmd *cobra.Command, _ []string, begun string) ([]cobra
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	found := make([][]cobra.Completion, m.Len())
-	var asking sync.WaitGroup // query in parallel: a node may be unresponsive
+	var wg sync.WaitGroup // query in parallel: a node may be unresponsive
 	for i, node := range m.Names(nil) {
-		asking.Go(func() { found[i] = keyCompletions(ctx, c, node, begun) })
+		wg.Go(func() { found[i] = keyCompletions(ctx, c, node, prefix) })
 	}
-	asking.Wait()
+	wg.Wait()
 	keys := slices.Concat(found...)
 	slices.Sort(keys)
 	return slices.Compact(keys), cobra.ShellCompDirectiveNoFileComp
 }
 
 // keyCompletions returns up to maxCompletedKeys keys of one node that have the given prefix.
-func keyCompletions(ctx context.Context, c *client.Client, node, begun string) (keys []cobra.Completion) {
-	for k, err := range c.Keys(ctx, node, []byte(begun)) {
+func keyCompletions(ctx context.Context, c *client.Client, node, prefix string) (keys []cobra.Completion) {
+	for k, err := range c.Keys(ctx, node, []byte(prefix)) {
 		if err == nil && isCompletable(string(k.Key)) {
 			keys = append(keys, cobra.CompletionWithDesc(string(k.Key), k.Node))
 		}
@@ -105,9 +105,9 @@ func keyCompletions(ctx context.Context, c *client.Client, node, begun string) (
 
 // completionClient is like [Flags.Client], with a short timeout and no messages.
 func (a *App) completionClient(ctx context.Context) (*client.Client, error) {
-	hasty := a.Flags
-	hasty.Timeout, hasty.OnClusterName = completionTimeout, nil
-	return hasty.Client(ctx)
+	flags := a.Flags
+	flags.Timeout, flags.OnClusterName = completionTimeout, nil
+	return flags.Client(ctx)
 }
 
 // isCompletable reports whether key can pass through a shell's completion protocol.
@@ -121,6 +121,6 @@ func isCompletable(key string) bool {
 }
 
 // FilterPrefix removes the completions that do not have the given prefix. It modifies all.
-func FilterPrefix(all []cobra.Completion, begun string) []cobra.Completion {
-	return slices.DeleteFunc(all, func(c cobra.Completion) bool { return !strings.HasPrefix(c, begun) })
+func FilterPrefix(all []cobra.Completion, prefix string) []cobra.Completion {
+	return slices.DeleteFunc(all, func(c cobra.Completion) bool { return !strings.HasPrefix(c, prefix) })
 }

@@ -40,16 +40,16 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 	if len(o.Servers) == 0 { // a cluster without a bus
 		return connectAny(ctx, c, o)
 	}
-	reached, err := client.Connect(o)
-	return reached, g.adviseUnreachable(err)
+	conn, err := client.Connect(o)
+	return conn, g.adviseUnreachable(err)
 }
 
 // ClientWithFallback is like [Flags.Client], but tries TCP if the bus of the cluster file is unreachable, because the
 // nodes may be running with --no-bus.
 func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) {
-	reached, err := g.Client(ctx)
+	conn, err := g.Client(ctx)
 	if err == nil || g.TCP != "" || g.serversGiven() {
-		return reached, err
+		return conn, err
 	}
 	c, loadErr := g.LoadConfig()
 	if loadErr != nil {
@@ -59,8 +59,8 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 	if optionsErr != nil {
 		return nil, optionsErr
 	}
-	if reached, tcpErr := connectAny(ctx, c, o); tcpErr == nil {
-		return reached, nil
+	if conn, tcpErr := connectAny(ctx, c, o); tcpErr == nil {
+		return conn, nil
 	}
 	return nil, err
 }
@@ -81,10 +81,10 @@ func (g *Flags) WithClient(work func(cmd *cobra.Command, c *client.Client, args 
 }
 
 // connectAny connects to the first node of c that responds over TCP.
-func connectAny(ctx context.Context, c *configs.Config, o client.Options) (reached *client.Client, err error) {
+func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn *client.Client, err error) {
 	for _, n := range c.Nodes {
-		if reached, err = client.ConnectTCP(ctx, n.Reached().TCP, o); err == nil || errors.Is(err, events.ErrWrongCluster) {
-			return reached, err
+		if conn, err = client.ConnectTCP(ctx, n.Reached().TCP, o); err == nil || errors.Is(err, events.ErrWrongCluster) {
+			return conn, err
 		}
 	}
 	return nil, err

@@ -20,8 +20,8 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 		return err
 	}
 	o.NATS = Credentials()
-	if folder := c.TLSFolder(); folder != "" {
-		files, err := certs.Open(folder, "")
+	if dir := c.TLSFolder(); dir != "" {
+		files, err := certs.Open(dir, "")
 		if err != nil {
 			return fmt.Errorf("%w: %w", events.ErrConfig, err)
 		}

@@ -144,11 +144,11 @@ func OneLine(err error) error {
 func UserMessage(err error) string {
 	text := err.Error()
 	walkCauses(err, func(cause error) {
-		if said := describeCause(cause); said != "" {
-			text = strings.ReplaceAll(text, cause.Error(), said)
+		if reworded := describeCause(cause); reworded != "" {
+			text = strings.ReplaceAll(text, cause.Error(), reworded)
 		}
 	})
-	for theirs, said := range map[string]string{
+	for original, reworded := range map[string]string{
 		"nats: no servers available for connection": "nobody listens there",
 		"nats: Authorization Violation":             "it wants a user that it knows: NATS_USER and NATS_PASSWORD, or NATS_CREDS, say who you are",
 		"nats: Authorization Expired":               "what says who you are is no longer valid: NATS_CREDS names the file",
@@ -157,7 +157,7 @@ func UserMessage(err error) string {
 			"or ca.pem with NATS_CA",
 		"nats: secure connection required": "it wants TLS: write tls:// before its address",
 	} {
-		text = strings.ReplaceAll(text, theirs, said)
+		text = strings.ReplaceAll(text, original, reworded)
 	}
 	return text
 }

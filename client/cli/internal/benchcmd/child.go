@@ -77,8 +77,8 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 }
 
 // startChild starts a child process, and returns the line that it prints when ready.
-func startChild(a *app.App, w childTask) (said string, stop func() error, err error) {
-	order, err := json.Marshal(w)
+func startChild(a *app.App, w childTask) (readyLine string, stop func() error, err error) {
+	task, err := json.Marshal(w)
 	if err != nil {
 		return "", nil, fmt.Errorf("write what to do: %w", err)
 	}
@@ -87,8 +87,8 @@ func startChild(a *app.App, w childTask) (said string, stop func() error, err er
 		return "", nil, fmt.Errorf("find this program: %w", err)
 	}
 	cmd := exec.Command(self, "bench-child")
-	var complaint strings.Builder
-	cmd.Args[0], cmd.Stderr = "dht", &complaint
+	var stderr strings.Builder
+	cmd.Args[0], cmd.Stderr = "dht", &stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return "", nil, fmt.Errorf("start a process to measure: %w", err)
@@ -103,15 +103,15 @@ func startChild(a *app.App, w childTask) (said string, stop func() error, err er
 	stop = func() error {
 		_ = in.Close() // fails if the process has already exited
 		if err := cmd.Wait(); err != nil {
-			return errors.New(strings.TrimSpace(strings.TrimPrefix(complaint.String(), "dht: ")))
+			return errors.New(strings.TrimSpace(strings.TrimPrefix(stderr.String(), "dht: ")))
 		}
 		return nil
 	}
-	if _, err = in.Write(append(order, '\n')); err == nil {
-		said, err = bufio.NewReader(out).ReadString('\n')
+	if _, err = in.Write(append(task, '\n')); err == nil {
+		readyLine, err = bufio.NewReader(out).ReadString('\n')
 	}
 	if err != nil {
 		return "", nil, fmt.Errorf("start a process to measure: %w", cmp.Or(stop(), err))
 	}
-	return strings.TrimSpace(said), stop, nil
+	return strings.TrimSpace(readyLine), stop, nil
 }

@@ -56,13 +56,13 @@ func clusterVariant(ctx context.Context, a *app.App, name string) (c target, err
 	} else {
 		other.Route = client.Route(name)
 	}
-	reached, err := other.Connect(ctx)
+	variant, err := other.Connect(ctx)
 	if err != nil {
 		return c, err
 	}
-	c = target{name: name, store: bench.Cluster{Client: reached}, close: reached.Close, ephemeral: true,
+	c = target{name: name, store: bench.Cluster{Client: variant}, close: variant.Close, ephemeral: true,
 		about: "the same nodes, asked by a client with this option"}
-	c.route, err = routeName(ctx, a, reached)
+	c.route, err = routeName(ctx, a, variant)
 	return c, err
 }
 
@@ -102,12 +102,12 @@ func startJetStream(ctx context.Context, a *app.App, name string) (c target, err
 		return c, err
 	}
 	c.close = func() error { conn.Close(); return stop() }
-	said := "acknowledges what is not on disk yet"
+	durability := "acknowledges what is not on disk yet"
 	if name == jetStreamSync {
-		said = "syncs each write"
+		durability = "syncs each write"
 	}
 	c.about = fmt.Sprintf("nats-server %s, 1 process, a key-value bucket with 1 replica in %s, %s",
-		conn.ConnectedServerVersion(), os.TempDir(), said)
+		conn.ConnectedServerVersion(), os.TempDir(), durability)
 	c.store, err = bench.NewJetStream(ctx, conn, 1, a.Timeout)
 	return c, err
 }
@@ -159,16 +159,16 @@ func startRedis(ctx context.Context, a *app.App, addr string) (c target, err err
 
 // serveStore runs a store in a temporary directory until ctx is done, and calls ready with its address.
 func serveStore(ctx context.Context, name string, ready func(addr string) error) (err error) {
-	folder, err := os.MkdirTemp("", "dht-bench-")
+	dir, err := os.MkdirTemp("", "dht-bench-")
 	if err != nil {
 		return fmt.Errorf("make a temporary folder: %w", err)
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(folder)) }()
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if name == redis {
-		return runRedis(ctx, folder, ready)
+		return runRedis(ctx, dir, ready)
 	}
 	b, err := broker.Open(ctx, broker.Options{Name: "dht-bench", Listen: app.FreePort,
-		Storage: broker.Storage{Folder: folder, Sync: name == jetStreamSync}})
+		Storage: broker.Storage{Folder: dir, Sync: name == jetStreamSync}})
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func serveStore(ctx context.Context, name string, ready func(addr string) error)
 }
 
 // runRedis runs the installed redis-server until ctx is done, and calls ready with its address.
-func runRedis(ctx context.Context, folder string, ready func(addr string) error) error {
+func runRedis(ctx context.Context, dir string, ready func(addr string) error) error {
 	free, err := net.Listen("tcp", app.FreePort)
 	if err != nil {
 		return fmt.Errorf("find a free port: %w", err)
@@ -193,7 +193,7 @@ func runRedis(ctx context.Context, folder string, ready func(addr string) error)
 	running, stop := context.WithCancel(ctx)
 	cmd := proc.Command(running, "redis-server -") // in its own process group, out of reach of Ctrl-C
 	cmd.Stdin = strings.NewReader(fmt.Sprintf(
-		"bind 127.0.0.1\nport %s\ndir %q\nsave \"\"\nappendonly yes\nappendfsync always\n", port, folder))
+		"bind 127.0.0.1\nport %s\ndir %q\nsave \"\"\nappendonly yes\nappendfsync always\n", port, dir))
 	var end sync.WaitGroup
 	var failed error
 	end.Go(func() {

@@ -83,8 +83,8 @@ func keyCell(k []byte, width int) string {
 	if width == 0 {
 		return pad(text, plainKey)
 	}
-	room := min(max(width-fixedWidth-answerWidth, narrowKey), wideKey)
-	return pad(ansi.Truncate(text, room, "…"), room)
+	limit := min(max(width-fixedWidth-answerWidth, narrowKey), wideKey)
+	return pad(ansi.Truncate(text, limit, "…"), limit)
 }
 
 // answers summarizes the nodes' answers. The least interesting come last, because the line may be truncated: first the

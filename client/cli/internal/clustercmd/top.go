@@ -59,12 +59,12 @@ func terminalInput(a *app.App) (*os.File, bool) {
 const maxFPS = 20
 
 func runTop(ctx context.Context, a *app.App, keyboard *os.File, every time.Duration) error {
-	looking, stop := context.WithCancel(ctx)
+	polling, stop := context.WithCancel(ctx)
 	o := &poller{Flags: a.Flags}
 	o.Timeout = min(a.Timeout, max(every, time.Second/2)) // a slower node is shown as down
 	defer o.close()
 	defer stop()
-	_, err := tea.NewProgram(top.New(func() top.Look { return o.poll(looking) }, every),
+	_, err := tea.NewProgram(top.New(func() top.Look { return o.poll(polling) }, every),
 		tea.WithContext(ctx), tea.WithInput(keyboard), tea.WithOutput(a.Out.Output()), tea.WithoutSignalHandler(),
 		tea.WithFPS(maxFPS), tea.WithColorProfile(a.Out.Profile())).Run()
 	switch {

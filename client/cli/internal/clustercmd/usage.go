@@ -31,17 +31,17 @@ type amount struct {
 // counted, because their number cannot be derived from the rules.
 func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStatus, before *placement.Map,
 	change *placement.Change) *usage {
-	h := &usage{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{}}
+	u := &usage{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{}}
 	for _, n := range nodes {
 		if n.Up {
-			h.nodes[n.Name] = &amount{n.Info.Keys, n.Info.Bytes}
+			u.nodes[n.Name] = &amount{n.Info.Keys, n.Info.Bytes}
 		}
 	}
-	isDown := func(name string) bool { return h.nodes[name] == nil }
+	isDown := func(name string) bool { return u.nodes[name] == nil }
 	down := slices.DeleteFunc(before.Names(nil), func(name string) bool { return !isDown(name) })
-	h.incomplete = len(down) >= max(1, int(before.Copies()))
+	u.incomplete = len(down) >= max(1, int(before.Copies()))
 	if len(change.Moves) == 0 {
-		return h
+		return u
 	}
 	prefixes := change.Prefixes
 	if change.Tagged { // a tag can be anywhere in a key
@@ -51,49 +51,49 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 		if slices.ContainsFunc(prefixes[:i], func(p string) bool { return strings.HasPrefix(prefix, p) }) {
 			continue // covered by an earlier prefix
 		}
-		for name := range h.nodes {
+		for name := range u.nodes {
 			for key, err := range c.Keys(ctx, name, []byte(prefix)) {
 				if err != nil { // not fatal: the change may be meant to fix this
-					h.moves = nil
-					return h
+					u.moves = nil
+					return u
 				}
-				h.count(key, before, change)
+				u.count(key, before, change)
 			}
 		}
 	}
-	return h
+	return u
 }
 
 // count adds one listed key. Only the copy on the first running owner counts toward the moves.
-func (h *usage) count(key client.Key, before *placement.Map, change *placement.Change) {
+func (u *usage) count(key client.Key, before *placement.Map, change *placement.Change) {
 	hasPrefix := func(p string) bool { return strings.HasPrefix(string(key.Key), p) }
 	if !slices.ContainsFunc(change.Prefixes, hasPrefix) && placement.Tag(key.Key) == nil {
 		return
 	}
 	size := amount{1, int64(len(key.Key)) + key.Bytes}
-	h.pinned[key.Node] = h.pinned[key.Node].plus(size)
+	u.pinned[key.Node] = u.pinned[key.Node].plus(size)
 	owners := before.Names(before.Owners(key.Key, nil))
-	first := slices.IndexFunc(owners, func(name string) bool { return h.nodes[name] != nil })
+	first := slices.IndexFunc(owners, func(name string) bool { return u.nodes[name] != nil })
 	if first < 0 || owners[first] != key.Node {
 		return
 	}
 	for _, m := range change.Of(key.Key) {
-		h.moves[m] = h.moves[m].plus(size)
+		u.moves[m] = u.moves[m].plus(size)
 	}
 }
 
 // moveSizes returns the size of each move: counted for pinned keys, and estimated from the rules for the others. An
 // element is nil if that size is unknown, and the slice is nil if all are.
-func (h *usage) moveSizes(c placement.Change) (list []*amount) {
-	if h == nil || h.moves == nil {
+func (u *usage) moveSizes(c placement.Change) (list []*amount) {
+	if u == nil || u.moves == nil {
 		return nil
 	}
 	for _, m := range c.Moves {
 		if m.Prefix != "" || m.Tagged {
-			list = append(list, h.countedMove(m))
+			list = append(list, u.countedMove(m))
 			continue
 		}
-		held, share := h.hashedUsage(c, m.From)
+		held, share := u.hashedUsage(c, m.From)
 		if share == 0 {
 			return nil
 		}
@@ -104,31 +104,31 @@ func (h *usage) moveSizes(c placement.Change) (list []*amount) {
 }
 
 // countedMove returns the size of a move of pinned keys, or nil if the nodes that may store them are down.
-func (h *usage) countedMove(m placement.Move) *amount {
-	if h.incomplete && h.nodes[m.From] == nil {
+func (u *usage) countedMove(m placement.Move) *amount {
+	if u.incomplete && u.nodes[m.From] == nil {
 		return nil
 	}
-	counted := h.moves[placement.Move{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To}]
+	counted := u.moves[placement.Move{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To}]
 	return &counted
 }
 
 // ofNode returns what a node stores, or nil if that is unknown.
-func (h *usage) ofNode(node string) *amount {
-	if h == nil {
+func (u *usage) ofNode(node string) *amount {
+	if u == nil {
 		return nil
 	}
-	return h.nodes[node]
+	return u.nodes[node]
 }
 
 // hashedUsage returns the amount of unpinned keys on a node, and the node's share of such keys. If the node is down or
 // the move creates a new copy, it returns the sums over all running nodes.
-func (h *usage) hashedUsage(c placement.Change, node string) (sum amount, share float64) {
+func (u *usage) hashedUsage(c placement.Change, node string) (sum amount, share float64) {
 	for _, n := range c.Nodes {
-		held := h.nodes[n.Name]
+		held := u.nodes[n.Name]
 		if held == nil || n.Before == nil {
 			continue
 		}
-		others := held.plus(h.pinned[n.Name].times(-1))
+		others := held.plus(u.pinned[n.Name].times(-1))
 		if n.Name == node {
 			return others, app.Float(n.Before.Share)
 		}
@@ -170,8 +170,8 @@ func (a *amount) estimate() string {
 }
 
 // cells returns the KEYS and DATA cells of a node's row.
-func (h *usage) cells(n placement.NodeChange) []string {
-	switch held := h.nodes[n.Name]; {
+func (u *usage) cells(n placement.NodeChange) []string {
+	switch held := u.nodes[n.Name]; {
 	case held != nil:
 		return []string{humanize.Comma(int64(held.Keys)), humanize.Bytes(uint64(held.Bytes))}
 	case n.Before == nil: // a joining node

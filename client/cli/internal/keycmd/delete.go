@@ -93,10 +93,10 @@ func writeOptions(a *app.App) (opts []client.Option) {
 // returns an error.
 func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix string, yes bool) error {
 	var keys []string
-	var faults error
+	var failures error
 	for k, err := range c.List(ctx, []byte(prefix)) {
 		if err != nil {
-			faults = errors.Join(faults, err)
+			failures = errors.Join(failures, err)
 			continue
 		}
 		keys = append(keys, string(k.Key))
@@ -111,7 +111,7 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 			return fmt.Errorf("%w: nothing was deleted", events.ErrRefused)
 		}
 	}
-	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), faults))
+	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), failures))
 }
 
 // maxConcurrentDeletes limits the deletes in flight.
@@ -137,10 +137,10 @@ func (d deleteStats) String() string {
 // deleteKeys deletes keys concurrently, shows the results in order, and prints a summary.
 func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string, show func(client.Result)) error {
 	var sum deleteStats
-	for some := range slices.Chunk(keys, maxConcurrentDeletes) {
-		results, errs := make([]client.Result, len(some)), make([]error, len(some))
+	for chunk := range slices.Chunk(keys, maxConcurrentDeletes) {
+		results, errs := make([]client.Result, len(chunk)), make([]error, len(chunk))
 		var wait sync.WaitGroup
-		for i, key := range some {
+		for i, key := range chunk {
 			wait.Go(func() { results[i], errs[i] = c.Delete(ctx, []byte(key), writeOptions(a)...) })
 		}
 		wait.Wait()

@@ -37,12 +37,12 @@ func Demo(a *app.App) *cobra.Command {
 			if copies < 1 || copies > 3 {
 				return fmt.Errorf("%w--copies %d: the demo has three nodes, so 1, 2 or 3", app.ErrUsage, copies)
 			}
-			folder, err := os.MkdirTemp("", "dht-demo-")
+			dir, err := os.MkdirTemp("", "dht-demo-")
 			if err != nil {
 				return fmt.Errorf("make a temporary folder: %w", err)
 			}
-			defer os.RemoveAll(folder)
-			return runDemo(a, cmd, folder, events.Copies(copies))
+			defer os.RemoveAll(dir)
+			return runDemo(a, cmd, dir, events.Copies(copies))
 		},
 	}
 	cmd.Flags().IntVar(&copies, "copies", copies, "of each key")
@@ -58,9 +58,9 @@ var demoIntro = map[events.Copies]string{
 	3: "Putting %d random keys over the bus, three copies of each; a put is done when two are on disk:",
 }
 
-func runDemo(a *app.App, cmd *cobra.Command, folder string, copies events.Copies) error {
+func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) error {
 	began := time.Now()
-	c, err := startCluster(cmd.Context(), a, folder, copies)
+	c, err := startCluster(cmd.Context(), a, dir, copies)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func runDemo(a *app.App, cmd *cobra.Command, folder string, copies events.Copies
 	if err := c.Close(); err != nil {
 		return err
 	}
-	if c, err = startCluster(cmd.Context(), a, folder, copies); err != nil {
+	if c, err = startCluster(cmd.Context(), a, dir, copies); err != nil {
 		return fmt.Errorf("start again: %w", err)
 	}
 	found, err := readBack(cmd.Context(), a, c.Client, keys)
@@ -187,7 +187,7 @@ type demoCluster struct {
 }
 
 // startCluster starts every node of the built-in cluster file on free ports.
-func startCluster(ctx context.Context, a *app.App, folder string, copies events.Copies) (_ *demoCluster, err error) {
+func startCluster(ctx context.Context, a *app.App, dir string, copies events.Copies) (_ *demoCluster, err error) {
 	config, err := configs.Load("")
 	if err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func startCluster(ctx context.Context, a *app.App, folder string, copies events.
 	for i := range config.Nodes { // stay clear of a cluster on the default ports
 		n := &config.Nodes[i]
 		*n = configs.Node{Name: n.Name, Rule: n.Rule, TCP: c.listeners[i].Addr().String(), Bus: app.FreePort,
-			Data: filepath.Join(folder, n.Name)}
+			Data: filepath.Join(dir, n.Name)}
 	}
 	for i := range config.Nodes {
 		started, err := c.start(ctx, i)

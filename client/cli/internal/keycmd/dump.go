@@ -23,7 +23,7 @@ import (
 // Dump returns the dump command.
 func Dump(a *app.App) *cobra.Command {
 	var l keyFilter
-	var folder, output string
+	var dir, output string
 	cmd := &cobra.Command{
 		Use:   "dump",
 		Short: "Print every key with its value as JSON lines, for dht load",
@@ -33,12 +33,12 @@ func Dump(a *app.App) *cobra.Command {
 			"  dht dump --data FOLDER         while its node is down",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if folder != "" && l.node != "" {
+			if dir != "" && l.node != "" {
 				return fmt.Errorf("%w--data reads a folder, --node asks a node: say one", app.ErrUsage)
 			}
 			dump := func(w io.Writer) error {
-				if folder != "" {
-					return dumpDirectory(cmd.Context(), a, w, folder, []byte(l.prefix))
+				if dir != "" {
+					return dumpDirectory(cmd.Context(), a, w, dir, []byte(l.prefix))
 				}
 				return dumpCluster(cmd.Context(), a, w, l)
 			}
@@ -54,7 +54,7 @@ func Dump(a *app.App) *cobra.Command {
 		},
 	}
 	l.register(a, cmd)
-	cmd.Flags().StringVar(&folder, "data", "", "read the data folder `FOLDER` itself, while its node is down")
+	cmd.Flags().StringVar(&dir, "data", "", "read the data folder `FOLDER` itself, while its node is down")
 	cmd.Flags().StringVarP(&output, "output", "o", "", "write to `FILE` atomically; compressed if its name ends in .gz")
 	_ = cmd.MarkFlagDirname("data")
 	_ = cmd.MarkFlagFilename("output", "jsonl", "gz")
@@ -72,13 +72,13 @@ func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter) erro
 		step, end = a.Progress(-1, "dump")
 	}
 	defer end()
-	var faults error
+	var failures error
 	for item, err := range c.Dump(ctx, l.node, []byte(l.prefix)) {
 		if errors.Is(err, events.ErrRefused) { // every other node would refuse too
 			return err
 		}
 		if err != nil {
-			faults = errors.Join(faults, err)
+			failures = errors.Join(failures, err)
 			continue
 		}
 		if err := term.WriteJSON(w, item); err != nil {
@@ -89,7 +89,7 @@ func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter) erro
 	if ctx.Err() != nil {
 		return events.ErrInterrupted
 	}
-	return app.OneLine(faults)
+	return app.OneLine(failures)
 }
 
 // dumpDirectory dumps a data directory without its node. Keys that a transaction has locked come last.

@@ -71,13 +71,13 @@ func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) er
 	if l.node != "" {
 		list = c.Keys(ctx, l.node, []byte(l.prefix))
 	}
-	var faults error
+	var failures error
 	for k, err := range list {
 		switch {
 		case errors.Is(err, events.ErrRefused): // every other node would refuse too
 			return err
 		case err != nil:
-			faults = errors.Join(faults, err)
+			failures = errors.Join(failures, err)
 			continue
 		case a.JSON:
 			err = a.PrintJSON(k.Report())
@@ -92,5 +92,5 @@ func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) er
 			return err
 		}
 	}
-	return app.OneLine(faults)
+	return app.OneLine(failures)
 }

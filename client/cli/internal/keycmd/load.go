@@ -160,22 +160,22 @@ func reportLoad(a *app.App, l *loader, loaded client.Loaded, err error) error {
 			Warnings []string `json:"warnings,omitempty"`
 		}{loaded.Keys, loaded.Again, loaded.Ended, l.skipped, l.dryRun, l.warnings}))
 	}
-	says := "loaded " + app.Plural(loaded.Keys, "key")
+	text := "loaded " + app.Plural(loaded.Keys, "key")
 	if l.dryRun {
-		says = "would load " + app.Plural(loaded.Keys, "key")
+		text = "would load " + app.Plural(loaded.Keys, "key")
 	}
 	if loaded.Again > 0 {
-		says += fmt.Sprintf("; %d came again, and the last one stands", loaded.Again)
+		text += fmt.Sprintf("; %d came again, and the last one stands", loaded.Again)
 	}
 	if loaded.Ended > 0 {
-		says += fmt.Sprintf("; %d had ended", loaded.Ended)
+		text += fmt.Sprintf("; %d had ended", loaded.Ended)
 	}
 	if l.skipped > 0 {
-		says += fmt.Sprintf("; skipped %d without the prefix", l.skipped)
+		text += fmt.Sprintf("; skipped %d without the prefix", l.skipped)
 	}
 	if err != nil {
-		return fmt.Errorf("%s, then: %w", says, app.OneLine(err))
+		return fmt.Errorf("%s, then: %w", text, app.OneLine(err))
 	}
-	a.Notef("%s", says)
+	a.Notef("%s", text)
 	return nil
 }

@@ -66,13 +66,13 @@ const missingValueHint = "write the value after the key; '' is the empty one"
 
 // readValue returns the value argument, or else all of stdin. Empty stdin is accepted only if the argument is "-".
 func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
-	said := len(args) == 1
+	given := len(args) == 1
 	switch {
-	case said && args[0] != "-":
+	case given && args[0] != "-":
 		return []byte(args[0]), nil
 	case a.In == nil:
 		return nil, fmt.Errorf("%w%s", app.ErrUsage, missingValueHint)
-	case !said && a.StdinIsTerminal() && (a.JSON || a.Quiet): // no note could explain the wait
+	case !given && a.StdinIsTerminal() && (a.JSON || a.Quiet): // no note could explain the wait
 		return nil, fmt.Errorf("%w%s, - reads what is typed", app.ErrUsage, missingValueHint)
 	}
 	value, err := io.ReadAll(io.LimitReader(a.Stdin(ctx, "the value"), events.MaxValue+1))
@@ -82,7 +82,7 @@ func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
 	case len(value) > events.MaxValue:
 		return nil, fmt.Errorf("%w: a value is at most %d bytes long, and there is more on stdin", events.ErrTooLarge,
 			events.MaxValue)
-	case len(value) == 0 && !said:
+	case len(value) == 0 && !given:
 		return nil, fmt.Errorf("%wthere is nothing on stdin: %s, and so is - here", app.ErrUsage, missingValueHint)
 	}
 	return value, nil

@@ -63,18 +63,18 @@ const heartbeatWait = 1500 * time.Millisecond
 
 // discoverPrefixes returns the subject prefixes under which nodes send heartbeats.
 func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) {
-	beats, err := conn.SubscribeSync(events.NewSubjects("*").Beats())
+	heartbeats, err := conn.SubscribeSync(events.NewSubjects("*").Beats())
 	if err != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, heartbeatWait)
 	defer cancel()
 	for {
-		beat, err := beats.NextMsgWithContext(ctx)
+		heartbeat, err := heartbeats.NextMsgWithContext(ctx)
 		if err != nil {
 			return prefixes
 		}
-		prefix := events.PrefixOf(beat.Subject)
+		prefix := events.PrefixOf(heartbeat.Subject)
 		if placement.CheckName("prefix", prefix) == nil && !slices.Contains(prefixes, prefix) {
 			prefixes = append(prefixes, prefix)
 		}

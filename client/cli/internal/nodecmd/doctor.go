@@ -91,11 +91,11 @@ func showFindings(a *app.App, findings []doctor.Finding) error {
 	colour := map[doctor.Level]func(string) string{doctor.OK: a.Out.Good, doctor.Warn: a.Out.Warn, doctor.Bad: a.Out.Bad}
 	var rows [][]string
 	for _, f := range findings {
-		says := term.Visible(strings.ReplaceAll(f.Says, "\n", "; "))
+		text := term.Visible(strings.ReplaceAll(f.Says, "\n", "; "))
 		if f.Do != "" {
-			says += " → " + a.Out.Bold(f.Do)
+			text += " → " + a.Out.Bold(f.Do)
 		}
-		rows = append(rows, []string{f.Check, colour[f.Level](string(f.Level)), says})
+		rows = append(rows, []string{f.Check, colour[f.Level](string(f.Level)), text})
 	}
 	a.Out.Table([]string{"CHECK", "IS", "BECAUSE"}, rows)
 	return nil

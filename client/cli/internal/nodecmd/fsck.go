@@ -38,11 +38,11 @@ func Fsck(a *app.App) *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)),
 		RunE: func(_ *cobra.Command, args []string) error {
-			folders, err := dataDirs(a, args)
+			dirs, err := dataDirs(a, args)
 			if err != nil {
 				return err
 			}
-			return fsck(a, folders, repair)
+			return fsck(a, dirs, repair)
 		},
 	}
 	cmd.Flags().BoolVar(&repair, "repair", false, "move bad lines aside and say what was lost")
@@ -50,7 +50,7 @@ func Fsck(a *app.App) *cobra.Command {
 }
 
 // dataDirs returns the directory named in args, or else the existing data directories of the cluster file.
-func dataDirs(a *app.App, args []string) (folders []string, err error) {
+func dataDirs(a *app.App, args []string) (dirs []string, err error) {
 	if len(args) == 1 {
 		return args, nil
 	}
@@ -59,14 +59,14 @@ func dataDirs(a *app.App, args []string) (folders []string, err error) {
 		return nil, err
 	}
 	for _, n := range config.Nodes {
-		if folder := config.DataFolder(n); isDir(folder) {
-			folders = append(folders, folder)
+		if dir := config.DataFolder(n); isDir(dir) {
+			dirs = append(dirs, dir)
 		}
 	}
-	if len(folders) == 0 {
+	if len(dirs) == 0 {
 		return nil, fmt.Errorf("%w: no node of %s has a data folder here: name one", events.ErrConfig, config.File)
 	}
-	return folders, nil
+	return dirs, nil
 }
 
 func isDir(path string) bool {
@@ -74,32 +74,32 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-func fsck(a *app.App, folders []string, repair bool) error {
+func fsck(a *app.App, dirs []string, repair bool) error {
 	damaged := 0
-	var faults error
-	for _, folder := range folders {
+	var failures error
+	for _, dir := range dirs {
 		examine := store.Check
 		if repair {
 			examine = store.Repair
 		}
-		report, err := examine(folder, store.Options{})
+		report, err := examine(dir, store.Options{})
 		if err == nil {
 			damaged += len(report.Damage)
-			err = printFsckReport(a, folder, report, repair)
+			err = printFsckReport(a, dir, report, repair)
 		}
-		faults = errors.Join(faults, err)
+		failures = errors.Join(failures, err)
 	}
 	if damaged > 0 && !repair {
-		faults = errors.Join(faults, fmt.Errorf("%w: %s cannot be trusted; --repair moves bad lines aside",
+		failures = errors.Join(failures, fmt.Errorf("%w: %s cannot be trusted; --repair moves bad lines aside",
 			events.ErrCorrupt, app.Plural(damaged, "place")))
 	}
-	return app.OneLine(faults)
+	return app.OneLine(failures)
 }
 
-func printFsckReport(a *app.App, folder string, r store.Report, repaired bool) error {
+func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) error {
 	if a.JSON {
 		r.Damage = append([]store.Damage{}, r.Damage...) // an empty list, not null
-		return a.PrintJSON(fsckJSON{folder, r.Owner.Cluster, r.Owner.Node, r.Segments, r.Bytes, r.Keys, r.Torn, r.Damage,
+		return a.PrintJSON(fsckJSON{dir, r.Owner.Cluster, r.Owner.Node, r.Segments, r.Bytes, r.Keys, r.Torn, r.Damage,
 			repaired && len(r.Damage) > 0})
 	}
 	verdict := a.Out.Good("sound")
@@ -109,7 +109,7 @@ func printFsckReport(a *app.App, folder string, r store.Report, repaired bool) e
 	case len(r.Damage) > 0:
 		verdict = a.Out.Bad("damaged")
 	}
-	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(folder), term.Visible(r.Owner.Node),
+	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(dir), term.Visible(r.Owner.Node),
 		term.Visible(r.Owner.Cluster), app.Plural(r.Keys, "key"), app.Plural(r.Segments, "segment"))
 	for _, d := range r.Damage {
 		fmt.Fprintf(a.Out, "  %s\n", term.Visible(d.String()))

@@ -19,7 +19,7 @@ import (
 // Init returns the init command.
 func Init(a *app.App) *cobra.Command {
 	var copies int
-	var folder string
+	var dir string
 	cmd := &cobra.Command{
 		Use:   "init CLUSTER NODE=HOST…",
 		Short: "Write the files of a cluster over several machines: nodes, certificates, users",
@@ -41,23 +41,23 @@ func Init(a *app.App) *cobra.Command {
 				hosts = append(hosts, setup.Host{Node: name, Address: host})
 			}
 			name := strings.TrimRight(args[0], `/\`) // Tab completion appends a separator
-			return initCluster(a, name, cmp.Or(folder, name), copies, hosts)
+			return initCluster(a, name, cmp.Or(dir, name), copies, hosts)
 		},
 	}
 	cmd.Flags().IntVar(&copies, "copies", 0, "how many nodes keep each key; 3 unless there are fewer")
-	cmd.Flags().StringVar(&folder, "folder", "", "write into `FOLDER`; its name is CLUSTER otherwise")
+	cmd.Flags().StringVar(&dir, "folder", "", "write into `FOLDER`; its name is CLUSTER otherwise")
 	_ = cmd.MarkFlagDirname("folder")
 	return cmd
 }
 
 func hasAddress(h setup.Host) bool { return h.Address != "" }
 
-func initCluster(a *app.App, name, folder string, copies int, hosts []setup.Host) error {
-	if _, err := os.Stat(setup.File(folder)); err == nil {
+func initCluster(a *app.App, name, dir string, copies int, hosts []setup.Host) error {
+	if _, err := os.Stat(setup.File(dir)); err == nil {
 		if copies != 0 {
-			return fmt.Errorf("%w--copies: %s says how many there are", app.ErrUsage, setup.File(folder))
+			return fmt.Errorf("%w--copies: %s says how many there are", app.ErrUsage, setup.File(dir))
 		}
-		return addNodes(a, setup.File(folder), name, hosts)
+		return addNodes(a, setup.File(dir), name, hosts)
 	}
 	if !slices.ContainsFunc(hosts, hasAddress) {
 		return fmt.Errorf("%wsay where the others reach a machine, as in %s=10.0.0.5: who only dials out needs one", app.ErrUsage,
@@ -66,7 +66,7 @@ func initCluster(a *app.App, name, folder string, copies int, hosts []setup.Host
 	if copies == 0 {
 		copies = min(len(hosts), defaultCopies)
 	}
-	c, err := setup.Create(folder, setup.ClusterFile(name, copies, hosts))
+	c, err := setup.Create(dir, setup.ClusterFile(name, copies, hosts))
 	if err != nil {
 		return err
 	}
@@ -97,28 +97,28 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 	if a.Quiet {
 		return nil
 	}
-	folder := filepath.Dir(c.File)
+	dir := filepath.Dir(c.File)
 	var rows [][]string
-	brought := map[string]bool{}
+	copied := map[string]bool{}
 	for _, n := range nodes {
-		to, from := n.Advertise, filepath.Join(folder, "hosts", n.Name)
+		to, from := n.Advertise, filepath.Join(dir, "hosts", n.Name)
 		switch {
 		case n.Leaf:
 			to = "PHONE"
 		case strings.Contains(to, ":"):
 			to = "[" + to + "]"
 		}
-		if brought[to] && !n.Leaf { // the target directory exists by now
+		if copied[to] && !n.Leaf { // the target directory exists by now
 			from += "/."
 		}
-		brought[to] = true
-		bring := fmt.Sprintf("scp -r %s %s:dht", from, to)
+		copied[to] = true
+		command := fmt.Sprintf("scp -r %s %s:dht", from, to)
 		if n.Advertise == "" && !n.Leaf {
-			bring = "(this machine)"
+			command = "(this machine)"
 		}
-		rows = append(rows, []string{n.Name, bring})
+		rows = append(rows, []string{n.Name, command})
 	}
-	fmt.Fprintf(a.Out, "The files of %s are in %s. Bring each machine its own:\n\n", c.Name, folder)
+	fmt.Fprintf(a.Out, "The files of %s are in %s. Bring each machine its own:\n\n", c.Name, dir)
 	a.Out.Table([]string{"NODE", "COPY"}, rows)
 	fmt.Fprintf(a.Out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
 		filepath.Base(c.File), then, c.File)
@@ -128,18 +128,18 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 
 // linkUserConfig makes file this user's default cluster file, unless there already is one.
 func linkUserConfig(a *app.App, file string) {
-	whole, err := filepath.Abs(file)
+	abs, err := filepath.Abs(file)
 	if err == nil {
-		whole, err = filepath.EvalSymlinks(whole)
+		abs, err = filepath.EvalSymlinks(abs)
 	}
 	found := ""
 	if err == nil {
-		found, err = configs.MakeFound(whole)
+		found, err = configs.MakeFound(abs)
 	}
 	switch {
 	case err != nil:
-		a.Notef("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", app.UserMessage(err), whole)
-	case found == whole:
+		a.Notef("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", app.UserMessage(err), abs)
+	case found == abs:
 		a.Notef("Your commands here find it without -c, by %s.", configs.UserFile())
 	default:
 		a.Notef("Without -c your commands here go to the cluster of %s.", found)

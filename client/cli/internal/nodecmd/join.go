@@ -64,9 +64,9 @@ func (j *joiner) check(cmd *cobra.Command) error {
 	return nil
 }
 
-// prepare fills in how for the node called name. A node that has joined before uses its saved cluster file. Otherwise
+// prepare fills in opts for the node called name. A node that has joined before uses its saved cluster file. Otherwise
 // it starts as a non-member of the discovered cluster.
-func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data string) error {
+func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data string) error {
 	if err := placement.CheckName("node", name); err != nil {
 		return err
 	}
@@ -74,11 +74,11 @@ func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data stri
 	if err != nil && !errors.Is(err, events.ErrUnreachable) {
 		return err
 	}
-	folder := data
-	if folder == "" && err == nil {
-		folder = r.file.DataFolder(configs.Node{Name: name})
+	dir := data
+	if dir == "" && err == nil {
+		dir = r.file.DataFolder(configs.Node{Name: name})
 	}
-	kept, keptErr := configs.FindKept(name, folder)
+	kept, keptErr := configs.FindKept(name, dir)
 	switch {
 	case keptErr != nil:
 		return errors.Join(err, keptErr)
@@ -87,44 +87,44 @@ func (j *joiner) prepare(ctx context.Context, how *host.Options, name, data stri
 			j.log.Warn("the cluster does not answer there: the node starts by what it knows", "file", kept, "err", err)
 		}
 		j.rejoining = true
-		if how.Config, err = configs.Load(kept); err == nil {
-			how.Node, err = how.Config.Node(name)
+		if opts.Config, err = configs.Load(kept); err == nil {
+			opts.Node, err = opts.Config.Node(name)
 		}
 		return err
 	case err != nil:
 		return err
 	}
-	givenUp, err := r.checkJoin(name, folder)
+	givenUp, err := r.checkJoin(name, dir)
 	if err != nil {
 		return err
 	}
 	if givenUp {
-		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: folder})
+		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: dir})
 		if err != nil {
 			return err
 		}
 		j.log.Warn(startsAsNew, "old data kept as", aside)
 	}
-	r.file.File = filepath.Join(folder, configs.Kept)
-	how.Config = r.file
+	r.file.File = filepath.Join(dir, configs.Kept)
+	opts.Config = r.file
 	if r.m.Index(name) < 0 {
-		how.Maps = r.maps
+		opts.Maps = r.maps
 	}
-	how.Node, how.TCP, err = r.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
+	opts.Node, opts.TCP, err = r.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
 	return err
 }
 
 // checkJoin rejects a name that another machine uses, and a data directory with keys from an earlier membership.
 // givenUp reports that the node was removed while it was down, so its directory must be set aside.
-func (r discoveredCluster) checkJoin(name, folder string) (givenUp bool, err error) {
+func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
 	hasPlace := r.m.Index(name) >= 0
-	report, err := store.Check(folder, store.Options{})
+	report, err := store.Check(dir, store.Options{})
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
 		if hasPlace {
 			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: take another name\n"+
 				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
-				events.ErrNameTaken, r.m.Name(), name, folder)
+				events.ErrNameTaken, r.m.Name(), name, dir)
 		}
 	case err != nil:
 		return false, err
@@ -133,7 +133,7 @@ func (r discoveredCluster) checkJoin(name, folder string) (givenUp bool, err err
 		givenUp = true
 	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
 		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
-			events.ErrWrongFolder, folder, name)
+			events.ErrWrongFolder, dir, name)
 	}
 	if !hasPlace && r.maps == nil {
 		return false, fmt.Errorf("%w: the nodes of %s have yet to take over a newer cluster file: wait until all are up",
@@ -188,38 +188,38 @@ const (
 )
 
 // join adds the node to the cluster map unless it is a member, and saves a cluster file for later starts.
-func (j *joiner) join(ctx context.Context, r *host.Node, how host.Options) error {
-	servers := how.Config.NATS
+func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) error {
+	servers := opts.Config.NATS
 	if own := r.NATSAddr(); own != "" {
 		servers = []string{own}
 	}
-	c, err := client.Connect(client.Options{Servers: servers, NATS: app.Credentials(), Prefix: how.Config.Prefix,
-		Cluster: how.Config.Name, Timeout: j.timeout})
+	c, err := client.Connect(client.Options{Servers: servers, NATS: app.Credentials(), Prefix: opts.Config.Prefix,
+		Cluster: opts.Config.Name, Timeout: j.timeout})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	asked, err := j.awaitMembership(ctx, c, r, how.Node)
+	requested, err := j.awaitMembership(ctx, c, r, opts.Node)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
 	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
-	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), how); err != nil || !asked {
+	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
 		return err
 	}
-	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are on their way", how.Config.Name, how.Node.Name, how.Node.Rule),
-		"cluster file", how.Config.File)
+	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are on their way", opts.Config.Name, opts.Node.Name, opts.Node.Rule),
+		"cluster file", opts.Config.File)
 	return nil
 }
 
 // awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries
 // because other nodes may be joining at the same time, or too few may be up.
 func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
-	n configs.Node) (asked bool, err error) {
-	for ; !isMember(r.Info().Cluster, n.Name); asked = true {
+	n configs.Node) (requested bool, err error) {
+	for ; !isMember(r.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
 		if err := requestMembership(ctx, c, n); errors.Is(err, events.ErrConfig) {
-			return asked, err
+			return requested, err
 		} else if err != nil && ctx.Err() == nil {
 			j.log.Warn("the cluster has not given the node a place yet", "err", err)
 			pause = joinRetryInterval
@@ -227,12 +227,12 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.
 		select {
 		case <-time.After(pause):
 		case err := <-r.Failed():
-			return asked, err
+			return requested, err
 		case <-ctx.Done():
-			return asked, nil
+			return requested, nil
 		}
 	}
-	return asked, nil
+	return requested, nil
 }
 
 func isMember(m events.Cluster, node string) bool {
@@ -258,14 +258,14 @@ func requestMembership(ctx context.Context, c *client.Client, n configs.Node) er
 }
 
 // saveConfig writes the cluster file to the data directory if it has changed.
-func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, how host.Options) error {
-	file, self := *how.Config, how.Node
+func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, opts host.Options) error {
+	file, self := *opts.Config, opts.Node
 	if !j.rejoining {
 		file.Nodes = append([]configs.Node{self}, file.Nodes...)
 	}
 	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
-	if reflect.DeepEqual(next, how.Config) {
+	if reflect.DeepEqual(next, opts.Config) {
 		return nil
 	}
 	return next.Save()

@@ -63,21 +63,21 @@ func copyJournal(ctx context.Context, a *app.App, name string, toStream bool) (e
 		return err
 	}
 	o := store.Options{Owner: store.Owner{Cluster: config.Name, Node: name, Map: m.ID()}, Map: m.Cluster()}
-	inFolder := o
-	inFolder.ReadOnly = toStream
-	folder, err := store.Open(config.DataFolder(node), inFolder)
+	diskOptions := o
+	diskOptions.ReadOnly = toStream
+	onDisk, err := store.Open(config.DataFolder(node), diskOptions)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, folder.Close()) }()
-	inStream, leave, err := openStream(ctx, a, config, o)
+	defer func() { err = errors.Join(err, onDisk.Close()) }()
+	inStream, closeStream, err := openStream(ctx, a, config, o)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, leave()) }()
-	from, to, where := folder, inStream, configs.InJetStream
+	defer func() { err = errors.Join(err, closeStream()) }()
+	from, to, where := onDisk, inStream, configs.InJetStream
 	if !toStream {
-		from, to, where = inStream, folder, "folder"
+		from, to, where = inStream, onDisk, "folder"
 	}
 	n, err := store.Copy(from, to)
 	if err == nil && !a.Quiet {
@@ -90,11 +90,11 @@ func copyJournal(ctx context.Context, a *app.App, name string, toStream bool) (e
 // openStream opens a node's journal on the NATS servers of the cluster file.
 func openStream(ctx context.Context, a *app.App, c *configs.Config, o store.Options) (
 	*store.Journal, func() error, error) {
-	reach, err := a.ClientOptions(c)
+	options, err := a.ClientOptions(c)
 	if err != nil {
 		return nil, nil, err
 	}
-	conn, err := client.Dial(reach)
+	conn, err := client.Dial(options)
 	if err != nil {
 		return nil, nil, err
 	}

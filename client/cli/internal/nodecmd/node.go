@@ -20,7 +20,7 @@ import (
 
 // Node returns the node command.
 func Node(a *app.App) *cobra.Command {
-	var how host.Options
+	var opts host.Options
 	var logs app.LogFlags
 	var join joiner
 	var data string
@@ -42,7 +42,7 @@ func Node(a *app.App) *cobra.Command {
 			if err := app.CheckCredentials(); err != nil {
 				return err
 			}
-			if how.Logger, err = logs.Logger(a); err != nil {
+			if opts.Logger, err = logs.Logger(a); err != nil {
 				return err
 			}
 			if data != "" { // relative to the working directory, not to the cluster file
@@ -51,29 +51,29 @@ func Node(a *app.App) *cobra.Command {
 				}
 			}
 			reload := make(chan struct{}, 1)
-			ctx, stop := handleHangup(cmd.Context(), a, how.Logger, reload)
+			ctx, stop := handleHangup(cmd.Context(), a, opts.Logger, reload)
 			defer stop()
-			how.Build, how.NATS = app.BuildVersion(), app.Credentials()
-			join.timeout, join.log = a.Timeout, how.Logger
+			opts.Build, opts.NATS = app.BuildVersion(), app.Credentials()
+			join.timeout, join.log = a.Timeout, opts.Logger
 			if join.server != "" {
-				err = join.prepare(ctx, &how, args[0], data)
-			} else if how.Config, err = a.LoadConfig(); err == nil {
-				how.Node, err = how.Config.Node(args[0])
+				err = join.prepare(ctx, &opts, args[0], data)
+			} else if opts.Config, err = a.LoadConfig(); err == nil {
+				opts.Node, err = opts.Config.Node(args[0])
 			}
 			if err != nil {
 				return err
 			}
-			if err := setDataDir(data, &how); err != nil {
+			if err := setDataDir(data, &opts); err != nil {
 				return err
 			}
-			return runNode(ctx, how, join, reload)
+			return runNode(ctx, opts, join, reload)
 		},
 	}
-	cmd.Flags().BoolVar(&how.NoBus, "no-bus", false, "answer over TCP only, without NATS")
-	cmd.Flags().BoolVar(&how.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
-	cmd.Flags().BoolVar(&how.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",
+	cmd.Flags().BoolVar(&opts.NoBus, "no-bus", false, "answer over TCP only, without NATS")
+	cmd.Flags().BoolVar(&opts.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
+	cmd.Flags().BoolVar(&opts.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",
 		"listen where other machines can reach, without TLS or users ("+app.InsecureVariable+")")
-	cmd.Flags().BoolVar(&how.Standby, "standby", false, "wait until the process that is this node has gone, and take over")
+	cmd.Flags().BoolVar(&opts.Standby, "standby", false, "wait until the process that is this node has gone, and take over")
 	cmd.Flags().StringVar(&data, "data", "", "keep the keys in `FOLDER`")
 	_ = cmd.MarkFlagDirname("data")
 	join.register(cmd)
@@ -90,14 +90,14 @@ func adviseBusyPort(err error, node string) error {
 }
 
 // setDataDir applies the --data flag.
-func setDataDir(data string, how *host.Options) error {
+func setDataDir(data string, opts *host.Options) error {
 	switch {
 	case data == "":
 		return nil
-	case how.Config.InStream(how.Node):
-		return fmt.Errorf("%w--data names a folder, and %s keeps its journal in a stream", app.ErrUsage, how.Node.Name)
+	case opts.Config.InStream(opts.Node):
+		return fmt.Errorf("%w--data names a folder, and %s keeps its journal in a stream", app.ErrUsage, opts.Node.Name)
 	}
-	how.Node.Data = data
+	opts.Node.Data = data
 	return nil
 }
 
@@ -105,10 +105,10 @@ const startsAsNew = "the node was removed from the cluster while it was down: it
 
 // runNode runs a node until ctx is done. It reopens the node when its missing data directory returns, and once with an
 // empty directory if the current one is obsolete.
-func runNode(ctx context.Context, how host.Options, join joiner, reload <-chan struct{}) error {
+func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan struct{}) error {
 	for setAside := false; ; {
-		err := runNodeOnce(ctx, how, join, reload)
-		how.TCP, how.Maps, how.Older = nil, nil, "" // valid for one run only
+		err := runNodeOnce(ctx, opts, join, reload)
+		opts.TCP, opts.Maps, opts.Older = nil, nil, "" // valid for one run only
 		var obsolete *members.ObsoleteError
 		switch {
 		case errors.Is(err, host.ErrDataReturned):
@@ -116,45 +116,45 @@ func runNode(ctx context.Context, how host.Options, join joiner, reload <-chan s
 		case !errors.As(err, &obsolete) || setAside:
 			return err
 		}
-		kept, failed := host.SetAside(how.Config, how.Node)
+		kept, failed := host.SetAside(opts.Config, opts.Node)
 		if failed != nil {
 			return errors.Join(err, failed)
 		}
-		setAside, how.Maps = true, obsolete.Maps
+		setAside, opts.Maps = true, obsolete.Maps
 		if obsolete.GivenUp {
-			how.Logger.Warn(startsAsNew, "old data kept as", kept)
+			opts.Logger.Warn(startsAsNew, "old data kept as", kept)
 			continue
 		}
-		how.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",
+		opts.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",
 			"because", err, "kept as", kept)
-		how.Older = kept
+		opts.Older = kept
 	}
 }
 
 // runNodeOnce opens a node and runs it until it fails or ctx is done. On a signal from reload, the node rereads its
 // certificate and users.
-func runNodeOnce(ctx context.Context, how host.Options, join joiner, reload <-chan struct{}) error {
-	r, err := host.Open(ctx, how)
+func runNodeOnce(ctx context.Context, opts host.Options, join joiner, reload <-chan struct{}) error {
+	r, err := host.Open(ctx, opts)
 	if err != nil {
 		return err
 	}
 	switch {
 	case join.server != "":
-		if err := join.join(ctx, r, how); err != nil {
+		if err := join.join(ctx, r, opts); err != nil {
 			return errors.Join(err, r.Close())
 		}
-	case !isMember(r.Info().Cluster, how.Node.Name):
-		warnNotMember(how.Logger, r.Info(), how.Config.File)
+	case !isMember(r.Info().Cluster, opts.Node.Name):
+		warnNotMember(opts.Logger, r.Info(), opts.Config.File)
 	}
 	if r.Filled(ctx) == nil && ctx.Err() == nil && !r.Info().Unavailable {
-		nodeLogger(how, r).Info("ready")
+		nodeLogger(opts, r).Info("ready")
 	}
-	return runUntilDone(ctx, how, r, reload)
+	return runUntilDone(ctx, opts, r, reload)
 }
 
 // nodeLogger returns a logger with the node's name, current rule, data location and web UI address.
-func nodeLogger(how host.Options, r *host.Node) *slog.Logger {
-	log := how.Logger.With("node", how.Node.Name, "rule", cmp.Or(r.Info().Rule, "none"),
+func nodeLogger(opts host.Options, r *host.Node) *slog.Logger {
+	log := opts.Logger.With("node", opts.Node.Name, "rule", cmp.Or(r.Info().Rule, "none"),
 		"data", r.Journal())
 	if page := r.PageURL(); page != "" {
 		log = log.With("page", page)
@@ -162,8 +162,8 @@ func nodeLogger(how host.Options, r *host.Node) *slog.Logger {
 	return log
 }
 
-func runUntilDone(ctx context.Context, how host.Options, r *host.Node, reload <-chan struct{}) error {
-	failure := awaitStop(ctx, how, r, reload)
+func runUntilDone(ctx context.Context, opts host.Options, r *host.Node, reload <-chan struct{}) error {
+	failure := awaitStop(ctx, opts, r, reload)
 	if err := r.Close(); err != nil && failure == nil {
 		return fmt.Errorf("stop node: %w", err)
 	}
@@ -171,19 +171,19 @@ func runUntilDone(ctx context.Context, how host.Options, r *host.Node, reload <-
 }
 
 // awaitStop handles reloads until the node fails or ctx is done. It returns the failure, if any.
-func awaitStop(ctx context.Context, how host.Options, r *host.Node, reload <-chan struct{}) error {
+func awaitStop(ctx context.Context, opts host.Options, r *host.Node, reload <-chan struct{}) error {
 	for {
 		select {
 		case <-reload:
 			r.Reload()
 		case <-ctx.Done():
-			nodeLogger(how, r).Info("shutting down", "because", context.Cause(ctx))
+			nodeLogger(opts, r).Info("shutting down", "because", context.Cause(ctx))
 			return nil
 		case failure := <-r.Failed():
 			if errors.Is(failure, host.ErrDataReturned) || errors.Is(failure, members.ErrOlder) {
-				nodeLogger(how, r).Info("restarting", "because", failure)
+				nodeLogger(opts, r).Info("restarting", "because", failure)
 			} else {
-				nodeLogger(how, r).Error("shutting down", "because", failure)
+				nodeLogger(opts, r).Error("shutting down", "because", failure)
 			}
 			return failure
 		}

@@ -26,7 +26,7 @@ func Command(ctx context.Context, command string) *exec.Cmd {
 func KillChildrenOnExit() error { return nil }
 
 // InstallAsDHT makes the executable self available as dht in a directory.
-func InstallAsDHT(self, folder string) error { return os.Symlink(self, filepath.Join(folder, "dht")) }
+func InstallAsDHT(self, dir string) error { return os.Symlink(self, filepath.Join(dir, "dht")) }
 
 // KillGroup kills the processes that a finished command left running.
 func KillGroup(cmd *exec.Cmd) {

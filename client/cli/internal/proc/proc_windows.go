@@ -49,10 +49,10 @@ func KillChildrenOnExit() error {
 }
 
 // InstallAsDHT copies the executable self into a directory as dht.exe. A symbolic link would need administrator rights.
-func InstallAsDHT(self, folder string) error {
+func InstallAsDHT(self, dir string) error {
 	program, err := os.ReadFile(self)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(folder, "dht.exe"), program, 0o700)
+	return os.WriteFile(filepath.Join(dir, "dht.exe"), program, 0o700)
 }

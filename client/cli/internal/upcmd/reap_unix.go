@@ -30,13 +30,13 @@ func runAsInit() error {
 	if err != nil {
 		return fmt.Errorf("start this program once more: %w", err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- reap(child.Pid) }()
+	exited := make(chan error, 1)
+	go func() { exited <- reap(child.Pid) }()
 	for {
 		select {
 		case s := <-signals:
 			_ = child.Signal(s)
-		case err := <-ended:
+		case err := <-exited:
 			return err
 		}
 	}
@@ -46,12 +46,12 @@ func runAsInit() error {
 func reap(pid int) error {
 	for {
 		var status syscall.WaitStatus
-		ended, err := syscall.Wait4(-1, &status, 0, nil)
+		exited, err := syscall.Wait4(-1, &status, 0, nil)
 		switch {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil:
 			return fmt.Errorf("wait for process %d: %w", pid, err)
-		case ended != pid:
+		case exited != pid:
 		case status.Signaled():
 			return app.Reported(app.ExitError(128 + int(status.Signal())))
 		case status.ExitStatus() != app.ExitOK:

@@ -33,9 +33,9 @@ func Up(a *app.App) *cobra.Command {
 			"running. As foreman does, it reads .env beside the Procfile, and gives each process a PORT: 5000, 5100 …, which\n" +
 			"nodes do not use.",
 		Example: "  dht up\n  dht up linux mac",
-		ValidArgsFunction: func(cmd *cobra.Command, names []string, begun string) (
+		ValidArgsFunction: func(cmd *cobra.Command, names []string, prefix string) (
 			[]cobra.Completion, cobra.ShellCompDirective) {
-			return completeProcess(cmd.Context(), a, procfile, names, begun)
+			return completeProcess(cmd.Context(), a, procfile, names, prefix)
 		},
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if err := a.RequireBus(cmd); err != nil {
@@ -134,14 +134,14 @@ func runAll(ctx context.Context, a *app.App, list []process) error {
 	}
 	defer remove()
 	began := time.Now()
-	running, oneEnded := context.WithCancel(ctx)
-	defer oneEnded()
+	running, cancel := context.WithCancel(ctx)
+	defer cancel()
 	logs := &prefixer{out: a.Err, width: maxNameWidth(list)}
 	failures := make([]error, len(list))
 	var wait, announcing sync.WaitGroup
 	for i, p := range list {
 		wait.Go(func() {
-			defer oneEnded()
+			defer cancel()
 			failures[i] = runProcess(ctx, a, p, env, logs.writer(i, p.name))
 		})
 	}
@@ -162,17 +162,17 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("find this program: %w", err)
 	}
-	folder, remove := filepath.Dir(self), func() {}
+	dir, remove := filepath.Dir(self), func() {}
 	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
-		if folder, err = os.MkdirTemp("", "dht-up-"); err == nil {
-			remove = func() { _ = os.RemoveAll(folder) }
-			err = proc.InstallAsDHT(self, folder)
+		if dir, err = os.MkdirTemp("", "dht-up-"); err == nil {
+			remove = func() { _ = os.RemoveAll(dir) }
+			err = proc.InstallAsDHT(self, dir)
 		}
 		if err != nil {
 			return nil, remove, fmt.Errorf("make dht known to the Procfile: %w", err)
 		}
 	}
-	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
+	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
 	if a.DNS != "" {
 		env = append(env, app.DNSVariable+"="+a.DNS)
 	}
@@ -206,7 +206,7 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 }
 
 // completeProcess completes the process names that are not on the command line yet.
-func completeProcess(ctx context.Context, a *app.App, procfile string, named []string, begun string) (
+func completeProcess(ctx context.Context, a *app.App, procfile string, named []string, prefix string) (
 	names []cobra.Completion, _ cobra.ShellCompDirective) {
 	list, err := listProcesses(ctx, a, procfile, nil)
 	if err != nil {
@@ -217,5 +217,5 @@ func completeProcess(ctx context.Context, a *app.App, procfile string, named []s
 			names = append(names, cobra.CompletionWithDesc(p.name, p.command))
 		}
 	}
-	return app.FilterPrefix(names, begun), app.KeepOrder
+	return app.FilterPrefix(names, prefix), app.KeepOrder
 }
