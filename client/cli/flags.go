@@ -105,7 +105,8 @@ func acceptDays(cmd *cobra.Command) {
 		if f.Value.Type() != "duration" {
 			return
 		}
-		if f.Value = (longDuration{f.Value}); f.DefValue == "0s" {
+		f.Value = longDuration{f.Value}
+		if f.DefValue == "0s" {
 			f.DefValue = "0" // the help omits a default of "0" for any type
 		}
 	}

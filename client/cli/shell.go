@@ -79,7 +79,8 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	a := s.lineApp()
 	if err = checkLine(line, words, closed); err == nil {
 		var cmd *cobra.Command
-		if cmd, err = execute(ctx, a, s.lineRoot(a), args); a.Started {
+		cmd, err = execute(ctx, a, s.lineRoot(a), args)
+		if a.Started {
 			kept = historyEntry(line, cmd)
 		}
 	}

@@ -24,7 +24,8 @@ const resolvConf = "/etc/resolv.conf"
 func (g *Flags) UseDNS() {
 	server, err := dnsServer(g.DNS)
 	if err != nil {
-		if server = termuxDNS(os.ReadFile, os.Getenv("PREFIX")); server == "" {
+		server = termuxDNS(os.ReadFile, os.Getenv("PREFIX"))
+		if server == "" {
 			return
 		}
 	}

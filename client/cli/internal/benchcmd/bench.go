@@ -47,8 +47,8 @@ func Bench(a *app.App) *cobra.Command {
 		ValidArgs: []cobra.Completion{string(bench.Put), string(bench.Get), string(bench.Mixed)},
 		Args:      cobra.OnlyValidArgs,
 		PreRunE: func(cmd *cobra.Command, args []string) error {
-			if b.ops = []bench.Op{bench.Put, bench.Get}; len(args) > 0 {
-				b.ops = nil
+			if len(args) == 0 {
+				b.ops = []bench.Op{bench.Put, bench.Get}
 			}
 			for _, arg := range args {
 				b.ops = append(b.ops, bench.Op(arg))

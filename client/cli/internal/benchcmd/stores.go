@@ -51,7 +51,8 @@ func isClusterVariant(name string) bool {
 // clusterVariant connects a second client to the cluster, with the option that name selects.
 func clusterVariant(ctx context.Context, a *app.App, name string) (c target, err error) {
 	other := a.Flags
-	if other.Session = nil; name == unshared {
+	other.Session = nil
+	if name == unshared {
 		other.Unshared = true
 	} else {
 		other.Route = client.Route(name)
@@ -82,7 +83,8 @@ func startStores(ctx context.Context, a *app.App, name string) (list []target, e
 	}
 	for _, name := range []string{jetStream, jetStreamSync} {
 		c, err := startJetStream(ctx, a, name)
-		if list = append(list, c); err != nil {
+		list = append(list, c)
+		if err != nil {
 			return list, err
 		}
 	}

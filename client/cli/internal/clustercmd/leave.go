@@ -62,7 +62,8 @@ func warnStillInFile(a *app.App, node string) {
 
 // findNode returns an editable form of m and the index of node in it.
 func findNode(m *placement.Map, node string) (c events.Cluster, place int, err error) {
-	if place = m.Index(node); place < 0 {
+	place = m.Index(node)
+	if place < 0 {
 		err = fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, node)
 	}
 	return m.Cluster(), place, err

@@ -168,7 +168,8 @@ func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string
 func (d *deleteStats) add(r client.Result, err error) {
 	switch {
 	case err != nil:
-		if d.failed++; d.first == nil {
+		d.failed++
+		if d.first == nil {
 			d.first = fmt.Errorf("%s: %w", term.Legible(r.Key), err)
 		}
 	case r.Status == events.StatusAbsent:

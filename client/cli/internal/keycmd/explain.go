@@ -48,7 +48,8 @@ func explain(a *app.App, cmd *cobra.Command, key []byte) (e client.Explanation, 
 	c, err := a.Client(cmd.Context())
 	if err == nil {
 		defer c.Close()
-		if e, err = c.Explain(cmd.Context(), key); e.Owners != nil {
+		e, err = c.Explain(cmd.Context(), key)
+		if e.Owners != nil {
 			return e, client.FromCluster, nil
 		}
 	}

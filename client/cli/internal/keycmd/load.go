@@ -92,7 +92,8 @@ func (l *loader) selected(in io.Reader) iter.Seq2[client.Item, error] {
 	l.read.Warn = l.warn
 	return func(yield func(client.Item, error) bool) {
 		for item, err := range client.Read(in, l.read) {
-			if l.items++; err == nil && !bytes.HasPrefix(item.Key, []byte(l.prefix)) {
+			l.items++
+			if err == nil && !bytes.HasPrefix(item.Key, []byte(l.prefix)) {
 				l.skipped++
 			} else if !yield(item, err) {
 				return
@@ -137,7 +138,8 @@ func listItems(a *app.App, items iter.Seq2[client.Item, error]) (loaded client.L
 			loaded.Again++
 		default:
 			seen[hash] = true
-			if loaded.Keys++; !a.JSON {
+			loaded.Keys++
+			if !a.JSON {
 				fmt.Fprintln(a.Out, term.Legible(item.Key))
 			}
 		}

@@ -23,7 +23,8 @@ func replaceFile(path string, write func(io.Writer) error) error {
 		path = target
 	}
 	if info, err := os.Lstat(path); err == nil {
-		if mode = info.Mode(); !mode.IsRegular() {
+		mode = info.Mode()
+		if !mode.IsRegular() {
 			return fmt.Errorf("%w%s is not a regular file", app.ErrUsage, path)
 		}
 	}

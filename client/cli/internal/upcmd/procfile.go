@@ -41,7 +41,8 @@ func readProcfile(path string, env map[string]string) (list []process, err error
 	number := 0
 	for line := range strings.Lines(string(text)) {
 		number++
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		parts := processLine.FindStringSubmatch(line)

@@ -104,7 +104,8 @@ func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process
 	}
 	nodes := config.Nodes
 	if !chosen && slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Advertise != "" }) {
-		if nodes = a.LocalNodes(ctx, config); len(nodes) == 0 {
+		nodes = a.LocalNodes(ctx, config)
+		if len(nodes) == 0 {
 			return nil, fmt.Errorf("%w: no node of %s is on this machine, by its addresses: name one, as in dht up %s",
 				events.ErrConfig, config.File, config.Nodes[0].Name)
 		}
