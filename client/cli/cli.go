@@ -146,8 +146,9 @@ func commandGroups(a *app.App) []group {
 			keycmd.Dump(a), keycmd.Load(a), keycmd.Scatter(a),
 		}},
 		{cobra.Group{ID: "cluster", Title: "The cluster:"}, true, []*cobra.Command{
-			clustercmd.Status(a), clustercmd.Top(a), clustercmd.Monitor(a), clustercmd.Watch(a), clustercmd.Rules(a), clustercmd.Apply(a),
-			clustercmd.Drain(a), clustercmd.Replace(a), clustercmd.ConfirmLoss(a), benchcmd.Bench(a),
+			clustercmd.Status(a), clustercmd.Top(a), clustercmd.Monitor(a), clustercmd.Watch(a), clustercmd.Rules(a),
+			clustercmd.Apply(a), clustercmd.Drain(a), clustercmd.Replace(a), clustercmd.ConfirmLoss(a),
+			benchcmd.Bench(a),
 		}},
 		{cobra.Group{ID: "run", Title: "Run it:"}, false, []*cobra.Command{
 			keycmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),

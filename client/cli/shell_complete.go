@@ -19,7 +19,8 @@ import (
 
 // complete returns the completions for the word before the cursor. Like the completion scripts, it gets them from
 // cobra.
-func (s *interpreter) complete(ctx context.Context, line string, cursor int) (head string, completions []string, tail string) {
+func (s *interpreter) complete(ctx context.Context, line string, cursor int) (
+	head string, completions []string, tail string) {
 	runes := []rune(line)
 	head, tail = string(runes[:cursor]), string(runes[cursor:])
 	words, partial, _ := shell.Split(head)

@@ -35,7 +35,8 @@ func CompleteFile(extensions ...string) cobra.CompletionFunc {
 }
 
 // CompleteNode completes the node names of the running cluster, or those of the cluster file if no node responds.
-func (a *App) CompleteNode(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (a *App) CompleteNode(cmd *cobra.Command, _ []string, prefix string) (
+	[]cobra.Completion, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	if c, err := a.completionClient(ctx); err == nil {
@@ -55,7 +56,8 @@ func (a *App) CompleteNode(cmd *cobra.Command, _ []string, prefix string) ([]cob
 const KeepOrder = cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 
 // CompleteConfigNode completes the node names of the cluster file.
-func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, prefix string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
+func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, prefix string) (
+	names []cobra.Completion, _ cobra.ShellCompDirective) {
 	config, err := a.LoadConfig()
 	if err != nil {
 		return cobra.AppendActiveHelp(nil, err.Error()), cobra.ShellCompDirectiveNoFileComp
@@ -67,7 +69,8 @@ func (a *App) CompleteConfigNode(_ *cobra.Command, _ []string, prefix string) (n
 }
 
 // CompleteKey completes the keys stored in the cluster.
-func (a *App) CompleteKey(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (a *App) CompleteKey(cmd *cobra.Command, _ []string, prefix string) (
+	[]cobra.Completion, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	c, err := a.completionClient(ctx)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -69,7 +71,9 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 func (g *Flags) serversGiven() bool { return len(g.servers) > 0 || os.Getenv("NATS_URL") != "" }
 
 // WithClient returns a cobra RunE function that connects, calls work, and closes the client.
-func (g *Flags) WithClient(work func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
+func (g *Flags) WithClient(
+	work func(cmd *cobra.Command, c *client.Client, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := g.Client(cmd.Context())
 		if err != nil {
@@ -159,4 +163,45 @@ func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	}
 	defer c.Close()
 	return c.Status(ctx)
+}
+
+// Session is the connection that the lines of one shell share. It connects on first use, and is safe for concurrent
+// use.
+type Session struct {
+	Flags // those that the shell was started with
+
+	mu   sync.Mutex     // guards conn
+	conn *client.Client // nil while disconnected
+}
+
+// matches reports whether g selects the same cluster and servers as the session. A nil session matches nothing.
+func (s *Session) matches(g *Flags) bool {
+	return s != nil && s.ConfigFile == g.ConfigFile && s.foundFile == g.foundFile && s.TCP == g.TCP &&
+		slices.Equal(s.servers, g.servers)
+}
+
+// share returns a client that uses the session's connection. The caller must close it.
+func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn == nil {
+		g := s.Flags
+		g.Bulk = true // a later line may be a bulk command
+		c, err := g.Connect(ctx)
+		if err != nil {
+			return nil, err
+		}
+		s.conn = c
+	}
+	return s.conn.Share(o), nil
+}
+
+// Disconnect closes the connection. The next use reconnects, possibly to another node.
+func (s *Session) Disconnect() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != nil {
+		_ = s.conn.Close()
+		s.conn = nil
+	}
 }

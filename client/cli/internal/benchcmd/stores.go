@@ -36,7 +36,8 @@ const jetStreamSync = "jetstream-sync"
 func checkStore(name string) error {
 	addr, found := strings.CutPrefix(name, redisAt)
 	switch {
-	case name == jetStream, name == bucket, name == redis, isClusterVariant(name), found && configs.CheckAddress(addr) == nil:
+	case name == jetStream, name == bucket, name == redis, isClusterVariant(name),
+		found && configs.CheckAddress(addr) == nil:
 		return nil
 	}
 	return fmt.Errorf("%w--against %s: it is jetstream, bucket, redis, redis://HOST:PORT, broadcast, "+

@@ -82,7 +82,8 @@ func drawBench(a *app.App, b benchmark, lines []benchJSON) {
 	var rows [][]string
 	var notes []string
 	for _, l := range lines {
-		row := []string{string(l.Op), l.Route, fmt.Sprint(l.PerSecond), app.FormatLatency(time.Duration(l.P50) * time.Microsecond),
+		row := []string{string(l.Op), l.Route, fmt.Sprint(l.PerSecond),
+			app.FormatLatency(time.Duration(l.P50) * time.Microsecond),
 			app.FormatLatency(time.Duration(l.P99) * time.Microsecond), fmt.Sprint(l.Errors)}
 		if compared {
 			row = append(slices.Insert(row, 1, cmp.Or(l.Store, selfName)), "")

@@ -134,7 +134,8 @@ func confirmUndo(ctx context.Context, a *app.App, o changeOptions, before, after
 		if c.Epoch == 0 {
 			when = "perhaps since"
 		}
-		a.Notef("%s %s: %s, of epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File, o.file.Epoch)
+		a.Notef("%s %s: %s, of epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File,
+			o.file.Epoch)
 	}
 	if o.yes || o.dryRun {
 		return nil

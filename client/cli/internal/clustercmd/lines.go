@@ -58,7 +58,8 @@ func (v linePrinter) format(l monitor.Line, width int) string {
 	if l.Event != "" && len(subject) == 0 {
 		subject, l.Node = []byte(l.Node), ""
 	}
-	return at + v.operation(l) + " " + keyCell(subject, width) + " " + v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, latencyColumn)) + "  " + v.answers(l)
+	return at + v.operation(l) + " " + keyCell(subject, width) + " " +
+		v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, latencyColumn)) + "  " + v.answers(l)
 }
 
 // droppedText reports how many messages a monitor skipped. It avoids the word "lost", because the requests were

@@ -59,7 +59,8 @@ func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) err
 	limited, cancel := ctx, context.CancelFunc(func() {})
 	if cmd.Flags().Changed("for") {
 		if l.duration <= 0 {
-			return fmt.Errorf("%w--for %v: it must last for some time; without --for it goes on until Ctrl-C", app.ErrUsage, l.duration)
+			return fmt.Errorf("%w--for %v: it must last for some time; without --for it goes on until Ctrl-C",
+				app.ErrUsage, l.duration)
 		}
 		limited, cancel = context.WithTimeout(ctx, l.duration)
 	}

@@ -103,7 +103,8 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 	}
 	if len(keys) > 0 && !yes {
 		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
-		sure, err := a.Confirm(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", app.Plural(len(keys), "key"), first, last))
+		sure, err := a.Confirm(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", app.Plural(len(keys), "key"),
+			first, last))
 		if err != nil {
 			return err
 		}

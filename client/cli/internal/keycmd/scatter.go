@@ -62,7 +62,8 @@ func Scatter(a *app.App) *cobra.Command {
 }
 
 // scatter puts random keys, and also returns the map that they were verified against.
-func scatter(a *app.App, cmd *cobra.Command, c *client.Client, count int) (s client.Scattered, m *placement.Map, err error) {
+func scatter(a *app.App, cmd *cobra.Command, c *client.Client, count int) (
+	s client.Scattered, m *placement.Map, err error) {
 	step, end := a.Progress(count, "scatter")
 	s, err = c.Scatter(cmd.Context(), count, step)
 	end()

@@ -90,7 +90,8 @@ func newScatterChart(m *placement.Map, s client.Scattered) scatterChart {
 }
 
 func newScatterRow(n placement.NodeShare, kept, keys int) scatterRow {
-	row := scatterRow{Name: truncate(n.Name, chartChars), Kept: app.Plural(kept, "key") + ", " + app.Percent(ratio(kept, keys)),
+	row := scatterRow{Name: truncate(n.Name, chartChars), Kept: app.Plural(kept, "key") + ", " +
+		app.Percent(ratio(kept, keys)),
 		Expected: "expected " + app.Percent(app.Float(n.Share)), Marked: !n.Prefix}
 	row.Rule = truncate(n.Rule, chartChars-utf8.RuneCountInString(row.Name))
 	if n.Prefix {

@@ -60,8 +60,8 @@ func initCluster(a *app.App, name, dir string, copies int, hosts []setup.Host) e
 		return addNodes(a, setup.File(dir), name, hosts)
 	}
 	if !slices.ContainsFunc(hosts, hasAddress) {
-		return fmt.Errorf("%wsay where the others reach a machine, as in %s=10.0.0.5: who only dials out needs one", app.ErrUsage,
-			hosts[0].Node)
+		return fmt.Errorf("%wsay where the others reach a machine, as in %s=10.0.0.5: who only dials out needs one",
+			app.ErrUsage, hosts[0].Node)
 	}
 	if copies == 0 {
 		copies = min(len(hosts), defaultCopies)

@@ -73,7 +73,8 @@ func Node(a *app.App) *cobra.Command {
 	cmd.Flags().BoolVar(&opts.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
 	cmd.Flags().BoolVar(&opts.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",
 		"listen where other machines can reach, without TLS or users ("+app.InsecureVariable+")")
-	cmd.Flags().BoolVar(&opts.Standby, "standby", false, "wait until the process that is this node has gone, and take over")
+	cmd.Flags().BoolVar(&opts.Standby, "standby", false,
+		"wait until the process that is this node has gone, and take over")
 	cmd.Flags().StringVar(&data, "data", "", "keep the keys in `FOLDER`")
 	_ = cmd.MarkFlagDirname("data")
 	join.register(cmd)
