@@ -20,7 +20,7 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 		a = found(r, &current, now)
 		if size := len(a.Value); r.Limit > 0 && size > r.Limit {
 			a = events.Answer{Bytes: int64(size)}
-			err = errNoRoom(size)
+			err = errReplyFull(size)
 		}
 		return events.Record{}, a, err
 	case op == events.OpPut, op == events.OpDelete:
@@ -32,7 +32,7 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 	case op == events.OpGet:
 		return events.Record{}, found(r, &current, now), nil
 	}
-	if err := standing(&a, r, &current, now); err != nil {
+	if err := describeUpdate(&a, r, &current, now); err != nil {
 		return events.Record{}, a, err
 	}
 	done := a.Status == events.StatusStored || a.Status == events.StatusDeleted

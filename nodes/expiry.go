@@ -20,7 +20,7 @@ const WatermarkLead = time.Second
 func (n *Node) StartExpiryClock() (wait time.Duration) {
 	n.provisional.Store(n.Calendar.Begun().IsZero())
 	n.beginClock()
-	if n.at.Load().replicated() { // a tombstone records each reported expiry
+	if n.current.Load().replicated() { // a tombstone records each reported expiry
 		return 0
 	}
 	return max(0, n.lastExpired.Sub(n.ExpiryNow()))
@@ -34,14 +34,14 @@ func (n *Node) beginClock() {
 	now := n.Clock.Now()
 	peers := n.members.Clocks(now, n.ExpiryNow())
 	date := startingDate(peers, now.Round(0), n.Store.ExpiryWatermark().Add(-WatermarkLead))
-	if len(peers) == 0 && n.at.Load().replicated() {
+	if len(peers) == 0 && n.current.Load().replicated() {
 		n.Calendar.Estimate(date)
 		return
 	}
 	n.Calendar.BeginAt(date)
 	n.provisional.Store(false)
 	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) {}) // values may have expired while the node was down
-	n.followClocks(now)
+	n.syncClock(now)
 }
 
 // errProvisional refuses a request that needs the date before any other node has confirmed it.
@@ -108,8 +108,8 @@ func reachedByHalf(dates []time.Time, n int) time.Time {
 	return dates[len(dates)-half]
 }
 
-// followClocks corrects the expiry clock by the clocks of the other nodes.
-func (n *Node) followClocks(now time.Time) {
+// syncClock corrects the expiry clock by the clocks of the other nodes.
+func (n *Node) syncClock(now time.Time) {
 	date, nodes := n.Calendar.At(now), n.Map().Len()
 	peers := n.members.Clocks(now, date)
 	n.Calendar.Follow(catchUp(peers, date, nodes))
@@ -130,18 +130,18 @@ func (n *Node) jumped(now time.Time) bool {
 	return offset-n.dateOffset.Swap(offset) > time.Second.Milliseconds() && !n.Calendar.Begun().IsZero()
 }
 
-// heardDate follows the other nodes at once if one reports a date, in unix milliseconds, that is ahead.
-func (n *Node) heardDate(date int64, now time.Time) {
+// handlePeerDate follows the other nodes at once if one reports a date, in unix milliseconds, that is ahead.
+func (n *Node) handlePeerDate(date int64, now time.Time) {
 	if date > n.Calendar.At(now).UnixMilli()+1 {
-		n.followClocks(now)
+		n.syncClock(now)
 	}
 }
 
 // ExpiryNow returns the time on the expiry clock.
 func (n *Node) ExpiryNow() time.Time { return n.Calendar.Now() }
 
-// reportedDate is the date for other nodes, in unix milliseconds; 0 until the expiry clock has begun.
-func (n *Node) reportedDate() int64 {
+// reportedExpiryTime is the date for other nodes, in unix milliseconds; 0 until the expiry clock has begun.
+func (n *Node) reportedExpiryTime() int64 {
 	if n.Calendar.Begun().IsZero() {
 		return 0
 	}
@@ -161,15 +161,15 @@ func (n *Node) Expires(r *events.Request) int64 {
 	return expires
 }
 
-// ended calls then when it is durable that what has ended by now has ended: nobody hears that something is gone which
+// afterExpiryIsDurable calls then when it is durable that what has ended by now has ended: nobody hears that something is gone which
 // a restart with a clock that is behind would bring back. Where keys have several copies a tombstone says so, see
 // package coordinator.
-func (n *snapshot) ended(then func()) {
+func (n *snapshot) afterExpiryIsDurable(then func()) {
 	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) { then() }) // a full disk keeps nobody from reading
 }
 
-// tellsEnd reports whether one of the answers to gets says that a value has ended.
-func (n *snapshot) tellsEnd(answers []events.Answer) bool {
+// reportsExpiry reports whether one of the answers to gets says that a value has ended.
+func (n *snapshot) reportsExpiry(answers []events.Answer) bool {
 	if n.replicated() {
 		return false
 	}

@@ -37,7 +37,7 @@ func (n *snapshot) Info() events.Info {
 		Keys:         stats.Keys,
 		Misplaced:    max(0, n.misplaced-int(n.dropped.Load())),
 		Clean:        n.clean,
-		Filling:      n.abstains() != nil,
+		Filling:      n.abstention() != nil,
 		Unavailable:  n.unavailable() != nil,
 		Origin:       n.Store.Origin().ID,
 		BeatInterval: n.BeatInterval,
@@ -48,7 +48,7 @@ func (n *snapshot) Info() events.Info {
 		Started:      n.started.UTC(),
 		UptimeMS:     n.Clock.Now().Sub(n.started).Milliseconds(),
 		Time:         n.Clock.Now().UnixMilli(),
-		Date:         n.reportedDate(),
+		Date:         n.reportedExpiryTime(),
 		ClockOffMS:   n.members.ClockOff(n.Clock.Now()).Milliseconds(),
 		Unready:      n.unready(),
 		Warning:      n.Warning(),
@@ -56,25 +56,25 @@ func (n *snapshot) Info() events.Info {
 		OS:           runtime.GOOS,
 		Load:         n.meter.load(),
 		Links:        n.Links(),
-		Repair:       n.repairs(),
+		Repair:       n.repairStatus(),
 		Down:         n.members.Down(n.Clock.Now()),
 		Addresses:    n.Addresses,
-		Stream:       n.streamed(),
+		Stream:       n.streamStatus(),
 
 		CertificateEnds: n.CertificateExpiry(),
 	}
 }
 
-func (n *Node) streamed() *events.Stream {
+func (n *Node) streamStatus() *events.Stream {
 	if n.Stream == nil {
 		return nil
 	}
 	return n.Stream()
 }
 
-func (n *snapshot) repairs() events.Repair {
+func (n *snapshot) repairStatus() events.Repair {
 	r := events.Repair{Left: int(n.repair.left.Load()), Done: int(n.repair.done.Load()), Bytes: n.repair.bytes.Load()}
-	if n.before() != nil {
+	if n.previousMap() != nil {
 		r.First = n.first
 	}
 	return r

@@ -32,8 +32,8 @@ func (n *Node) noteIntent(r *events.Record) {
 	n.intents.since[string(r.Key)] = n.Clock.Now()
 }
 
-// takeUpTo removes and returns the keys that were noted at t or before.
-func (in *intents) takeUpTo(t time.Time) (keys [][]byte) {
+// removeUpTo removes and returns the keys that were noted at t or before.
+func (in *intents) removeUpTo(t time.Time) (keys [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for key, since := range in.since {
@@ -49,10 +49,10 @@ func (in *intents) takeUpTo(t time.Time) (keys [][]byte) {
 // listed again later.
 func (n *Node) StaleIntents() (stale [][]byte) {
 	limit := n.Clock.Now()
-	if n.at.Load().replicated() { // otherwise every intent is left from an earlier map
+	if n.current.Load().replicated() { // otherwise every intent is left from an earlier map
 		limit = limit.Add(-staleAfter)
 	}
-	for keys := range slices.Chunk(n.intents.takeUpTo(limit), scanPage) {
+	for keys := range slices.Chunk(n.intents.removeUpTo(limit), scanPage) {
 		n.Store.GetAll(keys, func(int, int) bool { return false }, func(i int, r events.Record, _ error) {
 			if r.Key = keys[i]; r.IsIntent() {
 				stale = append(stale, r.Key)

@@ -8,12 +8,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// voteNext votes on the cluster map that is to follow: it is decided like a write, among all
+// voteOnMap votes on the cluster map that is to follow: it is decided like a write, among all
 // nodes of the one in force, so that of two changes at once one wins. It stands as a record
 // without a key, by this map only.
-func (b *batch) voteNext(r *events.Request) {
+func (b *batch) voteOnMap(r *events.Request) {
 	n := b.node
-	if err := n.votesNext(b, r); err != nil {
+	if err := n.admitMapBallot(b, r); err != nil {
 		b.answers[0] = n.Refuse(err)
 		b.answer()
 		return
@@ -28,7 +28,7 @@ func (b *batch) voteNext(r *events.Request) {
 		}
 		decide := b.ballot(0, r)
 		n.Store.UpdatePendingMap(func(current events.Record) (events.Record, bool) {
-			if !n.precedes(current.Value) {
+			if !n.isSuccessor(current.Value) {
 				current = events.Record{}
 			}
 			return decide(current)
@@ -41,26 +41,26 @@ func (b *batch) voteNext(r *events.Request) {
 	})
 }
 
-// precedes reports whether next is of a map that may follow. The vote for the one in force may
+// isSuccessor reports whether next is of a map that may follow. The vote for the one in force may
 // have come when this node already went by that.
-func (n *snapshot) precedes(next []byte) bool {
+func (n *snapshot) isSuccessor(next []byte) bool {
 	var c events.Cluster
 	return json.Unmarshal(next, &c) == nil && c.Epoch == n.Map.Epoch()+1
 }
 
-func (n *snapshot) votesNext(b *batch, r *events.Request) error {
+func (n *snapshot) admitMapBallot(b *batch, r *events.Request) error {
 	if r.Map == (events.MapID{}) || n.index < 0 {
 		return fmt.Errorf("%w: which map follows only its own nodes decide, by its name", events.ErrBadRequest)
 	}
-	if err := n.current(b.op, r); err != nil {
+	if err := n.checkMap(b.op, r); err != nil {
 		return err
 	}
-	return n.follows(r)
+	return n.observeBallot(r)
 }
 
-// accepted returns the map called id if this node has voted for it to follow, otherwise nil. Whoever goes by that map
+// acceptedMap returns the map called id if this node has voted for it to follow, otherwise nil. Whoever goes by that map
 // knows that enough others have voted for it, too. It waits for the disk.
-func (n *Node) accepted(id events.MapID) *placement.Map {
+func (n *Node) acceptedMap(id events.MapID) *placement.Map {
 	var accepted events.Cluster
 	done := make(chan struct{})
 	n.Store.UpdatePendingMap(func(current events.Record) (events.Record, bool) {
@@ -78,7 +78,7 @@ func (n *Node) accepted(id events.MapID) *placement.Map {
 // CommitMap follows the map called id, which has won the vote. A node that has not voted for it refuses, and learns
 // the map from the next beat of another node. It waits for the disk.
 func (n *Node) CommitMap(id events.MapID) error {
-	if next := n.accepted(id); next != nil {
+	if next := n.acceptedMap(id); next != nil {
 		return n.AdoptMap(next, []*placement.Map{})
 	}
 	if n.Map().ID() != id {

@@ -11,8 +11,8 @@ import (
 // meter counts what was answered. It costs a put less than a hundredth of its
 // time, and so is always on.
 type meter struct {
-	ops    [5]opMeter
-	beside atomic.Int64 // see [events.Load]
+	ops           [5]opMeter
+	secondaryGets atomic.Int64 // see [events.Load]
 }
 
 type opMeter struct {
@@ -66,23 +66,23 @@ func indexOf(s events.Status) int {
 	return len(statuses)
 }
 
-// countBeside counts the gets for which another owner stands: the first one that is up, as
+// countSecondaryGets counts the gets for which another owner stands: the first one that is up, as
 // a coordinator of writes does. Who is asked as a coordinator was asked before.
-func (n *Node) countBeside(gets []events.Request, answers []events.Answer, now time.Time) {
+func (n *Node) countSecondaryGets(gets []events.Request, answers []events.Answer, now time.Time) {
 	if n.Map().Copies() == 1 {
 		return
 	}
 	beside, down := int64(0), n.members.Down(now)
 	for i := range gets {
-		if gets[i].To != "" || !gets[i].Alone && answers[i].Owner > 1 && n.isBehind(gets[i].Key, down) {
+		if gets[i].To != "" || !gets[i].Alone && answers[i].Owner > 1 && n.hasEarlierOwnerUp(gets[i].Key, down) {
 			beside++
 		}
 	}
-	n.meter.beside.Add(beside)
+	n.meter.secondaryGets.Add(beside)
 }
 
-// isBehind reports whether an owner of the key that is up comes before this one.
-func (n *Node) isBehind(key []byte, down []string) bool {
+// hasEarlierOwnerUp reports whether an owner of the key that is up comes before this one.
+func (n *Node) hasEarlierOwnerUp(key []byte, down []string) bool {
 	if len(down) == 0 {
 		return true
 	}
@@ -98,7 +98,7 @@ func (n *Node) isBehind(key []byte, down []string) bool {
 // load is what was counted so far.
 func (m *meter) load() events.Load {
 	load := events.Load{Requests: map[events.Op]map[events.Status]int64{}, Took: map[events.Op]events.Histogram{},
-		Beside: m.beside.Load()}
+		Beside: m.secondaryGets.Load()}
 	for i := range m.ops {
 		o := &m.ops[i]
 		counts := o.counts()

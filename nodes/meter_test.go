@@ -64,11 +64,11 @@ func BenchmarkMeter(b *testing.B) {
 			n.Do(events.OpPut, reqs, func([]events.Answer) {})
 		}
 	})
-	answers := []events.Answer{n.at.Load().answer(events.StatusStored)}
+	answers := []events.Answer{n.current.Load().answer(events.StatusStored)}
 	b.Run("meter", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			n.answered(events.OpPut, reqs, answers, n.Clock.Now())
+			n.observe(events.OpPut, reqs, answers, n.Clock.Now())
 		}
 	})
 }

@@ -128,36 +128,36 @@ const maxInFlight = 16_384
 
 // Node keeps the keys that the rules give it. Safe for concurrent use.
 type Node struct {
-	Options        // but for its Map
-	id             events.Version
-	started        time.Time
-	at             atomic.Pointer[snapshot]      // by the map in force
-	decides        atomic.Pointer[placement.Map] // by which writes are decided: no other one any more
-	followed       bool                          // it has taken over a newer map from the cluster
-	changing       sync.Mutex                    // held while these and the map of members change
-	inFlight       atomic.Int64
-	members        *members.Table
-	meter          meter
-	promises       *promises
-	intents        intents
-	refilling      atomic.Bool
-	refilled       atomic.Pointer[events.Version] // when it was, in this run; nil: it was not
-	batches        sync.Pool                      // of *batch, answered
-	readings       sync.Pool                      // of *reading, answered
-	forgotten      atomic.Pointer[events.Version] // tombstones up to here
-	missing        atomic.Bool                    // see Missing
-	warning        atomic.Pointer[string]         // see Warning
-	obsolete       chan error                     // see Obsolete
-	behind         atomic.Pointer[string]         // why the node cannot go by the map in force
-	rival          atomic.Pointer[rival]          // nil: there was none
-	repaired       atomic.Pointer[events.MapID]   // by this map the owners have what is recorded here
-	remembering    atomic.Bool                    // held while remember runs, and until its write is done
-	remembered     time.Time                      // when it wrote last; guarded by remembering
-	beatsFastUntil atomic.Int64                   // in nanoseconds since started, see beatFastFor
-	provisional    atomic.Bool                    // the date is an estimate; see Begin
-	dateOffset     atomic.Int64                   // see jumped
-	lastExpired    time.Time                      // the latest expiry that the previous process may have reported
-	repair         struct{ left, done, bytes atomic.Int64 }
+	Options             // but for its Map
+	id                  events.Version
+	started             time.Time
+	current             atomic.Pointer[snapshot]      // by the map in force
+	writeMap            atomic.Pointer[placement.Map] // by which writes are decided: no other one any more
+	adopted             bool                          // it has taken over a newer map from the cluster
+	mapMu               sync.Mutex                    // held while these and the map of members change
+	inFlight            atomic.Int64
+	members             *members.Table
+	meter               meter
+	promises            *promises
+	intents             intents
+	refilling           atomic.Bool
+	refilled            atomic.Pointer[events.Version] // when it was, in this run; nil: it was not
+	batches             sync.Pool                      // of *batch, answered
+	readings            sync.Pool                      // of *reading, answered
+	purgedUpTo          atomic.Pointer[events.Version] // tombstones up to here
+	missing             atomic.Bool                    // see Missing
+	warning             atomic.Pointer[string]         // see Warning
+	obsolete            chan error                     // see Obsolete
+	adoptErr            atomic.Pointer[string]         // why the node cannot go by the map in force
+	duplicate           atomic.Pointer[duplicate]      // nil: there was none
+	repaired            atomic.Pointer[events.MapID]   // by this map the owners have what is recorded here
+	savingPeers         atomic.Bool                    // held while remember runs, and until its write is done
+	peersSavedAt        time.Time                      // when it wrote last; guarded by remembering
+	fastHeartbeatsUntil atomic.Int64                   // in nanoseconds since started, see beatFastFor
+	provisional         atomic.Bool                    // the date is an estimate; see Begin
+	dateOffset          atomic.Int64                   // see jumped
+	lastExpired         time.Time                      // the latest expiry that the previous process may have reported
+	repair              struct{ left, done, bytes atomic.Int64 }
 }
 
 func (o *Options) setDefaults() {
@@ -206,23 +206,23 @@ func New(o Options) (*Node, error) {
 		self.Newest = o.Store.Newest
 	}
 	n.members = members.New(self, o.Map, o.Earlier)
-	n.at.Store(n.snapshotOf(o.Map))
-	n.decides.Store(o.Map)
-	if n.at.Load().index < 0 && o.Earlier == nil { // one that has left, or waits for a place, knows them
+	n.current.Store(n.snapshotOf(o.Map))
+	n.writeMap.Store(o.Map)
+	if n.current.Load().index < 0 && o.Earlier == nil { // one that has left, or waits for a place, knows them
 		return nil, fmt.Errorf("%w: the cluster map has no node %q", events.ErrConfig, o.Name)
 	}
 	if err := n.CountMisplaced(func() error { return nil }); err != nil {
 		return nil, err
 	}
-	n.lastExpired = time.UnixMilli(n.at.Load().lastExpired)
+	n.lastExpired = time.UnixMilli(n.current.Load().lastExpired)
 	n.Options.Map = nil // from now on there is only Node.Map
-	n.forgetIfClean()
+	n.purgeIfClean()
 	return n, nil
 }
 
 // Map is the cluster map in force. Whoever needs it more than once for an operation
 // asks once: it may be replaced in between.
-func (n *Node) Map() *placement.Map { return n.at.Load().Map }
+func (n *Node) Map() *placement.Map { return n.current.Load().Map }
 
 // Do answers a request of one or more entries: reply is called exactly once,
 // with as many answers (for [events.OpKeys]: one a key, then one that says
@@ -230,14 +230,14 @@ func (n *Node) Map() *placement.Map { return n.at.Load().Map }
 // another goroutine, and must not block. The requests' slices must stay
 // untouched until then.
 func (n *Node) Do(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
-	n.at.Load().do(op, reqs, nil, maxInFlight, reply)
+	n.current.Load().do(op, reqs, nil, maxInFlight, reply)
 }
 
 // DoUnbounded is Do for who bounds by himself how many writes wait for the disk, and can
 // hold his own callers back: it never answers busy. The answers stand in room, as far
 // as that is large enough.
 func (n *Node) DoUnbounded(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
-	n.at.Load().do(op, reqs, room, math.MaxInt64, reply)
+	n.current.Load().do(op, reqs, room, math.MaxInt64, reply)
 }
 
 // do answers; of the writes that wait there may be so many that came with a bound.
@@ -253,9 +253,9 @@ func (n *snapshot) do(op events.Op, reqs []events.Request, room []events.Answer,
 		return
 	}
 	answers := n.read(op, reqs, room, begun)
-	n.answered(op, reqs, answers, begun)
-	if op == events.OpGet && n.tellsEnd(answers) {
-		n.ended(func() { reply(answers) })
+	n.observe(op, reqs, answers, begun)
+	if op == events.OpGet && n.reportsExpiry(answers) {
+		n.afterExpiryIsDurable(func() { reply(answers) })
 		return
 	}
 	reply(answers)
@@ -269,27 +269,27 @@ func answersIn(room []events.Answer, n int) []events.Answer {
 	return room[:n]
 }
 
-// answered counts what was answered, and has it observed. Pings are no requests of clients, and are left out.
-func (n *Node) answered(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
+// observe counts what was answered, and has it observed. Pings are no requests of clients, and are left out.
+func (n *Node) observe(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
 	now := n.Clock.Now()
 	took := now.Sub(begun)
 	if op == events.OpGet {
 		if hasPing(reqs) {
 			reqs, answers = withoutPings(reqs, answers)
 		}
-		n.countBeside(reqs, answers, now)
+		n.countSecondaryGets(reqs, answers, now)
 	}
 	n.meter.count(op, answers, took)
 	n.Observe(op, reqs, answers, took)
 }
 
 // Refuse makes err an answer: its code, its words, and the node's time.
-func (n *Node) Refuse(err error) events.Answer { return n.at.Load().Refuse(err) }
+func (n *Node) Refuse(err error) events.Answer { return n.current.Load().Refuse(err) }
 
 // Admit says why a request for op must not be carried out by this node or any other:
 // it is malformed or of another map. A node that only estimates the date coordinates nothing for a quorum.
 func (n *Node) Admit(op events.Op, r *events.Request) error {
-	if err := n.at.Load().admit(op, r); err != nil || r.Level == events.LevelOne || !n.provisional.Load() {
+	if err := n.current.Load().admit(op, r); err != nil || r.Level == events.LevelOne || !n.provisional.Load() {
 		return err
 	}
 	return n.errProvisional()
@@ -298,14 +298,14 @@ func (n *Node) Admit(op events.Op, r *events.Request) error {
 // RecordAnswers counts answers that were found out elsewhere, by a coordinator, and has them
 // observed.
 func (n *Node) RecordAnswers(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
-	n.answered(op, reqs, answers, begun)
+	n.observe(op, reqs, answers, begun)
 }
 
 // Ready says why the node answers no requests: a newer map is in force.
-func (n *Node) Ready() error { return n.at.Load().Ready() }
+func (n *Node) Ready() error { return n.current.Load().Ready() }
 
 // Info describes the node and the map it holds.
-func (n *Node) Info() events.Info { return n.at.Load().Info() }
+func (n *Node) Info() events.Info { return n.current.Load().Info() }
 
 func (n *snapshot) Refuse(err error) events.Answer {
 	code := events.CodeOf(err)
@@ -345,22 +345,22 @@ func (n *snapshot) admit(op events.Op, r *events.Request) error {
 	if err := r.CheckValue(); err != nil {
 		return err
 	}
-	if err := n.current(op, r); err != nil || r.To == "" || n.Map.Index(r.To) >= 0 {
+	if err := n.checkMap(op, r); err != nil || r.To == "" || n.Map.Index(r.To) >= 0 {
 		return err
 	}
 	return fmt.Errorf("%w: field \"to\": the map has no node %q to coordinate; rename's new key is \"other\"",
 		events.ErrBadRequest, r.To)
 }
 
-// current refuses requests of another map, and what came as a value where none
+// checkMap refuses requests of another map, and what came as a value where none
 // belongs: it is the next entry of a message without sizes.
-func (n *snapshot) current(op events.Op, r *events.Request) error {
+func (n *snapshot) checkMap(op events.Op, r *events.Request) error {
 	if len(r.Value) > 0 && (op == events.OpGet || op == events.OpDelete || op.Lists()) {
 		return fmt.Errorf("%w: a %s carries no value; in a message of several entries each one but the last needs its size",
 			events.ErrBadRequest, op)
 	}
 	if r.Map != (events.MapID{}) && r.Map != n.Map.ID() {
-		n.mismatch(r.Map, "a "+string(op))
+		n.reportMismatch(r.Map, "a "+string(op))
 		return fmt.Errorf("%w: you believe in %s, %s holds %s", events.ErrStaleMap, r.Map, n.Name, n.Map.ID())
 	}
 	if op.Lists() || op == events.OpDigest || r.Repair {
@@ -370,7 +370,7 @@ func (n *snapshot) current(op events.Op, r *events.Request) error {
 }
 
 func (n *snapshot) Ready() error {
-	if err := n.abstains(); err != nil {
+	if err := n.abstention(); err != nil {
 		return err
 	}
 	if newer := n.members.View().Newer; newer != nil {
@@ -379,9 +379,9 @@ func (n *snapshot) Ready() error {
 	return nil
 }
 
-// stuck returns an error if a newer map is in force that the node has failed to adopt.
-func (n *Node) stuck() error {
-	why, newer := n.behind.Load(), n.members.View().Newer
+// staleMapError returns an error if a newer map is in force that the node has failed to adopt.
+func (n *Node) staleMapError() error {
+	why, newer := n.adoptErr.Load(), n.members.View().Newer
 	if why == nil || newer == nil {
 		return nil
 	}

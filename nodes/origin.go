@@ -112,27 +112,27 @@ func (n *Node) acceptStore() error {
 	return n.changeOrigin(func(o *events.Origin) { o.ID = events.Version{} })
 }
 
-// rememberEvery is how often the node writes down the other nodes' newest versions, if they have changed.
-const rememberEvery = 10 * time.Second
+// savePeersEvery is how often the node writes down the other nodes' newest versions, if they have changed.
+const savePeersEvery = 10 * time.Second
 
-// remember writes down what the other nodes hold, for when this node is the only one that knows. That a node holds
+// savePeers writes down what the other nodes hold, for when this node is the only one that knows. That a node holds
 // anything at all, or has left, is written at once. A full disk does not keep the node from serving.
-func (n *Node) remember(now time.Time) {
-	if !n.remembering.CompareAndSwap(false, true) { // the last write is still waiting for the store
+func (n *Node) savePeers(now time.Time) {
+	if !n.savingPeers.CompareAndSwap(false, true) { // the last write is still waiting for the store
 		return
 	}
 	newest, origins := n.members.Remembered(), n.members.Origins()
 	changed := !maps.Equal(origins, n.Store.Origin().Peers)
-	if !changed && (now.Sub(n.remembered) < rememberEvery || maps.Equal(newest, n.Store.PeerVersions())) {
-		n.remembering.Store(false)
+	if !changed && (now.Sub(n.peersSavedAt) < savePeersEvery || maps.Equal(newest, n.Store.PeerVersions())) {
+		n.savingPeers.Store(false)
 		return
 	}
-	n.remembered = now
+	n.peersSavedAt = now
 	if changed {
 		n.Store.ChangeOrigin(func(o *events.Origin) { o.Peers = origins }, func(error) {})
 	}
-	n.Store.SavePeerVersions(newest, func(error) { n.remembering.Store(false) })
+	n.Store.SavePeerVersions(newest, func(error) { n.savingPeers.Store(false) })
 }
 
 // unavailable is why the node serves nothing until an operator acts.
-func (n *snapshot) unavailable() error { return cmp.Or(n.Missing(), n.stuck()) }
+func (n *snapshot) unavailable() error { return cmp.Or(n.Missing(), n.staleMapError()) }

@@ -45,7 +45,7 @@ func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	}
 	inForce := n.Map()
 	if info.Map != inForce.ID() {
-		n.mismatch(info.Map, info.Node)
+		n.reportMismatch(info.Map, info.Node)
 	}
 	// What is stamped here must stand against what another member still holds.
 	if slices.Contains(n.members.View().Names(), info.Node) {
@@ -53,18 +53,18 @@ func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	}
 	n.members.Hear(info, path, now)
 	n.beginClock()
-	n.heardDate(info.Date, now)
-	n.learnEarlier(info)
+	n.handlePeerDate(info.Date, now)
+	n.learnEarlierMaps(info)
 	n.checkStore(&info)
-	n.forgetIfClean()
+	n.purgeIfClean()
 	return nil
 }
 
-// learnEarlier takes from a node that goes by the same map which ones before it are not over, where
+// learnEarlierMaps takes from a node that goes by the same map which ones before it are not over, where
 // this one does not know: some node that has left may hold records. That none is left the other one
 // knows from all nodes, this one included; and whoever has left may be gone by now, so that nobody
 // else could say it.
-func (n *Node) learnEarlier(info events.Info) {
+func (n *Node) learnEarlierMaps(info events.Info) {
 	known := n.members.View().Earlier
 	isOver := len(info.Earlier) == 0 && len(known) > 0
 	if info.Earlier == nil || info.Map != n.Map().ID() || known != nil && !isOver {
@@ -74,9 +74,9 @@ func (n *Node) learnEarlier(info events.Info) {
 	if err != nil {
 		return
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	if s := n.at.Load(); s.Map.ID() == info.Map {
+	n.mapMu.Lock()
+	defer n.mapMu.Unlock()
+	if s := n.current.Load(); s.Map.ID() == info.Map {
 		n.members.SetMap(s.Map, earlier, s.clean)
 	}
 }
@@ -93,8 +93,8 @@ func (n *Node) learnEarlier(info events.Info) {
 func (n *Node) AdoptNewerMap(info events.Info) {
 	switch n.members.Yield(info, n.Clock.Now()) {
 	case members.Doubted:
-		if n.accepted(info.Map) == nil || n.followInfo(info) != nil {
-			n.mismatch(info.Map, info.Node)
+		if n.acceptedMap(info.Map) == nil || n.adoptMapOf(info) != nil {
+			n.reportMismatch(info.Map, info.Node)
 		}
 	case members.Superseded:
 		if err := n.adopt(info); err != nil {
@@ -103,7 +103,7 @@ func (n *Node) AdoptNewerMap(info events.Info) {
 					info.Map, info.Node, n.Name, n.Map().ID(), err)})
 		}
 	case members.Unchanged:
-		if newer := n.members.View().Newer; n.stuck() != nil && newer != nil && *newer == info.Map {
+		if newer := n.members.View().Newer; n.staleMapError() != nil && newer != nil && *newer == info.Map {
 			_ = n.adopt(info) // the cause, such as a full disk, may be gone
 		}
 	}
@@ -111,14 +111,14 @@ func (n *Node) AdoptNewerMap(info events.Info) {
 
 // adopt follows the newer map of a member. If that fails, the node is unavailable.
 func (n *Node) adopt(info events.Info) error {
-	err := n.followInfo(info)
+	err := n.adoptMapOf(info)
 	if err == nil {
-		n.behind.Store(nil)
+		n.adoptErr.Store(nil)
 		n.checkStore(&info)
 		return nil
 	}
 	why := err.Error()
-	if n.behind.Store(&why); errors.Is(err, members.ErrOlder) {
+	if n.adoptErr.Store(&why); errors.Is(err, members.ErrOlder) {
 		select {
 		case n.obsolete <- err:
 		default:
@@ -131,8 +131,8 @@ func (n *Node) adopt(info events.Info) error {
 // down. It is unavailable until it is started again with an empty store.
 func (n *Node) Obsolete() <-chan error { return n.obsolete }
 
-// followInfo goes by the map that another node goes by.
-func (n *Node) followInfo(info events.Info) error {
+// adoptMapOf goes by the map that another node goes by.
+func (n *Node) adoptMapOf(info events.Info) error {
 	m, earlier, err := mapsOf(info)
 	if err != nil {
 		return err
@@ -149,17 +149,17 @@ func mapsOf(info events.Info) (m *placement.Map, earlier []*placement.Map, err e
 	return m, earlier, err
 }
 
-// mismatch notes that who believes in another map: nobody's word yet, but a reason
+// reportMismatch notes that who believes in another map: nobody's word yet, but a reason
 // to ask the nodes what they hold.
-func (n *Node) mismatch(other events.MapID, who string) {
+func (n *Node) reportMismatch(other events.MapID, who string) {
 	if n.members.Mismatch(other, n.Clock.Now()) {
 		n.Notify(events.Event{Type: events.EventMapMismatch,
 			Detail: fmt.Sprintf("%s believes in map %s, %s holds %s", who, other, n.Name, n.Map().ID())})
 	}
 }
 
-// doubt is why the node cannot say that a key is absent; nil when it can.
-func (n *snapshot) doubt(v *members.View, now time.Time) error {
+// absenceError is why the node cannot say that a key is absent; nil when it can.
+func (n *snapshot) absenceError(v *members.View, now time.Time) error {
 	if !v.Doubted(now) {
 		return nil
 	}
@@ -167,11 +167,11 @@ func (n *snapshot) doubt(v *members.View, now time.Time) error {
 		events.ErrStaleMap, n.Name, n.Map.ID())
 }
 
-// forgetIfClean lets tombstones go when no older record of their keys can come from
+// purgeIfClean lets tombstones go when no older record of their keys can come from
 // another node, and no tombstone has yet to be brought to one: until then they keep deleted
 // keys deleted. Where keys have several copies that takes more, see package repair.
-func (n *Node) forgetIfClean() {
-	if s := n.at.Load(); !s.replicated() && n.members.View().Over() {
+func (n *Node) purgeIfClean() {
+	if s := n.current.Load(); !s.replicated() && n.members.View().Over() {
 		n.Store.Forget(events.LastAt(time.UnixMilli(math.MaxInt64)))
 	}
 }

@@ -14,17 +14,17 @@ import (
 type promises struct {
 	store Store
 
-	mu       sync.Mutex                // guards what follows
-	floor    events.Version            // promised for every key
-	keys     map[string]events.Version // what was promised for them, above the floor
-	newest   events.Version            // of all promises
-	reserved events.Version            // how far versions may be promised
-	asked    events.Version            // how far that is being moved; zero: it is not
-	waiting  []cover
+	mu        sync.Mutex                // guards what follows
+	floor     events.Version            // promised for every key
+	keys      map[string]events.Version // what was promised for them, above the floor
+	newest    events.Version            // of all promises
+	reserved  events.Version            // how far versions may be promised
+	reserving events.Version            // how far that is being moved; zero: it is not
+	waiting   []reservationWaiter
 }
 
-// cover waits until versions up to one may be promised.
-type cover struct {
+// reservationWaiter waits until versions up to one may be promised.
+type reservationWaiter struct {
 	until events.Version
 	then  func(error)
 }
@@ -56,15 +56,15 @@ func (p *promises) of(key []byte) events.Version {
 	return later(p.keys[string(key)], p.floor)
 }
 
-// none reports whether nothing was ever promised.
-func (p *promises) none() bool {
+// isEmpty reports whether nothing was ever promised.
+func (p *promises) isEmpty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.newest.IsZero()
 }
 
-// give promises v for a key, which is above what was promised before.
-func (p *promises) give(key []byte, v events.Version) {
+// promise promises v for a key, which is above what was promised before.
+func (p *promises) promise(key []byte, v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.newest = later(p.newest, v)
@@ -84,8 +84,8 @@ func (p *promises) raise(v events.Version) {
 	p.floor, p.newest = later(p.floor, v), later(p.newest, v)
 }
 
-// mark is how far versions may be promised.
-func (p *promises) mark() events.Version {
+// reservation is how far versions may be promised.
+func (p *promises) reservation() events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.reserved
@@ -96,27 +96,27 @@ func (p *promises) reserveUpTo(v events.Version, then func(error)) {
 	p.mu.Lock()
 	covered := v.Compare(p.reserved) <= 0
 	if !covered {
-		p.waiting = append(p.waiting, cover{v, then})
+		p.waiting = append(p.waiting, reservationWaiter{v, then})
 	}
-	move := p.asked.IsZero() && v.Time().Add(reserveAhead/2).After(p.reserved.Time())
+	move := p.reserving.IsZero() && v.Time().Add(reserveAhead/2).After(p.reserved.Time())
 	if move {
-		p.asked = events.LastAt(v.Time().Add(reserveAhead))
+		p.reserving = events.LastAt(v.Time().Add(reserveAhead))
 	}
-	to := p.asked
+	to := p.reserving
 	p.mu.Unlock()
 	if move {
-		p.store.Reserve(to, func(err error) { p.moved(to, err) })
+		p.store.Reserve(to, func(err error) { p.reservationDone(to, err) })
 	}
 	if covered {
 		then(nil)
 	}
 }
 
-// moved takes note that the durable mark is at to, and lets those go on that waited.
-func (p *promises) moved(to events.Version, err error) {
+// reservationDone takes note that the durable mark is at to, and lets those go on that waited.
+func (p *promises) reservationDone(to events.Version, err error) {
 	p.mu.Lock()
 	waiting := p.waiting
-	p.waiting, p.asked = nil, events.Version{}
+	p.waiting, p.reserving = nil, events.Version{}
 	if err == nil {
 		p.reserved = later(p.reserved, to)
 	}

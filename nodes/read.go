@@ -31,7 +31,7 @@ func (n *snapshot) list(op events.Op, r *events.Request) []events.Answer {
 	case events.OpRecords:
 		return n.records(r)
 	case events.OpDigest:
-		return n.sameRecords(r)
+		return n.compareDigest(r)
 	}
 	return n.keys(r)
 }
@@ -44,7 +44,7 @@ func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Tim
 	if limit := reqs[0].Limit; len(reqs) == 1 && !reqs[0].Head && (limit == 0 || limit >= events.MaxValue) {
 		if verdict, may := n.needsStoreLookup(&reqs[0], &answers[0], now); may {
 			record, err := n.Store.Get(reqs[0].Key)
-			answers[0] = n.known(&record, err, &reqs[0], verdict, now, date)
+			answers[0] = n.answerRecord(&record, err, &reqs[0], verdict, now, date)
 		}
 		return answers
 	}
@@ -52,16 +52,16 @@ func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Tim
 	if !ok {
 		r = &reading{}
 	}
-	r.node, r.reqs, r.answers, r.now, r.date, r.room = n, reqs, answers, now, date, math.MaxInt
+	r.node, r.reqs, r.answers, r.now, r.date, r.remaining = n, reqs, answers, now, date, math.MaxInt
 	if reqs[0].Limit > 0 {
-		r.room = reqs[0].Limit
+		r.remaining = reqs[0].Limit
 	}
 	for i := range reqs {
 		if verdict, may := n.needsStoreLookup(&reqs[i], &answers[i], now); may {
 			r.keys, r.asked = append(r.keys, reqs[i].Key), append(r.asked, lookup{entry: i, verdict: verdict})
 		}
 	}
-	n.Store.GetAll(r.keys, r.take, r.each)
+	n.Store.GetAll(r.keys, r.wantValue, r.found)
 	r.free()
 	return answers
 }
@@ -71,19 +71,19 @@ type lookup struct {
 	entry   int
 	verdict placement.Verdict
 	size    int  // of the value, as far as there is one
-	left    bool // out, for want of room
+	omitted bool // out, for want of room
 }
 
 // reading is a get of several entries, or of less than the value. Its memory is used again.
 type reading struct {
-	node    *snapshot
-	reqs    []events.Request
-	answers []events.Answer
-	keys    [][]byte // those that the store is asked about
-	asked   []lookup // the same
-	room    int      // for values
-	now     time.Time
-	date    time.Time // by which values end
+	node      *snapshot
+	reqs      []events.Request
+	answers   []events.Answer
+	keys      [][]byte // those that the store is asked about
+	asked     []lookup // the same
+	remaining int      // for values
+	now       time.Time
+	date      time.Time // by which values end
 }
 
 func (g *reading) free() {
@@ -96,41 +96,41 @@ func (g *reading) free() {
 	}
 }
 
-// take reports whether the value of key k, of so many bytes, is to be read.
-func (g *reading) take(k, size int) bool {
+// wantValue reports whether the value of key k, of so many bytes, is to be read.
+func (g *reading) wantValue(k, size int) bool {
 	q := &g.asked[k]
 	q.size = size
 	if g.reqs[q.entry].Head {
 		return false
 	}
-	if q.left = size > g.room; q.left {
+	if q.omitted = size > g.remaining; q.omitted {
 		return false
 	}
-	g.room -= size
+	g.remaining -= size
 	return true
 }
 
-func (g *reading) each(k int, record events.Record, err error) {
+func (g *reading) found(k int, record events.Record, err error) {
 	q := &g.asked[k]
 	r, a := &g.reqs[q.entry], &g.answers[q.entry]
-	*a = g.node.known(&record, err, r, q.verdict, g.now, g.date)
-	if a.Status == events.StatusFound && (r.Head || q.left) {
-		g.node.leaveOut(a, q.size, r)
+	*a = g.node.answerRecord(&record, err, r, q.verdict, g.now, g.date)
+	if a.Status == events.StatusFound && (r.Head || q.omitted) {
+		g.node.omitValue(a, q.size, r)
 	}
 }
 
-// leaveOut makes a an answer without the value, which it has no room for, or which
+// omitValue makes a an answer without the value, which it has no room for, or which
 // nobody asked for.
-func (n *snapshot) leaveOut(a *events.Answer, size int, r *events.Request) {
+func (n *snapshot) omitValue(a *events.Answer, size int, r *events.Request) {
 	if !r.Head {
 		owner := a.Owner
-		*a = n.Refuse(errNoRoom(size))
+		*a = n.Refuse(errReplyFull(size))
 		a.Owner = owner
 	}
 	a.Value, a.Bytes = nil, int64(size)
 }
 
-func errNoRoom(size int) error {
+func errReplyFull(size int) error {
 	return fmt.Errorf("%w: the answer has no room for the %d bytes of this value: "+
 		"ask for fewer keys at a time, or over TCP", events.ErrTooLarge, size)
 }
@@ -151,8 +151,8 @@ func (n *snapshot) needsStoreLookup(r *events.Request, a *events.Answer, now tim
 	return v, true
 }
 
-// known answers what the store knows of the key asked for.
-func (n *snapshot) known(record *events.Record, err error, r *events.Request, v placement.Verdict,
+// answerRecord answers what the store knows of the key asked for.
+func (n *snapshot) answerRecord(record *events.Record, err error, r *events.Request, v placement.Verdict,
 	now, date time.Time) events.Answer {
 	switch {
 	case err != nil:
@@ -164,13 +164,13 @@ func (n *snapshot) known(record *events.Record, err error, r *events.Request, v 
 	case record.HasEnded(date) && r.Level != events.LevelOne && n.provisional.Load():
 		return n.Refuse(n.errProvisional())
 	}
-	return n.recorded(record, r.Key, v.Owner, now, date)
+	return n.describeRecord(record, r.Key, v.Owner, now, date)
 }
 
-// recorded answers what stands here. An owner names the nodes that may know
+// describeRecord answers what stands here. An owner names the nodes that may know
 // something newer: rules that change, and change back, leave an old record at
 // an owner and a newer one elsewhere.
-func (n *snapshot) recorded(r *events.Record, key []byte, owner int, now, date time.Time) events.Answer {
+func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, date time.Time) events.Answer {
 	a := n.answer(events.StatusAbsent)
 	a.Owner = owner
 	a.Name(r)
@@ -184,7 +184,7 @@ func (n *snapshot) recorded(r *events.Record, key []byte, owner int, now, date t
 		return a
 	}
 	others := n.members.View()
-	err := n.doubt(others, now)
+	err := n.absenceError(others, now)
 	if a.Status == events.StatusFound {
 		err = nil
 	}
@@ -205,7 +205,7 @@ func (b *batch) read(i int, r *events.Request) {
 	verdict := placement.Verdict{Owner: b.answers[i].Owner}
 	b.add(i, events.Change{Key: r.Key, Decide: func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
-		if b.isReplaced(a) { // a write in front of it may have been refused for that, and comes again
+		if b.refuseIfSuperseded(a) { // a write in front of it may have been refused for that, and comes again
 			return events.Record{}, false
 		}
 		var err error
@@ -213,12 +213,12 @@ func (b *batch) read(i int, r *events.Request) {
 			err = fmt.Errorf("%w: damage hides what stands", events.ErrCorrupt)
 		}
 		now := b.node.Clock.Now()
-		*a = b.node.known(&current, err, r, verdict, now, b.node.Calendar.At(now))
-		b.ended = b.ended || a.HasEnded()
+		*a = b.node.answerRecord(&current, err, r, verdict, now, b.node.Calendar.At(now))
+		b.sawExpiry = b.sawExpiry || a.HasEnded()
 		switch size := len(current.Value); {
 		case a.Status != events.StatusFound:
 		case r.Head || r.Limit > 0 && size > r.Limit:
-			b.node.leaveOut(a, size, r)
+			b.node.omitValue(a, size, r)
 		default:
 			// it may lie in the buffer of who wrote it in this batch, and is answered first
 			a.Value = bytes.Clone(a.Value)
@@ -228,14 +228,14 @@ func (b *batch) read(i int, r *events.Request) {
 }
 
 const (
-	maxListKeys = 1000
-	listRoom    = 1 << 20 // bytes of one answer, unless the request says
+	maxListKeys      = 1000
+	defaultListBytes = 1 << 20 // bytes of one answer, unless the request says
 )
 
 // keys lists what is stored here, misplaced keys included; where damage hides
 // some, the last answer says so and the others are those that are certain.
 func (n *snapshot) keys(r *events.Request) []events.Answer {
-	if err := n.current(events.OpKeys, r); err != nil {
+	if err := n.checkMap(events.OpKeys, r); err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
 	limit := maxListKeys
@@ -245,13 +245,13 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if r.Head {
 		return []events.Answer{n.countKeys(r)}
 	}
-	keys, more, err := n.listed(r, limit)
+	keys, more, err := n.listPage(r, limit)
 	last := n.answer("")
 	last.AlsoAsk = n.members.View().Unclean
 	if err != nil {
 		last = n.Refuse(fmt.Errorf("list keys: %w", err))
 	}
-	fit := fitting(keys, cmp.Or(int(r.Room), listRoom)-len(events.AppendAnswers(nil, last)))
+	fit := fitting(keys, cmp.Or(int(r.Room), defaultListBytes)-len(events.AppendAnswers(nil, last)))
 	for fit < len(keys) && fit > 0 && r.Scan > 0 && events.ScanPlace(keys[fit].Key) == events.ScanPlace(keys[fit-1].Key) {
 		fit-- // keys of one place stay together
 	}
@@ -269,8 +269,8 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	return append(answers, last)
 }
 
-// listed is a page of the live keys here, in the order that is asked for.
-func (n *snapshot) listed(r *events.Request, limit int) (keys []events.KeyInfo, more bool, err error) {
+// listPage is a page of the live keys here, in the order that is asked for.
+func (n *snapshot) listPage(r *events.Request, limit int) (keys []events.KeyInfo, more bool, err error) {
 	switch {
 	case r.Scan == 0:
 		return n.Store.List(r.Prefix, r.After, limit)

@@ -87,7 +87,7 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 		version := records[i].Version
 		changes[i] = events.Change{Key: records[i].Key, Blind: true,
 			Decide: func(current events.Record) (events.Record, bool) {
-				return events.Record{}, current.Version == version && !current.Corrupt && n.decides.Load() == m
+				return events.Record{}, current.Version == version && !current.Corrupt && n.writeMap.Load() == m
 			}}
 	}
 	if len(changes) == 0 {
@@ -98,7 +98,7 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("drop records that belong elsewhere: %w", err)
 	}
-	if s, now := n.at.Load(), n.ExpiryNow(); s.Map == m {
+	if s, now := n.current.Load(), n.ExpiryNow(); s.Map == m {
 		for i := range records {
 			if records[i].Live(now) {
 				s.dropped.Add(1)
@@ -120,20 +120,20 @@ func (n *Node) RecordRepaired(records int, bytes int64) {
 }
 
 // MisplacedRecords is how many records here belong to other nodes, tombstones included.
-func (n *Node) MisplacedRecords() int { return n.at.Load().elsewhere }
+func (n *Node) MisplacedRecords() int { return n.current.Load().misplacedRecords }
 
 // Clean reports whether no other node needs what is recorded here from before its map.
-func (n *Node) Clean() bool { return n.at.Load().clean }
+func (n *Node) Clean() bool { return n.current.Load().clean }
 
 // MarkRepaired notes that by map m the owners have everything that is recorded here. The next survey
 // goes by that.
 func (n *Node) MarkRepaired(m events.MapID) { n.repaired.Store(&m) }
 
-// sameRecords answers an asker's digest of what both own: unchanged when this node's is
+// compareDigest answers an asker's digest of what both own: unchanged when this node's is
 // the same, else found; up to where this node may have forgotten tombstones; and, as before,
 // how far its clock has come for good.
-func (n *snapshot) sameRecords(r *events.Request) []events.Answer {
-	asker, err := n.asker(events.OpDigest, r)
+func (n *snapshot) compareDigest(r *events.Request) []events.Answer {
+	asker, err := n.requester(events.OpDigest, r)
 	if err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
@@ -151,10 +151,10 @@ func (n *snapshot) sameRecords(r *events.Request) []events.Answer {
 }
 
 const (
-	maxCompared  = 16_384 // records, for one digest
-	maxListed    = 2048   // records that are looked at for one list: clients wait meanwhile
-	recordsEnd   = 4 << 10
-	recordStatus = len(`"status":"deleted",`)
+	maxCompared    = 16_384 // records, for one digest
+	maxListed      = 2048   // records that are looked at for one list: clients wait meanwhile
+	recordsTrailer = 4 << 10
+	recordStatus   = len(`"status":"deleted",`)
 )
 
 // records lists the heads of what is recorded here of keys that the asker owns, and is
@@ -162,12 +162,12 @@ const (
 // this node's clock has come, as before; when it was refilled, as its version; and absent as long as it has promised
 // nothing to anybody.
 func (n *snapshot) records(r *events.Request) []events.Answer {
-	asker, err := n.asker(events.OpRecords, r)
+	asker, err := n.requester(events.OpRecords, r)
 	if err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
 	var answers []events.Answer
-	room := cmp.Or(int(r.Room), listRoom) - recordsEnd
+	room := cmp.Or(int(r.Room), defaultListBytes) - recordsTrailer
 	theirs := func(owners []int) bool { return slices.Contains(owners, asker) }
 	upTo, more, err := n.Walk(r.After, r.UpTo, maxListed, theirs, func(record *events.Record) bool {
 		if record.Version.Compare(r.Version) <= 0 {
@@ -187,15 +187,15 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 	if at := n.refilled.Load(); at != nil {
 		last.Version = *at
 	}
-	if last.Code == "" && n.promises.none() {
+	if last.Code == "" && n.promises.isEmpty() {
 		last.Status = events.StatusAbsent
 	}
 	return append(answers, last)
 }
 
-// asker is the index of the node that asks for records.
-func (n *snapshot) asker(op events.Op, r *events.Request) (int, error) {
-	if err := n.current(op, r); err != nil {
+// requester is the index of the node that asks for records.
+func (n *snapshot) requester(op events.Op, r *events.Request) (int, error) {
+	if err := n.checkMap(op, r); err != nil {
 		return 0, err
 	}
 	asker := n.Map.Index(r.To)

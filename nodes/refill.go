@@ -40,8 +40,8 @@ func (n *Node) FinishRefill(promised events.Version) error {
 	return nil
 }
 
-// filled is why a node whose folder is new answers nothing yet.
-func (n *snapshot) filled() error {
+// refillError is why a node whose folder is new answers nothing yet.
+func (n *snapshot) refillError() error {
 	if !n.replicated() || !n.Refilling() {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 
 // update adds the changes of one update, or refuses it.
 func (b *batch) update(i int, r *events.Request) {
-	if err := b.node.updatable(r); err != nil {
+	if err := b.node.checkUpdate(r); err != nil {
 		owner := b.answers[i].Owner
 		b.answers[i] = b.node.Refuse(err)
 		b.answers[i].Owner = owner
@@ -23,7 +23,7 @@ func (b *batch) update(i int, r *events.Request) {
 		return
 	}
 	if r.Update == events.UpdateStep {
-		b.step(i, r)
+		b.transaction(i, r)
 		return
 	}
 	if r.Update == events.UpdateRead {
@@ -55,8 +55,8 @@ func validateUpdate(r *events.Request) error {
 	return nil
 }
 
-// updatable refuses what could not be one atomic step, or makes no sense.
-func (n *snapshot) updatable(r *events.Request) error {
+// checkUpdate refuses what could not be one atomic step, or makes no sense.
+func (n *snapshot) checkUpdate(r *events.Request) error {
 	// What is read, or installed as it is, no other owner contradicts.
 	switch err := validateUpdate(r); {
 	case err != nil || r.Update == events.UpdateRead:
@@ -123,7 +123,7 @@ func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (e
 		return events.Record{}, false
 	}
 	stamp(a, r, &next, version)
-	b.wrote(&next, r, r.Restores())
+	b.recordWrite(&next, r, r.Restores())
 	return next, true
 }
 
@@ -156,7 +156,7 @@ func (b *batch) refuse(owner int, err error) events.Answer {
 // checkPrecondition says what stands in the answer, and reports whether the update is to be
 // done.
 func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *events.Record) bool {
-	if b.isReplaced(a) || r.Update != events.UpdateInstall && b.isLocked(a, r, current) {
+	if b.refuseIfSuperseded(a) || r.Update != events.UpdateInstall && b.refuseIfLocked(a, r, current) {
 		return false
 	}
 	n := b.node
@@ -172,16 +172,16 @@ func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *
 			return false
 		}
 	}
-	b.ended = b.ended || current.HasEnded(now)
-	if err := standing(a, r, current, now); err != nil {
+	b.sawExpiry = b.sawExpiry || current.HasEnded(now)
+	if err := describeUpdate(a, r, current, now); err != nil {
 		*a = b.refuse(a.Owner, err)
 		return false
 	}
 	return a.Status == events.StatusStored || a.Status == events.StatusDeleted
 }
 
-// standing says in an update's answer what stands, and what the update amounts to.
-func standing(a *events.Answer, r *events.Request, current *events.Record, now time.Time) error {
+// describeUpdate says in an update's answer what stands, and what the update amounts to.
+func describeUpdate(a *events.Answer, r *events.Request, current *events.Record, now time.Time) error {
 	live := current.Live(now)
 	a.Version = current.Writing()
 	if live {
@@ -325,7 +325,7 @@ func (b *batch) rename(i int, r *events.Request) {
 		return events.Record{}, false
 	}
 	write := func(current events.Record) (events.Record, bool) {
-		if done = done && !b.isLocked(&b.answers[i], r, &current); done {
+		if done = done && !b.refuseIfLocked(&b.answers[i], r, &current); done {
 			moved.Version, done = b.stamp(i, &current)
 		}
 		if done {

@@ -14,13 +14,13 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, re
 	b := n.newBatch(op, reqs, begun, reply)
 	b.answers = make([]events.Answer, len(reqs))
 	if len(reqs) == 1 && len(reqs[0].Key) == 0 {
-		b.voteNext(&reqs[0])
+		b.voteOnMap(&reqs[0])
 		return
 	}
 	var newest events.Version
 	for i := range reqs {
 		r := &reqs[i]
-		if err := n.votes(r); err != nil {
+		if err := n.admitBallot(r); err != nil {
 			b.answers[i] = n.Refuse(err)
 			continue
 		}
@@ -42,19 +42,19 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, re
 	})
 }
 
-// votes refuses ballots of another map.
-func (n *snapshot) votes(r *events.Request) error {
+// admitBallot refuses ballots of another map.
+func (n *snapshot) admitBallot(r *events.Request) error {
 	if err := n.admit(events.OpAccept, r); err != nil {
 		return err
 	}
 	if !n.replicated() {
 		return fmt.Errorf("%w: at copies = %s nobody coordinates", events.ErrBadRequest, n.Map.Copies())
 	}
-	return n.follows(r)
+	return n.observeBallot(r)
 }
 
-// follows lets the clock go on from a ballot.
-func (n *snapshot) follows(r *events.Request) error {
+// observeBallot lets the clock go on from a ballot.
+func (n *snapshot) observeBallot(r *events.Request) error {
 	if r.Version.IsZero() {
 		return fmt.Errorf("%w: a ballot has a version", events.ErrBadRequest)
 	}
@@ -66,7 +66,7 @@ func (b *batch) ballot(i int, r *events.Request) func(events.Record) (events.Rec
 	a := &b.answers[i]
 	return func(current events.Record) (events.Record, bool) {
 		switch {
-		case b.isReplaced(a):
+		case b.refuseIfSuperseded(a):
 		case b.op == events.OpAccept:
 			return b.accept(a, r, &current)
 		default:
@@ -90,7 +90,7 @@ func (b *batch) prepare(a *events.Answer, r *events.Request, current *events.Rec
 		a.Status, a.Version = events.StatusSuperseded, newest
 		return
 	case r.Version != promised:
-		n.promises.give(r.Key, r.Version)
+		n.promises.promise(r.Key, r.Version)
 	}
 	if current.Corrupt {
 		*a = b.refuse(a.Owner, fmt.Errorf("%w: damage hides what stands", events.ErrCorrupt))
@@ -136,14 +136,14 @@ func (b *batch) accept(a *events.Answer, r *events.Request, current *events.Reco
 	a.Status, a.Version = events.StatusStored, r.Version
 	if !r.Next.IsZero() && r.Next.Compare(promised) >= 0 {
 		a.Next = true
-		n.promises.give(r.Key, r.Next)
+		n.promises.promise(r.Key, r.Next)
 	}
 	if again {
 		return events.Record{}, false
 	}
 	next := events.Record{Key: r.Key, Value: r.Value, Version: r.Version, Written: r.Written, Expires: r.Expires,
 		Deleted: r.Deleted}
-	b.wrote(&next, r, r.Raw)
+	b.recordWrite(&next, r, r.Raw)
 	return next, true
 }
 

@@ -30,18 +30,18 @@ func (n *snapshot) write(op events.Op, reqs []events.Request, room []events.Answ
 
 // batch is one message of writes on its way through the store. Its memory is used again.
 type batch struct {
-	node    *snapshot
-	op      events.Op
-	reqs    []events.Request
-	begun   time.Time
-	bounded bool // counted in flight
-	ended   bool // some answer rests on a value whose time has come
-	answers []events.Answer
-	changes []events.Change
-	written []written // what finish notifies of
-	entries []int     // the entry of each change
-	reply   func([]events.Answer)
-	done    func(error) // finish
+	node      *snapshot
+	op        events.Op
+	reqs      []events.Request
+	start     time.Time
+	bounded   bool // counted in flight
+	sawExpiry bool // some answer rests on a value whose time has come
+	answers   []events.Answer
+	changes   []events.Change
+	written   []written // what finish notifies of
+	entries   []int     // the entry of each change
+	reply     func([]events.Answer)
+	done      func(error) // finish
 }
 
 // maxSpare is for how many entries of a message memory is kept.
@@ -53,7 +53,7 @@ func (n *snapshot) newBatch(op events.Op, reqs []events.Request, begun time.Time
 		b = &batch{}
 		b.done = b.finish
 	}
-	b.node, b.op, b.reqs, b.begun, b.reply = n, op, reqs, begun, reply
+	b.node, b.op, b.reqs, b.start, b.reply = n, op, reqs, begun, reply
 	return b
 }
 
@@ -90,7 +90,7 @@ func (b *batch) entry(i int, r *events.Request) {
 		b.answers[i] = n.deferToCoordinator(r, verdict.Owner)
 		return
 	}
-	if err := n.overlap(r, b.begun); err != nil {
+	if err := n.checkEarlierOwners(r, b.start); err != nil {
 		b.answers[i] = n.Refuse(err)
 		return
 	}
@@ -125,14 +125,14 @@ func (b *batch) stamp(i int, current *events.Record) (v events.Version, ok bool)
 func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Record, bool) {
 	return func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
-		if b.isReplaced(a) || b.isLocked(a, r, &current) {
+		if b.refuseIfSuperseded(a) || b.refuseIfLocked(a, r, &current) {
 			return events.Record{}, false
 		}
 		version, ok := b.stamp(i, &current)
 		if !ok {
 			return events.Record{}, false
 		}
-		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.deletes(a, r.Key, &current))
+		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.findForDelete(a, r.Key, &current))
 		if a.Version, a.Status = version, status; status == events.StatusAbsent {
 			return next, len(a.AlsoAsk) > 0
 		}
@@ -141,10 +141,10 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 	}
 }
 
-// deletes reports whether a delete finds a value here, and says in the answer who else may have one. A node that is
+// findForDelete reports whether a delete finds a value here, and says in the answer who else may have one. A node that is
 // not clean may hold something newer from an earlier map: the key, which only a newer tombstone hides, or a tombstone
 // of what stands here. So may another owner at every-match.
-func (b *batch) deletes(a *events.Answer, key []byte, current *events.Record) bool {
+func (b *batch) findForDelete(a *events.Answer, key []byte, current *events.Record) bool {
 	if current.Corrupt {
 		return true
 	}
@@ -153,21 +153,21 @@ func (b *batch) deletes(a *events.Answer, key []byte, current *events.Record) bo
 		a.Before = current.Version
 	}
 	date := b.node.ExpiryNow()
-	b.ended = b.ended || current.HasEnded(date)
+	b.sawExpiry = b.sawExpiry || current.HasEnded(date)
 	return current.Live(date)
 }
 
-// isReplaced refuses, instead of deciding, what came by a map that is not in force any more.
-func (b *batch) isReplaced(a *events.Answer) bool {
-	err := b.node.replaced()
+// refuseIfSuperseded refuses, instead of deciding, what came by a map that is not in force any more.
+func (b *batch) refuseIfSuperseded(a *events.Answer) bool {
+	err := b.node.supersededError()
 	if err != nil {
 		*a = b.refuse(a.Owner, err)
 	}
 	return err != nil
 }
 
-// isLocked refuses to write over an intent, which is left from a map with several copies.
-func (b *batch) isLocked(a *events.Answer, r *events.Request, current *events.Record) bool {
+// refuseIfLocked refuses to write over an intent, which is left from a map with several copies.
+func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *events.Record) bool {
 	locked := isLocked(r, current)
 	if locked {
 		*a = b.refuse(a.Owner, errLocked)
@@ -175,8 +175,8 @@ func (b *batch) isLocked(a *events.Answer, r *events.Request, current *events.Re
 	return locked
 }
 
-// wrote notes a record for the events. An intent changes nothing for watchers, nor does a restored record.
-func (b *batch) wrote(next *events.Record, r *events.Request, restored bool) {
+// recordWrite notes a record for the events. An intent changes nothing for watchers, nor does a restored record.
+func (b *batch) recordWrite(next *events.Record, r *events.Request, restored bool) {
 	if b.node.noteIntent(next); !next.IsIntent() && !restored {
 		b.written = append(b.written, written{*next, r.ID})
 	}
@@ -205,15 +205,15 @@ func (b *batch) finish(err error) {
 		}
 		b.node.Notify(events.Event{ID: clock.EventID(now), Type: t, Request: r.request, Value: r.Value}.About(r.Record))
 	}
-	if b.ended {
-		b.node.ended(b.answer)
+	if b.sawExpiry {
+		b.node.afterExpiryIsDurable(b.answer)
 		return
 	}
 	b.answer() // last: the records lie in a buffer that is used again after it
 }
 
 func (b *batch) answer() {
-	b.node.answered(b.op, b.reqs, b.answers, b.begun)
+	b.node.observe(b.op, b.reqs, b.answers, b.start)
 	b.reply(b.answers)
 	b.free()
 }

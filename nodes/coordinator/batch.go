@@ -16,38 +16,38 @@ import (
 // question; questions are numbered in the order of asking, from 0 on. It is for one
 // goroutine.
 type Batch struct {
-	shared        *Coordinator
-	answerEarlier func()
-	giveUp        func()
+	coord        *Coordinator
+	flushEarlier func()
+	giveUp       func()
 
-	roster    *roster // by the map that was in force when it asked first; nil: it has not
-	changing  bool    // the map, see again
-	questions []batchItem
-	slots     []slot
-	open      []*group // by the index of the node; nil where nothing is to be sent
-	used      []*group // sent or open
-	spare     []*group
-	left      atomic.Int32  // groups without answers, and one until Wait
-	wake      chan struct{} // holds a token when left has come to zero, now or before
-	failed    atomic.Bool   // some group has no answers
-	silent    []overdue     // who did not answer in time something of what came together
+	roster      *roster // by the map that was in force when it asked first; nil: it has not
+	changing    bool    // the map, see again
+	items       []batchItem
+	slots       []slot
+	open        []*group // by the index of the node; nil where nothing is to be sent
+	used        []*group // sent or open
+	spare       []*group
+	outstanding atomic.Int32  // groups without answers, and one until Wait
+	wake        chan struct{} // holds a token when left has come to zero, now or before
+	failed      atomic.Bool   // some group has no answers
+	timeouts    []nodeTimeout // who did not answer in time something of what came together
 
-	expected   int  // bytes of values that come back behind writes
-	taken      int  // of the room for values, in units of groupRoom
-	ahead      int  // of the same room, for gets that are decided before their turn
-	holdsWhole bool // room for a value that had none
-	starved    bool // there was none in time
-	fetching   bool // such a value
+	expectedBytes int  // bytes of values that come back behind writes
+	heldUnits     int  // of the room for values, in units of groupRoom
+	aheadUnits    int  // of the same room, for gets that are decided before their turn
+	holdsFallback bool // room for a value that had none
+	starved       bool // there was none in time
+	fetching      bool // such a value
 
-	keys   []ordered // that requests behind must be checked against
-	reads  int       // of keys
+	keys   []trackedKey // that requests behind must be checked against
+	reads  int          // of keys
 	writes int
 	mixed  bool // reads at other nodes come in the order of the writes
 
 	lateReads map[string]lateRead // by key
 
-	looks     int       // for whether nodes go by the same map
-	lookUntil time.Time // there are no more
+	mapRetries    int       // for whether nodes go by the same map
+	mapRetryUntil time.Time // there are no more
 }
 
 // batchItem is one request for one key to all its owners.
@@ -71,31 +71,31 @@ type slot struct {
 
 // group is one message to one node.
 type group struct {
-	batch    *Batch
-	node     *node
-	index    int // of the node
-	op       events.Op
-	reqs     []events.Request
-	bytes    int
-	values   int                    // that may come back and cannot be asked for again
-	weight   int64                  // of the room for writes
-	await    func(done func(error)) // asks instead, see [Batch.Await]
-	answers  []events.Answer
-	room     []events.Answer // empty, for those of this node
-	err      error           // no answers came: maybe a *[NoAnswer]
-	sent     time.Time       // to another node
-	sole     bool            // nobody else can be asked for some of it
-	over     atomic.Bool     // it is answered, or not waited for any more
-	answered atomic.Bool     // and may be read
-	silent   bool            // it was not answered, and may be later
-	replied  func([]events.Answer)
-	heard    func([]events.Answer, error)
-	awaited  func(error)
+	batch     *Batch
+	node      *node
+	index     int // of the node
+	op        events.Op
+	reqs      []events.Request
+	bytes     int
+	values    int                    // that may come back and cannot be asked for again
+	weight    int64                  // of the room for writes
+	await     func(done func(error)) // asks instead, see [Batch.Await]
+	answers   []events.Answer
+	answerBuf []events.Answer // empty, for those of this node
+	err       error           // no answers came: maybe a *[NoAnswer]
+	sent      time.Time       // to another node
+	required  bool            // nobody else can be asked for some of it
+	closed    atomic.Bool     // it is answered, or not waited for any more
+	answered  atomic.Bool     // and may be read
+	abandoned bool            // it was not answered, and may be later
+	onLocal   func([]events.Answer)
+	onReply   func([]events.Answer, error)
+	onAwait   func(error)
 }
 
 const (
 	MaxValues     = 64   // old values held at once; so many fit one message
-	maxQuestions  = 4096 // open at once: a node takes so many writes from each of several callers
+	maxItems      = 4096 // open at once: a node takes so many writes from each of several callers
 	maxGroup      = 256
 	maxGroupBytes = 1 << 20
 )
@@ -105,17 +105,17 @@ const (
 // lets them go, see [Batch.ReleaseValues]. giveUp is called when there is no room for a value
 // in time: the caller is to be left.
 func (c *Coordinator) NewBatch(answerEarlier, giveUp func()) *Batch {
-	b := &Batch{shared: c, answerEarlier: answerEarlier, giveUp: giveUp, wake: make(chan struct{}, 1)}
-	b.left.Store(1)
+	b := &Batch{coord: c, flushEarlier: answerEarlier, giveUp: giveUp, wake: make(chan struct{}, 1)}
+	b.outstanding.Store(1)
 	return b
 }
 
 // Len is how many questions there are.
-func (b *Batch) Len() int { return len(b.questions) }
+func (b *Batch) Len() int { return len(b.items) }
 
 // Full reports whether what was asked is to be answered before more is.
 func (b *Batch) Full() bool {
-	return len(b.questions) >= maxQuestions || b.expected >= groupRoom || b.taken >= MaxValues
+	return len(b.items) >= maxItems || b.expectedBytes >= budgetUnit || b.heldUnits >= MaxValues
 }
 
 // Submit puts r to every owner of its key. What no node would take is not sent to one.
@@ -124,100 +124,100 @@ func (b *Batch) Submit(op events.Op, r events.Request) {
 		b.Refuse(op, err)
 		return
 	}
-	b.begin()
+	b.initRoster()
 	if r.Old {
-		b.reserve()
+		b.reserveValue()
 	}
-	b.questions = append(b.questions, batchItem{op: op, req: r, owned: true})
-	b.ask(len(b.questions) - 1)
+	b.items = append(b.items, batchItem{op: op, req: r, owned: true})
+	b.dispatch(len(b.items) - 1)
 }
 
-// ask asks for question i, by the map that the batch goes by.
-func (b *Batch) ask(i int) {
+// dispatch asks for question i, by the map that the batch goes by.
+func (b *Batch) dispatch(i int) {
 	var room [8]int
-	q, by := &b.questions[i], b.roster
+	q, by := &b.items[i], b.roster
 	q.req.Map, q.req.To = by.m.ID(), "" // by another map nobody may have to coordinate it
 	op, r, owners := q.op, q.req, by.m.Owners(q.req.Key, room[:0])
 	copies, remote := by.m.Copies() > 1, len(owners) > 1 || owners[0] != by.self
 	if copies { // a write must not overtake reads at the others
-		owners = b.shared.preferred(by.m, owners, kindOf(op, &r))
+		owners = b.coord.preferred(by.m, owners, kindOf(op, &r))
 		remote = op != events.OpGet || owners[0] != by.self
 	}
 	op = b.order(i, op, &r, remote)
 	q.decision = nil // it rests on the answers to an earlier try
 	switch {
 	case b.roster != by: // what was asked earlier had to be asked again
-		b.ask(i)
+		b.dispatch(i)
 		return
 	case copies && op != events.OpGet:
-		owners = b.coordinator(i, owners)
+		owners = b.pickCoordinator(i, owners)
 		fallthrough
 	case copies:
-		b.askCopies(q, op, r, owners)
+		b.dispatchReplicated(q, op, r, owners)
 		return
 	}
 	q.first, q.n = len(b.slots), len(owners)
 	for i, node := range owners {
 		r.Owner = int32(i + 1)
 		at := b.enqueue(node, op, &r)
-		at.group.sole = at.group.sole || len(owners) == 1
+		at.group.required = at.group.required || len(owners) == 1
 		b.slots = append(b.slots, at)
 	}
 }
 
 // SubmitLocal puts the requests of one message to this node alone.
 func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
-	b.begin()
+	b.initRoster()
 	if op.Lists() {
 		b.Wait() // what was written before is listed
-		b.question(op, b.enqueue(b.roster.self, op, &reqs[0]))
+		b.addItem(op, b.enqueue(b.roster.self, op, &reqs[0]))
 		b.Wait()
 		return
 	}
-	room := readsRoom
+	room := maxOrderedReadBytes
 	for i := range reqs {
 		r := &reqs[i]
 		if r.Old {
-			b.reserve()
+			b.reserveValue()
 		}
 		if r.Update == events.UpdateRead { // of one message they must fit one answer
-			r.Limit = min(cmp.Or(r.Limit, events.MaxValue), max(room, unsureRoom))
+			r.Limit = min(cmp.Or(r.Limit, events.MaxValue), max(room, unknownSizeLimit))
 			room -= r.Limit
-			b.expected += r.Limit
+			b.expectedBytes += r.Limit
 		}
 		if len(r.Other) > 0 {
 			b.orderWrite(maphash.Bytes(hashSeed, r.Other), false)
-			b.note(ordered{hash: maphash.Bytes(hashSeed, r.Other), question: len(b.questions), write: true, size: unsure})
+			b.trackKey(trackedKey{hash: maphash.Bytes(hashSeed, r.Other), item: len(b.items), write: true, size: unknownSize})
 		}
 		q := batchItem{op: op, req: *r, n: 1}
-		asked := b.order(len(b.questions), op, r, false)
+		asked := b.order(len(b.items), op, r, false)
 		q.first = len(b.slots)
-		b.questions = append(b.questions, q)
+		b.items = append(b.items, q)
 		b.slots = append(b.slots, b.enqueue(b.roster.self, asked, r))
 	}
 }
 
 // Refuse asks nobody: this node's refusal is the answer.
 func (b *Batch) Refuse(op events.Op, err error) {
-	b.begin()
+	b.initRoster()
 	g := b.newGroup(b.roster.self, "")
-	g.answers = []events.Answer{b.shared.Node.Refuse(err)}
-	b.question(op, slot{g, 0})
+	g.answers = []events.Answer{b.coord.Node.Refuse(err)}
+	b.addItem(op, slot{g, 0})
 }
 
 // Await asks the node called name by a way of the caller's own: start is called, once the
 // node may be sent so many writes, and calls what it is given when that is answered, or with
 // why it is not, see [Batch.Failure].
 func (b *Batch) Await(name string, op events.Op, writes int, start func(done func(error))) {
-	b.begin()
+	b.initRoster()
 	if op != events.OpPut && op != events.OpDelete {
-		b.reserve()
+		b.reserveValue()
 	}
 	node := b.roster.index(name)
 	if node < 0 {
 		g := b.newGroup(b.roster.self, op)
 		g.err = &NoAnswer{Cause: fmt.Errorf("the map has no node %q", name)}
-		b.question(op, slot{g, 0})
+		b.addItem(op, slot{g, 0})
 		return
 	}
 	if g := b.open[node]; g != nil {
@@ -228,13 +228,13 @@ func (b *Batch) Await(name string, op events.Op, writes int, start func(done fun
 	if op.Writes() {
 		g.weight = int64(writes)
 	}
-	b.question(op, slot{g, 0})
+	b.addItem(op, slot{g, 0})
 	b.send(g)
 }
 
-// question notes that the answer will stand in one slot.
-func (b *Batch) question(op events.Op, answer slot) {
-	b.questions = append(b.questions, batchItem{op: op, first: len(b.slots), n: 1})
+// addItem notes that the answer will stand in one slot.
+func (b *Batch) addItem(op events.Op, answer slot) {
+	b.items = append(b.items, batchItem{op: op, first: len(b.slots), n: 1})
 	b.slots = append(b.slots, answer)
 }
 
@@ -265,7 +265,7 @@ func (b *Batch) newGroup(node int, op events.Op) *group {
 		g, b.spare = b.spare[last], b.spare[:last]
 	} else {
 		g = &group{batch: b}
-		g.replied, g.heard, g.awaited = g.setAnswers, g.setHeard, g.setAwaited
+		g.onLocal, g.onReply, g.onAwait = g.completeLocal, g.complete, g.completeAwait
 	}
 	g.node, g.index, g.op = b.roster.nodes[node], node, op
 	b.used = append(b.used, g)
@@ -275,39 +275,39 @@ func (b *Batch) newGroup(node int, op events.Op) *group {
 // send asks one node what its group holds.
 func (b *Batch) send(g *group) {
 	b.open[g.index] = nil
-	b.left.Add(1)
+	b.outstanding.Add(1)
 	if g.op == events.OpGet && g.await == nil {
-		b.limit(g)
+		b.limitReply(g)
 	}
 	switch {
-	case g.op.Writes() && !b.letWrite(g):
-		g.heard(nil, &NoAnswer{Cause: errClosing})
+	case g.op.Writes() && !b.acquireWrites(g):
+		g.onReply(nil, &NoAnswer{Cause: errClosing})
 	case g.index == b.roster.self:
-		g.room = slices.Grow(g.room, len(g.reqs))
-		b.shared.Proposer.DoUnbounded(g.op, g.reqs, g.room, g.replied)
-	case b.isSilent(g):
-		g.heard(nil, &NoAnswer{Cause: errSilent})
-	case b.shared.isDown(g.node.name):
-		g.heard(nil, &NoAnswer{Cause: errDown})
+		g.answerBuf = slices.Grow(g.answerBuf, len(g.reqs))
+		b.coord.Proposer.DoUnbounded(g.op, g.reqs, g.answerBuf, g.onLocal)
+	case b.timedOut(g):
+		g.onReply(nil, &NoAnswer{Cause: errUnresponsive})
+	case b.coord.isDown(g.node.name):
+		g.onReply(nil, &NoAnswer{Cause: errDown})
 	case g.await != nil:
-		g.await(g.awaited)
+		g.await(g.onAwait)
 	default:
-		g.sent = b.shared.Node.Clock.Now()
-		g.node.peer.Send(g.op, g.reqs, g.heard)
+		g.sent = b.coord.Node.Clock.Now()
+		g.node.peer.Send(g.op, g.reqs, g.onReply)
 	}
 }
 
-// setAnswers takes what this node answers.
-func (g *group) setAnswers(answers []events.Answer) { g.setHeard(answers, nil) }
+// completeLocal takes what this node answers.
+func (g *group) completeLocal(answers []events.Answer) { g.complete(answers, nil) }
 
-func (g *group) setAwaited(err error) { g.setHeard(nil, err) }
+func (g *group) completeAwait(err error) { g.complete(nil, err) }
 
-// setHeard takes what a node answers.
-func (g *group) setHeard(answers []events.Answer, err error) {
+// complete takes what a node answers.
+func (g *group) complete(answers []events.Answer, err error) {
 	if g.op == events.OpGet && !g.sent.IsZero() {
-		g.node.heard(kindGet, g.sent, err)
+		g.node.recordAnswer(kindGet, g.sent, err)
 	}
-	if !g.over.CompareAndSwap(false, true) {
+	if !g.closed.CompareAndSwap(false, true) {
 		return
 	}
 	if g.answers = answers; err != nil {
@@ -315,8 +315,8 @@ func (g *group) setHeard(answers []events.Answer, err error) {
 		g.batch.failed.Store(true)
 	}
 	g.answered.Store(true)
-	g.wrote()
-	if b := g.batch; b.left.Add(-1) == 0 {
+	g.releaseWrites()
+	if b := g.batch; b.outstanding.Add(-1) == 0 {
 		select {
 		case b.wake <- struct{}{}:
 		default:
@@ -331,12 +331,12 @@ func (b *Batch) Wait() {
 			b.send(g)
 		}
 	}
-	for b.left.Add(-1); b.left.Load() > 0; {
-		b.shared.Await(b.wake, b.patience())
-		b.leaveSilent()
+	for b.outstanding.Add(-1); b.outstanding.Load() > 0; {
+		b.coord.Await(b.wake, b.hedgeDelay())
+		b.abandonLate()
 	}
-	b.left.Store(1)
-	b.noteSilence()
+	b.outstanding.Store(1)
+	b.recordTimeouts()
 }
 
 // answer is what the node said, or why nothing came.
@@ -349,7 +349,7 @@ func (s slot) answer() (events.Answer, error) {
 
 // ReleaseValues lets go of the values that answer questions from to before to.
 func (b *Batch) ReleaseValues(from, to int) {
-	for _, q := range b.questions[from:to] {
+	for _, q := range b.items[from:to] {
 		for _, at := range b.slots[q.first : q.first+q.n] {
 			if at.index < len(at.group.answers) {
 				at.group.answers[at.index].Value = nil
@@ -362,27 +362,27 @@ func (b *Batch) ReleaseValues(from, to int) {
 // be answered.
 func (b *Batch) Reset() {
 	for _, g := range b.used {
-		if g.silent { // it may be answered yet
+		if g.abandoned { // it may be answered yet
 			continue
 		}
 		clear(g.reqs)
-		clear(g.room[:min(len(g.answers), cap(g.room))])
-		*g = group{batch: b, reqs: g.reqs[:0], room: g.room, replied: g.replied, heard: g.heard, awaited: g.awaited}
+		clear(g.answerBuf[:min(len(g.answers), cap(g.answerBuf))])
+		*g = group{batch: b, reqs: g.reqs[:0], answerBuf: g.answerBuf, onLocal: g.onLocal, onReply: g.onReply, onAwait: g.onAwait}
 		b.spare = append(b.spare, g)
 	}
 	clear(b.used)
-	clear(b.questions)
+	clear(b.items)
 	clear(b.slots)
-	b.used, b.questions, b.slots = b.used[:0], b.questions[:0], b.slots[:0]
-	b.roster, b.expected, b.mixed, b.looks, b.lateReads = nil, 0, false, 0, nil
-	b.forgetKeys()
-	b.release()
-	if cap(b.questions) > maxQuestions { // after a command with very many keys
+	b.used, b.items, b.slots = b.used[:0], b.items[:0], b.slots[:0]
+	b.roster, b.expectedBytes, b.mixed, b.mapRetries, b.lateReads = nil, 0, false, 0, nil
+	b.clearKeys()
+	b.releaseBudget()
+	if cap(b.items) > maxItems { // after a command with very many keys
 		b.ReleaseBuffers()
 	}
 }
 
 // ReleaseBuffers gives back the memory of a batch that was reset, until it is used again.
 func (b *Batch) ReleaseBuffers() {
-	b.questions, b.slots, b.used, b.spare, b.keys = nil, nil, nil, nil, nil
+	b.items, b.slots, b.used, b.spare, b.keys = nil, nil, nil, nil, nil
 }

@@ -24,24 +24,24 @@ const (
 // requeue puts the requests of a run that has met an intent back in front, so that they keep their order. Those whose
 // time is over stay in the run, and are answered busy. mu must be held.
 func (g *register) requeue(r *proposal) {
-	if !r.present.record.IsIntent() {
+	if !r.current.record.IsIntent() {
 		g.blocker.paused = false
 		return
 	}
-	if !r.finished || r.requests[0].r.Raw {
+	if !r.succeeded || r.requests[0].r.Raw {
 		return
 	}
-	now := g.rounds.Node.Clock.Now()
+	now := g.proposer.Node.Clock.Now()
 	var overdue, blocked []*request
 	for _, q := range r.requests {
-		if q.until.Sub(now) < 2*pollBlocked {
+		if q.deadline.Sub(now) < 2*pollBlocked {
 			overdue = append(overdue, q)
 		} else {
 			blocked = append(blocked, q)
 		}
 	}
 	r.requests, g.waiting = overdue, slices.Concat(blocked, g.waiting)
-	g.pause(r.present.record.Writing(), now)
+	g.pause(r.current.record.Writing(), now)
 }
 
 // pause lets requests wait for the intent of version v, and resolves it if it stays. mu must be held.
@@ -52,23 +52,23 @@ func (g *register) pause(v events.Version, now time.Time) {
 	}
 	if now.Sub(b.since) >= resolveAfter {
 		b.since = now
-		g.rounds.After(0, func() { g.rounds.Resolve(g.key) })
+		g.proposer.After(0, func() { g.proposer.Resolve(g.key) })
 	}
-	g.rounds.After(pollBlocked, func() {
+	g.proposer.After(pollBlocked, func() {
 		g.mu.Lock()
 		b.paused = false
-		g.unlock()
+		g.unlockAndRun()
 	})
 }
 
-// beginRaw begins the first raw request that waits, if there is one. It is folded with no other: watchers hear only of
+// nextRawProposal begins the first raw request that waits, if there is one. It is folded with no other: watchers hear only of
 // the last write of a run, and nothing of an intent.
-func (g *register) beginRaw() *proposal {
+func (g *register) nextRawProposal() *proposal {
 	i := slices.IndexFunc(g.waiting, func(q *request) bool { return q.r.Raw })
 	if i < 0 {
 		return nil
 	}
 	q := g.waiting[i]
 	g.waiting = slices.Delete(g.waiting, i, i+1)
-	return newRun(g, []*request{q})
+	return newProposal(g, []*request{q})
 }

@@ -15,27 +15,27 @@ import (
 // that may come back, and by the writes that wait for a disk. Each batch has a
 // little of its own besides, so that none waits for others to do small things.
 const (
-	valuesRoom = 64 << 20 // for values that were asked for without waiting
-	wholeRoom  = 32 << 20 // for those that had no room there: whoever holds some waits for nobody but its caller
-	writesRoom = 16_384   // writes that a node has waiting, each node
+	valueBudget      = 64 << 20 // for values that were asked for without waiting
+	fallbackBudget   = 32 << 20 // for those that had no room there: whoever holds some waits for nobody but its caller
+	maxWritesPerNode = 16_384   // writes that a node has waiting, each node
 
-	groupRoom  = 1 << 20       // for the values of one message: any one fits
-	leastRoom  = 32 << 10      // that it has in any case
-	readsRoom  = 2 * groupRoom // for values of known size that are read behind writes
-	maxRooms   = 4             // of groupRoom, for what one batch asks together
-	maxAhead   = 32            // of groupRoom, for gets that are decided before their turn
-	unsureRoom = 16 << 10      // for a value whose size nobody knows, read behind a write
+	budgetUnit          = 1 << 20        // for the values of one message: any one fits
+	minReplySize        = 32 << 10       // that it has in any case
+	maxOrderedReadBytes = 2 * budgetUnit // for values of known size that are read behind writes
+	maxUnitsPerBatch    = 4              // of groupRoom, for what one batch asks together
+	maxUnitsAhead       = 32             // of groupRoom, for gets that are decided before their turn
+	unknownSizeLimit    = 16 << 10       // for a value whose size nobody knows, read behind a write
 )
 
 // budget is the room that all batches share.
 type budget struct {
-	values counter
-	whole  *semaphore.Weighted
+	values   counter
+	fallback *semaphore.Weighted
 }
 
 func newBudget() *budget {
-	b := &budget{whole: semaphore.NewWeighted(wholeRoom)}
-	b.values.left.Store(valuesRoom)
+	b := &budget{fallback: semaphore.NewWeighted(fallbackBudget)}
+	b.values.left.Store(valueBudget)
 	return b
 }
 
@@ -55,112 +55,112 @@ func (c *counter) tryAcquire(n int64) bool {
 // release gives n back.
 func (c *counter) release(n int64) { c.left.Add(n) }
 
-// limit says how many bytes of values may come back to a group of gets.
-func (b *Batch) limit(g *group) {
-	room := leastRoom
+// limitReply says how many bytes of values may come back to a group of gets.
+func (b *Batch) limitReply(g *group) {
+	room := minReplySize
 	switch {
 	case b.fetching:
-		room = groupRoom
-	case b.taken < maxRooms && b.shared.budget.values.tryAcquire(groupRoom):
-		b.taken++
-		room = groupRoom
+		room = budgetUnit
+	case b.heldUnits < maxUnitsPerBatch && b.coord.budget.values.tryAcquire(budgetUnit):
+		b.heldUnits++
+		room = budgetUnit
 	}
-	if room == groupRoom && len(g.reqs) == 1 { // it fits anyway
+	if room == budgetUnit && len(g.reqs) == 1 { // it fits anyway
 		room = 0
 	}
 	g.reqs[0].Limit = room
 }
 
-// reserve makes sure that there is room for one more answer of any size that
+// reserveValue makes sure that there is room for one more answer of any size that
 // cannot be asked for again. It may answer first what was asked before.
-func (b *Batch) reserve() {
-	if b.taken < MaxValues && b.shared.budget.values.tryAcquire(groupRoom) {
-		b.taken++
+func (b *Batch) reserveValue() {
+	if b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit) {
+		b.heldUnits++
 		return
 	}
 	b.Wait()
-	b.forgetKeys()
-	b.answerEarlier()
-	b.release()
-	b.takeWhole()
+	b.clearKeys()
+	b.flushEarlier()
+	b.releaseBudget()
+	b.acquireFallback()
 }
 
-// roomAhead reports whether the batch has room, or gets it at once, for n values that come before their turn.
-func (b *Batch) roomAhead(n int) bool {
-	if b.ahead < min(n, maxAhead) && b.shared.budget.values.tryAcquire(groupRoom) {
-		b.ahead++
+// reserveAhead reports whether the batch has room, or gets it at once, for n values that come before their turn.
+func (b *Batch) reserveAhead(n int) bool {
+	if b.aheadUnits < min(n, maxUnitsAhead) && b.coord.budget.values.tryAcquire(budgetUnit) {
+		b.aheadUnits++
 	}
-	return n <= b.ahead
+	return n <= b.aheadUnits
 }
 
-// takeWhole waits for room for one value of any size, as long as others need to
+// acquireFallback waits for room for one value of any size, as long as others need to
 // take theirs. A caller for whom there is none in time is given up.
-func (b *Batch) takeWhole() bool {
-	if b.holdsWhole || b.starved {
+func (b *Batch) acquireFallback() bool {
+	if b.holdsFallback || b.starved {
 		return !b.starved
 	}
-	b.holdsWhole = b.waitForWhole()
-	if !b.holdsWhole {
+	b.holdsFallback = b.waitForFallback()
+	if !b.holdsFallback {
 		b.starved = true
 		b.giveUp()
 	}
-	return b.holdsWhole
+	return b.holdsFallback
 }
 
-// waitForWhole takes room that others must give back first, if they do in time.
-func (b *Batch) waitForWhole() bool {
-	if b.shared.budget.whole.TryAcquire(groupRoom) {
+// waitForFallback takes room that others must give back first, if they do in time.
+func (b *Batch) waitForFallback() bool {
+	if b.coord.budget.fallback.TryAcquire(budgetUnit) {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(b.shared.Context, b.shared.Patience)
+	ctx, cancel := context.WithTimeout(b.coord.Context, b.coord.Patience)
 	defer cancel()
-	return b.shared.budget.whole.Acquire(ctx, groupRoom) == nil
+	return b.coord.budget.fallback.Acquire(ctx, budgetUnit) == nil
 }
 
-// release gives back the room for values that are answered.
-func (b *Batch) release() {
-	if b.taken+b.ahead > 0 {
-		b.shared.budget.values.release(int64(b.taken+b.ahead) * groupRoom)
-		b.taken, b.ahead = 0, 0
+// releaseBudget gives back the room for values that are answered.
+func (b *Batch) releaseBudget() {
+	if b.heldUnits+b.aheadUnits > 0 {
+		b.coord.budget.values.release(int64(b.heldUnits+b.aheadUnits) * budgetUnit)
+		b.heldUnits, b.aheadUnits = 0, 0
 	}
-	if b.holdsWhole {
-		b.shared.budget.whole.Release(groupRoom)
-		b.holdsWhole = false
+	if b.holdsFallback {
+		b.coord.budget.fallback.Release(budgetUnit)
+		b.holdsFallback = false
 	}
 }
 
-// hadNoRoom reports whether the answer to a get lacks a value that it would have.
-func hadNoRoom(a *events.Answer) bool { return a.Bytes > 0 && a.Code == events.ErrTooLarge }
+// isValueOmitted reports whether the answer to a get lacks a value that it would have.
+func isValueOmitted(a *events.Answer) bool { return a.Bytes > 0 && a.Code == events.ErrTooLarge }
 
 // ValueOmitted reports whether a node's answer to question i lacks the value, for want of
 // room beside others: [Batch.Outcome] asks for it again, alone.
-func (b *Batch) ValueOmitted(i int) bool { return b.lacks(&b.questions[i]) }
+func (b *Batch) ValueOmitted(i int) bool { return b.valueOmitted(&b.items[i]) }
 
-func (b *Batch) lacks(q *batchItem) bool {
+func (b *Batch) valueOmitted(q *batchItem) bool {
 	if q.op != events.OpGet {
 		return false
 	}
 	for i := q.first; i < q.first+q.n; i++ {
-		if at := &b.slots[i]; at.group.answers != nil && hadNoRoom(&at.group.answers[at.index]) {
+		if at := &b.slots[i]; at.group.answers != nil && isValueOmitted(&at.group.answers[at.index]) {
 			return true
 		}
 	}
 	return false
 }
 
-var errNoRoom = errors.New("no room for a value in time")
+var errNoBudget = errors.New("no room for a value in time")
 
-// fetch asks again, alone, for a value that had no room beside others.
-func (b *Batch) fetch(q *batchItem) error {
-	if !b.takeWhole() {
-		return errNoRoom
+// refetch asks again, alone, for a value that had no room beside others.
+func (b *Batch) refetch(q *batchItem) error {
+	if !b.acquireFallback() {
+		return errNoBudget
 	}
 	if q.owned && q.req.Map != b.roster.m.ID() {
 		return fmt.Errorf("%w: what it was asked by is not in force any more", events.ErrStaleMap)
 	}
 	for i := range q.n {
 		at := &b.slots[q.first+i]
-		if at.group.answers == nil || !hadNoRoom(&at.group.answers[at.index]) {
+		if at.group.answers == nil || !isValueOmitted(&at.group.answers[at.index]) {
 			continue
 		}
 		if b.rewritten(q) {
@@ -169,16 +169,16 @@ func (b *Batch) fetch(q *batchItem) error {
 		}
 		b.fetching = true
 		*at = b.enqueue(b.roster.index(at.group.node.name), events.OpGet, &q.req)
-		at.group.sole = at.group.sole || q.n == 1 && q.need == 0
+		at.group.required = at.group.required || q.n == 1 && q.need == 0
 		b.Wait()
 		b.fetching = false
 	}
 	return nil
 }
 
-// letWrite waits until a node may be sent so many more writes: meanwhile the caller
+// acquireWrites waits until a node may be sent so many more writes: meanwhile the caller
 // is not served.
-func (b *Batch) letWrite(g *group) bool {
+func (b *Batch) acquireWrites(g *group) bool {
 	if g.await == nil {
 		g.weight = 0
 		for i := range g.reqs {
@@ -191,15 +191,15 @@ func (b *Batch) letWrite(g *group) bool {
 	if g.node.writes.TryAcquire(g.weight) {
 		return true
 	}
-	if err := g.node.writes.Acquire(b.shared.Context, g.weight); err != nil {
+	if err := g.node.writes.Acquire(b.coord.Context, g.weight); err != nil {
 		g.weight = 0
 		return false
 	}
 	return true
 }
 
-// wrote gives back the room of a group of writes, which is answered.
-func (g *group) wrote() {
+// releaseWrites gives back the room of a group of writes, which is answered.
+func (g *group) releaseWrites() {
 	if g.op.Writes() && g.weight > 0 {
 		g.node.writes.Release(g.weight)
 	}

@@ -87,7 +87,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if m.Index(c.Node.Name) < 0 {
 		return m, fmt.Errorf("%w: %s has no place in the cluster", events.ErrRefused, c.Node.Name)
 	}
-	if err := follows(wanted, m); err != nil {
+	if err := checkSuccessor(wanted, m); err != nil {
 		return m, err
 	}
 	for _, name := range m.NeedHashTags(wanted) {
@@ -97,7 +97,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 				events.ErrRefused, name)
 		}
 	}
-	decided, err := c.decide(m, wanted.After(m))
+	decided, err := c.decideMap(m, wanted.After(m))
 	if err != nil {
 		return m, err
 	}
@@ -110,8 +110,8 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	return decided, nil
 }
 
-// follows refuses what cannot be the next map.
-func follows(next, m *placement.Map) error {
+// checkSuccessor refuses what cannot be the next map.
+func checkSuccessor(next, m *placement.Map) error {
 	if next.Name() != m.Name() {
 		return fmt.Errorf("%w: it is of cluster %q, not %q", events.ErrWrongCluster, next.Name(), m.Name())
 	}
@@ -121,8 +121,8 @@ func follows(next, m *placement.Map) error {
 	return nil
 }
 
-// decide has all nodes of m agree on the map that follows it.
-func (c *Proposer) decide(m, next *placement.Map) (*placement.Map, error) {
+// decideMap has all nodes of m agree on the map that follows it.
+func (c *Proposer) decideMap(m, next *placement.Map) (*placement.Map, error) {
 	value, err := json.Marshal(next.Cluster())
 	if err != nil {
 		return nil, fmt.Errorf("encode map %s: %w", next.ID(), err)
@@ -130,7 +130,7 @@ func (c *Proposer) decide(m, next *placement.Map) (*placement.Map, error) {
 	done := make(chan events.Answer, 1)
 	r := events.Request{Update: events.UpdateSet, If: events.IfAbsent, Old: true, Value: value, Map: m.ID(),
 		Level: events.LevelQuorum}
-	c.queue(&request{op: events.OpUpdate, r: r, until: c.until(&r), reply: func(a events.Answer) { done <- a }})
+	c.enqueue(&request{op: events.OpUpdate, r: r, deadline: c.deadline(&r), reply: func(a events.Answer) { done <- a }})
 	a := <-done
 	switch {
 	case a.Code != "":

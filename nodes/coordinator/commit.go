@@ -70,7 +70,7 @@ func (t *transaction) validate(i int, done func(error)) {
 
 // plan makes the intents.
 func (t *transaction) plan() error {
-	node := t.shared.Node
+	node := t.coord.Node
 	id := node.Clock.Next()
 	t.intents = make([]intent, len(t.changes))
 	primary := &t.intents[0]
@@ -159,13 +159,13 @@ func (t *transaction) releaseAll(committed bool, outcome error) {
 
 // rawKeys reads and writes keys whether they hold an intent or a value.
 type rawKeys struct {
-	shared *Coordinator
-	level  events.Level
+	coord *Coordinator
+	level events.Level
 }
 
 func (k rawKeys) do(op events.Op, r events.Request, reply func(events.Answer, error)) {
 	r.Raw, r.Level = true, k.level
-	k.shared.Do(op, r, 0, reply)
+	k.coord.Do(op, r, 0, reply)
 }
 
 // update gives the version that r has written. The error is [ErrConflict] if its condition does not hold.
@@ -193,8 +193,8 @@ func (k rawKeys) release(in *intent, committed bool, done func(error)) {
 	})
 }
 
-// maxAtOnce is how many keys of a transaction are asked for at the same time.
-const maxAtOnce = 256
+// maxParallelKeys is how many keys of a transaction are asked for at the same time.
+const maxParallelKeys = 256
 
 // forEach runs n tasks, a limited number at once, and then calls done with the first error. After an error it begins no
 // further group.
@@ -205,7 +205,7 @@ func forEach(n int, task func(i int, done func(error)), done func(error)) {
 	}
 	var mu sync.Mutex
 	var failed error
-	rest := max(0, n-maxAtOnce)
+	rest := max(0, n-maxParallelKeys)
 	running := n - rest
 	for i := rest; i < n; i++ {
 		task(i, func(err error) {

@@ -67,7 +67,7 @@ func New(o Options) *Coordinator {
 		o.Proposer = NewProposer(ProposerOptions{Node: o.Node, Peer: o.Peer, Timeout: o.Timeout})
 	}
 	if o.Timeout <= 0 {
-		o.Timeout = writeWithin
+		o.Timeout = writeTimeout
 	}
 	if o.Await == nil {
 		o.Await = o.await
@@ -90,9 +90,9 @@ func (o Options) await(event <-chan struct{}, atMost time.Duration) {
 }
 
 var (
-	errClosing = errors.New("this node is closing")
-	errSilent  = errors.New("it has just not answered in time") // why a node is not asked
-	errDown    = errors.New("it is down")                       // the same
+	errClosing      = errors.New("this node is closing")
+	errUnresponsive = errors.New("it has just not answered in time") // why a node is not asked
+	errDown         = errors.New("it is down")                       // the same
 )
 
 // NoAnswerError says what it means that a node did not answer a request for op.

@@ -9,10 +9,10 @@ import (
 	"dht/nodes/placement"
 )
 
-// askCopies asks for a key with several copies: a write its coordinator, a get as many
+// dispatchReplicated asks for a key with several copies: a write its coordinator, a get as many
 // owners as must agree, and this node first where it is one of them. A get of what this
 // pipeline writes goes the way of the writes.
-func (b *Batch) askCopies(q *batchItem, op events.Op, r events.Request, owners []int) {
+func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request, owners []int) {
 	q.n, q.need, q.first = 1, 0, len(b.slots)
 	if op == events.OpGet {
 		q.need = quorum.Needed(r.Level, len(owners))
@@ -29,7 +29,7 @@ func (b *Batch) askCopies(q *batchItem, op events.Op, r events.Request, owners [
 	for i, node := range owners[:q.n] {
 		r.Head = r.Head || i > 0 // one value is enough
 		at := b.enqueue(node, op, &r)
-		at.group.sole = at.group.sole || q.need == len(owners)
+		at.group.required = at.group.required || q.need == len(owners)
 		b.slots = append(b.slots, at)
 	}
 }
@@ -53,40 +53,40 @@ func (b *Batch) agreed(q *batchItem) *events.Answer {
 	return first
 }
 
-// coordinator puts the owner in front that is to coordinate the write of question i: the first one that
+// pickCoordinator puts the owner in front that is to coordinate the write of question i: the first one that
 // is there, or the one that this pipeline has asked to write the key before, and which may be at it.
-func (b *Batch) coordinator(i int, owners []int) []int {
-	hash := maphash.Bytes(hashSeed, b.questions[i].req.Key)
+func (b *Batch) pickCoordinator(i int, owners []int) []int {
+	hash := maphash.Bytes(hashSeed, b.items[i].req.Key)
 	for _, t := range b.keys {
-		if t.hash != hash || !t.write || t.question >= i {
+		if t.hash != hash || !t.write || t.item >= i {
 			continue
 		}
-		if at := slices.Index(owners, b.roster.index(b.questions[t.question].req.To)); at >= 0 {
+		if at := slices.Index(owners, b.roster.index(b.items[t.item].req.To)); at >= 0 {
 			owners[0], owners[at] = owners[at], owners[0]
 			return owners
 		}
 	}
 	for range owners {
-		owners = b.shared.preferred(b.roster.m, owners, kindWrite)
-		if b.isThere(b.roster.nodes[owners[0]]) {
+		owners = b.coord.preferred(b.roster.m, owners, kindWrite)
+		if b.isResponsive(b.roster.nodes[owners[0]]) {
 			break
 		}
 	}
 	return owners
 }
 
-// isThere reports whether a node answers; it is asked, unless it has answered just now.
-func (b *Batch) isThere(n *node) bool {
-	if n.isThere() {
+// isResponsive reports whether a node answers; it is asked, unless it has answered just now.
+func (b *Batch) isResponsive(n *node) bool {
+	if n.isResponsive() {
 		return true
 	}
 	answered := make(chan struct{}, 1)
 	var err error
-	n.reach(func(why error) {
+	n.probe(func(why error) {
 		err = why
 		answered <- struct{}{}
 	})
-	b.shared.Await(answered, 0)
+	b.coord.Await(answered, 0)
 	return err == nil
 }
 

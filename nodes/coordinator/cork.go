@@ -22,12 +22,12 @@ func (c *cork) during(f func()) {
 	c.queues = nil
 	c.mu.Unlock()
 	for _, q := range queues {
-		q.goOn()
+		q.flush()
 	}
 }
 
-// keeps reports whether what waits in q, whose mutex is held, leaves later.
-func (c *cork) keeps(q *queue) bool {
+// holds reports whether what waits in q, whose mutex is held, leaves later.
+func (c *cork) holds(q *queue) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.held == 0 {

@@ -18,11 +18,11 @@ type dedupCache struct {
 	after  func(d time.Duration, f func()) (stop func() bool)
 	now    func() time.Time
 
-	mu     sync.Mutex // guards what follows
-	unsure time.Time  // until then something may have been forgotten that is sent again
-	young  generation
-	old    generation // which began before
-	waits  bool       // for the next one
+	mu              sync.Mutex // guards what follows
+	incompleteUntil time.Time  // until then something may have been forgotten that is sent again
+	young           generation
+	old             generation // which began before
+	timerSet        bool       // for the next one
 }
 
 // generation are outcomes that are forgotten together.
@@ -34,11 +34,11 @@ type generation struct {
 
 // outcome is the answers to some writes, or who waits for them.
 type outcome struct {
-	answers []events.Answer
-	brief   []brief // instead of them, where they say nothing more
-	by      events.Answer
-	done    bool
-	waiting []func([]events.Answer)
+	answers  []events.Answer
+	brief    []brief // instead of them, where they say nothing more
+	template events.Answer
+	done     bool
+	waiting  []func([]events.Answer)
 }
 
 // brief is what most answers to writes say.
@@ -49,18 +49,18 @@ type brief struct {
 }
 
 const (
-	// rememberFor is longer than anybody sends a write again after its first sending.
-	rememberFor = 10 * time.Second
-	// maxKept is how many bytes the outcomes of one generation take.
-	maxKept      = 32 << 20
-	outcomeBytes = 200 // one without its answers
-	answerBytes  = 400 // one without its value
-	briefBytes   = 40
+	// dedupWindow is longer than anybody sends a write again after its first sending.
+	dedupWindow = 10 * time.Second
+	// maxGenerationBytes is how many bytes the outcomes of one generation take.
+	maxGenerationBytes = 32 << 20
+	outcomeBytes       = 200 // one without its answers
+	answerBytes        = 400 // one without its value
+	briefBytes         = 40
 )
 
-func newOutcomes(o ProposerOptions) *dedupCache {
+func newDedupCache(o ProposerOptions) *dedupCache {
 	begun := o.Node.Clock.Now()
-	return &dedupCache{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now, unsure: begun.Add(rememberFor),
+	return &dedupCache{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now, incompleteUntil: begun.Add(dedupWindow),
 		young: generation{byID: map[string]*outcome{}, begun: begun}}
 }
 
@@ -78,7 +78,7 @@ func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Ans
 		known.waiting = append(known.waiting, reply)
 		o.mu.Unlock()
 		return nil, false
-	case again && o.now().Before(o.unsure):
+	case again && o.now().Before(o.incompleteUntil):
 		o.mu.Unlock()
 		err := fmt.Errorf("%w: it was sent before, and what became of it then is not known", events.ErrUnknown)
 		reply(slices.Repeat([]events.Answer{o.refuse(err)}, n))
@@ -87,7 +87,7 @@ func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Ans
 	defer o.mu.Unlock()
 	begun := &outcome{}
 	o.add(id, begun)
-	return func(answers []events.Answer) { o.end(begun, answers, reply) }, true
+	return func(answers []events.Answer) { o.complete(begun, answers, reply) }, true
 }
 
 func (o *dedupCache) find(id string) *outcome {
@@ -98,40 +98,40 @@ func (o *dedupCache) find(id string) *outcome {
 }
 
 func (o *dedupCache) add(id string, n *outcome) {
-	if o.young.bytes > maxKept {
-		o.turn()
+	if o.young.bytes > maxGenerationBytes {
+		o.rotate()
 	}
 	o.young.byID[id] = n
 	o.young.bytes += len(id) + outcomeBytes
-	if !o.waits {
-		o.waits = true
-		o.after(rememberFor, o.age)
+	if !o.timerSet {
+		o.timerSet = true
+		o.after(dedupWindow, o.expire)
 	}
 }
 
-// age forgets what is old, also when nobody writes any more.
-func (o *dedupCache) age() {
+// expire forgets what is old, also when nobody writes any more.
+func (o *dedupCache) expire() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.turn(); len(o.old.byID) > 0 {
-		o.after(rememberFor, o.age)
+	if o.rotate(); len(o.old.byID) > 0 {
+		o.after(dedupWindow, o.expire)
 	} else {
-		o.waits = false
+		o.timerSet = false
 	}
 }
 
-// turn forgets the older generation, and begins another one. mu must be held.
-func (o *dedupCache) turn() {
+// rotate forgets the older generation, and begins another one. mu must be held.
+func (o *dedupCache) rotate() {
 	now := o.now()
-	if until := o.young.begun.Add(rememberFor); len(o.old.byID) > 0 && until.After(o.unsure) {
-		o.unsure = until
+	if until := o.young.begun.Add(dedupWindow); len(o.old.byID) > 0 && until.After(o.incompleteUntil) {
+		o.incompleteUntil = until
 	}
 	o.old, o.young = o.young, generation{byID: map[string]*outcome{}, begun: now}
 }
 
-func (o *dedupCache) end(n *outcome, answers []events.Answer, reply func([]events.Answer)) {
+func (o *dedupCache) complete(n *outcome, answers []events.Answer, reply func([]events.Answer)) {
 	o.mu.Lock()
-	o.young.bytes += n.keep(answers)
+	o.young.bytes += n.store(answers)
 	n.done = true
 	waiting := n.waiting
 	n.waiting = nil
@@ -142,10 +142,10 @@ func (o *dedupCache) end(n *outcome, answers []events.Answer, reply func([]event
 	reply(answers) // last: they may lie in a buffer that is used again after it
 }
 
-// keep remembers answers, and returns how many bytes that takes.
-func (n *outcome) keep(answers []events.Answer) (bytes int) {
-	n.by = events.Answer{Node: answers[0].Node, Map: answers[0].Map}
-	if slices.ContainsFunc(answers, n.saysMore) {
+// store remembers answers, and returns how many bytes that takes.
+func (n *outcome) store(answers []events.Answer) (bytes int) {
+	n.template = events.Answer{Node: answers[0].Node, Map: answers[0].Map}
+	if slices.ContainsFunc(answers, n.needsFullCopy) {
 		n.answers = slices.Clone(answers)
 		for i := range answers {
 			n.answers[i].Value = slices.Clone(answers[i].Value)
@@ -161,9 +161,9 @@ func (n *outcome) keep(answers []events.Answer) (bytes int) {
 	return len(answers) * briefBytes
 }
 
-func (n *outcome) saysMore(a events.Answer) bool {
+func (n *outcome) needsFullCopy(a events.Answer) bool {
 	return len(a.Value)+len(a.AlsoAsk)+len(a.Owners) > 0 || a.Code != "" || a.Reason != "" || a.To != "" ||
-		a.Bytes != 0 || a.Expires != 0 || !a.Before.IsZero() || a.Map != n.by.Map
+		a.Bytes != 0 || a.Expires != 0 || !a.Before.IsZero() || a.Map != n.template.Map
 }
 
 // list is the answers, for somebody else.
@@ -171,7 +171,7 @@ func (n *outcome) list() []events.Answer {
 	if n.answers != nil {
 		return slices.Clone(n.answers)
 	}
-	answers := slices.Repeat([]events.Answer{n.by}, len(n.brief))
+	answers := slices.Repeat([]events.Answer{n.template}, len(n.brief))
 	for i, b := range n.brief {
 		answers[i].Version, answers[i].Status, answers[i].Owner = b.version, b.status, b.owner
 	}

@@ -39,41 +39,41 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 		return
 	}
 	if !c.doLocally(op, &r, within, reply) {
-		c.newPending(op, r, within, reply).begin()
+		c.newPending(op, r, within, reply).start()
 	}
 }
 
 func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Duration,
 	reply func(events.Answer, error)) *pending {
-	if r.Left = min(within, longestWait).Milliseconds(); within <= 0 {
+	if r.Left = min(within, maxTimeout).Milliseconds(); within <= 0 {
 		within = c.Timeout
 	}
-	within = min(within, longestWait)
-	return &pending{shared: c, op: op, request: r, until: c.Node.Clock.Now().Add(within), reply: reply}
+	within = min(within, maxTimeout)
+	return &pending{coord: c, op: op, request: r, deadline: c.Node.Clock.Now().Add(within), reply: reply}
 }
 
-// longestWait is how long a sender may wait at most.
-const longestWait = time.Minute
+// maxTimeout is how long a sender may wait at most.
+const maxTimeout = time.Minute
 
 // pending is one request on its way to its outcome.
 type pending struct {
-	shared  *Coordinator
-	op      events.Op
-	request events.Request
-	until   time.Time // it is not begun again afterwards
-	once    bool      // it is not begun again at all
-	reply   func(events.Answer, error)
+	coord    *Coordinator
+	op       events.Op
+	request  events.Request
+	deadline time.Time // it is not begun again afterwards
+	noRetry  bool      // it is not begun again at all
+	reply    func(events.Answer, error)
 
-	m      *placement.Map // that it goes by
-	owners []string       // of the key; at several copies in the order in which they are asked
-	need   int            // of them must say the same; 0: all count
-	looks  int            // for whether nodes go by the same map
+	m          *placement.Map // that it goes by
+	owners     []string       // of the key; at several copies in the order in which they are asked
+	need       int            // of them must say the same; 0: all count
+	mapRetries int            // for whether nodes go by the same map
 
 	mu        sync.Mutex        // guards what follows
 	answers   []nodeAnswer      // of the nodes that were asked first
 	missing   int               // answers to what is asked at the moment
 	decided   bool              // the first answers were enough, or have to be
-	patient   bool              // who is silent is waited for: there is nobody else
+	waitAll   bool              // who is silent is waited for: there is nobody else
 	operation *quorum.Operation // where the first answers are not the outcome
 }
 
@@ -84,9 +84,9 @@ type nodeAnswer struct {
 	err    error
 }
 
-// begin asks by the map that is in force.
-func (p *pending) begin() {
-	c := p.shared
+// start asks by the map that is in force.
+func (p *pending) start() {
+	c := p.coord
 	var room [8]int
 	p.m = c.Node.Map()
 	owners := p.m.Owners(p.request.Key, room[:0])
@@ -96,7 +96,7 @@ func (p *pending) begin() {
 		if p.owners = p.m.Names(owners); len(owners) > 1 {
 			p.request.Key = bytes.Clone(p.request.Key) // one may be asked when others have answered
 		}
-		p.ask(p.owners)
+		p.sendToOwners(p.owners)
 	case p.op == events.OpGet:
 		p.need = quorum.Needed(p.request.Level, len(owners))
 		p.owners = p.m.Names(c.preferred(p.m, owners, kindGet))
@@ -104,15 +104,15 @@ func (p *pending) begin() {
 			copy(p.owners[1:i+1], p.owners[:i])
 			p.owners[0] = c.Node.Name
 		}
-		p.ask(p.owners[:p.need])
+		p.sendToOwners(p.owners[:p.need])
 	default:
 		p.owners = p.m.Names(c.preferred(p.m, owners, kindWrite))
 		p.coordinate(0)
 	}
 }
 
-// ask puts the request to some owners at once.
-func (p *pending) ask(owners []string) {
+// sendToOwners puts the request to some owners at once.
+func (p *pending) sendToOwners(owners []string) {
 	p.answers, p.missing, p.decided = make([]nodeAnswer, 0, len(owners)), len(owners), false
 	for i, name := range owners {
 		r := p.request
@@ -120,7 +120,7 @@ func (p *pending) ask(owners []string) {
 			r.Owner = int32(i + 1)
 		}
 		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, p.need == 1 // one value is enough
-		p.send(name, p.op, &r, p.take)
+		p.send(name, p.op, &r, p.handleAnswer)
 	}
 }
 
@@ -129,8 +129,8 @@ func (p *pending) ask(owners []string) {
 func (p *pending) coordinate(i int) {
 	name := p.owners[i]
 	p.answers, p.missing, p.decided = nil, 1, false
-	p.shared.Proposer.router.node(name).reach(func(err error) {
-		if err != nil && !p.patient && i+1 < len(p.owners) {
+	p.coord.Proposer.router.node(name).probe(func(err error) {
+		if err != nil && !p.waitAll && i+1 < len(p.owners) {
 			p.coordinate(i + 1)
 			return
 		}
@@ -140,14 +140,14 @@ func (p *pending) coordinate(i int) {
 				p.coordinate(i + 1)
 				return
 			}
-			p.take(s)
+			p.handleAnswer(s)
 		})
 	})
 }
 
 // send asks a node, unless that is in vain.
 func (p *pending) send(name string, op events.Op, r *events.Request, take func(nodeAnswer)) {
-	c := p.shared
+	c := p.coord
 	done := func(a events.Answer, err error) { take(nodeAnswer{name, a, err}) }
 	switch {
 	case name == c.Node.Name:
@@ -155,13 +155,13 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(n
 	case c.isDown(name):
 		done(events.Answer{}, &NoAnswer{Cause: errDown})
 	default:
-		e := &entry{op: op, request: *r, done: done, elsewhere: (r.To != "" || p.need > 0) && !p.patient}
+		e := &entry{op: op, request: *r, done: done, canFailOver: (r.To != "" || p.need > 0) && !p.waitAll}
 		if p.need == 0 && len(p.owners) > 1 {
-			e.late = func() { p.late(name) }
+			e.onLate = func() { p.skipLate(name) }
 		}
 		if op == events.OpGet {
 			e.done = func(a events.Answer, err error) {
-				if err == nil && hadNoRoom(&a) { // beside others
+				if err == nil && isValueOmitted(&a) { // beside others
 					c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: done, alone: true})
 					return
 				}
@@ -172,9 +172,9 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(n
 	}
 }
 
-// take notes what one of the first nodes has said. Where enough must say the same another owner
+// handleAnswer notes what one of the first nodes has said. Where enough must say the same another owner
 // takes the place of who is silent.
-func (p *pending) take(s nodeAnswer) {
+func (p *pending) handleAnswer(s nodeAnswer) {
 	p.mu.Lock()
 	again := slices.ContainsFunc(p.answers, func(other nodeAnswer) bool { return other.node == s.node }) // see late
 	if p.decided || again {
@@ -184,16 +184,16 @@ func (p *pending) take(s nodeAnswer) {
 	p.answers = append(p.answers, s)
 	if next := len(p.answers) + p.missing - 1; s.err != nil && next < len(p.owners) && p.need > 0 {
 		p.mu.Unlock()
-		p.send(p.owners[next], p.op, &p.request, p.take)
+		p.send(p.owners[next], p.op, &p.request, p.handleAnswer)
 		return
 	}
 	p.missing--
-	silent := p.waitFor()
+	silent := p.slowNodesToAwait()
 	p.decided = p.missing == 0
 	decided := p.decided
 	p.mu.Unlock()
 	for _, name := range silent {
-		p.send(name, p.op, &p.request, p.take)
+		p.send(name, p.op, &p.request, p.handleAnswer)
 	}
 	if !decided {
 		return
@@ -205,27 +205,27 @@ func (p *pending) take(s nodeAnswer) {
 	p.decide()
 }
 
-// waitFor lists those that were only silent for a moment, and have to be heard after all, once: all have answered who
+// slowNodesToAwait lists those that were only silent for a moment, and have to be heard after all, once: all have answered who
 // could take their place, and are too few. mu must be held.
-func (p *pending) waitFor() (silent []string) {
+func (p *pending) slowNodesToAwait() (silent []string) {
 	given := 0
 	for i := range p.answers {
 		if s := &p.answers[i]; s.err == nil {
 			given++
-		} else if errors.Is(s.err, errSilent) {
+		} else if errors.Is(s.err, errUnresponsive) {
 			silent = append(silent, s.node)
 		}
 	}
-	if p.missing > 0 || p.op != events.OpGet || given >= p.need || p.patient {
+	if p.missing > 0 || p.op != events.OpGet || given >= p.need || p.waitAll {
 		return nil
 	}
-	p.patient, p.missing = true, len(silent)
+	p.waitAll, p.missing = true, len(silent)
 	p.answers = slices.DeleteFunc(p.answers, func(s nodeAnswer) bool { return slices.Contains(silent, s.node) })
 	return silent
 }
 
-// late does without an owner that is silent where each rule acts alone, and another one has the value.
-func (p *pending) late(name string) {
+// skipLate does without an owner that is silent where each rule acts alone, and another one has the value.
+func (p *pending) skipLate(name string) {
 	p.mu.Lock()
 	has := func(s nodeAnswer) bool { return s.err == nil && s.answer.Status == events.StatusFound }
 	if p.op != events.OpGet || p.decided || !slices.ContainsFunc(p.answers, has) {
@@ -233,7 +233,7 @@ func (p *pending) late(name string) {
 		return
 	}
 	p.mu.Unlock()
-	p.take(nodeAnswer{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errSilent}})
+	p.handleAnswer(nodeAnswer{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}})
 }
 
 // agreed is the answer of the only owner, or that of all where they hold the same; nil where it
@@ -260,7 +260,7 @@ func (p *pending) agreed() (first *events.Answer) {
 
 // decide lets quorum say what the answers amount to, and what to ask next.
 func (p *pending) decide() {
-	c := p.shared
+	c := p.coord
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,
 		Need: p.need}
 	switch {
@@ -271,13 +271,13 @@ func (p *pending) decide() {
 	}
 	p.operation = quorum.Begin(q, p.request)
 	for i := range p.answers {
-		p.hand(&p.answers[i])
+		p.addToTally(&p.answers[i])
 	}
-	p.goOn()
+	p.advance()
 }
 
-// hand gives the operation what one node has answered, or why it has not.
-func (p *pending) hand(s *nodeAnswer) {
+// addToTally gives the operation what one node has answered, or why it has not.
+func (p *pending) addToTally(s *nodeAnswer) {
 	if s.err != nil {
 		op := p.operation.Ask().Op
 		if p.request.Update == events.UpdateRead {
@@ -289,43 +289,43 @@ func (p *pending) hand(s *nodeAnswer) {
 	p.operation.Tally().Add(s.answer)
 }
 
-// goOn asks what the operation wants to know, until its outcome stands.
-func (p *pending) goOn() {
+// advance asks what the operation wants to know, until its outcome stands.
+func (p *pending) advance() {
 	if !p.operation.Next() {
-		p.end(p.operation.Outcome())
+		p.complete(p.operation.Outcome())
 		return
 	}
 	ask := p.operation.Ask()
 	p.missing = len(ask.Nodes)
 	if p.missing == 0 {
-		p.goOn()
+		p.advance()
 		return
 	}
 	for _, name := range slices.Clone(ask.Nodes) {
 		p.send(name, ask.Op, ask.Request, func(s nodeAnswer) {
 			p.mu.Lock()
-			p.hand(&s)
+			p.addToTally(&s)
 			p.missing--
 			missing := p.missing
 			p.mu.Unlock()
 			if missing == 0 {
-				p.goOn()
+				p.advance()
 			}
 		})
 	}
 }
 
-// end replies, unless nodes do not go by the same map yet.
-func (p *pending) end(o quorum.Outcome) {
-	if !p.once && isRefusal(o.Err) && p.again() {
+// complete replies, unless nodes do not go by the same map yet.
+func (p *pending) complete(o quorum.Outcome) {
+	if !p.noRetry && isRefusal(o.Err) && p.retry() {
 		return
 	}
-	if errors.Is(o.Err, errSilent) && errors.Is(o.Err, events.ErrOwnerOffline) && !p.patient {
-		p.patient = true // nothing was done, and there is nobody else: who was silent for a moment is waited for
-		if p.once {
+	if errors.Is(o.Err, errUnresponsive) && errors.Is(o.Err, events.ErrOwnerOffline) && !p.waitAll {
+		p.waitAll = true // nothing was done, and there is nobody else: who was silent for a moment is waited for
+		if p.noRetry {
 			p.decide()
 		} else {
-			p.begin()
+			p.start()
 		}
 		return
 	}
@@ -346,19 +346,19 @@ func (p *pending) end(o quorum.Outcome) {
 	p.reply(a, err)
 }
 
-// again begins anew what was refused for its map: nothing of it was done. It reports false when
+// retry begins anew what was refused for its map: nothing of it was done. It reports false when
 // there is no time left for that.
-func (p *pending) again() bool {
-	c := p.shared
+func (p *pending) retry() bool {
+	c := p.coord
 	if p.m.ID() != c.Node.Map().ID() {
-		p.begin()
+		p.start()
 		return true
 	}
-	pause := min(firstLook<<min(p.looks, 8), lastLook)
-	p.looks++
-	if c.Context.Err() != nil || c.Node.Clock.Now().Add(pause).After(p.until) {
+	pause := min(minMapRetry<<min(p.mapRetries, 8), maxMapRetry)
+	p.mapRetries++
+	if c.Context.Err() != nil || c.Node.Clock.Now().Add(pause).After(p.deadline) {
 		return false
 	}
-	c.Proposer.After(pause, p.begin)
+	c.Proposer.After(pause, p.start)
 	return true
 }

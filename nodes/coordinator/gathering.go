@@ -10,22 +10,22 @@ import (
 
 // collector waits for the answers to the entries of one message. Safe for concurrent use.
 type collector struct {
-	reply func([]events.Answer)
-	part  func([]events.Answer) // gets what there is when others take long; may be nil
-	left  events.Answer         // stands there for what is missing
-	after func(d time.Duration, f func()) (stop func() bool)
+	reply       func([]events.Answer)
+	part        func([]events.Answer) // gets what there is when others take long; may be nil
+	placeholder events.Answer         // stands there for what is missing
+	after       func(d time.Duration, f func()) (stop func() bool)
 
-	mu      sync.Mutex // guards what follows
-	answers []events.Answer
-	missing int
-	news    bool        // there are answers that part has not got
-	stop    func() bool // nil as long as nobody waits for others
+	mu        sync.Mutex // guards what follows
+	answers   []events.Answer
+	missing   int
+	unflushed bool        // there are answers that part has not got
+	stop      func() bool // nil as long as nobody waits for others
 }
 
 // partAfter is how long answers wait for those to other entries of their message.
 const partAfter = 20 * time.Millisecond
 
-func (g *collector) take(i int, a events.Answer) {
+func (g *collector) add(i int, a events.Answer) {
 	g.mu.Lock()
 	g.answers[i] = a
 	g.missing--
@@ -33,8 +33,8 @@ func (g *collector) take(i int, a events.Answer) {
 	switch {
 	case whole && g.stop != nil:
 		g.stop()
-	case !whole && g.part != nil && !g.news:
-		g.news, g.stop = true, g.after(partAfter, g.flush)
+	case !whole && g.part != nil && !g.unflushed:
+		g.unflushed, g.stop = true, g.after(partAfter, g.flush)
 	}
 	g.mu.Unlock()
 	if whole {
@@ -49,11 +49,11 @@ func (g *collector) flush() {
 	if g.missing == 0 {
 		return
 	}
-	g.news = false
+	g.unflushed = false
 	answers := slices.Clone(g.answers)
 	for i := range answers {
 		if answers[i].Status == "" {
-			answers[i] = g.left
+			answers[i] = g.placeholder
 		}
 	}
 	g.part(answers)

@@ -13,16 +13,16 @@ type recentWrite struct {
 	Answers []byte `json:"answers"`
 }
 
-// maxHandedOver bounds the bytes of a handover, which delays a node's stop and start.
-const maxHandedOver = 1 << 20
+// maxHandoverBytes bounds the bytes of a handover, which delays a node's stop and start.
+const maxHandoverBytes = 1 << 20
 
 // Handover lists what became of the recent writes, for [Proposer.Resume] after a restart. It is called when the node
 // takes no more requests. It returns nil unless it can list them all.
 func (c *Proposer) Handover() []byte {
-	o := c.ids
+	o := c.dedup
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.now().Before(o.unsure) {
+	if o.now().Before(o.incompleteUntil) {
 		return nil
 	}
 	recent, size := []recentWrite{}, 0
@@ -32,7 +32,7 @@ func (c *Proposer) Handover() []byte {
 				return nil
 			}
 			w := recentWrite{[]byte(id), events.AppendAnswers(nil, outcome.list()...)}
-			if size += len(w.ID) + len(w.Answers); size > maxHandedOver {
+			if size += len(w.ID) + len(w.Answers); size > maxHandoverBytes {
 				return nil
 			}
 			recent = append(recent, w)
@@ -49,7 +49,7 @@ func (c *Proposer) Resume(handover []byte) {
 	if json.Unmarshal(handover, &recent) != nil && !c.isNew() {
 		return
 	}
-	o := c.ids
+	o := c.dedup
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, w := range recent {
@@ -58,10 +58,10 @@ func (c *Proposer) Resume(handover []byte) {
 			return
 		}
 		known := &outcome{done: true}
-		o.young.bytes += known.keep(answers)
+		o.young.bytes += known.store(answers)
 		o.add(string(w.ID), known)
 	}
-	o.unsure = time.Time{}
+	o.incompleteUntil = time.Time{}
 }
 
 // isNew reports whether no earlier run of this node can have left a write anywhere: it has always kept the only copy

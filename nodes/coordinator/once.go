@@ -7,10 +7,10 @@ import (
 	"dht/events"
 )
 
-// once has the node carry out a message where nobody coordinates it: writes only once, whoever sends them again. They
+// doOnce has the node carry out a message where nobody coordinates it: writes only once, whoever sends them again. They
 // are known by their own ids, or all together by the message's name, see [Proposer.DoInParts]. What has neither nobody
 // sends again.
-func (c *Proposer) once(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
+func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
 	do func(events.Op, []events.Request, func([]events.Answer))) {
 	id, alike := message, true
 	if op.Writes() && message == "" {
@@ -23,11 +23,11 @@ func (c *Proposer) once(op events.Op, reqs []events.Request, message string, rep
 	case !alike: // they may be sent again one by one
 		all := &collector{reply: reply, answers: make([]events.Answer, len(reqs)), missing: len(reqs)}
 		for i := range reqs {
-			c.once(op, reqs[i:i+1], "", func(answers []events.Answer) { all.take(i, answers[0]) }, do)
+			c.doOnce(op, reqs[i:i+1], "", func(answers []events.Answer) { all.add(i, answers[0]) }, do)
 		}
 		return
 	}
-	if reply, run := c.ids.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {
+	if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {
 		do(op, reqs, reply)
 	}
 }

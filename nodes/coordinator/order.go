@@ -11,20 +11,20 @@ import (
 // goes the way of the writes, see [events.UpdateRead]. Other gets do not wait for
 // any disk.
 
-// ordered is a key that a command of the pipeline is about.
-type ordered struct {
-	hash     uint64
-	question int // of the command
-	write    bool
-	size     int  // of the value that a write leaves, as far as that is known; else unsure
-	unsure   bool // a read behind a write that may lack its value
+// trackedKey is a key that a command of the pipeline is about.
+type trackedKey struct {
+	hash         uint64
+	item         int // of the command
+	write        bool
+	size         int  // of the value that a write leaves, as far as that is known; else unsure
+	mayOmitValue bool // a read behind a write that may lack its value
 }
 
 const (
-	unsure = -1
-	number = len("-9223372036854775808") // unless what stood was none, and still stands
+	unknownSize   = -1
+	maxNumberSize = len("-9223372036854775808") // unless what stood was none, and still stands
 	// bytes by which a value may be longer than was written: somebody else may write, too
-	slack = 256
+	sizeSlack = 256
 )
 
 var hashSeed = maphash.MakeSeed()
@@ -36,34 +36,34 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	if r.Update == events.UpdateRead || op.Peer() { // another node has ordered it
 		return op
 	}
-	t := ordered{hash: maphash.Bytes(hashSeed, r.Key), question: i}
-	if b.changing && b.inTurn(r.Key, t.hash, op != events.OpGet) {
-		b.catchUp()
+	t := trackedKey{hash: maphash.Bytes(hashSeed, r.Key), item: i}
+	if b.changing && b.mustSerialize(r.Key, t.hash, op != events.OpGet) {
+		b.drain()
 	}
 	if op != events.OpGet {
 		b.orderWrite(t.hash, remote)
 		t.write, t.size = true, sizeAfterWrite(op, r)
-		b.note(t)
+		b.trackKey(t)
 		return op
 	}
 	size, behind := b.lastWrite(t.hash)
 	if !behind && !(remote && b.mixed) {
-		b.note(t)
+		b.trackKey(t)
 		return op
 	}
 	r.Update = events.UpdateRead
 	switch {
 	case r.Head:
-	case behind && size != unsure && (remote || size != number) && b.expected+size+slack <= readsRoom:
-		r.Limit = size + slack
-		b.expected += r.Limit
-	case !remote && b.taken < MaxValues && b.shared.budget.values.tryAcquire(groupRoom):
-		b.taken++
+	case behind && size != unknownSize && (remote || size != maxNumberSize) && b.expectedBytes+size+sizeSlack <= maxOrderedReadBytes:
+		r.Limit = size + sizeSlack
+		b.expectedBytes += r.Limit
+	case !remote && b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit):
+		b.heldUnits++
 		r.Limit = events.MaxValue
 	default:
-		r.Limit, t.unsure = unsureRoom, true
-		b.expected += r.Limit
-		b.note(t)
+		r.Limit, t.mayOmitValue = unknownSizeLimit, true
+		b.expectedBytes += r.Limit
+		b.trackKey(t)
 	}
 	return events.OpUpdate
 }
@@ -76,9 +76,9 @@ func sizeAfterWrite(op events.Op, r *events.Request) int {
 	case op == events.OpDelete, r.Update == events.UpdateDelete:
 		return 0
 	case r.Update == events.UpdateAdd:
-		return number
+		return maxNumberSize
 	}
-	return unsure
+	return unknownSize
 }
 
 // orderWrite lets earlier reads of what is to be written be done first: one at
@@ -95,11 +95,11 @@ func (b *Batch) orderWrite(hash uint64, remote bool) {
 	}
 	for i := len(b.keys) - 1; i >= 0; i-- {
 		t := &b.keys[i]
-		if t.write || t.hash != hash || !remote && !t.unsure && !b.lacks(&b.questions[t.question]) {
+		if t.write || t.hash != hash || !remote && !t.mayOmitValue && !b.valueOmitted(&b.items[t.item]) {
 			continue
 		}
 		b.mixed = b.mixed || remote
-		b.catchUp()
+		b.drain()
 		return
 	}
 }
@@ -108,32 +108,32 @@ func (b *Batch) orderWrite(hash uint64, remote bool) {
 func (b *Batch) WaitForWrites() {
 	if b.writes > 0 {
 		b.Wait()
-		b.forgetKeys()
+		b.clearKeys()
 	}
 }
 
-// catchUp answers all earlier commands.
-func (b *Batch) catchUp() {
+// drain answers all earlier commands.
+func (b *Batch) drain() {
 	b.Wait()
-	b.answerEarlier()
-	b.forgetKeys()
-	b.release()
+	b.flushEarlier()
+	b.clearKeys()
+	b.releaseBudget()
 }
 
 // Order waits for earlier commands about key where the order matters to a
 // message that is handed on as it is.
 func (b *Batch) Order(key []byte, write bool) {
-	t := ordered{hash: maphash.Bytes(hashSeed, key), question: len(b.questions), write: write, size: unsure}
-	b.begin()
-	if b.changing && b.inTurn(key, t.hash, write) {
-		b.catchUp()
+	t := trackedKey{hash: maphash.Bytes(hashSeed, key), item: len(b.items), write: write, size: unknownSize}
+	b.initRoster()
+	if b.changing && b.mustSerialize(key, t.hash, write) {
+		b.drain()
 	}
 	if write {
 		b.orderWrite(t.hash, true)
 	} else if _, behind := b.lastWrite(t.hash); behind {
-		b.catchUp()
+		b.drain()
 	}
-	b.note(t)
+	b.trackKey(t)
 }
 
 // lastWrite is how long the value is that an earlier command leaves, if one
@@ -156,15 +156,15 @@ func (b *Batch) rewritten(q *batchItem) bool {
 	hash := maphash.Bytes(hashSeed, q.req.Key)
 	for i := range b.keys {
 		t := &b.keys[i]
-		begun := t.question < len(b.questions) // a rename orders its keys before it is asked
-		if begun && t.write && t.hash == hash && b.questions[t.question].first > q.first {
+		begun := t.item < len(b.items) // a rename orders its keys before it is asked
+		if begun && t.write && t.hash == hash && b.items[t.item].first > q.first {
 			return true
 		}
 	}
 	return false
 }
 
-func (b *Batch) note(t ordered) {
+func (b *Batch) trackKey(t trackedKey) {
 	b.keys = append(b.keys, t)
 	if t.write {
 		b.writes++
@@ -173,5 +173,5 @@ func (b *Batch) note(t ordered) {
 	}
 }
 
-// forgetKeys forgets the keys: everything about them is answered.
-func (b *Batch) forgetKeys() { b.keys, b.reads, b.writes = b.keys[:0], 0, 0 }
+// clearKeys forgets the keys: everything about them is answered.
+func (b *Batch) clearKeys() { b.keys, b.reads, b.writes = b.keys[:0], 0, 0 }

@@ -14,31 +14,31 @@ const maxReusedValue = 4 << 10
 // lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to the
 // gets behind it.
 type lateRead struct {
-	question int
+	item     int
 	answer   events.Answer
-	whole    bool // the answer has the value
+	hasValue bool // the answer has the value
 }
 
 // monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
 func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
-	r := &b.questions[i].req
-	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.question < i && isOlder(&a, &earlier.answer) {
+	r := &b.items[i].req
+	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
 		switch {
-		case earlier.whole && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
+		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
 			if a = earlier.answer; r.Head {
 				a.Value, a.Bytes = nil, int64(len(a.Value))
 			}
 			return a, nil
 		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):
-			if a, err = b.reask(i); err != nil {
+			if a, err = b.resubmit(i); err != nil {
 				return a, err
 			}
 			late = true
 		}
 	}
-	if late && i+1 < len(b.questions) {
-		kept := lateRead{question: i, answer: a, whole: !r.Head && len(a.Value) <= maxReusedValue}
-		if !kept.whole {
+	if late && i+1 < len(b.items) {
+		kept := lateRead{item: i, answer: a, hasValue: !r.Head && len(a.Value) <= maxReusedValue}
+		if !kept.hasValue {
 			kept.answer.Value = nil
 		}
 		if b.lateReads == nil {
@@ -55,16 +55,16 @@ func isOlder(a, other *events.Answer) bool {
 	return order < 0 || order == 0 && a.Status == events.StatusFound && other.Status != events.StatusFound
 }
 
-// unlock resolves the intent that question i has met, if that is left from a map with several copies: no coordinator
+// resolveLeftoverIntent resolves the intent that question i has met, if that is left from a map with several copies: no coordinator
 // waits for it any more. It reports whether the question can be asked again without overtaking or being overtaken.
-func (b *Batch) unlock(i int, err error) bool {
-	q := &b.questions[i]
+func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
+	q := &b.items[i]
 	if !nodes.IsLocked(err) || !q.owned || b.roster.m.Copies() > 1 {
 		return false
 	}
 	resolved := make(chan struct{}, 1)
-	rawKeys{b.shared, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
-	b.shared.Await(resolved, 0)
+	rawKeys{b.coord, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
+	b.coord.Await(resolved, 0)
 	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
 }
 
@@ -78,9 +78,9 @@ func (b *Batch) wasLocked(q *batchItem) bool {
 
 // followedBy reports whether match is true of a question behind i that may be about the same key.
 func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
-	key := b.questions[i].req.Key
-	for j := i + 1; j < len(b.questions); j++ {
-		q := &b.questions[j]
+	key := b.items[i].req.Key
+	for j := i + 1; j < len(b.items); j++ {
+		q := &b.items[j]
 		forwarded := len(q.req.Key) == 0
 		if q.n > 0 && (forwarded || bytes.Equal(q.req.Key, key) || bytes.Equal(q.req.Other, key)) && match(q) {
 			return true
@@ -89,11 +89,11 @@ func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
 	return false
 }
 
-// reask sends question i once more, and returns its outcome.
-func (b *Batch) reask(i int) (events.Answer, error) {
-	b.forgetKeys()
-	b.ask(i)
+// resubmit sends question i once more, and returns its outcome.
+func (b *Batch) resubmit(i int) (events.Answer, error) {
+	b.clearKeys()
+	b.dispatch(i)
 	b.Wait()
-	b.forgetKeys()
+	b.clearKeys()
 	return b.outcomeByAnyMap(i)
 }

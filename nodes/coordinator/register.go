@@ -10,7 +10,7 @@ import (
 
 func (o ProposerOptions) withDefaults() ProposerOptions {
 	if o.Timeout <= 0 {
-		o.Timeout = writeWithin
+		o.Timeout = writeTimeout
 	}
 	if o.After == nil {
 		o.After = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
@@ -26,10 +26,10 @@ func (o ProposerOptions) withDefaults() ProposerOptions {
 
 // request is one request that waits for its round, or takes part in it.
 type request struct {
-	op    events.Op
-	r     events.Request
-	until time.Time
-	reply func(events.Answer)
+	op       events.Op
+	r        events.Request
+	deadline time.Time
+	reply    func(events.Answer)
 }
 
 func (q *request) reads() bool {
@@ -38,88 +38,88 @@ func (q *request) reads() bool {
 
 // register is one key that this node coordinates.
 type register struct {
-	rounds *Proposer
-	key    []byte
+	proposer *Proposer
+	key      []byte
 
-	users   int  // requests; guarded by rounds.mu
-	resting bool // among the idle ones; guarded by rounds.mu
+	users int  // requests; guarded by rounds.mu
+	idle  bool // among the idle ones; guarded by rounds.mu
 
-	mu      sync.Mutex // guards what follows, and the run
-	waiting []*request
-	run     *proposal // nil: nothing is under way
-	lead    preparedBallot
-	blocker blocker
-	origin  origin
+	mu       sync.Mutex // guards what follows, and the run
+	waiting  []*request
+	current  *proposal // nil: nothing is under way
+	prepared preparedBallot
+	blocker  blocker
+	origin   origin
 }
 
 // preparedBallot is what lets the next write of a key do without a round of promises: the owners
 // have given theirs with the last one.
 type preparedBallot struct {
-	stamp  events.Version // that was promised; zero: none
-	since  time.Time      // on the expiry clock, which counts sleep
-	record events.Record  // that stands
-	head   bool           // its value is too long to be kept
-	by     events.MapID
+	ballot     events.Version // that was promised; zero: none
+	since      time.Time      // on the expiry clock, which counts sleep
+	record     events.Record  // that stands
+	omitsValue bool           // its value is too long to be kept
+	mapID      events.MapID
 }
 
 // isFresh reports whether the stamp still says when a record is written that gets it now.
-func (l *preparedBallot) isFresh(now time.Time) bool { return now.Sub(l.since) < leadHolds }
+func (l *preparedBallot) isFresh(now time.Time) bool { return now.Sub(l.since) < preparedFor }
 
 const (
-	maxFolded = 256
-	leadHolds = 3 * time.Second
-	maxLead   = 1 << 10 // bytes of a value that is kept for the next write
+	maxCombined      = 256
+	preparedFor      = 3 * time.Second
+	maxPreparedValue = 1 << 10 // bytes of a value that is kept for the next write
 )
 
 // add lets a request take part in the next write.
 func (g *register) add(q *request) {
 	g.mu.Lock()
 	g.waiting = append(g.waiting, q)
-	g.unlock()
+	g.unlockAndRun()
 }
 
-// unlock releases mu, and then does what was decided under it: it replies, and asks.
-func (g *register) unlock() {
-	ended := g.run
-	if ended != nil && !ended.over {
+// unlockAndRun releases mu, and then does what was decided under it: it replies, and asks.
+func (g *register) unlockAndRun() {
+	ended := g.current
+	if ended != nil && !ended.done {
 		ended = nil
 	}
 	if ended != nil {
-		g.run = nil
+		g.current = nil
 		g.requeue(ended)
 	}
-	if g.run == nil && len(g.waiting) > 0 {
-		g.run = g.begin()
+	if g.current == nil && len(g.waiting) > 0 {
+		g.current = g.nextProposal()
 	}
-	last, ask := ended.take(), g.run.take()
-	failed := g.run != nil && g.run.over // as it began
+	last, ask := ended.takeUnsent(), g.current.takeUnsent()
+	failed := g.current != nil && g.current.done // as it began
 	g.mu.Unlock()
 	if ended != nil {
-		g.rounds.release(g, ended.requests)
+		g.proposer.release(g, ended.requests)
 		for i, q := range ended.requests {
-			q.reply(ended.present.answers[i])
+			q.reply(ended.current.answers[i])
 		}
 	}
 	last.send()
 	ask.send()
 	if failed {
 		g.mu.Lock()
-		g.unlock()
+		g.unlockAndRun()
 	}
 }
 
-// begin folds what waits into one write, as far as it is of one level.
-func (g *register) begin() *proposal {
+// nextProposal folds what waits into one write, as far as it is of one level.
+func (g *register) nextProposal() *proposal {
 	if g.blocker.paused || g.waiting[0].r.Raw {
-		return g.beginRaw()
+		return g.nextRawProposal()
 	}
 	n := 1
-	for n < min(len(g.waiting), maxFolded) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
+	for n < min(len(g.waiting), maxCombined) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
 		n++
 	}
 	requests := g.waiting[:n:n]
 	if g.waiting = g.waiting[n:]; len(g.waiting) == 0 {
 		g.waiting = nil
 	}
-	return newRun(g, requests)
+	return newProposal(g, requests)
 }

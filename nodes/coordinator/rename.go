@@ -14,16 +14,16 @@ import (
 // its own coordinator, and the old one deleted only if it still is what was moved. So
 // others may find both meanwhile, never none.
 type rename struct {
-	rounds *Proposer
-	m      *placement.Map
-	q      *request
+	proposer *Proposer
+	m        *placement.Map
+	q        *request
 
 	moved events.Answer // what stood under the old key
 	done  events.Answer // to the write of the new one; without a status: there was none yet
 }
 
-// movable refuses a rename to a key that other nodes own.
-func movable(m *placement.Map, r *events.Request) error {
+// checkRename refuses a rename to a key that other nodes own.
+func checkRename(m *placement.Map, r *events.Request) error {
 	if err := events.CheckKey(r.Other); err != nil {
 		return err
 	}
@@ -35,9 +35,9 @@ func movable(m *placement.Map, r *events.Request) error {
 		events.ErrRefused, r.Key, strings.Join(from, ", "), r.Other, strings.Join(to, ", "))
 }
 
-// here lets this node run a step.
-func (n *rename) here(op events.Op, r events.Request, then func(events.Answer)) {
-	n.rounds.queue(&request{op: op, r: r, until: n.q.until, reply: then})
+// runLocally lets this node run a step.
+func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Answer)) {
+	n.proposer.enqueue(&request{op: op, r: r, deadline: n.q.deadline, reply: then})
 }
 
 // read finds out what is to be moved.
@@ -46,7 +46,7 @@ func (n *rename) read() {
 	if !r.Old {
 		r.Old, r.Room = true, 0
 	}
-	n.here(events.OpUpdate, r, n.write)
+	n.runLocally(events.OpUpdate, r, n.write)
 }
 
 // write writes the new key, if there is something to be moved.
@@ -62,14 +62,14 @@ func (n *rename) write(stands events.Answer) {
 	n.moved = stands
 	to := n.m.NodeName(n.m.Owners(n.q.r.Other, nil)[0])
 	put := events.Request{Key: n.q.r.Other, Value: stands.Value, Expires: stands.Expires, Level: n.q.r.Level}
-	if to == n.rounds.Node.Name {
-		n.here(events.OpPut, put, n.remove)
+	if to == n.proposer.Node.Name {
+		n.runLocally(events.OpPut, put, n.remove)
 		return
 	}
 	put.To, put.Map = to, n.m.ID()
-	n.rounds.ask(to, &entry{op: events.OpPut, request: put, done: func(a events.Answer, err error) {
+	n.proposer.send(to, &entry{op: events.OpPut, request: put, done: func(a events.Answer, err error) {
 		if err != nil {
-			a = n.rounds.Node.Refuse(NoAnswerError(to, events.OpPut, err))
+			a = n.proposer.Node.Refuse(NoAnswerError(to, events.OpPut, err))
 		}
 		n.remove(a)
 	}})
@@ -85,7 +85,7 @@ func (n *rename) remove(written events.Answer) {
 	if n.done.Version = written.Version; !n.q.r.Old {
 		n.done.Value = nil
 	}
-	n.here(events.OpUpdate, events.Request{Key: n.q.r.Key, Update: events.UpdateDelete, If: events.IfVersion,
+	n.runLocally(events.OpUpdate, events.Request{Key: n.q.r.Key, Update: events.UpdateDelete, If: events.IfVersion,
 		Before: n.moved.Before, Level: n.q.r.Level, ID: n.q.r.ID}, n.removed)
 }
 
@@ -104,7 +104,7 @@ func (n *rename) removed(a events.Answer) {
 // nothing was done.
 func (n *rename) fail(why events.Answer) {
 	if n.done.Status != "" {
-		why = n.rounds.Node.Refuse(fmt.Errorf("%w: %q was written, and %q may still be there: %s",
+		why = n.proposer.Node.Refuse(fmt.Errorf("%w: %q was written, and %q may still be there: %s",
 			events.ErrUnknown, n.q.r.Other, n.q.r.Key, why.Error))
 	}
 	n.q.reply(why)

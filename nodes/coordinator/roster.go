@@ -34,16 +34,16 @@ func (c *Coordinator) roster() *roster {
 	return r
 }
 
-// begin lets the batch go by the map in force, unless it goes by one.
-func (b *Batch) begin() {
+// initRoster lets the batch go by the map in force, unless it goes by one.
+func (b *Batch) initRoster() {
 	if b.roster == nil {
-		b.goBy(b.shared.roster())
+		b.useRoster(b.coord.roster())
 	}
 }
 
-// goBy lets it go by another map. Nothing may be open.
-func (b *Batch) goBy(r *roster) {
-	b.roster, b.changing = r, !b.shared.Node.Members().View().Over()
+// useRoster lets it go by another map. Nothing may be open.
+func (b *Batch) useRoster(r *roster) {
+	b.roster, b.changing = r, !b.coord.Node.Members().View().Over()
 	if len(b.open) != len(r.nodes) {
 		b.open = make([]*group, len(r.nodes))
 	}

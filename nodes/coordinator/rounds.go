@@ -38,7 +38,7 @@ type ProposerOptions struct {
 // themselves what they promise and store. Safe for concurrent use.
 type Proposer struct {
 	ProposerOptions
-	ids      *dedupCache
+	dedup    *dedupCache
 	applying atomic.Bool // another cluster map is being decided on
 	router   *router
 	engine   *Coordinator // resolves intents, whoever owns their keys
@@ -51,16 +51,16 @@ type Proposer struct {
 }
 
 const (
-	maxRequests = 16_384   // that wait for their rounds
-	maxBytes    = 64 << 20 // of their values
-	maxIdle     = 16_384   // keys whose next write is cheap
-	writeWithin = 2 * time.Second
+	maxRequests  = 16_384   // that wait for their rounds
+	maxBytes     = 64 << 20 // of their values
+	maxIdle      = 16_384   // keys whose next write is cheap
+	writeTimeout = 2 * time.Second
 )
 
 // NewProposer returns rounds for a node's writes.
 func NewProposer(o ProposerOptions) *Proposer {
 	o = o.withDefaults()
-	c := &Proposer{ProposerOptions: o, ids: newOutcomes(o), registers: map[string]*register{}}
+	c := &Proposer{ProposerOptions: o, dedup: newDedupCache(o), registers: map[string]*register{}}
 	c.router = newRouter(&o, c.peer)
 	c.engine = New(Options{Context: context.Background(), Node: o.Node, Peer: o.Peer, Proposer: c, Timeout: o.Timeout})
 	return c
@@ -76,17 +76,17 @@ func (c *Proposer) Do(op events.Op, reqs []events.Request, reply func([]events.A
 // part gets what there is by then. What is missing is left to this node, and comes later. message names
 // the message where its sender has given the requests no ids: if it is sent again it has the same name.
 func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
-	if !c.run(op, reqs, part, reply) {
-		c.once(op, reqs, message, reply, c.Node.Do)
+	if !c.coordinate(op, reqs, part, reply) {
+		c.doOnce(op, reqs, message, reply, c.Node.Do)
 	}
 }
 
 // DoUnbounded is to [nodes.Node.DoUnbounded] what Do is to [nodes.Node.Do].
 func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
 	switch {
-	case c.run(op, reqs, nil, reply):
+	case c.coordinate(op, reqs, nil, reply):
 	case haveIDs(reqs):
-		c.once(op, reqs, "", reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
+		c.doOnce(op, reqs, "", reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
 			c.Node.DoUnbounded(op, reqs, nil, reply)
 		})
 	default:
@@ -106,10 +106,10 @@ func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request
 	return m.NodeName(m.Owners(r.Key, room[:0])[0]) == c.Node.Name
 }
 
-// run answers a message of which some entries are to be coordinated here, and the others
+// coordinate answers a message of which some entries are to be coordinated here, and the others
 // left; it reports false when there is no such entry. Where keys have one copy by now that is only
 // a write which was sent before: it may have been begun.
-func (c *Proposer) run(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) bool {
+func (c *Proposer) coordinate(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) bool {
 	m := c.Node.Map()
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
 		!slices.ContainsFunc(reqs, func(r events.Request) bool { return c.coordinates(m, op, &r) }) {
@@ -117,29 +117,29 @@ func (c *Proposer) run(op events.Op, reqs []events.Request, part, reply func([]e
 	}
 	begun := c.Node.Clock.Now()
 	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, after: c.After,
-		left: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: m.ID()}}
+		placeholder: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: m.ID()}}
 	all.reply = func(answers []events.Answer) {
 		c.Node.RecordAnswers(op, reqs, answers, begun)
 		reply(answers)
 	}
-	c.router.cork.during(func() { c.each(m, op, reqs, 0, all) })
+	c.router.cork.during(func() { c.runEntries(m, op, reqs, 0, all) })
 	return true
 }
 
-// each runs the entries from one on. What stands behind a rename sees what that has done.
-func (c *Proposer) each(m *placement.Map, op events.Op, reqs []events.Request, from int, all *collector) {
+// runEntries runs the entries from one on. What stands behind a rename sees what that has done.
+func (c *Proposer) runEntries(m *placement.Map, op events.Op, reqs []events.Request, from int, all *collector) {
 	for i := from; i < len(reqs); i++ {
 		switch r := &reqs[i]; {
 		case !c.coordinates(m, op, r):
-			c.Node.Do(op, reqs[i:i+1], func(answers []events.Answer) { all.take(i, answers[0]) })
+			c.Node.Do(op, reqs[i:i+1], func(answers []events.Answer) { all.add(i, answers[0]) })
 		case r.Update == events.UpdateRename:
 			c.write(m, op, r, i, func(a events.Answer) {
-				c.each(m, op, reqs, i+1, all)
-				all.take(i, a)
+				c.runEntries(m, op, reqs, i+1, all)
+				all.add(i, a)
 			})
 			return
 		default:
-			c.write(m, op, r, i, func(a events.Answer) { all.take(i, a) })
+			c.write(m, op, r, i, func(a events.Answer) { all.add(i, a) })
 		}
 	}
 }
@@ -150,43 +150,43 @@ func (c *Proposer) each(m *placement.Map, op events.Op, reqs []events.Request, f
 func (c *Proposer) write(m *placement.Map, op events.Op, r *events.Request, i int, reply func(events.Answer)) {
 	if op.Writes() && len(r.ID) > 0 {
 		first := reply
-		end, run := c.ids.begin(nameAt(r, i), 1, r.Sent != 0, func(answers []events.Answer) { first(answers[0]) })
+		end, run := c.dedup.begin(nameAt(r, i), 1, r.Sent != 0, func(answers []events.Answer) { first(answers[0]) })
 		if !run {
 			return
 		}
 		reply = func(a events.Answer) { end([]events.Answer{a}) }
 	}
-	if err := c.admissible(m, op, r); err != nil {
+	if err := c.admit(m, op, r); err != nil {
 		reply(c.Node.Refuse(err))
 		return
 	}
-	q := &request{op: op, r: *r, reply: reply, until: c.until(r)}
+	q := &request{op: op, r: *r, reply: reply, deadline: c.deadline(r)}
 	// Its sender's buffers are used again when it is answered; an owner may be slower.
 	q.r.Key, q.r.Value, q.r.Other = bytes.Clone(r.Key), bytes.Clone(r.Value), bytes.Clone(r.Other)
 	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
-		(&rename{rounds: c, m: m, q: q}).read()
+		(&rename{proposer: c, m: m, q: q}).read()
 		return
 	}
-	c.queue(q)
+	c.enqueue(q)
 }
 
-// wayBack is the time that an outcome has to reach whoever waits for it, or a tenth of
+// replyMargin is the time that an outcome has to reach whoever waits for it, or a tenth of
 // what he gives, if that is less.
-const wayBack = 100 * time.Millisecond
+const replyMargin = 100 * time.Millisecond
 
-// until is when r must have its outcome: who asked is to hear it.
-func (c *Proposer) until(r *events.Request) time.Time {
-	now, within := c.Node.Clock.Now(), c.Timeout-min(c.Timeout/10, wayBack)
+// deadline is when r must have its outcome: who asked is to hear it.
+func (c *Proposer) deadline(r *events.Request) time.Time {
+	now, within := c.Node.Clock.Now(), c.Timeout-min(c.Timeout/10, replyMargin)
 	if r.Left != 0 {
-		left := time.Duration(min(r.Left, within.Milliseconds()+wayBack.Milliseconds())) * time.Millisecond
-		within = min(within, left-min(left/10, wayBack))
+		left := time.Duration(min(r.Left, within.Milliseconds()+replyMargin.Milliseconds())) * time.Millisecond
+		within = min(within, left-min(left/10, replyMargin))
 	}
 	return now.Add(within)
 }
 
-// queue lets a request wait for its round.
-func (c *Proposer) queue(q *request) {
+// enqueue lets a request wait for its round.
+func (c *Proposer) enqueue(q *request) {
 	g, err := c.register(q)
 	if err != nil {
 		q.reply(c.Node.Refuse(err))
@@ -195,7 +195,7 @@ func (c *Proposer) queue(q *request) {
 	g.add(q)
 }
 
-func (c *Proposer) admissible(m *placement.Map, op events.Op, r *events.Request) error {
+func (c *Proposer) admit(m *placement.Map, op events.Op, r *events.Request) error {
 	if err := c.Node.Admit(op, r); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (c *Proposer) admissible(m *placement.Map, op events.Op, r *events.Request)
 	if err := nodes.ValidateReplicatedUpdate(r); err != nil || r.Update != events.UpdateRename {
 		return err
 	}
-	return movable(m, r)
+	return checkRename(m, r)
 }
 
 // register finds the register of a key, and makes room for one more request.
@@ -225,7 +225,7 @@ func (c *Proposer) register(q *request) (*register, error) {
 	c.bytes += len(q.r.Value)
 	g := c.registers[string(q.r.Key)]
 	if g == nil {
-		g = &register{rounds: c, key: q.r.Key}
+		g = &register{proposer: c, key: q.r.Key}
 		c.registers[string(q.r.Key)] = g
 	}
 	g.users++
@@ -244,21 +244,21 @@ func (c *Proposer) release(g *register, requests []*request) {
 	if g.users -= len(requests); g.users > 0 {
 		return
 	}
-	if !g.resting {
-		g.resting = true
+	if !g.idle {
+		g.idle = true
 		c.idle = append(c.idle, g)
 	}
 	for len(c.idle) > maxIdle {
 		last := c.idle[0]
 		c.idle[0], c.idle = nil, c.idle[1:]
-		if last.resting = false; last.users == 0 {
+		if last.idle = false; last.users == 0 {
 			delete(c.registers, string(last.key))
 		}
 	}
 }
 
-// ask sends one request to a node.
-func (c *Proposer) ask(node string, e *entry) {
+// send sends one request to a node.
+func (c *Proposer) send(node string, e *entry) {
 	if !isMapKey(e.request.Key) {
 		c.router.node(node).send(e)
 		return

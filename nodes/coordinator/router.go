@@ -17,7 +17,7 @@ import (
 type router struct {
 	self  string
 	clock *events.Clock
-	begun time.Time
+	start time.Time
 	peer  func(name string) Peer
 	after func(d time.Duration, f func()) (stop func() bool)
 	known func() []string // the nodes that may be asked
@@ -28,7 +28,7 @@ type router struct {
 }
 
 func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
-	r := &router{self: o.Node.Name, clock: o.Node.Clock, begun: o.Node.Clock.Now(), peer: peer, after: o.After,
+	r := &router{self: o.Node.Name, clock: o.Node.Clock, start: o.Node.Clock.Now(), peer: peer, after: o.After,
 		known: func() []string { return o.Node.Members().View().Names() }}
 	r.nodes.Store(&map[string]*node{})
 	return r
@@ -51,7 +51,7 @@ func (r *router) add(name string) *node {
 		return n
 	}
 	maps.DeleteFunc(nodes, func(name string, _ *node) bool { return !slices.Contains(known, name) })
-	n := &node{name: name, router: r, peer: r.peer(name), writes: semaphore.NewWeighted(writesRoom)}
+	n := &node{name: name, router: r, peer: r.peer(name), writes: semaphore.NewWeighted(maxWritesPerNode)}
 	for k := range n.queues {
 		n.queues[k].node, n.queues[k].kind = n, kind(k)
 	}
@@ -60,26 +60,26 @@ func (r *router) add(name string) *node {
 	return n
 }
 
-// silence is how a node answers at the moment.
-func (r *router) silence(name string) peerHealth {
+// health is how a node answers at the moment.
+func (r *router) health(name string) peerHealth {
 	if n := (*r.nodes.Load())[name]; n != nil {
-		return peerHealth(n.silence.Load())
+		return peerHealth(n.health.Load())
 	}
-	return answers
+	return healthy
 }
 
 // peerHealth says how long a node has not answered what takes no time.
 type peerHealth int32
 
 const (
-	answers peerHealth = iota
-	silent             // for so long that reads turn to other nodes
-	lost               // and writes that have yet to be sent
+	healthy      peerHealth = iota
+	slow                    // for so long that reads turn to other nodes
+	unresponsive            // and writes that have yet to be sent
 )
 
-// turns reports whether requests of a kind turn to other nodes.
-func (s peerHealth) turns(k kind) bool {
-	return s == lost || s == silent && k != kindWrite && k != kindRaw
+// failsOver reports whether requests of a kind turn to other nodes.
+func (s peerHealth) failsOver(k kind) bool {
+	return s == unresponsive || s == slow && k != kindWrite && k != kindRaw
 }
 
 // node is one that may be asked, whatever cluster maps it is in.
@@ -90,112 +90,112 @@ type node struct {
 	queues [kinds]queue
 	writes *semaphore.Weighted // room for those that it has waiting, of all batches
 
-	silence atomic.Int32 // see [peerHealth]
-	last    atomic.Int64 // when it has answered: nanoseconds since the router has begun
-	late    atomic.Int64 // the same, when an answer came late
-	usually atomic.Int64 // nanoseconds that it takes to answer what takes no time
+	health         atomic.Int32 // see [peerHealth]
+	lastAnswer     atomic.Int64 // when it has answered: nanoseconds since the router has begun
+	lastLateAnswer atomic.Int64 // the same, when an answer came late
+	roundTrip      atomic.Int64 // nanoseconds that it takes to answer what takes no time
 
-	mu       sync.Mutex    // guards what follows
-	reaching []func(error) // who waits for whether it is there
-	telling  bool          // they are just told
+	mu        sync.Mutex    // guards what follows
+	probes    []func(error) // who waits for whether it is there
+	notifying bool          // they are just told
 }
 
 // send asks the node for one request.
 func (n *node) send(e *entry) { n.queues[kindOf(e.op, &e.request)].send(e) }
 
 const (
-	leastPatience = 50 * time.Millisecond
-	maxPatience   = time.Second
-	// patienceApart is how long an owner may take where each rule acts alone: without its answer a get may miss what
+	minHedgeDelay = 50 * time.Millisecond
+	maxHedgeDelay = time.Second
+	// everyMatchHedgeDelay is how long an owner may take where each rule acts alone: without its answer a get may miss what
 	// is newest.
-	patienceApart = 250 * time.Millisecond
+	everyMatchHedgeDelay = 250 * time.Millisecond
 )
 
 // hedgeDelay is how long the node may take before others are asked: where answers usually take
 // long, over a slow link or with long values, more than elsewhere.
 func (n *node) hedgeDelay() time.Duration {
-	return min(max(leastPatience, 4*time.Duration(n.usually.Load())), maxPatience)
+	return min(max(minHedgeDelay, 4*time.Duration(n.roundTrip.Load())), maxHedgeDelay)
 }
 
-// heard notes that a message of that kind was answered, or will not be: then it may be tried again.
-func (n *node) heard(k kind, sent time.Time, err error) {
-	n.silence.Store(int32(answers))
+// recordAnswer notes that a message of that kind was answered, or will not be: then it may be tried again.
+func (n *node) recordAnswer(k kind, sent time.Time, err error) {
+	n.health.Store(int32(healthy))
 	if err == nil {
 		now := n.router.clock.Now()
-		n.last.Store(int64(now.Sub(n.router.begun)))
+		n.lastAnswer.Store(int64(now.Sub(n.router.start)))
 		if k.isQuick() {
-			n.measure(sent.Sub(n.router.begun), now.Sub(n.router.begun))
+			n.measure(sent.Sub(n.router.start), now.Sub(n.router.start))
 		}
 	}
-	n.reached(err)
+	n.finishProbe(err)
 }
 
 // measure adds a round trip to the moving average. A pause of the node counts once, and as a short one: otherwise all
 // would wait longer for the node when it pauses again. A link that stays slow is learnt within a few round trips.
 func (n *node) measure(sent, answered time.Duration) {
-	if int64(sent) < n.late.Load() {
+	if int64(sent) < n.lastLateAnswer.Load() {
 		return
 	}
 	took := answered - sent
 	if patience := n.hedgeDelay(); took > patience {
-		n.late.Store(int64(answered))
+		n.lastLateAnswer.Store(int64(answered))
 		took = min(took, 2*patience)
 	}
-	usually := n.usually.Load()
-	n.usually.Store(usually + (int64(took)-usually)/8)
+	usually := n.roundTrip.Load()
+	n.roundTrip.Store(usually + (int64(took)-usually)/8)
 }
 
 // markUnresponsive notes that the node does not answer, and lets those turn to others who may. A lost node stays lost until it is
 // heard.
 func (n *node) markUnresponsive(to peerHealth) {
-	to = max(to, peerHealth(n.silence.Load()))
-	n.silence.Store(int32(to))
+	to = max(to, peerHealth(n.health.Load()))
+	n.health.Store(int32(to))
 	for i := range n.queues {
 		n.queues[i].failOver(to)
 	}
-	if to == lost {
-		n.reached(&NoAnswer{Cause: errSilent})
+	if to == unresponsive {
+		n.finishProbe(&NoAnswer{Cause: errUnresponsive})
 	}
 }
 
-// isThere reports whether the node has answered just now, and is not known to be silent.
-func (n *node) isThere() bool {
-	since := n.router.clock.Now().Sub(n.router.begun) - time.Duration(n.last.Load())
-	return n.name == n.router.self || peerHealth(n.silence.Load()) == answers && since < n.hedgeDelay()
+// isResponsive reports whether the node has answered just now, and is not known to be silent.
+func (n *node) isResponsive() bool {
+	since := n.router.clock.Now().Sub(n.router.start) - time.Duration(n.lastAnswer.Load())
+	return n.name == n.router.self || peerHealth(n.health.Load()) == healthy && since < n.hedgeDelay()
 }
 
-// reach calls then when the node is there, or with why it seems not to be: it is asked, unless it
+// probe calls then when the node is there, or with why it seems not to be: it is asked, unless it
 // has answered just now. Who comes first is told first.
-func (n *node) reach(then func(error)) {
+func (n *node) probe(then func(error)) {
 	n.mu.Lock()
-	first := len(n.reaching) == 0
-	if first && n.isThere() {
+	first := len(n.probes) == 0
+	if first && n.isResponsive() {
 		n.mu.Unlock()
 		then(nil)
 		return
 	}
-	n.reaching = append(n.reaching, then)
+	n.probes = append(n.probes, then)
 	n.mu.Unlock()
 	if first {
 		n.ping()
 	}
 }
 
-// reached tells those who wait whether the node is there.
-func (n *node) reached(err error) {
+// finishProbe tells those who wait whether the node is there.
+func (n *node) finishProbe(err error) {
 	n.mu.Lock()
-	if len(n.reaching) == 0 || n.telling {
+	if len(n.probes) == 0 || n.notifying {
 		n.mu.Unlock()
 		return
 	}
-	n.telling = true
-	for i := 0; i < len(n.reaching); i++ {
-		then := n.reaching[i]
+	n.notifying = true
+	for i := 0; i < len(n.probes); i++ {
+		then := n.probes[i]
 		n.mu.Unlock()
 		then(err)
 		n.mu.Lock()
 	}
-	n.reaching, n.telling = nil, false
+	n.probes, n.notifying = nil, false
 	n.mu.Unlock()
 }
 

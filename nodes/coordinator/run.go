@@ -21,24 +21,24 @@ type proposal struct {
 	moved    bool // owners by an earlier map have to be heard, too
 	need     int  // of them must agree
 	requests []*request
-	until    time.Time
+	deadline time.Time
 	write    *quorum.Write
 
-	present  attempt   // what the owners are to store
-	attempts []attempt // of them those that may stand
-	next     events.Version
-	mayStore int  // accept requests that were sent, less those that a read-only owner has refused
-	whole    bool // the value that stands is wanted, of every owner
+	current   attempt   // what the owners are to store
+	attempts  []attempt // of them those that may stand
+	next      events.Version
+	mayStore  int  // accept requests that were sent, less those that a read-only owner has refused
+	needValue bool // the value that stands is wanted, of every owner
 
-	ask   *ask // yet to be sent
-	asked ask  // in the present phase
-	times int  // it was sent
-	lost  int  // rounds
-	turn  int  // counts what is waited for
-	stop  func() bool
+	unsent       *phaseMessage // yet to be sent
+	message      phaseMessage  // in the present phase
+	sends        int           // it was sent
+	failedRounds int           // rounds
+	timerID      int           // counts what is waited for
+	stop         func() bool
 
-	finished bool // the present record stands
-	over     bool
+	succeeded bool // the present record stands
+	done      bool
 }
 
 // attempt is a record, and what it means to the requests that it stands.
@@ -48,30 +48,30 @@ type attempt struct {
 	write   events.Version // see [origin]; zero: a client writes the record now
 }
 
-// newRun begins the write of requests, which are of one level.
-func newRun(g *register, requests []*request) *proposal {
-	c := g.rounds
-	r := &proposal{register: g, requests: requests, until: requests[len(requests)-1].until, write: &quorum.Write{},
+// newProposal begins the write of requests, which are of one level.
+func newProposal(g *register, requests []*request) *proposal {
+	c := g.proposer
+	r := &proposal{register: g, requests: requests, deadline: requests[len(requests)-1].deadline, write: &quorum.Write{},
 		stop: func() bool { return false }}
-	r.follow()
-	last := g.lead
-	g.lead = preparedBallot{}
+	r.useCurrentMap()
+	last := g.prepared
+	g.prepared = preparedBallot{}
 	switch {
 	case !slices.ContainsFunc(requests, func(q *request) bool { return !q.reads() }):
 		r.read()
-	case last.by == r.m.ID() && last.isFresh(c.Node.ExpiryNow()) && (!last.head || r.blind()) &&
-		last.stamp == c.Node.Promised(g.key) && r.reaches() && r.evaluate(last.record, last.stamp):
+	case last.mapID == r.m.ID() && last.isFresh(c.Node.ExpiryNow()) && (!last.omitsValue || r.blind()) &&
+		last.ballot == c.Node.Promised(g.key) && r.quorumIsUp() && r.evaluate(last.record, last.ballot):
 		r.next = c.Node.Clock.Next()
-		r.accept(last.stamp, true)
+		r.accept(last.ballot, true)
 	default:
 		r.prepare()
 	}
 	return r
 }
 
-// follow lets the write go by the map that is in force now, unless it does.
-func (r *proposal) follow() {
-	c := r.register.rounds
+// useCurrentMap lets the write go by the map that is in force now, unless it does.
+func (r *proposal) useCurrentMap() {
+	c := r.register.proposer
 	view := c.Node.Members().View()
 	if r.m != nil && r.m.ID() == view.Map.ID() {
 		return
@@ -105,15 +105,15 @@ func (r *proposal) read() {
 
 // prepare begins a round.
 func (r *proposal) prepare() {
-	if isMapKey(r.register.key) && r.m.ID() != r.register.rounds.Node.Map().ID() {
+	if isMapKey(r.register.key) && r.m.ID() != r.register.proposer.Node.Map().ID() {
 		r.fail(fmt.Errorf("%w: it has changed meanwhile", events.ErrStaleMap))
 		return
 	}
-	if r.follow(); r.m.Copies() < 2 && !isMapKey(r.register.key) {
-		r.fail(r.uncoordinated())
+	if r.useCurrentMap(); r.m.Copies() < 2 && !isMapKey(r.register.key) {
+		r.fail(r.unreplicatedError())
 		return
 	}
-	clock := r.register.rounds.Node.Clock
+	clock := r.register.proposer.Node.Clock
 	b, err := clock.NextAfter(r.write.Heard())
 	if err != nil {
 		r.fail(err)
@@ -125,20 +125,20 @@ func (r *proposal) prepare() {
 
 // blind reports whether nobody needs the value that stands.
 func (r *proposal) blind() bool {
-	return !r.whole && !slices.ContainsFunc(r.requests, func(q *request) bool { return !nodes.Blind(q.op, &q.r) })
+	return !r.needValue && !slices.ContainsFunc(r.requests, func(q *request) bool { return !nodes.Blind(q.op, &q.r) })
 }
 
 // evaluate computes what the requests, one after the other, make of the record that
 // stands; b is the version that is to be written. It reports whether they change it.
 func (r *proposal) evaluate(stands events.Record, b events.Version) (changes bool) {
-	now := r.register.rounds.Node.ExpiryNow()
+	now := r.register.proposer.Node.ExpiryNow()
 	current, answers := stands, make([]events.Answer, len(r.requests))
 	write := r.register.origin.of(&stands)
 	for i, q := range r.requests {
 		next, a, err := nodes.Evaluate(q.op, &q.r, current, b.Earlier(len(r.requests)-i), now)
 		if err != nil {
 			bytes := a.Bytes
-			a = r.register.rounds.Node.Refuse(err)
+			a = r.register.proposer.Node.Refuse(err)
 			a.Bytes = bytes
 		}
 		if q.r.Update == events.UpdateRead && a.Status == events.StatusDeleted && write != a.Version {
@@ -153,8 +153,8 @@ func (r *proposal) evaluate(stands events.Record, b events.Version) (changes boo
 	if !current.Live(now) {
 		current = events.Record{Version: current.Version, Deleted: true}
 	}
-	if r.present = (attempt{current, answers, write}); changes {
-		r.present.stamp(b)
+	if r.current = (attempt{current, answers, write}); changes {
+		r.current.stamp(b)
 	}
 	return changes
 }
@@ -176,12 +176,12 @@ func (a *attempt) stamp(v events.Version) {
 // accept asks the owners to store the present record under version b: it stays that of who
 // has written it. effect says that the requests may have changed it.
 func (r *proposal) accept(b events.Version, effect bool) {
-	r.present.record = r.present.record.Under(b)
+	r.current.record = r.current.record.Under(b)
 	r.write.Accept(b, effect)
 	if effect {
-		r.attempts = append(r.attempts, r.present)
+		r.attempts = append(r.attempts, r.current)
 	}
-	record := &r.present.record
+	record := &r.current.record
 	r.send(events.OpAccept, events.Request{Value: record.Value, Version: b, Written: record.Written,
 		Expires: record.Expires, Deleted: record.Deleted, Next: r.next, ID: r.requests[len(r.requests)-1].r.ID,
 		Raw: effect && r.restores()})
@@ -191,36 +191,36 @@ func (r *proposal) accept(b events.Version, effect bool) {
 // watchers must hear.
 func (r *proposal) restores() bool {
 	q := &r.requests[0].r
-	return q.Restores() && r.present.record.Deleted == (q.Update == events.UpdateDelete)
+	return q.Restores() && r.current.record.Deleted == (q.Update == events.UpdateDelete)
 }
 
 // verdict says what has become of the phase. This node's own answer may be wanted for its
 // value.
 func (r *proposal) verdict() quorum.Verdict {
 	v := r.write.Verdict()
-	if v == quorum.Won && r.write.Lacks() && slices.Contains(r.write.Missing(), r.register.rounds.Node.Name) {
+	if v == quorum.Won && r.write.Lacks() && slices.Contains(r.write.Missing(), r.register.proposer.Node.Name) {
 		return quorum.Open
 	}
 	return v
 }
 
-// step goes on when a phase is decided.
-func (r *proposal) step(verdict quorum.Verdict) {
+// advance goes on when a phase is decided.
+func (r *proposal) advance(verdict quorum.Verdict) {
 	switch {
 	case verdict == quorum.Lost:
-		r.again()
+		r.retry()
 	case r.write.Phase() == quorum.Reading && r.write.Lacks():
-		r.whole = true
+		r.needValue = true
 		r.read()
 	case r.write.Phase() == quorum.Reading:
 		r.afterRead()
 	case r.write.Phase() == quorum.Preparing && r.write.Lacks():
-		r.whole = true
+		r.needValue = true
 		r.prepare()
 	case r.write.Phase() == quorum.Preparing:
 		r.afterPrepare()
 	default:
-		r.finish()
+		r.succeed()
 	}
 }
 
@@ -228,13 +228,13 @@ func (r *proposal) step(verdict quorum.Verdict) {
 // others as it is, for it may have been acknowledged, or read, before.
 func (r *proposal) afterRead() {
 	base, _ := r.write.Base()
-	if r.hasEnded(&base) {
+	if r.isExpired(&base) {
 		r.prepare()
 		return
 	}
 	r.evaluate(base, base.Version)
 	if r.write.Agreed() {
-		r.finish()
+		r.succeed()
 		return
 	}
 	r.next = events.Version{}
@@ -244,9 +244,9 @@ func (r *proposal) afterRead() {
 // afterPrepare computes the write on the newest record.
 func (r *proposal) afterPrepare() {
 	b := r.write.Ballot()
-	r.next = r.register.rounds.Node.Clock.Next()
+	r.next = r.register.proposer.Node.Clock.Next()
 	base, basis := r.write.Base()
-	ended := r.hasEnded(&base)
+	ended := r.isExpired(&base)
 	if ended { // its tombstone is written before anybody hears that it is gone
 		base = events.Record{Version: base.Version, Deleted: true}
 	}
@@ -255,41 +255,41 @@ func (r *proposal) afterPrepare() {
 		r.fail(fmt.Errorf("%w: another write came in between", events.ErrUnknown))
 	case basis == quorum.Own:
 		i := slices.IndexFunc(r.attempts, func(a attempt) bool { return a.record.Version == base.Version })
-		r.present = r.attempts[i]
+		r.current = r.attempts[i]
 		r.accept(b, true)
 	case r.evaluate(base, b):
 		r.accept(b, true)
 	case !ended && !r.write.Attempted() && r.write.Agreed():
-		r.finish()
-	case r.blind() && !r.present.record.Deleted: // then its value is to be written anew
-		r.whole = true
+		r.succeed()
+	case r.blind() && !r.current.record.Deleted: // then its value is to be written anew
+		r.needValue = true
 		r.prepare()
 	default:
 		r.accept(b, r.write.Attempted())
 	}
 }
 
-// hasEnded reports whether the time of the newest record has come, by this node's calendar or that of an owner.
-func (r *proposal) hasEnded(newest *events.Record) bool {
-	return r.write.Ended() || newest.HasEnded(r.register.rounds.Node.ExpiryNow())
+// isExpired reports whether the time of the newest record has come, by this node's calendar or that of an owner.
+func (r *proposal) isExpired(newest *events.Record) bool {
+	return r.write.Ended() || newest.HasEnded(r.register.proposer.Node.ExpiryNow())
 }
 
-// again begins another round in a while, as long as there is time.
-func (r *proposal) again() {
-	c := r.register.rounds
-	pause := min(firstPause<<min(r.lost, 8), lastPause)
+// retry begins another round in a while, as long as there is time.
+func (r *proposal) retry() {
+	c := r.register.proposer
+	pause := min(minBackoff<<min(r.failedRounds, 8), maxBackoff)
 	pause = pause/2 + time.Duration(c.Random(int64(pause/2)))
-	r.lost++
-	hopeless := r.lost > maxLost && !r.write.Attempted() && !r.reaches()
-	if hopeless || !c.Node.Clock.Now().Add(pause).Before(r.until) {
-		r.fail(r.overdue())
+	r.failedRounds++
+	hopeless := r.failedRounds > maxFailedRounds && !r.write.Attempted() && !r.quorumIsUp()
+	if hopeless || !c.Node.Clock.Now().Add(pause).Before(r.deadline) {
+		r.fail(r.timeoutError())
 		return
 	}
 	r.after(pause, r.prepare)
 }
 
-// uncoordinated is why there is no other round where each key has one owner by now.
-func (r *proposal) uncoordinated() error {
+// unreplicatedError is why there is no other round where each key has one owner by now.
+func (r *proposal) unreplicatedError() error {
 	if r.write.Attempted() {
 		return fmt.Errorf("%w: by map %s nobody coordinates, and it may have been applied before",
 			events.ErrUnknown, r.m.ID())
@@ -297,8 +297,8 @@ func (r *proposal) uncoordinated() error {
 	return fmt.Errorf("%w: by map %s nobody coordinates; nothing was done", events.ErrStaleMap, r.m.ID())
 }
 
-// overdue is why there was no time for another round.
-func (r *proposal) overdue() error {
+// timeoutError is why there was no time for another round.
+func (r *proposal) timeoutError() error {
 	if r.write.Attempted() {
 		return fmt.Errorf("%w: too few of %s have answered in time; it may have been applied",
 			events.ErrUnknown, strings.Join(r.owners, ", "))
@@ -309,49 +309,49 @@ func (r *proposal) overdue() error {
 
 // fail answers every request with err.
 func (r *proposal) fail(err error) {
-	r.present.answers = make([]events.Answer, len(r.requests))
-	for i := range r.present.answers {
-		r.present.answers[i] = r.register.rounds.Node.Refuse(err)
+	r.current.answers = make([]events.Answer, len(r.requests))
+	for i := range r.current.answers {
+		r.current.answers[i] = r.register.proposer.Node.Refuse(err)
 	}
-	r.end()
+	r.complete()
 }
 
-// finish answers the requests: what they have done stands.
-func (r *proposal) finish() {
-	c, record, written := r.register.rounds, r.present.record, r.write.Phase() == quorum.Accepting
+// succeed answers the requests: what they have done stands.
+func (r *proposal) succeed() {
+	c, record, written := r.register.proposer, r.current.record, r.write.Phase() == quorum.Accepting
 	one := r.requests[0].r.Level == events.LevelOne // others have promised nothing
 	if written && !one && !r.next.IsZero() && r.write.Granted() {
-		long := len(record.Value) > maxLead
+		long := len(record.Value) > maxPreparedValue
 		if long {
 			record.Value = nil
 		}
-		r.register.lead = preparedBallot{stamp: r.next, since: c.Node.ExpiryNow(), record: record, head: long,
-			by: r.m.ID()}
+		r.register.prepared = preparedBallot{ballot: r.next, since: c.Node.ExpiryNow(), record: record, omitsValue: long,
+			mapID: r.m.ID()}
 	}
-	if written && !r.present.write.IsZero() && (record.Deleted || record.IsIntent()) {
-		r.register.origin = origin{record.Version, r.present.write}
+	if written && !r.current.write.IsZero() && (record.Deleted || record.IsIntent()) {
+		r.register.origin = origin{record.Version, r.current.write}
 	}
-	r.finished = true
-	r.end()
+	r.succeeded = true
+	r.complete()
 	if written && one {
-		r.spread()
+		r.replicate()
 	}
 }
 
-// spread brings what this node has stored to the other owners. Nobody waits for them.
-func (r *proposal) spread() {
-	a, self := r.asked, r.register.rounds.Node.Name
+// replicate brings what this node has stored to the other owners. Nobody waits for them.
+func (r *proposal) replicate() {
+	a, self := r.message, r.register.proposer.Node.Name
 	a.r.Next = events.Version{}
 	a.nodes = slices.DeleteFunc(slices.Clone(r.owners), func(name string) bool { return name == self })
-	r.ask = &a
+	r.unsent = &a
 }
 
-func (r *proposal) end() {
+func (r *proposal) complete() {
 	r.stop()
-	r.over, r.ask = true, nil
-	c := r.register.rounds
-	for i := range r.present.answers {
-		a := &r.present.answers[i]
+	r.done, r.unsent = true, nil
+	c := r.register.proposer
+	for i := range r.current.answers {
+		a := &r.current.answers[i]
 		a.Node, a.Map, a.Owner = c.Node.Name, r.m.ID(), slices.Index(r.owners, c.Node.Name)+1
 		if asked := r.requests[i].r.Map; asked != (events.MapID{}) { // it was begun by that one
 			a.Map = asked

@@ -8,59 +8,59 @@ import (
 	"dht/events"
 )
 
-// overdue is a node that has not answered reads, or writes, in time.
-type overdue struct {
+// nodeTimeout is a node that has not answered reads, or writes, in time.
+type nodeTimeout struct {
 	node   *node
 	writes bool
 	brief  bool // only in the time after which others are asked
 }
 
-// turns reports whether others can be asked instead of who has not answered yet.
-func (g *group) turns() bool {
-	return g.op == events.OpGet && !g.sent.IsZero() && !g.sole && !g.over.Load()
+// canFailOver reports whether others can be asked instead of who has not answered yet.
+func (g *group) canFailOver() bool {
+	return g.op == events.OpGet && !g.sent.IsZero() && !g.required && !g.closed.Load()
 }
 
-// patience is how long nodes may take before others are asked; 0: there are none.
-func (b *Batch) patience() (longest time.Duration) {
-	if b.shared.Context.Err() != nil {
+// hedgeDelay is how long nodes may take before others are asked; 0: there are none.
+func (b *Batch) hedgeDelay() (longest time.Duration) {
+	if b.coord.Context.Err() != nil {
 		return 0
 	}
 	for _, g := range b.used {
-		if g.turns() {
+		if g.canFailOver() {
 			longest = max(longest, g.node.hedgeDelay())
 		}
 	}
 	return longest
 }
 
-// leaveSilent waits no longer for nodes that have had their time where others can be asked.
-func (b *Batch) leaveSilent() {
-	if b.left.Load() == 0 {
+// abandonLate waits no longer for nodes that have had their time where others can be asked.
+func (b *Batch) abandonLate() {
+	if b.outstanding.Load() == 0 {
 		return
 	}
-	now := b.shared.Node.Clock.Now()
+	now := b.coord.Node.Clock.Now()
 	for _, g := range b.used {
 		waited := now.Sub(g.sent)
-		isLate := g.turns() && waited >= g.node.hedgeDelay()
-		if !isLate || !b.canDoWithout(g, waited) || !g.over.CompareAndSwap(false, true) {
+		isLate := g.canFailOver() && waited >= g.node.hedgeDelay()
+		if !isLate || !b.canDoWithout(g, waited) || !g.closed.CompareAndSwap(false, true) {
 			continue
 		}
-		g.err, g.silent = &NoAnswer{Sent: true, Overdue: true, Cause: errSilent}, true
-		g.node.markUnresponsive(silent)
+		g.err, g.abandoned = &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}, true
+		g.node.markUnresponsive(slow)
 		b.failed.Store(true)
-		b.left.Add(-1)
+		b.outstanding.Add(-1)
 	}
 }
 
 // canDoWithout reports whether the gets that were put to a group can be answered without it, for which they have
 // waited so long. Where each rule acts alone that takes another owner which has the value.
 func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
-	for i := range b.questions {
-		q := &b.questions[i]
+	for i := range b.items {
+		q := &b.items[i]
 		asked, found := false, q.need > 0
 		for _, at := range b.slots[q.first : q.first+q.n] {
 			asked = asked || at.group == g
-			found = found || waited >= patienceApart && at.group != g && at.group.has(at.index)
+			found = found || waited >= everyMatchHedgeDelay && at.group != g && at.group.hasValue(at.index)
 		}
 		if asked && !found {
 			return false
@@ -69,20 +69,20 @@ func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
 	return true
 }
 
-// has reports whether an answer gives a value.
-func (g *group) has(i int) bool {
+// hasValue reports whether an answer gives a value.
+func (g *group) hasValue(i int) bool {
 	return g.answered.Load() && g.err == nil && g.answers[i].Status == events.StatusFound
 }
 
-// noteSilence remembers which nodes did not answer reads, or writes, in time: what
+// recordTimeouts remembers which nodes did not answer reads, or writes, in time: what
 // came together does not wait for them again.
-func (b *Batch) noteSilence() {
+func (b *Batch) recordTimeouts() {
 	if !b.failed.Swap(false) {
 		return
 	}
 	for _, g := range b.used {
-		if none := (*NoAnswer)(nil); errors.As(g.err, &none) && none.Overdue && !b.isSilent(g) {
-			b.silent = append(b.silent, overdue{g.node, g.op.Writes(), g.silent})
+		if none := (*NoAnswer)(nil); errors.As(g.err, &none) && none.Overdue && !b.timedOut(g) {
+			b.timeouts = append(b.timeouts, nodeTimeout{g.node, g.op.Writes(), g.abandoned})
 		}
 	}
 }
@@ -93,13 +93,13 @@ func (c *Coordinator) isDown(name string) bool {
 	return !members.Up(name, now) && !members.Refuses(name, now)
 }
 
-// isSilent reports whether it is in vain to ask for what a group holds. Where nobody else can be asked a node has
+// timedOut reports whether it is in vain to ask for what a group holds. Where nobody else can be asked a node has
 // all its time first.
-func (b *Batch) isSilent(g *group) bool {
-	return slices.ContainsFunc(b.silent, func(o overdue) bool {
-		return o.node == g.node && o.writes == g.op.Writes() && !(o.brief && g.sole)
+func (b *Batch) timedOut(g *group) bool {
+	return slices.ContainsFunc(b.timeouts, func(o nodeTimeout) bool {
+		return o.node == g.node && o.writes == g.op.Writes() && !(o.brief && g.required)
 	})
 }
 
 // RetryUnresponsive waits again for nodes that did not answer in time.
-func (b *Batch) RetryUnresponsive() { b.silent = b.silent[:0] }
+func (b *Batch) RetryUnresponsive() { b.timeouts = b.timeouts[:0] }

@@ -6,14 +6,14 @@ import (
 	"dht/events"
 )
 
-// beatFastFor is how long after a change of the map every node beats each second: the others wait for it.
-const beatFastFor = 30 * time.Second
+// fastHeartbeatsFor is how long after a change of the map every node beats each second: the others wait for it.
+const fastHeartbeatsFor = 30 * time.Second
 
 // UntilHeartbeat is how long to wait until the node's next beat. Whatever it does now and then it does at a beat: it is
 // awake then.
 func (n *Node) UntilHeartbeat() time.Duration {
 	now, interval := n.Clock.Now(), n.BeatInterval
-	if int64(now.Sub(n.started)) < n.beatsFastUntil.Load() {
+	if int64(now.Sub(n.started)) < n.fastHeartbeatsUntil.Load() {
 		interval = 0
 	}
 	return interval.UntilBeat(now)
@@ -21,12 +21,12 @@ func (n *Node) UntilHeartbeat() time.Duration {
 
 // Heartbeat is what the node says at each beat.
 func (n *Node) Heartbeat() events.Beat {
-	s, now := n.at.Load(), n.Clock.Now()
-	n.followClocks(now)
-	n.remember(now)
+	s, now := n.current.Load(), n.Clock.Now()
+	n.syncClock(now)
+	n.savePeers(now)
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
-		Filling: s.abstains() != nil, Unavailable: s.unavailable() != nil, Time: now.UnixMilli(), Date: n.reportedDate()}
+		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil, Time: now.UnixMilli(), Date: n.reportedExpiryTime()}
 }
 
 // HandleHeartbeat processes a heartbeat. It reports whether the sender should be asked for its [events.Info]; see
@@ -34,6 +34,6 @@ func (n *Node) Heartbeat() events.Beat {
 func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (ask bool) {
 	now := n.Clock.Now()
 	ask = n.members.Beat(b, path, now)
-	n.heardDate(b.Date, now)
+	n.handlePeerDate(b.Date, now)
 	return ask
 }

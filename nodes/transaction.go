@@ -6,10 +6,10 @@ import (
 	"dht/events"
 )
 
-// step does all updates of a request, or none, see [events.UpdateStep]: the conditions are checked first, in the order
+// transaction does all updates of a request, or none, see [events.UpdateStep]: the conditions are checked first, in the order
 // of a store's changes and so in one step.
-func (b *batch) step(i int, r *events.Request) {
-	updates, err := b.node.updatesOf(r, b)
+func (b *batch) transaction(i int, r *events.Request) {
+	updates, err := b.node.parseTransaction(r, b)
 	if err != nil {
 		b.answers[i] = b.refuse(b.answers[i].Owner, err)
 		return
@@ -18,7 +18,7 @@ func (b *batch) step(i int, r *events.Request) {
 	for k := range updates {
 		u := &updates[k]
 		b.add(i, events.Change{Key: u.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
-			hold = hold && b.isMet(i, u, &current)
+			hold = hold && b.prepareUpdate(i, u, &current)
 			return events.Record{}, false
 		}})
 	}
@@ -38,8 +38,8 @@ func (b *batch) step(i int, r *events.Request) {
 	}
 }
 
-// updatesOf reads the updates of a step, and refuses those that could not be one.
-func (n *snapshot) updatesOf(r *events.Request, b *batch) (updates []events.Request, err error) {
+// parseTransaction reads the updates of a step, and refuses those that could not be one.
+func (n *snapshot) parseTransaction(r *events.Request, b *batch) (updates []events.Request, err error) {
 	for rest := r.Value; len(rest) > 0; {
 		var u events.Request
 		if rest, err = events.NextRequest(rest, &u); err == nil {
@@ -55,7 +55,7 @@ func (n *snapshot) updatesOf(r *events.Request, b *batch) (updates []events.Requ
 			err = n.soleOwner(u.Key)
 		}
 		if err == nil {
-			err = n.overlap(&u, b.begun)
+			err = n.checkEarlierOwners(&u, b.start)
 		}
 		if err != nil {
 			return nil, err
@@ -65,8 +65,8 @@ func (n *snapshot) updatesOf(r *events.Request, b *batch) (updates []events.Requ
 	return updates, nil
 }
 
-// isMet reports whether one update of a step may be done, and stamps it. Otherwise the answer says why not.
-func (b *batch) isMet(i int, u *events.Request, current *events.Record) (ok bool) {
+// prepareUpdate reports whether one update of a step may be done, and stamps it. Otherwise the answer says why not.
+func (b *batch) prepareUpdate(i int, u *events.Request, current *events.Record) (ok bool) {
 	a := &b.answers[i]
 	if !b.checkPrecondition(a, u, current) {
 		if len(a.AlsoAsk) > 0 {

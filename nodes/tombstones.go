@@ -11,14 +11,14 @@ func (n *Node) PurgeTombstones(v events.Version) {
 			return // the next time will do
 		}
 		n.promises.raise(v)
-		n.forgotten.Store(&v)
+		n.purgedUpTo.Store(&v)
 		n.Store.Forget(v)
 	})
 }
 
 // PurgedUpTo is up to where tombstones may be gone.
 func (n *Node) PurgedUpTo() (v events.Version) {
-	if f := n.forgotten.Load(); f != nil {
+	if f := n.purgedUpTo.Load(); f != nil {
 		v = *f
 	}
 	return v
@@ -28,7 +28,7 @@ func (n *Node) PurgedUpTo() (v events.Version) {
 func (n *Node) ClockWatermark() events.Version {
 	now := n.Clock.Next()
 	n.promises.reserveUpTo(now, func(error) {}) // so that it is further the next time
-	if mark := n.promises.mark(); mark.Compare(now) < 0 {
+	if mark := n.promises.reservation(); mark.Compare(now) < 0 {
 		return mark
 	}
 	return now

@@ -19,8 +19,8 @@ import (
 // Writes that were begun by the map before are refused as stale-map when they have not been
 // decided yet.
 func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.mapMu.Lock()
+	defer n.mapMu.Unlock()
 	before := n.Map()
 	if m.Epoch() <= before.Epoch() || m.Name() != before.Name() {
 		return nil
@@ -36,10 +36,10 @@ func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 			return err
 		}
 	}
-	if err := n.installMap(m, n.succeeded(m, earlier)); err != nil {
+	if err := n.installMap(m, n.earlierMaps(m, earlier)); err != nil {
 		return err
 	}
-	n.followed = true
+	n.adopted = true
 	n.Notify(events.Event{Type: events.EventMap, Detail: fmt.Sprintf("map %s follows %s", m.ID(), before.ID())})
 	return nil
 }
@@ -52,10 +52,10 @@ func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
 	if err != nil || m.Name() != n.Map().Name() || m.Index(n.Name) >= 0 || !n.Store.Newest().IsZero() {
 		return false
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.mapMu.Lock()
+	defer n.mapMu.Unlock()
 	before := n.Map()
-	mayBeAhead := !n.followed && before.Index(n.Name) >= 0 // else an older map is that of a node which is behind
+	mayBeAhead := !n.adopted && before.Index(n.Name) >= 0 // else an older map is that of a node which is behind
 	if !mayBeAhead && before.Epoch() >= m.Epoch() {
 		return before.ID() == m.ID()
 	}
@@ -66,27 +66,27 @@ func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
 func (n *Node) installMap(m *placement.Map, earlier []*placement.Map) error {
 	// Who asks by the new map sees all that was decided by the one before, and nothing is
 	// decided by that any more. That comes first: the store forgets what this node has voted for.
-	before := n.decides.Swap(m)
+	before := n.writeMap.Swap(m)
 	if err := n.Store.SetMaps(m.ID(), clusters(m, earlier)); err != nil {
-		n.decides.Store(before)
+		n.writeMap.Store(before)
 		return fmt.Errorf("follow map %s: %w", m.ID(), err)
 	}
 	n.Store.Forget(events.Version{}) // others may hold older records of what is deleted from now on
 	n.barrier()
-	n.beatsFastUntil.Store(int64(n.Clock.Now().Sub(n.started) + beatFastFor))
-	over := n.at.Load().over
+	n.fastHeartbeatsUntil.Store(int64(n.Clock.Now().Sub(n.started) + fastHeartbeatsFor))
+	over := n.current.Load().superseded
 	n.members.SetMap(m, earlier, false) // first: who answers by m names whom else to ask
-	n.at.Store(n.snapshotOf(m))
+	n.current.Store(n.snapshotOf(m))
 	close(over)
 	return nil
 }
 
 // MapChanged is closed when another map is in force than now.
-func (n *Node) MapChanged() <-chan struct{} { return n.at.Load().over }
+func (n *Node) MapChanged() <-chan struct{} { return n.current.Load().superseded }
 
-// overlap is why nothing new may be written yet under a key: an owner by an earlier map may still
+// checkEarlierOwners is why nothing new may be written yet under a key: an owner by an earlier map may still
 // decide about it by that one. That it seems to be down does not say that nobody reaches it.
-func (n *snapshot) overlap(r *events.Request, now time.Time) error {
+func (n *snapshot) checkEarlierOwners(r *events.Request, now time.Time) error {
 	v := n.members.View()
 	if len(v.Behind) == 0 || v.Earlier == nil { // nobody knows who those are
 		return nil
@@ -106,9 +106,9 @@ func (n *snapshot) overlap(r *events.Request, now time.Time) error {
 	return nil
 }
 
-// succeeded adds this node's own maps, which m is to follow, to those that others know of. Where
+// earlierMaps adds this node's own maps, which m is to follow, to those that others know of. Where
 // m is the very next one there are no others: whoever names it may be new, and know of none.
-func (n *Node) succeeded(m *placement.Map, earlier []*placement.Map) []*placement.Map {
+func (n *Node) earlierMaps(m *placement.Map, earlier []*placement.Map) []*placement.Map {
 	v := n.members.View()
 	isNext := m.Epoch() == v.Map.Epoch()+1
 	if earlier == nil && !isNext || v.Earlier == nil && !v.Over() {
@@ -143,8 +143,8 @@ func clusters(m *placement.Map, earlier []*placement.Map) (all []events.Cluster)
 // FinishMapChange forgets the earlier maps when no node holds records by them any more. It waits
 // for the disk.
 func (n *Node) FinishMapChange() error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.mapMu.Lock()
+	defer n.mapMu.Unlock()
 	v := n.members.View()
 	if !v.Over() || len(n.Store.Maps()) == 1 {
 		return nil
