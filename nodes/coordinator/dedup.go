@@ -1,8 +1,11 @@
 package coordinator
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -176,4 +179,126 @@ func (n *outcome) list() []events.Answer {
 		answers[i].Version, answers[i].Status, answers[i].Owner = b.version, b.status, b.owner
 	}
 	return answers
+}
+
+// doOnce has the node carry out a message where nobody coordinates it: writes only once, whoever sends them again. They
+// are known by their own ids, or all together by the message's name, see [Proposer.DoInParts]. What has neither nobody
+// sends again.
+func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
+	do func(events.Op, []events.Request, func([]events.Answer))) {
+	id, alike := message, true
+	if op.Writes() && message == "" {
+		id, alike = nameOf(reqs)
+	}
+	switch {
+	case !op.Writes() || alike && id == "":
+		do(op, reqs, reply)
+		return
+	case !alike: // they may be sent again one by one
+		all := &collector{reply: reply, answers: make([]events.Answer, len(reqs)), missing: len(reqs)}
+		for i := range reqs {
+			c.doOnce(op, reqs[i:i+1], "", func(answers []events.Answer) { all.add(i, answers[0]) }, do)
+		}
+		return
+	}
+	if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {
+		do(op, reqs, reply)
+	}
+}
+
+// nameOf is the name of writes that have one id, or none; alike reports whether they do.
+func nameOf(reqs []events.Request) (id string, alike bool) {
+	first := &reqs[0]
+	for i := range reqs {
+		if !bytes.Equal(reqs[i].ID, first.ID) {
+			return "", false
+		}
+	}
+	if len(first.ID) == 0 {
+		return "", true
+	}
+	return nameAt(first, len(reqs)-1), true
+}
+
+func haveIDs(reqs []events.Request) bool {
+	for i := range reqs {
+		if len(reqs[i].ID) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// nameAt is the name of the entry of a message at i. Under the same id that may be asked for once more which was
+// refused because of its map, by another one; and what had to wait until others were asked.
+func nameAt(r *events.Request, i int) string {
+	name := string(r.ID) + "." + strconv.Itoa(i) + "." + strconv.FormatUint(r.Map.Epoch, 10)
+	if r.AlsoAsked {
+		name += "."
+	}
+	return name
+}
+
+// recentWrite is a message of writes that its sender may send again.
+type recentWrite struct {
+	ID      []byte `json:"id"`
+	Answers []byte `json:"answers"`
+}
+
+// maxHandoverBytes bounds the bytes of a handover, which delays a node's stop and start.
+const maxHandoverBytes = 1 << 20
+
+// Handover lists what became of the recent writes, for [Proposer.Resume] after a restart. It is called when the node
+// takes no more requests. It returns nil unless it can list them all.
+func (c *Proposer) Handover() []byte {
+	o := c.dedup
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.now().Before(o.incompleteUntil) {
+		return nil
+	}
+	recent, size := []recentWrite{}, 0
+	for _, g := range []*generation{&o.old, &o.young} {
+		for id, outcome := range g.byID {
+			if !outcome.done {
+				return nil
+			}
+			w := recentWrite{[]byte(id), events.AppendAnswers(nil, outcome.list()...)}
+			if size += len(w.ID) + len(w.Answers); size > maxHandoverBytes {
+				return nil
+			}
+			recent = append(recent, w)
+		}
+	}
+	handover, _ := json.Marshal(recent) // bytes can always be encoded
+	return handover
+}
+
+// Resume takes the handover of the node's last run, before the first request. A write that is sent again then gets
+// its first answer, or is run if it never arrived. Without a handover its outcome is unknown, unless the node is new.
+func (c *Proposer) Resume(handover []byte) {
+	var recent []recentWrite
+	if json.Unmarshal(handover, &recent) != nil && !c.isNew() {
+		return
+	}
+	o := c.dedup
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, w := range recent {
+		answers, err := events.DecodeAnswers(w.Answers)
+		if err != nil || len(answers) == 0 {
+			return
+		}
+		known := &outcome{done: true}
+		o.young.bytes += known.store(answers)
+		o.add(string(w.ID), known)
+	}
+	o.incompleteUntil = time.Time{}
+}
+
+// isNew reports whether no earlier run of this node can have left a write anywhere: it has always kept the only copy
+// of its keys, and has no record.
+func (c *Proposer) isNew() bool {
+	m := c.Node.Map()
+	return m.Epoch() == 1 && m.Copies() == 1 && c.Node.Store.Newest().IsZero()
 }

@@ -362,3 +362,132 @@ func (p *pending) retry() bool {
 	c.Proposer.After(pause, p.start)
 	return true
 }
+
+// localRequest is a request whose only owner is this node: mostly its answer is the outcome, and nobody else need be
+// asked. The memory is used again.
+type localRequest struct {
+	coord     *Coordinator
+	op        events.Op
+	within    time.Duration
+	reply     func(events.Answer, error)
+	request   [1]events.Request
+	answerBuf [1]events.Answer
+	onAnswer  func([]events.Answer)
+}
+
+// doLocally brings r to its end if this node is the only owner of its key.
+func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Duration,
+	reply func(events.Answer, error)) bool {
+	var room [8]int
+	m := c.Node.Map()
+	if m.Copies() != 1 || m.NodeName(m.Owners(r.Key, room[:0])[0]) != c.Node.Name {
+		return false
+	}
+	h, _ := c.spare.Get().(*localRequest)
+	if h == nil {
+		h = &localRequest{coord: c}
+		h.onAnswer = h.complete
+	}
+	h.op, h.within, h.reply, h.request[0] = op, within, reply, *r
+	h.request[0].Map, h.request[0].To, h.request[0].Owner = m.ID(), "", 1
+	c.Proposer.DoUnbounded(op, h.request[:], h.answerBuf[:], h.onAnswer)
+	return true
+}
+
+// complete takes what this node has answered. Where that is not the outcome, as while the cluster map changes, the
+// request goes on like those of others.
+func (h *localRequest) complete(answers []events.Answer) {
+	c, op, r, within, reply, a := h.coord, h.op, h.request[0], h.within, h.reply, answers[0]
+	*h = localRequest{coord: c, onAnswer: h.onAnswer}
+	c.spare.Put(h)
+	if isFinal(&a) {
+		reply(a, nil)
+		return
+	}
+	p := c.newPending(op, r, within, reply)
+	p.m, p.owners, p.missing = c.Node.Map(), []string{c.Node.Name}, 1
+	p.request.Map, p.request.Owner = r.Map, 0
+	p.handleAnswer(nodeAnswer{node: c.Node.Name, answer: a})
+}
+
+// DoAll is [Coordinator.Do] of all requests of one message. reply gets the answers to all of them; where some take
+// longer, part gets those that there are by then, unless it is nil. What fails is answered with this node's refusal.
+func (c *Coordinator) DoAll(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) {
+	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, reply: reply,
+		after:       c.Proposer.After,
+		placeholder: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: c.Node.Map().ID()}}
+	c.Coalesce(func() {
+		for i := range reqs {
+			c.DoOne(op, reqs[i], func(a events.Answer) { all.add(i, a) })
+		}
+	})
+}
+
+// Coalesce lets the requests that begin makes share messages to other nodes. These leave when begin has returned, so
+// it must not wait for any answer.
+func (c *Coordinator) Coalesce(begin func()) { c.Proposer.router.cork.during(begin) }
+
+// DoOne is [Coordinator.Do] of a request as its sender has asked for it.
+func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.Answer)) {
+	within := time.Duration(r.Left) * time.Millisecond
+	within -= min(within/10, replyMargin) // who asks is to hear the outcome
+	r.Outcome, r.To, r.Left = false, "", 0
+	r.ID, r.Sent = nil, 0 // that of a message is not that of each request in it
+	c.Do(op, r, within, func(a events.Answer, err error) {
+		if err != nil {
+			a = c.Node.Refuse(err)
+		}
+		reply(a)
+	})
+}
+
+// collector waits for the answers to the entries of one message. Safe for concurrent use.
+type collector struct {
+	reply       func([]events.Answer)
+	part        func([]events.Answer) // gets what there is when others take long; may be nil
+	placeholder events.Answer         // stands there for what is missing
+	after       func(d time.Duration, f func()) (stop func() bool)
+
+	mu        sync.Mutex // guards what follows
+	answers   []events.Answer
+	missing   int
+	unflushed bool        // there are answers that part has not got
+	stop      func() bool // nil as long as nobody waits for others
+}
+
+// partAfter is how long answers wait for those to other entries of their message.
+const partAfter = 20 * time.Millisecond
+
+func (g *collector) add(i int, a events.Answer) {
+	g.mu.Lock()
+	g.answers[i] = a
+	g.missing--
+	whole := g.missing == 0
+	switch {
+	case whole && g.stop != nil:
+		g.stop()
+	case !whole && g.part != nil && !g.unflushed:
+		g.unflushed, g.stop = true, g.after(partAfter, g.flush)
+	}
+	g.mu.Unlock()
+	if whole {
+		g.reply(g.answers)
+	}
+}
+
+// flush hands over what there is.
+func (g *collector) flush() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.missing == 0 {
+		return
+	}
+	g.unflushed = false
+	answers := slices.Clone(g.answers)
+	for i := range answers {
+		if answers[i].Status == "" {
+			answers[i] = g.placeholder
+		}
+	}
+	g.part(answers)
+}

@@ -1,11 +1,16 @@
 package coordinator
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"dht/events"
+	"dht/nodes"
 )
 
 // Outcome is what the owners' answers to question i amount to, asking more where
@@ -191,3 +196,286 @@ func (b *Batch) localAnswer(q *batchItem, room int) (events.Answer, error) {
 	}
 	return a, err
 }
+
+// A batch goes by one cluster map. A node that follows a newer one by now refuses what it
+// is asked, and has done nothing of it: that is asked again, by the newer map, as soon as
+// this node follows that, too. While a change of the map is under way a node may refuse one
+// thing and do the next one; so a key is not asked for before all that was asked about it
+// earlier has its outcome.
+
+const (
+	minMapRetry = 2 * time.Millisecond // for whether what was refused may be done by now
+	maxMapRetry = 64 * time.Millisecond
+)
+
+// retryWithNewMap asks once more for question i, which was refused for its map, and for what was
+// refused behind it, as far as that may go together. It reports false when there is no time
+// left for that.
+func (b *Batch) retryWithNewMap(i int) bool {
+	if !b.items[i].owned || !b.waitBeforeRetry(i) {
+		return false
+	}
+	b.useRoster(b.coord.roster())
+	b.clearKeys()
+	b.dispatch(i)
+	for j := i + 1; j < len(b.items); j++ {
+		q := &b.items[j]
+		if !b.isRetryable(q) {
+			continue
+		}
+		if b.conflicts(maphash.Bytes(hashSeed, q.req.Key), q.op != events.OpGet) {
+			break // it has its turn when the others have their outcomes
+		}
+		q.late = true
+		b.dispatch(j)
+	}
+	b.Wait()
+	b.clearKeys()
+	return true
+}
+
+// isRefusal reports whether a node has refused something for its map, and that may change.
+func isRefusal(err error) bool {
+	none := (*NoAnswer)(nil)
+	return events.CodeOf(err) == events.ErrStaleMap && !errors.As(err, &none)
+}
+
+// isUnsent reports whether a write has not reached the node that was to coordinate it, and another
+// one can.
+func (b *Batch) isUnsent(q *batchItem) bool {
+	if q.req.To == "" {
+		return false
+	}
+	none := (*NoAnswer)(nil)
+	return errors.As(b.slots[q.first].group.err, &none) && !none.Sent &&
+		b.coord.coordinators(b.roster.m, q.req.Key)[0] != q.req.To
+}
+
+// waitBeforeRetry waits a moment where question i was refused by the map that is in force here:
+// another node has yet to follow it, or this one a newer one.
+func (b *Batch) waitBeforeRetry(i int) bool {
+	changed := b.coord.Node.MapChanged()
+	if b.items[i].req.Map != b.coord.Node.Members().View().Map.ID() {
+		return true
+	}
+	clock := b.coord.Node.Clock
+	if b.mapRetries == 0 {
+		b.mapRetryUntil = clock.Now().Add(b.coord.Timeout)
+	}
+	b.coord.Await(changed, min(minMapRetry<<min(b.mapRetries, 8), maxMapRetry))
+	b.mapRetries++
+	return b.coord.Context.Err() == nil && clock.Now().Before(b.mapRetryUntil)
+}
+
+// isRetryable reports whether a question was refused for its map, by all that were to do it, or never sent.
+func (b *Batch) isRetryable(q *batchItem) bool {
+	some, all := false, true
+	for _, at := range b.slots[q.first : q.first+q.n] {
+		stale := at.index < len(at.group.answers) && at.group.answers[at.index].Status == events.StatusStaleMap
+		some, all = some || stale, all && stale
+	}
+	return q.owned && some && (all || q.op == events.OpGet) || b.isUnsent(q)
+}
+
+// mustSerialize reports whether what was asked about a key has to have its outcome first, while the
+// map changes: nodes that are behind refuse anything, and owners what others may still have.
+func (b *Batch) mustSerialize(key []byte, hash uint64, write bool) bool {
+	view := b.coord.Node.Members().View()
+	return b.conflicts(hash, write) && (len(view.Behind) > 0 || len(view.Before(key)) > 0)
+}
+
+// conflicts reports whether a key was asked for already, and one of the two writes it.
+func (b *Batch) conflicts(hash uint64, write bool) bool {
+	for i := range b.keys {
+		if t := &b.keys[i]; t.hash == hash && (write || t.write) {
+			return true
+		}
+	}
+	return false
+}
+
+// maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
+const maxReusedValue = 4 << 10
+
+// lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to the
+// gets behind it.
+type lateRead struct {
+	item     int
+	answer   events.Answer
+	hasValue bool // the answer has the value
+}
+
+// monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
+func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
+	r := &b.items[i].req
+	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
+		switch {
+		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
+			if a = earlier.answer; r.Head {
+				a.Value, a.Bytes = nil, int64(len(a.Value))
+			}
+			return a, nil
+		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):
+			if a, err = b.resubmit(i); err != nil {
+				return a, err
+			}
+			late = true
+		}
+	}
+	if late && i+1 < len(b.items) {
+		kept := lateRead{item: i, answer: a, hasValue: !r.Head && len(a.Value) <= maxReusedValue}
+		if !kept.hasValue {
+			kept.answer.Value = nil
+		}
+		if b.lateReads == nil {
+			b.lateReads = map[string]lateRead{}
+		}
+		b.lateReads[string(r.Key)] = kept
+	}
+	return a, nil
+}
+
+// isOlder reports whether a get has read an earlier state than another. An expired value keeps its version.
+func isOlder(a, other *events.Answer) bool {
+	order := a.Version.Compare(other.Version)
+	return order < 0 || order == 0 && a.Status == events.StatusFound && other.Status != events.StatusFound
+}
+
+// resolveLeftoverIntent resolves the intent that question i has met, if that is left from a map with several copies: no coordinator
+// waits for it any more. It reports whether the question can be asked again without overtaking or being overtaken.
+func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
+	q := &b.items[i]
+	if !nodes.IsLocked(err) || !q.owned || b.roster.m.Copies() > 1 {
+		return false
+	}
+	resolved := make(chan struct{}, 1)
+	rawKeys{b.coord, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
+	b.coord.Await(resolved, 0)
+	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
+}
+
+// wasLocked reports whether all nodes that were asked have refused a question because of an intent.
+func (b *Batch) wasLocked(q *batchItem) bool {
+	return !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
+		a, err := at.answer()
+		return err != nil || !nodes.IsLocked(a.Err())
+	})
+}
+
+// followedBy reports whether match is true of a question behind i that may be about the same key.
+func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
+	key := b.items[i].req.Key
+	for j := i + 1; j < len(b.items); j++ {
+		q := &b.items[j]
+		forwarded := len(q.req.Key) == 0
+		if q.n > 0 && (forwarded || bytes.Equal(q.req.Key, key) || bytes.Equal(q.req.Other, key)) && match(q) {
+			return true
+		}
+	}
+	return false
+}
+
+// resubmit sends question i once more, and returns its outcome.
+func (b *Batch) resubmit(i int) (events.Answer, error) {
+	b.clearKeys()
+	b.dispatch(i)
+	b.Wait()
+	b.clearKeys()
+	return b.outcomeByAnyMap(i)
+}
+
+// nodeTimeout is a node that has not answered reads, or writes, in time.
+type nodeTimeout struct {
+	node   *node
+	writes bool
+	brief  bool // only in the time after which others are asked
+}
+
+// canFailOver reports whether others can be asked instead of who has not answered yet.
+func (g *group) canFailOver() bool {
+	return g.op == events.OpGet && !g.sent.IsZero() && !g.required && !g.closed.Load()
+}
+
+// hedgeDelay is how long nodes may take before others are asked; 0: there are none.
+func (b *Batch) hedgeDelay() (longest time.Duration) {
+	if b.coord.Context.Err() != nil {
+		return 0
+	}
+	for _, g := range b.used {
+		if g.canFailOver() {
+			longest = max(longest, g.node.hedgeDelay())
+		}
+	}
+	return longest
+}
+
+// abandonLate waits no longer for nodes that have had their time where others can be asked.
+func (b *Batch) abandonLate() {
+	if b.outstanding.Load() == 0 {
+		return
+	}
+	now := b.coord.Node.Clock.Now()
+	for _, g := range b.used {
+		waited := now.Sub(g.sent)
+		isLate := g.canFailOver() && waited >= g.node.hedgeDelay()
+		if !isLate || !b.canDoWithout(g, waited) || !g.closed.CompareAndSwap(false, true) {
+			continue
+		}
+		g.err, g.abandoned = &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}, true
+		g.node.markUnresponsive(slow)
+		b.failed.Store(true)
+		b.outstanding.Add(-1)
+	}
+}
+
+// canDoWithout reports whether the gets that were put to a group can be answered without it, for which they have
+// waited so long. Where each rule acts alone that takes another owner which has the value.
+func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
+	for i := range b.items {
+		q := &b.items[i]
+		asked, found := false, q.need > 0
+		for _, at := range b.slots[q.first : q.first+q.n] {
+			asked = asked || at.group == g
+			found = found || waited >= everyMatchHedgeDelay && at.group != g && at.group.hasValue(at.index)
+		}
+		if asked && !found {
+			return false
+		}
+	}
+	return true
+}
+
+// hasValue reports whether an answer gives a value.
+func (g *group) hasValue(i int) bool {
+	return g.answered.Load() && g.err == nil && g.answers[i].Status == events.StatusFound
+}
+
+// recordTimeouts remembers which nodes did not answer reads, or writes, in time: what
+// came together does not wait for them again.
+func (b *Batch) recordTimeouts() {
+	if !b.failed.Swap(false) {
+		return
+	}
+	for _, g := range b.used {
+		if none := (*NoAnswer)(nil); errors.As(g.err, &none) && none.Overdue && !b.timedOut(g) {
+			b.timeouts = append(b.timeouts, nodeTimeout{g.node, g.op.Writes(), g.abandoned})
+		}
+	}
+}
+
+// isDown reports whether it is in vain to ask a node. One that has just refused may be back.
+func (c *Coordinator) isDown(name string) bool {
+	members, now := c.Node.Members(), c.Node.Clock.Now()
+	return !members.Up(name, now) && !members.Refuses(name, now)
+}
+
+// timedOut reports whether it is in vain to ask for what a group holds. Where nobody else can be asked a node has
+// all its time first.
+func (b *Batch) timedOut(g *group) bool {
+	return slices.ContainsFunc(b.timeouts, func(o nodeTimeout) bool {
+		return o.node == g.node && o.writes == g.op.Writes() && !(o.brief && g.required)
+	})
+}
+
+// RetryUnresponsive waits again for nodes that did not answer in time.
+func (b *Batch) RetryUnresponsive() { b.timeouts = b.timeouts[:0] }

@@ -23,14 +23,14 @@ type variant struct {
 const maxSeeds = "5000"
 
 var variants = []variant{
-	{"a get returns what one owner holds", "nodes/coordinator/run.go",
+	{"a get returns what one owner holds", "nodes/coordinator/proposal.go",
 		"if r.write.Agreed() {", "if true {", "9"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "30"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.give(r.Key, r.Version)", "_ = promised", "34"},
+		"n.promises.promise(r.Key, r.Version)", "_ = promised", "34"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
-		"n.promises.give(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.give(r.Key, r.Next)\n}", "451"},
+		"n.promises.promise(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.promise(r.Key, r.Next)\n}", "451"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "1"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
@@ -41,16 +41,16 @@ var variants = []variant{
 		"known := o.find(id)", `known := o.find("")`, "3"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
 		"case again && ", "case false && ", "225"},
-	{"a copy that comes too late is not known", "nodes/coordinator/rounds.go",
+	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
-		"if err := c.admissible(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
+		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
 			"if op.Writes() && len(r.ID) > 0 {", "13"},
-	{"every owner that hears a write runs it", "nodes/coordinator/rounds.go",
+	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "1"},
-	{"a condition that does not hold asks nobody", "nodes/coordinator/run.go",
+	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
 		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "9"},
-	{"a condition does without the value that stands", "nodes/coordinator/run.go",
-		"case r.blind() && !r.present.record.Deleted:", "case false:", "22"},
+	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
+		"case r.blind() && !r.current.record.Deleted:", "case false:", "22"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
@@ -70,8 +70,8 @@ var variants = []variant{
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
 		"case v.Over():", "case true:", "386"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.elsewhere == 0 && !n.damaged &&", "n.clean = true ||", "386"},
-	{"who follows a map forgets the ones before", "nodes/follow.go",
+		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "386"},
+	{"who follows a map forgets the ones before", "nodes/mapchange.go",
 		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "386"},
 }
 
@@ -121,8 +121,8 @@ var ages = []variant{
 
 // single are rules for keys that have one copy.
 var single = []variant{
-	{"an owner knows no write again", "nodes/coordinator/once.go",
-		"if reply, run := c.ids.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "121"},
+	{"an owner knows no write again", "nodes/coordinator/dedup.go",
+		"if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "121"},
 }
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
@@ -142,7 +142,7 @@ var transactions = []variant{
 		"if err != nil && committed {", "if false {", "177"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "71"},
-	{"a secondary is undone while its transaction is pending", "nodes/coordinator/resolve.go",
+	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
 		"k.abort(primary, done)", "k.release(in, false, done)", "244"},
 	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "23"},
 }

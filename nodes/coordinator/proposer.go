@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -284,4 +285,210 @@ type self struct{ node *nodes.Node }
 
 func (s self) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	s.node.Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
+}
+
+func (o ProposerOptions) withDefaults() ProposerOptions {
+	if o.Timeout <= 0 {
+		o.Timeout = writeTimeout
+	}
+	if o.After == nil {
+		o.After = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
+	}
+	if o.Missed == nil {
+		o.Missed = func([]byte) {}
+	}
+	if o.Random == nil {
+		o.Random = rand.Int64N
+	}
+	return o
+}
+
+// request is one request that waits for its round, or takes part in it.
+type request struct {
+	op       events.Op
+	r        events.Request
+	deadline time.Time
+	reply    func(events.Answer)
+}
+
+func (q *request) reads() bool {
+	return q.op == events.OpGet || q.r.Update == events.UpdateRead || q.r.Update == events.UpdateRename
+}
+
+// register is one key that this node coordinates.
+type register struct {
+	proposer *Proposer
+	key      []byte
+
+	users int  // requests; guarded by rounds.mu
+	idle  bool // among the idle ones; guarded by rounds.mu
+
+	mu       sync.Mutex // guards what follows, and the run
+	waiting  []*request
+	current  *proposal // nil: nothing is under way
+	prepared preparedBallot
+	blocker  blocker
+	origin   origin
+}
+
+// preparedBallot is what lets the next write of a key do without a round of promises: the owners
+// have given theirs with the last one.
+type preparedBallot struct {
+	ballot     events.Version // that was promised; zero: none
+	since      time.Time      // on the expiry clock, which counts sleep
+	record     events.Record  // that stands
+	omitsValue bool           // its value is too long to be kept
+	mapID      events.MapID
+}
+
+// isFresh reports whether the stamp still says when a record is written that gets it now.
+func (l *preparedBallot) isFresh(now time.Time) bool { return now.Sub(l.since) < preparedFor }
+
+const (
+	maxCombined      = 256
+	preparedFor      = 3 * time.Second
+	maxPreparedValue = 1 << 10 // bytes of a value that is kept for the next write
+)
+
+// add lets a request take part in the next write.
+func (g *register) add(q *request) {
+	g.mu.Lock()
+	g.waiting = append(g.waiting, q)
+	g.unlockAndRun()
+}
+
+// unlockAndRun releases mu, and then does what was decided under it: it replies, and asks.
+func (g *register) unlockAndRun() {
+	ended := g.current
+	if ended != nil && !ended.done {
+		ended = nil
+	}
+	if ended != nil {
+		g.current = nil
+		g.requeue(ended)
+	}
+	if g.current == nil && len(g.waiting) > 0 {
+		g.current = g.nextProposal()
+	}
+	last, ask := ended.takeUnsent(), g.current.takeUnsent()
+	failed := g.current != nil && g.current.done // as it began
+	g.mu.Unlock()
+	if ended != nil {
+		g.proposer.release(g, ended.requests)
+		for i, q := range ended.requests {
+			q.reply(ended.current.answers[i])
+		}
+	}
+	last.send()
+	ask.send()
+	if failed {
+		g.mu.Lock()
+		g.unlockAndRun()
+	}
+}
+
+// nextProposal folds what waits into one write, as far as it is of one level.
+func (g *register) nextProposal() *proposal {
+	if g.blocker.paused || g.waiting[0].r.Raw {
+		return g.nextRawProposal()
+	}
+	n := 1
+	for n < min(len(g.waiting), maxCombined) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
+		n++
+	}
+	requests := g.waiting[:n:n]
+	if g.waiting = g.waiting[n:]; len(g.waiting) == 0 {
+		g.waiting = nil
+	}
+	return newProposal(g, requests)
+}
+
+// blocker is the intent that the requests of a register have met last.
+type blocker struct {
+	version events.Version
+	since   time.Time
+	paused  bool // only raw requests are run: they are the ones that end an intent
+}
+
+const (
+	// pollBlocked is how often blocked requests look whether another coordinator has ended the intent.
+	pollBlocked = 50 * time.Millisecond
+	// resolveAfter is how long a transaction may block others. The rest of their two seconds is for resolving it.
+	resolveAfter = time.Second
+)
+
+// requeue puts the requests of a run that has met an intent back in front, so that they keep their order. Those whose
+// time is over stay in the run, and are answered busy. mu must be held.
+func (g *register) requeue(r *proposal) {
+	if !r.current.record.IsIntent() {
+		g.blocker.paused = false
+		return
+	}
+	if !r.succeeded || r.requests[0].r.Raw {
+		return
+	}
+	now := g.proposer.Node.Clock.Now()
+	var overdue, blocked []*request
+	for _, q := range r.requests {
+		if q.deadline.Sub(now) < 2*pollBlocked {
+			overdue = append(overdue, q)
+		} else {
+			blocked = append(blocked, q)
+		}
+	}
+	r.requests, g.waiting = overdue, slices.Concat(blocked, g.waiting)
+	g.pause(r.current.record.Writing(), now)
+}
+
+// pause lets requests wait for the intent of version v, and resolves it if it stays. mu must be held.
+func (g *register) pause(v events.Version, now time.Time) {
+	b := &g.blocker
+	if b.paused = true; b.version != v {
+		b.version, b.since = v, now
+	}
+	if now.Sub(b.since) >= resolveAfter {
+		b.since = now
+		g.proposer.After(0, func() { g.proposer.Resolve(g.key) })
+	}
+	g.proposer.After(pollBlocked, func() {
+		g.mu.Lock()
+		b.paused = false
+		g.unlockAndRun()
+	})
+}
+
+// nextRawProposal begins the first raw request that waits, if there is one. It is folded with no other: watchers hear only of
+// the last write of a run, and nothing of an intent.
+func (g *register) nextRawProposal() *proposal {
+	i := slices.IndexFunc(g.waiting, func(q *request) bool { return q.r.Raw })
+	if i < 0 {
+		return nil
+	}
+	q := g.waiting[i]
+	g.waiting = slices.Delete(g.waiting, i, i+1)
+	return newProposal(g, []*request{q})
+}
+
+// origin says which write a record of an absent key stands for. A tombstone is stored under a new version also when no
+// client has written: after an intent, after its value has expired, or to bring the owners to agree. A WATCH must not
+// take that for a change. Only the key's coordinator remembers it, so losing it fails a WATCH needlessly, no more.
+type origin struct {
+	record events.Version // of the tombstone, or of an intent in its place
+	write  events.Version // [events.Unwritten] if there was none
+}
+
+// of returns the version of the last write of a client that a record reflects.
+func (o origin) of(r *events.Record) events.Version {
+	switch {
+	case !r.Known():
+		return events.Unwritten()
+	case r.Version == o.record:
+		return o.write
+	}
+	return r.Writing()
+}
+
+// isBookkeeping reports whether a request that has made next only locks a key, or unlocks one that was absent.
+func isBookkeeping(r *events.Request, next *events.Record) bool {
+	return next.IsIntent() || r.Restores() && r.Update == events.UpdateDelete
 }
