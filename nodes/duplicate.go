@@ -8,18 +8,18 @@ import (
 	"dht/events"
 )
 
-// duplicate is another process that is this node, too.
+// duplicate records that another process runs under this node's name.
 type duplicate struct {
 	why   error
 	until time.Time
 }
 
-// fenceDuplicateFor is longer than from one beat of any node to the next. When the other process is gone there is time left to
-// take over what others have stored meanwhile.
+// fenceDuplicateFor exceeds any heartbeat interval. Once the other process is gone, it also leaves time to catch up
+// with the writes that were missed.
 const fenceDuplicateFor = 2 * time.Duration(events.LeafInterval) * events.BeatEvery
 
-// FenceDuplicate has the node answer nothing as long as another process is this node, too, and says so now and then: each of
-// them misses what the other one has promised and stored, and neither can know which of them is right.
+// FenceDuplicate makes the node refuse requests for a while, because another process has its name. The caller repeats
+// it as long as that lasts. Each process lacks the other's promises and records, and neither can tell which is right.
 func (n *Node) FenceDuplicate(why error) {
 	why = fmt.Errorf("%w: stop one of the two, until then neither answers", why)
 	n.duplicate.Store(&duplicate{why, n.Clock.Now().Add(fenceDuplicateFor)})
@@ -32,7 +32,7 @@ func (n *Node) duplicateError() error {
 	return nil
 }
 
-// abstention is why the node takes part in nothing for now: others coordinate its keys.
+// abstention returns why the node serves nothing for now, so that others have to coordinate its keys.
 func (n *snapshot) abstention() error {
 	return cmp.Or(n.unavailable(), n.duplicateError(), n.refillError())
 }

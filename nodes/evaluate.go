@@ -7,16 +7,15 @@ import (
 	"dht/events"
 )
 
-// Evaluate says what one request makes of the record that stands, for whoever
-// coordinates a key with several copies: the next record, of version v, and the
-// answer, but for who gives it. Nothing is to be written where that has no version.
-// Errors wrap an [events.Code]; then nothing was done.
+// Evaluate applies one request to the current record, for a coordinator. It returns the next record with version v, or
+// the zero Record if nothing is to be written, and the answer without the node's fields. An error wraps an
+// [events.Code], and means that nothing is to be written.
 func Evaluate(op events.Op, r *events.Request, current events.Record, v events.Version, now time.Time) (
 	next events.Record, a events.Answer, err error) {
 	switch {
 	case isLocked(r, &current):
 		return events.Record{}, a, errLocked
-	case r.Update == events.UpdateRead: // it stands among writes of any kind
+	case r.Update == events.UpdateRead: // it may be part of a message of any kind of write
 		a = found(r, &current, now)
 		if size := len(a.Value); r.Limit > 0 && size > r.Limit {
 			a = events.Answer{Bytes: int64(size)}
@@ -36,7 +35,7 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 		return events.Record{}, a, err
 	}
 	done := a.Status == events.StatusStored || a.Status == events.StatusDeleted
-	if !done || r.Update == events.UpdateRename { // which its coordinator does in several steps
+	if !done || r.Update == events.UpdateRename { // the coordinator renames in several writes
 		return events.Record{}, a, nil
 	}
 	if next, err = updated(current, r, now); err != nil {
@@ -46,8 +45,8 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 	return next, a, nil
 }
 
-// overwrite decides a put or delete, for an owner and for a coordinator: the last write wins. It returns the record
-// of version v that replaces the key's. Only a delete asks whether the key has a value.
+// overwrite returns the record with version v that a put or delete writes. The last write wins. live only affects the
+// status of a delete.
 func overwrite(op events.Op, r *events.Request, v events.Version, live bool) (events.Record, events.Status) {
 	switch {
 	case op == events.OpPut:
@@ -58,7 +57,7 @@ func overwrite(op events.Op, r *events.Request, v events.Version, live bool) (ev
 	return events.Record{Key: r.Key, Version: v, Deleted: true}, events.StatusAbsent
 }
 
-// found answers a get by the record.
+// found answers a get from the current record.
 func found(r *events.Request, current *events.Record, now time.Time) events.Answer {
 	a := events.Answer{Status: events.StatusAbsent, Version: current.Writing()}
 	switch {
@@ -73,8 +72,8 @@ func found(r *events.Request, current *events.Record, now time.Time) events.Answ
 	return a
 }
 
-// Blind reports whether [Evaluate] does without the value that stands. Where a condition does
-// not hold, that value may be wanted all the same, to bring it to the other owners.
+// Blind reports whether [Evaluate] works without the current value. A coordinator may still need it for a write-back if
+// a condition fails.
 func Blind(op events.Op, r *events.Request) bool {
 	switch op {
 	case events.OpPut, events.OpDelete:
@@ -85,7 +84,7 @@ func Blind(op events.Op, r *events.Request) bool {
 	return false
 }
 
-// ValidateReplicatedUpdate refuses an update that makes no sense, whoever owns the key.
+// ValidateReplicatedUpdate returns an error if r is not a valid update for a key with several copies.
 func ValidateReplicatedUpdate(r *events.Request) error {
 	if err := validateUpdate(r); err != nil {
 		return err

@@ -161,14 +161,13 @@ func (n *Node) Expires(r *events.Request) int64 {
 	return expires
 }
 
-// afterExpiryIsDurable calls then when it is durable that what has ended by now has ended: nobody hears that something is gone which
-// a restart with a clock that is behind would bring back. Where keys have several copies a tombstone says so, see
-// package coordinator.
+// afterExpiryIsDurable calls then once the watermark covers the present, so that a value reported as expired cannot
+// return after a restart with a slow clock. With several copies the coordinator writes a tombstone instead.
 func (n *snapshot) afterExpiryIsDurable(then func()) {
-	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) { then() }) // a full disk keeps nobody from reading
+	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) { then() }) // reads must work on a full disk
 }
 
-// reportsExpiry reports whether one of the answers to gets says that a value has ended.
+// reportsExpiry reports whether any answer reveals an expiry that the watermark has to cover.
 func (n *snapshot) reportsExpiry(answers []events.Answer) bool {
 	if n.replicated() {
 		return false

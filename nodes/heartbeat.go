@@ -6,11 +6,12 @@ import (
 	"dht/events"
 )
 
-// fastHeartbeatsFor is how long after a change of the map every node beats each second: the others wait for it.
+// fastHeartbeatsFor is how long after a map change even a leaf sends a heartbeat every second, because the others wait
+// for it.
 const fastHeartbeatsFor = 30 * time.Second
 
-// UntilHeartbeat is how long to wait until the node's next beat. Whatever it does now and then it does at a beat: it is
-// awake then.
+// UntilHeartbeat returns the time until the next heartbeat. Periodic work runs then too, so that an idle node wakes
+// only once.
 func (n *Node) UntilHeartbeat() time.Duration {
 	now, interval := n.Clock.Now(), n.BeatInterval
 	if int64(now.Sub(n.started)) < n.fastHeartbeatsUntil.Load() {
@@ -19,7 +20,7 @@ func (n *Node) UntilHeartbeat() time.Duration {
 	return interval.UntilBeat(now)
 }
 
-// Heartbeat is what the node says at each beat.
+// Heartbeat returns the node's heartbeat, and does the node's periodic work.
 func (n *Node) Heartbeat() events.Beat {
 	s, now := n.current.Load(), n.Clock.Now()
 	n.syncClock(now)
@@ -29,11 +30,11 @@ func (n *Node) Heartbeat() events.Beat {
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil, Time: now.UnixMilli(), Date: n.reportedExpiryTime()}
 }
 
-// HandleHeartbeat processes a heartbeat. It reports whether the sender should be asked for its [events.Info]; see
+// HandleHeartbeat processes a heartbeat. It reports whether the sender's [events.Info] should be requested; see
 // [members.Table.Beat].
-func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (ask bool) {
+func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (probe bool) {
 	now := n.Clock.Now()
-	ask = n.members.Beat(b, path, now)
+	probe = n.members.Beat(b, path, now)
 	n.handlePeerDate(b.Date, now)
-	return ask
+	return probe
 }

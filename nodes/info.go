@@ -7,7 +7,7 @@ import (
 	"dht/events"
 )
 
-// rule is for [events.Info]; empty where the node has no place in the map.
+// rule returns the node's placement rule, or "" if the node is not in the map.
 func (n *snapshot) rule() string {
 	if n.index < 0 {
 		return ""
@@ -15,7 +15,7 @@ func (n *snapshot) rule() string {
 	return n.Map.NodeRule(n.index).String()
 }
 
-// unready is for [events.Info].
+// unready returns why the node serves nothing or only reads, or "".
 func (n *snapshot) unready() string {
 	if err := cmp.Or(n.Ready(), n.Health()); err != nil {
 		return err.Error()

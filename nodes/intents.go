@@ -12,8 +12,8 @@ import (
 	"dht/events"
 )
 
-// intents are the keys under which this node has stored an intent, see [events.Record.IsIntent]. It remembers them so
-// that the intents of a crashed node are resolved even if nobody asks for their keys. Safe for concurrent use.
+// intents tracks the keys for which the node has stored an intent (see [events.Record.IsIntent]), so that those of a
+// failed transaction are resolved even if no request meets them. It is safe for concurrent use.
 type intents struct {
 	mu    sync.Mutex
 	since map[string]time.Time
@@ -22,7 +22,7 @@ type intents struct {
 // staleAfter is much longer than a commit takes.
 const staleAfter = 10 * time.Second
 
-// noteIntent remembers the key of a record that is an intent.
+// noteIntent tracks r if it is an intent.
 func (n *Node) noteIntent(r *events.Record) {
 	if !r.IsIntent() {
 		return
@@ -64,7 +64,7 @@ func (n *Node) StaleIntents() (stale [][]byte) {
 	return stale
 }
 
-// isLocked reports whether a request would take an intent for a value.
+// isLocked reports whether the key holds an intent that r must not see.
 func isLocked(r *events.Request, current *events.Record) bool { return current.IsIntent() && !r.Raw }
 
 const lockedText = "a transaction is changing the key"

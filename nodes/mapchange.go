@@ -10,14 +10,11 @@ import (
 	"dht/nodes/placement"
 )
 
-// AdoptMap makes a newer map the one in force, while the node serves: it is durable before
-// anything is answered by it. earlier are the maps before it that are not over, as whoever
-// follows it already knows them; nil: nobody does. It is nothing to do where the node's map
-// is as new. A node that is not in m any more keeps what it holds until the owners have it.
-// It waits for the disk.
+// AdoptMap makes m the current map while the node serves, unless the current one is at least as new. earlier are the
+// maps before m that are still relevant, or nil if those are unknown. It waits until the change is durable.
 //
-// Writes that were begun by the map before are refused as stale-map when they have not been
-// decided yet.
+// Writes that began under the old map and are not decided yet are refused as stale-map. A node that is not in m keeps
+// its records until their owners have them.
 func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
@@ -44,9 +41,8 @@ func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 	return nil
 }
 
-// AdoptMapAsNonMember lets a node that has never held anything go by the map of a running cluster in which
-// it has no place yet, until it gets one: its own file is ahead of the cluster. It reports
-// whether that is so.
+// AdoptMapAsNonMember lets an empty node use the map of a running cluster that it has yet to join, because its own
+// cluster file is ahead of the cluster. It reports whether the node now uses the map of info.
 func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
 	m, earlier, err := mapsOf(info)
 	if err != nil || m.Name() != n.Map().Name() || m.Index(n.Name) >= 0 || !n.Store.Newest().IsZero() {
@@ -55,40 +51,40 @@ func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
 	before := n.Map()
-	mayBeAhead := !n.adopted && before.Index(n.Name) >= 0 // else an older map is that of a node which is behind
+	mayBeAhead := !n.adopted && before.Index(n.Name) >= 0 // otherwise an older map comes from a node that lags
 	if !mayBeAhead && before.Epoch() >= m.Epoch() {
 		return before.ID() == m.ID()
 	}
 	return n.installMap(m, earlier) == nil
 }
 
-// installMap makes m the map in force. The mutex is held.
+// installMap makes m the current map. The caller holds mapMu.
 func (n *Node) installMap(m *placement.Map, earlier []*placement.Map) error {
-	// Who asks by the new map sees all that was decided by the one before, and nothing is
-	// decided by that any more. That comes first: the store forgets what this node has voted for.
+	// Stop deciding writes under the old map, so that a request under the new one sees them all. That must come first,
+	// because SetMaps clears the node's vote.
 	before := n.writeMap.Swap(m)
 	if err := n.Store.SetMaps(m.ID(), clusters(m, earlier)); err != nil {
 		n.writeMap.Store(before)
 		return fmt.Errorf("follow map %s: %w", m.ID(), err)
 	}
-	n.Store.Forget(events.Version{}) // others may hold older records of what is deleted from now on
+	n.Store.Forget(events.Version{}) // other nodes may now hold older records of deleted keys
 	n.barrier()
 	n.fastHeartbeatsUntil.Store(int64(n.Clock.Now().Sub(n.started) + fastHeartbeatsFor))
 	over := n.current.Load().superseded
-	n.members.SetMap(m, earlier, false) // first: who answers by m names whom else to ask
+	n.members.SetMap(m, earlier, false) // first, because an answer under m names the other nodes to consult
 	n.current.Store(n.snapshotOf(m))
 	close(over)
 	return nil
 }
 
-// MapChanged is closed when another map is in force than now.
+// MapChanged returns a channel that is closed when the map changes.
 func (n *Node) MapChanged() <-chan struct{} { return n.current.Load().superseded }
 
-// checkEarlierOwners is why nothing new may be written yet under a key: an owner by an earlier map may still
-// decide about it by that one. That it seems to be down does not say that nobody reaches it.
+// checkEarlierOwners returns an error while an earlier owner of the key may still decide writes under its old map. That
+// applies also if it seems to be down, since clients may still reach it.
 func (n *snapshot) checkEarlierOwners(r *events.Request, now time.Time) error {
 	v := n.members.View()
-	if len(v.Behind) == 0 || v.Earlier == nil { // nobody knows who those are
+	if len(v.Behind) == 0 || v.Earlier == nil { // or the earlier owners are unknown
 		return nil
 	}
 	if r.Update == events.UpdateInstall || r.Update == events.UpdateRead {
@@ -106,8 +102,8 @@ func (n *snapshot) checkEarlierOwners(r *events.Request, now time.Time) error {
 	return nil
 }
 
-// earlierMaps adds this node's own maps, which m is to follow, to those that others know of. Where
-// m is the very next one there are no others: whoever names it may be new, and know of none.
+// earlierMaps returns the maps before m that are still relevant: those that the sender knows, and this node's own. If m
+// is the direct successor, the node's own are complete, even if the sender is new and knows none.
 func (n *Node) earlierMaps(m *placement.Map, earlier []*placement.Map) []*placement.Map {
 	v := n.members.View()
 	isNext := m.Epoch() == v.Map.Epoch()+1
@@ -128,7 +124,7 @@ func (n *Node) earlierMaps(m *placement.Map, earlier []*placement.Map) []*placem
 	return all
 }
 
-// clusters are maps as a store keeps them; none where nobody knows the earlier ones.
+// clusters converts maps for [Store.SetMaps]. It returns nil if the earlier ones are unknown.
 func clusters(m *placement.Map, earlier []*placement.Map) (all []events.Cluster) {
 	if earlier == nil {
 		return nil
@@ -140,8 +136,7 @@ func clusters(m *placement.Map, earlier []*placement.Map) (all []events.Cluster)
 	return all
 }
 
-// FinishMapChange forgets the earlier maps when no node holds records by them any more. It waits
-// for the disk.
+// FinishMapChange drops the earlier maps once no node holds records under them. It waits for the disk.
 func (n *Node) FinishMapChange() error {
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()

@@ -8,9 +8,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// voteOnMap votes on the cluster map that is to follow: it is decided like a write, among all
-// nodes of the one in force, so that of two changes at once one wins. It stands as a record
-// without a key, by this map only.
+// voteOnMap handles a prepare or accept for the next cluster map. That is decided like a write among all nodes of the
+// current map, so that only one of two concurrent changes wins. The vote is stored as a record without a key.
 func (b *batch) voteOnMap(r *events.Request) {
 	n := b.node
 	if err := n.admitMapBallot(b, r); err != nil {
@@ -41,8 +40,8 @@ func (b *batch) voteOnMap(r *events.Request) {
 	})
 }
 
-// isSuccessor reports whether next is of a map that may follow. The vote for the one in force may
-// have come when this node already went by that.
+// isSuccessor reports whether next encodes a map of the next epoch. A late vote for the current map may have been
+// stored after the node adopted it.
 func (n *snapshot) isSuccessor(next []byte) bool {
 	var c events.Cluster
 	return json.Unmarshal(next, &c) == nil && c.Epoch == n.Map.Epoch()+1
@@ -58,8 +57,8 @@ func (n *snapshot) admitMapBallot(b *batch, r *events.Request) error {
 	return n.observeBallot(r)
 }
 
-// acceptedMap returns the map called id if this node has voted for it to follow, otherwise nil. Whoever goes by that map
-// knows that enough others have voted for it, too. It waits for the disk.
+// acceptedMap returns the map with the given ID if the node has voted for it, and otherwise nil. A node that uses that
+// map proves that it has won. acceptedMap waits for the disk.
 func (n *Node) acceptedMap(id events.MapID) *placement.Map {
 	var accepted events.Cluster
 	done := make(chan struct{})
@@ -75,8 +74,8 @@ func (n *Node) acceptedMap(id events.MapID) *placement.Map {
 	return next
 }
 
-// CommitMap follows the map called id, which has won the vote. A node that has not voted for it refuses, and learns
-// the map from the next beat of another node. It waits for the disk.
+// CommitMap adopts the map with the given ID, which has won the vote. A node that has not voted for it returns an
+// error, and learns the map from the next heartbeat. CommitMap waits for the disk.
 func (n *Node) CommitMap(id events.MapID) error {
 	if next := n.acceptedMap(id); next != nil {
 		return n.AdoptMap(next, []*placement.Map{})

@@ -8,20 +8,19 @@ import (
 	"dht/events"
 )
 
-// meter counts what was answered. It costs a put less than a hundredth of its
-// time, and so is always on.
+// meter counts answers. It adds less than 1 % to a put, so it is always on.
 type meter struct {
 	ops           [5]opMeter
-	secondaryGets atomic.Int64 // see [events.Load]
+	secondaryGets atomic.Int64 // see [events.Load.Beside]
 }
 
 type opMeter struct {
-	requests [len(statuses) + 1]atomic.Int64 // the last one: of any other status
+	requests [len(statuses) + 1]atomic.Int64 // the last counts all other statuses
 	took     [events.Buckets]atomic.Int64
 	sumNS    atomic.Int64
 }
 
-// statuses are counted apart, the most frequent first.
+// statuses are counted separately, the most frequent first.
 var statuses = [...]events.Status{events.StatusFound, events.StatusStored, events.StatusNotStored, events.StatusAbsent,
 	events.StatusDeleted, events.StatusLeft, events.StatusSuperseded, events.StatusUnchanged, events.StatusListed,
 	events.StatusCorrupt, events.StatusStaleMap, events.StatusBusy, events.StatusReadOnly}
@@ -66,8 +65,8 @@ func indexOf(s events.Status) int {
 	return len(statuses)
 }
 
-// countSecondaryGets counts the gets for which another owner stands: the first one that is up, as
-// a coordinator of writes does. Who is asked as a coordinator was asked before.
+// countSecondaryGets counts the gets that another node counts too, so that each get counts once in the cluster: at the
+// first owner that is up. A get that names a coordinator was counted in its first round.
 func (n *Node) countSecondaryGets(gets []events.Request, answers []events.Answer, now time.Time) {
 	if n.Map().Copies() == 1 {
 		return
@@ -81,7 +80,7 @@ func (n *Node) countSecondaryGets(gets []events.Request, answers []events.Answer
 	n.meter.secondaryGets.Add(beside)
 }
 
-// hasEarlierOwnerUp reports whether an owner of the key that is up comes before this one.
+// hasEarlierOwnerUp reports whether an owner that precedes this node is up.
 func (n *Node) hasEarlierOwnerUp(key []byte, down []string) bool {
 	if len(down) == 0 {
 		return true
@@ -95,7 +94,7 @@ func (n *Node) hasEarlierOwnerUp(key []byte, down []string) bool {
 	return false
 }
 
-// load is what was counted so far.
+// load returns the counts so far.
 func (m *meter) load() events.Load {
 	load := events.Load{Requests: map[events.Op]map[events.Status]int64{}, Took: map[events.Op]events.Histogram{},
 		Beside: m.secondaryGets.Load()}
@@ -128,7 +127,7 @@ func (o *opMeter) counts() map[events.Status]int64 {
 	return counts
 }
 
-// histogram is what took how long, without the zeros at the end.
+// histogram returns the latencies, without trailing empty buckets.
 func (o *opMeter) histogram() (h events.Histogram) {
 	h.SumNS = o.sumNS.Load()
 	for i := range o.took {

@@ -1,9 +1,8 @@
-// Package nodes is the node: it applies the rules to each request by itself,
-// and stores or refuses.
+// Package nodes implements the decisions of one node: it applies the placement rules to each request, and executes or
+// refuses it.
 //
-// Everything here is decided without sockets: package bus and package tcp bring
-// requests in and take answers out. A node never asks another one before it
-// answers. It imports events, placement and members, and declares the store it needs.
+// The package opens no sockets, and a node never waits for another one before it answers. Front ends such as package
+// bus deliver the requests, and package coordinator combines the answers of several nodes.
 package nodes
 
 import (
@@ -18,143 +17,143 @@ import (
 	"dht/nodes/placement"
 )
 
-// Store keeps records durably. Every implementation passes storetest.
+// Store keeps a node's records and metadata durably. Every implementation passes the suite in package storetest.
+//
+// Methods with a done callback call it once: with nil when the change is durable, or with an error if it may not be.
+// done must not block.
 type Store interface {
-	// Get returns what is recorded of key: the zero Record when nothing is
-	// known. It is [events.ErrCorrupt] when damage hides what stands. The
-	// slices returned stay valid and must not be modified.
+	// Get returns the record of key, or the zero Record if there is none. It returns [events.ErrCorrupt] if damage
+	// hides the record. The returned slices stay valid and must not be modified.
 	Get(key []byte) (events.Record, error)
-	// GetAll is Get of several keys, which costs less: it calls each once for
-	// every one, in any order. each must be short and not call the store. take,
-	// unless it is nil, says of a value by its size whether it is wanted, before
-	// each is called: the record comes without it where not.
-	GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error))
-	// Apply queues changes; they are decided one after another, in the order
-	// of the calls. done is called once, when all that was written is durable,
-	// or with the error because of which nothing of it counts as written. It
-	// must not block.
+	// GetAll is a cheaper Get for several keys. It calls each once per key, in any order; each must be quick and must
+	// not call the store. If want is not nil, it is called first with the size of the value, and the value is omitted
+	// if it returns false.
+	GetAll(keys [][]byte, want func(i, size int) bool, each func(i int, r events.Record, err error))
+	// Apply queues changes, which are decided in the order of the calls. After an error none of them is written.
 	Apply(changes []events.Change, done func(error))
-	// List returns live keys with prefix behind after, in byte order; more
-	// says whether limit cut the listing. With [events.ErrCorrupt] come the
-	// keys that are certain.
+	// List returns up to limit live keys that have prefix and sort after the given key, in byte order. more reports
+	// whether others follow. With [events.ErrCorrupt] it returns the keys that are certain.
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
-	// ListByHash returns live keys with prefix in the order of [events.ScanPlace], from there on, at least
-	// limit of them where there are as many: keys of one place stay together. more says whether others follow.
+	// ListByHash is like List in the order of [events.ScanPlace], starting at from. It may exceed limit to keep the
+	// keys of one place together.
 	ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
-	// Scan returns everything recorded behind after, tombstones and what has expired
-	// included, without values, in byte order; more says whether limit cut it. No
-	// lock is held between two calls. With [events.ErrCorrupt] comes what is certain.
+	// Scan is like List for all records without their values, including tombstones and expired records. It holds no
+	// lock between calls.
 	Scan(after []byte, limit int) (records []events.Record, more bool, err error)
-	// Forget says that tombstones up to v may go: no other node holds an older
-	// record of their keys. The last word counts; without it they stay. It must not block.
+	// Forget allows tombstones up to v to be purged, because no other node holds an older record of their keys. The
+	// latest call counts; before the first, all tombstones stay. It must not block.
 	Forget(v events.Version)
-	// Stats counts live keys.
+	// Stats counts the live keys.
 	Stats() events.StoreStats
-	// Newest is the newest version ever recorded.
+	// Newest returns the newest version that was ever stored.
 	Newest() events.Version
-	// AdvanceExpiryWatermark makes it durable that values have ended up to t. done is as that of Reserve, and may be called at once.
+	// AdvanceExpiryWatermark records that values may have expired up to t. It may call done at once.
 	AdvanceExpiryWatermark(t time.Time, done func(error))
-	// ExpiryWatermark is up to when that is so: at least as late as what End was called with before, and at most
+	// ExpiryWatermark returns a time no earlier than any that was passed to AdvanceExpiryWatermark, and at most
 	// [WatermarkLead] later.
 	ExpiryWatermark() time.Time
-	// Reserve makes it durable that the node may have stamped and promised versions up
-	// to v, which replaces what was reserved before, be it later or earlier. done is called
-	// once, when that is durable or with the error because of which it may not be; it must not block.
+	// Reserve records that the node may have issued and promised versions up to v. It replaces the previous
+	// reservation, even if that was later.
 	Reserve(v events.Version, done func(error))
-	// Reserved is what stood when the store was opened, or was reserved since.
+	// Reserved returns the current reservation.
 	Reserved() events.Version
-	// SavePeerVersions makes it durable which newest versions other nodes have said to hold. done is as that of Reserve.
+	// SavePeerVersions records the newest version that each other node has reported.
 	SavePeerVersions(newest map[string]events.Version, done func(error))
-	// PeerVersions is what was remembered last.
+	// PeerVersions returns what was saved last.
 	PeerVersions() map[string]events.Version
-	// ChangeOrigin durably applies change to the store's origin. done is as that of Reserve.
+	// ChangeOrigin applies change to the store's origin.
 	ChangeOrigin(change func(*events.Origin), done func(error))
 	// Origin returns the origin, which is zero until it is changed.
 	Origin() events.Origin
-	// IsNew reports whether the folder was empty when it was first opened, and [Store.Filled] was not
-	// called since, over restarts: what it once held may have been lost with a disk.
+	// IsNew reports whether the store was created empty and MarkFilled was never called. Such a store may replace one
+	// that was lost.
 	IsNew() bool
-	// MarkFilled makes it durable that the store holds what it should.
+	// MarkFilled records that the store holds all that it should. It waits for the disk.
 	MarkFilled() error
-	// SetMaps makes it durable that the cluster map called m is in force, and what [Store.Maps]
-	// returns from then on. It waits.
+	// SetMaps records that m is the current map, and what Maps returns from now on. It waits for the disk.
 	SetMaps(m events.MapID, maps []events.Cluster) error
-	// Maps are the cluster map in force, and all those before it by which some node may still
-	// hold records, the newest first. There are none where nobody knows which those are.
+	// Maps returns the current map, followed by the earlier ones under which some node may still hold records, the
+	// newest first. It returns none if those are unknown.
 	Maps() []events.Cluster
-	// UpdatePendingMap decides on the record of the cluster map that is to follow the one in force, which
-	// has no key. SetMaps forgets it where that changes the map. decide and done are as those
-	// of Apply.
+	// UpdatePendingMap is like Apply for the one record without a key, which holds the node's vote for the next map.
+	// SetMaps clears it when the map changes.
 	UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error))
 }
 
-// Options make a node.
+// Options configure a [Node].
 type Options struct {
 	Map *placement.Map
-	// Earlier are the maps before it by which some node may still hold records, the newest
-	// first; nil where nobody knows which those are. The first epoch has none.
+	// Earlier are the maps before Map under which some node may still hold records, the newest first, or nil if those
+	// are unknown. The first epoch has none.
 	Earlier []*placement.Map
 
-	Name  string // of this node in Map; others know it by nothing else
+	Name  string // of this node in Map
 	Store Store
 	Clock *events.Clock
-	// Calendar says when values end; nil: one over Clock, which has begun. See [Node.StartExpiryClock].
+	// Calendar is the expiry clock; see [Node.StartExpiryClock]. The default runs on Clock and has already begun.
 	Calendar *events.Calendar
 	Build    string // shown in [events.Info]
-	// Notify gets each durable change before the reply, and what is wrong; it adds
-	// where that happened, and when, where the ID is zero. It is called from any
-	// goroutine and must neither block nor keep the event's slices. May be nil.
+	// Notify, if set, receives each durable change before the reply, and each fault. It fills in the node, and the
+	// event's ID if that is zero. It is called from any goroutine, and must not block or retain the event's slices.
 	Notify func(events.Event)
-	// Observe gets every answer but those to a [Ping], before the reply, and how long it took; as
-	// with Notify it must neither block nor keep anything. May be nil.
+	// Observe, if set, receives all answers before the reply, except those to a [Ping]. The rules for Notify apply.
 	Observe func(op events.Op, reqs []events.Request, answers []events.Answer, took time.Duration)
-	// Health says why the node can serve nothing now, or reads only, for
-	// [events.Info]; nil where all is well. May be nil.
+	// Health, if set, returns why the node cannot serve or can only read, for [events.Info].
 	Health func() error
-	// Links lists the connections to other nodes, for [events.Info]. May be
-	// nil.
+	// Links, if set, lists the connections to other nodes, for [events.Info].
 	Links func() []events.Link
-	// Stream says how the stream is in which the journal is, for [events.Info], and that a lease says which process
-	// is the node. nil: the journal is in a folder.
+	// Stream returns the state of the JetStream stream that holds the journal. It is nil if the journal is in a
+	// directory. With a stream, a lease decides which process is the node.
 	Stream func() *events.Stream
-	// CertificateExpiry is for [events.Info]. May be nil.
+	// CertificateExpiry, if set, is reported in [events.Info].
 	CertificateExpiry func() time.Time
-	Addresses         events.Addresses    // where others reach the node
-	BeatInterval      events.BeatInterval // between two words that it is up
+	Addresses         events.Addresses    // where other nodes reach this one
+	BeatInterval      events.BeatInterval // between heartbeats
 }
 
-// maxInFlight bounds the writes that wait for the disk, of those who cannot be held back.
+// maxInFlight limits the writes that wait for the disk, for callers that cannot apply backpressure.
 const maxInFlight = 16_384
 
-// Node keeps the keys that the rules give it. Safe for concurrent use.
+// Node stores the keys that the cluster map assigns to it. With one copy it decides writes by itself; with several it
+// is a Paxos acceptor. It is safe for concurrent use.
+//
+// It maintains these invariants:
+//
+//   - A request is placed, executed and answered under one map. Once a newer map is installed, no write is decided
+//     under the old one.
+//   - A write, a promise or an expiry is durable before any answer reveals it.
+//   - The node accepts no ballot below one that it has promised, also after a crash.
+//   - Its versions increase, whatever the wall clock does.
+//   - It reports a key as absent only if it can know that. Otherwise it refuses, or names the nodes that may hold the
+//     key.
 type Node struct {
-	Options             // but for its Map
+	Options             // Map is cleared; use the method
 	id                  events.Version
 	started             time.Time
-	current             atomic.Pointer[snapshot]      // by the map in force
-	writeMap            atomic.Pointer[placement.Map] // by which writes are decided: no other one any more
-	adopted             bool                          // it has taken over a newer map from the cluster
-	mapMu               sync.Mutex                    // held while these and the map of members change
+	current             atomic.Pointer[snapshot]
+	writeMap            atomic.Pointer[placement.Map] // the only map under which writes are decided
+	adopted             bool                          // it has adopted a map from the cluster
+	mapMu               sync.Mutex                    // serializes changes of the above and of the members' map
 	inFlight            atomic.Int64
 	members             *members.Table
 	meter               meter
 	promises            *promises
 	intents             intents
 	refilling           atomic.Bool
-	refilled            atomic.Pointer[events.Version] // when it was, in this run; nil: it was not
-	batches             sync.Pool                      // of *batch, answered
-	readings            sync.Pool                      // of *reading, answered
-	purgedUpTo          atomic.Pointer[events.Version] // tombstones up to here
+	refilled            atomic.Pointer[events.Version] // when this process finished refilling, or nil
+	batches             sync.Pool                      // of *batch
+	readings            sync.Pool                      // of *reading
+	purgedUpTo          atomic.Pointer[events.Version] // see PurgeTombstones
 	missing             atomic.Bool                    // see Missing
 	warning             atomic.Pointer[string]         // see Warning
 	obsolete            chan error                     // see Obsolete
-	adoptErr            atomic.Pointer[string]         // why the node cannot go by the map in force
-	duplicate           atomic.Pointer[duplicate]      // nil: there was none
-	repaired            atomic.Pointer[events.MapID]   // by this map the owners have what is recorded here
-	savingPeers         atomic.Bool                    // held while remember runs, and until its write is done
-	peersSavedAt        time.Time                      // when it wrote last; guarded by remembering
-	fastHeartbeatsUntil atomic.Int64                   // in nanoseconds since started, see beatFastFor
-	provisional         atomic.Bool                    // the date is an estimate; see Begin
+	adoptErr            atomic.Pointer[string]         // why the newest map could not be adopted
+	duplicate           atomic.Pointer[duplicate]      // see FenceDuplicate
+	repaired            atomic.Pointer[events.MapID]   // see MarkRepaired
+	savingPeers         atomic.Bool                    // held while savePeers runs, and until its write is done
+	peersSavedAt        time.Time                      // guarded by savingPeers
+	fastHeartbeatsUntil atomic.Int64                   // in nanoseconds since started
+	provisional         atomic.Bool                    // the expiry clock is an estimate; see StartExpiryClock
 	dateOffset          atomic.Int64                   // see jumped
 	lastExpired         time.Time                      // the latest expiry that the previous process may have reported
 	repair              struct{ left, done, bytes atomic.Int64 }
@@ -182,11 +181,11 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// New makes a node over a store, counting the keys in it that belong elsewhere.
+// New returns a node over a store. It scans the store for records that belong to other nodes.
 func New(o Options) (*Node, error) {
 	o.setDefaults()
-	// The clock goes on from what an earlier life may have stamped. What damage has made up stands, and
-	// what replaces it is stamped after it, see [events.Clock.NextAfter].
+	// Continue after all versions that an earlier process may have issued. A version that damage has made absurd is not
+	// admitted; a write over it is ordered by [events.Clock.NextAfter].
 	for _, v := range []events.Version{o.Store.Newest(), o.Store.Reserved()} {
 		_ = o.Clock.Admit(time.Time{}, v)
 	}
@@ -196,7 +195,7 @@ func New(o Options) (*Node, error) {
 		return nil, err
 	}
 	if n.refilling.Store(o.Map.Copies() > 1 && o.Store.IsNew()); !n.Refilling() && o.Store.IsNew() {
-		if err := o.Store.MarkFilled(); err != nil { // the only copy is what there is
+		if err := o.Store.MarkFilled(); err != nil { // there are no other copies to refill from
 			return nil, fmt.Errorf("begin the records of %s: %w", o.Name, err)
 		}
 	}
@@ -208,40 +207,36 @@ func New(o Options) (*Node, error) {
 	n.members = members.New(self, o.Map, o.Earlier)
 	n.current.Store(n.snapshotOf(o.Map))
 	n.writeMap.Store(o.Map)
-	if n.current.Load().index < 0 && o.Earlier == nil { // one that has left, or waits for a place, knows them
+	if n.current.Load().index < 0 && o.Earlier == nil { // a node that has left or is about to join knows the earlier maps
 		return nil, fmt.Errorf("%w: the cluster map has no node %q", events.ErrConfig, o.Name)
 	}
 	if err := n.CountMisplaced(func() error { return nil }); err != nil {
 		return nil, err
 	}
 	n.lastExpired = time.UnixMilli(n.current.Load().lastExpired)
-	n.Options.Map = nil // from now on there is only Node.Map
+	n.Options.Map = nil
 	n.purgeIfClean()
 	return n, nil
 }
 
-// Map is the cluster map in force. Whoever needs it more than once for an operation
-// asks once: it may be replaced in between.
+// Map returns the current cluster map. It may change at any time, so an operation should call Map once.
 func (n *Node) Map() *placement.Map { return n.current.Load().Map }
 
-// Do answers a request of one or more entries: reply is called exactly once,
-// with as many answers (for [events.OpKeys]: one a key, then one that says
-// whether there is more). It may be called before Do returns or later from
-// another goroutine, and must not block. The requests' slices must stay
-// untouched until then.
+// Do executes a message of one or more requests, and calls reply once with an answer to each. The answers to
+// [events.OpKeys] are one per key, and a last one that says whether more follow. reply may be called before Do returns
+// or from another goroutine, and must not block. The requests' slices must not change until then.
 func (n *Node) Do(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
 	n.current.Load().do(op, reqs, nil, maxInFlight, reply)
 }
 
-// DoUnbounded is Do for who bounds by himself how many writes wait for the disk, and can
-// hold his own callers back: it never answers busy. The answers stand in room, as far
-// as that is large enough.
-func (n *Node) DoUnbounded(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
-	n.current.Load().do(op, reqs, room, math.MaxInt64, reply)
+// DoUnbounded is like Do, without the in-flight limit. The caller applies backpressure. The answers use buf if it is
+// large enough.
+func (n *Node) DoUnbounded(op events.Op, reqs []events.Request, buf []events.Answer, reply func([]events.Answer)) {
+	n.current.Load().do(op, reqs, buf, math.MaxInt64, reply)
 }
 
-// do answers; of the writes that wait there may be so many that came with a bound.
-func (n *snapshot) do(op events.Op, reqs []events.Request, room []events.Answer, bound int64,
+// do executes a message. Writes are refused as busy if more than bound would be waiting for the disk.
+func (n *snapshot) do(op events.Op, reqs []events.Request, buf []events.Answer, bound int64,
 	reply func([]events.Answer)) {
 	begun := n.Clock.Now()
 	if op == events.OpPrepare || op == events.OpAccept {
@@ -249,10 +244,10 @@ func (n *snapshot) do(op events.Op, reqs []events.Request, room []events.Answer,
 		return
 	}
 	if op.Writes() {
-		n.write(op, reqs, room, begun, bound, reply)
+		n.write(op, reqs, buf, begun, bound, reply)
 		return
 	}
-	answers := n.read(op, reqs, room, begun)
+	answers := n.read(op, reqs, buf, begun)
 	n.observe(op, reqs, answers, begun)
 	if op == events.OpGet && n.reportsExpiry(answers) {
 		n.afterExpiryIsDurable(func() { reply(answers) })
@@ -261,15 +256,15 @@ func (n *snapshot) do(op events.Op, reqs []events.Request, room []events.Answer,
 	reply(answers)
 }
 
-// answersIn are n empty answers, in room where there is enough.
-func answersIn(room []events.Answer, n int) []events.Answer {
-	if cap(room) < n {
+// answersIn returns n empty answers, in buf if it is large enough.
+func answersIn(buf []events.Answer, n int) []events.Answer {
+	if cap(buf) < n {
 		return make([]events.Answer, n)
 	}
-	return room[:n]
+	return buf[:n]
 }
 
-// observe counts what was answered, and has it observed. Pings are no requests of clients, and are left out.
+// observe counts answers and passes them to Observe. It skips pings, which do not come from clients.
 func (n *Node) observe(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
 	now := n.Clock.Now()
 	took := now.Sub(begun)
@@ -283,11 +278,11 @@ func (n *Node) observe(op events.Op, reqs []events.Request, answers []events.Ans
 	n.Observe(op, reqs, answers, took)
 }
 
-// Refuse makes err an answer: its code, its words, and the node's time.
+// Refuse returns an answer that reports err.
 func (n *Node) Refuse(err error) events.Answer { return n.current.Load().Refuse(err) }
 
-// Admit says why a request for op must not be carried out by this node or any other:
-// it is malformed or of another map. A node that only estimates the date coordinates nothing for a quorum.
+// Admit returns an error if the node must not coordinate r: it is malformed or for another map, the node is not ready,
+// or r needs a quorum while the expiry clock is provisional.
 func (n *Node) Admit(op events.Op, r *events.Request) error {
 	if err := n.current.Load().admit(op, r); err != nil || r.Level == events.LevelOne || !n.provisional.Load() {
 		return err
@@ -295,16 +290,15 @@ func (n *Node) Admit(op events.Op, r *events.Request) error {
 	return n.errProvisional()
 }
 
-// RecordAnswers counts answers that were found out elsewhere, by a coordinator, and has them
-// observed.
+// RecordAnswers counts and observes the answers of a coordinator.
 func (n *Node) RecordAnswers(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
 	n.observe(op, reqs, answers, begun)
 }
 
-// Ready says why the node answers no requests: a newer map is in force.
+// Ready returns an error if the node refuses requests for now.
 func (n *Node) Ready() error { return n.current.Load().Ready() }
 
-// Info describes the node and the map it holds.
+// Info describes the node and its map.
 func (n *Node) Info() events.Info { return n.current.Load().Info() }
 
 func (n *snapshot) Refuse(err error) events.Answer {
@@ -318,7 +312,7 @@ func (n *snapshot) answer(s events.Status) events.Answer {
 	return events.Answer{Node: n.Name, Status: s, Map: n.Map.ID()}
 }
 
-// judge applies the rules, unless somebody in this process has done so.
+// judge applies the placement rules, unless the caller already has.
 func (n *snapshot) judge(r *events.Request) placement.Verdict {
 	if r.Owner > 0 {
 		return placement.Verdict{Owner: int(r.Owner)}
@@ -334,7 +328,7 @@ func (n *snapshot) notStored(v placement.Verdict, r *events.Request) events.Answ
 	return a
 }
 
-// admit refuses requests that must not be carried out, whoever owns the key.
+// admit returns an error if r must not be executed, whichever node owns its key.
 func (n *snapshot) admit(op events.Op, r *events.Request) error {
 	if err := events.CheckKey(r.Key); err != nil {
 		return err
@@ -352,8 +346,8 @@ func (n *snapshot) admit(op events.Op, r *events.Request) error {
 		events.ErrBadRequest, r.To)
 }
 
-// checkMap refuses requests of another map, and what came as a value where none
-// belongs: it is the next entry of a message without sizes.
+// checkMap refuses a request for another map, or while the node is not ready. It also refuses a value on a request that
+// takes none: that is really the next entry of a message without sizes.
 func (n *snapshot) checkMap(op events.Op, r *events.Request) error {
 	if len(r.Value) > 0 && (op == events.OpGet || op == events.OpDelete || op.Lists()) {
 		return fmt.Errorf("%w: a %s carries no value; in a message of several entries each one but the last needs its size",
@@ -379,7 +373,7 @@ func (n *snapshot) Ready() error {
 	return nil
 }
 
-// staleMapError returns an error if a newer map is in force that the node has failed to adopt.
+// staleMapError returns an error if the node has failed to adopt a newer map.
 func (n *Node) staleMapError() error {
 	why, newer := n.adoptErr.Load(), n.members.View().Newer
 	if why == nil || newer == nil {

@@ -12,25 +12,27 @@ import (
 	"dht/nodes/placement"
 )
 
-// Members is what the node knows of the others.
+// Members returns what the node knows of the other nodes.
 func (n *Node) Members() *members.Table { return n.members }
 
-// HandlePeerInfo takes what a node says of itself, this one's own words included, and the
-// path on which it said so. An error says why this node cannot be on the same bus:
-// another process has its name ([events.ErrNameTaken]), another map is in force at
-// the same epoch or a newer one ([events.ErrStaleMap]), another cluster uses the same
-// subjects ([events.ErrConfig]). Of two in conflict the one that has run for the
-// shorter time has to go; the other learns nothing. A newer map of the same cluster is no
-// conflict: the node follows it, see [Node.AdoptNewerMap].
+// HandlePeerInfo processes the info that a node, possibly this one, has sent over path. An error means that this node
+// must leave the bus:
 //
-// What is no answer to a question of this node's may be made up: whoever brings it
-// asks its sender again where [members.Table.Conflict] is an error, and passes on
-// that answer only, here or to [Node.AdoptNewerMap].
+//   - [events.ErrNameTaken]: another process has its name.
+//   - [events.ErrStaleMap]: a different map has the same epoch.
+//   - [events.ErrConfig]: another cluster uses the same subjects.
+//   - [members.ErrOlder]: its store is an older copy.
+//
+// Of two nodes in conflict the younger one gets the error. A newer map of the same cluster is adopted; see
+// [Node.AdoptNewerMap].
+//
+// Unsolicited info may be forged. If [members.Table.Conflict] reports an error, the caller must request the info from
+// its sender again, and pass on only that answer.
 func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	now := n.Clock.Now()
 	if conflict := n.members.Conflict(info); conflict != nil {
 		n.AdoptNewerMap(info)
-		switch conflict = n.members.Conflict(info); { // it may follow the other one's map by now
+		switch conflict = n.members.Conflict(info); { // the node may have adopted the map by now
 		case conflict == nil:
 		case errors.Is(conflict, members.ErrOlder):
 			return conflict
@@ -40,14 +42,14 @@ func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 			return nil
 		}
 	}
-	if info.Node == n.Name { // itself, or who was this node before
+	if info.Node == n.Name { // this process, or its predecessor
 		return nil
 	}
 	inForce := n.Map()
 	if info.Map != inForce.ID() {
 		n.reportMismatch(info.Map, info.Node)
 	}
-	// What is stamped here must stand against what another member still holds.
+	// New versions must exceed those that other members hold.
 	if slices.Contains(n.members.View().Names(), info.Node) {
 		_ = n.Clock.Admit(time.Time{}, info.Newest)
 	}
@@ -60,10 +62,9 @@ func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	return nil
 }
 
-// learnEarlierMaps takes from a node that goes by the same map which ones before it are not over, where
-// this one does not know: some node that has left may hold records. That none is left the other one
-// knows from all nodes, this one included; and whoever has left may be gone by now, so that nobody
-// else could say it.
+// learnEarlierMaps takes the list of earlier maps from a node with the same current map. It does so if the list is
+// unknown here, since a node that has left may hold records, or if the peer reports the change as finished: the nodes
+// that have left may be gone, so that this node could never find that out itself.
 func (n *Node) learnEarlierMaps(info events.Info) {
 	known := n.members.View().Earlier
 	isOver := len(info.Earlier) == 0 && len(known) > 0
@@ -81,15 +82,12 @@ func (n *Node) learnEarlierMaps(info events.Info) {
 	}
 }
 
-// AdoptNewerMap lets the node follow the map that info comes under, which its sender has confirmed,
-// where that is a newer one of the same cluster, see [Node.AdoptMap]. If it cannot, for want of
-// a disk or because it does not understand that map, it answers nothing but stale-map from
-// then on: by the newer map others may own, and by now have stored, what this node would say
-// is absent.
+// AdoptNewerMap adopts the map of info if it is a newer one of the same cluster. The sender must have confirmed it. If
+// the node cannot store or parse the map, it refuses all requests as stale-map: other nodes may own its keys by now.
 //
-// Anybody on the bus can make up a node that this map does not know. Its word is enough for a
-// map that this node has accepted itself, see [Store.Next]; else the node serves on, and only
-// says of nothing that it is absent, as long as it hears of that map.
+// Anybody on the bus can pose as a node that the current map does not list. Such a sender is believed only about a map
+// that this node has voted for. Otherwise the node keeps serving, but reports no key as absent while it keeps receiving
+// that map.
 func (n *Node) AdoptNewerMap(info events.Info) {
 	switch n.members.Yield(info, n.Clock.Now()) {
 	case members.Doubted:
@@ -131,17 +129,17 @@ func (n *Node) adopt(info events.Info) error {
 // down. It is unavailable until it is started again with an empty store.
 func (n *Node) Obsolete() <-chan error { return n.obsolete }
 
-// adoptMapOf goes by the map that another node goes by.
+// adoptMapOf adopts the map of another node.
 func (n *Node) adoptMapOf(info events.Info) error {
 	m, earlier, err := mapsOf(info)
 	if err != nil {
 		return err
 	}
-	_ = n.Clock.Admit(time.Time{}, info.Newest) // what is written by the new map stands against that
+	_ = n.Clock.Admit(time.Time{}, info.Newest) // writes under the new map must be newer
 	return n.AdoptMap(m, earlier)
 }
 
-// mapsOf are the map that a node holds, and those before it that are not over.
+// mapsOf parses the current and the earlier maps of info.
 func mapsOf(info events.Info) (m *placement.Map, earlier []*placement.Map, err error) {
 	if m, err = placement.New(info.Cluster); err == nil {
 		earlier, err = placement.ParseAll(info.Earlier)
@@ -149,16 +147,16 @@ func mapsOf(info events.Info) (m *placement.Map, earlier []*placement.Map, err e
 	return m, earlier, err
 }
 
-// reportMismatch notes that who believes in another map: nobody's word yet, but a reason
-// to ask the nodes what they hold.
-func (n *Node) reportMismatch(other events.MapID, who string) {
+// reportMismatch reports that sender uses a different map. That proves nothing, but makes the node request the others'
+// info.
+func (n *Node) reportMismatch(other events.MapID, sender string) {
 	if n.members.Mismatch(other, n.Clock.Now()) {
 		n.Notify(events.Event{Type: events.EventMapMismatch,
-			Detail: fmt.Sprintf("%s believes in map %s, %s holds %s", who, other, n.Name, n.Map().ID())})
+			Detail: fmt.Sprintf("%s believes in map %s, %s holds %s", sender, other, n.Name, n.Map().ID())})
 	}
 }
 
-// absenceError is why the node cannot say that a key is absent; nil when it can.
+// absenceError returns an error if the node cannot report a key as absent.
 func (n *snapshot) absenceError(v *members.View, now time.Time) error {
 	if !v.Doubted(now) {
 		return nil
@@ -167,9 +165,8 @@ func (n *snapshot) absenceError(v *members.View, now time.Time) error {
 		events.ErrStaleMap, n.Name, n.Map.ID())
 }
 
-// purgeIfClean lets tombstones go when no older record of their keys can come from
-// another node, and no tombstone has yet to be brought to one: until then they keep deleted
-// keys deleted. Where keys have several copies that takes more, see package repair.
+// purgeIfClean allows all tombstones to be purged once no map change is in progress. Until then they hide older records
+// on other nodes. With several copies, package repair decides this instead.
 func (n *Node) purgeIfClean() {
 	if s := n.current.Load(); !s.replicated() && n.members.View().Over() {
 		n.Store.Forget(events.LastAt(time.UnixMilli(math.MaxInt64)))

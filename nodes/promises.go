@@ -7,49 +7,47 @@ import (
 	"dht/events"
 )
 
-// promises are what the node has promised to coordinators, at several copies: to store
-// nothing for a key that is older. They live in memory. What they never exceed is
-// durable, reserved a little ahead; after a crash all keys are promised up to there, and who
-// asks for less is told, and stamps above.
+// promises holds the acceptor's promises: for each key, the ballot below which it accepts nothing. They are kept in
+// memory. Only an upper bound, the reservation, is durable, and it is written a little ahead. After a crash the
+// reservation counts as promised for every key, and a proposer with a lower ballot retries with a higher one.
 type promises struct {
 	store Store
 
 	mu        sync.Mutex                // guards what follows
 	floor     events.Version            // promised for every key
-	keys      map[string]events.Version // what was promised for them, above the floor
+	keys      map[string]events.Version // promises above the floor
 	newest    events.Version            // of all promises
-	reserved  events.Version            // how far versions may be promised
-	reserving events.Version            // how far that is being moved; zero: it is not
+	reserved  events.Version            // the durable reservation
+	reserving events.Version            // the reservation that is being written, or zero
 	waiting   []reservationWaiter
 }
 
-// reservationWaiter waits until versions up to one may be promised.
+// reservationWaiter is a callback that waits for the reservation to reach a version.
 type reservationWaiter struct {
 	until events.Version
 	then  func(error)
 }
 
 const (
-	// maxPromises bounds the memory that promises take. Where there are more, the floor
-	// rises above them all: coordinators whose stamps are older have to stamp anew.
+	// maxPromises limits the memory for promises. Beyond it the floor rises above all of them, and proposers with older
+	// ballots retry.
 	maxPromises = 65_536
-	// reserveAhead is how far ahead of what is promised the durable mark is moved.
+	// reserveAhead is how far the reservation is moved beyond the ballot that needs it.
 	reserveAhead = 500 * time.Millisecond
 )
 
 func newPromises(s Store) *promises {
 	floor := s.Reserved()
-	if s.IsNew() { // it has promised nothing, and is to take records of any age
+	if s.IsNew() { // it has promised nothing, and must accept old records while it refills
 		floor = events.Version{}
 	}
 	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[string]events.Version{}}
 }
 
-// Promised is the newest version for which the node has promised to store nothing older
-// under key.
+// Promised returns the ballot that the node has promised for key.
 func (n *Node) Promised(key []byte) events.Version { return n.promises.of(key) }
 
-// of is what was promised for a key.
+// of returns the ballot that was promised for key.
 func (p *promises) of(key []byte) events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -63,7 +61,7 @@ func (p *promises) isEmpty() bool {
 	return p.newest.IsZero()
 }
 
-// promise promises v for a key, which is above what was promised before.
+// promise records a ballot for key, which is above the one before.
 func (p *promises) promise(key []byte, v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,14 +82,14 @@ func (p *promises) raise(v events.Version) {
 	p.floor, p.newest = later(p.floor, v), later(p.newest, v)
 }
 
-// reservation is how far versions may be promised.
+// reservation returns the durable reservation.
 func (p *promises) reservation() events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.reserved
 }
 
-// reserveUpTo calls then when versions up to v may be promised: mostly at once.
+// reserveUpTo calls then once the reservation covers v, which is usually at once.
 func (p *promises) reserveUpTo(v events.Version, then func(error)) {
 	p.mu.Lock()
 	covered := v.Compare(p.reserved) <= 0
@@ -112,7 +110,7 @@ func (p *promises) reserveUpTo(v events.Version, then func(error)) {
 	}
 }
 
-// reservationDone takes note that the durable mark is at to, and lets those go on that waited.
+// reservationDone records that the reservation has reached to, and resumes the waiters.
 func (p *promises) reservationDone(to events.Version, err error) {
 	p.mu.Lock()
 	waiting := p.waiting

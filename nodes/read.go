@@ -12,10 +12,10 @@ import (
 )
 
 // read answers an operation that changes nothing.
-func (n *snapshot) read(op events.Op, reqs []events.Request, room []events.Answer, now time.Time) []events.Answer {
+func (n *snapshot) read(op events.Op, reqs []events.Request, buf []events.Answer, now time.Time) []events.Answer {
 	switch op {
 	case events.OpGet:
-		return n.get(reqs, room, now)
+		return n.get(reqs, buf, now)
 	case events.OpKeys, events.OpRecords, events.OpDigest:
 		if len(reqs) == 1 {
 			return n.list(op, &reqs[0])
@@ -36,11 +36,10 @@ func (n *snapshot) list(op events.Op, r *events.Request) []events.Answer {
 	return n.keys(r)
 }
 
-// get answers from what is stored here. What the answers have no room for is not
-// read.
-func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Time) []events.Answer {
+// get answers gets from the store. It does not read values that would not fit into the reply.
+func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time) []events.Answer {
 	date := n.Calendar.At(now)
-	answers := answersIn(room, len(reqs))
+	answers := answersIn(buf, len(reqs))
 	if limit := reqs[0].Limit; len(reqs) == 1 && !reqs[0].Head && (limit == 0 || limit >= events.MaxValue) {
 		if verdict, may := n.needsStoreLookup(&reqs[0], &answers[0], now); may {
 			record, err := n.Store.Get(reqs[0].Key)
@@ -66,24 +65,24 @@ func (n *snapshot) get(reqs []events.Request, room []events.Answer, now time.Tim
 	return answers
 }
 
-// lookup is an entry of a get that the store must be asked about.
+// lookup is a get that needs the store.
 type lookup struct {
 	entry   int
 	verdict placement.Verdict
-	size    int  // of the value, as far as there is one
-	omitted bool // out, for want of room
+	size    int  // of the value, if there is one
+	omitted bool // the value does not fit into the reply
 }
 
-// reading is a get of several entries, or of less than the value. Its memory is used again.
+// reading is the state of a message of several gets, or of a get with a size limit. Instances are pooled.
 type reading struct {
 	node      *snapshot
 	reqs      []events.Request
 	answers   []events.Answer
-	keys      [][]byte // those that the store is asked about
-	asked     []lookup // the same
-	remaining int      // for values
+	keys      [][]byte // to be looked up
+	asked     []lookup // one for each key
+	remaining int      // bytes left for values
 	now       time.Time
-	date      time.Time // by which values end
+	date      time.Time // on the expiry clock
 }
 
 func (g *reading) free() {
@@ -96,7 +95,7 @@ func (g *reading) free() {
 	}
 }
 
-// wantValue reports whether the value of key k, of so many bytes, is to be read.
+// wantValue reports whether the value of key k, which has the given size, is to be read.
 func (g *reading) wantValue(k, size int) bool {
 	q := &g.asked[k]
 	q.size = size
@@ -119,8 +118,7 @@ func (g *reading) found(k int, record events.Record, err error) {
 	}
 }
 
-// omitValue makes a an answer without the value, which it has no room for, or which
-// nobody asked for.
+// omitValue removes the value from a, because it does not fit or r does not want it.
 func (n *snapshot) omitValue(a *events.Answer, size int, r *events.Request) {
 	if !r.Head {
 		owner := a.Owner
@@ -135,9 +133,8 @@ func errReplyFull(size int) error {
 		"ask for fewer keys at a time, or over TCP", events.ErrTooLarge, size)
 }
 
-// needsStoreLookup reports whether the store may know something of the key asked for;
-// otherwise it gives the answer. A node that is no owner still says what it
-// knows of a key, deleted or not: an earlier map may have put it there.
+// needsStoreLookup reports whether the store may have a record for r, and otherwise sets the answer. A node that is not
+// an owner still reports what it holds, since an earlier map may have placed the key here.
 func (n *snapshot) needsStoreLookup(r *events.Request, a *events.Answer, now time.Time) (v placement.Verdict, may bool) {
 	if err := n.admit(events.OpGet, r); err != nil {
 		*a = n.Refuse(err)
@@ -151,7 +148,7 @@ func (n *snapshot) needsStoreLookup(r *events.Request, a *events.Answer, now tim
 	return v, true
 }
 
-// answerRecord answers what the store knows of the key asked for.
+// answerRecord answers a get from the result of the lookup.
 func (n *snapshot) answerRecord(record *events.Record, err error, r *events.Request, v placement.Verdict,
 	now, date time.Time) events.Answer {
 	switch {
@@ -167,9 +164,8 @@ func (n *snapshot) answerRecord(record *events.Record, err error, r *events.Requ
 	return n.describeRecord(record, r.Key, v.Owner, now, date)
 }
 
-// describeRecord answers what stands here. An owner names the nodes that may know
-// something newer: rules that change, and change back, leave an old record at
-// an owner and a newer one elsewhere.
+// describeRecord returns the answer for a record. An owner also names the nodes that may hold a newer one: rules that
+// change and change back leave an old record at the owner and a newer one elsewhere.
 func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, date time.Time) events.Answer {
 	a := n.answer(events.StatusAbsent)
 	a.Owner = owner
@@ -188,7 +184,7 @@ func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, 
 	if a.Status == events.StatusFound {
 		err = nil
 	}
-	if others.Map != n.Map { // it says whom to ask by that one
+	if others.Map != n.Map { // the view would name the nodes of another map
 		err = fmt.Errorf("%w: %s is in force by now", events.ErrStaleMap, others.Map.ID())
 	}
 	if err != nil {
@@ -200,12 +196,12 @@ func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, 
 	return a
 }
 
-// read adds a read of entry i that comes in the order of the writes.
+// read adds a read for entry i that is ordered with the writes.
 func (b *batch) read(i int, r *events.Request) {
 	verdict := placement.Verdict{Owner: b.answers[i].Owner}
 	b.add(i, events.Change{Key: r.Key, Decide: func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
-		if b.refuseIfSuperseded(a) { // a write in front of it may have been refused for that, and comes again
+		if b.refuseIfSuperseded(a) { // an earlier write may have been refused for this, and will be retried
 			return events.Record{}, false
 		}
 		var err error
@@ -220,7 +216,7 @@ func (b *batch) read(i int, r *events.Request) {
 		case r.Head || r.Limit > 0 && size > r.Limit:
 			b.node.omitValue(a, size, r)
 		default:
-			// it may lie in the buffer of who wrote it in this batch, and is answered first
+			// The value may be in the buffer of an earlier write of this batch, which is answered first.
 			a.Value = bytes.Clone(a.Value)
 		}
 		return events.Record{}, false
@@ -229,11 +225,11 @@ func (b *batch) read(i int, r *events.Request) {
 
 const (
 	maxListKeys      = 1000
-	defaultListBytes = 1 << 20 // bytes of one answer, unless the request says
+	defaultListBytes = 1 << 20 // of one reply, unless the request sets a limit
 )
 
-// keys lists what is stored here, misplaced keys included; where damage hides
-// some, the last answer says so and the others are those that are certain.
+// keys lists the stored keys, including misplaced ones. If damage hides some, it lists those that are certain and the
+// last answer reports the damage.
 func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if err := n.checkMap(events.OpKeys, r); err != nil {
 		return []events.Answer{n.Refuse(err)}
@@ -260,7 +256,7 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	}
 	answers := make([]events.Answer, 0, fit+1)
 	for _, k := range keys[:fit] {
-		if k.Expires == events.IntentExpires { // its size and end are not decided yet
+		if k.Expires == events.IntentExpires { // its size and expiry time are not decided yet
 			k.Expires, k.Bytes = 0, 0
 		}
 		answers = append(answers, events.Answer{Key: k.Key, Version: k.Version, Expires: k.Expires, Bytes: k.Bytes})
@@ -269,7 +265,7 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	return append(answers, last)
 }
 
-// listPage is a page of the live keys here, in the order that is asked for.
+// listPage returns a page of live keys in the order that r asks for.
 func (n *snapshot) listPage(r *events.Request, limit int) (keys []events.KeyInfo, more bool, err error) {
 	switch {
 	case r.Scan == 0:
@@ -281,7 +277,7 @@ func (n *snapshot) listPage(r *events.Request, limit int) (keys []events.KeyInfo
 	return n.Store.ListByHash(r.Prefix, r.Scan, limit)
 }
 
-// countKeys answers how many live keys are stored here, as its bytes.
+// countKeys returns an answer whose Bytes is the number of live keys.
 func (n *snapshot) countKeys(r *events.Request) events.Answer {
 	if len(r.Prefix)|len(r.After)|int(r.Scan) != 0 {
 		return n.Refuse(fmt.Errorf("%w: field \"head\": only all keys are counted", events.ErrBadRequest))
@@ -291,10 +287,10 @@ func (n *snapshot) countKeys(r *events.Request) events.Answer {
 	return a
 }
 
-// fitting is how many of keys, as they are written, fit into room bytes.
-func fitting(keys []events.KeyInfo, room int) int {
+// fitting returns how many keys fit into space bytes when encoded.
+func fitting(keys []events.KeyInfo, space int) int {
 	for i, k := range keys {
-		if room -= events.ListedSize(k.Key); room < 0 {
+		if space -= events.ListedSize(k.Key); space < 0 {
 			return i
 		}
 	}

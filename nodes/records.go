@@ -11,26 +11,24 @@ import (
 	"dht/nodes/placement"
 )
 
-// What nodes ask of each other to keep copies alike: which records does this one hold of
-// the keys that the asker owns? Repair compares them with the asker's own.
+// This file has what package repair needs to compare and move records.
 
-// scanPage is how many records are looked at between two moments in which others may write.
+// scanPage is how many records are scanned without letting writers in.
 const scanPage = 1024
 
-// Walk calls each with what is recorded here, tombstones too and without values, in the
-// order of the keys: behind after, up to upTo unless that is nil, and only of keys for
-// which owned is true of the indices of their owners. It looks at most records, unless
-// each ends it before by returning false; last is the last key looked at, and more says
-// that there is more. What damage hides is passed over.
-func (n *Node) Walk(after, upTo []byte, most int, owned func(owners []int) bool,
+// Walk calls each with the records, including tombstones but without values, whose keys are in (after, upTo] and whose
+// owners, as indices, satisfy owned. A nil upTo means no upper bound. It visits keys in order, skips what damage hides,
+// and stops after scanning limit records or when each returns false. last is the last key scanned, and more reports
+// whether others follow.
+func (n *Node) Walk(after, upTo []byte, limit int, owned func(owners []int) bool,
 	each func(*events.Record) bool) (last []byte, more bool, err error) {
 	wanted := keysOf(n.Map(), owned)
-	for last = after; most > 0; {
-		records, left, err := n.Store.Scan(last, min(most, scanPage))
+	for last = after; limit > 0; {
+		records, left, err := n.Store.Scan(last, min(limit, scanPage))
 		if err != nil && events.CodeOf(err) != events.ErrCorrupt {
 			return last, true, fmt.Errorf("look through the records of %s: %w", n.Name, err)
 		}
-		most -= len(records)
+		limit -= len(records)
 		for i := range records {
 			r := &records[i]
 			if upTo != nil && bytes.Compare(r.Key, upTo) > 0 {
@@ -48,28 +46,28 @@ func (n *Node) Walk(after, upTo []byte, most int, owned func(owners []int) bool,
 	return last, more, nil
 }
 
-// keysOf makes a condition on owners one on keys. Where every node owns every key, the
-// answer is always the same, and no key need be hashed.
+// keysOf turns a predicate on owners into one on keys. If every node owns every key, it hashes nothing.
 func keysOf(m *placement.Map, owned func(owners []int) bool) func(key []byte) bool {
-	room := make([]int, 0, 8)
+	buf := make([]int, 0, 8)
 	if int(m.Copies()) == m.Len() {
 		same := owned(m.Owners([]byte("any"), nil))
 		return func([]byte) bool { return same }
 	}
-	return func(key []byte) bool { return owned(m.Owners(key, room[:0])) }
+	return func(key []byte) bool { return owned(m.Owners(key, buf[:0])) }
 }
 
-// OwnedByBoth is true of keys that two nodes own, by their indices.
+// OwnedByBoth returns a predicate for the keys that the nodes with indices a and b both own.
 func OwnedByBoth(a, b int) func(owners []int) bool {
 	return func(owners []int) bool { return slices.Contains(owners, a) && slices.Contains(owners, b) }
 }
 
-// Digest sums up records, so that nodes which hold the same need not list them. It is 16
-// bytes long. Tombstones up to gone, which one of the two may have forgotten, are left out.
-func (n *Node) Digest(with int, after, upTo []byte, most int, gone events.Version) (
+// Digest returns a 16-byte hash of the records that this node shares with node with, so that nodes which agree need not
+// list them. It leaves out tombstones up to gone, which either node may have purged. The other parameters and results
+// are those of [Node.Walk].
+func (n *Node) Digest(with int, after, upTo []byte, limit int, gone events.Version) (
 	sum, last []byte, more bool, err error) {
 	all, now := sha256.New(), n.ExpiryNow()
-	last, more, err = n.Walk(after, upTo, most, OwnedByBoth(with, n.Map().Index(n.Name)), func(r *events.Record) bool {
+	last, more, err = n.Walk(after, upTo, limit, OwnedByBoth(with, n.Map().Index(n.Name)), func(r *events.Record) bool {
 		if !r.Gone(gone, now) {
 			_, _ = all.Write(r.Version[:])
 			_, _ = all.Write(r.Key)
@@ -79,8 +77,8 @@ func (n *Node) Digest(with int, after, upTo []byte, most int, gone events.Versio
 	return all.Sum(nil)[:16], last, more, err
 }
 
-// Drop forgets records that their owners by m have by now, unless they have changed here or
-// another map is in force. It leaves no tombstones.
+// Drop removes records that their owners under m now hold, without leaving tombstones. It skips those that have
+// changed, and all if m is no longer current.
 func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	changes := make([]events.Change, len(records))
 	for i := range records {
@@ -108,30 +106,28 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	return nil
 }
 
-// AddRepairBacklog counts for [events.Info] the records that were found to be missing somewhere; fewer
-// than none are not looked after any more.
+// AddRepairBacklog adds to the number of records that await repair, for [events.Info]. found may be negative.
 func (n *Node) AddRepairBacklog(found int) { n.repair.left.Add(int64(found)) }
 
-// RecordRepaired counts records that are not missing any more.
+// RecordRepaired moves records from the backlog to the count of repaired ones.
 func (n *Node) RecordRepaired(records int, bytes int64) {
 	n.AddRepairBacklog(-records)
 	n.repair.done.Add(int64(records))
 	n.repair.bytes.Add(bytes)
 }
 
-// MisplacedRecords is how many records here belong to other nodes, tombstones included.
+// MisplacedRecords returns how many stored records, including tombstones, belong to other nodes.
 func (n *Node) MisplacedRecords() int { return n.current.Load().misplacedRecords }
 
-// Clean reports whether no other node needs what is recorded here from before its map.
+// Clean reports whether no other node needs a record that this one holds from an earlier map.
 func (n *Node) Clean() bool { return n.current.Load().clean }
 
-// MarkRepaired notes that by map m the owners have everything that is recorded here. The next survey
-// goes by that.
+// MarkRepaired notes that the owners under m have all of this node's records. It takes effect at the next
+// [Node.CountMisplaced].
 func (n *Node) MarkRepaired(m events.MapID) { n.repaired.Store(&m) }
 
-// compareDigest answers an asker's digest of what both own: unchanged when this node's is
-// the same, else found; up to where this node may have forgotten tombstones; and, as before,
-// how far its clock has come for good.
+// compareDigest answers a digest of the records that both nodes own: unchanged if this node's is the same, and
+// otherwise found. The answer's Version is [Node.PurgedUpTo], and its Before is [Node.ClockWatermark].
 func (n *snapshot) compareDigest(r *events.Request) []events.Answer {
 	asker, err := n.requester(events.OpDigest, r)
 	if err != nil {
@@ -151,29 +147,28 @@ func (n *snapshot) compareDigest(r *events.Request) []events.Answer {
 }
 
 const (
-	maxCompared    = 16_384 // records, for one digest
-	maxListed      = 2048   // records that are looked at for one list: clients wait meanwhile
+	maxCompared    = 16_384 // records per digest
+	maxListed      = 2048   // records scanned per listing; clients wait meanwhile
 	recordsTrailer = 4 << 10
 	recordStatus   = len(`"status":"deleted",`)
 )
 
-// records lists the heads of what is recorded here of keys that the asker owns, and is
-// newer than the request's version. The last answer says how far that goes, as its key; how far
-// this node's clock has come, as before; when it was refilled, as its version; and absent as long as it has promised
-// nothing to anybody.
+// records lists the metadata of the records that the requester owns and that are newer than the request's version. In
+// the last answer, Key is where the listing ends, Before is the node's clock, Version is when it finished refilling,
+// and the status is absent if it has never promised anything.
 func (n *snapshot) records(r *events.Request) []events.Answer {
 	asker, err := n.requester(events.OpRecords, r)
 	if err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
 	var answers []events.Answer
-	room := cmp.Or(int(r.Room), defaultListBytes) - recordsTrailer
+	space := cmp.Or(int(r.Room), defaultListBytes) - recordsTrailer
 	theirs := func(owners []int) bool { return slices.Contains(owners, asker) }
 	upTo, more, err := n.Walk(r.After, r.UpTo, maxListed, theirs, func(record *events.Record) bool {
 		if record.Version.Compare(r.Version) <= 0 {
 			return true
 		}
-		if room -= events.ListedSize(record.Key) + recordStatus; room < 0 {
+		if space -= events.ListedSize(record.Key) + recordStatus; space < 0 {
 			return false
 		}
 		answers = append(answers, head(record))
@@ -193,7 +188,7 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 	return append(answers, last)
 }
 
-// requester is the index of the node that asks for records.
+// requester returns the map index of the node that has sent r.
 func (n *snapshot) requester(op events.Op, r *events.Request) (int, error) {
 	if err := n.checkMap(op, r); err != nil {
 		return 0, err
@@ -205,7 +200,7 @@ func (n *snapshot) requester(op events.Op, r *events.Request) (int, error) {
 	return asker, nil
 }
 
-// head is one record in a list.
+// head returns the entry for a record in a listing.
 func head(r *events.Record) events.Answer {
 	a := events.Answer{Key: r.Key, Version: r.Version, Expires: r.Expires, Status: events.StatusFound}
 	if r.Deleted {

@@ -7,15 +7,14 @@ import (
 	"dht/events"
 )
 
-// Where keys have several copies a node whose folder is new takes part in nothing until it
-// has taken over what the others hold for it, for it may have lost its disk, and with it
-// what it has promised and stored.
+// With several copies, a node with a new store serves nothing until it has copied its records from the others. It may
+// have lost its disk, and with it what it has promised and accepted.
 
-// Refilling reports whether the node waits for what the others hold.
+// Refilling reports whether the node has yet to copy its records from the others.
 func (n *Node) Refilling() bool { return n.refilling.Load() }
 
-// FinishRefill lets the node take part. It may have given its word up to a version in an earlier
-// life, unless that is zero: nothing as old is promised or stored any more.
+// FinishRefill lets the node serve. Unless promised is zero, an earlier process may have promised ballots up to it, so
+// the node rejects those from now on.
 func (n *Node) FinishRefill(promised events.Version) error {
 	if !promised.IsZero() {
 		covered := make(chan error, 1)
@@ -40,7 +39,7 @@ func (n *Node) FinishRefill(promised events.Version) error {
 	return nil
 }
 
-// refillError is why a node whose folder is new answers nothing yet.
+// refillError returns an error while the node is refilling.
 func (n *snapshot) refillError() error {
 	if !n.replicated() || !n.Refilling() {
 		return nil

@@ -10,59 +10,59 @@ import (
 	"dht/nodes/placement"
 )
 
-// snapshot is the node by one cluster map. It never changes: an operation takes the
-// one in force once, and so judges, stores and answers by the same map throughout.
+// snapshot is the node under one cluster map. It is immutable. An operation loads the current one once, and so uses the
+// same map throughout.
 type snapshot struct {
 	*Node
 	Map              *placement.Map
-	index            int  // of the node in Map; -1: it has left, and brings home what it holds
+	index            int  // of the node in Map; -1 if it is not a member
 	misplaced        int  // live keys that belong to other nodes
-	misplacedRecords int  // records that do, tombstones too
-	first            int  // live keys that it owned first by the map before, see [events.Repair]
-	damaged          bool // some may be hidden
-	clean            bool // there are none, and the owners have what is recorded here
+	misplacedRecords int  // records that do, including tombstones
+	first            int  // live keys whose first owner it was under the previous map; see [events.Repair]
+	damaged          bool // damage may hide some records
+	clean            bool // no record is misplaced, and the owners have all that the node holds
 
 	lastExpired int64 // the latest expiry time up to the store's watermark, in unix milliseconds
 
-	superseded chan struct{} // closed when another map is in force
-	dropped    atomic.Int64  // misplaced keys, since they were counted
+	superseded chan struct{} // closed when the map changes
+	dropped    atomic.Int64  // misplaced keys dropped since the count
 }
 
 // replicated reports whether each key has several copies, so that coordinators write.
 func (n *snapshot) replicated() bool { return n.Map.Copies() > 1 }
 
-// snapshotOf is the node by m, before it has looked through its records.
+// snapshotOf returns the snapshot for m, with nothing counted yet.
 func (n *Node) snapshotOf(m *placement.Map) *snapshot {
 	return &snapshot{Node: n, Map: m, index: m.Index(n.Name), superseded: make(chan struct{})}
 }
 
-// CountMisplaced counts anew what is recorded here and belongs to other nodes. Nothing is held up
-// meanwhile; rest is called now and then, and an error of it ends the survey.
+// CountMisplaced recounts the records that belong to other nodes, without blocking requests. It calls rest between
+// pages, and stops if that returns an error.
 func (n *Node) CountMisplaced(rest func() error) error {
 	before := n.current.Load()
 	s := &snapshot{Node: n, Map: before.Map, index: before.index, superseded: before.superseded}
 	if err := s.countRecords(rest); err != nil {
 		return fmt.Errorf("survey the keys of %s: %w", n.Name, err)
 	}
-	s.first = max(s.first, before.first) // some were dropped since
+	s.first = max(s.first, before.first) // some may have been dropped
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
-	if n.current.CompareAndSwap(before, s) { // else it counts by a map that is over
+	if n.current.CompareAndSwap(before, s) { // otherwise the map has changed meanwhile
 		n.members.SetMap(s.Map, n.members.View().Earlier, s.clean)
 	}
 	return nil
 }
 
-// barrier waits until the store shows all that it has decided so far. It does one thing
-// after the other: whether this one succeeds does not matter.
+// barrier waits until all changes queued so far are visible. The store works in order, so the result of the empty
+// change does not matter.
 func (n *Node) barrier() {
 	done := make(chan struct{})
 	n.Store.Apply(nil, func(error) { close(done) })
 	<-done
 }
 
-// supersededError is why nothing more may be decided by this snapshot's map: the owners by a newer one
-// have read by now what is recorded here. A store asks when it decides.
+// supersededError returns an error if writes may no longer be decided under this snapshot's map, because the new owners
+// may have read the records already. It is called from the store as it decides.
 func (n *snapshot) supersededError() error {
 	if m := n.writeMap.Load(); m != n.Map {
 		return fmt.Errorf("%w: %s is in force by now", events.ErrStaleMap, m.ID())
@@ -70,13 +70,13 @@ func (n *snapshot) supersededError() error {
 	return nil
 }
 
-// countRecords finds what an earlier map has left here. That never grows: a node that
-// is no owner never stores a put.
+// countRecords counts the records that an earlier map has left here. They never increase, because a node stores no
+// writes for keys that it does not own.
 func (n *snapshot) countRecords(rest func() error) error {
 	now, before, watermark := n.ExpiryNow(), n.previousMap(), n.Store.ExpiryWatermark().UnixMilli()
 	for after, more := []byte(nil), true; more; {
 		records, left, err := n.Store.Scan(after, countPage)
-		if errors.Is(err, events.ErrCorrupt) { // it still serves what is certain
+		if errors.Is(err, events.ErrCorrupt) { // the node still serves what is certain
 			n.damaged, err = true, nil
 		} else if err != nil {
 			return err
@@ -105,7 +105,7 @@ func (n *snapshot) countRecords(rest func() error) error {
 	return nil
 }
 
-// previousMap is the map that this one follows, as long as that is not over; nil where there is none.
+// previousMap returns the map before this one while the change is in progress, and otherwise nil.
 func (n *snapshot) previousMap() *placement.Map {
 	if v := n.members.View(); v.Map == n.Map && len(v.Earlier) > 0 {
 		return v.Earlier[0]
@@ -113,10 +113,10 @@ func (n *snapshot) previousMap() *placement.Map {
 	return nil
 }
 
-// countPage is how many records are looked at together.
+// countPage is how many records are scanned at a time.
 const countPage = 500
 
-// count notes it when a record belongs to another node.
+// count counts r if it belongs to another node.
 func (n *snapshot) count(r *events.Record, now time.Time) {
 	if n.Map.Ordinal(n.index, r.Key) > 0 {
 		return

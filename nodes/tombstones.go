@@ -2,13 +2,13 @@ package nodes
 
 import "dht/events"
 
-// PurgeTombstones lets tombstones up to v go, where keys have several copies: each node holds them or
-// something newer, and nothing older is on its way to any. What is as old is promised to nobody
-// any more, so that it could not take their place.
+// PurgeTombstones allows tombstones up to v to be purged, where keys have several copies. The caller knows that every
+// owner holds them or something newer, and that nothing older is in flight. The node rejects ballots up to v from then
+// on, so that a deleted value cannot return.
 func (n *Node) PurgeTombstones(v events.Version) {
 	n.promises.reserveUpTo(v, func(err error) {
 		if err != nil {
-			return // the next time will do
+			return // the next call tries again
 		}
 		n.promises.raise(v)
 		n.purgedUpTo.Store(&v)
@@ -16,7 +16,7 @@ func (n *Node) PurgeTombstones(v events.Version) {
 	})
 }
 
-// PurgedUpTo is up to where tombstones may be gone.
+// PurgedUpTo returns the version up to which tombstones may have been purged.
 func (n *Node) PurgedUpTo() (v events.Version) {
 	if f := n.purgedUpTo.Load(); f != nil {
 		v = *f
@@ -24,10 +24,10 @@ func (n *Node) PurgedUpTo() (v events.Version) {
 	return v
 }
 
-// ClockWatermark is how far the node's clock has come for good: it stamps nothing as old any more, also after a crash.
+// ClockWatermark returns a version that all of the node's future versions exceed, also after a crash.
 func (n *Node) ClockWatermark() events.Version {
 	now := n.Clock.Next()
-	n.promises.reserveUpTo(now, func(error) {}) // so that it is further the next time
+	n.promises.reserveUpTo(now, func(error) {}) // advance the reservation for the next call
 	if mark := n.promises.reservation(); mark.Compare(now) < 0 {
 		return mark
 	}

@@ -6,8 +6,8 @@ import (
 	"dht/events"
 )
 
-// transaction does all updates of a request, or none, see [events.UpdateStep]: the conditions are checked first, in the order
-// of a store's changes and so in one step.
+// transaction applies all updates of an [events.UpdateStep] or none. It first checks all conditions and then writes;
+// the store runs these changes without others in between.
 func (b *batch) transaction(i int, r *events.Request) {
 	updates, err := b.node.parseTransaction(r, b)
 	if err != nil {
@@ -38,7 +38,7 @@ func (b *batch) transaction(i int, r *events.Request) {
 	}
 }
 
-// parseTransaction reads the updates of a step, and refuses those that could not be one.
+// parseTransaction decodes the updates of r, and returns an error unless this node can apply them atomically.
 func (n *snapshot) parseTransaction(r *events.Request, b *batch) (updates []events.Request, err error) {
 	for rest := r.Value; len(rest) > 0; {
 		var u events.Request
@@ -65,7 +65,7 @@ func (n *snapshot) parseTransaction(r *events.Request, b *batch) (updates []even
 	return updates, nil
 }
 
-// prepareUpdate reports whether one update of a step may be done, and stamps it. Otherwise the answer says why not.
+// prepareUpdate checks the condition of one update and gives it a version. If it reports false, the answer says why.
 func (b *batch) prepareUpdate(i int, u *events.Request, current *events.Record) (ok bool) {
 	a := &b.answers[i]
 	if !b.checkPrecondition(a, u, current) {

@@ -35,7 +35,7 @@ func (b *batch) update(i int, r *events.Request) {
 	}})
 }
 
-// validateUpdate refuses an update that nobody could carry out.
+// validateUpdate returns an error if r is malformed.
 func validateUpdate(r *events.Request) error {
 	if !slices.Contains([]events.Update{events.UpdateSet, events.UpdateAdd, events.UpdateAppend, events.UpdateTouch,
 		events.UpdateDelete, events.UpdateRename, events.UpdateRead, events.UpdateInstall, events.UpdateStep}, r.Update) {
@@ -55,15 +55,15 @@ func validateUpdate(r *events.Request) error {
 	return nil
 }
 
-// checkUpdate refuses what could not be one atomic step, or makes no sense.
+// checkUpdate returns an error if r is malformed, or this node cannot apply it atomically.
 func (n *snapshot) checkUpdate(r *events.Request) error {
-	// What is read, or installed as it is, no other owner contradicts.
+	// Reads and installs need no sole owner: other owners cannot contradict them.
 	switch err := validateUpdate(r); {
 	case err != nil || r.Update == events.UpdateRead:
 		return err
 	case r.Update == events.UpdateInstall:
 		return n.Clock.Admit(time.Time{}, r.Version)
-	case r.Raw && r.If == events.IfVersion && r.Update != events.UpdateRename: // each owner ends an intent alike
+	case r.Raw && r.If == events.IfVersion && r.Update != events.UpdateRename: // all owners resolve an intent alike
 		return nil
 	}
 	if err := n.soleOwner(r.Key); err != nil || r.Update != events.UpdateRename {
@@ -75,10 +75,10 @@ func (n *snapshot) checkUpdate(r *events.Request) error {
 	return n.soleOwner(r.Other)
 }
 
-// soleOwner refuses a key that is not kept here, or not only here.
+// soleOwner returns an error unless this node is the only owner of key.
 func (n *snapshot) soleOwner(key []byte) error {
-	var room [8]int
-	owners := n.Map.Owners(key, room[:0])
+	var buf [8]int
+	owners := n.Map.Owners(key, buf[:0])
 	switch {
 	case len(owners) > 1:
 		return fmt.Errorf("%w: at copies = %s the key belongs to %d nodes: "+
@@ -90,7 +90,7 @@ func (n *snapshot) soleOwner(key []byte) error {
 	return nil
 }
 
-// blind says which updates need not read the value.
+// blind reports whether an update works without the current value.
 func blind(r *events.Request) bool {
 	switch r.Update {
 	case events.UpdateSet, events.UpdateDelete:
@@ -99,7 +99,7 @@ func blind(r *events.Request) bool {
 	return r.Update == events.UpdateInstall
 }
 
-// decideUpdate decides one update by what stands.
+// decideUpdate returns the record that an update writes, and whether it writes one.
 func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (events.Record, bool) {
 	a, n := &b.answers[i], b.node
 	if !b.checkPrecondition(a, r, &current) {
@@ -135,7 +135,7 @@ func erases(r *events.Request) bool {
 	return r.Update == events.UpdateSet && r.Expires == Erased && len(r.Value) == 0
 }
 
-// stamp gives an update's record its version, and says in the answer what was written.
+// stamp gives an update's record its version, and describes the write in the answer.
 func stamp(a *events.Answer, r *events.Request, next *events.Record, v events.Version) {
 	a.Version, a.Expires = v, next.Expires
 	next.Version, next.Deleted = v, a.Status == events.StatusDeleted || erases(r)
@@ -153,8 +153,7 @@ func (b *batch) refuse(owner int, err error) events.Answer {
 	return a
 }
 
-// checkPrecondition says what stands in the answer, and reports whether the update is to be
-// done.
+// checkPrecondition describes the current record in the answer, and reports whether the update is to be applied.
 func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *events.Record) bool {
 	if b.refuseIfSuperseded(a) || r.Update != events.UpdateInstall && b.refuseIfLocked(a, r, current) {
 		return false
@@ -180,34 +179,34 @@ func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *
 	return a.Status == events.StatusStored || a.Status == events.StatusDeleted
 }
 
-// describeUpdate says in an update's answer what stands, and what the update amounts to.
+// describeUpdate sets the status of an update's answer, and the fields that describe the current record.
 func describeUpdate(a *events.Answer, r *events.Request, current *events.Record, now time.Time) error {
 	live := current.Live(now)
 	a.Version = current.Writing()
 	if live {
 		a.Before, a.Expires = a.Version, current.Expires
 		if r.Old {
-			// it may lie in the buffer of who wrote it in this batch, and is answered first
+			// The value may be in the buffer of an earlier write of this batch, which is answered first.
 			a.Value = bytes.Clone(current.Value)
 		}
 	}
 	a.Status = verdict(current, live, r, now)
-	if room := int(r.Room) - updateHead; r.Room > 0 && len(a.Value) > room {
+	if space := int(r.Room) - updateHead; r.Room > 0 && len(a.Value) > space {
 		return fmt.Errorf("%w: the old value has %d bytes, the answer could carry %d: nothing was done",
-			events.ErrTooLarge, len(a.Value), room)
+			events.ErrTooLarge, len(a.Value), space)
 	}
 	return nil
 }
 
-// updateHead bounds the head of an update's answer that gives the old value.
+// updateHead is the most that an answer takes besides the old value.
 const updateHead = 1 << 10
 
-// verdict says what an update amounts to, given what stands.
+// verdict returns the status of an update, given the current record.
 func verdict(current *events.Record, live bool, r *events.Request, now time.Time) events.Status {
 	needs := r.If
 	switch r.Update {
 	case events.UpdateInstall:
-		isOver := r.Expires == 1 && current.Version == r.Version && live // by the calendar of who held it before
+		isOver := r.Expires == 1 && current.Version == r.Version && live // it has expired on its previous owner
 		if current.Version.Compare(r.Version) >= 0 && !isOver {
 			return events.StatusUnchanged
 		}
@@ -229,7 +228,7 @@ func verdict(current *events.Record, live bool, r *events.Request, now time.Time
 	return events.StatusStored
 }
 
-// holds checks a condition of what stands.
+// holds reports whether a condition is true of the current record.
 func holds(c events.Condition, current *events.Record, live bool, r *events.Request) bool {
 	expires := r.Expires
 	switch c {
@@ -253,8 +252,8 @@ func holds(c events.Condition, current *events.Record, live bool, r *events.Requ
 	return true
 }
 
-// updated is the record that an update makes, but for its version. Errors are
-// [events.ErrNotNumber] and [events.ErrTooLarge].
+// updated returns the record that an update writes, without its version. The errors are [events.ErrNotNumber] and
+// [events.ErrTooLarge].
 func updated(current events.Record, r *events.Request, now time.Time) (next events.Record, err error) {
 	next = events.Record{Key: r.Key, Value: r.Value, Expires: r.Expires}
 	if !current.Live(now) {
@@ -286,8 +285,8 @@ func updated(current events.Record, r *events.Request, now time.Time) (next even
 	return next, err
 }
 
-// sum adds a decimal number to what stands: both must be such as print writes
-// them, and so must the sum.
+// sum adds a number to the current value. Both must be 64-bit integers in canonical decimal form, and the sum must not
+// overflow.
 func sum(current events.Record, by []byte) ([]byte, error) {
 	a, err := int64(0), error(nil)
 	if current.Known() {
@@ -311,8 +310,7 @@ func decimal(text []byte) (int64, error) {
 	return n, err
 }
 
-// rename reads one key, writes the other and deletes the first, in the order of
-// a store's changes and so in one step.
+// rename reads one key, writes the other and deletes the first. The store runs these changes without others in between.
 func (b *batch) rename(i int, r *events.Request) {
 	moved, gone, done := events.Record{}, events.Record{Key: r.Key, Deleted: true}, false
 	read := func(current events.Record) (events.Record, bool) {

@@ -8,8 +8,7 @@ import (
 	"dht/events"
 )
 
-// vote answers what coordinators ask where keys have several copies: it promises, and
-// it accepts. The reply waits until everything that it shows is durable.
+// vote handles the prepares and accepts of a proposer. The reply waits until everything that it reveals is durable.
 func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, reply func([]events.Answer)) {
 	b := n.newBatch(op, reqs, begun, reply)
 	b.answers = make([]events.Answer, len(reqs))
@@ -42,7 +41,7 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, re
 	})
 }
 
-// admitBallot refuses ballots of another map.
+// admitBallot returns an error if the node cannot vote on r.
 func (n *snapshot) admitBallot(r *events.Request) error {
 	if err := n.admit(events.OpAccept, r); err != nil {
 		return err
@@ -53,7 +52,7 @@ func (n *snapshot) admitBallot(r *events.Request) error {
 	return n.observeBallot(r)
 }
 
-// observeBallot lets the clock go on from a ballot.
+// observeBallot advances the clock past the ballots of r.
 func (n *snapshot) observeBallot(r *events.Request) error {
 	if r.Version.IsZero() {
 		return fmt.Errorf("%w: a ballot has a version", events.ErrBadRequest)
@@ -61,7 +60,7 @@ func (n *snapshot) observeBallot(r *events.Request) error {
 	return n.Clock.Admit(time.Time{}, later(r.Version, r.Next))
 }
 
-// ballot returns how one entry is decided.
+// ballot returns the function by which the store decides entry i.
 func (b *batch) ballot(i int, r *events.Request) func(events.Record) (events.Record, bool) {
 	a := &b.answers[i]
 	return func(current events.Record) (events.Record, bool) {
@@ -76,8 +75,8 @@ func (b *batch) ballot(i int, r *events.Request) func(events.Record) (events.Rec
 	}
 }
 
-// prepare promises to store nothing older than the ballot, and gives the record. Who
-// owns nothing of the key promises nothing.
+// prepare promises to accept nothing below the ballot, and returns the current record. A node that does not own the key
+// promises nothing.
 func (b *batch) prepare(a *events.Answer, r *events.Request, current *events.Record) {
 	n := b.node
 	promised := n.promises.of(r.Key)
@@ -109,14 +108,13 @@ func (b *batch) prepare(a *events.Answer, r *events.Request, current *events.Rec
 		case r.Limit > 0 && len(current.Value) > r.Limit:
 			a.Bytes = int64(len(current.Value))
 		default:
-			// it may lie in the buffer of who wrote it in this batch, and is answered first
+			// The value may be in the buffer of an earlier write of this batch, which is answered first.
 			a.Value = bytes.Clone(current.Value)
 		}
 	}
 }
 
-// accept stores exactly the ballot's record, unless something newer was promised or
-// stands. An equal version is the same record again.
+// accept stores the record of r, unless a newer ballot was promised or accepted. An equal version is a duplicate.
 func (b *batch) accept(a *events.Answer, r *events.Request, current *events.Record) (events.Record, bool) {
 	n := b.node
 	if a.Owner == 0 {
@@ -126,7 +124,7 @@ func (b *batch) accept(a *events.Answer, r *events.Request, current *events.Reco
 	promised := n.promises.of(r.Key)
 	again := r.Version == current.Version && !current.Corrupt
 	newest := later(promised, current.Version)
-	if current.Corrupt && r.Repair && r.AlsoAsked { // whatever is hidden, no other owner has anything newer
+	if current.Corrupt && r.Repair && r.AlsoAsked { // no other owner has anything newer than the damaged record
 		newest = r.Version
 	}
 	if !again && r.Version.Compare(newest) < 0 {
@@ -154,13 +152,12 @@ func later(v, w events.Version) events.Version {
 	return w
 }
 
-// deferToCoordinator answers a write at several copies: only the node that it names runs it, which
-// hears it by way of a coordinator.
+// deferToCoordinator answers a write that another node coordinates.
 func (n *snapshot) deferToCoordinator(r *events.Request, owner int) events.Answer {
 	a := n.answer(events.StatusLeft)
 	if a.Owner, a.To = owner, r.To; a.To == "" {
-		var room [8]int
-		a.To = n.Map.NodeName(n.Map.Owners(r.Key, room[:0])[0])
+		var buf [8]int
+		a.To = n.Map.NodeName(n.Map.Owners(r.Key, buf[:0])[0])
 	}
 	return a
 }

@@ -8,12 +8,12 @@ import (
 	"dht/events"
 )
 
-// write decides a put or delete of several entries. What this node owns goes to
-// the store as one batch; the reply waits until that is durable.
-func (n *snapshot) write(op events.Op, reqs []events.Request, room []events.Answer, begun time.Time, bound int64,
+// write executes a message of writes. Those for keys that the node owns go to the store together, and the reply waits
+// until they are durable.
+func (n *snapshot) write(op events.Op, reqs []events.Request, buf []events.Answer, begun time.Time, bound int64,
 	reply func([]events.Answer)) {
 	w := n.newBatch(op, reqs, begun, reply)
-	w.bounded, w.answers = bound < math.MaxInt64, answersIn(room, len(reqs))
+	w.bounded, w.answers = bound < math.MaxInt64, answersIn(buf, len(reqs))
 	for i := range reqs {
 		w.entry(i, &reqs[i])
 	}
@@ -28,23 +28,23 @@ func (n *snapshot) write(op events.Op, reqs []events.Request, room []events.Answ
 	n.Store.Apply(w.changes, w.done)
 }
 
-// batch is one message of writes on its way through the store. Its memory is used again.
+// batch is one message of writes or votes on its way through the store. Instances are pooled.
 type batch struct {
 	node      *snapshot
 	op        events.Op
 	reqs      []events.Request
 	start     time.Time
-	bounded   bool // counted in flight
-	sawExpiry bool // some answer rests on a value whose time has come
+	bounded   bool // counted in Node.inFlight
+	sawExpiry bool // an answer depends on an expired value
 	answers   []events.Answer
 	changes   []events.Change
-	written   []written // what finish notifies of
+	written   []written // for the events that finish sends
 	entries   []int     // the entry of each change
 	reply     func([]events.Answer)
-	done      func(error) // finish
+	done      func(error) // finish, bound once
 }
 
-// maxSpare is for how many entries of a message memory is kept.
+// maxSpare is the size of the largest message whose buffers are pooled.
 const maxSpare = 256
 
 func (n *snapshot) newBatch(op events.Op, reqs []events.Request, begun time.Time, reply func([]events.Answer)) *batch {
@@ -57,7 +57,7 @@ func (n *snapshot) newBatch(op events.Op, reqs []events.Request, begun time.Time
 	return b
 }
 
-// free lets the next writes have the memory of those that were answered.
+// free returns an answered batch to the pool.
 func (b *batch) free() {
 	spare := &b.node.batches
 	clear(b.changes)
@@ -97,7 +97,7 @@ func (b *batch) entry(i int, r *events.Request) {
 	r.Expires = n.Expires(r)
 	b.answers[i] = n.answer("")
 	b.answers[i].Owner = verdict.Owner
-	if b.op == events.OpUpdate || r.Update == events.UpdateRead { // reads stand among writes of any kind
+	if b.op == events.OpUpdate || r.Update == events.UpdateRead { // a read may be part of any kind of write
 		b.update(i, r)
 		return
 	}
@@ -110,9 +110,8 @@ func (b *batch) add(i int, c events.Change) {
 	b.changes = append(b.changes, c)
 }
 
-// stamp gives a version to a write of entry i as it is decided, later than what stands: whoever decides a
-// write stamps it, at every-match each owner for itself. One that its sender has stamped is not looked at.
-// Where nothing is later the answer says so, and nothing may be written.
+// stamp returns a version above the current one for entry i. The node that decides a write chooses its version, and
+// ignores any that the sender has set. If no higher version exists, stamp sets the answer and reports false.
 func (b *batch) stamp(i int, current *events.Record) (v events.Version, ok bool) {
 	v, err := b.node.Clock.NextAfter(current.Version)
 	if err != nil {
@@ -121,7 +120,7 @@ func (b *batch) stamp(i int, current *events.Record) (v events.Version, ok bool)
 	return v, err == nil
 }
 
-// decide returns how the store is to decide a put or delete.
+// decide returns the function by which the store decides a put or delete.
 func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Record, bool) {
 	return func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
@@ -141,9 +140,9 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 	}
 }
 
-// findForDelete reports whether a delete finds a value here, and says in the answer who else may have one. A node that is
-// not clean may hold something newer from an earlier map: the key, which only a newer tombstone hides, or a tombstone
-// of what stands here. So may another owner at every-match.
+// findForDelete reports whether a delete finds a value here, and names in the answer the other nodes that may hold the
+// key. A node that is not clean may have a newer value, which only a newer tombstone hides, or a tombstone for the
+// value here. So may another owner at every-match.
 func (b *batch) findForDelete(a *events.Answer, key []byte, current *events.Record) bool {
 	if current.Corrupt {
 		return true
@@ -157,7 +156,7 @@ func (b *batch) findForDelete(a *events.Answer, key []byte, current *events.Reco
 	return current.Live(date)
 }
 
-// refuseIfSuperseded refuses, instead of deciding, what came by a map that is not in force any more.
+// refuseIfSuperseded refuses an entry whose map is no longer current, and reports whether it did.
 func (b *batch) refuseIfSuperseded(a *events.Answer) bool {
 	err := b.node.supersededError()
 	if err != nil {
@@ -166,7 +165,8 @@ func (b *batch) refuseIfSuperseded(a *events.Answer) bool {
 	return err != nil
 }
 
-// refuseIfLocked refuses to write over an intent, which is left from a map with several copies.
+// refuseIfLocked refuses to overwrite an intent, which is left from a map with several copies, and reports whether it
+// did.
 func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *events.Record) bool {
 	locked := isLocked(r, current)
 	if locked {
@@ -175,14 +175,14 @@ func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *eve
 	return locked
 }
 
-// recordWrite notes a record for the events. An intent changes nothing for watchers, nor does a restored record.
+// recordWrite notes a write for the events. Intents and restored records cause none.
 func (b *batch) recordWrite(next *events.Record, r *events.Request, restored bool) {
 	if b.node.noteIntent(next); !next.IsIntent() && !restored {
 		b.written = append(b.written, written{*next, r.ID})
 	}
 }
 
-// finish replies when the store has done, or failed.
+// finish sends the events and the reply when the store has finished or failed.
 func (b *batch) finish(err error) {
 	if b.bounded {
 		b.node.inFlight.Add(-int64(len(b.changes)))
@@ -209,7 +209,7 @@ func (b *batch) finish(err error) {
 		b.node.afterExpiryIsDurable(b.answer)
 		return
 	}
-	b.answer() // last: the records lie in a buffer that is used again after it
+	b.answer() // last, because the caller reuses the records' buffer
 }
 
 func (b *batch) answer() {

@@ -13,59 +13,60 @@ import (
 	"dht/nodes/placement"
 )
 
-// Batch is what one caller has asked and not yet answered. For each node concerned
-// the requests make one message, as long as they are of one kind. Each request is a
-// question; questions are numbered in the order of asking, from 0 on. It is for one
-// goroutine.
+// Batch holds the requests of one caller, such as a Redis pipeline, from when they are submitted until their outcomes
+// are read. Its items are numbered from 0 in the order of submission. Consecutive requests of one kind for one node
+// share a message. Requests for the same key take effect in order; see order.go.
+//
+// A Batch is not safe for concurrent use.
 type Batch struct {
 	coord        *Coordinator
 	flushEarlier func()
 	giveUp       func()
 
-	roster      *roster // by the map that was in force when it asked first; nil: it has not
-	changing    bool    // the map, see again
+	roster      *roster // the nodes of the map in use; nil until the first request
+	changing    bool    // a map change is in progress
 	items       []batchItem
 	slots       []slot
-	open        []*group // by the index of the node; nil where nothing is to be sent
+	open        []*group // unsent groups, by node index
 	used        []*group // sent or open
 	spare       []*group
-	outstanding atomic.Int32  // groups without answers, and one until Wait
-	wake        chan struct{} // holds a token when left has come to zero, now or before
-	failed      atomic.Bool   // some group has no answers
-	timeouts    []nodeTimeout // who did not answer in time something of what came together
+	outstanding atomic.Int32  // unanswered groups, plus one outside Wait
+	wake        chan struct{} // signaled when outstanding reaches zero; the signal may be stale
+	failed      atomic.Bool   // some group has failed
+	timeouts    []nodeTimeout // nodes that are skipped until RetryUnresponsive
 
-	expectedBytes int  // bytes of values that come back behind writes
-	heldUnits     int  // of the room for values, in units of groupRoom
-	aheadUnits    int  // of the same room, for gets that are decided before their turn
-	holdsFallback bool // room for a value that had none
-	starved       bool // there was none in time
-	fetching      bool // such a value
+	expectedBytes int  // size of the values that ordered reads may return
+	heldUnits     int  // of the value budget
+	aheadUnits    int  // of the value budget, for gets that are decided early
+	holdsFallback bool // holds a unit of the fallback budget
+	starved       bool // timed out waiting for that unit
+	fetching      bool // is fetching an omitted value
 
-	keys   []trackedKey // that requests behind must be checked against
-	reads  int          // of keys
+	keys   []trackedKey // keys that later requests are ordered against
+	reads  int          // number of reads in keys
 	writes int
-	mixed  bool // reads at other nodes come in the order of the writes
+	mixed  bool // remote reads are sent in order with the writes
 
 	lateReads map[string]lateRead // by key
 
-	mapRetries    int       // for whether nodes go by the same map
-	mapRetryUntil time.Time // there are no more
+	mapRetries    int       // after refusals for a stale map
+	mapRetryUntil time.Time // when those retries end
 }
 
-// batchItem is one request for one key to all its owners.
+// batchItem is one request for one key.
 type batchItem struct {
 	op    events.Op
 	req   events.Request
-	first int // of its slots, one for each owner that is asked
+	first int // index of its first slot
 	n     int
-	need  int  // of them must hold the same, at several copies; 0: there are none
-	owned bool // it was put to the key's owners
-	late  bool // it was asked again, after those behind it
+	need  int  // answers that must agree; 0 unless it is a get at several copies
+	owned bool // it was routed to the key's owners
+	late  bool // it was sent again, after later items
 
-	decision *decision // from when it is made until it is read
+	decision *decision // set until it is read
 }
 
-// slot is where the answer of one node will stand.
+// slot locates one node's answer to an item.
 type slot struct {
 	group *group
 	index int
@@ -75,52 +76,51 @@ type slot struct {
 type group struct {
 	batch     *Batch
 	node      *node
-	index     int // of the node
+	index     int // of the node in the roster
 	op        events.Op
 	reqs      []events.Request
 	bytes     int
-	values    int                    // that may come back and cannot be asked for again
-	weight    int64                  // of the room for writes
-	await     func(done func(error)) // asks instead, see [Batch.Await]
+	values    int                    // old values that the answer may carry; these cannot be fetched again
+	weight    int64                  // share of the node's write budget
+	await     func(done func(error)) // replaces sending; see [Batch.Await]
 	answers   []events.Answer
-	answerBuf []events.Answer // empty, for those of this node
-	err       error           // no answers came: maybe a *[NoAnswer]
-	sent      time.Time       // to another node
-	required  bool            // nobody else can be asked for some of it
-	closed    atomic.Bool     // it is answered, or not waited for any more
-	answered  atomic.Bool     // and may be read
-	abandoned bool            // it was not answered, and may be later
+	answerBuf []events.Answer // buffer for the local node's answers
+	err       error           // why there are no answers; usually a *[NoAnswer]
+	sent      time.Time       // when it was sent to another node
+	required  bool            // no other node can answer some of its requests
+	closed    atomic.Bool     // answered or abandoned
+	answered  atomic.Bool     // answers and err may be read
+	abandoned bool            // the answer may still arrive
 	onLocal   func([]events.Answer)
 	onReply   func([]events.Answer, error)
 	onAwait   func(error)
 }
 
 const (
-	MaxValues     = 64   // old values held at once; so many fit one message
-	maxItems      = 4096 // open at once: a node takes so many writes from each of several callers
+	MaxValues     = 64   // old values that a batch holds at once; so many fit one message
+	maxItems      = 4096 // a node accepts so many writes from each of several callers
 	maxGroup      = 256
 	maxGroupBytes = 1 << 20
 )
 
-// NewBatch returns a batch. answerEarlier is called while something is being asked
-// for which what was asked before must be answered first: it reads the outcomes and
-// lets them go, see [Batch.ReleaseValues]. giveUp is called when there is no room for a value
-// in time: the caller is to be left.
+// NewBatch returns an empty batch. The batch calls flushEarlier during a submission that has to wait for all earlier
+// items: the caller must then read their outcomes and call [Batch.ReleaseValues]. It calls giveUp when it times out
+// waiting for memory: the caller should disconnect its client.
 func (c *Coordinator) NewBatch(answerEarlier, giveUp func()) *Batch {
 	b := &Batch{coord: c, flushEarlier: answerEarlier, giveUp: giveUp, wake: make(chan struct{}, 1)}
 	b.outstanding.Store(1)
 	return b
 }
 
-// Len is how many questions there are.
+// Len returns the number of items.
 func (b *Batch) Len() int { return len(b.items) }
 
-// Full reports whether what was asked is to be answered before more is.
+// Full reports whether the caller should read the outcomes before it submits more.
 func (b *Batch) Full() bool {
 	return len(b.items) >= maxItems || b.expectedBytes >= budgetUnit || b.heldUnits >= MaxValues
 }
 
-// Submit puts r to every owner of its key. What no node would take is not sent to one.
+// Submit adds an item that sends r to the owners of its key. An invalid request is refused without being sent.
 func (b *Batch) Submit(op events.Op, r events.Request) {
 	if err := ValidateRequest(&r); err != nil {
 		b.Refuse(op, err)
@@ -134,21 +134,21 @@ func (b *Batch) Submit(op events.Op, r events.Request) {
 	b.dispatch(len(b.items) - 1)
 }
 
-// dispatch asks for question i, by the map that the batch goes by.
+// dispatch routes item i by the batch's map.
 func (b *Batch) dispatch(i int) {
-	var room [8]int
+	var buf [8]int
 	q, by := &b.items[i], b.roster
-	q.req.Map, q.req.To = by.m.ID(), "" // by another map nobody may have to coordinate it
-	op, r, owners := q.op, q.req, by.m.Owners(q.req.Key, room[:0])
+	q.req.Map, q.req.To = by.m.ID(), "" // an earlier attempt may have named a coordinator
+	op, r, owners := q.op, q.req, by.m.Owners(q.req.Key, buf[:0])
 	copies, remote := by.m.Copies() > 1, len(owners) > 1 || owners[0] != by.self
-	if copies { // a write must not overtake reads at the others
+	if copies { // a write must not overtake reads at other owners
 		owners = b.coord.preferred(by.m, owners, kindOf(op, &r))
 		remote = op != events.OpGet || owners[0] != by.self
 	}
 	op = b.order(i, op, &r, remote)
-	q.decision = nil // it rests on the answers to an earlier try
+	q.decision = nil // it belongs to an earlier attempt
 	switch {
-	case b.roster != by: // what was asked earlier had to be asked again
+	case b.roster != by: // an earlier item was retried with a newer map
 		b.dispatch(i)
 		return
 	case copies && op != events.OpGet:
@@ -167,24 +167,24 @@ func (b *Batch) dispatch(i int) {
 	}
 }
 
-// SubmitLocal puts the requests of one message to this node alone.
+// SubmitLocal adds an item for each request of a message, to be executed by the local node alone.
 func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 	b.initRoster()
 	if op.Lists() {
-		b.Wait() // what was written before is listed
+		b.Wait() // a listing must include earlier writes
 		b.addItem(op, b.enqueue(b.roster.self, op, &reqs[0]))
 		b.Wait()
 		return
 	}
-	room := maxOrderedReadBytes
+	space := maxOrderedReadBytes
 	for i := range reqs {
 		r := &reqs[i]
 		if r.Old {
 			b.reserveValue()
 		}
-		if r.Update == events.UpdateRead { // of one message they must fit one answer
-			r.Limit = min(cmp.Or(r.Limit, events.MaxValue), max(room, unknownSizeLimit))
-			room -= r.Limit
+		if r.Update == events.UpdateRead { // the reads of one message must fit one answer
+			r.Limit = min(cmp.Or(r.Limit, events.MaxValue), max(space, unknownSizeLimit))
+			space -= r.Limit
 			b.expectedBytes += r.Limit
 		}
 		if len(r.Other) > 0 {
@@ -199,7 +199,7 @@ func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 	}
 }
 
-// Refuse asks nobody: this node's refusal is the answer.
+// Refuse adds an item whose outcome is err.
 func (b *Batch) Refuse(op events.Op, err error) {
 	b.initRoster()
 	g := b.newGroup(b.roster.self, "")
@@ -207,9 +207,8 @@ func (b *Batch) Refuse(op events.Op, err error) {
 	b.addItem(op, slot{g, 0})
 }
 
-// Await asks the node called name by a way of the caller's own: start is called, once the
-// node may be sent so many writes, and calls what it is given when that is answered, or with
-// why it is not, see [Batch.Failure].
+// Await adds an item that the caller sends to the named node itself. The batch calls start once the node may be sent so
+// many writes. start must call done when the node has answered or failed; see [Batch.Failure].
 func (b *Batch) Await(name string, op events.Op, writes int, start func(done func(error))) {
 	b.initRoster()
 	if op != events.OpPut && op != events.OpDelete {
@@ -234,7 +233,7 @@ func (b *Batch) Await(name string, op events.Op, writes int, start func(done fun
 	b.send(g)
 }
 
-// addItem notes that the answer will stand in one slot.
+// addItem adds an item with a single answer.
 func (b *Batch) addItem(op events.Op, answer slot) {
 	b.items = append(b.items, batchItem{op: op, first: len(b.slots), n: 1})
 	b.slots = append(b.slots, answer)
@@ -260,7 +259,7 @@ func (b *Batch) enqueue(node int, op events.Op, r *events.Request) slot {
 	return slot{g, len(g.reqs) - 1}
 }
 
-// newGroup takes a group from what was answered where there is one.
+// newGroup returns an empty group for a node, reusing a spare one if possible.
 func (b *Batch) newGroup(node int, op events.Op) *group {
 	var g *group
 	if last := len(b.spare) - 1; last >= 0 {
@@ -274,7 +273,7 @@ func (b *Batch) newGroup(node int, op events.Op) *group {
 	return g
 }
 
-// send asks one node what its group holds.
+// send sends a group to its node.
 func (b *Batch) send(g *group) {
 	b.open[g.index] = nil
 	b.outstanding.Add(1)
@@ -299,12 +298,11 @@ func (b *Batch) send(g *group) {
 	}
 }
 
-// completeLocal takes what this node answers.
 func (g *group) completeLocal(answers []events.Answer) { g.complete(answers, nil) }
 
 func (g *group) completeAwait(err error) { g.complete(nil, err) }
 
-// complete takes what a node answers.
+// complete records the node's answers or failure, unless the group was abandoned.
 func (g *group) complete(answers []events.Answer, err error) {
 	if g.op == events.OpGet && !g.sent.IsZero() {
 		g.node.recordAnswer(kindGet, g.sent, err)
@@ -326,7 +324,7 @@ func (g *group) complete(answers []events.Answer, err error) {
 	}
 }
 
-// Wait sends what is open and waits until all is answered, or others have to be asked.
+// Wait sends the open groups and waits until each is answered, or abandoned in favor of another owner.
 func (b *Batch) Wait() {
 	for _, g := range b.open {
 		if g != nil {
@@ -341,7 +339,7 @@ func (b *Batch) Wait() {
 	b.recordTimeouts()
 }
 
-// answer is what the node said, or why nothing came.
+// answer returns the node's answer, or why there is none.
 func (s slot) answer() (events.Answer, error) {
 	if s.group.err != nil {
 		return events.Answer{}, s.group.err
@@ -349,7 +347,7 @@ func (s slot) answer() (events.Answer, error) {
 	return s.group.answers[s.index], nil
 }
 
-// ReleaseValues lets go of the values that answer questions from to before to.
+// ReleaseValues drops the values in the answers to the items from, up to but excluding to.
 func (b *Batch) ReleaseValues(from, to int) {
 	for _, q := range b.items[from:to] {
 		for _, at := range b.slots[q.first : q.first+q.n] {
@@ -360,11 +358,10 @@ func (b *Batch) ReleaseValues(from, to int) {
 	}
 }
 
-// Reset forgets everything; what callers hold of it is void. All that was asked must
-// be answered.
+// Reset empties the batch and invalidates all answers that it has returned. No group may be outstanding.
 func (b *Batch) Reset() {
 	for _, g := range b.used {
-		if g.abandoned { // it may be answered yet
+		if g.abandoned { // a late answer may still write to it
 			continue
 		}
 		clear(g.reqs)
@@ -384,13 +381,13 @@ func (b *Batch) Reset() {
 	}
 }
 
-// ReleaseBuffers gives back the memory of a batch that was reset, until it is used again.
+// ReleaseBuffers frees the memory of an empty batch.
 func (b *Batch) ReleaseBuffers() {
 	b.items, b.slots, b.used, b.spare, b.keys = nil, nil, nil, nil, nil
 }
 
-// roster is the nodes by one cluster map: in its order, and behind them those of earlier
-// maps that may still hold records. It never changes.
+// roster lists the nodes of one map in its order, followed by those of earlier maps that may still hold records. It is
+// immutable.
 type roster struct {
 	m     *placement.Map
 	names []string
@@ -398,10 +395,10 @@ type roster struct {
 	self  int
 }
 
-// index of the node called name, -1 when there is none.
+// index returns the position of the named node, or -1.
 func (r *roster) index(name string) int { return slices.Index(r.names, name) }
 
-// roster is that of the map in force.
+// roster returns the roster of the current map.
 func (c *Coordinator) roster() *roster {
 	members := c.Node.Members()
 	if r := c.last.Load(); r != nil && r.m == members.View().Map {
@@ -417,14 +414,14 @@ func (c *Coordinator) roster() *roster {
 	return r
 }
 
-// initRoster lets the batch go by the map in force, unless it goes by one.
+// initRoster makes the batch use the current map, unless it has one.
 func (b *Batch) initRoster() {
 	if b.roster == nil {
 		b.useRoster(b.coord.roster())
 	}
 }
 
-// useRoster lets it go by another map. Nothing may be open.
+// useRoster switches the batch to another map. No group may be open.
 func (b *Batch) useRoster(r *roster) {
 	b.roster, b.changing = r, !b.coord.Node.Members().View().Over()
 	if len(b.open) != len(r.nodes) {
@@ -432,9 +429,8 @@ func (b *Batch) useRoster(r *roster) {
 	}
 }
 
-// dispatchReplicated asks for a key with several copies: a write its coordinator, a get as many
-// owners as must agree, and this node first where it is one of them. A get of what this
-// pipeline writes goes the way of the writes.
+// dispatchReplicated routes an item whose key has several copies. A write goes to its coordinator, and so does a read
+// that is ordered after a write. A get goes to a quorum of owners, the local node first.
 func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request, owners []int) {
 	q.n, q.need, q.first = 1, 0, len(b.slots)
 	if op == events.OpGet {
@@ -450,15 +446,14 @@ func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request,
 		q.req.To = r.To
 	}
 	for i, node := range owners[:q.n] {
-		r.Head = r.Head || i > 0 // one value is enough
+		r.Head = r.Head || i > 0 // one copy of the value is enough
 		at := b.enqueue(node, op, &r)
 		at.group.required = at.group.required || q.need == len(owners)
 		b.slots = append(b.slots, at)
 	}
 }
 
-// agreed is the answer to a get where all owners that were asked hold the same: mostly
-// they do.
+// agreed returns the answer to a get if all owners that were asked hold the same version, and otherwise nil.
 func (b *Batch) agreed(q *batchItem) *events.Answer {
 	var first *events.Answer
 	for _, at := range b.slots[q.first : q.first+q.n] {
@@ -476,8 +471,8 @@ func (b *Batch) agreed(q *batchItem) *events.Answer {
 	return first
 }
 
-// pickCoordinator puts the owner in front that is to coordinate the write of question i: the first one that
-// is there, or the one that this pipeline has asked to write the key before, and which may be at it.
+// pickCoordinator moves the coordinator for item i to the front of owners. That is the node which got an earlier write
+// of the key in this batch and may still be running it, or else the first responsive owner.
 func (b *Batch) pickCoordinator(i int, owners []int) []int {
 	hash := maphash.Bytes(hashSeed, b.items[i].req.Key)
 	for _, t := range b.keys {
@@ -498,7 +493,7 @@ func (b *Batch) pickCoordinator(i int, owners []int) []int {
 	return owners
 }
 
-// isResponsive reports whether a node answers; it is asked, unless it has answered just now.
+// isResponsive reports whether a node responds. It probes the node unless that has just answered.
 func (b *Batch) isResponsive(n *node) bool {
 	if n.isResponsive() {
 		return true
@@ -513,13 +508,12 @@ func (b *Batch) isResponsive(n *node) bool {
 	return err == nil
 }
 
-// coordinators are the owners of a key in the order in which they are to coordinate it.
+// coordinators returns the owners of a key in the order in which they are tried as its coordinator.
 func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
 }
 
-// preferred puts the owners that are up in front, in their order, for requests of a kind: the first
-// one coordinates.
+// preferred moves the owners that are up for requests of kind k to the front, keeping their order.
 func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 	up, now := 0, c.Node.Clock.Now()
 	for i, owner := range owners {

@@ -11,23 +11,22 @@ import (
 	"dht/events"
 )
 
-// What all batches together may hold is bounded before it is there: by the values
-// that may come back, and by the writes that wait for a disk. Each batch has a
-// little of its own besides, so that none waits for others to do small things.
+// Batches reserve memory before they send a request, for the values that may come back and for the writes that wait for
+// a disk. Each batch also has a small allowance of its own, so that small requests never wait for other clients.
 const (
-	valueBudget      = 64 << 20 // for values that were asked for without waiting
-	fallbackBudget   = 32 << 20 // for those that had no room there: whoever holds some waits for nobody but its caller
-	maxWritesPerNode = 16_384   // writes that a node has waiting, each node
+	valueBudget      = 64 << 20 // reserved without waiting
+	fallbackBudget   = 32 << 20 // for values that did not fit; a holder waits only for its own client
+	maxWritesPerNode = 16_384
 
-	budgetUnit          = 1 << 20        // for the values of one message: any one fits
-	minReplySize        = 32 << 10       // that it has in any case
-	maxOrderedReadBytes = 2 * budgetUnit // for values of known size that are read behind writes
-	maxUnitsPerBatch    = 4              // of groupRoom, for what one batch asks together
-	maxUnitsAhead       = 32             // of groupRoom, for gets that are decided before their turn
-	unknownSizeLimit    = 16 << 10       // for a value whose size nobody knows, read behind a write
+	budgetUnit          = 1 << 20        // for the values of one message; any single value fits
+	minReplySize        = 32 << 10       // available without a reservation
+	maxOrderedReadBytes = 2 * budgetUnit // for ordered reads of known size
+	maxUnitsPerBatch    = 4              // for the gets of one batch
+	maxUnitsAhead       = 32             // for gets that are decided early
+	unknownSizeLimit    = 16 << 10       // for an ordered read of unknown size
 )
 
-// budget is the room that all batches share.
+// budget is the memory that all batches share.
 type budget struct {
 	values   counter
 	fallback *semaphore.Weighted
@@ -39,11 +38,10 @@ func newBudget() *budget {
 	return b
 }
 
-// counter is room that nobody waits for: what every get takes costs no lock. Safe
-// for concurrent use.
+// counter is a budget that nobody waits for, so that a get takes no lock. It is safe for concurrent use.
 type counter struct{ left atomic.Int64 }
 
-// tryAcquire takes n, unless there is less.
+// tryAcquire reserves n if that much is left.
 func (c *counter) tryAcquire(n int64) bool {
 	if c.left.Add(-n) >= 0 {
 		return true
@@ -52,27 +50,25 @@ func (c *counter) tryAcquire(n int64) bool {
 	return false
 }
 
-// release gives n back.
 func (c *counter) release(n int64) { c.left.Add(n) }
 
-// limitReply says how many bytes of values may come back to a group of gets.
+// limitReply sets how many bytes of values a group of gets may return.
 func (b *Batch) limitReply(g *group) {
-	room := minReplySize
+	space := minReplySize
 	switch {
 	case b.fetching:
-		room = budgetUnit
+		space = budgetUnit
 	case b.heldUnits < maxUnitsPerBatch && b.coord.budget.values.tryAcquire(budgetUnit):
 		b.heldUnits++
-		room = budgetUnit
+		space = budgetUnit
 	}
-	if room == budgetUnit && len(g.reqs) == 1 { // it fits anyway
-		room = 0
+	if space == budgetUnit && len(g.reqs) == 1 { // a single value always fits
+		space = 0
 	}
-	g.reqs[0].Limit = room
+	g.reqs[0].Limit = space
 }
 
-// reserveValue makes sure that there is room for one more answer of any size that
-// cannot be asked for again. It may answer first what was asked before.
+// reserveValue reserves memory for an answer of any size that cannot be fetched again. It may drain the batch first.
 func (b *Batch) reserveValue() {
 	if b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit) {
 		b.heldUnits++
@@ -85,7 +81,7 @@ func (b *Batch) reserveValue() {
 	b.acquireFallback()
 }
 
-// reserveAhead reports whether the batch has room, or gets it at once, for n values that come before their turn.
+// reserveAhead reports whether the batch holds, or gets without waiting, memory for n values that arrive early.
 func (b *Batch) reserveAhead(n int) bool {
 	if b.aheadUnits < min(n, maxUnitsAhead) && b.coord.budget.values.tryAcquire(budgetUnit) {
 		b.aheadUnits++
@@ -93,8 +89,7 @@ func (b *Batch) reserveAhead(n int) bool {
 	return n <= b.aheadUnits
 }
 
-// acquireFallback waits for room for one value of any size, as long as others need to
-// take theirs. A caller for whom there is none in time is given up.
+// acquireFallback waits for memory for one value of any size. On a timeout it gives up the caller and reports false.
 func (b *Batch) acquireFallback() bool {
 	if b.holdsFallback || b.starved {
 		return !b.starved
@@ -107,7 +102,6 @@ func (b *Batch) acquireFallback() bool {
 	return b.holdsFallback
 }
 
-// waitForFallback takes room that others must give back first, if they do in time.
 func (b *Batch) waitForFallback() bool {
 	if b.coord.budget.fallback.TryAcquire(budgetUnit) {
 		return true
@@ -117,7 +111,7 @@ func (b *Batch) waitForFallback() bool {
 	return b.coord.budget.fallback.Acquire(ctx, budgetUnit) == nil
 }
 
-// releaseBudget gives back the room for values that are answered.
+// releaseBudget returns the memory of the values that were consumed.
 func (b *Batch) releaseBudget() {
 	if b.heldUnits+b.aheadUnits > 0 {
 		b.coord.budget.values.release(int64(b.heldUnits+b.aheadUnits) * budgetUnit)
@@ -129,11 +123,11 @@ func (b *Batch) releaseBudget() {
 	}
 }
 
-// isValueOmitted reports whether the answer to a get lacks a value that it would have.
+// isValueOmitted reports whether a node has left the value out of its answer for lack of space.
 func isValueOmitted(a *events.Answer) bool { return a.Bytes > 0 && a.Code == events.ErrTooLarge }
 
-// ValueOmitted reports whether a node's answer to question i lacks the value, for want of
-// room beside others: [Batch.Outcome] asks for it again, alone.
+// ValueOmitted reports whether the value of item i did not fit into its message. [Batch.Outcome] then fetches it
+// separately.
 func (b *Batch) ValueOmitted(i int) bool { return b.valueOmitted(&b.items[i]) }
 
 func (b *Batch) valueOmitted(q *batchItem) bool {
@@ -150,7 +144,7 @@ func (b *Batch) valueOmitted(q *batchItem) bool {
 
 var errNoBudget = errors.New("no room for a value in time")
 
-// refetch asks again, alone, for a value that had no room beside others.
+// refetch requests an omitted value in a message of its own.
 func (b *Batch) refetch(q *batchItem) error {
 	if !b.acquireFallback() {
 		return errNoBudget
@@ -176,8 +170,7 @@ func (b *Batch) refetch(q *batchItem) error {
 	return nil
 }
 
-// acquireWrites waits until a node may be sent so many more writes: meanwhile the caller
-// is not served.
+// acquireWrites waits until the node of g may be sent its writes. That applies backpressure to the caller.
 func (b *Batch) acquireWrites(g *group) bool {
 	if g.await == nil {
 		g.weight = 0
@@ -198,7 +191,7 @@ func (b *Batch) acquireWrites(g *group) bool {
 	return true
 }
 
-// releaseWrites gives back the room of a group of writes, which is answered.
+// releaseWrites returns the write budget of an answered group.
 func (g *group) releaseWrites() {
 	if g.op.Writes() && g.weight > 0 {
 		g.node.writes.Release(g.weight)

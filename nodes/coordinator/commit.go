@@ -13,28 +13,32 @@ import (
 
 // Change is one key of a transaction.
 type Change struct {
-	Read events.Answer // to a get, with the value
-	// Write sets or deletes the key, or is [events.UpdateRead]. Its condition holds as long as Read stands.
+	Read events.Answer // the answer to a get, with the value
+	// Write sets or deletes the key, or is an [events.UpdateRead]. Its condition holds while the key is as it was read.
 	Write events.Request
 }
 
-// ErrConflict says that a key has changed since it was read. Nothing was done: read again.
+// ErrConflict reports that a key has changed since it was read. Nothing was written; the caller may read again and
+// retry.
 var ErrConflict = fmt.Errorf("%w: a key of the transaction changed before it could commit; nothing was done",
 	events.ErrBusy)
 
-// ErrAborted says that a transaction was too slow: a lock was not confirmed in time, or a node that waited for one of
-// the keys has aborted it. Nothing was done: read again.
+// ErrAborted reports that a lock was not confirmed in time, or that a node which waited for one of the keys has aborted
+// the transaction. Nothing was written; the caller may read again and retry.
 var ErrAborted = fmt.Errorf("%w: the transaction took too long to lock its keys; nothing was done", events.ErrBusy)
 
-// Commit makes all changes in one step or none, where keys have several copies. The README describes the protocol. done
-// is called once and must not block. Its error is [events.ErrUnknown] if all changes may have been made; after any
-// other none was.
+// Commit applies all changes atomically by two-phase commit, where keys have several copies. It locks each key by
+// replacing its record with an intent, commits by one write to the intent of the primary key, and then replaces the
+// intents with the new records.
+//
+// done is called once and must not block. [events.ErrUnknown] means that all changes may have been applied; after any
+// other error none was.
 func (c *Coordinator) Commit(changes []Change, level events.Level, done func(error)) {
 	t := &transaction{rawKeys: rawKeys{c, level}, done: done}
 	if level == events.LevelOne { // one owner cannot lock a key
 		t.level = events.LevelQuorum
 	}
-	// Transactions of the same keys have the same primary, so only one of them gets to lock the others.
+	// Transactions on the same keys have the same primary, so only one of them goes on to lock the others.
 	t.changes = slices.SortedFunc(slices.Values(changes), func(a, b Change) int {
 		return bytes.Compare(a.Write.Key, b.Write.Key)
 	})
@@ -49,7 +53,7 @@ func (c *Coordinator) Commit(changes []Change, level events.Level, done func(err
 	t.lock(0, t.orAbort(t.lockSecondaries))
 }
 
-// transaction is one commit.
+// transaction is the state of one call of Commit.
 type transaction struct {
 	rawKeys
 	changes []Change
@@ -57,7 +61,7 @@ type transaction struct {
 	done    func(error)
 }
 
-// validate reads key i once more. Keys that are the same in both reads all stood together in between.
+// validate reads key i again. If no key has changed between its two reads, all had their values at the same moment.
 func (t *transaction) validate(i int, done func(error)) {
 	c := &t.changes[i]
 	t.do(events.OpGet, events.Request{Key: c.Write.Key, Head: true}, func(a events.Answer, err error) {
@@ -68,7 +72,7 @@ func (t *transaction) validate(i int, done func(error)) {
 	})
 }
 
-// plan makes the intents.
+// plan builds the intents.
 func (t *transaction) plan() error {
 	node := t.coord.Node
 	id := node.Clock.Next()
@@ -89,8 +93,8 @@ func (t *transaction) plan() error {
 	return primary.checkSize()
 }
 
-// restore is the update that puts back what was read, see [events.Request.Restores]. A key without a value has no
-// version to keep, so any will do.
+// restore returns the update that puts back what was read; see [events.Request.Restores]. An absent key has no version
+// to keep, so any will do.
 func restore(read *events.Answer, anyVersion events.Version) events.Request {
 	if read.Status != events.StatusFound {
 		return events.Request{Update: events.UpdateDelete, Written: anyVersion}
@@ -109,7 +113,8 @@ func (t *transaction) lock(i int, done func(error)) {
 	})
 }
 
-// lockSecondaries follows the primary's lock. So if the primary of an intent is free, its transaction is over.
+// lockSecondaries runs only after the primary is locked. An intent whose primary is not locked therefore belongs to a
+// finished transaction.
 func (t *transaction) lockSecondaries() {
 	forEach(len(t.intents)-1, func(i int, done func(error)) { t.lock(i+1, done) }, t.orAbort(t.commit))
 }
@@ -125,19 +130,19 @@ func (t *transaction) commit() {
 			t.releaseAll(true, nil)
 		case errors.Is(err, ErrConflict):
 			t.releaseAll(false, ErrAborted)
-		default: // whoever meets an intent finds out
+		default: // the next request that meets an intent resolves it
 			t.done(fmt.Errorf("%w: the transaction is done as a whole or not at all: %v", events.ErrUnknown, err))
 		}
 	})
 }
 
-// orAbort goes on with next after locks were taken, or gives them up.
+// orAbort returns a callback that continues with next if locking has succeeded, and otherwise aborts.
 func (t *transaction) orAbort(next func()) func(error) {
 	return func(err error) {
 		switch {
 		case err == nil:
 			next()
-		case errors.Is(err, events.ErrUnknown): // that lock may stand, but nothing will commit it
+		case errors.Is(err, events.ErrUnknown): // the lock may exist, but nothing will commit it
 			t.releaseAll(false, ErrAborted)
 		default:
 			t.releaseAll(false, err)
@@ -145,7 +150,7 @@ func (t *transaction) orAbort(next func()) func(error) {
 	}
 }
 
-// releaseAll ends the intents, and the transaction with its outcome. Intents that remain are resolved by other nodes.
+// releaseAll removes the intents and reports the outcome. Other nodes resolve any that remain.
 func (t *transaction) releaseAll(committed bool, outcome error) {
 	secondary := func(i int, done func(error)) { t.release(&t.intents[i+1], committed, done) }
 	forEach(len(t.intents)-1, secondary, func(err error) {
@@ -168,7 +173,7 @@ func (k rawKeys) do(op events.Op, r events.Request, reply func(events.Answer, er
 	k.coord.Do(op, r, 0, reply)
 }
 
-// update gives the version that r has written. The error is [ErrConflict] if its condition does not hold.
+// update passes the version that r has written to done, or [ErrConflict] if its condition does not hold.
 func (k rawKeys) update(r events.Request, done func(events.Version, error)) {
 	k.do(events.OpUpdate, r, func(a events.Answer, err error) {
 		if err != nil || a.Status != events.StatusStored && a.Status != events.StatusDeleted {
@@ -179,7 +184,7 @@ func (k rawKeys) update(r events.Request, done func(events.Version, error)) {
 	})
 }
 
-// release ends an intent. It is no error if another node was faster.
+// release removes an intent. It is not an error if another node has done so.
 func (k rawKeys) release(in *intent, committed bool, done func(error)) {
 	if in.version.IsZero() {
 		done(nil)
@@ -193,11 +198,11 @@ func (k rawKeys) release(in *intent, committed bool, done func(error)) {
 	})
 }
 
-// maxParallelKeys is how many keys of a transaction are asked for at the same time.
+// maxParallelKeys limits the concurrent requests of a transaction.
 const maxParallelKeys = 256
 
-// forEach runs n tasks, a limited number at once, and then calls done with the first error. After an error it begins no
-// further group.
+// forEach runs n tasks in groups of maxParallelKeys, and calls done with the first error. It starts no further group
+// after an error.
 func forEach(n int, task func(i int, done func(error)), done func(error)) {
 	if n == 0 {
 		done(nil)

@@ -1,13 +1,12 @@
-// Package coordinator asks several nodes and decides what their answers amount to.
+// Package coordinator completes requests across the nodes that own their keys.
 //
-// A [Batch] takes the requests of one caller, in the caller's order, makes one
-// message of them for each node concerned, and brings each to its outcome: package
-// quorum decides purely, here it is driven. Nodes are known by the small interface
-// [Peer], so that it is all one whether a peer is reached over RESP or over NATS; the
-// node itself is asked directly.
+// A [Coordinator] forwards a request to the key's owners and combines their answers into one outcome. [Coordinator.Do]
+// does so for a single request, and a [Batch] for a pipeline whose order matters. Where keys have several copies, the
+// [Proposer] of one owner runs Paxos for each write, and [Coordinator.Commit] builds transactions on that. Package
+// quorum decides what a set of answers means; this package sends the messages.
 //
-// It knows no encoding, no socket and no command: whoever listens to clients parses,
-// asks by way of a batch, and replies. It imports events, quorum and nodes.
+// Other nodes are reached through the [Peer] interface, over TCP or NATS. The package knows no encodings, sockets or
+// Redis commands.
 package coordinator
 
 import (
@@ -22,38 +21,44 @@ import (
 	"dht/nodes"
 )
 
-// Peer is another node, as it is asked. Safe for concurrent use.
+// Peer is a connection to another node. It is safe for concurrent use.
 type Peer interface {
-	// Send asks it. done is called once, maybe before Send returns, with an answer to
-	// each request or a *[NoAnswer]; it must not block. reqs are not used after Send
-	// has returned, and their deadlines are set by it.
+	// Send sends reqs and calls done once, with an answer to each request or a *[NoAnswer]. done may be called before
+	// Send returns, and must not block. Send sets the requests' timeouts and does not retain reqs.
 	Send(op events.Op, reqs []events.Request, done func([]events.Answer, error))
 }
 
-// NoAnswer is why a node gave none.
+// NoAnswer is the error for a request that a node did not answer.
 type NoAnswer struct {
-	Sent    bool // it may have received the request
-	Overdue bool // it had its time
+	Sent    bool // the node may have received the request
+	Overdue bool // the request timed out
 	Cause   error
 }
 
 func (e *NoAnswer) Error() string { return e.Cause.Error() }
 func (e *NoAnswer) Unwrap() error { return e.Cause }
 
-// Options make a coordinator. Those without a default are needed.
+// Options configure a [Coordinator]. Context, Node and Peer are required.
 type Options struct {
-	Context  context.Context // ends when nothing is waited for any more
+	Context  context.Context // cancels all waiting
 	Node     *nodes.Node
-	Peer     func(name string) Peer // another node, of this cluster map or an earlier one
-	Proposer *Proposer              // run what this node coordinates; nil: its own, where nobody else asks the node
-	Patience time.Duration          // what a caller waits for room that others must give back
-	Timeout  time.Duration          // and for nodes to go by the same map; 0: 2 s
-	// Await returns when something has happened, or after a while unless that is 0. nil: as the
-	// machine's clock says, or when Context ends
+	Peer     func(name string) Peer // returns another node of the current or an earlier map
+	Proposer *Proposer              // the node's proposer; nil creates one
+	Patience time.Duration          // how long a batch waits for memory that others hold
+	Timeout  time.Duration          // how long a request is retried while maps differ; 0 means 2 s
+	// Await blocks until event is ready or, unless atMost is 0, until atMost has passed. The default uses real time,
+	// and ends a timed wait when Context is done. Simulations replace it.
 	Await func(event <-chan struct{}, atMost time.Duration)
 }
 
-// Coordinator is what all batches of a node share. Safe for concurrent use.
+// Coordinator completes requests for one node, whichever nodes own their keys. It is safe for concurrent use.
+//
+// It maintains these invariants:
+//
+//   - A write is sent to one node at most, and is sent again only after that node has refused it without effect.
+//   - An error other than [events.ErrUnknown] means that the write was not applied.
+//   - A request is forwarded one hop at most.
+//   - The memory that all batches together hold for values and waiting writes is bounded.
 type Coordinator struct {
 	Options
 	budget *budget
@@ -91,11 +96,12 @@ func (o Options) await(event <-chan struct{}, atMost time.Duration) {
 
 var (
 	errClosing      = errors.New("this node is closing")
-	errUnresponsive = errors.New("it has just not answered in time") // why a node is not asked
-	errDown         = errors.New("it is down")                       // the same
+	errUnresponsive = errors.New("it has just not answered in time") // reasons for not sending a request
+	errDown         = errors.New("it is down")
 )
 
-// NoAnswerError says what it means that a node did not answer a request for op.
+// NoAnswerError converts err, the failure of a request for op to the named node, into the error for the client. It
+// tells a write that was not applied from one that may have been.
 func NoAnswerError(name string, op events.Op, err error) error {
 	var none *NoAnswer
 	switch {
@@ -111,7 +117,7 @@ func NoAnswerError(name string, op events.Op, err error) error {
 	return fmt.Errorf("%w: %s does not answer, the %s may have been applied: %w", events.ErrUnknown, name, op, err)
 }
 
-// ValidateRequest says why no node would take a request: then it need not be sent to one.
+// ValidateRequest returns an error if every node would refuse r, so that it need not be sent.
 func ValidateRequest(r *events.Request) error {
 	if r.Update == events.UpdateRename {
 		if err := events.CheckKey(r.Other); err != nil {

@@ -12,39 +12,39 @@ import (
 	"dht/events"
 )
 
-// dedupCache remember what became of writes by their ids, so that none is run twice: whoever sends one again gets
-// the same answers. What is older than a sender would send again is forgotten, and what began first where there is
-// too much. Of what was sent before, and is not known here, nobody can say what became as long as that may have been
-// forgotten, or done by an earlier life of the node. Safe for concurrent use.
+// dedupCache keeps the answers to recent writes by ID, so that a resent write gets its first answer instead of running
+// again. Entries are dropped a generation at a time, by age or when they take too much memory. A resent write that is
+// not in the cache has an unknown outcome as long as it may have been dropped, or executed before a restart. It is safe
+// for concurrent use.
 type dedupCache struct {
 	refuse func(error) events.Answer
 	after  func(d time.Duration, f func()) (stop func() bool)
 	now    func() time.Time
 
 	mu              sync.Mutex // guards what follows
-	incompleteUntil time.Time  // until then something may have been forgotten that is sent again
+	incompleteUntil time.Time  // until then a resent write may be missing from the cache
 	young           generation
-	old             generation // which began before
-	timerSet        bool       // for the next one
+	old             generation
+	timerSet        bool // a call of expire is scheduled
 }
 
-// generation are outcomes that are forgotten together.
+// generation is a set of outcomes that are dropped together.
 type generation struct {
 	byID  map[string]*outcome
-	begun time.Time // of the first
-	bytes int       // that they take, about
+	begun time.Time
+	bytes int // estimated
 }
 
-// outcome is the answers to some writes, or who waits for them.
+// outcome holds the answers to a message of writes, or the duplicates that wait for them.
 type outcome struct {
 	answers  []events.Answer
-	brief    []brief // instead of them, where they say nothing more
+	brief    []brief // replaces answers if that loses nothing
 	template events.Answer
 	done     bool
 	waiting  []func([]events.Answer)
 }
 
-// brief is what most answers to writes say.
+// brief is the compact form of a typical answer.
 type brief struct {
 	version events.Version
 	status  events.Status
@@ -52,12 +52,12 @@ type brief struct {
 }
 
 const (
-	// dedupWindow is longer than anybody sends a write again after its first sending.
+	// dedupWindow is longer than any client keeps resending a write.
 	dedupWindow = 10 * time.Second
-	// maxGenerationBytes is how many bytes the outcomes of one generation take.
+	// maxGenerationBytes limits the size of one generation.
 	maxGenerationBytes = 32 << 20
-	outcomeBytes       = 200 // one without its answers
-	answerBytes        = 400 // one without its value
+	outcomeBytes       = 200 // per outcome
+	answerBytes        = 400 // per full answer, besides its value
 	briefBytes         = 40
 )
 
@@ -67,8 +67,8 @@ func newDedupCache(o ProposerOptions) *dedupCache {
 		young: generation{byID: map[string]*outcome{}, begun: begun}}
 }
 
-// begin reports whether n writes are to be run; their answers are then given to what is returned. Otherwise reply
-// gets those of the first time. again says that they were sent before.
+// begin reports whether a message of n writes is to be executed. If so, the caller passes the answers to the returned
+// function. Otherwise reply receives the answers to the original. again reports that the message was sent before.
 func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Answer)) (func([]events.Answer), bool) {
 	o.mu.Lock()
 	known := o.find(id)
@@ -112,7 +112,7 @@ func (o *dedupCache) add(id string, n *outcome) {
 	}
 }
 
-// expire forgets what is old, also when nobody writes any more.
+// expire rotates the generations on a timer, so that an idle node frees them.
 func (o *dedupCache) expire() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -123,7 +123,7 @@ func (o *dedupCache) expire() {
 	}
 }
 
-// rotate forgets the older generation, and begins another one. mu must be held.
+// rotate drops the old generation and starts a new one. The caller holds mu.
 func (o *dedupCache) rotate() {
 	now := o.now()
 	if until := o.young.begun.Add(dedupWindow); len(o.old.byID) > 0 && until.After(o.incompleteUntil) {
@@ -142,10 +142,10 @@ func (o *dedupCache) complete(n *outcome, answers []events.Answer, reply func([]
 	for _, other := range waiting {
 		other(n.list())
 	}
-	reply(answers) // last: they may lie in a buffer that is used again after it
+	reply(answers) // last, because it may reuse the answers' buffer
 }
 
-// store remembers answers, and returns how many bytes that takes.
+// store copies the answers, and returns their estimated size.
 func (n *outcome) store(answers []events.Answer) (bytes int) {
 	n.template = events.Answer{Node: answers[0].Node, Map: answers[0].Map}
 	if slices.ContainsFunc(answers, n.needsFullCopy) {
@@ -169,7 +169,7 @@ func (n *outcome) needsFullCopy(a events.Answer) bool {
 		a.Bytes != 0 || a.Expires != 0 || !a.Before.IsZero() || a.Map != n.template.Map
 }
 
-// list is the answers, for somebody else.
+// list returns a copy of the answers.
 func (n *outcome) list() []events.Answer {
 	if n.answers != nil {
 		return slices.Clone(n.answers)
@@ -181,9 +181,8 @@ func (n *outcome) list() []events.Answer {
 	return answers
 }
 
-// doOnce has the node carry out a message where nobody coordinates it: writes only once, whoever sends them again. They
-// are known by their own ids, or all together by the message's name, see [Proposer.DoInParts]. What has neither nobody
-// sends again.
+// doOnce passes a message that needs no coordinator to do, and deduplicates its writes. These are identified by their
+// IDs, or all together by the name of the message; see [Proposer.DoInParts]. Writes with neither are never resent.
 func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
 	do func(events.Op, []events.Request, func([]events.Answer))) {
 	id, alike := message, true
@@ -194,7 +193,7 @@ func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, r
 	case !op.Writes() || alike && id == "":
 		do(op, reqs, reply)
 		return
-	case !alike: // they may be sent again one by one
+	case !alike: // they may be resent separately
 		all := &collector{reply: reply, answers: make([]events.Answer, len(reqs)), missing: len(reqs)}
 		for i := range reqs {
 			c.doOnce(op, reqs[i:i+1], "", func(answers []events.Answer) { all.add(i, answers[0]) }, do)
@@ -206,7 +205,7 @@ func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, r
 	}
 }
 
-// nameOf is the name of writes that have one id, or none; alike reports whether they do.
+// nameOf returns the cache key of writes that share an ID, or "" if they have none. alike is false if their IDs differ.
 func nameOf(reqs []events.Request) (id string, alike bool) {
 	first := &reqs[0]
 	for i := range reqs {
@@ -229,8 +228,8 @@ func haveIDs(reqs []events.Request) bool {
 	return false
 }
 
-// nameAt is the name of the entry of a message at i. Under the same id that may be asked for once more which was
-// refused because of its map, by another one; and what had to wait until others were asked.
+// nameAt returns the cache key of request i of a message. It includes the epoch and AlsoAsked, because a client reuses
+// the ID when it retries under a newer map, or after it has checked the earlier owners.
 func nameAt(r *events.Request, i int) string {
 	name := string(r.ID) + "." + strconv.Itoa(i) + "." + strconv.FormatUint(r.Map.Epoch, 10)
 	if r.AlsoAsked {
@@ -239,17 +238,17 @@ func nameAt(r *events.Request, i int) string {
 	return name
 }
 
-// recentWrite is a message of writes that its sender may send again.
+// recentWrite is one entry of a handover.
 type recentWrite struct {
 	ID      []byte `json:"id"`
 	Answers []byte `json:"answers"`
 }
 
-// maxHandoverBytes bounds the bytes of a handover, which delays a node's stop and start.
+// maxHandoverBytes limits a handover, which delays a node's stop and start.
 const maxHandoverBytes = 1 << 20
 
-// Handover lists what became of the recent writes, for [Proposer.Resume] after a restart. It is called when the node
-// takes no more requests. It returns nil unless it can list them all.
+// Handover encodes the outcomes of recent writes for [Proposer.Resume] after a restart. Call it when the node takes no
+// more requests. It returns nil unless it can include them all.
 func (c *Proposer) Handover() []byte {
 	o := c.dedup
 	o.mu.Lock()
@@ -274,8 +273,8 @@ func (c *Proposer) Handover() []byte {
 	return handover
 }
 
-// Resume takes the handover of the node's last run, before the first request. A write that is sent again then gets
-// its first answer, or is run if it never arrived. Without a handover its outcome is unknown, unless the node is new.
+// Resume loads the handover of the previous process. Call it before the first request. A resent write then gets its
+// first answer, or is executed if it never arrived. Without a handover its outcome is unknown, unless the node is new.
 func (c *Proposer) Resume(handover []byte) {
 	var recent []recentWrite
 	if json.Unmarshal(handover, &recent) != nil && !c.isNew() {
@@ -296,8 +295,8 @@ func (c *Proposer) Resume(handover []byte) {
 	o.incompleteUntil = time.Time{}
 }
 
-// isNew reports whether no earlier run of this node can have left a write anywhere: it has always kept the only copy
-// of its keys, and has no record.
+// isNew reports whether no earlier process can have stored a write anywhere: the node has always had the only copy of
+// its keys, and has no records.
 func (c *Proposer) isNew() bool {
 	m := c.Node.Map()
 	return m.Epoch() == 1 && m.Copies() == 1 && c.Node.Store.Newest().IsZero()

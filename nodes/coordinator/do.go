@@ -12,27 +12,16 @@ import (
 	"dht/nodes/placement"
 )
 
-// Do brings one request to its outcome, whoever owns its key: the sender need not know. reply
-// is called once, when the request is decided, maybe before Do returns; it must not block. No
-// request waits for another one, and so replies come in any order.
+// Do completes one request, whichever node owns its key, and calls reply once with the outcome. reply may be called
+// before Do returns, and must not block. Requests do not wait for each other, so replies come in any order.
 //
-// The answer is final. Its status is stored, found, deleted, absent or unchanged, and err nil;
-// or err says why not, and wraps an [events.Code]: [events.ErrUnknown] where a write may have
-// been applied, any other where it surely was not. Version is what stands by now, Node who says
-// so, Owners who has stored a write.
+// Without an error, the answer's status is stored, found, deleted, absent or unchanged. Its Version is that of the
+// current record, Node is the node that decided, and Owners are the nodes that have stored a write. An error wraps an
+// [events.Code]: [events.ErrUnknown] if a write may have been applied, any other if it was not.
 //
-// A connection that carries numbered requests calls it for each as it comes:
-//
-//	c.Do(op, request, left, func(a events.Answer, err error) {
-//		if err != nil {
-//			a = node.Refuse(err)
-//		}
-//		connection.reply(number, a)
-//	})
-//
-// The bytes of r must not change until the reply. within is the time that the sender still waits; 0 is the usual. Who
-// asks bounds how much he has under way: each answer may hold a value of [events.MaxValue] bytes. An ID names one
-// request only, and is best left out: what is handed to Do is run once.
+// within is how long the sender waits; 0 means the default. The slices of r must not change until the reply. The caller
+// limits how many requests it has in flight, because each answer may hold [events.MaxValue] bytes. r needs no ID: Do
+// executes it at most once.
 func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
 	if err := ValidateRequest(&r); err != nil {
 		reply(c.Node.Refuse(err), err)
@@ -52,55 +41,55 @@ func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Dur
 	return &pending{coord: c, op: op, request: r, deadline: c.Node.Clock.Now().Add(within), reply: reply}
 }
 
-// maxTimeout is how long a sender may wait at most.
+// maxTimeout limits how long a sender may wait.
 const maxTimeout = time.Minute
 
-// pending is one request on its way to its outcome.
+// pending is a request that has no outcome yet.
 type pending struct {
 	coord    *Coordinator
 	op       events.Op
 	request  events.Request
-	deadline time.Time // it is not begun again afterwards
-	noRetry  bool      // it is not begun again at all
+	deadline time.Time // for retries
+	noRetry  bool      // the batch that it came from does the retries
 	reply    func(events.Answer, error)
 
-	m          *placement.Map // that it goes by
-	owners     []string       // of the key; at several copies in the order in which they are asked
-	need       int            // of them must say the same; 0: all count
-	mapRetries int            // for whether nodes go by the same map
+	m          *placement.Map
+	owners     []string // of the key; at several copies in the order in which they are tried
+	need       int      // answers that must agree; 0 means that all count
+	mapRetries int      // after refusals for a stale map
 
 	mu        sync.Mutex        // guards what follows
-	answers   []nodeAnswer      // of the nodes that were asked first
-	missing   int               // answers to what is asked at the moment
-	decided   bool              // the first answers were enough, or have to be
-	waitAll   bool              // who is silent is waited for: there is nobody else
-	operation *quorum.Operation // where the first answers are not the outcome
+	answers   []nodeAnswer      // of the first round
+	missing   int               // answers outstanding in the current round
+	decided   bool              // the first round is over
+	waitAll   bool              // wait for slow nodes, because no others are left
+	operation *quorum.Operation // set if the first round does not decide
 }
 
-// nodeAnswer is what a node has answered, or why it has not.
+// nodeAnswer is a node's answer, or why there is none.
 type nodeAnswer struct {
 	node   string
 	answer events.Answer
 	err    error
 }
 
-// start asks by the map that is in force.
+// start sends the first round under the current map.
 func (p *pending) start() {
 	c := p.coord
-	var room [8]int
+	var buf [8]int
 	p.m = c.Node.Map()
-	owners := p.m.Owners(p.request.Key, room[:0])
+	owners := p.m.Owners(p.request.Key, buf[:0])
 	p.request.Map, p.request.To, p.need = p.m.ID(), "", 0
 	switch {
 	case p.m.Copies() <= 1:
 		if p.owners = p.m.Names(owners); len(owners) > 1 {
-			p.request.Key = bytes.Clone(p.request.Key) // one may be asked when others have answered
+			p.request.Key = bytes.Clone(p.request.Key) // a send may outlive the reply
 		}
 		p.sendToOwners(p.owners)
 	case p.op == events.OpGet:
 		p.need = quorum.Needed(p.request.Level, len(owners))
 		p.owners = p.m.Names(c.preferred(p.m, owners, kindGet))
-		if i := slices.Index(p.owners, c.Node.Name); i > 0 { // it has no way to go
+		if i := slices.Index(p.owners, c.Node.Name); i > 0 { // the local node costs no round trip
 			copy(p.owners[1:i+1], p.owners[:i])
 			p.owners[0] = c.Node.Name
 		}
@@ -111,7 +100,7 @@ func (p *pending) start() {
 	}
 }
 
-// sendToOwners puts the request to some owners at once.
+// sendToOwners sends the request to some owners at once.
 func (p *pending) sendToOwners(owners []string) {
 	p.answers, p.missing, p.decided = make([]nodeAnswer, 0, len(owners)), len(owners), false
 	for i, name := range owners {
@@ -119,13 +108,12 @@ func (p *pending) sendToOwners(owners []string) {
 		if p.need == 0 {
 			r.Owner = int32(i + 1)
 		}
-		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, p.need == 1 // one value is enough
+		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, p.need == 1 // one copy of the value is enough
 		p.send(name, p.op, &r, p.handleAnswer)
 	}
 }
 
-// coordinate lets the first owner run a write that can be reached, from number i on: there is no
-// second one, once it was sent.
+// coordinate sends a write to the first reachable owner from index i on. Once it was sent, no other owner is tried.
 func (p *pending) coordinate(i int) {
 	name := p.owners[i]
 	p.answers, p.missing, p.decided = nil, 1, false
@@ -145,10 +133,10 @@ func (p *pending) coordinate(i int) {
 	})
 }
 
-// send asks a node, unless that is in vain.
-func (p *pending) send(name string, op events.Op, r *events.Request, take func(nodeAnswer)) {
+// send sends r to a node, or fails at once if the node is down.
+func (p *pending) send(name string, op events.Op, r *events.Request, handle func(nodeAnswer)) {
 	c := p.coord
-	done := func(a events.Answer, err error) { take(nodeAnswer{name, a, err}) }
+	done := func(a events.Answer, err error) { handle(nodeAnswer{name, a, err}) }
 	switch {
 	case name == c.Node.Name:
 		c.Proposer.Do(op, []events.Request{*r}, func(answers []events.Answer) { done(answers[0], nil) })
@@ -161,7 +149,7 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(n
 		}
 		if op == events.OpGet {
 			e.done = func(a events.Answer, err error) {
-				if err == nil && isValueOmitted(&a) { // beside others
+				if err == nil && isValueOmitted(&a) { // it shared its message with others
 					c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: done, alone: true})
 					return
 				}
@@ -172,11 +160,11 @@ func (p *pending) send(name string, op events.Op, r *events.Request, take func(n
 	}
 }
 
-// handleAnswer notes what one of the first nodes has said. Where enough must say the same another owner
-// takes the place of who is silent.
+// handleAnswer records an answer of the first round. If a quorum is needed, the next owner replaces one that has
+// failed.
 func (p *pending) handleAnswer(s nodeAnswer) {
 	p.mu.Lock()
-	again := slices.ContainsFunc(p.answers, func(other nodeAnswer) bool { return other.node == s.node }) // see late
+	again := slices.ContainsFunc(p.answers, func(other nodeAnswer) bool { return other.node == s.node }) // see skipLate
 	if p.decided || again {
 		p.mu.Unlock()
 		return
@@ -188,43 +176,43 @@ func (p *pending) handleAnswer(s nodeAnswer) {
 		return
 	}
 	p.missing--
-	silent := p.slowNodesToAwait()
+	slowNodes := p.slowNodesToAwait()
 	p.decided = p.missing == 0
 	decided := p.decided
 	p.mu.Unlock()
-	for _, name := range silent {
+	for _, name := range slowNodes {
 		p.send(name, p.op, &p.request, p.handleAnswer)
 	}
 	if !decided {
 		return
 	}
-	if a := p.agreed(); a != nil { // and mostly that is all
+	if a := p.agreed(); a != nil { // the common case
 		p.reply(*a, nil)
 		return
 	}
 	p.decide()
 }
 
-// slowNodesToAwait lists those that were only silent for a moment, and have to be heard after all, once: all have answered who
-// could take their place, and are too few. mu must be held.
-func (p *pending) slowNodesToAwait() (silent []string) {
+// slowNodesToAwait returns the nodes that were skipped as slow, if all others have answered and are too few for a
+// quorum. It does so once. The caller holds mu.
+func (p *pending) slowNodesToAwait() (slowNodes []string) {
 	given := 0
 	for i := range p.answers {
 		if s := &p.answers[i]; s.err == nil {
 			given++
 		} else if errors.Is(s.err, errUnresponsive) {
-			silent = append(silent, s.node)
+			slowNodes = append(slowNodes, s.node)
 		}
 	}
 	if p.missing > 0 || p.op != events.OpGet || given >= p.need || p.waitAll {
 		return nil
 	}
-	p.waitAll, p.missing = true, len(silent)
-	p.answers = slices.DeleteFunc(p.answers, func(s nodeAnswer) bool { return slices.Contains(silent, s.node) })
-	return silent
+	p.waitAll, p.missing = true, len(slowNodes)
+	p.answers = slices.DeleteFunc(p.answers, func(s nodeAnswer) bool { return slices.Contains(slowNodes, s.node) })
+	return slowNodes
 }
 
-// skipLate does without an owner that is silent where each rule acts alone, and another one has the value.
+// skipLate stops waiting for a slow owner at every-match if another owner has returned the value.
 func (p *pending) skipLate(name string) {
 	p.mu.Lock()
 	has := func(s nodeAnswer) bool { return s.err == nil && s.answer.Status == events.StatusFound }
@@ -236,8 +224,8 @@ func (p *pending) skipLate(name string) {
 	p.handleAnswer(nodeAnswer{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}})
 }
 
-// agreed is the answer of the only owner, or that of all where they hold the same; nil where it
-// takes more to know the outcome.
+// agreed returns the answer of the only owner, or of a quorum that agrees. It returns nil if that does not decide the
+// outcome.
 func (p *pending) agreed() (first *events.Answer) {
 	given := 0
 	for i := range p.answers {
@@ -258,7 +246,7 @@ func (p *pending) agreed() (first *events.Answer) {
 	return first
 }
 
-// decide lets quorum say what the answers amount to, and what to ask next.
+// decide passes the first answers to package quorum, which determines the further rounds.
 func (p *pending) decide() {
 	c := p.coord
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,
@@ -276,7 +264,7 @@ func (p *pending) decide() {
 	p.advance()
 }
 
-// addToTally gives the operation what one node has answered, or why it has not.
+// addToTally passes one node's answer or failure to the operation.
 func (p *pending) addToTally(s *nodeAnswer) {
 	if s.err != nil {
 		op := p.operation.Ask().Op
@@ -289,7 +277,7 @@ func (p *pending) addToTally(s *nodeAnswer) {
 	p.operation.Tally().Add(s.answer)
 }
 
-// advance asks what the operation wants to know, until its outcome stands.
+// advance sends the operation's next round, or completes the request.
 func (p *pending) advance() {
 	if !p.operation.Next() {
 		p.complete(p.operation.Outcome())
@@ -315,13 +303,13 @@ func (p *pending) advance() {
 	}
 }
 
-// complete replies, unless nodes do not go by the same map yet.
+// complete replies with the outcome, unless the request can be retried.
 func (p *pending) complete(o quorum.Outcome) {
 	if !p.noRetry && isRefusal(o.Err) && p.retry() {
 		return
 	}
 	if errors.Is(o.Err, errUnresponsive) && errors.Is(o.Err, events.ErrOwnerOffline) && !p.waitAll {
-		p.waitAll = true // nothing was done, and there is nobody else: who was silent for a moment is waited for
+		p.waitAll = true // nothing was done and no other owner is left: wait for the slow one
 		if p.noRetry {
 			p.decide()
 		} else {
@@ -346,8 +334,7 @@ func (p *pending) complete(o quorum.Outcome) {
 	p.reply(a, err)
 }
 
-// retry begins anew what was refused for its map: nothing of it was done. It reports false when
-// there is no time left for that.
+// retry restarts a request that was refused for its map, without effect. It reports false if time has run out.
 func (p *pending) retry() bool {
 	c := p.coord
 	if p.m.ID() != c.Node.Map().ID() {
@@ -363,8 +350,8 @@ func (p *pending) retry() bool {
 	return true
 }
 
-// localRequest is a request whose only owner is this node: mostly its answer is the outcome, and nobody else need be
-// asked. The memory is used again.
+// localRequest is a request whose only owner is the local node. That node's answer is usually the outcome. Instances
+// are pooled.
 type localRequest struct {
 	coord     *Coordinator
 	op        events.Op
@@ -375,12 +362,12 @@ type localRequest struct {
 	onAnswer  func([]events.Answer)
 }
 
-// doLocally brings r to its end if this node is the only owner of its key.
+// doLocally executes r and reports true if the local node is the only owner of its key.
 func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Duration,
 	reply func(events.Answer, error)) bool {
-	var room [8]int
+	var buf [8]int
 	m := c.Node.Map()
-	if m.Copies() != 1 || m.NodeName(m.Owners(r.Key, room[:0])[0]) != c.Node.Name {
+	if m.Copies() != 1 || m.NodeName(m.Owners(r.Key, buf[:0])[0]) != c.Node.Name {
 		return false
 	}
 	h, _ := c.spare.Get().(*localRequest)
@@ -394,8 +381,8 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 	return true
 }
 
-// complete takes what this node has answered. Where that is not the outcome, as while the cluster map changes, the
-// request goes on like those of others.
+// complete replies with the local node's answer. If that is not final, as during a map change, the request continues
+// like a remote one.
 func (h *localRequest) complete(answers []events.Answer) {
 	c, op, r, within, reply, a := h.coord, h.op, h.request[0], h.within, h.reply, answers[0]
 	*h = localRequest{coord: c, onAnswer: h.onAnswer}
@@ -410,8 +397,8 @@ func (h *localRequest) complete(answers []events.Answer) {
 	p.handleAnswer(nodeAnswer{node: c.Node.Name, answer: a})
 }
 
-// DoAll is [Coordinator.Do] of all requests of one message. reply gets the answers to all of them; where some take
-// longer, part gets those that there are by then, unless it is nil. What fails is answered with this node's refusal.
+// DoAll is like [Coordinator.DoOne] for all requests of a message. reply receives all answers. If some take long, part
+// receives those that are ready, unless it is nil.
 func (c *Coordinator) DoAll(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) {
 	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, reply: reply,
 		after:       c.Proposer.After,
@@ -423,16 +410,17 @@ func (c *Coordinator) DoAll(op events.Op, reqs []events.Request, part, reply fun
 	})
 }
 
-// Coalesce lets the requests that begin makes share messages to other nodes. These leave when begin has returned, so
-// it must not wait for any answer.
+// Coalesce calls begin, and lets the requests that it makes share messages. They are sent when begin returns, so it
+// must not wait for an answer.
 func (c *Coordinator) Coalesce(begin func()) { c.Proposer.router.cork.during(begin) }
 
-// DoOne is [Coordinator.Do] of a request as its sender has asked for it.
+// DoOne is like [Coordinator.Do] for a request as a client has sent it. An error is returned as the local node's
+// refusal.
 func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.Answer)) {
 	within := time.Duration(r.Left) * time.Millisecond
-	within -= min(within/10, replyMargin) // who asks is to hear the outcome
+	within -= min(within/10, replyMargin) // leave time for the reply to reach the sender
 	r.Outcome, r.To, r.Left = false, "", 0
-	r.ID, r.Sent = nil, 0 // that of a message is not that of each request in it
+	r.ID, r.Sent = nil, 0 // the ID names the message, not this request
 	c.Do(op, r, within, func(a events.Answer, err error) {
 		if err != nil {
 			a = c.Node.Refuse(err)
@@ -441,21 +429,21 @@ func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.An
 	})
 }
 
-// collector waits for the answers to the entries of one message. Safe for concurrent use.
+// collector gathers the answers to the requests of one message. It is safe for concurrent use.
 type collector struct {
 	reply       func([]events.Answer)
-	part        func([]events.Answer) // gets what there is when others take long; may be nil
-	placeholder events.Answer         // stands there for what is missing
+	part        func([]events.Answer) // receives partial results; may be nil
+	placeholder events.Answer         // fills the gaps in a partial result
 	after       func(d time.Duration, f func()) (stop func() bool)
 
 	mu        sync.Mutex // guards what follows
 	answers   []events.Answer
 	missing   int
-	unflushed bool        // there are answers that part has not got
-	stop      func() bool // nil as long as nobody waits for others
+	unflushed bool        // part has not seen some answers
+	stop      func() bool // stops the flush timer; nil if it was never started
 }
 
-// partAfter is how long answers wait for those to other entries of their message.
+// partAfter is how long an answer waits for the others of its message.
 const partAfter = 20 * time.Millisecond
 
 func (g *collector) add(i int, a events.Answer) {
@@ -475,7 +463,7 @@ func (g *collector) add(i int, a events.Answer) {
 	}
 }
 
-// flush hands over what there is.
+// flush passes the answers so far to part.
 func (g *collector) flush() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -7,11 +7,11 @@ import (
 	"dht/events"
 )
 
-// intent stands in place of a key's record while a transaction commits. It locks the key, and holds all that any node
+// intent replaces a key's record while a transaction commits. It locks the key, and holds everything that any node
 // needs to finish the transaction.
 type intent struct {
 	key     []byte
-	version events.Version // of the write that has stored it; zero: it is not stored
+	version events.Version // of the write that stored it; zero if it is not stored
 
 	transaction events.Version
 	primary     []byte         // the key whose intent decides
@@ -40,8 +40,8 @@ func (in *intent) encode() []byte {
 	return events.AppendRequests(nil, entries...)
 }
 
-// intentOf reads the answer to a raw get of key. It is nil if the key holds no intent. One that cannot be read belongs
-// to no transaction: its undo keeps it as an ordinary value.
+// intentOf parses the answer to a raw get of key, and returns nil if the key holds no intent. An intent that cannot be
+// parsed belongs to no transaction; its undo keeps it as an ordinary value.
 func intentOf(key []byte, a *events.Answer) *intent {
 	if a.Status != events.StatusFound || a.Expires != events.IntentExpires {
 		return nil
@@ -68,18 +68,18 @@ func intentOf(key []byte, a *events.Answer) *intent {
 	return in
 }
 
-// store is the update that writes the intent.
+// store returns the update that writes the intent.
 func (in *intent) store() events.Request {
 	return events.Request{Key: in.key, Update: events.UpdateSet, Value: in.encode(), Expires: events.IntentExpires}
 }
 
-// replace makes r an update that is done only while the intent stands.
+// replace makes r conditional on the intent still being there.
 func (in *intent) replace(r events.Request) events.Request {
 	r.Key, r.If, r.Before = in.key, events.IfVersion, in.version
 	return r
 }
 
-// release is the update that ends the intent. A key that was only read has no redo.
+// release returns the update that removes the intent. A key that was only read is restored in either case.
 func (in *intent) release(committed bool) events.Request {
 	if committed && in.redo.Update != events.UpdateRead {
 		return in.replace(in.redo)
@@ -87,7 +87,7 @@ func (in *intent) release(committed bool) events.Request {
 	return in.replace(in.undo)
 }
 
-// checkSize refuses an intent that no node would store.
+// checkSize returns an error if the intent is too large to be stored.
 func (in *intent) checkSize() error {
 	if size := len(in.encode()) + len(stateCommitted) - len(statePending); size > events.MaxValue {
 		return fmt.Errorf("%w: a transaction keeps the old and the new value of %q together, %d bytes, and %d is the "+
@@ -96,9 +96,9 @@ func (in *intent) checkSize() error {
 	return nil
 }
 
-// Resolve ends the intents that keys hold, for a node that seems to have stopped while it committed. A transaction
-// that is committed is completed, any other is aborted. That is safe at any time, also by several nodes at once. It
-// does not wait. What fails is tried again by whoever meets the intent next.
+// Resolve removes the intents of keys, for a transaction whose node seems to have failed. It completes a committed
+// transaction and aborts any other. That is safe at any time, also on several nodes at once. Resolve does not wait;
+// after a failure the next request that meets the intent tries again.
 func (c *Proposer) Resolve(keys ...[]byte) {
 	k := rawKeys{c.engine, events.LevelQuorum}
 	forEach(len(keys), func(i int, done func(error)) {
@@ -114,7 +114,7 @@ func (k rawKeys) resolve(key []byte, done func(error)) {
 		}
 		k.read(in.primary, done, func(primary *intent) {
 			switch {
-			case primary == nil || primary.transaction != in.transaction: // after a commit the primary goes last
+			case primary == nil || primary.transaction != in.transaction: // aborted: a committed primary is released last
 				k.release(in, false, done)
 			case !primary.committed:
 				k.abort(primary, done)
@@ -161,7 +161,7 @@ func (k rawKeys) releaseSecondaries(primary *intent, done func(error)) {
 	}, done)
 }
 
-// read gives the intent that a key holds to next, nil if there is none; or an error to failed.
+// read calls next with the key's intent, or nil if it has none, or calls failed with an error.
 func (k rawKeys) read(key []byte, failed func(error), next func(*intent)) {
 	k.do(events.OpGet, events.Request{Key: key}, func(a events.Answer, err error) {
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// isMapKey reports whether key is that of the cluster map that is to follow the one in force:
-// it has none. All nodes of the map own it.
+// isMapKey reports whether key is the empty key, under which the next cluster map is decided. All nodes of the current
+// map own it.
 func isMapKey(key []byte) bool { return len(key) == 0 }
 
 func ownersOf(m *placement.Map, key []byte) []string {
@@ -20,8 +20,7 @@ func ownersOf(m *placement.Map, key []byte) []string {
 	return m.Names(m.Owners(key, nil))
 }
 
-// Apply answers a message that asks for another cluster map, see [events.OpApply]. It waits until
-// that is decided; one is at a time.
+// Apply handles an [events.OpApply] message and waits for the result. The node proposes one map at a time.
 func (c *Proposer) Apply(message []byte) events.Answer {
 	reqs, err := events.DecodeRequestsOf(events.OpApply, message)
 	if err != nil {
@@ -60,8 +59,8 @@ func (c *Proposer) propose(value []byte) (events.MapID, error) {
 	return m.ID(), err
 }
 
-// announce tells the voters which map has won. Nobody waits for their answers: a node that misses this learns the map
-// from the next beat.
+// announce notifies the voters of the map that has won, without waiting. A node that misses this learns the map from
+// the next heartbeat.
 func (c *Proposer) announce(decided events.MapID, voters []string) {
 	for _, name := range voters {
 		if name != c.Node.Name {
@@ -70,11 +69,9 @@ func (c *Proposer) announce(decided events.MapID, voters []string) {
 	}
 }
 
-// ChangeMap has the nodes decide that next follows the cluster map in force, and then lets this
-// node go by it. More than half of them must be up. It waits, and
-// returns the map that is in force then: another one with [events.ErrSuperseded] where
-// somebody else's was decided first. An error of [events.ErrUnknown] says that it may yet be
-// decided; to ask again for the same is safe.
+// ChangeMap proposes next as the successor of the current map, and adopts the map that wins. A majority of the nodes
+// must be up. It returns the map that is current afterwards, with [events.ErrSuperseded] if a different proposal has
+// won. After [events.ErrUnknown] the proposal may still win; it is safe to repeat.
 func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	m := c.Node.Map()
 	wanted, err := placement.New(next)
@@ -110,7 +107,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	return decided, nil
 }
 
-// checkSuccessor refuses what cannot be the next map.
+// checkSuccessor returns an error if next cannot follow m.
 func checkSuccessor(next, m *placement.Map) error {
 	if next.Name() != m.Name() {
 		return fmt.Errorf("%w: it is of cluster %q, not %q", events.ErrWrongCluster, next.Name(), m.Name())
@@ -121,7 +118,7 @@ func checkSuccessor(next, m *placement.Map) error {
 	return nil
 }
 
-// decideMap has all nodes of m agree on the map that follows it.
+// decideMap runs Paxos among all nodes of m, and returns the successor that wins.
 func (c *Proposer) decideMap(m, next *placement.Map) (*placement.Map, error) {
 	value, err := json.Marshal(next.Cluster())
 	if err != nil {

@@ -6,34 +6,32 @@ import (
 	"dht/events"
 )
 
-// A pipeline sees what it wrote before, and nothing that it writes behind, without
-// waiting for the disk in between: a get of a key that an earlier command changes
-// goes the way of the writes, see [events.UpdateRead]. Other gets do not wait for
-// any disk.
+// A read in a pipeline sees the writes before it and none after it, without waiting for the disk in between. To that
+// end, a get of a key that an earlier item changes is sent along with the writes, as an [events.UpdateRead]. Other gets
+// wait for no disk.
 
-// trackedKey is a key that a command of the pipeline is about.
+// trackedKey is the key of an item that later items may have to be ordered against.
 type trackedKey struct {
 	hash         uint64
-	item         int // of the command
+	item         int
 	write        bool
-	size         int  // of the value that a write leaves, as far as that is known; else unsure
-	mayOmitValue bool // a read behind a write that may lack its value
+	size         int  // of the value after a write, or unknownSize
+	mayOmitValue bool // an ordered read whose limit may be too small
 }
 
 const (
 	unknownSize   = -1
-	maxNumberSize = len("-9223372036854775808") // unless what stood was none, and still stands
-	// bytes by which a value may be longer than was written: somebody else may write, too
+	maxNumberSize = len("-9223372036854775808") // exceeded only if the value is no number and stays
+	// sizeSlack allows for a value that another client has made longer.
 	sizeSlack = 256
 )
 
 var hashSeed = maphash.MakeSeed()
 
-// order says how question i is asked so that it comes behind what this connection
-// asked before. remote says that some other node owns the key. It may wait for
-// earlier commands, and answer them.
+// order returns the operation by which item i takes effect after the earlier items for its key, and adjusts r for it.
+// remote reports that another node owns the key. It may have to drain the batch.
 func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) events.Op {
-	if r.Update == events.UpdateRead || op.Peer() { // another node has ordered it
+	if r.Update == events.UpdateRead || op.Peer() { // the sender has ordered it
 		return op
 	}
 	t := trackedKey{hash: maphash.Bytes(hashSeed, r.Key), item: i}
@@ -68,7 +66,7 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	return events.OpUpdate
 }
 
-// sizeAfterWrite is how long the value is that a write leaves.
+// sizeAfterWrite returns the length of the value after a write, or unknownSize.
 func sizeAfterWrite(op events.Op, r *events.Request) int {
 	switch {
 	case op == events.OpPut, r.Update == events.UpdateSet && r.If == "":
@@ -81,9 +79,8 @@ func sizeAfterWrite(op events.Op, r *events.Request) int {
 	return unknownSize
 }
 
-// orderWrite lets earlier reads of what is to be written be done first: one at
-// another node is on a connection of its own, and one that lacks its value is to
-// be asked again.
+// orderWrite lets earlier reads of a key finish before it is written. A remote read uses a separate connection, and a
+// read whose value was omitted has yet to fetch it.
 func (b *Batch) orderWrite(hash uint64, remote bool) {
 	if b.reads == 0 {
 		return
@@ -104,7 +101,7 @@ func (b *Batch) orderWrite(hash uint64, remote bool) {
 	}
 }
 
-// WaitForWrites waits for everything that was asked before where some of it writes.
+// WaitForWrites waits for all items if any of them is a write.
 func (b *Batch) WaitForWrites() {
 	if b.writes > 0 {
 		b.Wait()
@@ -112,7 +109,7 @@ func (b *Batch) WaitForWrites() {
 	}
 }
 
-// drain answers all earlier commands.
+// drain waits for all items and has the caller consume their outcomes.
 func (b *Batch) drain() {
 	b.Wait()
 	b.flushEarlier()
@@ -120,8 +117,8 @@ func (b *Batch) drain() {
 	b.releaseBudget()
 }
 
-// Order waits for earlier commands about key where the order matters to a
-// message that is handed on as it is.
+// Order waits for the earlier items that conflict with a read or write of key, for a message that the caller forwards
+// unchanged.
 func (b *Batch) Order(key []byte, write bool) {
 	t := trackedKey{hash: maphash.Bytes(hashSeed, key), item: len(b.items), write: write, size: unknownSize}
 	b.initRoster()
@@ -136,8 +133,7 @@ func (b *Batch) Order(key []byte, write bool) {
 	b.trackKey(t)
 }
 
-// lastWrite is how long the value is that an earlier command leaves, if one
-// changes the key.
+// lastWrite returns the length of the value after the last item that writes the key, if there is one.
 func (b *Batch) lastWrite(hash uint64) (size int, ok bool) {
 	if b.writes == 0 {
 		return 0, false
@@ -150,13 +146,12 @@ func (b *Batch) lastWrite(hash uint64) (size int, ok bool) {
 	return 0, false
 }
 
-// rewritten reports whether a command behind q, which was begun already, changes
-// its key.
+// rewritten reports whether a later item that writes the key of q has been dispatched.
 func (b *Batch) rewritten(q *batchItem) bool {
 	hash := maphash.Bytes(hashSeed, q.req.Key)
 	for i := range b.keys {
 		t := &b.keys[i]
-		begun := t.item < len(b.items) // a rename orders its keys before it is asked
+		begun := t.item < len(b.items) // a rename tracks its keys before it is added
 		if begun && t.write && t.hash == hash && b.items[t.item].first > q.first {
 			return true
 		}
@@ -173,5 +168,5 @@ func (b *Batch) trackKey(t trackedKey) {
 	}
 }
 
-// clearKeys forgets the keys: everything about them is answered.
+// clearKeys stops tracking keys. All their items must have been answered.
 func (b *Batch) clearKeys() { b.keys, b.reads, b.writes = b.keys[:0], 0, 0 }

@@ -13,12 +13,11 @@ import (
 	"dht/nodes"
 )
 
-// Outcome is what the owners' answers to question i amount to, asking more where
-// they make that necessary. Errors wrap an [events.Code]; that a key is absent is
-// none. The answer is the one that the outcome rests on, that of an error too.
+// Outcome returns the result of item i, sending further requests if the first answers do not decide it. Errors wrap an
+// [events.Code]. An absent key is not an error. The answer is the one on which the outcome rests, also with an error.
 func (b *Batch) Outcome(i int) (events.Answer, error) {
 	q := &b.items[i]
-	if a := b.firstOutcome(q); a != nil && !q.late && len(b.lateReads) == 0 { // and mostly that is all
+	if a := b.firstOutcome(q); a != nil && !q.late && len(b.lateReads) == 0 { // the common case
 		return *a, nil
 	}
 	late := q.late || b.firstOutcome(q) == nil
@@ -32,7 +31,7 @@ func (b *Batch) Outcome(i int) (events.Answer, error) {
 	return b.monotonic(i, a, late)
 }
 
-// outcomeByAnyMap asks again while question i is refused for its map.
+// outcomeByAnyMap retries item i while nodes refuse it for a stale map.
 func (b *Batch) outcomeByAnyMap(i int) (events.Answer, error) {
 	a, err := b.outcome(i)
 	for err != nil && (isRefusal(err) || b.isUnsent(&b.items[i])) && b.retryWithNewMap(i) {
@@ -59,7 +58,7 @@ func (b *Batch) outcome(i int) (events.Answer, error) {
 	return d.answer, d.err
 }
 
-// firstOutcome is the outcome if the first answers are enough for it, else nil.
+// firstOutcome returns the outcome if the first answers decide it, and otherwise nil.
 func (b *Batch) firstOutcome(q *batchItem) *events.Answer {
 	if q.need > 1 {
 		return b.agreed(q)
@@ -79,14 +78,14 @@ func isFinal(a *events.Answer) bool {
 	return false
 }
 
-// decision is an outcome that has taken more than the first answers.
+// decision is an outcome that took more than the first answers.
 type decision struct {
 	answer events.Answer
 	err    error
 }
 
-// undecided is question i, and the gets right behind a get that need a decision too, as far as there is room for their
-// values. What has hit one get has mostly hit many, and each would take its own round trips.
+// undecided returns item i and, if that is a get, the undecided gets that directly follow it, as far as the budget
+// allows. What delays one get usually delays many, and deciding them together saves round trips.
 func (b *Batch) undecided(i int) []*batchItem {
 	together := []*batchItem{&b.items[i]}
 	for ; i+1 < len(b.items) && b.items[i].isGet() && b.items[i+1].isGet(); i++ {
@@ -102,10 +101,10 @@ func (b *Batch) undecided(i int) []*batchItem {
 	return together
 }
 
-// isGet reports whether q is a get that its owners have been asked.
+// isGet reports whether q is a get that was sent to its owners.
 func (q *batchItem) isGet() bool { return q.op == events.OpGet && q.owned && q.n > 0 }
 
-// decide lets the engine find out what the answers to some questions amount to.
+// decide completes some items concurrently, and waits for their decisions.
 func (b *Batch) decide(questions []*batchItem) {
 	var left atomic.Int32
 	left.Store(int32(len(questions)))
@@ -120,7 +119,7 @@ func (b *Batch) decide(questions []*batchItem) {
 	b.coord.Await(done, 0)
 }
 
-// escalate gives the engine a question with its first answers.
+// escalate continues an item as a pending request, starting from its first answers.
 func (b *Batch) escalate(q *batchItem, reply func(events.Answer, error)) {
 	p := b.coord.newPending(q.op, q.req, 0, reply)
 	p.noRetry, p.m, p.need, p.missing = true, b.roster.m, q.need, q.n
@@ -130,7 +129,7 @@ func (b *Batch) escalate(q *batchItem, reply func(events.Answer, error)) {
 	}
 	if q.need > 0 {
 		for _, name := range b.coord.coordinators(p.m, q.req.Key) {
-			if !slices.Contains(p.owners, name) { // it can take the place of who is silent
+			if !slices.Contains(p.owners, name) { // it can replace an unresponsive owner
 				p.owners = append(p.owners, name)
 			}
 		}
@@ -141,7 +140,7 @@ func (b *Batch) escalate(q *batchItem, reply func(events.Answer, error)) {
 	}
 }
 
-// Failure is why what question i waits for has failed, see [Batch.Await].
+// Failure returns the error of an item that was added by [Batch.Await].
 func (b *Batch) Failure(i int) error {
 	q := &b.items[i]
 	if g := b.slots[q.first].group; g.err != nil {
@@ -150,46 +149,45 @@ func (b *Batch) Failure(i int) error {
 	return nil
 }
 
-// Answers are all answers in the message that answers question i.
+// Answers returns all answers of the message that contains item i.
 func (b *Batch) Answers(i int) []events.Answer { return b.slots[b.items[i].first].group.answers }
 
-// LocalAnswers are this node's answers to the n questions of one message, from first
-// on, see [Batch.SubmitLocal]. To gets they have room for so many bytes of values as the
-// message says, or any one value.
+// LocalAnswers returns the answers to the n items from first on, which [Batch.SubmitLocal] has added. The values of
+// gets are limited to the size that the message names, or to that of the largest value.
 func (b *Batch) LocalAnswers(first, n int) ([]events.Answer, error) {
 	q := &b.items[first]
 	if n == 1 && !b.valueOmitted(q) {
 		at := b.slots[q.first]
 		return at.group.answers[at.index : at.index+1], nil
 	}
-	room := budgetUnit
+	space := budgetUnit
 	if limit := q.req.Limit; limit > 0 {
-		room = min(room, limit)
+		space = min(space, limit)
 	}
 	answers := make([]events.Answer, n)
 	for i := range answers {
-		a, err := b.localAnswer(&b.items[first+i], room)
+		a, err := b.localAnswer(&b.items[first+i], space)
 		if err != nil {
 			return nil, err
 		}
 		if q.op == events.OpGet {
-			room -= len(a.Value)
+			space -= len(a.Value)
 		}
 		answers[i] = a
 	}
 	return answers, nil
 }
 
-// localAnswer is one of them, with a value of that size at most.
-func (b *Batch) localAnswer(q *batchItem, room int) (events.Answer, error) {
+// localAnswer returns the answer to one such item. A value longer than space is refused.
+func (b *Batch) localAnswer(q *batchItem, space int) (events.Answer, error) {
 	at := &b.slots[q.first]
-	if b.valueOmitted(q) && at.group.answers[at.index].Bytes <= int64(room) {
+	if b.valueOmitted(q) && at.group.answers[at.index].Bytes <= int64(space) {
 		if err := b.refetch(q); err != nil {
 			return events.Answer{}, err
 		}
 	}
 	a, err := at.answer()
-	if size := len(a.Value); err == nil && q.op == events.OpGet && size > room {
+	if size := len(a.Value); err == nil && q.op == events.OpGet && size > space {
 		a = b.coord.Node.Refuse(fmt.Errorf("%w: the answers to this message exceed %d bytes: "+
 			"ask for fewer keys at a time", events.ErrTooLarge, budgetUnit))
 		a.Bytes = int64(size)
@@ -197,20 +195,17 @@ func (b *Batch) localAnswer(q *batchItem, room int) (events.Answer, error) {
 	return a, err
 }
 
-// A batch goes by one cluster map. A node that follows a newer one by now refuses what it
-// is asked, and has done nothing of it: that is asked again, by the newer map, as soon as
-// this node follows that, too. While a change of the map is under way a node may refuse one
-// thing and do the next one; so a key is not asked for before all that was asked about it
-// earlier has its outcome.
+// A batch uses one cluster map. A node that has a newer one refuses its requests without effect, and the batch retries
+// them once the local node has adopted that map too. During a map change a node may refuse one request and execute the
+// next, so a request waits for the outcomes of all earlier ones for its key.
 
 const (
-	minMapRetry = 2 * time.Millisecond // for whether what was refused may be done by now
+	minMapRetry = 2 * time.Millisecond // pause before the first retry
 	maxMapRetry = 64 * time.Millisecond
 )
 
-// retryWithNewMap asks once more for question i, which was refused for its map, and for what was
-// refused behind it, as far as that may go together. It reports false when there is no time
-// left for that.
+// retryWithNewMap sends item i again, which was refused for its map, together with the refused items after it that do
+// not conflict. It reports false if time has run out.
 func (b *Batch) retryWithNewMap(i int) bool {
 	if !b.items[i].owned || !b.waitBeforeRetry(i) {
 		return false
@@ -224,7 +219,7 @@ func (b *Batch) retryWithNewMap(i int) bool {
 			continue
 		}
 		if b.conflicts(maphash.Bytes(hashSeed, q.req.Key), q.op != events.OpGet) {
-			break // it has its turn when the others have their outcomes
+			break // it is retried after the others have their outcomes
 		}
 		q.late = true
 		b.dispatch(j)
@@ -234,14 +229,13 @@ func (b *Batch) retryWithNewMap(i int) bool {
 	return true
 }
 
-// isRefusal reports whether a node has refused something for its map, and that may change.
+// isRefusal reports whether err is a node's refusal for a stale map, which a retry may cure.
 func isRefusal(err error) bool {
 	none := (*NoAnswer)(nil)
 	return events.CodeOf(err) == events.ErrStaleMap && !errors.As(err, &none)
 }
 
-// isUnsent reports whether a write has not reached the node that was to coordinate it, and another
-// one can.
+// isUnsent reports whether a write never reached its coordinator, and another owner is now preferred.
 func (b *Batch) isUnsent(q *batchItem) bool {
 	if q.req.To == "" {
 		return false
@@ -251,8 +245,8 @@ func (b *Batch) isUnsent(q *batchItem) bool {
 		b.coord.coordinators(b.roster.m, q.req.Key)[0] != q.req.To
 }
 
-// waitBeforeRetry waits a moment where question i was refused by the map that is in force here:
-// another node has yet to follow it, or this one a newer one.
+// waitBeforeRetry backs off if item i was refused under the map that is still current here, so that either node can
+// catch up. It reports whether there is time for a retry.
 func (b *Batch) waitBeforeRetry(i int) bool {
 	changed := b.coord.Node.MapChanged()
 	if b.items[i].req.Map != b.coord.Node.Members().View().Map.ID() {
@@ -267,7 +261,7 @@ func (b *Batch) waitBeforeRetry(i int) bool {
 	return b.coord.Context.Err() == nil && clock.Now().Before(b.mapRetryUntil)
 }
 
-// isRetryable reports whether a question was refused for its map, by all that were to do it, or never sent.
+// isRetryable reports whether an item was never sent, or was refused for its map without effect.
 func (b *Batch) isRetryable(q *batchItem) bool {
 	some, all := false, true
 	for _, at := range b.slots[q.first : q.first+q.n] {
@@ -277,14 +271,14 @@ func (b *Batch) isRetryable(q *batchItem) bool {
 	return q.owned && some && (all || q.op == events.OpGet) || b.isUnsent(q)
 }
 
-// mustSerialize reports whether what was asked about a key has to have its outcome first, while the
-// map changes: nodes that are behind refuse anything, and owners what others may still have.
+// mustSerialize reports whether a request has to wait for earlier ones for its key because the map is changing: a node
+// that lags refuses anything, and an owner refuses keys that an earlier owner may still hold.
 func (b *Batch) mustSerialize(key []byte, hash uint64, write bool) bool {
 	view := b.coord.Node.Members().View()
 	return b.conflicts(hash, write) && (len(view.Behind) > 0 || len(view.Before(key)) > 0)
 }
 
-// conflicts reports whether a key was asked for already, and one of the two writes it.
+// conflicts reports whether an earlier item has the same key, and one of the two is a write.
 func (b *Batch) conflicts(hash uint64, write bool) bool {
 	for i := range b.keys {
 		if t := &b.keys[i]; t.hash == hash && (write || t.write) {
@@ -297,12 +291,12 @@ func (b *Batch) conflicts(hash uint64, write bool) bool {
 // maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
 const maxReusedValue = 4 << 10
 
-// lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to the
-// gets behind it.
+// lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to
+// later gets.
 type lateRead struct {
 	item     int
 	answer   events.Answer
-	hasValue bool // the answer has the value
+	hasValue bool
 }
 
 // monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
@@ -341,8 +335,8 @@ func isOlder(a, other *events.Answer) bool {
 	return order < 0 || order == 0 && a.Status == events.StatusFound && other.Status != events.StatusFound
 }
 
-// resolveLeftoverIntent resolves the intent that question i has met, if that is left from a map with several copies: no coordinator
-// waits for it any more. It reports whether the question can be asked again without overtaking or being overtaken.
+// resolveLeftoverIntent resolves the intent that item i has met, if it is left from a map with several copies, so that
+// no coordinator waits for it. It reports whether the item can be sent again without being reordered.
 func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
 	q := &b.items[i]
 	if !nodes.IsLocked(err) || !q.owned || b.roster.m.Copies() > 1 {
@@ -354,7 +348,7 @@ func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
 	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
 }
 
-// wasLocked reports whether all nodes that were asked have refused a question because of an intent.
+// wasLocked reports whether every node refused an item because of an intent.
 func (b *Batch) wasLocked(q *batchItem) bool {
 	return !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
 		a, err := at.answer()
@@ -362,7 +356,7 @@ func (b *Batch) wasLocked(q *batchItem) bool {
 	})
 }
 
-// followedBy reports whether match is true of a question behind i that may be about the same key.
+// followedBy reports whether match is true of an item after i that may have the same key.
 func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
 	key := b.items[i].req.Key
 	for j := i + 1; j < len(b.items); j++ {
@@ -375,7 +369,7 @@ func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
 	return false
 }
 
-// resubmit sends question i once more, and returns its outcome.
+// resubmit sends item i again and returns its outcome.
 func (b *Batch) resubmit(i int) (events.Answer, error) {
 	b.clearKeys()
 	b.dispatch(i)
@@ -384,19 +378,19 @@ func (b *Batch) resubmit(i int) (events.Answer, error) {
 	return b.outcomeByAnyMap(i)
 }
 
-// nodeTimeout is a node that has not answered reads, or writes, in time.
+// nodeTimeout records that a node has not answered reads, or writes, in time.
 type nodeTimeout struct {
 	node   *node
 	writes bool
-	brief  bool // only in the time after which others are asked
+	brief  bool // it has only exceeded its hedge delay
 }
 
-// canFailOver reports whether others can be asked instead of who has not answered yet.
+// canFailOver reports whether g is an unanswered get that other owners can serve.
 func (g *group) canFailOver() bool {
 	return g.op == events.OpGet && !g.sent.IsZero() && !g.required && !g.closed.Load()
 }
 
-// hedgeDelay is how long nodes may take before others are asked; 0: there are none.
+// hedgeDelay returns how long to wait before trying other owners, or 0 if no group can fail over.
 func (b *Batch) hedgeDelay() (longest time.Duration) {
 	if b.coord.Context.Err() != nil {
 		return 0
@@ -409,7 +403,7 @@ func (b *Batch) hedgeDelay() (longest time.Duration) {
 	return longest
 }
 
-// abandonLate waits no longer for nodes that have had their time where others can be asked.
+// abandonLate gives up the groups that have exceeded their hedge delay and can fail over.
 func (b *Batch) abandonLate() {
 	if b.outstanding.Load() == 0 {
 		return
@@ -428,8 +422,8 @@ func (b *Batch) abandonLate() {
 	}
 }
 
-// canDoWithout reports whether the gets that were put to a group can be answered without it, for which they have
-// waited so long. Where each rule acts alone that takes another owner which has the value.
+// canDoWithout reports whether the gets in g, which have waited so long, can be answered without it. At every-match
+// that requires another owner to have returned the value.
 func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
 	for i := range b.items {
 		q := &b.items[i]
@@ -445,13 +439,12 @@ func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
 	return true
 }
 
-// hasValue reports whether an answer gives a value.
+// hasValue reports whether answer i has arrived with a value.
 func (g *group) hasValue(i int) bool {
 	return g.answered.Load() && g.err == nil && g.answers[i].Status == events.StatusFound
 }
 
-// recordTimeouts remembers which nodes did not answer reads, or writes, in time: what
-// came together does not wait for them again.
+// recordTimeouts notes which nodes have timed out, so that the rest of the pipeline does not wait for them again.
 func (b *Batch) recordTimeouts() {
 	if !b.failed.Swap(false) {
 		return
@@ -463,19 +456,20 @@ func (b *Batch) recordTimeouts() {
 	}
 }
 
-// isDown reports whether it is in vain to ask a node. One that has just refused may be back.
+// isDown reports whether sending to a node is pointless. A node that refuses connections is tried anyway: that fails at
+// once, and it may be back.
 func (c *Coordinator) isDown(name string) bool {
 	members, now := c.Node.Members(), c.Node.Clock.Now()
 	return !members.Up(name, now) && !members.Refuses(name, now)
 }
 
-// timedOut reports whether it is in vain to ask for what a group holds. Where nobody else can be asked a node has
-// all its time first.
+// timedOut reports whether the node of g has already timed out for this kind of request. A node that cannot be replaced
+// gets the full timeout first.
 func (b *Batch) timedOut(g *group) bool {
 	return slices.ContainsFunc(b.timeouts, func(o nodeTimeout) bool {
 		return o.node == g.node && o.writes == g.op.Writes() && !(o.brief && g.required)
 	})
 }
 
-// RetryUnresponsive waits again for nodes that did not answer in time.
+// RetryUnresponsive makes the batch wait again for nodes that have timed out.
 func (b *Batch) RetryUnresponsive() { b.timeouts = b.timeouts[:0] }

@@ -12,43 +12,44 @@ import (
 	"dht/nodes/placement"
 )
 
-// proposal is one write of a key that is under way: that of one request, or of several that
-// are folded into one. It is guarded by its register's mutex.
+// proposal runs Paxos rounds for the combined requests of one key until they succeed or time out. A round has two
+// phases: prepare collects promises and the newest record from a quorum, and accept stores the result. A proposal of
+// reads starts with a plain read instead. It is guarded by its register's mutex.
 type proposal struct {
 	register *register
 	m        *placement.Map
 	owners   []string
-	moved    bool // owners by an earlier map have to be heard, too
-	need     int  // of them must agree
+	moved    bool // owners under an earlier map must answer too
+	need     int  // size of the quorum
 	requests []*request
 	deadline time.Time
 	write    *quorum.Write
 
-	current   attempt   // what the owners are to store
-	attempts  []attempt // of them those that may stand
+	current   attempt   // the record to be accepted
+	attempts  []attempt // records sent in earlier accept phases, which may have been chosen
 	next      events.Version
-	mayStore  int  // accept requests that were sent, less those that a read-only owner has refused
-	needValue bool // the value that stands is wanted, of every owner
+	mayStore  int  // accepts that were sent, less those refused as read-only
+	needValue bool // every owner must return the value
 
-	unsent       *phaseMessage // yet to be sent
-	message      phaseMessage  // in the present phase
-	sends        int           // it was sent
-	failedRounds int           // rounds
-	timerID      int           // counts what is waited for
+	unsent       *phaseMessage // sent when the mutex is released
+	message      phaseMessage  // of the current phase
+	sends        int           // of that message
+	failedRounds int
+	timerID      int // identifies the current timer
 	stop         func() bool
 
-	succeeded bool // the present record stands
+	succeeded bool // a quorum holds the current record
 	done      bool
 }
 
-// attempt is a record, and what it means to the requests that it stands.
+// attempt is a record, and the answers that the requests get if it is chosen.
 type attempt struct {
 	record  events.Record
 	answers []events.Answer
-	write   events.Version // see [origin]; zero: a client writes the record now
+	write   events.Version // see [origin]; zero if a client is writing the record
 }
 
-// newProposal begins the write of requests, which are of one level.
+// newProposal starts a proposal for requests of one consistency level.
 func newProposal(g *register, requests []*request) *proposal {
 	c := g.proposer
 	r := &proposal{register: g, requests: requests, deadline: requests[len(requests)-1].deadline, write: &quorum.Write{},
@@ -69,7 +70,7 @@ func newProposal(g *register, requests []*request) *proposal {
 	return r
 }
 
-// useCurrentMap lets the write go by the map that is in force now, unless it does.
+// useCurrentMap derives the owners and quorums from the current map, if that has changed.
 func (r *proposal) useCurrentMap() {
 	c := r.register.proposer
 	view := c.Node.Members().View()
@@ -81,7 +82,7 @@ func (r *proposal) useCurrentMap() {
 	level := r.requests[0].r.Level
 	r.need = quorum.Needed(level, len(r.owners))
 	group, before := quorum.Group{Nodes: r.owners, Need: r.need}, view.Before(r.register.key)
-	if level == events.LevelOne { // the others get it afterwards
+	if level == events.LevelOne { // the other owners get it after the reply
 		group.Nodes, before = []string{c.Node.Name}, nil
 	}
 	if isMapKey(r.register.key) {
@@ -97,13 +98,13 @@ func (r *proposal) useCurrentMap() {
 	r.write.SetGroups([]quorum.Group{group}, before)
 }
 
-// read asks for what is recorded: mostly the owners agree.
+// read fetches the record without a ballot, which suffices if the owners agree.
 func (r *proposal) read() {
 	r.write.Read()
 	r.send(events.OpGet, events.Request{Raw: true})
 }
 
-// prepare begins a round.
+// prepare starts a round with a new ballot.
 func (r *proposal) prepare() {
 	if isMapKey(r.register.key) && r.m.ID() != r.register.proposer.Node.Map().ID() {
 		r.fail(fmt.Errorf("%w: it has changed meanwhile", events.ErrStaleMap))
@@ -123,17 +124,16 @@ func (r *proposal) prepare() {
 	r.send(events.OpPrepare, events.Request{Version: b, Head: r.blind()})
 }
 
-// blind reports whether nobody needs the value that stands.
+// blind reports whether the requests can be evaluated without the current value.
 func (r *proposal) blind() bool {
 	return !r.needValue && !slices.ContainsFunc(r.requests, func(q *request) bool { return !nodes.Blind(q.op, &q.r) })
 }
 
-// evaluate computes what the requests, one after the other, make of the record that
-// stands; b is the version that is to be written. It reports whether they change it.
-func (r *proposal) evaluate(stands events.Record, b events.Version) (changes bool) {
+// evaluate applies the requests in order to the current record, for ballot b. It reports whether they change it.
+func (r *proposal) evaluate(base events.Record, b events.Version) (changes bool) {
 	now := r.register.proposer.Node.ExpiryNow()
-	current, answers := stands, make([]events.Answer, len(r.requests))
-	write := r.register.origin.of(&stands)
+	current, answers := base, make([]events.Answer, len(r.requests))
+	write := r.register.origin.of(&base)
 	for i, q := range r.requests {
 		next, a, err := nodes.Evaluate(q.op, &q.r, current, b.Earlier(len(r.requests)-i), now)
 		if err != nil {
@@ -159,8 +159,7 @@ func (r *proposal) evaluate(stands events.Record, b events.Version) (changes boo
 	return changes
 }
 
-// stamp makes v the version of what the last of the requests that change the record has
-// written: that is what stands.
+// stamp gives the record version v, and updates the answers that name it.
 func (a *attempt) stamp(v events.Version) {
 	last := a.record.Version
 	a.record.Version = v
@@ -173,8 +172,8 @@ func (a *attempt) stamp(v events.Version) {
 	}
 }
 
-// accept asks the owners to store the present record under version b: it stays that of who
-// has written it. effect says that the requests may have changed it.
+// accept sends the current record to the owners under ballot b. A record that is only written back keeps the version
+// that readers see. effect reports whether the requests may have changed it.
 func (r *proposal) accept(b events.Version, effect bool) {
 	r.current.record = r.current.record.Under(b)
 	r.write.Accept(b, effect)
@@ -187,15 +186,14 @@ func (r *proposal) accept(b events.Version, effect bool) {
 		Raw: effect && r.restores()})
 }
 
-// restores reports whether the write puts back what stood before an intent. Of a value that has ended meanwhile
-// watchers must hear.
+// restores reports whether the proposal only puts back the record from before an intent, which watchers do not see.
+// They must see it if the value has expired meanwhile.
 func (r *proposal) restores() bool {
 	q := &r.requests[0].r
 	return q.Restores() && r.current.record.Deleted == (q.Update == events.UpdateDelete)
 }
 
-// verdict says what has become of the phase. This node's own answer may be wanted for its
-// value.
+// verdict returns the state of the current phase. A quorum without the value still waits for the local node's answer.
 func (r *proposal) verdict() quorum.Verdict {
 	v := r.write.Verdict()
 	if v == quorum.Won && r.write.Lacks() && slices.Contains(r.write.Missing(), r.register.proposer.Node.Name) {
@@ -204,7 +202,7 @@ func (r *proposal) verdict() quorum.Verdict {
 	return v
 }
 
-// advance goes on when a phase is decided.
+// advance continues after a phase is decided.
 func (r *proposal) advance(verdict quorum.Verdict) {
 	switch {
 	case verdict == quorum.Lost:
@@ -224,8 +222,8 @@ func (r *proposal) advance(verdict quorum.Verdict) {
 	}
 }
 
-// afterRead returns what enough owners hold. A record that fewer hold is brought to the
-// others as it is, for it may have been acknowledged, or read, before.
+// afterRead returns the record if a quorum holds it. Otherwise it writes the newest record back, because that may have
+// been acknowledged or read before.
 func (r *proposal) afterRead() {
 	base, _ := r.write.Base()
 	if r.isExpired(&base) {
@@ -241,13 +239,13 @@ func (r *proposal) afterRead() {
 	r.accept(base.Version, false)
 }
 
-// afterPrepare computes the write on the newest record.
+// afterPrepare applies the requests to the newest record, or completes an earlier attempt that it finds there.
 func (r *proposal) afterPrepare() {
 	b := r.write.Ballot()
 	r.next = r.register.proposer.Node.Clock.Next()
 	base, basis := r.write.Base()
 	ended := r.isExpired(&base)
-	if ended { // its tombstone is written before anybody hears that it is gone
+	if ended { // write a tombstone before reporting the expiry
 		base = events.Record{Version: base.Version, Deleted: true}
 	}
 	switch {
@@ -261,7 +259,7 @@ func (r *proposal) afterPrepare() {
 		r.accept(b, true)
 	case !ended && !r.write.Attempted() && r.write.Agreed():
 		r.succeed()
-	case r.blind() && !r.current.record.Deleted: // then its value is to be written anew
+	case r.blind() && !r.current.record.Deleted: // the value is needed for the write-back
 		r.needValue = true
 		r.prepare()
 	default:
@@ -269,12 +267,12 @@ func (r *proposal) afterPrepare() {
 	}
 }
 
-// isExpired reports whether the time of the newest record has come, by this node's calendar or that of an owner.
+// isExpired reports whether the newest record has expired by the local node's clock or an owner's.
 func (r *proposal) isExpired(newest *events.Record) bool {
 	return r.write.Ended() || newest.HasEnded(r.register.proposer.Node.ExpiryNow())
 }
 
-// retry begins another round in a while, as long as there is time.
+// retry starts another round after a random backoff, if there is time.
 func (r *proposal) retry() {
 	c := r.register.proposer
 	pause := min(minBackoff<<min(r.failedRounds, 8), maxBackoff)
@@ -288,7 +286,7 @@ func (r *proposal) retry() {
 	r.after(pause, r.prepare)
 }
 
-// unreplicatedError is why there is no other round where each key has one owner by now.
+// unreplicatedError is the error for a proposal that a change to one copy has interrupted.
 func (r *proposal) unreplicatedError() error {
 	if r.write.Attempted() {
 		return fmt.Errorf("%w: by map %s nobody coordinates, and it may have been applied before",
@@ -297,7 +295,7 @@ func (r *proposal) unreplicatedError() error {
 	return fmt.Errorf("%w: by map %s nobody coordinates; nothing was done", events.ErrStaleMap, r.m.ID())
 }
 
-// timeoutError is why there was no time for another round.
+// timeoutError is the error for a proposal that has not reached a quorum in time.
 func (r *proposal) timeoutError() error {
 	if r.write.Attempted() {
 		return fmt.Errorf("%w: too few of %s have answered in time; it may have been applied",
@@ -316,10 +314,10 @@ func (r *proposal) fail(err error) {
 	r.complete()
 }
 
-// succeed answers the requests: what they have done stands.
+// succeed answers the requests after a quorum has the record.
 func (r *proposal) succeed() {
 	c, record, written := r.register.proposer, r.current.record, r.write.Phase() == quorum.Accepting
-	one := r.requests[0].r.Level == events.LevelOne // others have promised nothing
+	one := r.requests[0].r.Level == events.LevelOne // the other owners have promised nothing
 	if written && !one && !r.next.IsZero() && r.write.Granted() {
 		long := len(record.Value) > maxPreparedValue
 		if long {
@@ -338,7 +336,7 @@ func (r *proposal) succeed() {
 	}
 }
 
-// replicate brings what this node has stored to the other owners. Nobody waits for them.
+// replicate sends a write at level one to the other owners, without waiting for them.
 func (r *proposal) replicate() {
 	a, self := r.message, r.register.proposer.Node.Name
 	a.r.Next = events.Version{}
@@ -353,7 +351,7 @@ func (r *proposal) complete() {
 	for i := range r.current.answers {
 		a := &r.current.answers[i]
 		a.Node, a.Map, a.Owner = c.Node.Name, r.m.ID(), slices.Index(r.owners, c.Node.Name)+1
-		if asked := r.requests[i].r.Map; asked != (events.MapID{}) { // it was begun by that one
+		if asked := r.requests[i].r.Map; asked != (events.MapID{}) { // answer with the map that the client used
 			a.Map = asked
 		}
 		if a.Code == "" && !r.requests[i].r.Brief {
@@ -362,7 +360,7 @@ func (r *proposal) complete() {
 	}
 }
 
-// phaseMessage is a request that is to be sent to some owners.
+// phaseMessage is the request of one phase, and the owners to send it to.
 type phaseMessage struct {
 	proposal  *proposal
 	nodes     []string
@@ -370,21 +368,21 @@ type phaseMessage struct {
 	r         events.Request
 	phase     quorum.Phase
 	ballot    events.Version
-	needValue bool // no value is to be left out
+	needValue bool // no owner may omit the value
 }
 
 const (
-	resendAfter     = 250 * time.Millisecond // what was not answered: a message may be lost
-	maxSends        = 3                      // that a phase is sent, before another round may begin
-	maxFailedRounds = 3                      // rounds, while too few owners seem to be up
-	downTimeout     = 50 * time.Millisecond  // is what owners have that seem to be down
-	minBackoff      = 4 * time.Millisecond   // after a round that others have disturbed
+	resendAfter     = 250 * time.Millisecond // a message may have been lost
+	maxSends        = 3                      // of a phase, before another round may start
+	maxFailedRounds = 3                      // while too few owners seem to be up
+	downTimeout     = 50 * time.Millisecond  // for owners that seem to be down
+	minBackoff      = 4 * time.Millisecond   // after a round lost to another proposer
 	maxBackoff      = 80 * time.Millisecond
 
-	longValue = 4 << 10 // that the other owners leave out: mostly this node has it
+	longValue = 4 << 10 // other owners omit longer values, since the local node usually has them
 )
 
-// send asks the owners for the present phase, now and again.
+// send starts a phase, and repeats it for the owners that do not answer.
 func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key, q.Map = r.register.key, r.m.ID()
 	r.message = phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(), needValue: r.needValue}
@@ -404,7 +402,7 @@ func (r *proposal) resend() {
 	}
 	r.sends++
 	a := r.message
-	wait := resendAfter + time.Duration(len(a.r.Value))*time.Microsecond // a long value may take long
+	wait := resendAfter + time.Duration(len(a.r.Value))*time.Microsecond // long values take longer
 	if short {
 		wait = downTimeout
 	}
@@ -418,19 +416,19 @@ func (r *proposal) resend() {
 	r.after(wait, r.resend)
 }
 
-// isStuck reports whether another round could end better than the present one. Owners that are only slow would be too
-// late for each new round, and so the present one goes on.
+// isStuck reports whether a new round could do better than the current one. Owners that are merely slow would miss each
+// new round too, so the current one continues.
 func (r *proposal) isStuck() bool {
 	return r.write.Refused() || r.m.ID() != r.register.proposer.Node.Map().ID()
 }
 
-// isUp reports whether a node seems to be up, and answers requests of a kind.
+// isUp reports whether a node seems to be up and responsive to requests of kind k.
 func (c *Proposer) isUp(name string, k kind, now time.Time) bool {
 	return name == c.Node.Name || c.Node.Members().Up(name, now) && !c.router.health(name).failsOver(k)
 }
 
-// quorumIsUp reports whether enough owners seem to be up. That may be wrong: all are asked in any case, but not
-// waited for.
+// quorumIsUp reports whether a quorum seems to be up. That may be wrong, so owners that seem down are still sent the
+// request, with a short timeout.
 func (r *proposal) quorumIsUp() bool {
 	c := r.register.proposer
 	now, n := c.Node.Clock.Now(), 0
@@ -442,8 +440,7 @@ func (r *proposal) quorumIsUp() bool {
 	return n >= r.need
 }
 
-// minimalQuorum leaves out the owners whose promise is not needed, as long as others give theirs:
-// those that are down, and the last ones.
+// minimalQuorum returns the first owners that are up and form a quorum, or all of nodes if there are too few.
 func (r *proposal) minimalQuorum(nodes []string) []string {
 	c := r.register.proposer
 	now, left := c.Node.Clock.Now(), r.need
@@ -465,8 +462,8 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 	return asked
 }
 
-// after lets then happen unless something else is waited for until then. Who asked is to
-// hear the outcome in time: nothing is waited for beyond that.
+// after replaces the proposal's timer with one that calls then after d. If the deadline comes first, the proposal fails
+// instead.
 func (r *proposal) after(d time.Duration, then func()) {
 	if left := r.deadline.Sub(r.register.proposer.Node.Clock.Now()); d >= left {
 		d, then = max(left, 0), func() { r.fail(r.timeoutError()) }
@@ -483,7 +480,7 @@ func (r *proposal) after(d time.Duration, then func()) {
 	})
 }
 
-// takeUnsent is what is to be sent now.
+// takeUnsent returns and clears the message that is waiting to be sent. r may be nil.
 func (r *proposal) takeUnsent() *phaseMessage {
 	if r == nil {
 		return nil
@@ -519,7 +516,7 @@ func (a *phaseMessage) send() {
 	}
 }
 
-// hedge asks all owners where one is silent and only as many as must promise were asked.
+// hedge sends a prepare to the remaining owners if one of the minimal quorum is slow.
 func (a *phaseMessage) hedge() {
 	r, g := a.proposal, a.proposal.register
 	g.mu.Lock()
@@ -531,7 +528,7 @@ func (a *phaseMessage) hedge() {
 	g.unlockAndRun()
 }
 
-// handleAnswer takes what an owner answers.
+// handleAnswer processes an owner's answer to a phase.
 func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 	g := r.register
 	g.mu.Lock()
@@ -550,7 +547,7 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 		case verdict != before:
 			r.advance(verdict)
 		case verdict == quorum.Open && r.sends == 1 && to.phase == quorum.Preparing && r.write.Refused():
-			r.resend() // the others' promises are needed after all
+			r.resend() // the other owners' promises are needed after all
 		}
 	}
 	g.unlockAndRun()

@@ -16,49 +16,54 @@ import (
 	"dht/nodes/placement"
 )
 
-// ProposerOptions make rounds. Node and Peer are needed.
+// ProposerOptions configure a [Proposer]. Node and Peer are required.
 type ProposerOptions struct {
 	Node *nodes.Node
-	Peer func(name string) Peer // another node of the map
+	Peer func(name string) Peer // returns another node of the map
 
-	// Missed gets a key when an owner has not stored what it was asked to: it may lack the
-	// newest record from then on. It must not block. May be nil.
+	// Missed, if set, is called with a key when an owner has not accepted a write and so may lack the newest record. It
+	// must not block.
 	Missed func(key []byte)
 
-	Timeout time.Duration // what a write may take; 0: 2 s
-	// After calls f once, after d, unless it is stopped before. nil: [time.AfterFunc]
+	Timeout time.Duration // of a write; 0 means 2 s
+	// After schedules f like [time.AfterFunc], which is the default.
 	After func(d time.Duration, f func()) (stop func() bool)
-	// Random is a whole number below n, by which nodes that disturb each other are kept from
-	// going on doing so. nil: math/rand/v2
+	// Random returns a number in [0, n), for the backoff between competing proposers. The default is math/rand/v2.
 	Random func(n int64) int64
 }
 
-// Proposer run writes where keys have several copies: those that name this node as the
-// coordinator. One write of a key is run at a time; what waits meanwhile is folded into
-// the next one. Package quorum says what answers amount to, the owners decide by
-// themselves what they promise and store. Safe for concurrent use.
+// Proposer runs Paxos for the writes that name the local node as their coordinator, where keys have several copies.
+// Each key is a separate register without a log, as in CASPaxos. The owners are the acceptors, and package quorum
+// evaluates their answers. It is safe for concurrent use.
+//
+// It maintains these invariants:
+//
+//   - A key has at most one proposal at a time. Requests that wait meanwhile are combined into the next one, in order.
+//   - A write is acknowledged only after a quorum has accepted it.
+//   - A read returns only a record that a quorum holds, and writes it back if necessary.
+//   - A write with an ID is executed at most once, however often it is sent.
 type Proposer struct {
 	ProposerOptions
 	dedup    *dedupCache
-	applying atomic.Bool // another cluster map is being decided on
+	applying atomic.Bool // a map change is being proposed
 	router   *router
 	engine   *Coordinator // resolves intents, whoever owns their keys
 
 	mu        sync.Mutex // guards what follows
 	registers map[string]*register
-	idle      []*register // the longest idle first; they keep what makes the next write cheap
+	idle      []*register // least recently used first; kept for their prepared ballots
 	waiting   int         // requests
 	bytes     int         // of their keys and values
 }
 
 const (
-	maxRequests  = 16_384   // that wait for their rounds
+	maxRequests  = 16_384   // that wait or are being proposed
 	maxBytes     = 64 << 20 // of their values
-	maxIdle      = 16_384   // keys whose next write is cheap
+	maxIdle      = 16_384   // registers
 	writeTimeout = 2 * time.Second
 )
 
-// NewProposer returns rounds for a node's writes.
+// NewProposer returns the proposer of a node.
 func NewProposer(o ProposerOptions) *Proposer {
 	o = o.withDefaults()
 	c := &Proposer{ProposerOptions: o, dedup: newDedupCache(o), registers: map[string]*register{}}
@@ -67,23 +72,23 @@ func NewProposer(o ProposerOptions) *Proposer {
 	return c
 }
 
-// Do answers a message as [nodes.Node.Do] does, and runs what names this node as its
-// coordinator, or names nobody and has this node as first owner.
+// Do is like [nodes.Node.Do], but coordinates the requests that name the local node, and the writes that name none if
+// it is the key's first owner.
 func (c *Proposer) Do(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
 	c.DoInParts(op, reqs, "", nil, reply)
 }
 
-// DoInParts is Do for who need not have all answers at once: when some take longer than the others,
-// part gets what there is by then. What is missing is left to this node, and comes later. message names
-// the message where its sender has given the requests no ids: if it is sent again it has the same name.
+// DoInParts is like Do, but calls part with the answers so far if some take long. The missing ones have the status
+// "left" there. message identifies a message whose requests have no IDs, and must be the same when it is sent again.
 func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
 	if !c.coordinate(op, reqs, part, reply) {
 		c.doOnce(op, reqs, message, reply, c.Node.Do)
 	}
 }
 
-// DoUnbounded is to [nodes.Node.DoUnbounded] what Do is to [nodes.Node.Do].
-func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, room []events.Answer, reply func([]events.Answer)) {
+// DoUnbounded is like Do, without the in-flight limit. The caller applies backpressure. The answers use buf if it is
+// large enough.
+func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, buf []events.Answer, reply func([]events.Answer)) {
 	switch {
 	case c.coordinate(op, reqs, nil, reply):
 	case haveIDs(reqs):
@@ -91,11 +96,11 @@ func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, room []event
 			c.Node.DoUnbounded(op, reqs, nil, reply)
 		})
 	default:
-		c.Node.DoUnbounded(op, reqs, room, reply)
+		c.Node.DoUnbounded(op, reqs, buf, reply)
 	}
 }
 
-// coordinates reports whether this node is to run r.
+// coordinates reports whether the local node is the coordinator of r.
 func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request) bool {
 	if r.To != "" {
 		return r.To == c.Node.Name
@@ -103,13 +108,12 @@ func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request
 	if op == events.OpGet {
 		return false
 	}
-	var room [8]int
-	return m.NodeName(m.Owners(r.Key, room[:0])[0]) == c.Node.Name
+	var buf [8]int
+	return m.NodeName(m.Owners(r.Key, buf[:0])[0]) == c.Node.Name
 }
 
-// coordinate answers a message of which some entries are to be coordinated here, and the others
-// left; it reports false when there is no such entry. Where keys have one copy by now that is only
-// a write which was sent before: it may have been begun.
+// coordinate handles a message if the local node coordinates any of its requests, and reports whether it did. After a
+// change to one copy that applies only to a resent write, which may have been started before.
 func (c *Proposer) coordinate(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) bool {
 	m := c.Node.Map()
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
@@ -127,7 +131,7 @@ func (c *Proposer) coordinate(op events.Op, reqs []events.Request, part, reply f
 	return true
 }
 
-// runEntries runs the entries from one on. What stands behind a rename sees what that has done.
+// runEntries starts the requests from index from on. Those after a rename wait for it, so that they see its effect.
 func (c *Proposer) runEntries(m *placement.Map, op events.Op, reqs []events.Request, from int, all *collector) {
 	for i := from; i < len(reqs); i++ {
 		switch r := &reqs[i]; {
@@ -145,9 +149,8 @@ func (c *Proposer) runEntries(m *placement.Map, op events.Op, reqs []events.Requ
 	}
 }
 
-// write runs one request, entry i of its message, once in this node's life: who sends it
-// again gets the same answer. That comes before all else: a copy that is too late by now
-// says nothing of what became of the first one.
+// write coordinates request i of a message. A duplicate gets the first answer. That check comes before all others,
+// because refusing a late duplicate would say nothing about the original.
 func (c *Proposer) write(m *placement.Map, op events.Op, r *events.Request, i int, reply func(events.Answer)) {
 	if op.Writes() && len(r.ID) > 0 {
 		first := reply
@@ -162,7 +165,7 @@ func (c *Proposer) write(m *placement.Map, op events.Op, r *events.Request, i in
 		return
 	}
 	q := &request{op: op, r: *r, reply: reply, deadline: c.deadline(r)}
-	// Its sender's buffers are used again when it is answered; an owner may be slower.
+	// The sender reuses its buffers after the reply, when a slow owner may not have been sent the request yet.
 	q.r.Key, q.r.Value, q.r.Other = bytes.Clone(r.Key), bytes.Clone(r.Value), bytes.Clone(r.Other)
 	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
@@ -172,11 +175,10 @@ func (c *Proposer) write(m *placement.Map, op events.Op, r *events.Request, i in
 	c.enqueue(q)
 }
 
-// replyMargin is the time that an outcome has to reach whoever waits for it, or a tenth of
-// what he gives, if that is less.
+// replyMargin is the time that is left for the reply to reach the sender, or a tenth of its timeout if that is less.
 const replyMargin = 100 * time.Millisecond
 
-// deadline is when r must have its outcome: who asked is to hear it.
+// deadline returns the time by which r must have an outcome.
 func (c *Proposer) deadline(r *events.Request) time.Time {
 	now, within := c.Node.Clock.Now(), c.Timeout-min(c.Timeout/10, replyMargin)
 	if r.Left != 0 {
@@ -186,7 +188,7 @@ func (c *Proposer) deadline(r *events.Request) time.Time {
 	return now.Add(within)
 }
 
-// enqueue lets a request wait for its round.
+// enqueue adds a request to its key's register.
 func (c *Proposer) enqueue(q *request) {
 	g, err := c.register(q)
 	if err != nil {
@@ -215,7 +217,7 @@ func (c *Proposer) admit(m *placement.Map, op events.Op, r *events.Request) erro
 	return checkRename(m, r)
 }
 
-// register finds the register of a key, and makes room for one more request.
+// register returns the register of the request's key, and counts the request against the limits.
 func (c *Proposer) register(q *request) (*register, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -233,8 +235,7 @@ func (c *Proposer) register(q *request) (*register, error) {
 	return g, nil
 }
 
-// release gives back the room of requests that are answered, and forgets registers
-// that were not used for the longest time.
+// release stops counting answered requests, and evicts the least recently used registers.
 func (c *Proposer) release(g *register, requests []*request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -264,7 +265,7 @@ func (c *Proposer) send(node string, e *entry) {
 		c.router.node(node).send(e)
 		return
 	}
-	c.peer(node).Send(e.op, []events.Request{e.request}, func(answers []events.Answer, err error) { // it goes alone
+	c.peer(node).Send(e.op, []events.Request{e.request}, func(answers []events.Answer, err error) { // a map vote cannot share a message
 		if err != nil {
 			e.done(events.Answer{}, err)
 			return
@@ -280,7 +281,7 @@ func (c *Proposer) peer(node string) Peer {
 	return c.Peer(node)
 }
 
-// self is this node, asked as others are.
+// self is the local node as a [Peer].
 type self struct{ node *nodes.Node }
 
 func (s self) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
@@ -303,7 +304,7 @@ func (o ProposerOptions) withDefaults() ProposerOptions {
 	return o
 }
 
-// request is one request that waits for its round, or takes part in it.
+// request is a client's request that waits for a proposal or is part of one.
 type request struct {
 	op       events.Op
 	r        events.Request
@@ -315,49 +316,50 @@ func (q *request) reads() bool {
 	return q.op == events.OpGet || q.r.Update == events.UpdateRead || q.r.Update == events.UpdateRename
 }
 
-// register is one key that this node coordinates.
+// register holds the proposer's state for one key.
 type register struct {
 	proposer *Proposer
 	key      []byte
 
-	users int  // requests; guarded by rounds.mu
-	idle  bool // among the idle ones; guarded by rounds.mu
+	users int  // requests; guarded by proposer.mu
+	idle  bool // it is in Proposer.idle; guarded by proposer.mu
 
-	mu       sync.Mutex // guards what follows, and the run
+	mu       sync.Mutex // guards what follows, and the current proposal
 	waiting  []*request
-	current  *proposal // nil: nothing is under way
+	current  *proposal // nil if there is none
 	prepared preparedBallot
 	blocker  blocker
 	origin   origin
 }
 
-// preparedBallot is what lets the next write of a key do without a round of promises: the owners
-// have given theirs with the last one.
+// preparedBallot lets the next write of a key skip the prepare phase: the owners promised this ballot when they
+// accepted the last write.
 type preparedBallot struct {
-	ballot     events.Version // that was promised; zero: none
+	ballot     events.Version // zero if there is none
 	since      time.Time      // on the expiry clock, which counts sleep
-	record     events.Record  // that stands
-	omitsValue bool           // its value is too long to be kept
+	record     events.Record  // the key's current record
+	omitsValue bool           // its value was too long to keep
 	mapID      events.MapID
 }
 
-// isFresh reports whether the stamp still says when a record is written that gets it now.
+// isFresh reports whether the ballot is recent enough to serve as the time of a write.
 func (l *preparedBallot) isFresh(now time.Time) bool { return now.Sub(l.since) < preparedFor }
 
 const (
 	maxCombined      = 256
 	preparedFor      = 3 * time.Second
-	maxPreparedValue = 1 << 10 // bytes of a value that is kept for the next write
+	maxPreparedValue = 1 << 10 // bytes
 )
 
-// add lets a request take part in the next write.
+// add queues a request for the next proposal.
 func (g *register) add(q *request) {
 	g.mu.Lock()
 	g.waiting = append(g.waiting, q)
 	g.unlockAndRun()
 }
 
-// unlockAndRun releases mu, and then does what was decided under it: it replies, and asks.
+// unlockAndRun starts the next proposal if the current one is done, and releases mu. It then delivers the replies and
+// sends the messages that were decided while mu was held.
 func (g *register) unlockAndRun() {
 	ended := g.current
 	if ended != nil && !ended.done {
@@ -370,8 +372,8 @@ func (g *register) unlockAndRun() {
 	if g.current == nil && len(g.waiting) > 0 {
 		g.current = g.nextProposal()
 	}
-	last, ask := ended.takeUnsent(), g.current.takeUnsent()
-	failed := g.current != nil && g.current.done // as it began
+	last, first := ended.takeUnsent(), g.current.takeUnsent()
+	failed := g.current != nil && g.current.done // it failed at once
 	g.mu.Unlock()
 	if ended != nil {
 		g.proposer.release(g, ended.requests)
@@ -380,14 +382,14 @@ func (g *register) unlockAndRun() {
 		}
 	}
 	last.send()
-	ask.send()
+	first.send()
 	if failed {
 		g.mu.Lock()
 		g.unlockAndRun()
 	}
 }
 
-// nextProposal folds what waits into one write, as far as it is of one level.
+// nextProposal combines the waiting requests of one consistency level into a proposal.
 func (g *register) nextProposal() *proposal {
 	if g.blocker.paused || g.waiting[0].r.Raw {
 		return g.nextRawProposal()
@@ -403,22 +405,22 @@ func (g *register) nextProposal() *proposal {
 	return newProposal(g, requests)
 }
 
-// blocker is the intent that the requests of a register have met last.
+// blocker is the intent that the requests of a register are waiting for.
 type blocker struct {
 	version events.Version
 	since   time.Time
-	paused  bool // only raw requests are run: they are the ones that end an intent
+	paused  bool // only raw requests run, since only they can remove the intent
 }
 
 const (
-	// pollBlocked is how often blocked requests look whether another coordinator has ended the intent.
+	// pollBlocked is how often blocked requests check whether another coordinator has removed the intent.
 	pollBlocked = 50 * time.Millisecond
-	// resolveAfter is how long a transaction may block others. The rest of their two seconds is for resolving it.
+	// resolveAfter is how long a transaction may block others. The rest of their timeout is left for resolving it.
 	resolveAfter = time.Second
 )
 
-// requeue puts the requests of a run that has met an intent back in front, so that they keep their order. Those whose
-// time is over stay in the run, and are answered busy. mu must be held.
+// requeue returns the requests of a proposal that has met an intent to the front of the queue, in order. Those near
+// their deadline stay in the proposal and are answered busy. The caller holds mu.
 func (g *register) requeue(r *proposal) {
 	if !r.current.record.IsIntent() {
 		g.blocker.paused = false
@@ -440,7 +442,8 @@ func (g *register) requeue(r *proposal) {
 	g.pause(r.current.record.Writing(), now)
 }
 
-// pause lets requests wait for the intent of version v, and resolves it if it stays. mu must be held.
+// pause makes the requests wait for the intent with version v, and resolves it if it stays too long. The caller holds
+// mu.
 func (g *register) pause(v events.Version, now time.Time) {
 	b := &g.blocker
 	if b.paused = true; b.version != v {
@@ -457,8 +460,8 @@ func (g *register) pause(v events.Version, now time.Time) {
 	})
 }
 
-// nextRawProposal begins the first raw request that waits, if there is one. It is folded with no other: watchers hear only of
-// the last write of a run, and nothing of an intent.
+// nextRawProposal starts the first waiting raw request, if there is one. It is never combined with others, because
+// watchers see only the last write of a proposal, and no intents.
 func (g *register) nextRawProposal() *proposal {
 	i := slices.IndexFunc(g.waiting, func(q *request) bool { return q.r.Raw })
 	if i < 0 {
@@ -469,9 +472,9 @@ func (g *register) nextRawProposal() *proposal {
 	return newProposal(g, []*request{q})
 }
 
-// origin says which write a record of an absent key stands for. A tombstone is stored under a new version also when no
-// client has written: after an intent, after its value has expired, or to bring the owners to agree. A WATCH must not
-// take that for a change. Only the key's coordinator remembers it, so losing it fails a WATCH needlessly, no more.
+// origin records which client write a tombstone represents. A tombstone also gets a new version without a write: after
+// an intent, after expiry, or when it is written back. WATCH must not take that for a change. Only the key's
+// coordinator keeps this, and losing it only makes a WATCH fail needlessly.
 type origin struct {
 	record events.Version // of the tombstone, or of an intent in its place
 	write  events.Version // [events.Unwritten] if there was none

@@ -9,20 +9,19 @@ import (
 	"dht/nodes/placement"
 )
 
-// rename moves a value from one key to another where the same nodes own both, in whatever
-// order. Who coordinates the old key does it, in steps: the new key is written first, by
-// its own coordinator, and the old one deleted only if it still is what was moved. So
-// others may find both meanwhile, never none.
+// rename moves a value between two keys with the same set of owners. The coordinator of the old key has the new key
+// written by its coordinator, and then deletes the old key if it is unchanged. Other clients may therefore see both
+// keys for a moment, but never neither.
 type rename struct {
 	proposer *Proposer
 	m        *placement.Map
 	q        *request
 
-	moved events.Answer // what stood under the old key
-	done  events.Answer // to the write of the new one; without a status: there was none yet
+	moved events.Answer // the record of the old key
+	done  events.Answer // the reply, once the new key is written; no status before
 }
 
-// checkRename refuses a rename to a key that other nodes own.
+// checkRename returns an error unless both keys have the same owners.
 func checkRename(m *placement.Map, r *events.Request) error {
 	if err := events.CheckKey(r.Other); err != nil {
 		return err
@@ -35,12 +34,12 @@ func checkRename(m *placement.Map, r *events.Request) error {
 		events.ErrRefused, r.Key, strings.Join(from, ", "), r.Other, strings.Join(to, ", "))
 }
 
-// runLocally lets this node run a step.
+// runLocally queues a request at the local proposer.
 func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Answer)) {
 	n.proposer.enqueue(&request{op: op, r: r, deadline: n.q.deadline, reply: then})
 }
 
-// read finds out what is to be moved.
+// read reads the old key.
 func (n *rename) read() {
 	r := n.q.r
 	if !r.Old {
@@ -49,19 +48,19 @@ func (n *rename) read() {
 	n.runLocally(events.OpUpdate, r, n.write)
 }
 
-// write writes the new key, if there is something to be moved.
-func (n *rename) write(stands events.Answer) {
+// write writes the new key if the old one has a value.
+func (n *rename) write(base events.Answer) {
 	switch {
-	case stands.Status == events.StatusAbsent && n.done.Status != "": // by now somebody else has deleted it
+	case base.Status == events.StatusAbsent && n.done.Status != "": // another client has deleted it meanwhile
 		n.q.reply(n.done)
 		return
-	case stands.Status != events.StatusStored:
-		n.fail(stands)
+	case base.Status != events.StatusStored:
+		n.fail(base)
 		return
 	}
-	n.moved = stands
+	n.moved = base
 	to := n.m.NodeName(n.m.Owners(n.q.r.Other, nil)[0])
-	put := events.Request{Key: n.q.r.Other, Value: stands.Value, Expires: stands.Expires, Level: n.q.r.Level}
+	put := events.Request{Key: n.q.r.Other, Value: base.Value, Expires: base.Expires, Level: n.q.r.Level}
 	if to == n.proposer.Node.Name {
 		n.runLocally(events.OpPut, put, n.remove)
 		return
@@ -93,15 +92,14 @@ func (n *rename) removed(a events.Answer) {
 	switch a.Status {
 	case events.StatusDeleted, events.StatusAbsent:
 		n.q.reply(n.done)
-	case events.StatusUnchanged: // it is to be moved as it is now
+	case events.StatusUnchanged: // move the new value instead
 		n.read()
 	default:
 		n.fail(a)
 	}
 }
 
-// fail answers why it went no further: once the new key was written nobody can say that
-// nothing was done.
+// fail replies with an error. Once the new key is written, the outcome is unknown.
 func (n *rename) fail(why events.Answer) {
 	if n.done.Status != "" {
 		why = n.proposer.Node.Refuse(fmt.Errorf("%w: %q was written, and %q may still be there: %s",

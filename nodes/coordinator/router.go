@@ -14,18 +14,18 @@ import (
 	"dht/nodes"
 )
 
-// router leads to the nodes by name, and knows who of them is silent. Safe for concurrent use.
+// router holds a send queue and a health estimate for each node. It is safe for concurrent use.
 type router struct {
 	self  string
 	clock *events.Clock
 	start time.Time
 	peer  func(name string) Peer
 	after func(d time.Duration, f func()) (stop func() bool)
-	known func() []string // the nodes that may be asked
+	known func() []string // returns the names of all members
 	cork  cork
 
-	mu    sync.Mutex                       // held while nodes change
-	nodes atomic.Pointer[map[string]*node] // which itself never does
+	mu    sync.Mutex                       // serializes changes of nodes
+	nodes atomic.Pointer[map[string]*node] // copied on write
 }
 
 func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
@@ -35,7 +35,7 @@ func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
 	return r
 }
 
-// node is the one called name.
+// node returns the named node, adding it if necessary.
 func (r *router) node(name string) *node {
 	if n := (*r.nodes.Load())[name]; n != nil {
 		return n
@@ -43,7 +43,7 @@ func (r *router) node(name string) *node {
 	return r.add(name)
 }
 
-// add makes a node known, and forgets who has left the cluster.
+// add adds a node, and drops those that have left the cluster.
 func (r *router) add(name string) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,7 +61,7 @@ func (r *router) add(name string) *node {
 	return n
 }
 
-// health is how a node answers at the moment.
+// health returns the current health of the named node.
 func (r *router) health(name string) peerHealth {
 	if n := (*r.nodes.Load())[name]; n != nil {
 		return peerHealth(n.health.Load())
@@ -69,56 +69,55 @@ func (r *router) health(name string) peerHealth {
 	return healthy
 }
 
-// peerHealth says how long a node has not answered what takes no time.
+// peerHealth grades how long a node has left a quick request unanswered.
 type peerHealth int32
 
 const (
 	healthy      peerHealth = iota
-	slow                    // for so long that reads turn to other nodes
-	unresponsive            // and writes that have yet to be sent
+	slow                    // reads fail over to other nodes
+	unresponsive            // unsent writes fail over too
 )
 
-// failsOver reports whether requests of a kind turn to other nodes.
+// failsOver reports whether requests of kind k go to other nodes.
 func (s peerHealth) failsOver(k kind) bool {
 	return s == unresponsive || s == slow && k != kindWrite && k != kindRaw
 }
 
-// node is one that may be asked, whatever cluster maps it is in.
+// node is a member of the current map or of an earlier one.
 type node struct {
 	name   string
 	router *router
 	peer   Peer
 	queues [kinds]queue
-	writes *semaphore.Weighted // room for those that it has waiting, of all batches
+	writes *semaphore.Weighted // limits the writes that all batches have waiting there
 
-	health         atomic.Int32 // see [peerHealth]
-	lastAnswer     atomic.Int64 // when it has answered: nanoseconds since the router has begun
-	lastLateAnswer atomic.Int64 // the same, when an answer came late
-	roundTrip      atomic.Int64 // nanoseconds that it takes to answer what takes no time
+	health         atomic.Int32 // a peerHealth
+	lastAnswer     atomic.Int64 // nanoseconds since router.start
+	lastLateAnswer atomic.Int64 // likewise, of the last answer that exceeded the hedge delay
+	roundTrip      atomic.Int64 // moving average of quick requests, in nanoseconds
 
 	mu        sync.Mutex    // guards what follows
-	probes    []func(error) // who waits for whether it is there
-	notifying bool          // they are just told
+	probes    []func(error) // callbacks that wait for the result of a probe
+	notifying bool          // the callbacks are being called
 }
 
-// send asks the node for one request.
+// send queues one request for the node.
 func (n *node) send(e *entry) { n.queues[kindOf(e.op, &e.request)].send(e) }
 
 const (
 	minHedgeDelay = 50 * time.Millisecond
 	maxHedgeDelay = time.Second
-	// everyMatchHedgeDelay is how long an owner may take where each rule acts alone: without its answer a get may miss what
-	// is newest.
+	// everyMatchHedgeDelay is longer because at every-match a get may miss the newest value without that owner's
+	// answer.
 	everyMatchHedgeDelay = 250 * time.Millisecond
 )
 
-// hedgeDelay is how long the node may take before others are asked: where answers usually take
-// long, over a slow link or with long values, more than elsewhere.
+// hedgeDelay returns how long to wait for the node before trying others. It grows with the usual round trip.
 func (n *node) hedgeDelay() time.Duration {
 	return min(max(minHedgeDelay, 4*time.Duration(n.roundTrip.Load())), maxHedgeDelay)
 }
 
-// recordAnswer notes that a message of that kind was answered, or will not be: then it may be tried again.
+// recordAnswer notes that a message was answered or has failed. Either way the node may be tried again.
 func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 	n.health.Store(int32(healthy))
 	if err == nil {
@@ -131,23 +130,23 @@ func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 	n.finishProbe(err)
 }
 
-// measure adds a round trip to the moving average. A pause of the node counts once, and as a short one: otherwise all
-// would wait longer for the node when it pauses again. A link that stays slow is learnt within a few round trips.
+// measure adds a round trip to the moving average. A pause of the node counts once and is capped, or everybody would
+// wait longer at its next pause. A link that stays slow is learned within a few round trips.
 func (n *node) measure(sent, answered time.Duration) {
 	if int64(sent) < n.lastLateAnswer.Load() {
 		return
 	}
 	took := answered - sent
-	if patience := n.hedgeDelay(); took > patience {
+	if delay := n.hedgeDelay(); took > delay {
 		n.lastLateAnswer.Store(int64(answered))
-		took = min(took, 2*patience)
+		took = min(took, 2*delay)
 	}
 	usually := n.roundTrip.Load()
 	n.roundTrip.Store(usually + (int64(took)-usually)/8)
 }
 
-// markUnresponsive notes that the node does not answer, and lets those turn to others who may. A lost node stays lost until it is
-// heard.
+// markUnresponsive lowers the node's health to at most the given level, and fails over the requests that can. Only an
+// answer or a failure restores the health.
 func (n *node) markUnresponsive(to peerHealth) {
 	to = max(to, peerHealth(n.health.Load()))
 	n.health.Store(int32(to))
@@ -159,14 +158,14 @@ func (n *node) markUnresponsive(to peerHealth) {
 	}
 }
 
-// isResponsive reports whether the node has answered just now, and is not known to be silent.
+// isResponsive reports whether the node is healthy and has answered within its hedge delay.
 func (n *node) isResponsive() bool {
 	since := n.router.clock.Now().Sub(n.router.start) - time.Duration(n.lastAnswer.Load())
 	return n.name == n.router.self || peerHealth(n.health.Load()) == healthy && since < n.hedgeDelay()
 }
 
-// probe calls then when the node is there, or with why it seems not to be: it is asked, unless it
-// has answered just now. Who comes first is told first.
+// probe calls then with nil once the node responds, or with the reason why it does not. It pings the node unless that
+// has just answered. Callbacks run in the order of the calls.
 func (n *node) probe(then func(error)) {
 	n.mu.Lock()
 	first := len(n.probes) == 0
@@ -182,7 +181,7 @@ func (n *node) probe(then func(error)) {
 	}
 }
 
-// finishProbe tells those who wait whether the node is there.
+// finishProbe calls the callbacks that wait for a probe.
 func (n *node) finishProbe(err error) {
 	n.mu.Lock()
 	if len(n.probes) == 0 || n.notifying {
@@ -200,33 +199,32 @@ func (n *node) finishProbe(err error) {
 	n.mu.Unlock()
 }
 
-// ping asks for something that takes no time.
+// ping sends a request that a node answers at once.
 func (n *node) ping() {
 	n.send(&entry{op: events.OpGet, request: nodes.Ping(), done: func(events.Answer, error) {}})
 }
 
-// queue leads to one node for requests of one kind, which share messages: a request goes
-// out at once when no message is under way, and joins the next one when one is. Requests
-// keep their order. Safe for concurrent use.
+// queue sends requests of one kind to one node, in order. A request is sent at once if few messages are in flight, and
+// otherwise joins the next message. It is safe for concurrent use.
 type queue struct {
 	node *node
 	kind kind
 
 	mu       sync.Mutex // guards what follows
-	sending  bool       // somebody is about to send the next message
-	inFlight []*message // without an answer
+	sending  bool       // a goroutine is in flush
+	inFlight []*message
 	waiting  []*entry
-	bytes    int // of what waits
+	bytes    int // of the waiting entries
 }
 
-// kind is what must not wait for requests of another one.
+// kind separates requests that must not wait for each other.
 type kind int
 
 const (
-	kindGet         kind = iota // answered from what the node has
-	kindCoordinated             // a get for which the node asks others
-	kindWrite                   // carried out in the order of asking
-	kindRaw                     // for a coordinator, about an intent that other requests may wait for
+	kindGet         kind = iota // answered from the node's store
+	kindCoordinated             // a get that the node coordinates
+	kindWrite                   // executed in order
+	kindRaw                     // about an intent that other requests may be waiting for
 	kindPrepare
 	kindAccept
 	kinds
@@ -248,26 +246,26 @@ func kindOf(op events.Op, r *events.Request) kind {
 	return kindGet
 }
 
-// isQuick reports whether a node answers at once, and so is silent if it does not.
+// isQuick reports whether a healthy node answers such requests at once.
 func (k kind) isQuick() bool { return k == kindGet || k == kindPrepare }
 
-// message is entries on their way.
+// message is a group of entries in flight.
 type message struct{ entries []*entry }
 
-// entry is one request and who wants the answer.
+// entry is one request and its callback.
 type entry struct {
 	op      events.Op
 	request events.Request
 	done    func(events.Answer, error)
-	// canFailOver says that another node can be asked instead: done hears of it as soon as this
-	// one is silent, unless it is a write that was sent.
+	// canFailOver reports that another node can serve the request. done is then called as soon as this node is slow,
+	// unless the request is a write that was sent.
 	canFailOver bool
-	onLate      func() // hears that this one is silent; its answer is still wanted. May be nil
-	alone       bool   // it has a message of its own
-	delivered   bool   // to done; guarded by the queue's mutex
+	onLate      func() // called if the node is slow, while the answer is still awaited; may be nil
+	alone       bool   // must not share a message
+	delivered   bool   // done was called; guarded by the queue's mutex
 }
 
-// size is how many bytes an entry takes, there and back.
+// size estimates the bytes of the request and its answer.
 func (e *entry) size() int {
 	size := len(e.request.Key) + len(e.request.Value) + entryOverhead
 	if e.request.Update == events.UpdateRead {
@@ -277,14 +275,14 @@ func (e *entry) size() int {
 }
 
 const (
-	maxInFlight     = 2        // messages to one node at once
-	maxSlowInFlight = 32       // where answers take long: each message waits for its slowest entry
-	maxWaiting      = 16_384   // requests that wait for one
-	maxWaitingBytes = 64 << 20 // their bytes
-	entryOverhead   = 128      // bytes of an entry beside key and value, about
+	maxInFlight     = 2      // messages per queue
+	maxSlowInFlight = 32     // for kinds that take long, since a message waits for its slowest entry
+	maxWaiting      = 16_384 // entries per queue
+	maxWaitingBytes = 64 << 20
+	entryOverhead   = 128 // approximate bytes besides key and value
 )
 
-// send asks for what e says, whose done is called once, maybe before send returns.
+// send queues e. Its done is called once, possibly before send returns.
 func (q *queue) send(e *entry) {
 	q.mu.Lock()
 	if e.canFailOver && peerHealth(q.node.health.Load()).failsOver(q.kind) {
@@ -309,7 +307,7 @@ func (q *queue) send(e *entry) {
 	}
 }
 
-// flush sends what may be sent now, one message after the other.
+// flush sends messages until the queue is empty or enough are in flight.
 func (q *queue) flush() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -325,14 +323,14 @@ func (q *queue) flush() {
 	q.sending = false
 }
 
-// next takes from what waits as much as one message may have, unless enough is under
-// way. mu must be held.
+// next removes the entries of the next message from the queue. It returns nil if there are none or too many messages
+// are in flight. The caller holds mu.
 func (q *queue) next() *message {
-	most := maxInFlight
+	limit := maxInFlight
 	if q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw {
-		most = maxSlowInFlight
+		limit = maxSlowInFlight
 	}
-	if len(q.inFlight) >= most || len(q.waiting) == 0 {
+	if len(q.inFlight) >= limit || len(q.waiting) == 0 {
 		return nil
 	}
 	first, n, bytes, values := q.waiting[0], 0, 0, 0
@@ -356,13 +354,13 @@ func (q *queue) next() *message {
 	return m
 }
 
-// transmit sends a message. What its answer gives rise to joins the next one.
+// transmit sends a message. The requests that its answers cause share the next messages.
 func (q *queue) transmit(m *message) {
 	reqs := make([]events.Request, len(m.entries))
 	for i, e := range m.entries {
 		reqs[i] = e.request
 	}
-	if q.kind == kindGet && len(reqs) > 1 { // what has no room is asked for again, alone
+	if q.kind == kindGet && len(reqs) > 1 { // omitted values are fetched separately
 		reqs[0].Limit = budgetUnit
 	}
 	n, sent := q.node, q.node.router.clock.Now()
@@ -376,7 +374,7 @@ func (q *queue) transmit(m *message) {
 	})
 }
 
-// finish notes that a message is over, and says which entries still want an answer.
+// finish removes a message from those in flight, and reports which entries still await an answer.
 func (q *queue) finish(m *message) (wanted []bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -388,7 +386,7 @@ func (q *queue) finish(m *message) (wanted []bool) {
 	return wanted
 }
 
-// deliver hands each entry its answer that wants one.
+// deliver passes the answers to the entries that await them.
 func (m *message) deliver(wanted []bool, answers []events.Answer, err error) {
 	for i, e := range m.entries {
 		switch {
@@ -401,23 +399,24 @@ func (m *message) deliver(wanted []bool, answers []events.Answer, err error) {
 	}
 }
 
-// startTimer looks after a message that has no answer in time, for the first time or again.
+// startTimer lowers the node's health if m is not answered within the hedge delay. times counts the delays that have
+// begun.
 func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() bool) {
 	n := q.node
 	if n.name == n.router.self {
 		return func() bool { return true }
 	}
-	patience := n.hedgeDelay()
-	return n.router.after(patience, func() {
+	delay := n.hedgeDelay()
+	return n.router.after(delay, func() {
 		q.mu.Lock()
 		isUnder := slices.Contains(q.inFlight, m)
 		q.mu.Unlock()
 		now := n.router.clock.Now()
 		switch {
 		case !isUnder:
-		case now.Sub(since) > 3*patience/2: // this process was held up itself, and may have the answer
+		case now.Sub(since) > 3*delay/2: // this process was stalled, and the answer may be waiting
 			q.startTimer(m, now, times)
-		case !q.kind.isQuick(): // a write takes as long as a disk; is the node there?
+		case !q.kind.isQuick(): // a write waits for a disk, so check the node with a ping
 			n.ping()
 		case times == 1:
 			n.markUnresponsive(slow)
@@ -428,8 +427,8 @@ func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() 
 	})
 }
 
-// reportLate tells who has asked for e that the node is silent, for which e has waited so long. Any other owner can
-// give a promise instead. A get where each rule acts alone waits longer, because it may miss the newest value.
+// reportLate calls e.onLate, unless e is answered first. A prepare is reported at once, since any other owner can
+// promise instead. An every-match get waits longer, because it may miss the newest value.
 func (q *queue) reportLate(e *entry, waited time.Duration) {
 	after := everyMatchHedgeDelay - waited
 	if q.kind == kindPrepare {
@@ -445,7 +444,7 @@ func (q *queue) reportLate(e *entry, waited time.Duration) {
 	})
 }
 
-// failOver lets those turn to other nodes who may. A write that was sent is never sent again.
+// failOver fails the entries that can go to another node. A write that was sent is never among them.
 func (q *queue) failOver(s peerHealth) {
 	if !s.failsOver(q.kind) {
 		return
@@ -487,15 +486,15 @@ func (q *queue) failOver(s peerHealth) {
 	}
 }
 
-// cork holds back requests while several are made in one go, so that they share messages. Safe
-// for concurrent use; the zero value holds nothing.
+// cork delays sending while several requests are being made, so that they share messages. It is safe for concurrent
+// use, and the zero value is ready.
 type cork struct {
 	mu     sync.Mutex // guards what follows
-	held   int        // how many go on making requests
-	queues []*queue   // in which some wait
+	held   int        // number of calls of during
+	queues []*queue   // to be flushed
 }
 
-// during lets what f asks for share messages, which leave when f has returned.
+// during calls f, and sends the requests that it has made when it returns.
 func (c *cork) during(f func()) {
 	c.mu.Lock()
 	c.held++
@@ -511,7 +510,7 @@ func (c *cork) during(f func()) {
 	}
 }
 
-// holds reports whether what waits in q, whose mutex is held, leaves later.
+// holds reports whether q is corked, and if so arranges to flush it. The caller holds q.mu.
 func (c *cork) holds(q *queue) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
