@@ -24,7 +24,8 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 		return events.Record{}, a, err
 	case op == events.OpPut, op == events.OpDelete:
 		next, a.Status = overwrite(op, r, v, current.Live(now))
-		if a.Version = v; a.Status == events.StatusAbsent {
+		a.Version = v
+		if a.Status == events.StatusAbsent {
 			next, a.Version = events.Record{}, current.Version
 		}
 		return next, a, nil

@@ -9,12 +9,13 @@ import (
 	"dht/nodes/members"
 )
 
-// WatermarkLead is how far [Store.ExpiryWatermark] may be ahead of the latest time that was passed to [Store.AdvanceExpiryWatermark].
+// WatermarkLead is how far [Store.ExpiryWatermark] may be ahead of the latest time that was passed to
+// [Store.AdvanceExpiryWatermark].
 const WatermarkLead = time.Second
 
-// StartExpiryClock starts the expiry clock; see [events.Calendar]. Call it after the other nodes had time to answer, and wait for
-// the returned duration before serving: the previous process may have reported values as expired that are only about to
-// expire by this clock. Setting the clock ahead instead would cut all other TTLs short.
+// StartExpiryClock starts the expiry clock; see [events.Calendar]. Call it after the other nodes had time to answer,
+// and wait for the returned duration before serving: the previous process may have reported values as expired that are
+// only about to expire by this clock. Setting the clock ahead instead would cut all other TTLs short.
 //
 // With several copies, a node that has heard no other only estimates the date, and begins when it hears one.
 func (n *Node) StartExpiryClock() (wait time.Duration) {
@@ -60,7 +61,8 @@ func startingDate(peers []members.PeerClocks, wall, floor time.Time) time.Time {
 	var running []candidate
 	walls := []candidate{{date: wall}}
 	for _, p := range peers {
-		if walls = append(walls, candidate{p.Wall, p.Delay}); !p.Date.IsZero() {
+		walls = append(walls, candidate{p.Wall, p.Delay})
+		if !p.Date.IsZero() {
 			running = append(running, candidate{p.Date, p.Delay})
 		}
 	}
@@ -89,7 +91,8 @@ func startingDate(peers []members.PeerClocks, wall, floor time.Time) time.Time {
 func catchUp(peers []members.PeerClocks, date time.Time, nodes int) (reached, latest time.Time) {
 	all, witnesses := []time.Time{date}, []time.Time{date}
 	for _, p := range peers {
-		if all = append(all, p.Date); p.Witness {
+		all = append(all, p.Date)
+		if p.Witness {
 			witnesses = append(witnesses, p.Date)
 		}
 	}

@@ -27,7 +27,8 @@ func (n *Node) Heartbeat() events.Beat {
 	n.savePeers(now)
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
-		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil, Time: now.UnixMilli(), Date: n.reportedExpiryTime()}
+		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,
+		Time: now.UnixMilli(), Date: n.reportedExpiryTime()}
 }
 
 // HandleHeartbeat processes a heartbeat. It reports whether the sender's [events.Info] should be requested; see

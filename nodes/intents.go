@@ -54,7 +54,8 @@ func (n *Node) StaleIntents() (stale [][]byte) {
 	}
 	for keys := range slices.Chunk(n.intents.removeUpTo(limit), scanPage) {
 		n.Store.GetAll(keys, func(int, int) bool { return false }, func(i int, r events.Record, _ error) {
-			if r.Key = keys[i]; r.IsIntent() {
+			r.Key = keys[i]
+			if r.IsIntent() {
 				stale = append(stale, r.Key)
 				n.noteIntent(&r)
 			}

@@ -194,7 +194,8 @@ func New(o Options) (*Node, error) {
 	if err := n.initOrigin(); err != nil {
 		return nil, err
 	}
-	if n.refilling.Store(o.Map.Copies() > 1 && o.Store.IsNew()); !n.Refilling() && o.Store.IsNew() {
+	n.refilling.Store(o.Map.Copies() > 1 && o.Store.IsNew())
+	if !n.Refilling() && o.Store.IsNew() {
 		if err := o.Store.MarkFilled(); err != nil { // there are no other copies to refill from
 			return nil, fmt.Errorf("begin the records of %s: %w", o.Name, err)
 		}

@@ -32,7 +32,8 @@ func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	now := n.Clock.Now()
 	if conflict := n.members.Conflict(info); conflict != nil {
 		n.AdoptNewerMap(info)
-		switch conflict = n.members.Conflict(info); { // the node may have adopted the map by now
+		conflict = n.members.Conflict(info) // the node may have adopted the map by now
+		switch {
 		case conflict == nil:
 		case errors.Is(conflict, members.ErrOlder):
 			return conflict
@@ -116,7 +117,8 @@ func (n *Node) adopt(info events.Info) error {
 		return nil
 	}
 	why := err.Error()
-	if n.adoptErr.Store(&why); errors.Is(err, members.ErrOlder) {
+	n.adoptErr.Store(&why)
+	if errors.Is(err, members.ErrOlder) {
 		select {
 		case n.obsolete <- err:
 		default:

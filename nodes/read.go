@@ -102,7 +102,8 @@ func (g *reading) wantValue(k, size int) bool {
 	if g.reqs[q.entry].Head {
 		return false
 	}
-	if q.omitted = size > g.remaining; q.omitted {
+	q.omitted = size > g.remaining
+	if q.omitted {
 		return false
 	}
 	g.remaining -= size
@@ -290,7 +291,8 @@ func (n *snapshot) countKeys(r *events.Request) events.Answer {
 // fitting returns how many keys fit into space bytes when encoded.
 func fitting(keys []events.KeyInfo, space int) int {
 	for i, k := range keys {
-		if space -= events.ListedSize(k.Key); space < 0 {
+		space -= events.ListedSize(k.Key)
+		if space < 0 {
 			return i
 		}
 	}

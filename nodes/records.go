@@ -39,7 +39,8 @@ func (n *Node) Walk(after, upTo []byte, limit int, owned func(owners []int) bool
 			}
 			last = r.Key
 		}
-		if more = left; !left || len(records) == 0 {
+		more = left
+		if !left || len(records) == 0 {
 			return last, false, nil
 		}
 	}
@@ -168,7 +169,8 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 		if record.Version.Compare(r.Version) <= 0 {
 			return true
 		}
-		if space -= events.ListedSize(record.Key) + recordStatus; space < 0 {
+		space -= events.ListedSize(record.Key) + recordStatus
+		if space < 0 {
 			return false
 		}
 		answers = append(answers, head(record))

@@ -92,7 +92,8 @@ func (n *snapshot) countRecords(rest func() error) error {
 			}
 			after = records[i].Key
 		}
-		if more = left && len(records) > 0; more {
+		more = left && len(records) > 0
+		if more {
 			err = rest()
 		}
 		if err != nil {

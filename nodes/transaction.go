@@ -74,7 +74,8 @@ func (b *batch) prepareUpdate(i int, u *events.Request, current *events.Record) 
 		}
 		return false
 	}
-	if a.Status = events.StatusStored; u.Update != events.UpdateRead {
+	a.Status = events.StatusStored
+	if u.Update != events.UpdateRead {
 		u.Version, ok = b.stamp(i, current)
 		return ok
 	}

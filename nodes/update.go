@@ -166,7 +166,8 @@ func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *
 		return false
 	}
 	if !r.AlsoAsked && r.Update != events.UpdateInstall {
-		if a.AlsoAsk = n.members.View().AlsoAsk(r.Key); len(a.AlsoAsk) > 0 {
+		a.AlsoAsk = n.members.View().AlsoAsk(r.Key)
+		if len(a.AlsoAsk) > 0 {
 			a.Status = events.StatusAbsent
 			return false
 		}
@@ -323,7 +324,8 @@ func (b *batch) rename(i int, r *events.Request) {
 		return events.Record{}, false
 	}
 	write := func(current events.Record) (events.Record, bool) {
-		if done = done && !b.refuseIfLocked(&b.answers[i], r, &current); done {
+		done = done && !b.refuseIfLocked(&b.answers[i], r, &current)
+		if done {
 			moved.Version, done = b.stamp(i, &current)
 		}
 		if done {

@@ -155,7 +155,8 @@ func later(v, w events.Version) events.Version {
 // deferToCoordinator answers a write that another node coordinates.
 func (n *snapshot) deferToCoordinator(r *events.Request, owner int) events.Answer {
 	a := n.answer(events.StatusLeft)
-	if a.Owner, a.To = owner, r.To; a.To == "" {
+	a.Owner, a.To = owner, r.To
+	if a.To == "" {
 		var buf [8]int
 		a.To = n.Map.NodeName(n.Map.Owners(r.Key, buf[:0])[0])
 	}

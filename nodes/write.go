@@ -132,7 +132,8 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 			return events.Record{}, false
 		}
 		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.findForDelete(a, r.Key, &current))
-		if a.Version, a.Status = version, status; status == events.StatusAbsent {
+		a.Version, a.Status = version, status
+		if status == events.StatusAbsent {
 			return next, len(a.AlsoAsk) > 0
 		}
 		b.written = append(b.written, written{next, r.ID})
@@ -177,7 +178,8 @@ func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *eve
 
 // recordWrite notes a write for the events. Intents and restored records cause none.
 func (b *batch) recordWrite(next *events.Record, r *events.Request, restored bool) {
-	if b.node.noteIntent(next); !next.IsIntent() && !restored {
+	b.node.noteIntent(next)
+	if !next.IsIntent() && !restored {
 		b.written = append(b.written, written{*next, r.ID})
 	}
 }

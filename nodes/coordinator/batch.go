@@ -189,7 +189,8 @@ func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 		}
 		if len(r.Other) > 0 {
 			b.orderWrite(maphash.Bytes(hashSeed, r.Other), false)
-			b.trackKey(trackedKey{hash: maphash.Bytes(hashSeed, r.Other), item: len(b.items), write: true, size: unknownSize})
+			b.trackKey(trackedKey{hash: maphash.Bytes(hashSeed, r.Other), item: len(b.items), write: true,
+				size: unknownSize})
 		}
 		q := batchItem{op: op, req: *r, n: 1}
 		asked := b.order(len(b.items), op, r, false)
@@ -310,7 +311,8 @@ func (g *group) complete(answers []events.Answer, err error) {
 	if !g.closed.CompareAndSwap(false, true) {
 		return
 	}
-	if g.answers = answers; err != nil {
+	g.answers = answers
+	if err != nil {
 		g.err = err
 		g.batch.failed.Store(true)
 	}
@@ -331,7 +333,8 @@ func (b *Batch) Wait() {
 			b.send(g)
 		}
 	}
-	for b.outstanding.Add(-1); b.outstanding.Load() > 0; {
+	b.outstanding.Add(-1)
+	for b.outstanding.Load() > 0 {
 		b.coord.Await(b.wake, b.hedgeDelay())
 		b.abandonLate()
 	}
@@ -366,7 +369,8 @@ func (b *Batch) Reset() {
 		}
 		clear(g.reqs)
 		clear(g.answerBuf[:min(len(g.answers), cap(g.answerBuf))])
-		*g = group{batch: b, reqs: g.reqs[:0], answerBuf: g.answerBuf, onLocal: g.onLocal, onReply: g.onReply, onAwait: g.onAwait}
+		*g = group{batch: b, reqs: g.reqs[:0], answerBuf: g.answerBuf,
+			onLocal: g.onLocal, onReply: g.onReply, onAwait: g.onAwait}
 		b.spare = append(b.spare, g)
 	}
 	clear(b.used)

@@ -63,8 +63,8 @@ const (
 
 func newDedupCache(o ProposerOptions) *dedupCache {
 	begun := o.Node.Clock.Now()
-	return &dedupCache{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now, incompleteUntil: begun.Add(dedupWindow),
-		young: generation{byID: map[string]*outcome{}, begun: begun}}
+	return &dedupCache{refuse: o.Node.Refuse, after: o.After, now: o.Node.Clock.Now,
+		incompleteUntil: begun.Add(dedupWindow), young: generation{byID: map[string]*outcome{}, begun: begun}}
 }
 
 // begin reports whether a message of n writes is to be executed. If so, the caller passes the answers to the returned
@@ -116,7 +116,8 @@ func (o *dedupCache) add(id string, n *outcome) {
 func (o *dedupCache) expire() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.rotate(); len(o.old.byID) > 0 {
+	o.rotate()
+	if len(o.old.byID) > 0 {
 		o.after(dedupWindow, o.expire)
 	} else {
 		o.timerSet = false
@@ -263,7 +264,8 @@ func (c *Proposer) Handover() []byte {
 				return nil
 			}
 			w := recentWrite{[]byte(id), events.AppendAnswers(nil, outcome.list()...)}
-			if size += len(w.ID) + len(w.Answers); size > maxHandoverBytes {
+			size += len(w.ID) + len(w.Answers)
+			if size > maxHandoverBytes {
 				return nil
 			}
 			recent = append(recent, w)

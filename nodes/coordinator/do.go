@@ -34,7 +34,8 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 
 func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Duration,
 	reply func(events.Answer, error)) *pending {
-	if r.Left = min(within, maxTimeout).Milliseconds(); within <= 0 {
+	r.Left = min(within, maxTimeout).Milliseconds()
+	if within <= 0 {
 		within = c.Timeout
 	}
 	within = min(within, maxTimeout)
@@ -82,7 +83,8 @@ func (p *pending) start() {
 	p.request.Map, p.request.To, p.need = p.m.ID(), "", 0
 	switch {
 	case p.m.Copies() <= 1:
-		if p.owners = p.m.Names(owners); len(owners) > 1 {
+		p.owners = p.m.Names(owners)
+		if len(owners) > 1 {
 			p.request.Key = bytes.Clone(p.request.Key) // a send may outlive the reply
 		}
 		p.sendToOwners(p.owners)
@@ -236,7 +238,8 @@ func (p *pending) agreed() (first *events.Answer) {
 		if !isFinal(&s.answer) || p.need > 0 && s.answer.HasEnded() || first != nil && s.answer.Under() != first.Under() {
 			return nil
 		}
-		if given++; first == nil || len(s.answer.Value) > len(first.Value) {
+		given++
+		if first == nil || len(s.answer.Value) > len(first.Value) {
 			first = &s.answer
 		}
 	}

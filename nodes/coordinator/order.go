@@ -52,7 +52,8 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	r.Update = events.UpdateRead
 	switch {
 	case r.Head:
-	case behind && size != unknownSize && (remote || size != maxNumberSize) && b.expectedBytes+size+sizeSlack <= maxOrderedReadBytes:
+	case behind && size != unknownSize && (remote || size != maxNumberSize) &&
+		b.expectedBytes+size+sizeSlack <= maxOrderedReadBytes:
 		r.Limit = size + sizeSlack
 		b.expectedBytes += r.Limit
 	case !remote && b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit):

@@ -111,7 +111,8 @@ func (b *Batch) decide(questions []*batchItem) {
 	done := make(chan struct{}, 1)
 	for _, q := range questions {
 		b.escalate(q, func(a events.Answer, err error) {
-			if q.decision = (&decision{a, err}); left.Add(-1) == 0 {
+			q.decision = (&decision{a, err})
+			if left.Add(-1) == 0 {
 				done <- struct{}{}
 			}
 		})
@@ -305,7 +306,8 @@ func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, e
 	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
 		switch {
 		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
-			if a = earlier.answer; r.Head {
+			a = earlier.answer
+			if r.Head {
 				a.Value, a.Bytes = nil, int64(len(a.Value))
 			}
 			return a, nil

@@ -110,7 +110,8 @@ func (r *proposal) prepare() {
 		r.fail(fmt.Errorf("%w: it has changed meanwhile", events.ErrStaleMap))
 		return
 	}
-	if r.useCurrentMap(); r.m.Copies() < 2 && !isMapKey(r.register.key) {
+	r.useCurrentMap()
+	if r.m.Copies() < 2 && !isMapKey(r.register.key) {
 		r.fail(r.unreplicatedError())
 		return
 	}
@@ -144,8 +145,10 @@ func (r *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 		if q.r.Update == events.UpdateRead && a.Status == events.StatusDeleted && write != a.Version {
 			a.Before = write
 		}
-		if answers[i] = a; err == nil && next.Known() {
-			if current, changes = next, true; !isBookkeeping(&q.r, &next) {
+		answers[i] = a
+		if err == nil && next.Known() {
+			current, changes = next, true
+			if !isBookkeeping(&q.r, &next) {
 				write = events.Version{}
 			}
 		}
@@ -153,7 +156,8 @@ func (r *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 	if !current.Live(now) {
 		current = events.Record{Version: current.Version, Deleted: true}
 	}
-	if r.current = (attempt{current, answers, write}); changes {
+	r.current = (attempt{current, answers, write})
+	if changes {
 		r.current.stamp(b)
 	}
 	return changes
@@ -385,7 +389,8 @@ const (
 // send starts a phase, and repeats it for the owners that do not answer.
 func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key, q.Map = r.register.key, r.m.ID()
-	r.message = phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(), needValue: r.needValue}
+	r.message = phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
+		needValue: r.needValue}
 	r.sends = 0
 	r.resend()
 }
@@ -406,7 +411,8 @@ func (r *proposal) resend() {
 	if short {
 		wait = downTimeout
 	}
-	if a.nodes = r.write.Missing(); r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
+	a.nodes = r.write.Missing()
+	if r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
 		a.nodes = r.minimalQuorum(a.nodes)
 	}
 	if a.op == events.OpAccept {

@@ -243,7 +243,8 @@ func (c *Proposer) release(g *register, requests []*request) {
 		c.waiting--
 		c.bytes -= len(q.r.Value)
 	}
-	if g.users -= len(requests); g.users > 0 {
+	g.users -= len(requests)
+	if g.users > 0 {
 		return
 	}
 	if !g.idle {
@@ -253,7 +254,8 @@ func (c *Proposer) release(g *register, requests []*request) {
 	for len(c.idle) > maxIdle {
 		last := c.idle[0]
 		c.idle[0], c.idle = nil, c.idle[1:]
-		if last.idle = false; last.users == 0 {
+		last.idle = false
+		if last.users == 0 {
 			delete(c.registers, string(last.key))
 		}
 	}
@@ -265,7 +267,8 @@ func (c *Proposer) send(node string, e *entry) {
 		c.router.node(node).send(e)
 		return
 	}
-	c.peer(node).Send(e.op, []events.Request{e.request}, func(answers []events.Answer, err error) { // a map vote cannot share a message
+	// A map vote cannot share a message.
+	c.peer(node).Send(e.op, []events.Request{e.request}, func(answers []events.Answer, err error) {
 		if err != nil {
 			e.done(events.Answer{}, err)
 			return
@@ -399,7 +402,8 @@ func (g *register) nextProposal() *proposal {
 		n++
 	}
 	requests := g.waiting[:n:n]
-	if g.waiting = g.waiting[n:]; len(g.waiting) == 0 {
+	g.waiting = g.waiting[n:]
+	if len(g.waiting) == 0 {
 		g.waiting = nil
 	}
 	return newProposal(g, requests)
@@ -446,7 +450,8 @@ func (g *register) requeue(r *proposal) {
 // mu.
 func (g *register) pause(v events.Version, now time.Time) {
 	b := &g.blocker
-	if b.paused = true; b.version != v {
+	b.paused = true
+	if b.version != v {
 		b.version, b.since = v, now
 	}
 	if now.Sub(b.since) >= resolveAfter {

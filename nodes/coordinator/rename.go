@@ -81,7 +81,8 @@ func (n *rename) remove(written events.Answer) {
 		return
 	}
 	n.done = n.moved
-	if n.done.Version = written.Version; !n.q.r.Old {
+	n.done.Version = written.Version
+	if !n.q.r.Old {
 		n.done.Value = nil
 	}
 	n.runLocally(events.OpUpdate, events.Request{Key: n.q.r.Key, Update: events.UpdateDelete, If: events.IfVersion,

@@ -346,7 +346,8 @@ func (q *queue) next() *message {
 		bytes += e.size()
 	}
 	m := &message{entries: q.waiting[:n:n]}
-	if q.waiting = q.waiting[n:]; len(q.waiting) == 0 {
+	q.waiting = q.waiting[n:]
+	if len(q.waiting) == 0 {
 		q.waiting = nil
 	}
 	q.bytes -= bytes

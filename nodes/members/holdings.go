@@ -72,7 +72,8 @@ func (h *holding) hear(newest, origin events.Version, refilling bool) {
 // hearHolding is [holding.hear] for a node that reports to be filling or not. The mutex is held.
 func (t *Table) hearHolding(name string, newest, origin events.Version, filling bool) {
 	h := t.holdings[name]
-	if h.hear(newest, origin, filling && t.View().Replicated()); h.newest.IsZero() {
+	h.hear(newest, origin, filling && t.View().Replicated())
+	if h.newest.IsZero() {
 		delete(t.holdings, name)
 		return
 	}
