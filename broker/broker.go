@@ -212,8 +212,24 @@ func (l *logger) hint() {
 }
 
 func (l *logger) Fatalf(format string, v ...any) {
+	fatal := fatalError{message: fmt.Sprintf(format, v...)}
+	for _, arg := range v {
+		if err, ok := arg.(error); ok {
+			fatal.cause = err
+		}
+	}
 	select {
-	case l.fatal <- fmt.Errorf(format, v...):
+	case l.fatal <- fatal:
 	default:
 	}
 }
+
+// fatalError is a fatal log message of the server. It matches the error among the message's arguments, if any. It has
+// no Unwrap method, so that callers which reword wrapped errors leave the message as it is.
+type fatalError struct {
+	message string
+	cause   error
+}
+
+func (e fatalError) Error() string        { return e.message }
+func (e fatalError) Is(target error) bool { return errors.Is(e.cause, target) }

@@ -20,6 +20,7 @@ func flagError(words []string) func(*cobra.Command, error) error {
 		var unknown *pflag.NotExistError
 		var missing *pflag.ValueRequiredError
 		var invalid *pflag.InvalidValueError
+		var syntax *pflag.InvalidSyntaxError
 		switch {
 		case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "":
 			return unknownShorthandError(cmd, words, unknown.GetSpecifiedShortnames())
@@ -29,9 +30,8 @@ func flagError(words []string) func(*cobra.Command, error) error {
 			return emptyFlagError(invalid.GetFlag())
 		case errors.As(err, &invalid):
 			return fmt.Errorf("%s %s: %s", longName(invalid.GetFlag()), invalid.GetValue(), valueHint(invalid.GetFlag()))
-		case errors.As(err, new(*pflag.InvalidSyntaxError)):
-			_, what, _ := strings.Cut(err.Error(), ": ")
-			return fmt.Errorf("%s is no flag", what)
+		case errors.As(err, &syntax):
+			return fmt.Errorf("%s is no flag", syntax.GetSpecifiedFlag())
 		}
 		return err
 	}

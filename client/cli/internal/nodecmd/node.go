@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -82,9 +82,12 @@ func Node(a *app.App) *cobra.Command {
 	return cmd
 }
 
+// wsaEADDRINUSE is what Windows returns instead of EADDRINUSE. No Unix error has this number.
+const wsaEADDRINUSE = syscall.Errno(10048)
+
 // adviseBusyPort suggests dht doctor if err is about a port that is in use.
 func adviseBusyPort(err error, node string) error {
-	if err == nil || !strings.Contains(err.Error(), "address already in use") {
+	if !errors.Is(err, syscall.EADDRINUSE) && !errors.Is(err, wsaEADDRINUSE) {
 		return err
 	}
 	return app.WithAdvice(err, "dht doctor "+node+" looks at all its ports")
