@@ -20,7 +20,7 @@ import (
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
-	"dht/nodes/tcp"
+	"dht/nodes/redis/redistest"
 )
 
 // overTCP is a cluster without a bus.
@@ -28,12 +28,12 @@ type overTCP struct {
 	*nodetest.Cluster
 	t       *testing.T
 	peers   map[string]string
-	servers map[string]*tcp.Server
+	servers map[string]*redistest.Server
 }
 
 func newOverTCP(t *testing.T, law events.Cluster) *overTCP {
 	t.Helper()
-	c := &overTCP{nodetest.NewCluster(t, law), t, map[string]string{}, map[string]*tcp.Server{}}
+	c := &overTCP{nodetest.NewCluster(t, law), t, map[string]string{}, map[string]*redistest.Server{}}
 	for _, name := range c.Map.Names(nil) {
 		c.peers[name] = needs.Addr(t)
 	}
@@ -58,17 +58,17 @@ func newOverTCP(t *testing.T, law events.Cluster) *overTCP {
 
 func (c *overTCP) start(name string) {
 	c.t.Helper()
-	c.startWith(name, tcp.Options{Peers: c.peers, Meet: true})
+	c.startWith(name, redistest.Options{Peers: c.peers, Meet: true})
 }
 
-func (c *overTCP) startWith(name string, o tcp.Options) {
+func (c *overTCP) startWith(name string, o redistest.Options) {
 	c.t.Helper()
 	l, err := net.Listen("tcp", c.peers[name])
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return c.servers[name].Peer(other) })
-	c.servers[name] = tcp.New(l, c.Nodes[name], o)
+	c.servers[name] = redistest.New(l, c.Nodes[name], o)
 	c.servers[name].Serve()
 }
 
@@ -152,7 +152,7 @@ func TestTCP_StatusWithoutRoutes(t *testing.T) {
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	c.servers["mac"].Close()
-	var mac atomic.Pointer[tcp.Server] // the others may ask before it is known here
+	var mac atomic.Pointer[redistest.Server] // the others may ask before it is known here
 	c.Nodes["mac"].Links = func() (links []events.Link) {
 		if s := mac.Load(); s != nil {
 			links = s.Links()
@@ -162,7 +162,7 @@ func TestTCP_StatusWithoutRoutes(t *testing.T) {
 		}
 		return links
 	}
-	c.startWith("mac", tcp.Options{Peers: c.peers})
+	c.startWith("mac", redistest.Options{Peers: c.peers})
 	mac.Store(c.servers["mac"])
 	status, err := c.client("mac", client.Options{Timeout: time.Minute}).Status(t.Context())
 	if err != nil {
@@ -299,7 +299,7 @@ func (c *overTCP) behindAValve(timeout time.Duration) (open func()) {
 		}
 	})
 	c.servers["mac"].Close()
-	c.startWith("mac", tcp.Options{Timeout: timeout, Peers: map[string]string{"linux": l.Addr().String(), "android": c.peers["android"]}})
+	c.startWith("mac", redistest.Options{Timeout: timeout, Peers: map[string]string{"linux": l.Addr().String(), "android": c.peers["android"]}})
 	c.t.Cleanup(func() { open(); l.Close(); c.servers["mac"].Close(); wait.Wait() })
 	return open
 }
@@ -432,7 +432,7 @@ func TestTCP_ReadsAreSentAgain(t *testing.T) {
 	}
 	defer cl.Close()
 	c.servers["mac"].Close() // and with it connection 1
-	c.startWith("mac", tcp.Options{Peers: c.peers})
+	c.startWith("mac", redistest.Options{Peers: c.peers})
 	if _, err := cl.Get(t.Context(), []byte("l1")); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("a get whose connections were cut off: %v", err)
 	}

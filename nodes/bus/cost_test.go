@@ -27,8 +27,8 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/placement"
+	"dht/nodes/redis/redistest"
 	"dht/nodes/store"
-	"dht/nodes/tcp"
 )
 
 // BenchmarkCost measures what events cost while nobody watches: puts per second
@@ -335,7 +335,7 @@ func (s spec) run(parts *closers) (p process, err error) {
 	if err != nil {
 		return p, err
 	}
-	direct := tcp.New(listener, node, tcp.Options{})
+	direct := redistest.New(listener, node, redistest.Options{})
 	*parts = append(*parts, direct.Close)
 	direct.Serve()
 	p.TCP = direct.Addr().String()

@@ -89,7 +89,7 @@ func (h *hold) take(b []byte) (int, error) {
 	h.more = errno == 0 && !h.isLast()
 	switch {
 	case errno == syscall.EAGAIN:
-		return 0, errNothing
+		return 0, ErrNoData
 	case errno != 0:
 		return 0, os.NewSyscallError("recvmsg", errno)
 	case n == 0:

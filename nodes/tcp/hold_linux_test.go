@@ -25,7 +25,7 @@ func TestHold_EndBehindTheLastBytes(t *testing.T) {
 		b := make([]byte, 16)
 		n, err := near.Read(b)
 		got += string(b[:n])
-		if errors.Is(err, errNothing) && got == "" {
+		if errors.Is(err, ErrNoData) && got == "" {
 			err = sendWithEnd(far.(*net.TCPConn), "last")
 		}
 		ended = err

@@ -36,7 +36,7 @@ type Peer interface {
 
 // peer is another node, over TCP or, as long as no address of it is known, elsewhere.
 type peer struct {
-	server    *Server
+	pool      *Pool
 	name      string
 	addr      string // as the cluster file says; empty where it does not
 	elsewhere Peer   // nil: there is no other way
@@ -50,11 +50,11 @@ type peer struct {
 	why  string     // it cannot be reached; empty when it can, or nobody has tried
 }
 
-func newPeer(s *Server, name string) *peer {
-	p := &peer{server: s, name: name, addr: s.Peers[name],
+func newPeer(pl *Pool, name string) *peer {
+	p := &peer{pool: pl, name: name, addr: pl.Peers[name],
 		messages: sync.Pool{New: func() any { return new([]byte) }}}
-	if s.FallbackPeer != nil && p.addr == "" {
-		p.elsewhere = s.FallbackPeer(name)
+	if pl.FallbackPeer != nil && p.addr == "" {
+		p.elsewhere = pl.FallbackPeer(name)
 	}
 	return p
 }
@@ -75,7 +75,7 @@ func (r reply) Receive(text []byte, err error) { r(text, err) }
 // after send has returned.
 func (p *peer) send(op events.Op, message []byte, within time.Duration, done reply) {
 	if within <= 0 {
-		within = p.server.Timeout
+		within = p.pool.Timeout
 	}
 	r := mux.Request{Op: op, Message: message, Until: time.Now().Add(within)}
 	for again := true; ; again = false { // once more where the connection has ended just now
@@ -111,7 +111,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	within := time.Duration(0)
 	for i := range reqs {
 		if reqs[i].Left <= 0 {
-			reqs[i].Left = p.server.Timeout.Milliseconds()
+			reqs[i].Left = p.pool.Timeout.Milliseconds()
 		}
 		within = max(within, time.Duration(reqs[i].Left)*time.Millisecond)
 	}
@@ -135,7 +135,7 @@ func (p *peer) Forward(op events.Op, message []byte, within time.Duration, done 
 		p.elsewhere.Forward(op, message, within, done)
 		return
 	}
-	within = max(within, p.server.Timeout)
+	within = max(within, p.pool.Timeout)
 	p.send(op, message, within, func(text []byte, err error) { done(bytes.Clone(text), noAnswer(err)) })
 }
 
@@ -157,31 +157,31 @@ func (p *peer) connection() (*mux.Conn, error) {
 		return p.conn, nil
 	case !listens:
 		return nil, errors.New("the cluster file gives it no tcp address")
-	case p.server.ctx.Err() != nil:
+	case p.pool.ctx.Err() != nil:
 		return nil, errClosing
 	}
 	conn := mux.New()
 	p.conn = conn
-	p.server.wait.Go(func() { p.run(conn) })
+	p.pool.wait.Go(func() { p.run(conn) })
 	return conn, nil
 }
 
 // run makes a connection and serves it until it fails or the server closes.
 func (p *peer) run(conn *mux.Conn) {
-	defer context.AfterFunc(p.server.ctx, func() { conn.Fail(errClosing) })()
+	defer context.AfterFunc(p.pool.ctx, func() { conn.Fail(errClosing) })()
 	defer p.lost(conn)
-	clock := p.server.node.Clock
+	clock := p.pool.node.Clock
 	begun := clock.Now()
 	wire, ordered, err := p.connect()
 	for errors.Is(err, os.ErrDeadlineExceeded) && conn.Waits() { // somebody has more time than usual
 		wire, ordered, err = p.connect()
 	}
-	if p.server.ctx.Err() == nil && !p.mayBeStarting(err) {
+	if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
 		p.note(err)
 	}
 	if err != nil {
 		if errors.Is(err, syscall.ECONNREFUSED) {
-			p.server.node.Members().Gone(p.name, begun, clock.Now())
+			p.pool.node.Members().Gone(p.name, begun, clock.Now())
 		}
 		p.link.failed.Store(true)
 		conn.Fail(err)
@@ -191,7 +191,7 @@ func (p *peer) run(conn *mux.Conn) {
 	_ = conn.Run(wire, ordered)
 	p.link.end()
 	select {
-	case p.server.lost <- struct{}{}:
+	case p.pool.lost <- struct{}{}:
 	default:
 	}
 }
@@ -238,16 +238,16 @@ func (p *peer) note(err error) {
 	switch {
 	case why == before:
 	case why == "":
-		p.server.Logger.Info("reached a node again", "node", p.name, "addr", at)
+		p.pool.Logger.Info("reached a node again", "node", p.name, "addr", at)
 	default:
-		p.server.Logger.Warn("cannot reach a node", "node", p.name, "addr", p.addr, "err", err)
+		p.pool.Logger.Warn("cannot reach a node", "node", p.name, "addr", p.addr, "err", err)
 	}
 }
 
 // connect reaches the peer at one of its addresses. One where nobody answers leaves time
 // for the others.
 func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
-	ctx, cancel := context.WithTimeout(p.server.ctx, p.server.Timeout)
+	ctx, cancel := context.WithTimeout(p.pool.ctx, p.pool.Timeout)
 	defer cancel()
 	addrs := p.addresses()
 	until, _ := ctx.Deadline()
@@ -275,9 +275,9 @@ func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
 func (p *peer) addresses() (list []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := []string{p.at, p.addr, p.server.address(p.name)}
+	all := []string{p.at, p.addr, p.pool.address(p.name)}
 	if p.why != "" {
-		all = append(all, p.server.seen(p.name))
+		all = append(all, p.pool.seen(p.name))
 	}
 	for _, addr := range all {
 		if addr != "" && !slices.Contains(list, addr) {
@@ -309,10 +309,10 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 
 // encrypted is conn where nodes speak TLS with each other: another node at its end has shown its certificate.
 func (p *peer) encrypted(ctx context.Context, conn net.Conn) (net.Conn, error) {
-	if p.server.Dial == nil {
+	if p.pool.Dial == nil {
 		return conn, nil
 	}
-	encrypted := tls.Client(wrapRawSocket(conn), p.server.Dial)
+	encrypted := tls.Client(wrapRawSocket(conn), p.pool.Dial)
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
@@ -332,7 +332,7 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	if err := p.admit(reply); err != nil {
 		return false, err
 	}
-	hello := p.server.hello(p.name, "")
+	hello := p.pool.Hello(p.name, "")
 	hello.Numbered = true
 	answer, err := hello.Greet(conn)
 	return !answer.Numbered, err
@@ -348,13 +348,13 @@ func (p *peer) admit(reply resp.Reply) error {
 		return err
 	}
 	// Somebody else's node there is no reason to stop: this peer is not reached.
-	if cluster := p.server.node.Map().Name(); info.Node != p.name || info.Cluster.Name != cluster {
+	if cluster := p.pool.node.Map().Name(); info.Node != p.name || info.Cluster.Name != cluster {
 		return fmt.Errorf("%w: it is node %q of cluster %q, not %q of %q",
 			events.ErrConfig, info.Node, info.Cluster.Name, p.name, cluster)
 	}
-	if err := p.server.heard(info); err != nil {
+	if err := p.pool.handleInfo(info); err != nil {
 		return err
 	}
-	p.server.node.Members().Locate(info)
+	p.pool.node.Members().Locate(info)
 	return nil
 }

@@ -7,17 +7,44 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"dht/events"
+	"dht/nodes/access"
 	"dht/nodes/coordinator"
 	"dht/nodes/tcp/mux"
+	"dht/nodes/tcp/resp"
 )
 
-// requests serves a connection on which each request has a number, see package mux. Replies are
-// written when they are ready. The session's goroutine reads requests, and writes what is answered
-// at once; what is answered later is written by a goroutine that lives as long as there is something.
-type requests struct {
-	session *session
+// OpScript requests the script with a given SHA-1 from a peer. With an empty message it flushes the peer's scripts.
+const OpScript events.Op = "script"
+
+// Conn is an inbound connection, as its listener presents it to [Requests].
+type Conn interface {
+	// Write sends replies. It is never called concurrently.
+	Write(b []byte) error
+	// Close disconnects a client that no longer reads.
+	Close()
+	// User returns the authenticated user, which is nil in a cluster without users. ok is false once it is revoked.
+	User() (user *access.User, ok bool)
+	// Script answers [OpScript].
+	Script(sha []byte) []byte
+	// Observe is called with each request before it is executed, for monitoring.
+	Observe(op events.Op, message []byte)
+}
+
+// Requests serves an inbound connection on which each request has a number, see package mux.
+//
+// Invariants:
+//   - Every request gets exactly one reply, as soon as it is ready, so replies come in any order.
+//   - One goroutine writes at a time: the reader for immediate replies, and a short-lived one for later replies.
+//   - No request is read while too many replies are outstanding, which bounds the connection's memory.
+type Requests struct {
+	pool        *Pool
+	coordinator *coordinator.Coordinator
+	conn        Conn
+	in          *resp.Reader
+	fromPeer    bool
 
 	mu      sync.Mutex // guards what follows
 	changed sync.Cond  // something was answered, or written
@@ -32,31 +59,33 @@ type requests struct {
 }
 
 const (
-	maxRequests = 4096    // of one connection without a reply
-	maxReplies  = 4 << 20 // bytes of replies that are expected, or wait to be written: then nothing more is read
-	maxAnswer   = 1 << 20 // bytes of values in the answer to a message of several gets
-	firstGuess  = 16 << 10
+	maxRequests = 4096      // of one connection without a reply
+	maxReplies  = 4 << 20   // bytes of replies that are expected, or wait to be written: then nothing more is read
+	maxAnswer   = 1 << 20   // bytes of values in the answer to a message of several gets
+	firstGuess  = 16 << 10  // bytes of a reply, until some have been measured
+	flushAt     = 64 << 10  // bytes of replies that are written before more requests are read
+	maxKeepOut  = 256 << 10 // capacity above which a buffer is not reused
 )
 
-func newRequests(s *session) *requests {
-	r := &requests{session: s, usual: firstGuess}
+// NewRequests returns a server for the requests that arrive in in. Only a connection fromPeer, which has passed the
+// handshake as another node, may use the operations between nodes.
+func NewRequests(pool *Pool, c *coordinator.Coordinator, conn Conn, in *resp.Reader, fromPeer bool) *Requests {
+	r := &Requests{pool: pool, coordinator: c, conn: conn, in: in, fromPeer: fromPeer, usual: firstGuess}
 	r.changed.L = &r.mu
 	return r
 }
 
-// answer begins every request that has arrived. It reports whether more are to be read.
-func (r *requests) answer() (more bool) {
-	s := r.session
+// Serve starts every request that has been read, and reports whether there was any. An error is a protocol violation.
+func (r *Requests) Serve() (begun bool, failed error) {
 	r.mu.Lock()
 	mine := !r.writing
 	r.writing = true
 	r.mu.Unlock()
-	var begun bool
-	var failed error
-	for full := true; full && r.hasRoom(mine); {
-		s.server.coordinator.Coalesce(func() {
+
+	for full := true; full && r.awaitCapacity(mine); {
+		r.coordinator.Coalesce(func() {
 			for full = false; !full && failed == nil; begun = true {
-				args, ok, err := s.in.Next()
+				args, ok, err := r.in.Next()
 				if failed = err; !ok {
 					return
 				}
@@ -67,18 +96,12 @@ func (r *requests) answer() (more bool) {
 	if mine {
 		r.write(true)
 	}
-	if failed != nil {
-		s.server.Logger.Debug("connection ended", "client", s.conn.RemoteAddr(), "err", failed)
-		return false
-	}
-	s.in.Release()
-	s.setReadDeadline(begun)
-	return !s.quit && !r.isLost()
+	return begun, failed
 }
 
-// hasRoom waits until there is room for another request; it reports false when nobody takes replies any more. mine
+// awaitCapacity waits until there is room for another request; it reports false when nobody takes replies any more. mine
 // says that nobody else writes what was answered.
-func (r *requests) hasRoom(mine bool) bool {
+func (r *Requests) awaitCapacity(mine bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for !r.lost && (r.isFull() || mine && len(r.out) >= flushAt) {
@@ -97,18 +120,19 @@ func (r *requests) hasRoom(mine bool) bool {
 }
 
 // isFull reports whether replies have to be written before another request is read. mu must be held.
-func (r *requests) isFull() bool {
+func (r *Requests) isFull() bool {
 	return r.open >= maxRequests || len(r.out)+r.open*r.usual >= maxReplies
 }
 
-func (r *requests) isLost() bool {
+// Lost reports whether a write has failed, so that the connection must be closed.
+func (r *Requests) Lost() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.lost
 }
 
-// end waits until everything that was begun is answered.
-func (r *requests) end() {
+// Wait blocks until every request has been answered.
+func (r *Requests) Wait() {
 	r.mu.Lock()
 	for r.open > 0 {
 		r.changed.Wait()
@@ -118,7 +142,7 @@ func (r *requests) end() {
 }
 
 // begin begins one request, and reports whether replies go before the next one. An error ends the connection.
-func (r *requests) begin(args [][]byte) (full bool, err error) {
+func (r *Requests) begin(args [][]byte) (full bool, err error) {
 	number, q, err := mux.ParseRequest(args)
 	if err != nil {
 		return false, err
@@ -128,95 +152,91 @@ func (r *requests) begin(args [][]byte) (full bool, err error) {
 	full = r.isFull() || len(r.out) >= flushAt
 	r.mu.Unlock()
 	if err := r.do(number, &q); err != nil {
-		r.answered(number, r.session.server.node.Refuse(err))
+		r.answered(number, r.pool.node.Refuse(err))
 	}
 	return full, nil
 }
 
 // do has a request carried out. An error says that nothing was done.
-func (r *requests) do(number uint64, q *mux.Request) error {
-	s, node := r.session, r.session.server.node
-	s.revalidate()
+func (r *Requests) do(number uint64, q *mux.Request) error {
+	node := r.pool.node
+	user, authenticated := r.conn.User()
 	switch {
 	case q.Op == mux.OpPing:
 		r.reply(number, nil)
 		return nil
-	case !s.authenticated.Load():
+	case !authenticated:
 		return fmt.Errorf("%w: the user was removed, or changed", events.ErrRefused)
-	case q.Op == opBeat && s.peer:
-		s.server.hearBeat(q.Message)
+	case q.Op == OpBeat && r.fromPeer:
+		r.pool.HandleHeartbeat(q.Message)
 		r.reply(number, node.Heartbeat().Message())
 		return nil
-	case q.Op == opScript && s.peer:
-		r.reply(number, s.server.scripts.answer(q.Message))
+	case q.Op == OpScript && r.fromPeer:
+		r.reply(number, r.conn.Script(q.Message))
 		return nil
-	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(s.peer && q.Op.Peer()):
+	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(r.fromPeer && q.Op.Peer()):
 		return fmt.Errorf("%w: no operation %q", events.ErrBadRequest, q.Op)
 	}
 	q.Message = bytes.Clone(q.Message) // it is used until that is done
-	if s.server.monitors.watching.Load() != nil {
-		s.showMessage(&call{args: [][]byte{[]byte("DHT"), []byte(q.Op), q.Message}}, q.Op, q.Message)
-	}
+	r.conn.Observe(q.Op, q.Message)
 	p := r.newPending(number)
 	reqs, err := events.DecodeRequestsInto(p.reqs, q.Op, q.Message)
 	if p.reqs = reqs; err == nil {
-		err = s.user.Check(q.Op, reqs)
+		err = user.Check(q.Op, reqs)
 	}
 	if err != nil {
 		return err
 	}
-	return r.carry(p, q)
+	return r.dispatch(p, q, user)
 }
 
-// carry has a request that may be asked carried out by this node, or the one that it is for.
-func (r *requests) carry(p *pending, q *mux.Request) error {
-	s, server, number, reqs := r.session, r.session.server, p.number, p.reqs
+// dispatch has a request that may be asked carried out by this node, or the one that it is for.
+func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error {
+	pool, number, reqs := r.pool, p.number, p.reqs
 	op, node, message := q.Op, q.Node, q.Message // q stays on the stack
 	switch {
-	case q.Node != "" && q.Node != server.node.Name:
-		if !slices.Contains(server.others(), q.Node) {
+	case q.Node != "" && q.Node != pool.node.Name:
+		if !slices.Contains(pool.Others(), q.Node) {
 			return fmt.Errorf("%w: the map has no node %q", events.ErrBadRequest, q.Node)
 		}
-		user := s.user
 		message, err := user.CheckMessage(op, message) // a listing is narrowed to the user's keys
 		if err != nil {
 			return err
 		}
-		server.peer(q.Node).Forward(op, message, s.patience(message), func(text []byte, err error) {
+		pool.peer(q.Node).Forward(op, message, TimeLeft(message), func(text []byte, err error) {
 			if err != nil {
-				r.answered(number, server.node.Refuse(coordinator.NoAnswerError(node, op, err)))
+				r.answered(number, pool.node.Refuse(coordinator.NoAnswerError(node, op, err)))
 				return
 			}
 			r.reply(number, user.Redact(op, text))
 		})
 	case q.Op == events.OpInfo:
-		text, err := server.info()
+		text, err := pool.Info()
 		if err != nil {
 			return err
 		}
-		r.reply(number, s.user.Redact(op, text))
+		r.reply(number, user.Redact(op, text))
 	case q.Op == events.OpApply: // which takes as long as others take to agree
-		r.writer.Go(func() { r.answered(number, server.coordinator.Proposer.Apply(message)) })
-	case reqs[0].Outcome && !s.peer:
-		engine := server.coordinator
+		r.writer.Go(func() { r.answered(number, r.coordinator.Proposer.Apply(message)) })
+	case reqs[0].Outcome && !r.fromPeer:
 		if len(reqs) == 1 {
-			engine.DoOne(q.Op, reqs[0], p.replyOne)
+			r.coordinator.DoOne(q.Op, reqs[0], p.replyOne)
 			break
 		}
-		engine.DoAll(q.Op, reqs, nil, p.reply)
+		r.coordinator.DoAll(q.Op, reqs, nil, p.reply)
 	default:
 		if q.Op == events.OpGet && len(reqs) > 1 { // what has no room is asked for again, alone
 			reqs[0].Limit = min(cmp.Or(reqs[0].Limit, maxAnswer), maxAnswer)
 		}
 		p.answers = slices.Grow(p.answers, len(reqs))
-		server.coordinator.Proposer.DoUnbounded(q.Op, reqs, p.answers, p.reply)
+		r.coordinator.Proposer.DoUnbounded(q.Op, reqs, p.answers, p.reply)
 	}
 	return nil
 }
 
 // pending is a numbered request until it is answered. Its memory is used again.
 type pending struct {
-	requests *requests
+	requests *Requests
 	number   uint64
 	reqs     []events.Request
 	answers  []events.Answer // empty, for this node's own
@@ -224,8 +244,8 @@ type pending struct {
 	replyOne func(events.Answer)
 }
 
-func (r *requests) newPending(number uint64) *pending {
-	p, _ := r.session.server.pending.Get().(*pending)
+func (r *Requests) newPending(number uint64) *pending {
+	p, _ := r.pool.pending.Get().(*pending)
 	if p == nil {
 		p = &pending{}
 		p.reply, p.replyOne = p.end, func(a events.Answer) { p.end([]events.Answer{a}) }
@@ -240,28 +260,28 @@ func (p *pending) end(answers []events.Answer) {
 	clear(p.reqs)
 	clear(p.answers[:min(len(p.reqs), cap(p.answers))])
 	p.requests = nil
-	r.session.server.pending.Put(p)
+	r.pool.pending.Put(p)
 }
 
-func (r *requests) answered(number uint64, answers ...events.Answer) {
+func (r *Requests) answered(number uint64, answers ...events.Answer) {
 	r.mu.Lock()
 	r.message = events.AppendAnswers(r.message[:0], answers...)
 	r.replyLocked(number, r.message)
 }
 
-func (r *requests) reply(number uint64, message []byte) {
+func (r *Requests) reply(number uint64, message []byte) {
 	r.mu.Lock()
 	r.replyLocked(number, message)
 }
 
 // replyLocked queues a reply, and has it written. It releases mu.
-func (r *requests) replyLocked(number uint64, message []byte) {
+func (r *Requests) replyLocked(number uint64, message []byte) {
 	r.out = mux.AppendReply(r.out, number, message)
 	r.open--
 	r.usual += (len(message) - r.usual) / 8
 	if !r.writing {
 		r.writing = true
-		r.writer.Go(func() { // while mu is held: the session does not end before it is counted
+		r.writer.Go(func() { // while mu is held: the connection does not end before it is counted
 			runtime.Gosched() // what is answered together is written together
 			r.write(true)
 		})
@@ -271,23 +291,38 @@ func (r *requests) replyLocked(number uint64, message []byte) {
 }
 
 // write writes replies as long as there are any; last lets others write what comes afterwards.
-func (r *requests) write(last bool) {
+func (r *Requests) write(last bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.out) > 0 {
 		out := r.out
 		r.out = r.spare[:0]
 		r.mu.Unlock()
-		err := r.session.write(out)
+		err := r.conn.Write(out)
 		r.mu.Lock()
 		if r.spare = out; cap(out) > maxKeepOut {
 			r.spare = nil
 		}
 		if err != nil {
 			r.lost = true
-			_ = r.session.conn.Close()
+			r.conn.Close()
 		}
 		r.changed.Broadcast()
 	}
 	r.writing = !last
+}
+
+const (
+	maxTimeLeft = time.Minute            // that a sender may ask for
+	maxMargin   = 100 * time.Millisecond // by which a node gives up before the sender, so that the sender learns why
+)
+
+// TimeLeft returns slightly less than how long the sender of a message will wait, or 0 if it does not say.
+func TimeLeft(message []byte) time.Duration {
+	var r events.Request
+	if _, err := events.NextRequest(message, &r); err != nil || r.Left == 0 {
+		return 0
+	}
+	left := time.Duration(min(r.Left, maxTimeLeft.Milliseconds())) * time.Millisecond
+	return left - min(left/10, maxMargin)
 }

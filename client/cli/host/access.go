@@ -15,7 +15,6 @@ import (
 	"dht/configs/certs"
 	"dht/events"
 	"dht/nodes/access"
-	"dht/nodes/tcp"
 )
 
 // security is what protects a node from others.
@@ -124,13 +123,6 @@ func (n *Node) secureBroker(o *broker.Options) {
 	if n.users != nil {
 		o.Authenticate = n.authenticate
 	}
-}
-
-func (n *Node) secureTCP(o *tcp.Options) {
-	if n.certs != nil {
-		o.TLS, o.Dial = n.certs.Server(), n.certs.Client()
-	}
-	o.Users = n.users
 }
 
 func (n *Node) siteOptions() web.Options {

@@ -173,7 +173,7 @@ func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range before {
 		if !now[peer] {
 			n.log.Warn("the route to a peer is lost", "peer", peer)
-			if n.tcp == nil || !n.tcp.Beat(peer) { // over TCP it shows at once whether it lives
+			if n.pool == nil || !n.pool.Beat(peer) { // over TCP it shows at once whether it lives
 				// Not Gone: such a node is still asked, as it refuses at once. On the bus nobody refuses.
 				now := n.node.Clock.Now()
 				n.node.Members().Unanswered(peer, now, now)

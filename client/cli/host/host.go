@@ -27,6 +27,7 @@ import (
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
 	"dht/nodes/placement"
+	"dht/nodes/redis"
 	"dht/nodes/repair"
 	"dht/nodes/store"
 	"dht/nodes/tcp"
@@ -62,7 +63,8 @@ type Node struct {
 	conn      *nats.Conn     // nil without a bus
 	peers     *bus.Peers     // nil without a bus
 	bus       *bus.Server    // nil without a bus
-	tcp       *tcp.Server    // nil without a tcp address
+	pool      *tcp.Pool      // nil without a tcp address
+	redis     *redis.Server  // nil without a tcp address
 	page      *web.Server    // nil without an http address
 	store     *store.Journal
 	directory os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
@@ -203,10 +205,10 @@ func (n *Node) RouteAddr() net.Addr {
 
 // TCPAddr is where Redis clients and other nodes reach it; nil where they do not.
 func (n *Node) TCPAddr() net.Addr {
-	if n.tcp == nil {
+	if n.redis == nil {
 		return nil
 	}
-	return n.tcp.Addr()
+	return n.redis.Addr()
 }
 
 // PageURL is the address of its page; empty where it has none.
@@ -246,8 +248,8 @@ func (n *Node) watch() {
 	if n.bus != nil {
 		busFailed = n.bus.Failed()
 	}
-	if n.tcp != nil {
-		tcpFailed = n.tcp.Failed()
+	if n.redis != nil {
+		tcpFailed = n.pool.Failed()
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop

@@ -27,8 +27,8 @@ func (n *Node) links() (links []events.Link) {
 	case n.conn != nil:
 		links = append(links, outside(n.conn.IsConnected(), client.Addresses(n.conn.ConnectedUrl()), n.config.NATS))
 	}
-	if n.tcp != nil {
-		links = append(links, n.tcp.Links()...)
+	if n.pool != nil {
+		links = append(links, n.pool.Links()...)
 	}
 	return links
 }

@@ -46,7 +46,7 @@ func (n *Node) sayFilled() {
 	}
 	for _, other := range n.config.Nodes {
 		if other.Name != n.self.Name {
-			n.tcp.Beat(other.Name)
+			n.pool.Beat(other.Name)
 		}
 	}
 }
@@ -54,7 +54,7 @@ func (n *Node) sayFilled() {
 // probePeers shows at once which of the others are down, and need not be waited for.
 func (n *Node) probePeers() {
 	for _, other := range n.node.Map().Names(nil) {
-		n.tcp.Beat(other)
+		n.pool.Beat(other)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"dht/nodes/coordinator"
 	"dht/nodes/members"
 	"dht/nodes/placement"
+	"dht/nodes/redis"
 	"dht/nodes/repair"
 	"dht/nodes/store"
 	"dht/nodes/store/stream"
@@ -76,14 +77,18 @@ func (n *Node) open(ctx context.Context) error {
 	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.ask, Wait: n.waitForMap, Failed: n.logRepair,
 		Older: n.older, Resolve: func(keys ...[]byte) { n.rounds.Resolve(keys...) }})
 	n.opened, n.began = n.node.Clock.Now(), o.Map
+	if listener != nil {
+		n.pool = tcp.NewPool(n.node, n.poolOptions())
+	}
 	n.rounds = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
 	n.resumeWrites()
+	c := n.newCoordinator()
 	if listener != nil {
-		n.tcp = tcp.New(listener, n.node, n.tcpOptions())
-		n.parts = append(n.parts, part{"tcp", n.tcp.Close})
+		n.redis = redis.New(listener, n.pool, c, n.redisOptions())
+		n.parts = append(n.parts, part{"tcp", n.redis.Close})
 	}
 	if !n.o.NoBus {
-		n.bus = bus.New(n.conn, n.node, publisher, n.busOptions())
+		n.bus = bus.New(n.conn, n.node, publisher, n.busOptions(c))
 		n.parts = append(n.parts, part{"bus", n.bus.Close})
 	}
 	return nil
@@ -268,15 +273,27 @@ func (n *Node) listen() (net.Listener, error) {
 	return listener, nil
 }
 
-func (n *Node) tcpOptions() tcp.Options {
-	o := tcp.Options{Peers: map[string]string{}, Meet: n.o.NoBus, AllowFlush: n.o.AllowFlush, Logger: n.log,
-		Proposer: n.rounds, OwnView: n.config.RedisView == configs.NodeView}
+func (n *Node) poolOptions() tcp.Options {
+	o := tcp.Options{Peers: map[string]string{}, Meet: n.o.NoBus, Logger: n.log}
 	for _, other := range n.config.Nodes {
 		o.Peers[other.Name] = other.Reached().TCP
 	}
-	n.secureTCP(&o)
+	if n.certs != nil {
+		o.Dial = n.certs.Client()
+	}
 	if n.peers != nil {
 		o.FallbackPeer = func(name string) tcp.Peer { return n.peers.Peer(name) }
+	}
+	return o
+}
+
+func (n *Node) redisOptions() redis.Options {
+	o := redis.Options{AllowFlush: n.o.AllowFlush, Logger: n.log, OwnView: n.config.RedisView == configs.NodeView,
+		Users: n.users}
+	if n.certs != nil {
+		o.TLS = n.certs.Server()
+	}
+	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
 		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
 		o.Channels = channels
@@ -286,34 +303,37 @@ func (n *Node) tcpOptions() tcp.Options {
 
 // peer is another node: over TCP where both listen there, else over the bus.
 func (n *Node) peer(name string) coordinator.Peer {
-	if n.tcp != nil {
-		return n.tcp.Peer(name)
+	if n.pool != nil {
+		return n.pool.Peer(name)
 	}
 	return n.peers.Peer(name)
 }
 
-// coordinator brings requests to their ends.
-func (n *Node) coordinator() *coordinator.Coordinator {
-	if n.tcp != nil {
-		return n.tcp.Coordinator()
+// newCoordinator returns the one coordinator that all front ends share.
+func (n *Node) newCoordinator() *coordinator.Coordinator {
+	o := coordinator.Options{Node: n.node, Proposer: n.rounds, Peer: n.peer}
+	if n.pool != nil {
+		o.Context, o.Patience, o.Timeout = n.pool.Context(), redis.DefaultClientTimeout, n.pool.Timeout
+		return coordinator.New(o)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	n.parts = append(n.parts, part{"coordinator", func() error { stop(); return nil }})
-	return coordinator.New(coordinator.Options{Context: ctx, Node: n.node, Proposer: n.rounds, Peer: n.peer})
+	o.Context = ctx
+	return coordinator.New(o)
 }
 
-func (n *Node) busOptions() bus.Options {
+func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
 	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.rounds,
-		Coordinator: n.coordinator(), InDoubt: n.inDoubt, Users: n.users}
+		Coordinator: c, InDoubt: n.inDoubt, Users: n.users}
 	if n.broker != nil {
 		o.Interest = n.broker.Interest
 	}
 	if n.broker != nil && !n.self.Leaf { // which joins one of the others only
 		o.Absent = n.absent
 	}
-	if n.tcp != nil {
+	if n.redis != nil {
 		// for those who monitor the node there
-		o.OnRequest = func(op events.Op, reqs []events.Request) { n.tcp.Heard("bus", op, reqs) }
+		o.OnRequest = func(op events.Op, reqs []events.Request) { n.redis.Heard("bus", op, reqs) }
 	}
 	return o
 }
@@ -328,8 +348,8 @@ func (n *Node) serve(ctx context.Context) error {
 	if err := wait(ctx, n.node.StartExpiryClock()); err != nil {
 		return err
 	}
-	if n.tcp != nil {
-		n.tcp.Serve()
+	if n.redis != nil {
+		n.redis.Serve()
 		if n.bus != nil { // else it beats them all by itself
 			n.probePeers()
 		}

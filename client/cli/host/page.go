@@ -22,7 +22,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	}
 	b := web.Backend{Info: n.Info, Ready: n.Ready, Damage: len(n.store.Damage()), Pages: pages(n.config)}
 	if n.conn == nil {
-		b.Client, err = client.ConnectTCP(ctx, dialable(n.tcp.Addr()), n.clientOptions())
+		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.clientOptions())
 	} else {
 		err = n.viewBus(&b)
 	}

@@ -10,7 +10,7 @@ import (
 
 // startRepair lets the node keep its copies as they should be, until it closes.
 func (n *Node) startRepair(ctx context.Context) {
-	if n.tcp == nil && n.peers == nil {
+	if n.pool == nil && n.peers == nil {
 		return
 	}
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))

@@ -25,7 +25,7 @@ import (
 	"dht/events"
 	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
-	"dht/nodes/tcp"
+	"dht/nodes/redis/redistest"
 )
 
 func TestMain(m *testing.M) {
@@ -109,7 +109,7 @@ func newPageOf(t *testing.T, law events.Cluster, change ...func(*web.Backend)) *
 		listeners[name], peers[name] = l, l.Addr().String()
 	}
 	for _, name := range []string{"mac", "android", "linux"} { // which asks the others, and so closes first
-		s := tcp.New(listeners[name], c.Nodes[name], tcp.Options{Peers: peers})
+		s := redistest.New(listeners[name], c.Nodes[name], redistest.Options{Peers: peers})
 		s.Serve()
 		t.Cleanup(func() { s.Close() })
 	}

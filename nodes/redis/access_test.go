@@ -1,0 +1,83 @@
+package redis_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/redistest"
+)
+
+// withAlice starts three nodes. linux has the users admin and alice, who may use keys that begin with "a/alice/" or "_".
+func withAlice(t *testing.T) (login func(user string) *rawClient) {
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alice := access.User{Name: "alice", Role: access.Writer, Keys: []string{"a/alice/", "_"}}
+	users := access.NewUsers(append(logins(string(hash), access.Admin), access.Account{User: alice, Hash: string(hash)}))
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
+	s := serveEach(t, c, redistest.Options{Timeout: 20 * time.Second}, func(o *redistest.Options) {
+		if o.Channels, o.Users = (&wireEnd{bus}), nil; o.Proposer.Node.Name == "linux" {
+			o.Users = users
+		}
+	})
+	return func(user string) *rawClient {
+		v := connect(t, s.addr("linux"))
+		v.ask("HELLO 3 AUTH " + user + " secret")
+		return v
+	}
+}
+
+func TestLimitedUser_Refused(t *testing.T) {
+	t.Parallel()
+	alice := withAlice(t)("alice")
+	for _, command := range []string{"WATCH l/bob", `CONFIG SET notify-keyspace-events ""`, "PUBSUB NUMSUB l/bob",
+		"SUBSCRIBE __keyevent@0__:set", "PSUBSCRIBE _*", "PUBLISH __keyspace@0__:l/bob del",
+		"CLIENT TRACKING ON BCAST PREFIX l/"} {
+		if got := alice.ask(command); !strings.HasPrefix(got, "-NOPERM ") {
+			t.Errorf("%s is answered %q", command, got)
+		}
+	}
+}
+
+func TestLimitedUser_SeesNothingOfOthers(t *testing.T) {
+	t.Parallel()
+	login := withAlice(t)
+	admin, alice := login("admin"), login("alice")
+	admin.want("MSET l/bob 1 m/bob 1 a/bob 1", "+OK\r\n")
+	for _, command := range []string{"SUBSCRIBE l/bob", "SUBSCRIBE __keyspace@0__:l/bob", "PSUBSCRIBE l/*",
+		"SUBSCRIBE a/alice/news", "PSUBSCRIBE a/alice/*"} {
+		login("admin").ask(command)
+	}
+	alice.want("PUBSUB CHANNELS", "*1\r\n$12\r\na/alice/news\r\n")
+	alice.want("PUBSUB NUMPAT", ":1\r\n")
+	multiplexed := func(v *rawClient) *rawClient {
+		v.ask(`DHT HELLO '{"cluster":"three","to":"linux","numbered":true}'`)
+		return v
+	}
+	for _, tt := range []struct {
+		admin, alice *rawClient
+		commands     [][2]string // each with what only the admin sees
+	}{
+		{admin, alice, [][2]string{{"INFO", "keys=1"}, {"INFO", "dht_keys:1"}, {"INFO all", "cmdstat_mset"},
+			{"DHT info", `"keys":1`}, {"DHT NODE mac info", `"keys":1`}, {`DHT NODE android keys '{"prefix":"a"}'`, "bob"}}},
+		{multiplexed(login("admin")), multiplexed(login("alice")), [][2]string{{`1 info ""`, `"keys":1`},
+			{`2 info "" mac`, `"keys":1`}, {`3 keys '{"prefix":"a"}' android`, "bob"}}},
+	} {
+		for _, c := range tt.commands {
+			if got := tt.admin.ask(c[0]); !strings.Contains(got, c[1]) {
+				t.Errorf("admin: %s is answered %q", c[0], got)
+			}
+			if got := tt.alice.ask(c[0]); strings.Contains(got, c[1]) {
+				t.Errorf("alice: %s is answered %q", c[0], got)
+			}
+		}
+	}
+}

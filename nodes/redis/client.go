@@ -1,0 +1,387 @@
+package redis
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"dht/nodes/access"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+)
+
+func clientCommands() []handler {
+	return []handler{container("CLIENT", "2.4.0",
+		handler{name: "CACHING", arity: 3, barrier: true, reply: replyCaching, since: "6.0.0",
+			help: "(YES|NO)\nSay whether the client keeps what the next command reads."},
+		handler{name: "GETNAME", arity: 2, reply: replyGetName, since: "2.6.9",
+			help: "\nReturn the name of the current connection."},
+		handler{name: "GETREDIR", arity: 2, reply: replyGetRedir, since: "6.0.0",
+			help: "\nReturn the client ID we are redirecting to when tracking is enabled."},
+		handler{name: "ID", arity: 2, reply: replyID, since: "5.0.0",
+			help: "\nReturn the ID of the current connection."},
+		handler{name: "INFO", arity: 2, reply: replyClientInfo, since: "6.2.0",
+			help: "\nReturn information about the current client connection."},
+		handler{name: "KILL", arity: -3, reply: replyKill, quiet: true, role: access.Admin, since: "2.4.0",
+			help: "ip:port|[ID client-id|TYPE type|USER username|ADDR ip:port|LADDR ip:port|SKIPME yes/no ...]\n" +
+				"Close connections of clients of this node."},
+		handler{name: "LIST", arity: -2, reply: replyList, quiet: true, role: access.Monitor, since: "2.4.0",
+			help: "[TYPE NORMAL|MASTER|REPLICA|PUBSUB] [ID client-id [client-id ...]]\n" +
+				"Return information about client connections: of all, those of a type, or of some IDs."},
+		handler{name: "NO-EVICT", arity: 3, reply: replySwitch, quiet: true, since: "7.0.0",
+			help: "(ON|OFF)\nAccepted: no client is evicted here."},
+		handler{name: "NO-TOUCH", arity: 3, reply: replySwitch, since: "7.2.0",
+			help: "(ON|OFF)\nAccepted: no key is evicted here."},
+		handler{name: "REPLY", arity: 3, reply: replyReply, since: "3.2.0",
+			help: "(ON|OFF|SKIP)\nControl the replies sent to the current connection."},
+		handler{name: "SETINFO", arity: 4, reply: replySetInfo, since: "7.2.0",
+			help: "(LIB-NAME|LIB-VER) <value>\nSet what the client library says of itself."},
+		handler{name: "SETNAME", arity: 3, reply: replySetName, since: "2.6.9",
+			help: "<name>\nAssign the name <name> to the current connection."},
+		handler{name: "TRACKING", arity: -3, barrier: true, reply: replyTracking, since: "6.0.0",
+			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n" +
+				"Tell the client when a key changes that it has read."},
+		handler{name: "TRACKINGINFO", arity: 2, reply: replyTrackingInfo, since: "6.2.0",
+			help: "\nReport tracking status for the current connection."},
+	)}
+}
+
+const errClientName command.Error = "ERR Client names cannot contain spaces, newlines or special characters."
+
+func isClientName(name string) bool {
+	return len(name) <= 256 && strings.IndexFunc(name, func(r rune) bool { return r < '!' || r > '~' }) < 0
+}
+
+func replyGetName(s *session, _ *call) error {
+	if s.name == "" {
+		s.out.Null()
+	} else {
+		s.out.Text(s.name)
+	}
+	return nil
+}
+
+func replySetName(s *session, c *call) error {
+	name := string(c.Args[2])
+	if !isClientName(name) {
+		return errClientName
+	}
+	s.rename(name)
+	return replyOK(s, c)
+}
+
+func (s *session) rename(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.name = name
+}
+
+func replySetInfo(s *session, c *call) error {
+	what, text := strings.ToLower(string(c.Args[2])), string(c.Args[3])
+	if what != "lib-name" && what != "lib-ver" {
+		return command.Error("ERR Unrecognized option '" + string(c.Args[2]) + "'")
+	}
+	if !isClientName(text) {
+		return command.Error("ERR " + what + " cannot contain spaces, newlines or special characters.")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if what == "lib-name" {
+		s.library = text
+	} else {
+		s.libVersion = text
+	}
+	return replyOK(s, c)
+}
+
+func replyID(s *session, _ *call) error {
+	s.out.Int(s.id)
+	return nil
+}
+
+// replySwitch takes ON or OFF for what makes no difference here.
+func replySwitch(s *session, c *call) error {
+	if !resp.Is(c.Args[2], "ON") && !resp.Is(c.Args[2], "OFF") {
+		return command.ErrSyntax
+	}
+	return replyOK(s, c)
+}
+
+// mute says which replies a client does not want.
+type mute int
+
+const (
+	muteNone mute = iota
+	muteAll
+	muteNext // that of the next command
+	muteThis // that of the command which is carried out now
+)
+
+// replyReply takes ON, OFF or SKIP: whoever does not read replies would take the
+// next one for that of a later command.
+func replyReply(s *session, c *call) error {
+	was := s.mute
+	switch strings.ToUpper(string(c.Args[2])) {
+	case "ON":
+		s.unmute()
+		return replyOK(s, c)
+	case "OFF":
+		was = muteAll
+	case "SKIP":
+		if was != muteAll {
+			was = muteNext
+		}
+	default:
+		return command.ErrSyntax
+	}
+	_ = s.flush() // what was answered before
+	s.mute = was
+	return nil
+}
+
+// unmute drops what was not wanted; replies are sent from now on.
+func (s *session) unmute() {
+	if s.mute != muteNone {
+		s.out.Buf = s.out.Buf[:0]
+	}
+	s.mute = muteNone
+}
+
+// unmuted sends a reply in spite of CLIENT REPLY: to Redis the confirmation of a subscription is a message.
+func unmuted(reply func(*session, *call) error) func(*session, *call) error {
+	return func(s *session, c *call) error {
+		was := s.mute
+		s.unmute()
+		err := reply(s, c)
+		if was != muteNone {
+			_ = s.flush()
+		}
+		s.mute = was
+		return err
+	}
+}
+
+// client is what a client has said of itself, and what others may see of its
+// connection; the session alone changes it.
+type client struct {
+	name       string
+	library    string
+	libVersion string
+	since      time.Time
+	active     time.Time // when it was last written to
+	seen       seen
+}
+
+// seen is a connection as it was when replies were last sent.
+type seen struct {
+	user     string
+	command  *handler
+	protocol int
+	monitors bool
+	peer     bool // it is another node
+	in, room int  // bytes that had arrived, and that could
+	out, has int  // bytes of replies, and of their buffer
+}
+
+func replyClientInfo(s *session, _ *call) error {
+	s.expose()
+	s.out.Verbatim(s.describe())
+	return nil
+}
+
+// replyList answers CLIENT LIST [TYPE type | ID id …].
+func replyList(s *session, c *call) error {
+	keep, err := clientFilter(c.Args[2:])
+	if err != nil {
+		return err
+	}
+	s.expose()
+	var text strings.Builder
+	for _, session := range s.server.clients() {
+		if keep(session.id) {
+			text.WriteString(session.describe())
+		}
+	}
+	s.out.Verbatim(text.String())
+	return nil
+}
+
+// clientFilter says which clients are meant. There are only those of the normal
+// type.
+func clientFilter(args [][]byte) (keep func(id int64) bool, err error) {
+	word := ""
+	if len(args) > 0 {
+		word = strings.ToUpper(string(args[0]))
+	}
+	switch {
+	case len(args) == 0:
+		return func(int64) bool { return true }, nil
+	case word == "TYPE" && len(args) == 2:
+		switch strings.ToLower(string(args[1])) {
+		case "normal":
+			return func(int64) bool { return true }, nil
+		case "master", "replica", "slave", "pubsub":
+			return func(int64) bool { return false }, nil
+		}
+		return nil, command.Error(fmt.Sprintf("ERR Unknown client type '%s'", args[1]))
+	case word == "ID" && len(args) > 1:
+		wanted := map[int64]bool{}
+		for _, arg := range args[1:] {
+			id, err := command.ParseInt(arg)
+			if err != nil {
+				return nil, command.Error("ERR Invalid client ID")
+			}
+			wanted[id] = true
+		}
+		return func(id int64) bool { return wanted[id] }, nil
+	}
+	return nil, command.ErrSyntax
+}
+
+// clients are all sessions, oldest first.
+func (s *Server) clients() []*session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(s.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
+}
+
+// expose lets others see what this connection does, which it alone changes.
+func (s *session) expose() {
+	in, room := s.in.Room()
+	now := seen{command: s.last, protocol: max(s.out.Proto, 2), monitors: s.monitor != nil, peer: s.peer,
+		in: in, room: room, out: len(s.out.Buf), has: cap(s.out.Buf)}
+	if s.user != nil {
+		now.user = s.user.Name
+	}
+	if now == s.seen {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.seen = now
+}
+
+// describe is the session's line of CLIENT LIST. Arguments of a command lie in
+// the buffer of what has arrived, and take no memory of their own.
+func (s *session) describe() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, flags, name, is := time.Now(), "N", "NULL", &s.seen
+	if is.monitors {
+		flags = "O"
+	}
+	if is.command != nil {
+		name = strings.ToLower(is.command.name)
+	}
+	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=0 sub=0 psub=0 ssub=0 multi=-1"+
+		" qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=%d rbp=%d obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s"+
+		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
+		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)),
+		seconds(now.Sub(s.active)), flags,
+		is.in, is.room, is.has, is.has, is.out, is.in+is.room+is.has, name, cmp.Or(is.user, "default"),
+		max(is.protocol, 2), s.library, s.libVersion)
+}
+
+func seconds(d time.Duration) int { return int(d.Seconds()) }
+
+// descriptor is the number of a connection's socket, -1 when it has none.
+func descriptor(conn net.Conn) (number int) {
+	number = -1
+	if c, ok := conn.(syscall.Conn); ok {
+		if raw, err := c.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { number = int(fd) })
+		}
+	}
+	return number
+}
+
+// victims says which connections CLIENT KILL is to close.
+type victims struct {
+	id                int64
+	addr, laddr, user string
+	all               bool // the client itself, too
+	none              bool // there are none of that type
+}
+
+// replyKill answers CLIENT KILL ADDR, or CLIENT KILL FILTER VALUE …, which counts.
+func replyKill(s *session, c *call) error {
+	if len(c.Args) == 3 {
+		if killClients(s, victims{addr: string(c.Args[2]), all: true}) == 0 {
+			return command.Error("ERR No such client")
+		}
+		return replyOK(s, c)
+	}
+	v, err := parseVictims(s, c.Args[2:])
+	if err == nil {
+		s.out.Int(killClients(s, v))
+	}
+	return err
+}
+
+func parseVictims(s *session, args [][]byte) (v victims, err error) {
+	if len(args)%2 != 0 {
+		return v, command.ErrSyntax
+	}
+	for ; len(args) > 0; args = args[2:] {
+		switch text := string(args[1]); strings.ToUpper(string(args[0])) {
+		case "ID":
+			if v.id, err = command.ParseInt(args[1]); err != nil || v.id < 1 {
+				return v, command.Error("ERR client-id should be greater than 0")
+			}
+		case "ADDR":
+			v.addr = text
+		case "LADDR":
+			v.laddr = text
+		case "USER":
+			if v.user = text; s.server.Users == nil && text != "default" {
+				return v, command.Error(fmt.Sprintf("ERR No such user '%s'", text))
+			}
+		case "TYPE":
+			keep, err := clientFilter([][]byte{[]byte("TYPE"), args[1]})
+			if err != nil {
+				return v, err
+			}
+			v.none = v.none || !keep(0)
+		case "SKIPME":
+			v.all = resp.Is(args[1], "NO")
+			if !v.all && !resp.Is(args[1], "YES") {
+				return v, command.ErrSyntax
+			}
+		default:
+			return v, command.ErrSyntax
+		}
+	}
+	return v, nil
+}
+
+// killClients closes the connections of clients that are meant, and counts them. Those of other nodes go on unless one is
+// named.
+func killClients(s *session, v victims) (n int64) {
+	for _, other := range s.server.clients() {
+		switch {
+		case v.none || other == s && !v.all:
+		case !other.is(v):
+		case other == s:
+			n++
+			s.quit = true // behind the reply
+		default:
+			n++
+			_ = other.conn.Close()
+		}
+	}
+	return n
+}
+
+func (s *session) is(v victims) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	named := v.id != 0 || v.addr != "" || v.laddr != ""
+	return (v.id == 0 || v.id == s.id) && (v.addr == "" || v.addr == s.conn.RemoteAddr().String()) &&
+		(v.laddr == "" || v.laddr == s.conn.LocalAddr().String()) &&
+		(v.user == "" || v.user == cmp.Or(s.seen.user, "default")) && (named || !s.seen.peer)
+}

@@ -1,0 +1,146 @@
+package command
+
+import (
+	"bytes"
+	"math"
+	"strings"
+
+	"dht/events"
+)
+
+// fieldOp is one thing that BITFIELD is to do.
+type fieldOp struct {
+	word     string // GET, SET or INCRBY
+	encoding encoding
+	place    int64
+	n        int64
+	overflow string
+}
+
+const errEncoding Error = "ERR Invalid bitfield type. Use something like i16 u8. " +
+	"Note that u64 is not supported but i64 is."
+
+func replyBitField(env *Env, c *Call) error {
+	ops, err := parseFieldOps(c.Args[2:], c.Command.Name == "BITFIELD_RO")
+	if err != nil {
+		return err
+	}
+	results, size := make([]*int64, len(ops)), int64(0)
+	for _, op := range ops {
+		if op.word != "GET" {
+			size = max(size, (op.place+int64(op.encoding.bits)+7)/8)
+		}
+	}
+	decide := func(current []byte) (next []byte, err error) {
+		if next, err = grown(current, size); err != nil {
+			return nil, err
+		}
+		for i, op := range ops {
+			results[i] = op.do(next)
+		}
+		return next, nil
+	}
+	if size > 0 {
+		err = env.compareAndSwap(c.Args[1], decide)
+	} else {
+		defer env.Keyspace.Reset()
+		var a events.Answer
+		if a, err = env.one(events.OpGet, events.Request{Key: c.Args[1]}); err == nil {
+			_, err = decide(found(a))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	env.Out.Array(len(results))
+	for _, result := range results {
+		if result == nil {
+			env.Out.Null()
+			continue
+		}
+		env.Out.Int(*result)
+	}
+	return nil
+}
+
+// do returns nil where the number would overflow, and that is to fail.
+func (op *fieldOp) do(value []byte) *int64 {
+	was := op.encoding.get(value, op.place)
+	if op.word == "GET" {
+		return &was
+	}
+	next, ok := op.encoding.add(was, op.n, op.overflow)
+	if op.word == "SET" {
+		if next, ok = op.encoding.add(op.n, 0, op.overflow); op.n < 0 && !op.encoding.signed && op.overflow == "SAT" {
+			next, _ = op.encoding.add(math.MaxInt64, 0, "SAT") // Redis takes it for a very large number
+		}
+	}
+	if !ok {
+		return nil
+	}
+	op.encoding.set(value, op.place, next)
+	if op.word == "SET" {
+		return &was
+	}
+	return &next
+}
+
+func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
+	overflow := "WRAP"
+	for len(args) > 0 {
+		op := fieldOp{word: strings.ToUpper(string(args[0])), overflow: overflow}
+		least := map[string]int{"OVERFLOW": 2, "GET": 3, "SET": 4, "INCRBY": 4}[op.word]
+		if least == 0 || len(args) < least {
+			return nil, ErrSyntax
+		}
+		if op.word == "OVERFLOW" {
+			overflow = strings.ToUpper(string(args[1]))
+			if overflow != "WRAP" && overflow != "SAT" && overflow != "FAIL" {
+				return nil, Error("ERR Invalid OVERFLOW type specified")
+			}
+			args = args[2:]
+			continue
+		}
+		if op.encoding, err = parseEncoding(args[1]); err == nil {
+			op.place, err = op.encoding.offset(args[2])
+		}
+		if err == nil && least == 4 {
+			op.n, err = ParseInt(args[3])
+		}
+		if err != nil {
+			return nil, err
+		}
+		if readOnly && op.word != "GET" {
+			return nil, Error("ERR BITFIELD_RO only supports the GET subcommand")
+		}
+		ops, args = append(ops, op), args[least:]
+	}
+	return ops, nil
+}
+
+// parseEncoding reads u8, i16 …
+func parseEncoding(arg []byte) (e encoding, err error) {
+	if len(arg) < 2 || arg[0] != 'i' && arg[0] != 'u' {
+		return e, errEncoding
+	}
+	n, err := ParseInt(arg[1:])
+	e.signed = arg[0] == 'i'
+	if err != nil || n < 1 || n > 64 || n == 64 && !e.signed {
+		return e, errEncoding
+	}
+	e.bits = int(n)
+	return e, nil
+}
+
+// offset reads the place of a number: in bits, or behind # in numbers.
+func (e encoding) offset(arg []byte) (int64, error) {
+	text, counted := bytes.CutPrefix(arg, []byte("#"))
+	n, err := ParseInt(text)
+	if counted && n < maxBits {
+		n *= int64(e.bits)
+	}
+	if err != nil || n < 0 || n >= maxBits {
+		return 0, errBitOffset
+	}
+	return n, nil
+}

@@ -1,0 +1,192 @@
+package command
+
+import (
+	"bytes"
+	"strings"
+
+	"dht/events"
+	"dht/nodes/tcp/resp"
+)
+
+const (
+	errBitOffset Error = "ERR bit offset is not an integer or out of range"
+	errBit       Error = "ERR bit is not an integer or out of range"
+	maxBits            = 1 << 32 // of a value in Redis
+)
+
+func bitOffset(arg []byte) (int64, error) {
+	n, err := ParseInt(arg)
+	if err != nil || n < 0 || n >= maxBits {
+		return 0, errBitOffset
+	}
+	return n, nil
+}
+
+func beginGetBit(env *Env, c *Call) error {
+	if _, err := bitOffset(c.Args[2]); err != nil {
+		return err
+	}
+	return get(env, c)
+}
+
+func replyGetBit(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	if err == nil {
+		place, _ := bitOffset(c.Args[2])
+		env.Out.Int(bitAt(found(a), place))
+	}
+	return err
+}
+
+// found is the value that a get found, nil where there is none.
+func found(a events.Answer) []byte {
+	if a.Status != events.StatusFound {
+		return nil
+	}
+	return a.Value
+}
+
+func replySetBit(env *Env, c *Call) error {
+	place, err := bitOffset(c.Args[2])
+	if err != nil {
+		return err
+	}
+	bit, err := ParseInt(c.Args[3])
+	if err != nil || bit&^1 != 0 {
+		return errBit
+	}
+	was := int64(0)
+	err = env.compareAndSwap(c.Args[1], func(current []byte) (next []byte, err error) {
+		was = bitAt(current, place)
+		if next, err = grown(current, place>>3+1); err == nil {
+			setBit(next, place, bit)
+		}
+		return next, err
+	})
+	if err == nil {
+		env.Out.Int(was)
+	}
+	return err
+}
+
+// bitRange reads [start [end [BYTE|BIT]]] as the first and the last place of a value that are meant; there is none
+// where the first is behind the last.
+func bitRange(value []byte, args [][]byte) (from, to int64, err error) {
+	size, unit := int64(len(value)), int64(8)
+	if len(args) > 3 {
+		return 0, 0, ErrSyntax
+	}
+	if len(args) == 3 {
+		switch {
+		case resp.Is(args[2], "BIT"):
+			size, unit = size*8, 1
+		case !resp.Is(args[2], "BYTE"):
+			return 0, 0, ErrSyntax
+		}
+	}
+	ends := [2]int64{0, -1}
+	for i := range min(len(args), 2) {
+		if ends[i], err = ParseInt(args[i]); err != nil {
+			return 0, 0, err
+		}
+	}
+	for i, end := range ends {
+		if end < 0 {
+			ends[i] = max(0, size+end)
+		}
+	}
+	ends[1] = min(ends[1], size-1)
+	if ends[0] > ends[1] {
+		return 0, -1, nil
+	}
+	return ends[0] * unit, (ends[1]+1)*unit - 1, nil
+}
+
+func replyBitCount(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	switch {
+	case err != nil:
+		return err
+	case a.Status != events.StatusFound:
+		env.Out.Int(0)
+		return nil
+	case len(c.Args) == 3:
+		return ErrSyntax
+	}
+	from, to, err := bitRange(a.Value, c.Args[2:])
+	if err != nil {
+		return err
+	}
+	if len(c.Args) > 3 { // before the value both may mean its first byte, but not in this order
+		start, _ := ParseInt(c.Args[2])
+		if end, _ := ParseInt(c.Args[3]); end < start && start < 0 {
+			to = from - 1
+		}
+	}
+	env.Out.Int(onesBetween(a.Value, from, to))
+	return nil
+}
+
+func replyBitPos(env *Env, c *Call) error {
+	bit, err := ParseInt(c.Args[2])
+	if err != nil {
+		return err
+	}
+	if bit&^1 != 0 {
+		return Error("ERR The bit argument must be 1 or 0.")
+	}
+	a, err := env.Outcome(c.First)
+	switch {
+	case err != nil:
+		return err
+	case a.Status != events.StatusFound: // zeros without end
+		env.Out.Int(-bit)
+		return nil
+	}
+	from, to, err := bitRange(a.Value, c.Args[3:])
+	if err != nil {
+		return err
+	}
+	place := firstBetween(a.Value, bit, from, to)
+	if place < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // zeros follow the value
+		place = int64(len(a.Value)) * 8
+	}
+	env.Out.Int(place)
+	return nil
+}
+
+func replyBitOp(env *Env, c *Call) error {
+	operation, sources := strings.ToUpper(string(c.Args[1])), c.Args[3:]
+	switch operation {
+	case "AND", "OR", "XOR":
+	case "NOT":
+		if len(sources) != 1 {
+			return Error("ERR BITOP NOT must be called with a single source key.")
+		}
+	default:
+		return ErrSyntax
+	}
+	defer env.Keyspace.Reset()
+	var result []byte
+	for i, key := range sources { // one value at a time is held beside the result
+		env.Keyspace.Reset()
+		a, err := env.one(events.OpGet, events.Request{Key: key})
+		switch {
+		case err != nil:
+			return err
+		case i == 0 && operation != "NOT":
+			result = bytes.Clone(found(a))
+		default:
+			result = combine(operation, result, found(a))
+		}
+	}
+	r, op := events.Request{Key: c.Args[2], Value: result}, events.OpPut
+	if len(result) == 0 {
+		op = events.OpDelete
+	}
+	_, err := env.one(op, r)
+	if err == nil {
+		env.Out.Int(int64(len(result)))
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package command
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/tcp/resp"
+	"dht/nodes/txn"
+)
+
+// Keyspace executes requests, which are numbered from 0 in the order of submission. A [coordinator.Batch] sends them
+// to the cluster, and documents the methods. A [txn.View] applies them to a transaction.
+type Keyspace interface {
+	Submit(op events.Op, r events.Request)
+	Wait()
+	Outcome(i int) (events.Answer, error)
+	Len() int
+	ValueOmitted(i int) bool
+	ReleaseValues(from, to int)
+	Order(key []byte, write bool)
+	Reset()
+}
+
+// Host is what commands need from the server that runs them.
+type Host interface {
+	// Bulk writes a string reply. Unlike [resp.Writer.Bulk] it may send a long one without copying it.
+	Bulk(b []byte)
+	// FlushIfFull sends the replies so far if there are many. An error means that the client is gone.
+	FlushIfFull() error
+	// Disconnected reports whether the client is gone.
+	Disconnected() bool
+	// Atomically calls do, possibly several times, with the keyspace set to a transaction over keys. Only the replies
+	// of the attempt that commits are kept.
+	Atomically(keys [][]byte, do func() error) error
+	// ReserveLarge waits for one of the few slots for a large allocation.
+	ReserveLarge() (release func(), ok bool)
+}
+
+// Env is everything that a command can reach. It belongs to one client, and is used by one goroutine at a time.
+type Env struct {
+	Keyspace Keyspace
+	Out      *resp.Writer
+	Host     Host
+	Level    events.Level // of all requests; empty: the default
+
+	Node    *nodes.Node   // for its clocks
+	Txns    *txn.Manager  // to find out which keys can change together
+	Timeout time.Duration // for retrying a compare-and-swap
+}
+
+// View returns the keyspace if it is a transaction, and otherwise nil.
+func (env *Env) View() *txn.View {
+	view, _ := env.Keyspace.(*txn.View)
+	return view
+}
+
+// Submit submits a request at the client's consistency level.
+func (env *Env) Submit(op events.Op, r events.Request) {
+	r.Level = env.Level
+	env.Keyspace.Submit(op, r)
+}
+
+// Outcome returns the result of request i. An absent key is not an error. Invalid numbers get Redis's own message.
+func (env *Env) Outcome(i int) (events.Answer, error) {
+	a, err := env.Keyspace.Outcome(i)
+	if errors.Is(err, events.ErrNotNumber) {
+		err = Error("ERR " + strings.TrimPrefix(a.Error, events.ErrNotNumber.Error()+": "))
+	}
+	return a, err
+}
+
+// expiryNow returns the time on the expiry clock, which is fixed within a transaction.
+func (env *Env) expiryNow() time.Time {
+	if view := env.View(); view != nil {
+		return view.Now()
+	}
+	return env.Node.ExpiryNow()
+}
+
+// one asks for one key, and waits. What was answered stays until the batch is reset.
+func (env *Env) one(op events.Op, r events.Request) (events.Answer, error) {
+	env.Submit(op, r)
+	env.Keyspace.Wait()
+	return env.Outcome(env.Keyspace.Len() - 1)
+}
+
+// outcomes are those of all questions of a command; the first error is that of
+// the command.
+func (env *Env) outcomes(c *Call) (answers []events.Answer, err error) {
+	answers = make([]events.Answer, c.N)
+	for i := range answers {
+		if answers[i], err = env.Outcome(c.First + i); err != nil {
+			return nil, err
+		}
+	}
+	return answers, nil
+}

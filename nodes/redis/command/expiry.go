@@ -1,0 +1,203 @@
+package command
+
+import (
+	"fmt"
+	"math"
+	"strings"
+
+	"dht/events"
+)
+
+// expiry is when a value ends: at a moment, or so long after it is written.
+type expiry struct{ at, ttl int64 } // unix milliseconds, milliseconds
+
+// of lets r write a value that ends then. Owners of earlier versions look at the moment only.
+func (e expiry) of(r events.Request) events.Request {
+	r.Expires, r.TTL = e.at, e.ttl
+	return r
+}
+
+// setOptions are what SET and GETEX take behind key and value.
+type setOptions struct {
+	condition events.Condition
+	expiry    string // EX, PX, EXAT or PXAT, if one was given
+	time      []byte // behind it
+	expires   expiry // what that means
+	keep      bool
+	persist   bool
+	old       bool
+}
+
+func (env *Env) parseSet(args [][]byte) (o setOptions, err error) {
+	for i := 3; i < len(args); i++ {
+		word := strings.ToUpper(string(args[i]))
+		switch {
+		case word == "NX" && o.condition != events.IfPresent:
+			o.condition = events.IfAbsent
+		case word == "XX" && o.condition != events.IfAbsent:
+			o.condition = events.IfPresent
+		case word == "GET":
+			o.old = true
+		case word == "KEEPTTL" && o.expiry == "":
+			o.keep = true
+		default:
+			if i, err = o.parseExpiry(args, i, word); err != nil {
+				return o, err
+			}
+		}
+	}
+	return o, env.setExpires(&o, args[0])
+}
+
+func (env *Env) parseGetEx(args [][]byte) (o setOptions, err error) {
+	for i := 2; i < len(args); i++ {
+		word := strings.ToUpper(string(args[i]))
+		if word == "PERSIST" && o.expiry == "" {
+			o.persist = true
+			continue
+		}
+		if i, err = o.parseExpiry(args, i, word); err != nil {
+			return o, err
+		}
+	}
+	return o, env.setExpires(&o, args[0])
+}
+
+// parseExpiry reads an option such as EX 10 standing at i, and returns where it
+// ends. The last of several counts, as long as they are of one kind.
+func (o *setOptions) parseExpiry(args [][]byte, i int, word string) (int, error) {
+	known := word == "EX" || word == "PX" || word == "EXAT" || word == "PXAT"
+	if !known || o.expiry != "" && o.expiry != word || o.keep || o.persist || i+1 == len(args) {
+		return i, ErrSyntax
+	}
+	o.expiry, o.time = word, args[i+1]
+	return i + 1, nil
+}
+
+// setExpires reads the time that was given, if one was, once all options are.
+func (env *Env) setExpires(o *setOptions, command []byte) (err error) {
+	if o.expiry != "" {
+		o.expires, err = env.expiry(o.time, o.expiry[0] == 'E', strings.HasSuffix(o.expiry, "AT"), string(command))
+	}
+	return err
+}
+
+// expiry reads a time of expiry. It must be positive.
+func (env *Env) expiry(arg []byte, seconds, absolute bool, command string) (expiry, error) {
+	n, err := ParseInt(arg)
+	if err != nil {
+		return expiry{}, err
+	}
+	e, ok := env.moment(n, seconds, absolute)
+	if n <= 0 || !ok {
+		return expiry{}, invalidExpiry(command)
+	}
+	return e, nil
+}
+
+func invalidExpiry(command string) error {
+	return Error(fmt.Sprintf("ERR invalid expire time in '%s' command", strings.ToLower(command)))
+}
+
+// moment turns a time as clients give it into milliseconds; ok is false when they do not fit.
+func (env *Env) moment(n int64, seconds, absolute bool) (e expiry, ok bool) {
+	if seconds {
+		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
+			return e, false
+		}
+		n *= 1000
+	}
+	if absolute {
+		return expiry{at: n}, true
+	}
+	date := env.expiryNow().UnixMilli()
+	return expiry{date + n, max(n, 0)}, n <= math.MaxInt64-date
+}
+
+func beginExpire(env *Env, c *Call) error {
+	condition, err := expireCondition(c.Args[3:])
+	if err != nil {
+		return err
+	}
+	n, err := ParseInt(c.Args[2])
+	if err != nil {
+		return err
+	}
+	name := c.Command.Name
+	end, ok := env.moment(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
+	if !ok {
+		return invalidExpiry(name)
+	}
+	if end.ttl == 0 && !strings.HasSuffix(name, "AT") {
+		end.at = 1
+	}
+	end.at = max(end.at, 1) // a moment that has passed deletes the key; 0 would mean never
+	env.Submit(events.OpUpdate, end.of(events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}))
+	return nil
+}
+
+// expireCondition reads NX, XX, GT and LT. What never expires is later than all,
+// so that GT asks for an expiry as XX does.
+func expireCondition(args [][]byte) (events.Condition, error) {
+	var nx, xx, gt, lt bool
+	for _, arg := range args {
+		switch strings.ToUpper(string(arg)) {
+		case "NX":
+			nx = true
+		case "XX":
+			xx = true
+		case "GT":
+			gt = true
+		case "LT":
+			lt = true
+		default:
+			return "", Error("ERR Unsupported option " + string(arg))
+		}
+	}
+	switch {
+	case nx && (xx || gt || lt):
+		return "", Error("ERR NX and XX, GT or LT options at the same time are not compatible")
+	case gt && lt:
+		return "", Error("ERR GT and LT options at the same time are not compatible")
+	case nx:
+		return events.IfLasting, nil
+	case gt:
+		return events.IfLater, nil
+	case lt && xx:
+		return events.IfExpiringSooner, nil
+	case lt:
+		return events.IfSooner, nil
+	case xx:
+		return events.IfExpiring, nil
+	}
+	return "", nil
+}
+
+func beginPersist(env *Env, c *Call) error {
+	env.Submit(events.OpUpdate, events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: events.IfExpiring})
+	return nil
+}
+
+func replyTTL(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	if err != nil {
+		return err
+	}
+	n := a.Expires
+	name := c.Command.Name
+	switch {
+	case a.Status != events.StatusFound:
+		env.Out.Int(-2)
+		return nil
+	case n == 0:
+		env.Out.Int(-1)
+		return nil
+	case strings.HasSuffix(name, "TTL"):
+		n = max(0, n-env.expiryNow().UnixMilli())
+	}
+	if name[0] != 'P' {
+		n = n/1000 + (n%1000+500)/1000
+	}
+	env.Out.Int(n)
+	return nil
+}

@@ -1,0 +1,142 @@
+package command
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"dht/events"
+)
+
+// maxCompared bounds the memory and the time that LCS takes: it compares each byte of one value with each of the
+// other.
+const maxCompared = 16 << 20
+
+// match is a part that two values have in common, by the places where it begins and ends in both.
+type match struct{ from, to [2]int }
+
+// common is the longest row of bytes that both values have, though others may stand between them, and its parts, the
+// last one first.
+func common(a, b []byte) (row []byte, parts []match) {
+	width := len(b) + 1
+	lengths := make([]uint32, (len(a)+1)*width) // of what the first bytes of both have
+	for i := range a {
+		for j := range b {
+			at := (i+1)*width + j + 1
+			if a[i] == b[j] {
+				lengths[at] = lengths[at-width-1] + 1
+			} else {
+				lengths[at] = max(lengths[at-width], lengths[at-1])
+			}
+		}
+	}
+	for i, j := len(a), len(b); i > 0 && j > 0; {
+		switch {
+		case a[i-1] == b[j-1]:
+			i, j = i-1, j-1
+			row = append(row, a[i])
+			if last := len(parts) - 1; last >= 0 && parts[last].from == [2]int{i + 1, j + 1} {
+				parts[last].from = [2]int{i, j}
+			} else {
+				parts = append(parts, match{[2]int{i, j}, [2]int{i, j}})
+			}
+		case lengths[(i-1)*width+j] > lengths[i*width+j-1]:
+			i--
+		default:
+			j--
+		}
+	}
+	slices.Reverse(row)
+	return row, parts
+}
+
+type lcsOptions struct {
+	length, index, withLength bool
+	least                     int64
+}
+
+func parseLCS(args [][]byte) (o lcsOptions, err error) {
+	for i := 0; i < len(args); i++ {
+		switch word := strings.ToUpper(string(args[i])); {
+		case word == "LEN":
+			o.length = true
+		case word == "IDX":
+			o.index = true
+		case word == "WITHMATCHLEN":
+			o.withLength = true
+		case word == "MINMATCHLEN" && i+1 < len(args):
+			i++
+			if o.least, err = ParseInt(args[i]); err != nil {
+				return o, err
+			}
+		default:
+			return o, ErrSyntax
+		}
+	}
+	if o.length && o.index {
+		return o, Error("ERR If you want both the length and indexes, please just use IDX.")
+	}
+	return o, nil
+}
+
+func beginLCS(env *Env, c *Call) error {
+	for _, key := range c.Args[1:3] {
+		env.Submit(events.OpGet, events.Request{Key: key})
+	}
+	return nil
+}
+
+func replyLCS(env *Env, c *Call) error {
+	o, err := parseLCS(c.Args[3:])
+	if err != nil {
+		return err
+	}
+	answers, err := env.outcomes(c)
+	if err != nil {
+		return err
+	}
+	a, b := found(answers[0]), found(answers[1])
+	if (len(a)+1)*(len(b)+1) > maxCompared {
+		return Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+	}
+	release, ok := env.Host.ReserveLarge()
+	if !ok {
+		return fmt.Errorf("%w: others compare long values; nothing was done", events.ErrBusy)
+	}
+	defer release()
+	row, parts := common(a, b)
+	switch {
+	case o.length:
+		env.Out.Int(int64(len(row)))
+	case o.index:
+		env.matches(o, parts, len(row))
+	default:
+		env.Out.Bulk(row)
+	}
+	return nil
+}
+
+func (env *Env) matches(o lcsOptions, parts []match, length int) {
+	size := func(m match) int64 { return int64(m.to[0] - m.from[0] + 1) }
+	parts = slices.DeleteFunc(parts, func(m match) bool { return size(m) < o.least })
+	env.Out.Map(2)
+	env.Out.Text("matches")
+	env.Out.Array(len(parts))
+	for _, m := range parts {
+		if o.withLength {
+			env.Out.Array(3)
+		} else {
+			env.Out.Array(2)
+		}
+		for i := range m.from {
+			env.Out.Array(2)
+			env.Out.Int(int64(m.from[i]))
+			env.Out.Int(int64(m.to[i]))
+		}
+		if o.withLength {
+			env.Out.Int(size(m))
+		}
+	}
+	env.Out.Text("len")
+	env.Out.Int(int64(length))
+}

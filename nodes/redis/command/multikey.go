@@ -1,0 +1,259 @@
+package command
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"dht/events"
+)
+
+// Commands that write one key as long as something is so of another one. By themselves each key is one atomic step,
+// and others may see what is between two of them.
+
+// atomicIfPossible makes such a command atomic where its keys can change together, and its values fit one step.
+func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
+	return func(env *Env, c *Call) error {
+		keys := c.Command.Keys.List(c.Args)
+		if env.View() != nil || !env.Txns.CanCommit(keys) {
+			return reply(env, c)
+		}
+		err := env.Host.Atomically(keys, func() error { return reply(env, c) })
+		if errors.Is(err, events.ErrTooLarge) {
+			return reply(env, c)
+		}
+		return err
+	}
+}
+
+// replyMSetNX writes all keys, or none where one is there. It writes them in the same order as everybody, so that of
+// two who want the same keys one gets all; what was written in vain is taken back.
+func replyMSetNX(env *Env, c *Call) error {
+	if len(c.Args)%2 == 0 {
+		return WrongArity(c.Command.Name)
+	}
+	if err := CheckEntries(c.Args[1:], 2); err != nil {
+		return err
+	}
+	if env.View() != nil && slices.ContainsFunc(c.Command.Keys.List(c.Args), env.View().Exists) { // a write that is taken back leaves a tombstone
+		env.Out.Int(0)
+		return nil
+	}
+	entries := slices.Collect(slices.Chunk(c.Args[1:], 2))
+	slices.SortStableFunc(entries, func(a, b [][]byte) int { return bytes.Compare(a[0], b[0]) })
+	defer env.Keyspace.Reset()
+	var written []events.Answer
+	for i, entry := range entries {
+		if i+1 < len(entries) && bytes.Equal(entry[0], entries[i+1][0]) { // the last of several counts
+			written = append(written, events.Answer{})
+			continue
+		}
+		a, err := env.one(events.OpUpdate, events.Request{Key: entry[0], Value: entry[1], Update: events.UpdateSet,
+			If: events.IfAbsent})
+		if err == nil && a.Status == events.StatusStored {
+			written = append(written, a)
+			continue
+		}
+		for i, a := range written {
+			if !a.Version.IsZero() {
+				_, errBack := env.deleteIfUnchanged(entries[i][0], &a)
+				if err == nil {
+					err = errBack
+				}
+			}
+		}
+		if err == nil {
+			env.Out.Int(0)
+		}
+		return err
+	}
+	env.Out.Int(1)
+	return nil
+}
+
+// deleteIfUnchanged deletes a key unless somebody else has written it since.
+func (env *Env) deleteIfUnchanged(key []byte, written *events.Answer) (done bool, err error) {
+	a, err := env.one(events.OpUpdate, events.Request{Key: key, Update: events.UpdateDelete, If: events.IfVersion,
+		Before: written.Version})
+	return a.Status == events.StatusDeleted, err
+}
+
+func replyCopy(env *Env, c *Call) error {
+	replace := false
+	for i := 3; i < len(c.Args); i++ {
+		switch word := strings.ToUpper(string(c.Args[i])); {
+		case word == "REPLACE":
+			replace = true
+		case word == "DB" && i+1 < len(c.Args):
+			i++
+			if n, err := ParseInt(c.Args[i]); err != nil || n != 0 {
+				return cmp.Or[error](err, ErrDatabase)
+			}
+		default:
+			return ErrSyntax
+		}
+	}
+	from, to := c.Args[1], c.Args[2]
+	if bytes.Equal(from, to) {
+		return Error("ERR source and destination objects are the same")
+	}
+	defer env.Keyspace.Reset()
+	source, err := env.one(events.OpGet, events.Request{Key: from})
+	if err != nil {
+		return err
+	}
+	done := source.Status == events.StatusFound
+	if done {
+		op, r := events.OpPut, events.Request{Key: to, Value: source.Value, Expires: source.Expires}
+		if !replace {
+			op, r.Update, r.If = events.OpUpdate, events.UpdateSet, events.IfAbsent
+		}
+		a, err := env.one(op, r)
+		if err != nil {
+			return err
+		}
+		done = a.Status == events.StatusStored
+	}
+	env.Out.Int(map[bool]int64{true: 1}[done])
+	return nil
+}
+
+// replyRenameNX writes the new key, and then deletes the old one: another value that stands there by then is renamed
+// instead.
+func replyRenameNX(env *Env, c *Call) error {
+	from, to := c.Args[1], c.Args[2]
+	for {
+		env.Keyspace.Reset()
+		source, err := env.current(from)
+		switch {
+		case err != nil:
+			return err
+		case source.Status != events.StatusFound:
+			return Error("ERR no such key")
+		case bytes.Equal(from, to):
+			env.Out.Int(0)
+			return nil
+		}
+		a, err := env.one(events.OpUpdate, events.Request{Key: to, Value: source.Value, Expires: source.Expires,
+			Update: events.UpdateSet, If: events.IfAbsent})
+		if err != nil {
+			return err
+		}
+		if a.Status != events.StatusStored {
+			env.Out.Int(0)
+			return nil
+		}
+		moved, err := env.deleteIfUnchanged(from, &source)
+		if err == nil && moved {
+			env.Out.Int(1)
+			return nil
+		}
+		if _, errBack := env.deleteIfUnchanged(to, &a); err != nil || errBack != nil {
+			return cmp.Or(err, errBack)
+		}
+	}
+}
+
+// MaxArgs is how many arguments a command may have before it must be [Command.Sliced].
+const MaxArgs = 1024
+
+// Sliced returns a variant that handles MaxArgs arguments at a time, so that it needs little more memory than its
+// arguments, and does not crowd out other clients at a node. It returns c if there is no such variant.
+func (c *Command) Sliced() *Command {
+	switch {
+	case c.Begin == nil: // it is a step of its own, and sees to it
+	case c.Name == "MGET":
+		return &Command{Name: c.Name, Barrier: true, Reply: replySlicedValues}
+	case c.Keys == AllKeys, c.Keys == PairKeys:
+		return &Command{Name: c.Name, Barrier: true,
+			Reply: func(env *Env, whole *Call) error { return env.replySliced(c, whole) }}
+	}
+	return c
+}
+
+func (env *Env) replySliced(cmd *Command, whole *Call) error {
+	if cmd.Keys == PairKeys && len(whole.Args)%2 == 0 {
+		return WrongArity(cmd.Name)
+	}
+	if cmd.Write {
+		step := map[KeySpec]int{AllKeys: 1, PairKeys: 2}[cmd.Keys]
+		if err := CheckEntries(whole.Args[1:], step); err != nil {
+			return err
+		}
+	}
+	counted := int64(0)
+	err := env.eachSlice(cmd, whole, func(part *Call) error {
+		answers, err := env.outcomes(part)
+		for _, a := range answers {
+			if cmd.Write && a.Status == events.StatusDeleted || !cmd.Write && a.Status == events.StatusFound {
+				counted++
+			}
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case cmd.Name == "MSET":
+		env.Out.Simple("OK")
+	default:
+		env.Out.Int(counted)
+	}
+	return nil
+}
+
+// replySlicedValues is MGET of very many keys. Whoever holds them is asked twice:
+// once the first value is written no error can stand but in the place of another.
+func replySlicedValues(env *Env, whole *Call) error {
+	heads := &Command{Name: whole.Command.Name, Begin: head, Keys: AllKeys}
+	err := env.eachSlice(heads, whole, func(part *Call) error {
+		_, err := env.outcomes(part)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	env.Out.Array(len(whole.Args) - 1)
+	values := &Command{Name: whole.Command.Name, Begin: get, Keys: AllKeys}
+	return env.eachSlice(values, whole, func(part *Call) error {
+		for i := range part.N {
+			env.element(part.First + i)
+		}
+		return nil
+	})
+}
+
+// element writes the value that question i found, or what went wrong, and forgets
+// it.
+func (env *Env) element(i int) {
+	a, err := env.Outcome(i)
+	if err != nil {
+		env.Out.Error(ErrorText(err))
+	} else {
+		env.value(a)
+	}
+	env.Keyspace.ReleaseValues(i, i+1)
+	_ = env.Host.FlushIfFull()
+}
+
+// eachSlice does a command for some of its keys at a time, and calls done when
+// these are answered.
+func (env *Env) eachSlice(cmd *Command, whole *Call, done func(*Call) error) error {
+	defer env.Keyspace.Reset()
+	for from := 1; from < len(whole.Args) && !env.Host.Disconnected(); from += MaxArgs {
+		env.Keyspace.Reset()
+		part := Call{Command: cmd, Args: append([][]byte{whole.Args[0]},
+			whole.Args[from:min(from+MaxArgs, len(whole.Args))]...)}
+		if err := cmd.Begin(env, &part); err != nil {
+			return err
+		}
+		part.N = env.Keyspace.Len()
+		env.Keyspace.Wait()
+		if err := done(&part); err != nil {
+			return err
+		}
+	}
+	return nil
+}

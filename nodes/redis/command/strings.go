@@ -1,0 +1,271 @@
+package command
+
+import (
+	"errors"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+)
+
+// get asks for the values of the keys that the arguments are, or of the first.
+func get(env *Env, c *Call) error {
+	keys := c.Args[1:]
+	if c.Command.Keys == OneKey {
+		keys = keys[:1]
+	}
+	for _, key := range keys {
+		env.Submit(events.OpGet, events.Request{Key: key})
+	}
+	return nil
+}
+
+// head asks for all but the values of the keys that the arguments are, or of the
+// first.
+func head(env *Env, c *Call) error {
+	keys := c.Args[1:]
+	if c.Command.Keys == OneKey {
+		keys = keys[:1]
+	}
+	for _, key := range keys {
+		env.Submit(events.OpGet, events.Request{Key: key, Head: true})
+	}
+	return nil
+}
+
+func replyValue(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	if err != nil {
+		return err
+	}
+	env.value(a)
+	return nil
+}
+
+// value is what a get found, or null.
+func (env *Env) value(a events.Answer) {
+	if a.Status == events.StatusFound {
+		env.Host.Bulk(a.Value)
+	} else {
+		env.Out.Null()
+	}
+}
+
+// replyValues writes one value after another: those that had no room beside others
+// are fetched as their turn comes. What goes wrong only then stands where the value
+// would.
+func replyValues(env *Env, c *Call) error {
+	answers := make([]events.Answer, c.N)
+	for i := range answers {
+		if env.Keyspace.ValueOmitted(c.First + i) {
+			continue
+		}
+		var err error
+		if answers[i], err = env.Outcome(c.First + i); err != nil {
+			return err
+		}
+	}
+	env.Out.Array(len(answers))
+	for i, a := range answers {
+		if env.Keyspace.ValueOmitted(c.First + i) {
+			env.element(c.First + i)
+			continue
+		}
+		env.value(a)
+		if env.Host.FlushIfFull() != nil {
+			return nil // nobody takes it
+		}
+	}
+	return nil
+}
+
+// replyCount counts for how many keys the answer has the status.
+func (env *Env) replyCount(c *Call, status events.Status) error {
+	answers, err := env.outcomes(c)
+	if err != nil {
+		return err
+	}
+	n := int64(0)
+	for _, a := range answers {
+		if a.Status == status {
+			n++
+		}
+	}
+	env.Out.Int(n)
+	return nil
+}
+
+func replyExists(env *Env, c *Call) error { return env.replyCount(c, events.StatusFound) }
+
+func replyDeleted(env *Env, c *Call) error { return env.replyCount(c, events.StatusDeleted) }
+
+func replyLength(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	if err == nil {
+		env.Out.Int(a.Bytes)
+	}
+	return err
+}
+
+func replyType(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	switch {
+	case err != nil:
+		return err
+	case a.Status == events.StatusFound:
+		env.Out.Simple("string")
+	default:
+		env.Out.Simple("none")
+	}
+	return nil
+}
+
+func beginRange(env *Env, c *Call) error {
+	_, errFrom := ParseInt(c.Args[2])
+	_, errTo := ParseInt(c.Args[3])
+	if err := errors.Join(errFrom, errTo); err != nil {
+		return ErrNotInteger
+	}
+	return get(env, c)
+}
+
+func replyRange(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	if err != nil {
+		return err
+	}
+	from, _ := ParseInt(c.Args[2])
+	to, _ := ParseInt(c.Args[3])
+	env.Host.Bulk(cut(a.Value, from, to))
+	return nil
+}
+
+// cut is value[from:to+1] where negative places count from the end.
+func cut(value []byte, from, to int64) []byte {
+	size := int64(len(value))
+	if from < 0 && to < 0 && from > to {
+		return nil
+	}
+	if from < 0 {
+		from = max(0, from+size)
+	}
+	if to < 0 {
+		to = max(0, to+size)
+	}
+	to = min(to, size-1)
+	if from > to {
+		return nil
+	}
+	return value[from : to+1]
+}
+
+func beginSet(env *Env, c *Call) error {
+	r := events.Request{Key: c.Args[1], Value: c.Args[2]}
+	if len(c.Args) == 3 {
+		env.Submit(events.OpPut, r)
+		return nil
+	}
+	o, err := env.parseSet(c.Args)
+	if err != nil {
+		return err
+	}
+	r = o.expires.of(r)
+	if !o.keep && !o.old && o.condition == "" {
+		env.Submit(events.OpPut, r)
+		return nil
+	}
+	r.Update, r.If, r.Keep, r.Old = events.UpdateSet, o.condition, o.keep, o.old
+	c.Flags = flagUpdate
+	if o.old {
+		c.Flags = flagOld
+	}
+	env.Submit(events.OpUpdate, r)
+	return nil
+}
+
+// Flags of a call.
+const (
+	flagUpdate = 1 + iota // SET became an update
+	flagOld               // and gives the old value
+	flagWrong             // GETEX with a time that is none
+	flagTxn               // RENAME across owners is a transaction
+)
+
+func replySet(env *Env, c *Call) error {
+	a, err := env.Outcome(c.First)
+	switch {
+	case err != nil:
+		return err
+	case c.Flags == flagOld:
+		env.old(a)
+	case a.Status == events.StatusStored:
+		env.Out.Simple("OK")
+	default:
+		env.Out.Null()
+	}
+	return nil
+}
+
+// old is the value that stood before an update, or null.
+func (env *Env) old(a events.Answer) {
+	if a.Before.IsZero() {
+		env.Out.Null()
+	} else {
+		env.Host.Bulk(a.Value)
+	}
+}
+
+func beginSetEx(env *Env, c *Call) error {
+	expires, err := env.expiry(c.Args[2], c.Command.Name == "SETEX", false, c.Command.Name)
+	if err != nil {
+		return err
+	}
+	env.Submit(events.OpPut, expires.of(events.Request{Key: c.Args[1], Value: c.Args[3]}))
+	return nil
+}
+
+func beginMSet(env *Env, c *Call) error {
+	if len(c.Args)%2 == 0 {
+		return WrongArity(c.Command.Name)
+	}
+	if err := CheckEntries(c.Args[1:], 2); err != nil {
+		return err
+	}
+	for i := 1; i < len(c.Args); i += 2 {
+		env.Submit(events.OpPut, events.Request{Key: c.Args[i], Value: c.Args[i+1]})
+	}
+	return nil
+}
+
+func replyStored(env *Env, c *Call) error {
+	for i := range c.N {
+		if _, err := env.Outcome(c.First + i); err != nil {
+			return err
+		}
+	}
+	env.Out.Simple("OK")
+	return nil
+}
+
+// CheckEntries validates keys (step 1) or key-value pairs (step 2), so that a command can fail before any is changed.
+func CheckEntries(args [][]byte, step int) error {
+	for i := 0; i < len(args); i += step {
+		r := events.Request{Key: args[i]}
+		if step == 2 {
+			r.Value = args[i+1]
+		}
+		if err := coordinator.ValidateRequest(&r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func beginDelete(env *Env, c *Call) error {
+	if err := CheckEntries(c.Args[1:], 1); err != nil {
+		return err
+	}
+	for _, key := range c.Args[1:] {
+		env.Submit(events.OpDelete, events.Request{Key: key})
+	}
+	return nil
+}

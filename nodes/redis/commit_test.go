@@ -1,0 +1,97 @@
+package redis_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/redistest"
+)
+
+// Clients that share one key and have another of their own all get their turn, and a plain reader sees no intent.
+func TestScripts_SeveralKeys(t *testing.T) {
+	t.Parallel()
+	const count = `EVAL "redis.call('incr',KEYS[1]) return redis.call('incr',KEYS[2])" 2 l-all l%d`
+	for _, copies := range []events.Copies{1, 2, 3} {
+		s := clusterOf(t, copies)
+		keys := sameOwners(s, "l-all", 9)
+		together(t, s, len(keys), func(v *rawClient, i int) {
+			for n := 1; n <= 10; n++ {
+				v.want(fmt.Sprintf(count, keys[i]), fmt.Sprintf(":%d\r\n", n))
+				if got := v.ask("GET l-all"); !strings.HasPrefix(got, "$1\r\n") && !strings.HasPrefix(got, "$2\r\n") {
+					t.Errorf("GET is answered %q", got)
+				}
+			}
+		})
+		connect(t, s.addr("mac")).want("GET l-all", "$2\r\n90\r\n")
+	}
+}
+
+// sameOwners finds n numbers i for which the key "l" + i has the owners of another key.
+func sameOwners(s *servers, other string, n int) (numbers []int) {
+	owners := func(key string) string { return fmt.Sprint(s.cluster.Map.Owners([]byte(key), nil)) }
+	for i := 0; len(numbers) < n; i++ {
+		if owners(fmt.Sprint("l", i)) == owners(other) {
+			numbers = append(numbers, i)
+		}
+	}
+	return numbers
+}
+
+// A key that a transaction only reads keeps its version and its end, so nobody's WATCH fails.
+func TestMulti_ReadKeyStays(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	v, other := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
+	v.want("SET l1 v EXAT 4000000000", "+OK\r\n")
+	v.want("WATCH l1 a1", "+OK\r\n")
+	other.want(`EVAL "return redis.call('copy',KEYS[1],KEYS[2])" 3 l1 m1 a1`, ":1\r\n")
+	v.want("MULTI", "+OK\r\n")
+	v.want("EXPIRETIME l1", "+QUEUED\r\n")
+	v.want("GETDEL m1", "+QUEUED\r\n")
+	v.want("EXEC", "*2\r\n:4000000000\r\n$1\r\nv\r\n")
+	v.want("MGET l1 m1 a1", "*3\r\n$1\r\nv\r\n$-1\r\n$-1\r\n")
+}
+
+func TestScripts_ValuesTooLongTogether(t *testing.T) {
+	t.Parallel()
+	v := connect(t, clusterOf(t, 3).addr("mac"))
+	const grow = `EVAL "redis.call('incr',KEYS[1]) return redis.call('setrange',KEYS[2],599999,'x')" 2 l1 m1`
+	v.want(grow, ":600000\r\n")
+	if got := v.ask(grow); !strings.HasPrefix(got, `-TOOLARGE a transaction keeps the old and the new value of "m1"`) {
+		t.Errorf("answered %q", got)
+	}
+	v.want("GET l1", "$1\r\n1\r\n")
+}
+
+// Keys do not change together if they have other owners, or while a node of the release would misread an intent.
+func TestScripts_CrossSlot(t *testing.T) {
+	for _, copies := range []events.Copies{1, 3} {
+		s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, copies)), redistest.Options{})
+		released := s.cluster.Nodes["linux"].Info()
+		released.Intents = false
+		v := connect(t, s.addr("mac"))
+		if err := s.cluster.Nodes["mac"].HandlePeerInfo(released, events.PathNATS); err != nil {
+			t.Fatal(err)
+		}
+		if got := v.ask(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") {
+			t.Errorf("copies = %s: answered %q", copies, got)
+		}
+	}
+}
+
+// An MSETNX that fails has written nothing, not even for a moment.
+func TestMSetNX_LeavesNoTrace(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		s := clusterOf(t, copies)
+		v := connect(t, s.addr("mac"))
+		v.want("SET l2 v", "+OK\r\n")
+		v.want("MSETNX l1 w l2 w", ":0\r\n")
+		if r, err := s.cluster.Nodes["linux"].Store.Get([]byte("l1")); err != nil || r.Known() {
+			t.Errorf("copies = %s: l1 is %+v, %v", copies, r, err)
+		}
+	}
+}

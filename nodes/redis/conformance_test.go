@@ -1,0 +1,129 @@
+package redis_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/coordinator"
+	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
+	"dht/nodes/tcp/resp"
+)
+
+// servers serve the nodes of a cluster, each on a free port.
+type servers struct {
+	tb      testing.TB
+	byName  map[string]*redistest.Server
+	cluster *nodetest.Cluster
+	stopped []string
+}
+
+// serve starts a server for each node of c. They close with the test.
+func serve(tb testing.TB, c *nodetest.Cluster, o redistest.Options) *servers {
+	tb.Helper()
+	return serveEach(tb, c, o, func(*redistest.Options) {})
+}
+
+// serveEach is serve where each node has options of its own.
+func serveEach(tb testing.TB, c *nodetest.Cluster, o redistest.Options, own func(*redistest.Options)) *servers {
+	tb.Helper()
+	s := &servers{tb: tb, byName: map[string]*redistest.Server{}, cluster: c}
+	o.Peers = map[string]string{}
+	listeners := map[string]net.Listener{}
+	for _, name := range c.Map.Names(nil) {
+		l, err := net.Listen("tcp", needs.Addr(tb)) // tests stop a node, and listen there again
+		if err != nil {
+			tb.Fatal(err)
+		}
+		listeners[name], o.Peers[name] = l, l.Addr().String()
+	}
+	for name, l := range listeners {
+		o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return s.byName[name].Peer(other) })
+		own(&o)
+		s.byName[name] = redistest.New(l, c.Nodes[name], o)
+	}
+	for _, server := range s.byName { // each may ask the others at once
+		server.Serve()
+	}
+	tb.Cleanup(s.Close)
+	return s
+}
+
+// serveOn serves one node, until the end of the test.
+func serveOn(tb testing.TB, l net.Listener, node *nodes.Node, o redistest.Options) *redistest.Server {
+	tb.Helper()
+	server := redistest.New(l, node, o)
+	server.Serve()
+	tb.Cleanup(func() { server.Close() })
+	return server
+}
+
+// serveAt is serveOn at an address; its port may be 0.
+func serveAt(tb testing.TB, addr string, node *nodes.Node, o redistest.Options) *redistest.Server {
+	tb.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return serveOn(tb, l, node, o)
+}
+
+func (s *servers) addr(name string) string { return s.byName[name].Addr().String() }
+
+// through is a node that is not name: what is asked of name there is forwarded. Where no
+// other is up it is name.
+func (s *servers) through(name string) string {
+	for _, other := range []string{"mac", "android", "linux"} {
+		if other != name && !slices.Contains(s.stopped, other) {
+			return other
+		}
+	}
+	return name
+}
+
+// Ask goes through another node, so that everything is forwarded.
+func (s *servers) Ask(ctx context.Context, to string, op events.Op, message []byte) ([]byte, error) {
+	var dialer net.Dialer
+	conn, err := dialer.DialContext(ctx, "tcp", s.addr(s.through(to)))
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	deadline, _ := ctx.Deadline()
+	_ = conn.SetDeadline(deadline)
+	reply, err := resp.Once(conn, []byte("DHT"), []byte("NODE"), []byte(to), []byte(op), message)
+	if err == nil && reply.Kind != '$' {
+		err = fmt.Errorf("%s", reply.Text)
+	}
+	return reply.Text, err
+}
+
+func (s *servers) Stop(name string) {
+	s.byName[name].Close()
+	s.stopped = append(s.stopped, name)
+}
+
+// Close closes all together: each lets the others finish first.
+func (s *servers) Close() {
+	var wait sync.WaitGroup
+	for _, server := range s.byName {
+		wait.Go(func() { server.Close() })
+	}
+	wait.Wait()
+}
+
+func TestServer_SameAsEveryPath(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	nodetest.Test(t, func(t *testing.T, c *nodetest.Cluster) nodetest.Path {
+		return serve(t, c, redistest.Options{Meet: true})
+	})
+}

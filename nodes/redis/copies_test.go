@@ -1,0 +1,186 @@
+package redis_test
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
+)
+
+// Through whichever node, commands see one value of each key.
+func TestCopies_ThroughAnyNode(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	names := []string{"linux", "mac", "android"}
+	clients := map[string]*rawClient{}
+	for _, name := range names {
+		clients[name] = connect(t, s.addr(name))
+	}
+	for i, name := range names {
+		v, next := clients[name], clients[names[(i+1)%3]]
+		v.want("MSET l1 1 m1 2 a1 3", "+OK\r\n")
+		next.want("MGET a1 l1 m1 x", "*4\r\n$1\r\n3\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n")
+		next.want("EXISTS l1 m1 a1 x", ":3\r\n")
+		v.want("INCRBY l1 41", ":42\r\n")
+		next.want("GETSET l1 new", "$2\r\n42\r\n")
+		v.want("SET l1 no NX", "$-1\r\n")
+		v.want("SET l1 newer XX GET", "$3\r\nnew\r\n")
+		next.want("APPEND l1 !", ":6\r\n")
+		v.want("EXPIRE l1 100", ":1\r\n")
+		if got := next.ask("TTL l1"); !regexp.MustCompile(`^:(100|9\d)\r\n$`).MatchString(got) {
+			t.Errorf("TTL is answered %q, want 100 less the seconds that have passed", got)
+		}
+		v.want("PERSIST l1", ":1\r\n")
+		next.want("RENAME l1 m1", "+OK\r\n")
+		v.want("GETDEL m1", "$6\r\nnewer!\r\n")
+		next.want("DEL l1 m1 a1 x", ":1\r\n")
+		v.want("SETNX a1 v", ":1\r\n")
+		next.want("GETEX a1 EX 10", "$1\r\nv\r\n")
+		next.want("DEL a1", ":1\r\n")
+	}
+}
+
+// However many count at once, through whichever node, each number is given once.
+func TestCopies_Count(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	const each = 50
+	var (
+		wait sync.WaitGroup
+		mu   sync.Mutex // guards seen
+		seen = map[string]bool{}
+	)
+	for i := range 9 {
+		v := connect(t, s.addr([]string{"linux", "mac", "android"}[i%3]))
+		wait.Go(func() {
+			v.send(strings.Repeat("INCR m1\r\n", each))
+			for range each {
+				sum := v.reply()
+				mu.Lock()
+				if seen[sum] || sum[0] != ':' {
+					t.Errorf("answered %q, again or wrongly", sum)
+				}
+				seen[sum] = true
+				mu.Unlock()
+			}
+		})
+	}
+	wait.Wait()
+	connect(t, s.addr("linux")).want("GET m1", fmt.Sprintf("$3\r\n%d\r\n", 9*each))
+}
+
+// Whichever node is asked, and at every level, all nodes together count a get once.
+func TestCopies_GetsCountOnce(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	writer := connect(t, s.addr("linux"))
+	writer.want("DHT LEVEL all", "+OK\r\n")
+	writer.want("MSET l1 1 m1 2 a1 3", "+OK\r\n")
+	const gets = 3 * 3 * 3
+	var again int64 // at most: on a busy machine a get that is late is sent to the other two nodes as well
+	for _, level := range []string{"one", "quorum", "all"} {
+		for _, name := range []string{"linux", "mac", "android"} {
+			v := connect(t, s.addr(name))
+			v.want("DHT LEVEL "+level, "+OK\r\n")
+			for i, key := range []string{"l1", "m1", "a1"} {
+				began := time.Now()
+				if v.want("GET "+key, bulkOf(fmt.Sprint(i+1))); time.Since(began) >= 50*time.Millisecond {
+					again += 2
+				}
+			}
+		}
+	}
+	// An owner that was not waited for may be between its two counters.
+	for began := time.Now(); ; <-time.After(10 * time.Millisecond) {
+		counted := s.gets()
+		if gets <= counted && counted <= gets+again {
+			return
+		}
+		if time.Since(began) > 10*time.Second {
+			t.Fatalf("%d gets are counted, want %d, and at most %d for late ones", counted, gets, again)
+		}
+	}
+}
+
+// gets is how many gets all nodes together have counted.
+func (s *servers) gets() (counted int64) {
+	for _, node := range s.cluster.Nodes {
+		load := node.Info().Load
+		counted += load.Took[events.OpGet].Count() - load.Beside
+	}
+	return counted
+}
+
+// A connection says how many owners its commands want, until it is reset.
+func TestCopies_Level(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a coordinator waits for who is down")
+	}
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
+	c.Patience = 2 * time.Second
+	s := serve(t, c, redistest.Options{Timeout: 20 * time.Second, Meet: true})
+	v, other := connect(t, s.addr("linux")), connect(t, s.addr("linux"))
+	v.want("DHT LEVEL two", "-ERR level \"two\" is not one, quorum or all\r\n")
+	v.want("DHT LEVEL", "-ERR wrong number of arguments for 'dht level' command\r\n")
+	v.want("DHT LEVEL ALL", "+OK\r\n")
+	v.want("SET l1 v", "+OK\r\n")
+	s.Stop("mac")
+	if got := v.ask("SET l2 v"); !strings.HasPrefix(got, "-OWNEROFFLINE linux says: too few of linux, android, mac ") {
+		t.Errorf("with one owner down it is answered %q", got)
+	}
+	if got := v.ask("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE ") {
+		t.Errorf("with one owner down it is answered %q", got)
+	}
+	other.want("SET l2 v", "+OK\r\n")
+	v.want("RESET", "+RESET\r\n")
+	v.want("GET l2", "$1\r\nv\r\n")
+	s.Stop("android")
+	if got := v.ask("SET l2 w"); !strings.HasPrefix(got, "-") {
+		t.Errorf("with two owners down it is answered %q", got)
+	}
+	v.want("DHT LEVEL one", "+OK\r\n")
+	v.want("INCR l3", ":1\r\n")
+	v.want("GET l3", "$1\r\n1\r\n")
+}
+
+// The longest values go through, also many at a time and old ones behind new ones.
+func TestCopies_LongValues(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	s := clusterOf(t, 3)
+	long := func(i int) string { return strings.Repeat(string(rune('a'+i%26)), events.MaxValue) }
+	const keys = 12
+	for _, name := range []string{"linux", "mac"} {
+		v := connect(t, s.addr(name))
+		for round, words := range [][]string{{"SET"}, {"GETSET"}, {"GET"}, {"GETDEL"}} {
+			var sending sync.WaitGroup
+			sending.Go(func() {
+				for i := range keys {
+					words := append(words[:1:1], fmt.Sprint("l", i))
+					if round < 2 {
+						words = append(words, long(i+round))
+					}
+					v.send(command(words...))
+				}
+			})
+			for i := range keys {
+				want := fmt.Sprintf("$%d\r\n%s\r\n", events.MaxValue, long(i+min(round, 2)-1))
+				if round == 0 {
+					want = "+OK\r\n"
+				}
+				if got := v.reply(); got != want {
+					t.Fatalf("%s %d through %s is answered %.60q, want %.60q", words[0], i, name, got, want)
+				}
+			}
+			sending.Wait()
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package redis
+
+import (
+	"fmt"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+	"dht/nodes/txn"
+)
+
+// dataHandlers adapts data commands to the command table.
+func dataHandlers(lists ...[]command.Command) (handlers []handler) {
+	for _, c := range slices.Concat(lists...) {
+		handlers = append(handlers, dataHandler(&c))
+	}
+	return handlers
+}
+
+func dataHandler(data *command.Command) handler {
+	adapt := func(phase func(*command.Env, *command.Call) error) func(*session, *call) error {
+		if phase == nil {
+			return nil
+		}
+		return func(s *session, c *call) error {
+			c.Command = data
+			return phase(&s.env, &c.Call)
+		}
+	}
+	return handler{data: data, name: data.Name, arity: data.Arity, keys: data.Keys, write: data.Write,
+		barrier: data.Barrier, begin: adapt(data.Begin), reply: adapt(data.Reply), help: data.Help, since: data.Since}
+}
+
+// sliced returns the handler for a call with more than [command.MaxArgs] arguments.
+func (c *handler) sliced() *handler {
+	if c.data == nil {
+		return c
+	}
+	data := c.data.Sliced()
+	if data == c.data {
+		return c
+	}
+	h := dataHandler(data)
+	h.counts = c.counts
+	return &h
+}
+
+// commandHost is a session as a [command.Host].
+type commandHost struct{ *session }
+
+func (s commandHost) Bulk(b []byte) {
+	if s.held && len(s.out.Buf)+len(b) > maxReplied {
+		s.tooLong = true
+		return
+	}
+	if len(b) < flushAt || s.held {
+		s.out.Bulk(b)
+		return
+	}
+	s.out.BulkHead(len(b))
+	if s.flush() == nil && s.mute == muteNone && s.write(b) != nil {
+		s.quit, s.lost = true, true
+	}
+	s.out.Buf = append(s.out.Buf, '\r', '\n')
+}
+
+func (s commandHost) FlushIfFull() error {
+	if len(s.out.Buf) < flushAt {
+		return nil
+	}
+	return s.flush()
+}
+
+func (s commandHost) Disconnected() bool { return s.lost }
+
+// Atomically joins the transaction that is under way, if there is one.
+func (s commandHost) Atomically(keys [][]byte, do func() error) error {
+	if s.env.View() != nil {
+		return do()
+	}
+	var t txn.Txn
+	t.Add(keys...)
+	reply, err := s.transact(&t, do)
+	if err == nil {
+		s.out.Buf = append(s.out.Buf, reply...)
+	}
+	return err
+}
+
+func (s commandHost) ReserveLarge() (release func(), ok bool) {
+	slots := s.server.rooms.huge
+	return func() { slots.Release(1) }, s.waitFor(slots, 1)
+}
+
+// transact commits t with do as its body, and returns what the last attempt has replied.
+func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error) {
+	if !s.user.Owns(nil) {
+		t.Tenant = s.user.Name
+	}
+	t.Do = func(view *txn.View) (err error) {
+		s.env.Keyspace = view
+		reply, err = s.keep(s.out.Empty(), do)
+		s.env.Keyspace = s.batch
+		return err
+	}
+	err = s.server.txns.Run(s.batch, s.env.Level, t)
+	return reply, err
+}
+
+// do executes one command outside the pipeline: for EXEC or for a script.
+func (s *session) do(c *call) error {
+	if s.database != 0 && c.cmd.keyspace { // selected within the script
+		return errElsewhere
+	}
+	s.env.Keyspace.Reset()
+	if view := s.env.View(); view != nil {
+		view.BeginCommand()
+	}
+	if c.cmd.begin != nil {
+		if err := c.cmd.begin(s, c); err != nil {
+			return err
+		}
+	}
+	c.First, c.N = 0, s.env.Keyspace.Len()
+	s.env.Keyspace.Wait()
+	return c.cmd.reply(s, c)
+}
+
+// errReplies is why a reply is not sent that had to be kept back.
+var errReplies = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
+	events.ErrTooLarge, maxReplied)
+
+// keep calls do, and returns what it has replied to out instead of sending it.
+func (s *session) keep(out resp.Writer, do func() error) (reply []byte, err error) {
+	replies, held, tooLong := s.out, s.held, s.tooLong
+	s.out, s.held, s.tooLong = out, true, false
+	if err = do(); err == nil && s.tooLong {
+		err = errReplies
+	}
+	reply = s.out.Buf
+	s.out, s.held, s.tooLong = replies, held, tooLong
+	return reply, err
+}
+
+// splitError adds to an error about keys that cannot change together what would let them.
+func (s *Server) splitError(err command.Error) error {
+	switch m := s.node.Map(); {
+	case s.txns.HasIntents():
+		return err + command.Error(fmt.Sprintf("; with different owners at most %d keys change together", txn.MaxAcrossOwners))
+	case m.Copies() != 1:
+		return err
+	case m.HashTags():
+		return err + "; give the keys the same {tag}"
+	}
+	return err + "; set hash_tags = true in the cluster file, and give the keys the same {tag}"
+}

@@ -1,0 +1,179 @@
+package redis_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis"
+	"dht/nodes/redis/redistest"
+)
+
+// fourNodes has three copies of each key, so that most pairs of keys have different owners.
+func fourNodes(t *testing.T) *servers {
+	c := nodetest.Three(1, 3)
+	c.Nodes = append(c.Nodes, events.Member{Name: "windows"})
+	for i := range c.Nodes {
+		c.Nodes[i].Rule = "otherwise"
+	}
+	return serve(t, nodetest.NewCluster(t, c), redistest.Options{Timeout: 20 * time.Second, Meet: true})
+}
+
+// keyWithout returns a key that a node does not own.
+func (s *servers) keyWithout(name string) string {
+	m := s.cluster.Map
+	keys := numbered("k%d", 1000)
+	return keys[slices.IndexFunc(keys, func(key string) bool { return m.Ordinal(m.Index(name), []byte(key)) == 0 })]
+}
+
+// stopAndTell stops a node, and waits until another one knows it.
+func (s *servers) stopAndTell(name, other string) {
+	s.Stop(name)
+	for members := s.cluster.Nodes[other].Members(); members.Up(name, s.cluster.Now()); time.Sleep(time.Millisecond) {
+		s.cluster.Advance(time.Millisecond)
+		members.Gone(name, s.cluster.Now(), s.cluster.Now())
+	}
+}
+
+func TestMulti_AcrossOwners(t *testing.T) {
+	t.Parallel()
+	s := fourNodes(t)
+	a, b := s.keyWithout("linux"), s.keyWithout("mac")
+	connect(t, s.addr("mac")).want("MSET "+a+" 0 "+b+" 0", "+OK\r\n")
+	together(t, s, 6, func(v *rawClient, i int) {
+		for range 10 {
+			if i == 0 {
+				v.want(`EVAL "return redis.call('incr',KEYS[1])-redis.call('incr',KEYS[2])" 2 `+a+" "+b, ":0\r\n")
+			} else if got := strings.Fields(v.exec("INCR "+a, "INCR "+b)); len(got) != 3 || got[1] != got[2] {
+				t.Errorf("EXEC is answered %q", got)
+			}
+		}
+	})
+	s.stopAndTell("android", "mac")
+	v := connect(t, s.addr("mac"))
+	v.want("WATCH "+a+" "+b, "+OK\r\n")
+	v.wantExec("*2 *2 $2 60 $2 60 :1 ", "MGET "+a+" "+b, "DEL "+b)
+	v.want("RENAME "+a+" "+b, "+OK\r\n")
+	v.want("MGET "+a+" "+b, "*2\r\n$-1\r\n$2\r\n60\r\n")
+	v.want("RENAME "+a+" "+b, "-ERR no such key\r\n")
+}
+
+// What is too large for one step across owners is executed owner by owner, and a script is refused.
+func TestMulti_TooLargeAcrossOwners(t *testing.T) {
+	t.Parallel()
+	s := fourNodes(t)
+	v := connect(t, s.addr("mac"))
+	for n, want := range map[int]string{256: ":1\r\n", 257: "-CROSSSLOT "} {
+		keys := strings.Join(numbered("n%d", n), " ")
+		if got := v.ask(fmt.Sprintf(`EVAL "return 1" %d %s`, n, keys)); !strings.HasPrefix(got, want) {
+			t.Errorf("a script with %d keys is answered %q", n, got)
+		}
+	}
+	v.wantExec("*257 "+strings.Repeat(":1 ", 257), numbered("INCR n%d", 257)...)
+	a, b := s.keyWithout("linux"), s.keyWithout("mac")
+	v.want("SETRANGE "+a+" 599999 x", ":600000\r\n")
+	v.wantExec("*3 :1 :600001 :259 ", "INCR "+b, "APPEND "+a+" y", "DBSIZE")
+	v.want("WATCH "+b, "+OK\r\n")
+	v.wantExec("-TOOLARGE ", "INCR "+b, "APPEND "+a+" y")
+	v.want("GET "+b, "$1\r\n1\r\n")
+
+	s.stopAndTell("android", "mac")
+	v.wantExec("*257 "+strings.Repeat(":2 ", 257), numbered("INCR n%d", 257)...)
+	s.stopAndTell("windows", "mac")
+	v.wantExec("-OWNEROFFLINE ", numbered("INCR n%d", 257)...)
+}
+
+func TestMulti_SplitWhileOwnerIsDown(t *testing.T) {
+	t.Parallel()
+	s := cluster(t)
+	v := connect(t, s.addr("linux"))
+	s.stopAndTell("mac", "linux")
+	v.wantExec("-OWNEROFFLINE mac ", "INCR l1", "INCR m1")
+	v.wantExec("-OWNEROFFLINE mac ", "MSET l1 1 m1 1")
+	v.wantExec("-OWNEROFFLINE mac ", "INCR l1", "COPY l1 m1")
+	v.wantExec("*2 :1 :1 ", "INCR l1", "INCR a1")
+}
+
+// A step that fails ends a split transaction: nothing is credited that was not debited.
+func TestMulti_StopsAtAFailedStep(t *testing.T) {
+	t.Parallel()
+	v := connect(t, cluster(t).addr("linux"))
+	v.wantExec("-ERR a key is 1 to", `INCR ""`, "INCR m1")
+	v.want("EXISTS m1", ":0\r\n")
+}
+
+// No command between two writes of one owner lets others see the first write without the second.
+func TestMulti_NothingDividesAStep(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+		var half atomic.Bool
+		c.Notify = func(e events.Event) { half.CompareAndSwap(false, string(e.Value) == "half") }
+		v := connect(t, serve(t, c, redistest.Options{Timeout: 20 * time.Second, Meet: true}).addr("mac"))
+		for _, between := range []string{"DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "INFO", "COMMAND COUNT", "UNWATCH",
+			"CONFIG GET x", "PUBSUB NUMPAT", "SCRIPT FLUSH", "MGET l1 m1", "MSET l2 1 m2 1", "DEL l2 m2", "EXISTS l1 a1"} {
+			if v.wantExec("*3 +OK ", "SET l1 half", between, "SET l1 whole"); half.Swap(false) {
+				t.Errorf("copies = %s: %s divides the step", copies, between)
+			}
+		}
+	}
+}
+
+// Commands that are not part of a step reply as if they had run in their turn.
+func TestMulti_CommandsBetweenWrites(t *testing.T) {
+	t.Parallel()
+	const sha = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db" // return 1
+	for _, copies := range []events.Copies{1, 3} {
+		v := connect(t, clusterOf(t, copies).addr("mac"))
+		v.wantExec("*9 :0 +OK :1 $2 l1 +OK *2 $2 l1 $2 m1 :2 :0 +OK ",
+			"DBSIZE", "SET l1 1", "DBSIZE", "RANDOMKEY", "SET m1 1", "KEYS *", "DEL l1 m1 l1", "DBSIZE", "SET a1 1")
+		v.wantExec("*4 +OK *2 $1 0 *1 $2 l1 *3 $1 2 $-1 $1 1 :1 ", "SET l1 2", "SCAN 0 MATCH l*", "MGET l1 m1 a1", "DEL l1")
+		v.wantExec("*4 :1 $40 "+sha+" :1 -ERR wrong number", "INCR l1", `SCRIPT LOAD "return 1"`, "EVALSHA "+sha+" 1 l1",
+			"MSET l1 1 m1")
+		v.want("WATCH l1", "+OK\r\n")
+		v.wantExec("*2 :2 :1 ", "DBSIZE", "DEL l1")
+	}
+}
+
+// publishProbe is a bus that calls a function for each message.
+type publishProbe struct {
+	redis.Channels
+	published func(message []byte)
+}
+
+func (p publishProbe) Publish(_, message []byte) error {
+	p.published(message)
+	return nil
+}
+
+func TestMulti_PublishesAfterTheWrites(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	heard := make(chan string, 10)
+	probe := publishProbe{published: func(message []byte) {
+		heard <- fmt.Sprintf("%s:%d", message, c.Nodes["linux"].Store.Stats().Keys+c.Nodes["mac"].Store.Stats().Keys)
+	}}
+	v := connect(t, serve(t, c, redistest.Options{Channels: probe, Timeout: 20 * time.Second}).addr("android"))
+	v.wantExec("*7 ", "PUBLISH news a", "SET l1 1", `EVAL "redis.call('publish','news','b')" 1 l1`, "PUBLISH news c",
+		"COPY l1 m1", "DBSIZE", "SET m2 1")
+	if got := fmt.Sprint(<-heard, " ", <-heard, " ", <-heard); got != "a:3 b:3 c:3" {
+		t.Errorf("messages, each with the number of keys at that time: %s", got)
+	}
+}
+
+func TestScripts_CrossSlotNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	for hashTags, want := range map[bool]string{false: "; set hash_tags = true ", true: "; give the keys the same {tag}"} {
+		c := nodetest.Three(1, 1)
+		c.HashTags = hashTags
+		v := connect(t, serve(t, nodetest.NewCluster(t, c), redistest.Options{}).addr("mac"))
+		if got := v.ask(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") || !strings.Contains(got, want) {
+			t.Errorf("hash_tags = %t: answered %q", hashTags, got)
+		}
+	}
+}

@@ -1,0 +1,252 @@
+package redis
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+)
+
+// handler is an entry of the command table: a command of this package, or an adapted data command.
+type handler struct {
+	data *command.Command // nil unless it is a data command
+
+	name  string // of a subcommand: CLIENT|LIST
+	arity int    // with the name itself; negative: at least so many
+	// barrier makes all earlier commands of a pipeline be answered first, and later
+	// ones begin only afterwards.
+	barrier bool
+	begin   func(*session, *call) error // asks nodes; may be nil
+	reply   func(*session, *call) error // writes the reply, or returns an error
+
+	quiet    bool // MONITOR does not show it as it came
+	keyspace bool // refused to a client that monitors
+	inMulti  bool // carried out at once, also in a transaction
+	preAuth  bool // carried out without authentication, too
+
+	role access.Role // that a user needs for it, where it is about more than some keys
+
+	subs map[string]*handler // what the second word may be, where it is part of the name
+	help string              // its arguments, and on a second line what it does
+
+	counts *counts
+
+	write bool
+	keys  command.KeySpec
+	group string // as Redis names them: string, generic, connection …
+	since string // the version of Redis that had it first
+}
+
+// commands are all that a server knows, by name.
+func commands() map[string]*handler {
+	table := map[string]*handler{}
+	add := func(group string, keyspace bool, lists ...[]handler) {
+		for _, c := range slices.Concat(lists...) {
+			c.group, c.keyspace, c.counts = group, keyspace, &counts{}
+			for _, sub := range c.subs {
+				sub.group, sub.keyspace, sub.counts = group, keyspace, &counts{}
+			}
+			table[c.name] = &c
+		}
+	}
+	add("connection", false, connectionCommands(), clientCommands())
+	add("pubsub", false, pubSubCommands())
+	add("transactions", false, multiCommands())
+	add("server", false, serverCommands(), introspectionCommands())
+	add("server", true, databaseCommands(), nodeCommands())
+	add("string", true, dataHandlers(command.Strings()))
+	add("bitmap", true, dataHandlers(command.Bitmaps()))
+	add("generic", true, dataHandlers(command.Generic(), command.Expiry()), listingCommands(), []handler{
+		container("OBJECT", "2.2.3", dataHandlers(command.Object())...),
+		container("MEMORY", "4.0.0", dataHandlers(command.Memory())...),
+	})
+	add("scripting", true, scriptCommands())
+	add("scripting", false, scriptContainer())
+	return table
+}
+
+// admit finds a command, or says why it is not carried out.
+func (s *session) admit(args [][]byte) (*handler, error) {
+	cmd, err := s.server.lookup(args)
+	if err == nil || !s.authenticated.Load() {
+		err = s.authorize(cmd, args)
+	}
+	switch {
+	case s.in.Oversize() > 0:
+		err = oversize(s.in.Oversize())
+	case err == nil && s.listensOnly() && !mayWhileListening(cmd.name):
+		err = errListens(cmd.name)
+	case err == nil && s.monitor != nil && cmd.keyspace:
+		err = errMonitors
+	case err == nil && s.database != 0 && cmd.keyspace:
+		err = errElsewhere
+	}
+	if err != nil && s.transaction != nil && (cmd == nil || !cmd.inMulti) {
+		s.transaction.wrong = true
+	}
+	switch {
+	case cmd == nil:
+	case err != nil:
+		cmd.counts.rejected.Add(1)
+	default:
+		cmd.counts.calls.Add(1)
+	}
+	return cmd, err
+}
+
+// oversize says that an argument was not taken.
+func oversize(size int) error {
+	if size > maxBulk {
+		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
+			events.ErrTooLarge, events.MaxValue, size)
+	}
+	return fmt.Errorf("%w: a command is at most %d bytes long: send fewer keys at a time",
+		events.ErrTooLarge, maxCommand)
+}
+
+// lookup finds a command and checks how many arguments it has.
+func (s *Server) lookup(args [][]byte) (*handler, error) {
+	var room [32]byte
+	c := s.commands[string(upper(room[:0], args[0]))]
+	if c != nil && c.subs != nil && len(args) > 1 {
+		sub := c.subs[string(upper(room[:0], args[1]))]
+		if sub == nil {
+			return nil, command.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'. Try %s HELP.", args[1], c.name))
+		}
+		c = sub
+	}
+	switch {
+	case c == nil:
+		s.warnOfOtherType(string(upper(room[:0], args[0])))
+		return nil, unknownCommand(args)
+	case c.arity > 0 && len(args) != c.arity, len(args) < -c.arity:
+		return c, command.WrongArity(c.name)
+	}
+	return c, nil
+}
+
+// speaksHTTP reports whether a word that is no command begins a line of HTTP that
+// a browser sends: a web page could have it send commands behind it. Redis does
+// the same.
+func speaksHTTP(word []byte) bool { return resp.Is(word, "POST") || resp.Is(word, "HOST:") }
+
+// upper appends the upper-case word to dst, cut off where no command is as long.
+func upper(dst, word []byte) []byte {
+	for _, c := range word[:min(len(word), cap(dst))] {
+		if 'a' <= c && c <= 'z' {
+			c -= 'a' - 'A'
+		}
+		dst = append(dst, c)
+	}
+	return dst
+}
+
+func unknownCommand(args [][]byte) error {
+	text := fmt.Sprintf("ERR unknown command '%.128s', with args beginning with: ", args[0])
+	for _, arg := range args[1:] {
+		if len(text) > 256 {
+			break
+		}
+		text += fmt.Sprintf("'%.128s' ", arg)
+	}
+	return command.Error(text)
+}
+
+// container is a command whose second word is part of its name. HELP lists what
+// that word may be.
+func container(name, since string, subs ...handler) handler {
+	c := handler{name: name, arity: -2, since: since, help: "\nDo one of several things: see " + name + " HELP.",
+		subs: map[string]*handler{}}
+	subs = append(subs, handler{name: "HELP", arity: 2, reply: replyHelp, since: "5.0.0", help: "\nPrint this help."})
+	for _, sub := range subs {
+		word := sub.name
+		sub.name, sub.barrier = name+"|"+word, true
+		c.subs[word] = &sub
+	}
+	return c
+}
+
+func replyHelp(s *session, c *call) error {
+	name, _, _ := strings.Cut(c.cmd.name, "|")
+	lines := []string{name + " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"}
+	subs := s.server.commands[name].subs
+	words := slices.DeleteFunc(slices.Sorted(maps.Keys(subs)), func(word string) bool { return word == "HELP" })
+	for _, word := range append(words, "HELP") {
+		args, what, _ := strings.Cut(subs[word].help, "\n")
+		lines = append(lines, strings.TrimSpace(word+" "+args))
+		lines = append(lines, strings.Split("    "+strings.ReplaceAll(what, "\n", "\n    "), "\n")...)
+	}
+	s.out.Array(len(lines))
+	for _, line := range lines {
+		s.out.Simple(line)
+	}
+	return nil
+}
+
+// counts is what became of a command, for INFO. Safe for concurrent use.
+type counts struct {
+	calls    atomic.Int64
+	rejected atomic.Int64 // not begun
+	failed   atomic.Int64
+	timed    atomic.Int64 // of the calls, those that took
+	nanos    atomic.Int64
+}
+
+func (c *counts) reset() {
+	for _, n := range []*atomic.Int64{&c.calls, &c.rejected, &c.failed, &c.timed, &c.nanos} {
+		n.Store(0)
+	}
+}
+
+// micros is how long all calls took, reckoned from those that were timed.
+func (c *counts) micros() float64 {
+	return float64(c.nanos.Load()) / 1000 * float64(c.calls.Load()) / float64(max(c.timed.Load(), 1))
+}
+
+// timeEvery is how many batches pass for each that is timed: to look at the clock
+// twice costs a hundredth of a GET.
+const timeEvery = 16
+
+// timed is when a batch begins that is to be timed, or zero.
+func (s *session) timed() (begun time.Time) {
+	if s.batches%timeEvery == 0 {
+		begun = time.Now()
+	}
+	s.batches++
+	return begun
+}
+
+// count notes how long the commands took that were answered together.
+func (s *session) count(begun time.Time) {
+	if begun.IsZero() {
+		return
+	}
+	each := time.Since(begun).Nanoseconds() / int64(len(s.calls))
+	for i := range s.calls {
+		if cmd := s.calls[i].cmd; cmd != nil {
+			cmd.counts.timed.Add(1)
+			cmd.counts.nanos.Add(each)
+		}
+	}
+}
+
+// otherTypes are the commands of Redis that create values other than strings.
+const otherTypes = "GEOADD HINCRBY HINCRBYFLOAT HMSET HSET HSETNX LPUSH PFADD RPUSH SADD XADD XGROUP ZADD ZINCRBY"
+
+// warnOfOtherType tells the operator that a program needs what is not here: some libraries hide the refusal. Other
+// unknown words are not logged, because they may be anything that somebody has typed.
+func (s *Server) warnOfOtherType(name string) {
+	if !slices.Contains(strings.Fields(otherTypes), name) {
+		return
+	}
+	s.warnings.otherType.log(s.Logger,
+		"refused a command for lists, hashes, sets or streams: its program needs a store that has them",
+		"command", name)
+}

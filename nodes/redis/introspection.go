@@ -1,0 +1,385 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dht/nodes/access"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+)
+
+// introspectionCommands say to clients what they may send and how the node is set up.
+func introspectionCommands() []handler {
+	list := container("COMMAND", "2.8.13",
+		handler{name: "COUNT", arity: 2, reply: replyCommandCount, since: "2.8.13",
+			help: "\nReturn the total number of commands in this server."},
+		handler{name: "DOCS", arity: -2, reply: replyCommandDocs, since: "7.0.0",
+			help: "[<command-name> ...]\nReturn documentation of commands, of all when none is named."},
+		handler{name: "GETKEYS", arity: -3, reply: replyCommandKeys, since: "2.8.13",
+			help: "<full-command>\nReturn the keys of a command."},
+		handler{name: "INFO", arity: -2, reply: replyCommandInfo, since: "2.8.13",
+			help: "[<command-name> ...]\nReturn details about commands, about all when none is named."},
+		handler{name: "LIST", arity: -2, reply: replyCommandList, since: "7.0.0",
+			help: "[FILTERBY PATTERN <pattern>]\nReturn the names of all commands."},
+	)
+	list.reply, list.arity = replyCommands, -1
+	return []handler{list, container("CONFIG", "2.0.0",
+		handler{name: "GET", arity: -3, quiet: true, reply: replyConfigGet, since: "2.0.0",
+			help: "<pattern>\nReturn parameters matching the glob-like <pattern> and their values."},
+		handler{name: "RESETSTAT", arity: 2, quiet: true, reply: replyResetStat, role: access.Admin, since: "2.0.0",
+			help: "\nReset statistics reported by the INFO command."},
+		handler{name: "REWRITE", arity: 2, quiet: true, reply: replyNoConfig, since: "2.8.0",
+			help: "\nRefused: the cluster file says how a node runs."},
+		handler{name: "SET", arity: -4, quiet: true, reply: replyConfigSet, role: access.Writer, since: "2.0.0",
+			help: "<directive> <value>\nTake notify-keyspace-events, which are always on; else refused: " +
+				"the cluster file says how a node runs."},
+	)}
+}
+
+func replyCommands(s *session, _ *call) error {
+	writeCommands(&s.out, s.server.commands)
+	return nil
+}
+
+func writeCommands(out *resp.Writer, table map[string]*handler) {
+	out.Array(len(table))
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		writeCommandInfo(out, table[name])
+	}
+}
+
+func replyCommandCount(s *session, _ *call) error {
+	s.out.Int(int64(len(s.server.commands)))
+	return nil
+}
+
+func replyCommandInfo(s *session, c *call) error {
+	if len(c.Args) == 2 {
+		return replyCommands(s, c)
+	}
+	s.out.Array(len(c.Args) - 2)
+	for _, name := range c.Args[2:] {
+		writeCommandInfo(&s.out, s.server.named(string(name)))
+	}
+	return nil
+}
+
+// named is the command called name, CLIENT|LIST for one, or nil.
+func (s *Server) named(name string) *handler {
+	name, sub, ok := strings.Cut(strings.ToUpper(name), "|")
+	c := s.commands[name]
+	if ok && c != nil {
+		c = c.subs[sub]
+	}
+	return c
+}
+
+// replyCommandKeys answers COMMAND GETKEYS with the keys of the command that follows.
+func replyCommandKeys(s *session, c *call) error {
+	cmd, err := s.server.lookup(c.Args[2:])
+	switch {
+	case cmd == nil:
+		return command.Error("ERR Invalid command specified")
+	case cmd.keys == command.NoKeys:
+		return command.Error("ERR The command has no key arguments")
+	case err != nil:
+		return command.Error("ERR Invalid number of arguments specified for command")
+	}
+	writeKeys(&s.out, cmd.keys.List(c.Args[2:]))
+	return nil
+}
+
+func replyCommandList(s *session, c *call) error {
+	pattern := "*"
+	switch args := c.Args[2:]; {
+	case len(args) == 0:
+	case len(args) == 3 && resp.Is(args[0], "FILTERBY") && resp.Is(args[1], "PATTERN"):
+		pattern = strings.ToLower(string(args[2]))
+	default:
+		return command.ErrSyntax
+	}
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s.server.commands)), func(name string) bool {
+		return !matches([]byte(pattern), []byte(strings.ToLower(name)))
+	})
+	s.out.Array(len(names))
+	for _, name := range names {
+		s.out.Text(strings.ToLower(name))
+	}
+	return nil
+}
+
+// writeCommandInfo is name, arity, flags, how the keys stand, and the group; then no tips and key specifications; then
+// the subcommands.
+func writeCommandInfo(out *resp.Writer, c *handler) {
+	if c == nil {
+		out.Null()
+		return
+	}
+	first, last, step := c.keys.Span()
+	out.Array(10)
+	out.Text(strings.ToLower(c.name))
+	out.Int(int64(c.arity))
+	out.Set(1)
+	if c.write {
+		out.Simple("write")
+	} else {
+		out.Simple("readonly")
+	}
+	out.Int(int64(first))
+	out.Int(int64(last))
+	out.Int(int64(step))
+	out.Set(1)
+	out.Simple("@" + c.group)
+	out.Array(0)
+	out.Array(0)
+	writeCommands(out, c.subs)
+}
+
+func replyResetStat(s *session, c *call) error {
+	s.server.stats.accepted.Store(0)
+	for _, cmd := range s.server.everyCommand() {
+		cmd.counts.reset()
+	}
+	return replyOK(s, c)
+}
+
+// replyConfigSet takes which notifications clients want.
+func replyConfigSet(s *session, c *call) error {
+	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), notification) {
+		return replyNoConfig(s, c)
+	}
+	flags, err := flagsOf(string(c.Args[3]))
+	if err != nil {
+		return err
+	}
+	s.server.subscriptions.noticed.Store(&flags)
+	return replyOK(s, c)
+}
+
+func replyNoConfig(_ *session, c *call) error {
+	return command.Error(fmt.Sprintf("ERR CONFIG %s is not supported: the cluster file says how a node runs",
+		strings.ToUpper(string(c.Args[1]))))
+}
+
+// replyConfigGet gives settings that clients ask for.
+func replyConfigGet(s *session, c *call) error {
+	patterns, noticed := c.Args[2:], "AKE"
+	if flags := s.server.subscriptions.noticed.Load(); flags != nil {
+		noticed = flagsText(*flags)
+	}
+	settings := map[string]string{
+		"save": "", "appendonly": "yes", "appendfsync": "always", "databases": "1",
+		"maxmemory": "0", "maxclients": strconv.Itoa(s.server.MaxConns), "timeout": "0",
+		notification: noticed,
+		"port":       port(s.server.Addr().String()),
+	}
+	var names []string
+	for name := range settings {
+		wanted := func(pattern []byte) bool { return matches(bytes.ToLower(pattern), []byte(name)) }
+		if slices.ContainsFunc(patterns, wanted) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	s.out.Map(len(names))
+	for _, name := range names {
+		s.out.Text(name)
+		s.out.Text(settings[name])
+	}
+	return nil
+}
+
+// replyCommandDocs answers COMMAND DOCS [name …], by which redis-cli helps who types.
+func replyCommandDocs(s *session, c *call) error {
+	var named []*handler
+	for _, name := range c.Args[2:] {
+		if cmd := s.server.named(string(name)); cmd != nil {
+			named = append(named, cmd)
+		}
+	}
+	if len(c.Args) == 2 {
+		named = sorted(s.server.commands)
+	}
+	writeDocs(&s.out, named)
+	return nil
+}
+
+func sorted(table map[string]*handler) []*handler {
+	list := make([]*handler, 0, len(table))
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		list = append(list, table[name])
+	}
+	return list
+}
+
+func writeDocs(out *resp.Writer, commands []*handler) {
+	out.Map(len(commands))
+	for _, c := range commands {
+		text, what, _ := strings.Cut(c.help, "\n")
+		args := parseArguments(text)
+		out.Text(strings.ToLower(c.name))
+		fields := 3
+		if len(args) > 0 {
+			fields++
+		}
+		if len(c.subs) > 0 {
+			fields++
+		}
+		out.Map(fields)
+		writeTexts(out, "summary", strings.ReplaceAll(what, "\n", " "), "since", c.since, "group", c.group)
+		if len(args) > 0 {
+			out.Text("arguments")
+			writeArguments(out, args)
+		}
+		if len(c.subs) > 0 {
+			out.Text("subcommands")
+			writeDocs(out, sorted(c.subs))
+		}
+	}
+}
+
+func writeTexts(out *resp.Writer, list ...string) {
+	for _, text := range list {
+		out.Text(text)
+	}
+}
+
+// argument is one that a command takes, or a choice or a sequence of several.
+type argument struct {
+	name, token        string
+	optional, multiple bool
+	oneOf              bool // of what follows
+	args               []argument
+}
+
+// writeArguments writes them as Redis documents its own.
+func writeArguments(out *resp.Writer, args []argument) {
+	out.Array(len(args))
+	for _, a := range args {
+		kind := "string"
+		switch {
+		case a.oneOf:
+			kind = "oneof"
+		case len(a.args) > 0:
+			kind = "block"
+		case a.name == "":
+			kind, a.name = "pure-token", strings.ToLower(a.token)
+		case strings.HasPrefix(a.name, "key") || strings.HasSuffix(a.name, "key"):
+			kind = "key"
+		}
+		var flags []string
+		if a.optional {
+			flags = append(flags, "optional")
+		}
+		if a.multiple {
+			flags = append(flags, "multiple")
+		}
+		fields := 2 + min(len(a.token), 1) + min(len(flags), 1) + min(len(a.args), 1)
+		out.Map(fields)
+		writeTexts(out, "name", a.name, "type", kind)
+		if a.token != "" {
+			writeTexts(out, "token", a.token)
+		}
+		if len(flags) > 0 {
+			out.Text("flags")
+			out.Set(len(flags))
+			for _, flag := range flags {
+				out.Simple(flag)
+			}
+		}
+		if len(a.args) > 0 {
+			out.Text("arguments")
+			writeArguments(out, a.args)
+		}
+	}
+}
+
+// parseArguments reads what a help text says of them: capitals are typed as they are, [] may be left out, | stands
+// between choices, and ... behind what may come again.
+func parseArguments(text string) []argument {
+	for _, sign := range []string{"[", "]", "(", ")", "|"} {
+		text = strings.ReplaceAll(text, sign, " "+sign+" ")
+	}
+	p := argumentParser{strings.Fields(strings.NewReplacer("<", "", ">", "").Replace(text))}
+	return p.choices()
+}
+
+type argumentParser struct{ words []string }
+
+func (p *argumentParser) next() (word string) {
+	if len(p.words) > 0 {
+		word, p.words = p.words[0], p.words[1:]
+	}
+	return word
+}
+
+// choices reads up to the end of a group.
+func (p *argumentParser) choices() []argument {
+	choices := [][]argument{nil}
+	for {
+		last := &choices[len(choices)-1]
+		switch word := p.next(); word {
+		case "", "]", ")":
+			if len(choices) == 1 {
+				return choices[0]
+			}
+			var all []argument
+			for _, one := range choices {
+				all = append(all, joined(one))
+			}
+			return []argument{{name: "choice", oneOf: true, args: all}}
+		case "|":
+			choices = append(choices, nil)
+		case "(":
+			*last = append(*last, p.choices()...)
+		case "[":
+			*last = p.optional(*last)
+		default:
+			*last = append(*last, p.one(word))
+		}
+	}
+}
+
+// one reads an argument, and the token in front of it.
+func (p *argumentParser) one(word string) argument {
+	if word != strings.ToUpper(word) {
+		return argument{name: word}
+	}
+	if len(p.words) > 0 && p.words[0] == strings.ToLower(p.words[0]) && !strings.Contains("[]()|...", p.words[0]) {
+		return argument{token: word, name: p.next()}
+	}
+	return argument{token: word}
+}
+
+// optional reads what may be left out, or repeats what stands in front.
+func (p *argumentParser) optional(before []argument) []argument {
+	group := p.choices()
+	n := len(group) - 1
+	if n < 1 || group[n].token != "..." {
+		one := joined(group)
+		one.optional = true
+		return append(before, one)
+	}
+	group = group[:n]
+	same := func(a, b argument) bool { return a.name == b.name }
+	repeats := len(before) >= n && slices.EqualFunc(before[len(before)-n:], group, same)
+	if repeats {
+		before = before[:len(before)-n]
+	}
+	one := joined(group)
+	one.optional, one.multiple = !repeats, true
+	return append(before, one)
+}
+
+// joined is one argument that stands for all of a sequence.
+func joined(args []argument) argument {
+	if len(args) == 1 {
+		return args[0]
+	}
+	return argument{name: "data", args: args}
+}

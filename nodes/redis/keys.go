@@ -1,0 +1,316 @@
+package redis
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dht/events"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+)
+
+// eachPage calls do with the keys of a listing, page by page.
+func eachPage(s *session, r events.Request, do func(keys [][]byte) error) error {
+	for more := true; more && !s.server.closing(); {
+		p, err := listPage(s, r)
+		if err == nil {
+			err = do(p.keys)
+		}
+		if err != nil {
+			return err
+		}
+		r, more = p.next, p.more
+	}
+	return nil
+}
+
+func replyKeys(s *session, c *call) error {
+	pattern := c.Args[1]
+	var found [][]byte
+	err := eachPage(s, events.Request{Prefix: literal(pattern)}, func(keys [][]byte) error {
+		for _, key := range keys {
+			if matches(pattern, key) {
+				found = append(found, key)
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		writeKeys(&s.out, found)
+	}
+	return err
+}
+
+func writeKeys(out *resp.Writer, keys [][]byte) {
+	out.Array(len(keys))
+	for _, key := range keys {
+		out.Bulk(key)
+	}
+}
+
+// scan is what SCAN is asked for.
+type scan struct {
+	from    uint32 // [events.ScanPlace]
+	pattern []byte
+	count   int
+	none    bool // of the type asked for there are none
+}
+
+func replyScan(s *session, c *call) error {
+	o, err := parseScan(c.Args)
+	if err != nil {
+		return err
+	}
+	var p page
+	if !o.none {
+		p, err = listPage(s, events.Request{Prefix: literal(o.pattern), Scan: o.from, Limit: o.count})
+	}
+	if err != nil {
+		return err
+	}
+	s.out.Array(2)
+	if p.more {
+		s.out.Text(strconv.FormatUint(uint64(p.next.Scan), 10))
+	} else {
+		s.out.Text("0")
+	}
+	writeKeys(&s.out, slices.DeleteFunc(p.keys, func(key []byte) bool { return !matches(o.pattern, key) }))
+	return nil
+}
+
+func parseScan(args [][]byte) (o scan, err error) {
+	o = scan{pattern: []byte("*"), count: 10}
+	cursor, err := parseCursor(string(args[1]))
+	if err != nil {
+		return o, command.Error("ERR invalid cursor")
+	}
+	if o.from = 1; cursor <= math.MaxUint32 { // else it is of an earlier version: twice is allowed, never is not
+		o.from = max(1, uint32(cursor))
+	}
+	for i := 2; i < len(args); i += 2 {
+		if i+1 == len(args) {
+			return o, command.ErrSyntax
+		}
+		switch value := args[i+1]; strings.ToUpper(string(args[i])) {
+		case "MATCH":
+			o.pattern = value
+		case "COUNT":
+			n, err := command.ParseInt(value)
+			if err != nil {
+				return o, err
+			}
+			if n < 1 {
+				return o, command.ErrSyntax
+			}
+			o.count = int(min(n, 1000))
+		case "TYPE":
+			o.none = !strings.EqualFold(string(value), "string")
+		default:
+			return o, command.ErrSyntax
+		}
+	}
+	return o, nil
+}
+
+// parseCursor reads a number as C does, which Redis leaves it to: signs are taken,
+// nothing is 0.
+func parseCursor(text string) (uint64, error) {
+	if text == "" {
+		return 0, nil
+	}
+	digits := strings.TrimLeft(text, "+-")
+	if len(text)-len(digits) > 1 {
+		return 0, strconv.ErrSyntax
+	}
+	n, err := strconv.ParseUint(digits, 10, 64)
+	if text[0] == '-' {
+		n = -n
+	}
+	return n, err
+}
+
+// replySize counts the keys of the cluster, each once.
+func replySize(s *session, _ *call) error {
+	err := noPermission(s.user.MayCount())
+	if err != nil {
+		return err
+	}
+	n, certain := countAll(s)
+	if n = max(0, n+s.rewind.surplus); !certain {
+		n = 0
+		err = eachPage(s, events.Request{}, func(keys [][]byte) error {
+			n += int64(len(keys))
+			return nil
+		})
+	}
+	if err == nil {
+		s.out.Int(n)
+	}
+	return err
+}
+
+// maxCounted is how many keys are counted one by one. Of more it does not matter whether the last copy of one that is
+// being written is there yet.
+const maxCounted = 10_000
+
+// countAll is how many keys the nodes have, through the copies of each; certain is false where that may be wrong.
+func countAll(s *session) (n int64, certain bool) {
+	l := newListing(s, events.Request{Head: true})
+	if l.askEach(); len(l.failures()) > 0 {
+		return 0, false
+	}
+	n = l.count
+	copies := int64(min(int(l.view.Map.Copies()), l.view.Map.Len()))
+	switch {
+	case l.alone:
+		return n, true
+	case !l.view.Over() || copies < 1:
+		return 0, false
+	}
+	return (n + copies/2) / copies, copies == 1 || n > maxCounted*copies
+}
+
+// replyRandomKey gives the next key behind a random place.
+func replyRandomKey(s *session, _ *call) error {
+	for _, from := range []uint32{1 + rand.Uint32N(math.MaxUint32), 1} {
+		for r := (events.Request{Scan: from, Limit: 1}); ; {
+			p, err := listPage(s, r)
+			switch {
+			case err != nil:
+				return err
+			case len(p.keys) > 0:
+				s.out.Bulk(p.keys[rand.IntN(len(p.keys))])
+				return nil
+			}
+			if r = p.next; !p.more {
+				break
+			}
+		}
+	}
+	s.out.Null()
+	return nil
+}
+
+// replyFlush deletes all keys, where the server allows that. Those that only this node is to lose are what it owns.
+func replyFlush(s *session, c *call) error {
+	if args := c.Args[1:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
+		return command.ErrSyntax
+	}
+	if !s.server.AllowFlush {
+		of := "of the cluster"
+		if s.ownView {
+			of = "of this node"
+		}
+		return command.Error("REFUSED " + c.cmd.name + " would delete every key " + of +
+			": start this node with --allow-flush if that is what you want")
+	}
+	err := eachPage(s, events.Request{Scan: 1}, func(keys [][]byte) error { return flushKeys(s, keys) })
+	if err == nil {
+		s.out.Simple("OK")
+	}
+	return err
+}
+
+func flushKeys(s *session, keys [][]byte) error {
+	defer s.batch.Reset()
+	m := s.server.node.Map()
+	self := m.Index(s.server.node.Name)
+	for _, key := range keys {
+		if !s.ownView || m.Ordinal(self, key) > 0 {
+			s.env.Submit(events.OpDelete, events.Request{Key: key})
+		}
+	}
+	s.batch.Wait()
+	for i := range s.batch.Len() {
+		if _, err := s.env.Outcome(i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// literal is what every key that matches pattern begins with.
+func literal(pattern []byte) []byte {
+	for i, c := range pattern {
+		switch c {
+		case '*', '?', '[', '\\':
+			return pattern[:i]
+		}
+	}
+	return pattern
+}
+
+// matches is Redis's matching of a key with a pattern: * any bytes, ? one byte,
+// [a-z] [^a-z] one of a class, \x exactly x.
+func matches(pattern, key []byte) bool {
+	// Where the last star stands, and which part of the key it has taken: going
+	// back further cannot help.
+	star, taken := -1, 0
+	p, k := 0, 0
+	for k < len(key) {
+		if p < len(pattern) && pattern[p] == '*' {
+			star, taken = p, k
+			p++
+			continue
+		}
+		if p < len(pattern) {
+			if size, ok := matchOne(pattern[p:], key[k]); ok {
+				p += size
+				k++
+				continue
+			}
+		}
+		if star < 0 {
+			return false
+		}
+		taken++
+		p, k = star+1, taken
+	}
+	for p < len(pattern) && pattern[p] == '*' {
+		p++
+	}
+	return p == len(pattern)
+}
+
+// matchOne matches one byte with the front of a pattern, and says how long that
+// is.
+func matchOne(pattern []byte, c byte) (size int, ok bool) {
+	switch pattern[0] {
+	case '?':
+		return 1, true
+	case '[':
+		return matchClass(pattern, c)
+	case '\\':
+		if len(pattern) > 1 {
+			return 2, pattern[1] == c
+		}
+	}
+	return 1, pattern[0] == c
+}
+
+// matchClass matches one byte with a class; one without an end ends with the
+// pattern, as in Redis.
+func matchClass(pattern []byte, c byte) (size int, ok bool) {
+	i := 1
+	not := i < len(pattern) && pattern[i] == '^'
+	if not {
+		i++
+	}
+	for ; i < len(pattern) && pattern[i] != ']'; i++ {
+		low := pattern[i]
+		high := low
+		switch {
+		case low == '\\' && i+1 < len(pattern): // one byte: a range does not begin with it
+			i++
+			low, high = pattern[i], pattern[i]
+		case i+2 < len(pattern) && pattern[i+1] == '-':
+			i += 2
+			high = pattern[i]
+		}
+		ok = ok || min(low, high) <= c && c <= max(low, high)
+	}
+	return min(i+1, len(pattern)), ok != not
+}

@@ -1,0 +1,170 @@
+package redis_test
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/redistest"
+)
+
+// bulks are the strings of a reply that is a list of them.
+func bulks(reply string) (list []string) {
+	fields := strings.Split(reply, "\r\n")
+	for i, field := range fields {
+		if strings.HasPrefix(field, "$") && i+1 < len(fields) {
+			list = append(list, fields[i+1])
+		}
+	}
+	return list
+}
+
+// scan goes through all keys, each page through the next one of clients, and returns how often it found each.
+func scan(tb testing.TB, clients []*rawClient, options string, between func(page int)) map[string]int {
+	tb.Helper()
+	seen, cursor := map[string]int{}, "0"
+	for page := 0; ; page++ {
+		list := bulks(clients[page%len(clients)].ask("SCAN " + cursor + " " + options))
+		if len(list) == 0 {
+			tb.Fatalf("SCAN %s is answered without a cursor", cursor)
+		}
+		for _, key := range list[1:] {
+			seen[key]++
+		}
+		if cursor = list[0]; cursor == "0" {
+			return seen
+		}
+		if n, err := strconv.ParseUint(cursor, 10, 64); err != nil || n >= 1<<53 {
+			tb.Fatalf("cursor %s is none that every client can count with", cursor)
+		}
+		between(page)
+	}
+}
+
+// A scan ends, and returns once each key that is there all the time, whatever else comes and goes and whichever nodes
+// its pages are asked of.
+func TestScan_MissesNothing(t *testing.T) {
+	t.Parallel()
+	for _, s := range []*servers{cluster(t), clusterOf(t, 3)} {
+		var clients []*rawClient
+		for _, name := range []string{"linux", "mac", "android"} {
+			clients = append(clients, connect(t, s.addr(name)))
+		}
+		v := connect(t, s.addr("mac"))
+		v.want("DHT LEVEL all", "+OK\r\n")
+		const stays = 300
+		key := func(i int) string { return fmt.Sprintf("%cstays-%03d", "lma"[i%3], i) }
+		for i := range stays {
+			v.want("SET "+key(i)+" v", "+OK\r\n")
+		}
+		seen := scan(t, clients, "COUNT 7 MATCH *stays-*", func(page int) {
+			v.ask(fmt.Sprintf("SET l%d-stays-guest v", page))
+			v.ask(fmt.Sprintf("DEL l%d-stays-guest", page/2))
+		})
+		for i := range stays {
+			if seen[key(i)] != 1 {
+				t.Errorf("%s was returned %d times", key(i), seen[key(i)])
+			}
+		}
+	}
+}
+
+// Programs delete what a scan has found before they go on.
+func TestScan_DeletesAsItGoes(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	v := connect(t, s.addr("linux"))
+	for i := range 100 {
+		v.want(fmt.Sprintf("SET m%d v", i), "+OK\r\n")
+	}
+	cursor, found := "0", 0
+	for pages := 0; pages == 0 || cursor != "0"; pages++ {
+		list := bulks(v.ask("SCAN " + cursor))
+		cursor, found = list[0], found+len(list)-1
+		for _, key := range list[1:] {
+			v.want("DEL "+key, ":1\r\n")
+		}
+	}
+	if found != 100 {
+		t.Errorf("%d keys were found, want 100", found)
+	}
+	v.want("DBSIZE", ":0\r\n")
+	v.want("KEYS *", "*0\r\n")
+	v.want("RANDOMKEY", "$-1\r\n")
+}
+
+// With one of three owners down the others list everything; where it may hold what nobody else has, that is an error.
+func TestKeys_NodeDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a while until a node counts as down")
+	}
+	const offline = "-OWNEROFFLINE android "
+	for _, copies := range []events.Copies{1, 3} {
+		s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, copies)), redistest.Options{Timeout: 5 * time.Second, Meet: true})
+		v := connect(t, s.addr("linux"))
+		v.want("MSET a1 1 l1 2", "+OK\r\n")
+		s.Stop("android")
+		for _, command := range []string{"KEYS *", "SCAN 0 COUNT 100"} {
+			got := v.ask(command)
+			if copies == 3 {
+				list := bulks(got)
+				slices.Sort(list)
+				if got = strings.Join(list, " "); !strings.HasSuffix(got, "a1 l1") {
+					t.Errorf("%s is answered %q", command, got)
+				}
+			} else if !strings.HasPrefix(got, offline) {
+				t.Errorf("%s is answered %q", command, got)
+			}
+		}
+		if got := v.ask("DBSIZE"); copies == 3 && got != ":2\r\n" || copies == 1 && !strings.HasPrefix(got, offline) {
+			t.Errorf("DBSIZE is answered %q", got)
+		}
+	}
+}
+
+// Commands that ask all nodes do not wait for a frozen one, where the others are enough.
+func TestKeys_NodeFrozen(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
+	info, err := events.EncodeInfo(c.Nodes["android"].Info())
+	if err != nil {
+		t.Fatal(err)
+	}
+	frozen := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { <-ended })
+	s := serveEach(t, c, redistest.Options{Timeout: time.Hour}, func(o *redistest.Options) { o.Peers["android"] = frozen })
+	v := connect(t, s.addr("linux"))
+	v.want("SET l1 v", "+OK\r\n")
+	v.want("KEYS *", "*1\r\n$2\r\nl1\r\n")
+	v.want("DBSIZE", ":1\r\n")
+	v.want("SCRIPT EXISTS "+strings.Repeat("f", 40), "*1\r\n:0\r\n")
+}
+
+// Keys that have yet to move to their new owners are listed, once.
+func TestKeys_YetToMove(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	before := serve(t, c, redistest.Options{})
+	v := connect(t, before.addr("linux"))
+	v.want("MSET l1 1 l2 2 m1 3 a1 4", "+OK\r\n")
+	before.Close()
+	c.Change(nodetest.Swapped(2)) // what begins with l is mac's from now on
+	s := serve(t, c, redistest.Options{Meet: true})
+	for _, name := range []string{"linux", "mac", "android"} {
+		v := connect(t, s.addr(name))
+		v.want("DEL l2", map[bool]string{true: ":1\r\n", false: ":0\r\n"}[name == "linux"])
+		v.want("KEYS *", "*3\r\n$2\r\na1\r\n$2\r\nl1\r\n$2\r\nm1\r\n")
+		v.want("DBSIZE", ":3\r\n")
+		if seen := scan(t, []*rawClient{v}, "COUNT 1", func(int) {}); len(seen) != 3 || seen["l1"] != 1 {
+			t.Errorf("a scan through %s finds %v", name, seen)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"time"
+
+	"dht/nodes/redis/command"
+	"dht/nodes/txn"
+)
+
+// transaction is what stands between MULTI and EXEC. Nothing is carried out before EXEC.
+type transaction struct {
+	calls []call
+	size  int64 // of their arguments
+	wrong bool  // some command was refused: then none is carried out
+}
+
+const (
+	maxQueued  = 4 << 20  // bytes of one transaction
+	maxReplied = 16 << 20 // bytes of all its replies
+)
+
+const (
+	errExecAbort command.Error = "EXECABORT Transaction discarded because of previous errors."
+	errApart     command.Error = "EXECABORT Transaction discarded: keys were watched, and not all of its keys can change " +
+		"in one step here"
+	errNested    command.Error = "ERR MULTI calls can not be nested"
+	errNoMulti   command.Error = "ERR EXEC without MULTI"
+	errNoDiscard command.Error = "ERR DISCARD without MULTI"
+	errWatchHere command.Error = "ERR WATCH inside MULTI is not allowed"
+	errWatchMany command.Error = "ERR too many keys are watched"
+	errQueued    command.Error = "ERR the transaction is too long"
+)
+
+// queue keeps a command until EXEC.
+func (s *session) queue(cmd *handler, args [][]byte) error {
+	t := s.transaction
+	size := int64(0)
+	for _, arg := range args {
+		size += int64(len(arg)) + 64
+	}
+	switch {
+	case !cmd.inTransaction():
+		t.wrong = true
+		return command.Error("ERR " + cmd.name + " is not possible in a transaction")
+	case t.size+size > maxQueued || s.server.fed.Add(size) > maxFed:
+		if t.size+size <= maxQueued {
+			s.server.fed.Add(-size)
+		}
+		t.wrong = true
+		return errQueued
+	}
+	kept := make([][]byte, len(args))
+	for i, arg := range args {
+		kept[i] = bytes.Clone(arg)
+	}
+	t.calls, t.size = append(t.calls, newCall(cmd, kept, nil)), t.size+size
+	return nil
+}
+
+// inTransaction reports whether the command can be carried out in a transaction.
+func (c *handler) inTransaction() bool {
+	switch name, _, _ := strings.Cut(c.name, "|"); name {
+	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // they leave the connection as it is
+		return true
+	}
+	return c.keyspace && c.name != "DHT" || c.isTransactional()
+}
+
+// isTransactional reports whether the command can be a part of a step: it is about keys that it names, or about nobody else.
+func (c *handler) isTransactional() bool {
+	switch c.name {
+	case "PING", "ECHO", "TIME", "SELECT", "PUBLISH":
+		return true
+	}
+	return c.keyspace && c.keys != command.NoKeys
+}
+
+// forgetTransaction ends a transaction, and what was watched for it.
+func (s *session) forgetTransaction() {
+	if s.transaction != nil {
+		s.server.fed.Add(-s.transaction.size)
+	}
+	s.transaction, s.watched = nil, nil
+}
+
+func replyMulti(s *session, c *call) error {
+	if s.transaction != nil {
+		return errNested
+	}
+	s.transaction = &transaction{}
+	return replyOK(s, c)
+}
+
+func replyDiscard(s *session, c *call) error {
+	if s.transaction == nil {
+		return errNoDiscard
+	}
+	s.forgetTransaction()
+	return replyOK(s, c)
+}
+
+func replyExec(s *session, c *call) error {
+	t, watched := s.transaction, s.watched
+	if len(c.Args) > 1 {
+		s.forgetTransaction()
+		return command.Error("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")
+	}
+	if t == nil {
+		return errNoMulti
+	}
+	s.forgetTransaction()
+	if t.wrong {
+		return errExecAbort
+	}
+	for i := range t.calls {
+		s.show(&t.calls[i])
+	}
+	return executeAll(s, t.calls, watched)
+}
+
+func replyOK(s *session, _ *call) error {
+	s.out.Simple("OK")
+	return nil
+}
+
+const (
+	maxWatched = 1024 // keys
+	// renewEvery leaves time for another try, also if the client is idle and each try is late by [restAfter].
+	renewEvery = 12 * time.Second
+)
+
+func replyWatch(s *session, c *call) error {
+	if s.transaction != nil {
+		return errWatchHere
+	}
+	if len(s.watched) == 0 {
+		s.renewAt = s.server.node.ExpiryNow().Add(renewEvery)
+	}
+	for _, key := range c.Args[1:] {
+		if slices.ContainsFunc(s.watched, func(w txn.Watch) bool { return bytes.Equal(w.Key, key) }) {
+			continue
+		}
+		if len(s.watched) == maxWatched {
+			return errWatchMany
+		}
+		w, err := s.server.txns.Watch(s.batch, s.env.Level, key)
+		if err != nil {
+			return err
+		}
+		s.watched = append(s.watched, w)
+	}
+	return replyOK(s, c)
+}
+
+func replyUnwatch(s *session, c *call) error {
+	s.watched = nil
+	return replyOK(s, c)
+}
+
+// renewWatches confirms from time to time that the watched keys which were absent have not been written. A WATCH can so
+// last longer than a tombstone. It must be called between commands.
+func (s *session) renewWatches() {
+	if len(s.watched) == 0 || s.server.node.ExpiryNow().Before(s.renewAt) {
+		return
+	}
+	s.renewAt = s.server.node.ExpiryNow().Add(renewEvery)
+	s.server.txns.Renew(s.batch, s.env.Level, s.watched)
+}

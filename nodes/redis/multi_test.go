@@ -1,0 +1,307 @@
+package redis_test
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
+)
+
+// The commands of a transaction are one step, through whichever node and at every number of copies.
+func TestMulti_IsOneStep(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		s := clusterOf(t, copies)
+		const clients, each = 6, 20
+		together(t, s, clients, func(v *rawClient, _ int) {
+			for range each {
+				v.send("MULTI\r\nINCR l1\r\nINCR l1\r\nGET l1\r\nEXEC\r\n")
+				for _, want := range []string{"+OK\r\n", "+QUEUED\r\n", "+QUEUED\r\n", "+QUEUED\r\n"} {
+					if got := v.reply(); got != want {
+						t.Errorf("answered %q, want %q", got, want)
+					}
+				}
+				lines := strings.Split(v.reply(), "\r\n")
+				if len(lines) != 6 || lines[2] != ":"+lines[4] || strings.Trim(lines[4], "13579") == "" {
+					t.Errorf("EXEC is answered %q: somebody came in between", lines)
+				}
+			}
+		})
+		connect(t, s.addr("linux")).want("GET l1", "$3\r\n240\r\n")
+	}
+}
+
+// Nothing is done before EXEC, and nothing at all where something was wrong.
+func TestMulti_AllOrNothing(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	v, other := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
+	other.want("MSET l1 1 m1 1", "+OK\r\n")
+	for _, wrong := range []string{"NOSUCH", "GET", "MONITOR", "SUBSCRIBE x", "UNWATCH x",
+		`DHT put '{"key":"l1","value":"2"}'`} {
+		v.want("MULTI", "+OK\r\n")
+		v.want("SET l1 2", "+QUEUED\r\n")
+		if got := v.ask(wrong); !strings.HasPrefix(got, "-ERR ") {
+			t.Errorf("%s is answered %q", wrong, got)
+		}
+		v.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.\r\n")
+		v.want("GET l1", "$1\r\n1\r\n")
+	}
+	for _, end := range []string{"DISCARD", "RESET", "EXEC x", "QUIT"} {
+		v.want("MULTI", "+OK\r\n")
+		v.want("MULTI", "-ERR MULTI calls can not be nested\r\n")
+		v.want("WATCH l1", "-ERR WATCH inside MULTI is not allowed\r\n")
+		v.want("SET l1 2", "+QUEUED\r\n")
+		other.want("GET l1", "$1\r\n1\r\n")
+		v.ask(end)
+		other.want("GET l1", "$1\r\n1\r\n")
+	}
+	v = connect(t, s.addr("mac"))
+	v.want("EXEC", "-ERR EXEC without MULTI\r\n")
+	v.want("DISCARD", "-ERR DISCARD without MULTI\r\n")
+	v.want("MULTI", "+OK\r\n")
+	v.want("EXEC", "*0\r\n")
+}
+
+// A transaction may be about any keys. Those that cannot change together change in steps of their own.
+func TestMulti_SeveralKeys(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		v := connect(t, clusterOf(t, copies).addr("mac"))
+		v.want("MULTI", "+OK\r\n")
+		want := "*12\r\n"
+		for _, one := range [][2]string{{"SET l1 1", "+OK"}, {"SET m1 1", "+OK"}, {"INCR l1", ":2"}, {"INCR m1", ":2"},
+			{"PING", "+PONG"}, {"MGET l1 m1 a1", "*3\r\n$1\r\n2\r\n$1\r\n2\r\n$-1"}, {"INCR a1", ":1"}, {"APPEND a1 x", ":2"},
+			{"INCR a1", "-ERR value is not an integer or out of range"}, {"RENAME l1 l2", "+OK"}, {"DBSIZE", ":3"},
+			{"GET l2", "$1\r\n2"}} {
+			v.want(one[0], "+QUEUED\r\n")
+			want += one[1] + "\r\n"
+		}
+		v.want("EXEC", want)
+		v.want("MGET l1 l2 m1 a1", "*4\r\n$-1\r\n$1\r\n2\r\n$1\r\n2\r\n$2\r\n1x\r\n")
+		v.want("WATCH l1 m1", "+OK\r\n")
+		v.want("MULTI", "+OK\r\n")
+		v.want("SET l1 x", "+QUEUED\r\n")
+		if copies == 3 { // all keys have the same owners
+			v.want("EXEC", "*1\r\n+OK\r\n")
+			continue
+		}
+		if got := v.ask("EXEC"); !strings.HasPrefix(got, "-EXECABORT Transaction discarded: keys were watched") {
+			t.Errorf("EXEC is answered %q", got)
+		}
+		v.want("GET l1", "$-1\r\n")
+	}
+}
+
+// What goes wrong in a transaction stands among its replies, and the others are carried out, as in Redis.
+func TestMulti_Replies(t *testing.T) {
+	t.Parallel()
+	v := connect(t, clusterOf(t, 3).addr("android"))
+	v.want("MULTI", "+OK\r\n")
+	var want strings.Builder
+	want.WriteString("*15\r\n")
+	for _, one := range [][2]string{{"SET l1 x EX 100", "+OK"}, {"INCR l1", "-ERR value is not an integer or out of range"},
+		{"APPEND l1 yz", ":3"}, {"GETRANGE l1 1 1", "$1\r\ny"}, {"SETRANGE l1 0 a", ":3"}, {"TTL l1", ":100"},
+		{"SETBIT l1 0 0", ":0"}, {"GET l1", "$3\r\nayz"}, {"MGET l1", "*1\r\n$3\r\nayz"}, {"DEL l1", ":1"}, {"EXISTS l1", ":0"},
+		{"INCRBYFLOAT l1 1.5", "$3\r\n1.5"}, {"PING", "+PONG"}, {"SELECT 1", "-ERR DB index is out of range"},
+		{"GET l1", "-ERR not carried out: this connection selected a database that is not here, there is only database 0"}} {
+		v.want(one[0], "+QUEUED\r\n")
+		want.WriteString(one[1] + "\r\n")
+	}
+	v.want("EXEC", want.String())
+	v.want("SELECT 0", "+OK\r\n")
+	v.want("GET l1", "$3\r\n1.5\r\n")
+	v.want("MULTI", "+OK\r\n")
+	v.want("EXEC", "*0\r\n")
+}
+
+// Of those who have watched a key one changes it.
+func TestWatch_OneChangesIt(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	for range 5 {
+		var won atomic.Int64
+		clients := make([]*rawClient, 3)
+		for i, name := range []string{"linux", "mac", "android"} {
+			clients[i] = connect(t, s.addr(name))
+			clients[i].want("WATCH l1", "+OK\r\n")
+		}
+		for _, v := range clients {
+			v.want("MULTI", "+OK\r\n")
+			v.want("INCR l1", "+QUEUED\r\n")
+		}
+		together(t, s, 3, func(_ *rawClient, i int) {
+			switch got := clients[i].ask("EXEC"); {
+			case strings.HasPrefix(got, "*1\r\n:"):
+				won.Add(1)
+			case got != "*-1\r\n":
+				t.Errorf("EXEC is answered %q", got)
+			}
+		})
+		if won.Load() != 1 {
+			t.Errorf("%d clients have changed it", won.Load())
+		}
+	}
+	connect(t, s.addr("mac")).want("GET l1", "$1\r\n5\r\n")
+}
+
+// A command may have more keys than are asked for at once.
+func TestMulti_VeryManyKeys(t *testing.T) {
+	t.Parallel()
+	setMany(t, connect(t, clusterOf(t, 1).addr("mac")))
+	setMany(t, connect(t, clusterOf(t, 3).addr("mac")))
+}
+
+func setMany(t *testing.T, v *rawClient) {
+	var pairs strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&pairs, " l%d v", i)
+	}
+	v.send("MULTI\r\nMSET" + pairs.String() + "\r\nEXEC\r\nDBSIZE\r\n")
+	for _, want := range []string{"+OK\r\n", "+QUEUED\r\n", "*1\r\n+OK\r\n", ":2000\r\n"} {
+		if got := v.reply(); !strings.HasPrefix(got, want) {
+			t.Errorf("answered %q, want %q", got, want)
+		}
+	}
+}
+
+// A client that has selected another database must not work on this one.
+func TestSelect_AnotherDatabase(t *testing.T) {
+	needs.Programs(t, "redis-cli")
+	s := cluster(t)
+	const refused = "-ERR not carried out: this connection selected a database that is not here, there is only database 0\r\n"
+	v := connect(t, s.addr("mac"))
+	v.want("SET l1 v", "+OK\r\n")
+	v.send("SELECT 1\r\nSET l1 w\r\nDEL l1\r\nFLUSHDB\r\nGET l1\r\nPING\r\nSELECT x\r\nGET l1\r\nSELECT 0\r\nGET l1\r\n")
+	for _, want := range []string{"-ERR DB index is out of range\r\n", refused, refused, refused, refused, "+PONG\r\n",
+		"-ERR value is not an integer or out of range\r\n", refused, "+OK\r\n", "$1\r\nv\r\n"} {
+		if got := v.reply(); got != want {
+			t.Errorf("answered %q, want %q", got, want)
+		}
+	}
+	v.want("SELECT 16", "-ERR DB index is out of range\r\n") // no client means this one: as in Redis nothing changes
+	v.want("GET l1", "$1\r\nv\r\n")
+	v.ask("SELECT 15")
+	v.want("GET l1", refused)
+	v.want("RESET", "+RESET\r\n")
+	v.want("GET l1", "$1\r\nv\r\n")
+	if got := run(t, "", "redis-cli", s.addr("linux"), "-n", "1", "SET", "l1", "w"); !strings.Contains(got, "not carried out") {
+		t.Errorf("redis-cli -n 1 prints %q", got)
+	}
+}
+
+// A command with several keys changes none when one of them is refused.
+func TestServer_AllOrNoneIsRefused(t *testing.T) {
+	v := connect(t, cluster(t).addr("mac"))
+	v.want("MSET l1 1 m1 1", "+OK\r\n")
+	many := strings.Repeat("l2 v ", 600)
+	long := strings.Repeat("k", 1025)
+	for _, command := range []string{`MSET l1 2 "" 2`, `MSET "" 2 l1 2`, "MSET m1 2 " + long + " 2", `DEL l1 ""`, "UNLINK m1 " + long,
+		"MSET l1 2 " + many + `"" 2`, "DEL l1 " + many + `""`} {
+		if got := v.ask(command); !strings.HasPrefix(got, "-ERR a key is 1 to 1024 bytes long") {
+			t.Errorf("%.40s is answered %q", command, got)
+		}
+	}
+	v.send(fmt.Sprintf("*5\r\n$4\r\nMSET\r\n$2\r\nl1\r\n$1\r\n2\r\n$2\r\nm1\r\n$1040385\r\n%s\r\n", strings.Repeat("x", 1040385)))
+	if got := v.reply(); !strings.HasPrefix(got, "-TOOLARGE a value is at most 1040384 bytes long") {
+		t.Errorf("answered %q", got)
+	}
+	v.want("MGET l1 m1 l2", "*3\r\n$1\r\n1\r\n$1\r\n1\r\n$-1\r\n")
+}
+
+// Keys of one owner change in one step, and are read in one: nobody sees half of it.
+func TestMulti_KeysOfOneOwner(t *testing.T) { transfer(t, clusterOf(t, 1)) }
+
+func TestMulti_KeysOfThreeOwners(t *testing.T) {
+	t.Parallel()
+	transfer(t, clusterOf(t, 3))
+}
+
+func transfer(t *testing.T, s *servers) {
+	connect(t, s.addr("mac")).want("MSET l1 100 l2 100", "+OK\r\n")
+	const move = `EVAL "redis.call('decrby',KEYS[1],ARGV[1]) return redis.call('incrby',KEYS[2],ARGV[1])" 2 l1 l2 3`
+	together(t, s, 6, func(v *rawClient, i int) {
+		for range 20 {
+			switch i % 3 {
+			case 0:
+				v.ask(move)
+				continue
+			case 1:
+				v.send("MULTI\r\nINCRBY l1 5\r\nDECRBY l2 5\r\nEXEC\r\n")
+			default:
+				v.send("MULTI\r\nGET l1\r\nGET l2\r\nEXEC\r\n")
+			}
+			for range 3 {
+				v.reply()
+			}
+			one, other := 0, 0
+			got := strings.NewReplacer("$2\r\n", ":", "$3\r\n", ":", "$1\r\n", ":", "$4\r\n", ":").Replace(v.reply())
+			if _, err := fmt.Sscanf(got, "*2\r\n:%d\r\n:%d", &one, &other); err != nil || one+other != 200 {
+				t.Errorf("EXEC is answered %q, %v: that is not 200 together", got, err)
+			}
+		}
+	})
+}
+
+// While keys move to another owner a transaction finds what stands, and is done.
+func TestMulti_YetToMove(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	before := serve(t, c, redistest.Options{})
+	connect(t, before.addr("linux")).want("MSET l1 1 l2 2 l3 3", "+OK\r\n")
+	before.Close()
+	c.Change(nodetest.Swapped(2)) // what begins with l is mac's from now on
+	s := serve(t, c, redistest.Options{Meet: true})
+	for i, name := range []string{"linux", "mac", "android"} {
+		v := connect(t, s.addr(name))
+		v.send("MULTI\r\nINCR l1\r\nINCR l2\r\nDEL l3\r\nEXEC\r\n")
+		for range 4 {
+			v.reply()
+		}
+		if got, want := v.reply(), fmt.Sprintf("*3\r\n:%d\r\n:%d\r\n:%d\r\n", i+2, i+3, max(0, 1-i)); got != want {
+			t.Errorf("EXEC through %s is answered %q, want %q", name, got, want)
+		}
+	}
+}
+
+// The replies of a transaction are bounded, and those that have no room say so.
+func TestMulti_LongReplies(t *testing.T) {
+	needs.Speed(t)
+	v := connect(t, cluster(t).addr("linux"))
+	long := strings.Repeat("x", 1_000_000)
+	v.send(fmt.Sprintf("*5\r\n$4\r\nMSET\r\n$2\r\nl1\r\n$%d\r\n%s\r\n$2\r\nm1\r\n$1\r\n1\r\n", len(long), long))
+	v.reply()
+	for _, c := range []struct{ command, want string }{
+		{"GET l1", "-TOOLARGE the replies of a transaction"},
+		{"MGET" + strings.Repeat(" l1", 20), "-TOOLARGE the replies of a transaction"},
+		{"MGET l1 m1", "*20\r\n*2\r\n$1000000\r\n"},
+	} {
+		v.send("MULTI\r\n" + strings.Repeat(c.command+"\r\n", 20) + "EXEC\r\n")
+		for range 21 {
+			v.reply()
+		}
+		got := v.reply()
+		if !strings.HasPrefix(got, c.want) || len(got) > 17_000_000 {
+			t.Errorf("%.20s is answered %.100q, %d bytes long", c.command, got, len(got))
+		}
+		if c.command == "MGET l1 m1" && strings.Count(got, "-TOOLARGE ") != 4 {
+			t.Errorf("%d have no room", strings.Count(got, "-TOOLARGE "))
+		}
+	}
+	v.want("GET m1", "$1\r\n1\r\n")
+}
+
+// The pipelines of redis-py are transactions, whatever they hold.
+func TestMulti_CommandsAboutTheServer(t *testing.T) {
+	v := connect(t, cluster(t).addr("mac"))
+	v.want("MULTI", "+OK\r\n")
+	for _, command := range []string{"INCR l1", "PUBSUB NUMPAT", "SCRIPT EXISTS none", "UNWATCH", "INCR l1"} {
+		v.want(command, "+QUEUED\r\n")
+	}
+	v.want("EXEC", "*5\r\n:1\r\n:0\r\n*1\r\n:0\r\n+OK\r\n:2\r\n")
+}

@@ -1,0 +1,346 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/coordinator"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp"
+	"dht/nodes/tcp/mux"
+	"dht/nodes/tcp/resp"
+)
+
+func nodeCommands() []handler {
+	return []handler{{name: "DHT", arity: -2, quiet: true, begin: beginNode, reply: replyNode, since: "7.0.0",
+		help: "LEVEL (one|quorum|all)|VIEW (node|cluster)|[NODE name] operation [message]\n" +
+			"Say what commands mean here, or ask a certain node."}}
+}
+
+// beginNode begins DHT OP [MESSAGE], DHT PEER OP MESSAGE, which only another node may
+// ask, DHT NODE NAME OP [MESSAGE], DHT LEVEL LEVEL, or DHT VIEW NODE|CLUSTER.
+func beginNode(s *session, c *call) error {
+	args := c.Args[1:]
+	if resp.Is(args[0], "HELLO") {
+		return beginHello(s, c, args[1:])
+	}
+	if resp.Is(args[0], "LEVEL") {
+		return beginLevel(s, c, args[1:])
+	}
+	if resp.Is(args[0], "VIEW") {
+		return beginView(s, c, args[1:])
+	}
+	if s.handshakeErr != nil {
+		return s.handshakeErr
+	}
+	if resp.Is(args[0], string(tcp.OpBeat)) {
+		return beginBeat(s, c, args[1:])
+	}
+	if resp.Is(args[0], "PEER") && len(args) > 1 {
+		if !s.peer {
+			return fmt.Errorf("%w: DHT PEER is for other nodes, which begin with DHT HELLO", events.ErrRefused)
+		}
+		return beginLocal(s, c, args[1:], events.PeerOps())
+	}
+	if !resp.Is(args[0], "NODE") {
+		return beginLocal(s, c, args, asked())
+	}
+	if len(args) < 3 {
+		return command.WrongArity("dht node")
+	}
+	name := string(args[1])
+	if name == s.server.node.Name {
+		return beginLocal(s, c, args[2:], asked())
+	}
+	return beginForward(s, c, name, args[2:])
+}
+
+// asked are the operations that anybody may ask for.
+func asked() []events.Op { return append(events.Ops(), events.OpApply) }
+
+// message reads OP [MESSAGE], where OP is one of ops.
+func message(args [][]byte, ops []events.Op) (op events.Op, text []byte, err error) {
+	op = events.Op(lower(args[0]))
+	if len(args) > 2 {
+		return op, nil, command.WrongArity("dht")
+	}
+	if len(args) == 2 {
+		text = args[1]
+	}
+	if slices.Contains(ops, op) {
+		return op, text, nil
+	}
+	return op, nil, fmt.Errorf("%w: no operation %q", events.ErrBadRequest, op)
+}
+
+func lower(word []byte) string {
+	b := make([]byte, 0, 16)
+	for _, c := range word[:min(len(word), 16)] {
+		if 'A' <= c && c <= 'Z' {
+			c += 'a' - 'A'
+		}
+		b = append(b, c)
+	}
+	return string(b)
+}
+
+// Flags of a call to DHT.
+const (
+	flagInfo  = 10 + iota // this node describes itself
+	flagRaw               // a peer's reply is handed on
+	flagWhole             // one question, and whatever answers there are
+	flagHello             // this node says who it is
+	flagLevel             // it is noted, as is the view
+	flagApply             // another cluster map is decided on
+)
+
+// beginLevel lets commands that follow on this connection want so many owners.
+func beginLevel(s *session, c *call, args [][]byte) (err error) {
+	if len(args) != 1 {
+		return command.WrongArity("dht level")
+	}
+	level, err := events.ParseLevel(lower(args[0]))
+	if err != nil {
+		return err
+	}
+	c.Flags, s.env.Level = flagLevel, level
+	return nil
+}
+
+// beginView lets commands that list keys mean those of this node, or of the cluster.
+func beginView(s *session, c *call, args [][]byte) error {
+	if len(args) != 1 {
+		return command.WrongArity("dht view")
+	}
+	switch view := lower(args[0]); view {
+	case "node", "cluster":
+		c.Flags, s.ownView = flagLevel, view == "node"
+		return nil
+	}
+	return fmt.Errorf("%w: view %.32q is not node or cluster", events.ErrBadRequest, args[0])
+}
+
+// beginLocal asks this node alone.
+func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
+	op, text, err := message(args, ops)
+	if err != nil {
+		return err
+	}
+	s.showMessage(c, op, text)
+	if op == events.OpApply {
+		if err := s.user.May(op); err != nil {
+			return err
+		}
+		c.Flags, c.forwarded = flagApply, &forwarded{message: bytes.Clone(text)}
+		return nil
+	}
+	reqs, err := events.DecodeRequestsOf(op, text)
+	if err == nil {
+		if err := s.user.Check(op, reqs); err != nil {
+			return err
+		}
+	}
+	// They would be refused when it is too late.
+	if values := events.OldValues(reqs); err == nil && values > coordinator.MaxValues {
+		err = fmt.Errorf("%w: a message of %d updates that give old values: at most %d",
+			events.ErrTooLarge, values, coordinator.MaxValues)
+	}
+	switch {
+	case err != nil:
+		c.Flags = flagWhole
+		s.batch.Refuse(op, err)
+	case op == events.OpInfo:
+		c.Flags = flagInfo
+	case op.Lists():
+		c.Flags = flagWhole
+		s.batch.SubmitLocal(op, reqs)
+	default:
+		s.batch.SubmitLocal(op, reqs)
+	}
+	return nil
+}
+
+// forwarded is a message that is sent on as it came, and its reply.
+type forwarded struct {
+	message []byte
+	reply   []byte
+}
+
+// beginForward hands a message on to the node it is for. It is sent as it came, and
+// its reply returned as it comes.
+func beginForward(s *session, c *call, name string, args [][]byte) error {
+	if !slices.Contains(s.server.pool.Others(), name) {
+		return fmt.Errorf("%w: the map has no node %q", events.ErrBadRequest, name)
+	}
+	op, text, err := message(args, asked())
+	if err != nil {
+		return err
+	}
+	if text, err = s.user.CheckMessage(op, text); err != nil {
+		return err
+	}
+	s.showMessage(c, op, text)
+	c.Flags = flagRaw
+	orderMessage(s, op, text)
+	f := &forwarded{message: append([]byte{}, text...)}
+	c.forwarded = f
+	within, user := tcp.TimeLeft(text), s.user
+	writes := max(1, min(1+bytes.Count(text, []byte("\n")), events.MaxEntries))
+	s.batch.Await(name, op, writes, func(done func(error)) {
+		s.server.pool.Forward(name, op, f.message, within, func(reply []byte, err error) {
+			f.reply = user.Redact(op, reply)
+			done(err)
+		})
+	})
+	return nil
+}
+
+// orderMessage orders the keys of a message that is handed on. One that cannot be
+// read is refused by the node that it is for.
+func orderMessage(s *session, op events.Op, message []byte) {
+	if op == events.OpKeys {
+		s.batch.WaitForWrites()
+		return
+	}
+	var r events.Request
+	for n, rest := 0, message; n < events.MaxEntries && len(rest) > 0; n++ {
+		var err error
+		if rest, err = events.NextRequest(rest, &r); err != nil {
+			return
+		}
+		if len(r.Other) > 0 {
+			s.env.OrderRename(r.Key, r.Other)
+		}
+		if len(r.Key) > 0 {
+			s.batch.Order(r.Key, op.Writes())
+		}
+	}
+}
+
+// replyNode writes what was answered as one bulk string.
+func replyNode(s *session, c *call) error {
+	switch c.Flags {
+	case flagLevel:
+		s.out.Simple("OK")
+		return nil
+	case flagHello:
+		s.out.Bulk(c.Args[0])
+		return nil
+	case flagInfo:
+		message, err := s.server.pool.Info()
+		if err == nil {
+			s.out.Bulk(s.user.Redact(events.OpInfo, message))
+		}
+		return err
+	case flagApply:
+		s.env.Host.Bulk(events.AppendAnswers(nil, s.server.coordinator.Proposer.Apply(c.forwarded.message)))
+		return nil
+	case flagRaw:
+		if err := s.batch.Failure(c.First); err != nil {
+			return err
+		}
+		s.env.Host.Bulk(c.forwarded.reply)
+		return nil
+	}
+	answers := s.batch.Answers(c.First)
+	if c.Flags != flagWhole {
+		var err error
+		if answers, err = s.batch.LocalAnswers(c.First, c.N); err != nil {
+			return err
+		}
+	}
+	s.message = events.AppendAnswers(s.message[:0], answers...)
+	s.env.Host.Bulk(s.message)
+	if cap(s.message) > maxKeepOut {
+		s.message = nil
+	}
+	return nil
+}
+
+// verifyPeer returns nil if this is a connection of the node called name, or nobody can say: without TLS any
+// client may claim that name.
+func verifyPeer(s *session, name string) error {
+	if s.server.TLS == nil || s.user != nil && s.user.Role == access.Node && s.user.Name == name {
+		return nil
+	}
+	return fmt.Errorf("%w: whoever says to be node %q has not shown its certificate", events.ErrRefused, name)
+}
+
+// beginHello answers DHT HELLO MESSAGE, with which another node begins, and a client that numbers its
+// requests. One that means another node hears who is here, and is served nothing else on this connection.
+func beginHello(s *session, c *call, args [][]byte) error {
+	if len(args) != 1 {
+		return command.WrongArity("dht hello")
+	}
+	var theirs mux.Hello
+	if err := json.Unmarshal(args[0], &theirs); err != nil {
+		return fmt.Errorf("%w: the hello cannot be read: %v", events.ErrBadRequest, err)
+	}
+	mine := s.server.pool.Hello(theirs.Node, theirs.Asked)
+	s.handshakeErr = mine.Admits(theirs)
+	if isClient := theirs.Node == "" && theirs.Numbered; !isClient {
+		s.handshakeErr = cmp.Or(s.handshakeErr, verifyPeer(s, theirs.Node))
+		s.peer = s.handshakeErr == nil && theirs.Run != mine.Run
+	}
+	if s.handshakeErr == nil && theirs.Numbered {
+		mine.Numbered = true
+		s.requests = tcp.NewRequests(s.server.pool, s.server.coordinator, numberedConn{s}, s.in, s.peer)
+	}
+	if s.peer {
+		s.server.pool.Locate(theirs.Node, theirs.Addr, s.conn.RemoteAddr())
+	}
+	message, err := json.Marshal(mine)
+	c.Flags, c.Args = flagHello, [][]byte{message}
+	return err
+}
+
+// beginBeat answers DHT BEAT MESSAGE, by which two nodes hear that the other is up.
+func beginBeat(s *session, c *call, args [][]byte) error {
+	if len(args) != 1 {
+		return command.WrongArity("dht beat")
+	}
+	if s.server.TLS != nil && !s.peer {
+		return fmt.Errorf("%w: DHT BEAT is for other nodes, which begin with DHT HELLO", events.ErrRefused)
+	}
+	s.server.pool.HandleHeartbeat(args[0])
+	c.Flags, c.Args = flagHello, [][]byte{s.server.node.Heartbeat().Message()}
+	return nil
+}
+
+// numberedConn is a session as a [tcp.Conn], after DHT HELLO has switched it to numbered requests.
+type numberedConn struct{ *session }
+
+func (s numberedConn) Write(b []byte) error { return s.write(b) }
+
+func (s numberedConn) Close() { _ = s.conn.Close() }
+
+func (s numberedConn) Script(sha []byte) []byte { return s.server.scripts.answer(sha) }
+
+func (s numberedConn) User() (*access.User, bool) {
+	s.revalidate()
+	return s.user, s.authenticated.Load()
+}
+
+func (s numberedConn) Observe(op events.Op, message []byte) {
+	if s.server.monitors.watching.Load() != nil {
+		c := newCall(nil, [][]byte{[]byte("DHT"), []byte(op), message}, nil)
+		s.showMessage(&c, op, message)
+	}
+}
+
+// serve starts the requests that have arrived, and reports whether more are to be read.
+func (s numberedConn) serve() (more bool) {
+	begun, err := s.requests.Serve()
+	if err != nil {
+		s.server.Logger.Debug("connection ended", "client", s.conn.RemoteAddr(), "err", err)
+		return false
+	}
+	s.in.Release()
+	s.setReadDeadline(begun)
+	return !s.quit && !s.requests.Lost()
+}

@@ -1,0 +1,134 @@
+package redis
+
+import (
+	"dht/nodes/redis/command"
+)
+
+// call is one command of a client.
+type call struct {
+	command.Call
+	cmd       *handler   // nil if it was refused
+	err       error      // sent instead of a reply
+	forwarded *forwarded // for DHT NODE and DHT apply
+}
+
+func newCall(cmd *handler, args [][]byte, err error) call {
+	return call{Call: command.Call{Args: args}, cmd: cmd, err: err}
+}
+
+// keys returns the keys among the call's arguments.
+func (c *call) keys() [][]byte { return c.cmd.keys.List(c.Args) }
+
+const maxCalls = 2048 // begun together
+
+// begin starts one command. What it asks is answered by finish.
+func (s *session) begin(args [][]byte) {
+	cmd, err := s.admit(args)
+	if err != nil && speaksHTTP(args[0]) {
+		s.server.warnings.browser.log(s.server.Logger,
+			"cut a client off that speaks HTTP: a web page may try to send commands", "client",
+			s.conn.RemoteAddr())
+		s.quit = true
+		return
+	}
+	if err == nil && s.tracker != nil {
+		s.track(cmd, args)
+	}
+	if err == nil && s.transaction != nil && !cmd.inMulti {
+		if err = s.queue(cmd, args); err == nil {
+			cmd = queued()
+		}
+	} else if err == nil && len(args) > command.MaxArgs {
+		cmd = cmd.sliced()
+	}
+	// At several copies the two keys of a rename may have coordinators that know nothing of each other.
+	alone := err == nil && (cmd.barrier || cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1)
+	if s.mute == muteNext {
+		alone, s.mute = true, muteThis
+	}
+	if alone {
+		s.finish()
+	}
+	if s.last = cmd; err != nil {
+		cmd = nil // it is not begun
+	}
+	s.calls = append(s.calls, newCall(cmd, args, err))
+	c := &s.calls[len(s.calls)-1]
+	c.First = s.batch.Len()
+	if err == nil && cmd.begin != nil {
+		c.err = cmd.begin(s, c)
+	}
+	if err == nil {
+		s.show(c)
+	}
+	c.N = s.batch.Len() - c.First
+	if alone || len(s.calls) >= maxCalls || s.batch.Full() {
+		s.finish()
+	}
+	if s.mute == muteThis {
+		s.unmute()
+	}
+}
+
+// queued stands for a command that waits for EXEC.
+func queued() *handler {
+	return &handler{name: "QUEUED", quiet: true, counts: &counts{}, reply: func(s *session, _ *call) error {
+		s.out.Simple("QUEUED")
+		return nil
+	}}
+}
+
+// finish answers everything that was begun.
+func (s *session) finish() {
+	if len(s.calls) > 0 {
+		begun := s.timed()
+		s.batch.Wait()
+		s.replyTo(len(s.calls))
+		s.count(begun)
+	}
+	s.batch.Reset()
+	clear(s.calls)
+	s.calls, s.answered = s.calls[:0], 0
+}
+
+// replyTo replies to the first n commands that were begun.
+func (s *session) replyTo(n int) {
+	for ; s.answered < n; s.answered++ {
+		if s.lost { // nobody takes replies
+			return
+		}
+		c := &s.calls[s.answered]
+		if c.err == nil {
+			c.err = c.cmd.reply(s, c)
+		}
+		if c.err != nil {
+			if c.cmd != nil {
+				c.cmd.counts.failed.Add(1)
+			}
+			s.out.Error(command.ErrorText(c.err))
+		}
+		if len(s.out.Buf) >= flushAt {
+			_ = s.flush()
+		}
+	}
+}
+
+// answerEarlier replies to all commands but the one that is being begun, and forgets
+// their values.
+func (s *session) answerEarlier() {
+	last := len(s.calls) - 1
+	if last < 0 {
+		return
+	}
+	s.replyTo(last)
+	if last == 0 {
+		return
+	}
+	s.batch.ReleaseValues(0, s.calls[last].First)
+	for i := range s.calls[:last] {
+		s.calls[i].forwarded = nil
+	}
+}
+
+// giveUp leaves a client for whose values there is no room.
+func (s *session) giveUp() { s.quit, s.lost = true, true }

@@ -1,0 +1,245 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/txn"
+)
+
+// stage is a run of commands of a transaction in which all that can change together is one step. Commands that name no
+// key never divide a step. The fields hold indices of calls, and are executed in this order.
+type stage struct {
+	before   []int // commands about the node that precede all steps
+	parts    []*part
+	listings []int // see [execution.list]
+	after    []int // the other commands about the node
+	barrier  []int // at most one: FLUSHDB, or a command whose keys cannot change together
+
+	byName  map[string]*part // see [txn.Manager.Partition]
+	keyless []int            // PUBLISH, TIME and the like, which join the last part
+}
+
+// part is the commands of one step.
+type part struct {
+	txn.Txn
+	calls  []int // their indices
+	size   int   // of their replies and messages
+	joined bool  // a plan without joining would divide it
+}
+
+// plan divides some calls into stages. With join it makes one step of keys with different owners where it can, and
+// puts the pieces of a command into their owners' steps.
+func (e *execution) plan(indices []int, join bool) []*stage {
+	server, st := e.session.server, &stage{}
+	stages := []*stage{st}
+	nameOf := server.txns.Partition
+	across := join && e.commitsAcrossOwners(indices)
+	if across {
+		nameOf = func([]byte) string { return "" }
+	}
+	for _, w := range e.watched {
+		st.partNamed(nameOf(w.Key)).Add(w.Key)
+	}
+	for _, i := range indices {
+		c := &e.calls[i]
+		switch keys := c.keys(); {
+		case len(keys) == 0 && (c.cmd.isTransactional() || !c.cmd.write):
+			st.addKeyless(i, c.cmd)
+		case len(keys) > 0 && (across || server.txns.SameOwners(keys)) && (join || !e.pieces[i]):
+			p := st.partNamed(nameOf(keys[0]))
+			p.Add(keys...)
+			p.calls, p.joined = append(p.calls, i), p.joined || across || e.pieces[i]
+		default:
+			st.barrier, st = []int{i}, &stage{}
+			stages = append(stages, st)
+		}
+	}
+	for _, st := range stages {
+		st.complete()
+		e.hasListings = e.hasListings || len(st.listings) > 0
+	}
+	return stages
+}
+
+// commitsAcrossOwners reports whether the keys of some calls, and the watched ones, have different owners and still
+// change together.
+func (e *execution) commitsAcrossOwners(indices []int) bool {
+	server := e.session.server
+	if !server.txns.HasIntents() {
+		return false
+	}
+	var set txn.KeySet
+	for _, w := range e.watched {
+		set.Add(w.Key)
+	}
+	for _, i := range indices {
+		set.Add(e.calls[i].keys()...)
+		if len(set.Keys) > txn.MaxAcrossOwners {
+			return false
+		}
+	}
+	return len(set.Keys) <= txn.MaxAcrossOwners && !server.txns.SameOwners(set.Keys)
+}
+
+func (st *stage) partNamed(name string) *part {
+	p := st.byName[name]
+	if p == nil {
+		if p = (&part{}); st.byName == nil {
+			st.byName = map[string]*part{}
+		}
+		st.parts, st.byName[name] = append(st.parts, p), p
+	}
+	return p
+}
+
+func (st *stage) addKeyless(i int, cmd *handler) {
+	switch {
+	case cmd.isTransactional():
+		st.keyless = append(st.keyless, i)
+	case len(st.parts)+len(st.keyless) == 0:
+		st.before = append(st.before, i)
+	case cmd.keyspace:
+		st.listings = append(st.listings, i)
+	default:
+		st.after = append(st.after, i)
+	}
+}
+
+// complete gives the commands without keys to the last part, so that nothing is published unless all parts commit.
+func (st *stage) complete() {
+	if len(st.keyless) > 0 {
+		if len(st.parts) == 0 {
+			st.partNamed("")
+		}
+		last := st.parts[len(st.parts)-1]
+		last.calls = append(last.calls, st.keyless...)
+		slices.Sort(last.calls)
+	}
+}
+
+// isSplit reports whether a plan is more than one step.
+func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].parts) > 1 }
+
+// checkOwners returns an error if too many owners of a key of the calls are known to be down. A split transaction would
+// then be executed in part.
+func (e *execution) checkOwners(indices []int) error {
+	node := e.session.server.node
+	m, down := node.Map(), node.Members().Down(node.Clock.Now())
+	if len(down) == 0 {
+		return nil
+	}
+	for _, i := range indices {
+		for _, key := range e.calls[i].keys() {
+			owners := m.Names(m.Owners(key, nil))
+			spare := 0
+			if m.Copies() > 1 && e.session.env.Level != events.LevelAll {
+				spare = len(owners) - quorum.Needed(events.LevelQuorum, len(owners))
+			}
+			missing := slices.DeleteFunc(owners, func(name string) bool { return !slices.Contains(down, name) })
+			if len(missing) > spare {
+				return fmt.Errorf("%w: %s cannot be reached, and the transaction needs %.64q; nothing was done",
+					events.ErrOwnerOffline, strings.Join(missing, ", "), key)
+			}
+		}
+	}
+	return nil
+}
+
+// A listing (DBSIZE, KEYS, SCAN, RANDOMKEY) cannot be part of a step, and must not divide one. It runs after the steps
+// of its stage have committed, with the effect of the commands behind it taken back.
+
+// flip says that a command has created or deleted a key.
+type flip struct {
+	key     []byte
+	existed bool // before the command
+}
+
+// rewind is how the keys at some point of a transaction differ from those at its end.
+type rewind struct {
+	existed map[string]bool
+	surplus int64 // how many more keys there were
+}
+
+// existence returns for each key of a call whether it exists now, or nothing unless wanted.
+func existence(t *txn.View, c *call, wanted bool) (keys []flip) {
+	if !wanted {
+		return nil
+	}
+	var set txn.KeySet
+	set.Add(c.keys()...)
+	for _, key := range set.Keys {
+		keys = append(keys, flip{key, t.Exists(key)})
+	}
+	return keys
+}
+
+// flipped returns those results of existence that are no longer true.
+func flipped(t *txn.View, before []flip) []flip {
+	return slices.DeleteFunc(before, func(f flip) bool { return t.Exists(f.key) == f.existed })
+}
+
+// list executes the listings of a stage whose parts have committed, the last one first.
+func (e *execution) list(listings []int, parts []*part) {
+	if len(listings) == 0 {
+		return
+	}
+	s, calls := e.session, slices.Clone(listings)
+	for _, p := range parts {
+		calls = append(calls, p.calls...)
+	}
+	slices.Sort(calls)
+	s.rewind = rewind{existed: map[string]bool{}}
+	defer func() { s.rewind = rewind{} }()
+	m := s.server.node.Map()
+	for _, i := range slices.Backward(calls) {
+		if !e.calls[i].cmd.isTransactional() {
+			e.alone(i)
+		}
+		for _, f := range e.results[i].flips {
+			if !s.ownView || m.Ordinal(m.Index(s.server.node.Name), f.key) > 0 {
+				s.rewind.undo(f)
+			}
+		}
+	}
+}
+
+func (r *rewind) undo(f flip) {
+	if r.existed[string(f.key)] = f.existed; f.existed {
+		r.surplus++
+	} else {
+		r.surplus--
+	}
+}
+
+// apply corrects the page that answers a request.
+func (r *rewind) apply(p *page, asked *events.Request) {
+	if len(r.existed) == 0 {
+		return
+	}
+	p.keys = slices.DeleteFunc(p.keys, func(key []byte) bool {
+		_, flipped := r.existed[string(key)]
+		return flipped
+	})
+	for key, existed := range r.existed {
+		if existed && p.covers([]byte(key), asked) {
+			p.keys = append(p.keys, []byte(key))
+		}
+	}
+	slices.SortFunc(p.keys, bytes.Compare)
+}
+
+// covers reports whether key would be on the page if it existed.
+func (p *page) covers(key []byte, asked *events.Request) bool {
+	switch place := events.ScanPlace(key); {
+	case !bytes.HasPrefix(key, asked.Prefix):
+		return false
+	case asked.Scan > 0:
+		return place >= asked.Scan && (!p.more || place < p.next.Scan)
+	}
+	return bytes.Compare(key, asked.After) > 0 && (!p.more || bytes.Compare(key, p.next.After) <= 0)
+}

@@ -1,0 +1,153 @@
+package redis_test
+
+import (
+	"bufio"
+	"bytes"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/redistest"
+)
+
+// With -redis ADDR the replies of a fresh redis-server 7.0, started with
+// --appendonly yes, become those that are expected.
+var redisAddr = flag.String("redis", "", "record the replies of the Redis at this `address`")
+
+// rawClient is a client that sends bytes and reads raw replies.
+type rawClient struct {
+	testing.TB
+	net.Conn
+	in *bufio.Reader
+}
+
+func connect(tb testing.TB, addr string) *rawClient {
+	tb.Helper()
+	conn, err := net.Dial("tcp", addr)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { conn.Close() })
+	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // for a machine that is busy
+	return &rawClient{tb, conn, bufio.NewReader(conn)}
+}
+
+func (v *rawClient) send(text string) {
+	v.Helper()
+	if _, err := io.WriteString(v.Conn, text); err != nil {
+		v.Fatal(err)
+	}
+}
+
+// reply reads one reply of any kind, as it came.
+func (v *rawClient) reply() string {
+	v.Helper()
+	line, err := v.in.ReadString('\n')
+	if err != nil {
+		v.Fatalf("read a reply: %v after %q", err, line)
+	}
+	n, _ := strconv.Atoi(strings.TrimSpace(line[1:]))
+	switch line[0] {
+	case '$', '=':
+		if n < 0 {
+			return line
+		}
+		b := make([]byte, n+2)
+		if _, err := io.ReadFull(v.in, b); err != nil {
+			v.Fatal(err)
+		}
+		return line + string(b)
+	case '%':
+		n *= 2
+		fallthrough
+	case '*', '~', '>':
+		for range n {
+			line += v.reply()
+		}
+	}
+	return line
+}
+
+// ask sends an inline command and returns its reply.
+func (v *rawClient) ask(command string) string {
+	v.Helper()
+	v.send(command + "\r\n")
+	return v.reply()
+}
+
+func (v *rawClient) want(command, reply string) {
+	v.Helper()
+	if got := v.ask(command); got != reply {
+		v.Errorf("%s is answered %q, want %q", command, got, reply)
+	}
+}
+
+// cluster starts three nodes; see [nodetest.Three] for who owns what.
+func cluster(tb testing.TB) *servers { return clusterOf(tb, 1) }
+
+func clusterOf(tb testing.TB, copies events.Copies) *servers {
+	tb.Helper()
+	c := nodetest.NewCluster(tb, nodetest.Three(1, copies))
+	return serve(tb, c, redistest.Options{Timeout: 20 * time.Second, Meet: copies > 1})
+}
+
+func TestServer_AnswersAsRedis(t *testing.T) {
+	t.Parallel()
+	answersAsRedis(t, "commands", "replies")
+}
+
+func TestScripts_AnswerAsRedis(t *testing.T) {
+	t.Parallel()
+	answersAsRedis(t, "scripts", "scripts")
+}
+
+// answersAsRedis sends the commands of a file, and compares what is answered with what Redis has answered.
+func answersAsRedis(t *testing.T, commands, replies string) {
+	script, err := os.ReadFile("testdata/" + commands + ".txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, proto := range []string{"2", "3"} {
+		golden := "testdata/" + replies + proto + ".txt"
+		if *redisAddr != "" {
+			v := connect(t, *redisAddr)
+			v.ask("FLUSHALL")
+			if err := os.WriteFile(golden, []byte(strings.Join(v.replay(proto, script), "\n")+"\n"), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want, err := os.ReadFile(golden)
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines := strings.Split(string(want), "\n")
+		for _, copies := range []events.Copies{1, 3} {
+			v := connect(t, clusterOf(t, copies).addr("linux"))
+			v.want("DHT LEVEL all", "+OK\r\n") // else the last owner to store a key may be linux, which lists its own
+			for i, got := range v.replay(proto, script) {
+				if got != lines[i] {
+					t.Errorf("RESP%s, copies = %s: %s\nRedis: %s", proto, copies, got, lines[i])
+				}
+			}
+		}
+	}
+}
+
+// replay sends a script and returns a line for each command.
+func (v *rawClient) replay(proto string, script []byte) (lines []string) {
+	v.ask("HELLO " + proto)
+	for line := range bytes.Lines(script) {
+		if line := strings.TrimSpace(string(line)); line != "" && line[0] != '#' {
+			lines = append(lines, fmt.Sprintf("%-40s %q", line, v.ask(line)))
+		}
+	}
+	return lines
+}

@@ -1,0 +1,327 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/nodes/access"
+	"dht/nodes/redis/command"
+	"dht/nodes/redis/lua"
+	"dht/nodes/tcp"
+	"dht/nodes/tcp/resp"
+)
+
+func scriptCommands() []handler {
+	const args = " numkeys [key [key ...]] [arg [arg ...]]\n"
+	return []handler{
+		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys, since: "2.6.0",
+			help: "script" + args + "Run a script in Lua as one step."},
+		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys, since: "2.6.0",
+			help: "sha1" + args + "Run a script that was loaded."},
+		{name: "EVALSHA_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
+			help: "sha1" + args + "Run a script that was loaded, and writes nothing."},
+		{name: "EVAL_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
+			help: "script" + args + "Run a script that writes nothing."},
+	}
+}
+
+func scriptContainer() []handler {
+	return []handler{container("FUNCTION", "7.0.0",
+		handler{name: "FLUSH", arity: -2, reply: replyOK, since: "7.0.0",
+			help: "[ASYNC|SYNC]\nDelete all functions: there are none."},
+		handler{name: "LIST", arity: -2, reply: replyNoFunctions, since: "7.0.0",
+			help: "[LIBRARYNAME library-name-pattern] [WITHCODE]\nReturn all functions: there are none."},
+	), container("SCRIPT", "2.6.0",
+		handler{name: "EXISTS", arity: -3, reply: replyScriptExists, since: "2.6.0",
+			help: "sha1 [sha1 ...]\nReturn of each script whether it is loaded."},
+		handler{name: "FLUSH", arity: -2, reply: replyScriptFlush, role: access.Writer, since: "2.6.0",
+			help: "[ASYNC|SYNC]\nForget all scripts."},
+		handler{name: "KILL", arity: 2, reply: replyScriptKill, since: "2.6.0",
+			help: "\nRefused: a script ends soon by itself."},
+		handler{name: "LOAD", arity: 3, reply: replyScriptLoad, since: "2.6.0",
+			help: "script\nKeep a script, and return its SHA-1."},
+	)}
+}
+
+func replyNoFunctions(s *session, _ *call) error {
+	s.out.Array(0)
+	return nil
+}
+
+const (
+	errUndeclared command.Error = "ERR Script attempted to access a key that is not among its KEYS"
+	errNoScript   command.Error = "NOSCRIPT No matching script. Please use EVAL."
+	errManyKeys   command.Error = "CROSSSLOT Keys in request don't hash to the same slot: " +
+		"the keys of a script need the same owners"
+)
+
+// replyEval runs a script as one step, in the order in which all writes of its keys are.
+func replyEval(s *session, c *call) error {
+	keys, args, err := command.CutKeys(c.Args[2:])
+	if err != nil {
+		return err
+	}
+	code, err := scriptOf(s, c)
+	if err != nil {
+		return err
+	}
+	if !s.server.txns.CanCommit(keys) {
+		return s.server.splitError(errManyKeys)
+	}
+	return s.env.Host.Atomically(keys, func() error {
+		r := lua.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
+		return runScript(s, code, &r)
+	})
+}
+
+// runScript runs a script within a step. What it wrote does not count where it was stopped.
+func runScript(s *session, code *lua.Script, r *lua.Run) error {
+	database, undo := s.database, s.env.View().Savepoint()
+	err := s.server.scripts.machines.Do(code, r)
+	s.database = database
+	if err != nil {
+		undo()
+		return fmt.Errorf("%w; nothing was done", err)
+	}
+	return nil
+}
+
+// callFromScript carries out a command of a script, and writes its reply to out.
+func (s *session) callFromScript(out *resp.Writer, args [][]byte, readOnly bool) {
+	begun := len(out.Buf)
+	reply, err := s.keep(*out, func() error { return doForScript(s, args, readOnly) })
+	if out.Buf = reply; err != nil {
+		out.Buf = out.Buf[:begun]
+		out.Error(command.ErrorText(err))
+	}
+}
+
+func doForScript(s *session, args [][]byte, readOnly bool) error {
+	cmd, err := s.server.lookup(args)
+	switch {
+	case cmd == nil:
+		return command.Error("ERR Unknown Redis command called from script")
+	case err != nil:
+		return command.Error("ERR Wrong number of args calling Redis command from script")
+	case cmd.keys == command.CountedKeys || !cmd.isTransactional():
+		return command.Error("ERR This Redis command is not allowed from script")
+	case readOnly && cmd.write:
+		return command.Error("ERR Write commands are not allowed from read-only scripts.")
+	}
+	err = cmd.keys.Each(args, func(key []byte) error {
+		if !s.env.View().Declared(key) {
+			return errUndeclared
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	c := newCall(cmd, args, nil)
+	return s.do(&c)
+}
+
+// scriptOf is what a command is to run.
+func scriptOf(s *session, c *call) (*lua.Script, error) {
+	if strings.HasPrefix(c.cmd.name, "EVALSHA") {
+		code := s.server.findScript(c.Args[1])
+		if code == nil {
+			return nil, errNoScript
+		}
+		return code, nil
+	}
+	return s.server.scripts.compile(c.Args[1], false, "")
+}
+
+func replyScriptLoad(s *session, c *call) error {
+	loader := ""
+	if !s.user.Owns(nil) {
+		loader = s.user.Name
+	}
+	code, err := s.server.scripts.compile(c.Args[2], true, loader)
+	if err == nil {
+		s.out.Text(code.SHA)
+	}
+	return err
+}
+
+func replyScriptExists(s *session, c *call) error {
+	s.out.Array(len(c.Args) - 2)
+	for _, name := range c.Args[2:] {
+		known := int64(0)
+		if s.server.findScript(name) != nil {
+			known = 1
+		}
+		s.out.Int(known)
+	}
+	return nil
+}
+
+func replyScriptFlush(s *session, c *call) error {
+	if args := c.Args[2:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
+		return command.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+	}
+	s.server.scripts.flush()
+	s.server.askForScripts(nil)
+	return replyOK(s, c)
+}
+
+func replyScriptKill(*session, *call) error {
+	return command.Error("NOTBUSY No scripts in execution right now.")
+}
+
+// scripts are those that clients have sent, and what runs them. Safe for concurrent use.
+type scripts struct {
+	machines *lua.Machines
+
+	mu    sync.Mutex // guards what follows
+	known map[string]*knownScript
+	size  int // of their texts
+	uses  int // so far
+}
+
+type knownScript struct {
+	*lua.Script
+	used   int    // the last time, as uses counts
+	loaded bool   // by SCRIPT LOAD on this node
+	loader string // the name of a user with some keys, if nobody else has loaded it
+}
+
+// evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses.
+func (k *knownScript) evictedBefore(other *knownScript, shares map[string]int) bool {
+	switch {
+	case k.loaded != other.loaded:
+		return other.loaded
+	case k.loader != other.loader && shares[k.loader] != shares[other.loader]:
+		return shares[k.loader] > shares[other.loader]
+	}
+	return k.used < other.used
+}
+
+// Limits of the script cache. The least recently used script is evicted, but those of SCRIPT LOAD only when no others
+// are left: a client that uses EVAL has the text at hand, and one that uses EVALSHA may not. Of those, the loader with
+// the largest share loses one, so that a user with some keys cannot push out the scripts of the others.
+const (
+	maxScripts     = 1000
+	maxScriptBytes = 4 << 20
+)
+
+func newScripts(within time.Duration) *scripts {
+	return &scripts{machines: lua.NewMachines(within), known: map[string]*knownScript{}}
+}
+
+// find is the script of that SHA-1, or nil.
+func (s *scripts) find(sha string) *lua.Script {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known := s.known[sha]
+	if known == nil {
+		return nil
+	}
+	s.uses++
+	known.used = s.uses
+	return known.Script
+}
+
+// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD, see [knownScript] for loader.
+func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Script, err error) {
+	if code = s.find(lua.Name(text)); code != nil && !loaded {
+		return code, nil
+	}
+	if code == nil {
+		if code, err = lua.Compile(bytes.Clone(text)); err != nil {
+			return nil, command.Error("ERR " + err.Error())
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known := s.known[code.SHA]
+	if known == nil {
+		s.uses++
+		known = &knownScript{Script: code, used: s.uses}
+		s.known[code.SHA] = known
+		s.size += len(code.Text)
+	}
+	if loaded && !known.loaded {
+		known.loaded, known.loader = true, loader
+	} else if loaded && known.loader != loader {
+		known.loader = ""
+	}
+	for len(s.known) > maxScripts || s.size > maxScriptBytes {
+		s.evict()
+	}
+	return code, nil
+}
+
+func (s *scripts) evict() {
+	shares := map[string]int{}
+	for _, known := range s.known {
+		if known.loaded {
+			shares[known.loader] += max(len(known.Text), maxScriptBytes/maxScripts)
+		}
+	}
+	var oldest *knownScript
+	for _, known := range s.known {
+		if oldest == nil || known.evictedBefore(oldest, shares) {
+			oldest = known
+		}
+	}
+	delete(s.known, oldest.SHA)
+	s.size -= len(oldest.Text)
+}
+
+func (s *scripts) flush() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.known)
+	s.size = 0
+}
+
+// answer answers [tcp.OpScript]: with nothing where the script is not known.
+func (s *scripts) answer(sha []byte) []byte {
+	if len(sha) == 0 {
+		s.flush()
+	} else if known := s.find(string(sha)); known != nil {
+		return known.Text
+	}
+	return nil
+}
+
+// findScript is the script of that SHA-1, which this node or another one knows, or nil.
+func (s *Server) findScript(name []byte) *lua.Script {
+	sha := strings.ToLower(string(name))
+	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
+		return known
+	}
+	text := s.askForScripts([]byte(sha))
+	if text == nil {
+		return nil
+	}
+	code, _ := s.scripts.compile(text, false, "")
+	return code
+}
+
+// scriptWait is how long the other nodes have to send a script after the first of them has answered. A client that
+// gets NOSCRIPT because of that sends the text.
+const scriptWait = 250 * time.Millisecond
+
+// askForScripts sends [tcp.OpScript] to the other nodes that are up, and waits for their answers, or for the script.
+func (s *Server) askForScripts(sha []byte) (text []byte) {
+	texts, n := s.pool.Broadcast(tcp.OpScript, sha)
+	var giveUp <-chan time.Time
+	for range n {
+		select {
+		case text := <-texts:
+			if len(text) > 0 && lua.Name(text) == string(sha) {
+				return text
+			}
+		case <-giveUp:
+			return nil
+		}
+		giveUp = time.After(scriptWait)
+	}
+	return nil
+}

@@ -1,0 +1,248 @@
+package redis
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/access"
+	"dht/nodes/coordinator"
+	"dht/nodes/tcp"
+	"dht/nodes/txn"
+)
+
+// DefaultClientTimeout is the default of [Options.ClientTimeout].
+const DefaultClientTimeout = 30 * time.Second
+
+// Options configure a [Server]. The zero value of each field is valid.
+type Options struct {
+	// Channels carries published messages to and from the other nodes. If it is nil, only a single node has pub/sub.
+	Channels Channels
+
+	TLS   *tls.Config   // for inbound connections; nodes present their certificate; nil: plain TCP
+	Users *access.Users // nil: every client may do everything
+
+	MaxConns      int           // concurrent connections; 0: 10,000
+	ClientTimeout time.Duration // how long a client may take to send one command, or to read its replies
+
+	AllowFlush bool // FLUSHDB deletes every key; otherwise it is refused
+	// OwnView limits KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB to this node's keys, until a client sends DHT VIEW.
+	OwnView bool
+	Logger  *slog.Logger // nil: discard
+}
+
+func (o Options) withDefaults() Options {
+	if o.MaxConns <= 0 {
+		o.MaxConns = 10_000
+	}
+	o.MaxConns = tcp.MaxClients(o.MaxConns)
+	if o.ClientTimeout <= 0 {
+		o.ClientTimeout = DefaultClientTimeout
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	return o
+}
+
+// Server serves Redis clients and other nodes on one listener. It is safe for concurrent use.
+//
+// Invariants:
+//   - Each connection is one session with a goroutine of its own, and there are at most MaxConns.
+//   - The memory that all sessions hold together is bounded, see memoryLimits.
+//   - No session starts after Close has begun, and none is left when it returns.
+type Server struct {
+	Options
+	listener    net.Listener
+	node        *nodes.Node
+	pool        *tcp.Pool
+	coordinator *coordinator.Coordinator
+	txns        *txn.Manager
+	ctx         context.Context // the pool's: canceled when Close stops waiting
+	timeout     time.Duration   // the pool's: how long a peer may take to answer
+
+	rooms         *memoryLimits
+	commands      map[string]*handler
+	scripts       *scripts
+	stats         stats
+	monitors      monitors
+	subscriptions subscriptions
+	fed           atomic.Int64 // bytes that wait in all feeds
+	warnings      struct{ refused, full, browser, otherType *warning }
+
+	stopping chan struct{}
+	wait     sync.WaitGroup // for accept and the feeds
+	served   sync.WaitGroup // for the sessions
+	closed   sync.Once
+
+	mu       sync.Mutex // guards what follows
+	sessions map[*session]struct{}
+	draining bool
+	lastID   int64
+}
+
+// stats counts what INFO reports.
+type stats struct {
+	accepted atomic.Int64
+}
+
+// New returns a server for the node of c. The coordinator must use the peers and the context of pool. The server
+// starts and closes both listener and pool, because a session that waits for a peer ends only when the pool does.
+func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Options) *Server {
+	s := &Server{Options: o.withDefaults(), listener: listener, node: c.Node, pool: pool, coordinator: c,
+		txns: txn.NewManager(c), ctx: pool.Context(), timeout: pool.Timeout, rooms: newRooms(), commands: commands(),
+		scripts: newScripts(pool.Timeout), stopping: make(chan struct{}), sessions: map[*session]struct{}{}}
+	s.subscriptions.channels = o.Channels
+	w := &s.warnings
+	w.refused, w.full, w.browser, w.otherType = newWarning(), newWarning(), newWarning(), newWarning()
+	return s
+}
+
+// Addr is where the server listens.
+func (s *Server) Addr() net.Addr { return s.listener.Addr() }
+
+// Serve answers from now on, until Close, and returns at once.
+func (s *Server) Serve() {
+	s.wait.Go(s.accept)
+	s.pool.Start()
+}
+
+func (s *Server) accept() {
+	for pause := time.Millisecond; ; {
+		conn, err := s.listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // out of file descriptors, for one: others may close some
+			s.warnings.refused.log(s.Logger,
+				"cannot accept a connection", "err", err)
+			select {
+			case <-time.After(pause):
+				pause = min(2*pause, time.Second)
+				continue
+			case <-s.stopping:
+				return
+			}
+		}
+		pause = time.Millisecond
+		s.stats.accepted.Add(1)
+		s.start(conn)
+	}
+}
+
+// start serves a connection on a goroutine of its own, or turns it away.
+func (s *Server) start(conn net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.sessions) >= s.MaxConns {
+		s.makeRoom()
+	}
+	switch {
+	case s.draining:
+		s.reject(conn, "-"+events.ErrStopped.RESPWord()+" this node is closing\r\n")
+		return
+	case len(s.sessions) >= s.MaxConns:
+		s.warnings.full.log(s.Logger,
+			"turned a client away: there are as many as there may be", "clients",
+			len(s.sessions))
+		s.reject(conn, "-ERR max number of clients reached\r\n")
+		return
+	}
+	s.lastID++
+	session := newSession(s, tcp.Tune(conn), s.lastID)
+	s.sessions[session] = struct{}{}
+	s.served.Go(func() {
+		if err := session.identify(); err != nil {
+			s.Logger.Debug("turned a connection away", "client", conn.RemoteAddr(), "err", err)
+			session.end()
+		} else {
+			session.serve()
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.sessions, session)
+	})
+}
+
+// reject closes a connection, and says why: but not by TLS, for which it would wait for a handshake.
+func (s *Server) reject(conn net.Conn, why string) {
+	if s.TLS == nil {
+		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
+		_, _ = conn.Write([]byte(why))
+	}
+	_ = conn.Close()
+}
+
+// drainFor is how long a connection goes on being served while the server
+// closes: requests that are on the way are answered.
+const drainFor = 50 * time.Millisecond
+
+// Close stops listening, answers what is in flight, closes every connection and
+// returns. Peers and clients that hang do not hold it up for longer than a peer
+// may take to answer. It is idempotent; the store must still be open.
+func (s *Server) Close() error {
+	s.closed.Do(func() {
+		close(s.stopping)
+		_ = s.listener.Close()
+		s.eachSession(func(session *session) { session.drain(time.Now().Add(drainFor)) })
+		served := make(chan struct{})
+		go func() {
+			defer close(served)
+			s.served.Wait()
+		}()
+		patience := time.NewTimer(drainFor + s.timeout)
+		defer patience.Stop()
+		select {
+		case <-served:
+		case <-patience.C:
+		}
+		s.pool.Cancel() // what waits for a peer fails now
+		s.eachSession(func(session *session) { _ = session.conn.Close() })
+		<-served
+		s.wait.Wait()
+		s.pool.Close()
+	})
+	return nil
+}
+
+// eachSession calls f with every session; none begins any more.
+func (s *Server) eachSession(f func(*session)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.draining = true
+	for session := range s.sessions {
+		f(session)
+	}
+}
+
+// closing reports whether Close has begun.
+func (s *Server) closing() bool {
+	select {
+	case <-s.stopping:
+		return true
+	default:
+		return false
+	}
+}
+
+// warning logs a recurring event at most once a minute, with a count. It is safe for concurrent use.
+type warning struct {
+	limit rate.Sometimes
+	times atomic.Int64 // since it was last logged
+}
+
+func newWarning() *warning { return &warning{limit: rate.Sometimes{Interval: time.Minute}} }
+
+func (w *warning) log(logger *slog.Logger, message string, args ...any) {
+	w.times.Add(1)
+	w.limit.Do(func() { logger.Warn(message, append(args, "times", w.times.Swap(0))...) })
+}

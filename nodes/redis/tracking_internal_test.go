@@ -1,0 +1,24 @@
+package redis
+
+import (
+	"slices"
+	"testing"
+)
+
+// Clients that come and go read a key that never changes. They must not pile up as its readers.
+func TestTracking_ForgetsReadersThatHaveLeft(t *testing.T) {
+	var all tracking
+	stays, key := new(tracker), []byte("k")
+	all.add(stays)
+	all.read(stays, key)
+	var last *tracker
+	for range 100 {
+		last = new(tracker)
+		all.add(last)
+		all.read(last, key)
+		all.remove(last)
+	}
+	if readers := all.readers["k"]; !slices.Equal(readers, []*tracker{stays, last}) {
+		t.Errorf("the key has %d readers, want the one that stays and the last one", len(readers))
+	}
+}

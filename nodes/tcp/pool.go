@@ -1,0 +1,222 @@
+// Package tcp is the direct path between nodes, and between the Go client and a node.
+//
+// A [Pool] holds the outbound connections to the other nodes and exchanges heartbeats with them. [Requests] serves the
+// numbered requests of an inbound connection. Package redis owns the listener, because the same port serves Redis
+// clients, and describes the handshake. Package mux defines the framing, and package resp the encoding.
+package tcp
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/coordinator"
+	"dht/nodes/tcp/mux"
+)
+
+// Options configure a [Pool]. The zero value of each field is valid.
+type Options struct {
+	// Peers has the addresses of the other nodes by name, as far as they are known in advance. A node that joins later
+	// announces its own.
+	Peers map[string]string
+	// FallbackPeer reaches a node by another path while its address is unknown. If it is nil, such requests fail.
+	FallbackPeer func(name string) Peer
+
+	Dial    *tls.Config   // nil: plain TCP
+	Timeout time.Duration // how long a peer may take to answer; 0: 2 s
+	// Meet connects to all peers at once and exchanges heartbeats with them continually, for a node without a bus.
+	Meet   bool
+	Logger *slog.Logger // nil: discard
+}
+
+// Pool holds a node's outbound connections to the other nodes. It is safe for concurrent use.
+//
+// Invariants:
+//   - There is at most one connection to each peer. It is dialed on first use, and again after a failure.
+//   - No request is sent before the handshake has shown that the other end is the intended node of this cluster.
+//   - Every request completes exactly once, with a reply or with an error that says whether it may have been sent.
+type Pool struct {
+	Options
+	node  *nodes.Node
+	runID events.Version // of this process
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wait    sync.WaitGroup // for heartbeatLoop and the connections
+	failed  chan error
+	lost    chan struct{} // holds a token when a connection has ended
+	turn    int           // index of the next lost peer to retry; only heartbeatLoop uses it
+	pending sync.Pool     // of *pending, for inbound requests
+
+	peersMu    sync.Mutex // guards what follows
+	peers      map[string]*peer
+	advertised map[string]advertisedAddr // of nodes that have connected to this one
+}
+
+// NewPool returns a pool for node. It can send requests at once; heartbeats begin with [Pool.Start].
+func NewPool(node *nodes.Node, o Options) *Pool {
+	if o.Timeout <= 0 {
+		o.Timeout = 2 * time.Second
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	pl := &Pool{Options: o, node: node, runID: node.Info().ID, failed: make(chan error, 1), lost: make(chan struct{}, 1),
+		peers: map[string]*peer{}, advertised: map[string]advertisedAddr{}}
+	pl.ctx, pl.cancel = context.WithCancel(context.Background())
+	return pl
+}
+
+// Start begins to exchange heartbeats, and returns at once.
+func (pl *Pool) Start() { pl.wait.Go(pl.heartbeatLoop) }
+
+// Context returns a context that is canceled by [Pool.Cancel].
+func (pl *Pool) Context() context.Context { return pl.ctx }
+
+// Cancel fails all requests in flight and all later ones. It does not wait.
+func (pl *Pool) Cancel() { pl.cancel() }
+
+// Close cancels the pool and waits until its connections are closed.
+func (pl *Pool) Close() {
+	pl.cancel()
+	pl.wait.Wait()
+}
+
+// Peer returns the node called name, which must not be this one.
+func (pl *Pool) Peer(name string) coordinator.Peer { return pl.peer(name) }
+
+// Forward is [Peer.Forward] to the node called name.
+func (pl *Pool) Forward(name string, op events.Op, message []byte, within time.Duration, done func([]byte, error)) {
+	pl.peer(name).Forward(op, message, within, done)
+}
+
+// Broadcast sends a message to the other nodes that are up and have an address. Each of the n nodes delivers one
+// reply, which is empty if the request failed.
+func (pl *Pool) Broadcast(op events.Op, message []byte) (replies <-chan []byte, n int) {
+	var targets []*peer
+	for _, name := range pl.Others() {
+		if p := pl.peer(name); p.listens() && pl.node.Members().Up(name, pl.node.Clock.Now()) {
+			targets = append(targets, p)
+		}
+	}
+	texts := make(chan []byte, len(targets))
+	for _, p := range targets {
+		p.send(op, message, 0, func(text []byte, _ error) { texts <- bytes.Clone(text) })
+	}
+	return texts, len(targets)
+}
+
+// Hello returns this node's half of the handshake with the node called to. asked is that node's nonce, if known.
+func (pl *Pool) Hello(to, asked string) mux.Hello {
+	m := pl.node.Map()
+	return mux.Hello{Cluster: m.Name(), Node: pl.node.Name, To: to, Map: m.ID(), Run: pl.runID, Asked: asked,
+		Addr: pl.node.Addresses.TCP}
+}
+
+// Info returns the encoded description of this node, as it is served over TCP.
+func (pl *Pool) Info() ([]byte, error) {
+	info := pl.node.Info()
+	info.Outcomes = true
+	return events.EncodeInfo(info)
+}
+
+// Failed delivers the reason why this node cannot stay in the cluster: another
+// process has its name, or another map is in force.
+func (pl *Pool) Failed() <-chan error { return pl.failed }
+
+// handleInfo passes a peer's description to the node, and reports a fatal conflict to [Pool.Failed].
+func (pl *Pool) handleInfo(info events.Info) error {
+	err := pl.node.HandlePeerInfo(info, events.PathTCP)
+	if err != nil {
+		select {
+		case pl.failed <- err:
+		default:
+		}
+	}
+	return err
+}
+
+// peer is the node called name, which is another one.
+func (pl *Pool) peer(name string) *peer {
+	pl.peersMu.Lock()
+	defer pl.peersMu.Unlock()
+	p := pl.peers[name]
+	if p == nil {
+		p = newPeer(pl, name)
+		pl.peers[name] = p
+	}
+	return p
+}
+
+// maxAdvertised bounds the addresses of nodes that nobody has to know.
+const maxAdvertised = 256
+
+// Locate notes where a node says that it is reached, and from where it has begun a connection. It may be about to
+// join, by a map that this one has yet to follow.
+func (pl *Pool) Locate(name, addr string, from net.Addr) {
+	host, _, unknown := net.SplitHostPort(from.String())
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil || unknown != nil { // it is not reached over TCP
+		return
+	}
+	pl.peersMu.Lock()
+	defer pl.peersMu.Unlock()
+	if len(pl.advertised) >= maxAdvertised {
+		clear(pl.advertised)
+	}
+	pl.advertised[name] = advertisedAddr{addr, net.JoinHostPort(host, port)}
+}
+
+// advertisedAddr is where a node is reached: as it says, and by the address from which it was heard. That one is right where the
+// node's has changed while it runs.
+type advertisedAddr struct{ addr, seen string }
+
+// address is where a node says that it is reached. What it said when it was asked itself counts
+// more than what anybody may say.
+func (pl *Pool) address(name string) string {
+	if addr := pl.node.Members().Addresses(name).TCP; addr != "" {
+		return addr
+	}
+	pl.peersMu.Lock()
+	defer pl.peersMu.Unlock()
+	return pl.advertised[name].addr
+}
+
+// seen is where a node may be reached that is not where it says.
+func (pl *Pool) seen(name string) string {
+	pl.peersMu.Lock()
+	defer pl.peersMu.Unlock()
+	return pl.advertised[name].seen
+}
+
+// Others are all nodes that may be asked but this one: those of the map in force first.
+func (pl *Pool) Others() []string {
+	return slices.DeleteFunc(pl.node.Members().View().Names(), func(name string) bool { return name == pl.node.Name })
+}
+
+var errLeft = errors.New("it has left the cluster")
+
+// forget lets go of nodes that have left the cluster, and hold no record any more.
+func (pl *Pool) forget() {
+	names := pl.Others()
+	var left []*peer
+	pl.peersMu.Lock()
+	for name, p := range pl.peers {
+		if !slices.Contains(names, name) {
+			left = append(left, p)
+			delete(pl.peers, name)
+		}
+	}
+	pl.peersMu.Unlock()
+	for _, p := range left {
+		p.hangUp(errLeft)
+	}
+}

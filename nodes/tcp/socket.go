@@ -1,0 +1,48 @@
+package tcp
+
+import (
+	"errors"
+	"net"
+	"time"
+)
+
+// ErrNoData is returned by a read that found nothing, on a connection whose reads do not block: see [Holder].
+var ErrNoData = errors.New("nothing has come")
+
+// Holder is a connection that can be read with fewer system calls. On Linux [Tune] returns one.
+type Holder interface {
+	// Hold calls next whenever data may have arrived, until it returns false. Meanwhile reads do not block.
+	Hold(next func() (more bool)) error
+}
+
+// Tune prepares an accepted connection for many small requests and for long idle periods.
+func Tune(conn net.Conn) net.Conn { return wrapRawSocket(keptAlive(conn)) }
+
+// keepAliveIdle is how long a connection is idle before the system probes it, as in Redis. By Go's default it would
+// wake a phone's radio each 15 s.
+const keepAliveIdle = 5 * time.Minute
+
+func keptAlive(conn net.Conn) net.Conn {
+	if t, ok := conn.(*net.TCPConn); ok {
+		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle}) // else it is probed more often
+	}
+	return conn
+}
+
+// MaxClients returns wanted, or less if the process may not open enough files for that many connections.
+func MaxClients(wanted int) int {
+	if n, ok := descriptors(); ok {
+		return min(wanted, clientsOf(n))
+	}
+	return wanted
+}
+
+// keptBack is how many descriptors clients never get, where there are enough: they
+// are for the journal, for other nodes and for whoever asks how the node is. So is a
+// quarter of all, for clients of the bus and of HTTP.
+const keptBack = 64
+
+// clientsOf is how many of so many descriptors clients may have.
+func clientsOf(descriptors uint64) int {
+	return int(min(descriptors-min(descriptors/2, keptBack+descriptors/4), 1<<20))
+}
