@@ -56,7 +56,7 @@ var allowed = map[string][]string{
 	"dht/nodes/nodetest": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator",
 		"dht/nodes/placement", "dht/nodes/store/storetest"},
 	"dht/nodes/nodetest/sim": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator",
-		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/repair"},
+		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/repair", "dht/nodes/txn"},
 	"dht/nodes/nodetest/chaos": {},
 	"dht/nodes/nodetest/hosts": {},
 	"dht/nodes/nodetest/needs": {},

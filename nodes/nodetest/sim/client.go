@@ -72,6 +72,10 @@ func (c *client) next() {
 		c.transact(func() { c.after(c.about(c.weather.think), c.next) })
 		return
 	}
+	if c.chance(c.weather.batches) {
+		c.getMany(func() { c.after(c.about(c.weather.think), c.next) })
+		return
+	}
 	o := Operation{Client: c.number, Key: c.key(), Kind: c.kind(), Value: 1 + c.Int64N(1e9), Old: c.chance(0.5)}
 	if c.lost >= c.weather.unknown {
 		o.Kind = Get

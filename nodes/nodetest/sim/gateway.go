@@ -9,16 +9,18 @@ import (
 	"dht/events"
 	"dht/events/quorum"
 	"dht/nodes/coordinator"
+	"dht/nodes/txn"
 )
 
 // gateway is what a node does for clients that ask it alone, as over TCP, whoever owns the key.
 type gateway struct {
-	life     *life
-	shared   *coordinator.Coordinator
-	routines []*routine // what clients wait for
-	runs     *routine   // at the moment
-	served   int        // requests
-	waits    []*wait
+	life         *life
+	shared       *coordinator.Coordinator
+	transactions *txn.Manager
+	routines     []*routine // what clients wait for
+	runs         *routine   // at the moment
+	served       int        // requests
+	waits        []*wait
 }
 
 // wait is what a routine waits for.
@@ -31,6 +33,7 @@ func newGateway(l *life) *gateway {
 	g := &gateway{life: l}
 	g.shared = coordinator.New(coordinator.Options{Context: context.Background(), Node: l.node, Peer: l.peer,
 		Proposer: l.rounds, Await: g.await})
+	g.transactions = txn.NewManager(g.shared)
 	return g
 }
 
@@ -49,6 +52,24 @@ func (g *gateway) serve(op events.Op, r events.Request, reply func(*events.Answe
 		})
 		return
 	}
+	g.run(func(b *coordinator.Batch) {
+		b.Submit(op, r)
+		b.Wait()
+		reply(outcome(b, 0))
+	})
+}
+
+// outcome returns the outcome of item i as one node's answer.
+func outcome(b *coordinator.Batch, i int) *events.Answer {
+	a, err := b.Outcome(i)
+	if a.Status == "" { // nobody has anything
+		a.Status = events.StatusAbsent
+	}
+	return answer(quorum.Outcome{Winner: a, Err: err})
+}
+
+// run starts a routine that serves one connection with a new batch.
+func (g *gateway) run(serve func(*coordinator.Batch)) {
 	var self *routine
 	self = newRoutine(func() {
 		defer func() {
@@ -57,15 +78,8 @@ func (g *gateway) serve(op events.Op, r events.Request, reply func(*events.Answe
 			}
 		}()
 		g.runs = self
-		b := g.shared.NewBatch(func() {}, func() {})
-		b.Submit(op, r)
-		b.Wait()
-		a, err := b.Outcome(0)
-		if a.Status == "" { // nobody has anything
-			a.Status = events.StatusAbsent
-		}
+		serve(g.shared.NewBatch(func() {}, func() {}))
 		g.routines = slices.DeleteFunc(g.routines, func(r *routine) bool { return r == self })
-		reply(answer(quorum.Outcome{Winner: a, Err: err}))
 	})
 	g.routines = append(g.routines, self)
 	self.resume()
@@ -89,10 +103,11 @@ func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
 
 // wake lets those go on for whom something has happened.
 func (g *gateway) wake() {
-	for _, w := range slices.Clone(g.waits) {
+	for i := 0; i < len(g.waits); i++ {
 		select {
-		case <-w.event:
-			g.end(w)
+		case <-g.waits[i].event:
+			g.end(g.waits[i])
+			i = -1 // the routine may have woken others
 		default:
 		}
 	}

@@ -41,7 +41,7 @@ func oneTable() porcupine.Model {
 			if o.Kind != Transact {
 				next, answer := o.Apply(*of(o.Key))
 				*of(o.Key) = next
-				return o.Unknown || answer == o.Answer, table
+				return o.Unknown || o.Again || answer == o.Answer, table
 			}
 			for _, part := range o.Parts {
 				if *of(part.Key) != part.Before {

@@ -15,6 +15,9 @@ type network struct {
 	*Simulation
 	cuts map[link]bool
 	last map[link]time.Duration // when the last one of a client arrives
+
+	// tap, if set, sees each request and answer as it is sent. It may cut links or crash machines.
+	tap func(l link, op events.Op, request, answer []byte)
 }
 
 // link is the way from one party to another.
@@ -51,6 +54,9 @@ func (n *network) carry(from, to string, bring func()) {
 // node ever hears it: what a broker or a connection holds for a node ends with it.
 func (n *network) ask(from string, to *machine, op events.Op, message []byte, reply func([]byte)) {
 	n.log(from, "→ %s %s %s", to.name, op, message)
+	if n.tap != nil {
+		n.tap(link{from, to.name}, op, message, nil)
+	}
 	var hears *life
 	n.carry(from, to.name, func() {
 		l := to.life
@@ -62,6 +68,9 @@ func (n *network) ask(from string, to *machine, op events.Op, message []byte, re
 		}
 		l.hear(op, message, func(answer []byte) {
 			n.log(to.name, "→ %s answers %s", from, answer)
+			if n.tap != nil {
+				n.tap(link{to.name, from}, op, message, answer)
+			}
 			n.carry(to.name, from, func() { reply(answer) })
 		})
 	})

@@ -39,6 +39,7 @@ type Simulation struct {
 	blurred   bool          // a node with a wrong wall clock took the date from a message of unknown age
 	pausedTo  time.Duration // until then a paused machine may not have noticed it
 	calmFrom  time.Duration // a while after the last fault
+	reordered []string      // keys for which a pipeline returned a newer version before an older one
 	blocked   []string      // requests for which nothing but clocks was in the way
 }
 
@@ -60,6 +61,8 @@ type Result struct {
 	Late    []string    // those that were read after it had passed, though most clocks were right
 	Apart   []string    // keys of which the owners hold different records in the end
 	Unclean []string    // nodes that may still hold what others need
+
+	Reordered []string // keys for which a pipeline returned a newer version before an older one
 
 	Apiece    bool // owners decided each for itself, and did not always all answer: see [Outdated]
 	Forgotten int  // tombstones that nodes have dropped
@@ -148,7 +151,7 @@ func (s *Simulation) live() Result {
 	}
 	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.lents),
 		Early: s.early, Late: s.late, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,
-		Forgotten: s.forgotten, Left: left, Intents: intents}
+		Reordered: s.reordered, Forgotten: s.forgotten, Left: left, Intents: intents}
 }
 
 // isWell reports whether nothing is wrong but clocks: all nodes are up, and were for long enough that the others know

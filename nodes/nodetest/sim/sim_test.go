@@ -67,6 +67,9 @@ func TestSimulation_Clocks(t *testing.T) { simulate(t, sim.RunClocks) }
 // TestSimulation_Sleep is the same where machines sleep, are paused and restart quickly, while many values expire.
 func TestSimulation_Sleep(t *testing.T) { simulate(t, sim.RunSleep) }
 
+// TestSimulation_Batches is the same where clients also send pipelines of gets.
+func TestSimulation_Batches(t *testing.T) { simulate(t, sim.RunBatches) }
+
 // TestSimulation_OldFolder is the same where nothing goes wrong, but that a folder is put back from an older copy.
 func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 
@@ -126,6 +129,9 @@ func faultOf(r sim.Result, why io.Writer) string {
 		}
 	} else if verdict := sim.Judge(r.History, why); verdict != porcupine.Ok {
 		return "its history is " + string(verdict)
+	}
+	if len(r.Reordered) > 0 {
+		return fmt.Sprintf("pipelined gets went back in time: %v", r.Reordered)
 	}
 	if len(r.Again) > 0 {
 		return fmt.Sprintf("what had ended was seen again: %v", r.Again)

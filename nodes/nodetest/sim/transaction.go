@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/coordinator"
+	"dht/nodes/txn"
 )
 
 // RunTransactions is [Run] where clients also change several keys in one step.
@@ -44,62 +45,63 @@ type Part struct {
 	Before, After State
 }
 
-// transact has some node read two or three keys, and commit changes of them.
+// transact runs a transaction on two or three keys at some node.
 func (c *client) transact(then func()) {
 	l := c.machines[c.IntN(len(c.machines))].life
-	if l == nil || l.deaf || c.now < l.resumes {
+	t := &txn.Txn{}
+	for _, k := range c.Perm(maxKeys)[c.IntN(2):] {
+		t.Add([]byte(key(k)))
+	}
+	if l == nil || l.deaf || c.now < l.resumes || !l.gateway.transactions.CanCommit(t.Keys) {
 		then()
 		return
 	}
-	o := Operation{Client: c.number, Kind: Transact, Call: c.steps}
-	keys, waits := c.Perm(maxKeys)[c.IntN(2):], true
-	var changes []coordinator.Change
+	o, waits := Operation{Client: c.number, Kind: Transact, Call: c.steps}, true
 	end := func(err error) {
 		if !waits {
 			return
 		}
-		if waits = false; len(changes) == len(keys) {
+		waits = false
+		if o.Parts != nil {
 			c.noteTransaction(o, err)
 		}
 		then()
 	}
+	t.Do = func(v *txn.View) error {
+		if !waits {
+			return errEnded // the history has the attempt before
+		}
+		o.Parts = nil
+		for _, key := range t.Keys {
+			o.Parts = append(o.Parts, c.change(v, key))
+		}
+		return nil
+	}
 	c.after(2*timeout, func() { end(events.ErrUnknown) })
-	read := func(key string) {
-		l.gateway.shared.Do(events.OpGet, events.Request{Key: []byte(key)}, 0, func(a events.Answer, err error) {
-			if err != nil || !waits {
-				end(err)
-				return
-			}
-			part, change := c.changeOf(key, a)
-			if o.Parts, changes = append(o.Parts, part), append(changes, change); len(changes) == len(keys) {
-				l.gateway.shared.Commit(changes, events.LevelQuorum, end)
-			}
-		})
-	}
-	for _, k := range keys {
-		l.after(c.about(c.weather.delay), func() { read(key(k)) })
-	}
+	l.after(c.about(c.weather.delay), func() {
+		l.gateway.run(func(b *coordinator.Batch) { end(l.gateway.transactions.Run(b, events.LevelQuorum, t)) })
+	})
 }
 
-// changeOf draws what becomes of a key that was read.
-func (c *client) changeOf(key string, read events.Answer) (Part, coordinator.Change) {
-	owners := slices.Sorted(slices.Values(c.law.Names(c.law.Owners([]byte(key), nil))))
-	part := Part{Key: key, Owners: strings.Join(owners, ",")}
-	r := events.Request{Key: []byte(key), Update: events.UpdateRead, If: events.IfAbsent}
-	if read.Status == events.StatusFound {
+// change reads a key within a transaction, and at random writes or deletes it.
+func (c *client) change(v *txn.View, key []byte) Part {
+	owners := slices.Sorted(slices.Values(c.law.Names(c.law.Owners(key, nil))))
+	part := Part{Key: string(key), Owners: strings.Join(owners, ",")}
+	v.Submit(events.OpGet, events.Request{Key: key})
+	if read, _ := v.Outcome(v.Len() - 1); read.Status == events.StatusFound {
 		value, _ := strconv.ParseInt(string(read.Value), 10, 64)
-		part.Before, r.If, r.Before = State{true, value}, events.IfVersion, read.Version
+		part.Before = State{true, value}
 	}
 	switch {
 	case c.lost >= c.weather.unknown || c.chance(0.3):
 		part.After = part.Before
 	case c.chance(0.2):
-		r.Update = events.UpdateDelete
+		v.Submit(events.OpDelete, events.Request{Key: key})
 	default:
 		part.After = State{true, 1 + c.Int64N(1e9)}
-		r.Update, r.Value = events.UpdateSet, strconv.AppendInt(nil, part.After.Value, 10)
+		v.Submit(events.OpPut, events.Request{Key: key, Value: strconv.AppendInt(nil, part.After.Value, 10)})
 	}
-	return part, coordinator.Change{Read: read, Write: r}
+	return part
 }
 
 // noteTransaction adds a transaction to the history, unless it surely had no effect.

@@ -147,12 +147,21 @@ var transactions = []variant{
 	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "23"},
 }
 
+// batches are rules for pipelines, and for transactions at one copy.
+var batches = []variant{
+	{"a later get of a pipeline returns an older value", "nodes/coordinator/outcome.go",
+		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "1"},
+	{"a transaction does not check the keys that it has read", "nodes/transaction.go",
+		"hold = hold && b.prepareUpdate(i, u, &current)",
+		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "1"},
+}
+
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
-		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions}
+		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	var all []variant
 	for _, name := range simulations {

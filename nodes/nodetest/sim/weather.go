@@ -44,6 +44,7 @@ type weather struct {
 	mild    bool          // nothing goes wrong, but that the cluster map changes
 
 	transactions float64 // of the requests
+	batches      float64 // of the requests, which are pipelines of gets
 
 	requests int // of a client
 	unknown  int // writes of a client, until it only reads: each may double the work of judging

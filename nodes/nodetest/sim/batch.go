@@ -1,0 +1,74 @@
+package sim
+
+import (
+	"io"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+)
+
+// RunBatches is like [Run], but clients also send pipelines of gets, which a node decides together. In some runs keys
+// have one copy, and clients run transactions on those of one owner.
+func RunBatches(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.weather = s.forecast()
+	w := &s.weather
+	if s.chance(0.3) {
+		s.oneCopy(w)
+		s.withTransactions(w)
+		w.requests = 30
+	}
+	w.keys, w.batches, w.lent = maxKeys, 0.4, 0
+	return s.live()
+}
+
+// getMany sends two to four gets, often of the same key, to some node as one pipeline.
+func (c *client) getMany(then func()) {
+	m := c.machines[c.IntN(len(c.machines))]
+	l := m.life
+	if l == nil || l.deaf || c.now < l.resumes {
+		then()
+		return
+	}
+	gets, waits := make([]Operation, 2+c.IntN(3)), true
+	for i := range gets {
+		gets[i] = Operation{Client: c.number, Key: c.key(), Kind: Get, Call: c.steps}
+	}
+	end := func(answers []*events.Answer) {
+		if waits {
+			waits = false
+			c.noteGets(gets, answers)
+			then()
+		}
+	}
+	serve := func(b *coordinator.Batch) {
+		for _, o := range gets {
+			b.Submit(events.OpGet, events.Request{Key: []byte(o.Key)})
+		}
+		b.Wait()
+		var answers []*events.Answer
+		for i := range gets {
+			answers = append(answers, outcome(b, i))
+		}
+		c.network.carry(m.name, c.name, func() { end(answers) })
+	}
+	c.after(timeout, func() { end(nil) })
+	c.network.carry(c.name, m.name, func() { l.do(func() { l.gateway.run(serve) }) })
+}
+
+// noteGets adds the gets of a pipeline to the history. They are concurrent there, so their order is checked here.
+func (c *client) noteGets(gets []Operation, answers []*events.Answer) {
+	newest := map[string]events.Version{}
+	for i, a := range answers {
+		o := &gets[i]
+		o.Return = c.steps
+		c.note(o, a)
+		if a.Status != events.StatusFound {
+			continue
+		}
+		if a.Version.Compare(newest[o.Key]) < 0 {
+			c.reordered = append(c.reordered, o.Key)
+		}
+		newest[o.Key] = a.Version
+	}
+}
