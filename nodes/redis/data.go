@@ -147,7 +147,8 @@ func (s *session) keep(out resp.Writer, do func() error) (reply []byte, err erro
 func (s *Server) splitError(err command.Error) error {
 	switch m := s.node.Map(); {
 	case s.txns.HasIntents():
-		return err + command.Error(fmt.Sprintf("; with different owners at most %d keys change together", txn.MaxAcrossOwners))
+		return err + command.Error(fmt.Sprintf("; with different owners at most %d keys change together",
+			txn.MaxAcrossOwners))
 	case m.Copies() != 1:
 		return err
 	case m.HashTags():

@@ -69,7 +69,7 @@ func (c *handler) inTransaction() bool {
 	return c.keyspace && c.name != "DHT" || c.isTransactional()
 }
 
-// isTransactional reports whether the command can be a part of a step: it is about keys that it names, or about nobody else.
+// isTransactional reports whether the command can run in a [txn.Txn]: it touches only the keys that it names.
 func (c *handler) isTransactional() bool {
 	switch c.name {
 	case "PING", "ECHO", "TIME", "SELECT", "PUBLISH":

@@ -197,7 +197,7 @@ func replyChannels(s *session, c *call) error {
 		names = slices.DeleteFunc(names, func(name string) bool { return !matches(c.Args[2], []byte(name)) })
 	}
 	s.out.Array(len(names))
-	writeTexts(&s.out, names...)
+	command.WriteTexts(&s.out, names...)
 	return nil
 }
 

@@ -17,10 +17,10 @@ import (
 func scriptCommands() []handler {
 	const args = " numkeys [key [key ...]] [arg [arg ...]]\n"
 	return []handler{
-		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys, since: "2.6.0",
-			help: "script" + args + "Run a script in Lua as one step."},
-		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys, since: "2.6.0",
-			help: "sha1" + args + "Run a script that was loaded."},
+		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
+			since: "2.6.0", help: "script" + args + "Run a script in Lua as one step."},
+		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
+			since: "2.6.0", help: "sha1" + args + "Run a script that was loaded."},
 		{name: "EVALSHA_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
 			help: "sha1" + args + "Run a script that was loaded, and writes nothing."},
 		{name: "EVAL_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",

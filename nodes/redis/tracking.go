@@ -317,7 +317,7 @@ func replyTrackingInfo(s *session, _ *call) error {
 	s.out.Map(3)
 	s.out.Text("flags")
 	s.out.Set(len(flags))
-	writeTexts(&s.out, flags...)
+	command.WriteTexts(&s.out, flags...)
 	s.out.Text("redirect")
 	s.out.Int(redirectID(s))
 	s.out.Text("prefixes")

@@ -69,8 +69,8 @@ func NewPool(node *nodes.Node, o Options) *Pool {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	pl := &Pool{Options: o, node: node, runID: node.Info().ID, failed: make(chan error, 1), lost: make(chan struct{}, 1),
-		peers: map[string]*peer{}, advertised: map[string]advertisedAddr{}}
+	pl := &Pool{Options: o, node: node, runID: node.Info().ID, failed: make(chan error, 1),
+		lost: make(chan struct{}, 1), peers: map[string]*peer{}, advertised: map[string]advertisedAddr{}}
 	pl.ctx, pl.cancel = context.WithCancel(context.Background())
 	return pl
 }

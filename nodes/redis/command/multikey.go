@@ -37,7 +37,8 @@ func replyMSetNX(env *Env, c *Call) error {
 	if err := CheckEntries(c.Args[1:], 2); err != nil {
 		return err
 	}
-	if env.View() != nil && slices.ContainsFunc(c.Command.Keys.List(c.Args), env.View().Exists) { // a write that is taken back leaves a tombstone
+	// Check first where that is atomic, because an undone write leaves a tombstone.
+	if view := env.View(); view != nil && slices.ContainsFunc(c.Command.Keys.List(c.Args), view.Exists) {
 		env.Out.Int(0)
 		return nil
 	}

@@ -43,8 +43,8 @@ type Server struct {
 
 // New returns a server for node. It accepts no connection before Serve.
 func New(listener net.Listener, node *nodes.Node, o Options) *Server {
-	pool := tcp.NewPool(node, tcp.Options{Peers: o.Peers, FallbackPeer: o.FallbackPeer, Dial: o.Dial, Timeout: o.Timeout,
-		Meet: o.Meet, Logger: o.Logger})
+	pool := tcp.NewPool(node, tcp.Options{Peers: o.Peers, FallbackPeer: o.FallbackPeer, Dial: o.Dial,
+		Timeout: o.Timeout, Meet: o.Meet, Logger: o.Logger})
 	c := coordinator.New(coordinator.Options{Context: pool.Context(), Node: node, Proposer: o.Proposer, Peer: pool.Peer,
 		Patience: cmp.Or(o.ClientTimeout, redis.DefaultClientTimeout), Timeout: pool.Timeout})
 	return &Server{Pool: pool, Server: redis.New(listener, pool, c, redis.Options{Channels: o.Channels, TLS: o.TLS,

@@ -1,0 +1,150 @@
+package command
+
+import (
+	"slices"
+	"strings"
+
+	"dht/nodes/tcp/resp"
+)
+
+// WriteTexts writes each string as a reply.
+func WriteTexts(out *resp.Writer, list ...string) {
+	for _, text := range list {
+		out.Text(text)
+	}
+}
+
+// Argument documents one argument of a command, or a choice or a sequence of several.
+type Argument struct {
+	name, token        string
+	optional, multiple bool
+	oneOf              bool // of what follows
+	args               []Argument
+}
+
+// WriteArguments writes args in the format of COMMAND DOCS.
+func WriteArguments(out *resp.Writer, args []Argument) {
+	out.Array(len(args))
+	for _, a := range args {
+		kind := "string"
+		switch {
+		case a.oneOf:
+			kind = "oneof"
+		case len(a.args) > 0:
+			kind = "block"
+		case a.name == "":
+			kind, a.name = "pure-token", strings.ToLower(a.token)
+		case strings.HasPrefix(a.name, "key") || strings.HasSuffix(a.name, "key"):
+			kind = "key"
+		}
+		var flags []string
+		if a.optional {
+			flags = append(flags, "optional")
+		}
+		if a.multiple {
+			flags = append(flags, "multiple")
+		}
+		fields := 2 + min(len(a.token), 1) + min(len(flags), 1) + min(len(a.args), 1)
+		out.Map(fields)
+		WriteTexts(out, "name", a.name, "type", kind)
+		if a.token != "" {
+			WriteTexts(out, "token", a.token)
+		}
+		if len(flags) > 0 {
+			out.Text("flags")
+			out.Set(len(flags))
+			for _, flag := range flags {
+				out.Simple(flag)
+			}
+		}
+		if len(a.args) > 0 {
+			out.Text("arguments")
+			WriteArguments(out, a.args)
+		}
+	}
+}
+
+// ParseArguments parses the first line of [Command.Help]: capitals are literal tokens, [] is optional, | separates
+// choices, and ... follows what may repeat.
+func ParseArguments(text string) []Argument {
+	for _, sign := range []string{"[", "]", "(", ")", "|"} {
+		text = strings.ReplaceAll(text, sign, " "+sign+" ")
+	}
+	p := argumentParser{strings.Fields(strings.NewReplacer("<", "", ">", "").Replace(text))}
+	return p.choices()
+}
+
+type argumentParser struct{ words []string }
+
+func (p *argumentParser) next() (word string) {
+	if len(p.words) > 0 {
+		word, p.words = p.words[0], p.words[1:]
+	}
+	return word
+}
+
+// choices reads up to the end of a group.
+func (p *argumentParser) choices() []Argument {
+	choices := [][]Argument{nil}
+	for {
+		last := &choices[len(choices)-1]
+		switch word := p.next(); word {
+		case "", "]", ")":
+			if len(choices) == 1 {
+				return choices[0]
+			}
+			var all []Argument
+			for _, one := range choices {
+				all = append(all, joined(one))
+			}
+			return []Argument{{name: "choice", oneOf: true, args: all}}
+		case "|":
+			choices = append(choices, nil)
+		case "(":
+			*last = append(*last, p.choices()...)
+		case "[":
+			*last = p.optional(*last)
+		default:
+			*last = append(*last, p.one(word))
+		}
+	}
+}
+
+// one reads an argument, and the token in front of it.
+func (p *argumentParser) one(word string) Argument {
+	if word != strings.ToUpper(word) {
+		return Argument{name: word}
+	}
+	if len(p.words) > 0 && p.words[0] == strings.ToLower(p.words[0]) && !strings.Contains("[]()|...", p.words[0]) {
+		return Argument{token: word, name: p.next()}
+	}
+	return Argument{token: word}
+}
+
+// optional reads what may be left out, or repeats what stands in front.
+func (p *argumentParser) optional(before []Argument) []Argument {
+	group := p.choices()
+	n := len(group) - 1
+	if n < 1 || group[n].token != "..." {
+		one := joined(group)
+		one.optional = true
+		return append(before, one)
+	}
+	group = group[:n]
+	same := func(a, b Argument) bool { return a.name == b.name }
+	repeats := len(before) >= n && slices.EqualFunc(before[len(before)-n:], group, same)
+	if repeats {
+		before = before[:len(before)-n]
+	}
+	one := joined(group)
+	one.optional, one.multiple = !repeats, true
+	return append(before, one)
+}
+
+// joined is one argument that stands for all of a sequence.
+func joined(args []Argument) Argument {
+	if len(args) == 1 {
+		return args[0]
+	}
+	return Argument{name: "data", args: args}
+}
