@@ -30,11 +30,11 @@ type NodeStatus struct {
 // and so are, without much waiting, those that all who answer hold for down or have
 // lost their routes to; that nobody answers is [events.ErrUnreachable].
 func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
-	m, _ := c.known()
+	m, _ := c.cachedMap()
 	overBus := busOf(c.transport) != nil
 	d := c.newDiscovery()
 	isDown := func(name string) bool {
-		return d.round > 0 && heldForDown(d.infos, name) || lostToAll(d.infos, name, overBus)
+		return d.round > 0 && reportedDown(d.infos, name) || unreachableFromAll(d.infos, name, overBus)
 	}
 	enough := func() bool {
 		nodes := d.newest().Cluster.Nodes
@@ -49,7 +49,7 @@ func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
 		return nil, err
 	}
 	if newest := d.newest(); m == nil || newest.Map.Epoch > m.Epoch() && newest.Cluster.Name == m.Name() {
-		adopted, err := c.adopt(ctx, d)
+		adopted, err := c.adoptMap(ctx, d)
 		if err != nil {
 			return nil, err
 		}
@@ -64,15 +64,15 @@ func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
 	return c.Status(ctx)
 }
 
-// lostToAll reports whether nobody who answered has a way to a node.
-func lostToAll(infos []events.Info, name string, overBus bool) bool {
-	return !slices.ContainsFunc(infos, func(i events.Info) bool { return !lost(i.Links, name, overBus) })
+// unreachableFromAll reports whether nobody who answered has a way to a node.
+func unreachableFromAll(infos []events.Info, name string, overBus bool) bool {
+	return !slices.ContainsFunc(infos, func(i events.Info) bool { return !hasLostRoute(i.Links, name, overBus) })
 }
 
-// lost reports whether a server that has these links has lost its route to a
+// hasLostRoute reports whether a server that has these links has lost its route to a
 // node, and no other link to it works, or may work for who does not ask over the
 // bus.
-func lost(links []events.Link, name string, overBus bool) (route bool) {
+func hasLostRoute(links []events.Link, name string, overBus bool) (route bool) {
 	for _, l := range links {
 		switch {
 		case l.To != name:
@@ -92,7 +92,7 @@ func (d *discovery) statusOf(m *placement.Map) (list []NodeStatus) {
 		for _, info := range d.infos {
 			if info.Node == s.Name && info.Cluster.Name == m.Name() {
 				s.Up, s.Info = true, info
-				s.Asked, s.Heard = d.between[s.Name][0], d.between[s.Name][1]
+				s.Asked, s.Heard = d.roundTrips[s.Name][0], d.roundTrips[s.Name][1]
 			}
 		}
 		list = append(list, s)
@@ -121,8 +121,8 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 		return err
 	}
 	names := m.Names(nil)
-	for _, node := range c.preferred(names) {
-		ctx, cancel := context.WithTimeout(ctx, applyWithin)
+	for _, node := range c.upFirst(names) {
+		ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 		answer, answered, err := c.applyAt(ctx, node, events.AppendRequests(nil, events.Request{Value: value}))
 		cancel()
 		switch {
@@ -138,12 +138,12 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	return fmt.Errorf("%w: no node has answered in time; it may be decided by now: look, or ask again", events.ErrUnknown)
 }
 
-// applyWithin is longer than nodes take to decide.
-const applyWithin = 5 * time.Second
+// applyTimeout is longer than nodes take to decide.
+const applyTimeout = 5 * time.Second
 
 func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
 	answer events.Answer, answered bool, err error) {
-	once := message(events.OpApply, text)
+	once := idempotentMessage(events.OpApply, text)
 	once.Again = nil
 	_, err = c.transport.Ask(ctx, node, once, func(reply []byte) bool {
 		answers, err := events.AnswersOf(node, events.OpApply, reply, 1)
@@ -161,7 +161,7 @@ func (c *Client) Answers(ctx context.Context, node string) (answers bool) {
 	if busOf(c.transport) == nil {
 		return true
 	}
-	info := c.infoFrom(ctx, node)
+	info := c.fetchInfo(ctx, node)
 	return info != nil && !info.Unavailable
 }
 
@@ -176,7 +176,7 @@ func (c *Client) checkHashTags(ctx context.Context, m *placement.Map, next event
 		if m.Index(name) < 0 && busOf(c.transport) == nil {
 			continue // over TCP only members can be reached
 		}
-		switch info := c.infoFrom(ctx, name); {
+		switch info := c.fetchInfo(ctx, name); {
 		case info == nil:
 			return fmt.Errorf("%w: hash_tags needs support from every node, and %s does not respond: start it first; "+
 				"nothing was changed", events.ErrRefused, name)
@@ -188,13 +188,13 @@ func (c *Client) checkHashTags(ctx context.Context, m *placement.Map, next event
 	return nil
 }
 
-// infoFrom returns a node's info, or nil if the node does not respond within the client's timeout.
-func (c *Client) infoFrom(ctx context.Context, node string) (got *events.Info) {
+// fetchInfo returns a node's info, or nil if the node does not respond within the client's timeout.
+func (c *Client) fetchInfo(ctx context.Context, node string) (got *events.Info) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	for pause := askAgain; got == nil && ctx.Err() == nil; pause *= 2 {
+	for pause := firstRetryDelay; got == nil && ctx.Err() == nil; pause *= 2 {
 		once, stop := context.WithTimeout(ctx, pause)
-		_, _ = c.transport.Ask(once, node, message(events.OpInfo, nil), func(reply []byte) bool {
+		_, _ = c.transport.Ask(once, node, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
 			if info, err := events.DecodeInfo(reply); err == nil && info.Node == node {
 				got = &info
 			}
@@ -218,7 +218,7 @@ func (c *Client) ConfirmLoss(ctx context.Context, node string) error {
 	if m.Index(node) < 0 {
 		return fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, node)
 	}
-	ctx, cancel := context.WithTimeout(ctx, applyWithin)
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
 	request := events.AppendRequests(nil, events.Request{Value: []byte(events.ConfirmLoss)})
 	switch answer, answered, err := c.applyAt(ctx, node, request); {
@@ -254,18 +254,18 @@ type Leaving struct {
 func (c *Client) Moving(ctx context.Context) (Moving, error) {
 	d := c.newDiscovery()
 	err := c.discover(ctx, d, c.timeout, func() bool {
-		return !slices.ContainsFunc(involved(d.newest()), func(name string) bool {
-			return infoOf(d.infos, name) == nil && !(d.round > 0 && heldForDown(d.infos, name))
+		return !slices.ContainsFunc(involvedNodes(d.newest()), func(name string) bool {
+			return infoOf(d.infos, name) == nil && !(d.round > 0 && reportedDown(d.infos, name))
 		})
 	})
 	if err != nil {
 		return Moving{}, err
 	}
-	return movingIn(d.newest(), d.infos), nil
+	return moveProgress(d.newest(), d.infos), nil
 }
 
-// movingIn is how far nodes are with the change to the newest map, by what they say.
-func movingIn(newest events.Info, infos []events.Info) Moving {
+// moveProgress is how far nodes are with the change to the newest map, by what they say.
+func moveProgress(newest events.Info, infos []events.Info) Moving {
 	change := Moving{Map: newest.Map}
 	if !slices.ContainsFunc(newest.Cluster.Nodes, func(n events.Member) bool {
 		info := infoOf(infos, n.Name)
@@ -273,8 +273,8 @@ func movingIn(newest events.Info, infos []events.Info) Moving {
 	}) {
 		return change
 	}
-	var all holding
-	for _, name := range involved(newest) {
+	var all keyCounts
+	for _, name := range involvedNodes(newest) {
 		info := infoOf(infos, name)
 		if info == nil {
 			change.Left = append(change.Left, Leaving{Node: name})
@@ -296,13 +296,13 @@ func movingIn(newest events.Info, infos []events.Info) Moving {
 	return change
 }
 
-// holding is what nodes say together of what they hold.
-type holding struct {
+// keyCounts is what nodes say together of what they hold.
+type keyCounts struct {
 	keys, misplaced, first, left int
 	bytes                        int64
 }
 
-func (d *holding) add(i *events.Info) {
+func (d *keyCounts) add(i *events.Info) {
 	d.keys, d.misplaced, d.bytes = d.keys+i.Keys, d.misplaced+i.Misplaced, d.bytes+i.Bytes
 	d.first, d.left = d.first+i.Repair.First, d.left+i.Repair.Left
 }
@@ -310,7 +310,7 @@ func (d *holding) add(i *events.Info) {
 // toMove is how many copies have yet to come to where they belong, and how many had in all. Where a
 // key has one owner, or each of them acts alone, who holds it says so; where it has several, they
 // look for what they lack, and only what they should hold in the end tells how much that is.
-func (d *holding) toMove(before, copies events.Copies) (keys, total int) {
+func (d *keyCounts) toMove(before, copies events.Copies) (keys, total int) {
 	if copies < 2 {
 		return d.left, max(d.left, d.misplaced)
 	}
@@ -321,9 +321,9 @@ func (d *holding) toMove(before, copies events.Copies) (keys, total int) {
 	return keys, max(keys, d.first*int(copies-before)+d.misplaced)
 }
 
-// involved are the nodes of a map and of those before it that are not over, but for those that
+// involvedNodes are the nodes of a map and of those before it that are not over, but for those that
 // were given up.
-func involved(i events.Info) (names []string) {
+func involvedNodes(i events.Info) (names []string) {
 	for _, m := range append([]events.Cluster{i.Cluster}, i.Earlier...) {
 		for _, n := range m.Nodes {
 			gaveUp := m.Epoch < i.Cluster.Lost[n.Name]
@@ -365,14 +365,14 @@ func (c *Client) Explain(ctx context.Context, key []byte) (Explanation, error) {
 	}
 	if m.Copies() < 2 {
 		result, err := c.Get(ctx, key, AllAnswers())
-		m, _ = c.known()
+		m, _ = c.cachedMap()
 		return explanation(m, result, err), err
 	}
-	result, err := c.look(ctx, m, key)
+	result, err := c.inspect(ctx, m, key)
 	if errors.Is(err, events.ErrStaleMap) {
 		c.invalidateMap(m)
 		if m, err = c.Map(ctx); err == nil {
-			result, err = c.look(ctx, m, key)
+			result, err = c.inspect(ctx, m, key)
 		}
 	}
 	return explanation(m, result, err), err
@@ -394,8 +394,8 @@ func explanation(m *placement.Map, r Result, err error) Explanation {
 	return e
 }
 
-// look asks every node once what it holds of key.
-func (c *Client) look(ctx context.Context, m *placement.Map, key []byte) (Result, error) {
+// inspect asks every node once what it holds of key.
+func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Result, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -403,13 +403,13 @@ func (c *Client) look(ctx context.Context, m *placement.Map, key []byte) (Result
 	tally := quorum.New(quorum.Question{Op: events.OpGet, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: true,
 		Need: quorum.Needed(events.LevelQuorum, len(owners))})
 	r := events.Request{Key: key, Map: m.ID()}
-	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r}, tally, &options{all: true})
-	_, err := c.send(ctx, q)
+	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r}, tally, &options{allAnswers: true})
+	_, err := c.sendBroadcast(ctx, q)
 	outcome := tally.Outcome()
 	if err == nil {
 		err = outcome.Err
 	}
-	return resultOf(key, outcome), orEnded(caller, err)
+	return resultOf(key, outcome), withContextErr(caller, err)
 }
 
 // Enough reports whether so many owners have answered that the key can be read, and

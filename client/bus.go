@@ -20,29 +20,29 @@ import (
 
 // busTransport asks over NATS.
 type busTransport struct {
-	conn     *nats.Conn
-	owned    bool // the connection was made here
-	subjects events.Subjects
-	inbox    *inbox.Inbox
-	closed   chan struct{}
-	close    sync.Once
-	own      atomic.Bool   // the user has subjects of its own, see [events.Subjects.Of]
-	asOf     atomic.Uint64 // how many reconnects there were when that was looked at
+	conn         *nats.Conn
+	owned        bool // the connection was made here
+	subjects     events.Subjects
+	inbox        *inbox.Inbox
+	closed       chan struct{}
+	closeOnce    sync.Once
+	userSubjects atomic.Bool   // the user has subjects of its own, see [events.Subjects.Of]
+	checkedAt    atomic.Uint64 // how many reconnects there were when that was looked at
 
-	mu     sync.Mutex         // guards what follows
-	moved  chan struct{}      // closed and replaced when the connection has found another server
-	denied denial             // of the inbox: no reply can come
-	beats  *nats.Subscription // nil before they are heard
+	mu          sync.Mutex         // guards what follows
+	reconnected chan struct{}      // closed and replaced when the connection has found another server
+	denied      denial             // of the inbox: no reply can come
+	heartbeats  *nats.Subscription // nil before they are heard
 }
 
 var _ Transport = (*busTransport)(nil)
 
-// errOver says that there was no time left to ask.
-var errOver = fmt.Errorf("%w: the time for it was over before it was sent", events.ErrUnreachable)
+// errNotSentInTime says that there was no time left to ask.
+var errNotSentInTime = fmt.Errorf("%w: the time for it was over before it was sent", events.ErrUnreachable)
 
-// retryEvery is the pause after which a message that could not be sent is tried
+// resendDelay is the pause after which a message that could not be sent is tried
 // again: the connection is moving to another server.
-const retryEvery = 20 * time.Millisecond
+const resendDelay = 20 * time.Millisecond
 
 func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*busTransport, error) {
 	replies, err := inbox.New(conn)
@@ -50,7 +50,7 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 		return nil, err
 	}
 	t := &busTransport{conn: conn, owned: owned, subjects: subjects, inbox: replies, closed: make(chan struct{}),
-		moved: make(chan struct{})}
+		reconnected: make(chan struct{})}
 	before := conn.ErrorHandler()
 	conn.SetErrorHandler(func(conn *nats.Conn, sub *nats.Subscription, err error) {
 		t.onError(err)
@@ -60,7 +60,7 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 	})
 	moved := conn.ReconnectHandler()
 	conn.SetReconnectHandler(func(conn *nats.Conn) {
-		t.onMove()
+		t.onReconnect()
 		if moved != nil {
 			moved(conn)
 		}
@@ -68,27 +68,27 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 	return t, nil
 }
 
-// onMove has sent again what is under way: it, or its replies, may be lost with a server.
-func (t *busTransport) onMove() {
+// onReconnect has sent again what is under way: it, or its replies, may be lost with a server.
+func (t *busTransport) onReconnect() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	close(t.moved)
-	t.moved = make(chan struct{})
+	close(t.reconnected)
+	t.reconnected = make(chan struct{})
 }
 
-// nextMove is closed when the connection has found another server.
-func (t *busTransport) nextMove() <-chan struct{} {
+// nextReconnect is closed when the connection has found another server.
+func (t *busTransport) nextReconnect() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.moved
+	return t.reconnected
 }
 
-// errNobody is that a user has no subjects of its own.
-var errNobody = fmt.Errorf("%w: nobody listens there", events.ErrRefused)
+// errNoResponders is that a user has no subjects of its own.
+var errNoResponders = fmt.Errorf("%w: nobody listens there", events.ErrRefused)
 
-// open makes a request pending; done delivers how it has ended. Only a trial ends because nobody listens. Nothing else
+// openCall makes a request pending; done delivers how it has ended. Only a trial ends because nobody listens. Nothing else
 // can rest on that word of a server: one silent observer of dht.> keeps it from being sent.
-func (t *busTransport) open(subject string, take func([]byte) bool, trial bool) (*inbox.Call, <-chan error, error) {
+func (t *busTransport) openCall(subject string, take func([]byte) bool, trial bool) (*inbox.Call, <-chan error, error) {
 	done, refusal := make(chan error, 1), error(nil)
 	call, err := t.inbox.Open(inbox.Request{Subject: subject,
 		Take: func(reply []byte) bool {
@@ -96,13 +96,13 @@ func (t *busTransport) open(subject string, take func([]byte) bool, trial bool) 
 				return take(reply)
 			}
 			if trial {
-				refusal = errNobody
+				refusal = errNoResponders
 			}
 			return trial
 		},
 		Done: func(err error) { done <- cmp.Or(err, refusal) }})
 	if err != nil {
-		return nil, nil, noServer(err)
+		return nil, nil, noServerError(err)
 	}
 	t.mu.Lock()
 	denied := t.denied
@@ -113,13 +113,13 @@ func (t *busTransport) open(subject string, take func([]byte) bool, trial bool) 
 	return call, done, nil
 }
 
-func noServer(why error) error {
+func noServerError(why error) error {
 	return fmt.Errorf("%w: no NATS server can be reached: %v", events.ErrUnreachable, why)
 }
 
-// names are the subjects on which this client asks, and hears of changes.
-func (t *busTransport) names() events.Subjects {
-	if t.own.Load() {
+// activeSubjects are the subjects on which this client asks, and hears of changes.
+func (t *busTransport) activeSubjects() events.Subjects {
+	if t.userSubjects.Load() {
 		return t.subjects.Of(t.conn.Opts.User)
 	}
 	return t.subjects
@@ -128,23 +128,23 @@ func (t *busTransport) names() events.Subjects {
 // Ask implements [Transport]. A user who may use some keys only asks on subjects of its own, others on everybody's.
 // Every user may ask for info on the right ones: when that is refused the client tries the others.
 func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
-	own := t.own.Load()
-	sent, err = t.ask(ctx, to, m, take, false)
+	own := t.userSubjects.Load()
+	sent, err = t.request(ctx, to, m, take, false)
 	switch {
 	case !errors.Is(err, events.ErrRefused) || t.conn.Opts.User == "":
 		return sent, err
 	case m.Op != events.OpInfo:
 		// Nodes disconnect a user whose rights change. So after a reconnect the subjects may be others, for the next request.
-		if now := t.conn.Stats().Reconnects; t.asOf.Swap(now) != now {
-			_, _ = t.Ask(ctx, to, message(events.OpInfo, nil), func([]byte) bool { return true })
+		if now := t.conn.Stats().Reconnects; t.checkedAt.Swap(now) != now {
+			_, _ = t.Ask(ctx, to, idempotentMessage(events.OpInfo, nil), func([]byte) bool { return true })
 		}
 		return sent, err
 	}
-	t.own.Store(!own)
+	t.userSubjects.Store(!own)
 	var answered atomic.Bool
-	again, refused := t.ask(ctx, to, m, func(reply []byte) bool { answered.Store(true); return take(reply) }, true)
+	again, refused := t.request(ctx, to, m, func(reply []byte) bool { answered.Store(true); return take(reply) }, true)
 	if !answered.Load() { // silence proves nothing: the refusal may be on its way
-		t.own.Store(own)
+		t.userSubjects.Store(own)
 	}
 	if refused == nil {
 		return again, nil
@@ -152,25 +152,25 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 	return sent, err
 }
 
-func (t *busTransport) ask(ctx context.Context, to string, m Message, take func([]byte) bool, trial bool) (
+func (t *busTransport) request(ctx context.Context, to string, m Message, take func([]byte) bool, trial bool) (
 	sent int, err error) {
-	subject := t.names().Broadcast(m.Op)
+	subject := t.activeSubjects().Broadcast(m.Op)
 	if to != "" {
-		subject = t.names().Node(to, m.Op)
+		subject = t.activeSubjects().Node(to, m.Op)
 	}
-	call, done, err := t.open(subject, take, trial)
+	call, done, err := t.openCall(subject, take, trial)
 	if err != nil {
 		return 0, err
 	}
 	defer call.End(nil)
-	again := time.NewTimer(halfOf(ctx))
+	again := time.NewTimer(halfRemaining(ctx))
 	defer again.Stop()
 	for {
-		text, moved := m.next(sent), t.nextMove()
+		text, moved := m.next(sent), t.nextReconnect()
 		switch over := ctx.Err() != nil; {
 		case over && sent == 0: // nobody waits for it any more
 			m.unsent(sent)
-			return 0, errOver
+			return 0, errNotSentInTime
 		case over:
 			return sent, nil
 		}
@@ -183,7 +183,7 @@ func (t *busTransport) ask(ctx context.Context, to string, m Message, take func(
 			return sent, fmt.Errorf("%w: the message has %d bytes, the bus carries %d",
 				events.ErrTooLarge, len(text), t.conn.MaxPayload())
 		case err != nil:
-			again.Reset(retryEvery)
+			again.Reset(resendDelay)
 		default:
 			if sent++; m.Again == nil {
 				again.Stop()
@@ -202,15 +202,15 @@ func (t *busTransport) ask(ctx context.Context, to string, m Message, take func(
 		case <-ctx.Done():
 		}
 		if sent == 0 {
-			return 0, noServer(err)
+			return 0, noServerError(err)
 		}
 		return sent, nil
 	}
 }
 
-// halfOf is half the time that ctx leaves: when a reply has not come by then,
+// halfRemaining is half the time that ctx leaves: when a reply has not come by then,
 // the request or the reply was lost with a server, and is sent once more.
-func halfOf(ctx context.Context) time.Duration {
+func halfRemaining(ctx context.Context) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return time.Second
@@ -221,7 +221,7 @@ func halfOf(ctx context.Context) time.Duration {
 func (t *busTransport) MaxMessage() int { return int(t.conn.MaxPayload()) }
 
 func (t *busTransport) Close() (err error) {
-	t.close.Do(func() {
+	t.closeOnce.Do(func() {
 		close(t.closed)
 		if err = t.inbox.Close(); t.owned {
 			t.conn.Close()
@@ -230,8 +230,8 @@ func (t *busTransport) Close() (err error) {
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.beats != nil {
-			err = errors.Join(err, t.beats.Unsubscribe())
+		if t.heartbeats != nil {
+			err = errors.Join(err, t.heartbeats.Unsubscribe())
 		}
 		if errors.Is(err, nats.ErrConnectionClosed) {
 			err = nil
@@ -243,15 +243,15 @@ func (t *busTransport) Close() (err error) {
 	return nil
 }
 
-// hearBeats calls take with the beats of all nodes until the transport is closed. Only
+// subscribeHeartbeats calls take with the beats of all nodes until the transport is closed. Only
 // the first call counts. Who may not hear them holds all nodes for up.
-func (t *busTransport) hearBeats(take func(events.Beat)) {
+func (t *busTransport) subscribeHeartbeats(take func(events.Beat)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.beats != nil {
+	if t.heartbeats != nil {
 		return
 	}
-	t.beats, _ = t.conn.Subscribe(t.subjects.Beats(), func(m *nats.Msg) {
+	t.heartbeats, _ = t.conn.Subscribe(t.subjects.Beats(), func(m *nats.Msg) {
 		if b, err := events.DecodeBeat(m.Data); err == nil && m.Subject == t.subjects.Beat(b.Node) {
 			take(b)
 		}
@@ -262,7 +262,7 @@ func busOf(t Transport) *busTransport {
 	switch t := t.(type) {
 	case *busTransport:
 		return t
-	case leaveOpen:
+	case sharedTransport:
 		return busOf(t.Transport)
 	}
 	return nil
@@ -274,9 +274,9 @@ type denial struct {
 	reconnects uint64 // that there were then: a later connection may be allowed more
 }
 
-// refused says in our words what a NATS server does not permit; nil where err is
+// permissionError says in our words what a NATS server does not permit; nil where err is
 // something else.
-func refused(err error) (v events.Violation, refusal error) {
+func permissionError(err error) (v events.Violation, refusal error) {
 	if err == nil || !errors.Is(err, nats.ErrPermissionViolation) {
 		return v, nil
 	}
@@ -292,7 +292,7 @@ func refused(err error) (v events.Violation, refusal error) {
 // onError ends the calls that a NATS server does not permit: nothing will come of
 // them, and nothing else says so.
 func (t *busTransport) onError(err error) {
-	v, refusal := refused(err)
+	v, refusal := permissionError(err)
 	if refusal == nil {
 		return
 	}
@@ -309,8 +309,8 @@ func (t *busTransport) onError(err error) {
 	}
 }
 
-// patience is what a NATS server has to say that something is not permitted.
-const patience = 2 * time.Second
+// flushTimeout is what a NATS server has to say that something is not permitted.
+const flushTimeout = 2 * time.Second
 
 // Subscribed waits until the NATS server has heard of all that was sent on conn,
 // and returns [events.ErrRefused] when it does not permit to subscribe or publish
@@ -319,12 +319,12 @@ func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error 
 	if !conn.IsConnected() {
 		return nil
 	}
-	within, cancel := context.WithTimeout(ctx, patience)
+	within, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	if err := conn.FlushWithContext(within); err != nil {
 		return err
 	}
-	if v, refusal := refused(conn.LastError()); slices.Contains(subjects, v.Subject) {
+	if v, refusal := permissionError(conn.LastError()); slices.Contains(subjects, v.Subject) {
 		return refusal
 	}
 	return nil

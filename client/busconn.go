@@ -19,16 +19,16 @@ type busConn struct {
 	client *Client
 	node   string
 
-	mu     sync.Mutex // guards what follows, and the requests
-	last   uint64
-	open   map[uint64]*busRequest
-	queues map[events.Op]*busQueue
+	mu         sync.Mutex // guards what follows, and the requests
+	lastNumber uint64
+	pending    map[uint64]*busRequest
+	queues     map[events.Op]*busQueue
 }
 
 // busQueue is what waits for the next message for one operation.
 type busQueue struct {
 	op         events.Op
-	under      bool // a message has no reply yet
+	inFlight   bool // a message has no reply yet
 	waiting    []*busRequest
 	answerSize int // of the longest answer in the last reply: the next ones may be as long
 }
@@ -42,7 +42,7 @@ type busRequest struct {
 }
 
 func newBusConn(c *Client, node string) *busConn {
-	return &busConn{client: c, node: node, open: map[uint64]*busRequest{}, queues: map[events.Op]*busQueue{}}
+	return &busConn{client: c, node: node, pending: map[uint64]*busRequest{}, queues: map[events.Op]*busQueue{}}
 }
 
 // Send implements [nodeConn].
@@ -58,11 +58,11 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 		q = &busQueue{op: r.Op}
 		b.queues[r.Op] = q
 	}
-	b.last++
-	one := &busRequest{number: b.last, entry: slices.Clone(r.Message), to: to}
-	b.open[one.number] = one
-	if q.waiting = append(q.waiting, one); !q.under || b.client.unshared {
-		b.begin(q)
+	b.lastNumber++
+	one := &busRequest{number: b.lastNumber, entry: slices.Clone(r.Message), to: to}
+	b.pending[one.number] = one
+	if q.waiting = append(q.waiting, one); !q.inFlight || b.client.unshared {
+		b.flush(q)
 	}
 	return one.number, nil
 }
@@ -71,8 +71,8 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 func (b *busConn) Forget(number uint64) (waits bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_, waits = b.open[number]
-	delete(b.open, number)
+	_, waits = b.pending[number]
+	delete(b.pending, number)
 	return waits
 }
 
@@ -80,50 +80,50 @@ func (b *busConn) Forget(number uint64) (waits bool) {
 func (b *busConn) withdraw(number uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r := b.open[number]; r == nil || r.sent {
+	if r := b.pending[number]; r == nil || r.sent {
 		return false
 	}
-	delete(b.open, number)
+	delete(b.pending, number)
 	return true
 }
 
-// begin sends what waits. mu must be held.
-func (b *busConn) begin(q *busQueue) {
-	q.under = true
+// flush sends what waits. mu must be held.
+func (b *busConn) flush(q *busQueue) {
+	q.inFlight = true
 	b.client.spawn(func() {
 		runtime.Gosched() // who was just answered gets to ask again first
-		goOn := sync.OnceFunc(func() { b.goOn(q) })
+		goOn := sync.OnceFunc(func() { b.resume(q) })
 		defer goOn()
-		defer time.AfterFunc(silentAfter, goOn).Stop() // a silent node must not hold up what waits
-		b.exchange(q, b.next(q), goOn)
+		defer time.AfterFunc(hedgeDelay, goOn).Stop() // a silent node must not hold up what waits
+		b.exchange(q, b.nextBatch(q), goOn)
 	})
 }
 
-// goOn sends what has come while a message was under way.
-func (b *busConn) goOn(q *busQueue) {
+// resume sends what has come while a message was under way.
+func (b *busConn) resume(q *busQueue) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if q.under = false; len(q.waiting) > 0 {
-		b.begin(q)
+	if q.inFlight = false; len(q.waiting) > 0 {
+		b.flush(q)
 	}
 }
 
 const (
-	maxShared   = 256 << 10 // bytes of the requests that share a message, and of their answers
-	usualAnswer = 256       // bytes of an answer without a value, at most
+	maxBatchBytes  = 256 << 10 // bytes of the requests that share a message, and of their answers
+	answerOverhead = 256       // bytes of an answer without a value, at most
 )
 
-// next takes as many of the requests that wait as fit one message, and whose answers are likely to.
-func (b *busConn) next(q *busQueue) []*busRequest {
+// nextBatch takes as many of the requests that wait as fit one message, and whose answers are likely to.
+func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	room, most := min(maxShared, b.client.transport.MaxMessage()), events.MaxEntries
+	room, most := min(maxBatchBytes, b.client.transport.MaxMessage()), events.MaxEntries
 	if b.client.unshared {
 		most = 1
 	}
 	n := 0
 	for ; n < min(len(q.waiting), most); n++ {
-		if room -= max(len(q.waiting[n].entry), q.answerSize, usualAnswer); n > 0 && room < 0 {
+		if room -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead); n > 0 && room < 0 {
 			break
 		}
 	}
@@ -141,7 +141,7 @@ type busMessage struct {
 	cancel   func()
 }
 
-var errSilent = errors.New("no answer in time")
+var errNoAnswer = errors.New("no answer in time")
 
 // exchange sends one message and hands out its replies: a node answers an entry when that is decided. replied is called
 // after each reply.
@@ -155,11 +155,11 @@ func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) 
 	}
 	sent, err := b.client.transport.Ask(ctx, b.node, out, func(reply []byte) (enough bool) {
 		defer replied()
-		return m.take(reply)
+		return m.handleReply(reply)
 	})
 	switch {
 	case err == nil:
-		err = errSilent
+		err = errNoAnswer
 	case errors.Is(err, events.ErrRefused): // by a NATS server, before any node had it
 		sent = 0
 	}
@@ -178,7 +178,7 @@ func (m *busMessage) encode() []byte {
 	if m.text != nil {
 		return m.text
 	}
-	m.requests = slices.DeleteFunc(m.requests, func(r *busRequest) bool { return m.conn.open[r.number] == nil })
+	m.requests = slices.DeleteFunc(m.requests, func(r *busRequest) bool { return m.conn.pending[r.number] == nil })
 	if len(m.requests) == 0 {
 		m.cancel()
 	}
@@ -200,13 +200,13 @@ func (m *busMessage) unsent() {
 
 // busAnswer is one entry of a reply.
 type busAnswer struct {
-	text   []byte // nil: the node answers that later
-	size   int    // with the value, be it left out
-	noRoom bool   // the value did not fit the message
+	text     []byte // nil: the node answers that later
+	size     int    // with the value, be it left out
+	tooLarge bool   // the value did not fit the message
 }
 
-// take gives each request its answer, and reports whether none waits for one any more.
-func (m *busMessage) take(reply []byte) (enough bool) {
+// handleReply gives each request its answer, and reports whether none waits for one any more.
+func (m *busMessage) handleReply(reply []byte) (enough bool) {
 	var room [64]busAnswer
 	list, refused := splitReply(room[:0], m.queue.op, reply)
 	b := m.conn
@@ -222,14 +222,14 @@ func (m *busMessage) take(reply []byte) (enough bool) {
 	for i, r := range m.requests {
 		m.queue.answerSize = max(m.queue.answerSize, list[i].size)
 		switch {
-		case r == nil || b.open[r.number] == nil:
+		case r == nil || b.pending[r.number] == nil:
 		case list[i].text == nil:
 			enough = false
 			continue
-		case list[i].noRoom && len(list) > 1:
+		case list[i].tooLarge && len(list) > 1:
 			b.client.spawn(func() { b.exchange(m.queue, []*busRequest{r}, func() {}) })
 		default:
-			delete(b.open, r.number)
+			delete(b.pending, r.number)
 			r.to.Receive(list[i].text, nil)
 		}
 		m.requests[i] = nil
@@ -243,11 +243,11 @@ func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, re
 	var a events.Answer
 	for len(reply) > 0 {
 		rest, err := events.NextAnswer(reply, &a)
-		if err != nil || len(list) == events.MaxEntries || !answers(op, &a) {
+		if err != nil || len(list) == events.MaxEntries || !isAnswerTo(op, &a) {
 			return nil, false
 		}
-		entry := busAnswer{text: reply[:len(reply)-len(rest)], noRoom: op == events.OpGet && a.Code == events.ErrTooLarge}
-		if entry.size = len(entry.text); entry.noRoom {
+		entry := busAnswer{text: reply[:len(reply)-len(rest)], tooLarge: op == events.OpGet && a.Code == events.ErrTooLarge}
+		if entry.size = len(entry.text); entry.tooLarge {
 			entry.size += int(min(a.Bytes, events.MaxValue))
 		}
 		if a.Status == events.StatusLeft && a.To == a.Node {

@@ -54,28 +54,28 @@ type Options struct {
 
 // Client talks to the nodes of one cluster. Safe for concurrent use.
 type Client struct {
-	transport Transport
-	clock     *events.Clock
-	presence  *presence.Nodes // of the nodes, see up
-	timeout   time.Duration
-	level     events.Level
-	cluster   string // the only one to talk to; empty: whichever answers
-	met       func(name string)
-	unshared  bool
-	route     Route
-	noBeats   bool
-	router    *router // nil: every request is a broadcast
+	transport    Transport
+	clock        *events.Clock
+	presence     *presence.Nodes // of the nodes, see up
+	timeout      time.Duration
+	level        events.Level
+	cluster      string // the only one to talk to; empty: whichever answers
+	onCluster    func(name string)
+	unshared     bool
+	route        Route
+	noHeartbeats bool
+	router       *router // nil: every request is a broadcast
 
-	ctx      context.Context // ends with Close
-	stop     context.CancelFunc
-	wait     sync.WaitGroup     // for shared messages
-	asking   singleflight.Group // for the map
-	requests sync.Pool          // of *pending
+	ctx         context.Context // ends with Close
+	cancel      context.CancelFunc
+	background  sync.WaitGroup     // for shared messages
+	mapFetch    singleflight.Group // for the map
+	pendingPool sync.Pool          // of *pending
 
-	mu       sync.Mutex // guards what follows
-	m        *placement.Map
-	stale    bool             // some node holds another map: hear all before one is believed
-	calendar *events.Calendar // the nodes', as they told it with the map; nil: they have not
+	mu          sync.Mutex // guards what follows
+	m           *placement.Map
+	stale       bool             // some node holds another map: hear all before one is believed
+	expiryClock *events.Calendar // the nodes', as they told it with the map; nil: they have not
 }
 
 // Connect reaches a NATS server, or returns [events.ErrUnreachable]. Whether
@@ -97,7 +97,7 @@ func Connect(o Options) (*Client, error) {
 	c := New(t, o)
 	if o.Conn == nil && o.Route == RouteAuto {
 		host, _, _ := net.SplitHostPort(conn.ConnectedAddr())
-		c.router.connectBy(nodeDialer{tls: o.TLS, user: o.User, password: o.Password, far: !isLoopback(host)})
+		c.router.enableTCP(nodeDialer{tls: o.TLS, user: o.User, password: o.Password, remoteServer: !isLoopback(host)})
 	}
 	return c, nil
 }
@@ -106,16 +106,16 @@ func Connect(o Options) (*Client, error) {
 // Timeout, Level, Now, Cluster, Met, Unshared, Route and NoBeats count.
 func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
-		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, met: o.Met}
-	c.ctx, c.stop = context.WithCancel(context.Background())
-	c.requests.New = c.makePending
-	c.route, c.noBeats, c.unshared = o.Route, o.NoBeats, o.Unshared
+		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.pendingPool.New = c.makePending
+	c.route, c.noHeartbeats, c.unshared = o.Route, o.NoBeats, o.Unshared
 	if o.Route != RouteBroadcast {
 		c.router = newRouter(c)
 	}
 	if o.Met != nil {
 		var once sync.Once
-		c.met = func(name string) { once.Do(func() { o.Met(name) }) }
+		c.onCluster = func(name string) { once.Do(func() { o.Met(name) }) }
 	}
 	if c.timeout <= 0 {
 		c.timeout = DefaultTimeout
@@ -131,24 +131,24 @@ func (c *Client) spawn(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() == nil {
-		c.wait.Go(f)
+		c.background.Go(f)
 	}
 }
 
 // Close ends what is under way. It is idempotent.
 func (c *Client) Close() error {
 	c.mu.Lock()
-	c.stop()
+	c.cancel()
 	c.mu.Unlock()
-	defer c.wait.Wait()
+	defer c.background.Wait()
 	return c.transport.Close()
 }
 
 // Share returns a client over c's connection, with options of its own: Timeout, Level,
 // Unshared and Route count. Closing it leaves c open.
 func (c *Client) Share(o Options) *Client {
-	shared := New(leaveOpen{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster, Met: c.met,
-		Unshared: o.Unshared, Route: o.Route, NoBeats: c.noBeats})
+	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster, Met: c.onCluster,
+		Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
 	shared.clock, shared.presence = c.clock, c.presence
 	if shared.router != nil && c.router != nil { // with its connections
 		shared.router = c.router
@@ -156,22 +156,22 @@ func (c *Client) Share(o Options) *Client {
 	return shared
 }
 
-// leaveOpen is a transport that somebody else closes.
-type leaveOpen struct{ Transport }
+// sharedTransport is a transport that somebody else closes.
+type sharedTransport struct{ Transport }
 
-func (leaveOpen) Close() error { return nil }
+func (sharedTransport) Close() error { return nil }
 
 // Option changes one request.
 type Option func(*options)
 
 type options struct {
-	expires int64
-	ttl     time.Duration
-	all     bool
-	clock   *events.Clock // by which it is stamped; nil: the client's
-	partly  bool          // some owner may have done it
-	found   bool          // its owners are there, though they were held for down: they have all the time
-	until   time.Time     // when it is given up
+	expires      int64
+	ttl          time.Duration
+	allAnswers   bool
+	clock        *events.Clock // by which it is stamped; nil: the client's
+	partial      bool          // some owner may have done it
+	ownersProbed bool          // its owners are there, though they were held for down: they have all the time
+	deadline     time.Time     // when it is given up
 
 	level     events.Level
 	condition events.Condition
@@ -187,7 +187,7 @@ func ExpireAt(t int64) Option { return func(o *options) { o.expires = t } }
 // AllAnswers waits until every node that is up has answered, rather than until the
 // answer is decided; from then on a quarter of the timeout at most.
 // Whoever's answer is lost is silent then, too.
-func AllAnswers() Option { return func(o *options) { o.all = true } }
+func AllAnswers() Option { return func(o *options) { o.allAnswers = true } }
 
 // optionsOf is what a caller wants, else what the client was made with.
 func (c *Client) optionsOf(opts []Option) options {
@@ -210,15 +210,15 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 	return until
 }
 
-// within is ctx until then at the latest. A deadline of the caller's own ends it by itself: then its error says so.
-func within(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
+// withDeadline is ctx until then at the latest. A deadline of the caller's own ends it by itself: then its error says so.
+func withDeadline(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, until.Add(time.Nanosecond))
 }
 
-// complete fills in what the library alone may say.
-func (c *Client) complete(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
+// fillRequest fills in what the library alone may say.
+func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
 	r.Map, r.Level = m.ID(), o.level
-	r.Left = max(1, o.until.Sub(now).Milliseconds())
+	r.Left = max(1, o.deadline.Sub(now).Milliseconds())
 	if op != events.OpPut && op != events.OpUpdate { // nothing else expires
 		return
 	}
@@ -246,27 +246,27 @@ func (c *Client) RouteIn(*placement.Map) Route {
 	return RouteAddressed
 }
 
-// ended is why ctx is over, nil as long as it is not: what its Err says, and its
+// contextErr is why ctx is over, nil as long as it is not: what its Err says, and its
 // cause where that is another.
-func ended(ctx context.Context) error {
+func contextErr(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); err != nil && cause != err {
-		return endedError{err, cause}
+		return causeError{err, cause}
 	}
 	return err
 }
 
-// endedError is a context's end, in the words of its cause: who ended it says more
+// causeError is a context's end, in the words of its cause: who ended it says more
 // than that it is over.
-type endedError struct{ err, cause error }
+type causeError struct{ err, cause error }
 
-func (e endedError) Error() string   { return e.cause.Error() }
-func (e endedError) Unwrap() []error { return []error{e.err, e.cause} }
+func (e causeError) Error() string   { return e.cause.Error() }
+func (e causeError) Unwrap() []error { return []error{e.err, e.cause} }
 
-// orEnded adds to err, if there is one, that the caller's ctx is over. A caller
+// withContextErr adds to err, if there is one, that the caller's ctx is over. A caller
 // who went away heard nobody: then the others' silence says nothing.
-func orEnded(ctx context.Context, err error) error {
-	over := ended(ctx)
+func withContextErr(ctx context.Context, err error) error {
+	over := contextErr(ctx)
 	switch {
 	case err == nil || over == nil:
 		return err

@@ -15,9 +15,9 @@ import (
 	"dht/nodes/placement"
 )
 
-// learn takes what a refusal teaches, and reports whether to ask anew. What a node
+// prepareRetry takes what a refusal teaches, and reports whether to ask anew. What a node
 // says of the time moves the clock of this request alone: see trust.
-func (c *Client) learn(o quorum.Outcome, m *placement.Map, next *options) bool {
+func (c *Client) prepareRetry(o quorum.Outcome, m *placement.Map, next *options) bool {
 	switch {
 	case errors.Is(o.Err, events.ErrClockAhead), errors.Is(o.Err, events.ErrLate):
 		next.clock = events.NewClock(c.clock.Now)
@@ -29,17 +29,17 @@ func (c *Client) learn(o quorum.Outcome, m *placement.Map, next *options) bool {
 		c.invalidateMap(m)
 		return true
 	case errors.Is(o.Err, events.ErrOwnerOffline), errors.Is(o.Err, events.ErrUnknown):
-		if isDoubtful(o.Answers) {
+		if suggestsStaleMap(o.Answers) {
 			c.invalidateMap(m)
 		}
-		return m.Copies() > 1 && errors.As(o.Err, new(*unreached)) // another owner can coordinate
+		return m.Copies() > 1 && errors.As(o.Err, new(*unreachedError)) // another owner can coordinate
 	}
 	return false
 }
 
-// isDoubtful reports whether nobody answers by a map, or somebody by another one:
+// suggestsStaleMap reports whether nobody answers by a map, or somebody by another one:
 // perhaps it is the map that keeps its owners silent.
-func isDoubtful(answers []events.Answer) bool {
+func suggestsStaleMap(answers []events.Answer) bool {
 	all := true
 	for _, a := range answers {
 		if a.Status == events.StatusStaleMap {
@@ -50,13 +50,13 @@ func isDoubtful(answers []events.Answer) bool {
 	return all
 }
 
-// trust takes the time by which a request was stamped and then carried out: that
+// adoptClock takes the time by which a request was stamped and then carried out: that
 // a message only says so moves the client's clock no further than that request.
-func (c *Client) trust(clock *events.Clock, stamped events.Version) {
+func (c *Client) adoptClock(clock *events.Clock, stamped events.Version) {
 	if clock == nil {
 		return
 	}
-	if off := clock.Now().Sub(c.clock.Now()); off.Abs() > clockOff {
+	if off := clock.Now().Sub(c.clock.Now()); off.Abs() > maxClockSkew {
 		c.clock.Sync(clock.Now())
 	}
 	if !stamped.IsZero() && stamped.Time().Sub(clock.Now()) < events.MaxAhead {
@@ -78,42 +78,42 @@ func (c *Client) invalidateMap(m *placement.Map) {
 // are of another cluster than the client's.
 func (c *Client) Map(ctx context.Context) (*placement.Map, error) {
 	m, err := c.currentMap(ctx)
-	return m, orEnded(ctx, err)
+	return m, withContextErr(ctx, err)
 }
 
 // currentMap is Map for those who know why ctx is over.
 func (c *Client) currentMap(ctx context.Context) (*placement.Map, error) {
 	if ctx.Err() != nil {
-		return nil, c.silence()
+		return nil, c.noAnswerError()
 	}
-	if m, _ := c.known(); m != nil {
+	if m, _ := c.cachedMap(); m != nil {
 		return m, nil
 	}
-	asked := c.asking.DoChan("map", func() (any, error) { return c.learnMap() })
+	asked := c.mapFetch.DoChan("map", func() (any, error) { return c.fetchMap() })
 	select {
 	case r := <-asked:
 		m, _ := r.Val.(*placement.Map)
 		return m, r.Err
 	case <-ctx.Done():
-		return nil, c.silence()
+		return nil, c.noAnswerError()
 	}
 }
 
-func (c *Client) silence() error {
-	return fmt.Errorf("%w from any node%s: is the cluster up?", events.ErrUnreachable, c.below())
+func (c *Client) noAnswerError() error {
+	return fmt.Errorf("%w from any node%s: is the cluster up?", events.ErrUnreachable, c.subjectHint())
 }
 
-func (c *Client) known() (m *placement.Map, stale bool) {
+func (c *Client) cachedMap() (m *placement.Map, stale bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.m, c.stale
 }
 
-// learnMap believes the first two nodes that agree; when some node is known to
+// fetchMap believes the first two nodes that agree; when some node is known to
 // hold another map, it hears all that are up. One message never decides.
-func (c *Client) learnMap() (*placement.Map, error) {
+func (c *Client) fetchMap() (*placement.Map, error) {
 	within := c.timeout
-	_, stale := c.known()
+	_, stale := c.cachedMap()
 	if stale {
 		within /= 4
 	}
@@ -129,7 +129,7 @@ func (c *Client) learnMap() (*placement.Map, error) {
 		if err := c.discover(c.ctx, d, left, enough); err != nil {
 			return nil, err
 		}
-		if m, err := c.adopt(c.ctx, d); m != nil || err != nil {
+		if m, err := c.adoptMap(c.ctx, d); m != nil || err != nil {
 			return m, err
 		}
 		if time.Until(until) <= 0 {
@@ -138,109 +138,109 @@ func (c *Client) learnMap() (*placement.Map, error) {
 	}
 }
 
-// adopt takes the newest map of those heard for which one node's word does not
+// adoptMap takes the newest map of those heard for which one node's word does not
 // stand alone: else that node has to say it again, asked by its own name. It
 // returns nil, and forgets what was heard, when nobody does. An error says that
 // the client may not ask a node.
-func (c *Client) adopt(ctx context.Context, d *discovery) (*placement.Map, error) {
+func (c *Client) adoptMap(ctx context.Context, d *discovery) (*placement.Map, error) {
 	for _, info := range d.candidates() {
-		if d.backers(info.Map) < 2 {
-			switch confirmed, err := c.confirm(ctx, d, info); {
+		if d.votes(info.Map) < 2 {
+			switch confirmed, err := c.confirmMap(ctx, d, info); {
 			case errors.Is(err, events.ErrRefused):
 				return nil, err
 			case err != nil || !confirmed:
-				d.disown(info)
+				d.discredit(info)
 				continue
 			}
 		}
-		c.agreeOnTime(d)
-		c.learnDate(d)
+		c.syncClock(d)
+		c.syncExpiryClock(d)
 		m := d.maps[info.Map]
-		c.hearAll(m, d.infos)
-		c.keep(m)
+		c.trackLiveness(m, d.infos)
+		c.setMap(m)
 		return m, nil
 	}
 	return nil, nil
 }
 
-// keep lets m count from now on.
-func (c *Client) keep(m *placement.Map) {
-	if c.met != nil {
-		c.met(m.Name())
+// setMap lets m count from now on.
+func (c *Client) setMap(m *placement.Map) {
+	if c.onCluster != nil {
+		c.onCluster(m.Name())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.m, c.stale = m, false
 }
 
-// confirm asks the one node that named a map for it, by the node's own name.
-func (c *Client) confirm(ctx context.Context, d *discovery, named events.Info) (confirmed bool, err error) {
+// confirmMap asks the one node that named a map for it, by the node's own name.
+func (c *Client) confirmMap(ctx context.Context, d *discovery, named events.Info) (confirmed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout/4)
 	defer cancel()
-	_, err = c.transport.Ask(ctx, named.Node, message(events.OpInfo, nil), func(reply []byte) bool {
-		info, m, err := infoIn(reply)
+	_, err = c.transport.Ask(ctx, named.Node, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
+		info, m, err := parseInfo(reply)
 		if err != nil || info.Node != named.Node {
 			return false
 		}
 		confirmed = info.Map == named.Map
-		d.note(info, m)
+		d.record(info, m)
 		return true
 	})
 	return confirmed, err
 }
 
-// clockOff is how far a client's clock may be off before it takes a node's: a
+// maxClockSkew is how far a client's clock may be off before it takes a node's: a
 // value's time to live counts by the nodes' clocks.
-const clockOff = 250 * time.Millisecond
+const maxClockSkew = 250 * time.Millisecond
 
-// agreeOnTime takes the nodes' time when this clock is far off by more than one
+// syncClock takes the nodes' time when this clock is far off by more than one
 // message, by as little as any of them says.
-func (c *Client) agreeOnTime(d *discovery) {
+func (c *Client) syncClock(d *discovery) {
 	least := slices.MinFunc(d.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
-	if len(d.offsets) >= 2 && least.Abs() > clockOff {
+	if len(d.offsets) >= 2 && least.Abs() > maxClockSkew {
 		c.clock.Sync(c.clock.Now().Add(least))
 	}
 }
 
-// learnDate takes the date by which the nodes let values end. Nodes of earlier versions go by their clocks.
-func (c *Client) learnDate(d *discovery) {
+// syncExpiryClock takes the date by which the nodes let values end. Nodes of earlier versions go by their clocks.
+func (c *Client) syncExpiryClock(d *discovery) {
 	dates := make([]time.Time, len(d.infos))
 	for i := range d.infos {
 		info := &d.infos[i]
-		dates[i] = time.UnixMilli(cmp.Or(info.Date, info.Time)).Add(time.Since(d.between[info.Node][1]))
+		dates[i] = time.UnixMilli(cmp.Or(info.Date, info.Time)).Add(time.Since(d.roundTrips[info.Node][1]))
 	}
 	calendar := events.NewCalendarWithSleep(time.Now, uptime.New().Slept)
 	calendar.Begin(dates, time.Time{})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.calendar = calendar
+	c.expiryClock = calendar
 }
 
-// date is the time by which values end in the cluster: this machine's clock may be wrong. If no node answers it is
+// expiryNow is the time by which values end in the cluster: this machine's clock may be wrong. If no node answers it is
 // 1970, so that nothing counts as ended and the next request reports the failure.
-func (c *Client) date(ctx context.Context) time.Time {
+func (c *Client) expiryNow(ctx context.Context) time.Time {
 	_, _ = c.currentMap(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.calendar == nil {
+	if c.expiryClock == nil {
 		return time.UnixMilli(0)
 	}
-	return c.calendar.Now()
+	return c.expiryClock.Now()
 }
 
 // discovery is what nodes say of themselves, as far as it was heard.
 type discovery struct {
-	client  *Client
-	round   int       // how often all were asked, and the wait was over
-	asked   time.Time // when the last round began
-	infos   []events.Info
-	between map[string][2]time.Time // by this machine's clock: when each node was asked for its info, and heard
-	maps    map[events.MapID]*placement.Map
-	offsets []time.Duration // of the nodes' clocks from this one's, of each message
-	fresh   map[string]bool // nodes heard in this round
-	refused error           // why the last message that was no info of the cluster does not count
+	client     *Client
+	round      int       // how often all were asked, and the wait was over
+	roundStart time.Time // when the last round began
+	infos      []events.Info
+	roundTrips map[string][2]time.Time // by this machine's clock: when each node was asked for its info, and heard
+	maps       map[events.MapID]*placement.Map
+	offsets    []time.Duration // of the nodes' clocks from this one's, of each message
+	answered   map[string]bool // nodes heard in this round
+	rejection  error           // why the last message that was no info of the cluster does not count
 
-	disowned map[claim]bool
+	discredited map[claim]bool
 }
 
 // claim is that a node holds a map.
@@ -250,29 +250,29 @@ type claim struct {
 }
 
 func (c *Client) newDiscovery() *discovery {
-	return &discovery{client: c, maps: map[events.MapID]*placement.Map{}, fresh: map[string]bool{},
-		between: map[string][2]time.Time{}, disowned: map[claim]bool{}}
+	return &discovery{client: c, maps: map[events.MapID]*placement.Map{}, answered: map[string]bool{},
+		roundTrips: map[string][2]time.Time{}, discredited: map[claim]bool{}}
 }
 
-// take takes one reply.
-func (d *discovery) take(reply []byte) {
-	info, m, err := infoIn(reply)
+// handleReply takes one reply.
+func (d *discovery) handleReply(reply []byte) {
+	info, m, err := parseInfo(reply)
 	wanted := d.client.cluster
 	switch {
 	case err != nil && info.Node == "": // somebody else's
 	case err != nil:
-		d.refused = err
+		d.rejection = err
 	case wanted != "" && info.Cluster.Name != wanted:
-		d.refused = fmt.Errorf("%w: the nodes that answer are of cluster %q, not of %q",
+		d.rejection = fmt.Errorf("%w: the nodes that answer are of cluster %q, not of %q",
 			events.ErrWrongCluster, info.Cluster.Name, wanted)
-	case !d.fresh[info.Node] && !d.disowned[claim{info.Node, info.Map}]: // the first word of a node counts
-		d.note(info, m)
+	case !d.answered[info.Node] && !d.discredited[claim{info.Node, info.Map}]: // the first word of a node counts
+		d.record(info, m)
 	}
 }
 
-func (d *discovery) note(info events.Info, m *placement.Map) {
-	d.fresh[info.Node] = true
-	d.between[info.Node] = [2]time.Time{d.asked, time.Now()}
+func (d *discovery) record(info events.Info, m *placement.Map) {
+	d.answered[info.Node] = true
+	d.roundTrips[info.Node] = [2]time.Time{d.roundStart, time.Now()}
 	d.maps[info.Map] = m
 	d.offsets = append(d.offsets, time.UnixMilli(info.Time).Sub(d.client.clock.Now()))
 	for i := range d.infos {
@@ -284,9 +284,9 @@ func (d *discovery) note(info events.Info, m *placement.Map) {
 	d.infos = append(d.infos, info)
 }
 
-// disown forgets what was said in a node's name, and not by the node.
-func (d *discovery) disown(said events.Info) {
-	d.disowned[claim{said.Node, said.Map}] = true
+// discredit forgets what was said in a node's name, and not by the node.
+func (d *discovery) discredit(said events.Info) {
+	d.discredited[claim{said.Node, said.Map}] = true
 	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == said.Node && i.Map == said.Map })
 }
 
@@ -296,7 +296,7 @@ func (d *discovery) agreed() bool {
 	return len(d.maps) == 1 && len(d.infos) >= min(2, len(d.infos[0].Cluster.Nodes))
 }
 
-func (d *discovery) backers(id events.MapID) (n int) {
+func (d *discovery) votes(id events.MapID) (n int) {
 	for i := range d.infos {
 		if d.infos[i].Map == id {
 			n++
@@ -313,15 +313,15 @@ func (d *discovery) newest() events.Info { return d.candidates()[0] }
 func (d *discovery) candidates() []events.Info {
 	list := slices.Clone(d.infos)
 	slices.SortStableFunc(list, func(a, b events.Info) int {
-		return cmp.Or(cmp.Compare(b.Map.Epoch, a.Map.Epoch), cmp.Compare(d.backers(b.Map), d.backers(a.Map)),
+		return cmp.Or(cmp.Compare(b.Map.Epoch, a.Map.Epoch), cmp.Compare(d.votes(b.Map), d.votes(a.Map)),
 			cmp.Compare(a.Map.Hash, b.Map.Hash))
 	})
 	return list
 }
 
-// askAgain is the first pause after which nodes that were not heard are asked
+// firstRetryDelay is the first pause after which nodes that were not heard are asked
 // again: interest in a subject takes a moment to reach the other servers.
-const askAgain = 50 * time.Millisecond
+const firstRetryDelay = 50 * time.Millisecond
 
 // foreignRounds is for how many rounds those of another cluster do not mean that there
 // is none of the right one.
@@ -334,24 +334,24 @@ func (c *Client) discover(ctx context.Context, d *discovery, within time.Duratio
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	for pause := askAgain; ; pause *= 2 {
+	for pause := firstRetryDelay; ; pause *= 2 {
 		err := c.discoverOnce(ctx, d, pause, enough)
 		d.round++
-		clear(d.fresh)
+		clear(d.answered)
 		switch {
 		case c.ctx.Err() != nil:
 			return fmt.Errorf("%w from any node: %w", events.ErrUnreachable, errClosed)
 		case caller.Err() != nil:
-			return ended(caller)
+			return contextErr(caller)
 		case len(d.infos) > 0 && (enough() || ctx.Err() != nil):
 			return nil
-		case len(d.infos) == 0 && d.refused != nil && (d.round > foreignRounds || ctx.Err() != nil):
-			return d.refused
+		case len(d.infos) == 0 && d.rejection != nil && (d.round > foreignRounds || ctx.Err() != nil):
+			return d.rejection
 		case errors.Is(err, events.ErrRefused), ctx.Err() != nil && err != nil:
 			return err
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w from any node within %v%s: is the cluster up?",
-				events.ErrUnreachable, within, c.below())
+				events.ErrUnreachable, within, c.subjectHint())
 		}
 	}
 }
@@ -361,9 +361,9 @@ func (c *Client) discover(ctx context.Context, d *discovery, within time.Duratio
 func (c *Client) discoverOnce(ctx context.Context, d *discovery, pause time.Duration, enough func() bool) error {
 	ctx, stop := context.WithTimeout(ctx, pause)
 	defer stop()
-	d.asked = time.Now()
-	_, err := c.transport.Ask(ctx, "", message(events.OpInfo, nil), func(reply []byte) bool {
-		d.take(reply)
+	d.roundStart = time.Now()
+	_, err := c.transport.Ask(ctx, "", idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
+		d.handleReply(reply)
 		return len(d.infos) > 0 && enough()
 	})
 	if !errors.Is(err, events.ErrRefused) && (len(d.infos) == 0 || !enough()) {
@@ -372,9 +372,9 @@ func (c *Client) discoverOnce(ctx context.Context, d *discovery, pause time.Dura
 	return err
 }
 
-// below names the subjects on which nobody answers, where they are not the usual
+// subjectHint names the subjects on which nobody answers, where they are not the usual
 // ones.
-func (c *Client) below() string {
+func (c *Client) subjectHint() string {
 	bus := busOf(c.transport)
 	if bus == nil || bus.subjects == events.NewSubjects("") {
 		return ""
@@ -387,9 +387,9 @@ func (c *Client) below() string {
 // held for down is asked to read all the same, and has only less time to answer. What he
 // is to write he is sent when that shows that he is there.
 
-// downFor is how long a node may take to answer that is held for down, when all others
+// downNodeTimeout is how long a node may take to answer that is held for down, when all others
 // have answered.
-const downFor = 50 * time.Millisecond
+const downNodeTimeout = 50 * time.Millisecond
 
 // livenessTTL is for how long a node counts as up that was heard by way of t: over TCP there are no beats.
 func livenessTTL(t Transport) time.Duration {
@@ -399,31 +399,31 @@ func livenessTTL(t Transport) time.Duration {
 	return presence.UpFor(0)
 }
 
-// up reports whether a node is up, as far as this client has heard.
-func (c *Client) up(name string) bool { return c.presence.Up(name, time.Now()) }
+// isUp reports whether a node is up, as far as this client has heard.
+func (c *Client) isUp(name string) bool { return c.presence.Up(name, time.Now()) }
 
-// down lists the nodes that are not waited for. One that is only late is none of them: others are asked first, but on
+// downNodes lists the nodes that are not waited for. One that is only late is none of them: others are asked first, but on
 // a busy machine all nodes are late now and then.
-func (c *Client) down() []string {
+func (c *Client) downNodes() []string {
 	return slices.DeleteFunc(c.presence.Down(time.Now()), func(name string) bool {
-		return c.router != nil && c.router.doubts(name) || c.up(name) // it may have answered just now
+		return c.router != nil && c.router.isPinging(name) || c.isUp(name) // it may have answered just now
 	})
 }
 
-// isThere is up for who is about to send a write, which cannot be sent again. A new client has heard two nodes only,
+// confirmUp is up for who is about to send a write, which cannot be sent again. A new client has heard two nodes only,
 // and the others may be frozen: it asks such a node first.
-func (c *Client) isThere(ctx context.Context, name string) bool {
-	if !c.up(name) || c.noBeats || c.presence.WasHeard(name) {
-		return c.up(name)
+func (c *Client) confirmUp(ctx context.Context, name string) bool {
+	if !c.isUp(name) || c.noHeartbeats || c.presence.WasHeard(name) {
+		return c.isUp(name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*silentAfter)
+	ctx, cancel := context.WithTimeout(ctx, 2*hedgeDelay)
 	defer cancel()
-	_, _ = c.transport.Ask(ctx, name, message(events.OpInfo, nil), func(reply []byte) bool {
+	_, _ = c.transport.Ask(ctx, name, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
 		info, err := events.DecodeInfo(reply)
 		if err != nil || info.Node != name {
 			return false
 		}
-		c.hearInfo(&info, time.Now())
+		c.handleInfo(&info, time.Now())
 		return true
 	})
 	return c.presence.WasHeard(name)
@@ -440,28 +440,28 @@ func (c *Client) suspect(nodes []string, answers []events.Answer) {
 	}
 }
 
-// hearAll takes what the nodes of m say of themselves and of the others, and their beats
+// trackLiveness takes what the nodes of m say of themselves and of the others, and their beats
 // from now on.
-func (c *Client) hearAll(m *placement.Map, infos []events.Info) {
+func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 	now := time.Now()
 	c.presence.SetNames(m.Names(nil))
 	for i := range infos {
-		c.hearInfo(&infos[i], now)
+		c.handleInfo(&infos[i], now)
 	}
 	for _, name := range m.Names(nil) {
-		if heldForDown(infos, name) {
+		if reportedDown(infos, name) {
 			c.presence.Gone(name, now, now)
 		}
 	}
 	if c.router != nil {
-		c.router.hear(infos)
+		c.router.update(infos)
 	}
-	if bus := busOf(c.transport); bus != nil && !c.noBeats {
-		bus.hearBeats(c.hearBeat)
+	if bus := busOf(c.transport); bus != nil && !c.noHeartbeats {
+		bus.subscribeHeartbeats(c.handleHeartbeat)
 	}
 }
 
-func (c *Client) hearInfo(info *events.Info, now time.Time) {
+func (c *Client) handleInfo(info *events.Info, now time.Time) {
 	if info.Filling {
 		c.presence.Gone(info.Node, now, now)
 		return
@@ -469,7 +469,7 @@ func (c *Client) hearInfo(info *events.Info, now time.Time) {
 	c.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
 }
 
-func (c *Client) hearBeat(b events.Beat) {
+func (c *Client) handleHeartbeat(b events.Beat) {
 	switch {
 	case b.Going:
 		c.presence.Going(b.Node, b.Run, time.Now())
@@ -478,18 +478,18 @@ func (c *Client) hearBeat(b events.Beat) {
 	}
 }
 
-// heldForDown reports whether a node has not answered, and all who have hold it for down.
-func heldForDown(infos []events.Info, name string) bool {
+// reportedDown reports whether a node has not answered, and all who have hold it for down.
+func reportedDown(infos []events.Info, name string) bool {
 	return len(infos) > 0 && !slices.ContainsFunc(infos, func(i events.Info) bool {
 		return i.Node == name || !slices.Contains(i.Down, name)
 	})
 }
 
-// offline asks for a key whose owners are held for down, before it is written to: that
+// probeOwners asks for a key whose owners are held for down, before it is written to: that
 // changes nothing, and shows whether they are there after all. Its error says that they
 // are not.
-func (c *Client) offline(ctx context.Context, m *placement.Map, key []byte) quorum.Outcome {
-	o, _ := c.ask(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{})
+func (c *Client) probeOwners(ctx context.Context, m *placement.Map, key []byte) quorum.Outcome {
+	o, _ := c.broadcastOnce(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{})
 	if !errors.Is(o.Err, events.ErrOwnerOffline) {
 		return quorum.Outcome{}
 	}

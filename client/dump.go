@@ -76,19 +76,19 @@ func importedItem(i *importer.Item) Item {
 // value cannot be read; what follows is yielded all the same.
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		d := dumper{client: c, ctx: ctx, everything: node != "", yield: yield}
+		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
 		if node == "" {
 			l, err := c.newLister(ctx)
 			if err != nil {
 				yield(Item{}, err)
 				return
 			}
-			d.everything = l.m.Copies() > 1 // that it takes: enough owners agree
-			d.copies(l, prefix)
+			d.skipRecheck = l.m.Copies() > 1 // that it takes: enough owners agree
+			d.dumpCluster(l, prefix)
 			return
 		}
 		for k, err := range c.Keys(ctx, node, prefix) {
-			if !d.take(k, err) {
+			if !d.add(k, err) {
 				return
 			}
 		}
@@ -98,18 +98,18 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 
 // dumper gathers the keys that one node listed until they are worth a message.
 type dumper struct {
-	client     *Client
-	ctx        context.Context
-	everything bool // that a node has, rather than each key once
-	yield      func(Item, error) bool
-	batch      []Key
-	asks       int   // bytes of the message that asks for the batch
-	answers    int64 // bytes of its answer, or more
+	client       *Client
+	ctx          context.Context
+	skipRecheck  bool // that a node has, rather than each key once
+	yield        func(Item, error) bool
+	batch        []Key
+	requestBytes int   // bytes of the message that asks for the batch
+	replyBytes   int64 // bytes of its answer, or more
 }
 
-// take adds a key, or passes an error on; false ends the dump.
-func (d *dumper) take(k Key, err error) bool {
-	asks, answers := len(events.AppendRequests(nil, events.Request{Key: k.Key}))+sizeField, k.Bytes+answerHead
+// add adds a key, or passes an error on; false ends the dump.
+func (d *dumper) add(k Key, err error) bool {
+	asks, answers := len(events.AppendRequests(nil, events.Request{Key: k.Key}))+sizeField, k.Bytes+maxAnswerHeader
 	if len(d.batch) > 0 && (err != nil || k.Node != d.batch[0].Node || len(d.batch) == events.MaxEntries ||
 		!d.fits(asks, answers)) {
 		if !d.flush() {
@@ -119,73 +119,73 @@ func (d *dumper) take(k Key, err error) bool {
 	if err != nil {
 		return d.yield(Item{}, err)
 	}
-	d.batch, d.asks, d.answers = append(d.batch, k), d.asks+asks, d.answers+answers
+	d.batch, d.requestBytes, d.replyBytes = append(d.batch, k), d.requestBytes+asks, d.replyBytes+answers
 	return true
 }
 
 const (
-	// dumpBytes bounds the values asked for in one message, where the bus does not.
-	dumpBytes  = 256 << 10
-	sizeField  = len(`,"size":0`) + 1
-	answerHead = 512 // a bound on the head of an answer
+	// maxDumpBytes bounds the values asked for in one message, where the bus does not.
+	maxDumpBytes    = 256 << 10
+	sizeField       = len(`,"size":0`) + 1
+	maxAnswerHeader = 512 // a bound on the head of an answer
 )
 
 // fits reports whether one key more lets the messages fit the bus.
 func (d *dumper) fits(asks int, answers int64) bool {
 	room := d.client.transport.MaxMessage()
-	return d.asks+asks <= room && d.answers+answers <= int64(min(room, dumpBytes))
+	return d.requestBytes+asks <= room && d.replyBytes+answers <= int64(min(room, maxDumpBytes))
 }
 
 // flush asks for the values of the batch and yields them.
 func (d *dumper) flush() bool {
 	batch := d.batch
-	d.batch, d.asks, d.answers = nil, 0, 0
-	return len(batch) == 0 || d.ask(batch)
+	d.batch, d.requestBytes, d.replyBytes = nil, 0, 0
+	return len(batch) == 0 || d.fetch(batch)
 }
 
-// ask asks for values and yields them; those of a message that is too large for
+// fetch asks for values and yields them; those of a message that is too large for
 // the bus, or that have grown since they were listed, one at a time.
-func (d *dumper) ask(batch []Key) bool {
-	answers, err := d.client.values(d.ctx, batch)
+func (d *dumper) fetch(batch []Key) bool {
+	answers, err := d.client.fetchValues(d.ctx, batch)
 	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
 		return d.yield(Item{}, err)
 	}
 	for i := range batch {
 		again := err != nil || answers[i].Code == events.ErrTooLarge && len(batch) > 1
-		if again && !d.ask(batch[i:i+1]) || !again && !d.item(batch[i], answers[i]) {
+		if again && !d.fetch(batch[i:i+1]) || !again && !d.yieldAnswer(batch[i], answers[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// item yields one key's value. A key that is gone by now is left out.
-func (d *dumper) item(k Key, a events.Answer) bool {
+// yieldAnswer yields one key's value. A key that is gone by now is left out.
+func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
 	switch {
 	case a.Code == events.ErrBusy: // a transaction has locked it: a get waits for that
-		return d.found(k.Key)
+		return d.getAndYield(k.Key)
 	case a.Code != "":
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
 	case a.Status == events.StatusAbsent, a.Status == events.StatusDeleted, a.Status == events.StatusNotStored:
 		return true
 	case a.Status != events.StatusFound:
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
-	case !d.everything && (a.Owner == 0 || len(a.AlsoAsk) > 0): // somebody may know better
-		return d.found(k.Key)
+	case !d.skipRecheck && (a.Owner == 0 || len(a.AlsoAsk) > 0): // somebody may know better
+		return d.getAndYield(k.Key)
 	}
 	return d.yield(Item{Key: k.Key, Value: a.Value, Version: a.Version, Expires: a.Expires, Node: a.Node}, nil)
 }
 
-// values gets keys that one node listed: as many answers as keys, or an error.
-func (c *Client) values(ctx context.Context, keys []Key) ([]events.Answer, error) {
+// fetchValues gets keys that one node listed: as many answers as keys, or an error.
+func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, error) {
 	reqs := make([]events.Request, len(keys))
 	for i, k := range keys {
 		reqs[i].Key = k.Key
 	}
 	node := keys[0].Node
 	var answers []events.Answer
-	err := c.askNode(ctx, node, events.OpGet, func(reply []byte) (ok bool) {
-		answers, ok = answersIn(reply, node, events.OpGet, len(reqs))
+	err := c.requestNode(ctx, node, events.OpGet, func(reply []byte) (ok bool) {
+		answers, ok = parseAnswers(reply, node, events.OpGet, len(reqs))
 		return ok
 	}, reqs...)
 	if err == nil && len(answers) != len(keys) {
@@ -194,15 +194,15 @@ func (c *Client) values(ctx context.Context, keys []Key) ([]events.Answer, error
 	return answers, err
 }
 
-// copies dumps keys that several nodes may have, each once: from an owner where enough agree, or
+// dumpCluster dumps keys that several nodes may have, each once: from an owner where enough agree, or
 // as a get finds it where they do not.
-func (d *dumper) copies(l *lister, prefix []byte) {
-	for what, more := (Listing{Prefix: prefix, Limit: listPage}), true; more; {
+func (d *dumper) dumpCluster(l *lister, prefix []byte) {
+	for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), true; more; {
 		var keys []placement.Listed
 		if keys, more = l.page(d.ctx, what); more {
 			what.After = keys[len(keys)-1].Key
 		}
-		if !d.each(l, keys) {
+		if !d.dumpPage(l, keys) {
 			return
 		}
 	}
@@ -213,28 +213,28 @@ func (d *dumper) copies(l *lister, prefix []byte) {
 	}
 }
 
-// each dumps keys, node by node. Where too few answer to find out more, each as it is listed.
-func (d *dumper) each(l *lister, keys []placement.Listed) bool {
+// dumpPage dumps keys, node by node. Where too few answer to find out more, each as it is listed.
+func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	few := l.missing() != nil
 	var some []placement.Listed
 	for _, k := range keys {
 		if k.Agreed || few {
 			some = append(some, k)
-		} else if !d.found(k.Key) {
+		} else if !d.getAndYield(k.Key) {
 			return false
 		}
 	}
 	slices.SortStableFunc(some, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
 	for _, k := range some {
-		if !d.take(l.key(k), nil) {
+		if !d.add(l.key(k), nil) {
 			return false
 		}
 	}
 	return d.flush()
 }
 
-// found yields what a get of one key finds, if anything.
-func (d *dumper) found(key []byte) bool {
+// getAndYield yields what a get of one key finds, if anything.
+func (d *dumper) getAndYield(key []byte) bool {
 	r, err := d.client.Get(d.ctx, key)
 	switch {
 	case errors.Is(err, events.ErrNotFound):
@@ -246,9 +246,9 @@ func (d *dumper) found(key []byte) bool {
 }
 
 const (
-	loadsAtOnce = 64             // calls of PutMany that a load has under way, at most
-	maxLoaded   = 4 * manyAtOnce // items in them, and that wait for one: all are to be stored well within a timeout
-	loadRoom    = 2 << 20        // bytes of those
+	maxLoadWorkers = 64            // calls of PutMany that a load has under way, at most
+	maxLoadItems   = 4 * batchSize // items in them, and that wait for one: all are to be stored well within a timeout
+	maxLoadBytes   = 2 << 20       // bytes of those
 )
 
 // Load is [Client.LoadItems] for those who want to know how many items were put.
@@ -269,7 +269,7 @@ type Loaded struct {
 // when those under way have had their answers, and so does ctx; whatever was put
 // stays. The error says how many others may or may not have been put.
 func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
-	l := loader{client: c, busy: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}}
+	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(), stored: map[uint64]struct{}{}}
 	var err error
 	l.changed.L = &l.mu
 	for item, readErr := range items {
@@ -277,10 +277,10 @@ func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], do
 			break
 		}
 		if item.ttl > 0 {
-			item.Expires = c.date(ctx).Add(item.ttl).UnixMilli()
+			item.Expires = c.expiryNow(ctx).Add(item.ttl).UnixMilli()
 		}
-		if item.Expires != 0 && item.Expires <= c.date(ctx).UnixMilli() {
-			l.ended++
+		if item.Expires != 0 && item.Expires <= c.expiryNow(ctx).UnixMilli() {
+			l.expired++
 		} else if !l.add(ctx, item) {
 			break
 		}
@@ -288,14 +288,14 @@ func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], do
 	l.workers.Wait()
 	switch {
 	case ctx.Err() != nil:
-		err = ended(ctx)
+		err = contextErr(ctx)
 	case l.failed != nil:
 		err = l.failed
 	}
 	if err != nil && l.unknown > 0 {
 		err = fmt.Errorf("%w; %d more may be in or not", err, l.unknown)
 	}
-	return Loaded{Keys: len(l.known), Again: l.put - len(l.known), Ended: l.ended}, err
+	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired}, err
 }
 
 // loader puts what was read as soon as it can: what comes while others are under way goes together.
@@ -304,16 +304,16 @@ type loader struct {
 	done    func()
 	workers sync.WaitGroup
 	seed    maphash.Seed
-	ended   int // items
+	expired int // items
 
 	mu      sync.Mutex          // guards what follows, and is held while done runs
 	changed sync.Cond           // some were put
-	busy    map[string]struct{} // keys that are yet to be put
+	pending map[string]struct{} // keys that are yet to be put
 	bytes   int                 // of those, and their values
 	waiting []Item
 	working int
 	put     int
-	known   map[uint64]struct{} // hashes of the keys that were put
+	stored  map[uint64]struct{} // hashes of the keys that were put
 	unknown int                 // what became of them
 	failed  error
 }
@@ -324,8 +324,8 @@ func (l *loader) add(ctx context.Context, item Item) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		_, isBusy := l.busy[string(item.Key)]
-		isFull := len(l.waiting) == manyAtOnce || len(l.busy) >= maxLoaded || l.bytes > loadRoom
+		_, isBusy := l.pending[string(item.Key)]
+		isFull := len(l.waiting) == batchSize || len(l.pending) >= maxLoadItems || l.bytes > maxLoadBytes
 		if l.failed != nil || ctx.Err() != nil {
 			return false
 		}
@@ -334,10 +334,10 @@ func (l *loader) add(ctx context.Context, item Item) bool {
 		}
 		l.changed.Wait()
 	}
-	l.busy[string(item.Key)] = struct{}{}
+	l.pending[string(item.Key)] = struct{}{}
 	l.waiting = append(l.waiting, item)
 	l.bytes += len(item.Key) + len(item.Value)
-	if l.working < loadsAtOnce {
+	if l.working < maxLoadWorkers {
 		l.working++
 		l.workers.Go(func() { l.work(ctx) })
 	}
@@ -350,7 +350,7 @@ func (l *loader) work(ctx context.Context) {
 		results := l.client.PutMany(ctx, items)
 		l.mu.Lock()
 		for i := range results {
-			l.note(ctx, &items[i], results[i].Err)
+			l.record(ctx, &items[i], results[i].Err)
 		}
 		l.mu.Unlock()
 		l.changed.Broadcast()
@@ -372,13 +372,13 @@ func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
 	return items
 }
 
-// note counts what became of an item. mu must be held.
-func (l *loader) note(ctx context.Context, item *Item, err error) {
-	delete(l.busy, string(item.Key))
+// record counts what became of an item. mu must be held.
+func (l *loader) record(ctx context.Context, item *Item, err error) {
+	delete(l.pending, string(item.Key))
 	l.bytes -= len(item.Key) + len(item.Value)
 	if err == nil {
 		l.put++
-		l.known[maphash.Bytes(l.seed, item.Key)] = struct{}{}
+		l.stored[maphash.Bytes(l.seed, item.Key)] = struct{}{}
 		l.done()
 		return
 	}

@@ -9,7 +9,7 @@ import (
 // Doubt does what a client does when a node is late over TCP, on a connection that stays silent.
 func (c *Client) Doubt(node string) (end func()) {
 	conn := mux.New()
-	c.router.pingSlowNode(&try{node: node, by: conn, sent: time.Now()})
+	c.router.pingSlowNode(&attempt{node: node, conn: conn, sent: time.Now()})
 	return func() { conn.Fail(errClosed) }
 }
 

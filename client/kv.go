@@ -41,23 +41,23 @@ func (c *Client) Delete(ctx context.Context, key []byte, opts ...Option) (Result
 
 // do brings a request to its end: it asks one node, which does that, or everybody.
 func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
-	o.until = c.deadline(ctx)
-	if q := c.begin(ctx, op, r, o); q != nil {
-		if result, err := q.end(ctx, o); !errors.Is(err, errNoDirectRoute) {
+	o.deadline = c.deadline(ctx)
+	if q := c.startDirect(ctx, op, r, o); q != nil {
+		if result, err := q.finish(ctx, o); !errors.Is(err, errNoDirectRoute) {
 			return result, err
 		}
 	}
-	return c.askAll(ctx, op, r, o)
+	return c.doBroadcast(ctx, op, r, o)
 }
 
-// begin has a node bring r to its end. It returns nil where nobody can be asked that, and then nothing was sent.
-func (c *Client) begin(ctx context.Context, op events.Op, r events.Request, o *options) *pending {
-	if c.router == nil || o.all || ctx.Err() != nil || events.CheckKey(r.Key) != nil {
+// startDirect has a node bring r to its end. It returns nil where nobody can be asked that, and then nothing was sent.
+func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request, o *options) *pending {
+	if c.router == nil || o.allAnswers || ctx.Err() != nil || events.CheckKey(r.Key) != nil {
 		return nil
 	}
-	m, _ := c.known()
+	m, _ := c.cachedMap()
 	if m == nil {
-		ctx, cancel := within(ctx, o.until)
+		ctx, cancel := withDeadline(ctx, o.deadline)
 		defer cancel()
 		var err error
 		if m, err = c.currentMap(ctx); err != nil {
@@ -66,9 +66,9 @@ func (c *Client) begin(ctx context.Context, op events.Op, r events.Request, o *o
 	}
 	op = o.conditional(op, &r)
 	now := time.Now()
-	c.complete(m, op, &r, o, now)
+	c.fillRequest(m, op, &r, o, now)
 	r.Outcome = true
-	q := c.newPending(m, op, &r, o.until)
+	q := c.newPending(m, op, &r, o.deadline)
 	// What the bus does not carry is refused over TCP as well: a connection may not be there the next time.
 	if len(q.entry) > c.transport.MaxMessage() || !q.send(now) {
 		q.free()
@@ -77,32 +77,32 @@ func (c *Client) begin(ctx context.Context, op events.Op, r events.Request, o *o
 	return q
 }
 
-// end waits for the outcome. It may be [errNoDirectRoute].
-func (q *pending) end(ctx context.Context, o *options) (Result, error) {
+// finish waits for the outcome. It may be [errNoDirectRoute].
+func (q *pending) finish(ctx context.Context, o *options) (Result, error) {
 	defer q.free()
 	a, err := q.await(ctx)
 	switch {
 	case err == nil && a.Status == events.StatusNotStored: // a node of an earlier version has said what it has itself
 		return Result{}, errNoDirectRoute
 	case err != nil:
-		return Result{Key: q.key, Status: events.StatusError}, orEnded(ctx, err)
+		return Result{Key: q.key, Status: events.StatusError}, withContextErr(ctx, err)
 	}
-	return q.client.outcome(q.op, a, q.key, q.m, o)
+	return q.client.directResult(q.op, a, q.key, q.m, o)
 }
 
-// outcome is what a node's final answer says.
-func (c *Client) outcome(op events.Op, a *events.Answer, key []byte, m *placement.Map, o *options) (Result, error) {
+// directResult is what a node's final answer says.
+func (c *Client) directResult(op events.Op, a *events.Answer, key []byte, m *placement.Map, o *options) (Result, error) {
 	if a.Map != m.ID() && a.Map != (events.MapID{}) {
 		c.invalidateMap(m)
 	}
 	result := Result{Key: key, Status: a.Status, Version: a.Version, Value: a.Value, Expires: a.Expires, Node: a.Node,
-		Before: a.Before, owners: a.Owners, by: m}
+		Before: a.Before, owners: a.Owners, m: m}
 	switch a.Status {
 	case events.StatusFound:
 		return result, nil
 	case events.StatusStored, events.StatusDeleted, events.StatusAbsent, events.StatusUnchanged:
-		if op == events.OpUpdate && o.unmetBy(a.Status) {
-			return unmet(result)
+		if op == events.OpUpdate && o.conditionFailed(a.Status) {
+			return conditionError(result)
 		}
 		if op != events.OpGet {
 			return result, nil
@@ -129,19 +129,19 @@ type Result struct {
 
 	owners  []string        // who has stored a write, where a node said so that knows them all
 	answers []events.Answer // of every node; nil if only Node has answered
-	by      *placement.Map
+	m       *placement.Map
 }
 
 // Answers are those of every node in map order. Whoever had not answered when it was decided is silent.
 func (r Result) Answers() []events.Answer {
-	if r.by == nil {
+	if r.m == nil {
 		return r.answers
 	}
-	all := make([]events.Answer, r.by.Len())
+	all := make([]events.Answer, r.m.Len())
 	for i := range all {
-		all[i] = events.Answer{Node: r.by.NodeName(i), Status: events.StatusSilent}
+		all[i] = events.Answer{Node: r.m.NodeName(i), Status: events.StatusSilent}
 		if all[i].Node == r.Node {
-			all[i] = r.answer(r.by)
+			all[i] = r.answer(r.m)
 		}
 	}
 	return all
@@ -218,14 +218,14 @@ func (o options) conditional(op events.Op, r *events.Request) events.Op {
 	return events.OpUpdate
 }
 
-// unmetBy reports whether an update's status says that its condition did not hold.
-func (o options) unmetBy(s events.Status) bool {
+// conditionFailed reports whether an update's status says that its condition did not hold.
+func (o options) conditionFailed(s events.Status) bool {
 	return s == events.StatusUnchanged || s == events.StatusAbsent && o.condition != events.IfAbsent
 }
 
-// unmet is the result of an update whose condition did not hold, and the error
+// conditionError is the result of an update whose condition did not hold, and the error
 // that says so.
-func unmet(r Result) (Result, error) {
+func conditionError(r Result) (Result, error) {
 	r.Status = events.StatusUnchanged
 	if r.Before.IsZero() {
 		return r, fmt.Errorf("%w: nothing stands under this key", events.ErrRefused)
@@ -239,8 +239,8 @@ type Each struct {
 	Err error // as of the method for one key
 }
 
-// manyAtOnce is how many keys are under way at the same time.
-const manyAtOnce = events.MaxEntries
+// batchSize is how many keys are under way at the same time.
+const batchSize = events.MaxEntries
 
 // PutMany is [Client.Put] of many items at once, with a result for each, in their order. One that
 // fails fails alone. Where a key is there twice, either value may stay.
@@ -249,17 +249,17 @@ func (c *Client) PutMany(ctx context.Context, items []Item, opts ...Option) []Ea
 	for i := range items {
 		reqs[i] = events.Request{Key: items[i].Key, Value: items[i].Value, Expires: items[i].Expires}
 	}
-	return c.many(ctx, events.OpPut, reqs, opts)
+	return c.doMany(ctx, events.OpPut, reqs, opts)
 }
 
 // GetMany is [Client.Get] of many keys at once, with a result for each, in their order.
 func (c *Client) GetMany(ctx context.Context, keys [][]byte, opts ...Option) []Each {
-	return c.many(ctx, events.OpGet, requestsFor(keys), opts)
+	return c.doMany(ctx, events.OpGet, requestsFor(keys), opts)
 }
 
 // DeleteMany is [Client.Delete] of many keys at once, with a result for each, in their order.
 func (c *Client) DeleteMany(ctx context.Context, keys [][]byte, opts ...Option) []Each {
-	return c.many(ctx, events.OpDelete, requestsFor(keys), opts)
+	return c.doMany(ctx, events.OpDelete, requestsFor(keys), opts)
 }
 
 func requestsFor(keys [][]byte) []events.Request {
@@ -270,38 +270,38 @@ func requestsFor(keys [][]byte) []events.Request {
 	return reqs
 }
 
-func (c *Client) many(ctx context.Context, op events.Op, reqs []events.Request, opts []Option) []Each {
+func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request, opts []Option) []Each {
 	results := make([]Each, len(reqs))
-	for begin := 0; begin < len(reqs); begin += manyAtOnce {
-		end := min(begin+manyAtOnce, len(reqs))
-		c.some(ctx, op, reqs[begin:end], results[begin:end], c.optionsOf(opts))
+	for begin := 0; begin < len(reqs); begin += batchSize {
+		end := min(begin+batchSize, len(reqs))
+		c.doBatch(ctx, op, reqs[begin:end], results[begin:end], c.optionsOf(opts))
 	}
 	return results
 }
 
-// some sends as many requests as may be under way at the same time, and then waits for each.
-func (c *Client) some(ctx context.Context, op events.Op, reqs []events.Request, results []Each, o options) {
+// doBatch sends as many requests as may be under way at the same time, and then waits for each.
+func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Request, results []Each, o options) {
 	var others sync.WaitGroup
 	defer others.Wait()
-	o.until = c.deadline(ctx)
+	o.deadline = c.deadline(ctx)
 	sent := make([]*pending, len(reqs))
 	each := make([]options, len(reqs))
 	for i := range reqs {
 		each[i] = o
 		each[i].expires = cmp.Or(o.expires, reqs[i].Expires)
-		if sent[i] = c.begin(ctx, op, reqs[i], &each[i]); sent[i] == nil {
+		if sent[i] = c.startDirect(ctx, op, reqs[i], &each[i]); sent[i] == nil {
 			others.Go(func() { results[i].Result, results[i].Err = c.do(ctx, op, reqs[i], &each[i]) })
 		}
 	}
 	end := func(i int) {
-		if results[i].Result, results[i].Err = sent[i].end(ctx, &each[i]); errors.Is(results[i].Err, errNoDirectRoute) {
-			others.Go(func() { results[i].Result, results[i].Err = c.askAll(ctx, op, reqs[i], &each[i]) })
+		if results[i].Result, results[i].Err = sent[i].finish(ctx, &each[i]); errors.Is(results[i].Err, errNoDirectRoute) {
+			others.Go(func() { results[i].Result, results[i].Err = c.doBroadcast(ctx, op, reqs[i], &each[i]) })
 		}
 	}
 	for i, q := range sent {
 		switch {
 		case q == nil:
-		case q.isPrompt(ctx):
+		case q.answersPromptly(ctx):
 			end(i)
 		default: // it must not delay the requests behind it
 			others.Go(func() { end(i) })

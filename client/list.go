@@ -30,7 +30,7 @@ type Key struct {
 // [Client.List] lists each key of the cluster once.
 func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
-		names, err := c.nodes(ctx, node)
+		names, err := c.nodeNames(ctx, node)
 		if err != nil {
 			yield(Key{}, err)
 			return
@@ -43,15 +43,15 @@ func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2
 	}
 }
 
-// nodes is the node asked for, or all of them.
-func (c *Client) nodes(ctx context.Context, node string) ([]string, error) {
+// nodeNames is the node asked for, or all of them.
+func (c *Client) nodeNames(ctx context.Context, node string) ([]string, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	m, err := c.currentMap(ctx)
 	switch {
 	case err != nil:
-		return nil, orEnded(caller, err)
+		return nil, withContextErr(caller, err)
 	case node == "":
 		return m.Names(nil), nil
 	case m.Index(node) < 0:
@@ -64,7 +64,7 @@ func (c *Client) nodes(ctx context.Context, node string) ([]string, error) {
 func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield func(Key, error) bool) bool {
 	r := events.Request{Prefix: prefix}
 	for {
-		keys, last, err := c.askPage(ctx, node, r)
+		keys, last, err := c.fetchPage(ctx, node, r)
 		if err != nil {
 			return yield(Key{}, err) && ctx.Err() == nil
 		}
@@ -84,35 +84,35 @@ func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield
 	}
 }
 
-// askPage asks one node for a page of what it lists.
-func (c *Client) askPage(ctx context.Context, node string,
+// fetchPage asks one node for a page of what it lists.
+func (c *Client) fetchPage(ctx context.Context, node string,
 	r events.Request) (keys []events.Answer, last events.Answer, err error) {
-	err = c.askNode(ctx, node, events.OpKeys, func(reply []byte) (ok bool) {
-		keys, last, ok = pageIn(reply, node, r)
+	err = c.requestNode(ctx, node, events.OpKeys, func(reply []byte) (ok bool) {
+		keys, last, ok = parsePage(reply, node, r)
 		return ok
 	}, r)
 	return keys, last, err
 }
 
-// askNode sends one message to one node and waits for the reply that take takes
+// requestNode sends one message to one node and waits for the reply that take takes
 // for its answer.
-func (c *Client) askNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
+func (c *Client) requestNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
 	reqs ...events.Request) error {
 	caller, within := ctx, c.timeout
-	if !c.up(node) {
-		within = min(within, downFor)
+	if !c.isUp(node) {
+		within = min(within, downNodeTimeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	answered := false
-	_, err := c.transport.Ask(ctx, node, message(op, events.AppendRequests(nil, reqs...)), func(reply []byte) bool {
+	_, err := c.transport.Ask(ctx, node, idempotentMessage(op, events.AppendRequests(nil, reqs...)), func(reply []byte) bool {
 		answered = take(reply)
 		return answered
 	})
 	if err == nil && !answered {
 		err = fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, node)
 	}
-	return orEnded(caller, err)
+	return withContextErr(caller, err)
 }
 
 // List lists the live keys of the whole cluster that begin with prefix, in byte order: each once, with all nodes that
@@ -122,17 +122,17 @@ func (c *Client) askNode(ctx context.Context, node string, op events.Op, take fu
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		l, err := c.newLister(ctx)
-		for what, more := (Listing{Prefix: prefix, Limit: listPage}), err == nil; more; {
+		for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), err == nil; more; {
 			var keys []placement.Listed
 			if keys, more = l.page(ctx, what); more {
 				what.After = keys[len(keys)-1].Key
 			}
-			for _, k := range l.certain(ctx, keys) {
+			for _, k := range l.dropDeleted(ctx, keys) {
 				if !yield(l.key(k), nil) {
 					return
 				}
 			}
-			if err = ended(ctx); err != nil {
+			if err = contextErr(ctx); err != nil {
 				break
 			}
 		}
@@ -148,11 +148,11 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 	}
 }
 
-// listPage is how many keys of each node are listed at once.
-const listPage = 1000
+// listPageSize is how many keys of each node are listed at once.
+const listPageSize = 1000
 
-// pageOnce is [Client.Page] of keys that are there once each.
-func (c *Client) pageOnce(ctx context.Context, what Listing) (page Page, err error) {
+// distinctPage is [Client.Page] of keys that are there once each.
+func (c *Client) distinctPage(ctx context.Context, what Listing) (page Page, err error) {
 	l, err := c.newLister(ctx)
 	if err != nil {
 		return Page{}, err
@@ -166,10 +166,10 @@ func (c *Client) pageOnce(ctx context.Context, what Listing) (page Page, err err
 		if page.More {
 			what.After = keys[len(keys)-1].Key
 		}
-		for _, k := range l.certain(ctx, keys) {
+		for _, k := range l.dropDeleted(ctx, keys) {
 			page.Keys = append(page.Keys, l.key(k))
 		}
-		if err := ended(ctx); err != nil {
+		if err := contextErr(ctx); err != nil {
 			return Page{}, err
 		}
 	}
@@ -180,9 +180,9 @@ func (c *Client) pageOnce(ctx context.Context, what Listing) (page Page, err err
 	return page, nil
 }
 
-// certain leaves those of some keys out that are not there: an owner has missed that they were deleted. Where too few
+// dropDeleted leaves those of some keys out that are not there: an owner has missed that they were deleted. Where too few
 // nodes answer to find that out they stay.
-func (l *lister) certain(ctx context.Context, keys []placement.Listed) []placement.Listed {
+func (l *lister) dropDeleted(ctx context.Context, keys []placement.Listed) []placement.Listed {
 	var doubtful []events.Request
 	for _, k := range keys {
 		if !k.Agreed {
@@ -193,7 +193,7 @@ func (l *lister) certain(ctx context.Context, keys []placement.Listed) []placeme
 		return keys
 	}
 	gone := map[string]bool{}
-	for i, r := range l.client.many(ctx, events.OpGet, doubtful, nil) {
+	for i, r := range l.client.doMany(ctx, events.OpGet, doubtful, nil) {
 		gone[string(doubtful[i].Key)] = errors.Is(r.Err, events.ErrNotFound)
 	}
 	there := keys[:0]
@@ -240,14 +240,14 @@ type Fault struct {
 // is a fault in the page; it is an error where that node alone is asked.
 func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	if l.Once {
-		return c.pageOnce(ctx, l)
+		return c.distinctPage(ctx, l)
 	}
-	names, err := c.nodes(ctx, l.Node)
+	names, err := c.nodeNames(ctx, l.Node)
 	if err != nil {
 		return Page{}, err
 	}
-	page := c.pageOver(ctx, names, l)
-	if err := ended(ctx); err != nil {
+	page := c.mergedPage(ctx, names, l)
+	if err := contextErr(ctx); err != nil {
 		return Page{}, err
 	}
 	if len(page.Faults) == len(names) && len(page.Keys) == 0 {
@@ -256,19 +256,19 @@ func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	return page, nil
 }
 
-// pageOver is one page of the keys of some nodes.
-func (c *Client) pageOver(ctx context.Context, names []string, l Listing) Page {
+// mergedPage is one page of the keys of some nodes.
+func (c *Client) mergedPage(ctx context.Context, names []string, l Listing) Page {
 	pages := make([]Page, len(names))
 	var wait sync.WaitGroup
 	for i, name := range names {
-		wait.Go(func() { pages[i] = c.pageOf(ctx, name, l) })
+		wait.Go(func() { pages[i] = c.pageOfNode(ctx, name, l) })
 	}
 	wait.Wait()
-	return merge(pages, l.Limit)
+	return mergePages(pages, l.Limit)
 }
 
-func (c *Client) pageOf(ctx context.Context, node string, l Listing) (p Page) {
-	list, last, err := c.askPage(ctx, node, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
+func (c *Client) pageOfNode(ctx context.Context, node string, l Listing) (p Page) {
+	list, last, err := c.fetchPage(ctx, node, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
 	if err != nil {
 		return Page{Faults: []Fault{{node, err}}}
 	}
@@ -282,9 +282,9 @@ func (c *Client) pageOf(ctx context.Context, node string, l Listing) (p Page) {
 	return p
 }
 
-// merge makes one page of those of several nodes. It ends where the first of
+// mergePages makes one page of those of several nodes. It ends where the first of
 // them ends that has more: behind it that node's keys are not known.
-func merge(pages []Page, limit int) (merged Page) {
+func mergePages(pages []Page, limit int) (merged Page) {
 	var end []byte
 	for _, p := range pages {
 		merged.Keys = append(merged.Keys, p.Keys...)
@@ -326,38 +326,38 @@ func (c *Client) newLister(ctx context.Context) (*lister, error) {
 	defer cancel()
 	m, err := c.currentMap(ctx)
 	if err != nil {
-		return nil, orEnded(caller, err)
+		return nil, withContextErr(caller, err)
 	}
 	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies())}, nil
 }
 
 // page is one page of the keys of all nodes.
 func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bool) {
-	list := l.ask(ctx, what)
+	list := l.fetchAll(ctx, what)
 	if l.stale {
 		l.client.invalidateMap(l.m)
 		if next, err := l.client.newLister(ctx); err == nil {
 			*l = *next
-			list = l.ask(ctx, what)
+			list = l.fetchAll(ctx, what)
 		}
 	}
 	if l.moving && len(l.faults) > 0 {
-		l.spare = l.client.spareMeanwhile(ctx, l.m)
+		l.spare = l.client.spareDuringMove(ctx, l.m)
 	}
 	return list.Keys()
 }
 
-// ask asks every node for a page. While keys move to other nodes it does so twice: what one of them had passed on
+// fetchAll asks every node for a page. While keys move to other nodes it does so twice: what one of them had passed on
 // before it was asked, the other one has by the second time.
-func (l *lister) ask(ctx context.Context, what Listing) *placement.Listing {
+func (l *lister) fetchAll(ctx context.Context, what Listing) *placement.Listing {
 	list := placement.NewListing(l.m)
 	for asked := 0; asked < len(l.names); { // some name others
 		from := asked
 		asked = len(l.names)
-		l.askFrom(ctx, from, list, what)
+		l.fetchFrom(ctx, from, list, what)
 	}
 	if l.moving {
-		l.askFrom(ctx, 0, list, what)
+		l.fetchFrom(ctx, 0, list, what)
 	}
 	for i, name := range l.names {
 		if l.failed(name) {
@@ -371,9 +371,9 @@ func (l *lister) failed(node string) bool {
 	return slices.ContainsFunc(l.faults, func(f Fault) bool { return f.Node == node })
 }
 
-// askFrom asks all nodes from the one with that number on. Where the others are enough nobody waits long for the last
+// fetchFrom asks all nodes from the one with that number on. Where the others are enough nobody waits long for the last
 // ones.
-func (l *lister) askFrom(ctx context.Context, from int, list *placement.Listing, what Listing) {
+func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listing, what Listing) {
 	r := events.Request{Prefix: what.Prefix, After: what.After, Limit: what.Limit}
 	pages := make([]nodePage, len(l.names))
 	within, leave := context.WithCancel(ctx)
@@ -386,9 +386,9 @@ func (l *lister) askFrom(ctx context.Context, from int, list *placement.Listing,
 		}
 		wait.Go(func() {
 			p := &pages[i]
-			p.keys, p.last, p.err = l.client.askPage(within, l.names[i], r)
+			p.keys, p.last, p.err = l.client.fetchPage(within, l.names[i], r)
 			if p.err == nil && int(answered.Add(1)) == len(pages)-l.spare {
-				time.AfterFunc(l.client.timeout/graceShare, leave)
+				time.AfterFunc(l.client.timeout/graceDivisor, leave)
 			}
 		})
 	}
@@ -397,7 +397,7 @@ func (l *lister) askFrom(ctx context.Context, from int, list *placement.Listing,
 		if pages[i].err != nil && within.Err() != nil && ctx.Err() == nil {
 			pages[i].err = fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, l.names[i])
 		}
-		l.take(i, &pages[i], list)
+		l.addPage(i, &pages[i], list)
 	}
 }
 
@@ -408,7 +408,7 @@ type nodePage struct {
 	err  error
 }
 
-func (l *lister) take(node int, p *nodePage, list *placement.Listing) {
+func (l *lister) addPage(node int, p *nodePage, list *placement.Listing) {
 	if p.err != nil { // whatever has come is not the node's
 		l.faults = append(l.faults, Fault{l.names[node], p.err})
 		return
@@ -442,9 +442,9 @@ func (l *lister) missing() []Fault {
 	return l.faults
 }
 
-// spareMeanwhile is how many nodes can be done without while a change to map m is under way: some keys may have no more
+// spareDuringMove is how many nodes can be done without while a change to map m is under way: some keys may have no more
 // copies yet than they had before.
-func (c *Client) spareMeanwhile(ctx context.Context, m *placement.Map) int {
+func (c *Client) spareDuringMove(ctx context.Context, m *placement.Map) int {
 	d := c.newDiscovery()
 	if err := c.discover(ctx, d, c.timeout, func() bool { return true }); err != nil || d.newest().Earlier == nil {
 		return 0

@@ -42,16 +42,16 @@ func Dial(o Options) (*nats.Conn, error) {
 		// whoever was let in once may be let in again
 		nats.IgnoreAuthErrorAbort(),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // otherwise it prints
-	}, o.secured()...)
+	}, o.natsOptions()...)
 	conn, err := nats.Connect(servers, options...)
-	if err != nil && !keptOut(err) {
-		err = cmp.Or(refusal(strings.Split(servers, ","), options), err)
+	if err != nil && !isAuthError(err) {
+		err = cmp.Or(findAuthError(strings.Split(servers, ","), options), err)
 	}
 	return conn, dialError(servers, err)
 }
 
-// secured are the NATS options for TLS and authentication.
-func (o Options) secured() (opts []nats.Option) {
+// natsOptions are the NATS options for TLS and authentication.
+func (o Options) natsOptions() (opts []nats.Option) {
 	if o.TLS != nil {
 		opts = append(opts, nats.Secure(o.TLS))
 	}
@@ -116,22 +116,22 @@ func dialError(servers string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case keptOut(err):
+	case isAuthError(err):
 		return fmt.Errorf("%w: the NATS server (%s) does not let you in: NATS_USER, NATS_PASSWORD and NATS_CREDS "+
 			"say who you are, else the file login beside the cluster file", events.ErrRefused, Addresses(servers))
 	}
 	return fmt.Errorf("%w from any NATS server (%s): %w", events.ErrUnreachable, Addresses(servers), withoutURL(err))
 }
 
-// keptOut reports whether err is that a server does not know the user.
-func keptOut(err error) bool {
+// isAuthError reports whether err is that a server does not know the user.
+func isAuthError(err error) bool {
 	return errors.Is(err, nats.ErrAuthorization) || errors.Is(err, nats.ErrAuthExpired) ||
 		errors.Is(err, nats.ErrAuthRevoked)
 }
 
-// refusal is what one of servers says that does not know the user, else nil. Of several servers the library returns the
+// findAuthError is what one of servers says that does not know the user, else nil. Of several servers the library returns the
 // last one's error, in a random order: a wrong password would look like a server that is down.
-func refusal(servers []string, options []nats.Option) error {
+func findAuthError(servers []string, options []nats.Option) error {
 	if len(servers) == 1 {
 		return nil
 	}
@@ -147,7 +147,7 @@ func refusal(servers []string, options []nats.Option) error {
 		})
 	}
 	asked.Wait()
-	if i := slices.IndexFunc(said, keptOut); i >= 0 {
+	if i := slices.IndexFunc(said, isAuthError); i >= 0 {
 		return said[i]
 	}
 	return nil
@@ -168,45 +168,45 @@ func withoutURL(err error) error {
 func Pings(every time.Duration, silent int) nats.Option {
 	return func(o *nats.Options) error {
 		o.PingInterval, o.MaxPingsOut = every, math.MaxInt
-		o.CustomDialer = &dialer{options: o, silent: silent}
+		o.CustomDialer = &idleDialer{options: o, maxIdle: silent}
 		return nil
 	}
 }
 
-// dialer opens connections that notice when they are lost.
-type dialer struct {
+// idleDialer opens connections that notice when they are lost.
+type idleDialer struct {
 	options *nats.Options // as they are when all are set
-	silent  int           // looks at which nothing has moved
+	maxIdle int           // looks at which nothing has moved
 }
 
-var _ nats.CustomDialer = (*dialer)(nil)
+var _ nats.CustomDialer = (*idleDialer)(nil)
 
 // Dial implements [nats.CustomDialer].
-func (d *dialer) Dial(network, address string) (net.Conn, error) {
+func (d *idleDialer) Dial(network, address string) (net.Conn, error) {
 	conn, err := net.DialTimeout(network, address, d.options.Timeout)
 	if err != nil {
 		return nil, err
 	}
-	w := &watchedConn{Conn: conn}
-	w.look(d.options.PingInterval, d.silent, d.silent)
+	w := &idleConn{Conn: conn}
+	w.checkIdle(d.options.PingInterval, d.maxIdle, d.maxIdle)
 	return w, nil
 }
 
-// watchedConn knows whether anything moves on it.
-type watchedConn struct {
+// idleConn knows whether anything moves on it.
+type idleConn struct {
 	net.Conn
-	moved  atomic.Bool // since the last look
+	active atomic.Bool // since the last look
 	closed atomic.Bool
 }
 
-// look looks again and again until the connection is closed. When nothing has moved at so many looks in a row, whoever
+// checkIdle looks again and again until the connection is closed. When nothing has moved at so many looks in a row, whoever
 // reads hears of a timeout. Looks are counted, not time: on a machine that slept nothing can have moved.
-func (c *watchedConn) look(every time.Duration, silent, left int) {
+func (c *idleConn) checkIdle(every time.Duration, silent, left int) {
 	time.AfterFunc(every, func() {
 		switch {
 		case c.closed.Load():
 			return
-		case c.moved.Swap(false):
+		case c.active.Swap(false):
 			left = silent
 		case left > 0:
 			left--
@@ -214,35 +214,35 @@ func (c *watchedConn) look(every time.Duration, silent, left int) {
 		if left == 0 {
 			_ = c.SetReadDeadline(time.Unix(1, 0))
 		}
-		c.look(every, silent, left)
+		c.checkIdle(every, silent, left)
 	})
 }
 
-func (c *watchedConn) Read(b []byte) (int, error) {
+func (c *idleConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.moved.Store(true)
+		c.active.Store(true)
 	}
 	return n, err
 }
 
-// waited is how long a write takes at least that has waited for the server to take something.
-const waited = 10 * time.Millisecond
+// blockedWrite is how long a write takes at least that has waited for the server to take something.
+const blockedWrite = 10 * time.Millisecond
 
 // Write counts as a move where it had to wait for one: what fits into a buffer proves nothing.
-func (c *watchedConn) Write(b []byte) (written int, err error) {
+func (c *idleConn) Write(b []byte) (written int, err error) {
 	const atOnce = 64 << 10
 	for begun := time.Now(); written < len(b) && err == nil; begun = time.Now() {
 		var n int
 		n, err = c.Conn.Write(b[written:min(len(b), written+atOnce)])
-		if written += n; time.Since(begun) > waited {
-			c.moved.Store(true)
+		if written += n; time.Since(begun) > blockedWrite {
+			c.active.Store(true)
 		}
 	}
 	return written, err
 }
 
-func (c *watchedConn) Close() error {
+func (c *idleConn) Close() error {
 	c.closed.Store(true)
 	return c.Conn.Close()
 }

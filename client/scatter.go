@@ -29,11 +29,11 @@ type Scattered struct {
 	Faults     []error        // what went wrong, a line each
 }
 
-// scatterAtOnce is how many puts a scatter keeps in flight.
-const scatterAtOnce = 16
+// scatterConcurrency is how many puts a scatter keeps in flight.
+const scatterConcurrency = 16
 
-// trial is a random key, and what became of its put.
-type trial struct {
+// scatterPut is a random key, and what became of its put.
+type scatterPut struct {
 	key    []byte
 	stored []string // nodes, as the answer says
 	err    error
@@ -44,26 +44,26 @@ type trial struct {
 // [events.ErrUnreachable] when no node can be asked at all.
 func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered, error) {
 	s := Scattered{Keys: count, ByNode: map[string]int{}}
-	names, err := c.nodes(ctx, "")
+	names, err := c.nodeNames(ctx, "")
 	if err != nil {
 		return s, err
 	}
 	for _, name := range names {
 		s.ByNode[name] = 0
 	}
-	trials := make([]trial, 0, count)
+	trials := make([]scatterPut, 0, count)
 	var mu sync.Mutex // held while done runs
 	group, inner := errgroup.WithContext(ctx)
-	group.SetLimit(scatterAtOnce)
+	group.SetLimit(scatterConcurrency)
 	for i := range count {
 		if inner.Err() != nil {
 			break
 		}
 		key := []byte(rand.Text())
-		s.Tried, trials = append(s.Tried, key), append(trials, trial{key: key})
+		s.Tried, trials = append(s.Tried, key), append(trials, scatterPut{key: key})
 		t := &trials[i]
 		group.Go(func() error {
-			t.stored, t.err = c.putSurely(inner, key, fmt.Appendf(nil, "value %d", i))
+			t.stored, t.err = c.putWithRetry(inner, key, fmt.Appendf(nil, "value %d", i))
 			mu.Lock()
 			defer mu.Unlock()
 			done()
@@ -91,13 +91,13 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 // is known who takes over.
 const scatterTries = 3
 
-// putSurely puts again where nobody knows what became of it, and there is another
+// putWithRetry puts again where nobody knows what became of it, and there is another
 // coordinator. That is safe, for nobody else writes the key.
-func (c *Client) putSurely(ctx context.Context, key, value []byte) (stored []string, err error) {
+func (c *Client) putWithRetry(ctx context.Context, key, value []byte) (stored []string, err error) {
 	for range scatterTries {
 		result, failed := c.Put(ctx, key, value)
 		stored, err = result.Holders(), failed
-		if m, _ := c.known(); !errors.Is(err, events.ErrUnknown) || m == nil || m.Copies() < 2 {
+		if m, _ := c.cachedMap(); !errors.Is(err, events.ErrUnknown) || m == nil || m.Copies() < 2 {
 			break
 		}
 	}
@@ -109,7 +109,7 @@ func (c *Client) putSurely(ctx context.Context, key, value []byte) (stored []str
 func (c *Client) Clean(ctx context.Context, s Scattered, done func()) (gone int, err error) {
 	var mu sync.Mutex
 	var group errgroup.Group
-	group.SetLimit(scatterAtOnce)
+	group.SetLimit(scatterConcurrency)
 	for _, key := range s.Tried {
 		group.Go(func() error {
 			_, failed := c.Delete(ctx, key)
@@ -132,7 +132,7 @@ func (c *Client) Clean(ctx context.Context, s Scattered, done func()) (gone int,
 // found, and what went wrong with the others.
 func (c *Client) ReadBack(ctx context.Context, keys [][]byte, done func()) (found int, err error) {
 	for _, key := range keys {
-		if over := ended(ctx); over != nil {
+		if over := contextErr(ctx); over != nil {
 			return found, errors.Join(err, over)
 		}
 		if _, getErr := c.Get(ctx, key); getErr != nil {
@@ -153,24 +153,24 @@ func (c *Client) locate(ctx context.Context, m *placement.Map, keys [][]byte) ma
 	for i := range m.Len() {
 		list := slices.Repeat([]events.Status{events.StatusSilent}, len(keys))
 		said[m.NodeName(i)] = list
-		wait.Go(func() { c.count(ctx, m, i, keys, list) })
+		wait.Go(func() { c.locateOnNode(ctx, m, i, keys, list) })
 	}
 	wait.Wait()
 	return said
 }
 
-// count asks node i of m. What that owns and lacks it is asked for again, as long as a
+// locateOnNode asks node i of m. What that owns and lacks it is asked for again, as long as a
 // request may take: a put is acknowledged before its last copy has arrived.
-func (c *Client) count(ctx context.Context, m *placement.Map, i int, keys [][]byte, said []events.Status) {
+func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys [][]byte, said []events.Status) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	open := make([]int, len(keys))
 	for k := range open {
 		open[k] = k
 	}
-	for pause := askAgain; ; pause *= 2 {
+	for pause := firstRetryDelay; ; pause *= 2 {
 		for some := range slices.Chunk(open, events.MaxEntries) {
-			if !c.countSome(ctx, m.NodeName(i), keys, some, said) {
+			if !c.locateBatch(ctx, m.NodeName(i), keys, some, said) {
 				return
 			}
 		}
@@ -188,15 +188,15 @@ func (c *Client) count(ctx context.Context, m *placement.Map, i int, keys [][]by
 	}
 }
 
-// countSome asks a node for some of keys, and reports whether it has answered.
-func (c *Client) countSome(ctx context.Context, node string, keys [][]byte, some []int, said []events.Status) bool {
+// locateBatch asks a node for some of keys, and reports whether it has answered.
+func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, some []int, said []events.Status) bool {
 	reqs := make([]events.Request, len(some))
 	for i, k := range some {
 		reqs[i] = events.Request{Key: keys[k], Head: true}
 	}
 	var answers []events.Answer
-	err := c.askNode(ctx, node, events.OpGet, func(reply []byte) (ok bool) {
-		answers, ok = answersIn(reply, node, events.OpGet, len(reqs))
+	err := c.requestNode(ctx, node, events.OpGet, func(reply []byte) (ok bool) {
+		answers, ok = parseAnswers(reply, node, events.OpGet, len(reqs))
 		return ok
 	}, reqs...)
 	if err != nil || len(answers) != len(some) {
@@ -212,7 +212,7 @@ func (c *Client) countSome(ctx context.Context, node string, keys [][]byte, some
 
 // check holds what the nodes say of a key to the rules. Of a node that is silent the
 // answer to the put may say that it has stored it.
-func (s *Scattered) check(m *placement.Map, t *trial, said func(node string) events.Status) {
+func (s *Scattered) check(m *placement.Map, t *scatterPut, said func(node string) events.Status) {
 	owners := m.Names(m.Owners(t.key, nil))
 	var others []string
 	held, silent := 0, 0

@@ -20,13 +20,13 @@ import (
 // tcpTransport asks over one connection to one node, the entry node: it answers for itself, and hands on, one
 // hop, what is for the others.
 type tcpTransport struct {
-	addr    string
-	cluster string // that the entry node must be of; empty: any
-	timeout time.Duration
-	dialer  nodeDialer
-	ctx     context.Context // ends with Close
-	cancel  context.CancelFunc
-	wait    sync.WaitGroup // for the connections
+	addr       string
+	cluster    string // that the entry node must be of; empty: any
+	timeout    time.Duration
+	dialer     nodeDialer
+	ctx        context.Context // ends with Close
+	cancel     context.CancelFunc
+	background sync.WaitGroup // for the connections
 
 	mu   sync.Mutex // guards what follows
 	conn *entryConn // nil: there is none
@@ -37,15 +37,15 @@ var _ Transport = (*tcpTransport)(nil)
 // entryConn is a connection to the entry node. What follows met may be read when that is closed.
 type entryConn struct {
 	*mux.Conn
-	met      chan struct{} // closed when the node has said who it is, or cannot be reached
+	ready    chan struct{} // closed when the node has said who it is, or cannot be reached
 	err      error         // why it cannot
 	names    []string      // of the map's nodes
 	outcomes bool          // it brings requests to their ends
 }
 
 var (
-	errClosed = errors.New("the client is closed")
-	errCut    = errors.New("the connection was cut")
+	errClosed       = errors.New("the client is closed")
+	errDisconnected = errors.New("the connection was cut")
 )
 
 // ConnectTCP reaches the cluster through the one node that listens on addr,
@@ -53,7 +53,7 @@ var (
 // options, Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route count. As long as that node is up the
 // client gives the same results as one on the bus.
 func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
-	if err := ended(ctx); err != nil {
+	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
 	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout,
@@ -65,9 +65,9 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
-	if _, err := t.meet(ctx); err != nil {
+	if _, err := t.awaitConnection(ctx); err != nil {
 		_ = t.Close()
-		return nil, orEnded(caller, err)
+		return nil, withContextErr(caller, err)
 	}
 	return New(t, o), nil
 }
@@ -75,7 +75,7 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 // Ask sends message to one node, or one copy of it to each, through the entry
 // node. Nothing that writes is sent twice.
 func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
-	conn, err := t.meet(ctx)
+	conn, err := t.awaitConnection(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -86,11 +86,11 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 	text := m.Text()
 	if ctx.Err() != nil { // nobody waits for it any more
 		m.unsent(0)
-		return 0, errOver
+		return 0, errNotSentInTime
 	}
-	replies := make(chan result, len(names))
+	replies := make(chan nodeReply, len(names))
 	for _, name := range names {
-		t.send(conn, mux.Request{Op: m.Op, Message: text, Node: name, Until: time.Now().Add(t.timeout + grace)}, replies)
+		t.send(conn, mux.Request{Op: m.Op, Message: text, Node: name, Until: time.Now().Add(t.timeout + replyGrace)}, replies)
 	}
 	unsent := 0
 	for range names {
@@ -115,47 +115,47 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 	return 1, nil
 }
 
-// grace is how much longer than its requests a connection waits for replies: whoever asked has given up by then, and a
+// replyGrace is how much longer than its requests a connection waits for replies: whoever asked has given up by then, and a
 // reply that was on its way does no harm.
-const grace = 500 * time.Millisecond
+const replyGrace = 500 * time.Millisecond
 
 // send asks a node. What only reads is sent once more where the connection ends before the reply has come: the entry
 // node was started anew, and that was not seen yet.
-func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- result) {
-	ask := func(conn *entryConn, take func(result)) {
-		_, err := conn.Send(r, receiver(func(text []byte, err error) { take(resultOfReply(r.Node, text, err)) }))
+func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- nodeReply) {
+	ask := func(conn *entryConn, take func(nodeReply)) {
+		_, err := conn.Send(r, receiverFunc(func(text []byte, err error) { take(parseNodeReply(r.Node, text, err)) }))
 		if err != nil {
-			take(result{node: r.Node, err: err})
+			take(nodeReply{node: r.Node, err: err})
 		}
 	}
-	ask(conn, func(first result) {
+	ask(conn, func(first nodeReply) {
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
-			ask(t.connection(), func(second result) { replies <- second })
+			ask(t.connection(), func(second nodeReply) { replies <- second })
 			return
 		}
 		replies <- first
 	})
 }
 
-// receiver takes a reply.
-type receiver func(text []byte, err error)
+// receiverFunc takes a reply.
+type receiverFunc func(text []byte, err error)
 
 // Receive implements [mux.Receiver].
-func (r receiver) Receive(text []byte, err error) { r(text, err) }
+func (r receiverFunc) Receive(text []byte, err error) { r(text, err) }
 
-// result is what a node has replied, or why it has not.
-type result struct {
+// nodeReply is what a node has replied, or why it has not.
+type nodeReply struct {
 	node string
 	text []byte
 	err  error
 }
 
-// resultOfReply tells a node's reply from what the entry node says in its place.
-func resultOfReply(node string, text []byte, err error) result {
-	r := result{node: node, text: bytes.Clone(text), err: err}
+// parseNodeReply tells a node's reply from what the entry node says in its place.
+func parseNodeReply(node string, text []byte, err error) nodeReply {
+	r := nodeReply{node: node, text: bytes.Clone(text), err: err}
 	if refused := (*mux.Refusal)(nil); errors.As(err, &refused) { // by a node of an earlier version
-		r.err = refusalIn(refused.Text)
+		r.err = parseRefusal(refused.Text)
 		return r
 	}
 	var a events.Answer
@@ -165,8 +165,8 @@ func resultOfReply(node string, text []byte, err error) result {
 	return r
 }
 
-// refusalIn is what an entry node of an earlier version says in place of a reply.
-func refusalIn(text string) error {
+// parseRefusal is what an entry node of an earlier version says in place of a reply.
+func parseRefusal(text string) error {
 	word, why, _ := strings.Cut(text, " ")
 	switch word {
 	case events.ErrRefused.RESPWord():
@@ -180,7 +180,7 @@ func refusalIn(text string) error {
 }
 
 // report says whether the node was reached, as far as the entry node has found that out.
-func (r result) report(m Message) {
+func (r nodeReply) report(m Message) {
 	switch {
 	case m.Reached == nil:
 	case r.err == nil:
@@ -190,7 +190,7 @@ func (r result) report(m Message) {
 	}
 }
 
-func (r result) isUnsent() bool {
+func (r nodeReply) isUnsent() bool {
 	failed := (*mux.Error)(nil)
 	return errors.As(r.err, &failed) && !failed.Sent
 }
@@ -202,15 +202,15 @@ func (t *tcpTransport) connection() *entryConn {
 	if t.conn != nil {
 		return t.conn
 	}
-	conn := &entryConn{Conn: mux.New(), met: make(chan struct{})}
+	conn := &entryConn{Conn: mux.New(), ready: make(chan struct{})}
 	if t.ctx.Err() != nil {
 		conn.err = errClosed
-		close(conn.met)
+		close(conn.ready)
 		conn.Fail(errClosed)
 		return conn
 	}
 	t.conn = conn
-	t.wait.Go(func() { t.run(conn) })
+	t.background.Go(func() { t.run(conn) })
 	return conn
 }
 
@@ -218,22 +218,22 @@ func (t *tcpTransport) connection() *entryConn {
 func (t *tcpTransport) run(conn *entryConn) {
 	defer context.AfterFunc(t.ctx, func() { conn.Fail(errClosed) })()
 	wire, ordered, err := t.dial(conn)
-	if errors.Is(err, errCut) { // the node was started anew
+	if errors.Is(err, errDisconnected) { // the node was started anew
 		wire, ordered, err = t.dial(conn)
 	}
 	if err != nil {
-		t.lost(conn)
+		t.forget(conn)
 		conn.err = err
-		close(conn.met)
+		close(conn.ready)
 		conn.Fail(err)
 		return
 	}
-	close(conn.met)
+	close(conn.ready)
 	_ = conn.Run(wire, ordered)
-	t.lost(conn)
+	t.forget(conn)
 }
 
-func (t *tcpTransport) lost(conn *entryConn) {
+func (t *tcpTransport) forget(conn *entryConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == conn {
@@ -247,7 +247,7 @@ func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err erro
 	defer cancel()
 	var info events.Info
 	wire, ordered, err := t.dialer.dial(ctx, t.addr, func(wire net.Conn) (_ mux.Hello, err error) {
-		info, err = t.ask(wire)
+		info, err = t.fetchInfo(wire)
 		return mux.Hello{Cluster: info.Cluster.Name, To: info.Node, Map: info.Map, Numbered: true}, err
 	})
 	if err != nil {
@@ -260,16 +260,16 @@ func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err erro
 	return wire, ordered, nil
 }
 
-// ask is what the entry node says of itself.
-func (t *tcpTransport) ask(wire net.Conn) (info events.Info, err error) {
+// fetchInfo is what the entry node says of itself.
+func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	reply, err := resp.Once(wire, []byte("DHT"), []byte(events.OpInfo))
 	switch {
 	case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
-		return info, fmt.Errorf("%w: %w", errCut, err)
+		return info, fmt.Errorf("%w: %w", errDisconnected, err)
 	case err != nil:
 		return info, err
 	case reply.Kind == '-':
-		return info, refusalIn(string(reply.Text))
+		return info, parseRefusal(string(reply.Text))
 	case reply.Kind != '$':
 		return info, fmt.Errorf("it answers %q", reply.Text)
 	}
@@ -291,11 +291,11 @@ func (t *tcpTransport) unreachable(err error) error {
 	return fmt.Errorf("%w from a node at %s: %w", events.ErrUnreachable, t.addr, err)
 }
 
-// meet is the connection to the entry node, when that has said who it is.
-func (t *tcpTransport) meet(ctx context.Context) (*entryConn, error) {
+// awaitConnection is the connection to the entry node, when that has said who it is.
+func (t *tcpTransport) awaitConnection(ctx context.Context) (*entryConn, error) {
 	conn := t.connection()
 	select {
-	case <-conn.met:
+	case <-conn.ready:
 		return conn, conn.err
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, mux.ErrOverdue)
@@ -311,7 +311,7 @@ func (t *tcpTransport) Close() error {
 	t.mu.Lock()
 	t.cancel()
 	t.mu.Unlock()
-	t.wait.Wait()
+	t.background.Wait()
 	return nil
 }
 
@@ -320,16 +320,16 @@ type nodeDialer struct {
 	tls      *tls.Config // nil: in plain
 	user     string      // empty: nobody asks who it is
 	password string
-	// far says that the NATS server is on another machine. An address of this machine is then not that of the node
+	// remoteServer says that the NATS server is on another machine. An address of this machine is then not that of the node
 	// which tells it: whoever listens there must not get the password.
-	far bool
+	remoteServer bool
 }
 
 var errNoAddress = errors.New("the node tells no address that this machine can reach")
 
 // dialNode connects to the node that listens on addr, and says hello.
 func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello) (net.Conn, error) {
-	if host, _, err := net.SplitHostPort(addr); err != nil || d.far && isLoopback(host) {
+	if host, _, err := net.SplitHostPort(addr); err != nil || d.remoteServer && isLoopback(host) {
 		return nil, errNoAddress
 	}
 	conn, ordered, err := d.dial(ctx, addr, func(net.Conn) (mux.Hello, error) { return hello, nil })
@@ -356,7 +356,7 @@ func (d *nodeDialer) dial(ctx context.Context, addr string, newHello func(net.Co
 	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
 	conn = plain
 	if d.tls != nil {
-		encrypted := tls.Client(plain, named(d.tls, addr))
+		encrypted := tls.Client(plain, withServerName(d.tls, addr))
 		conn, err = encrypted, encrypted.HandshakeContext(ctx)
 	}
 	if err == nil && d.user != "" {
@@ -379,8 +379,8 @@ func (d *nodeDialer) dial(ctx context.Context, addr string, newHello func(net.Co
 	return conn, !answer.Numbered, nil
 }
 
-// named is config, for the host of addr unless it names whose certificate is wanted.
-func named(config *tls.Config, addr string) *tls.Config {
+// withServerName is config, for the host of addr unless it names whose certificate is wanted.
+func withServerName(config *tls.Config, addr string) *tls.Config {
 	if config.ServerName == "" {
 		config = config.Clone()
 		config.ServerName, _, _ = net.SplitHostPort(addr)

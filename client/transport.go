@@ -52,8 +52,8 @@ func (m *Message) unsent(sent int) {
 	}
 }
 
-// message is one that may be sent again as it is: twice is as good as once.
-func message(op events.Op, text []byte) Message {
+// idempotentMessage is one that may be sent again as it is: twice is as good as once.
+func idempotentMessage(op events.Op, text []byte) Message {
 	same := func() []byte { return text }
 	return Message{Op: op, Text: same, Again: same}
 }

@@ -47,9 +47,9 @@ func (e *LostError) Error() string {
 	return fmt.Sprintf("%d events lost: %s", e.Events, e.Why)
 }
 
-// watchQueue is how many events may wait for whoever watches, before the newest
+// maxWatchQueue is how many events may wait for whoever watches, before the newest
 // are lost.
-const watchQueue = 16_384
+const maxWatchQueue = 16_384
 
 // WatchOptions say what [Client.WatchWith] yields.
 type WatchOptions struct {
@@ -80,35 +80,35 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 			return nil, fmt.Errorf("watch %q: %w", prefix, err)
 		}
 	}
-	if err := ended(ctx); err != nil {
+	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("watch %q: %w", prefix, err)
 	}
-	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(), values: min(o.Values, events.MaxValue)}
-	w.messages = make(chan *nats.Msg, w.queue())
+	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(), maxValue: min(o.Values, events.MaxValue)}
+	w.messages = make(chan *nats.Msg, w.queueSize())
 	// All events, for any may say that others were lost.
 	var err error
-	if w.sub, err = bus.conn.ChanSubscribe(bus.names().Events(), w.messages); err == nil {
+	if w.sub, err = bus.conn.ChanSubscribe(bus.activeSubjects().Events(), w.messages); err == nil {
 		w.status = bus.conn.StatusChanged(nats.CONNECTED, nats.CLOSED)
 		within, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		if err = Subscribed(within, bus.conn, bus.names().Events()); err == nil && w.values > 0 {
-			err = w.follow(ctx, within)
+		if err = Subscribed(within, bus.conn, bus.activeSubjects().Events()); err == nil && w.maxValue > 0 {
+			err = w.subscribeValues(ctx, within)
 		}
 		if err != nil || ctx.Err() != nil {
-			w.end()
+			w.close()
 		}
 	}
 	switch {
 	case ctx.Err() != nil: // says nothing about the bus
-		return nil, fmt.Errorf("watch %q: %w", prefix, ended(ctx))
+		return nil, fmt.Errorf("watch %q: %w", prefix, contextErr(ctx))
 	case errors.Is(err, events.ErrRefused):
 		return nil, fmt.Errorf("watch %q: %w", prefix, err)
 	case err != nil:
 		return nil, fmt.Errorf("%w: watch %q: %v", events.ErrUnreachable, prefix, err)
 	}
-	stop := context.AfterFunc(ctx, w.end)
+	stop := context.AfterFunc(ctx, w.close)
 	return func(yield func(Change, error) bool) {
-		defer w.end()
+		defer w.close()
 		defer stop()
 		w.run(ctx, yield)
 	}, nil
@@ -125,21 +125,21 @@ type watch struct {
 	dropped  int // messages, as last seen
 	once     *Once
 
-	values int                // bytes that a value may have; 0: none is wanted
-	inbox  string             // where changes come with their values
-	valued *nats.Subscription // to that; nil without values
-	leave  context.CancelFunc // asks the nodes for them no longer; nil without
+	maxValue     int                // bytes that a value may have; 0: none is wanted
+	inbox        string             // where changes come with their values
+	valueSub     *nats.Subscription // to that; nil without values
+	stopRenewing context.CancelFunc // asks the nodes for them no longer; nil without
 }
 
-// end is idempotent. Unsubscribing fails on a connection that is closed, and has
+// close is idempotent. Unsubscribing fails on a connection that is closed, and has
 // ended there too.
-func (w *watch) end() {
+func (w *watch) close() {
 	_ = w.sub.Unsubscribe()
-	if w.valued != nil {
-		_ = w.valued.Unsubscribe()
+	if w.valueSub != nil {
+		_ = w.valueSub.Unsubscribe()
 	}
-	if w.leave != nil {
-		w.leave()
+	if w.stopRenewing != nil {
+		w.stopRenewing()
 	}
 	w.bus.conn.RemoveStatusListener(w.status)
 }
@@ -180,7 +180,7 @@ func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, err
 			return false
 		}
 	}
-	e, ok := w.eventIn(m)
+	e, ok := w.parseEvent(m)
 	if !ok {
 		return true // somebody else's
 	}
@@ -198,30 +198,30 @@ func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, err
 }
 
 const (
-	// waitingValues is how many bytes of values may wait for whoever watches.
-	waitingValues = 64 << 20
-	leastQueue    = 64
-	// valuesAgain is how often nodes are asked for values.
-	valuesAgain = events.WatchFor * 2 / 5
+	// maxQueuedValueBytes is how many bytes of values may wait for whoever watches.
+	maxQueuedValueBytes = 64 << 20
+	minWatchQueue       = 64
+	// renewInterval is how often nodes are asked for values.
+	renewInterval = events.WatchFor * 2 / 5
 )
 
-// queue is how many messages may wait: with values each change comes twice.
-func (w *watch) queue() int {
-	if w.values <= 0 {
-		return watchQueue
+// queueSize is how many messages may wait: with values each change comes twice.
+func (w *watch) queueSize() int {
+	if w.maxValue <= 0 {
+		return maxWatchQueue
 	}
-	return max(leastQueue, min(watchQueue, 2*waitingValues/(w.values+answerHead)))
+	return max(minWatchQueue, min(maxWatchQueue, 2*maxQueuedValueBytes/(w.maxValue+maxAnswerHeader)))
 }
 
-// follow asks the nodes for values, and comes back when all that are up will send them. They go on as long as caller
+// subscribeValues asks the nodes for values, and comes back when all that are up will send them. They go on as long as caller
 // lasts, whether the changes are being read or not.
-func (w *watch) follow(caller, ctx context.Context) (err error) {
+func (w *watch) subscribeValues(caller, ctx context.Context) (err error) {
 	w.inbox = events.NewInbox(w.bus.conn.Opts.InboxPrefix)
-	if w.valued, err = w.bus.conn.ChanSubscribe(w.inbox+events.ValuesToken, w.messages); err != nil {
+	if w.valueSub, err = w.bus.conn.ChanSubscribe(w.inbox+events.ValuesToken, w.messages); err != nil {
 		return err
 	}
-	answers := make(chan *nats.Msg, watchQueue)
-	sub, err := w.bus.conn.ChanSubscribe(w.inbox+askedToken, answers)
+	answers := make(chan *nats.Msg, maxWatchQueue)
+	sub, err := w.bus.conn.ChanSubscribe(w.inbox+ackToken, answers)
 	if err != nil {
 		return err
 	}
@@ -232,21 +232,21 @@ func (w *watch) follow(caller, ctx context.Context) (err error) {
 	}
 	missing := map[string]bool{}
 	for _, name := range m.Names(nil) {
-		missing[name] = w.client.up(name)
+		missing[name] = w.client.isUp(name)
 	}
-	w.askForValues()
-	caller, w.leave = context.WithCancel(caller)
-	w.client.spawn(func() { w.askAgain(caller) })
-	return w.await(ctx, answers, missing)
+	w.requestValues()
+	caller, w.stopRenewing = context.WithCancel(caller)
+	w.client.spawn(func() { w.renew(caller) })
+	return w.awaitAcks(ctx, answers, missing)
 }
 
-func (w *watch) askAgain(ctx context.Context) {
-	again := time.NewTicker(valuesAgain)
+func (w *watch) renew(ctx context.Context) {
+	again := time.NewTicker(renewInterval)
 	defer again.Stop()
 	for {
 		select {
 		case <-again.C:
-			w.askForValues()
+			w.requestValues()
 		case <-ctx.Done():
 			return
 		case <-w.client.ctx.Done():
@@ -255,12 +255,12 @@ func (w *watch) askAgain(ctx context.Context) {
 	}
 }
 
-// askedToken is the last token of the subject where nodes say that they were asked.
-const askedToken = ".asked"
+// ackToken is the last token of the subject where nodes say that they were asked.
+const ackToken = ".asked"
 
-// await waits until no node is missing, but not for long: who does not answer may be down.
-func (w *watch) await(ctx context.Context, answers <-chan *nats.Msg, missing map[string]bool) error {
-	enough := time.NewTimer(w.client.timeout / graceShare)
+// awaitAcks waits until no node is missing, but not for long: who does not answer may be down.
+func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing map[string]bool) error {
+	enough := time.NewTimer(w.client.timeout / graceDivisor)
 	defer enough.Stop()
 	for {
 		waits := false
@@ -281,31 +281,31 @@ func (w *watch) await(ctx context.Context, answers <-chan *nats.Msg, missing map
 				return quorum.Refusal(last)
 			}
 		case <-enough.C:
-			return w.permitted()
+			return w.checkPermission()
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// permitted is [events.ErrRefused] where the user may not read values: nobody was asked then.
-func (w *watch) permitted() error {
-	v, err := refused(w.bus.conn.LastError())
+// checkPermission is [events.ErrRefused] where the user may not read values: nobody was asked then.
+func (w *watch) checkPermission() error {
+	v, err := permissionError(w.bus.conn.LastError())
 	if errors.Is(err, events.ErrRefused) && strings.HasSuffix(v.Subject, "."+string(events.OpKeys)) {
 		return err
 	}
 	return nil
 }
 
-func (w *watch) askForValues() {
-	r := events.Request{Prefix: w.prefix, Limit: 1, Values: int32(w.values)}
-	_ = w.bus.conn.PublishRequest(w.bus.names().Broadcast(events.OpKeys), w.inbox+askedToken,
+func (w *watch) requestValues() {
+	r := events.Request{Prefix: w.prefix, Limit: 1, Values: int32(w.maxValue)}
+	_ = w.bus.conn.PublishRequest(w.bus.activeSubjects().Broadcast(events.OpKeys), w.inbox+ackToken,
 		events.AppendRequests(nil, r))
 }
 
 // allDropped is how many messages found no room.
 func (w *watch) allDropped() (n int) {
-	for _, sub := range []*nats.Subscription{w.sub, w.valued} {
+	for _, sub := range []*nats.Subscription{w.sub, w.valueSub} {
 		if sub != nil {
 			dropped, _ := sub.Dropped() // fails where the subscription has ended
 			n += dropped
@@ -314,23 +314,23 @@ func (w *watch) allDropped() (n int) {
 	return n
 }
 
-// eventIn is the event of a node that m is.
-func (w *watch) eventIn(m *nats.Msg) (e events.Event, ok bool) {
+// parseEvent is the event of a node that m is.
+func (w *watch) parseEvent(m *nats.Msg) (e events.Event, ok bool) {
 	var err error
-	if w.valued != nil && m.Subject == w.valued.Subject {
+	if w.valueSub != nil && m.Subject == w.valueSub.Subject {
 		e, err = events.DecodeChange(m.Data)
 		e.Lost = 0 // which the event without the value says
 		return e, err == nil
 	}
 	e, err = events.DecodeEvent(m.Data)
-	return e, err == nil && m.Subject == w.bus.names().Event(e.Node, e.Type)
+	return e, err == nil && m.Subject == w.bus.activeSubjects().Event(e.Node, e.Type)
 }
 
 // valueOf is the value of a change. A node of an earlier version does not send it: then it is what stands, if nothing
 // newer does.
 func (w *watch) valueOf(ctx context.Context, e *events.Event) []byte {
 	switch {
-	case w.values <= 0 || e.Type != events.EventPut || e.Bytes > int64(w.values):
+	case w.maxValue <= 0 || e.Type != events.EventPut || e.Bytes > int64(w.maxValue):
 		return nil
 	case e.Value != nil:
 		return e.Value
@@ -348,45 +348,45 @@ func (w *watch) valueOf(ctx context.Context, e *events.Event) []byte {
 // several copies, each of its owners publishes one. It is not safe for concurrent use.
 type Once struct {
 	seed maphash.Seed
-	seen map[change]struct{}
-	last []change // of seen, the oldest at next
+	seen map[changeID]struct{}
+	ring []changeID // of seen, the oldest at next
 	next int
 }
 
-// change is a record that was written, or that has expired.
-type change struct {
+// changeID is a record that was written, or that has expired.
+type changeID struct {
 	key     uint64
 	version events.Version
 	expired bool
 }
 
 const (
-	// remembered is how many changes are: an owner may store one a while after the others.
-	remembered = 16_384
-	// longAgo is from when on a record that is stored was written before: by then no put or
+	// maxRemembered is how many changes are: an owner may store one a while after the others.
+	maxRemembered = 16_384
+	// maxWriteAge is from when on a record that is stored was written before: by then no put or
 	// delete is under way any more.
-	longAgo = 2 * events.MaxAge
+	maxWriteAge = 2 * events.MaxAge
 )
 
 // NewOnce returns one that has seen nothing.
 func NewOnce() *Once {
-	return &Once{seed: maphash.MakeSeed(), seen: map[change]struct{}{}}
+	return &Once{seed: maphash.MakeSeed(), seen: map[changeID]struct{}{}}
 }
 
 // IsNew reports whether e, of type put, delete or expire, is the first word of a change.
 // That a node was brought a copy of an old record is none.
 func (o *Once) IsNew(e *events.Event) bool {
-	c := change{maphash.Bytes(o.seed, e.Key), e.Version, e.Type == events.EventExpire}
-	if _, known := o.seen[c]; known || !c.expired && e.ID.Time().Sub(e.Version.Time()) > longAgo {
+	c := changeID{maphash.Bytes(o.seed, e.Key), e.Version, e.Type == events.EventExpire}
+	if _, known := o.seen[c]; known || !c.expired && e.ID.Time().Sub(e.Version.Time()) > maxWriteAge {
 		return false
 	}
 	o.seen[c] = struct{}{}
-	if len(o.last) < remembered {
-		o.last = append(o.last, c)
+	if len(o.ring) < maxRemembered {
+		o.ring = append(o.ring, c)
 		return true
 	}
-	delete(o.seen, o.last[o.next])
-	o.last[o.next] = c
-	o.next = (o.next + 1) % remembered
+	delete(o.seen, o.ring[o.next])
+	o.ring[o.next] = c
+	o.next = (o.next + 1) % maxRemembered
 	return true
 }

@@ -14,22 +14,22 @@ import (
 	"dht/events/textfile"
 )
 
-// open returns the source for the text in r. The format is detected from the content, so that pipes work like files.
+// detect returns the source for the text in r. The format is detected from the content, so that pipes work like files.
 // With an error it returns the line that caused it.
-func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
-	switch firstLetter(r) {
+func detect(r *bufio.Reader, o *Options) (_ source, line int, err error) {
+	switch firstNonSpace(r) {
 	case '{', '[', 0:
-		return &objects{in: r, line: 1, parse: o.parser(), streamEtcd: o.Key == ""}, 0, nil
+		return &jsonStream{in: r, line: 1, parse: o.parser(), streamEtcd: o.Key == ""}, 0, nil
 	}
 	t := &table{in: r, options: o}
 	head, err := t.findColumns()
 	if err != nil || t.rows != nil {
-		return t, t.place(), err
+		return t, t.lineNumber(), err
 	}
 	syntax := syntaxOf(head)
 	if syntax == otherSyntax {
-		err := t.noColumns(head)
-		return nil, t.place(), err
+		err := t.noColumnsError(head)
+		return nil, t.lineNumber(), err
 	}
 	text, err := io.ReadAll(io.LimitReader(io.MultiReader(strings.NewReader(strings.Join(head, "")), r), maxObject+1))
 	switch {
@@ -49,7 +49,7 @@ func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 	if !parsesAsYAML(text) { // a header such as "name: first,key,value" only looks like YAML
 		t = &table{in: bufio.NewReaderSize(bytes.NewReader(text), readAhead), options: o, notYAML: true}
 		if _, err := t.findColumns(); err == nil && t.rows != nil {
-			return t, t.place(), nil
+			return t, t.lineNumber(), nil
 		}
 	}
 	return newYAMLFile(text, o.parser()), 0, nil
@@ -91,15 +91,15 @@ func isComment(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// format is a file that people take for one of items, and what to do with it.
-type format struct {
-	begins string // a pattern; compiled when a file is read, because at the start every command would wait for it
-	advice string
+// unsupportedFormat is a file that people take for one of items, and what to do with it.
+type unsupportedFormat struct {
+	pattern string // a pattern; compiled when a file is read, because at the start every command would wait for it
+	advice  string
 }
 
-// formats are known by how they begin. To a pattern, each byte that is not UTF-8 is U+FFFD.
+// unsupportedFormats are known by how they begin. To a pattern, each byte that is not UTF-8 is U+FFFD.
 // A command in the advice must work on the file: TestLoad_Suggestions runs each one.
-var formats = [...]format{
+var unsupportedFormats = [...]unsupportedFormat{
 	{`^\(\x{fffd}/\x{fffd}`, "this is compressed by zstd: zstd -dc FILE | dht load -"},
 	{`^\x{fffd}7zXZ`, "this is compressed by xz: xz -dc FILE | dht load -"},
 	{`^BZh`, "this is compressed by bzip2: bzip2 -dc FILE | dht load -"},
@@ -114,29 +114,29 @@ var formats = [...]format{
 	{`^<`, "this is XML or HTML, and JSON or a table (CSV) is wanted"},
 }
 
-func adviceOn(text []byte) error {
-	for _, f := range formats {
-		if regexp.MustCompile(f.begins).Match(text) {
+func formatAdvice(text []byte) error {
+	for _, f := range unsupportedFormats {
+		if regexp.MustCompile(f.pattern).Match(text) {
 			return errors.New(f.advice)
 		}
 	}
 	return nil
 }
 
-// notItems says what to do with a text that is something else than items.
-func notItems(text []byte) error {
-	if err := adviceOn(text); err != nil {
+// unknownFormatError says what to do with a text that is something else than items.
+func unknownFormatError(text []byte) error {
+	if err := formatAdvice(text); err != nil {
 		return err
 	}
 	first, _ := utf8.DecodeRune(text)
 	if meant := textfile.Meant(first); meant != "" {
 		return errors.New(meant)
 	}
-	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value", shown(text))
+	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value", quoteFirstRune(text))
 }
 
-// shown is the first letter of a text.
-func shown(text []byte) string {
+// quoteFirstRune is the first letter of a text.
+func quoteFirstRune(text []byte) string {
 	_, n := utf8.DecodeRune(text)
 	return strconv.Quote(string(text[:n]))
 }

@@ -16,15 +16,15 @@ import (
 // itemParser makes items of JSON objects. It remembers what tells records from dictionaries, and one database of Redis
 // from another.
 type itemParser struct {
-	options *Options
-	before  []field // the last dictionary
-	redisDB string
+	options  *Options
+	previous []field // the last dictionary
+	redisDB  string
 }
 
 func (p *itemParser) items(raw []byte) ([]Item, error) {
-	fields, err := fieldsOf(raw)
+	fields, err := parseFields(raw)
 	if err == nil {
-		err = checkText(raw)
+		err = checkSurrogates(raw)
 	}
 	if err != nil {
 		return nil, err
@@ -41,8 +41,8 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 	case names["header"] && (names["kvs"] || isEmptyEtcdExport(fields)):
 		return newEtcdExport(bytes.NewReader(raw)).batch()
 	case (names["key"] || names["key64"]) && (!p.options.Flatten || names["value"] || names["value64"]):
-		item, err := entryOf(fields)
-		if _, keyErr := keyIn(fields, "key"); errors.As(err, new(errNoEntry)) && keyErr == nil {
+		item, err := parseEntry(fields)
+		if _, keyErr := keyField(fields, "key"); errors.As(err, new(unknownFieldError)) && keyErr == nil {
 			err = fmt.Errorf("%w; --key key stores whole objects", err)
 		}
 		if err != nil && !names["value"] && !names["value64"] {
@@ -62,9 +62,9 @@ func suggestFlatten(err error, fields []field) error {
 	return fmt.Errorf("%w; --flatten stores each nested value under its path", err)
 }
 
-// errNested reports an object that only [Options.Flatten] can store. If the next object shows that both are
+// nestedError reports an object that only [Options.Flatten] can store. If the next object shows that both are
 // records, that error is the more useful one.
-type errNested struct{ error }
+type nestedError struct{ error }
 
 // dictionary makes an item of each field.
 func (p *itemParser) dictionary(fields []field) ([]Item, error) {
@@ -75,8 +75,8 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 			return nil, suggestFlatten(err, fields)
 		}
 	}
-	err := areRecords(p.before, fields)
-	if p.before = fields; err != nil {
+	err := checkNotRecords(p.previous, fields)
+	if p.previous = fields; err != nil {
 		return nil, err
 	}
 	flat, err := flatten("", fields)
@@ -89,15 +89,15 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 		if at := slices.IndexFunc(flat.items, isBelow); at >= 0 {
 			effect = fmt.Sprintf("stores its values under keys such as %q", flat.items[at].Key)
 		}
-		return nil, errNested{fmt.Errorf("the value of %q is %s, not a text; --flatten %s", f.name, f.kind(), effect)}
+		return nil, nestedError{fmt.Errorf("the value of %q is %s, not a text; --flatten %s", f.name, f.kind(), effect)}
 	}
 	flat.report(p.options)
 	return flat.items, nil
 }
 
-// areRecords refuses a dictionary that has a name of the one before: they are rows, and each would replace the last
+// checkNotRecords refuses a dictionary that has a name of the one before: they are rows, and each would replace the last
 // one. It proposes a field that tells them apart, if there is one.
-func areRecords(before, fields []field) error {
+func checkNotRecords(before, fields []field) error {
 	earlier := make(map[string]field, len(before))
 	for _, f := range before {
 		earlier[f.name] = f
@@ -120,12 +120,12 @@ func areRecords(before, fields []field) error {
 	if apart != "" {
 		err = fmt.Errorf("%w: %s stores each whole, under its %s", err, keyFlag(apart), apart)
 	}
-	return errRecords{err}
+	return recordsError{err}
 }
 
 // canBeKey reports whether [Options.Key] may name the field.
 func (f field) canBeKey() bool {
-	_, err := keyIn([]field{f}, f.name)
+	_, err := keyField([]field{f}, f.name)
 	return err == nil
 }
 
@@ -216,7 +216,7 @@ func (f field) scalar() ([]byte, error) {
 // children returns the fields of an object, or the elements of an array named by their indexes.
 func (f field) children() (fields []field, err error) {
 	if f.is('{') {
-		return fieldsOf(f.value)
+		return parseFields(f.value)
 	}
 	var elements []json.RawMessage
 	err = json.Unmarshal(f.value, &elements)

@@ -15,9 +15,9 @@ type envFile struct {
 	line    int
 }
 
-func (e *envFile) place() int { return max(e.line, 1) }
+func (e *envFile) lineNumber() int { return max(e.line, 1) }
 
-func (e *envFile) waits() bool { return false }
+func (e *envFile) hasBuffered() bool { return false }
 
 func (e *envFile) next() (items []Item, err error) {
 	if e.text == "" {

@@ -172,7 +172,7 @@ func (e *etcdExport) advance() error {
 	default:
 		err = e.in.Decode(new(json.RawMessage))
 	}
-	return notEtcd(err)
+	return etcdError(err)
 }
 
 func (e *etcdExport) entry() (Item, error) {
@@ -181,7 +181,7 @@ func (e *etcdExport) entry() (Item, error) {
 		Lease      json.RawMessage // a string with etcdctl --hex
 	}
 	if err := e.in.Decode(&kv); err != nil {
-		return Item{}, notEtcd(err)
+		return Item{}, etcdError(err)
 	}
 	if len(kv.Lease) > 0 && string(kv.Lease) != "0" {
 		return Item{}, fmt.Errorf(`%q ends with a lease, and the file does not say when: remove the "lease" fields to `+
@@ -192,7 +192,7 @@ func (e *etcdExport) entry() (Item, error) {
 	return item, checkItem(item)
 }
 
-func notEtcd(err error) error {
+func etcdError(err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -39,11 +39,11 @@ func (o *Options) parser() parser {
 
 // keyedObject returns the items of an object whose key is in the named field.
 func (o *Options) keyedObject(name string, raw []byte) ([]Item, error) {
-	fields, err := fieldsOf(raw)
+	fields, err := parseFields(raw)
 	if err != nil {
 		return nil, err
 	}
-	key, err := keyIn(fields, name)
+	key, err := keyField(fields, name)
 	if err != nil {
 		return nil, err
 	}
@@ -62,18 +62,18 @@ func (o *Options) keyedObject(name string, raw []byte) ([]Item, error) {
 // Read detects the format of r and yields its items. An error ends the sequence and names the line.
 func Read(r io.Reader, o Options) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		text := &watched{Reader: r}
+		text := &errorRecorder{Reader: r}
 		decoded, err := textfile.NewReader(text, "")
 		if err != nil {
 			yield(Item{}, err)
 			return
 		}
-		in, line, err := open(bufio.NewReaderSize(decoded, readAhead), &o)
+		in, line, err := detect(bufio.NewReaderSize(decoded, readAhead), &o)
 		if err == nil {
 			line, err = eachItem(in, yield)
 		}
 		switch {
-		case err != nil && text.broken != nil:
+		case err != nil && text.err != nil:
 			yield(Item{}, fmt.Errorf("read line %d: %w", line, err))
 		case err != nil:
 			yield(Item{}, fmt.Errorf("%w: line %d: %w", events.ErrBadRequest, line, err))
@@ -88,14 +88,14 @@ type parser func(raw []byte) ([]Item, error)
 type source interface {
 	// next are those of the next object or row; behind the last one the error is io.EOF.
 	next() ([]Item, error)
-	// place is the line on which that begins.
-	place() int
-	// waits reports whether another one is there already.
-	waits() bool
+	// lineNumber is the line on which that begins.
+	lineNumber() int
+	// hasBuffered reports whether another one is there already.
+	hasBuffered() bool
 }
 
-// errRecords says that an object is a record, and so is the one before, which [Read] has not yielded yet.
-type errRecords struct{ error }
+// recordsError says that an object is a record, and so is the one before, which [Read] has not yielded yet.
+type recordsError struct{ error }
 
 // readAhead is how much of a text is there at once, where the file has it. A first object that ends just there is
 // yielded before the next one can show what it is.
@@ -114,18 +114,18 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 	}
 	for held := []Item(nil); ; {
 		items, err := in.next()
-		if !errors.As(err, new(errRecords)) && !all(held) || errors.Is(err, io.EOF) {
+		if !errors.As(err, new(recordsError)) && !all(held) || errors.Is(err, io.EOF) {
 			return 0, nil
 		}
-		if line = in.place(); errors.As(err, new(errNested)) && in.waits() {
-			if _, next := in.next(); errors.As(next, new(errRecords)) {
-				return in.place(), next
+		if line = in.lineNumber(); errors.As(err, new(nestedError)) && in.hasBuffered() {
+			if _, next := in.next(); errors.As(next, new(recordsError)) {
+				return in.lineNumber(), next
 			}
 		}
 		if err != nil {
 			return line, err
 		}
-		if held = nil; in.waits() {
+		if held = nil; in.hasBuffered() {
 			held = items
 		} else if !all(items) {
 			return 0, nil
@@ -133,31 +133,31 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 	}
 }
 
-// firstLetter is the first byte that is no blank, 0 where there is none. It stays in the buffer.
-func firstLetter(in *bufio.Reader) byte {
+// firstNonSpace is the first byte that is no blank, 0 where there is none. It stays in the buffer.
+func firstNonSpace(in *bufio.Reader) byte {
 	for n := 1; ; n++ {
 		some, err := in.Peek(n)
 		if err != nil {
 			return 0
 		}
-		if c := some[n-1]; !isBlank(c) {
+		if c := some[n-1]; !isSpace(c) {
 			return c
 		}
 	}
 }
 
-func isBlank(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
+func isSpace(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
 
-// watched remembers why a file cannot be read, which is nobody's request.
-type watched struct {
+// errorRecorder remembers why a file cannot be read, which is nobody's request.
+type errorRecorder struct {
 	io.Reader
-	broken error
+	err error
 }
 
-func (w *watched) Read(p []byte) (int, error) {
+func (w *errorRecorder) Read(p []byte) (int, error) {
 	n, err := w.Reader.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
-		w.broken = err
+		w.err = err
 	}
 	return n, err
 }

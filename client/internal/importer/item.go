@@ -32,16 +32,16 @@ func (i *Item) setTTL(ttl time.Duration) { i.TTL, i.Expires = ttl, time.Now().Ad
 // ParseItem parses one line of a dump. If b is a JSON object but not a valid item, it returns the fields that it could
 // read along with the error.
 func ParseItem(b []byte) (*Item, error) {
-	fields, err := fieldsOf(b)
+	fields, err := parseFields(b)
 	if err != nil {
 		return nil, err
 	}
-	item, err := entryOf(fields)
+	item, err := parseEntry(fields)
 	return &item, err
 }
 
-// keyIn returns the key that the named field holds.
-func keyIn(fields []field, name string) ([]byte, error) {
+// keyField returns the key that the named field holds.
+func keyField(fields []field, name string) ([]byte, error) {
 	at := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
 	if at < 0 {
 		return nil, fmt.Errorf("it has no %q, which is to be its key", name)
@@ -57,10 +57,10 @@ func keyIn(fields []field, name string) ([]byte, error) {
 	return key, checkItem(Item{Key: key})
 }
 
-// entryOf is a line of a dump.
-func entryOf(fields []field) (item Item, err error) {
+// parseEntry is a line of a dump.
+func parseEntry(fields []field) (item Item, err error) {
 	for _, f := range fields {
-		if err := item.take(f); err != nil {
+		if err := item.setField(f); err != nil {
 			return item, err
 		}
 	}
@@ -80,11 +80,11 @@ func entryOf(fields []field) (item Item, err error) {
 	return item, checkItem(item)
 }
 
-// errNoEntry reports an object with a field that a dump does not have.
-type errNoEntry struct{ error }
+// unknownFieldError reports an object with a field that a dump does not have.
+type unknownFieldError struct{ error }
 
-// take takes over what one field of an entry says.
-func (i *Item) take(f field) (err error) {
+// setField takes over what one field of an entry says.
+func (i *Item) setField(f field) (err error) {
 	switch f.name {
 	case "key", "key64":
 		i.Key, err = f.bytes()
@@ -100,17 +100,17 @@ func (i *Item) take(f field) (err error) {
 			err = fmt.Errorf("version %q is none", text)
 		}
 	case "expires":
-		i.Expires, err = milliseconds(f.value)
+		i.Expires, err = parseExpires(f.value)
 	case "crc", "synced", "deleted", "dropped":
 		err = fmt.Errorf("%q is no field of a dump; dht dump --data FOLDER prints a node's folder as one", f.name)
 	default:
-		err = errNoEntry{fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary", f.name)}
+		err = unknownFieldError{fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary", f.name)}
 	}
 	return err
 }
 
-// milliseconds refuses what is seconds: from 2001 on those are as many as the milliseconds of some weeks in 1970.
-func milliseconds(text []byte) (int64, error) {
+// parseExpires refuses what is seconds: from 2001 on those are as many as the milliseconds of some weeks in 1970.
+func parseExpires(text []byte) (int64, error) {
 	n, err := strconv.ParseInt(string(text), 10, 64)
 	switch {
 	case err != nil || n < 0:
@@ -138,26 +138,26 @@ func (f field) text() (text string, err error) {
 	if !f.is('"') {
 		return "", fmt.Errorf("%q is %s, not a text", f.name, f.kind())
 	}
-	if err := checkText(f.value); err != nil {
+	if err := checkSurrogates(f.value); err != nil {
 		return "", err
 	}
-	return unquoted(f.value)
+	return unquote(f.value)
 }
 
-// checkText refuses half a surrogate pair, which encoding/json would change,
+// checkSurrogates refuses half a surrogate pair, which encoding/json would change,
 // making two keys one.
-func checkText(raw []byte) error {
+func checkSurrogates(raw []byte) error {
 	if !bytes.Contains(raw, []byte(`\u`)) {
 		return nil
 	}
 	text := strings.ReplaceAll(string(raw), `\\`, "")
 	for at := strings.Index(text, `\u`); at >= 0; at = strings.Index(text, `\u`) {
-		first := escaped(text[at:])
+		first := escapedRune(text[at:])
 		text = text[at+len(`\u`):]
 		if !utf16.IsSurrogate(first) {
 			continue
 		}
-		if rest := text[min(4, len(text)):]; utf16.DecodeRune(first, escaped(rest)) == utf8.RuneError {
+		if rest := text[min(4, len(text)):]; utf16.DecodeRune(first, escapedRune(rest)) == utf8.RuneError {
 			return errors.New("it has half a surrogate pair: write such keys and values as base64 (key64, value64)")
 		}
 		text = text[min(4+len(`\u`), len(text)):]
@@ -165,8 +165,8 @@ func checkText(raw []byte) error {
 	return nil
 }
 
-// escaped is the code unit of the \uXXXX at the front of text, 0 when none is.
-func escaped(text string) rune {
+// escapedRune is the code unit of the \uXXXX at the front of text, 0 when none is.
+func escapedRune(text string) rune {
 	if len(text) < 6 || text[:2] != `\u` {
 		return 0
 	}

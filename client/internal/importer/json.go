@@ -18,42 +18,42 @@ import (
 // value, every byte of it escaped, and room for dictionaries.
 const maxObject = 16 << 20
 
-// objects cuts a stream into JSON objects without a look into them: by braces
+// jsonStream cuts a stream into JSON objects without a look into them: by braces
 // that are not within a text. They may be the elements of an array.
-type objects struct {
-	in    *bufio.Reader
-	parse parser
-	line  int   // where in is
-	begun int   // the line on which the last object begins
-	array array // where in one it is
+type jsonStream struct {
+	in        *bufio.Reader
+	parse     parser
+	line      int        // where in is
+	startLine int        // the line on which the last object begins
+	array     arrayState // where in one it is
 
 	streamEtcd bool        // an export of etcd may be longer than maxObject
 	etcd       *etcdExport // such an export, while it is being read
 }
 
-// array is what may follow in a JSON array.
-type array int
+// arrayState is what may follow in a JSON array.
+type arrayState int
 
 const (
-	outside array = iota
-	opened        // an element, or the end
-	behind        // a comma, or the end: an element was there
-	comma         // an element
+	notInArray   arrayState = iota
+	afterBracket            // an element, or the end
+	afterElement            // a comma, or the end: an element was there
+	afterComma              // an element
 )
 
-func (o *objects) place() int { return max(o.begun, 1) }
+func (o *jsonStream) lineNumber() int { return max(o.startLine, 1) }
 
-// waits reports whether another object follows, as far as that can be said without waiting for it.
-func (o *objects) waits() bool {
+// hasBuffered reports whether another object follows, as far as that can be said without waiting for it.
+func (o *jsonStream) hasBuffered() bool {
 	some, _ := o.in.Peek(o.in.Buffered())
-	return o.array != outside || len(bytes.Trim(some, " \t\r\n")) > 0
+	return o.array != notInArray || len(bytes.Trim(some, " \t\r\n")) > 0
 }
 
-func (o *objects) next() ([]Item, error) {
+func (o *jsonStream) next() ([]Item, error) {
 	if o.etcd != nil {
 		return o.nextOfEtcd()
 	}
-	raw, err := o.cut()
+	raw, err := o.readObject()
 	switch {
 	case errors.Is(err, errLongObject) && o.streamEtcd && beginsEtcdExport(raw):
 		o.etcd = newEtcdExport(io.MultiReader(bytes.NewReader(raw), o.in))
@@ -64,7 +64,7 @@ func (o *objects) next() ([]Item, error) {
 	return o.parse(raw)
 }
 
-func (o *objects) nextOfEtcd() ([]Item, error) {
+func (o *jsonStream) nextOfEtcd() ([]Item, error) {
 	items, err := o.etcd.batch()
 	if o.etcd.done {
 		o.in, o.etcd = bufio.NewReaderSize(io.MultiReader(o.etcd.in.Buffered(), o.in), readAhead), nil
@@ -74,21 +74,21 @@ func (o *objects) nextOfEtcd() ([]Item, error) {
 
 var errLongObject = fmt.Errorf("an object is at most %d MiB long: write one of each key", maxObject>>20)
 
-// cut is the next object, io.EOF behind the last one. Errors do not name the
+// readObject is the next object, io.EOF behind the last one. Errors do not name the
 // line, which is begun. With errLongObject it returns what it has read.
-func (o *objects) cut() ([]byte, error) {
-	if err := o.find(); err != nil {
+func (o *jsonStream) readObject() ([]byte, error) {
+	if err := o.seekObject(); err != nil {
 		return nil, err
 	}
 	var raw []byte
-	for in := (braces{}); ; {
+	for in := (braceScanner{}); ; {
 		some, err := o.buffered()
 		if errors.Is(err, io.EOF) {
 			return nil, errors.New("the file ends within the object that begins here")
 		} else if err != nil {
 			return nil, err
 		}
-		n, whole, err := in.pass(some)
+		n, whole, err := in.scan(some)
 		if err == nil && len(raw)+n > maxObject {
 			return raw, errLongObject
 		}
@@ -103,78 +103,78 @@ func (o *objects) cut() ([]byte, error) {
 	}
 }
 
-// find goes on to where an object begins.
-func (o *objects) find() error {
+// seekObject goes on to where an object begins.
+func (o *jsonStream) seekObject() error {
 	for {
-		c, err := o.skipBlanks()
-		o.begun = o.line
-		if errors.Is(err, io.EOF) && o.array != outside {
+		c, err := o.skipSpace()
+		o.startLine = o.line
+		if errors.Is(err, io.EOF) && o.array != notInArray {
 			return errors.New("the file ends within its array: ] is missing")
 		} else if err != nil {
 			return err
 		}
 		switch {
-		case c == '{' && o.array == behind:
+		case c == '{' && o.array == afterElement:
 			return errors.New("a comma is missing before this object")
 		case c == '{':
-			if o.array != outside {
-				o.array = behind
+			if o.array != notInArray {
+				o.array = afterElement
 			}
 			return nil
-		case c == '[' && o.array == outside:
-			o.array = opened
-		case c == ',' && o.array == behind:
-			o.array = comma
-		case c == ']' && (o.array == opened || o.array == behind):
-			o.array = outside
-		case c == ']' && o.array == comma:
+		case c == '[' && o.array == notInArray:
+			o.array = afterBracket
+		case c == ',' && o.array == afterElement:
+			o.array = afterComma
+		case c == ']' && (o.array == afterBracket || o.array == afterElement):
+			o.array = notInArray
+		case c == ']' && o.array == afterComma:
 			return errors.New("a comma stands before ]: take it out")
 		case c == ',':
 			return errors.New("a comma stands between objects that are in no array: take it out, or write [ before the " +
 				"first and ] behind the last")
 		default:
-			return o.foreign()
+			return o.notObjectError()
 		}
 		_, _ = o.in.Discard(1)
 	}
 }
 
-// foreign says what stands where an object is to begin.
-func (o *objects) foreign() error {
+// notObjectError says what stands where an object is to begin.
+func (o *jsonStream) notObjectError() error {
 	head, _ := o.in.Peek(o.in.Buffered())
-	if o.array != outside {
-		return fmt.Errorf("an array is to have objects, and here is %s", shown(head))
+	if o.array != notInArray {
+		return fmt.Errorf("an array is to have objects, and here is %s", quoteFirstRune(head))
 	}
-	return notItems(head)
+	return unknownFormatError(head)
 }
 
 // buffered is what comes next, as far as it is there; at least one byte.
-func (o *objects) buffered() ([]byte, error) {
+func (o *jsonStream) buffered() ([]byte, error) {
 	if _, err := o.in.Peek(1); err != nil {
 		return nil, err
 	}
 	return o.in.Peek(o.in.Buffered())
 }
 
-// braces is where in an object a reader stands.
-type braces struct {
-	depth           int
-	within, escaped bool // in a text, behind a backslash
+// braceScanner is where in an object a reader stands.
+type braceScanner struct {
+	depth             int
+	inString, escaped bool // in a text, behind a backslash
 }
 
-// pass goes on through some bytes, up to the end of the object. It returns how many those are, and whether that
+// scan goes on through some bytes, up to the end of the object. It returns how many those are, and whether that
 // was the end.
-func (b *braces) pass(some []byte) (n int, whole bool, err error) {
+func (b *braceScanner) scan(some []byte) (n int, whole bool, err error) {
 	for i, c := range some {
 		switch {
-		case b.within && c == '\n':
+		case b.inString && c == '\n':
 			return 0, false, errors.New("a text is not closed, or has a line break that is not written as \\n")
 		case b.escaped:
 			b.escaped = false
-		case b.within:
-			b.escaped, b.within = c == '\\', c != '"'
+		case b.inString:
+			b.escaped, b.inString = c == '\\', c != '"'
 		case c == '"':
-			b.within = true
+			b.inString = true
 		case c == '{' || c == '[':
 			b.depth++
 		case c == '}' || c == ']':
@@ -189,8 +189,8 @@ func (b *braces) pass(some []byte) (n int, whole bool, err error) {
 // byteOrderMark stands inside a text when files that begin with it were put together.
 const byteOrderMark = "\ufeff"
 
-// skipBlanks returns the first byte behind them.
-func (o *objects) skipBlanks() (byte, error) {
+// skipSpace returns the first byte behind them.
+func (o *jsonStream) skipSpace() (byte, error) {
 	for {
 		if mark, _ := o.in.Peek(len(byteOrderMark)); string(mark) == byteOrderMark {
 			_, _ = o.in.Discard(len(byteOrderMark))
@@ -199,7 +199,7 @@ func (o *objects) skipBlanks() (byte, error) {
 		if err != nil {
 			return 0, err
 		}
-		if !isBlank(some[0]) {
+		if !isSpace(some[0]) {
 			return some[0], nil
 		}
 		if some[0] == '\n' {
@@ -234,9 +234,9 @@ func (f field) kind() string {
 	return "a number"
 }
 
-// fieldsOf are an object's fields in their order. It refuses what JSON parsers
+// parseFields are an object's fields in their order. It refuses what JSON parsers
 // read in several ways: a name that is there twice, and bytes that are not UTF-8.
-func fieldsOf(raw []byte) (fields []field, err error) {
+func parseFields(raw []byte) (fields []field, err error) {
 	if err := checkUTF8(raw); err != nil {
 		return nil, err
 	}
@@ -249,7 +249,7 @@ func fieldsOf(raw []byte) (fields []field, err error) {
 			i = nextToken(raw, i+1)
 		}
 		end := endOfValue(raw, i)
-		name, err := unquoted(raw[i:end])
+		name, err := unquote(raw[i:end])
 		if err != nil {
 			return nil, err
 		}
@@ -278,7 +278,7 @@ func endOfValue(raw []byte, i int) int {
 	for depth := 0; ; i++ {
 		switch raw[i] {
 		case '"':
-			i = endOfText(raw, i) - 1
+			i = endOfString(raw, i) - 1
 		case '{', '[':
 			depth++
 		case '}', ']':
@@ -294,7 +294,7 @@ func endOfValue(raw []byte, i int) int {
 	}
 }
 
-func endOfText(raw []byte, i int) int {
+func endOfString(raw []byte, i int) int {
 	for i++; raw[i] != '"'; i++ {
 		if raw[i] == '\\' {
 			i++
@@ -303,7 +303,7 @@ func endOfText(raw []byte, i int) int {
 	return i + 1
 }
 
-func unquoted(raw []byte) (text string, err error) {
+func unquote(raw []byte) (text string, err error) {
 	if bytes.IndexByte(raw, '\\') < 0 {
 		return string(raw[1 : len(raw)-1]), nil
 	}
@@ -340,11 +340,11 @@ func syntaxError(raw []byte) error {
 	if lines := bytes.Count(raw[:at], []byte("\n")); lines > 0 {
 		where = fmt.Sprintf("on line %d of the object", lines+1)
 	}
-	return fmt.Errorf("it is no JSON: %s, %s", whatIsWrong(raw, at, wrong.Error()), where)
+	return fmt.Errorf("it is no JSON: %s, %s", describeSyntaxError(raw, at, wrong.Error()), where)
 }
 
-// whatIsWrong names the letter at a place of JSON, and what is wanted there.
-func whatIsWrong(raw []byte, at int, why string) string {
+// describeSyntaxError names the letter at a place of JSON, and what is wanted there.
+func describeSyntaxError(raw []byte, at int, why string) string {
 	letter, _ := utf8.DecodeRune(raw[at:])
 	before := bytes.TrimRight(raw[:at], " \t\r\n")
 	if meant := textfile.Meant(letter); meant != "" {

@@ -18,32 +18,32 @@ import (
 // table is a text of rows, as spreadsheets save them: CSV, with commas, semicolons or tabs. What stands in a cell stays
 // as it is: what looks like a number may be a telephone's.
 type table struct {
-	in        *bufio.Reader
-	options   *Options
-	keyColumn string // the column under whose cells whole rows go; empty where the columns are key and value
-	line      int    // on which the last row begins
-	above     int    // lines above the first row
-	columns   []string
-	numbered  bool        // the first column has no name, like the row numbers that pandas and R write
-	rows      *csv.Reader // nil until the columns are known
-	room      *io.LimitedReader
-	notYAML   bool // a line may be the header even if it looks like YAML
+	in          *bufio.Reader
+	options     *Options
+	keyColumn   string // the column under whose cells whole rows go; empty where the columns are key and value
+	line        int    // on which the last row begins
+	headerLines int    // lines above the first row
+	columns     []string
+	numbered    bool        // the first column has no name, like the row numbers that pandas and R write
+	rows        *csv.Reader // nil until the columns are known
+	limit       *io.LimitedReader
+	notYAML     bool // a line may be the header even if it looks like YAML
 }
 
-func (t *table) place() int { return max(t.line, 1) }
+func (t *table) lineNumber() int { return max(t.line, 1) }
 
-// waits is false: no row depends on the next one.
-func (t *table) waits() bool { return false }
+// hasBuffered is false: no row depends on the next one.
+func (t *table) hasBuffered() bool { return false }
 
 func (t *table) next() ([]Item, error) {
 	for {
-		t.room.N = maxObject
+		t.limit.N = maxObject
 		cells, err := t.rows.Read()
 		if err != nil {
-			return nil, t.whyNot(err)
+			return nil, t.rowError(err)
 		}
 		line, _ := t.rows.FieldPos(0)
-		t.line = t.above + line
+		t.line = t.headerLines + line
 		if !slices.ContainsFunc(cells, isFilled) {
 			continue
 		}
@@ -58,15 +58,15 @@ func (t *table) next() ([]Item, error) {
 	}
 }
 
-// whyNot is why a row cannot be read.
-func (t *table) whyNot(err error) error {
+// rowError is why a row cannot be read.
+func (t *table) rowError(err error) error {
 	var wrong *csv.ParseError
 	isWrong := errors.As(err, &wrong)
 	if isWrong {
-		t.line = t.above + wrong.StartLine
+		t.line = t.headerLines + wrong.StartLine
 	}
 	switch {
-	case t.room.N <= 0:
+	case t.limit.N <= 0:
 		return fmt.Errorf("a row is at most %d MiB long", maxObject>>20)
 	case isWrong:
 		return errors.New(`a quote is not closed, or stands within a cell: write "" for it, and " around the cell`)
@@ -125,7 +125,7 @@ func (t *table) item(cells []string) (item Item, err error) {
 		case name == columnTTL:
 			err = item.parseTTL(strings.TrimSpace(cell))
 		default:
-			item.Expires, err = milliseconds([]byte(strings.TrimSpace(cell)))
+			item.Expires, err = parseExpires([]byte(strings.TrimSpace(cell)))
 		}
 		if err != nil {
 			return item, err
@@ -199,11 +199,11 @@ func (t *table) findColumns() (head []string, err error) {
 		if text, err = t.in.ReadSlice('\n'); err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
 			return nil, err
 		}
-		t.above++
+		t.headerLines++
 		line := strings.TrimRight(string(text), "\r\n")
 		if isFilled(line) && (t.notYAML || !continuesDocument(content, line)) {
 			if err := t.tryHeader(line); err != nil || t.rows != nil {
-				t.line = t.above
+				t.line = t.headerLines
 				return nil, err
 			}
 		}
@@ -236,27 +236,27 @@ func endsInQuote(lines []string) bool {
 // tryHeader begins the rows if line names the columns. The error says why the rows below such names cannot be read.
 func (t *table) tryHeader(line string) error {
 	for _, separator := range separators {
-		known, err := t.areColumns(cellsOf(line, separator))
+		known, err := t.setColumns(splitLine(line, separator))
 		if err != nil {
 			return err
 		}
 		if known {
-			t.begin(separator, strings.Contains(line, string(separator)+" "))
+			t.startRows(separator, strings.Contains(line, string(separator)+" "))
 			break
 		}
 	}
 	return nil
 }
 
-// begin reads the rows. Where there is a blank behind each separator above, it is none of a cell's.
-func (t *table) begin(separator rune, blanks bool) {
-	t.room = &io.LimitedReader{R: &crlfKeeper{in: t.in}}
-	t.rows = csv.NewReader(t.room)
+// startRows reads the rows. Where there is a blank behind each separator above, it is none of a cell's.
+func (t *table) startRows(separator rune, blanks bool) {
+	t.limit = &io.LimitedReader{R: &crlfKeeper{in: t.in}}
+	t.rows = csv.NewReader(t.limit)
 	t.rows.Comma, t.rows.FieldsPerRecord, t.rows.TrimLeadingSpace = separator, -1, blanks && separator != '\t'
 }
 
-// cellsOf are those of a single line, without the blanks around them.
-func cellsOf(line string, separator rune) []string {
+// splitLine are those of a single line, without the blanks around them.
+func splitLine(line string, separator rune) []string {
 	in := csv.NewReader(strings.NewReader(line))
 	in.Comma, in.LazyQuotes, in.TrimLeadingSpace = separator, true, separator != '\t'
 	cells, _ := in.Read()
@@ -266,10 +266,10 @@ func cellsOf(line string, separator rune) []string {
 	return cells
 }
 
-// areColumns takes cells that name the columns.
-func (t *table) areColumns(cells []string) (bool, error) {
+// setColumns takes cells that name the columns.
+func (t *table) setColumns(cells []string) (bool, error) {
 	if t.options.Key != "" {
-		return t.areObjectColumns(cells)
+		return t.setObjectColumns(cells)
 	}
 	if len(indexesOf(cells, columnKey)) == 0 || len(indexesOf(cells, columnValue)) == 0 {
 		return false, nil
@@ -296,9 +296,9 @@ func (t *table) areColumns(cells []string) (bool, error) {
 	return true, nil
 }
 
-// areObjectColumns is areColumns for rows that are stored whole. The key column's exact name is preferred, otherwise
+// setObjectColumns is areColumns for rows that are stored whole. The key column's exact name is preferred, otherwise
 // case is ignored.
-func (t *table) areObjectColumns(cells []string) (bool, error) {
+func (t *table) setObjectColumns(cells []string) (bool, error) {
 	names := slices.DeleteFunc(slices.Clone(cells), func(c string) bool { return c == "" })
 	matches := indexesOf(cells, t.options.Key)
 	if exact := slices.Index(cells, t.options.Key); exact >= 0 {
@@ -334,11 +334,11 @@ func indexesOf(cells []string, name string) (indexes []int) {
 	return indexes
 }
 
-// noColumns says what the lines are in which no columns are named as it is wanted.
-func (t *table) noColumns(lines []string) error {
+// noColumnsError says what the lines are in which no columns are named as it is wanted.
+func (t *table) noColumnsError(lines []string) error {
 	t.line = 1 + max(0, slices.IndexFunc(lines, isFilled))
 	text := []byte(strings.TrimLeft(strings.Join(lines[t.line-1:], ""), " \t"))
-	if err := adviceOn(text); err != nil {
+	if err := formatAdvice(text); err != nil {
 		return err
 	}
 	if err := checkUTF8(text); err != nil {
@@ -346,36 +346,36 @@ func (t *table) noColumns(lines []string) error {
 	}
 	for i := range len(lines) - 1 {
 		for _, separator := range separators {
-			names, row := cellsOf(lines[i], separator), cellsOf(lines[i+1], separator)
+			names, row := splitLine(lines[i], separator), splitLine(lines[i+1], separator)
 			if len(names) >= 2 && len(row) == len(names) {
 				t.line = i + 1
-				return t.wrongColumns(names, lines[i+1:], separator)
+				return t.wrongColumnsError(names, lines[i+1:], separator)
 			}
 		}
 	}
-	return notItems(text)
+	return unknownFormatError(text)
 }
 
-// wrongColumns is the error for a table that lacks the wanted columns.
-func (t *table) wrongColumns(names, rows []string, separator rune) error {
+// wrongColumnsError is the error for a table that lacks the wanted columns.
+func (t *table) wrongColumnsError(names, rows []string, separator rune) error {
 	columns := strings.Join(names, ", ")
 	if t.options.Key != "" {
 		return fmt.Errorf("no column is called %q; there are %s", t.options.Key, columns)
 	}
 	err := fmt.Errorf("this is a table with the columns %s, and key and value are wanted", columns)
 	for i, name := range names {
-		if name != "" && !hasDuplicates(names) && identifies(i, rows, separator) {
+		if name != "" && !hasDuplicates(names) && isUniqueColumn(i, rows, separator) {
 			return fmt.Errorf("%w; %s stores each row as a JSON object", err, keyFlag(name))
 		}
 	}
 	return err
 }
 
-// identifies reports whether a column can be the key of rows: its cells are filled and differ.
-func identifies(column int, rows []string, separator rune) bool {
+// isUniqueColumn reports whether a column can be the key of rows: its cells are filled and differ.
+func isUniqueColumn(column int, rows []string, separator rune) bool {
 	seen := map[string]bool{"": true}
 	for _, row := range rows {
-		cells := cellsOf(row, separator)
+		cells := splitLine(row, separator)
 		if !slices.ContainsFunc(cells, isFilled) {
 			continue
 		}

@@ -43,10 +43,10 @@ func newYAMLFile(text []byte, parse parser) *yamlFile {
 // parsesAsYAML reports whether the first document of text has no syntax error.
 func parsesAsYAML(text []byte) bool { return newYAMLFile(text, nil).in.Decode(new(yaml.Node)) == nil }
 
-func (y *yamlFile) place() int { return max(y.line, 1) }
+func (y *yamlFile) lineNumber() int { return max(y.line, 1) }
 
-// waits is true because the whole text is in memory.
-func (y *yamlFile) waits() bool { return true }
+// hasBuffered is true because the whole text is in memory.
+func (y *yamlFile) hasBuffered() bool { return true }
 
 func (y *yamlFile) next() ([]Item, error) {
 	for len(y.pending) == 0 {
