@@ -10,8 +10,8 @@ import (
 // them, and asks who is up.
 func (s *Server) isLeaf() bool { return s.node.BeatInterval.Duration() > events.BeatEvery }
 
-// heardBeats are those that this node hears: its own, at least.
-func (s *Server) heardBeats() string {
+// heartbeatSubject are those that this node hears: its own, at least.
+func (s *Server) heartbeatSubject() string {
 	if s.isLeaf() {
 		return s.Subjects.Beat(s.node.Name)
 	}
@@ -19,11 +19,11 @@ func (s *Server) heardBeats() string {
 }
 
 // SendHeartbeat says at once what the node says at each beat: something has changed.
-func (s *Server) SendHeartbeat() { s.beat(false) }
+func (s *Server) SendHeartbeat() { s.publishHeartbeat(false) }
 
-// beat says that this node is up, or that it is going. Where there is no server nobody
+// publishHeartbeat says that this node is up, or that it is going. Where there is no server nobody
 // would hear it.
-func (s *Server) beat(going bool) {
+func (s *Server) publishHeartbeat(going bool) {
 	if s.conn.IsConnected() {
 		b := s.node.Heartbeat()
 		b.Going = going
@@ -31,9 +31,9 @@ func (s *Server) beat(going bool) {
 	}
 }
 
-// hearBeat takes what a node says at each beat, this one too: who does not hear himself
+// handleHeartbeat takes what a node says at each beat, this one too: who does not hear himself
 // knows nothing of others.
-func (s *Server) hearBeat(m *nats.Msg) {
+func (s *Server) handleHeartbeat(m *nats.Msg) {
 	b, err := events.DecodeBeat(m.Data)
 	if err == nil && m.Subject == s.Subjects.Beat(b.Node) && s.node.HandleHeartbeat(b, events.PathNATS) {
 		s.scheduleProbe(b.Node)
@@ -46,7 +46,7 @@ func (s *Server) Probe(name string) { s.scheduleProbe(name) }
 // scheduleProbe has a node asked who it is, soon. What does not fit is asked for anyway, later.
 func (s *Server) scheduleProbe(name string) {
 	select {
-	case s.unsure <- name:
+	case s.toProbe <- name:
 	default:
 	}
 }

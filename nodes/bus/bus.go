@@ -53,32 +53,32 @@ type Options struct {
 // Server answers for one node on the bus.
 type Server struct {
 	Options
-	conn      *nats.Conn
-	node      *nodes.Node
-	subs      []*nats.Subscription
-	stop      context.CancelFunc
-	wait      sync.WaitGroup // for what sends, and for the handshake
-	writes    sync.WaitGroup // for replies that wait for the disk
-	out       chan func()
-	gone      chan struct{} // closed when nothing more is sent
-	failed    chan error
-	closed    sync.Once
-	publisher *Publisher
-	texts     sync.Pool   // of *[]byte, for messages as long as they are sent
-	ready     atomic.Bool // Serve has begun
+	conn       *nats.Conn
+	node       *nodes.Node
+	subs       []*nats.Subscription
+	stop       context.CancelFunc
+	background sync.WaitGroup // for what sends, and for the handshake
+	writes     sync.WaitGroup // for replies that wait for the disk
+	outbox     chan func()
+	done       chan struct{} // closed when nothing more is sent
+	failed     chan error
+	closeOnce  sync.Once
+	publisher  *Publisher
+	buffers    sync.Pool   // of *[]byte, for messages as long as they are sent
+	ready      atomic.Bool // Serve has begun
 
-	run    events.Version  // of this process
-	unsure chan string     // nodes that are to be asked who they are
-	needs  map[string]bool // subjects without which the node does not hear what is asked
-	denied atomic.Pointer[denial]
+	runID    events.Version  // of this process
+	toProbe  chan string     // nodes that are to be asked who they are
+	required map[string]bool // subjects without which the node does not hear what is asked
+	denied   atomic.Pointer[denial]
 
 	badReplies atomic.Int64 // requests refused for their reply subject since the last warning
-	logging    rate.Sometimes
+	logLimiter rate.Sometimes
 }
 
-// outbox is how many replies may wait to be sent without holding up the store's
+// outboxSize is how many replies may wait to be sent without holding up the store's
 // goroutine: as many as a node lets writes wait for the disk.
-const outbox = 16_384
+const outboxSize = 16_384
 
 // New makes a server that answers for node on conn, and sends what publisher takes.
 // The caller closes conn, after the server.
@@ -86,10 +86,10 @@ func New(conn *nats.Conn, node *nodes.Node, publisher *Publisher, o Options) *Se
 	if o.InDoubt == nil {
 		o.InDoubt = func() bool { return false }
 	}
-	return &Server{Options: o, conn: conn, node: node, run: node.Info().ID, publisher: publisher,
-		needs: map[string]bool{}, out: make(chan func(), outbox), gone: make(chan struct{}),
-		failed: make(chan error, 1), unsure: make(chan string, maxPending),
-		logging: rate.Sometimes{Interval: time.Minute}}
+	return &Server{Options: o, conn: conn, node: node, runID: node.Info().ID, publisher: publisher,
+		required: map[string]bool{}, outbox: make(chan func(), outboxSize), done: make(chan struct{}),
+		failed: make(chan error, 1), toProbe: make(chan string, maxPending),
+		logLimiter: rate.Sometimes{Interval: time.Minute}}
 }
 
 // Serve looks for others of the same name or another map, then subscribes and
@@ -101,32 +101,32 @@ func (s *Server) Serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(h.probe(ctx), s.refusal()); err != nil {
+	if err := errors.Join(h.probe(ctx), s.lastPermissionError()); err != nil {
 		h.close()
 		return err
 	}
 	time.Sleep(s.node.StartExpiryClock()) // a second at most
-	s.wait.Go(s.send)
-	if err := s.begin(ctx, h); err != nil {
+	s.background.Go(s.runOutbox)
+	if err := s.start(ctx, h); err != nil {
 		h.close()
 		s.Close()
 		return err
 	}
 	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
-	s.wait.Go(func() { h.run(ctx) })
+	s.background.Go(func() { h.run(ctx) })
 	s.ready.Store(true)
 	s.publisher.Notify(events.Event{Type: events.EventUp})
 	return nil
 }
 
-// begin subscribes, and comes back when the node has heard itself.
-func (s *Server) begin(ctx context.Context, h *handshake) error {
-	s.needs[h.inbox+"*"] = true
+// start subscribes, and comes back when the node has heard itself.
+func (s *Server) start(ctx context.Context, h *handshake) error {
+	s.required[h.inbox+"*"] = true
 	if err := errors.Join(s.startPublishing(), s.subscribe()); err != nil {
 		return err
 	}
-	s.beat(false)
-	if err := s.reachable(ctx, h); err != nil {
+	s.publishHeartbeat(false)
+	if err := s.awaitOwnAnswer(ctx, h); err != nil {
 		return err
 	}
 	before := s.conn.ErrorHandler()
@@ -136,7 +136,7 @@ func (s *Server) begin(ctx context.Context, h *handshake) error {
 			before(conn, sub, err)
 		}
 	})
-	return s.discoverable() // for NATS tools: who may not do without it
+	return s.serveDiscovery() // for NATS tools: who may not do without it
 }
 
 // subscribe listens without a queue group: every node hears every request.
@@ -147,40 +147,40 @@ func (s *Server) subscribe() error {
 			sharing := s.Subjects.Of("*")
 			subjects = append(subjects, sharing.Broadcast(op), sharing.Node(s.node.Name, op))
 		}
-		if err := s.take(op, subjects...); err != nil {
+		if err := s.serveOp(op, subjects...); err != nil {
 			return err
 		}
 	}
 	for _, op := range events.PeerOps() {
-		if err := s.take(op, s.Subjects.Peer(s.node.Name, op)); err != nil {
+		if err := s.serveOp(op, s.Subjects.Peer(s.node.Name, op)); err != nil {
 			return err
 		}
 	}
-	if err := s.hear(s.Subjects.Node(s.node.Name, events.OpApply), s.apply); err != nil {
+	if err := s.listen(s.Subjects.Node(s.node.Name, events.OpApply), s.handleApply); err != nil {
 		return err
 	}
-	s.needs[s.heardBeats()] = true
-	if err := s.hear(s.heardBeats(), s.hearBeat); err != nil {
+	s.required[s.heartbeatSubject()] = true
+	if err := s.listen(s.heartbeatSubject(), s.handleHeartbeat); err != nil {
 		return err
 	}
 	if err := s.conn.Flush(); err != nil {
 		return fmt.Errorf("subscribe node %s: %w", s.node.Name, err)
 	}
-	return s.refusal()
+	return s.lastPermissionError()
 }
 
-// take answers what is asked for op on some subjects.
-func (s *Server) take(op events.Op, subjects ...string) error {
+// serveOp answers what is asked for op on some subjects.
+func (s *Server) serveOp(op events.Op, subjects ...string) error {
 	for _, subject := range subjects {
-		s.needs[subject] = true
-		if err := s.hear(subject, func(m *nats.Msg) { s.handle(op, m) }); err != nil {
+		s.required[subject] = true
+		if err := s.listen(subject, func(m *nats.Msg) { s.handle(op, m) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *Server) hear(subject string, handle nats.MsgHandler) error {
+func (s *Server) listen(subject string, handle nats.MsgHandler) error {
 	sub, err := s.conn.Subscribe(subject, func(m *nats.Msg) {
 		if s.mayAnswer(m.Reply) {
 			handle(m)
@@ -198,7 +198,7 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	var user *access.User
 	if err == nil {
 		user, err = s.authorize(op, reqs, m.Subject)
-		err = cmp.Or(answerable(reqs), err)
+		err = cmp.Or(checkOldValues(reqs), err)
 	}
 	if err != nil {
 		s.respond(m, []events.Answer{s.node.Refuse(err)})
@@ -206,34 +206,34 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	}
 	switch op {
 	case events.OpWatch:
-		s.publisher.beginWatch(reqs[0].Limit)
+		s.publisher.startWatch(reqs[0].Limit)
 		fallthrough
 	case events.OpInfo:
-		s.noteAsker(m.Data)
+		s.recordSender(m.Data)
 		s.respondInfo(m, user)
 		return
 	}
 	if s.InDoubt() {
 		return
 	}
-	name := s.identify(reqs, m.Reply)
+	name := s.assignIDs(reqs, m.Reply)
 	for i, room := 0, int32(min(s.conn.MaxPayload(), math.MaxInt32)); i < len(reqs); i++ {
 		reqs[i].Room = room
 	}
 	if op == events.OpGet {
-		s.limit(reqs)
+		s.limitReads(reqs)
 	}
 	if s.OnRequest != nil {
 		s.OnRequest(op, reqs)
 	}
 	if reqs[0].Values > 0 {
-		s.publisher.follow(m, &reqs[0])
+		s.publisher.addFollower(m, &reqs[0])
 	}
 	if reqs[0].Outcome && s.Coordinator != nil {
-		s.finish(op, reqs, m)
+		s.coordinate(op, reqs, m)
 		return
 	}
-	if op.Writes() && s.leaves(reqs) {
+	if op.Writes() && s.canIgnore(reqs) {
 		return
 	}
 	coordinated := slices.ContainsFunc(reqs, func(r events.Request) bool { return r.To != "" })
@@ -243,28 +243,28 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	}
 	var part func([]events.Answer)
 	if len(reqs) > 1 && reqs[0].Quiet { // its sender takes an answer to each when it comes
-		part = func(answers []events.Answer) { s.post(func() { s.respond(m, answers) }) }
+		part = func(answers []events.Answer) { s.enqueue(func() { s.respond(m, answers) }) }
 	}
 	s.writes.Add(1)
 	s.Proposer.DoInParts(op, reqs, name, part, func(answers []events.Answer) {
-		if quiet(reqs, answers) {
+		if needsNoReply(reqs, answers) {
 			s.writes.Done()
 			return
 		}
-		s.post(func() {
+		s.enqueue(func() {
 			defer s.writes.Done()
 			s.respond(m, answers)
 		})
 	})
 }
 
-// finish has requests brought to their ends. Each answer is sent soon after it is there.
-func (s *Server) finish(op events.Op, reqs []events.Request, m *nats.Msg) {
+// coordinate has requests brought to their ends. Each answer is sent soon after it is there.
+func (s *Server) coordinate(op events.Op, reqs []events.Request, m *nats.Msg) {
 	s.writes.Add(1)
 	s.Coordinator.DoAll(op, reqs, func(answers []events.Answer) {
-		s.post(func() { s.respond(m, answers) })
+		s.enqueue(func() { s.respond(m, answers) })
 	}, func(answers []events.Answer) {
-		s.post(func() {
+		s.enqueue(func() {
 			defer s.writes.Done()
 			s.respond(m, answers)
 		})
@@ -284,20 +284,20 @@ func (s *Server) authorize(op events.Op, reqs []events.Request, subject string) 
 	return user, user.Check(op, reqs)
 }
 
-// entryHead is what an answer takes beside its value, about.
-const entryHead = 256
+// answerOverhead is what an answer takes beside its value, about.
+const answerOverhead = 256
 
-// limit lets no more be read than the bus can carry.
-func (s *Server) limit(reqs []events.Request) {
-	room := max(int(s.conn.MaxPayload())-len(reqs)*entryHead, entryHead)
+// limitReads lets no more be read than the bus can carry.
+func (s *Server) limitReads(reqs []events.Request) {
+	room := max(int(s.conn.MaxPayload())-len(reqs)*answerOverhead, answerOverhead)
 	if reqs[0].Limit <= 0 || reqs[0].Limit > room {
 		reqs[0].Limit = room
 	}
 }
 
-// answerable refuses a message that would change values and give the old ones in
+// checkOldValues refuses a message that would change values and give the old ones in
 // an answer which the bus may be too small for: they would be lost.
-func answerable(reqs []events.Request) error {
+func checkOldValues(reqs []events.Request) error {
 	if values := events.OldValues(reqs); values > 1 {
 		return fmt.Errorf("%w: a message of %d updates that give old values: one at a time", events.ErrTooLarge, values)
 	}
@@ -310,23 +310,23 @@ func (s *Server) logError(what string, err error) {
 	}
 }
 
-// post leaves f to the outbox; after Close it is forgotten.
-func (s *Server) post(f func()) {
+// enqueue leaves f to the outbox; after Close it is forgotten.
+func (s *Server) enqueue(f func()) {
 	select {
-	case s.out <- f:
-	case <-s.gone:
+	case s.outbox <- f:
+	case <-s.done:
 	}
 }
 
-// send works off the outbox.
-func (s *Server) send() {
+// runOutbox works off the outbox.
+func (s *Server) runOutbox() {
 	for {
 		select {
-		case f := <-s.out:
+		case f := <-s.outbox:
 			f()
-		case <-s.gone:
-			for len(s.out) > 0 {
-				(<-s.out)()
+		case <-s.done:
+			for len(s.outbox) > 0 {
+				(<-s.outbox)()
 			}
 			return
 		}
@@ -337,18 +337,18 @@ func (s *Server) send() {
 // process has its name, or another map is in force.
 func (s *Server) Failed() <-chan error { return s.failed }
 
-// goingFor is how long a node still answers when it has said that it is going: who has not
+// shutdownGrace is how long a node still answers when it has said that it is going: who has not
 // heard that yet names it, and could not say what became of a write that it never got.
-const goingFor = 50 * time.Millisecond
+const shutdownGrace = 50 * time.Millisecond
 
 // Close says that the node is going, answers what is in flight and returns. It is
 // idempotent; the store must still be open.
 func (s *Server) Close() error {
-	s.closed.Do(func() {
+	s.closeOnce.Do(func() {
 		if s.ready.Load() {
 			s.stop()
 			s.publisher.Notify(events.Event{Type: events.EventDrain})
-			<-time.After(goingFor)
+			<-time.After(shutdownGrace)
 		}
 		s.drain()
 		s.writes.Wait()
@@ -356,8 +356,8 @@ func (s *Server) Close() error {
 			s.publisher.Notify(events.Event{Type: events.EventDown})
 		}
 		s.publisher.watch.stop()
-		close(s.gone)
-		s.wait.Wait()
+		close(s.done)
+		s.background.Wait()
 		for _, conn := range []*nats.Conn{s.conn, s.publisher.conn} {
 			if conn != nil && conn.IsConnected() {
 				s.logError("flush", conn.FlushTimeout(time.Second))

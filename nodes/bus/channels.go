@@ -19,11 +19,11 @@ type Channels struct {
 	subjects events.Subjects
 	options  nats.Options
 
-	mu     sync.Mutex // guards what follows
-	conn   *nats.Conn // nil until somebody needs it
-	closed bool
-	hear   map[int]func(events.Event) // of those who watch
-	last   int                        // of hear
+	mu       sync.Mutex // guards what follows
+	conn     *nats.Conn // nil until somebody needs it
+	closed   bool
+	watchers map[int]func(events.Event) // of those who watch
+	lastID   int                        // of hear
 }
 
 // NewChannels makes the channels of a node that is on the bus by conn.
@@ -31,28 +31,28 @@ func NewChannels(conn *nats.Conn, subjects events.Subjects) *Channels {
 	o := conn.Opts
 	o.Name += ", channels"
 	o.NoEcho = true
-	c := &Channels{subjects: subjects, options: o, hear: map[int]func(events.Event){}}
-	c.options.ReconnectedCB = func(*nats.Conn) { c.missed() }
+	c := &Channels{subjects: subjects, options: o, watchers: map[int]func(events.Event){}}
+	c.options.ReconnectedCB = func(*nats.Conn) { c.notifyLost() }
 	c.options.AsyncErrorCB = func(_ *nats.Conn, sub *nats.Subscription, _ error) {
 		if sub != nil { // it was too slow
-			c.missed()
+			c.notifyLost()
 		}
 	}
 	return c
 }
 
-// missed says to all who watch that changes may have been lost.
-func (c *Channels) missed() {
+// notifyLost says to all who watch that changes may have been lost.
+func (c *Channels) notifyLost() {
 	c.mu.Lock()
-	all := slices.Collect(maps.Values(c.hear))
+	all := slices.Collect(maps.Values(c.watchers))
 	c.mu.Unlock()
 	for _, hear := range all {
 		hear(events.Event{Type: events.EventLost})
 	}
 }
 
-// longestSubject is far below what makes a NATS server close a connection.
-const longestSubject = 3 << 10
+// maxSubject is far below what makes a NATS server close a connection.
+const maxSubject = 3 << 10
 
 // Publish sends a message to all others who listen to a channel.
 func (c *Channels) Publish(channel, message []byte) error {
@@ -61,9 +61,9 @@ func (c *Channels) Publish(channel, message []byte) error {
 		return err
 	}
 	subject := c.subjects.Channel(channel)
-	if len(subject) > longestSubject {
+	if len(subject) > maxSubject {
 		return fmt.Errorf("%w: the name of the channel has %d bytes as a NATS subject, %d are possible",
-			events.ErrTooLarge, len(subject), longestSubject)
+			events.ErrTooLarge, len(subject), maxSubject)
 	}
 	err = conn.Publish(subject, message)
 	if errors.Is(err, nats.ErrMaxPayload) {
@@ -81,7 +81,7 @@ func (c *Channels) Listen(hear func(channel, message []byte)) (stop func(), err 
 // Watch calls hear with each change of a key that a node publishes, until stop: with several copies once for each. An
 // event of type [events.EventLost] says that some may be missing.
 func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
-	forget := c.follow(hear)
+	forget := c.addWatcher(hear)
 	end, err := c.subscribe(func(m *nats.Msg) {
 		if e, err := events.DecodeEvent(m.Data); err == nil {
 			hear(e)
@@ -98,17 +98,17 @@ func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
 	}, nil
 }
 
-// follow has hear called where changes may be missing.
-func (c *Channels) follow(hear func(events.Event)) (forget func()) {
+// addWatcher has hear called where changes may be missing.
+func (c *Channels) addWatcher(hear func(events.Event)) (forget func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last++
-	number := c.last
-	c.hear[number] = hear
+	c.lastID++
+	number := c.lastID
+	c.watchers[number] = hear
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.hear, number)
+		delete(c.watchers, number)
 	}
 }
 

@@ -16,11 +16,11 @@ import (
 // serviceName is what every node is called as NATS micro service.
 const serviceName = "dht"
 
-// discoverable answers what NATS tools ask of every micro service, so that
+// serveDiscovery answers what NATS tools ask of every micro service, so that
 // `nats micro ls`, `info` and `stats` show the nodes. It does so by hand:
 // micro.AddService takes over the handlers of the connection, counts only what
 // goes through handlers of its own, and by default lets one node of all answer.
-func (s *Server) discoverable() error {
+func (s *Server) serveDiscovery() error {
 	answers := map[micro.Verb]func(micro.ServiceIdentity, events.Info) any{
 		micro.PingVerb: func(who micro.ServiceIdentity, _ events.Info) any {
 			return micro.Ping{ServiceIdentity: who, Type: micro.PingResponseType}
@@ -35,7 +35,7 @@ func (s *Server) discoverable() error {
 			if err != nil {
 				return fmt.Errorf("subject of service %s: %w", serviceName, err)
 			}
-			if err := s.hear(subject, func(m *nats.Msg) {
+			if err := s.listen(subject, func(m *nats.Msg) {
 				info := s.node.Info()
 				s.respondJSON(m, answer(s.identity(info), info))
 			}); err != nil {
@@ -74,12 +74,12 @@ func (s *Server) identity(info events.Info) micro.ServiceIdentity {
 		Version: serviceVersion(info.Build), Metadata: metadata}
 }
 
-var release = regexp.MustCompile(`^v(\d+\.\d+\.\d+(?:[-+][0-9A-Za-z.+-]+)?)(?: |$)`)
+var releasePattern = regexp.MustCompile(`^v(\d+\.\d+\.\d+(?:[-+][0-9A-Za-z.+-]+)?)(?: |$)`)
 
 // serviceVersion is the version that build begins with; the protocol wants a
 // semantic one, whatever was built.
 func serviceVersion(build string) string {
-	if found := release.FindStringSubmatch(build); found != nil {
+	if found := releasePattern.FindStringSubmatch(build); found != nil {
 		return found[1]
 	}
 	return "0.0.0-unreleased"
@@ -96,9 +96,9 @@ func (s *Server) serviceInfo(who micro.ServiceIdentity, info events.Info) any {
 	return answer
 }
 
-// served is what stats say of an operation, beside what the protocol has a
+// endpointData is what stats say of an operation, beside what the protocol has a
 // place for.
-type served struct {
+type endpointData struct {
 	Answers map[events.Status]int64 `json:"answers,omitempty"`
 	P50     int64                   `json:"p50_us"`
 	P99     int64                   `json:"p99_us"`
@@ -115,14 +115,14 @@ func (s *Server) serviceStats(who micro.ServiceIdentity, info events.Info) any {
 			ProcessingTime: time.Duration(took.SumNS)}
 		for status, n := range info.Requests[op] {
 			e.NumRequests += int(n)
-			if failed(status) {
+			if isFailure(status) {
 				e.NumErrors += int(n)
 			}
 		}
 		if n := took.Count(); n > 0 { // what was refused at once is no request to be averaged
 			e.AverageProcessingTime = time.Duration(took.SumNS / n)
 		}
-		data := served{Answers: info.Requests[op], P50: took.Quantile(0.5).Microseconds(),
+		data := endpointData{Answers: info.Requests[op], P50: took.Quantile(0.5).Microseconds(),
 			P99: took.Quantile(0.99).Microseconds()}
 		if op == events.OpKeys {
 			data.Keys, data.Bytes = &info.Keys, &info.Bytes
@@ -133,7 +133,7 @@ func (s *Server) serviceStats(who micro.ServiceIdentity, info events.Info) any {
 	return answer
 }
 
-func failed(s events.Status) bool {
+func isFailure(s events.Status) bool {
 	switch s {
 	case events.StatusError, events.StatusCorrupt, events.StatusStaleMap, events.StatusBusy, events.StatusReadOnly:
 		return true

@@ -20,19 +20,19 @@ type followers struct {
 
 // follower asks again in time, as whoever watches answers does.
 type follower struct {
-	subject string // where it hears
-	prefix  []byte // of the keys
-	most    int    // bytes of a value
-	until   time.Time
+	subject  string // where it hears
+	prefix   []byte // of the keys
+	maxValue int    // bytes of a value
+	expires  time.Time
 }
 
 const (
-	maxFollowers = 64       // further ones hear of changes without values
-	maxValues    = 16 << 20 // bytes of values that wait; further ones are left out
+	maxFollowers        = 64       // further ones hear of changes without values
+	maxQueuedValueBytes = 16 << 20 // bytes of values that wait; further ones are left out
 )
 
-// follow lets who has asked for the keys of r hear of their changes for a while, with values.
-func (p *Publisher) follow(m *nats.Msg, r *events.Request) {
+// addFollower lets who has asked for the keys of r hear of their changes for a while, with values.
+func (p *Publisher) addFollower(m *nats.Msg, r *events.Request) {
 	last := strings.LastIndexByte(m.Reply, '.')
 	if last < 0 {
 		return
@@ -42,7 +42,7 @@ func (p *Publisher) follow(m *nats.Msg, r *events.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	list := slices.DeleteFunc(p.followers.list, func(old follower) bool {
-		return old.subject == f.subject || old.until.Before(p.clock.Now())
+		return old.subject == f.subject || old.expires.Before(p.clock.Now())
 	})
 	if len(list) < maxFollowers {
 		list = append(list, f)
@@ -50,10 +50,10 @@ func (p *Publisher) follow(m *nats.Msg, r *events.Request) {
 	p.followers.list = list
 }
 
-// keep returns a copy of the value of e if somebody wants it, else nil. The mutex is held.
-func (f *followers) keep(e *events.Event) []byte {
+// copyValue returns a copy of the value of e if somebody wants it, else nil. The mutex is held.
+func (f *followers) copyValue(e *events.Event) []byte {
 	wanted := func(by follower) bool { return by.wants(e) }
-	if e.Type != events.EventPut || f.bytes+len(e.Value) > maxValues || !slices.ContainsFunc(f.list, wanted) {
+	if e.Type != events.EventPut || f.bytes+len(e.Value) > maxQueuedValueBytes || !slices.ContainsFunc(f.list, wanted) {
 		return nil
 	}
 	f.bytes += len(e.Value)
@@ -61,7 +61,7 @@ func (f *followers) keep(e *events.Event) []byte {
 }
 
 func (f *follower) wants(e *events.Event) bool {
-	return len(e.Value) <= f.most && bytes.HasPrefix(e.Key, f.prefix)
+	return len(e.Value) <= f.maxValue && bytes.HasPrefix(e.Key, f.prefix)
 }
 
 // sendValue sends a change with its value to those who want it, and reports whether there are any.
@@ -71,9 +71,9 @@ func (p *Publisher) sendValue(e *events.Event) (heard bool) {
 	list := slices.Clone(p.followers.list)
 	p.mu.Unlock()
 	for i := range list {
-		if f := &list[i]; f.wants(e) && f.until.After(p.clock.Now()) {
-			p.text = append(append(e.AppendTo(p.text[:0]), '\n'), e.Value...)
-			heard = p.conn.Publish(f.subject, p.text) == nil || heard // what is too long for the bus comes without its value
+		if f := &list[i]; f.wants(e) && f.expires.After(p.clock.Now()) {
+			p.buf = append(append(e.AppendTo(p.buf[:0]), '\n'), e.Value...)
+			heard = p.conn.Publish(f.subject, p.buf) == nil || heard // what is too long for the bus comes without its value
 		}
 	}
 	return heard

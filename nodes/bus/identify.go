@@ -6,12 +6,12 @@ import (
 	"dht/events"
 )
 
-// identify gives requests the id by which events of all nodes name them, where
+// assignIDs gives requests the id by which events of all nodes name them, where
 // their sender gave none, and by which a coordinator runs none twice. Where keys have
 // one copy that costs nothing while nobody watches: then the owner knows a message whose requests have no ids of
 // their own by its name, which is returned.
-func (s *Server) identify(reqs []events.Request, reply string) (name string) {
-	name = ownTokens(reply)
+func (s *Server) assignIDs(reqs []events.Request, reply string) (name string) {
+	name = senderTokens(reply)
 	for i := range reqs {
 		if len(reqs[i].ID) > 0 {
 			name = ""
@@ -29,8 +29,8 @@ func (s *Server) identify(reqs []events.Request, reply string) (name string) {
 	return name
 }
 
-// ownTokens are the last two of a reply subject, which are the sender's own: see [events.ReplyID].
-func ownTokens(reply string) string {
+// senderTokens are the last two of a reply subject, which are the sender's own: see [events.ReplyID].
+func senderTokens(reply string) string {
 	last := max(0, strings.LastIndexByte(reply, '.'))
 	return reply[strings.LastIndexByte(reply[:last], '.')+1:]
 }

@@ -56,7 +56,7 @@ func waiter(t *testing.T, b *broker.Broker) func(name, want string) {
 	return func(name, want string) {
 		t.Helper()
 		deadline := time.Now().Add(20 * time.Second)
-		for gather(t, conn, "dht.node."+name+".get", `{"key":"pi"}`, 1)[name].Status != want {
+		for batchInterval(t, conn, "dht.node."+name+".get", `{"key":"pi"}`, 1)[name].Status != want {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s does not answer %s", name, want)
 			}

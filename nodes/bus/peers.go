@@ -57,21 +57,21 @@ type Peer struct {
 	peers *Peers
 	name  string
 
-	mu    sync.Mutex // guards what follows
-	op    events.Op  // of the writes that are under way
-	under int        // how many those are
-	queue []*message // of writes that wait
+	mu       sync.Mutex // guards what follows
+	op       events.Op  // of the writes that are under way
+	inFlight int        // how many those are
+	queue    []*message // of writes that wait
 }
 
 // message is one message to a peer, with as many requests as the bus carries.
 type message struct {
-	peer   *Peer
-	op     events.Op
-	text   []byte
-	n      int           // requests; 0 where it is forwarded, and its reply with it
-	within time.Duration // the peer has to answer
-	raw    bool          // its requests are
-	done   func(reply, error)
+	peer    *Peer
+	op      events.Op
+	text    []byte
+	n       int           // requests; 0 where it is forwarded, and its reply with it
+	timeout time.Duration // the peer has to answer
+	raw     bool          // its requests are
+	done    func(reply, error)
 }
 
 // reply is what a peer answers: to each request, or as it came where the message was
@@ -91,13 +91,13 @@ func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	parts := split(reqs, room)
 	all := join(len(parts), done)
 	for i, part := range parts {
-		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part), within: p.peers.timeout,
+		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part), timeout: p.peers.timeout,
 			raw: part[0].Raw, done: func(r reply, err error) { all(i, r.answers, err) }}
 		if len(m.text) > room {
 			all(i, []events.Answer{p.tooLarge(len(m.text), room)}, nil)
 			continue
 		}
-		p.queueUp(m)
+		p.enqueue(m)
 	}
 }
 
@@ -109,7 +109,7 @@ func (p *Peer) Forward(op events.Op, text []byte, within time.Duration, done fun
 		done(events.AppendAnswers(nil, p.tooLarge(len(text), room)), nil)
 		return
 	}
-	p.queueUp(&message{peer: p, op: op, text: text, within: max(within, p.peers.timeout),
+	p.enqueue(&message{peer: p, op: op, text: text, timeout: max(within, p.peers.timeout),
 		done: func(r reply, err error) { done(r.text, err) }})
 }
 
@@ -118,8 +118,8 @@ func (p *Peer) tooLarge(size, room int) events.Answer {
 	return events.Answer{Node: p.name, Status: events.StatusError, Code: events.ErrTooLarge, Error: err.Error()}
 }
 
-// sizeHead is what the size of a value adds to a head that is not the last.
-const sizeHead = len(`,"size":1048576`)
+// sizeFieldLen is what the size of a value adds to a head that is not the last.
+const sizeFieldLen = len(`,"size":1048576`)
 
 // split cuts requests into messages that the bus can carry. Of those that give back
 // an old value a node takes one a message.
@@ -128,7 +128,7 @@ func split(reqs []events.Request, room int) (parts [][]events.Request) {
 	var entry []byte
 	for i := range reqs {
 		entry = events.AppendRequests(entry[:0], reqs[i])
-		n := len(entry) + sizeHead
+		n := len(entry) + sizeFieldLen
 		if i > from && (size+n > room || reqs[i].Old && old > 0) {
 			parts = append(parts, reqs[from:i])
 			from, size, old = i, 0, 0
@@ -168,30 +168,30 @@ func join(parts int, done func([]events.Answer, error)) func(i int, answers []ev
 
 // ordered reports whether a message waits for writes of another kind, and they for it.
 // One that may take longer than usual holds up nobody. A raw one may end an intent that the others wait for.
-func (m *message) ordered() bool { return m.op.Writes() && !m.raw && m.within <= m.peer.peers.timeout }
+func (m *message) ordered() bool { return m.op.Writes() && !m.raw && m.timeout <= m.peer.peers.timeout }
 
-// queueUp sends a message, or lets it wait for writes of another kind.
-func (p *Peer) queueUp(m *message) {
+// enqueue sends a message, or lets it wait for writes of another kind.
+func (p *Peer) enqueue(m *message) {
 	if m.ordered() {
 		p.mu.Lock()
-		if len(p.queue) > 0 || p.under > 0 && p.op != m.op {
+		if len(p.queue) > 0 || p.inFlight > 0 && p.op != m.op {
 			p.queue = append(p.queue, m)
 			p.mu.Unlock()
 			return
 		}
 		p.op = m.op
-		p.under++
+		p.inFlight++
 		p.mu.Unlock()
 	}
 	p.peers.publish(m)
 }
 
-// next sends the writes that waited for the one that has ended. Where that had no
+// writeDone sends the writes that waited for the one that has ended. Where that had no
 // answer they are not sent: the peer would be waited for again and again.
-func (p *Peer) next(err error) {
+func (p *Peer) writeDone(err error) {
 	p.mu.Lock()
-	p.under--
-	ready := p.ready(err != nil)
+	p.inFlight--
+	ready := p.dequeue(err != nil)
 	p.mu.Unlock()
 	for _, m := range ready {
 		if err == nil {
@@ -202,16 +202,16 @@ func (p *Peer) next(err error) {
 	}
 }
 
-// ready takes from the queue what is to be sent now, or everything. mu must be held.
-func (p *Peer) ready(everything bool) (list []*message) {
+// dequeue takes from the queue what is to be sent now, or everything. mu must be held.
+func (p *Peer) dequeue(everything bool) (list []*message) {
 	if everything {
 		list, p.queue = p.queue, nil
 		return list
 	}
-	for len(p.queue) > 0 && (p.under == 0 || p.queue[0].op == p.op) {
+	for len(p.queue) > 0 && (p.inFlight == 0 || p.queue[0].op == p.op) {
 		list, p.op = append(list, p.queue[0]), p.queue[0].op
 		p.queue = p.queue[1:]
-		p.under++
+		p.inFlight++
 	}
 	return list
 }
@@ -219,7 +219,7 @@ func (p *Peer) ready(everything bool) (list []*message) {
 // publish sends a message; its answer is waited for.
 func (p *Peers) publish(m *message) {
 	if !p.conn.IsConnected() {
-		m.end(reply{}, &coordinator.NoAnswer{Cause: errNoBus})
+		m.finish(reply{}, &coordinator.NoAnswer{Cause: errNoBus})
 		return
 	}
 	subject := p.subjects.Node(m.peer.name, m.op)
@@ -228,11 +228,11 @@ func (p *Peers) publish(m *message) {
 	}
 	var got reply
 	asked := p.clock.Now()
-	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.within,
-		Take: func(text []byte) (ok bool) { got, ok = m.read(text); return ok },
+	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.timeout,
+		Take: func(text []byte) (ok bool) { got, ok = m.parseReply(text); return ok },
 		Done: func(err error) {
 			if err == nil {
-				m.end(got, nil)
+				m.finish(got, nil)
 				return
 			}
 			overdue := errors.Is(err, inbox.ErrOverdue)
@@ -240,18 +240,18 @@ func (p *Peers) publish(m *message) {
 				p.OnTimeout(m.peer.name, asked)
 			}
 			sent := overdue || errors.Is(err, inbox.ErrClosed)
-			m.end(reply{}, &coordinator.NoAnswer{Sent: sent, Overdue: overdue, Cause: err})
+			m.finish(reply{}, &coordinator.NoAnswer{Sent: sent, Overdue: overdue, Cause: err})
 		}})
 	if err != nil {
-		m.end(reply{}, &coordinator.NoAnswer{Cause: err})
+		m.finish(reply{}, &coordinator.NoAnswer{Cause: err})
 	} else if err := call.Send(m.text); err != nil {
 		call.End(err)
 	}
 }
 
-// read takes a reply. Whoever hears a message may reply to it, so a reply counts only if it is the peer's and has the
+// parseReply takes a reply. Whoever hears a message may reply to it, so a reply counts only if it is the peer's and has the
 // shape that was asked for. Anybody could say that nobody listens, too.
-func (m *message) read(text []byte) (r reply, ok bool) {
+func (m *message) parseReply(text []byte) (r reply, ok bool) {
 	if len(text) == 0 {
 		return r, false
 	}
@@ -274,10 +274,10 @@ func authorOf(text []byte) string {
 	return answers[len(answers)-1].Node // of a listing only the last entry names it
 }
 
-// end is called once for each message that was queued.
-func (m *message) end(r reply, err error) {
+// finish is called once for each message that was queued.
+func (m *message) finish(r reply, err error) {
 	m.done(r, err)
 	if m.ordered() {
-		m.peer.next(err)
+		m.peer.writeDone(err)
 	}
 }

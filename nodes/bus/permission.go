@@ -18,27 +18,27 @@ type denial struct {
 	reconnects uint64 // that there were then
 }
 
-// reachable waits until the node has answered a question of its own: it hears
+// awaitOwnAnswer waits until the node has answered a question of its own: it hears
 // what it has subscribed to, and may answer. The error names the subject that the
 // NATS server keeps from it.
-func (s *Server) reachable(ctx context.Context, h *handshake) error {
+func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	const patience, again = 10 * time.Second, 100 * time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	retry := time.NewTicker(again)
 	defer retry.Stop()
-	h.askNode(s.node.Name, patience)
+	h.queryNode(s.node.Name, patience)
 	for {
 		select {
 		case msg := <-h.answers:
-			if info, _ := h.hear(msg); info.ID == s.run {
-				return s.refusal()
+			if info, _ := h.checkAnswer(msg); info.ID == s.runID {
+				return s.lastPermissionError()
 			}
 		case <-retry.C:
-			if err := s.refusal(); err != nil {
+			if err := s.lastPermissionError(); err != nil {
 				return err
 			}
-			h.askNode(s.node.Name, patience)
+			h.queryNode(s.node.Name, patience)
 		case <-ctx.Done():
 			return fmt.Errorf("%w: node %s does not hear on the bus what it asks itself (%s)",
 				events.ErrUnreachable, s.node.Name, s.Subjects.Node(s.node.Name, events.OpInfo))
@@ -46,13 +46,13 @@ func (s *Server) reachable(ctx context.Context, h *handshake) error {
 	}
 }
 
-// refusal is what the NATS server refused last, of what was sent before the last
+// lastPermissionError is what the NATS server refused last, of what was sent before the last
 // flush or question.
-func (s *Server) refusal() error { return s.refused(s.conn.LastError()) }
+func (s *Server) lastPermissionError() error { return s.permissionError(s.conn.LastError()) }
 
-// refused says in our words what the NATS server does not permit; nil where err
+// permissionError says in our words what the NATS server does not permit; nil where err
 // is something else.
-func (s *Server) refused(err error) error {
+func (s *Server) permissionError(err error) error {
 	if err == nil || !errors.Is(err, nats.ErrPermissionViolation) {
 		return nil
 	}
@@ -62,11 +62,11 @@ func (s *Server) refused(err error) error {
 
 // onError hears what the NATS server says of its own accord.
 func (s *Server) onError(conn *nats.Conn, err error) {
-	refused := s.refused(err)
+	refused := s.permissionError(err)
 	if refused == nil || conn != s.conn {
 		return
 	}
-	if v := events.ReadViolation(err.Error()); v.Subscribe && s.needs[v.Subject] {
+	if v := events.ReadViolation(err.Error()); v.Subscribe && s.required[v.Subject] {
 		s.denied.Store(&denial{refused, conn.Stats().Reconnects})
 		s.Logger.Error("not ready", "err", refused)
 	}
@@ -80,17 +80,17 @@ func (s *Server) Ready() error {
 	return nil
 }
 
-// askForPermission subscribes anew, as long as something is denied: nothing else
+// reconnectIfDenied subscribes anew, as long as something is denied: nothing else
 // shows that it no longer is.
-func (s *Server) askForPermission() {
+func (s *Server) reconnectIfDenied() {
 	if s.denied.Load() != nil {
 		s.logError("connect anew", s.conn.ForceReconnect())
 	}
 }
 
-// permitted ends a denial when the node has heard itself on a later connection:
+// clearDenial ends a denial when the node has heard itself on a later connection:
 // what that denies was said before.
-func (s *Server) permitted() {
+func (s *Server) clearDenial() {
 	if d := s.denied.Load(); d != nil && s.conn.Stats().Reconnects > d.reconnects && s.denied.CompareAndSwap(d, nil) {
 		s.Logger.Info("ready again")
 	}

@@ -18,13 +18,13 @@ func (p *Publisher) Notify(e events.Event) {
 	e.Node, e.Source = p.node, p.source
 	p.add(e)
 	if e.Type == events.EventMapMismatch {
-		signal(p.anew)
+		signal(p.reprobe)
 	}
 }
 
 // ProbeAll asks the other nodes who they are, soon: a link is back, or somebody
 // believes in another map.
-func (s *Server) ProbeAll() { signal(s.publisher.anew) }
+func (s *Server) ProbeAll() { signal(s.publisher.reprobe) }
 
 // Observe publishes answers while somebody watches, as many a second as were
 // asked for, and costs nothing otherwise. What coordinators ask of owners is a part of
@@ -38,14 +38,14 @@ func (p *Publisher) Observe(op events.Op, reqs []events.Request, answers []event
 	}
 	admitted := p.watch.admit(len(answers), p.clock.Now())
 	for i := range answers[:admitted] {
-		p.Notify(answered(op, &reqs[i], &answers[i], took))
+		p.Notify(answerEvent(op, &reqs[i], &answers[i], took))
 	}
 }
 
 // publishLoss says how many answers were not published.
 func (p *Publisher) publishLoss(n int64) { p.Notify(events.Event{Type: events.EventLost, Lost: n}) }
 
-func answered(op events.Op, r *events.Request, a *events.Answer, took time.Duration) events.Event {
+func answerEvent(op events.Op, r *events.Request, a *events.Answer, took time.Duration) events.Event {
 	e := events.Event{Type: events.EventAnswer, Op: op, Key: r.Key, Version: a.Version, Expires: a.Expires,
 		Status: a.Status, Took: took, Detail: a.Reason, Request: r.ID}
 	switch {

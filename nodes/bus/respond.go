@@ -18,33 +18,33 @@ func (s *Server) respond(m *nats.Msg, answers []events.Answer) {
 	if m.Reply == "" || slices.ContainsFunc(answers, isRefusal) && s.InDoubt() {
 		return
 	}
-	room, _ := s.texts.Get().(*[]byte)
+	room, _ := s.buffers.Get().(*[]byte)
 	if room == nil {
 		room = new([]byte)
 	}
 	message := events.AppendAnswers((*room)[:0], answers...)
-	if limit := int(s.conn.MaxPayload()); len(message) > limit || slices.ContainsFunc(answers, leftOut) {
-		message = s.fit(message[:0], answers, limit)
+	if limit := int(s.conn.MaxPayload()); len(message) > limit || slices.ContainsFunc(answers, valueOmitted) {
+		message = s.encodeWithin(message[:0], answers, limit)
 	}
 	s.logError("answer", m.Respond(message)) // which copies it
 	*room = message
-	s.texts.Put(room)
+	s.buffers.Put(room)
 }
 
 func isRefusal(a events.Answer) bool { return a.Code != "" }
 
-// leaves reports whether others coordinate quiet writes by the same map, and nobody watches what
+// canIgnore reports whether others coordinate quiet writes by the same map, and nobody watches what
 // this node makes of them: then it need not look any further.
-func (s *Server) leaves(reqs []events.Request) bool {
+func (s *Server) canIgnore(reqs []events.Request) bool {
 	m := s.node.Map().ID()
 	return !s.publisher.watch.on.Load() && !slices.ContainsFunc(reqs, func(r events.Request) bool {
 		return !r.Quiet || r.To == "" || r.To == s.node.Name || r.Map != m
 	})
 }
 
-// quiet reports whether nobody waits for answers: each leaves to others what asked for
+// needsNoReply reports whether nobody waits for answers: each leaves to others what asked for
 // nothing more.
-func quiet(reqs []events.Request, answers []events.Answer) bool {
+func needsNoReply(reqs []events.Request, answers []events.Answer) bool {
 	for i := range answers {
 		left := answers[i].Status == events.StatusLeft || answers[i].Status == events.StatusNotStored
 		if !left || !reqs[i].Quiet {
@@ -54,16 +54,16 @@ func quiet(reqs []events.Request, answers []events.Answer) bool {
 	return true
 }
 
-// leftOut reports whether there was no room for a value. Then the others are left
+// valueOmitted reports whether there was no room for a value. Then the others are left
 // out, too: which of them would fit is nobody's business but the bus's.
-func leftOut(a events.Answer) bool { return a.Code == events.ErrTooLarge && a.Bytes > 0 }
+func valueOmitted(a events.Answer) bool { return a.Code == events.ErrTooLarge && a.Bytes > 0 }
 
-// fit encodes answers in no more than limit bytes: without values first, then
+// encodeWithin encodes answers in no more than limit bytes: without values first, then
 // without what only explains them. What was done is said as long as it fits.
-func (s *Server) fit(message []byte, answers []events.Answer, limit int) []byte {
+func (s *Server) encodeWithin(message []byte, answers []events.Answer, limit int) []byte {
 	for i := range answers {
 		a, size := &answers[i], int64(len(answers[i].Value))
-		if leftOut(*a) {
+		if valueOmitted(*a) {
 			size = a.Bytes
 		}
 		if size > 0 {
@@ -119,7 +119,7 @@ func (s *Server) mayAnswer(subject string) bool {
 		return true
 	}
 	s.badReplies.Add(1)
-	s.logging.Do(func() {
+	s.logLimiter.Do(func() {
 		s.Logger.Warn("refused a request whose reply would be a request itself",
 			"reply", subject, "since the last such line", s.badReplies.Swap(0))
 	})

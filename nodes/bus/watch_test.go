@@ -20,7 +20,7 @@ func TestWatch_EndsByItself(t *testing.T) {
 			{false, 2 * time.Second, false}, {true, 0, true}, {false, 6 * time.Second, false},
 		} {
 			if step.begin {
-				w.begin(10, 5*time.Second, time.Now())
+				w.enable(10, 5*time.Second, time.Now())
 			}
 			time.Sleep(step.after) // of the bubble's clock
 			synctest.Wait()
@@ -28,7 +28,7 @@ func TestWatch_EndsByItself(t *testing.T) {
 				t.Fatalf("after %+v it is %v", step, w.on.Load())
 			}
 		}
-		w.begin(10, time.Second, time.Now())
+		w.enable(10, time.Second, time.Now())
 		w.stop()
 		if w.on.Load() {
 			t.Error("it is on after its end")
@@ -52,7 +52,7 @@ func TestWatch_AdmitsSoManyASecond(t *testing.T) {
 		}
 		for _, step := range []struct{ rate, admitted int }{{20, 20 + 18}, {500, 500 + 450}, {20, 500 + 450}} {
 			losses.Store(0)
-			w.begin(step.rate, 5*time.Second, time.Now())
+			w.enable(step.rate, 5*time.Second, time.Now())
 			if admitted := second(1000); admitted != step.admitted {
 				t.Errorf("after %d a second were asked for, %d of 10000 are admitted", step.rate, admitted)
 			}
@@ -63,7 +63,7 @@ func TestWatch_AdmitsSoManyASecond(t *testing.T) {
 			}
 		}
 		time.Sleep(5 * time.Second)
-		w.begin(20, 5*time.Second, time.Now())
+		w.enable(20, 5*time.Second, time.Now())
 		if admitted := second(1000); admitted != 20+18 {
 			t.Errorf("after he who wanted more has gone, %d are admitted", admitted)
 		}
@@ -81,7 +81,7 @@ func TestWatch_GivesWholeShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, perSecond := range []int{10, 90, 170, 350, 670, 1900, 99_990, 100_000} {
 			w := watch{lost: func(int64) {}}
-			w.begin(perSecond, time.Hour, time.Now())
+			w.enable(perSecond, time.Hour, time.Now())
 			w.admit(perSecond, time.Now())
 			for i := range 1000 {
 				tenths := i%10 + 1
