@@ -13,8 +13,8 @@ import (
 // threadCost is what a coroutine takes.
 const threadCost = 32 << 10
 
-// textCost is what a short string takes beside its bytes.
-const textCost = 32
+// stringCost is what a short string takes beside its bytes.
+const stringCost = 32
 
 // library makes functions of Lua of those of Go.
 func (m *machine) library(functions map[string]glua.LGFunction) map[string]glua.LValue {
@@ -25,8 +25,8 @@ func (m *machine) library(functions map[string]glua.LGFunction) map[string]glua.
 	return all
 }
 
-// theirs are functions of a library of gopher-lua.
-func (m *machine) theirs(open glua.LGFunction, library string, names ...string) map[string]glua.LValue {
+// builtins are functions of a library of gopher-lua.
+func (m *machine) builtins(open glua.LGFunction, library string, names ...string) map[string]glua.LValue {
 	m.lua.Push(m.lua.NewFunction(open))
 	m.lua.Push(glua.LString(library))
 	m.lua.Call(1, 1)
@@ -47,7 +47,7 @@ func (m *machine) openBase() (string, map[string]glua.LValue) {
 		"next": m.baseNext, "pairs": m.iterator(m.baseNext, glua.LNil), "ipairs": m.iterator(nextItem, glua.LNumber(0)),
 		"tonumber": toNumber, "tostring": toString, "unpack": unpack,
 	})
-	maps.Copy(all, m.theirs(glua.OpenBase, "", "rawequal", "type"))
+	maps.Copy(all, m.builtins(glua.OpenBase, "", "rawequal", "type"))
 	all["_VERSION"] = glua.LString("Lua 5.1")
 	return "", all
 }
@@ -59,7 +59,7 @@ func (m *machine) newEnv() *glua.LTable {
 	for name, f := range map[string]glua.LGFunction{
 		nameConcat: m.concat, nameTable: m.completeTable, nameKey: constructorKey, nameGet: getField, nameSet: m.setField,
 		nameLength: lengthOf, nameMod: operator("__mod", modulo), namePow: operator("__pow", power), nameFor: forBound,
-		nameCount: m.count,
+		nameCount: m.chargeValue,
 	} {
 		env.RawSetString(name, m.lua.NewFunction(func(l *glua.LState) int {
 			m.budget.steps += 2 // the call replaces one instruction by at least three
@@ -69,13 +69,13 @@ func (m *machine) newEnv() *glua.LTable {
 	return env
 }
 
-// count counts the memory of a value that gopher-lua has just created, a function or the table arg, and returns it.
-func (m *machine) count(l *glua.LState) int {
+// chargeValue counts the memory of a value that gopher-lua has just created, a function or the table arg, and returns it.
+func (m *machine) chargeValue(l *glua.LState) int {
 	switch v := l.Get(1).(type) {
 	case *glua.LFunction:
-		m.budget.takeForFunction(l, v)
+		m.budget.chargeFunction(l, v)
 	case *glua.LTable:
-		m.budget.takeForTable(l, v, tableCost+int(glua.LVAsNumber(v.RawGetString("n")))*itemCost)
+		m.budget.chargeTable(l, v, tableCost+int(glua.LVAsNumber(v.RawGetString("n")))*itemCost)
 	}
 	return 1
 }
@@ -146,7 +146,7 @@ func assert(l *glua.LState) int {
 	if !l.ToBool(1) {
 		message := "assertion failed!"
 		if l.Get(2) != glua.LNil {
-			message = text(l, 2)
+			message = checkString(l, 2)
 		}
 		l.RaiseError("%s", message)
 	}
@@ -154,9 +154,9 @@ func assert(l *glua.LState) int {
 }
 
 func raiseValue(l *glua.LState) int {
-	value, level := l.Get(1), number(l, 2, 1)
-	if level > 0 && isText(value) {
-		value = glua.LString(text(l, 1))
+	value, level := l.Get(1), optInt(l, 2, 1)
+	if level > 0 && isStringOrNumber(value) {
+		value = glua.LString(checkString(l, 1))
 	}
 	if _, ok := l.GetStack(level); !ok { // there is no position to prepend
 		level = 0
@@ -166,7 +166,7 @@ func raiseValue(l *glua.LState) int {
 }
 
 func (m *machine) loadString(l *glua.LState) int {
-	return m.loadText(l, text(l, 1), l.OptString(2, "string"))
+	return m.loadChunk(l, checkString(l, 1), l.OptString(2, "string"))
 }
 
 func (m *machine) load(l *glua.LState) int {
@@ -180,15 +180,15 @@ func (m *machine) load(l *glua.LState) int {
 		if !ok || part == "" {
 			break
 		}
-		m.budget.take(l, len(part))
+		m.budget.chargeBytes(l, len(part))
 		all.WriteString(string(part))
 	}
-	return m.loadText(l, all.String(), name)
+	return m.loadChunk(l, all.String(), name)
 }
 
-func (m *machine) loadText(l *glua.LState, chunk, name string) int {
-	m.budget.take(l, 100*len(chunk)+len(name)) // an error message repeats the name
-	m.budget.work(l, 10*len(chunk))
+func (m *machine) loadChunk(l *glua.LState, chunk, name string) int {
+	m.budget.chargeBytes(l, 100*len(chunk)+len(name)) // an error message repeats the name
+	m.budget.chargeSteps(l, 10*len(chunk))
 	code, err := compile(chunk, name, m.budget.steps)
 	if err != nil {
 		l.Push(glua.LNil)
@@ -205,7 +205,7 @@ func (m *machine) concat(l *glua.LState) int {
 	n := l.GetTop()
 	size := 0
 	for i := 1; i <= n; i++ {
-		if !isText(l.Get(i)) {
+		if !isStringOrNumber(l.Get(i)) {
 			return m.concatPairs(l, n)
 		}
 		if s, ok := l.Get(i).(glua.LString); ok {
@@ -214,11 +214,11 @@ func (m *machine) concat(l *glua.LState) int {
 			size += numberSize
 		}
 	}
-	m.budget.take(l, size+textCost)
+	m.budget.chargeBytes(l, size+stringCost)
 	var joined strings.Builder
 	joined.Grow(size)
 	for i := 1; i <= n; i++ {
-		joined.WriteString(text(l, i))
+		joined.WriteString(checkString(l, i))
 	}
 	return m.pushString(l, joined.String())
 }
@@ -228,9 +228,9 @@ func (m *machine) concatPairs(l *glua.LState, n int) int {
 	right := l.Get(n)
 	for i := n - 1; i > 0; i-- {
 		left := l.Get(i)
-		if isText(left) && isText(right) {
-			joined := appendText(appendText(nil, left), right)
-			m.budget.take(l, len(joined))
+		if isStringOrNumber(left) && isStringOrNumber(right) {
+			joined := appendString(appendString(nil, left), right)
+			m.budget.chargeBytes(l, len(joined))
 			right = glua.LString(joined)
 			continue
 		}
@@ -240,7 +240,7 @@ func (m *machine) concatPairs(l *glua.LState, n int) int {
 		}
 		if join == glua.LNil {
 			wrong := left
-			if isText(left) {
+			if isStringOrNumber(left) {
 				wrong = right
 			}
 			l.RaiseError("attempt to concatenate a %s value", wrong.Type())
@@ -251,18 +251,20 @@ func (m *machine) concatPairs(l *glua.LState, n int) int {
 	return 1
 }
 
-func isText(v glua.LValue) bool { return v.Type() == glua.LTString || v.Type() == glua.LTNumber }
+func isStringOrNumber(v glua.LValue) bool {
+	return v.Type() == glua.LTString || v.Type() == glua.LTNumber
+}
 
-// appendText appends a string or a number as Lua writes it.
-func appendText(dst []byte, v glua.LValue) []byte {
+// appendString appends a string or a number as Lua writes it.
+func appendString(dst []byte, v glua.LValue) []byte {
 	if n, ok := v.(glua.LNumber); ok {
 		return appendNumber(dst, float64(n), 14)
 	}
 	return append(dst, v.(glua.LString)...)
 }
 
-// text is argument n, a string or a number.
-func text(l *glua.LState, n int) string {
+// checkString is argument n, a string or a number.
+func checkString(l *glua.LState, n int) string {
 	if n, ok := l.Get(n).(glua.LNumber); ok {
 		return string(appendNumber(nil, float64(n), 14))
 	}
@@ -296,8 +298,8 @@ func appendNumber(dst []byte, n float64, digits int) []byte {
 
 func toString(l *glua.LState) int {
 	v := l.CheckAny(1)
-	if isText(v) {
-		l.Push(glua.LString(text(l, 1)))
+	if isStringOrNumber(v) {
+		l.Push(glua.LString(checkString(l, 1)))
 		return 1
 	}
 	l.Push(l.ToStringMeta(v))
@@ -305,9 +307,9 @@ func toString(l *glua.LState) int {
 }
 
 func toNumber(l *glua.LState) int {
-	v, base := l.CheckAny(1), number(l, 2, 10)
+	v, base := l.CheckAny(1), optInt(l, 2, 10)
 	if base != 10 {
-		digits, negative := strings.CutPrefix(strings.ToLower(strings.TrimSpace(text(l, 1))), "-")
+		digits, negative := strings.CutPrefix(strings.ToLower(strings.TrimSpace(checkString(l, 1))), "-")
 		if !negative {
 			digits = strings.TrimPrefix(digits, "+")
 		}

@@ -12,10 +12,10 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// bounds are the limits of one run.
-type bounds struct {
+// limits are the limits of one run.
+type limits struct {
 	maxSteps, maxBytes int
-	within             time.Duration
+	timeout            time.Duration
 }
 
 // maxCallDepth limits nested calls. A stack trace takes time quadratic in the depth.
@@ -29,18 +29,18 @@ var ErrStopped = errors.New("the script was stopped")
 // Memory is counted when it is allocated. Once a run has used a quarter of its limit, the budget also keeps weak
 // pointers to new tables and strings. At the limit it runs the garbage collector and refunds those that are gone.
 type budget struct {
-	bounds
+	limits
 	steps, bytes int // remaining
 	timer        *time.Timer
 	timedOut     *atomic.Bool               // set by timer
 	tracked      map[weak.Pointer[byte]]int // bytes counted for each object
 	err          error                      // wraps ErrStopped
-	over         chan struct{}              // closed
+	done         chan struct{}              // closed
 }
 
-func newBudget(most bounds) budget {
-	b := budget{bounds: most, over: make(chan struct{})}
-	close(b.over)
+func newBudget(most limits) budget {
+	b := budget{limits: most, done: make(chan struct{})}
+	close(b.done)
 	return b
 }
 
@@ -48,11 +48,11 @@ func newBudget(most bounds) budget {
 func (b *budget) begin() {
 	b.steps, b.bytes, b.err = b.maxSteps, b.maxBytes, nil
 	if b.timer != nil {
-		b.timer.Reset(b.within)
+		b.timer.Reset(b.timeout)
 		return
 	}
 	timedOut := new(atomic.Bool)
-	b.timer, b.timedOut = time.AfterFunc(b.within, func() { timedOut.Store(true) }), timedOut
+	b.timer, b.timedOut = time.AfterFunc(b.timeout, func() { timedOut.Store(true) }), timedOut
 }
 
 func (b *budget) end() {
@@ -65,7 +65,7 @@ func (b *budget) end() {
 // Done implements [context.Context]. It counts one step.
 func (b *budget) Done() <-chan struct{} {
 	if b.steps--; b.exhausted() {
-		return b.over
+		return b.done
 	}
 	return nil
 }
@@ -98,14 +98,14 @@ func (b *budget) check(l *glua.LState) {
 	}
 }
 
-// work counts steps of a library function, and calls check.
-func (b *budget) work(l *glua.LState, steps int) {
+// chargeSteps counts steps of a library function, and calls check.
+func (b *budget) chargeSteps(l *glua.LState, steps int) {
 	b.steps -= steps
 	b.check(l)
 }
 
-// take counts memory that is about to be allocated, and calls check.
-func (b *budget) take(l *glua.LState, bytes int) {
+// chargeBytes counts memory that is about to be allocated, and calls check.
+func (b *budget) chargeBytes(l *glua.LState, bytes int) {
 	// Require some headroom after a collection, or a script near its limit would collect all the time.
 	if bytes > b.bytes && b.err == nil && (b.collect() < b.maxBytes/8 || bytes > b.bytes) {
 		b.err = fmt.Errorf("%w: it took more than %d MiB of memory", ErrStopped, b.maxBytes>>20)
@@ -114,17 +114,17 @@ func (b *budget) take(l *glua.LState, bytes int) {
 	b.check(l)
 }
 
-// takeForTable is like take, for memory that is freed with t.
-func (b *budget) takeForTable(l *glua.LState, t *glua.LTable, bytes int) {
-	b.take(l, bytes)
+// chargeTable is like take, for memory that is freed with t.
+func (b *budget) chargeTable(l *glua.LState, t *glua.LTable, bytes int) {
+	b.chargeBytes(l, bytes)
 	b.track((*byte)(unsafe.Pointer(t)), bytes)
 }
 
-// takeForFunction is like take, for a new function and the variables that it has captured.
-func (b *budget) takeForFunction(l *glua.LState, f *glua.LFunction) {
+// chargeFunction is like take, for a new function and the variables that it has captured.
+func (b *budget) chargeFunction(l *glua.LState, f *glua.LFunction) {
 	const functionCost, variableCost = 128, 64
 	bytes := functionCost + variableCost*len(f.Upvalues)
-	b.take(l, bytes)
+	b.chargeBytes(l, bytes)
 	b.track((*byte)(unsafe.Pointer(f)), bytes)
 }
 

@@ -43,23 +43,23 @@ func Compile(text []byte) (*Script, error) {
 	s := &Script{SHA: Name(text), Text: text}
 	if bytes.HasPrefix(text, []byte("#!")) {
 		line, _, _ := bytes.Cut(text, []byte("\n"))
-		if err := s.options(string(line[2:])); err != nil {
+		if err := s.parseShebang(string(line[2:])); err != nil {
 			return nil, err
 		}
 		text = text[len(line):] // the line break stays: lines are counted
 	}
 	var err error
-	if s.code, err = compile(string(text), source, math.MaxInt); err != nil {
+	if s.code, err = compile(string(text), chunkName, math.MaxInt); err != nil {
 		return nil, replyError("Error compiling script (new function): " + err.Error())
 	}
 	return s, nil
 }
 
-// source is how errors name the text of a script.
-const source = "user_script"
+// chunkName is how errors name the text of a script.
+const chunkName = "user_script"
 
-// options reads a first line such as "#!lua flags=no-writes".
-func (s *Script) options(line string) error {
+// parseShebang reads a first line such as "#!lua flags=no-writes".
+func (s *Script) parseShebang(line string) error {
 	words := strings.Fields(line)
 	if len(words) == 0 || words[0] != "lua" {
 		engine, _, _ := strings.Cut(line, " ")

@@ -85,7 +85,7 @@ func (m *machine) resume(l, thread *glua.LState, args []glua.LValue) (results []
 		m.coroutines[caller].status = "running"
 	}
 	if m.budget.check(l); co.err != nil {
-		return []glua.LValue{m.raised(l, co.err)}, false
+		return []glua.LValue{m.errorValue(l, co.err)}, false
 	}
 	return co.values, true
 }

@@ -11,7 +11,7 @@ import (
 // commandError is what a command that failed raises, and pcall returns as a text.
 func (m *machine) commandError(l *glua.LState, text string) *glua.LTable {
 	t := l.CreateTable(0, 1)
-	m.budget.takeForTable(l, t, tableCost)
+	m.budget.chargeTable(l, t, tableCost)
 	t.RawSetString("err", glua.LString(text))
 	return t
 }
@@ -21,41 +21,41 @@ func (m *machine) raise(l *glua.LState, text string) {
 	l.Error(m.commandError(l, text), 0)
 }
 
-var line = regexp.MustCompile(source + `:(\d+)`)
+var linePattern = regexp.MustCompile(chunkName + `:(\d+)`)
 
-// failure is what a client reads of an error that ended a script.
-func failure(err error, sha string) string {
+// errorMessage is what a client reads of an error that ended a script.
+func errorMessage(err error, sha string) string {
 	text, trace := err.Error(), ""
 	if raised := (*glua.ApiError)(nil); errors.As(err, &raised) {
 		trace = raised.StackTrace
-		text = "ERR " + wording(glua.LVAsString(raised.Object))
+		text = "ERR " + rewordError(glua.LVAsString(raised.Object))
 		if t, ok := raised.Object.(*glua.LTable); ok {
 			text = glua.LVAsString(t.RawGetString("err"))
 		} else if raised.Object == glua.LNil {
 			text = "ERR nil"
 		}
 	}
-	at := line.FindStringSubmatch(trace)
+	at := linePattern.FindStringSubmatch(trace)
 	if at == nil {
 		return text + " script: " + sha
 	}
 	text = strings.Replace(text, "lua callstack overflow", at[0]+": stack overflow", 1)
-	return text + " script: " + sha + ", on @" + source + ":" + at[1] + "."
+	return text + " script: " + sha + ", on @" + chunkName + ":" + at[1] + "."
 }
 
 var (
-	operation = regexp.MustCompile(`cannot perform \S+ operation between (\S+) and (\S+)`)
-	indexed   = regexp.MustCompile(`attempt to index a non-table object\((\S+)\) with key '(.*)'`)
-	argument  = regexp.MustCompile(`bad argument #(\d+) to (?:\S*\.)?([^ ']+) \(`)
+	operationPattern = regexp.MustCompile(`cannot perform \S+ operation between (\S+) and (\S+)`)
+	indexPattern     = regexp.MustCompile(`attempt to index a non-table object\((\S+)\) with key '(.*)'`)
+	argumentPattern  = regexp.MustCompile(`bad argument #(\d+) to (?:\S*\.)?([^ ']+) \(`)
 )
 
-// wording says in Lua's words what gopher-lua says in its own.
-func wording(text string) string {
+// rewordError says in Lua's words what gopher-lua says in its own.
+func rewordError(text string) string {
 	const maxReworded = 4 << 10 // the timer cannot interrupt a regular expression
 	if len(text) > maxReworded {
 		return text
 	}
-	if at := operation.FindStringSubmatch(text); at != nil {
+	if at := operationPattern.FindStringSubmatch(text); at != nil {
 		wrong := at[1]
 		if wrong == "number" {
 			wrong = at[2]
@@ -63,7 +63,7 @@ func wording(text string) string {
 		text = strings.Replace(text, at[0], "attempt to perform arithmetic on a "+wrong+" value", 1)
 	}
 	text = strings.Replace(text, "__unm undefined", "attempt to perform arithmetic on a non-numeric value", 1)
-	text = indexed.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")
+	text = indexPattern.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")
 	text = strings.Replace(text, "attempt to call a non-function object", "attempt to call a value that is no function", 1)
-	return argument.ReplaceAllString(text, "bad argument #$1 to '$2' (")
+	return argumentPattern.ReplaceAllString(text, "bad argument #$1 to '$2' (")
 }

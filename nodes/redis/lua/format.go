@@ -10,7 +10,7 @@ import (
 
 // format writes values as C's printf does.
 func (m *machine) format(l *glua.LState) int {
-	layout, next := text(l, 1), 1
+	layout, next := checkString(l, 1), 1
 	var out []byte
 	counted := 0
 	for i := 0; i < len(layout); i++ {
@@ -33,15 +33,15 @@ func (m *machine) format(l *glua.LState) int {
 			l.ArgError(next, "no value")
 		}
 		if layout[end] == 'q' { // a byte may become four
-			longest := 4 * min(len(text(l, next)), m.budget.maxBytes)
-			m.budget.take(l, longest)
+			longest := 4 * min(len(checkString(l, next)), m.budget.maxBytes)
+			m.budget.chargeBytes(l, longest)
 			m.budget.bytes += longest
 		}
 		out = appendFormat(l, out, layout[i:end], layout[end], next)
-		m.budget.take(l, len(out)-counted)
+		m.budget.chargeBytes(l, len(out)-counted)
 		i, counted = end, len(out)
 	}
-	m.budget.take(l, len(out)-counted)
+	m.budget.chargeBytes(l, len(out)-counted)
 	return m.pushString(l, string(out))
 }
 
@@ -72,9 +72,9 @@ func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []
 		}
 		return fmt.Appendf(out, "%"+flags+string(verb), f)
 	case 'q':
-		return quote(out, text(l, n))
+		return quote(out, checkString(l, n))
 	case 's':
-		s := []byte(text(l, n))
+		s := []byte(checkString(l, n))
 		if precise {
 			most := 0
 			_, _ = fmt.Sscan(digits, &most)

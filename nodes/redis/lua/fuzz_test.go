@@ -48,6 +48,6 @@ func passReply(b []byte) (rest []byte) {
 	if len(b) == 0 {
 		return nil
 	}
-	_, rest = newMachine(bounds{}).value(b)
+	_, rest = newMachine(limits{}).parseReply(b)
 	return rest
 }

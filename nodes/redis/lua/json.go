@@ -8,8 +8,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// maxJSON is how many lists and objects may stand within each other.
-const maxJSON = 1000
+// maxJSONDepth is how many lists and objects may stand within each other.
+const maxJSONDepth = 1000
 
 func (m *machine) openJSON() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
@@ -24,44 +24,44 @@ func (m *machine) encodeJSON(l *glua.LState) int {
 	}
 	e := jsonEncoder{m: m, l: l}
 	e.value(l.Get(1), 0)
-	e.pay()
+	e.charge()
 	return m.pushString(l, string(e.out))
 }
 
 type jsonEncoder struct {
-	m    *machine
-	l    *glua.LState
-	out  []byte
-	paid int // bytes of out
+	m       *machine
+	l       *glua.LState
+	out     []byte
+	charged int // bytes of out
 }
 
-func (e *jsonEncoder) pay() {
-	e.m.budget.take(e.l, len(e.out)-e.paid)
-	e.paid = len(e.out)
+func (e *jsonEncoder) charge() {
+	e.m.budget.chargeBytes(e.l, len(e.out)-e.charged)
+	e.charged = len(e.out)
 }
 
-func (e *jsonEncoder) payIfDue() {
-	if len(e.out)-e.paid > 1<<16 {
-		e.pay()
+func (e *jsonEncoder) chargeIfDue() {
+	if len(e.out)-e.charged > 1<<16 {
+		e.charge()
 	}
 }
 
 func (e *jsonEncoder) value(v glua.LValue, depth int) {
-	e.m.budget.work(e.l, 1)
-	e.payIfDue()
+	e.m.budget.chargeSteps(e.l, 1)
+	e.chargeIfDue()
 	switch v := v.(type) {
 	case glua.LString:
-		e.text(string(v))
+		e.string(string(v))
 	case glua.LNumber:
 		e.number(float64(v))
 	case glua.LBool:
 		e.out = strconv.AppendBool(e.out, bool(v))
 	case *glua.LTable:
-		if depth++; depth > maxJSON {
+		if depth++; depth > maxJSONDepth {
 			e.l.RaiseError("Cannot serialise, excessive nesting (%d)", depth)
 		}
-		if n := e.length(v); n > 0 {
-			e.list(v, n, depth)
+		if n := e.arrayLength(v); n > 0 {
+			e.array(v, n, depth)
 		} else {
 			e.object(v, depth)
 		}
@@ -80,8 +80,8 @@ func (e *jsonEncoder) number(f float64) {
 	e.out = appendNumber(e.out, f, 14)
 }
 
-// length is how long a list is that t stands for, 0 where it is an object.
-func (e *jsonEncoder) length(t *glua.LTable) int {
+// arrayLength is how long a list is that t stands for, 0 where it is an object.
+func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
 	const dense, alwaysTaken = 2, 10
 	most, n := 0, 0
 	for key := range eachField(t) {
@@ -97,7 +97,7 @@ func (e *jsonEncoder) length(t *glua.LTable) int {
 	return most
 }
 
-func (e *jsonEncoder) list(t *glua.LTable, n, depth int) {
+func (e *jsonEncoder) array(t *glua.LTable, n, depth int) {
 	e.out = append(e.out, '[')
 	for i := range n {
 		if i > 0 {
@@ -118,7 +118,7 @@ func (e *jsonEncoder) object(t *glua.LTable, depth int) {
 		first = false
 		switch k := key.(type) {
 		case glua.LString:
-			e.text(string(k))
+			e.string(string(k))
 		case glua.LNumber:
 			e.out = append(e.out, '"')
 			e.number(float64(k))
@@ -132,11 +132,11 @@ func (e *jsonEncoder) object(t *glua.LTable, depth int) {
 	e.out = append(e.out, '}')
 }
 
-func (e *jsonEncoder) text(s string) {
+func (e *jsonEncoder) string(s string) {
 	const short = "btn?fr" // \b to \r
 	e.out = append(e.out, '"')
 	for i := range len(s) {
-		e.payIfDue()
+		e.chargeIfDue()
 		switch c := s[i]; {
 		case c == '"' || c == '\\' || c == '/':
 			e.out = append(e.out, '\\', c)

@@ -22,13 +22,13 @@ type Run struct {
 // Machines run scripts, one for each processor at a time. Safe for concurrent use.
 type Machines struct {
 	free chan *machine // nil where it has yet to be made
-	bounds
+	limits
 }
 
 // NewMachines lets each run take so long.
 func NewMachines(within time.Duration) *Machines {
 	n := max(2, runtime.GOMAXPROCS(0))
-	all := &Machines{make(chan *machine, n), bounds{10_000_000, 64 << 20, within}}
+	all := &Machines{make(chan *machine, n), limits{10_000_000, 64 << 20, within}}
 	for range n {
 		all.free <- nil
 	}
@@ -39,7 +39,7 @@ func NewMachines(within time.Duration) *Machines {
 func (all *Machines) Do(s *Script, r *Run) error {
 	m := <-all.free
 	if m == nil {
-		m = newMachine(all.bounds)
+		m = newMachine(all.limits)
 	}
 	err := m.do(s, r)
 	if err != nil { // it may hold much memory
@@ -57,12 +57,12 @@ type machine struct {
 	run    *Run
 	proto  int // of the replies to its commands
 
-	globals *glua.LTable                  // what scripts find by name
-	env     *glua.LTable                  // globals, as scripts see them
-	frozen  map[*glua.LTable]*glua.LTable // read-only tables, and the tables that hold their fields
-	null    *glua.LUserData               // of JSON
-	random  uint64
-	replies []byte // room for the reply to a command
+	globals  *glua.LTable                  // what scripts find by name
+	env      *glua.LTable                  // globals, as scripts see them
+	frozen   map[*glua.LTable]*glua.LTable // read-only tables, and the tables that hold their fields
+	null     *glua.LUserData               // of JSON
+	random   uint64
+	replyBuf []byte // room for the reply to a command
 
 	threads   []*glua.LState // for protected calls, see protect
 	protected int            // such calls that are under way
@@ -72,15 +72,15 @@ type machine struct {
 }
 
 const (
-	firstRegisters = 1 << 10
-	maxRegisters   = 1 << 18
+	initialRegisters = 1 << 10
+	maxRegisters     = 1 << 18
 )
 
-func newMachine(most bounds) *machine {
+func newMachine(most limits) *machine {
 	m := &machine{frozen: map[*glua.LTable]*glua.LTable{}, coroutines: map[*glua.LState]*coroutine{},
 		budget: newBudget(most)}
 	m.lua = glua.NewState(glua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, MinimizeStackMemory: true,
-		RegistrySize: firstRegisters, RegistryMaxSize: maxRegisters, RegistryGrowStep: firstRegisters})
+		RegistrySize: initialRegisters, RegistryMaxSize: maxRegisters, RegistryGrowStep: initialRegisters})
 	m.null = m.lua.NewUserData()
 	m.globals = m.lua.NewTable()
 	for _, open := range []func() (name string, functions map[string]glua.LValue){m.openBase, m.openTable, m.openMath,
@@ -148,8 +148,8 @@ func (m *machine) do(s *Script, r *Run) error {
 	defer m.budget.end()
 	m.run, m.proto, m.random = &Run{Keys: r.Keys, Args: r.Args, ReadOnly: r.ReadOnly || s.ReadOnly, Call: r.Call}, 2,
 		rand.Uint64()
-	m.globals.RawSetString("KEYS", m.list(r.Keys))
-	m.globals.RawSetString("ARGV", m.list(r.Args))
+	m.globals.RawSetString("KEYS", m.stringArray(r.Keys))
+	m.globals.RawSetString("ARGV", m.stringArray(r.Args))
 	begun := len(r.Out.Buf)
 	m.lua.Push(m.function(s.code))
 	err := m.lua.PCall(0, 1, nil)
@@ -164,7 +164,7 @@ func (m *machine) do(s *Script, r *Run) error {
 	}
 	r.Out.Buf = r.Out.Buf[:begun]
 	if m.budget.err == nil {
-		r.Out.Error(failure(err, s.SHA))
+		r.Out.Error(errorMessage(err, s.SHA))
 	}
 	return m.budget.err
 }
@@ -176,7 +176,7 @@ func (m *machine) function(code *glua.FunctionProto) *glua.LFunction {
 	return f
 }
 
-func (m *machine) list(texts [][]byte) *glua.LTable {
+func (m *machine) stringArray(texts [][]byte) *glua.LTable {
 	t := m.lua.CreateTable(len(texts), 0)
 	for i, text := range texts {
 		t.RawSetInt(i+1, glua.LString(text))

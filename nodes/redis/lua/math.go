@@ -66,8 +66,8 @@ func extreme(beats func(a, b float64) bool) glua.LGFunction {
 	}
 }
 
-// next gives the next of Redis's random numbers, below 2^31: after a seed they are always the same.
-func (m *machine) next() float64 {
+// nextRandom gives the next of Redis's random numbers, below 2^31: after a seed they are always the same.
+func (m *machine) nextRandom() float64 {
 	m.random = (m.random*0x5DEECE66D + 0xB) & (1<<48 - 1)
 	return float64(m.random >> 17)
 }
@@ -78,7 +78,7 @@ func (m *machine) seed(l *glua.LState) int {
 }
 
 func (m *machine) rand(l *glua.LState) int {
-	r, from, to := math.Mod(m.next(), 1<<31-1)/(1<<31-1), 1, 0
+	r, from, to := math.Mod(m.nextRandom(), 1<<31-1)/(1<<31-1), 1, 0
 	switch l.GetTop() {
 	case 0:
 		l.Push(glua.LNumber(r))
@@ -99,9 +99,9 @@ func (m *machine) rand(l *glua.LState) int {
 func (m *machine) openBit() (string, map[string]glua.LValue) {
 	fold := func(f func(a, b int32) int32) glua.LGFunction {
 		return func(l *glua.LState) int {
-			n := bitsOf(l, 1)
+			n := checkBits(l, 1)
 			for i := 2; i <= l.GetTop(); i++ {
-				n = f(n, bitsOf(l, i))
+				n = f(n, checkBits(l, i))
 			}
 			l.Push(glua.LNumber(n))
 			return 1
@@ -109,7 +109,7 @@ func (m *machine) openBit() (string, map[string]glua.LValue) {
 	}
 	shift := func(f func(a int32, by int) int32) glua.LGFunction {
 		return func(l *glua.LState) int {
-			l.Push(glua.LNumber(f(bitsOf(l, 1), int(bitsOf(l, 2)&31))))
+			l.Push(glua.LNumber(f(checkBits(l, 1), int(checkBits(l, 2)&31))))
 			return 1
 		}
 	}
@@ -118,8 +118,8 @@ func (m *machine) openBit() (string, map[string]glua.LValue) {
 		"band":    fold(func(a, b int32) int32 { return a & b }),
 		"bor":     fold(func(a, b int32) int32 { return a | b }),
 		"bxor":    fold(func(a, b int32) int32 { return a ^ b }),
-		"bnot":    shift1(func(a int32) int32 { return ^a }),
-		"bswap":   shift1(func(a int32) int32 { return int32(bits.ReverseBytes32(uint32(a))) }),
+		"bnot":    unaryBitOp(func(a int32) int32 { return ^a }),
+		"bswap":   unaryBitOp(func(a int32) int32 { return int32(bits.ReverseBytes32(uint32(a))) }),
 		"lshift":  shift(func(a int32, by int) int32 { return a << by }),
 		"rshift":  shift(func(a int32, by int) int32 { return int32(uint32(a) >> by) }),
 		"arshift": shift(func(a int32, by int) int32 { return a >> by }),
@@ -129,23 +129,23 @@ func (m *machine) openBit() (string, map[string]glua.LValue) {
 	})
 }
 
-func shift1(f func(int32) int32) glua.LGFunction {
+func unaryBitOp(f func(int32) int32) glua.LGFunction {
 	return func(l *glua.LState) int {
-		l.Push(glua.LNumber(f(bitsOf(l, 1))))
+		l.Push(glua.LNumber(f(checkBits(l, 1))))
 		return 1
 	}
 }
 
-// bitsOf is argument n modulo 2^32.
-func bitsOf(l *glua.LState, n int) int32 {
+// checkBits is argument n modulo 2^32.
+func checkBits(l *glua.LState, n int) int32 {
 	return int32(uint32(int64(math.Mod(math.RoundToEven(checkNumber(l, n)), 1<<32))))
 }
 
 func toHex(l *glua.LState) int {
-	value, digits := uint32(bitsOf(l, 1)), 8
+	value, digits := uint32(checkBits(l, 1)), 8
 	letters := "0123456789abcdef"
 	if l.GetTop() > 1 {
-		if digits = int(bitsOf(l, 2)); digits < 0 {
+		if digits = int(checkBits(l, 2)); digits < 0 {
 			digits, letters = -digits, "0123456789ABCDEF"
 		}
 	}

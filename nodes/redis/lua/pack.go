@@ -7,8 +7,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// maxPacked is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
-const maxPacked = 16
+// maxPackDepth is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
+const maxPackDepth = 16
 
 func (m *machine) openPack() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{"pack": m.pack, "unpack": m.unpackAll, "unpack_one": m.unpackOne,
@@ -29,14 +29,14 @@ func (m *machine) pack(l *glua.LState) int {
 }
 
 func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth int) []byte {
-	m.budget.work(l, 1)
+	m.budget.chargeSteps(l, 1)
 	switch v := v.(type) {
 	case glua.LString:
-		m.budget.take(l, len(v)+5)
+		m.budget.chargeBytes(l, len(v)+5)
 		out = appendSize(out, len(v), 0xa0, 31, 0xd9)
 		return append(out, v...)
 	case glua.LNumber:
-		m.budget.take(l, 9)
+		m.budget.chargeBytes(l, 9)
 		return packNumber(out, float64(v))
 	case glua.LBool:
 		if v {
@@ -44,7 +44,7 @@ func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth 
 		}
 		return append(out, 0xc2)
 	case *glua.LTable:
-		if depth < maxPacked {
+		if depth < maxPackDepth {
 			return m.packTable(l, out, v, depth+1)
 		}
 	}
@@ -109,7 +109,7 @@ func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth in
 		list = list && ok && i >= 1 && i == glua.LNumber(math.Floor(float64(i)))
 		most, n = max(most, i), n+1
 	}
-	m.budget.work(l, n)
+	m.budget.chargeSteps(l, n)
 	if list && most == glua.LNumber(n) {
 		out = appendSize(out, n, 0x90, 15, 0xdc)
 		for i := range n {
@@ -129,23 +129,23 @@ func (m *machine) unpackAll(l *glua.LState) int {
 }
 
 func (m *machine) unpackOne(l *glua.LState) int {
-	return m.unpack(l, 1, number(l, 2, 0), true)
+	return m.unpack(l, 1, optInt(l, 2, 0), true)
 }
 
 func (m *machine) unpackLimit(l *glua.LState) int {
-	return m.unpack(l, max(0, number(l, 2, 0)), number(l, 3, 0), true)
+	return m.unpack(l, max(0, optInt(l, 2, 0)), optInt(l, 3, 0), true)
 }
 
 // unpack gives at most so many values from a place on; in front of them where it stopped, -1 at the end.
 func (m *machine) unpack(l *glua.LState, most, from int, tells bool) int {
-	data := text(l, 1)
+	data := checkString(l, 1)
 	if from < 0 || from > len(data) {
 		l.RaiseError("Start offset %d greater than input length %d.", from, len(data))
 	}
 	u := unpacker{m: m, l: l, data: data[from:]}
 	values := []glua.LValue{}
 	for len(u.data) > 0 && len(values) < most {
-		m.budget.take(l, 2*itemCost) // here and on the stack
+		m.budget.chargeBytes(l, 2*itemCost) // here and on the stack
 		values = append(values, u.value(0))
 	}
 	n := 0
@@ -169,8 +169,8 @@ type unpacker struct {
 	data string
 }
 
-// cut takes the next n bytes.
-func (u *unpacker) cut(n int) string {
+// next takes the next n bytes.
+func (u *unpacker) next(n int) string {
 	if n > len(u.data) {
 		u.l.RaiseError("Missing bytes in input.")
 	}
@@ -180,15 +180,15 @@ func (u *unpacker) cut(n int) string {
 }
 
 func (u *unpacker) uint(size int) (n uint64) {
-	for _, c := range []byte(u.cut(size)) {
+	for _, c := range []byte(u.next(size)) {
 		n = n<<8 | uint64(c)
 	}
 	return n
 }
 
 func (u *unpacker) value(depth int) glua.LValue {
-	u.m.budget.work(u.l, 1)
-	if depth > maxJSON {
+	u.m.budget.chargeSteps(u.l, 1)
+	if depth > maxJSONDepth {
 		u.l.RaiseError("Bad data format in input.")
 	}
 	switch c := byte(u.uint(1)); {
@@ -199,13 +199,13 @@ func (u *unpacker) value(depth int) glua.LValue {
 	case c < 0xa0:
 		return u.table(int(c&15), false, depth)
 	case c < 0xc0:
-		return glua.LString(u.cut(int(c & 31)))
+		return glua.LString(u.next(int(c & 31)))
 	case c == 0xc0:
 		return glua.LNil
 	case c == 0xc2 || c == 0xc3:
 		return glua.LBool(c == 0xc3)
 	case c >= 0xc4 && c <= 0xc6:
-		return glua.LString(u.cut(int(u.uint(1 << (c - 0xc4)))))
+		return glua.LString(u.next(int(u.uint(1 << (c - 0xc4)))))
 	case c == 0xca:
 		return glua.LNumber(math.Float32frombits(uint32(u.uint(4))))
 	case c == 0xcb:
@@ -217,7 +217,7 @@ func (u *unpacker) value(depth int) glua.LValue {
 		free := 64 - 8*bytes
 		return glua.LNumber(int64(u.uint(bytes)<<free) >> free)
 	case c >= 0xd9 && c <= 0xdb:
-		return glua.LString(u.cut(int(u.uint(1 << (c - 0xd9)))))
+		return glua.LString(u.next(int(u.uint(1 << (c - 0xd9)))))
 	case c >= 0xdc && c <= 0xdf:
 		return u.table(int(u.uint(2<<(c&1))), c >= 0xde, depth)
 	}
@@ -227,7 +227,7 @@ func (u *unpacker) value(depth int) glua.LValue {
 
 func (u *unpacker) table(n int, pairs bool, depth int) glua.LValue {
 	t := u.l.CreateTable(0, 0)
-	u.m.budget.takeForTable(u.l, t, tableCost)
+	u.m.budget.chargeTable(u.l, t, tableCost)
 	for i := range n {
 		key := glua.LValue(glua.LNumber(i + 1))
 		if pairs {

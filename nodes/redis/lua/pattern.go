@@ -21,10 +21,10 @@ type matcher struct {
 type capture struct{ from, size int }
 
 const (
-	maxCaptures  = 32
-	maxRecursed  = 10_000
-	captureOpen  = -1
-	capturePlace = -2
+	maxCaptures     = 32
+	maxMatchDepth   = 10_000
+	captureOpen     = -1
+	capturePosition = -2
 )
 
 func (m *machine) matcher(l *glua.LState, text, pattern string) *matcher {
@@ -36,7 +36,7 @@ func (m *matcher) step() {
 	m.budget.check(m.l)
 	if m.remaining--; m.remaining < 0 {
 		m.remaining = 1000
-		m.budget.work(m.l, m.remaining/4)
+		m.budget.chargeSteps(m.l, m.remaining/4)
 	}
 }
 
@@ -60,7 +60,7 @@ func (m *matcher) find(at int) (from, to int) {
 
 // match returns where the text from s on ends that the pattern from p on matches, or -1.
 func (m *matcher) match(s, p int) int {
-	if m.depth++; m.depth > maxRecursed {
+	if m.depth++; m.depth > maxMatchDepth {
 		m.l.RaiseError("pattern too complex")
 	}
 	defer func() { m.depth-- }()
@@ -68,31 +68,31 @@ func (m *matcher) match(s, p int) int {
 		m.step()
 		switch c := m.pattern[p]; {
 		case c == '(' && p+1 < len(m.pattern) && m.pattern[p+1] == ')':
-			return m.open(s, p+2, capturePlace)
+			return m.startCapture(s, p+2, capturePosition)
 		case c == '(':
-			return m.open(s, p+1, captureOpen)
+			return m.startCapture(s, p+1, captureOpen)
 		case c == ')':
-			return m.close(s, p+1)
+			return m.endCapture(s, p+1)
 		case c == '$' && p+1 == len(m.pattern):
 			if s == len(m.text) {
 				return s
 			}
 			return -1
 		case c == '%' && p+1 < len(m.pattern) && m.pattern[p+1] == 'b':
-			if s = m.balance(s, p+2); s < 0 {
+			if s = m.matchBalance(s, p+2); s < 0 {
 				return -1
 			}
 			p += 4
 			continue
 		case c == '%' && p+1 < len(m.pattern) && m.pattern[p+1] == 'f':
-			end := m.frontier(s, p+2)
+			end := m.matchFrontier(s, p+2)
 			if end < 0 {
 				return -1
 			}
 			p = end
 			continue
 		case c == '%' && p+1 < len(m.pattern) && isDigit(m.pattern[p+1]):
-			if s = m.again(s, m.pattern[p+1]); s < 0 {
+			if s = m.matchBackReference(s, m.pattern[p+1]); s < 0 {
 				return -1
 			}
 			p += 2
@@ -105,20 +105,20 @@ func (m *matcher) match(s, p int) int {
 		}
 		switch suffix {
 		case '?':
-			if m.single(s, p, end) {
+			if m.matchOne(s, p, end) {
 				if to := m.match(s+1, end+1); to >= 0 {
 					return to
 				}
 			}
 			p = end + 1
 		case '*':
-			return m.most(s, p, end, 0)
+			return m.matchGreedy(s, p, end, 0)
 		case '+':
-			return m.most(s, p, end, 1)
+			return m.matchGreedy(s, p, end, 1)
 		case '-':
-			return m.least(s, p, end)
+			return m.matchLazy(s, p, end)
 		default:
-			if !m.single(s, p, end) {
+			if !m.matchOne(s, p, end) {
 				return -1
 			}
 			s, p = s+1, end
@@ -154,7 +154,7 @@ func (m *matcher) classEnd(p int) int {
 	return p
 }
 
-func (m *matcher) single(s, p, end int) bool {
+func (m *matcher) matchOne(s, p, end int) bool {
 	if s >= len(m.text) {
 		return false
 	}
@@ -163,7 +163,7 @@ func (m *matcher) single(s, p, end int) bool {
 	case '.':
 		return true
 	case '%':
-		return isOf(c, m.pattern[p+1])
+		return inClass(c, m.pattern[p+1])
 	case '[':
 		return m.inSet(c, p, end-1)
 	}
@@ -180,7 +180,7 @@ func (m *matcher) inSet(c byte, p, end int) bool {
 	for ; p < end; p++ {
 		switch {
 		case m.pattern[p] == '%':
-			if p++; isOf(c, m.pattern[p]) {
+			if p++; inClass(c, m.pattern[p]) {
 				return in
 			}
 		case p+2 < end && m.pattern[p+1] == '-':
@@ -195,9 +195,9 @@ func (m *matcher) inSet(c byte, p, end int) bool {
 	return !in
 }
 
-func (m *matcher) most(s, p, end, least int) int {
+func (m *matcher) matchGreedy(s, p, end, least int) int {
 	n := 0
-	for m.single(s+n, p, end) {
+	for m.matchOne(s+n, p, end) {
 		m.step()
 		n++
 	}
@@ -209,19 +209,19 @@ func (m *matcher) most(s, p, end, least int) int {
 	return -1
 }
 
-func (m *matcher) least(s, p, end int) int {
+func (m *matcher) matchLazy(s, p, end int) int {
 	for {
 		if to := m.match(s, end+1); to >= 0 {
 			return to
 		}
-		if !m.single(s, p, end) {
+		if !m.matchOne(s, p, end) {
 			return -1
 		}
 		s++
 	}
 }
 
-func (m *matcher) open(s, p, kind int) int {
+func (m *matcher) startCapture(s, p, kind int) int {
 	if m.n == maxCaptures {
 		m.l.RaiseError("too many captures")
 	}
@@ -234,7 +234,7 @@ func (m *matcher) open(s, p, kind int) int {
 	return to
 }
 
-func (m *matcher) close(s, p int) int {
+func (m *matcher) endCapture(s, p int) int {
 	i := m.n - 1
 	for i >= 0 && m.captures[i].size != captureOpen {
 		i--
@@ -250,8 +250,8 @@ func (m *matcher) close(s, p int) int {
 	return to
 }
 
-// balance matches %bxy.
-func (m *matcher) balance(s, p int) int {
+// matchBalance matches %bxy.
+func (m *matcher) matchBalance(s, p int) int {
 	if p+1 >= len(m.pattern) {
 		m.l.RaiseError("unbalanced pattern")
 	}
@@ -273,8 +273,8 @@ func (m *matcher) balance(s, p int) int {
 	return -1
 }
 
-// frontier matches %f[set], and returns where that ends in the pattern.
-func (m *matcher) frontier(s, p int) int {
+// matchFrontier matches %f[set], and returns where that ends in the pattern.
+func (m *matcher) matchFrontier(s, p int) int {
 	if p >= len(m.pattern) || m.pattern[p] != '[' {
 		m.l.RaiseError("%s", "missing '[' after '%f' in pattern")
 	}
@@ -292,8 +292,8 @@ func (m *matcher) frontier(s, p int) int {
 	return end
 }
 
-// again matches what a capture has matched.
-func (m *matcher) again(s int, digit byte) int {
+// matchBackReference matches what a capture has matched.
+func (m *matcher) matchBackReference(s int, digit byte) int {
 	i := int(digit) - '1'
 	if i < 0 || i >= m.n || m.captures[i].size == captureOpen {
 		m.l.RaiseError("invalid capture index")
@@ -317,7 +317,7 @@ func (m *matcher) value(i, from, to int) glua.LValue {
 	case captureOpen:
 		m.l.RaiseError("unfinished capture")
 		return glua.LNil
-	case capturePlace:
+	case capturePosition:
 		return glua.LNumber(c.from + 1)
 	default:
 		return glua.LString(m.text[c.from : c.from+c.size])
@@ -338,8 +338,8 @@ func (m *matcher) push(l *glua.LState, from, to int, whole bool) int {
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
-// isOf reports whether c is of a class such as %a, or is the character itself.
-func isOf(c, class byte) bool {
+// inClass reports whether c is of a class such as %a, or is the character itself.
+func inClass(c, class byte) bool {
 	lower := c | 0x20
 	letter := 'a' <= lower && lower <= 'z'
 	var is bool

@@ -6,25 +6,25 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// maxProtected is how many protected calls may stand within each other.
-const maxProtected = 150
+// maxProtectedDepth is how many protected calls may stand within each other.
+const maxProtectedDepth = 150
 
 // protect calls f, and returns what it returns or raises. It runs on a thread of its own: where an error ends a call,
 // gopher-lua takes the variables that functions share from each other on the whole thread.
 func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
-	if m.protected++; m.protected > maxProtected {
+	if m.protected++; m.protected > maxProtectedDepth {
 		m.protected--
 		l.RaiseError("stack overflow")
 	}
 	defer func() { m.protected-- }()
-	thread := m.thread(l)
+	thread := m.idleThread(l)
 	thread.Push(f)
 	err := thread.PCall(push(thread, args), glua.MultRet, nil)
 	m.budget.check(l)
 	if err != nil {
 		thread.SetTop(0)
 		m.threads = append(m.threads, thread)
-		return []glua.LValue{m.raised(l, err)}, false
+		return []glua.LValue{m.errorValue(l, err)}, false
 	}
 	results = arguments(thread, 1)
 	thread.SetTop(0)
@@ -32,8 +32,8 @@ func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (r
 	return results, true
 }
 
-// thread is one that runs nothing.
-func (m *machine) thread(l *glua.LState) *glua.LState {
+// idleThread is one that runs nothing.
+func (m *machine) idleThread(l *glua.LState) *glua.LState {
 	if last := len(m.threads) - 1; last >= 0 {
 		thread := m.threads[last]
 		m.threads = m.threads[:last]
@@ -43,7 +43,7 @@ func (m *machine) thread(l *glua.LState) *glua.LState {
 }
 
 func (m *machine) newThread(l *glua.LState) *glua.LState {
-	m.budget.take(l, threadCost)
+	m.budget.chargeBytes(l, threadCost)
 	l.RemoveContext() // else the thread gets a context of its own, with a goroutine
 	defer l.SetContext(&m.budget)
 	thread, _ := l.NewThread()
@@ -51,15 +51,15 @@ func (m *machine) newThread(l *glua.LState) *glua.LState {
 	return thread
 }
 
-// raised returns the value of a caught error. A message is a new string, so its memory is counted.
-func (m *machine) raised(l *glua.LState, err error) glua.LValue {
+// errorValue returns the value of a caught error. A message is a new string, so its memory is counted.
+func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 	api, ok := err.(*glua.ApiError)
 	if !ok {
 		return glua.LString(err.Error())
 	}
 	if words, ok := api.Object.(glua.LString); ok {
-		message := strings.Clone(wording(string(words))) // a constant cannot be tracked
-		m.budget.take(l, len(message))
+		message := strings.Clone(rewordError(string(words))) // a constant cannot be tracked
+		m.budget.chargeBytes(l, len(message))
 		m.budget.trackString(message)
 		return glua.LString(message)
 	}

@@ -16,7 +16,7 @@ const (
 
 func (m *machine) openRedis() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{
-		"call": m.call, "pcall": m.callSafely, "sha1hex": m.sha1Hex, "error_reply": m.errorReply,
+		"call": m.redisCall, "pcall": m.redisPCall, "sha1hex": m.sha1Hex, "error_reply": m.errorReply,
 		"status_reply": m.statusReply, "log": m.log, "setresp": m.setProto,
 		// There is no replication of scripts, and no debugger.
 		"replicate_commands": returnTrue, "set_repl": returnNothing, "breakpoint": returnFalse, "debug": returnNothing,
@@ -55,7 +55,7 @@ func (m *machine) setProto(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		m.raise(l, "ERR redis.setresp() requires one argument.")
 	}
-	proto := number(l, 1, 0)
+	proto := optInt(l, 1, 0)
 	if proto != 2 && proto != 3 {
 		m.raise(l, "ERR RESP version must be 2 or 3.")
 	}
@@ -67,18 +67,18 @@ func (m *machine) sha1Hex(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		m.raise(l, "ERR wrong number of arguments")
 	}
-	s := text(l, 1)
-	m.budget.work(l, len(s)/16)
+	s := checkString(l, 1)
+	m.budget.chargeSteps(l, len(s)/16)
 	l.Push(glua.LString(Name([]byte(s))))
 	return 1
 }
 
 func (m *machine) statusReply(l *glua.LState) int {
-	return m.single1(l, "ok", func(s string) string { return s })
+	return m.replyTable(l, "ok", func(s string) string { return s })
 }
 
 func (m *machine) errorReply(l *glua.LState) int {
-	return m.single1(l, "err", func(s string) string {
+	return m.replyTable(l, "err", func(s string) string {
 		if len(s) > 0 && s[0] == '-' {
 			s = s[1:]
 		} else if !slices.Contains([]byte(s), ' ') {
@@ -88,22 +88,22 @@ func (m *machine) errorReply(l *glua.LState) int {
 	})
 }
 
-// single1 makes a table with one field of the one argument.
-func (m *machine) single1(l *glua.LState, field string, change func(string) string) int {
+// replyTable makes a table with one field of the one argument.
+func (m *machine) replyTable(l *glua.LState, field string, change func(string) string) int {
 	s, ok := l.Get(1).(glua.LString)
 	if l.GetTop() != 1 || !ok {
 		l.Push(m.commandError(l, "ERR wrong number or type of arguments"))
 		return 1
 	}
 	t := l.CreateTable(0, 1)
-	m.budget.takeForTable(l, t, tableCost+len(s))
+	m.budget.chargeTable(l, t, tableCost+len(s))
 	t.RawSetString(field, glua.LString(change(string(s))))
 	l.Push(t)
 	return 1
 }
 
-// call carries out a command. What goes wrong ends the script.
-func (m *machine) call(l *glua.LState) int {
+// redisCall carries out a command. What goes wrong ends the script.
+func (m *machine) redisCall(l *glua.LState) int {
 	value := m.command(l)
 	if t, ok := value.(*glua.LTable); ok && t.RawGetString("err") != glua.LNil {
 		l.Error(t, 0)
@@ -112,8 +112,8 @@ func (m *machine) call(l *glua.LState) int {
 	return 1
 }
 
-// callSafely carries out a command, and returns what goes wrong.
-func (m *machine) callSafely(l *glua.LState) int {
+// redisPCall carries out a command, and returns what goes wrong.
+func (m *machine) redisPCall(l *glua.LState) int {
 	l.Push(m.command(l))
 	return 1
 }
@@ -127,28 +127,28 @@ func (m *machine) command(l *glua.LState) glua.LValue {
 	for i := range args {
 		switch v := l.Get(i + 1).(type) {
 		case glua.LString:
-			m.budget.take(l, len(v)) // before the copy: all arguments may be the same long string
+			m.budget.chargeBytes(l, len(v)) // before the copy: all arguments may be the same long string
 			args[i] = []byte(v)
 		case glua.LNumber:
 			args[i] = appendNumber(nil, float64(v), 17)
-			m.budget.take(l, len(args[i]))
+			m.budget.chargeBytes(l, len(args[i]))
 		default:
 			return m.commandError(l, "ERR Lua redis lib command arguments must be strings or integers")
 		}
 	}
-	m.budget.work(l, 100)
-	out := resp.Writer{Buf: m.replies[:0], Proto: m.proto}
+	m.budget.chargeSteps(l, 100)
+	out := resp.Writer{Buf: m.replyBuf[:0], Proto: m.proto}
 	m.run.Call(&out, args, m.run.ReadOnly)
-	m.budget.take(l, len(out.Buf))
-	if m.replies = out.Buf; cap(m.replies) > 1<<16 {
-		m.replies = nil
+	m.budget.chargeBytes(l, len(out.Buf))
+	if m.replyBuf = out.Buf; cap(m.replyBuf) > 1<<16 {
+		m.replyBuf = nil
 	}
-	value, _ := m.value(out.Buf)
+	value, _ := m.parseReply(out.Buf)
 	switch v := value.(type) {
 	case glua.LString:
 		m.budget.trackString(string(v))
 	case *glua.LTable:
-		m.budget.takeForTable(l, v, tableCost+v.Len()*itemCost)
+		m.budget.chargeTable(l, v, tableCost+v.Len()*itemCost)
 	}
 	return value
 }

@@ -12,22 +12,22 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// value is the reply at the beginning of b as scripts see it, and what follows it. b is well-formed: this node wrote
+// parseReply is the reply at the beginning of b as scripts see it, and what follows it. b is well-formed: this node wrote
 // it.
-func (m *machine) value(b []byte) (v glua.LValue, rest []byte) {
+func (m *machine) parseReply(b []byte) (v glua.LValue, rest []byte) {
 	kind := b[0]
 	head, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
 	switch kind {
 	case '+':
-		return m.fields("ok", glua.LString(head)), rest
+		return m.singleField("ok", glua.LString(head)), rest
 	case '-':
-		return m.fields("err", glua.LString(head)), rest
+		return m.singleField("err", glua.LString(head)), rest
 	case ':':
 		n, _ := strconv.ParseInt(string(head), 10, 64)
 		return glua.LNumber(n), rest
 	case ',':
 		f, _ := strconv.ParseFloat(string(head), 64)
-		return m.fields("double", glua.LNumber(f)), rest
+		return m.singleField("double", glua.LNumber(f)), rest
 	case '#':
 		return glua.LBool(string(head) == "t"), rest
 	case '_':
@@ -40,53 +40,53 @@ func (m *machine) value(b []byte) (v glua.LValue, rest []byte) {
 	case kind == '$':
 		return glua.LString(rest[:n]), rest[n+2:]
 	case kind == '=':
-		text := m.fields("format", glua.LString(rest[:3]))
+		text := m.singleField("format", glua.LString(rest[:3]))
 		text.RawSetString("string", glua.LString(rest[4:n]))
-		return m.fields("verbatim_string", text), rest[n+2:]
+		return m.singleField("verbatim_string", text), rest[n+2:]
 	case kind == '%' || kind == '~':
-		return m.members(kind, n, rest)
+		return m.parseMembers(kind, n, rest)
 	}
 	list := m.lua.CreateTable(n, 0)
 	for i := range n {
-		v, rest = m.value(rest)
+		v, rest = m.parseReply(rest)
 		list.RawSetInt(i+1, v)
 	}
 	trim(list, n)
 	return list, rest
 }
 
-func (m *machine) fields(name string, v glua.LValue) *glua.LTable {
+func (m *machine) singleField(name string, v glua.LValue) *glua.LTable {
 	t := m.lua.CreateTable(0, 1)
 	t.RawSetString(name, v)
 	return t
 }
 
-// members is a map or a set of RESP3.
-func (m *machine) members(kind byte, n int, rest []byte) (glua.LValue, []byte) {
+// parseMembers is a map or a set of RESP3.
+func (m *machine) parseMembers(kind byte, n int, rest []byte) (glua.LValue, []byte) {
 	all, name := m.lua.CreateTable(0, n), "set"
 	if kind == '%' {
 		name = "map"
 	}
 	for range n {
 		var key, value glua.LValue
-		key, rest = m.value(rest)
+		key, rest = m.parseReply(rest)
 		if value = glua.LTrue; kind == '%' {
-			value, rest = m.value(rest)
+			value, rest = m.parseReply(rest)
 		}
 		all.RawSet(key, value)
 	}
-	return m.fields(name, all), rest
+	return m.singleField(name, all), rest
 }
 
 // Bounds of what a script returns.
 const (
-	maxReplied = 16 << 20 // bytes
-	maxInside  = 128      // tables within each other
+	maxReplyBytes = 16 << 20 // bytes
+	maxReplyDepth = 128      // tables within each other
 )
 
 // reply writes what a script returns.
 func (m *machine) reply(out *resp.Writer, v glua.LValue) error {
-	if err := m.write(out, v, len(out.Buf)+maxReplied, 0); err != nil {
+	if err := m.write(out, v, len(out.Buf)+maxReplyBytes, 0); err != nil {
 		m.budget.err = err
 	}
 	return m.budget.err
@@ -96,9 +96,9 @@ func (m *machine) write(out *resp.Writer, v glua.LValue, most, depth int) error 
 	if m.budget.exhausted() {
 		return m.budget.err
 	}
-	if len(out.Buf) > most || depth > maxInside {
-		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, maxReplied,
-			maxInside)
+	if len(out.Buf) > most || depth > maxReplyDepth {
+		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, maxReplyBytes,
+			maxReplyDepth)
 	}
 	switch v := v.(type) {
 	case glua.LString:

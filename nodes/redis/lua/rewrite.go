@@ -71,7 +71,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		r.constants++
 		e.Value = decimalLiteral(e.Value)
 	case *ast.StringExpr:
-		e.Value = r.text(e.Value)
+		e.Value = r.stringConstant(e.Value)
 	case *ast.IdentExpr:
 		if r.constants++; e.Value == "arg" {
 			r.args++
@@ -83,7 +83,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.TableExpr:
 		return r.table(e)
 	case *ast.FuncCallExpr:
-		e.Func, e.Receiver, e.Method = r.expr(e.Func), r.expr(e.Receiver), r.text(e.Method)
+		e.Func, e.Receiver, e.Method = r.expr(e.Func), r.expr(e.Receiver), r.stringConstant(e.Method)
 		r.exprs(e.Args)
 	case *ast.LogicalOpExpr:
 		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
@@ -125,8 +125,8 @@ func countStmt(name string, pos ast.PositionHolder) ast.Stmt {
 	return at(&ast.FuncCallStmt{Expr: call(nameCount, pos, ident(name, pos))}, pos)
 }
 
-// text returns a string constant as the script spelled it.
-func (r *rewriter) text(s string) string {
+// stringConstant returns a string constant as the script spelled it.
+func (r *rewriter) stringConstant(s string) string {
 	r.constants++
 	if r.gotoAlias == "" {
 		return s

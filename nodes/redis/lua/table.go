@@ -104,7 +104,7 @@ func (m *machine) rawSet(l *glua.LState, t *glua.LTable, key, value glua.LValue)
 		l.RaiseError("table index is nil")
 	}
 	if value != glua.LNil && t.RawGetH(key) == glua.LNil {
-		m.budget.takeForTable(l, t, fieldCost)
+		m.budget.chargeTable(l, t, fieldCost)
 	}
 	t.RawSetH(key, value)
 }
@@ -121,7 +121,7 @@ func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LVal
 	s := sparsePart(t)
 	if i == size+1 {
 		for value != glua.LNil {
-			m.budget.takeForTable(l, t, itemCost)
+			m.budget.chargeTable(l, t, itemCost)
 			t.RawSetInt(i, value)
 			i++
 			if value = s.get(i); value != glua.LNil {
@@ -135,7 +135,7 @@ func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LVal
 		t.RawSetH(internal{}, s)
 	}
 	if s.values[i] == nil {
-		m.budget.takeForTable(l, t, fieldCost)
+		m.budget.chargeTable(l, t, fieldCost)
 		s.unsorted = s.unsorted || len(s.keys) > 0 && i < s.keys[len(s.keys)-1]
 		s.keys = append(s.keys, i)
 	}
@@ -272,7 +272,7 @@ func (m *machine) completeTable(l *glua.LState) int {
 		items++
 		t.RawSetInt(items, l.Get(i))
 	}
-	m.budget.takeForTable(l, t, tableCost+items*itemCost)
+	m.budget.chargeTable(l, t, tableCost+items*itemCost)
 	trim(t, items)
 	last := glua.LValue(glua.LNil)
 	if t.Len() > 0 {

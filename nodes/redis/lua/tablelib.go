@@ -32,21 +32,21 @@ func maxN(l *glua.LState) int {
 func (m *machine) join(l *glua.LState) int {
 	t, separator := l.CheckTable(1), ""
 	if l.Get(2) != glua.LNil {
-		separator = text(l, 2)
+		separator = checkString(l, 2)
 	}
-	from, to := number(l, 3, 1), number(l, 4, t.Len())
+	from, to := optInt(l, 3, 1), optInt(l, 4, t.Len())
 	var joined []byte
 	for i := from; i <= to; i++ {
 		v := item(t, i)
-		if !isText(v) {
+		if !isStringOrNumber(v) {
 			l.RaiseError("invalid value (%s) at index %d in table for 'concat'", v.Type(), i)
 		}
 		before := len(joined)
-		if joined = appendText(joined, v); i < to {
+		if joined = appendString(joined, v); i < to {
 			joined = append(joined, separator...)
 		}
-		m.budget.take(l, len(joined)-before)
-		m.budget.work(l, 1)
+		m.budget.chargeBytes(l, len(joined)-before)
+		m.budget.chargeSteps(l, 1)
 	}
 	return m.pushString(l, string(joined))
 }
@@ -63,13 +63,13 @@ func (m *machine) insert(l *glua.LState) int {
 		l.RaiseError("wrong number of arguments to 'insert'")
 	}
 	if at >= 1 && at < end { // shift within the slice, and append the last element separately
-		m.budget.work(l, (end-at)/16)
+		m.budget.chargeSteps(l, (end-at)/16)
 		t.Insert(at, value)
 		at, value = end, t.Remove(end)
 		trim(t, end-1)
 	} else {
 		for i := end; i > at; i-- {
-			m.budget.work(l, 1)
+			m.budget.chargeSteps(l, 1)
 			m.rawSet(l, t, glua.LNumber(i), item(t, i-1))
 		}
 	}
@@ -80,11 +80,11 @@ func (m *machine) insert(l *glua.LState) int {
 func (m *machine) remove(l *glua.LState) int {
 	t := m.writable(l, 1)
 	size := t.Len()
-	at := number(l, 2, size)
+	at := optInt(l, 2, size)
 	if at < 1 || at > size {
 		return 0
 	}
-	m.budget.work(l, (size-at)/16)
+	m.budget.chargeSteps(l, (size-at)/16)
 	l.Push(t.Remove(at))
 	trim(t, size-1)
 	return 1
@@ -98,12 +98,12 @@ func (m *machine) sort(l *glua.LState) int {
 		less = func(a, b glua.LValue) bool { return glua.LVAsBool(callValue(l, f, a, b)) }
 	}
 	values := make([]glua.LValue, t.Len())
-	m.budget.take(l, itemCost*len(values))
+	m.budget.chargeBytes(l, itemCost*len(values))
 	for i := range values {
 		values[i] = t.RawGetInt(i + 1)
 	}
 	sort.Slice(values, func(i, j int) bool {
-		m.budget.work(l, 1)
+		m.budget.chargeSteps(l, 1)
 		return less(values[i], values[j])
 	})
 	for i, v := range values {
@@ -135,7 +135,7 @@ func (m *machine) forEachI(l *glua.LState) int {
 
 // visit calls f, and pushes its result unless that is nil.
 func (m *machine) visit(l *glua.LState, f, key, value glua.LValue) (pushed bool) {
-	m.budget.work(l, 1)
+	m.budget.chargeSteps(l, 1)
 	result := callValue(l, f, key, value)
 	if result != glua.LNil {
 		l.Push(result)
@@ -177,7 +177,7 @@ func (m *machine) iterator(step glua.LGFunction, first glua.LValue) glua.LGFunct
 
 func unpack(l *glua.LState) int {
 	t := l.CheckTable(1)
-	from, to := number(l, 2, 1), number(l, 3, t.Len())
+	from, to := optInt(l, 2, 1), optInt(l, 3, t.Len())
 	if int64(to)-int64(from) >= maxRegisters {
 		l.RaiseError("too many results to unpack")
 	}

@@ -10,9 +10,9 @@ import (
 // openString makes the functions for strings, which are methods of each.
 func (m *machine) openString() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{
-		"byte": toBytes, "char": m.fromBytes, "find": m.find, "format": m.format, "gmatch": m.eachMatch,
-		"gfind": m.eachMatch, "gsub": m.replace, "len": length, "lower": m.mapBytes(lowerByte), "match": m.firstMatch,
-		"rep": m.repeat, "reverse": m.reverse, "sub": part, "upper": m.mapBytes(upperByte),
+		"byte": stringByte, "char": m.stringChar, "find": m.find, "format": m.format, "gmatch": m.gmatch,
+		"gfind": m.gmatch, "gsub": m.gsub, "len": stringLen, "lower": m.mapBytes(lowerByte), "match": m.firstMatch,
+		"rep": m.repeat, "reverse": m.reverse, "sub": substring, "upper": m.mapBytes(upperByte),
 	})
 	methods, meta := m.lua.NewTable(), m.lua.SetFuncs(m.lua.NewTable(), stringOperators())
 	for name, f := range all {
@@ -32,22 +32,22 @@ func position(n, size int) int {
 	return n
 }
 
-// number is argument n, or what it is without.
-func number(l *glua.LState, n, without int) int {
+// optInt is argument n, or what it is without.
+func optInt(l *glua.LState, n, without int) int {
 	if l.Get(n) == glua.LNil {
 		return without
 	}
 	return checkInt(l, n)
 }
 
-func length(l *glua.LState) int {
-	l.Push(glua.LNumber(len(text(l, 1))))
+func stringLen(l *glua.LState) int {
+	l.Push(glua.LNumber(len(checkString(l, 1))))
 	return 1
 }
 
-func part(l *glua.LState) int {
-	s := text(l, 1)
-	from, to := max(1, position(checkInt(l, 2), len(s))), min(position(number(l, 3, -1), len(s)), len(s))
+func substring(l *glua.LState) int {
+	s := checkString(l, 1)
+	from, to := max(1, position(checkInt(l, 2), len(s))), min(position(optInt(l, 3, -1), len(s)), len(s))
 	if from > to {
 		l.Push(glua.LString(""))
 	} else {
@@ -56,10 +56,10 @@ func part(l *glua.LState) int {
 	return 1
 }
 
-func toBytes(l *glua.LState) int {
-	s := text(l, 1)
-	from := position(number(l, 2, 1), len(s))
-	to := min(position(number(l, 3, from), len(s)), len(s))
+func stringByte(l *glua.LState) int {
+	s := checkString(l, 1)
+	from := position(optInt(l, 2, 1), len(s))
+	to := min(position(optInt(l, 3, from), len(s)), len(s))
 	from = max(1, from)
 	for i := from; i <= to; i++ {
 		l.Push(glua.LNumber(s[i-1]))
@@ -67,9 +67,9 @@ func toBytes(l *glua.LState) int {
 	return max(0, to-from+1)
 }
 
-func (m *machine) fromBytes(l *glua.LState) int {
+func (m *machine) stringChar(l *glua.LState) int {
 	s := make([]byte, l.GetTop())
-	m.budget.take(l, len(s))
+	m.budget.chargeBytes(l, len(s))
 	for i := range s {
 		c := checkInt(l, i+1)
 		if c < 0 || c > 255 {
@@ -81,19 +81,19 @@ func (m *machine) fromBytes(l *glua.LState) int {
 }
 
 func (m *machine) repeat(l *glua.LState) int {
-	s, n := text(l, 1), max(0, checkInt(l, 2))
+	s, n := checkString(l, 1), max(0, checkInt(l, 2))
 	if len(s) == 0 {
 		n = 0
 	} else if n > m.budget.maxBytes/len(s) {
-		m.budget.take(l, m.budget.maxBytes+1)
+		m.budget.chargeBytes(l, m.budget.maxBytes+1)
 	}
-	m.budget.take(l, n*len(s))
+	m.budget.chargeBytes(l, n*len(s))
 	return m.pushString(l, strings.Repeat(s, n))
 }
 
 func (m *machine) reverse(l *glua.LState) int {
-	s := text(l, 1)
-	m.budget.take(l, len(s))
+	s := checkString(l, 1)
+	m.budget.chargeBytes(l, len(s))
 	b := []byte(s)
 	slices.Reverse(b)
 	return m.pushString(l, string(b))
@@ -115,8 +115,8 @@ func upperByte(c byte) byte {
 
 func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
 	return func(l *glua.LState) int {
-		s := text(l, 1)
-		m.budget.take(l, len(s))
+		s := checkString(l, 1)
+		m.budget.chargeBytes(l, len(s))
 		b := []byte(s)
 		for i, c := range b {
 			b[i] = f(c)
@@ -125,14 +125,14 @@ func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
 	}
 }
 
-// special are the characters that mean more than themselves in a pattern.
-const special = "^$*+?.([%-"
+// patternSpecials are the characters that mean more than themselves in a pattern.
+const patternSpecials = "^$*+?.([%-"
 
 func (m *machine) find(l *glua.LState) int {
-	s, pattern := text(l, 1), text(l, 2)
-	at := max(0, min(position(number(l, 3, 1), len(s))-1, len(s)))
-	if l.ToBool(4) || !strings.ContainsAny(pattern, special) {
-		m.budget.work(l, len(s)/16)
+	s, pattern := checkString(l, 1), checkString(l, 2)
+	at := max(0, min(position(optInt(l, 3, 1), len(s))-1, len(s)))
+	if l.ToBool(4) || !strings.ContainsAny(pattern, patternSpecials) {
+		m.budget.chargeSteps(l, len(s)/16)
 		from := strings.Index(s[at:], pattern)
 		if from < 0 {
 			l.Push(glua.LNil)
@@ -154,9 +154,9 @@ func (m *machine) find(l *glua.LState) int {
 }
 
 func (m *machine) firstMatch(l *glua.LState) int {
-	s := text(l, 1)
-	match := m.matcher(l, s, text(l, 2))
-	from, to := match.find(max(0, min(position(number(l, 3, 1), len(s))-1, len(s))))
+	s := checkString(l, 1)
+	match := m.matcher(l, s, checkString(l, 2))
+	from, to := match.find(max(0, min(position(optInt(l, 3, 1), len(s))-1, len(s))))
 	if from < 0 {
 		l.Push(glua.LNil)
 		return 1
@@ -164,10 +164,10 @@ func (m *machine) firstMatch(l *glua.LState) int {
 	return match.push(l, from, to, true)
 }
 
-func (m *machine) eachMatch(l *glua.LState) int {
-	s, pattern, at := text(l, 1), text(l, 2), 0
+func (m *machine) gmatch(l *glua.LState) int {
+	s, pattern, at := checkString(l, 1), checkString(l, 2), 0
 	if strings.HasPrefix(pattern, "^") { // not an anchor here
-		m.budget.take(l, len(pattern))
+		m.budget.chargeBytes(l, len(pattern))
 		pattern = "%" + pattern
 	}
 	iterator := l.NewFunction(func(l *glua.LState) int {
@@ -184,17 +184,17 @@ func (m *machine) eachMatch(l *glua.LState) int {
 		}
 		return match.push(l, from, to, true)
 	})
-	m.budget.takeForFunction(l, iterator)
+	m.budget.chargeFunction(l, iterator)
 	l.Push(iterator)
 	return 1
 }
 
-func (m *machine) replace(l *glua.LState) int {
-	s, pattern, with := text(l, 1), text(l, 2), l.Get(3)
-	if !isText(with) && with.Type() != glua.LTTable && with.Type() != glua.LTFunction {
+func (m *machine) gsub(l *glua.LState) int {
+	s, pattern, with := checkString(l, 1), checkString(l, 2), l.Get(3)
+	if !isStringOrNumber(with) && with.Type() != glua.LTTable && with.Type() != glua.LTFunction {
 		l.ArgError(3, "string/function/table expected")
 	}
-	most := number(l, 4, len(s)+1)
+	most := optInt(l, 4, len(s)+1)
 	match := m.matcher(l, s, pattern)
 	anchored := strings.HasPrefix(pattern, "^")
 	var out []byte
@@ -213,13 +213,13 @@ func (m *machine) replace(l *glua.LState) int {
 			}
 			at++
 		}
-		m.budget.take(l, len(out)-before)
+		m.budget.chargeBytes(l, len(out)-before)
 		if at > len(s) || anchored {
 			break
 		}
 	}
 	if at < len(s) {
-		m.budget.take(l, len(s)-at)
+		m.budget.chargeBytes(l, len(s)-at)
 		out = append(out, s[at:]...)
 	}
 	return m.pushString(l, string(out)) + pushNumbers(l, float64(n))
@@ -237,15 +237,15 @@ func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte 
 		value = m.l.Get(-1)
 		m.l.Pop(1)
 	default:
-		return m.expand(out, string(appendText(nil, with)), from, to)
+		return m.expand(out, string(appendString(nil, with)), from, to)
 	}
 	if glua.LVIsFalse(value) {
 		return append(out, m.text[from:to]...)
 	}
-	if !isText(value) {
+	if !isStringOrNumber(value) {
 		m.l.RaiseError("invalid replacement value (a %s)", value.Type())
 	}
-	return appendText(out, value)
+	return appendString(out, value)
 }
 
 // expand appends a text in which %1 is the first capture.
@@ -265,10 +265,10 @@ func (m *matcher) expand(out []byte, with string, from, to int) []byte {
 		case with[i] == '0':
 			out = append(out, m.text[from:to]...)
 		default:
-			out = appendText(out, m.value(int(with[i]-'1'), from, to))
+			out = appendString(out, m.value(int(with[i]-'1'), from, to))
 		}
 		counted += len(out) - before
-		m.budget.take(m.l, len(out)-before)
+		m.budget.chargeBytes(m.l, len(out)-before)
 	}
 	return out
 }
