@@ -14,21 +14,22 @@ import (
 	"dht/nodes/placement"
 )
 
-// NodeStatus is one member of the cluster map, as it is now.
+// NodeStatus is the current state of one node in the cluster map.
 type NodeStatus struct {
 	Name     string
 	Rule     string
 	Up       bool
-	Expected float64     // share of all keys that the rules give it
-	Prefix   bool        // its rule is a prefix: Expected says nothing
-	Info     events.Info // of a node that is up
-	// Asked and Heard are when, by this machine's clock: the node's own was at Info.Time in between.
+	Expected float64     // the fraction of all keys that the rules assign to it
+	Prefix   bool        // its rule matches a prefix, so Expected is meaningless
+	Info     events.Info // valid if Up
+	// Asked and Heard are the local times of the request and of the answer. The node's clock read Info.Time at some
+	// point between them.
 	Asked, Heard time.Time
 }
 
-// Status asks every node how it is. Nodes that do not answer in time are down,
-// and so are, without much waiting, those that all who answer hold for down or have
-// lost their routes to; that nobody answers is [events.ErrUnreachable].
+// Status returns the state of every node in the cluster map. A node is down if it does not answer in time. Status does
+// not wait long for a node that all others consider down or have lost their routes to. If no node answers, it returns
+// [events.ErrUnreachable].
 func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
 	m, _ := c.cachedMap()
 	overBus := busOf(c.transport) != nil
@@ -58,20 +59,19 @@ func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
 	if m != nil {
 		return d.statusOf(m), nil
 	}
-	if _, err := c.Map(ctx); err != nil { // nobody stands by the map that was named
+	if _, err := c.Map(ctx); err != nil { // no node confirmed the reported map
 		return nil, err
 	}
 	return c.Status(ctx)
 }
 
-// unreachableFromAll reports whether nobody who answered has a way to a node.
+// unreachableFromAll reports whether every node in infos has lost its route to the named node.
 func unreachableFromAll(infos []events.Info, name string, overBus bool) bool {
 	return !slices.ContainsFunc(infos, func(i events.Info) bool { return !hasLostRoute(i.Links, name, overBus) })
 }
 
-// hasLostRoute reports whether a server that has these links has lost its route to a
-// node, and no other link to it works, or may work for who does not ask over the
-// bus.
+// hasLostRoute reports whether links show a lost NATS route to the named node and no other working link. An idle link
+// counts as working unless the client uses the bus.
 func hasLostRoute(links []events.Link, name string, overBus bool) (route bool) {
 	for _, l := range links {
 		switch {
@@ -100,13 +100,16 @@ func (d *discovery) statusOf(m *placement.Map) (list []NodeStatus) {
 	return list
 }
 
-// Apply has the nodes decide that next follows the cluster map in force, whose epoch is one
-// less: more than half of them must be up. It returns when that is decided; then the nodes
-// bring their keys to whom they belong, while they serve. To ask again for the same is safe,
-// also after [events.ErrUnknown], which says that nobody answered in time. It is
-// [events.ErrSuperseded] when somebody else's change was decided before, and
-// [events.ErrStaleMap] when next does not follow the map in force. [events.ErrBusy] says that a node
-// is just asked for somebody else's. A map with hash tags is [events.ErrRefused] unless the nodes support them.
+// Apply proposes next as the new cluster map. Its epoch must be one above the current map's, and a majority of the
+// nodes must be up. Apply returns once the nodes have decided. They then move keys to their new owners while they
+// continue to serve; [Client.Moving] reports the progress.
+//
+// It is safe to repeat a call with the same map. The error may wrap:
+//   - [events.ErrUnknown]: no node answered in time. The change may have been decided.
+//   - [events.ErrSuperseded]: a competing change was decided first.
+//   - [events.ErrStaleMap]: next is not the successor of the current map.
+//   - [events.ErrBusy]: a node is handling a competing change.
+//   - [events.ErrRefused]: next uses hash tags, and a node does not support them.
 func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	value, err := json.Marshal(next)
 	if err != nil {
@@ -138,7 +141,7 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	return fmt.Errorf("%w: no node has answered in time; it may be decided by now: look, or ask again", events.ErrUnknown)
 }
 
-// applyTimeout is longer than nodes take to decide.
+// applyTimeout is longer than the nodes take to decide.
 const applyTimeout = 5 * time.Second
 
 func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
@@ -208,8 +211,8 @@ func (c *Client) fetchInfo(ctx context.Context, node string) (got *events.Info) 
 	return got
 }
 
-// ConfirmLoss tells a node whose data is missing that the data is lost for good, so that the node serves again from
-// its empty store. It returns [events.ErrRefused] if the node's data is not missing.
+// ConfirmLoss tells a node whose data is missing that the data is permanently lost, so that it serves again from its
+// empty store. It returns [events.ErrRefused] if the node's data is not missing.
 func (c *Client) ConfirmLoss(ctx context.Context, node string) error {
 	m, err := c.Map(ctx)
 	if err != nil {
@@ -232,25 +235,25 @@ func (c *Client) ConfirmLoss(ctx context.Context, node string) error {
 	return nil
 }
 
-// Moving is how far the nodes are with the last change of the cluster map.
+// Moving is the progress of the latest change of the cluster map.
 type Moving struct {
 	Map  events.MapID
-	Left []Leaving // of no node more: the change is over
-	// Keys are still to be brought to where they belong, of Total, as far as the nodes know:
-	// copies, where each key has several.
+	Left []Leaving // the nodes that have not finished; empty when the change is complete
+	// Keys is the number of keys still to be moved, out of Total, as estimated by the nodes. If keys have several
+	// copies, both count copies.
 	Keys, Total int
-	Bytes       int64 // of Keys, about
+	Bytes       int64 // approximate size of Keys
 }
 
-// Leaving is a node that may hold records which belong to others by now.
+// Leaving is a node that may still hold records that now belong to other nodes.
 type Leaving struct {
 	Node    string
-	Records int  // that it has yet to copy, as far as it knows
-	Up      bool // else nobody knows
+	Records int  // the records that it still has to copy, by its own estimate
+	Up      bool // if false, Records is unknown
 }
 
-// Moving asks every node how far it is, those too that have left the map. Clients need not
-// wait for the end of a change: they are served meanwhile.
+// Moving reports the progress of the latest change of the cluster map. It queries every node, including those that the
+// change removed. Clients need not wait for a change to complete, because the nodes keep serving.
 func (c *Client) Moving(ctx context.Context) (Moving, error) {
 	d := c.newDiscovery()
 	err := c.discover(ctx, d, c.timeout, func() bool {
@@ -264,7 +267,7 @@ func (c *Client) Moving(ctx context.Context) (Moving, error) {
 	return moveProgress(d.newest(), d.infos), nil
 }
 
-// moveProgress is how far nodes are with the change to the newest map, by what they say.
+// moveProgress computes the progress of the change to the newest map from the nodes' infos.
 func moveProgress(newest events.Info, infos []events.Info) Moving {
 	change := Moving{Map: newest.Map}
 	if !slices.ContainsFunc(newest.Cluster.Nodes, func(n events.Member) bool {
@@ -285,7 +288,7 @@ func moveProgress(newest events.Info, infos []events.Info) Moving {
 			change.Left = append(change.Left, Leaving{name, info.Repair.Left, true})
 		}
 	}
-	before := events.Copies(0) // nobody knows
+	before := events.Copies(0) // unknown
 	if len(newest.Earlier) > 0 {
 		before = newest.Earlier[0].Copies
 	}
@@ -296,7 +299,7 @@ func moveProgress(newest events.Info, infos []events.Info) Moving {
 	return change
 }
 
-// keyCounts is what nodes say together of what they hold.
+// keyCounts sums the key counts of several nodes.
 type keyCounts struct {
 	keys, misplaced, first, left int
 	bytes                        int64
@@ -307,9 +310,9 @@ func (d *keyCounts) add(i *events.Info) {
 	d.first, d.left = d.first+i.Repair.First, d.left+i.Repair.Left
 }
 
-// toMove is how many copies have yet to come to where they belong, and how many had in all. Where a
-// key has one owner, or each of them acts alone, who holds it says so; where it has several, they
-// look for what they lack, and only what they should hold in the end tells how much that is.
+// toMove returns the number of copies still to be moved, and the total. If a key has one owner, or its owners act
+// independently, the holder reports what it has left to send. With several copies the owners fetch what they lack, so
+// the number is derived from what they should hold in the end.
 func (d *keyCounts) toMove(before, copies events.Copies) (keys, total int) {
 	if copies < 2 {
 		return d.left, max(d.left, d.misplaced)
@@ -321,8 +324,8 @@ func (d *keyCounts) toMove(before, copies events.Copies) (keys, total int) {
 	return keys, max(keys, d.first*int(copies-before)+d.misplaced)
 }
 
-// involvedNodes are the nodes of a map and of those before it that are not over, but for those that
-// were given up.
+// involvedNodes returns the nodes of the current map and of the earlier maps whose changes are incomplete, except for
+// nodes that were declared lost.
 func involvedNodes(i events.Info) (names []string) {
 	for _, m := range append([]events.Cluster{i.Cluster}, i.Earlier...) {
 		for _, n := range m.Nodes {
@@ -344,17 +347,17 @@ func infoOf(infos []events.Info, node string) *events.Info {
 	return nil
 }
 
-// Explanation says where a key belongs and why, and what the nodes hold of it now.
+// Explanation describes which nodes own a key and why, and what each node currently holds for it.
 type Explanation struct {
 	Key []byte
 	placement.Explanation
-	Result                  // what the nodes answer to a get
-	Answers []events.Answer // of every node
+	Result                  // the outcome of a get
+	Answers []events.Answer // one per node
 }
 
-// Explain says how the rules place key, and what each node answers now. The
-// result's error is that of [Client.Get]; an explanation comes with it. Where an owner
-// has an older version it is left so: a get would bring it the newer one.
+// Explain reports how the rules place key, and what each node answers for it. Errors are those of [Client.Get], and
+// the explanation is filled in as far as possible even then. Unlike a get, Explain does not repair an owner that has
+// an older version.
 func (c *Client) Explain(ctx context.Context, key []byte) (Explanation, error) {
 	m, err := c.Map(ctx)
 	if err == nil {
@@ -378,7 +381,8 @@ func (c *Client) Explain(ctx context.Context, key []byte) (Explanation, error) {
 	return explanation(m, result, err), err
 }
 
-// explanation is that of r, which ended with err. Who may not ask has heard nobody, and that says nothing of the nodes.
+// explanation builds the explanation of r, which ended with err. If the client lacks permission, the nodes are shown
+// with that error and not as unresponsive.
 func explanation(m *placement.Map, r Result, err error) Explanation {
 	e := Explanation{Key: r.Key, Result: r, Answers: r.Answers()}
 	heard := slices.ContainsFunc(e.Answers, func(a events.Answer) bool { return a.Status != events.StatusSilent })
@@ -394,7 +398,7 @@ func explanation(m *placement.Map, r Result, err error) Explanation {
 	return e
 }
 
-// inspect asks every node once what it holds of key.
+// inspect reads key from every node once, without repairing it.
 func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Result, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
@@ -412,8 +416,7 @@ func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Res
 	return resultOf(key, outcome), withContextErr(caller, err)
 }
 
-// Enough reports whether so many owners have answered that the key can be read, and
-// written, now.
+// Enough reports whether enough owners answered for the key to be read and written.
 func (e Explanation) Enough() bool {
 	need, answered := 1, 0
 	if e.Copies > 1 {
@@ -427,8 +430,8 @@ func (e Explanation) Enough() bool {
 	return answered >= need
 }
 
-// Behind reports whether the node called name owns the key, and another owner has a newer
-// version. At every-match each has a version of its own.
+// Behind reports whether the named node owns the key and another owner has a newer version. It is always false with
+// copies = "every-match", where each owner assigns its own versions.
 func (e Explanation) Behind(name string) bool {
 	if e.Copies < 2 || !slices.Contains(e.Owners, name) {
 		return false

@@ -14,8 +14,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// doBroadcast brings a request to its end by what every node answers. Where each of several owners decides for itself, what
-// one refuses in the end another may have done in an earlier attempt.
+// doBroadcast executes a request by sending it to every node. If owners decide independently, one may have applied an
+// earlier attempt even though the last attempt failed. The outcome is then unknown.
 func (c *Client) doBroadcast(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
 	result, err := c.retryBroadcast(ctx, op, r, o)
 	if o.partial && err != nil && !errors.Is(err, events.ErrUnknown) {
@@ -24,14 +24,12 @@ func (c *Client) doBroadcast(ctx context.Context, op events.Op, r events.Request
 	return result, err
 }
 
-// maxBroadcastAttempts bounds how often a request is asked anew for a reason that ought to
-// be gone after once.
+// maxBroadcastAttempts limits the retries for errors that one retry should fix.
 const maxBroadcastAttempts = 4
 
-// retryBroadcast asks until the answer is not one that asking anew would change: a node
-// with another clock, another map or a newer version says how to go on, and has
-// applied nothing. Against others who write the same key it goes on as long as
-// ctx lets it.
+// retryBroadcast broadcasts a request until a retry would not change the outcome. A node that rejects the request
+// because of the clock, the map or a newer version has applied nothing, and its answer tells how to correct the
+// request. Conflicts with other writers of the key are retried until the deadline.
 func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
 	result := Result{Key: r.Key, Status: events.StatusError}
 	if err := events.CheckKey(r.Key); err != nil {
@@ -41,7 +39,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 	op = o.conditional(op, &r)
 	ctx, cancel := withDeadline(ctx, o.deadline)
 	defer cancel()
-	var stale error // why the last attempt was refused, when a node has yet to follow the map
+	var stale error // the last refusal by a node that has not adopted the map yet
 	for left, refused := maxBroadcastAttempts, (events.MapID{}); ; {
 		m, err := c.currentMap(ctx)
 		if err != nil {
@@ -49,7 +47,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 		}
 		outcome, sent := c.broadcastOnce(ctx, m, op, r, o)
 		o.partial = o.partial || op.Writes() && m.Copies() < 2 && errors.Is(outcome.Err, events.ErrUnknown)
-		late := ctx.Err() != nil || errors.Is(outcome.Err, events.ErrLate) // a node may notice that first
+		late := ctx.Err() != nil || errors.Is(outcome.Err, events.ErrLate) // a node may notice the deadline first
 		if stale != nil && outcome.Err != nil && late && !op.Writes() {
 			outcome.Err = stale // this attempt had no time left
 		}
@@ -67,7 +65,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 		learnt := !errors.Is(caller.Err(), context.Canceled) && c.prepareRetry(outcome, m, o)
 		twice := op.Writes() && sent > 1
 		switch {
-		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators remember
+		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators deduplicate
 			twice && learnt && left > 0 && ctx.Err() == nil:
 			return result, fmt.Errorf("%w: it was sent twice, and what became of the first time is not known (%v)",
 				events.ErrUnknown, outcome.Err)
@@ -75,7 +73,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 			return result, withContextErr(caller, outcome.Err)
 		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused:
 			stale = outcome.Err
-			left++ // as long as there is time
+			left++ // retry until the deadline
 			if waitForMapAdoption(ctx); ctx.Err() != nil {
 				return result, withContextErr(caller, outcome.Err)
 			}
@@ -85,8 +83,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 	}
 }
 
-// waitForMapAdoption waits a little for a node that has yet to follow the map which others go by already:
-// mostly it does within a second.
+// waitForMapAdoption pauses for a node that has not yet adopted the current map, which usually takes under a second.
 func waitForMapAdoption(ctx context.Context) {
 	select {
 	case <-time.After(100 * time.Millisecond):
@@ -94,8 +91,8 @@ func waitForMapAdoption(ctx context.Context) {
 	}
 }
 
-// broadcastOnce brings one request to its end by what every node answers: it sends what the operation asks to all of them
-// and waits until that is decided. It returns how often the last of it was sent.
+// broadcastOnce makes one attempt. It broadcasts each message of the operation and waits until its outcome is decided.
+// sent is the number of times that the last message was sent.
 func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.Op, r events.Request,
 	o *options) (_ quorum.Outcome, sent int) {
 	owners := m.Names(m.Owners(r.Key, nil))
@@ -109,7 +106,7 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	for step, more := 0, true; more; step++ {
 		var err error
 		sent, err = c.sendBroadcast(ctx, c.newBroadcast(operation.Ask(), operation.Tally(), o))
-		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // what came before may have been done
+		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // an earlier message may have been applied
 			return quorum.Outcome{Status: events.StatusError, Err: err}, sent
 		}
 		more = (m.Copies() < 2 || ctx.Err() == nil) && operation.Next()
@@ -121,11 +118,11 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	return outcome, sent
 }
 
-// newOperation is what is asked first, as it is stamped.
+// newOperation fills in r and starts the quorum operation for it.
 func (c *Client) newOperation(ctx context.Context, m *placement.Map, op events.Op, r events.Request, owners []string,
 	o *options) *quorum.Operation {
 	c.fillRequest(m, op, &r, o, time.Now())
-	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // an owner of an earlier version wants that
+	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // owners of older releases require a version
 		r.Version = cmp.Or(o.clock, c.clock).Next()
 	}
 	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers, Broadcast: true}
@@ -135,8 +132,8 @@ func (c *Client) newOperation(ctx context.Context, m *placement.Map, op events.O
 	return quorum.Begin(question, r)
 }
 
-// sendBroadcast sends what is asked to every node, and takes the answers until no other is wanted. It returns how often it
-// was sent.
+// sendBroadcast sends b to every node and collects answers until b needs no more. It returns the number of times that
+// the message was sent.
 func (c *Client) sendBroadcast(ctx context.Context, b *broadcast) (sent int, err error) {
 	defer b.stopTimer()
 	text := events.AppendRequests(nil, *b.ask.Request)
@@ -146,7 +143,7 @@ func (c *Client) sendBroadcast(ctx context.Context, b *broadcast) (sent int, err
 		return 0, fmt.Errorf(why, events.ErrTooLarge, len(b.ask.Request.Value), len(b.ask.Request.Key), room)
 	}
 	m.Again = nil
-	// A coordinator does nothing twice; without one what depends on what stands must not be asked for again.
+	// A coordinator deduplicates requests. Without one, an update must not be resent, since it depends on the value.
 	if b.ask.Op != events.OpUpdate || b.ask.Request.To != "" {
 		m.Again = b.encodeResend
 	}
@@ -172,19 +169,20 @@ func (c *Client) newBroadcast(ask *quorum.Ask, tally *quorum.Tally, o *options) 
 type broadcast struct {
 	client     *Client
 	ask        quorum.Ask
-	firstSent  int64 // when a write is sent first, in unix milliseconds
+	firstSent  int64 // when a write was first sent, in Unix milliseconds
 	begun      time.Time
-	allAnswers bool // answers are wanted
+	allAnswers bool // see [AllAnswers]
 
 	tally     *quorum.Tally
-	stop      func()      // takes no more answers
-	down      []string    // nodes, when it was asked
-	grace     *time.Timer // nil until others are waited for only that long
-	sawAbsent bool        // somebody has no value
+	stop      func()      // stops collecting answers
+	down      []string    // nodes believed down when the message was sent
+	grace     *time.Timer // limits the wait for the remaining nodes; nil until started
+	sawAbsent bool        // a node reported that it has no value
 }
 
-// encodeResend is what is sent when answers fail to come: who gets a write must know that it may have been done. Where this
-// machine has slept meanwhile the nodes may have forgotten that, and would do it twice: then nothing is sent.
+// encodeResend returns the message to send when answers are missing. It marks a write as a resend, so that the nodes
+// can deduplicate it. If this machine has slept since the first send, the nodes may have forgotten the write and would
+// apply it twice, so the broadcast is stopped instead.
 func (b *broadcast) encodeResend() []byte {
 	r := *b.ask.Request
 	if b.firstSent != 0 {
@@ -199,20 +197,19 @@ func (b *broadcast) encodeResend() []byte {
 	return events.AppendRequests(nil, r)
 }
 
-// hasSlept compares how much time has passed by the wall clock and by the monotonic one, which stops while a machine
-// sleeps. Nodes remember writes for twice as long as what counts here.
+// hasSlept compares the time elapsed on the wall clock with that on the monotonic clock, which stops during sleep.
+// Nodes remember writes for twice the threshold.
 func hasSlept(wall, running time.Duration) bool { return wall-running > 5*time.Second }
 
-// handleReply adds a reply to a message of its own, and reports whether no other is wanted.
+// handleReply adds the answer in reply, and reports whether no more are needed.
 func (b *broadcast) handleReply(reply []byte) (enough bool) {
 	a, ok := parseAnswer(reply, b.ask.Op)
 	return ok && b.add(a)
 }
 
-// add adds an answer, and reports whether no other is wanted. That a key is absent
-// wants every node that is up: one may hold a newer map, by which others own it. Who was
-// down is waited for only where the outcome rests on him, and not for long: a write may have
-// reached him all the same.
+// add records an answer, and reports whether no more are needed. Concluding that a key is absent takes every node that
+// is up, because one may hold a newer map with other owners. A node believed down is awaited only briefly, and only if
+// the outcome depends on it: a write may have reached it anyway.
 func (b *broadcast) add(a events.Answer) (enough bool) {
 	b.tally.Add(a)
 	b.sawAbsent = b.sawAbsent || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted
@@ -235,8 +232,8 @@ func (b *broadcast) add(a events.Answer) (enough bool) {
 	return false
 }
 
-// recordReachability takes what the way to a node shows: over TCP nobody hears beats. A write that its
-// coordinator has surely not got is for another one.
+// recordReachability updates the liveness of node from the transport's report, because there are no heartbeats over
+// TCP. A write that certainly did not reach its coordinator can then go to another one.
 func (b *broadcast) recordReachability(node string, why error) {
 	now := time.Now()
 	if why == nil {
@@ -244,12 +241,12 @@ func (b *broadcast) recordReachability(node string, why error) {
 		return
 	}
 	b.client.presence.Gone(node, now, now)
-	if b.ask.Op.Writes() { // a get says the same as over the bus
+	if b.ask.Op.Writes() { // a get fails in the same way as over the bus
 		b.tally.NoAnswer(node, &unreachedError{why})
 	}
 }
 
-// unreachedError is why a node surely has done nothing.
+// unreachedError marks a request that certainly did not reach the node.
 type unreachedError struct{ error }
 
 func (e *unreachedError) Unwrap() error { return e.error }
@@ -264,7 +261,7 @@ func (b *broadcast) giveUpAfter(d time.Duration) {
 	}
 }
 
-// stopTimer is called when no more replies are taken.
+// stopTimer must be called when the broadcast is over.
 func (b *broadcast) stopTimer() {
 	if b.grace != nil {
 		b.grace.Stop()
@@ -272,9 +269,9 @@ func (b *broadcast) stopTimer() {
 	}
 }
 
-// graceDivisor of the timeout is what nodes have to answer where all answers are
-// wanted, from when the others' cannot change the outcome any more; where a coordinator can
-// find out, from the first answer on; and who is held for down, to a write.
+// graceDivisor sets the grace period for slow nodes, as a fraction of the timeout. The period starts when the outcome
+// is certain but all answers are wanted, at the first answer if a coordinator can settle the request, and when a write
+// awaits only nodes that are believed down.
 const graceDivisor = 4
 
 func resultOf(key []byte, o quorum.Outcome) Result {
@@ -282,13 +279,12 @@ func resultOf(key []byte, o quorum.Outcome) Result {
 		Expires: o.Winner.Expires, Node: o.Winner.Node, Before: o.Winner.Before, answers: creditOwners(o)}
 }
 
-// Level says how many owners must agree, where keys have several copies:
-// [events.LevelOne], [events.LevelQuorum] or [events.LevelAll]. The default is that of
-// the client's [Options].
+// Level sets the consistency level of a request, which is how many owners must agree if keys have several copies:
+// [events.LevelOne], [events.LevelQuorum] or [events.LevelAll]. The default is [Options.Level].
 func Level(l events.Level) Option { return func(o *options) { o.level = l } }
 
-// replicatedQuestion makes q the question to ask where keys have several copies: a write names its
-// coordinator, whose answer is the outcome; to a get enough owners must say the same.
+// replicatedQuestion adapts q to keys with several copies. A write names a coordinator, whose answer is the outcome. A
+// get needs matching answers from enough owners.
 func (c *Client) replicatedQuestion(ctx context.Context, q quorum.Question, r *events.Request) quorum.Question {
 	up := c.upFirst(q.Owners)
 	if q.Op.Writes() {
@@ -302,8 +298,7 @@ func (c *Client) replicatedQuestion(ctx context.Context, q quorum.Question, r *e
 	return q
 }
 
-// upFirst are the owners of a key in the order in which they are to coordinate it: who
-// is up comes first.
+// upFirst returns owners in the order in which to try them as coordinator, with those that are up first.
 func (c *Client) upFirst(owners []string) []string {
 	up := make([]string, 0, 2*len(owners))
 	for _, name := range owners {
@@ -319,8 +314,8 @@ func (c *Client) upFirst(owners []string) []string {
 	return up
 }
 
-// creditOwners lets the answers say what the coordinator of a write knows: who left it to that,
-// or was not heard yet, may have stored it by now.
+// creditOwners returns the answers of o, updated from the coordinator's report. An owner that deferred to the
+// coordinator, or has not answered yet, may have stored the write by now.
 func creditOwners(o quorum.Outcome) []events.Answer {
 	if o.Err != nil || o.Status != events.StatusStored && o.Status != events.StatusDeleted {
 		return o.Answers
@@ -333,8 +328,8 @@ func creditOwners(o quorum.Outcome) []events.Answer {
 	return o.Answers
 }
 
-// Holders are the nodes that have stored what a put or delete has written, the first
-// owner first. At several copies a majority is enough, and others may have it by now.
+// Holders returns the nodes known to have stored a put or delete, beginning with the first owner. With several copies
+// a write returns once a majority has it, so other owners may have stored it since.
 func (r Result) Holders() (names []string) {
 	all := r.Answers()
 	for i := range all {
@@ -342,7 +337,7 @@ func (r Result) Holders() (names []string) {
 		if a.Status != events.StatusStored && a.Status != events.StatusDeleted {
 			continue
 		}
-		if len(a.Owners) > 0 { // its coordinator knows them all
+		if len(a.Owners) > 0 { // the coordinator's answer lists them all
 			return a.Owners
 		}
 		names = append(names, a.Node)
@@ -350,19 +345,17 @@ func (r Result) Holders() (names []string) {
 	return names
 }
 
-// Whose answer counts: whoever hears a question may reply to it, a JetStream
-// stream and an observer too. A reply is an answer only when it names a node and
-// is of the shape that the question asks for; anything else is as good as
-// silence. Which nodes there are says the map: see quorum.Tally for a question to
-// all of them, a question to one node takes the answer of that node alone.
+// Any subscriber can reply to a request, including a JetStream stream or an observer. A reply counts as an answer only
+// if it names a node and has the shape that the request calls for. Anything else is ignored. For a broadcast,
+// quorum.Tally checks the name against the map. A request to one node accepts only that node's answer.
 
-// parseAnswer is the one answer to a request of one entry.
+// parseAnswer parses the reply to a message with one request.
 func parseAnswer(reply []byte, op events.Op) (a events.Answer, ok bool) {
 	rest, err := events.NextAnswer(reply, &a)
 	return a, err == nil && len(rest) == 0 && isAnswerTo(op, &a)
 }
 
-// isAnswerTo reports whether a is of a kind that nodes give to op.
+// isAnswerTo reports whether a is a possible answer to op.
 func isAnswerTo(op events.Op, a *events.Answer) bool {
 	switch a.Status {
 	case "", events.StatusSilent, events.StatusListed: // these are never on the wire
@@ -375,8 +368,8 @@ func isAnswerTo(op events.Op, a *events.Answer) bool {
 	return a.Node != ""
 }
 
-// readAnswers reads what one node answers to a message of n entries, into the memory of list: n answers, or its
-// one refusal of the whole message.
+// readAnswers appends to list the answers in one node's reply to n requests. A valid reply has n answers, or one
+// refusal of the whole message.
 func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []events.Answer, ok bool) {
 	var a events.Answer
 	for len(reply) > 0 {
@@ -390,15 +383,14 @@ func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []e
 	return list, len(list) == n || len(list) == 1 && a.Code != ""
 }
 
-// parseAnswers is [readAnswers] of a certain node.
+// parseAnswers is like [readAnswers], but also requires the reply to come from node.
 func parseAnswers(reply []byte, node string, op events.Op, n int) (list []events.Answer, ok bool) {
 	list, ok = readAnswers(nil, reply, op, n)
 	return list, ok && list[0].Node == node
 }
 
-// parsePage is what one node lists: keys, and its last word. The keys are in order
-// behind the one that was asked for, or a listing would go round in circles; and
-// only a last word that says whether there is more makes it whole.
+// parsePage parses a node's reply to a listing into its keys and its final entry. The keys must ascend from r.After,
+// or the listing could loop forever. A page is complete only if its final entry states whether more keys follow.
 func parsePage(reply []byte, node string, r events.Request) (keys []events.Answer, last events.Answer, ok bool) {
 	list, err := events.DecodeAnswers(reply)
 	if err != nil || len(list) == 0 {
@@ -418,13 +410,12 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 	return keys, last, last.Node == node && len(last.Key) == 0 && (refused || whole)
 }
 
-// parseInfo is what a node of the map that it holds says of itself. Any other info
-// is an error.
+// parseInfo parses a node's info and its cluster map. It fails unless the map matches its ID and involves the node.
 func parseInfo(reply []byte) (info events.Info, m *placement.Map, err error) {
 	if info, err = events.DecodeInfo(reply); err != nil {
 		return info, nil, err
 	}
-	// That its rules leave no gap, the nodes have checked.
+	// The nodes have already checked that the rules cover every key.
 	if m, err = placement.Parse(info.Cluster); err != nil {
 		return info, nil, fmt.Errorf("cluster map of %s: %w", info.Node, err)
 	}

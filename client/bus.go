@@ -18,30 +18,29 @@ import (
 	"dht/nodes/bus/inbox"
 )
 
-// busTransport asks over NATS.
+// busTransport is the [Transport] over NATS.
 type busTransport struct {
 	conn         *nats.Conn
-	owned        bool // the connection was made here
+	owned        bool // Close closes conn
 	subjects     events.Subjects
 	inbox        *inbox.Inbox
 	closed       chan struct{}
 	closeOnce    sync.Once
-	userSubjects atomic.Bool   // the user has subjects of its own, see [events.Subjects.Of]
-	checkedAt    atomic.Uint64 // how many reconnects there were when that was looked at
+	userSubjects atomic.Bool   // the user has its own subjects, see [events.Subjects.Of]
+	checkedAt    atomic.Uint64 // the reconnect count when userSubjects was last checked
 
-	mu          sync.Mutex         // guards what follows
-	reconnected chan struct{}      // closed and replaced when the connection has found another server
-	denied      denial             // of the inbox: no reply can come
-	heartbeats  *nats.Subscription // nil before they are heard
+	mu          sync.Mutex         // guards the fields below
+	reconnected chan struct{}      // closed and replaced at each reconnect
+	denied      denial             // set if the inbox is forbidden, so that no reply can arrive
+	heartbeats  *nats.Subscription // nil until subscribed
 }
 
 var _ Transport = (*busTransport)(nil)
 
-// errNotSentInTime says that there was no time left to ask.
+// errNotSentInTime means that the deadline passed before the request was sent.
 var errNotSentInTime = fmt.Errorf("%w: the time for it was over before it was sent", events.ErrUnreachable)
 
-// resendDelay is the pause after which a message that could not be sent is tried
-// again: the connection is moving to another server.
+// resendDelay is the pause before retrying a message that could not be sent during a reconnect.
 const resendDelay = 20 * time.Millisecond
 
 func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*busTransport, error) {
@@ -68,7 +67,7 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 	return t, nil
 }
 
-// onReconnect has sent again what is under way: it, or its replies, may be lost with a server.
+// onReconnect makes the calls in flight resend, because a request or its replies may have been lost with the server.
 func (t *busTransport) onReconnect() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,18 +75,18 @@ func (t *busTransport) onReconnect() {
 	t.reconnected = make(chan struct{})
 }
 
-// nextReconnect is closed when the connection has found another server.
+// nextReconnect returns a channel that is closed at the next reconnect.
 func (t *busTransport) nextReconnect() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.reconnected
 }
 
-// errNoResponders is that a user has no subjects of its own.
+// errNoResponders means that the user has no subjects of its own.
 var errNoResponders = fmt.Errorf("%w: nobody listens there", events.ErrRefused)
 
-// openCall makes a request pending; done delivers how it has ended. Only a trial ends because nobody listens. Nothing else
-// can rest on that word of a server: one silent observer of dht.> keeps it from being sent.
+// openCall registers a call and returns a channel that delivers its result. Only a trial ends on a server's "no
+// responders" notice. Other calls cannot rely on it, because one passive subscriber to dht.> suppresses it.
 func (t *busTransport) openCall(subject string, take func([]byte) bool, trial bool) (*inbox.Call, <-chan error, error) {
 	done, refusal := make(chan error, 1), error(nil)
 	call, err := t.inbox.Open(inbox.Request{Subject: subject,
@@ -117,7 +116,7 @@ func noServerError(why error) error {
 	return fmt.Errorf("%w: no NATS server can be reached: %v", events.ErrUnreachable, why)
 }
 
-// activeSubjects are the subjects on which this client asks, and hears of changes.
+// activeSubjects returns the subjects that this client uses for requests and events.
 func (t *busTransport) activeSubjects() events.Subjects {
 	if t.userSubjects.Load() {
 		return t.subjects.Of(t.conn.Opts.User)
@@ -125,8 +124,8 @@ func (t *busTransport) activeSubjects() events.Subjects {
 	return t.subjects
 }
 
-// Ask implements [Transport]. A user who may use some keys only asks on subjects of its own, others on everybody's.
-// Every user may ask for info on the right ones: when that is refused the client tries the others.
+// Ask implements [Transport]. A user who is restricted to some keys has separate subjects; all others use the common
+// ones. Every user may request info on the right set, so when that is refused the client tries the other set.
 func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	own := t.userSubjects.Load()
 	sent, err = t.request(ctx, to, m, take, false)
@@ -134,7 +133,7 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 	case !errors.Is(err, events.ErrRefused) || t.conn.Opts.User == "":
 		return sent, err
 	case m.Op != events.OpInfo:
-		// Nodes disconnect a user whose rights change. So after a reconnect the subjects may be others, for the next request.
+		// Nodes disconnect a user whose rights change, so after a reconnect recheck the subjects for the next request.
 		if now := t.conn.Stats().Reconnects; t.checkedAt.Swap(now) != now {
 			_, _ = t.Ask(ctx, to, idempotentMessage(events.OpInfo, nil), func([]byte) bool { return true })
 		}
@@ -143,7 +142,7 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 	t.userSubjects.Store(!own)
 	var answered atomic.Bool
 	again, refused := t.request(ctx, to, m, func(reply []byte) bool { answered.Store(true); return take(reply) }, true)
-	if !answered.Load() { // silence proves nothing: the refusal may be on its way
+	if !answered.Load() { // no answer proves nothing: a refusal may still be on its way
 		t.userSubjects.Store(own)
 	}
 	if refused == nil {
@@ -168,7 +167,7 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 	for {
 		text, moved := m.next(sent), t.nextReconnect()
 		switch over := ctx.Err() != nil; {
-		case over && sent == 0: // nobody waits for it any more
+		case over && sent == 0: // the caller has given up
 			m.unsent(sent)
 			return 0, errNotSentInTime
 		case over:
@@ -208,8 +207,8 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 	}
 }
 
-// halfRemaining is half the time that ctx leaves: when a reply has not come by then,
-// the request or the reply was lost with a server, and is sent once more.
+// halfRemaining returns half the time until the deadline of ctx. If no reply has arrived by then, the request or the
+// reply is presumed lost with a server, and the request is resent.
 func halfRemaining(ctx context.Context) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -243,8 +242,8 @@ func (t *busTransport) Close() (err error) {
 	return nil
 }
 
-// subscribeHeartbeats calls take with the beats of all nodes until the transport is closed. Only
-// the first call counts. Who may not hear them holds all nodes for up.
+// subscribeHeartbeats calls take with every heartbeat until the transport is closed. Only the first call has an
+// effect. A client that may not subscribe considers all nodes up.
 func (t *busTransport) subscribeHeartbeats(take func(events.Beat)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -268,14 +267,13 @@ func busOf(t Transport) *busTransport {
 	return nil
 }
 
-// denial is that the NATS server does not let this client subscribe to its inbox.
+// denial records that the NATS server forbids this client to subscribe to its inbox.
 type denial struct {
 	err        error
-	reconnects uint64 // that there were then: a later connection may be allowed more
+	reconnects uint64 // the reconnect count at the time; a later connection may have more rights
 }
 
-// permissionError says in our words what a NATS server does not permit; nil where err is
-// something else.
+// permissionError translates a NATS permission violation to [events.ErrRefused]. For other errors it returns nil.
 func permissionError(err error) (v events.Violation, refusal error) {
 	if err == nil || !errors.Is(err, nats.ErrPermissionViolation) {
 		return v, nil
@@ -289,8 +287,8 @@ func permissionError(err error) (v events.Violation, refusal error) {
 	return v, fmt.Errorf("%w: the NATS server does not let you %s", events.ErrRefused, v)
 }
 
-// onError ends the calls that a NATS server does not permit: nothing will come of
-// them, and nothing else says so.
+// onError ends the calls that the NATS server has forbidden. The server reports that only through this handler, so
+// they would otherwise time out.
 func (t *busTransport) onError(err error) {
 	v, refusal := permissionError(err)
 	if refusal == nil {
@@ -309,12 +307,11 @@ func (t *busTransport) onError(err error) {
 	}
 }
 
-// flushTimeout is what a NATS server has to say that something is not permitted.
+// flushTimeout is how long the NATS server may take to report a permission violation.
 const flushTimeout = 2 * time.Second
 
-// Subscribed waits until the NATS server has heard of all that was sent on conn,
-// and returns [events.ErrRefused] when it does not permit to subscribe or publish
-// to one of subjects. Without a connection it cannot say so.
+// Subscribed waits until the NATS server has processed everything sent on conn. It returns [events.ErrRefused] if the
+// server has forbidden subscribing or publishing to one of subjects. If conn is not connected, it returns nil.
 func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error {
 	if !conn.IsConnected() {
 		return nil

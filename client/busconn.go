@@ -13,27 +13,27 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// busConn leads to one node over the bus. Requests for one operation share messages: one message waits for its
-// first reply, and what comes meanwhile goes with the next one. Safe for concurrent use.
+// busConn carries requests to one node over the bus, batching those of the same operation. While one message awaits
+// its first reply, new requests are queued for the next. It is safe for concurrent use.
 type busConn struct {
 	client *Client
 	node   string
 
-	mu         sync.Mutex // guards what follows, and the requests
+	mu         sync.Mutex // guards the fields below, the queues and the requests
 	lastNumber uint64
 	pending    map[uint64]*busRequest
 	queues     map[events.Op]*busQueue
 }
 
-// busQueue is what waits for the next message for one operation.
+// busQueue holds the requests of one operation that wait for the next message.
 type busQueue struct {
 	op         events.Op
 	inFlight   bool // a message has no reply yet
 	waiting    []*busRequest
-	answerSize int // of the longest answer in the last reply: the next ones may be as long
+	answerSize int // longest answer in the last reply, as an estimate for the next
 }
 
-// busRequest is one request, and who waits for the reply.
+// busRequest is one request and the receiver of its reply.
 type busRequest struct {
 	number uint64
 	entry  []byte
@@ -76,7 +76,7 @@ func (b *busConn) Forget(number uint64) (waits bool) {
 	return waits
 }
 
-// withdraw forgets a request unless it was sent, and reports whether it did. Then it never will be sent.
+// withdraw cancels a request that has not been sent, and reports whether it did. The request will then never be sent.
 func (b *busConn) withdraw(number uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,19 +87,19 @@ func (b *busConn) withdraw(number uint64) bool {
 	return true
 }
 
-// flush sends what waits. mu must be held.
+// flush starts sending the queued requests. b.mu must be held.
 func (b *busConn) flush(q *busQueue) {
 	q.inFlight = true
 	b.client.spawn(func() {
-		runtime.Gosched() // who was just answered gets to ask again first
+		runtime.Gosched() // let the callers that were just answered join this batch
 		goOn := sync.OnceFunc(func() { b.resume(q) })
 		defer goOn()
-		defer time.AfterFunc(hedgeDelay, goOn).Stop() // a silent node must not hold up what waits
+		defer time.AfterFunc(hedgeDelay, goOn).Stop() // an unresponsive node must not block the queue
 		b.exchange(q, b.nextBatch(q), goOn)
 	})
 }
 
-// resume sends what has come while a message was under way.
+// resume sends the requests that were queued while a message was in flight.
 func (b *busConn) resume(q *busQueue) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -109,11 +109,11 @@ func (b *busConn) resume(q *busQueue) {
 }
 
 const (
-	maxBatchBytes  = 256 << 10 // bytes of the requests that share a message, and of their answers
-	answerOverhead = 256       // bytes of an answer without a value, at most
+	maxBatchBytes  = 256 << 10 // limit for the requests of one message, and for their answers
+	answerOverhead = 256       // maximum size of an answer without its value
 )
 
-// nextBatch takes as many of the requests that wait as fit one message, and whose answers are likely to.
+// nextBatch dequeues as many requests as fit in one message, and whose answers probably fit in one reply.
 func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -132,25 +132,25 @@ func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	return taken
 }
 
-// busMessage is requests that go to a node together. It is guarded by the mutex of its connection.
+// busMessage is a batch of requests to one node. It is guarded by the mutex of its connection.
 type busMessage struct {
 	conn     *busConn
 	queue    *busQueue
-	requests []*busRequest // in the order of the answers; nil where one has got its answer
-	text     []byte        // nil while it is not sent
+	requests []*busRequest // in the order of the answers; nil once answered
+	text     []byte        // nil until sent
 	cancel   func()
 }
 
 var errNoAnswer = errors.New("no answer in time")
 
-// exchange sends one message and hands out its replies: a node answers an entry when that is decided. replied is called
-// after each reply.
+// exchange sends one message and distributes its replies. There may be several, because a node answers each request as
+// soon as it is decided. replied is called after each reply.
 func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) {
 	ctx, cancel := context.WithTimeout(b.client.ctx, b.client.timeout)
 	defer cancel()
 	m := &busMessage{conn: b, queue: q, requests: requests, cancel: cancel}
 	out := Message{Op: q.op, Text: m.encode, Unsent: m.unsent}
-	if !q.op.Writes() { // the node may be asked again, as the connection may have moved to another server
+	if !q.op.Writes() { // a read can be resent, for example after a reconnect
 		out.Again = m.encode
 	}
 	sent, err := b.client.transport.Ask(ctx, b.node, out, func(reply []byte) (enough bool) {
@@ -160,7 +160,7 @@ func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) 
 	switch {
 	case err == nil:
 		err = errNoAnswer
-	case errors.Is(err, events.ErrRefused): // by a NATS server, before any node had it
+	case errors.Is(err, events.ErrRefused): // the NATS server rejected it, so no node received it
 		sent = 0
 	}
 	for _, r := range m.requests {
@@ -170,8 +170,8 @@ func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) 
 	}
 }
 
-// encode is called right before the message is sent. It leaves out what was given up until then, which must not be
-// done later.
+// encode is called just before the message is sent. It omits the requests that have been abandoned, which must not
+// take effect later.
 func (m *busMessage) encode() []byte {
 	m.conn.mu.Lock()
 	defer m.conn.mu.Unlock()
@@ -188,7 +188,7 @@ func (m *busMessage) encode() []byte {
 	return m.text
 }
 
-// unsent notes that there was no server to take the message.
+// unsent records that no server accepted the message.
 func (m *busMessage) unsent() {
 	m.conn.mu.Lock()
 	defer m.conn.mu.Unlock()
@@ -200,19 +200,19 @@ func (m *busMessage) unsent() {
 
 // busAnswer is one entry of a reply.
 type busAnswer struct {
-	text     []byte // nil: the node answers that later
-	size     int    // with the value, be it left out
-	tooLarge bool   // the value did not fit the message
+	text     []byte // nil if the node answers in a later reply
+	size     int    // including the value, even if that was omitted
+	tooLarge bool   // the value did not fit in the message
 }
 
-// handleReply gives each request its answer, and reports whether none waits for one any more.
+// handleReply delivers the answers in reply, and reports whether all requests have been answered.
 func (m *busMessage) handleReply(reply []byte) (enough bool) {
 	var room [64]busAnswer
 	list, refused := splitReply(room[:0], m.queue.op, reply)
 	b := m.conn
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if refused { // all of them at once
+	if refused { // one refusal answers the whole batch
 		list = slices.Repeat(list, len(m.requests))
 	}
 	if len(list) != len(m.requests) {
@@ -237,8 +237,8 @@ func (m *busMessage) handleReply(reply []byte) (enough bool) {
 	return enough
 }
 
-// splitReply appends the entries of a reply to list, or none if it is not a node's. refused says that the only entry is
-// a refusal.
+// splitReply appends the entries of reply to list. It returns nil if reply is not from a node. refused reports that
+// the only entry is a refusal.
 func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, refused bool) {
 	var a events.Answer
 	for len(reply) > 0 {

@@ -1,9 +1,19 @@
-// Package client is the Go library: it puts, gets, deletes and lists keys over
-// the bus, and reports what happened to each request.
+// Package client is the Go library for a dht cluster. It puts, gets, deletes, lists and watches keys.
 //
-// A client has one node bring a request to its end, see direct.go: its answer is the outcome. Or it asks every
-// node, see broadcast.go, and lets package quorum say what their answers amount to. It takes the cluster map from the
-// nodes, starts no node and knows no command line.
+// [Connect] reaches a cluster through NATS, also called the bus, and [ConnectTCP] through one node. Both return a
+// [Client], which is safe for concurrent use and meant to be long-lived.
+//
+// # Routing
+//
+// The cluster map lists the nodes and their rules. The rules select the owners of each key, which are the nodes that
+// store it. A client fetches the map from the nodes, and normally sends a request to the key's first owner that is up.
+// That node completes the request, with the other owners if the key has several copies. Alternatively the client
+// broadcasts the request and derives the outcome from the answers of all nodes. See [Route].
+//
+// # Errors
+//
+// Errors wrap the codes of package events; test for them with [errors.Is]. A write that fails with [events.ErrUnknown]
+// may or may not have been applied.
 package client
 
 import (
@@ -24,62 +34,68 @@ import (
 	"dht/nodes/placement"
 )
 
-// DefaultTimeout is how long a request may take.
+// DefaultTimeout is the time limit of a request unless [Options.Timeout] sets another.
 const DefaultTimeout = 2 * time.Second
 
-// Options say how to reach the nodes. The zero value of each field has a
-// meaning.
+// Options configure a [Client]. The zero value connects to a local NATS server without TLS or a login.
 type Options struct {
-	Servers  []string      // NATS servers; empty: [nats.DefaultURL]
-	Conn     *nats.Conn    // used instead of Servers; the caller closes it
-	NATS     []nats.Option // other credentials and the like, for Servers
-	TLS      *tls.Config   // for Servers, or the node that is reached over TCP; nil: in plain
-	User     string        // to whom they give access; empty: nobody is asked for
+	Servers  []string      // URLs of NATS servers; empty means [nats.DefaultURL]
+	Conn     *nats.Conn    // if set, used instead of Servers; the caller closes it
+	NATS     []nats.Option // further options for connecting to Servers, such as credentials
+	TLS      *tls.Config   // for Servers and for TCP connections to nodes; nil means no TLS
+	User     string        // the login for Servers and for nodes; empty means none
 	Password string
-	Prefix   string            // first token of every subject; empty: "dht"
-	Cluster  string            // the name of the only cluster to talk to; empty: whichever answers
-	Met      func(name string) // called with the cluster's name before the first request to it; may be nil
-	Timeout  time.Duration     // of each request; 0: [DefaultTimeout]
-	Level    events.Level      // of each request that says no other, see [Level]; empty: [events.LevelQuorum]
-	Now      func() time.Time  // nil: [time.Now]
+	Prefix   string            // first token of every subject; empty means "dht"
+	Cluster  string            // if set, nodes of a cluster with another name are rejected
+	Met      func(name string) // if set, called once with the cluster's name, before the first request
+	Timeout  time.Duration     // time limit of each request; 0 means [DefaultTimeout]
+	Level    events.Level      // default consistency level, see [Level]; empty means [events.LevelQuorum]
+	Now      func() time.Time  // the client's clock; nil means [time.Now]
 
-	// Unshared gives every request over the bus a message of its own. Otherwise callers that ask one node at the same
-	// time share messages, which is many times as fast for them; a lone caller sees no difference.
+	// Unshared sends every request over the bus in its own message. By default, concurrent requests to one node are
+	// batched, which is many times faster and does not delay a lone request.
 	Unshared bool
-	Route    Route // whom requests are sent to
-	// NoBeats leaves out to hear nodes say that they are up, which would keep a phone awake as long as the client is open.
-	// It waits for nodes that are down, then.
+	Route    Route // how requests reach the nodes
+	// NoBeats disables the subscription to the nodes' heartbeats, which would keep a phone awake while the client is
+	// open. The client then waits for nodes that are down.
 	NoBeats bool
 }
 
-// Client talks to the nodes of one cluster. Safe for concurrent use.
+// Client is a connection to one cluster. It is safe for concurrent use. Call [Client.Close] to release it.
+//
+// A client guarantees the following:
+//   - A request for a key ends when the timeout elapses or its context is done, whichever comes first.
+//   - A write whose outcome is uncertain fails with [events.ErrUnknown]. A write that was sent to one node is not sent
+//     again. A repeated broadcast is marked, so that the nodes can recognize it.
+//   - It adopts a cluster map only if two nodes report it, or one node confirms it when addressed by name. It fetches
+//     the map again when a node reports a different one.
 type Client struct {
 	transport    Transport
 	clock        *events.Clock
-	presence     *presence.Nodes // of the nodes, see up
+	presence     *presence.Nodes // which nodes are up
 	timeout      time.Duration
 	level        events.Level
-	cluster      string // the only one to talk to; empty: whichever answers
+	cluster      string // required cluster name; empty accepts any
 	onCluster    func(name string)
 	unshared     bool
 	route        Route
 	noHeartbeats bool
-	router       *router // nil: every request is a broadcast
+	router       *router // nil if every request is a broadcast
 
-	ctx         context.Context // ends with Close
+	ctx         context.Context // canceled by Close
 	cancel      context.CancelFunc
-	background  sync.WaitGroup     // for shared messages
-	mapFetch    singleflight.Group // for the map
+	background  sync.WaitGroup     // goroutines started by spawn
+	mapFetch    singleflight.Group // shares one fetch of the map among callers
 	pendingPool sync.Pool          // of *pending
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	m           *placement.Map
-	stale       bool             // some node holds another map: hear all before one is believed
-	expiryClock *events.Calendar // the nodes', as they told it with the map; nil: they have not
+	stale       bool             // a node reported another map, so the next fetch waits for all nodes
+	expiryClock *events.Calendar // the nodes' expiry clock; nil until a map is fetched
 }
 
-// Connect reaches a NATS server, or returns [events.ErrUnreachable]. Whether
-// any node is there shows at the first request.
+// Connect connects to a cluster through NATS. It returns [events.ErrUnreachable] if no server can be reached, and
+// [events.ErrRefused] if the login is rejected. It does not contact the nodes; the first request does.
 func Connect(o Options) (*Client, error) {
 	conn, err := o.Conn, error(nil)
 	if conn == nil {
@@ -102,8 +118,8 @@ func Connect(o Options) (*Client, error) {
 	return c, nil
 }
 
-// New makes a client over any transport, which it closes. Of the options,
-// Timeout, Level, Now, Cluster, Met, Unshared, Route and NoBeats count.
+// New returns a client that uses t, and closes t when it is closed. It uses only the options Timeout, Level, Now,
+// Cluster, Met, Unshared, Route and NoBeats.
 func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
 		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met}
@@ -135,7 +151,8 @@ func (c *Client) spawn(f func()) {
 	}
 }
 
-// Close ends what is under way. It is idempotent.
+// Close cancels the requests in flight and closes the client's connections, except for [Options.Conn]. It is
+// idempotent.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.cancel()
@@ -144,64 +161,64 @@ func (c *Client) Close() error {
 	return c.transport.Close()
 }
 
-// Share returns a client over c's connection, with options of its own: Timeout, Level,
-// Unshared and Route count. Closing it leaves c open.
+// Share returns a client that uses c's connections with different options. It uses only Timeout, Level, Unshared and
+// Route of o. Closing the new client leaves c open.
 func (c *Client) Share(o Options) *Client {
 	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster, Met: c.onCluster,
 		Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
 	shared.clock, shared.presence = c.clock, c.presence
-	if shared.router != nil && c.router != nil { // with its connections
+	if shared.router != nil && c.router != nil { // share the TCP connections too
 		shared.router = c.router
 	}
 	return shared
 }
 
-// sharedTransport is a transport that somebody else closes.
+// sharedTransport is a transport that another client owns and closes.
 type sharedTransport struct{ Transport }
 
 func (sharedTransport) Close() error { return nil }
 
-// Option changes one request.
+// Option configures one request.
 type Option func(*options)
 
 type options struct {
 	expires      int64
 	ttl          time.Duration
 	allAnswers   bool
-	clock        *events.Clock // by which it is stamped; nil: the client's
-	partial      bool          // some owner may have done it
-	ownersProbed bool          // its owners are there, though they were held for down: they have all the time
-	deadline     time.Time     // when it is given up
+	clock        *events.Clock // clock for this request's timestamps; nil means the client's
+	partial      bool          // an owner may have applied an earlier attempt
+	ownersProbed bool          // owners believed down answered a probe, so they get the full timeout
+	deadline     time.Time
 
 	level     events.Level
 	condition events.Condition
 	before    events.Version
 }
 
-// TTL lets a put's value expire d after it is stored, whatever this machine's clock says.
+// TTL makes the value of a put expire d after it is stored. It does not depend on the client's clock.
 func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
 
-// ExpireAt lets a put's value expire at t, unix milliseconds; 0 is never.
+// ExpireAt makes the value of a put expire at t, in Unix milliseconds. Zero means never.
 func ExpireAt(t int64) Option { return func(o *options) { o.expires = t } }
 
-// AllAnswers waits until every node that is up has answered, rather than until the
-// answer is decided; from then on a quarter of the timeout at most.
-// Whoever's answer is lost is silent then, too.
+// AllAnswers broadcasts the request and waits for every node that is up, instead of returning as soon as the outcome
+// is known. The extra wait is at most a quarter of the timeout. A node whose answer is lost is reported as
+// [events.StatusSilent].
 func AllAnswers() Option { return func(o *options) { o.allAnswers = true } }
 
-// optionsOf is what a caller wants, else what the client was made with.
+// optionsOf applies opts to the client's defaults.
 func (c *Client) optionsOf(opts []Option) options {
 	if len(opts) == 0 {
 		return options{level: c.level}
 	}
-	o := options{level: c.level} // options are called with its address, and so it needs memory of its own
+	o := options{level: c.level} // escapes to the heap, hence the fast path above
 	for _, opt := range opts {
 		opt(&o)
 	}
 	return o
 }
 
-// deadline is when a request is given up that begins now.
+// deadline returns the deadline of a request that starts now.
 func (c *Client) deadline(ctx context.Context) time.Time {
 	until := time.Now().Add(c.timeout)
 	if caller, ok := ctx.Deadline(); ok && caller.Before(until) {
@@ -210,12 +227,13 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 	return until
 }
 
-// withDeadline is ctx until then at the latest. A deadline of the caller's own ends it by itself: then its error says so.
+// withDeadline returns a context that expires just after until. If the caller's deadline is the same it fires first,
+// so that its error is the one reported.
 func withDeadline(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, until.Add(time.Nanosecond))
 }
 
-// fillRequest fills in what the library alone may say.
+// fillRequest sets the fields of r that the library controls.
 func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
 	r.Map, r.Level = m.ID(), o.level
 	r.Left = max(1, o.deadline.Sub(now).Milliseconds())
@@ -228,17 +246,18 @@ func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, 
 	}
 }
 
-// Route says whom requests are sent to.
+// Route selects how requests reach the nodes.
 type Route string
 
-// Routes. A broadcast is heard, and can be watched, by everybody.
+// The values of [Options.Route]. Only broadcasts reach every subscriber of the cluster's request subjects.
 const (
-	RouteAuto      Route = ""          // one node that brings the request to its end, over TCP where it can be reached
-	RouteBroadcast Route = "broadcast" // every node, each of which applies the rules
-	RouteAddressed Route = "addressed" // one node that brings the request to its end, over the bus
+	RouteAuto      Route = ""          // to one node, over TCP if it is reachable and otherwise over the bus
+	RouteBroadcast Route = "broadcast" // to every node, each of which applies the rules
+	RouteAddressed Route = "addressed" // to one node, over the bus
 )
 
-// RouteIn is whom the client sends requests to in a cluster with map m, mostly.
+// RouteIn returns the route that most requests take: [RouteBroadcast], or [RouteAddressed] if they go to one node by
+// any path. The result does not depend on the map.
 func (c *Client) RouteIn(*placement.Map) Route {
 	if c.router == nil {
 		return RouteBroadcast
@@ -246,8 +265,7 @@ func (c *Client) RouteIn(*placement.Map) Route {
 	return RouteAddressed
 }
 
-// contextErr is why ctx is over, nil as long as it is not: what its Err says, and its
-// cause where that is another.
+// contextErr is like ctx.Err, but the error also wraps the context's cause if that is different.
 func contextErr(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); err != nil && cause != err {
@@ -256,15 +274,14 @@ func contextErr(ctx context.Context) error {
 	return err
 }
 
-// causeError is a context's end, in the words of its cause: who ended it says more
-// than that it is over.
+// causeError wraps a context's error and its cause. It prints the cause, which is more informative.
 type causeError struct{ err, cause error }
 
 func (e causeError) Error() string   { return e.cause.Error() }
 func (e causeError) Unwrap() []error { return []error{e.err, e.cause} }
 
-// withContextErr adds to err, if there is one, that the caller's ctx is over. A caller
-// who went away heard nobody: then the others' silence says nothing.
+// withContextErr adds the error of ctx to a non-nil err. If the caller canceled, it drops errors about unresponsive
+// nodes, which had no chance to answer.
 func withContextErr(ctx context.Context, err error) error {
 	over := contextErr(ctx)
 	switch {

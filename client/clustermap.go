@@ -15,8 +15,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// prepareRetry takes what a refusal teaches, and reports whether to ask anew. What a node
-// says of the time moves the clock of this request alone: see trust.
+// prepareRetry corrects the cause of a refusal, and reports whether to retry. A time reported by a node adjusts only
+// the clock of this request; see adoptClock.
 func (c *Client) prepareRetry(o quorum.Outcome, m *placement.Map, next *options) bool {
 	switch {
 	case errors.Is(o.Err, events.ErrClockAhead), errors.Is(o.Err, events.ErrLate):
@@ -37,8 +37,8 @@ func (c *Client) prepareRetry(o quorum.Outcome, m *placement.Map, next *options)
 	return false
 }
 
-// suggestsStaleMap reports whether nobody answers by a map, or somebody by another one:
-// perhaps it is the map that keeps its owners silent.
+// suggestsStaleMap reports whether a node uses another map or no node answered. In both cases an outdated map may be
+// the reason why the owners did not answer.
 func suggestsStaleMap(answers []events.Answer) bool {
 	all := true
 	for _, a := range answers {
@@ -50,8 +50,8 @@ func suggestsStaleMap(answers []events.Answer) bool {
 	return all
 }
 
-// adoptClock takes the time by which a request was stamped and then carried out: that
-// a message only says so moves the client's clock no further than that request.
+// adoptClock adjusts the client's clock to that of a request that succeeded. Waiting for success keeps a forged
+// refusal from affecting more than one request.
 func (c *Client) adoptClock(clock *events.Clock, stamped events.Version) {
 	if clock == nil {
 		return
@@ -64,7 +64,7 @@ func (c *Client) adoptClock(clock *events.Clock, stamped events.Version) {
 	}
 }
 
-// invalidateMap forgets a map: what the nodes hold is asked anew.
+// invalidateMap drops m from the cache, so that the next request fetches the map again.
 func (c *Client) invalidateMap(m *placement.Map) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,15 +73,14 @@ func (c *Client) invalidateMap(m *placement.Map) {
 	}
 }
 
-// Map is the cluster map that the nodes hold. It is asked for once, and again
-// after a node has said that it changed. It is [events.ErrWrongCluster] that they
-// are of another cluster than the client's.
+// Map returns the cluster map. The client caches it until a node reports a different one. Map returns
+// [events.ErrWrongCluster] if the nodes do not belong to [Options.Cluster].
 func (c *Client) Map(ctx context.Context) (*placement.Map, error) {
 	m, err := c.currentMap(ctx)
 	return m, withContextErr(ctx, err)
 }
 
-// currentMap is Map for those who know why ctx is over.
+// currentMap is like Map, but leaves it to the caller to add the error of ctx.
 func (c *Client) currentMap(ctx context.Context) (*placement.Map, error) {
 	if ctx.Err() != nil {
 		return nil, c.noAnswerError()
@@ -109,8 +108,8 @@ func (c *Client) cachedMap() (m *placement.Map, stale bool) {
 	return c.m, c.stale
 }
 
-// fetchMap believes the first two nodes that agree; when some node is known to
-// hold another map, it hears all that are up. One message never decides.
+// fetchMap accepts the map of the first two nodes that agree. If a node is known to hold another map, it waits for all
+// nodes that are up. A single message never decides.
 func (c *Client) fetchMap() (*placement.Map, error) {
 	within := c.timeout
 	_, stale := c.cachedMap()
@@ -138,10 +137,9 @@ func (c *Client) fetchMap() (*placement.Map, error) {
 	}
 }
 
-// adoptMap takes the newest map of those heard for which one node's word does not
-// stand alone: else that node has to say it again, asked by its own name. It
-// returns nil, and forgets what was heard, when nobody does. An error says that
-// the client may not ask a node.
+// adoptMap adopts the newest map in d that two nodes report, or that its only reporter confirms when addressed by
+// name. It discards unconfirmed reports, and returns nil if none is left. An error means that the client lacks
+// permission to address a node.
 func (c *Client) adoptMap(ctx context.Context, d *discovery) (*placement.Map, error) {
 	for _, info := range d.candidates() {
 		if d.votes(info.Map) < 2 {
@@ -163,7 +161,7 @@ func (c *Client) adoptMap(ctx context.Context, d *discovery) (*placement.Map, er
 	return nil, nil
 }
 
-// setMap lets m count from now on.
+// setMap makes m the current map.
 func (c *Client) setMap(m *placement.Map) {
 	if c.onCluster != nil {
 		c.onCluster(m.Name())
@@ -173,7 +171,7 @@ func (c *Client) setMap(m *placement.Map) {
 	c.m, c.stale = m, false
 }
 
-// confirmMap asks the one node that named a map for it, by the node's own name.
+// confirmMap addresses a node by name, and reports whether it holds the map that was reported for it.
 func (c *Client) confirmMap(ctx context.Context, d *discovery, named events.Info) (confirmed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout/4)
 	defer cancel()
@@ -189,12 +187,12 @@ func (c *Client) confirmMap(ctx context.Context, d *discovery, named events.Info
 	return confirmed, err
 }
 
-// maxClockSkew is how far a client's clock may be off before it takes a node's: a
-// value's time to live counts by the nodes' clocks.
+// maxClockSkew is how far the client's clock may differ from the nodes' before it is corrected. TTLs are measured by
+// the nodes' clocks.
 const maxClockSkew = 250 * time.Millisecond
 
-// syncClock takes the nodes' time when this clock is far off by more than one
-// message, by as little as any of them says.
+// syncClock corrects the client's clock by the smallest offset observed, if there are at least two and all exceed
+// maxClockSkew.
 func (c *Client) syncClock(d *discovery) {
 	least := slices.MinFunc(d.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
 	if len(d.offsets) >= 2 && least.Abs() > maxClockSkew {
@@ -202,7 +200,7 @@ func (c *Client) syncClock(d *discovery) {
 	}
 }
 
-// syncExpiryClock takes the date by which the nodes let values end. Nodes of earlier versions go by their clocks.
+// syncExpiryClock sets the client's expiry clock from the nodes'. Older releases report only their wall clock.
 func (c *Client) syncExpiryClock(d *discovery) {
 	dates := make([]time.Time, len(d.infos))
 	for i := range d.infos {
@@ -216,8 +214,8 @@ func (c *Client) syncExpiryClock(d *discovery) {
 	c.expiryClock = calendar
 }
 
-// expiryNow is the time by which values end in the cluster: this machine's clock may be wrong. If no node answers it is
-// 1970, so that nothing counts as ended and the next request reports the failure.
+// expiryNow returns the time on the cluster's expiry clock, since the local clock may be wrong. If no node answers, it
+// returns the Unix epoch, so that nothing counts as expired and the next request reports the failure.
 func (c *Client) expiryNow(ctx context.Context) time.Time {
 	_, _ = c.currentMap(ctx)
 	c.mu.Lock()
@@ -228,22 +226,22 @@ func (c *Client) expiryNow(ctx context.Context) time.Time {
 	return c.expiryClock.Now()
 }
 
-// discovery is what nodes say of themselves, as far as it was heard.
+// discovery collects the infos that nodes report about themselves.
 type discovery struct {
 	client     *Client
-	round      int       // how often all were asked, and the wait was over
-	roundStart time.Time // when the last round began
+	round      int // completed rounds of broadcasts
+	roundStart time.Time
 	infos      []events.Info
-	roundTrips map[string][2]time.Time // by this machine's clock: when each node was asked for its info, and heard
+	roundTrips map[string][2]time.Time // per node, the local times of the request and of the answer
 	maps       map[events.MapID]*placement.Map
-	offsets    []time.Duration // of the nodes' clocks from this one's, of each message
-	answered   map[string]bool // nodes heard in this round
-	rejection  error           // why the last message that was no info of the cluster does not count
+	offsets    []time.Duration // per answer, the node's clock minus the client's
+	answered   map[string]bool // nodes that answered in this round
+	rejection  error           // why the last invalid info was rejected
 
 	discredited map[claim]bool
 }
 
-// claim is that a node holds a map.
+// claim is a report that a node holds a map.
 type claim struct {
 	node string
 	id   events.MapID
@@ -254,18 +252,18 @@ func (c *Client) newDiscovery() *discovery {
 		roundTrips: map[string][2]time.Time{}, discredited: map[claim]bool{}}
 }
 
-// handleReply takes one reply.
+// handleReply records the info in reply, if it is valid.
 func (d *discovery) handleReply(reply []byte) {
 	info, m, err := parseInfo(reply)
 	wanted := d.client.cluster
 	switch {
-	case err != nil && info.Node == "": // somebody else's
+	case err != nil && info.Node == "": // not from a node
 	case err != nil:
 		d.rejection = err
 	case wanted != "" && info.Cluster.Name != wanted:
 		d.rejection = fmt.Errorf("%w: the nodes that answer are of cluster %q, not of %q",
 			events.ErrWrongCluster, info.Cluster.Name, wanted)
-	case !d.answered[info.Node] && !d.discredited[claim{info.Node, info.Map}]: // the first word of a node counts
+	case !d.answered[info.Node] && !d.discredited[claim{info.Node, info.Map}]: // a node's first answer counts
 		d.record(info, m)
 	}
 }
@@ -284,14 +282,13 @@ func (d *discovery) record(info events.Info, m *placement.Map) {
 	d.infos = append(d.infos, info)
 }
 
-// discredit forgets what was said in a node's name, and not by the node.
+// discredit discards an info that its node did not confirm, and ignores the same claim from now on.
 func (d *discovery) discredit(said events.Info) {
 	d.discredited[claim{said.Node, said.Map}] = true
 	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == said.Node && i.Map == said.Map })
 }
 
-// agreed reports whether all who were heard name one map, and not one alone where
-// there are more.
+// agreed reports whether all answers name the same map, and at least two nodes answered if the cluster has two.
 func (d *discovery) agreed() bool {
 	return len(d.maps) == 1 && len(d.infos) >= min(2, len(d.infos[0].Cluster.Nodes))
 }
@@ -305,11 +302,10 @@ func (d *discovery) votes(id events.MapID) (n int) {
 	return n
 }
 
-// newest is what the one says who names the newest map.
+// newest returns the info with the newest map.
 func (d *discovery) newest() events.Info { return d.candidates()[0] }
 
-// candidates are the infos by their map, the newest first, then the one that more
-// nodes hold.
+// candidates returns the infos sorted by map: the newest first, and then the one that more nodes hold.
 func (d *discovery) candidates() []events.Info {
 	list := slices.Clone(d.infos)
 	slices.SortStableFunc(list, func(a, b events.Info) int {
@@ -319,17 +315,15 @@ func (d *discovery) candidates() []events.Info {
 	return list
 }
 
-// firstRetryDelay is the first pause after which nodes that were not heard are asked
-// again: interest in a subject takes a moment to reach the other servers.
+// firstRetryDelay is the initial pause before an unanswered request for info is repeated. A subscription takes a
+// moment to propagate to other servers.
 const firstRetryDelay = 50 * time.Millisecond
 
-// foreignRounds is for how many rounds those of another cluster do not mean that there
-// is none of the right one.
+// foreignRounds is the number of rounds to wait for the right cluster when only nodes of another one answer.
 const foreignRounds = 2
 
-// discover asks all nodes of themselves until enough is true or the time is over: at
-// least one, or [events.ErrUnreachable]; or [events.ErrWrongCluster] where only
-// nodes of another cluster are heard.
+// discover broadcasts requests for info until enough returns true or the time is up. It returns
+// [events.ErrUnreachable] if no node answers, and [events.ErrWrongCluster] if only nodes of another cluster do.
 func (c *Client) discover(ctx context.Context, d *discovery, within time.Duration, enough func() bool) error {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, within)
@@ -356,8 +350,7 @@ func (c *Client) discover(ctx context.Context, d *discovery, within time.Duratio
 	}
 }
 
-// discoverOnce asks once, and takes the whole pause where not enough is heard: who is
-// not up now may be in a moment.
+// discoverOnce runs one round. If too few nodes answer it waits for the whole pause, because others may be starting.
 func (c *Client) discoverOnce(ctx context.Context, d *discovery, pause time.Duration, enough func() bool) error {
 	ctx, stop := context.WithTimeout(ctx, pause)
 	defer stop()
@@ -372,8 +365,7 @@ func (c *Client) discoverOnce(ctx context.Context, d *discovery, pause time.Dura
 	return err
 }
 
-// subjectHint names the subjects on which nobody answers, where they are not the usual
-// ones.
+// subjectHint names the client's subjects for an error message, unless they are the default ones.
 func (c *Client) subjectHint() string {
 	bus := busOf(c.transport)
 	if bus == nil || bus.subjects == events.NewSubjects("") {
@@ -382,16 +374,14 @@ func (c *Client) subjectHint() string {
 	return fmt.Sprintf(" on %s", bus.subjects.All())
 }
 
-// Who is up a client knows from what nodes say of each other when it learns the map,
-// and from then on from their beats, where it is on the bus. That may be wrong: who is
-// held for down is asked to read all the same, and has only less time to answer. What he
-// is to write he is sent when that shows that he is there.
+// A client learns which nodes are up from their infos when it fetches the map, and then from their heartbeats if it is
+// on the bus. That knowledge may be wrong. A node believed down still receives reads, with a shorter timeout, and
+// receives a write once a read has shown that it is up.
 
-// downNodeTimeout is how long a node may take to answer that is held for down, when all others
-// have answered.
+// downNodeTimeout is how long to wait for a node that is believed down, once all others have answered.
 const downNodeTimeout = 50 * time.Millisecond
 
-// livenessTTL is for how long a node counts as up that was heard by way of t: over TCP there are no beats.
+// livenessTTL returns how long a node counts as up after it has responded over t. There are no heartbeats over TCP.
 func livenessTTL(t Transport) time.Duration {
 	if _, overTCP := t.(*tcpTransport); overTCP {
 		return presence.Ever
@@ -399,19 +389,19 @@ func livenessTTL(t Transport) time.Duration {
 	return presence.UpFor(0)
 }
 
-// isUp reports whether a node is up, as far as this client has heard.
+// isUp reports whether a node is believed to be up.
 func (c *Client) isUp(name string) bool { return c.presence.Up(name, time.Now()) }
 
-// downNodes lists the nodes that are not waited for. One that is only late is none of them: others are asked first, but on
-// a busy machine all nodes are late now and then.
+// downNodes returns the nodes not to wait for. It omits nodes that are merely slow: requests prefer other nodes, but
+// on a busy machine every node is slow at times.
 func (c *Client) downNodes() []string {
 	return slices.DeleteFunc(c.presence.Down(time.Now()), func(name string) bool {
 		return c.router != nil && c.router.isPinging(name) || c.isUp(name) // it may have answered just now
 	})
 }
 
-// confirmUp is up for who is about to send a write, which cannot be sent again. A new client has heard two nodes only,
-// and the others may be frozen: it asks such a node first.
+// confirmUp is like isUp, but first probes a node that has never responded to this client. It precedes a write, which
+// cannot be sent elsewhere afterwards. A new client has heard from only two nodes, and the others may be frozen.
 func (c *Client) confirmUp(ctx context.Context, name string) bool {
 	if !c.isUp(name) || c.noHeartbeats || c.presence.WasHeard(name) {
 		return c.isUp(name)
@@ -429,8 +419,8 @@ func (c *Client) confirmUp(ctx context.Context, name string) bool {
 	return c.presence.WasHeard(name)
 }
 
-// suspect holds those nodes for down that have not answered and whose last beat is missing, too:
-// the next write names another coordinator, the next request for their keys goes to all.
+// suspect marks nodes as down that have not answered and have also missed a heartbeat. The next write then names
+// another coordinator, and the next request for their keys is broadcast.
 func (c *Client) suspect(nodes []string, answers []events.Answer) {
 	now := time.Now()
 	for _, a := range answers {
@@ -440,8 +430,7 @@ func (c *Client) suspect(nodes []string, answers []events.Answer) {
 	}
 }
 
-// trackLiveness takes what the nodes of m say of themselves and of the others, and their beats
-// from now on.
+// trackLiveness initializes the liveness of m's nodes from infos, and subscribes to their heartbeats.
 func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 	now := time.Now()
 	c.presence.SetNames(m.Names(nil))
@@ -473,21 +462,20 @@ func (c *Client) handleHeartbeat(b events.Beat) {
 	switch {
 	case b.Going:
 		c.presence.Going(b.Node, b.Run, time.Now())
-	case !b.Filling: // else it is asked in vain
+	case !b.Filling: // a node that is still filling its store cannot serve
 		c.presence.Heard(b.Node, b.Run, b.BeatInterval, time.Now())
 	}
 }
 
-// reportedDown reports whether a node has not answered, and all who have hold it for down.
+// reportedDown reports whether a node has not answered, and all nodes that have answered consider it down.
 func reportedDown(infos []events.Info, name string) bool {
 	return len(infos) > 0 && !slices.ContainsFunc(infos, func(i events.Info) bool {
 		return i.Node == name || !slices.Contains(i.Down, name)
 	})
 }
 
-// probeOwners asks for a key whose owners are held for down, before it is written to: that
-// changes nothing, and shows whether they are there after all. Its error says that they
-// are not.
+// probeOwners reads a key whose owners are believed down, before it is written. The outcome has an error if they
+// really are down.
 func (c *Client) probeOwners(ctx context.Context, m *placement.Map, key []byte) quorum.Outcome {
 	o, _ := c.broadcastOnce(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{})
 	if !errors.Is(o.Err, events.ErrOwnerOffline) {

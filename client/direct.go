@@ -15,43 +15,43 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// pending is a request that a node brings to its end: its one answer is the outcome. Where the node is silent another
-// one is asked to read; a write that was sent is never sent again. The memory is used again.
+// pending is a request sent to a single node, whose answer is the outcome. If the node is slow, a read is also sent to
+// another node. A write that was sent is never sent again. Values are pooled; see free.
 type pending struct {
 	client   *Client
 	op       events.Op
 	key      []byte
 	m        *placement.Map
 	deadline time.Time
-	entry    []byte // as it is sent
+	entry    []byte // the encoded request
 
-	tried       []string // nodes
+	tried       []string // the node of each attempt
 	attempts    [maxDirectAttempts]attempt
-	replies     chan *attempt // has room for all of them
-	outstanding int           // tries without a reply
+	replies     chan *attempt // buffered for all attempts
+	outstanding int           // attempts without a reply
 	timer       *time.Timer
 }
 
-// maxDirectAttempts is how many nodes are asked for one thing.
+// maxDirectAttempts is the number of nodes that one request may be sent to.
 const maxDirectAttempts = 4
 
-// attempt is one node that was asked, and its answer.
+// attempt is one transmission of a request, and its answer.
 type attempt struct {
 	request *pending
 	node    string
 	conn    nodeConn
 	number  uint64
 	sent    time.Time
-	done    bool // it has replied, or nobody waits for it any more
+	done    bool // answered or abandoned
 	answer  events.Answer
-	err     error // there is no answer: mostly a [*mux.Error]
+	err     error // why there is no answer; usually a [*mux.Error]
 }
 
 // Receive implements [mux.Receiver].
 func (t *attempt) Receive(reply []byte, err error) {
 	if err == nil {
 		_, err = events.NextAnswer(reply, &t.answer)
-		t.answer.Value = bytes.Clone(t.answer.Value) // which is the connection's
+		t.answer.Value = bytes.Clone(t.answer.Value) // the connection reuses reply
 	}
 	t.err = err
 	t.request.replies <- t
@@ -65,7 +65,7 @@ func (c *Client) makePending() any {
 	return q
 }
 
-// newPending is r as it will be sent.
+// newPending encodes r into a pending from the pool.
 func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, until time.Time) *pending {
 	q, _ := c.pendingPool.Get().(*pending)
 	q.op, q.key, q.m, q.deadline = op, r.Key, m, until
@@ -73,7 +73,7 @@ func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, u
 	return q
 }
 
-// free lets the memory be used again; nothing of q may be used any more.
+// free returns q to the pool. The caller must not use it afterwards.
 func (q *pending) free() {
 	for i := range q.tried {
 		q.attempts[i] = attempt{request: q, answer: events.Answer{Node: q.attempts[i].answer.Node}}
@@ -85,10 +85,10 @@ func (q *pending) free() {
 	q.client.pendingPool.Put(q)
 }
 
-// hedgeDelay is what a node has to answer before another one is asked as well.
+// hedgeDelay is how long a node may take to answer before a read is also sent to another node.
 const hedgeDelay = 50 * time.Millisecond
 
-// send asks the next node; false: there is none left.
+// send sends the request to the next node. It returns false if no node is left.
 func (q *pending) send(now time.Time) bool {
 	for len(q.tried) < maxDirectAttempts {
 		node, by := q.client.router.pick(q.m, q.key, q.tried, now)
@@ -98,7 +98,7 @@ func (q *pending) send(now time.Time) bool {
 		t := &q.attempts[len(q.tried)]
 		q.tried = append(q.tried, node)
 		t.node, t.conn, t.sent = node, by, now
-		number, err := by.Send(mux.Request{Op: q.op, Message: q.entry}, t) // which may have replied by then
+		number, err := by.Send(mux.Request{Op: q.op, Message: q.entry}, t) // t may be answered before Send returns
 		if err == nil {
 			t.number = number
 			q.outstanding++
@@ -109,7 +109,7 @@ func (q *pending) send(now time.Time) bool {
 	return false
 }
 
-// await waits for the outcome. An error says that there is none.
+// await returns the first answer, or an error if none arrives.
 func (q *pending) await(ctx context.Context) (*events.Answer, error) {
 	defer q.abandon()
 	for until := q.hedgeTime(); ; {
@@ -132,7 +132,7 @@ func (q *pending) await(ctx context.Context) (*events.Answer, error) {
 	}
 }
 
-// answersPromptly waits until the first node answers or counts as silent, and reports whether it has answered.
+// answersPromptly waits for the first node until hedgeTime, and reports whether it answered.
 func (q *pending) answersPromptly(ctx context.Context) bool {
 	t := q.nextReply(ctx, q.hedgeTime())
 	if t == nil {
@@ -142,7 +142,7 @@ func (q *pending) answersPromptly(ctx context.Context) bool {
 	return t.err == nil
 }
 
-// hedgeTime is when the first node counts as silent.
+// hedgeTime returns the time from which the first node counts as slow.
 func (q *pending) hedgeTime() time.Time {
 	if at := q.attempts[0].sent.Add(hedgeDelay); at.Before(q.deadline) {
 		return at
@@ -150,8 +150,8 @@ func (q *pending) hedgeTime() time.Time {
 	return q.deadline
 }
 
-// nextReply returns nil if no reply comes in time. One that is there counts however late the caller looks, because the
-// requests of [Client.PutMany] are awaited in turn.
+// nextReply returns the next attempt that has ended, or nil if none ends in time. A queued reply counts even after
+// until, because the requests of [Client.PutMany] are awaited in turn.
 func (q *pending) nextReply(ctx context.Context, until time.Time) *attempt {
 	// No timer for a time that has passed: many of those at once crash the race detector under synctest (Go 1.26).
 	if wait := time.Until(until); wait > 0 && len(q.replies) == 0 {
@@ -172,7 +172,7 @@ func (q *pending) nextReply(ctx context.Context, until time.Time) *attempt {
 	}
 }
 
-// failOver turns to another node, where that is safe.
+// failOver handles a failed attempt by trying another node, if that is safe. An error ends the request.
 func (q *pending) failOver(t *attempt) error {
 	none := (*mux.Error)(nil)
 	unsent := errors.As(t.err, &none) && !none.Sent
@@ -186,11 +186,10 @@ func (q *pending) failOver(t *attempt) error {
 	return errNoDirectRoute
 }
 
-// errNoDirectRoute is that no node could be asked to bring a request to its end: nothing was done. Everybody is asked
-// then.
+// errNoDirectRoute means that no single node could take the request. Nothing was applied, so it can be broadcast.
 var errNoDirectRoute = errors.New("no node can be asked alone")
 
-// hedge asks another node, as no answer has come for a while: for what only reads.
+// hedge pings the slow node and, for a read, tries another node as well.
 func (q *pending) hedge() {
 	last := &q.attempts[len(q.tried)-1]
 	q.client.router.pingSlowNode(last)
@@ -199,7 +198,7 @@ func (q *pending) hedge() {
 	}
 }
 
-// timeoutError is that there is no answer in time.
+// timeoutError returns the error for a request that was not answered in time.
 func (q *pending) timeoutError() error {
 	if q.withdraw() {
 		return errNotSentInTime
@@ -211,7 +210,7 @@ func (q *pending) timeoutError() error {
 	return fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, q.awaitedNode())
 }
 
-// withdraw takes back the tries that still wait for a message on the bus, and reports whether these were all.
+// withdraw cancels the attempts that are still queued for the bus, and reports whether no others are outstanding.
 func (q *pending) withdraw() (all bool) {
 	for i := range q.tried {
 		t := &q.attempts[i]
@@ -223,8 +222,8 @@ func (q *pending) withdraw() (all bool) {
 	return q.outstanding == 0
 }
 
-// awaitedNode names the node whose answer is missing. If the request went through a node that does not own the key, either
-// of the two may be the silent one.
+// awaitedNode names the node whose answer is missing. If the request went through a node that does not own the key, it
+// names both, because either may be unresponsive.
 func (q *pending) awaitedNode() string {
 	asked, owners := q.tried[0], q.m.Names(q.m.Owners(q.key, nil))
 	if q.op.Writes() { // it was sent to the last one only
@@ -236,7 +235,7 @@ func (q *pending) awaitedNode() string {
 	return fmt.Sprintf("%s (asked through %s)", owners[0], asked)
 }
 
-// abandon takes no more replies.
+// abandon cancels the outstanding attempts. No reply arrives after it returns.
 func (q *pending) abandon() {
 	for i := range q.tried {
 		t := &q.attempts[i]
@@ -250,41 +249,41 @@ func (q *pending) abandon() {
 	}
 }
 
-// nodeConn leads to one node: a connection of its own, which is a [mux.Conn], or the bus.
+// nodeConn carries requests to one node. It is a TCP connection ([mux.Conn]) or a [busConn].
 type nodeConn interface {
 	Send(r mux.Request, to mux.Receiver) (number uint64, err error)
 	Forget(number uint64) (waits bool)
 }
 
-// router leads to the nodes. It picks who is to bring a request to its end: any node can, the first
-// owner that is up does it soonest. Over the bus it asks as long as there is no connection: no request
-// waits for one to be made.
+// router picks the node that completes a request, and maintains the connections to the nodes. Any node can complete
+// any request, but the first owner that is up is fastest. Requests use the bus until a TCP connection is established,
+// so none waits for a dial.
 type router struct {
 	client *Client
 	dialer nodeDialer
-	direct bool          // connections are made; else everything goes over the bus
-	entry  *tcpTransport // leads to the only node that can be reached, see [ConnectTCP]; nil: there is a bus
+	direct bool          // dial the nodes; otherwise use only the bus
+	entry  *tcpTransport // the only reachable node, see [ConnectTCP]; nil if there is a bus
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	routes  map[string]*nodeRoute
-	pinging map[*mux.Conn]string // the nodes that were asked whether they are there, and have not answered
+	pinging map[*mux.Conn]string // connections with an unanswered ping, and their nodes
 }
 
-// nodeRoute is what is known of one node.
+// nodeRoute is the router's state for one node.
 type nodeRoute struct {
 	node        string
-	conn        *mux.Conn // nil: there is none
+	conn        *mux.Conn // nil if not connected
 	bus         *busConn
-	known       bool      // it has said what follows
-	outcomes    bool      // it brings requests to their ends: nodes of earlier versions do not
-	addr        string    // where it listens
-	connecting  bool      // somebody makes a connection
-	lastAttempt time.Time // when that was in vain last; zero: it was not
+	known       bool      // outcomes and addr are valid
+	outcomes    bool      // the node completes requests; older releases do not
+	addr        string    // its TCP address
+	connecting  bool      // connect is running
+	lastAttempt time.Time // when connect last returned; zero if it never has
 	backoff     time.Duration
 }
 
 const (
-	minBackoff = 250 * time.Millisecond // after a node could not be reached
+	minBackoff = 250 * time.Millisecond // between attempts to connect to a node
 	maxBackoff = time.Minute
 )
 
@@ -294,11 +293,12 @@ func newRouter(c *Client) *router {
 	return r
 }
 
-// enableTCP has connections made to the nodes. It is called before anybody is asked.
+// enableTCP makes the router dial nodes with d. It must be called before the first request.
 func (r *router) enableTCP(d nodeDialer) { r.dialer, r.direct = d, true }
 
-// pick is whom to ask for key, and how, but for those who were asked already: its first owner that is up, else
-// another one, else whoever is up. A connection comes before the bus. It returns nil when there is nobody left.
+// pick returns the node and the connection for a request for key, skipping the nodes in tried. Among the nodes that
+// are up it prefers those with a TCP connection, and then the key's owners in order. It returns a nil connection if no
+// node is left.
 func (r *router) pick(m *placement.Map, key []byte, asked []string, now time.Time) (node string, by nodeConn) {
 	if r.entry != nil {
 		return r.pickEntry(asked)
@@ -329,7 +329,7 @@ func (r *router) pick(m *placement.Map, key []byte, asked []string, now time.Tim
 	return "", nil
 }
 
-// route is that to a node; where there is no connection one is made in the background. mu must be held.
+// route returns the state for node, and starts connecting in the background if needed. r.mu must be held.
 func (r *router) route(node string) *nodeRoute {
 	to := r.routes[node]
 	if to == nil {
@@ -343,7 +343,7 @@ func (r *router) route(node string) *nodeRoute {
 	return to
 }
 
-// pickEntry is the entry node; again where its connection has failed, as it may have been started anew.
+// pickEntry is pick for [ConnectTCP]. It allows a second attempt, because the entry node may have restarted.
 func (r *router) pickEntry(asked []string) (node string, by nodeConn) {
 	conn := r.entry.connection()
 	select {
@@ -359,7 +359,7 @@ func (r *router) pickEntry(asked []string) (node string, by nodeConn) {
 	return r.entry.addr, conn
 }
 
-// update takes what nodes say of themselves.
+// update records what the nodes report about themselves.
 func (r *router) update(infos []events.Info) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -372,7 +372,7 @@ func (to *nodeRoute) update(info *events.Info) {
 	to.known, to.outcomes, to.addr = true, info.Outcomes, info.Addresses.TCP
 }
 
-// connect learns what is to be known of a node, and makes a connection to it and serves that.
+// connect fetches a node's info, dials the node and serves the connection until it ends.
 func (r *router) connect(to *nodeRoute) {
 	err := r.fetchInfo(to)
 	if err == nil && r.direct {
@@ -384,10 +384,10 @@ func (r *router) connect(to *nodeRoute) {
 	if to.backoff = min(2*to.backoff, maxBackoff); err == nil {
 		to.backoff = minBackoff
 	}
-	to.known = to.known && err == nil // its address may be another one by now
+	to.known = to.known && err == nil // its address may have changed
 }
 
-// fetchInfo asks a node what is to be known of it, unless it has said that.
+// fetchInfo requests the info of a node, unless it is already known.
 func (r *router) fetchInfo(to *nodeRoute) error {
 	r.mu.Lock()
 	known := to.known
@@ -410,7 +410,7 @@ func (r *router) fetchInfo(to *nodeRoute) error {
 	return err
 }
 
-// serve makes a connection to a node, and serves it until it ends. An error says that there was none.
+// serve dials a node and serves the connection until it ends. It returns an error only if it could not connect.
 func (r *router) serve(to *nodeRoute, conn *mux.Conn) error {
 	ctx, cancel := context.WithTimeout(r.client.ctx, r.client.timeout)
 	defer cancel()
@@ -436,15 +436,15 @@ func (r *router) serve(to *nodeRoute, conn *mux.Conn) error {
 	return nil
 }
 
-// pingSlowNode finds out whether a node is there at all that has not answered for a while. If it is not, others are asked
-// from now on, until it is heard again. Then it may be another process, elsewhere: a connection on which nothing has
-// come for the time of a request leads nowhere, and ends.
+// pingSlowNode checks whether the node of a slow attempt is alive. If it is not, requests avoid it until it responds
+// again. A ping that goes unanswered for a request timeout closes the connection, because the node may have restarted
+// at another address.
 func (r *router) pingSlowNode(t *attempt) {
 	conn, ok := t.conn.(*mux.Conn)
 	if entry, isEntry := t.conn.(*entryConn); isEntry {
 		conn, ok = entry.Conn, true
 	}
-	if !ok || conn.Heard().After(t.sent) { // it answers others; of who is asked over the bus beats are heard
+	if !ok || conn.Heard().After(t.sent) { // it answers other requests; on the bus, heartbeats serve instead
 		return
 	}
 	r.mu.Lock()
@@ -471,7 +471,7 @@ func (r *router) pingSlowNode(t *attempt) {
 	}
 }
 
-// isPinging reports whether a node was asked whether it is there, and still has time to answer.
+// isPinging reports whether a ping to node is outstanding.
 func (r *router) isPinging(node string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,19 +18,19 @@ import (
 	"dht/nodes/placement"
 )
 
-// Item is one line of a dump: a key with its value, and where it was.
+// Item is a key with its value and metadata. [Client.Dump] and [Read] yield items, and [Client.LoadItems] and
+// [Client.PutMany] store them, ignoring Version and Node. Its JSON encoding is one line of a dump.
 type Item struct {
 	Key     []byte
 	Value   []byte
 	Version events.Version
-	Expires int64 // unix milliseconds; 0 is never
+	Expires int64 // expiry time in Unix milliseconds; 0 means never
 	Node    string
 
-	ttl time.Duration // from the file, where that has no date: Expires then rests on this machine's clock
+	ttl time.Duration // set if the file gave a TTL; Expires is then based on the local clock
 }
 
-// itemJSON is an Item as it is written: bytes that are not UTF-8 stand as
-// base64 under key64 and value64.
+// itemJSON is the JSON form of an Item.
 type itemJSON struct {
 	Key     *string        `json:"key,omitempty"`
 	Key64   []byte         `json:"key64,omitempty"`
@@ -41,7 +41,8 @@ type itemJSON struct {
 	Node    string         `json:"node,omitempty"`
 }
 
-// MarshalJSON writes one line of a dump.
+// MarshalJSON encodes the item as one line of a dump. A key or value that is not valid UTF-8 is written in base64, in
+// the field key64 or value64.
 func (i Item) MarshalJSON() ([]byte, error) {
 	out := itemJSON{Expires: i.Expires, Version: i.Version, Node: i.Node}
 	out.Key, out.Key64 = textOrBytes(i.Key)
@@ -57,7 +58,7 @@ func textOrBytes(b []byte) (*string, []byte) {
 	return &text, nil
 }
 
-// UnmarshalJSON reads one line of a dump.
+// UnmarshalJSON decodes one line of a dump. It rejects unknown and duplicate fields.
 func (i *Item) UnmarshalJSON(b []byte) error {
 	item, err := importer.ParseItem(b)
 	if item != nil {
@@ -70,10 +71,11 @@ func importedItem(i *importer.Item) Item {
 	return Item{Key: i.Key, Value: i.Value, Version: i.Version, Expires: i.Expires, Node: i.Node, ttl: i.TTL}
 }
 
-// Dump yields every key with prefix, each once, as a get would find it. With a
-// node named it yields all that this node keeps, misplaced copies included.
-// Errors are those of [Client.Keys], and [events.ErrCorrupt] for a key whose
-// value cannot be read; what follows is yielded all the same.
+// Dump yields every key with prefix once, with the value that a get would return. If node is not empty, it yields
+// everything that this node stores instead, including keys that it does not own.
+//
+// Errors are those of [Client.Keys], and [events.ErrCorrupt] for a key whose value cannot be read. The iteration
+// continues after an error.
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
@@ -83,7 +85,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 				yield(Item{}, err)
 				return
 			}
-			d.skipRecheck = l.m.Copies() > 1 // that it takes: enough owners agree
+			d.skipRecheck = l.m.Copies() > 1 // dumpPage fetches only keys on which enough owners agree
 			d.dumpCluster(l, prefix)
 			return
 		}
@@ -96,18 +98,18 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 	}
 }
 
-// dumper gathers the keys that one node listed until they are worth a message.
+// dumper batches the keys listed by one node, and fetches their values.
 type dumper struct {
 	client       *Client
 	ctx          context.Context
-	skipRecheck  bool // that a node has, rather than each key once
+	skipRecheck  bool // yield a node's value even if another node may have a newer one
 	yield        func(Item, error) bool
 	batch        []Key
-	requestBytes int   // bytes of the message that asks for the batch
-	replyBytes   int64 // bytes of its answer, or more
+	requestBytes int   // size of the request for batch
+	replyBytes   int64 // upper bound on the size of its reply
 }
 
-// add adds a key, or passes an error on; false ends the dump.
+// add appends a key to the batch, or yields err. It returns false to end the dump.
 func (d *dumper) add(k Key, err error) bool {
 	asks, answers := len(events.AppendRequests(nil, events.Request{Key: k.Key}))+sizeField, k.Bytes+maxAnswerHeader
 	if len(d.batch) > 0 && (err != nil || k.Node != d.batch[0].Node || len(d.batch) == events.MaxEntries ||
@@ -124,27 +126,27 @@ func (d *dumper) add(k Key, err error) bool {
 }
 
 const (
-	// maxDumpBytes bounds the values asked for in one message, where the bus does not.
+	// maxDumpBytes limits the size of one reply, if the bus allows more.
 	maxDumpBytes    = 256 << 10
 	sizeField       = len(`,"size":0`) + 1
-	maxAnswerHeader = 512 // a bound on the head of an answer
+	maxAnswerHeader = 512
 )
 
-// fits reports whether one key more lets the messages fit the bus.
+// fits reports whether the request and its reply still fit in a message with one more key.
 func (d *dumper) fits(asks int, answers int64) bool {
 	room := d.client.transport.MaxMessage()
 	return d.requestBytes+asks <= room && d.replyBytes+answers <= int64(min(room, maxDumpBytes))
 }
 
-// flush asks for the values of the batch and yields them.
+// flush fetches and yields the values of the batch.
 func (d *dumper) flush() bool {
 	batch := d.batch
 	d.batch, d.requestBytes, d.replyBytes = nil, 0, 0
 	return len(batch) == 0 || d.fetch(batch)
 }
 
-// fetch asks for values and yields them; those of a message that is too large for
-// the bus, or that have grown since they were listed, one at a time.
+// fetch requests and yields the values of batch. It falls back to single requests if the message is too large for the
+// bus, or if values have grown since they were listed.
 func (d *dumper) fetch(batch []Key) bool {
 	answers, err := d.client.fetchValues(d.ctx, batch)
 	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
@@ -159,10 +161,10 @@ func (d *dumper) fetch(batch []Key) bool {
 	return true
 }
 
-// yieldAnswer yields one key's value. A key that is gone by now is left out.
+// yieldAnswer yields one key's value. It skips a key that has been deleted since it was listed.
 func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
 	switch {
-	case a.Code == events.ErrBusy: // a transaction has locked it: a get waits for that
+	case a.Code == events.ErrBusy: // locked by a transaction, which a get waits for
 		return d.getAndYield(k.Key)
 	case a.Code != "":
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
@@ -170,13 +172,13 @@ func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
 		return true
 	case a.Status != events.StatusFound:
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
-	case !d.skipRecheck && (a.Owner == 0 || len(a.AlsoAsk) > 0): // somebody may know better
+	case !d.skipRecheck && (a.Owner == 0 || len(a.AlsoAsk) > 0): // another node may have a newer value
 		return d.getAndYield(k.Key)
 	}
 	return d.yield(Item{Key: k.Key, Value: a.Value, Version: a.Version, Expires: a.Expires, Node: a.Node}, nil)
 }
 
-// fetchValues gets keys that one node listed: as many answers as keys, or an error.
+// fetchValues reads keys from the node that listed them. It returns one answer per key, or an error.
 func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, error) {
 	reqs := make([]events.Request, len(keys))
 	for i, k := range keys {
@@ -194,8 +196,8 @@ func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, 
 	return answers, err
 }
 
-// dumpCluster dumps keys that several nodes may have, each once: from an owner where enough agree, or
-// as a get finds it where they do not.
+// dumpCluster dumps each key once. It reads from one owner if enough owners agree on the version, and with a regular
+// get otherwise.
 func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), true; more; {
 		var keys []placement.Listed
@@ -213,7 +215,7 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	}
 }
 
-// dumpPage dumps keys, node by node. Where too few answer to find out more, each as it is listed.
+// dumpPage dumps keys, grouped by node. If too few nodes answer to settle disagreements, it dumps the keys as listed.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	few := l.missing() != nil
 	var some []placement.Listed
@@ -233,7 +235,7 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	return d.flush()
 }
 
-// getAndYield yields what a get of one key finds, if anything.
+// getAndYield yields the result of a regular get, unless the key does not exist.
 func (d *dumper) getAndYield(key []byte) bool {
 	r, err := d.client.Get(d.ctx, key)
 	switch {
@@ -246,28 +248,29 @@ func (d *dumper) getAndYield(key []byte) bool {
 }
 
 const (
-	maxLoadWorkers = 64            // calls of PutMany that a load has under way, at most
-	maxLoadItems   = 4 * batchSize // items in them, and that wait for one: all are to be stored well within a timeout
-	maxLoadBytes   = 2 << 20       // bytes of those
+	maxLoadWorkers = 64            // concurrent calls of PutMany
+	maxLoadItems   = 4 * batchSize // items in flight or queued; few enough to be stored well within a timeout
+	maxLoadBytes   = 2 << 20       // size of those items
 )
 
-// Load is [Client.LoadItems] for those who want to know how many items were put.
+// Load is like [Client.LoadItems], but returns only the number of items stored.
 func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done func()) (put int, err error) {
 	loaded, err := c.LoadItems(ctx, items, done)
 	return loaded.Keys + loaded.Again, err
 }
 
-// Loaded is what became of items.
+// Loaded counts the outcomes of [Client.LoadItems].
 type Loaded struct {
-	Keys  int // that were put
-	Again int // items that were put in the place of another one, for they have its key
-	Ended int // items that had ended before, and were not put
+	Keys  int // distinct keys stored
+	Again int // items that replaced an earlier item with the same key
+	Ended int // items skipped because they had already expired
 }
 
-// LoadItems puts every item anew, many at once, items of one key in their order.
-// It calls done after each, from one goroutine at a time. The first error ends it,
-// when those under way have had their answers, and so does ctx; whatever was put
-// stays. The error says how many others may or may not have been put.
+// LoadItems stores items as new writes, many at a time. Items with the same key are stored in order, and expired items
+// are skipped. It calls done, which must not be nil, after each stored item and never concurrently.
+//
+// LoadItems stops at the first error or when ctx is done, after waiting for the puts in flight. Items already stored
+// remain. The error states how many more may or may not have been stored.
 func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
 	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(), stored: map[uint64]struct{}{}}
 	var err error
@@ -298,28 +301,28 @@ func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], do
 	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired}, err
 }
 
-// loader puts what was read as soon as it can: what comes while others are under way goes together.
+// loader stores items as soon as it can. Items that arrive while all workers are busy form the next batch.
 type loader struct {
 	client  *Client
 	done    func()
 	workers sync.WaitGroup
 	seed    maphash.Seed
-	expired int // items
+	expired int
 
-	mu      sync.Mutex          // guards what follows, and is held while done runs
-	changed sync.Cond           // some were put
-	pending map[string]struct{} // keys that are yet to be put
-	bytes   int                 // of those, and their values
+	mu      sync.Mutex          // guards the fields below, and is held while done runs
+	changed sync.Cond           // signaled when items are dequeued or stored
+	pending map[string]struct{} // keys queued or in flight
+	bytes   int                 // size of those keys and their values
 	waiting []Item
 	working int
 	put     int
-	stored  map[uint64]struct{} // hashes of the keys that were put
-	unknown int                 // what became of them
+	stored  map[uint64]struct{} // hashes of the stored keys
+	unknown int                 // number of puts with an unknown outcome
 	failed  error
 }
 
-// add lets an item be put when the one of its key before it was, and there is room. It reports whether the load
-// goes on.
+// add queues an item, after waiting for any earlier item with the same key and for space in the queue. It reports
+// whether the load continues.
 func (l *loader) add(ctx context.Context, item Item) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -344,7 +347,7 @@ func (l *loader) add(ctx context.Context, item Item) bool {
 	return true
 }
 
-// work puts what waits, as long as there is something.
+// work stores batches until the queue is empty.
 func (l *loader) work(ctx context.Context) {
 	for items := l.next(ctx, nil); len(items) > 0; items = l.next(ctx, items) {
 		results := l.client.PutMany(ctx, items)
@@ -357,7 +360,7 @@ func (l *loader) work(ctx context.Context) {
 	}
 }
 
-// next takes what waits, unless the load has ended. The memory of the last ones is free again.
+// next dequeues all waiting items, unless the load has ended. It reuses the memory of last.
 func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -372,7 +375,7 @@ func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
 	return items
 }
 
-// record counts what became of an item. mu must be held.
+// record counts the outcome of one put. l.mu must be held.
 func (l *loader) record(ctx context.Context, item *Item, err error) {
 	delete(l.pending, string(item.Key))
 	l.bytes -= len(item.Key) + len(item.Value)
@@ -390,8 +393,7 @@ func (l *loader) record(ctx context.Context, item *Item, err error) {
 	}
 }
 
-// mayBePut reports whether a put that failed may have been carried out: nobody
-// said what became of it.
+// mayBePut reports whether a failed put may have been applied anyway.
 func mayBePut(ctx context.Context, err error) bool {
 	switch events.CodeOf(err) {
 	case events.ErrUnknown, events.ErrInternal:

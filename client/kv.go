@@ -14,32 +14,33 @@ import (
 	"dht/nodes/placement"
 )
 
-// Put stores value under key. Errors: [events.ErrUnknown] when the owner did
-// not answer (the put may have been applied; putting again is safe),
-// [events.ErrOwnerOffline] when too few owners could be reached and nothing was done,
-// [events.ErrUnreachable] when nothing was sent, [events.ErrTooLarge],
-// [events.ErrBadRequest], and what the owner refused with.
+// Put stores value under key, replacing the current value. The error wraps one of these codes, or the code with which
+// the owner refused the request:
+//   - [events.ErrUnknown]: the owner did not answer. The put may have been applied, and it is safe to repeat it.
+//   - [events.ErrOwnerOffline]: too few owners are reachable. Nothing was changed.
+//   - [events.ErrUnreachable]: the request could not be sent.
+//   - [events.ErrTooLarge] or [events.ErrBadRequest]: the key or the value is invalid.
 func (c *Client) Put(ctx context.Context, key, value []byte, opts ...Option) (Result, error) {
 	o := c.optionsOf(opts)
 	return c.do(ctx, events.OpPut, events.Request{Key: key, Value: value}, &o)
 }
 
-// Get returns the value stored under key. Errors: [events.ErrNotFound] when the
-// owner said so, [events.ErrOwnerOffline] when it did not answer,
-// [events.ErrUnreachable], [events.ErrCorrupt].
+// Get returns the current value of key, with its version and expiry time. The error wraps [events.ErrNotFound] if the
+// key does not exist, [events.ErrOwnerOffline] if too few owners answered, [events.ErrUnreachable] if the request
+// could not be sent, or [events.ErrCorrupt] if the stored value is damaged.
 func (c *Client) Get(ctx context.Context, key []byte, opts ...Option) (Result, error) {
 	o := c.optionsOf(opts)
 	return c.do(ctx, events.OpGet, events.Request{Key: key}, &o)
 }
 
-// Delete removes key; that nothing was there is no error, its status is absent.
-// Errors are those of [Client.Put].
+// Delete removes key. If the key does not exist, the status is [events.StatusAbsent] and the error is nil. Errors are
+// those of [Client.Put].
 func (c *Client) Delete(ctx context.Context, key []byte, opts ...Option) (Result, error) {
 	o := c.optionsOf(opts)
 	return c.do(ctx, events.OpDelete, events.Request{Key: key}, &o)
 }
 
-// do brings a request to its end: it asks one node, which does that, or everybody.
+// do executes a request through a single node if possible, and by broadcast otherwise.
 func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
 	o.deadline = c.deadline(ctx)
 	if q := c.startDirect(ctx, op, r, o); q != nil {
@@ -50,7 +51,7 @@ func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *opti
 	return c.doBroadcast(ctx, op, r, o)
 }
 
-// startDirect has a node bring r to its end. It returns nil where nobody can be asked that, and then nothing was sent.
+// startDirect sends r to one node, which will complete it. If that is not possible, it sends nothing and returns nil.
 func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request, o *options) *pending {
 	if c.router == nil || o.allAnswers || ctx.Err() != nil || events.CheckKey(r.Key) != nil {
 		return nil
@@ -61,7 +62,7 @@ func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request
 		defer cancel()
 		var err error
 		if m, err = c.currentMap(ctx); err != nil {
-			return nil // whoever asks everybody says so
+			return nil // the broadcast path reports the error
 		}
 	}
 	op = o.conditional(op, &r)
@@ -69,7 +70,7 @@ func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request
 	c.fillRequest(m, op, &r, o, now)
 	r.Outcome = true
 	q := c.newPending(m, op, &r, o.deadline)
-	// What the bus does not carry is refused over TCP as well: a connection may not be there the next time.
+	// Apply the size limit of the bus to TCP too, because the next request may find no connection.
 	if len(q.entry) > c.transport.MaxMessage() || !q.send(now) {
 		q.free()
 		return nil
@@ -77,12 +78,12 @@ func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request
 	return q
 }
 
-// finish waits for the outcome. It may be [errNoDirectRoute].
+// finish waits for the outcome and frees q. It returns [errNoDirectRoute] if the request must be broadcast instead.
 func (q *pending) finish(ctx context.Context, o *options) (Result, error) {
 	defer q.free()
 	a, err := q.await(ctx)
 	switch {
-	case err == nil && a.Status == events.StatusNotStored: // a node of an earlier version has said what it has itself
+	case err == nil && a.Status == events.StatusNotStored: // a node of an older release answered only for itself
 		return Result{}, errNoDirectRoute
 	case err != nil:
 		return Result{Key: q.key, Status: events.StatusError}, withContextErr(ctx, err)
@@ -90,7 +91,7 @@ func (q *pending) finish(ctx context.Context, o *options) (Result, error) {
 	return q.client.directResult(q.op, a, q.key, q.m, o)
 }
 
-// directResult is what a node's final answer says.
+// directResult converts a node's final answer to a result.
 func (c *Client) directResult(op events.Op, a *events.Answer, key []byte, m *placement.Map, o *options) (Result, error) {
 	if a.Map != m.ID() && a.Map != (events.MapID{}) {
 		c.invalidateMap(m)
@@ -117,22 +118,23 @@ func (c *Client) directResult(op events.Op, a *events.Answer, key []byte, m *pla
 	return result, a.Err()
 }
 
-// Result is what became of a request for one key.
+// Result is the outcome of a request for one key.
 type Result struct {
 	Key     []byte
-	Status  events.Status  // stored, found, deleted, absent; error when there was an error
-	Version events.Version // of what is stored now, as far as known
-	Value   []byte         // get
-	Expires int64          // get: unix milliseconds, 0 is never
-	Node    string         // that the status rests on
-	Before  events.Version // put, delete with a condition: of what stood until then; zero when nothing did
+	Status  events.Status  // stored, found, deleted, absent, unchanged or error
+	Version events.Version // version of the current value, if known
+	Value   []byte         // value found by a get
+	Expires int64          // expiry time found by a get, in Unix milliseconds; 0 means never
+	Node    string         // the node whose answer determined Status
+	Before  events.Version // version that a conditional write found; zero if the key did not exist
 
-	owners  []string        // who has stored a write, where a node said so that knows them all
-	answers []events.Answer // of every node; nil if only Node has answered
+	owners  []string        // the nodes that stored a write, if its coordinator reported them
+	answers []events.Answer // one per node; nil if only Node answered
 	m       *placement.Map
 }
 
-// Answers are those of every node in map order. Whoever had not answered when it was decided is silent.
+// Answers returns one answer per node, in the order of the cluster map. A node that had not answered when the outcome
+// was decided, or did not receive the request, has [events.StatusSilent].
 func (r Result) Answers() []events.Answer {
 	if r.m == nil {
 		return r.answers
@@ -147,33 +149,33 @@ func (r Result) Answers() []events.Answer {
 	return all
 }
 
-// answer is what the only owner has said by map m.
+// answer reconstructs the answer of the node that completed the request under map m.
 func (r Result) answer(m *placement.Map) events.Answer {
 	return events.Answer{Node: r.Node, Status: r.Status, Owner: 1, Map: m.ID(), Value: r.Value, Version: r.Version,
 		Expires: r.Expires, Before: r.Before, Owners: r.owners}
 }
 
-// Create stores value under key if nothing stands there. Where something does, nothing is
-// done: the error is [events.ErrRefused], the result's status unchanged, and its Before is
-// the version that stands. It is [Client.Put] with [IfAbsent].
+// Create stores value under key only if the key does not exist. Otherwise it changes nothing and returns
+// [events.ErrRefused], with the status [events.StatusUnchanged] and the current version in [Result.Before]. It is
+// shorthand for [Client.Put] with [IfAbsent].
 func (c *Client) Create(ctx context.Context, key, value []byte, opts ...Option) (Result, error) {
 	return c.Put(ctx, key, value, append(opts[:len(opts):len(opts)], IfAbsent())...)
 }
 
-// Update stores value under key if what stands there has this version, which a Get or a
-// write before has given. Where something else stands, nothing is done: the error is
-// [events.ErrRefused], the result's status unchanged, and its Before is the version that
-// stands, zero where nothing does. It is [Client.Put] with [IfVersion].
+// Update stores value under key only if the current value has the given version, as returned by an earlier get or
+// write. Otherwise it changes nothing and returns [events.ErrRefused], with the status [events.StatusUnchanged] and
+// the current version in [Result.Before], which is zero if the key does not exist. It is shorthand for [Client.Put]
+// with [IfVersion].
 func (c *Client) Update(ctx context.Context, key, value []byte, version events.Version,
 	opts ...Option) (Result, error) {
 	return c.Put(ctx, key, value, append(opts[:len(opts):len(opts)], IfVersion(version))...)
 }
 
-// Add adds n, which may be negative, to the number that stands under key, and returns the
-// sum; where nothing stands it begins at 0. An expiry stays. Of several who add at the same
-// time each gets a sum of its own. Errors are those of [Client.Put], and
-// [events.ErrNotNumber] where no number stands or the sum would be none. Where the outcome is
-// unknown it may have been added: who adds again may count twice.
+// Add atomically adds n, which may be negative, to the decimal integer stored under key, and returns the sum. A
+// missing key counts as 0. The expiry time is preserved.
+//
+// Errors are those of [Client.Put], and [events.ErrNotNumber] if the value is not an integer or the sum would
+// overflow. After [events.ErrUnknown] the addition may have been applied, so repeating it may count twice.
 func (c *Client) Add(ctx context.Context, key []byte, n int64, opts ...Option) (sum int64, _ Result, err error) {
 	r := events.Request{Key: key, Value: strconv.AppendInt(nil, n, 10), Update: events.UpdateAdd}
 	o := c.optionsOf(opts)
@@ -187,23 +189,23 @@ func (c *Client) Add(ctx context.Context, key []byte, n int64, opts ...Option) (
 	return sum, result, err
 }
 
-// IfAbsent lets a write be done only if nothing stands under its key; and a delete
-// only if there is nothing to do. With this and the other conditions a write is one
-// atomic step, at every number of copies. Where the condition does not hold, the error is
-// [events.ErrRefused], the result's status unchanged, and its Before says what stands. At
-// copies = "every-match" a key with several owners is refused as well, and then the status
-// is error.
+// IfAbsent makes a write conditional on the key not existing. A delete with this condition never changes anything.
+//
+// With this and the other conditions, the check and the write are atomic at any number of copies. If the condition
+// does not hold, the error is [events.ErrRefused], the status is [events.StatusUnchanged], and [Result.Before] is the
+// current version. With copies = "every-match", a conditional write to a key with several owners is refused too, with
+// the status [events.StatusError].
 func IfAbsent() Option { return func(o *options) { o.condition = events.IfAbsent } }
 
-// IfPresent lets a write be done only if something stands under its key.
+// IfPresent makes a write conditional on the key existing. See [IfAbsent] for how conditions fail.
 func IfPresent() Option { return func(o *options) { o.condition = events.IfPresent } }
 
-// IfVersion lets a write be done only if what stands has version v.
+// IfVersion makes a write conditional on the current value having version v. See [IfAbsent] for how conditions fail.
 func IfVersion(v events.Version) Option {
 	return func(o *options) { o.condition, o.before = events.IfVersion, v }
 }
 
-// conditional makes a write with a condition the update that it is.
+// conditional turns a put or delete with a condition into an update. It returns the operation to send.
 func (o options) conditional(op events.Op, r *events.Request) events.Op {
 	if o.condition == "" || !op.Writes() {
 		return op
@@ -218,13 +220,12 @@ func (o options) conditional(op events.Op, r *events.Request) events.Op {
 	return events.OpUpdate
 }
 
-// conditionFailed reports whether an update's status says that its condition did not hold.
+// conditionFailed reports whether the status of an update means that its condition did not hold.
 func (o options) conditionFailed(s events.Status) bool {
 	return s == events.StatusUnchanged || s == events.StatusAbsent && o.condition != events.IfAbsent
 }
 
-// conditionError is the result of an update whose condition did not hold, and the error
-// that says so.
+// conditionError returns the result and the error of an update whose condition did not hold.
 func conditionError(r Result) (Result, error) {
 	r.Status = events.StatusUnchanged
 	if r.Before.IsZero() {
@@ -233,17 +234,17 @@ func conditionError(r Result) (Result, error) {
 	return r, fmt.Errorf("%w: version %s stands under this key", events.ErrRefused, r.Before)
 }
 
-// Each is what became of one of several keys.
+// Each is the outcome for one key of [Client.PutMany], [Client.GetMany] or [Client.DeleteMany].
 type Each struct {
 	Result
-	Err error // as of the method for one key
+	Err error // the error that the single-key method would return
 }
 
-// batchSize is how many keys are under way at the same time.
+// batchSize is the number of keys that one call has in flight.
 const batchSize = events.MaxEntries
 
-// PutMany is [Client.Put] of many items at once, with a result for each, in their order. One that
-// fails fails alone. Where a key is there twice, either value may stay.
+// PutMany is like [Client.Put] for many items, which it sends concurrently. It returns one result per item, in order.
+// The call is not atomic: each item succeeds or fails independently. If a key occurs twice, either value may win.
 func (c *Client) PutMany(ctx context.Context, items []Item, opts ...Option) []Each {
 	reqs := make([]events.Request, len(items))
 	for i := range items {
@@ -252,12 +253,14 @@ func (c *Client) PutMany(ctx context.Context, items []Item, opts ...Option) []Ea
 	return c.doMany(ctx, events.OpPut, reqs, opts)
 }
 
-// GetMany is [Client.Get] of many keys at once, with a result for each, in their order.
+// GetMany is like [Client.Get] for many keys, which it reads concurrently. It returns one result per key, in order.
+// The values are not a consistent snapshot.
 func (c *Client) GetMany(ctx context.Context, keys [][]byte, opts ...Option) []Each {
 	return c.doMany(ctx, events.OpGet, requestsFor(keys), opts)
 }
 
-// DeleteMany is [Client.Delete] of many keys at once, with a result for each, in their order.
+// DeleteMany is like [Client.Delete] for many keys, which it deletes concurrently. It returns one result per key, in
+// order. The call is not atomic: each key succeeds or fails independently.
 func (c *Client) DeleteMany(ctx context.Context, keys [][]byte, opts ...Option) []Each {
 	return c.doMany(ctx, events.OpDelete, requestsFor(keys), opts)
 }
@@ -279,7 +282,7 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 	return results
 }
 
-// doBatch sends as many requests as may be under way at the same time, and then waits for each.
+// doBatch sends up to batchSize requests, and then waits for each.
 func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Request, results []Each, o options) {
 	var others sync.WaitGroup
 	defer others.Wait()

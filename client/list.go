@@ -16,18 +16,18 @@ import (
 	"dht/nodes/placement"
 )
 
-// Key is one key that a node keeps.
+// Key describes one key in a listing.
 type Key struct {
 	events.KeyInfo
 	Node  string
-	Nodes []string // all that have it, where each key is listed once: Node, the other owners, then others
+	Nodes []string // in a listing of distinct keys, all holders: Node, the other owners, then the rest
 }
 
-// Keys lists the live keys with prefix that the node called node keeps, in byte
-// order, misplaced ones included; of every node in map order when node is
-// empty. A node that does not answer ends its part with
-// [events.ErrOwnerOffline]; what the others have is listed all the same.
-// [Client.List] lists each key of the cluster once.
+// Keys yields the live keys with prefix that the named node stores, in byte order, including keys that it does not
+// own. If node is empty, it does so for every node in map order. For a node that does not answer it yields
+// [events.ErrOwnerOffline] and continues with the next.
+//
+// To list each key of the cluster once, use [Client.List].
 func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		names, err := c.nodeNames(ctx, node)
@@ -43,7 +43,7 @@ func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2
 	}
 }
 
-// nodeNames is the node asked for, or all of them.
+// nodeNames returns node if it is in the map, or all nodes if node is empty.
 func (c *Client) nodeNames(ctx context.Context, node string) ([]string, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
@@ -60,7 +60,7 @@ func (c *Client) nodeNames(ctx context.Context, node string) ([]string, error) {
 	return []string{node}, nil
 }
 
-// listNode yields the keys of one node page by page; false ends everything.
+// listNode yields the keys of one node, page by page. It returns false to end the iteration.
 func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield func(Key, error) bool) bool {
 	r := events.Request{Prefix: prefix}
 	for {
@@ -84,7 +84,7 @@ func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield
 	}
 }
 
-// fetchPage asks one node for a page of what it lists.
+// fetchPage requests one page of keys from a node.
 func (c *Client) fetchPage(ctx context.Context, node string,
 	r events.Request) (keys []events.Answer, last events.Answer, err error) {
 	err = c.requestNode(ctx, node, events.OpKeys, func(reply []byte) (ok bool) {
@@ -94,8 +94,7 @@ func (c *Client) fetchPage(ctx context.Context, node string,
 	return keys, last, err
 }
 
-// requestNode sends one message to one node and waits for the reply that take takes
-// for its answer.
+// requestNode sends one message to a node, and waits for a reply that take accepts.
 func (c *Client) requestNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
 	reqs ...events.Request) error {
 	caller, within := ctx, c.timeout
@@ -115,10 +114,12 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 	return withContextErr(caller, err)
 }
 
-// List lists the live keys of the whole cluster that begin with prefix, in byte order: each once, with all nodes that
-// hold it. Nothing is missing as long as more than half of the owners of each key answer. Otherwise the last errors
-// say who did not, as [events.ErrOwnerOffline]; what the others have is listed all the same. A key that only some of
-// its owners hold is looked up. If that fails it is listed, though it may have been deleted.
+// List yields the live keys of the cluster that begin with prefix, in byte order. Each key appears once, with all
+// nodes that hold it.
+//
+// The listing is complete if a majority of each key's owners answer. Otherwise List yields the keys that it could
+// find, followed by an [events.ErrOwnerOffline] for each node that did not answer. A key that only some of its owners
+// hold is verified with a get. If that fails the key is listed, although it may have been deleted.
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		l, err := c.newLister(ctx)
@@ -148,16 +149,16 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 	}
 }
 
-// listPageSize is how many keys of each node are listed at once.
+// listPageSize is the number of keys requested from each node at a time.
 const listPageSize = 1000
 
-// distinctPage is [Client.Page] of keys that are there once each.
+// distinctPage implements [Client.Page] for [Listing.Once].
 func (c *Client) distinctPage(ctx context.Context, what Listing) (page Page, err error) {
 	l, err := c.newLister(ctx)
 	if err != nil {
 		return Page{}, err
 	}
-	for page.More = true; page.More && len(page.Keys) == 0; { // some may be gone
+	for page.More = true; page.More && len(page.Keys) == 0; { // all keys of a page may have been deleted
 		var keys []placement.Listed
 		keys, page.More = l.page(ctx, what)
 		if what.Limit > 0 && len(keys) > what.Limit {
@@ -180,8 +181,8 @@ func (c *Client) distinctPage(ctx context.Context, what Listing) (page Page, err
 	return page, nil
 }
 
-// dropDeleted leaves those of some keys out that are not there: an owner has missed that they were deleted. Where too few
-// nodes answer to find that out they stay.
+// dropDeleted removes the keys that are listed only because an owner missed their deletion. It keeps them if too few
+// nodes answer to tell.
 func (l *lister) dropDeleted(ctx context.Context, keys []placement.Listed) []placement.Listed {
 	var doubtful []events.Request
 	for _, k := range keys {
@@ -205,7 +206,7 @@ func (l *lister) dropDeleted(ctx context.Context, keys []placement.Listed) []pla
 	return there
 }
 
-// key is what the library says of a key.
+// key converts k to a [Key].
 func (l *lister) key(k placement.Listed) Key {
 	nodes := make([]string, len(k.Nodes))
 	for i, n := range k.Nodes {
@@ -214,30 +215,30 @@ func (l *lister) key(k placement.Listed) Key {
 	return Key{KeyInfo: k.KeyInfo, Node: nodes[0], Nodes: nodes}
 }
 
-// Listing says which keys to list.
+// Listing selects the keys of a [Page].
 type Listing struct {
-	Node   string // that keeps them; empty: all nodes
-	Prefix []byte // of the keys
-	After  []byte // only keys behind this one
-	Limit  int    // at most so many, but for a key that several nodes hold
-	Once   bool   // each key of the cluster once, as [Client.List] does, whatever Node says
+	Node   string // list only this node; empty means all nodes
+	Prefix []byte // list only keys with this prefix
+	After  []byte // list only keys greater than this one
+	Limit  int    // maximum number of entries; exceeded to keep the copies of the last key together
+	Once   bool   // list each key once, as [Client.List] does; Node is ignored
 }
 
-// Page is a part of a listing.
+// Page is one page of a listing.
 type Page struct {
-	Keys   []Key   // in byte order; a key that several nodes hold is there once for each, unless Once was asked for
-	More   bool    // behind the last one
-	Faults []Fault // of nodes whose keys are not all there
+	Keys   []Key   // in byte order; one entry per holder, unless [Listing.Once] is set
+	More   bool    // more keys follow; pass the last key as [Listing.After]
+	Faults []Fault // the nodes whose keys may be missing
 }
 
-// Fault is why a node's keys are missing.
+// Fault explains why a node's keys are missing from a [Page].
 type Fault struct {
 	Node string
 	Err  error
 }
 
-// Page lists one page of keys, of all nodes at once. A node that does not answer
-// is a fault in the page; it is an error where that node alone is asked.
+// Page returns one page of keys, querying the nodes concurrently. A node that does not answer is reported in
+// [Page.Faults]. If every queried node fails and there are no keys, Page returns the first fault as its error.
 func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	if l.Once {
 		return c.distinctPage(ctx, l)
@@ -256,7 +257,7 @@ func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	return page, nil
 }
 
-// mergedPage is one page of the keys of some nodes.
+// mergedPage returns one page of the keys of the named nodes.
 func (c *Client) mergedPage(ctx context.Context, names []string, l Listing) Page {
 	pages := make([]Page, len(names))
 	var wait sync.WaitGroup
@@ -282,8 +283,8 @@ func (c *Client) pageOfNode(ctx context.Context, node string, l Listing) (p Page
 	return p
 }
 
-// mergePages makes one page of those of several nodes. It ends where the first of
-// them ends that has more: behind it that node's keys are not known.
+// mergePages merges the pages of several nodes. The result ends with the earliest last key of a page that has more,
+// because that node's keys are unknown beyond it.
 func mergePages(pages []Page, limit int) (merged Page) {
 	var end []byte
 	for _, p := range pages {
@@ -309,14 +310,14 @@ func mergePages(pages []Page, limit int) (merged Page) {
 	return merged
 }
 
-// lister goes through the keys of all nodes page by page. Who does not answer is not asked again.
+// lister pages through the keys of all nodes. It does not query a node again after it has failed.
 type lister struct {
 	client *Client
 	m      *placement.Map
-	names  []string // of the nodes: first those of the map, in its order, then others that may still hold keys
-	faults []Fault  // at most one of each node
-	spare  int      // how many nodes can be done without
-	moving bool     // keys are on their way to other nodes
+	names  []string // the nodes of the map in order, then others that may still hold keys
+	faults []Fault  // at most one per node
+	spare  int      // how many nodes may fail without keys going missing
+	moving bool     // keys are moving between nodes
 	stale  bool     // some node holds a newer map
 }
 
@@ -331,7 +332,7 @@ func (c *Client) newLister(ctx context.Context) (*lister, error) {
 	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies())}, nil
 }
 
-// page is one page of the keys of all nodes.
+// page returns one page of the keys of all nodes, and whether more follow.
 func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bool) {
 	list := l.fetchAll(ctx, what)
 	if l.stale {
@@ -347,11 +348,11 @@ func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bo
 	return list.Keys()
 }
 
-// fetchAll asks every node for a page. While keys move to other nodes it does so twice: what one of them had passed on
-// before it was asked, the other one has by the second time.
+// fetchAll requests a page from every node. While keys are moving it makes two passes: a key that one node handed over
+// before it was queried has reached the other node by the second pass.
 func (l *lister) fetchAll(ctx context.Context, what Listing) *placement.Listing {
 	list := placement.NewListing(l.m)
-	for asked := 0; asked < len(l.names); { // some name others
+	for asked := 0; asked < len(l.names); { // answers may add names
 		from := asked
 		asked = len(l.names)
 		l.fetchFrom(ctx, from, list, what)
@@ -371,8 +372,8 @@ func (l *lister) failed(node string) bool {
 	return slices.ContainsFunc(l.faults, func(f Fault) bool { return f.Node == node })
 }
 
-// fetchFrom asks all nodes from the one with that number on. Where the others are enough nobody waits long for the last
-// ones.
+// fetchFrom requests a page from the nodes with index from and above. Once enough have answered, the rest get only a
+// grace period.
 func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listing, what Listing) {
 	r := events.Request{Prefix: what.Prefix, After: what.After, Limit: what.Limit}
 	pages := make([]nodePage, len(l.names))
@@ -401,7 +402,7 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 	}
 }
 
-// nodePage is what one node has answered.
+// nodePage is one node's reply.
 type nodePage struct {
 	keys []events.Answer
 	last events.Answer
@@ -409,11 +410,11 @@ type nodePage struct {
 }
 
 func (l *lister) addPage(node int, p *nodePage, list *placement.Listing) {
-	if p.err != nil { // whatever has come is not the node's
+	if p.err != nil { // any keys are from a rejected reply
 		l.faults = append(l.faults, Fault{l.names[node], p.err})
 		return
 	}
-	if p.last.Code != "" { // the keys are those that are certain
+	if p.last.Code != "" { // the keys before the error are valid
 		l.faults = append(l.faults, Fault{l.names[node], quorum.Refusal(p.last)})
 	}
 	keys := make([]events.KeyInfo, len(p.keys))
@@ -434,7 +435,7 @@ func infoOfKey(a *events.Answer) events.KeyInfo {
 	return events.KeyInfo{Key: a.Key, Version: a.Version, Expires: a.Expires, Bytes: a.Bytes}
 }
 
-// missing is why keys may be missing: nothing, as long as enough nodes answer.
+// missing returns the faults if there are so many that keys may be missing, and nil otherwise.
 func (l *lister) missing() []Fault {
 	if len(l.faults) <= l.spare {
 		return nil
@@ -442,8 +443,8 @@ func (l *lister) missing() []Fault {
 	return l.faults
 }
 
-// spareDuringMove is how many nodes can be done without while a change to map m is under way: some keys may have no more
-// copies yet than they had before.
+// spareDuringMove returns how many nodes may fail during the change to map m. Some keys may still have only the number
+// of copies of an earlier map.
 func (c *Client) spareDuringMove(ctx context.Context, m *placement.Map) int {
 	d := c.newDiscovery()
 	if err := c.discover(ctx, d, c.timeout, func() bool { return true }); err != nil || d.newest().Earlier == nil {

@@ -19,8 +19,9 @@ import (
 	"dht/nodes/access"
 )
 
-// Dial reaches a NATS server as a client should, or returns
-// [events.ErrUnreachable].
+// Dial connects to the NATS servers in o with the settings that [Connect] uses. It returns [events.ErrUsage] for an
+// invalid address, [events.ErrRefused] if the login is rejected, and [events.ErrUnreachable] otherwise. The caller
+// closes the connection.
 func Dial(o Options) (*nats.Conn, error) {
 	servers := strings.Join(o.Servers, ",")
 	if servers == "" {
@@ -39,9 +40,9 @@ func Dial(o Options) (*nats.Conn, error) {
 		nats.ReconnectWait(250 * time.Millisecond),
 		Pings(5*time.Second, 2),
 		nats.Timeout(time.Second),
-		// whoever was let in once may be let in again
+		// Keep reconnecting after a rejected login: it was accepted once, and may be again.
 		nats.IgnoreAuthErrorAbort(),
-		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // otherwise it prints
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // the default handler prints
 	}, o.natsOptions()...)
 	conn, err := nats.Connect(servers, options...)
 	if err != nil && !isAuthError(err) {
@@ -50,7 +51,7 @@ func Dial(o Options) (*nats.Conn, error) {
 	return conn, dialError(servers, err)
 }
 
-// natsOptions are the NATS options for TLS and authentication.
+// natsOptions returns the NATS options for TLS and authentication, followed by the caller's.
 func (o Options) natsOptions() (opts []nats.Option) {
 	if o.TLS != nil {
 		opts = append(opts, nats.Secure(o.TLS))
@@ -61,7 +62,7 @@ func (o Options) natsOptions() (opts []nats.Option) {
 	return append(append(opts, o.NATS...), privateInbox)
 }
 
-// privateInbox has answers sent to subjects that no other user hears.
+// privateInbox directs replies to subjects that no other user can subscribe to.
 func privateInbox(o *nats.Options) error {
 	if user := o.User; o.InboxPrefix == "" && user != "" && !strings.ContainsAny(user, ".*> \t") {
 		o.InboxPrefix = access.Inbox(user)
@@ -69,11 +70,11 @@ func privateInbox(o *nats.Options) error {
 	return nil
 }
 
-// Addresses are the URLs in servers, which commas divide, without users,
-// passwords and tokens, however they are written: fit for logs and errors.
+// Addresses returns the comma-separated URLs in servers without user names, passwords and tokens, even if the URLs are
+// malformed. The result is safe for logs and error messages.
 func Addresses(servers string) string {
 	var list []string
-	secret := false // what comes before belongs to the password of what comes after
+	secret := false // the preceding piece is part of a password that contains a comma
 	pieces := strings.Split(servers, ",")
 	for i := len(pieces) - 1; i >= 0; i-- {
 		scheme, rest, whole := strings.Cut(pieces[i], "://")
@@ -81,7 +82,7 @@ func Addresses(servers string) string {
 		switch {
 		case !whole && secret:
 			continue
-		case !whole: // no scheme: all before the last @ is a secret
+		case !whole: // no scheme: everything before the last @ is secret
 			at = strings.LastIndex(pieces[i], "@")
 			list = append(list, pieces[i][at+1:])
 			secret = at >= 0 && i > 0
@@ -96,14 +97,14 @@ func Addresses(servers string) string {
 	return strings.Join(list, ",")
 }
 
-// CheckServer returns [events.ErrUsage] unless address is one of a NATS server.
-// The error shows no password.
+// CheckServer returns [events.ErrUsage] if address is not a valid address of a NATS server. It does not connect, and
+// the error contains no password.
 func CheckServer(address string) error {
 	text := strings.TrimSpace(address)
 	if !strings.Contains(text, "://") {
 		text = "nats://" + text
 	}
-	// A / or # in a password ends the host where it should not.
+	// A / or # in a password would end the host early.
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || u.User == nil && strings.Contains(text, "@") {
 		return fmt.Errorf("%w: the address of a NATS server, %s, cannot be read: write nats://HOST:PORT; NATS_USER and NATS_PASSWORD say who you are", events.ErrUsage, Addresses(address))
@@ -111,7 +112,7 @@ func CheckServer(address string) error {
 	return nil
 }
 
-// dialError says why no server of servers could be reached; nil without err.
+// dialError translates an error from connecting to servers. It returns nil if err is nil.
 func dialError(servers string, err error) error {
 	switch {
 	case err == nil:
@@ -123,14 +124,14 @@ func dialError(servers string, err error) error {
 	return fmt.Errorf("%w from any NATS server (%s): %w", events.ErrUnreachable, Addresses(servers), withoutURL(err))
 }
 
-// isAuthError reports whether err is that a server does not know the user.
+// isAuthError reports whether err means that a server rejected the login.
 func isAuthError(err error) bool {
 	return errors.Is(err, nats.ErrAuthorization) || errors.Is(err, nats.ErrAuthExpired) ||
 		errors.Is(err, nats.ErrAuthRevoked)
 }
 
-// findAuthError is what one of servers says that does not know the user, else nil. Of several servers the library returns the
-// last one's error, in a random order: a wrong password would look like a server that is down.
+// findAuthError tries each server and returns an authentication error if there is one. Given several servers, nats.go
+// tries them in random order and returns the last error, so a wrong password could look like a server that is down.
 func findAuthError(servers []string, options []nats.Option) error {
 	if len(servers) == 1 {
 		return nil
@@ -153,8 +154,7 @@ func findAuthError(servers []string, options []nats.Option) error {
 	return nil
 }
 
-// withoutURL is err without the text that could not be read: a password may be
-// part of it.
+// withoutURL removes an unparsable URL from err, because it may contain a password.
 func withoutURL(err error) error {
 	var parse *url.Error
 	if errors.As(err, &parse) && parse.Op == "parse" {
@@ -163,8 +163,9 @@ func withoutURL(err error) error {
 	return err
 }
 
-// Pings has a connection ping its server so often, and takes it for lost when for so many times as long nothing has
-// moved on it. nats.go itself waits for answers to pings, which come behind all that is on its way over a slow link.
+// Pings returns a NATS option that pings the server at the interval every, and treats the connection as lost after
+// silent intervals without any traffic. By default nats.go waits for the replies to its pings instead, which on a slow
+// link are queued behind all other data. The option replaces the connection's dialer.
 func Pings(every time.Duration, silent int) nats.Option {
 	return func(o *nats.Options) error {
 		o.PingInterval, o.MaxPingsOut = every, math.MaxInt
@@ -173,10 +174,10 @@ func Pings(every time.Duration, silent int) nats.Option {
 	}
 }
 
-// idleDialer opens connections that notice when they are lost.
+// idleDialer opens connections that time out when they are idle.
 type idleDialer struct {
-	options *nats.Options // as they are when all are set
-	maxIdle int           // looks at which nothing has moved
+	options *nats.Options // read at dial time, when all options have been applied
+	maxIdle int           // idle intervals before the timeout
 }
 
 var _ nats.CustomDialer = (*idleDialer)(nil)
@@ -192,15 +193,15 @@ func (d *idleDialer) Dial(network, address string) (net.Conn, error) {
 	return w, nil
 }
 
-// idleConn knows whether anything moves on it.
+// idleConn is a connection that tracks whether it makes progress.
 type idleConn struct {
 	net.Conn
-	active atomic.Bool // since the last look
+	active atomic.Bool // since the last check
 	closed atomic.Bool
 }
 
-// checkIdle looks again and again until the connection is closed. When nothing has moved at so many looks in a row, whoever
-// reads hears of a timeout. Looks are counted, not time: on a machine that slept nothing can have moved.
+// checkIdle checks for progress periodically until the connection is closed. After silent consecutive checks without
+// any, reads fail with a timeout. It counts checks and not time, because a sleeping machine makes no progress.
 func (c *idleConn) checkIdle(every time.Duration, silent, left int) {
 	time.AfterFunc(every, func() {
 		switch {
@@ -226,10 +227,10 @@ func (c *idleConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// blockedWrite is how long a write takes at least that has waited for the server to take something.
+// blockedWrite is the duration above which a write is assumed to have waited for the server.
 const blockedWrite = 10 * time.Millisecond
 
-// Write counts as a move where it had to wait for one: what fits into a buffer proves nothing.
+// Write counts as progress only if it had to wait, because filling a local buffer proves nothing.
 func (c *idleConn) Write(b []byte) (written int, err error) {
 	const atOnce = 64 << 10
 	for begun := time.Now(); written < len(b) && err == nil; begun = time.Now() {

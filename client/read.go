@@ -17,7 +17,7 @@ type ReadOptions struct {
 	Flatten bool
 	// AllowIncomplete accepts a dump that ends with an [IncompleteDump].
 	AllowIncomplete bool
-	// Warn, if set, is told about each part of the text that is skipped.
+	// Warn, if set, is called for each part of the input that is skipped.
 	Warn func(message string)
 }
 
@@ -28,18 +28,20 @@ type IncompleteDump struct {
 	Error      string `json:"error"`
 }
 
-// Read yields the items of a text, whose format it detects:
+// Read parses r and yields its items. It detects these formats from the content:
 //
-//   - what [Client.Dump] yields: JSON objects with a key or key64, and only the fields of an [Item];
-//   - dictionaries: other JSON objects, whose numbers and booleans are taken as they are written;
-//   - the same in YAML;
-//   - tables (CSV) with the columns key and value, and optionally ttl or expires;
+//   - dumps: JSON objects with key or key64, and only the fields of an [Item];
+//   - dictionaries: other JSON objects, with one item per field; numbers and booleans keep their spelling;
+//   - dumps and dictionaries in YAML;
+//   - CSV tables with the columns key and value, and optionally ttl or expires;
 //   - .env files;
 //   - the exports of Consul, etcd and redis-dump.
 //
-// Objects follow each other, or are the elements of an array. Nothing is yielded of an object that is none of these,
-// nor of records: dictionaries that have a name of the one before. Errors name the line and are
-// [events.ErrBadRequest].
+// JSON objects may be concatenated or be the elements of an array. An invalid object yields no items. Consecutive
+// dictionaries that share a field name are rejected, because they are records that would overwrite each other; use
+// [ReadOptions.Key] for those.
+//
+// The first error ends the iteration and names the line. It wraps [events.ErrBadRequest] unless reading from r failed.
 func Read(r io.Reader, o ReadOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		for item, err := range importer.Read(r, importer.Options(o)) {
@@ -50,10 +52,10 @@ func Read(r io.Reader, o ReadOptions) iter.Seq2[Item, error] {
 	}
 }
 
-// ReadItems is [Read] without options.
+// ReadItems is like [Read] with the default options.
 func ReadItems(r io.Reader) iter.Seq2[Item, error] { return Read(r, ReadOptions{}) }
 
-// ReadObjects is [Read] with name as [ReadOptions.Key].
+// ReadObjects is like [Read] with [ReadOptions.Key] set to name.
 func ReadObjects(r io.Reader, name string) iter.Seq2[Item, error] {
 	return Read(r, ReadOptions{Key: name})
 }

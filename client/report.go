@@ -8,16 +8,16 @@ import (
 	"dht/nodes/placement"
 )
 
-// Reports are results as JSON, on the command line (`--json`) and
-// over HTTP: a contract, fields are only ever added.
+// The report types are the JSON output of the command line (--json) and of the HTTP API. They are a stable format:
+// fields are only ever added.
 
-// KeyText is a key in JSON: key64 stands for key when it is not UTF-8.
+// KeyText is the JSON form of a key. A key that is not valid UTF-8 is in Key64 instead of Key.
 type KeyText struct {
 	Key   string `json:"key,omitempty"`
 	Key64 []byte `json:"key64,omitempty"`
 }
 
-// TextOf is key in JSON.
+// TextOf returns the JSON form of key.
 func TextOf(key []byte) KeyText {
 	if utf8.Valid(key) {
 		return KeyText{Key: string(key)}
@@ -25,7 +25,7 @@ func TextOf(key []byte) KeyText {
 	return KeyText{Key64: key}
 }
 
-// AnswerReport is what one node answered.
+// AnswerReport is the JSON form of one node's answer.
 type AnswerReport struct {
 	Node   string        `json:"node"`
 	Status events.Status `json:"status"`
@@ -34,7 +34,7 @@ type AnswerReport struct {
 	Error  string        `json:"error,omitempty"`
 	Code   events.Code   `json:"code,omitempty"`
 
-	// Of an explanation.
+	// The following fields are set only in an [ExplainReport].
 
 	Version events.Version `json:"version,omitzero"`
 	Behind  bool           `json:"behind,omitempty"` // another owner has a newer version
@@ -49,7 +49,7 @@ func reportAnswers(answers []events.Answer) []AnswerReport {
 	return list
 }
 
-// WriteReport is what became of a put or a delete.
+// WriteReport is the JSON form of the [Result] of a put or delete.
 type WriteReport struct {
 	KeyText
 	Status  events.Status  `json:"status"`
@@ -57,12 +57,12 @@ type WriteReport struct {
 	Answers []AnswerReport `json:"answers"`
 }
 
-// Report says what became of a put or a delete.
+// Report returns the JSON form of the result of a put or delete.
 func (r Result) Report() WriteReport {
 	return WriteReport{TextOf(r.Key), r.Status, r.Version, reportAnswers(r.Answers())}
 }
 
-// TrialReport is one rule tried on a key.
+// TrialReport is the JSON form of one rule's evaluation for a key.
 type TrialReport struct {
 	Node   string `json:"node"`
 	Rule   string `json:"rule"`
@@ -70,24 +70,24 @@ type TrialReport struct {
 	Why    string `json:"why"`
 }
 
-// ExplainReport is an [Explanation].
+// ExplainReport is the JSON form of an [Explanation].
 type ExplainReport struct {
 	KeyText
 	Hashes  map[placement.Hash]string `json:"hashes"`
 	Rules   []TrialReport             `json:"rules"`
 	Owners  []string                  `json:"owners"`
-	Source  string                    `json:"source"` // of the rules: "cluster", or the file when no node answers
+	Source  string                    `json:"source"` // where the rules came from: "cluster", or a file if no node answers
 	Answers []AnswerReport            `json:"answers"`
 	Copies  events.Copies             `json:"copies"`
-	// Tag is the key's hash tag if the hashes are of that; tag64 stands for it when it is not UTF-8.
+	// Tag is the key's hash tag, if the hashes were computed from one. Tag64 replaces it if it is not valid UTF-8.
 	Tag   string `json:"tag,omitempty"`
 	Tag64 []byte `json:"tag64,omitempty"`
 }
 
-// FromCluster is the source of an explanation whose rules the nodes gave.
+// FromCluster is the [ExplainReport.Source] of rules that came from the nodes.
 const FromCluster = "cluster"
 
-// Report is the explanation as JSON; source says whose rules they are.
+// Report returns the JSON form of e. source is [FromCluster], or the file that the rules came from.
 func (e Explanation) Report(source string) ExplainReport {
 	out := ExplainReport{KeyText: TextOf(e.Key), Copies: e.Copies, Hashes: e.Hashes, Owners: e.Owners, Source: source,
 		Answers: reportAnswers(e.Answers)}
@@ -102,17 +102,17 @@ func (e Explanation) Report(source string) ExplainReport {
 	return out
 }
 
-// KeyReport is one key of a listing.
+// KeyReport is the JSON form of a [Key].
 type KeyReport struct {
 	KeyText
 	Node    string         `json:"node"`
 	Version events.Version `json:"version"`
-	Expires int64          `json:"expires,omitempty"` // unix milliseconds
-	Bytes   int64          `json:"bytes"`             // of the value
-	Nodes   []string       `json:"nodes,omitempty"`   // all that have it, where several do
+	Expires int64          `json:"expires,omitempty"` // Unix milliseconds
+	Bytes   int64          `json:"bytes"`             // size of the value
+	Nodes   []string       `json:"nodes,omitempty"`   // all holders, if there are several
 }
 
-// Report says where a key is.
+// Report returns the JSON form of k.
 func (k Key) Report() KeyReport {
 	r := KeyReport{TextOf(k.Key), k.Node, k.Version, k.Expires, k.Bytes, nil}
 	if len(k.Nodes) > 1 {
@@ -121,20 +121,20 @@ func (k Key) Report() KeyReport {
 	return r
 }
 
-// ChangeReport is one change of a key.
+// ChangeReport is the JSON form of a [Change].
 type ChangeReport struct {
 	Time  time.Time        `json:"time"`
 	Event events.EventType `json:"event"`
 	KeyText
 	Node    string         `json:"node"`
 	Version events.Version `json:"version"`
-	Expires int64          `json:"expires,omitempty"` // unix milliseconds
-	Bytes   int64          `json:"bytes"`             // of the value
-	Value   *string        `json:"value,omitempty"`   // where values are wanted; value64 stands for it when it is not UTF-8
+	Expires int64          `json:"expires,omitempty"` // Unix milliseconds
+	Bytes   int64          `json:"bytes"`             // size of the value
+	Value   *string        `json:"value,omitempty"`   // if requested; Value64 replaces it if it is not valid UTF-8
 	Value64 []byte         `json:"value64,omitempty"`
 }
 
-// Report is the change as JSON.
+// Report returns the JSON form of c.
 func (c Change) Report() ChangeReport {
 	r := ChangeReport{Time: c.ID.Time().UTC(), Event: c.Type, KeyText: TextOf(c.Key), Node: c.Node, Version: c.Version,
 		Expires: c.Expires, Bytes: c.Bytes}

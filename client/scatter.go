@@ -16,32 +16,32 @@ import (
 	"dht/nodes/placement"
 )
 
-// Scattered says where random keys went.
+// Scattered is the result of [Client.Scatter].
 type Scattered struct {
-	Keys       int            // asked for
-	Stored     int            // held by as many owners as a put needs, at least
-	Missing    int            // held by fewer
-	Duplicates int            // held where the rules do not say
-	Repair     int            // copies of stored keys that an owner does not have yet, or does not answer for
-	ByNode     map[string]int // copies that are known to be held
-	Names      [][]byte       // of the keys that were stored
-	Tried      [][]byte       // names of all that may be there, stored or not
-	Faults     []error        // what went wrong, a line each
+	Keys       int            // number of keys requested
+	Stored     int            // keys held by at least as many owners as a put requires
+	Missing    int            // keys held by fewer
+	Duplicates int            // keys held by a node that does not own them
+	Repair     int            // copies of stored keys that an owner lacks or did not confirm
+	ByNode     map[string]int // confirmed copies per node
+	Names      [][]byte       // the keys counted in Stored
+	Tried      [][]byte       // all keys that may exist, stored or not
+	Faults     []error        // one error per missing or duplicated key
 }
 
 // scatterConcurrency is how many puts a scatter keeps in flight.
 const scatterConcurrency = 16
 
-// scatterPut is a random key, and what became of its put.
+// scatterPut is a random key and the outcome of its put.
 type scatterPut struct {
 	key    []byte
-	stored []string // nodes, as the answer says
+	stored []string // the holders, according to the put's result
 	err    error
 }
 
-// Scatter puts count random alphanumeric keys, asks every node about each, and holds
-// what they say to the rules. done is called after each key. It is
-// [events.ErrUnreachable] when no node can be asked at all.
+// Scatter tests the placement of keys. It puts count random alphanumeric keys, asks every node which of them it holds,
+// and compares the answers with the rules. It calls done after each put. If no node can be reached, it returns
+// [events.ErrUnreachable]. [Client.Clean] removes the keys.
 func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered, error) {
 	s := Scattered{Keys: count, ByNode: map[string]int{}}
 	names, err := c.nodeNames(ctx, "")
@@ -67,7 +67,7 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 			mu.Lock()
 			defer mu.Unlock()
 			done()
-			if errors.Is(t.err, events.ErrRefused) { // the others are refused, too
+			if errors.Is(t.err, events.ErrRefused) { // the other puts would be refused too
 				return t.err
 			}
 			return inner.Err()
@@ -87,12 +87,12 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 	return s, ctx.Err()
 }
 
-// scatterTries is how often a key is put where its coordinator goes down: the last time it
-// is known who takes over.
+// scatterTries is the number of attempts for a put whose coordinator fails. By the last one, the client knows which
+// node takes over.
 const scatterTries = 3
 
-// putWithRetry puts again where nobody knows what became of it, and there is another
-// coordinator. That is safe, for nobody else writes the key.
+// putWithRetry repeats a put with an unknown outcome if another owner can coordinate it. That is safe because the key
+// has no other writer.
 func (c *Client) putWithRetry(ctx context.Context, key, value []byte) (stored []string, err error) {
 	for range scatterTries {
 		result, failed := c.Put(ctx, key, value)
@@ -104,8 +104,8 @@ func (c *Client) putWithRetry(ctx context.Context, key, value []byte) (stored []
 	return stored, err
 }
 
-// Clean deletes what a scatter has put, and calls done after each. It returns how
-// many keys are gone, and what went wrong with the first of the others.
+// Clean deletes the keys that [Client.Scatter] put, and calls done after each. It returns the number of keys that are
+// now absent, and the first error.
 func (c *Client) Clean(ctx context.Context, s Scattered, done func()) (gone int, err error) {
 	var mu sync.Mutex
 	var group errgroup.Group
@@ -128,8 +128,8 @@ func (c *Client) Clean(ctx context.Context, s Scattered, done func()) (gone int,
 	return gone, errors.Join(group.Wait(), err)
 }
 
-// ReadBack gets every key and calls done after each; it returns how many were
-// found, and what went wrong with the others.
+// ReadBack gets every key, and calls done after each. It returns the number of keys found, and the joined errors for
+// the others.
 func (c *Client) ReadBack(ctx context.Context, keys [][]byte, done func()) (found int, err error) {
 	for _, key := range keys {
 		if over := contextErr(ctx); over != nil {
@@ -145,8 +145,8 @@ func (c *Client) ReadBack(ctx context.Context, keys [][]byte, done func()) (foun
 	return found, err
 }
 
-// locate asks every node of m which of keys it holds. It returns what each says of
-// each key, silent where it says nothing.
+// locate asks every node of m which of keys it holds. It returns each node's status for each key, which is
+// [events.StatusSilent] if the node did not answer.
 func (c *Client) locate(ctx context.Context, m *placement.Map, keys [][]byte) map[string][]events.Status {
 	said := map[string][]events.Status{}
 	var wait sync.WaitGroup
@@ -159,8 +159,8 @@ func (c *Client) locate(ctx context.Context, m *placement.Map, keys [][]byte) ma
 	return said
 }
 
-// locateOnNode asks node i of m. What that owns and lacks it is asked for again, as long as a
-// request may take: a put is acknowledged before its last copy has arrived.
+// locateOnNode queries node i of m. Until the timeout it retries the keys that the node owns but lacks, because a put
+// is acknowledged before its last copy arrives.
 func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys [][]byte, said []events.Status) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -188,7 +188,7 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 	}
 }
 
-// locateBatch asks a node for some of keys, and reports whether it has answered.
+// locateBatch queries a node for the keys at the indexes in some, and reports whether it answered.
 func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, some []int, said []events.Status) bool {
 	reqs := make([]events.Request, len(some))
 	for i, k := range some {
@@ -210,8 +210,8 @@ func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, so
 	return true
 }
 
-// check holds what the nodes say of a key to the rules. Of a node that is silent the
-// answer to the put may say that it has stored it.
+// check compares the holders of a key with the rules, and updates s. For a node that did not answer, it relies on the
+// put's result.
 func (s *Scattered) check(m *placement.Map, t *scatterPut, said func(node string) events.Status) {
 	owners := m.Names(m.Owners(t.key, nil))
 	var others []string

@@ -17,30 +17,30 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// tcpTransport asks over one connection to one node, the entry node: it answers for itself, and hands on, one
-// hop, what is for the others.
+// tcpTransport is the [Transport] over one TCP connection to one node, the entry node. That node answers for itself
+// and forwards messages for other nodes, by one hop.
 type tcpTransport struct {
 	addr       string
-	cluster    string // that the entry node must be of; empty: any
+	cluster    string // required cluster name; empty accepts any
 	timeout    time.Duration
 	dialer     nodeDialer
-	ctx        context.Context // ends with Close
+	ctx        context.Context // canceled by Close
 	cancel     context.CancelFunc
-	background sync.WaitGroup // for the connections
+	background sync.WaitGroup // goroutines that serve connections
 
-	mu   sync.Mutex // guards what follows
-	conn *entryConn // nil: there is none
+	mu   sync.Mutex // guards conn
+	conn *entryConn // nil if not connected
 }
 
 var _ Transport = (*tcpTransport)(nil)
 
-// entryConn is a connection to the entry node. What follows met may be read when that is closed.
+// entryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
 type entryConn struct {
 	*mux.Conn
-	ready    chan struct{} // closed when the node has said who it is, or cannot be reached
-	err      error         // why it cannot
-	names    []string      // of the map's nodes
-	outcomes bool          // it brings requests to their ends
+	ready    chan struct{} // closed when the handshake has succeeded or failed
+	err      error         // why it failed
+	names    []string      // the nodes in the map
+	outcomes bool          // the node completes requests; older releases do not
 }
 
 var (
@@ -48,10 +48,11 @@ var (
 	errDisconnected = errors.New("the connection was cut")
 )
 
-// ConnectTCP reaches the cluster through the one node that listens on addr,
-// host:port, or returns [events.ErrUnreachable], or [events.ErrWrongCluster]. Of the
-// options, Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route count. As long as that node is up the
-// client gives the same results as one on the bus.
+// ConnectTCP connects to a cluster through the node that listens on addr, given as host:port. While that node is up,
+// the client gives the same results as one from [Connect], except that it cannot watch keys. ConnectTCP returns
+// [events.ErrUnreachable], [events.ErrRefused] or [events.ErrWrongCluster] if it fails.
+//
+// It uses only the options Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route.
 func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
@@ -72,8 +73,7 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	return New(t, o), nil
 }
 
-// Ask sends message to one node, or one copy of it to each, through the entry
-// node. Nothing that writes is sent twice.
+// Ask implements [Transport]. A broadcast becomes one message per node. Writes are never resent.
 func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	conn, err := t.awaitConnection(ctx)
 	if err != nil {
@@ -84,7 +84,7 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 		names = conn.names
 	}
 	text := m.Text()
-	if ctx.Err() != nil { // nobody waits for it any more
+	if ctx.Err() != nil { // the caller has given up
 		m.unsent(0)
 		return 0, errNotSentInTime
 	}
@@ -115,12 +115,12 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 	return 1, nil
 }
 
-// replyGrace is how much longer than its requests a connection waits for replies: whoever asked has given up by then, and a
-// reply that was on its way does no harm.
+// replyGrace is how much longer than a request the connection waits for its reply. The caller has given up by then,
+// and a reply that was already in flight does no harm.
 const replyGrace = 500 * time.Millisecond
 
-// send asks a node. What only reads is sent once more where the connection ends before the reply has come: the entry
-// node was started anew, and that was not seen yet.
+// send sends r and delivers the result to replies. If the connection fails first, as it does when the entry node has
+// restarted unnoticed, a read or an unsent write is retried once on a new connection.
 func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- nodeReply) {
 	ask := func(conn *entryConn, take func(nodeReply)) {
 		_, err := conn.Send(r, receiverFunc(func(text []byte, err error) { take(parseNodeReply(r.Node, text, err)) }))
@@ -138,23 +138,23 @@ func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- nodeR
 	})
 }
 
-// receiverFunc takes a reply.
+// receiverFunc adapts a function to [mux.Receiver].
 type receiverFunc func(text []byte, err error)
 
 // Receive implements [mux.Receiver].
 func (r receiverFunc) Receive(text []byte, err error) { r(text, err) }
 
-// nodeReply is what a node has replied, or why it has not.
+// nodeReply is a node's reply, or the reason why there is none.
 type nodeReply struct {
 	node string
 	text []byte
 	err  error
 }
 
-// parseNodeReply tells a node's reply from what the entry node says in its place.
+// parseNodeReply distinguishes a reply by node from an error that the entry node returns in its place.
 func parseNodeReply(node string, text []byte, err error) nodeReply {
 	r := nodeReply{node: node, text: bytes.Clone(text), err: err}
-	if refused := (*mux.Refusal)(nil); errors.As(err, &refused) { // by a node of an earlier version
+	if refused := (*mux.Refusal)(nil); errors.As(err, &refused) { // from a node of an older release
 		r.err = parseRefusal(refused.Text)
 		return r
 	}
@@ -165,7 +165,7 @@ func parseNodeReply(node string, text []byte, err error) nodeReply {
 	return r
 }
 
-// parseRefusal is what an entry node of an earlier version says in place of a reply.
+// parseRefusal translates the RESP error that an entry node of an older release returns instead of a reply.
 func parseRefusal(text string) error {
 	word, why, _ := strings.Cut(text, " ")
 	switch word {
@@ -179,7 +179,7 @@ func parseRefusal(text string) error {
 	return fmt.Errorf("%w: it answers %q", events.ErrInternal, text)
 }
 
-// report says whether the node was reached, as far as the entry node has found that out.
+// report passes on to m whether the node was reached, if the entry node found that out.
 func (r nodeReply) report(m Message) {
 	switch {
 	case m.Reached == nil:
@@ -195,7 +195,8 @@ func (r nodeReply) isUnsent() bool {
 	return errors.As(r.err, &failed) && !failed.Sent
 }
 
-// connection is that to the entry node. Where there is none one begins: what is sent waits for it.
+// connection returns the connection to the entry node, and starts dialing if there is none. Requests sent in the
+// meantime are queued.
 func (t *tcpTransport) connection() *entryConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,11 +215,11 @@ func (t *tcpTransport) connection() *entryConn {
 	return conn
 }
 
-// run makes a connection and serves it until it ends.
+// run dials the entry node and serves conn until it ends.
 func (t *tcpTransport) run(conn *entryConn) {
 	defer context.AfterFunc(t.ctx, func() { conn.Fail(errClosed) })()
 	wire, ordered, err := t.dial(conn)
-	if errors.Is(err, errDisconnected) { // the node was started anew
+	if errors.Is(err, errDisconnected) { // the node has restarted
 		wire, ordered, err = t.dial(conn)
 	}
 	if err != nil {
@@ -241,7 +242,8 @@ func (t *tcpTransport) forget(conn *entryConn) {
 	}
 }
 
-// dial connects to the entry node, and learns who the nodes are. ordered says that it is of a version before numbers.
+// dial connects to the entry node and records the names of the nodes in conn. ordered reports that the node is of a
+// release without numbered requests.
 func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err error) {
 	ctx, cancel := context.WithTimeout(t.ctx, t.timeout)
 	defer cancel()
@@ -260,7 +262,7 @@ func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err erro
 	return wire, ordered, nil
 }
 
-// fetchInfo is what the entry node says of itself.
+// fetchInfo requests the entry node's info, and checks its cluster name.
 func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	reply, err := resp.Once(wire, []byte("DHT"), []byte(events.OpInfo))
 	switch {
@@ -283,7 +285,7 @@ func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	return info, nil
 }
 
-// unreachable is why the entry node cannot be asked.
+// unreachable wraps a failure to connect in [events.ErrUnreachable], unless it has a more specific code.
 func (t *tcpTransport) unreachable(err error) error {
 	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrWrongCluster) {
 		return err
@@ -291,7 +293,7 @@ func (t *tcpTransport) unreachable(err error) error {
 	return fmt.Errorf("%w from a node at %s: %w", events.ErrUnreachable, t.addr, err)
 }
 
-// awaitConnection is the connection to the entry node, when that has said who it is.
+// awaitConnection returns the connection to the entry node once its handshake is complete.
 func (t *tcpTransport) awaitConnection(ctx context.Context) (*entryConn, error) {
 	conn := t.connection()
 	select {
@@ -302,11 +304,10 @@ func (t *tcpTransport) awaitConnection(ctx context.Context) (*entryConn, error) 
 	}
 }
 
-// MaxMessage is what the bus carries by default: what one path takes, the other
-// takes as well.
+// MaxMessage returns the default limit of the bus, so that both transports accept the same requests.
 func (t *tcpTransport) MaxMessage() int { return 1 << 20 }
 
-// Close ends what is under way. It is idempotent.
+// Close implements [Transport].
 func (t *tcpTransport) Close() error {
 	t.mu.Lock()
 	t.cancel()
@@ -315,19 +316,19 @@ func (t *tcpTransport) Close() error {
 	return nil
 }
 
-// nodeDialer says how nodes are reached over TCP.
+// nodeDialer holds the settings for TCP connections to nodes.
 type nodeDialer struct {
-	tls      *tls.Config // nil: in plain
-	user     string      // empty: nobody asks who it is
+	tls      *tls.Config // nil means no TLS
+	user     string      // empty means no login
 	password string
-	// remoteServer says that the NATS server is on another machine. An address of this machine is then not that of the node
-	// which tells it: whoever listens there must not get the password.
+	// remoteServer is set if the NATS server is on another machine. A loopback address that a node advertises then
+	// leads to some other process, which must not receive the password.
 	remoteServer bool
 }
 
 var errNoAddress = errors.New("the node tells no address that this machine can reach")
 
-// dialNode connects to the node that listens on addr, and says hello.
+// dialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
 func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello) (net.Conn, error) {
 	if host, _, err := net.SplitHostPort(addr); err != nil || d.remoteServer && isLoopback(host) {
 		return nil, errNoAddress
@@ -379,7 +380,7 @@ func (d *nodeDialer) dial(ctx context.Context, addr string, newHello func(net.Co
 	return conn, !answer.Numbered, nil
 }
 
-// withServerName is config, for the host of addr unless it names whose certificate is wanted.
+// withServerName returns config with the host of addr as its ServerName, unless it already has one.
 func withServerName(config *tls.Config, addr string) *tls.Config {
 	if config.ServerName == "" {
 		config = config.Clone()

@@ -6,39 +6,39 @@ import (
 	"dht/events"
 )
 
-// Transport carries messages to nodes and brings their replies back.
+// Transport carries messages to nodes and returns their replies. [Connect] and [ConnectTCP] provide one; pass another
+// to [New].
 type Transport interface {
-	// Ask sends a message to the node called to, to every node when that is
-	// empty, and calls take with each reply, one at a time, until take returns
-	// true, ctx ends or the transport is closed. It may send it again when replies
-	// fail to come, and returns how often it was sent. Its error says that nothing
-	// could be sent, wrapping [events.ErrUnreachable] or [events.ErrTooLarge], or that
-	// the bus does not let this client ask, wrapping [events.ErrRefused]; that nobody
-	// replied is no error. Nothing is sent when ctx is over. take is not called after
-	// Ask has returned.
+	// Ask sends m to the node named to, or to every node if to is empty. It calls take with each reply, one at a time,
+	// until take returns true, ctx is done or the transport is closed. It may resend m if replies are missing, and
+	// returns the number of times that m was sent. It sends nothing once ctx is done, and does not call take after
+	// returning.
+	//
+	// An error means that nothing could be sent ([events.ErrUnreachable], [events.ErrTooLarge]) or that the client
+	// lacks permission ([events.ErrRefused]). The absence of replies is not an error.
 	Ask(ctx context.Context, to string, m Message, take func(reply []byte) (enough bool)) (sent int, err error)
-	// MaxMessage is how many bytes a message may have.
+	// MaxMessage returns the maximum size of a message in bytes.
 	MaxMessage() int
-	// Close ends what is under way. It is idempotent.
+	// Close cancels the calls in flight. It is idempotent.
 	Close() error
 }
 
-// Message is what nodes are asked.
+// Message is a request for a [Transport] to send.
 type Message struct {
 	Op events.Op
-	// Text returns what is sent. It is called right before that, and once more where it could not be sent.
+	// Text returns the encoded message. It is called just before sending, and again after a failure to send.
 	Text func() []byte
-	// Unsent is called when what Text has returned could surely not be sent. May be nil.
+	// Unsent, if not nil, is called when the result of Text certainly was not sent.
 	Unsent func()
-	// Again is what is sent when replies fail to come. nil: nothing is.
+	// Again returns the message to resend when replies are missing. If Again is nil, nothing is resent.
 	Again func() []byte
-	// Reached gets what the way to a node shows, where it shows that: nil when the node has
-	// answered, [events.ErrOwnerOffline] when it surely has done nothing. It is called as
-	// take is, and may be nil.
+	// Reached, if not nil, is called when the transport learns whether a node is reachable: with nil if the node
+	// answered, and with [events.ErrOwnerOffline] if it certainly did not execute the request. It is called under the
+	// same rules as the take function of [Transport.Ask].
 	Reached func(node string, why error)
 }
 
-// next is what is to be sent now, after so many times.
+// next returns the bytes to send, given the number of earlier sends.
 func (m *Message) next(sent int) []byte {
 	if sent == 0 {
 		return m.Text()
@@ -52,7 +52,7 @@ func (m *Message) unsent(sent int) {
 	}
 }
 
-// idempotentMessage is one that may be sent again as it is: twice is as good as once.
+// idempotentMessage returns a message that can be resent unchanged.
 func idempotentMessage(op events.Op, text []byte) Message {
 	same := func() []byte { return text }
 	return Message{Op: op, Text: same, Again: same}

@@ -16,27 +16,26 @@ import (
 	"dht/events/quorum"
 )
 
-// ErrNoBus says that a client over TCP was asked for what only the bus has.
+// ErrNoBus is returned when a client from [ConnectTCP] is asked to watch keys, which requires the bus.
 var ErrNoBus = errors.New("events go over the bus only, and this client has none")
 
-// Change is a change of one key, as the first of its owners says that has made it durable.
+// Change is a change of one key, as reported by the first owner to make it durable.
 type Change struct {
-	ID      events.Version   // of the event: when it happened, by the node's clock
-	Type    events.EventType // put, delete, expire
+	ID      events.Version   // identifies the event, and holds its time on the node's clock
+	Type    events.EventType // put, delete or expire
 	Key     []byte
-	Node    string         // that reports it
-	Version events.Version // of the record
-	Bytes   int64          // put, expire: of the value
-	Expires int64          // unix milliseconds; 0 is never
-	// Value is what was put, where [WatchOptions] want it: the one of this change, never a newer one. It is nil where it
-	// is longer than wanted, and where it was replaced before it could be told.
+	Node    string         // the node that reported it
+	Version events.Version // version of the record
+	Bytes   int64          // size of the value, for put and expire
+	Expires int64          // expiry time in Unix milliseconds; 0 means never
+	// Value is the value that this change stored, never a newer one, if [WatchOptions.Values] requests it. It is nil
+	// if the value exceeds that limit, or was replaced before it could be delivered.
 	Value []byte
 }
 
-// LostError says that changes happened, or may have, that [Client.Watch] does not
-// yield. Keys can be read anew then.
+// LostError reports that a watch has missed changes, or may have. The caller can recover by reading the keys again.
 type LostError struct {
-	Events int64 // how many events, of all keys; 0 when nobody can say
+	Events int64 // number of lost events, for all keys; 0 if unknown
 	Why    string
 }
 
@@ -47,35 +46,37 @@ func (e *LostError) Error() string {
 	return fmt.Sprintf("%d events lost: %s", e.Events, e.Why)
 }
 
-// maxWatchQueue is how many events may wait for whoever watches, before the newest
-// are lost.
+// maxWatchQueue is the number of events buffered for a watcher. When the buffer is full, new events are dropped.
 const maxWatchQueue = 16_384
 
-// WatchOptions say what [Client.WatchWith] yields.
+// WatchOptions configure [Client.WatchWith].
 type WatchOptions struct {
-	Prefix []byte // of the keys
-	// Values wants the value of each put that has at most so many bytes, up to [events.MaxValue]; 0: none. The longer
-	// they may be, the fewer changes can wait for whoever watches.
+	Prefix []byte // watch only keys with this prefix
+	// Values is the size in bytes of the largest value to deliver with a put, up to [events.MaxValue]. Zero delivers
+	// no values. A higher limit reduces the number of changes that can be buffered for a slow watcher.
 	Values int
 }
 
-// Watch is [Client.WatchWith] of the changes of keys with prefix, without values.
+// Watch is like [Client.WatchWith] for the keys with prefix, without values.
 func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, error], error) {
 	return c.WatchWith(ctx, WatchOptions{Prefix: prefix})
 }
 
-// WatchWith yields the changes of keys, from when it returns until ctx or
-// the client ends, or the loop over them does; one loop can be run. Of each key
-// a node's changes come in their order. What is lost on the way is yielded as a
-// [*LostError], after which the loop goes on. Any other error ends it:
-// [events.ErrUnreachable] when the client was closed. WatchWith itself fails with
-// [ErrNoBus], [events.ErrUnreachable], [events.ErrRefused] or, when that ends first, why ctx did.
+// WatchWith subscribes to changes of keys. The returned iterator yields the changes made after WatchWith returns,
+// until ctx is done, the client is closed or the loop ends. It can be used only once. One node's changes to one key
+// arrive in order.
+//
+// If changes are missed, the iterator yields a [*LostError] and continues. Any other error ends it, such as
+// [events.ErrUnreachable] when the client is closed.
+//
+// WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrRefused] or
+// the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
 	bus, prefix := busOf(c.transport), o.Prefix
 	if bus == nil {
 		return nil, fmt.Errorf("watch %q: %w", prefix, ErrNoBus)
 	}
-	if c.cluster != "" || bus.conn.Opts.User != "" { // which shows whether the user has subjects of his own
+	if c.cluster != "" || bus.conn.Opts.User != "" { // fetching the map also selects the user's subjects
 		if _, err := c.Map(ctx); errors.Is(err, events.ErrWrongCluster) {
 			return nil, fmt.Errorf("watch %q: %w", prefix, err)
 		}
@@ -85,7 +86,7 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 	}
 	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(), maxValue: min(o.Values, events.MaxValue)}
 	w.messages = make(chan *nats.Msg, w.queueSize())
-	// All events, for any may say that others were lost.
+	// Subscribe to all events, because any of them may report losses.
 	var err error
 	if w.sub, err = bus.conn.ChanSubscribe(bus.activeSubjects().Events(), w.messages); err == nil {
 		w.status = bus.conn.StatusChanged(nats.CONNECTED, nats.CLOSED)
@@ -99,7 +100,7 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 		}
 	}
 	switch {
-	case ctx.Err() != nil: // says nothing about the bus
+	case ctx.Err() != nil: // not a failure of the bus
 		return nil, fmt.Errorf("watch %q: %w", prefix, contextErr(ctx))
 	case errors.Is(err, events.ErrRefused):
 		return nil, fmt.Errorf("watch %q: %w", prefix, err)
@@ -114,7 +115,7 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 	}, nil
 }
 
-// watch hands on events as they come.
+// watch is the state of one call of [Client.WatchWith].
 type watch struct {
 	client   *Client
 	bus      *busTransport
@@ -122,17 +123,16 @@ type watch struct {
 	messages chan *nats.Msg
 	sub      *nats.Subscription
 	status   chan nats.Status
-	dropped  int // messages, as last seen
+	dropped  int // dropped messages already reported
 	once     *Once
 
-	maxValue     int                // bytes that a value may have; 0: none is wanted
-	inbox        string             // where changes come with their values
-	valueSub     *nats.Subscription // to that; nil without values
-	stopRenewing context.CancelFunc // asks the nodes for them no longer; nil without
+	maxValue     int                // size limit for values; 0 means no values
+	inbox        string             // subject prefix for changes with values
+	valueSub     *nats.Subscription // nil without values
+	stopRenewing context.CancelFunc // stops renewing the request for values; nil without values
 }
 
-// close is idempotent. Unsubscribing fails on a connection that is closed, and has
-// ended there too.
+// close is idempotent. It ignores errors from Unsubscribe, which fails only if the subscription has already ended.
 func (w *watch) close() {
 	_ = w.sub.Unsubscribe()
 	if w.valueSub != nil {
@@ -171,7 +171,7 @@ func (w *watch) run(ctx context.Context, yield func(Change, error) bool) {
 	}
 }
 
-// deliver yields what a message reports, and what was lost.
+// deliver yields any losses, and then the change in m. It returns false to end the watch.
 func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, error) bool) bool {
 	if dropped := w.allDropped(); dropped > w.dropped {
 		lost := &LostError{Events: int64(dropped - w.dropped), Why: "whoever watches is too slow"}
@@ -182,7 +182,7 @@ func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, err
 	}
 	e, ok := w.parseEvent(m)
 	if !ok {
-		return true // somebody else's
+		return true // not from a node
 	}
 	if e.Lost > 0 && e.Type != events.EventLost && !yield(Change{},
 		&LostError{Events: e.Lost, Why: e.Node + " had more to report than the bus took"}) {
@@ -198,14 +198,14 @@ func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, err
 }
 
 const (
-	// maxQueuedValueBytes is how many bytes of values may wait for whoever watches.
+	// maxQueuedValueBytes limits the size of the values buffered for a watcher.
 	maxQueuedValueBytes = 64 << 20
 	minWatchQueue       = 64
-	// renewInterval is how often nodes are asked for values.
+	// renewInterval is the interval at which the request for values is renewed.
 	renewInterval = events.WatchFor * 2 / 5
 )
 
-// queueSize is how many messages may wait: with values each change comes twice.
+// queueSize returns the number of messages to buffer. With values, each change arrives twice.
 func (w *watch) queueSize() int {
 	if w.maxValue <= 0 {
 		return maxWatchQueue
@@ -213,8 +213,8 @@ func (w *watch) queueSize() int {
 	return max(minWatchQueue, min(maxWatchQueue, 2*maxQueuedValueBytes/(w.maxValue+maxAnswerHeader)))
 }
 
-// subscribeValues asks the nodes for values, and comes back when all that are up will send them. They go on as long as caller
-// lasts, whether the changes are being read or not.
+// subscribeValues requests values from the nodes, and returns when those that are up have acknowledged. The request is
+// renewed until caller is done, whether or not the changes are being read.
 func (w *watch) subscribeValues(caller, ctx context.Context) (err error) {
 	w.inbox = events.NewInbox(w.bus.conn.Opts.InboxPrefix)
 	if w.valueSub, err = w.bus.conn.ChanSubscribe(w.inbox+events.ValuesToken, w.messages); err != nil {
@@ -255,10 +255,10 @@ func (w *watch) renew(ctx context.Context) {
 	}
 }
 
-// ackToken is the last token of the subject where nodes say that they were asked.
+// ackToken ends the subject on which nodes acknowledge a request for values.
 const ackToken = ".asked"
 
-// awaitAcks waits until no node is missing, but not for long: who does not answer may be down.
+// awaitAcks waits for the missing nodes, but only for a grace period, because they may be down.
 func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing map[string]bool) error {
 	enough := time.NewTimer(w.client.timeout / graceDivisor)
 	defer enough.Stop()
@@ -288,7 +288,7 @@ func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing
 	}
 }
 
-// checkPermission is [events.ErrRefused] where the user may not read values: nobody was asked then.
+// checkPermission returns [events.ErrRefused] if the user may not read values, in which case no node got the request.
 func (w *watch) checkPermission() error {
 	v, err := permissionError(w.bus.conn.LastError())
 	if errors.Is(err, events.ErrRefused) && strings.HasSuffix(v.Subject, "."+string(events.OpKeys)) {
@@ -303,31 +303,31 @@ func (w *watch) requestValues() {
 		events.AppendRequests(nil, r))
 }
 
-// allDropped is how many messages found no room.
+// allDropped returns the number of messages dropped because the buffer was full.
 func (w *watch) allDropped() (n int) {
 	for _, sub := range []*nats.Subscription{w.sub, w.valueSub} {
 		if sub != nil {
-			dropped, _ := sub.Dropped() // fails where the subscription has ended
+			dropped, _ := sub.Dropped() // fails if the subscription has ended
 			n += dropped
 		}
 	}
 	return n
 }
 
-// parseEvent is the event of a node that m is.
+// parseEvent decodes the event in m, and reports whether it came from a node.
 func (w *watch) parseEvent(m *nats.Msg) (e events.Event, ok bool) {
 	var err error
 	if w.valueSub != nil && m.Subject == w.valueSub.Subject {
 		e, err = events.DecodeChange(m.Data)
-		e.Lost = 0 // which the event without the value says
+		e.Lost = 0 // the event without the value reports the losses
 		return e, err == nil
 	}
 	e, err = events.DecodeEvent(m.Data)
 	return e, err == nil && m.Subject == w.bus.activeSubjects().Event(e.Node, e.Type)
 }
 
-// valueOf is the value of a change. A node of an earlier version does not send it: then it is what stands, if nothing
-// newer does.
+// valueOf returns the value of a change. Nodes of older releases do not send it, so it is fetched with a get and used
+// if the version still matches.
 func (w *watch) valueOf(ctx context.Context, e *events.Event) []byte {
 	switch {
 	case w.maxValue <= 0 || e.Type != events.EventPut || e.Bytes > int64(w.maxValue):
@@ -344,16 +344,16 @@ func (w *watch) valueOf(ctx context.Context, e *events.Event) []byte {
 	return r.Value
 }
 
-// Once lets the first of several events about one change of a key pass: where that has
-// several copies, each of its owners publishes one. It is not safe for concurrent use.
+// Once filters out duplicate events. If a key has several copies, each owner publishes an event for the same change. A
+// Once is not safe for concurrent use.
 type Once struct {
 	seed maphash.Seed
 	seen map[changeID]struct{}
-	ring []changeID // of seen, the oldest at next
+	ring []changeID // the keys of seen; the oldest is at next
 	next int
 }
 
-// changeID is a record that was written, or that has expired.
+// changeID identifies the write or the expiry of a record.
 type changeID struct {
 	key     uint64
 	version events.Version
@@ -361,20 +361,19 @@ type changeID struct {
 }
 
 const (
-	// maxRemembered is how many changes are: an owner may store one a while after the others.
+	// maxRemembered is the number of changes remembered. One owner may store a change well after the others.
 	maxRemembered = 16_384
-	// maxWriteAge is from when on a record that is stored was written before: by then no put or
-	// delete is under way any more.
+	// maxWriteAge is the age beyond which a stored record cannot belong to a put or delete that is still in flight.
 	maxWriteAge = 2 * events.MaxAge
 )
 
-// NewOnce returns one that has seen nothing.
+// NewOnce returns an empty filter.
 func NewOnce() *Once {
 	return &Once{seed: maphash.MakeSeed(), seen: map[changeID]struct{}{}}
 }
 
-// IsNew reports whether e, of type put, delete or expire, is the first word of a change.
-// That a node was brought a copy of an old record is none.
+// IsNew reports whether e is the first event of its change. e must be a put, delete or expire event. An event for an
+// old record that was merely copied to a node is not new.
 func (o *Once) IsNew(e *events.Event) bool {
 	c := changeID{maphash.Bytes(o.seed, e.Key), e.Version, e.Type == events.EventExpire}
 	if _, known := o.seen[c]; known || !c.expired && e.ID.Time().Sub(e.Version.Time()) > maxWriteAge {

@@ -14,8 +14,8 @@ import (
 	"dht/events/textfile"
 )
 
-// detect returns the source for the text in r. The format is detected from the content, so that pipes work like files.
-// With an error it returns the line that caused it.
+// detect returns the source for the input in r. The format is detected from the content, so that pipes work like
+// files. With an error it returns the line that caused it.
 func detect(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 	switch firstNonSpace(r) {
 	case '{', '[', 0:
@@ -55,7 +55,7 @@ func detect(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 	return newYAMLFile(text, o.parser()), 0, nil
 }
 
-// syntax is the kind of a text that is neither JSON nor a table.
+// syntax is the format of an input that is neither JSON nor a table.
 type syntax int
 
 const (
@@ -77,7 +77,7 @@ func syntaxOf(lines []string) syntax {
 func lineSyntax(line string) syntax {
 	switch line = strings.TrimSpace(line); {
 	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="),
-		regexp.MustCompile(`^(set -(a|o allexport)|export \w+)$`).MatchString(line): // of a file that a shell reads too
+		regexp.MustCompile(`^(set -(a|o allexport)|export \w+)$`).MatchString(line): // in a file that is also a shell script
 		return envSyntax
 	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t="']+)\s*:)([\s\x{a0}]|$)`).MatchString(line):
 		return yamlSyntax
@@ -91,14 +91,14 @@ func isComment(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// unsupportedFormat is a file that people take for one of items, and what to do with it.
+// unsupportedFormat is a format that users may try to load, with advice on what to do instead.
 type unsupportedFormat struct {
-	pattern string // a pattern; compiled when a file is read, because at the start every command would wait for it
+	pattern string // compiled on use, so that it does not slow down the start of every command
 	advice  string
 }
 
-// unsupportedFormats are known by how they begin. To a pattern, each byte that is not UTF-8 is U+FFFD.
-// A command in the advice must work on the file: TestLoad_Suggestions runs each one.
+// unsupportedFormats are recognized by their first bytes. A pattern sees each byte that is not UTF-8 as U+FFFD. A
+// command in the advice must work on the file: TestLoad_Suggestions runs each one.
 var unsupportedFormats = [...]unsupportedFormat{
 	{`^\(\x{fffd}/\x{fffd}`, "this is compressed by zstd: zstd -dc FILE | dht load -"},
 	{`^\x{fffd}7zXZ`, "this is compressed by xz: xz -dc FILE | dht load -"},
@@ -123,7 +123,7 @@ func formatAdvice(text []byte) error {
 	return nil
 }
 
-// unknownFormatError says what to do with a text that is something else than items.
+// unknownFormatError returns the error for input in no supported format, with advice if possible.
 func unknownFormatError(text []byte) error {
 	if err := formatAdvice(text); err != nil {
 		return err
@@ -135,7 +135,7 @@ func unknownFormatError(text []byte) error {
 	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value", quoteFirstRune(text))
 }
 
-// quoteFirstRune is the first letter of a text.
+// quoteFirstRune returns the first character of text, quoted.
 func quoteFirstRune(text []byte) string {
 	_, n := utf8.DecodeRune(text)
 	return strconv.Quote(string(text[:n]))

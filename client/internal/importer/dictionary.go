@@ -13,11 +13,11 @@ import (
 	"dht/events"
 )
 
-// itemParser makes items of JSON objects. It remembers what tells records from dictionaries, and one database of Redis
-// from another.
+// itemParser converts JSON objects to items. It keeps the state needed to detect records, and a change of the Redis
+// database.
 type itemParser struct {
 	options  *Options
-	previous []field // the last dictionary
+	previous []field // the previous dictionary
 	redisDB  string
 }
 
@@ -66,7 +66,7 @@ func suggestFlatten(err error, fields []field) error {
 // records, that error is the more useful one.
 type nestedError struct{ error }
 
-// dictionary makes an item of each field.
+// dictionary returns one item per field.
 func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	for _, f := range fields {
 		if !p.options.Flatten && (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) {
@@ -95,8 +95,8 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	return flat.items, nil
 }
 
-// checkNotRecords refuses a dictionary that has a name of the one before: they are rows, and each would replace the last
-// one. It proposes a field that tells them apart, if there is one.
+// checkNotRecords rejects a dictionary that shares a field name with the previous one. Such objects are records, and
+// each would overwrite the last. The error suggests a field that distinguishes them, if there is one.
 func checkNotRecords(before, fields []field) error {
 	earlier := make(map[string]field, len(before))
 	for _, f := range before {

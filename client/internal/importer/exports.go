@@ -14,9 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-// What other stores export has its keys and values plain to see, or in base64.
-
-// consulExport is an element of what consul kv export prints, or /v1/kv/?recurse answers.
+// consulExport parses one element of the output of "consul kv export" or of /v1/kv/?recurse.
 func consulExport(raw []byte) ([]Item, error) {
 	var in struct {
 		Key   string
@@ -30,7 +28,7 @@ func consulExport(raw []byte) ([]Item, error) {
 	return []Item{item}, checkItem(item)
 }
 
-// redisDump is a line of redis-dump. Its databases may have one key each.
+// redisDump parses one line of redis-dump. It accepts only one database, because two may contain the same key.
 func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
 	in := struct {
 		DB    json.Number
@@ -76,7 +74,7 @@ func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
 	return []Item{item}, checkItem(item)
 }
 
-// What Redis's TTL command returns for a key without a TTL, and for one that does not exist.
+// The results of Redis's TTL command for a key without a TTL, and for a missing key.
 const (
 	noTTL   = -1
 	goneTTL = -2

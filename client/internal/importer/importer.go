@@ -29,7 +29,7 @@ func (o *Options) warn(format string, args ...any) {
 	}
 }
 
-// parser returns the parser for the objects of one text.
+// parser returns the parser for the objects of one input.
 func (o *Options) parser() parser {
 	if o.Key == "" {
 		return checkingCompleteness((&itemParser{options: o}).items, o)
@@ -81,28 +81,28 @@ func Read(r io.Reader, o Options) iter.Seq2[Item, error] {
 	}
 }
 
-// parser makes items of one JSON object.
+// parser converts one JSON object to items.
 type parser func(raw []byte) ([]Item, error)
 
-// source is a text with items.
+// source is an input in one format.
 type source interface {
-	// next are those of the next object or row; behind the last one the error is io.EOF.
+	// next returns the items of the next object or row, or io.EOF at the end.
 	next() ([]Item, error)
-	// lineNumber is the line on which that begins.
+	// lineNumber returns the line on which that object or row begins.
 	lineNumber() int
-	// hasBuffered reports whether another one is there already.
+	// hasBuffered reports whether more input is available without blocking.
 	hasBuffered() bool
 }
 
-// recordsError says that an object is a record, and so is the one before, which [Read] has not yielded yet.
+// recordsError reports that an object and the previous one, which [Read] has not yielded yet, are records.
 type recordsError struct{ error }
 
-// readAhead is how much of a text is there at once, where the file has it. A first object that ends just there is
-// yielded before the next one can show what it is.
+// readAhead is the size of the read buffer. If the first object ends exactly at the end of the buffer, it is yielded
+// before the next one can reveal that both are records.
 const readAhead = 64 << 10
 
-// eachItem yields what an object has when the next one, if it is there, did not show that they are records. It returns
-// the error that ends the text, and its line.
+// eachItem yields the items of in. If more input is buffered, it holds an object's items back until the next object
+// shows that the two are not records. It returns the error that ended the input, and its line.
 func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 	all := func(items []Item) bool {
 		for _, item := range items {
@@ -133,7 +133,7 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 	}
 }
 
-// firstNonSpace is the first byte that is no blank, 0 where there is none. It stays in the buffer.
+// firstNonSpace peeks at the first byte that is not white space. It returns 0 if there is none.
 func firstNonSpace(in *bufio.Reader) byte {
 	for n := 1; ; n++ {
 		some, err := in.Peek(n)
@@ -148,7 +148,7 @@ func firstNonSpace(in *bufio.Reader) byte {
 
 func isSpace(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
 
-// errorRecorder remembers why a file cannot be read, which is nobody's request.
+// errorRecorder remembers a read error, to distinguish it from invalid input.
 type errorRecorder struct {
 	io.Reader
 	err error

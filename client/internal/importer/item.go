@@ -15,15 +15,16 @@ import (
 	"dht/events"
 )
 
-// Item is one line of a dump: a key with its value, and where it was.
+// Item is a key with its value and metadata. It mirrors client.Item. Every item that [Read] yields without an error
+// has a key and a value within the limits of package events.
 type Item struct {
 	Key     []byte
 	Value   []byte
 	Version events.Version
-	Expires int64 // unix milliseconds; 0 is never
+	Expires int64 // Unix milliseconds; 0 means never
 	Node    string
 
-	TTL time.Duration // from the file, where that has no date: Expires then rests on this machine's clock
+	TTL time.Duration // set if the file gave a TTL; Expires is then based on the local clock
 }
 
 // setTTL makes the item expire ttl after it is loaded.
@@ -57,7 +58,7 @@ func keyField(fields []field, name string) ([]byte, error) {
 	return key, checkItem(Item{Key: key})
 }
 
-// parseEntry is a line of a dump.
+// parseEntry converts the fields of one line of a dump to an item.
 func parseEntry(fields []field) (item Item, err error) {
 	for _, f := range fields {
 		if err := item.setField(f); err != nil {
@@ -72,7 +73,7 @@ func parseEntry(fields []field) (item Item, err error) {
 		return item, errors.New("it has key and key64: one of them")
 	case has("value") && has("value64"):
 		return item, errors.New("it has value and value64: one of them")
-	case item.Version.IsZero() && item.Expires >= 1e14: // the year 5138, but a dump's are as they were put
+	case item.Version.IsZero() && item.Expires >= 1e14: // the year 5138; a real dump, which has versions, is exempt
 		return item, fmt.Errorf("expires is milliseconds since 1970, and %d looks like a smaller unit", item.Expires)
 	case !has("value") && !has("value64"):
 		return item, errors.New("it has a key, and no value or value64; \"value\":\"\" is the empty one")
@@ -83,7 +84,7 @@ func parseEntry(fields []field) (item Item, err error) {
 // unknownFieldError reports an object with a field that a dump does not have.
 type unknownFieldError struct{ error }
 
-// setField takes over what one field of an entry says.
+// setField sets the part of the item that f holds.
 func (i *Item) setField(f field) (err error) {
 	switch f.name {
 	case "key", "key64":
@@ -109,7 +110,8 @@ func (i *Item) setField(f field) (err error) {
 	return err
 }
 
-// parseExpires refuses what is seconds: from 2001 on those are as many as the milliseconds of some weeks in 1970.
+// parseExpires parses an expiry time in Unix milliseconds. It rejects what looks like seconds: read as milliseconds,
+// any time since 2001 would fall in 1970.
 func parseExpires(text []byte) (int64, error) {
 	n, err := strconv.ParseInt(string(text), 10, 64)
 	switch {
@@ -121,7 +123,7 @@ func parseExpires(text []byte) (int64, error) {
 	return n, nil
 }
 
-// bytes are a text's, or what it means in base64 where the field's name says so.
+// bytes returns the field's string, decoded from base64 if the field's name ends in 64.
 func (f field) bytes() ([]byte, error) {
 	text, err := f.text()
 	if err != nil || !strings.HasSuffix(f.name, "64") {
@@ -144,8 +146,7 @@ func (f field) text() (text string, err error) {
 	return unquote(f.value)
 }
 
-// checkSurrogates refuses half a surrogate pair, which encoding/json would change,
-// making two keys one.
+// checkSurrogates rejects unpaired surrogates. encoding/json would replace them, which could merge two keys.
 func checkSurrogates(raw []byte) error {
 	if !bytes.Contains(raw, []byte(`\u`)) {
 		return nil
@@ -165,7 +166,7 @@ func checkSurrogates(raw []byte) error {
 	return nil
 }
 
-// escapedRune is the code unit of the \uXXXX at the front of text, 0 when none is.
+// escapedRune returns the code unit of the \uXXXX at the start of text, or 0 if there is none.
 func escapedRune(text string) rune {
 	if len(text) < 6 || text[:2] != `\u` {
 		return 0

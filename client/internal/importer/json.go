@@ -14,36 +14,36 @@ import (
 	"dht/events/textfile"
 )
 
-// maxObject bounds one object of a file that is loaded: an entry with the longest
-// value, every byte of it escaped, and room for dictionaries.
+// maxObject limits the size of one object. It fits an entry with the longest value fully escaped, and large
+// dictionaries.
 const maxObject = 16 << 20
 
-// jsonStream cuts a stream into JSON objects without a look into them: by braces
-// that are not within a text. They may be the elements of an array.
+// jsonStream is the source for JSON. It splits the input into objects by matching braces outside strings, without
+// parsing them. The objects may be the elements of an array.
 type jsonStream struct {
 	in        *bufio.Reader
 	parse     parser
-	line      int        // where in is
-	startLine int        // the line on which the last object begins
-	array     arrayState // where in one it is
+	line      int        // the current line of in
+	startLine int        // the line on which the last object began
+	array     arrayState // position within the enclosing array
 
 	streamEtcd bool        // an export of etcd may be longer than maxObject
 	etcd       *etcdExport // such an export, while it is being read
 }
 
-// arrayState is what may follow in a JSON array.
+// arrayState determines which tokens may come next.
 type arrayState int
 
 const (
 	notInArray   arrayState = iota
-	afterBracket            // an element, or the end
-	afterElement            // a comma, or the end: an element was there
-	afterComma              // an element
+	afterBracket            // expects an element or ]
+	afterElement            // expects a comma or ]
+	afterComma              // expects an element
 )
 
 func (o *jsonStream) lineNumber() int { return max(o.startLine, 1) }
 
-// hasBuffered reports whether another object follows, as far as that can be said without waiting for it.
+// hasBuffered reports whether another object follows, as far as is known without blocking.
 func (o *jsonStream) hasBuffered() bool {
 	some, _ := o.in.Peek(o.in.Buffered())
 	return o.array != notInArray || len(bytes.Trim(some, " \t\r\n")) > 0
@@ -74,8 +74,8 @@ func (o *jsonStream) nextOfEtcd() ([]Item, error) {
 
 var errLongObject = fmt.Errorf("an object is at most %d MiB long: write one of each key", maxObject>>20)
 
-// readObject is the next object, io.EOF behind the last one. Errors do not name the
-// line, which is begun. With errLongObject it returns what it has read.
+// readObject returns the next object, or io.EOF at the end. Errors do not name the line, which is o.startLine. With
+// errLongObject it also returns what it has read.
 func (o *jsonStream) readObject() ([]byte, error) {
 	if err := o.seekObject(); err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (o *jsonStream) readObject() ([]byte, error) {
 	}
 }
 
-// seekObject goes on to where an object begins.
+// seekObject advances to the start of the next object.
 func (o *jsonStream) seekObject() error {
 	for {
 		c, err := o.skipSpace()
@@ -139,7 +139,7 @@ func (o *jsonStream) seekObject() error {
 	}
 }
 
-// notObjectError says what stands where an object is to begin.
+// notObjectError describes the input found where an object should begin.
 func (o *jsonStream) notObjectError() error {
 	head, _ := o.in.Peek(o.in.Buffered())
 	if o.array != notInArray {
@@ -148,7 +148,7 @@ func (o *jsonStream) notObjectError() error {
 	return unknownFormatError(head)
 }
 
-// buffered is what comes next, as far as it is there; at least one byte.
+// buffered returns the buffered input, after waiting for at least one byte.
 func (o *jsonStream) buffered() ([]byte, error) {
 	if _, err := o.in.Peek(1); err != nil {
 		return nil, err
@@ -156,14 +156,13 @@ func (o *jsonStream) buffered() ([]byte, error) {
 	return o.in.Peek(o.in.Buffered())
 }
 
-// braceScanner is where in an object a reader stands.
+// braceScanner finds the end of an object.
 type braceScanner struct {
 	depth             int
-	inString, escaped bool // in a text, behind a backslash
+	inString, escaped bool // inside a string; after a backslash
 }
 
-// scan goes on through some bytes, up to the end of the object. It returns how many those are, and whether that
-// was the end.
+// scan consumes bytes up to the end of the object. It returns their number, and whether the object ended.
 func (b *braceScanner) scan(some []byte) (n int, whole bool, err error) {
 	for i, c := range some {
 		switch {
@@ -186,10 +185,10 @@ func (b *braceScanner) scan(some []byte) (n int, whole bool, err error) {
 	return len(some), false, nil
 }
 
-// byteOrderMark stands inside a text when files that begin with it were put together.
+// byteOrderMark can occur in the middle of input made by concatenating files.
 const byteOrderMark = "\ufeff"
 
-// skipSpace returns the first byte behind them.
+// skipSpace skips white space, and peeks at the next byte.
 func (o *jsonStream) skipSpace() (byte, error) {
 	for {
 		if mark, _ := o.in.Peek(len(byteOrderMark)); string(mark) == byteOrderMark {
@@ -209,7 +208,7 @@ func (o *jsonStream) skipSpace() (byte, error) {
 	}
 }
 
-// field is one of an object's, its value as it is written.
+// field is a member of a JSON object, with its raw value.
 type field struct {
 	name  string
 	value json.RawMessage
@@ -217,7 +216,7 @@ type field struct {
 
 func (f field) is(kind byte) bool { return len(f.value) > 0 && f.value[0] == kind }
 
-// kind is what a value that is no text is called.
+// kind describes the JSON type of the value, for error messages.
 func (f field) kind() string {
 	switch f.value[0] {
 	case '{':
@@ -234,8 +233,8 @@ func (f field) kind() string {
 	return "a number"
 }
 
-// parseFields are an object's fields in their order. It refuses what JSON parsers
-// read in several ways: a name that is there twice, and bytes that are not UTF-8.
+// parseFields returns the fields of an object in order. It rejects input on which JSON parsers disagree: duplicate
+// names and invalid UTF-8.
 func parseFields(raw []byte) (fields []field, err error) {
 	if err := checkUTF8(raw); err != nil {
 		return nil, err
@@ -253,7 +252,7 @@ func parseFields(raw []byte) (fields []field, err error) {
 		if err != nil {
 			return nil, err
 		}
-		i = nextToken(raw, nextToken(raw, end)+1) // behind the colon
+		i = nextToken(raw, nextToken(raw, end)+1) // skip the colon
 		end = endOfValue(raw, i)
 		if seen[name] {
 			return nil, fmt.Errorf("%q is there twice", name)
@@ -265,7 +264,7 @@ func parseFields(raw []byte) (fields []field, err error) {
 	return fields, nil
 }
 
-// nextToken is where in valid JSON the blanks at i end.
+// nextToken returns the index of the first byte at or after i that is not white space. raw must be valid JSON.
 func nextToken(raw []byte, i int) int {
 	for raw[i] == ' ' || raw[i] == '\t' || raw[i] == '\r' || raw[i] == '\n' {
 		i++
@@ -273,7 +272,7 @@ func nextToken(raw []byte, i int) int {
 	return i
 }
 
-// endOfValue is where in valid JSON the value ends that begins at i.
+// endOfValue returns the index after the value that begins at i. raw must be valid JSON.
 func endOfValue(raw []byte, i int) int {
 	for depth := 0; ; i++ {
 		switch raw[i] {
@@ -283,7 +282,7 @@ func endOfValue(raw []byte, i int) int {
 			depth++
 		case '}', ']':
 			depth--
-		default: // a number or a word, of which only the last letter ends it
+		default: // a number or a literal, which ends before a delimiter
 			if next := raw[i+1]; next != ',' && next != '}' && next != ']' && nextToken(raw, i+1) == i+1 {
 				continue
 			}
@@ -310,7 +309,7 @@ func unquote(raw []byte) (text string, err error) {
 	return text, json.Unmarshal(raw, &text)
 }
 
-// checkUTF8 says what to do with bytes that are not UTF-8.
+// checkUTF8 returns an error with advice if raw is not valid UTF-8.
 func checkUTF8(raw []byte) error {
 	if _, err := textfile.CheckUTF8(raw); err != nil {
 		return fmt.Errorf("%w: say what it is in, as in --encoding windows-1252; what is no text is written as base64 "+
@@ -329,7 +328,7 @@ func checkItem(i Item) error {
 	return nil
 }
 
-// syntaxError says what in an object is no JSON, and where.
+// syntaxError describes the first syntax error in raw, and its position.
 func syntaxError(raw []byte) error {
 	var wrong *json.SyntaxError
 	if err := json.Unmarshal(raw, new(json.RawMessage)); !errors.As(err, &wrong) {
@@ -343,7 +342,7 @@ func syntaxError(raw []byte) error {
 	return fmt.Errorf("it is no JSON: %s, %s", describeSyntaxError(raw, at, wrong.Error()), where)
 }
 
-// describeSyntaxError names the letter at a place of JSON, and what is wanted there.
+// describeSyntaxError explains the character at raw[at], and what was expected there. why is encoding/json's message.
 func describeSyntaxError(raw []byte, at int, why string) string {
 	letter, _ := utf8.DecodeRune(raw[at:])
 	before := bytes.TrimRight(raw[:at], " \t\r\n")

@@ -15,14 +15,14 @@ import (
 	"dht/events/textfile"
 )
 
-// table is a text of rows, as spreadsheets save them: CSV, with commas, semicolons or tabs. What stands in a cell stays
-// as it is: what looks like a number may be a telephone's.
+// table is the source for CSV with commas, semicolons or tabs, as spreadsheets save it. Cells are never converted,
+// because what looks like a number may be a phone number.
 type table struct {
 	in          *bufio.Reader
 	options     *Options
-	keyColumn   string // the column under whose cells whole rows go; empty where the columns are key and value
-	line        int    // on which the last row begins
-	headerLines int    // lines above the first row
+	keyColumn   string // if set, each row is stored whole under its cell in this column
+	line        int    // the line on which the last row began
+	headerLines int    // lines before the first row
 	columns     []string
 	numbered    bool        // the first column has no name, like the row numbers that pandas and R write
 	rows        *csv.Reader // nil until the columns are known
@@ -32,7 +32,7 @@ type table struct {
 
 func (t *table) lineNumber() int { return max(t.line, 1) }
 
-// hasBuffered is false: no row depends on the next one.
+// hasBuffered returns false, because no row depends on the next one.
 func (t *table) hasBuffered() bool { return false }
 
 func (t *table) next() ([]Item, error) {
@@ -58,7 +58,7 @@ func (t *table) next() ([]Item, error) {
 	}
 }
 
-// rowError is why a row cannot be read.
+// rowError translates an error from reading a row.
 func (t *table) rowError(err error) error {
 	var wrong *csv.ParseError
 	isWrong := errors.As(err, &wrong)
@@ -74,7 +74,7 @@ func (t *table) rowError(err error) error {
 	return err
 }
 
-// isFilled reports whether a cell says something: the fence of a text that was copied does not.
+// isFilled reports whether a cell has content. A pasted Markdown code fence does not count.
 func isFilled(cell string) bool { return strings.TrimSpace(cell) != "" && cell != "```" }
 
 func (t *table) checkRow(cells []string) error {
@@ -97,7 +97,7 @@ func (t *table) object(cells []string) (object []byte) {
 		if name == "" {
 			continue
 		}
-		cell := "" // spreadsheets leave out empty ones at the end
+		cell := "" // spreadsheets omit trailing empty cells
 		if i < len(cells) {
 			cell = cells[i]
 		}
@@ -136,7 +136,7 @@ func (t *table) item(cells []string) (item Item, err error) {
 
 // parseTTL sets the item's TTL from a number of seconds, or a duration with its unit.
 func (i *Item) parseTTL(cell string) error {
-	text := strings.TrimSuffix(strings.TrimSuffix(cell, ".00"), ".0") // of a spreadsheet's number format
+	text := strings.TrimSuffix(strings.TrimSuffix(cell, ".00"), ".0") // added by a spreadsheet's number format
 	switch n, err := strconv.ParseInt(text, 10, 64); {
 	case err != nil:
 	case n == noTTL:
@@ -186,12 +186,12 @@ const (
 	columnTTL     = "ttl"
 	columnExpires = "expires"
 
-	maxTitles  = 20     // lines that may stand above the names of the columns, besides comments
-	separators = ",;\t" // of cells
+	maxTitles  = 20 // lines allowed before the header, not counting comments
+	separators = ",;\t"
 )
 
-// findColumns reads up to the line that names the columns. What stands above it is a title. If there is no such line,
-// t.rows stays nil, and it returns the lines that it has read.
+// findColumns reads up to the header, skipping any title before it. If there is no header, t.rows stays nil and
+// findColumns returns the lines that it has read.
 func (t *table) findColumns() (head []string, err error) {
 	var content []string // head without blank lines and comments
 	for size := 0; len(content) < maxTitles && size < readAhead && err == nil; {
@@ -233,7 +233,7 @@ func endsInQuote(lines []string) bool {
 	return errors.Is(err, textfile.ErrOpenQuote)
 }
 
-// tryHeader begins the rows if line names the columns. The error says why the rows below such names cannot be read.
+// tryHeader starts reading rows if line is a header. It returns an error if the header is unusable.
 func (t *table) tryHeader(line string) error {
 	for _, separator := range separators {
 		known, err := t.setColumns(splitLine(line, separator))
@@ -248,14 +248,15 @@ func (t *table) tryHeader(line string) error {
 	return nil
 }
 
-// startRows reads the rows. Where there is a blank behind each separator above, it is none of a cell's.
+// startRows prepares to read rows. If the header has a space after its separators, leading spaces are trimmed from
+// cells.
 func (t *table) startRows(separator rune, blanks bool) {
 	t.limit = &io.LimitedReader{R: &crlfKeeper{in: t.in}}
 	t.rows = csv.NewReader(t.limit)
 	t.rows.Comma, t.rows.FieldsPerRecord, t.rows.TrimLeadingSpace = separator, -1, blanks && separator != '\t'
 }
 
-// splitLine are those of a single line, without the blanks around them.
+// splitLine returns the cells of one line, without surrounding white space.
 func splitLine(line string, separator rune) []string {
 	in := csv.NewReader(strings.NewReader(line))
 	in.Comma, in.LazyQuotes, in.TrimLeadingSpace = separator, true, separator != '\t'
@@ -266,7 +267,7 @@ func splitLine(line string, separator rune) []string {
 	return cells
 }
 
-// setColumns takes cells that name the columns.
+// setColumns reports whether cells are a header, and if so records the columns.
 func (t *table) setColumns(cells []string) (bool, error) {
 	if t.options.Key != "" {
 		return t.setObjectColumns(cells)
@@ -296,7 +297,7 @@ func (t *table) setColumns(cells []string) (bool, error) {
 	return true, nil
 }
 
-// setObjectColumns is areColumns for rows that are stored whole. The key column's exact name is preferred, otherwise
+// setObjectColumns is setColumns for rows that are stored whole. The key column's exact name is preferred, otherwise
 // case is ignored.
 func (t *table) setObjectColumns(cells []string) (bool, error) {
 	names := slices.DeleteFunc(slices.Clone(cells), func(c string) bool { return c == "" })
@@ -334,7 +335,7 @@ func indexesOf(cells []string, name string) (indexes []int) {
 	return indexes
 }
 
-// noColumnsError says what the lines are in which no columns are named as it is wanted.
+// noColumnsError returns the error for lines that contain no usable header.
 func (t *table) noColumnsError(lines []string) error {
 	t.line = 1 + max(0, slices.IndexFunc(lines, isFilled))
 	text := []byte(strings.TrimLeft(strings.Join(lines[t.line-1:], ""), " \t"))
@@ -356,7 +357,7 @@ func (t *table) noColumnsError(lines []string) error {
 	return unknownFormatError(text)
 }
 
-// wrongColumnsError is the error for a table that lacks the wanted columns.
+// wrongColumnsError returns the error for a table that lacks the required columns.
 func (t *table) wrongColumnsError(names, rows []string, separator rune) error {
 	columns := strings.Join(names, ", ")
 	if t.options.Key != "" {
@@ -371,7 +372,7 @@ func (t *table) wrongColumnsError(names, rows []string, separator rune) error {
 	return err
 }
 
-// isUniqueColumn reports whether a column can be the key of rows: its cells are filled and differ.
+// isUniqueColumn reports whether a column can be the key of rows: its cells are non-empty and distinct.
 func isUniqueColumn(column int, rows []string, separator rune) bool {
 	seen := map[string]bool{"": true}
 	for _, row := range rows {

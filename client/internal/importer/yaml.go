@@ -45,7 +45,7 @@ func parsesAsYAML(text []byte) bool { return newYAMLFile(text, nil).in.Decode(ne
 
 func (y *yamlFile) lineNumber() int { return max(y.line, 1) }
 
-// hasBuffered is true because the whole text is in memory.
+// hasBuffered returns true, because the whole input is in memory.
 func (y *yamlFile) hasBuffered() bool { return true }
 
 func (y *yamlFile) next() ([]Item, error) {
