@@ -6,11 +6,11 @@ import (
 	"dht/events"
 )
 
-// handleApply has the nodes decide on another cluster map, and answers when that is done.
+// handleApply proposes a new cluster map, and replies when the nodes have decided.
 func (s *Server) handleApply(m *nats.Msg) {
 	s.background.Go(func() {
 		answer := s.Proposer.Apply(m.Data)
-		s.publishHeartbeat(false) // the others hear of it at once
+		s.publishHeartbeat(false) // announce the new map immediately
 		s.respond(m, []events.Answer{answer})
 	})
 }

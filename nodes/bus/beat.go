@@ -6,11 +6,11 @@ import (
 	"dht/events"
 )
 
-// isLeaf reports whether this node beats so seldom that the others' beats would keep it awake. It does not hear
-// them, and asks who is up.
+// isLeaf reports whether this node's heartbeat interval is so long that the heartbeats of other nodes would keep it
+// awake. A leaf does not subscribe to them, and polls the other nodes instead.
 func (s *Server) isLeaf() bool { return s.node.BeatInterval.Duration() > events.BeatEvery }
 
-// heartbeatSubject are those that this node hears: its own, at least.
+// heartbeatSubject returns the subject of the heartbeats that this node subscribes to, which always include its own.
 func (s *Server) heartbeatSubject() string {
 	if s.isLeaf() {
 		return s.Subjects.Beat(s.node.Name)
@@ -18,11 +18,10 @@ func (s *Server) heartbeatSubject() string {
 	return s.Subjects.Beats()
 }
 
-// SendHeartbeat says at once what the node says at each beat: something has changed.
+// SendHeartbeat publishes a heartbeat immediately, to announce a change of state.
 func (s *Server) SendHeartbeat() { s.publishHeartbeat(false) }
 
-// publishHeartbeat says that this node is up, or that it is going. Where there is no server nobody
-// would hear it.
+// publishHeartbeat announces that this node is up, or that it is shutting down. It does nothing while disconnected.
 func (s *Server) publishHeartbeat(going bool) {
 	if s.conn.IsConnected() {
 		b := s.node.Heartbeat()
@@ -31,8 +30,8 @@ func (s *Server) publishHeartbeat(going bool) {
 	}
 }
 
-// handleHeartbeat takes what a node says at each beat, this one too: who does not hear himself
-// knows nothing of others.
+// handleHeartbeat passes a heartbeat to the node. That includes the node's own: unless those arrive, it can conclude
+// nothing from the silence of others.
 func (s *Server) handleHeartbeat(m *nats.Msg) {
 	b, err := events.DecodeBeat(m.Data)
 	if err == nil && m.Subject == s.Subjects.Beat(b.Node) && s.node.HandleHeartbeat(b, events.PathNATS) {
@@ -40,10 +39,10 @@ func (s *Server) handleHeartbeat(m *nats.Msg) {
 	}
 }
 
-// Probe has a node asked who it is, soon: when it answers it is up.
+// Probe schedules a request for the named node's info. If that node answers, it counts as up.
 func (s *Server) Probe(name string) { s.scheduleProbe(name) }
 
-// scheduleProbe has a node asked who it is, soon. What does not fit is asked for anyway, later.
+// scheduleProbe queues a probe without blocking. If the queue is full, the next periodic poll covers the node.
 func (s *Server) scheduleProbe(name string) {
 	select {
 	case s.toProbe <- name:

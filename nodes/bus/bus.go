@@ -1,8 +1,10 @@
-// Package bus brings requests from NATS to a node, and its answers back.
+// Package bus is a node's NATS front end.
 //
-// It subscribes, decodes, calls the node and encodes; it decides nothing about
-// keys. It imports events, nodes with its members and coordinator, and nats.go; it
-// knows neither the TCP path nor who runs the NATS server.
+// [Server] subscribes to requests, passes them to the node or its coordinator, and publishes the answers. It makes no
+// decisions about keys. [Publisher] publishes the node's events, [Peers] sends requests to nodes that have no TCP
+// path, and [Channels] carries Redis pub/sub messages.
+//
+// The package knows neither the TCP path nor which process runs the NATS server.
 package bus
 
 import (
@@ -26,62 +28,67 @@ import (
 	"dht/nodes/coordinator"
 )
 
-// Options make a server.
+// Options configure a [Server].
 type Options struct {
 	Subjects events.Subjects
 	Logger   *slog.Logger
-	// OnRequest gets each request that can be read, before it is answered; it
-	// must neither block nor keep anything. May be nil.
+	// OnRequest, if not nil, is called with each valid message before it is answered. It must not block or retain its
+	// arguments.
 	OnRequest func(op events.Op, reqs []events.Request)
-	Proposer  *coordinator.Proposer // run the writes that this node coordinates
-	// Coordinator brings to their ends the requests that want that. nil: this node does not do it.
+	Proposer  *coordinator.Proposer // executes the writes that this node coordinates
+	// Coordinator completes the requests that ask for an outcome. If it is nil, the node answers only for itself.
 	Coordinator *coordinator.Coordinator
-	// Interest reports whether anybody listens to a subject. Without it every event
-	// is sent: what a bus says to that anybody could say.
+	// Interest reports whether a subject has a subscriber. If it is nil, every event is published, because a "no
+	// responders" notice from the bus could be forged.
 	Interest func(subject string) bool
-	// Absent reports whether another node surely is not on the bus: nobody listens where it
-	// would be joined. nil: the bus is not this node's own, and nobody can say that.
+	// Absent reports whether another node is certainly not on the bus, because nothing listens at its route address.
+	// It is nil if the node does not run the NATS server, and so cannot tell.
 	Absent func(node string) bool
-	// InDoubt reports whether another process may be this node by now. Both hear what is asked on the bus: that
-	// nothing was done is not for this one to say then. nil: there is none.
+	// InDoubt reports whether another process may have taken over this node's name. Both would receive the same
+	// requests, so this one must not report that a request was not executed. Nil means never.
 	InDoubt func() bool
-	// Users may be nil: there are none. A user who may use some keys only asks on subjects of its own, and it is for the
-	// node to look which keys: no NATS server does.
+	// Users is nil if the cluster has no users. A user who is restricted to some keys sends requests on separate
+	// subjects, and the node checks the keys, because the NATS server cannot.
 	Users *access.Users
 }
 
-// Server answers for one node on the bus.
+// Server serves one node's requests on the bus. It maintains these invariants:
+//   - It subscribes without a queue group, so every node receives every broadcast.
+//   - It serves no request until it has probed for a process with the same name or a conflicting map.
+//   - It never replies to a subject on which the reply would be taken for a request.
+//   - Replies to writes go through the outbox, so the store's goroutine does not wait for the network.
+//   - Close answers every request that has been delivered before it returns.
 type Server struct {
 	Options
 	conn       *nats.Conn
 	node       *nodes.Node
 	subs       []*nats.Subscription
 	stop       context.CancelFunc
-	background sync.WaitGroup // for what sends, and for the handshake
-	writes     sync.WaitGroup // for replies that wait for the disk
+	background sync.WaitGroup // the outbox, the publisher, the handshake and map proposals
+	writes     sync.WaitGroup // requests whose replies are outstanding
 	outbox     chan func()
-	done       chan struct{} // closed when nothing more is sent
+	done       chan struct{} // closed to stop the outbox and the publisher
 	failed     chan error
 	closeOnce  sync.Once
 	publisher  *Publisher
-	buffers    sync.Pool   // of *[]byte, for messages as long as they are sent
-	ready      atomic.Bool // Serve has begun
+	buffers    sync.Pool   // of *[]byte, for encoding replies
+	ready      atomic.Bool // Serve has succeeded
 
-	runID    events.Version  // of this process
-	toProbe  chan string     // nodes that are to be asked who they are
-	required map[string]bool // subjects without which the node does not hear what is asked
+	runID    events.Version  // identifies this process
+	toProbe  chan string     // nodes whose info the handshake should request
+	required map[string]bool // subscriptions that the node needs in order to serve
 	denied   atomic.Pointer[denial]
 
 	badReplies atomic.Int64 // requests refused for their reply subject since the last warning
 	logLimiter rate.Sometimes
 }
 
-// outboxSize is how many replies may wait to be sent without holding up the store's
-// goroutine: as many as a node lets writes wait for the disk.
+// outboxSize is the number of replies that can be queued without blocking the store's goroutine. It matches the number
+// of writes that a node lets wait for the disk.
 const outboxSize = 16_384
 
-// New makes a server that answers for node on conn, and sends what publisher takes.
-// The caller closes conn, after the server.
+// New returns a server that serves node on conn, and publishes the events of publisher. The caller closes conn after
+// closing the server.
 func New(conn *nats.Conn, node *nodes.Node, publisher *Publisher, o Options) *Server {
 	if o.InDoubt == nil {
 		o.InDoubt = func() bool { return false }
@@ -92,10 +99,9 @@ func New(conn *nats.Conn, node *nodes.Node, publisher *Publisher, o Options) *Se
 		logLimiter: rate.Sometimes{Interval: time.Minute}}
 }
 
-// Serve looks for others of the same name or another map, then subscribes and
-// returns when the node hears what is asked of it and has answered: it does so
-// until Close. Errors are those of [members.Table.Conflict], of NATS, or
-// [events.ErrRefused] with what the NATS server does not permit.
+// Serve probes for a process with the same name or a conflicting map, and then subscribes. It returns once the node
+// has answered its own request, and serves in the background until Close. The error comes from
+// [members.Table.Conflict] or from NATS, or is [events.ErrRefused] if the NATS server denies a permission.
 func (s *Server) Serve(ctx context.Context) error {
 	h, err := s.newHandshake()
 	if err != nil {
@@ -119,7 +125,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	return nil
 }
 
-// start subscribes, and comes back when the node has heard itself.
+// start subscribes, and waits until the node has answered its own request.
 func (s *Server) start(ctx context.Context, h *handshake) error {
 	s.required[h.inbox+"*"] = true
 	if err := errors.Join(s.startPublishing(), s.subscribe()); err != nil {
@@ -136,10 +142,10 @@ func (s *Server) start(ctx context.Context, h *handshake) error {
 			before(conn, sub, err)
 		}
 	})
-	return s.serveDiscovery() // for NATS tools: who may not do without it
+	return s.serveDiscovery() // optional, so a denied subscription is not an error
 }
 
-// subscribe listens without a queue group: every node hears every request.
+// subscribe uses no queue group, because every node must receive every request.
 func (s *Server) subscribe() error {
 	for _, op := range events.Ops() {
 		subjects := []string{s.Subjects.Broadcast(op), s.Subjects.Node(s.node.Name, op)}
@@ -169,7 +175,7 @@ func (s *Server) subscribe() error {
 	return s.lastPermissionError()
 }
 
-// serveOp answers what is asked for op on some subjects.
+// serveOp handles requests for op on the given subjects.
 func (s *Server) serveOp(op events.Op, subjects ...string) error {
 	for _, subject := range subjects {
 		s.required[subject] = true
@@ -242,7 +248,7 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		return
 	}
 	var part func([]events.Answer)
-	if len(reqs) > 1 && reqs[0].Quiet { // its sender takes an answer to each when it comes
+	if len(reqs) > 1 && reqs[0].Quiet { // the sender accepts partial replies
 		part = func(answers []events.Answer) { s.enqueue(func() { s.respond(m, answers) }) }
 	}
 	s.writes.Add(1)
@@ -258,7 +264,7 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 	})
 }
 
-// coordinate has requests brought to their ends. Each answer is sent soon after it is there.
+// coordinate has the coordinator complete reqs. It sends each answer as soon as it is available.
 func (s *Server) coordinate(op events.Op, reqs []events.Request, m *nats.Msg) {
 	s.writes.Add(1)
 	s.Coordinator.DoAll(op, reqs, func(answers []events.Answer) {
@@ -271,7 +277,8 @@ func (s *Server) coordinate(op events.Op, reqs []events.Request, m *nats.Msg) {
 	})
 }
 
-// authorize returns the user that subject belongs to, if any, and an error unless it may do op with the keys of reqs.
+// authorize returns the user that subject belongs to, if any, and an error unless that user may apply op to the keys
+// of reqs.
 func (s *Server) authorize(op events.Op, reqs []events.Request, subject string) (*access.User, error) {
 	name := s.Subjects.UserOf(subject)
 	if name == "" {
@@ -284,10 +291,10 @@ func (s *Server) authorize(op events.Op, reqs []events.Request, subject string) 
 	return user, user.Check(op, reqs)
 }
 
-// answerOverhead is what an answer takes beside its value, about.
+// answerOverhead is the approximate size of an answer without its value.
 const answerOverhead = 256
 
-// limitReads lets no more be read than the bus can carry.
+// limitReads caps the bytes that a get reads at what fits in one reply.
 func (s *Server) limitReads(reqs []events.Request) {
 	room := max(int(s.conn.MaxPayload())-len(reqs)*answerOverhead, answerOverhead)
 	if reqs[0].Limit <= 0 || reqs[0].Limit > room {
@@ -295,8 +302,8 @@ func (s *Server) limitReads(reqs []events.Request) {
 	}
 }
 
-// checkOldValues refuses a message that would change values and give the old ones in
-// an answer which the bus may be too small for: they would be lost.
+// checkOldValues rejects a message with several updates that return old values. The reply might exceed the size limit
+// of the bus, and those values would be lost.
 func checkOldValues(reqs []events.Request) error {
 	if values := events.OldValues(reqs); values > 1 {
 		return fmt.Errorf("%w: a message of %d updates that give old values: one at a time", events.ErrTooLarge, values)
@@ -310,7 +317,7 @@ func (s *Server) logError(what string, err error) {
 	}
 }
 
-// enqueue leaves f to the outbox; after Close it is forgotten.
+// enqueue adds f to the outbox. After Close, f is dropped.
 func (s *Server) enqueue(f func()) {
 	select {
 	case s.outbox <- f:
@@ -318,7 +325,7 @@ func (s *Server) enqueue(f func()) {
 	}
 }
 
-// runOutbox works off the outbox.
+// runOutbox runs the functions in the outbox until Close.
 func (s *Server) runOutbox() {
 	for {
 		select {
@@ -333,16 +340,15 @@ func (s *Server) runOutbox() {
 	}
 }
 
-// Failed delivers the reason why this node cannot stay on the bus: another
-// process has its name, or another map is in force.
+// Failed returns a channel that delivers the reason why this node must leave the bus: another process has its name, or
+// a conflicting map is in force.
 func (s *Server) Failed() <-chan error { return s.failed }
 
-// shutdownGrace is how long a node still answers when it has said that it is going: who has not
-// heard that yet names it, and could not say what became of a write that it never got.
+// shutdownGrace is how long a node keeps serving after it has announced its shutdown. Clients that have not seen the
+// announcement still name it as coordinator, and the outcome of their writes would be unknown.
 const shutdownGrace = 50 * time.Millisecond
 
-// Close says that the node is going, answers what is in flight and returns. It is
-// idempotent; the store must still be open.
+// Close announces the shutdown and answers the requests in flight. It is idempotent. The store must still be open.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		if s.ready.Load() {
@@ -368,9 +374,8 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// drain waits until every request that was delivered has been handled.
-// nats.conn.Drain alone would lose their replies. Without a server there is
-// nobody to reply to, and draining would wait for one.
+// drain waits until every delivered request has been handled. Draining the whole connection would lose their replies.
+// While disconnected it only unsubscribes, because draining would wait for a server.
 func (s *Server) drain() {
 	var handled sync.WaitGroup
 	for _, sub := range s.subs {

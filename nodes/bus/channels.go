@@ -13,20 +13,20 @@ import (
 	"dht/events"
 )
 
-// Channels bring what Redis clients publish to the other nodes and to NATS clients, and the other way round. They
-// have a connection of their own, from when somebody needs it: it does not hear what it has sent.
+// Channels relays Redis pub/sub messages between this node, the other nodes and NATS clients. It opens a separate
+// connection on first use, so that it does not receive its own messages.
 type Channels struct {
 	subjects events.Subjects
 	options  nats.Options
 
-	mu       sync.Mutex // guards what follows
-	conn     *nats.Conn // nil until somebody needs it
+	mu       sync.Mutex // guards the fields below
+	conn     *nats.Conn // nil until first used
 	closed   bool
-	watchers map[int]func(events.Event) // of those who watch
-	lastID   int                        // of hear
+	watchers map[int]func(events.Event) // the callbacks passed to Watch
+	lastID   int                        // the latest key in watchers
 }
 
-// NewChannels makes the channels of a node that is on the bus by conn.
+// NewChannels returns channels that connect with the same options as conn.
 func NewChannels(conn *nats.Conn, subjects events.Subjects) *Channels {
 	o := conn.Opts
 	o.Name += ", channels"
@@ -34,14 +34,14 @@ func NewChannels(conn *nats.Conn, subjects events.Subjects) *Channels {
 	c := &Channels{subjects: subjects, options: o, watchers: map[int]func(events.Event){}}
 	c.options.ReconnectedCB = func(*nats.Conn) { c.notifyLost() }
 	c.options.AsyncErrorCB = func(_ *nats.Conn, sub *nats.Subscription, _ error) {
-		if sub != nil { // it was too slow
+		if sub != nil { // a slow consumer dropped messages
 			c.notifyLost()
 		}
 	}
 	return c
 }
 
-// notifyLost says to all who watch that changes may have been lost.
+// notifyLost tells all watchers that changes may have been lost.
 func (c *Channels) notifyLost() {
 	c.mu.Lock()
 	all := slices.Collect(maps.Values(c.watchers))
@@ -51,10 +51,10 @@ func (c *Channels) notifyLost() {
 	}
 }
 
-// maxSubject is far below what makes a NATS server close a connection.
+// maxSubject is far below the length at which a NATS server closes the connection.
 const maxSubject = 3 << 10
 
-// Publish sends a message to all others who listen to a channel.
+// Publish sends a message to the channel's subscribers on other nodes and on NATS.
 func (c *Channels) Publish(channel, message []byte) error {
 	conn, err := c.connection()
 	if err != nil {
@@ -73,13 +73,13 @@ func (c *Channels) Publish(channel, message []byte) error {
 	return unreachable(err)
 }
 
-// Listen calls hear with each message of others, on any channel, until stop.
+// Listen calls hear with each message that others publish on any channel, until stop is called.
 func (c *Channels) Listen(hear func(channel, message []byte)) (stop func(), err error) {
 	return c.subscribe(func(m *nats.Msg) { hear(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
 }
 
-// Watch calls hear with each change of a key that a node publishes, until stop: with several copies once for each. An
-// event of type [events.EventLost] says that some may be missing.
+// Watch calls hear with each change of a key, until stop is called. A key with several copies causes one event per
+// copy. An event of type [events.EventLost] reports that events may be missing.
 func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
 	forget := c.addWatcher(hear)
 	end, err := c.subscribe(func(m *nats.Msg) {
@@ -98,7 +98,7 @@ func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
 	}, nil
 }
 
-// addWatcher has hear called where changes may be missing.
+// addWatcher registers hear for [Channels.notifyLost].
 func (c *Channels) addWatcher(hear func(events.Event)) (forget func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,7 +112,7 @@ func (c *Channels) addWatcher(hear func(events.Event)) (forget func()) {
 	}
 }
 
-// subscribe returns when the server knows of it.
+// subscribe returns once the server has registered the subscriptions.
 func (c *Channels) subscribe(hear nats.MsgHandler, subjects ...string) (stop func(), err error) {
 	conn, err := c.connection()
 	if err != nil {
@@ -121,7 +121,7 @@ func (c *Channels) subscribe(hear nats.MsgHandler, subjects ...string) (stop fun
 	var subs []*nats.Subscription
 	stop = func() {
 		for _, sub := range subs {
-			_ = sub.Unsubscribe() // fails on a connection that is closed, and has ended there too
+			_ = sub.Unsubscribe() // fails only if the subscription has already ended
 		}
 	}
 	for _, subject := range subjects {
@@ -162,12 +162,12 @@ func (c *Channels) connection() (*nats.Conn, error) {
 	return c.conn, nil
 }
 
-// Close ends all that others hear of this node's clients. What was published before is sent.
+// Close flushes the published messages and closes the connection.
 func (c *Channels) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.conn != nil && !c.closed {
-		_ = c.conn.FlushTimeout(time.Second) // to a server that is gone nothing can be sent
+		_ = c.conn.FlushTimeout(time.Second) // fails if the server is gone
 		c.conn.Close()
 	}
 	c.closed = true

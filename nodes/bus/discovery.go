@@ -13,13 +13,12 @@ import (
 	"dht/events"
 )
 
-// serviceName is what every node is called as NATS micro service.
+// serviceName is the name of every node as a NATS micro service.
 const serviceName = "dht"
 
-// serveDiscovery answers what NATS tools ask of every micro service, so that
-// `nats micro ls`, `info` and `stats` show the nodes. It does so by hand:
-// micro.AddService takes over the handlers of the connection, counts only what
-// goes through handlers of its own, and by default lets one node of all answer.
+// serveDiscovery implements the NATS micro discovery protocol, so that `nats micro ls`, `info` and `stats` show the
+// nodes. It does not use micro.AddService, which replaces the connection's handlers, counts only requests to its own
+// endpoints, and by default lets only one node answer.
 func (s *Server) serveDiscovery() error {
 	answers := map[micro.Verb]func(micro.ServiceIdentity, events.Info) any{
 		micro.PingVerb: func(who micro.ServiceIdentity, _ events.Info) any {
@@ -54,7 +53,7 @@ func (s *Server) respondJSON(m *nats.Msg, answer any) {
 	s.logError("answer "+m.Subject, err)
 }
 
-// identity says which node this is, and which run of it.
+// identity identifies this node and this process.
 func (s *Server) identity(info events.Info) micro.ServiceIdentity {
 	metadata := map[string]string{
 		"node":    info.Node,
@@ -76,8 +75,8 @@ func (s *Server) identity(info events.Info) micro.ServiceIdentity {
 
 var releasePattern = regexp.MustCompile(`^v(\d+\.\d+\.\d+(?:[-+][0-9A-Za-z.+-]+)?)(?: |$)`)
 
-// serviceVersion is the version that build begins with; the protocol wants a
-// semantic one, whatever was built.
+// serviceVersion returns the version at the start of build. The protocol requires a semantic version even for an
+// unreleased build.
 func serviceVersion(build string) string {
 	if found := releasePattern.FindStringSubmatch(build); found != nil {
 		return found[1]
@@ -96,17 +95,16 @@ func (s *Server) serviceInfo(who micro.ServiceIdentity, info events.Info) any {
 	return answer
 }
 
-// endpointData is what stats say of an operation, beside what the protocol has a
-// place for.
+// endpointData holds the statistics of an operation for which the protocol has no field.
 type endpointData struct {
 	Answers map[events.Status]int64 `json:"answers,omitempty"`
 	P50     int64                   `json:"p50_us"`
 	P99     int64                   `json:"p99_us"`
-	Keys    *int                    `json:"keys,omitempty"`  // that the node holds; listings only
-	Bytes   *int64                  `json:"bytes,omitempty"` // of them
+	Keys    *int                    `json:"keys,omitempty"`  // keys on the node; only for the keys endpoint
+	Bytes   *int64                  `json:"bytes,omitempty"` // their size
 }
 
-// serviceStats gives the operations that nodes count.
+// serviceStats reports the operations that nodes count.
 func (s *Server) serviceStats(who micro.ServiceIdentity, info events.Info) any {
 	answer := micro.Stats{ServiceIdentity: who, Type: micro.StatsResponseType, Started: info.Started}
 	for _, op := range []events.Op{events.OpPut, events.OpGet, events.OpDelete, events.OpUpdate, events.OpKeys} {
@@ -119,7 +117,7 @@ func (s *Server) serviceStats(who micro.ServiceIdentity, info events.Info) any {
 				e.NumErrors += int(n)
 			}
 		}
-		if n := took.Count(); n > 0 { // what was refused at once is no request to be averaged
+		if n := took.Count(); n > 0 { // requests refused immediately are not timed
 			e.AverageProcessingTime = time.Duration(took.SumNS / n)
 		}
 		data := endpointData{Answers: info.Requests[op], P50: took.Quantile(0.5).Microseconds(),
@@ -127,7 +125,7 @@ func (s *Server) serviceStats(who micro.ServiceIdentity, info events.Info) any {
 		if op == events.OpKeys {
 			data.Keys, data.Bytes = &info.Keys, &info.Bytes
 		}
-		e.Data, _ = json.Marshal(data) // maps and numbers always can be written
+		e.Data, _ = json.Marshal(data) // cannot fail
 		answer.Endpoints = append(answer.Endpoints, e)
 	}
 	return answer

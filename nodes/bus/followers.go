@@ -11,27 +11,27 @@ import (
 	"dht/events"
 )
 
-// followers are those who want changes with their values, sent to them alone: not everybody who may hear that a key has
-// changed may read it. The publisher's mutex guards them.
+// followers are the clients that have requested changes with values. Values go to each follower's own inbox, because a
+// user who may see that a key changed may not be allowed to read it. The publisher's mutex guards this type.
 type followers struct {
 	list  []follower
-	bytes int // of the values that wait to be sent
+	bytes int // size of the queued values
 }
 
-// follower asks again in time, as whoever watches answers does.
+// follower is one such request. It expires unless the client renews it.
 type follower struct {
-	subject  string // where it hears
-	prefix   []byte // of the keys
-	maxValue int    // bytes of a value
+	subject  string // where to send the changes
+	prefix   []byte // only keys with this prefix
+	maxValue int    // size limit for a value
 	expires  time.Time
 }
 
 const (
-	maxFollowers        = 64       // further ones hear of changes without values
-	maxQueuedValueBytes = 16 << 20 // bytes of values that wait; further ones are left out
+	maxFollowers        = 64       // further clients get changes without values
+	maxQueuedValueBytes = 16 << 20 // further values are omitted
 )
 
-// addFollower lets who has asked for the keys of r hear of their changes for a while, with values.
+// addFollower registers or renews the sender of m as a follower of the keys that r selects.
 func (p *Publisher) addFollower(m *nats.Msg, r *events.Request) {
 	last := strings.LastIndexByte(m.Reply, '.')
 	if last < 0 {
@@ -50,7 +50,8 @@ func (p *Publisher) addFollower(m *nats.Msg, r *events.Request) {
 	p.followers.list = list
 }
 
-// copyValue returns a copy of the value of e if somebody wants it, else nil. The mutex is held.
+// copyValue returns a copy of the value of e if a follower wants it, and nil otherwise. The publisher's mutex must be
+// held.
 func (f *followers) copyValue(e *events.Event) []byte {
 	wanted := func(by follower) bool { return by.wants(e) }
 	if e.Type != events.EventPut || f.bytes+len(e.Value) > maxQueuedValueBytes || !slices.ContainsFunc(f.list, wanted) {
@@ -64,7 +65,7 @@ func (f *follower) wants(e *events.Event) bool {
 	return len(e.Value) <= f.maxValue && bytes.HasPrefix(e.Key, f.prefix)
 }
 
-// sendValue sends a change with its value to those who want it, and reports whether there are any.
+// sendValue sends a change with its value to the followers that want it, and reports whether it sent any.
 func (p *Publisher) sendValue(e *events.Event) (heard bool) {
 	p.mu.Lock()
 	p.followers.bytes -= len(e.Value)
@@ -73,7 +74,7 @@ func (p *Publisher) sendValue(e *events.Event) (heard bool) {
 	for i := range list {
 		if f := &list[i]; f.wants(e) && f.expires.After(p.clock.Now()) {
 			p.buf = append(append(e.AppendTo(p.buf[:0]), '\n'), e.Value...)
-			heard = p.conn.Publish(f.subject, p.buf) == nil || heard // what is too long for the bus comes without its value
+			heard = p.conn.Publish(f.subject, p.buf) == nil || heard // if too large, only the plain event arrives
 		}
 	}
 	return heard

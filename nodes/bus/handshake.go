@@ -17,41 +17,41 @@ import (
 )
 
 const (
-	confirmTimeout       = time.Second            // a node that was said to differ has to say so itself
-	answerTimeout        = 5 * time.Second        // answers to a question are heard
-	minBroadcastInterval = time.Second            // between two questions that something else gave rise to
-	minQueryInterval     = 100 * time.Millisecond // one node is not asked more often
-	maxPending           = 16                     // questions to single nodes that are open
-	// newcomerPeriod is how long after its start a node leaves when another is in its
-	// place. From then on it stays, whatever is said.
+	confirmTimeout       = time.Second            // for a node to confirm a reported conflict
+	answerTimeout        = 5 * time.Second        // for the answers to a broadcast query
+	minBroadcastInterval = time.Second            // between broadcasts that events trigger
+	minQueryInterval     = 100 * time.Millisecond // between queries to the same node
+	maxPending           = 16                     // open queries to single nodes
+	// newcomerPeriod is how long after its start a node yields to a conflicting process. After that it stays.
 	newcomerPeriod = 10 * time.Second
 )
 
-// handshake asks who else is on the bus, all the time: to refuse a name that is
-// taken or a map that differs, and to learn which nodes hold no key of an
-// earlier map. Anyone can write to an inbox: an answer counts when its question
-// is open, and a conflict when the node that it is about says so itself, to a
-// question of its own. What was heard is kept in [members.Table].
+// handshake continually queries the other nodes on the bus for their info. It detects a duplicate name or a
+// conflicting map, and learns which nodes no longer hold keys under an earlier map. The results are kept in
+// [members.Table].
+//
+// Any client can publish to an inbox. An answer therefore counts only while its query is open, and a conflict only if
+// the node concerned confirms it in reply to a query addressed to it.
 type handshake struct {
 	server        *Server
 	members       *members.Table
-	inbox         string // of all questions, with its last dot; nobody can guess it
+	inbox         string // unguessable prefix of the reply subjects, ending in a dot
 	sub           *nats.Subscription
 	answers       chan *nats.Msg
-	queries       uint64           // how many questions there were
-	lastBroadcast time.Time        // when everybody was asked last
-	open          map[string]query // by its inbox
-	claimTimer    *time.Timer      // when a claim is old enough
+	queries       uint64 // number of queries sent
+	lastBroadcast time.Time
+	open          map[string]query // by reply subject
+	claimTimer    *time.Timer      // fires when a claim is due for acceptClaims
 }
 
-// query is a question that may still be answered.
+// query is a request for info that may still be answered.
 type query struct {
-	to             string // the node that was asked; empty: everybody
+	to             string // the addressed node; empty for a broadcast
 	sent, deadline time.Time
 }
 
-// querySender is what a node's own question says of it: of two processes of one name each wants to hear the other
-// ask, and who hears no beats hears so of a newer map.
+// querySender identifies the node that sent a query. Two processes with the same name use it to verify each other, and
+// a leaf, which receives no heartbeats, learns of a newer map from it.
 type querySender struct {
 	From string         `json:"x-from"`
 	Run  events.Version `json:"x-run"`
@@ -75,13 +75,13 @@ func (h *handshake) close() {
 	_ = h.sub.Unsubscribe()
 }
 
-// queryAll asks everybody.
+// queryAll broadcasts a query.
 func (h *handshake) queryAll() {
 	h.lastBroadcast = time.Now()
 	h.send(h.server.Subjects.Broadcast(events.OpInfo), query{"", h.lastBroadcast, h.lastBroadcast.Add(answerTimeout)})
 }
 
-// queryNode asks one node, unless that was just done.
+// queryNode queries one node, unless it has just been queried or too many queries are open.
 func (h *handshake) queryNode(name string, lasting time.Duration) {
 	now, pending := time.Now(), 0
 	for _, q := range h.open {
@@ -103,11 +103,11 @@ func (h *handshake) send(subject string, q query) {
 	inbox := h.inbox + strconv.FormatUint(h.queries, 36)
 	h.open[inbox] = q
 	s := h.server
-	text, _ := json.Marshal(querySender{From: s.node.Name, Run: s.runID, Map: s.node.Map().ID()}) // which always can be written
+	text, _ := json.Marshal(querySender{From: s.node.Name, Run: s.runID, Map: s.node.Map().ID()}) // cannot fail
 	s.logError("ask who is there", s.conn.PublishRequest(subject, inbox, text))
 }
 
-// expire closes the questions whose time is over.
+// expire closes the queries whose deadline has passed.
 func (h *handshake) expire(now time.Time) {
 	for inbox, q := range h.open {
 		if now.After(q.deadline) {
@@ -116,7 +116,7 @@ func (h *handshake) expire(now time.Time) {
 	}
 }
 
-// awaitsConfirmation reports whether a conflict still waits to be confirmed.
+// awaitsConfirmation reports whether a query to a single node is still open.
 func (h *handshake) awaitsConfirmation(now time.Time) bool {
 	for _, q := range h.open {
 		if q.to != "" && now.Before(q.deadline) {
@@ -126,9 +126,8 @@ func (h *handshake) awaitsConfirmation(now time.Time) bool {
 	return false
 }
 
-// checkAnswer passes an answer on to the node. What says that it cannot be on the same
-// bus is a reason to ask who says so; only when that one says it, too, it is
-// returned. What cannot be read, or was not asked, counts as silence.
+// checkAnswer passes an answer to the node. A conflict in an answer to a broadcast only triggers a query to the node
+// concerned, and is returned when that node confirms it. Invalid and unsolicited answers are ignored.
 func (h *handshake) checkAnswer(msg *nats.Msg) (info events.Info, conflict error) {
 	q, asked := h.open[msg.Subject]
 	if !asked || time.Now().After(q.deadline) || len(msg.Data) == 0 { // empty: no responders
@@ -143,7 +142,7 @@ func (h *handshake) checkAnswer(msg *nats.Msg) (info events.Info, conflict error
 	switch {
 	case conflict == nil:
 		if q.to == info.Node {
-			h.scheduleClaims(h.members.Deny(msg.Subject, time.Now())) // whoever says something else makes it up
+			h.scheduleClaims(h.members.Deny(msg.Subject, time.Now())) // a conflicting answer to this query is forged
 			h.members.Locate(info)
 		}
 		h.members.RoundTrip(info.Node, time.Since(q.sent))
@@ -157,14 +156,14 @@ func (h *handshake) checkAnswer(msg *nats.Msg) (info events.Info, conflict error
 	return events.Info{}, nil
 }
 
-// scheduleClaims sees to it that claims are judged in time.
+// scheduleClaims starts the claim timer if claims are waiting.
 func (h *handshake) scheduleClaims(waiting bool) {
 	if waiting {
 		h.claimTimer.Reset(members.ClaimFor)
 	}
 }
 
-// acceptClaims acts on what nobody has denied in time.
+// acceptClaims acts on the claims that were not denied in time.
 func (h *handshake) acceptClaims() {
 	infos, waiting := h.members.Undenied(time.Now())
 	h.scheduleClaims(waiting)
@@ -179,7 +178,7 @@ func isName(name string) bool {
 	return len(name) <= 63 && strings.Trim(name, letters) == ""
 }
 
-// run goes on asking, ever more seldom, until ctx ends.
+// run sends heartbeats, and polls the other nodes at growing intervals, until ctx is done.
 func (h *handshake) run(ctx context.Context) {
 	s, tries := h.server, 1
 	defer h.close()
@@ -188,7 +187,7 @@ func (h *handshake) run(ctx context.Context) {
 	defer beat.Stop()
 	connected := s.conn.StatusChanged(nats.CONNECTED)
 	defer s.conn.RemoveStatusListener(connected)
-	// The first question does not go by the timer, which news can put off: a node that starts waits for its answers.
+	// Send the first query directly, because events can postpone the timer and a starting node waits for the answers.
 	timer := time.NewTimer(h.poll(tries))
 	defer timer.Stop()
 	changed := s.node.MapChanged()
@@ -202,7 +201,7 @@ func (h *handshake) run(ctx context.Context) {
 		case <-beat.C:
 			s.publishHeartbeat(false)
 			beat.Reset(s.node.UntilHeartbeat())
-		case <-changed: // the others are to hear of it at once
+		case <-changed: // announce the new map immediately
 			changed = s.node.MapChanged()
 			s.publishHeartbeat(false)
 			beat.Reset(s.node.UntilHeartbeat())
@@ -211,7 +210,7 @@ func (h *handshake) run(ctx context.Context) {
 			}
 		case <-connected:
 			s.publishHeartbeat(false)
-			h.queryNode(s.node.Name, answerTimeout) // it is on the bus when that comes back
+			h.queryNode(s.node.Name, answerTimeout) // the answer proves that the subscriptions work
 			signal(s.publisher.reprobe)
 		case <-s.publisher.reprobe:
 			tries = 0
@@ -229,16 +228,16 @@ func (h *handshake) run(ctx context.Context) {
 	}
 }
 
-// poll asks the nodes and the NATS server, and returns the pause until the next time.
+// poll queries all nodes and retries denied permissions. It returns the interval until the next poll.
 func (h *handshake) poll(tries int) time.Duration {
 	h.queryAll()
 	h.server.reconnectIfDenied()
 	return h.pollInterval(tries)
 }
 
-// pollInterval is how long to wait until everybody is asked again, after so many times. Who rests has no other way to hear
-// that they are up, and asks at each beat. So in the end the others ask when he is awake, within a second: not all at
-// once.
+// pollInterval returns the pause after the given number of polls. A leaf has no other way to learn which nodes are up,
+// so it polls at each of its heartbeats. Long intervals of other nodes end within a second after a leaf's heartbeat,
+// while it is awake anyway, with jitter so that the nodes do not all poll at once.
 func (h *handshake) pollInterval(tries int) time.Duration {
 	now, pause := h.server.node.Clock.Now(), members.Backoff(tries)
 	pause -= rand.N(pause / 8)
@@ -252,17 +251,17 @@ func (h *handshake) pollInterval(tries int) time.Duration {
 	return pause + events.LeafInterval.UntilBeat(now.Add(pause)) + rand.N(events.BeatEvery)
 }
 
-// handleAnswer hears an answer while the node serves. An error says why it has to leave.
+// handleAnswer handles an answer while the node serves. An error means that the node must leave the bus.
 func (h *handshake) handleAnswer(msg *nats.Msg) error {
 	info, conflict := h.checkAnswer(msg)
 	switch {
 	case info.ID == h.server.runID:
 		h.server.clearDenial()
-	case info.Node != "" && h.server.node.AdoptMapAsNonMember(info): // it has started before it could hear the others
-	case conflict == nil, errors.Is(conflict, members.ErrNewerMap): // that map is followed, see believe
+	case info.Node != "" && h.server.node.AdoptMapAsNonMember(info): // it started before it could reach the others
+	case conflict == nil, errors.Is(conflict, members.ErrNewerMap): // acceptClaims adopts a newer map
 	case h.yieldsTo(info):
 		return conflict
-	default: // one that is new leaves by itself
+	default: // if the other process is a newcomer, it leaves
 		if errors.Is(conflict, events.ErrNameTaken) && !isNewcomer(info) && h.members.HasAsked(info.ID, time.Now()) {
 			h.server.node.FenceDuplicate(conflict)
 		}
@@ -271,9 +270,8 @@ func (h *handshake) handleAnswer(msg *nats.Msg) error {
 	return nil
 }
 
-// yieldsTo reports whether this node makes room for another: only when it is new
-// itself, and has heard the other ask, which no mere answer can pretend. Of two
-// that are new the run that began later leaves.
+// yieldsTo reports whether this node leaves in favor of other. It does so only if it is a newcomer and has seen a
+// query from other, which a forged answer cannot provide. Of two newcomers, the one that started later leaves.
 func (h *handshake) yieldsTo(other events.Info) bool {
 	if !isNewcomer(h.server.node.Info()) || !h.members.HasAsked(other.ID, time.Now()) {
 		return false
@@ -285,7 +283,7 @@ func isNewcomer(info events.Info) bool {
 	return time.Duration(info.UptimeMS)*time.Millisecond <= newcomerPeriod
 }
 
-// reportConflict says that another process cannot be on the same bus, but is.
+// reportConflict logs and publishes that a conflicting process is on the bus.
 func (h *handshake) reportConflict(other events.Info, conflict error) {
 	if !h.members.Report(other.ID, time.Now()) {
 		return
@@ -295,8 +293,8 @@ func (h *handshake) reportConflict(other events.Info, conflict error) {
 	h.server.publisher.Notify(events.Event{Type: events.EventMapMismatch, Detail: conflict.Error()})
 }
 
-// recordSender remembers which run has asked, where a question says so. One that is
-// new on the bus is asked in turn; one of this node's own name, or that goes by a newer map, whenever it asks.
+// recordSender notes which process sent a query, if the query says so. A process that is new on the bus is queried in
+// return. So is, every time, one with this node's name or with a newer map.
 func (s *Server) recordSender(message []byte) {
 	var a querySender
 	if len(message) < len(`{"x-run":""}`) || json.Unmarshal(message, &a) != nil || a.Run == s.runID || a.Run.IsZero() {

@@ -6,10 +6,9 @@ import (
 	"dht/events"
 )
 
-// assignIDs gives requests the id by which events of all nodes name them, where
-// their sender gave none, and by which a coordinator runs none twice. Where keys have
-// one copy that costs nothing while nobody watches: then the owner knows a message whose requests have no ids of
-// their own by its name, which is returned.
+// assignIDs gives an ID to each request that has none. Events use the ID to correlate a request across nodes, and
+// coordinators use it to deduplicate. With one copy and no observer it skips that cost, and the owner deduplicates by
+// the returned name of the message. The name is empty if any request came with its own ID.
 func (s *Server) assignIDs(reqs []events.Request, reply string) (name string) {
 	name = senderTokens(reply)
 	for i := range reqs {
@@ -29,7 +28,7 @@ func (s *Server) assignIDs(reqs []events.Request, reply string) (name string) {
 	return name
 }
 
-// senderTokens are the last two of a reply subject, which are the sender's own: see [events.ReplyID].
+// senderTokens returns the last two tokens of a reply subject, which the sender chose. See [events.ReplyID].
 func senderTokens(reply string) string {
 	last := max(0, strings.LastIndexByte(reply, '.'))
 	return reply[strings.LastIndexByte(reply[:last], '.')+1:]

@@ -14,11 +14,10 @@ import (
 	"dht/nodes/coordinator"
 )
 
-// Peers asks other nodes over NATS, for a coordinator: nodes to which no TCP path
-// leads. Safe for concurrent use.
+// Peers sends a coordinator's requests over NATS to nodes that have no TCP path. It is safe for concurrent use.
 type Peers struct {
-	// OnTimeout is called with a node that has not answered in time, and when it was asked. It must not block, and is
-	// set before anybody is asked.
+	// OnTimeout is called when a node has not answered in time, with the time of the request. It must not block, and
+	// must be set before the first request.
 	OnTimeout func(node string, asked time.Time)
 
 	conn     *nats.Conn
@@ -28,8 +27,8 @@ type Peers struct {
 	inbox    *inbox.Inbox
 }
 
-// NewPeers returns peers that have timeout to answer; 0 is 2 s. The caller closes
-// conn, after the peers.
+// NewPeers returns peers whose requests time out after timeout, or after 2 s if that is zero. The caller closes conn
+// after closing the peers.
 func NewPeers(conn *nats.Conn, subjects events.Subjects, clock *events.Clock, timeout time.Duration) (*Peers, error) {
 	if timeout <= 0 {
 		timeout = 2 * time.Second
@@ -42,47 +41,44 @@ func NewPeers(conn *nats.Conn, subjects events.Subjects, clock *events.Clock, ti
 		timeout: timeout, inbox: replies}, nil
 }
 
-// Peer is the node called name.
+// Peer returns the peer with the given name.
 func (p *Peers) Peer(name string) *Peer { return &Peer{peers: p, name: name} }
 
 var errNoBus = errors.New("no NATS server can be reached")
 
-// Close ends what is under way. It is idempotent.
+// Close cancels the requests in flight. It is idempotent.
 func (p *Peers) Close() error { return p.inbox.Close() }
 
-// Peer is one of them. The bus hands over messages of one kind in their order, and
-// those of several kinds in any: a write waits as long as writes of another kind are
-// under way.
+// Peer is another node, reached over NATS. The bus preserves the order of messages only within one operation, so a
+// write is queued while writes of another operation are in flight.
 type Peer struct {
 	peers *Peers
 	name  string
 
-	mu       sync.Mutex // guards what follows
-	op       events.Op  // of the writes that are under way
-	inFlight int        // how many those are
-	queue    []*message // of writes that wait
+	mu       sync.Mutex // guards the fields below
+	op       events.Op  // operation of the writes in flight
+	inFlight int        // number of those writes
+	queue    []*message // writes that wait for them
 }
 
-// message is one message to a peer, with as many requests as the bus carries.
+// message is one message to a peer, with as many requests as fit.
 type message struct {
 	peer    *Peer
 	op      events.Op
 	text    []byte
-	n       int           // requests; 0 where it is forwarded, and its reply with it
-	timeout time.Duration // the peer has to answer
-	raw     bool          // its requests are
+	n       int // number of requests; 0 for a forwarded message, whose reply is not parsed
+	timeout time.Duration
+	raw     bool // see [events.Request.Raw]
 	done    func(reply, error)
 }
 
-// reply is what a peer answers: to each request, or as it came where the message was
-// forwarded.
+// reply is a peer's reply: parsed answers, or the raw text for a forwarded message.
 type reply struct {
 	answers []events.Answer
 	text    []byte
 }
 
-// Send implements [coordinator.Peer]. What the bus cannot carry at once goes in
-// several messages.
+// Send implements [coordinator.Peer]. It splits requests that do not fit in one message.
 func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	for i := range reqs {
 		reqs[i].Left = p.peers.timeout.Milliseconds()
@@ -101,9 +97,9 @@ func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	}
 }
 
-// Forward hands on a message as it came, and its reply as it comes. The peer has the
-// time within to answer, or the usual where that is longer. done is called once, maybe
-// before Forward returns, and must not block; text must stay untouched until then.
+// Forward sends an encoded message and passes its reply on unparsed. The timeout is within, or the default if that is
+// longer. done is called once, possibly before Forward returns, and must not block. The caller must not modify text
+// until then.
 func (p *Peer) Forward(op events.Op, text []byte, within time.Duration, done func(reply []byte, err error)) {
 	if room := int(p.peers.conn.MaxPayload()); len(text) > room {
 		done(events.AppendAnswers(nil, p.tooLarge(len(text), room)), nil)
@@ -118,11 +114,11 @@ func (p *Peer) tooLarge(size, room int) events.Answer {
 	return events.Answer{Node: p.name, Status: events.StatusError, Code: events.ErrTooLarge, Error: err.Error()}
 }
 
-// sizeFieldLen is what the size of a value adds to a head that is not the last.
+// sizeFieldLen is the maximum length of the size field, which every entry but the last one has.
 const sizeFieldLen = len(`,"size":1048576`)
 
-// split cuts requests into messages that the bus can carry. Of those that give back
-// an old value a node takes one a message.
+// split divides reqs into messages of at most room bytes. Each has at most one request that returns an old value,
+// because a node rejects more.
 func split(reqs []events.Request, room int) (parts [][]events.Request) {
 	from, size, old := 0, 0, 0
 	var entry []byte
@@ -140,8 +136,8 @@ func split(reqs []events.Request, room int) (parts [][]events.Request) {
 	return append(parts, reqs[from:])
 }
 
-// join calls done once, when every part is answered, with all answers in order; or
-// with the first error.
+// join returns a callback for the parts of a split message. Once all parts are answered, it calls done with the
+// answers in order, or with the first error.
 func join(parts int, done func([]events.Answer, error)) func(i int, answers []events.Answer, err error) {
 	if parts == 1 {
 		return func(_ int, answers []events.Answer, err error) { done(answers, err) }
@@ -166,11 +162,11 @@ func join(parts int, done func([]events.Answer, error)) func(i int, answers []ev
 	}
 }
 
-// ordered reports whether a message waits for writes of another kind, and they for it.
-// One that may take longer than usual holds up nobody. A raw one may end an intent that the others wait for.
+// ordered reports whether m is ordered with respect to writes of other operations. A message with an extended timeout
+// is not, so that it blocks no others. Nor is a raw one, which may resolve an intent that the others are waiting for.
 func (m *message) ordered() bool { return m.op.Writes() && !m.raw && m.timeout <= m.peer.peers.timeout }
 
-// enqueue sends a message, or lets it wait for writes of another kind.
+// enqueue sends m, or queues it behind writes of another operation.
 func (p *Peer) enqueue(m *message) {
 	if m.ordered() {
 		p.mu.Lock()
@@ -186,8 +182,8 @@ func (p *Peer) enqueue(m *message) {
 	p.peers.publish(m)
 }
 
-// writeDone sends the writes that waited for the one that has ended. Where that had no
-// answer they are not sent: the peer would be waited for again and again.
+// writeDone sends the writes that were waiting for the one that has ended. If that one got no answer, it fails them
+// instead, because each would wait for the same unresponsive peer.
 func (p *Peer) writeDone(err error) {
 	p.mu.Lock()
 	p.inFlight--
@@ -202,7 +198,7 @@ func (p *Peer) writeDone(err error) {
 	}
 }
 
-// dequeue takes from the queue what is to be sent now, or everything. mu must be held.
+// dequeue removes and returns the messages that can be sent now, or all of them. p.mu must be held.
 func (p *Peer) dequeue(everything bool) (list []*message) {
 	if everything {
 		list, p.queue = p.queue, nil
@@ -216,7 +212,7 @@ func (p *Peer) dequeue(everything bool) (list []*message) {
 	return list
 }
 
-// publish sends a message; its answer is waited for.
+// publish sends m, and calls m.finish with its reply or an error.
 func (p *Peers) publish(m *message) {
 	if !p.conn.IsConnected() {
 		m.finish(reply{}, &coordinator.NoAnswer{Cause: errNoBus})
@@ -249,8 +245,8 @@ func (p *Peers) publish(m *message) {
 	}
 }
 
-// parseReply takes a reply. Whoever hears a message may reply to it, so a reply counts only if it is the peer's and has the
-// shape that was asked for. Anybody could say that nobody listens, too.
+// parseReply accepts a reply only if it names the peer and has the expected shape, because any subscriber can reply.
+// It ignores "no responders" notices, which could be forged too.
 func (m *message) parseReply(text []byte) (r reply, ok bool) {
 	if len(text) == 0 {
 		return r, false
@@ -262,7 +258,7 @@ func (m *message) parseReply(text []byte) (r reply, ok bool) {
 	return reply{answers: answers}, err == nil
 }
 
-// authorOf is the node that a reply names.
+// authorOf returns the node that a reply names.
 func authorOf(text []byte) string {
 	if info, err := events.DecodeInfo(text); err == nil {
 		return info.Node
@@ -271,10 +267,10 @@ func authorOf(text []byte) string {
 	if err != nil || len(answers) == 0 {
 		return ""
 	}
-	return answers[len(answers)-1].Node // of a listing only the last entry names it
+	return answers[len(answers)-1].Node // in a listing, only the last entry names the node
 }
 
-// finish is called once for each message that was queued.
+// finish is called once for each message passed to publish.
 func (m *message) finish(r reply, err error) {
 	m.done(r, err)
 	if m.ordered() {

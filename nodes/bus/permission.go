@@ -11,16 +11,14 @@ import (
 	"dht/events"
 )
 
-// denial is that the NATS server lets this node no longer subscribe to what it
-// needs.
+// denial records that the NATS server has revoked a subscription that this node needs.
 type denial struct {
 	err        error
-	reconnects uint64 // that there were then
+	reconnects uint64 // the reconnect count at the time
 }
 
-// awaitOwnAnswer waits until the node has answered a question of its own: it hears
-// what it has subscribed to, and may answer. The error names the subject that the
-// NATS server keeps from it.
+// awaitOwnAnswer waits until the node has answered its own query, which proves that it can receive requests and reply.
+// The error names the subject that the NATS server denies.
 func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	const patience, again = 10 * time.Second, 100 * time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, patience)
@@ -46,12 +44,11 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	}
 }
 
-// lastPermissionError is what the NATS server refused last, of what was sent before the last
-// flush or question.
+// lastPermissionError returns the connection's last permission violation. It covers what was sent before the last
+// flush or answered query.
 func (s *Server) lastPermissionError() error { return s.permissionError(s.conn.LastError()) }
 
-// permissionError says in our words what the NATS server does not permit; nil where err
-// is something else.
+// permissionError translates a NATS permission violation to [events.ErrRefused]. For other errors it returns nil.
 func (s *Server) permissionError(err error) error {
 	if err == nil || !errors.Is(err, nats.ErrPermissionViolation) {
 		return nil
@@ -60,7 +57,7 @@ func (s *Server) permissionError(err error) error {
 	return fmt.Errorf("%w: the NATS server does not let node %s %s", events.ErrRefused, s.node.Name, v)
 }
 
-// onError hears what the NATS server says of its own accord.
+// onError handles asynchronous errors from the NATS server.
 func (s *Server) onError(conn *nats.Conn, err error) {
 	refused := s.permissionError(err)
 	if refused == nil || conn != s.conn {
@@ -72,7 +69,7 @@ func (s *Server) onError(conn *nats.Conn, err error) {
 	}
 }
 
-// Ready says why the node does not hear all that is asked of it; nil when it does.
+// Ready returns an error if the NATS server denies a subscription that the node needs, and nil otherwise.
 func (s *Server) Ready() error {
 	if d := s.denied.Load(); d != nil {
 		return d.err
@@ -80,16 +77,16 @@ func (s *Server) Ready() error {
 	return nil
 }
 
-// reconnectIfDenied subscribes anew, as long as something is denied: nothing else
-// shows that it no longer is.
+// reconnectIfDenied reconnects while a subscription is denied. Subscribing again is the only way to find out that the
+// permission has been restored.
 func (s *Server) reconnectIfDenied() {
 	if s.denied.Load() != nil {
 		s.logError("connect anew", s.conn.ForceReconnect())
 	}
 }
 
-// clearDenial ends a denial when the node has heard itself on a later connection:
-// what that denies was said before.
+// clearDenial ends a denial once the node has answered its own query on a later connection. Any violation on that
+// connection would have been reported before the answer.
 func (s *Server) clearDenial() {
 	if d := s.denied.Load(); d != nil && s.conn.Stats().Reconnects > d.reconnects && s.denied.CompareAndSwap(d, nil) {
 		s.Logger.Info("ready again")

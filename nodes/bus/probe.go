@@ -14,20 +14,20 @@ import (
 
 const (
 	probeTimeout    = 250 * time.Millisecond
-	firstProbeDelay = 5 * time.Millisecond  // after the first question; each later pause is twice as long
-	duplicateGrace  = 80 * time.Millisecond // in which another process of this name speaks after all others
+	firstProbeDelay = 5 * time.Millisecond  // after the first query; each later pause doubles
+	duplicateGrace  = 80 * time.Millisecond // for a duplicate of this node to answer after all other nodes
 )
 
-// probe is what a node hears before it answers anything itself.
+// probe is the state of the check for conflicts that precedes serving.
 type probe struct {
 	*handshake
 	since      time.Time // by the node's clock
-	hasPeers   bool      // are in the map
-	maybeTaken bool      // somebody does not hold this node's name for down
+	hasPeers   bool      // the map has other nodes
+	maybeTaken bool      // some node considers this node's name to be up
 }
 
-// probe listens for conflicts: until everybody has spoken who can, or until probeFor is
-// over. Whoever is said to be in conflict is asked, and waited for.
+// probe checks for conflicts until every node that can answer has answered, or until probeTimeout. It waits longer for
+// a node to confirm a reported conflict.
 func (h *handshake) probe(ctx context.Context) error {
 	p := probe{handshake: h, since: h.server.node.Clock.Now()}
 	p.hasPeers = len(p.unanswered()) > 0
@@ -58,23 +58,23 @@ func (h *handshake) probe(ctx context.Context) error {
 	return nil
 }
 
-// handleAnswer hears an answer. An error says why the node cannot be on this bus.
+// handleAnswer handles an answer during the probe. An error means that the node cannot join this bus.
 func (p *probe) handleAnswer(msg *nats.Msg) error {
 	info, conflict := p.checkAnswer(msg)
 	switch {
 	case info.Node == "", p.server.node.AdoptMapAsNonMember(info):
-	case conflict == nil: // who holds this node for down would have heard another one of its name
+	case conflict == nil: // a node that considers this one down has seen no duplicate
 		p.maybeTaken = p.maybeTaken || !slices.Contains(info.Down, p.server.node.Name)
 	case errors.Is(conflict, members.ErrNewerMap):
-		p.server.node.AdoptNewerMap(info) // a newer map is there to be followed
+		p.server.node.AdoptNewerMap(info) // a newer map is adopted, not treated as a conflict
 	default:
 		return conflict
 	}
 	return nil
 }
 
-// allAnswered reports whether every other node of the map has spoken that can. On servers that
-// others run there may be somebody else: where the map has no other node, nobody can say.
+// allAnswered reports whether every other node in the map that can answer has done so. On external NATS servers there
+// may be unknown processes, so it is never true there for a map with a single node.
 func (p *probe) allAnswered() bool {
 	absent, silent := p.server.Absent, p.unanswered()
 	if absent == nil {

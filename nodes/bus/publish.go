@@ -7,10 +7,9 @@ import (
 	"dht/events"
 )
 
-// Notify publishes an event, or drops it and counts it as lost when the bus does
-// not take them as fast as they come. Where nobody listens nothing is sent. What
-// happens before [Server.Serve] is published then. It fits [nodes.Options], and does
-// not block.
+// Notify queues an event for publication without blocking. If the queue is full, the event is dropped and counted as
+// lost. Events without a subscriber are not sent, and those queued before [Server.Serve] are published then. Notify is
+// a callback for [nodes.Options].
 func (p *Publisher) Notify(e events.Event) {
 	if e.ID.IsZero() {
 		e.ID = p.clock.EventID(p.clock.Now())
@@ -22,13 +21,12 @@ func (p *Publisher) Notify(e events.Event) {
 	}
 }
 
-// ProbeAll asks the other nodes who they are, soon: a link is back, or somebody
-// believes in another map.
+// ProbeAll schedules a query to all nodes. Call it when a link has been restored, or another map has been seen.
 func (s *Server) ProbeAll() { signal(s.publisher.reprobe) }
 
-// Observe publishes answers while somebody watches, as many a second as were
-// asked for, and costs nothing otherwise. What coordinators ask of owners is a part of
-// one request, and not published. It fits [nodes.Options], and does not block.
+// Observe publishes answers while an observer has requested them, up to the requested rate, and costs nothing
+// otherwise. It skips the requests from coordinators to owners, which are parts of a client's request. Observe is a
+// callback for [nodes.Options], and does not block.
 func (p *Publisher) Observe(op events.Op, reqs []events.Request, answers []events.Answer, took time.Duration) {
 	if !p.watch.on.Load() || op.Peer() {
 		return
@@ -42,7 +40,7 @@ func (p *Publisher) Observe(op events.Op, reqs []events.Request, answers []event
 	}
 }
 
-// publishLoss says how many answers were not published.
+// publishLoss reports the number of answers that were not published.
 func (p *Publisher) publishLoss(n int64) { p.Notify(events.Event{Type: events.EventLost, Lost: n}) }
 
 func answerEvent(op events.Op, r *events.Request, a *events.Answer, took time.Duration) events.Event {

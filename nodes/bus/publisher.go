@@ -11,56 +11,52 @@ import (
 	"dht/nodes/access"
 )
 
-// Publisher takes a node's events from the moment it is made, and sends them once
-// there is a server that serves, over a connection of its own: a NATS server holds up who
-// publishes to a reader that lags behind, and that must not hold up answers
-// (BenchmarkDeafReader: puts came at less than half the rate).
+// Publisher queues a node's events from its creation, and publishes them once a [Server] serves. It uses a separate
+// connection, because a NATS server stalls a publisher whose subscriber lags, and that must not delay answers. On a
+// shared connection, puts ran at less than half the rate in BenchmarkDeafReader.
 //
-// Nor does it send what nobody would get, where it can ask its own server whether
-// somebody listens. A server elsewhere says so to a request, but so can anybody
-// who wants others not to hear: there every event is sent.
+// If the node embeds the NATS server, events without a subscriber are not sent. An external server reports that only
+// by a "no responders" notice, which could be forged to suppress events, so there every event is sent.
 type Publisher struct {
 	node    string
-	source  string // of all events
+	source  string // the Source of every event
 	clock   *events.Clock
 	watch   watch
-	reprobe chan struct{} // holds a token when there is a reason to ask who is there
+	reprobe chan struct{} // signals the handshake to query all nodes
 
-	conn          *nats.Conn                // nil until it opens
-	interest      func(subject string) bool // nil: somebody may listen to everything
+	conn          *nats.Conn                // nil until startPublishing
+	interest      func(subject string) bool // nil means that every subject may have a subscriber
 	subjects      map[events.EventType]string
-	hasSubscriber map[events.EventType]bool // of what is being sent
-	buf           []byte                    // room to encode an event in
-	users         *access.Users             // nil: there are none who may hear of some keys only
+	hasSubscriber map[events.EventType]bool // caches interest for the current batch
+	buf           []byte                    // for encoding an event
+	users         *access.Users             // nil if there are no users
 	baseSubjects  events.Subjects
 
-	wake   chan struct{} // holds a token when there is something to send
-	urgent chan struct{} // holds a token when there is much to send
+	wake   chan struct{} // signaled when the queue becomes non-empty
+	urgent chan struct{} // signaled when the queue reaches urgentQueued
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	queue backlog
-	lost  int64 // events that were not published since the last one that was
+	lost  int64 // events dropped since the last one that was queued
 
 	followers followers
 }
 
-// backlog is what waits to be sent. The events' keys and requests are copies, one
-// behind the other.
+// backlog is a queue of events. Their keys and request IDs are copies, concatenated in keys.
 type backlog struct {
 	events []events.Event
 	keys   []byte
 }
 
 const (
-	idleInterval      = 20 * time.Millisecond // whether somebody listens, after nobody did
-	batchInterval     = 2 * time.Millisecond  // between two sendings, where nobody can be asked
-	maxQueued         = 16_384                // events that wait to be sent; further ones are lost
-	maxQueuedKeyBytes = 4 << 20               // bytes of their keys
-	urgentQueued      = 2048                  // events that do not wait any longer for somebody to listen
+	idleInterval      = 20 * time.Millisecond // pause after a batch that had no subscriber
+	batchInterval     = 2 * time.Millisecond  // pause between batches if interest is unknown
+	maxQueued         = 16_384                // further events are lost
+	maxQueuedKeyBytes = 4 << 20
+	urgentQueued      = 2048 // queue length that ends a pause early
 )
 
-// NewPublisher makes the publisher of a cluster's node. What happens before
-// [Server.Serve] waits until then.
+// NewPublisher returns the publisher for a node of the named cluster. It queues events until [Server.Serve].
 func NewPublisher(cluster, node string, clock *events.Clock) *Publisher {
 	p := &Publisher{node: node, source: events.Source(cluster, node), clock: clock,
 		reprobe: make(chan struct{}, 1), wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
@@ -69,7 +65,7 @@ func NewPublisher(cluster, node string, clock *events.Clock) *Publisher {
 	return p
 }
 
-// startPublishing sends events from now on: what has happened so far comes first.
+// startPublishing connects the publisher and starts it, beginning with the events already queued.
 func (s *Server) startPublishing() (err error) {
 	p := s.publisher
 	o := s.conn.Opts
@@ -85,8 +81,7 @@ func (s *Server) startPublishing() (err error) {
 	return nil
 }
 
-// add leaves e to be sent. It is called from the store's goroutine, which every
-// writer waits for: the rest is done elsewhere.
+// add queues e. It runs on the store's goroutine, which every writer waits for, so it does as little as possible.
 func (p *Publisher) add(e events.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,7 +110,7 @@ func (p *Publisher) add(e events.Event) {
 	}
 }
 
-// countLost counts n events that are not published.
+// countLost counts n events that were not published.
 func (p *Publisher) countLost(n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,7 +124,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// run sends what waits, until gone is closed.
+// run publishes queued events until gone is closed.
 func (p *Publisher) run(gone <-chan struct{}) {
 	pause := time.NewTimer(0)
 	defer pause.Stop()
@@ -139,7 +134,7 @@ func (p *Publisher) run(gone <-chan struct{}) {
 		case <-p.wake:
 		case <-gone:
 		}
-		select { // as long as somebody listens, pause is over
+		select { // pause has already elapsed while there are subscribers
 		case <-pause.C:
 		case <-p.urgent:
 		case <-gone:
@@ -157,7 +152,7 @@ func (p *Publisher) run(gone <-chan struct{}) {
 	}
 }
 
-// swapQueue returns what waits. It reuses spare.
+// swapQueue returns the queued events, and reuses spare as the new queue.
 func (p *Publisher) swapQueue(spare backlog) (taken backlog) {
 	if cap(spare.events) > 2*urgentQueued { // after a burst
 		spare = backlog{}
@@ -169,14 +164,14 @@ func (p *Publisher) swapQueue(spare backlog) (taken backlog) {
 	return taken
 }
 
-// send sends what was taken, and reports whether somebody listens to any of it. What
-// the bus does not take is lost.
+// send publishes a batch, and reports whether any event had a subscriber. Events that the connection rejects are
+// counted as lost.
 func (p *Publisher) send(taken []events.Event) (heard bool) {
 	clear(p.hasSubscriber)
 	lost, unsent := int64(0), int64(0)
 	for i := range taken {
 		e := &taken[i]
-		if e.Value != nil { // first: whoever wants it passes over the second word of a change
+		if e.Value != nil { // first, because a watcher ignores the second event for a change
 			heard = p.sendValue(e) || heard
 		}
 		heard = p.sendToUsers(e) || heard
@@ -191,15 +186,15 @@ func (p *Publisher) send(taken []events.Event) (heard bool) {
 		}
 		heard = true
 	}
-	if heard { // of what others lost, too
+	if heard { // also report the losses carried by unsent events
 		lost += unsent
 	}
 	p.countLost(lost)
 	return heard
 }
 
-// sendToUsers sends a change of a key to those users who may hear of some keys only, and of this one, and reports whether any
-// of them listens.
+// sendToUsers sends a key's event to the restricted users who have access to that key, and reports whether any of them
+// is subscribed.
 func (p *Publisher) sendToUsers(e *events.Event) (heard bool) {
 	if p.users == nil || len(e.Key) == 0 {
 		return false
@@ -214,8 +209,7 @@ func (p *Publisher) sendToUsers(e *events.Event) (heard bool) {
 	return heard
 }
 
-// isSubscribed reports whether somebody listens to events of a type; the server is
-// asked once for all that is sent together.
+// isSubscribed reports whether events of a type have a subscriber. It queries the server once per batch.
 func (p *Publisher) isSubscribed(kind events.EventType) bool {
 	if p.interest == nil {
 		return true

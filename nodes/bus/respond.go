@@ -12,8 +12,8 @@ import (
 	"dht/nodes/access"
 )
 
-// respond sends answers, if anybody asked for them. What does not fit the bus is
-// refused entry by entry: the client asks for those one at a time.
+// respond sends answers if m has a reply subject. Values that do not fit in the reply are refused entry by entry, and
+// the client then requests them singly.
 func (s *Server) respond(m *nats.Msg, answers []events.Answer) {
 	if m.Reply == "" || slices.ContainsFunc(answers, isRefusal) && s.InDoubt() {
 		return
@@ -33,8 +33,8 @@ func (s *Server) respond(m *nats.Msg, answers []events.Answer) {
 
 func isRefusal(a events.Answer) bool { return a.Code != "" }
 
-// canIgnore reports whether others coordinate quiet writes by the same map, and nobody watches what
-// this node makes of them: then it need not look any further.
+// canIgnore reports whether reqs are all quiet writes that another node coordinates under the same map, and no
+// observer wants this node's answers.
 func (s *Server) canIgnore(reqs []events.Request) bool {
 	m := s.node.Map().ID()
 	return !s.publisher.watch.on.Load() && !slices.ContainsFunc(reqs, func(r events.Request) bool {
@@ -42,8 +42,7 @@ func (s *Server) canIgnore(reqs []events.Request) bool {
 	})
 }
 
-// needsNoReply reports whether nobody waits for answers: each leaves to others what asked for
-// nothing more.
+// needsNoReply reports whether every request is quiet and was left to other nodes.
 func needsNoReply(reqs []events.Request, answers []events.Answer) bool {
 	for i := range answers {
 		left := answers[i].Status == events.StatusLeft || answers[i].Status == events.StatusNotStored
@@ -54,12 +53,12 @@ func needsNoReply(reqs []events.Request, answers []events.Answer) bool {
 	return true
 }
 
-// valueOmitted reports whether there was no room for a value. Then the others are left
-// out, too: which of them would fit is nobody's business but the bus's.
+// valueOmitted reports whether a value was omitted for lack of space. The other values of that reply are then omitted
+// too, so that only this package decides what fits.
 func valueOmitted(a events.Answer) bool { return a.Code == events.ErrTooLarge && a.Bytes > 0 }
 
-// encodeWithin encodes answers in no more than limit bytes: without values first, then
-// without what only explains them. What was done is said as long as it fits.
+// encodeWithin encodes answers in at most limit bytes. It drops the values first, and then the explanatory fields. It
+// keeps the statuses as long as they fit.
 func (s *Server) encodeWithin(message []byte, answers []events.Answer, limit int) []byte {
 	for i := range answers {
 		a, size := &answers[i], int64(len(answers[i].Value))
@@ -95,7 +94,7 @@ func tooLarge(size int64, entries, limit int) error {
 		events.ErrTooLarge, limit)
 }
 
-// respondInfo answers with what user may see of the node. user is nil on the subjects that are everybody's.
+// respondInfo replies with the part of the node's info that user may see. user is nil on the common subjects.
 func (s *Server) respondInfo(m *nats.Msg, user *access.User) {
 	info := s.node.Info()
 	info.Outcomes = s.Coordinator != nil
@@ -111,9 +110,9 @@ func (s *Server) respondInfo(m *nats.Msg, user *access.User) {
 	s.logError("answer info", err)
 }
 
-// mayAnswer reports whether an answer may go to a subject. Below the cluster's own
-// prefix every node would take it for a request, and below a $ the NATS server
-// might: whoever may not ask them himself must not let a node do it.
+// mayAnswer reports whether it is safe to reply to subject. Nodes would take a reply under the cluster's prefix for a
+// request, and the NATS server might do so under $. A client must not be able to make a node send what the client
+// itself may not.
 func (s *Server) mayAnswer(subject string) bool {
 	if !s.Subjects.Own(subject) && !strings.HasPrefix(subject, "$") {
 		return true

@@ -10,31 +10,30 @@ import (
 	"dht/events"
 )
 
-// watch is on while somebody wants answers to be published, and says how many.
+// watch tracks whether an observer has requested the node's answers, and limits the rate at which they are published.
 type watch struct {
 	on   atomic.Bool
-	lost func(n int64) // called with how many answers were not published, a tenth of a second after the first
+	lost func(n int64) // receives the number of dropped answers, one tick after the first
 
-	mu          sync.Mutex    // guards what follows
-	offTimer    *time.Timer   // turns it off
-	rate        int           // answers a second
-	until       time.Time     // whoever wants so many has asked for them
-	tokens      *rate.Limiter // one for each answer that may be published now
+	mu          sync.Mutex    // guards the fields below
+	offTimer    *time.Timer   // clears on
+	rate        int           // answers per second
+	until       time.Time     // when the request for that rate expires
+	tokens      *rate.Limiter // one token per answer
 	missed      int64         // answers that were not published
-	reportTimer *time.Timer   // of those; nil while there are none
+	reportTimer *time.Timer   // reports missed; nil while that is zero
 }
 
 const (
-	// maxWatchRate is what a node publishes at most.
+	// maxWatchRate is the maximum number of answers published per second.
 	maxWatchRate = 100_000
-	// tick is how often tokens are given: at the same moments on all nodes, so that an
-	// answer which all give together is published by all, but for the end of a burst.
+	// tick is the interval at which tokens are added. Ticks are aligned across nodes, so that either all nodes publish
+	// their answers to a request or none does, except at the end of a burst.
 	tick           = 100 * time.Millisecond
 	ticksPerSecond = int(time.Second / tick)
 )
 
-// startWatch lets the node publish its answers for a while: so many a second, or
-// as many as usual.
+// startWatch publishes the node's answers for [events.WatchFor], at limit per second or at the default rate.
 func (p *Publisher) startWatch(limit int) {
 	perSecond := events.WatchRate
 	if limit > 0 {
@@ -43,8 +42,7 @@ func (p *Publisher) startWatch(limit int) {
 	p.watch.enable(perSecond, events.WatchFor, p.clock.Now())
 }
 
-// enable turns it on for as long, from now. Of several who watch the one who
-// wants most counts.
+// enable turns the watch on for the given duration. With several observers, the highest rate applies.
 func (w *watch) enable(perSecond int, lasting time.Duration, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -62,8 +60,7 @@ func (w *watch) enable(perSecond int, lasting time.Duration, now time.Time) {
 	w.offTimer.Reset(lasting)
 }
 
-// admit returns how many of n answers may be published now: of a second's worth at
-// once, in which each tick gives its share.
+// admit returns how many of n answers may be published now. The burst is one second's worth, refilled at each tick.
 func (w *watch) admit(n int, now time.Time) (admitted int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -88,7 +85,7 @@ func (w *watch) reportMissed() {
 	w.lost(n)
 }
 
-// stop turns it off for good.
+// stop turns the watch off and cancels its timers.
 func (w *watch) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
