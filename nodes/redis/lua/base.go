@@ -10,13 +10,13 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// threadCost is what a coroutine takes.
+// threadCost is the estimated size of a Lua thread in bytes.
 const threadCost = 32 << 10
 
-// stringCost is what a short string takes beside its bytes.
+// stringCost is the estimated overhead of a string in bytes.
 const stringCost = 32
 
-// library makes functions of Lua of those of Go.
+// library wraps Go functions as Lua functions.
 func (m *machine) library(functions map[string]glua.LGFunction) map[string]glua.LValue {
 	all := make(map[string]glua.LValue, len(functions))
 	for name, f := range functions {
@@ -25,7 +25,7 @@ func (m *machine) library(functions map[string]glua.LGFunction) map[string]glua.
 	return all
 }
 
-// builtins are functions of a library of gopher-lua.
+// builtins returns the named functions of one of gopher-lua's own libraries.
 func (m *machine) builtins(open glua.LGFunction, library string, names ...string) map[string]glua.LValue {
 	m.lua.Push(m.lua.NewFunction(open))
 	m.lua.Push(glua.LString(library))
@@ -69,7 +69,7 @@ func (m *machine) newEnv() *glua.LTable {
 	return env
 }
 
-// chargeValue counts the memory of a value that gopher-lua has just created, a function or the table arg, and returns it.
+// chargeValue charges for a value that gopher-lua has just created, a function or the table arg, and returns it.
 func (m *machine) chargeValue(l *glua.LState) int {
 	switch v := l.Get(1).(type) {
 	case *glua.LFunction:
@@ -199,7 +199,7 @@ func (m *machine) loadChunk(l *glua.LState, chunk, name string) int {
 	return 1
 }
 
-// concat is what a..b..c calls.
+// concat implements a..b..c.
 func (m *machine) concat(l *glua.LState) int {
 	const numberSize = 24 // at most
 	n := l.GetTop()
@@ -223,7 +223,7 @@ func (m *machine) concat(l *glua.LState) int {
 	return m.pushString(l, joined.String())
 }
 
-// concatPairs joins from the right, by the metatable of what is no text.
+// concatPairs concatenates from right to left, calling __concat for operands that are neither strings nor numbers.
 func (m *machine) concatPairs(l *glua.LState, n int) int {
 	right := l.Get(n)
 	for i := n - 1; i > 0; i-- {
@@ -255,7 +255,7 @@ func isStringOrNumber(v glua.LValue) bool {
 	return v.Type() == glua.LTString || v.Type() == glua.LTNumber
 }
 
-// appendString appends a string or a number as Lua writes it.
+// appendString appends a string, or a number in Lua's format.
 func appendString(dst []byte, v glua.LValue) []byte {
 	if n, ok := v.(glua.LNumber); ok {
 		return appendNumber(dst, float64(n), 14)
@@ -263,7 +263,7 @@ func appendString(dst []byte, v glua.LValue) []byte {
 	return append(dst, v.(glua.LString)...)
 }
 
-// checkString is argument n, a string or a number.
+// checkString returns argument n, which must be a string or a number.
 func checkString(l *glua.LState, n int) string {
 	if n, ok := l.Get(n).(glua.LNumber); ok {
 		return string(appendNumber(nil, float64(n), 14))
@@ -278,7 +278,7 @@ func checkString(l *glua.LState, n int) string {
 	return ""
 }
 
-// appendNumber writes a number as C does by "%.14g" or "%.17g".
+// appendNumber formats n like C's "%.14g" or "%.17g".
 func appendNumber(dst []byte, n float64, digits int) []byte {
 	switch {
 	case n == math.Trunc(n) && math.Abs(n) < 1e14 && (n != 0 || !math.Signbit(n)):
@@ -337,7 +337,7 @@ func toNumber(l *glua.LState) int {
 	return 1
 }
 
-// parseNumber reads a number as C does.
+// parseNumber parses a number like C's strtod.
 func parseNumber(s string) (float64, bool) {
 	s = strings.Trim(s, " \t\n\v\f\r")
 	digits := strings.TrimLeft(s, "+-")

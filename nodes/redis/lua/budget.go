@@ -12,7 +12,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// limits are the limits of one run.
+// limits are the resources that one run may use.
 type limits struct {
 	maxSteps, maxBytes int
 	timeout            time.Duration
@@ -24,9 +24,10 @@ const maxCallDepth = 1_000
 // ErrStopped reports that a script exceeded a limit. The caller must discard its writes.
 var ErrStopped = errors.New("the script was stopped")
 
-// budget is what a run may still use. It is the context of the Lua state, which polls it before each instruction.
+// budget tracks the resources left to a run. It is the context of the Lua state, which polls it before each
+// instruction.
 //
-// Memory is counted when it is allocated. Once a run has used a quarter of its limit, the budget also keeps weak
+// Memory is charged when it is allocated. Once a run has used a quarter of its limit, the budget also keeps weak
 // pointers to new tables and strings. At the limit it runs the garbage collector and refunds those that are gone.
 type budget struct {
 	limits
@@ -35,7 +36,7 @@ type budget struct {
 	timedOut     *atomic.Bool               // set by timer
 	tracked      map[weak.Pointer[byte]]int // bytes counted for each object
 	err          error                      // wraps ErrStopped
-	done         chan struct{}              // closed
+	done         chan struct{}              // always closed; Done returns it to stop the run
 }
 
 func newBudget(most limits) budget {
@@ -98,7 +99,7 @@ func (b *budget) check(l *glua.LState) {
 	}
 }
 
-// chargeSteps counts steps of a library function, and calls check.
+// chargeSteps counts the steps of a library function, and calls check.
 func (b *budget) chargeSteps(l *glua.LState, steps int) {
 	b.steps -= steps
 	b.check(l)
@@ -114,13 +115,13 @@ func (b *budget) chargeBytes(l *glua.LState, bytes int) {
 	b.check(l)
 }
 
-// chargeTable is like take, for memory that is freed with t.
+// chargeTable is like chargeBytes, for memory that is freed with t.
 func (b *budget) chargeTable(l *glua.LState, t *glua.LTable, bytes int) {
 	b.chargeBytes(l, bytes)
 	b.track((*byte)(unsafe.Pointer(t)), bytes)
 }
 
-// chargeFunction is like take, for a new function and the variables that it has captured.
+// chargeFunction is like chargeBytes, for a new function and the variables that it has captured.
 func (b *budget) chargeFunction(l *glua.LState, f *glua.LFunction) {
 	const functionCost, variableCost = 128, 64
 	bytes := functionCost + variableCost*len(f.Upvalues)
@@ -128,7 +129,7 @@ func (b *budget) chargeFunction(l *glua.LState, f *glua.LFunction) {
 	b.track((*byte)(unsafe.Pointer(f)), bytes)
 }
 
-// trackString notes that len(s) bytes, which take has counted, are freed with s.
+// trackString notes that len(s) bytes, which have already been charged, are freed with s.
 func (b *budget) trackString(s string) {
 	const minTracked = 64 // a shorter string is smaller than its entry
 	if len(s) >= minTracked {

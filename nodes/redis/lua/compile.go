@@ -2,7 +2,7 @@ package lua
 
 import (
 	"bytes"
-	"crypto/sha1" // as Redis names scripts
+	"crypto/sha1" // Redis identifies scripts by their SHA-1
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -13,29 +13,29 @@ import (
 	"github.com/yuin/gopher-lua/parse"
 )
 
-// Script is a script that was compiled. Safe for concurrent use.
+// Script is a compiled script. It is safe for concurrent use.
 type Script struct {
-	SHA      string // by which clients name it
+	SHA      string // identifies the script in EVALSHA
 	Text     []byte
-	ReadOnly bool // its first line says that it writes nothing
+	ReadOnly bool // its shebang has the flag no-writes
 	code     *glua.FunctionProto
 }
 
-// replyError is an error in Redis's words.
+// replyError is an error with Redis's exact wording.
 type replyError string
 
 func (e replyError) Error() string { return string(e) }
 
-// MaxText is how long a script may be.
+// MaxText is the maximum length of a script in bytes.
 const MaxText = 256 << 10
 
-// Name is the SHA-1 of a text, in hexadecimal.
+// Name returns the SHA-1 of text in hexadecimal.
 func Name(text []byte) string {
 	sum := sha1.Sum(text)
 	return hex.EncodeToString(sum[:])
 }
 
-// Compile makes a script of its text, which must stay as it is. Errors are what Redis clients see.
+// Compile compiles a script. It retains text, which the caller must not modify. Errors are worded for Redis clients.
 func Compile(text []byte) (*Script, error) {
 	if len(text) > MaxText {
 		return nil, fmt.Errorf("a script is at most %d bytes long, this one %d", MaxText, len(text))
@@ -46,7 +46,7 @@ func Compile(text []byte) (*Script, error) {
 		if err := s.parseShebang(string(line[2:])); err != nil {
 			return nil, err
 		}
-		text = text[len(line):] // the line break stays: lines are counted
+		text = text[len(line):] // keep the newline, to preserve line numbers
 	}
 	var err error
 	if s.code, err = compile(string(text), chunkName, math.MaxInt); err != nil {
@@ -55,10 +55,10 @@ func Compile(text []byte) (*Script, error) {
 	return s, nil
 }
 
-// chunkName is how errors name the text of a script.
+// chunkName is the name of a script in error messages.
 const chunkName = "user_script"
 
-// parseShebang reads a first line such as "#!lua flags=no-writes".
+// parseShebang parses a first line such as "#!lua flags=no-writes".
 func (s *Script) parseShebang(line string) error {
 	words := strings.Fields(line)
 	if len(words) == 0 || words[0] != "lua" {

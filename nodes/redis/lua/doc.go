@@ -1,12 +1,12 @@
-// Package lua runs the Lua scripts of EVAL as Redis 7 does, within bounds.
+// Package lua runs the Lua scripts of EVAL as Redis 7 does, with limits on steps, memory and time.
 //
-// A script is compiled once, see [Compile], and run by one of a few [Machines]. It decides alone: what it calls is
-// carried out by [Run.Call], and what it returns is a reply in the Redis protocol. One that takes too many steps,
-// too much memory or too long is stopped, and [Machines.Do] returns an error: then nothing of it may count.
+// [Compile] compiles a script once, and [Machines.Do] runs it. The package has no access to keys: it passes the
+// script's commands to [Run.Call], and writes the result as a Redis reply. A script that exceeds a limit is stopped,
+// and the caller must discard its writes.
 //
 // The language is Lua 5.1 with the libraries that Redis has: base, table, string, math, coroutine, bit, cjson,
-// cmsgpack and redis, but not struct. There is no os, no io, and no bytecode is loaded. Scripts see nothing of each
-// other: they cannot write globals or change a library.
+// cmsgpack and redis, but not struct. There is no os, no io, and no bytecode is loaded. Scripts are isolated from
+// each other: they cannot write globals or change a library.
 //
 // The interpreter is gopher-lua. It does not count memory, and differs from Lua 5.1 in many details, so a script is
 // rewritten before it is compiled, and the libraries are implemented here. TestDo_MatchesRedis compares the result

@@ -8,7 +8,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// commandError is what a command that failed raises, and pcall returns as a text.
+// commandError returns the table that a failed command raises. pcall converts it to a string.
 func (m *machine) commandError(l *glua.LState, text string) *glua.LTable {
 	t := l.CreateTable(0, 1)
 	m.budget.chargeTable(l, t, tableCost)
@@ -16,14 +16,14 @@ func (m *machine) commandError(l *glua.LState, text string) *glua.LTable {
 	return t
 }
 
-// raise ends the script with an error in Redis's words, unless it catches it.
+// raise raises an error with a Redis error message. The script may catch it.
 func (m *machine) raise(l *glua.LState, text string) {
 	l.Error(m.commandError(l, text), 0)
 }
 
 var linePattern = regexp.MustCompile(chunkName + `:(\d+)`)
 
-// errorMessage is what a client reads of an error that ended a script.
+// errorMessage returns the error reply for an error that ended a script.
 func errorMessage(err error, sha string) string {
 	text, trace := err.Error(), ""
 	if raised := (*glua.ApiError)(nil); errors.As(err, &raised) {
@@ -49,7 +49,7 @@ var (
 	argumentPattern  = regexp.MustCompile(`bad argument #(\d+) to (?:\S*\.)?([^ ']+) \(`)
 )
 
-// rewordError says in Lua's words what gopher-lua says in its own.
+// rewordError translates gopher-lua's error messages to those of Lua 5.1.
 func rewordError(text string) string {
 	const maxReworded = 4 << 10 // the timer cannot interrupt a regular expression
 	if len(text) > maxReworded {

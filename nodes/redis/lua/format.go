@@ -8,7 +8,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// format writes values as C's printf does.
+// format implements string.format.
 func (m *machine) format(l *glua.LState) int {
 	layout, next := checkString(l, 1), 1
 	var out []byte
@@ -45,7 +45,7 @@ func (m *machine) format(l *glua.LState) int {
 	return m.pushString(l, string(out))
 }
 
-// appendFormat writes argument n by one verb, with what stands between % and that.
+// appendFormat appends argument n, formatted by verb. flags is the text between the % and the verb.
 func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []byte {
 	width, digits, precise := strings.Cut(strings.TrimLeft(flags, "-+ #0"), ".")
 	if len(width) > 2 || len(digits) > 2 || strings.ContainsAny(width+digits, "-+ #.") {
@@ -101,7 +101,7 @@ func appendUnsigned(out []byte, flags string, verb byte, f float64) []byte {
 	return fmt.Appendf(out, "%"+flags+string(verb), u)
 }
 
-// pad appends s with spaces, in front of it unless the flags say behind.
+// pad appends s, padded with spaces on the left, or on the right if flags contains "-".
 func pad(out, s []byte, width, flags string) []byte {
 	size := 0
 	_, _ = fmt.Sscan(width, &size)
@@ -112,7 +112,7 @@ func pad(out, s []byte, width, flags string) []byte {
 	return append(append(out, spaces...), s...)
 }
 
-// quote appends a string as it stands in a Lua program.
+// quote appends s as a Lua string literal.
 func quote(out []byte, s string) []byte {
 	out = append(out, '"')
 	for i := range len(s) {

@@ -8,7 +8,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// maxJSONDepth is how many lists and objects may stand within each other.
+// maxJSONDepth limits the nesting of arrays and objects.
 const maxJSONDepth = 1000
 
 func (m *machine) openJSON() (string, map[string]glua.LValue) {
@@ -32,7 +32,7 @@ type jsonEncoder struct {
 	m       *machine
 	l       *glua.LState
 	out     []byte
-	charged int // bytes of out
+	charged int // bytes of out already charged to the budget
 }
 
 func (e *jsonEncoder) charge() {
@@ -80,7 +80,7 @@ func (e *jsonEncoder) number(f float64) {
 	e.out = appendNumber(e.out, f, 14)
 }
 
-// arrayLength is how long a list is that t stands for, 0 where it is an object.
+// arrayLength returns the length of t as a JSON array, or 0 if t must be encoded as an object.
 func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
 	const dense, alwaysTaken = 2, 10
 	most, n := 0, 0

@@ -22,7 +22,7 @@ func (m *machine) decodeJSON(l *glua.LState) int {
 	return 1
 }
 
-// Kinds of what stands in a text, as cjson calls them in its errors. What is wrong is a kind of its own.
+// Token kinds, named as in cjson's error messages. For an invalid token, the kind is the description of the error.
 const (
 	jsonEnd       = "T_END"
 	jsonString    = "T_STRING"
@@ -44,8 +44,8 @@ type jsonDecoder struct {
 	text string
 	pos  int
 
-	kind   string // of the last that was read
-	start  int    // where that stands
+	kind   string // kind of the current token
+	start  int    // offset of the current token
 	scalar glua.LValue
 }
 
@@ -59,7 +59,7 @@ func (d *jsonDecoder) fail(what string) {
 	d.l.RaiseError("Expected %s but found %s at character %d", what, d.kind, d.start+1)
 }
 
-// value is the value that begins with what was read last.
+// value parses the value that begins with the current token.
 func (d *jsonDecoder) value(depth int) glua.LValue {
 	switch d.kind {
 	case jsonString, jsonNumber, jsonBool, jsonNull:
@@ -114,7 +114,7 @@ func (d *jsonDecoder) object(t *glua.LTable, depth int) glua.LValue {
 	}
 }
 
-// next reads what comes next.
+// next reads the next token.
 func (d *jsonDecoder) next() {
 	d.m.budget.chargeSteps(d.l, 1)
 	for d.pos < len(d.text) && strings.IndexByte(" \t\r\n", d.text[d.pos]) >= 0 {
@@ -148,7 +148,7 @@ func (d *jsonDecoder) next() {
 	}
 }
 
-// readNumber reads what C takes for a number.
+// readNumber reads the longest prefix that C's strtod would accept.
 func (d *jsonDecoder) readNumber() {
 	end := d.pos
 	for end < len(d.text) && strings.IndexByte("+-.0123456789abcdefABCDEFxXinftyINFTY", d.text[end]) >= 0 {
@@ -212,7 +212,7 @@ func (d *jsonDecoder) readString() {
 	}
 }
 
-// unescape is what a backslash and c stand for.
+// unescape returns the character that a backslash followed by c denotes.
 func unescape(c byte) (string, bool) {
 	const codes, plain = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
 	if i := strings.IndexByte(codes, c); i >= 0 {
@@ -221,7 +221,7 @@ func unescape(c byte) (string, bool) {
 	return "", false
 }
 
-// unicode reads one or two \uXXXX. The size is 0 where they stand for no character.
+// unicode decodes one \uXXXX escape, or a surrogate pair. The size is 0 if the escape is invalid.
 func (d *jsonDecoder) unicode() (r rune, size int) {
 	unit := func(at int) rune {
 		if at+6 > len(d.text) || d.text[at:at+2] != `\u` {

@@ -10,22 +10,25 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// Run is one run of a script.
+// Run holds the inputs and the output of one execution of a script.
 type Run struct {
 	Keys, Args [][]byte
-	ReadOnly   bool // the script may write nothing, whatever its first line says
-	// Call carries out a command, and appends its reply to out. args are the command's for good.
+	ReadOnly   bool // forbids writes, regardless of the shebang
+	// Call executes a command and appends its reply to out. It may retain args.
 	Call func(out *resp.Writer, args [][]byte, readOnly bool)
-	Out  *resp.Writer // gets what the script returns, or the error that ended it
+	Out  *resp.Writer // receives the script's result, or the error that ended it
 }
 
-// Machines run scripts, one for each processor at a time. Safe for concurrent use.
+// Machines is a pool of Lua interpreters, one per processor and at least two. It is safe for concurrent use.
+//
+// An interpreter runs one script at a time, within limits on steps, memory and time. Scripts cannot affect later ones,
+// because the globals and libraries are read-only. An interpreter whose script exceeded a limit is discarded.
 type Machines struct {
-	free chan *machine // nil where it has yet to be made
+	free chan *machine // nil elements are created on first use
 	limits
 }
 
-// NewMachines lets each run take so long.
+// NewMachines returns a pool that stops each run after the duration within.
 func NewMachines(within time.Duration) *Machines {
 	n := max(2, runtime.GOMAXPROCS(0))
 	all := &Machines{make(chan *machine, n), limits{10_000_000, 64 << 20, within}}
@@ -35,7 +38,9 @@ func NewMachines(within time.Duration) *Machines {
 	return all
 }
 
-// Do runs a script. Errors wrap [ErrStopped]: then nothing that it called may count.
+// Do runs a script, waiting for a free interpreter if necessary. It writes the script's result or error to r.Out. It
+// returns an error only if the script exceeded a limit. That error wraps [ErrStopped], and the caller must discard the
+// script's writes.
 func (all *Machines) Do(s *Script, r *Run) error {
 	m := <-all.free
 	if m == nil {
@@ -50,22 +55,22 @@ func (all *Machines) Do(s *Script, r *Run) error {
 	return err
 }
 
-// machine is a Lua state that runs one script after the other.
+// machine is a Lua state that runs scripts one at a time.
 type machine struct {
 	lua    *glua.LState
 	budget budget
 	run    *Run
-	proto  int // of the replies to its commands
+	proto  int // RESP version of the replies to the script's commands
 
-	globals  *glua.LTable                  // what scripts find by name
-	env      *glua.LTable                  // globals, as scripts see them
+	globals  *glua.LTable                  // the global variables
+	env      *glua.LTable                  // the read-only view of globals that scripts use
 	frozen   map[*glua.LTable]*glua.LTable // read-only tables, and the tables that hold their fields
-	null     *glua.LUserData               // of JSON
+	null     *glua.LUserData               // cjson.null
 	random   uint64
-	replyBuf []byte // room for the reply to a command
+	replyBuf []byte // reused for the replies to commands
 
-	threads   []*glua.LState // for protected calls, see protect
-	protected int            // such calls that are under way
+	threads   []*glua.LState // idle threads for protected calls, see protect
+	protected int            // protected calls in progress
 
 	coroutines map[*glua.LState]*coroutine // of this run
 	current    *glua.LState                // the running coroutine, or nil
@@ -109,7 +114,7 @@ func noGlobal(l *glua.LState) int {
 	return 0
 }
 
-// freeze is a table that reads as t, and cannot be written to.
+// freeze returns a read-only view of t.
 func (m *machine) freeze(t *glua.LTable) *glua.LTable {
 	cover, meta := m.lua.NewTable(), m.lua.NewTable()
 	meta.RawSetString("__index", t)
@@ -125,7 +130,7 @@ func (m *machine) freeze(t *glua.LTable) *glua.LTable {
 
 const readOnly = "Attempt to modify a readonly table"
 
-// writable is the table that is argument n of a function which writes to it.
+// writable returns argument n, which must be a table that is not frozen.
 func (m *machine) writable(l *glua.LState, n int) *glua.LTable {
 	t := l.CheckTable(n)
 	if _, ok := m.frozen[t]; ok {
@@ -169,7 +174,7 @@ func (m *machine) do(s *Script, r *Run) error {
 	return m.budget.err
 }
 
-// function is code that sees the globals.
+// function returns a function that runs code in the environment of scripts.
 func (m *machine) function(code *glua.FunctionProto) *glua.LFunction {
 	f := m.lua.NewFunctionFromProto(code)
 	f.Env = m.env

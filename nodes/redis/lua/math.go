@@ -66,7 +66,7 @@ func extreme(beats func(a, b float64) bool) glua.LGFunction {
 	}
 }
 
-// nextRandom gives the next of Redis's random numbers, below 2^31: after a seed they are always the same.
+// nextRandom returns the next number of Redis's generator, which is below 2^31. The seed determines the sequence.
 func (m *machine) nextRandom() float64 {
 	m.random = (m.random*0x5DEECE66D + 0xB) & (1<<48 - 1)
 	return float64(m.random >> 17)
@@ -136,7 +136,7 @@ func unaryBitOp(f func(int32) int32) glua.LGFunction {
 	}
 }
 
-// checkBits is argument n modulo 2^32.
+// checkBits returns argument n modulo 2^32.
 func checkBits(l *glua.LState, n int) int32 {
 	return int32(uint32(int64(math.Mod(math.RoundToEven(checkNumber(l, n)), 1<<32))))
 }

@@ -7,7 +7,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// maxPackDepth is how many tables of MessagePack may stand within each other: deeper ones are nil, as in Redis.
+// maxPackDepth limits the nesting of MessagePack tables. Deeper ones are packed as nil, as in Redis.
 const maxPackDepth = 16
 
 func (m *machine) openPack() (string, map[string]glua.LValue) {
@@ -51,8 +51,9 @@ func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth 
 	return append(out, 0xc0)
 }
 
-// appendSize appends how long something is: within the byte short where it is at most so long, else behind one of
-// the bytes from long on, for 1, 2 and 4 bytes. Lists and maps have none for 1 byte.
+// appendSize appends the header for a length n. If n is at most most, it is combined with the type byte short.
+// Otherwise it follows one of the consecutive type bytes from long, for lengths of 1, 2 and 4 bytes. Arrays and maps
+// have no 1-byte form.
 func appendSize(out []byte, n int, short byte, most int, long byte) []byte {
 	switch {
 	case n <= most:
@@ -100,7 +101,7 @@ func packNumber(out []byte, f float64) []byte {
 	}
 }
 
-// packTable packs a list where the keys are 1, 2, 3 …, else a map.
+// packTable packs t as an array if its keys are 1 to n, and as a map otherwise.
 func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth int) []byte {
 	n, list := 0, true
 	most := glua.LNumber(0)
@@ -136,7 +137,8 @@ func (m *machine) unpackLimit(l *glua.LState) int {
 	return m.unpack(l, max(0, optInt(l, 2, 0)), optInt(l, 3, 0), true)
 }
 
-// unpack gives at most so many values from a place on; in front of them where it stopped, -1 at the end.
+// unpack pushes up to most values, starting at the offset from. If withOffset is set, it first pushes the offset at
+// which it stopped, or -1 at the end of the input.
 func (m *machine) unpack(l *glua.LState, most, from int, tells bool) int {
 	data := checkString(l, 1)
 	if from < 0 || from > len(data) {
@@ -169,7 +171,7 @@ type unpacker struct {
 	data string
 }
 
-// next takes the next n bytes.
+// next consumes and returns n bytes.
 func (u *unpacker) next(n int) string {
 	if n > len(u.data) {
 		u.l.RaiseError("Missing bytes in input.")

@@ -4,20 +4,20 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// matcher finds a pattern of Lua in a text, as Lua's own library does. What it does is counted: some patterns take
-// longer than anybody waits.
+// matcher matches Lua patterns, with the semantics of Lua's string library. It charges its steps to the budget,
+// because some patterns take exponential time.
 type matcher struct {
 	l         *glua.LState
 	budget    *budget
 	text      string
 	pattern   string
 	captures  [maxCaptures]capture
-	n         int // of captures
+	n         int // number of captures
 	depth     int
-	remaining int // steps that are paid for
+	remaining int // steps already charged
 }
 
-// capture is a part of the text. One that has no end yet is open, and one that is a place has none.
+// capture is a substring of the text. Its size is captureOpen until it is closed, and capturePosition for "()".
 type capture struct{ from, size int }
 
 const (
@@ -40,7 +40,7 @@ func (m *matcher) step() {
 	}
 }
 
-// find looks for the pattern from place at on. It returns -1 where it is not there.
+// find returns the first match at or after the offset at, or -1, -1.
 func (m *matcher) find(at int) (from, to int) {
 	p, anchored := 0, false
 	if len(m.pattern) > 0 && m.pattern[0] == '^' {
@@ -58,7 +58,7 @@ func (m *matcher) find(at int) (from, to int) {
 	return -1, -1
 }
 
-// match returns where the text from s on ends that the pattern from p on matches, or -1.
+// match matches the pattern from p against the text from s. It returns the end of the match, or -1.
 func (m *matcher) match(s, p int) int {
 	if m.depth++; m.depth > maxMatchDepth {
 		m.l.RaiseError("pattern too complex")
@@ -127,7 +127,7 @@ func (m *matcher) match(s, p int) int {
 	return s
 }
 
-// classEnd is where one class of characters ends.
+// classEnd returns the end of the character class that begins at p.
 func (m *matcher) classEnd(p int) int {
 	c := m.pattern[p]
 	p++
@@ -273,7 +273,7 @@ func (m *matcher) matchBalance(s, p int) int {
 	return -1
 }
 
-// matchFrontier matches %f[set], and returns where that ends in the pattern.
+// matchFrontier matches %f[set], and returns its end in the pattern, or -1.
 func (m *matcher) matchFrontier(s, p int) int {
 	if p >= len(m.pattern) || m.pattern[p] != '[' {
 		m.l.RaiseError("%s", "missing '[' after '%f' in pattern")
@@ -292,7 +292,7 @@ func (m *matcher) matchFrontier(s, p int) int {
 	return end
 }
 
-// matchBackReference matches what a capture has matched.
+// matchBackReference matches %1 to %9.
 func (m *matcher) matchBackReference(s int, digit byte) int {
 	i := int(digit) - '1'
 	if i < 0 || i >= m.n || m.captures[i].size == captureOpen {
@@ -305,7 +305,7 @@ func (m *matcher) matchBackReference(s int, digit byte) int {
 	return -1
 }
 
-// value is capture i of a match from..to; the whole match where there are none.
+// value returns capture i, or the whole match from..to if the pattern has no captures.
 func (m *matcher) value(i, from, to int) glua.LValue {
 	if i >= m.n {
 		if i != 0 {
@@ -324,7 +324,7 @@ func (m *matcher) value(i, from, to int) glua.LValue {
 	}
 }
 
-// push leaves all captures, or the whole match where there are none and whole is true.
+// push pushes all captures. If there are none and whole is true, it pushes the whole match.
 func (m *matcher) push(l *glua.LState, from, to int, whole bool) int {
 	n := m.n
 	if n == 0 && whole {
@@ -338,7 +338,7 @@ func (m *matcher) push(l *glua.LState, from, to int, whole bool) int {
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
-// inClass reports whether c is of a class such as %a, or is the character itself.
+// inClass reports whether c is in a class such as %a. Any other class character matches only itself.
 func inClass(c, class byte) bool {
 	lower := c | 0x20
 	letter := 'a' <= lower && lower <= 'z'

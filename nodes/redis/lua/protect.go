@@ -6,11 +6,11 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// maxProtectedDepth is how many protected calls may stand within each other.
+// maxProtectedDepth limits the nesting of protected calls.
 const maxProtectedDepth = 150
 
-// protect calls f, and returns what it returns or raises. It runs on a thread of its own: where an error ends a call,
-// gopher-lua takes the variables that functions share from each other on the whole thread.
+// protect calls f, and returns its results or the error that it raised. It uses a separate thread, because after an
+// error gopher-lua closes the upvalues of the whole thread, so that functions would no longer share their variables.
 func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
 	if m.protected++; m.protected > maxProtectedDepth {
 		m.protected--
@@ -32,7 +32,7 @@ func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (r
 	return results, true
 }
 
-// idleThread is one that runs nothing.
+// idleThread returns an idle thread, creating one if necessary.
 func (m *machine) idleThread(l *glua.LState) *glua.LState {
 	if last := len(m.threads) - 1; last >= 0 {
 		thread := m.threads[last]
@@ -44,7 +44,7 @@ func (m *machine) idleThread(l *glua.LState) *glua.LState {
 
 func (m *machine) newThread(l *glua.LState) *glua.LState {
 	m.budget.chargeBytes(l, threadCost)
-	l.RemoveContext() // else the thread gets a context of its own, with a goroutine
+	l.RemoveContext() // otherwise the thread gets a derived context, which needs a goroutine
 	defer l.SetContext(&m.budget)
 	thread, _ := l.NewThread()
 	thread.SetContext(&m.budget)
@@ -66,7 +66,7 @@ func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 	return api.Object
 }
 
-// pcall returns the text of an error that a command has made, as Redis does.
+// pcall implements pcall. Like Redis, it returns the error of a command as a string.
 func (m *machine) pcall(l *glua.LState) int {
 	results, ok := m.protect(l, l.CheckAny(1), arguments(l, 2)...)
 	if t, isTable := first(results).(*glua.LTable); isTable && !ok {
@@ -77,7 +77,7 @@ func (m *machine) pcall(l *glua.LState) int {
 	return pushAll(l, ok, results)
 }
 
-// xpcall lets a function make something of the error.
+// xpcall implements xpcall, which passes the error to a handler.
 func (m *machine) xpcall(l *glua.LState) int {
 	f, handler := l.CheckAny(1), l.CheckAny(2)
 	results, ok := m.protect(l, f)

@@ -8,7 +8,7 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// Redis's version, as scripts see it.
+// The Redis version that scripts see.
 const (
 	redisVersion    = "7.0.15"
 	redisVersionNum = 7<<16 | 15
@@ -88,7 +88,7 @@ func (m *machine) errorReply(l *glua.LState) int {
 	})
 }
 
-// replyTable makes a table with one field of the one argument.
+// replyTable returns a table whose only field holds the single string argument, transformed by change.
 func (m *machine) replyTable(l *glua.LState, field string, change func(string) string) int {
 	s, ok := l.Get(1).(glua.LString)
 	if l.GetTop() != 1 || !ok {
@@ -102,7 +102,7 @@ func (m *machine) replyTable(l *glua.LState, field string, change func(string) s
 	return 1
 }
 
-// redisCall carries out a command. What goes wrong ends the script.
+// redisCall implements redis.call, which executes a command and raises its error.
 func (m *machine) redisCall(l *glua.LState) int {
 	value := m.command(l)
 	if t, ok := value.(*glua.LTable); ok && t.RawGetString("err") != glua.LNil {
@@ -112,7 +112,7 @@ func (m *machine) redisCall(l *glua.LState) int {
 	return 1
 }
 
-// redisPCall carries out a command, and returns what goes wrong.
+// redisPCall implements redis.pcall, which executes a command and returns its error as a value.
 func (m *machine) redisPCall(l *glua.LState) int {
 	l.Push(m.command(l))
 	return 1

@@ -12,8 +12,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// parseReply is the reply at the beginning of b as scripts see it, and what follows it. b is well-formed: this node wrote
-// it.
+// parseReply converts the first reply in b to a Lua value, and returns the rest of b. It assumes that b is
+// well-formed, because this node wrote it.
 func (m *machine) parseReply(b []byte) (v glua.LValue, rest []byte) {
 	kind := b[0]
 	head, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
@@ -61,7 +61,7 @@ func (m *machine) singleField(name string, v glua.LValue) *glua.LTable {
 	return t
 }
 
-// parseMembers is a map or a set of RESP3.
+// parseMembers converts a RESP3 map or set.
 func (m *machine) parseMembers(kind byte, n int, rest []byte) (glua.LValue, []byte) {
 	all, name := m.lua.CreateTable(0, n), "set"
 	if kind == '%' {
@@ -78,13 +78,13 @@ func (m *machine) parseMembers(kind byte, n int, rest []byte) (glua.LValue, []by
 	return m.singleField(name, all), rest
 }
 
-// Bounds of what a script returns.
+// Limits for the result of a script.
 const (
-	maxReplyBytes = 16 << 20 // bytes
-	maxReplyDepth = 128      // tables within each other
+	maxReplyBytes = 16 << 20
+	maxReplyDepth = 128 // nested tables
 )
 
-// reply writes what a script returns.
+// reply writes the result of a script.
 func (m *machine) reply(out *resp.Writer, v glua.LValue) error {
 	if err := m.write(out, v, len(out.Buf)+maxReplyBytes, 0); err != nil {
 		m.budget.err = err
@@ -124,7 +124,7 @@ func (m *machine) write(out *resp.Writer, v glua.LValue, most, depth int) error 
 	return nil
 }
 
-// truncated is f as an integer, as a processor makes it.
+// truncated converts f to an integer as x86-64 does: NaN and values out of range become math.MinInt64.
 func truncated(f float64) int64 {
 	if math.IsNaN(f) || f >= math.MaxInt64 || f <= math.MinInt64 {
 		return math.MinInt64
@@ -134,7 +134,7 @@ func truncated(f float64) int64 {
 
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
-// writeTable writes what a table stands for: by one of its fields, or a list up to the first nil.
+// writeTable writes t as the reply type that a special field selects, or else as an array up to the first nil.
 func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, most, depth int) error {
 	if text, ok := t.RawGetString("err").(glua.LString); ok {
 		out.Error(string(text))

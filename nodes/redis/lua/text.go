@@ -7,7 +7,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// openString makes the functions for strings, which are methods of each.
+// openString returns the string library, and installs it as the methods of strings.
 func (m *machine) openString() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{
 		"byte": stringByte, "char": m.stringChar, "find": m.find, "format": m.format, "gmatch": m.gmatch,
@@ -24,7 +24,7 @@ func (m *machine) openString() (string, map[string]glua.LValue) {
 	return "string", all
 }
 
-// position turns a place that may count from the end into one from 0 on.
+// position converts a negative position, which counts from the end, to a positive one.
 func position(n, size int) int {
 	if n < 0 {
 		n = max(0, n+size+1)
@@ -32,7 +32,7 @@ func position(n, size int) int {
 	return n
 }
 
-// optInt is argument n, or what it is without.
+// optInt returns argument n as an integer, or fallback if it is nil or missing.
 func optInt(l *glua.LState, n, without int) int {
 	if l.Get(n) == glua.LNil {
 		return without
@@ -125,7 +125,7 @@ func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
 	}
 }
 
-// patternSpecials are the characters that mean more than themselves in a pattern.
+// patternSpecials are the characters with a special meaning in a pattern.
 const patternSpecials = "^$*+?.([%-"
 
 func (m *machine) find(l *glua.LState) int {
@@ -225,7 +225,7 @@ func (m *machine) gsub(l *glua.LState) int {
 	return m.pushString(l, string(out)) + pushNumbers(l, float64(n))
 }
 
-// substitute appends what is to stand in place of a match.
+// substitute appends the replacement for one match.
 func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte {
 	var value glua.LValue
 	switch w := with.(type) {
@@ -248,7 +248,7 @@ func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte 
 	return appendString(out, value)
 }
 
-// expand appends a text in which %1 is the first capture.
+// expand appends with, replacing %0 by the match and %1 to %9 by the captures.
 func (m *matcher) expand(out []byte, with string, from, to int) []byte {
 	counted := 0
 	defer func() { m.budget.bytes += counted }() // the caller counts the whole replacement
