@@ -318,7 +318,8 @@ func (d *keyCounts) toMove(before, copies events.Copies) (keys, total int) {
 		return d.left, max(d.left, d.misplaced)
 	}
 	there := d.keys - d.misplaced
-	if keys = max(0, d.first*int(copies)-there); before < 1 {
+	keys = max(0, d.first*int(copies)-there)
+	if before < 1 {
 		return keys, keys
 	}
 	return keys, max(keys, d.first*int(copies-before)+d.misplaced)

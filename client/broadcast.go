@@ -74,7 +74,8 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused:
 			stale = outcome.Err
 			left++ // retry until the deadline
-			if waitForMapAdoption(ctx); ctx.Err() != nil {
+			waitForMapAdoption(ctx)
+			if ctx.Err() != nil {
 				return result, withContextErr(caller, outcome.Err)
 			}
 		case errors.Is(outcome.Err, events.ErrStaleMap):
@@ -374,7 +375,8 @@ func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []e
 	var a events.Answer
 	for len(reply) > 0 {
 		node, err := a.Node, error(nil)
-		if reply, err = events.NextAnswer(reply, &a); err != nil || len(list) == n || !isAnswerTo(op, &a) ||
+		reply, err = events.NextAnswer(reply, &a)
+		if err != nil || len(list) == n || !isAnswerTo(op, &a) ||
 			len(list) > 0 && a.Node != node {
 			return list, false
 		}

@@ -184,7 +184,8 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 		case err != nil:
 			again.Reset(resendDelay)
 		default:
-			if sent++; m.Again == nil {
+			sent++
+			if m.Again == nil {
 				again.Stop()
 				moved = nil
 			}
@@ -222,7 +223,8 @@ func (t *busTransport) MaxMessage() int { return int(t.conn.MaxPayload()) }
 func (t *busTransport) Close() (err error) {
 	t.closeOnce.Do(func() {
 		close(t.closed)
-		if err = t.inbox.Close(); t.owned {
+		err = t.inbox.Close()
+		if t.owned {
 			t.conn.Close()
 			err = nil
 			return

@@ -61,7 +61,8 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 	b.lastNumber++
 	one := &busRequest{number: b.lastNumber, entry: slices.Clone(r.Message), to: to}
 	b.pending[one.number] = one
-	if q.waiting = append(q.waiting, one); !q.inFlight || b.client.unshared {
+	q.waiting = append(q.waiting, one)
+	if !q.inFlight || b.client.unshared {
 		b.flush(q)
 	}
 	return one.number, nil
@@ -103,7 +104,8 @@ func (b *busConn) flush(q *busQueue) {
 func (b *busConn) resume(q *busQueue) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if q.inFlight = false; len(q.waiting) > 0 {
+	q.inFlight = false
+	if len(q.waiting) > 0 {
 		b.flush(q)
 	}
 }
@@ -123,7 +125,8 @@ func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	}
 	n := 0
 	for ; n < min(len(q.waiting), most); n++ {
-		if room -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead); n > 0 && room < 0 {
+		room -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead)
+		if n > 0 && room < 0 {
 			break
 		}
 	}
@@ -247,7 +250,8 @@ func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, re
 			return nil, false
 		}
 		entry := busAnswer{text: reply[:len(reply)-len(rest)], tooLarge: op == events.OpGet && a.Code == events.ErrTooLarge}
-		if entry.size = len(entry.text); entry.tooLarge {
+		entry.size = len(entry.text)
+		if entry.tooLarge {
 			entry.size += int(min(a.Bytes, events.MaxValue))
 		}
 		if a.Status == events.StatusLeft && a.To == a.Node {

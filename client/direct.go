@@ -79,7 +79,8 @@ func (q *pending) free() {
 		q.attempts[i] = attempt{request: q, answer: events.Answer{Node: q.attempts[i].answer.Node}}
 	}
 	clear(q.tried)
-	if q.tried, q.key, q.m = q.tried[:0], nil, nil; cap(q.entry) > maxBatchBytes {
+	q.tried, q.key, q.m = q.tried[:0], nil, nil
+	if cap(q.entry) > maxBatchBytes {
 		q.entry = nil
 	}
 	q.client.pendingPool.Put(q)
@@ -123,7 +124,8 @@ func (q *pending) await(ctx context.Context) (*events.Answer, error) {
 			continue
 		}
 		q.outstanding--
-		if t.done = true; t.err == nil {
+		t.done = true
+		if t.err == nil {
 			return &t.answer, nil
 		}
 		if err := q.failOver(t); err != nil {
@@ -381,7 +383,8 @@ func (r *router) connect(to *nodeRoute) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	to.conn, to.connecting, to.lastAttempt = nil, false, time.Now()
-	if to.backoff = min(2*to.backoff, maxBackoff); err == nil {
+	to.backoff = min(2*to.backoff, maxBackoff)
+	if err == nil {
 		to.backoff = minBackoff
 	}
 	to.known = to.known && err == nil // its address may have changed

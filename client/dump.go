@@ -201,7 +201,8 @@ func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, 
 func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), true; more; {
 		var keys []placement.Listed
-		if keys, more = l.page(d.ctx, what); more {
+		keys, more = l.page(d.ctx, what)
+		if more {
 			what.After = keys[len(keys)-1].Key
 		}
 		if !d.dumpPage(l, keys) {
@@ -276,7 +277,8 @@ func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], do
 	var err error
 	l.changed.L = &l.mu
 	for item, readErr := range items {
-		if err = readErr; err != nil {
+		err = readErr
+		if err != nil {
 			break
 		}
 		if item.ttl > 0 {

@@ -292,12 +292,14 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 	for i := range reqs {
 		each[i] = o
 		each[i].expires = cmp.Or(o.expires, reqs[i].Expires)
-		if sent[i] = c.startDirect(ctx, op, reqs[i], &each[i]); sent[i] == nil {
+		sent[i] = c.startDirect(ctx, op, reqs[i], &each[i])
+		if sent[i] == nil {
 			others.Go(func() { results[i].Result, results[i].Err = c.do(ctx, op, reqs[i], &each[i]) })
 		}
 	}
 	end := func(i int) {
-		if results[i].Result, results[i].Err = sent[i].finish(ctx, &each[i]); errors.Is(results[i].Err, errNoDirectRoute) {
+		results[i].Result, results[i].Err = sent[i].finish(ctx, &each[i])
+		if errors.Is(results[i].Err, errNoDirectRoute) {
 			others.Go(func() { results[i].Result, results[i].Err = c.doBroadcast(ctx, op, reqs[i], &each[i]) })
 		}
 	}

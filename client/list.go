@@ -125,7 +125,8 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 		l, err := c.newLister(ctx)
 		for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), err == nil; more; {
 			var keys []placement.Listed
-			if keys, more = l.page(ctx, what); more {
+			keys, more = l.page(ctx, what)
+			if more {
 				what.After = keys[len(keys)-1].Key
 			}
 			for _, k := range l.dropDeleted(ctx, keys) {

@@ -236,7 +236,8 @@ func (c *idleConn) Write(b []byte) (written int, err error) {
 	for begun := time.Now(); written < len(b) && err == nil; begun = time.Now() {
 		var n int
 		n, err = c.Conn.Write(b[written:min(len(b), written+atOnce)])
-		if written += n; time.Since(begun) > blockedWrite {
+		written += n
+		if time.Since(begun) > blockedWrite {
 			c.active.Store(true)
 		}
 	}

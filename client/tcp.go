@@ -99,7 +99,8 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 			r.report(m)
 			switch {
 			case r.isUnsent():
-				if unsent++; unsent == len(names) {
+				unsent++
+				if unsent == len(names) {
 					m.unsent(0)
 					return 0, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, r.err)
 				}

@@ -92,7 +92,8 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 		w.status = bus.conn.StatusChanged(nats.CONNECTED, nats.CLOSED)
 		within, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		if err = Subscribed(within, bus.conn, bus.activeSubjects().Events()); err == nil && w.maxValue > 0 {
+		err = Subscribed(within, bus.conn, bus.activeSubjects().Events())
+		if err == nil && w.maxValue > 0 {
 			err = w.subscribeValues(ctx, within)
 		}
 		if err != nil || ctx.Err() != nil {
@@ -277,7 +278,8 @@ func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing
 				continue
 			}
 			last := list[len(list)-1]
-			if missing[last.Node] = false; last.Code == events.ErrRefused {
+			missing[last.Node] = false
+			if last.Code == events.ErrRefused {
 				return quorum.Refusal(last)
 			}
 		case <-enough.C:

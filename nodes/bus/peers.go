@@ -129,7 +129,8 @@ func split(reqs []events.Request, room int) (parts [][]events.Request) {
 			parts = append(parts, reqs[from:i])
 			from, size, old = i, 0, 0
 		}
-		if size += n; reqs[i].Old {
+		size += n
+		if reqs[i].Old {
 			old++
 		}
 	}
@@ -147,7 +148,8 @@ func join(parts int, done func([]events.Answer, error)) func(i int, answers []ev
 	return func(i int, answers []events.Answer, err error) {
 		mu.Lock()
 		lists[i] = answers
-		if missing--; err != nil && failed == nil {
+		missing--
+		if err != nil && failed == nil {
 			failed = err
 		}
 		ready := missing == 0

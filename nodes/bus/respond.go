@@ -71,13 +71,15 @@ func (s *Server) encodeWithin(message []byte, answers []events.Answer, limit int
 			a.Owner, a.Bytes = owner, size
 		}
 	}
-	if message = events.AppendAnswers(message[:0], answers...); len(message) <= limit {
+	message = events.AppendAnswers(message[:0], answers...)
+	if len(message) <= limit {
 		return message
 	}
 	for i := range answers {
 		answers[i].Reason, answers[i].Owners, answers[i].Error = "", nil, ""
 	}
-	if message = events.AppendAnswers(message[:0], answers...); len(message) <= limit {
+	message = events.AppendAnswers(message[:0], answers...)
+	if len(message) <= limit {
 		return message
 	}
 	err := fmt.Errorf("%w: %d answers exceed the bus's %d bytes, what became of each is not known: send fewer at a time",

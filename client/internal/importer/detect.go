@@ -75,7 +75,8 @@ func syntaxOf(lines []string) syntax {
 }
 
 func lineSyntax(line string) syntax {
-	switch line = strings.TrimSpace(line); {
+	line = strings.TrimSpace(line)
+	switch {
 	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="),
 		regexp.MustCompile(`^(set -(a|o allexport)|export \w+)$`).MatchString(line): // in a file that is also a shell script
 		return envSyntax

@@ -76,7 +76,8 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 		}
 	}
 	err := checkNotRecords(p.previous, fields)
-	if p.previous = fields; err != nil {
+	p.previous = fields
+	if err != nil {
 		return nil, err
 	}
 	flat, err := flatten("", fields)
@@ -165,7 +166,8 @@ func (fl *flattener) addAll(prefix string, fields []field) error {
 }
 
 func (fl *flattener) add(path string, f field) error {
-	if fl.bytes += len(path); fl.bytes > maxFlattened {
+	fl.bytes += len(path)
+	if fl.bytes > maxFlattened {
 		return fmt.Errorf("the keys of one object take more than %d MiB: split the file", maxFlattened>>20)
 	}
 	if !f.isScalar() && len(path) <= events.MaxKey {

@@ -24,7 +24,8 @@ func (e *envFile) next() (items []Item, err error) {
 		return nil, io.EOF
 	}
 	lines, err := textfile.ParseEnv(e.text)
-	if e.text = ""; err != nil {
+	e.text = ""
+	if err != nil {
 		e.line = lines[len(lines)-1].Number
 		return nil, err
 	}

@@ -159,12 +159,14 @@ func (e *etcdExport) advance() error {
 	case json.Delim('}'):
 		e.done = true
 	case "kvs":
-		if token, err = e.in.Token(); err == nil && token != nil && token != json.Delim('[') {
+		token, err = e.in.Token()
+		if err == nil && token != nil && token != json.Delim('[') {
 			err = errors.New("kvs is not an array")
 		}
 		e.inKvs = token != nil
 	case "more":
-		if err = e.in.Decode(&more); more {
+		err = e.in.Decode(&more)
+		if more {
 			return errors.New("etcdctl printed some of its keys only: leave out --limit")
 		}
 	default:

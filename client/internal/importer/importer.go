@@ -117,7 +117,8 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 		if !errors.As(err, new(recordsError)) && !all(held) || errors.Is(err, io.EOF) {
 			return 0, nil
 		}
-		if line = in.lineNumber(); errors.As(err, new(nestedError)) && in.hasBuffered() {
+		line = in.lineNumber()
+		if errors.As(err, new(nestedError)) && in.hasBuffered() {
 			if _, next := in.next(); errors.As(next, new(recordsError)) {
 				return in.lineNumber(), next
 			}
@@ -125,7 +126,8 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 		if err != nil {
 			return line, err
 		}
-		if held = nil; in.hasBuffered() {
+		held = nil
+		if in.hasBuffered() {
 			held = items
 		} else if !all(items) {
 			return 0, nil

@@ -97,7 +97,8 @@ func (i *Item) setField(f field) (err error) {
 		i.Node, err = f.text()
 	case "version":
 		var text string
-		if text, err = f.text(); err == nil && i.Version.UnmarshalText([]byte(text)) != nil {
+		text, err = f.text()
+		if err == nil && i.Version.UnmarshalText([]byte(text)) != nil {
 			err = fmt.Errorf("version %q is none", text)
 		}
 	case "expires":

@@ -97,7 +97,8 @@ func (o *jsonStream) readObject() ([]byte, error) {
 		}
 		raw = append(raw, some[:n]...)
 		o.line += bytes.Count(some[:n], []byte("\n"))
-		if _, err = o.in.Discard(n); whole || err != nil {
+		_, err = o.in.Discard(n)
+		if whole || err != nil {
 			return raw, err
 		}
 	}
@@ -177,7 +178,8 @@ func (b *braceScanner) scan(some []byte) (n int, whole bool, err error) {
 		case c == '{' || c == '[':
 			b.depth++
 		case c == '}' || c == ']':
-			if b.depth--; b.depth == 0 {
+			b.depth--
+			if b.depth == 0 {
 				return i + 1, true, nil
 			}
 		}

@@ -196,7 +196,8 @@ func (t *table) findColumns() (head []string, err error) {
 	var content []string // head without blank lines and comments
 	for size := 0; len(content) < maxTitles && size < readAhead && err == nil; {
 		var text []byte
-		if text, err = t.in.ReadSlice('\n'); err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
+		text, err = t.in.ReadSlice('\n')
+		if err != nil && !errors.Is(err, io.EOF) && len(text) < readAhead {
 			return nil, err
 		}
 		t.headerLines++
@@ -207,7 +208,8 @@ func (t *table) findColumns() (head []string, err error) {
 				return nil, err
 			}
 		}
-		if head, size = append(head, string(text)), size+len(text); !isComment(string(text)) {
+		head, size = append(head, string(text)), size+len(text)
+		if !isComment(string(text)) {
 			content = append(content, string(text))
 		}
 	}
@@ -279,7 +281,8 @@ func (t *table) setColumns(cells []string) (bool, error) {
 	for i, cell := range cells {
 		switch name := strings.ToLower(cell); name {
 		case columnKey, columnValue, columnTTL, columnExpires:
-			if cells[i] = name; len(indexesOf(cells, name)) > 1 {
+			cells[i] = name
+			if len(indexesOf(cells, name)) > 1 {
 				return false, errors.New("two columns have one name")
 			}
 		case "":
@@ -383,7 +386,8 @@ func isUniqueColumn(column int, rows []string, separator rune) bool {
 		if column >= len(cells) || seen[cells[column]] {
 			return false
 		}
-		if seen[cells[column]] = true; strings.Count(row, `"`)%2 == 1 {
+		seen[cells[column]] = true
+		if strings.Count(row, `"`)%2 == 1 {
 			break // the next lines continue a cell
 		}
 	}

@@ -67,7 +67,8 @@ func (y *yamlFile) next() ([]Item, error) {
 	if err != nil {
 		return nil, err
 	}
-	if y.line = node.Line; raw[0] != '{' {
+	y.line = node.Line
+	if raw[0] != '{' {
 		return nil, errors.New("expected a YAML mapping, as in name: value")
 	}
 	return y.parse(raw)
@@ -95,7 +96,8 @@ const maxYAMLDepth = 100
 // appendJSON appends node as JSON. Scalars keep their spelling: 1.10, 007 and no are not normalized.
 func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, err error) {
 	y.budget--
-	switch y.line = node.Line; {
+	y.line = node.Line
+	switch {
 	case y.budget < 0:
 		return nil, errManyAliases
 	case depth > maxYAMLDepth || len(b) > maxObject:
@@ -165,10 +167,12 @@ func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
-	if m.visited++; m.added[node] {
+	m.visited++
+	if m.added[node] {
 		return nil, nil
 	}
-	if m.added[node] = true; node.Kind != yaml.MappingNode {
+	m.added[node] = true
+	if node.Kind != yaml.MappingNode {
 		return node, errors.New("<< merges mappings only")
 	}
 	m.visited += len(node.Content) / 2

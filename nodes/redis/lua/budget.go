@@ -65,7 +65,8 @@ func (b *budget) end() {
 
 // Done implements [context.Context]. It counts one step.
 func (b *budget) Done() <-chan struct{} {
-	if b.steps--; b.exhausted() {
+	b.steps--
+	if b.exhausted() {
 		return b.done
 	}
 	return nil

@@ -78,13 +78,15 @@ func (m *machine) resume(l, thread *glua.LState, args []glua.LValue) (results []
 	}
 	co.status, co.values, m.current = "running", args, thread
 	_, yielded := co.resume()
-	if co.status, m.current = "suspended", caller; !yielded {
+	co.status, m.current = "suspended", caller
+	if !yielded {
 		co.status = "dead"
 	}
 	if caller != nil {
 		m.coroutines[caller].status = "running"
 	}
-	if m.budget.check(l); co.err != nil {
+	m.budget.check(l)
+	if co.err != nil {
 		return []glua.LValue{m.errorValue(l, co.err)}, false
 	}
 	return co.values, true
@@ -96,7 +98,8 @@ func (m *machine) yield(l *glua.LState) int {
 		l.Error(glua.LString("attempt to yield across metamethod/C-call boundary"), 0)
 		return 0
 	}
-	if co.values = arguments(l, 1); !co.yield(struct{}{}) {
+	co.values = arguments(l, 1)
+	if !co.yield(struct{}{}) {
 		l.Error(glua.LString("the script has ended"), 0)
 	}
 	return push(l, co.values)

@@ -18,7 +18,8 @@ func (m *machine) format(l *glua.LState) int {
 			out = append(out, layout[i])
 			continue
 		}
-		if i++; i < len(layout) && layout[i] == '%' {
+		i++
+		if i < len(layout) && layout[i] == '%' {
 			out = append(out, '%')
 			continue
 		}
@@ -29,7 +30,8 @@ func (m *machine) format(l *glua.LState) int {
 		if end == len(layout) {
 			l.RaiseError("invalid option '%%%s' to 'format'", layout[i:])
 		}
-		if next++; next > l.GetTop() {
+		next++
+		if next > l.GetTop() {
 			l.ArgError(next, "no value")
 		}
 		if layout[end] == 'q' { // a byte may become four
@@ -92,7 +94,8 @@ func appendUnsigned(out []byte, flags string, verb byte, f float64) []byte {
 	if f >= 1<<63 && f < 1<<64 {
 		u = uint64(f)
 	}
-	if flags = strings.NewReplacer("+", "", " ", "").Replace(flags); u == 0 {
+	flags = strings.NewReplacer("+", "", " ", "").Replace(flags)
+	if u == 0 {
 		flags = strings.ReplaceAll(flags, "#", "")
 	}
 	if verb == 'u' {

@@ -57,7 +57,8 @@ func (e *jsonEncoder) value(v glua.LValue, depth int) {
 	case glua.LBool:
 		e.out = strconv.AppendBool(e.out, bool(v))
 	case *glua.LTable:
-		if depth++; depth > maxJSONDepth {
+		depth++
+		if depth > maxJSONDepth {
 			e.l.RaiseError("Cannot serialise, excessive nesting (%d)", depth)
 		}
 		if n := e.arrayLength(v); n > 0 {

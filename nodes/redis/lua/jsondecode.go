@@ -65,7 +65,8 @@ func (d *jsonDecoder) value(depth int) glua.LValue {
 	case jsonString, jsonNumber, jsonBool, jsonNull:
 		return d.scalar
 	case jsonArray, jsonObject:
-		if depth++; depth > maxJSONDepth {
+		depth++
+		if depth > maxJSONDepth {
 			d.l.RaiseError("Found too many nested data structures (%d) at character %d", depth, d.pos)
 		}
 		t := d.l.CreateTable(0, 1)
@@ -80,13 +81,15 @@ func (d *jsonDecoder) value(depth int) glua.LValue {
 }
 
 func (d *jsonDecoder) array(t *glua.LTable, depth int) glua.LValue {
-	if d.next(); d.kind == jsonArrayEnd {
+	d.next()
+	if d.kind == jsonArrayEnd {
 		return t
 	}
 	for i := 1; ; i++ {
 		d.m.budget.chargeTable(d.l, t, 32)
 		t.RawSetInt(i, d.value(depth))
-		if d.next(); d.kind == jsonArrayEnd {
+		d.next()
+		if d.kind == jsonArrayEnd {
 			return t
 		}
 		d.expect(jsonComma, "comma or array end")
@@ -95,7 +98,8 @@ func (d *jsonDecoder) array(t *glua.LTable, depth int) glua.LValue {
 }
 
 func (d *jsonDecoder) object(t *glua.LTable, depth int) glua.LValue {
-	if d.next(); d.kind == jsonObjectEnd {
+	d.next()
+	if d.kind == jsonObjectEnd {
 		return t
 	}
 	for {
@@ -106,7 +110,8 @@ func (d *jsonDecoder) object(t *glua.LTable, depth int) glua.LValue {
 		d.next()
 		d.m.budget.chargeTable(d.l, t, 150+len(key))
 		t.RawSetString(string(key), d.value(depth))
-		if d.next(); d.kind == jsonObjectEnd {
+		d.next()
+		if d.kind == jsonObjectEnd {
 			return t
 		}
 		d.expect(jsonComma, "comma or object end")
@@ -240,7 +245,8 @@ func (d *jsonDecoder) unicode() (r rune, size int) {
 		}
 		return r, 6
 	}
-	if r = utf16.DecodeRune(r, unit(d.pos+6)); r == utf8.RuneError {
+	r = utf16.DecodeRune(r, unit(d.pos+6))
+	if r == utf8.RuneError {
 		return 0, 0
 	}
 	return r, 12

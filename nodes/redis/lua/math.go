@@ -145,7 +145,8 @@ func toHex(l *glua.LState) int {
 	value, digits := uint32(checkBits(l, 1)), 8
 	letters := "0123456789abcdef"
 	if l.GetTop() > 1 {
-		if digits = int(checkBits(l, 2)); digits < 0 {
+		digits = int(checkBits(l, 2))
+		if digits < 0 {
 			digits, letters = -digits, "0123456789ABCDEF"
 		}
 	}

@@ -34,7 +34,8 @@ func (m *machine) matcher(l *glua.LState, text, pattern string) *matcher {
 // step counts one step of matching. It checks the timer each time, because a step takes as long as a set is long.
 func (m *matcher) step() {
 	m.budget.check(m.l)
-	if m.remaining--; m.remaining < 0 {
+	m.remaining--
+	if m.remaining < 0 {
 		m.remaining = 1000
 		m.budget.chargeSteps(m.l, m.remaining/4)
 	}
@@ -48,7 +49,8 @@ func (m *matcher) find(at int) (from, to int) {
 	}
 	for ; at <= len(m.text); at++ {
 		m.n, m.depth = 0, 0
-		if to = m.match(at, p); to >= 0 {
+		to = m.match(at, p)
+		if to >= 0 {
 			return at, to
 		}
 		if anchored {
@@ -60,7 +62,8 @@ func (m *matcher) find(at int) (from, to int) {
 
 // match matches the pattern from p against the text from s. It returns the end of the match, or -1.
 func (m *matcher) match(s, p int) int {
-	if m.depth++; m.depth > maxMatchDepth {
+	m.depth++
+	if m.depth > maxMatchDepth {
 		m.l.RaiseError("pattern too complex")
 	}
 	defer func() { m.depth-- }()
@@ -79,7 +82,8 @@ func (m *matcher) match(s, p int) int {
 			}
 			return -1
 		case c == '%' && p+1 < len(m.pattern) && m.pattern[p+1] == 'b':
-			if s = m.matchBalance(s, p+2); s < 0 {
+			s = m.matchBalance(s, p+2)
+			if s < 0 {
 				return -1
 			}
 			p += 4
@@ -92,7 +96,8 @@ func (m *matcher) match(s, p int) int {
 			p = end
 			continue
 		case c == '%' && p+1 < len(m.pattern) && isDigit(m.pattern[p+1]):
-			if s = m.matchBackReference(s, m.pattern[p+1]); s < 0 {
+			s = m.matchBackReference(s, m.pattern[p+1])
+			if s < 0 {
 				return -1
 			}
 			p += 2
@@ -145,7 +150,8 @@ func (m *matcher) classEnd(p int) int {
 			if p >= len(m.pattern) {
 				m.l.RaiseError("malformed pattern (missing ']')")
 			}
-			if p++; m.pattern[p-1] == '%' {
+			p++
+			if m.pattern[p-1] == '%' {
 				p++
 			}
 		}
@@ -173,14 +179,16 @@ func (m *matcher) matchOne(s, p, end int) bool {
 // inSet reports whether c is in the set that begins at p and ends at end.
 func (m *matcher) inSet(c byte, p, end int) bool {
 	in := true
-	if p++; m.pattern[p] == '^' {
+	p++
+	if m.pattern[p] == '^' {
 		in = false
 		p++
 	}
 	for ; p < end; p++ {
 		switch {
 		case m.pattern[p] == '%':
-			if p++; inClass(c, m.pattern[p]) {
+			p++
+			if inClass(c, m.pattern[p]) {
 				return in
 			}
 		case p+2 < end && m.pattern[p+1] == '-':
@@ -263,7 +271,8 @@ func (m *matcher) matchBalance(s, p int) int {
 		m.step()
 		s++
 		if m.text[s] == end {
-			if open--; open == 0 {
+			open--
+			if open == 0 {
 				return s + 1
 			}
 		} else if m.text[s] == begin {

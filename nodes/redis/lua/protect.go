@@ -12,7 +12,8 @@ const maxProtectedDepth = 150
 // protect calls f, and returns its results or the error that it raised. It uses a separate thread, because after an
 // error gopher-lua closes the upvalues of the whole thread, so that functions would no longer share their variables.
 func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
-	if m.protected++; m.protected > maxProtectedDepth {
+	m.protected++
+	if m.protected > maxProtectedDepth {
 		m.protected--
 		l.RaiseError("stack overflow")
 	}

@@ -140,7 +140,8 @@ func (m *machine) command(l *glua.LState) glua.LValue {
 	out := resp.Writer{Buf: m.replyBuf[:0], Proto: m.proto}
 	m.run.Call(&out, args, m.run.ReadOnly)
 	m.budget.chargeBytes(l, len(out.Buf))
-	if m.replyBuf = out.Buf; cap(m.replyBuf) > 1<<16 {
+	m.replyBuf = out.Buf
+	if cap(m.replyBuf) > 1<<16 {
 		m.replyBuf = nil
 	}
 	value, _ := m.parseReply(out.Buf)

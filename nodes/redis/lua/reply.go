@@ -70,7 +70,8 @@ func (m *machine) parseMembers(kind byte, n int, rest []byte) (glua.LValue, []by
 	for range n {
 		var key, value glua.LValue
 		key, rest = m.parseReply(rest)
-		if value = glua.LTrue; kind == '%' {
+		value = glua.LTrue
+		if kind == '%' {
 			value, rest = m.parseReply(rest)
 		}
 		all.RawSet(key, value)

@@ -46,7 +46,8 @@ func (r *rewriter) chunk(stmts []ast.Stmt) []ast.Stmt {
 
 // enter descends one level, and returns a function that ascends again. Like the compiler, it panics on an error.
 func (r *rewriter) enter() (leave func()) {
-	if r.depth++; r.depth > maxNesting {
+	r.depth++
+	if r.depth > maxNesting {
 		panic("chunk has too many syntax levels")
 	}
 	return func() { r.depth-- }
@@ -73,11 +74,13 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.StringExpr:
 		e.Value = r.stringConstant(e.Value)
 	case *ast.IdentExpr:
-		if r.constants++; e.Value == "arg" {
+		r.constants++
+		if e.Value == "arg" {
 			r.args++
 		}
 	case *ast.AttrGetExpr:
-		if e.Object, e.Key = r.expr(e.Object), r.expr(e.Key); !isString(e.Key) && !isOne(e.Key) {
+		e.Object, e.Key = r.expr(e.Object), r.expr(e.Key)
+		if !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
 		}
 	case *ast.TableExpr:
@@ -90,7 +93,8 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.RelationalOpExpr:
 		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
 	case *ast.ArithmeticOpExpr:
-		switch e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); e.Operator {
+		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		switch e.Operator {
 		case "%":
 			return call(nameMod, e, e.Lhs, single(e.Rhs))
 		case "^":
@@ -115,7 +119,8 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 func (r *rewriter) function(e *ast.FunctionExpr) {
 	r.functions++
 	before := r.args
-	if e.Stmts = r.block(e.Stmts); e.ParList.HasVargs && r.args > before {
+	e.Stmts = r.block(e.Stmts)
+	if e.ParList.HasVargs && r.args > before {
 		e.Stmts = append([]ast.Stmt{countStmt("arg", e)}, e.Stmts...)
 	}
 }

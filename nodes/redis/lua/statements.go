@@ -136,7 +136,8 @@ func store(target, value ast.Expr) ast.Stmt {
 
 // bound lets a numeric for loop accept a numeric string.
 func (r *rewriter) bound(expr ast.Expr, role string) ast.Expr {
-	switch expr = r.expr(expr); expr.(type) {
+	expr = r.expr(expr)
+	switch expr.(type) {
 	case nil, *ast.NumberExpr:
 		return expr
 	}
@@ -162,7 +163,8 @@ func (r *rewriter) genericFor(s *ast.GenericForStmt) ast.Stmt {
 //	local v if false then v = function() return v end end
 func (r *rewriter) loopBody(stmts []ast.Stmt, loop ast.Stmt) []ast.Stmt {
 	before := r.functions
-	if stmts = r.block(stmts); r.functions == before {
+	stmts = r.block(stmts)
+	if r.functions == before {
 		return stmts
 	}
 	temps := at(&ast.LocalAssignStmt{}, loop)

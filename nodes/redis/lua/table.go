@@ -113,7 +113,8 @@ func (m *machine) rawSet(l *glua.LState, t *glua.LTable, key, value glua.LValue)
 func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LValue) {
 	size := t.Len()
 	if i <= size {
-		if t.RawSetInt(i, value); i == size && value == glua.LNil {
+		t.RawSetInt(i, value)
+		if i == size && value == glua.LNil {
 			trim(t, size)
 		}
 		return
@@ -124,7 +125,8 @@ func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LVal
 			m.budget.chargeTable(l, t, itemCost)
 			t.RawSetInt(i, value)
 			i++
-			if value = s.get(i); value != glua.LNil {
+			value = s.get(i)
+			if value != glua.LNil {
 				s.values[i] = glua.LNil
 			}
 		}
@@ -156,14 +158,17 @@ func nextField(t *glua.LTable, key glua.LValue) (k, v glua.LValue) {
 		if i < size {
 			return t.Next(key)
 		}
-		if k, v = sparsePart(t).after(i); k != glua.LNil {
+		k, v = sparsePart(t).after(i)
+		if k != glua.LNil {
 			return k, v
 		}
-		if key = glua.LNil; size > 0 {
+		key = glua.LNil
+		if size > 0 {
 			key = glua.LNumber(size)
 		}
 	}
-	if k, v = t.Next(key); k == (internal{}) {
+	k, v = t.Next(key)
+	if k == (internal{}) {
 		return t.Next(k)
 	}
 	return k, v
@@ -280,7 +285,8 @@ func (m *machine) completeTable(l *glua.LState) int {
 	}
 	for k, v := t.Next(last); k != glua.LNil; k, v = t.Next(k) {
 		if pending, ok := k.(pendingKey); ok {
-			if t.RawSetH(k, glua.LNil); pending.index > items { // else a list item overrides it
+			t.RawSetH(k, glua.LNil)
+			if pending.index > items { // else a list item overrides it
 				m.setItem(l, t, pending.index, v)
 			}
 		}

@@ -42,7 +42,8 @@ func (m *machine) join(l *glua.LState) int {
 			l.RaiseError("invalid value (%s) at index %d in table for 'concat'", v.Type(), i)
 		}
 		before := len(joined)
-		if joined = appendString(joined, v); i < to {
+		joined = appendString(joined, v)
+		if i < to {
 			joined = append(joined, separator...)
 		}
 		m.budget.chargeBytes(l, len(joined)-before)
@@ -145,7 +146,8 @@ func (m *machine) visit(l *glua.LState, f, key, value glua.LValue) (pushed bool)
 
 func (m *machine) baseNext(l *glua.LState) int {
 	key, value := nextField(m.readable(l, 1), l.Get(2))
-	if l.Push(key); key == glua.LNil {
+	l.Push(key)
+	if key == glua.LNil {
 		return 1
 	}
 	l.Push(value)

@@ -179,7 +179,8 @@ func (m *machine) gmatch(l *glua.LState) int {
 		if from < 0 {
 			return 0
 		}
-		if at = to; from == to {
+		at = to
+		if from == to {
 			at++
 		}
 		return match.push(l, from, to, true)
@@ -207,7 +208,8 @@ func (m *machine) gsub(l *glua.LState) int {
 		n++
 		before := len(out)
 		out = match.substitute(append(out, s[at:from]...), with, from, to)
-		if at = to; from == to {
+		at = to
+		if from == to {
 			if at < len(s) {
 				out = append(out, s[at])
 			}
