@@ -317,8 +317,8 @@ func (d *keyCounts) toMove(before, copies events.Copies) (keys, total int) {
 	if copies < 2 {
 		return d.left, max(d.left, d.misplaced)
 	}
-	there := d.keys - d.misplaced
-	keys = max(0, d.first*int(copies)-there)
+	placed := d.keys - d.misplaced
+	keys = max(0, d.first*int(copies)-placed)
 	if before < 1 {
 		return keys, keys
 	}
@@ -386,8 +386,8 @@ func (c *Client) Explain(ctx context.Context, key []byte) (Explanation, error) {
 // with that error and not as unresponsive.
 func explanation(m *placement.Map, r Result, err error) Explanation {
 	e := Explanation{Key: r.Key, Result: r, Answers: r.Answers()}
-	heard := slices.ContainsFunc(e.Answers, func(a events.Answer) bool { return a.Status != events.StatusSilent })
-	if m != nil && !heard && errors.Is(err, events.ErrRefused) {
+	answered := slices.ContainsFunc(e.Answers, func(a events.Answer) bool { return a.Status != events.StatusSilent })
+	if m != nil && !answered && errors.Is(err, events.ErrRefused) {
 		e.Answers = nil
 		for _, name := range m.Names(nil) {
 			e.Answers = append(e.Answers, events.Answer{Node: name, Status: events.StatusError, Error: err.Error()})

@@ -62,14 +62,14 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 			c.adoptClock(o.clock, outcome.Winner.Version)
 			return result, nil
 		}
-		learnt := !errors.Is(caller.Err(), context.Canceled) && c.prepareRetry(outcome, m, o)
+		retry := !errors.Is(caller.Err(), context.Canceled) && c.prepareRetry(outcome, m, o)
 		twice := op.Writes() && sent > 1
 		switch {
 		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators deduplicate
-			twice && learnt && left > 0 && ctx.Err() == nil:
+			twice && retry && left > 0 && ctx.Err() == nil:
 			return result, fmt.Errorf("%w: it was sent twice, and what became of the first time is not known (%v)",
 				events.ErrUnknown, outcome.Err)
-		case !learnt, left == 0, ctx.Err() != nil:
+		case !retry, left == 0, ctx.Err() != nil:
 			return result, withContextErr(caller, outcome.Err)
 		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused:
 			stale = outcome.Err
@@ -126,7 +126,8 @@ func (c *Client) newOperation(ctx context.Context, m *placement.Map, op events.O
 	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // owners of older releases require a version
 		r.Version = cmp.Or(o.clock, c.clock).Next()
 	}
-	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers, Broadcast: true}
+	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers,
+		Broadcast: true}
 	if m.Copies() > 1 {
 		question = c.replicatedQuestion(ctx, question, &r)
 	}
@@ -139,9 +140,9 @@ func (c *Client) sendBroadcast(ctx context.Context, b *broadcast) (sent int, err
 	defer b.stopTimer()
 	text := events.AppendRequests(nil, *b.ask.Request)
 	m := idempotentMessage(b.ask.Op, text)
-	if room := c.transport.MaxMessage(); len(text) > room {
+	if limit := c.transport.MaxMessage(); len(text) > limit {
 		const why = "%w: a value of %d bytes under a key of %d does not fit the bus, which carries messages of %d"
-		return 0, fmt.Errorf(why, events.ErrTooLarge, len(b.ask.Request.Value), len(b.ask.Request.Key), room)
+		return 0, fmt.Errorf(why, events.ErrTooLarge, len(b.ask.Request.Value), len(b.ask.Request.Key), limit)
 	}
 	m.Again = nil
 	// A coordinator deduplicates requests. Without one, an update must not be resent, since it depends on the value.

@@ -165,12 +165,12 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 	again := time.NewTimer(halfRemaining(ctx))
 	defer again.Stop()
 	for {
-		text, moved := m.next(sent), t.nextReconnect()
-		switch over := ctx.Err() != nil; {
-		case over && sent == 0: // the caller has given up
+		text, reconnected := m.next(sent), t.nextReconnect()
+		switch expired := ctx.Err() != nil; {
+		case expired && sent == 0: // the caller has given up
 			m.unsent(sent)
 			return 0, errNotSentInTime
-		case over:
+		case expired:
 			return sent, nil
 		}
 		err := call.Send(text)
@@ -187,7 +187,7 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 			sent++
 			if m.Again == nil {
 				again.Stop()
-				moved = nil
+				reconnected = nil
 			}
 		}
 		select {
@@ -197,7 +197,7 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 			}
 		case <-again.C:
 			continue
-		case <-moved:
+		case <-reconnected:
 			continue
 		case <-ctx.Done():
 		}
@@ -318,9 +318,9 @@ func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error 
 	if !conn.IsConnected() {
 		return nil
 	}
-	within, cancel := context.WithTimeout(ctx, flushTimeout)
+	flushCtx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	if err := conn.FlushWithContext(within); err != nil {
+	if err := conn.FlushWithContext(flushCtx); err != nil {
 		return err
 	}
 	if v, refusal := permissionError(conn.LastError()); slices.Contains(subjects, v.Subject) {

@@ -47,9 +47,9 @@ func newBusConn(c *Client, node string) *busConn {
 
 // Send implements [nodeConn].
 func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error) {
-	if room := b.client.transport.MaxMessage(); len(r.Message) > room {
+	if limit := b.client.transport.MaxMessage(); len(r.Message) > limit {
 		return 0, &mux.Error{Cause: fmt.Errorf("%w: a request of %d bytes does not fit the bus, which carries messages of %d",
-			events.ErrTooLarge, len(r.Message), room)}
+			events.ErrTooLarge, len(r.Message), limit)}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -93,10 +93,10 @@ func (b *busConn) flush(q *busQueue) {
 	q.inFlight = true
 	b.client.spawn(func() {
 		runtime.Gosched() // let the callers that were just answered join this batch
-		goOn := sync.OnceFunc(func() { b.resume(q) })
-		defer goOn()
-		defer time.AfterFunc(hedgeDelay, goOn).Stop() // an unresponsive node must not block the queue
-		b.exchange(q, b.nextBatch(q), goOn)
+		resume := sync.OnceFunc(func() { b.resume(q) })
+		defer resume()
+		defer time.AfterFunc(hedgeDelay, resume).Stop() // an unresponsive node must not block the queue
+		b.exchange(q, b.nextBatch(q), resume)
 	})
 }
 
@@ -119,20 +119,20 @@ const (
 func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	room, most := min(maxBatchBytes, b.client.transport.MaxMessage()), events.MaxEntries
+	limit, maxEntries := min(maxBatchBytes, b.client.transport.MaxMessage()), events.MaxEntries
 	if b.client.unshared {
-		most = 1
+		maxEntries = 1
 	}
 	n := 0
-	for ; n < min(len(q.waiting), most); n++ {
-		room -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead)
-		if n > 0 && room < 0 {
+	for ; n < min(len(q.waiting), maxEntries); n++ {
+		limit -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead)
+		if n > 0 && limit < 0 {
 			break
 		}
 	}
-	taken := slices.Clone(q.waiting[:n])
+	batch := slices.Clone(q.waiting[:n])
 	q.waiting = slices.Delete(q.waiting, 0, n)
-	return taken
+	return batch
 }
 
 // busMessage is a batch of requests to one node. It is guarded by the mutex of its connection.
@@ -210,8 +210,8 @@ type busAnswer struct {
 
 // handleReply delivers the answers in reply, and reports whether all requests have been answered.
 func (m *busMessage) handleReply(reply []byte) (enough bool) {
-	var room [64]busAnswer
-	list, refused := splitReply(room[:0], m.queue.op, reply)
+	var limit [64]busAnswer
+	list, refused := splitReply(limit[:0], m.queue.op, reply)
 	b := m.conn
 	b.mu.Lock()
 	defer b.mu.Unlock()

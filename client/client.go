@@ -164,8 +164,8 @@ func (c *Client) Close() error {
 // Share returns a client that uses c's connections with different options. It uses only Timeout, Level, Unshared and
 // Route of o. Closing the new client leaves c open.
 func (c *Client) Share(o Options) *Client {
-	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster, Met: c.onCluster,
-		Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
+	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster,
+		Met: c.onCluster, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
 	shared.clock, shared.presence = c.clock, c.presence
 	if shared.router != nil && c.router != nil { // share the TCP connections too
 		shared.router = c.router
@@ -227,10 +227,10 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 	return until
 }
 
-// withDeadline returns a context that expires just after until. If the caller's deadline is the same it fires first,
-// so that its error is the one reported.
-func withDeadline(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(ctx, until.Add(time.Nanosecond))
+// withDeadline returns a context that expires just after deadline. If the caller's deadline is the same, it fires
+// first, so that its error is the one reported.
+func withDeadline(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
+	return context.WithDeadline(ctx, deadline.Add(time.Nanosecond))
 }
 
 // fillRequest sets the fields of r that the library controls.
@@ -283,15 +283,15 @@ func (e causeError) Unwrap() []error { return []error{e.err, e.cause} }
 // withContextErr adds the error of ctx to a non-nil err. If the caller canceled, it drops errors about unresponsive
 // nodes, which had no chance to answer.
 func withContextErr(ctx context.Context, err error) error {
-	over := contextErr(ctx)
+	ctxErr := contextErr(ctx)
 	switch {
-	case err == nil || over == nil:
+	case err == nil || ctxErr == nil:
 		return err
-	case errors.Is(over, context.Canceled) && (errors.Is(err, events.ErrOwnerOffline) ||
+	case errors.Is(ctxErr, context.Canceled) && (errors.Is(err, events.ErrOwnerOffline) ||
 		errors.Is(err, events.ErrUnreachable)):
-		return over
+		return ctxErr
 	case errors.Is(err, ctx.Err()):
 		return err
 	}
-	return fmt.Errorf("%w: %w", err, over)
+	return fmt.Errorf("%w: %w", err, ctxErr)
 }

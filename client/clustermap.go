@@ -88,9 +88,9 @@ func (c *Client) currentMap(ctx context.Context) (*placement.Map, error) {
 	if m, _ := c.cachedMap(); m != nil {
 		return m, nil
 	}
-	asked := c.mapFetch.DoChan("map", func() (any, error) { return c.fetchMap() })
+	fetched := c.mapFetch.DoChan("map", func() (any, error) { return c.fetchMap() })
 	select {
-	case r := <-asked:
+	case r := <-fetched:
 		m, _ := r.Val.(*placement.Map)
 		return m, r.Err
 	case <-ctx.Done():
@@ -111,10 +111,10 @@ func (c *Client) cachedMap() (m *placement.Map, stale bool) {
 // fetchMap accepts the map of the first two nodes that agree. If a node is known to hold another map, it waits for all
 // nodes that are up. A single message never decides.
 func (c *Client) fetchMap() (*placement.Map, error) {
-	within := c.timeout
+	timeout := c.timeout
 	_, stale := c.cachedMap()
 	if stale {
-		within /= 4
+		timeout /= 4
 	}
 	d := c.newDiscovery()
 	enough := func() bool {
@@ -123,8 +123,8 @@ func (c *Client) fetchMap() (*placement.Map, error) {
 		}
 		return d.round > 0 || d.agreed()
 	}
-	until := time.Now().Add(within)
-	for left := within; ; left = time.Until(until) {
+	until := time.Now().Add(timeout)
+	for left := timeout; ; left = time.Until(until) {
 		if err := c.discover(c.ctx, d, left, enough); err != nil {
 			return nil, err
 		}
@@ -194,9 +194,9 @@ const maxClockSkew = 250 * time.Millisecond
 // syncClock corrects the client's clock by the smallest offset observed, if there are at least two and all exceed
 // maxClockSkew.
 func (c *Client) syncClock(d *discovery) {
-	least := slices.MinFunc(d.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
-	if len(d.offsets) >= 2 && least.Abs() > maxClockSkew {
-		c.clock.Sync(c.clock.Now().Add(least))
+	smallest := slices.MinFunc(d.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
+	if len(d.offsets) >= 2 && smallest.Abs() > maxClockSkew {
+		c.clock.Sync(c.clock.Now().Add(smallest))
 	}
 }
 
@@ -283,9 +283,9 @@ func (d *discovery) record(info events.Info, m *placement.Map) {
 }
 
 // discredit discards an info that its node did not confirm, and ignores the same claim from now on.
-func (d *discovery) discredit(said events.Info) {
-	d.discredited[claim{said.Node, said.Map}] = true
-	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == said.Node && i.Map == said.Map })
+func (d *discovery) discredit(info events.Info) {
+	d.discredited[claim{info.Node, info.Map}] = true
+	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == info.Node && i.Map == info.Map })
 }
 
 // agreed reports whether all answers name the same map, and at least two nodes answered if the cluster has two.
@@ -324,9 +324,9 @@ const foreignRounds = 2
 
 // discover broadcasts requests for info until enough returns true or the time is up. It returns
 // [events.ErrUnreachable] if no node answers, and [events.ErrWrongCluster] if only nodes of another cluster do.
-func (c *Client) discover(ctx context.Context, d *discovery, within time.Duration, enough func() bool) error {
+func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Duration, enough func() bool) error {
 	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for pause := firstRetryDelay; ; pause *= 2 {
 		err := c.discoverOnce(ctx, d, pause, enough)
@@ -345,7 +345,7 @@ func (c *Client) discover(ctx context.Context, d *discovery, within time.Duratio
 			return err
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w from any node within %v%s: is the cluster up?",
-				events.ErrUnreachable, within, c.subjectHint())
+				events.ErrUnreachable, timeout, c.subjectHint())
 		}
 	}
 }

@@ -92,14 +92,14 @@ const hedgeDelay = 50 * time.Millisecond
 // send sends the request to the next node. It returns false if no node is left.
 func (q *pending) send(now time.Time) bool {
 	for len(q.tried) < maxDirectAttempts {
-		node, by := q.client.router.pick(q.m, q.key, q.tried, now)
-		if by == nil {
+		node, conn := q.client.router.pick(q.m, q.key, q.tried, now)
+		if conn == nil {
 			return false
 		}
 		t := &q.attempts[len(q.tried)]
 		q.tried = append(q.tried, node)
-		t.node, t.conn, t.sent = node, by, now
-		number, err := by.Send(mux.Request{Op: q.op, Message: q.entry}, t) // t may be answered before Send returns
+		t.node, t.conn, t.sent = node, conn, now
+		number, err := conn.Send(mux.Request{Op: q.op, Message: q.entry}, t) // t may be answered before Send returns
 		if err == nil {
 			t.number = number
 			q.outstanding++
@@ -176,8 +176,8 @@ func (q *pending) nextReply(ctx context.Context, until time.Time) *attempt {
 
 // failOver handles a failed attempt by trying another node, if that is safe. An error ends the request.
 func (q *pending) failOver(t *attempt) error {
-	none := (*mux.Error)(nil)
-	unsent := errors.As(t.err, &none) && !none.Sent
+	connErr := (*mux.Error)(nil)
+	unsent := errors.As(t.err, &connErr) && !connErr.Sent
 	switch {
 	case q.op.Writes() && !unsent:
 		return fmt.Errorf("%w: %s does not answer, the %s may have been applied: %w",
@@ -227,14 +227,14 @@ func (q *pending) withdraw() (all bool) {
 // awaitedNode names the node whose answer is missing. If the request went through a node that does not own the key, it
 // names both, because either may be unresponsive.
 func (q *pending) awaitedNode() string {
-	asked, owners := q.tried[0], q.m.Names(q.m.Owners(q.key, nil))
+	tried, owners := q.tried[0], q.m.Names(q.m.Owners(q.key, nil))
 	if q.op.Writes() { // it was sent to the last one only
-		asked = q.tried[len(q.tried)-1]
+		tried = q.tried[len(q.tried)-1]
 	}
-	if slices.Contains(owners, asked) {
-		return asked
+	if slices.Contains(owners, tried) {
+		return tried
 	}
-	return fmt.Sprintf("%s (asked through %s)", owners[0], asked)
+	return fmt.Sprintf("%s (asked through %s)", owners[0], tried)
 }
 
 // abandon cancels the outstanding attempts. No reply arrives after it returns.
@@ -301,12 +301,12 @@ func (r *router) enableTCP(d nodeDialer) { r.dialer, r.direct = d, true }
 // pick returns the node and the connection for a request for key, skipping the nodes in tried. Among the nodes that
 // are up it prefers those with a TCP connection, and then the key's owners in order. It returns a nil connection if no
 // node is left.
-func (r *router) pick(m *placement.Map, key []byte, asked []string, now time.Time) (node string, by nodeConn) {
+func (r *router) pick(m *placement.Map, key []byte, tried []string, now time.Time) (node string, conn nodeConn) {
 	if r.entry != nil {
-		return r.pickEntry(asked)
+		return r.pickEntry(tried)
 	}
-	var room [8]int
-	owners := m.Owners(key, room[:0])
+	var buf [8]int
+	owners := m.Owners(key, buf[:0])
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, overTCP := range []bool{true, false} {
@@ -316,7 +316,7 @@ func (r *router) pick(m *placement.Map, key []byte, asked []string, now time.Tim
 				number = owners[i]
 			}
 			name := m.NodeName(number)
-			if !r.client.presence.Up(name, now) || slices.Contains(asked, name) {
+			if !r.client.presence.Up(name, now) || slices.Contains(tried, name) {
 				continue
 			}
 			to := r.route(name)
@@ -338,7 +338,8 @@ func (r *router) route(node string) *nodeRoute {
 		to = &nodeRoute{node: node, bus: newBusConn(r.client, node), backoff: minBackoff}
 		r.routes[node] = to
 	}
-	if to.conn == nil && !to.connecting && (r.direct || !to.known) && (to.lastAttempt.IsZero() || time.Since(to.lastAttempt) > to.backoff) {
+	if to.conn == nil && !to.connecting && (r.direct || !to.known) &&
+		(to.lastAttempt.IsZero() || time.Since(to.lastAttempt) > to.backoff) {
 		to.connecting = true
 		r.client.spawn(func() { r.connect(to) })
 	}
@@ -346,7 +347,7 @@ func (r *router) route(node string) *nodeRoute {
 }
 
 // pickEntry is pick for [ConnectTCP]. It allows a second attempt, because the entry node may have restarted.
-func (r *router) pickEntry(asked []string) (node string, by nodeConn) {
+func (r *router) pickEntry(tried []string) (node string, by nodeConn) {
 	conn := r.entry.connection()
 	select {
 	case <-conn.ready:
@@ -355,7 +356,7 @@ func (r *router) pickEntry(asked []string) (node string, by nodeConn) {
 		}
 	default:
 	}
-	if len(asked) > 1 {
+	if len(tried) > 1 {
 		return "", nil
 	}
 	return r.entry.addr, conn
@@ -451,15 +452,15 @@ func (r *router) pingSlowNode(t *attempt) {
 		return
 	}
 	r.mu.Lock()
-	_, doubted := r.pinging[conn]
+	_, inFlight := r.pinging[conn]
 	r.pinging[conn] = t.node
 	r.mu.Unlock()
-	if doubted {
+	if inFlight {
 		return
 	}
 	node, sent := t.node, time.Now()
 	silent := time.AfterFunc(hedgeDelay, func() { r.client.presence.Unanswered(node, sent, time.Now()) })
-	heard := func(err error) {
+	finish := func(err error) {
 		silent.Stop()
 		if err == nil {
 			r.client.presence.Heard(node, events.Version{}, 0, time.Now())
@@ -469,8 +470,8 @@ func (r *router) pingSlowNode(t *attempt) {
 		delete(r.pinging, conn)
 	}
 	ping := mux.Request{Op: mux.OpPing, Until: sent.Add(max(r.client.timeout, DefaultTimeout))}
-	if _, err := conn.Send(ping, receiverFunc(func(_ []byte, err error) { heard(err) })); err != nil {
-		heard(err)
+	if _, err := conn.Send(ping, receiverFunc(func(_ []byte, err error) { finish(err) })); err != nil {
+		finish(err)
 	}
 }
 

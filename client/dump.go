@@ -111,9 +111,9 @@ type dumper struct {
 
 // add appends a key to the batch, or yields err. It returns false to end the dump.
 func (d *dumper) add(k Key, err error) bool {
-	asks, answers := len(events.AppendRequests(nil, events.Request{Key: k.Key}))+sizeField, k.Bytes+maxAnswerHeader
+	requestBytes, answers := len(events.AppendRequests(nil, events.Request{Key: k.Key}))+sizeField, k.Bytes+maxAnswerHeader
 	if len(d.batch) > 0 && (err != nil || k.Node != d.batch[0].Node || len(d.batch) == events.MaxEntries ||
-		!d.fits(asks, answers)) {
+		!d.fits(requestBytes, answers)) {
 		if !d.flush() {
 			return false
 		}
@@ -121,7 +121,7 @@ func (d *dumper) add(k Key, err error) bool {
 	if err != nil {
 		return d.yield(Item{}, err)
 	}
-	d.batch, d.requestBytes, d.replyBytes = append(d.batch, k), d.requestBytes+asks, d.replyBytes+answers
+	d.batch, d.requestBytes, d.replyBytes = append(d.batch, k), d.requestBytes+requestBytes, d.replyBytes+answers
 	return true
 }
 
@@ -133,9 +133,9 @@ const (
 )
 
 // fits reports whether the request and its reply still fit in a message with one more key.
-func (d *dumper) fits(asks int, answers int64) bool {
-	room := d.client.transport.MaxMessage()
-	return d.requestBytes+asks <= room && d.replyBytes+answers <= int64(min(room, maxDumpBytes))
+func (d *dumper) fits(requestBytes int, answers int64) bool {
+	limit := d.client.transport.MaxMessage()
+	return d.requestBytes+requestBytes <= limit && d.replyBytes+answers <= int64(min(limit, maxDumpBytes))
 }
 
 // flush fetches and yields the values of the batch.
@@ -199,11 +199,11 @@ func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, 
 // dumpCluster dumps each key once. It reads from one owner if enough owners agree on the version, and with a regular
 // get otherwise.
 func (d *dumper) dumpCluster(l *lister, prefix []byte) {
-	for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), true; more; {
+	for listing, more := (Listing{Prefix: prefix, Limit: listPageSize}), true; more; {
 		var keys []placement.Listed
-		keys, more = l.page(d.ctx, what)
+		keys, more = l.page(d.ctx, listing)
 		if more {
-			what.After = keys[len(keys)-1].Key
+			listing.After = keys[len(keys)-1].Key
 		}
 		if !d.dumpPage(l, keys) {
 			return
@@ -218,17 +218,17 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 
 // dumpPage dumps keys, grouped by node. If too few nodes answer to settle disagreements, it dumps the keys as listed.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
-	few := l.missing() != nil
-	var some []placement.Listed
+	tooFew := l.missing() != nil
+	var agreed []placement.Listed
 	for _, k := range keys {
-		if k.Agreed || few {
-			some = append(some, k)
+		if k.Agreed || tooFew {
+			agreed = append(agreed, k)
 		} else if !d.getAndYield(k.Key) {
 			return false
 		}
 	}
-	slices.SortStableFunc(some, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
-	for _, k := range some {
+	slices.SortStableFunc(agreed, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
+	for _, k := range agreed {
 		if !d.add(l.key(k), nil) {
 			return false
 		}
@@ -273,7 +273,8 @@ type Loaded struct {
 // LoadItems stops at the first error or when ctx is done, after waiting for the puts in flight. Items already stored
 // remain. The error states how many more may or may not have been stored.
 func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
-	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(), stored: map[uint64]struct{}{}}
+	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(),
+		stored: map[uint64]struct{}{}}
 	var err error
 	l.changed.L = &l.mu
 	for item, readErr := range items {

@@ -92,7 +92,8 @@ func (q *pending) finish(ctx context.Context, o *options) (Result, error) {
 }
 
 // directResult converts a node's final answer to a result.
-func (c *Client) directResult(op events.Op, a *events.Answer, key []byte, m *placement.Map, o *options) (Result, error) {
+func (c *Client) directResult(op events.Op, a *events.Answer, key []byte, m *placement.Map,
+	o *options) (Result, error) {
 	if a.Map != m.ID() && a.Map != (events.MapID{}) {
 		c.invalidateMap(m)
 	}

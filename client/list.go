@@ -104,7 +104,8 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	answered := false
-	_, err := c.transport.Ask(ctx, node, idempotentMessage(op, events.AppendRequests(nil, reqs...)), func(reply []byte) bool {
+	m := idempotentMessage(op, events.AppendRequests(nil, reqs...))
+	_, err := c.transport.Ask(ctx, node, m, func(reply []byte) bool {
 		answered = take(reply)
 		return answered
 	})
@@ -123,11 +124,11 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		l, err := c.newLister(ctx)
-		for what, more := (Listing{Prefix: prefix, Limit: listPageSize}), err == nil; more; {
+		for listing, more := (Listing{Prefix: prefix, Limit: listPageSize}), err == nil; more; {
 			var keys []placement.Listed
-			keys, more = l.page(ctx, what)
+			keys, more = l.page(ctx, listing)
 			if more {
-				what.After = keys[len(keys)-1].Key
+				listing.After = keys[len(keys)-1].Key
 			}
 			for _, k := range l.dropDeleted(ctx, keys) {
 				if !yield(l.key(k), nil) {
@@ -154,19 +155,19 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 const listPageSize = 1000
 
 // distinctPage implements [Client.Page] for [Listing.Once].
-func (c *Client) distinctPage(ctx context.Context, what Listing) (page Page, err error) {
+func (c *Client) distinctPage(ctx context.Context, listing Listing) (page Page, err error) {
 	l, err := c.newLister(ctx)
 	if err != nil {
 		return Page{}, err
 	}
 	for page.More = true; page.More && len(page.Keys) == 0; { // all keys of a page may have been deleted
 		var keys []placement.Listed
-		keys, page.More = l.page(ctx, what)
-		if what.Limit > 0 && len(keys) > what.Limit {
-			keys, page.More = keys[:what.Limit], true
+		keys, page.More = l.page(ctx, listing)
+		if listing.Limit > 0 && len(keys) > listing.Limit {
+			keys, page.More = keys[:listing.Limit], true
 		}
 		if page.More {
-			what.After = keys[len(keys)-1].Key
+			listing.After = keys[len(keys)-1].Key
 		}
 		for _, k := range l.dropDeleted(ctx, keys) {
 			page.Keys = append(page.Keys, l.key(k))
@@ -185,26 +186,26 @@ func (c *Client) distinctPage(ctx context.Context, what Listing) (page Page, err
 // dropDeleted removes the keys that are listed only because an owner missed their deletion. It keeps them if too few
 // nodes answer to tell.
 func (l *lister) dropDeleted(ctx context.Context, keys []placement.Listed) []placement.Listed {
-	var doubtful []events.Request
+	var unverified []events.Request
 	for _, k := range keys {
 		if !k.Agreed {
-			doubtful = append(doubtful, events.Request{Key: k.Key, Head: true})
+			unverified = append(unverified, events.Request{Key: k.Key, Head: true})
 		}
 	}
-	if len(doubtful) == 0 || l.missing() != nil {
+	if len(unverified) == 0 || l.missing() != nil {
 		return keys
 	}
 	gone := map[string]bool{}
-	for i, r := range l.client.doMany(ctx, events.OpGet, doubtful, nil) {
-		gone[string(doubtful[i].Key)] = errors.Is(r.Err, events.ErrNotFound)
+	for i, r := range l.client.doMany(ctx, events.OpGet, unverified, nil) {
+		gone[string(unverified[i].Key)] = errors.Is(r.Err, events.ErrNotFound)
 	}
-	there := keys[:0]
+	live := keys[:0]
 	for _, k := range keys {
 		if !gone[string(k.Key)] {
-			there = append(there, k)
+			live = append(live, k)
 		}
 	}
-	return there
+	return live
 }
 
 // key converts k to a [Key].
@@ -334,13 +335,13 @@ func (c *Client) newLister(ctx context.Context) (*lister, error) {
 }
 
 // page returns one page of the keys of all nodes, and whether more follow.
-func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bool) {
-	list := l.fetchAll(ctx, what)
+func (l *lister) page(ctx context.Context, listing Listing) ([]placement.Listed, bool) {
+	list := l.fetchAll(ctx, listing)
 	if l.stale {
 		l.client.invalidateMap(l.m)
 		if next, err := l.client.newLister(ctx); err == nil {
 			*l = *next
-			list = l.fetchAll(ctx, what)
+			list = l.fetchAll(ctx, listing)
 		}
 	}
 	if l.moving && len(l.faults) > 0 {
@@ -351,15 +352,15 @@ func (l *lister) page(ctx context.Context, what Listing) ([]placement.Listed, bo
 
 // fetchAll requests a page from every node. While keys are moving it makes two passes: a key that one node handed over
 // before it was queried has reached the other node by the second pass.
-func (l *lister) fetchAll(ctx context.Context, what Listing) *placement.Listing {
+func (l *lister) fetchAll(ctx context.Context, listing Listing) *placement.Listing {
 	list := placement.NewListing(l.m)
-	for asked := 0; asked < len(l.names); { // answers may add names
-		from := asked
-		asked = len(l.names)
-		l.fetchFrom(ctx, from, list, what)
+	for queried := 0; queried < len(l.names); { // answers may add names
+		from := queried
+		queried = len(l.names)
+		l.fetchFrom(ctx, from, list, listing)
 	}
 	if l.moving {
-		l.fetchFrom(ctx, 0, list, what)
+		l.fetchFrom(ctx, 0, list, listing)
 	}
 	for i, name := range l.names {
 		if l.failed(name) {
@@ -375,11 +376,11 @@ func (l *lister) failed(node string) bool {
 
 // fetchFrom requests a page from the nodes with index from and above. Once enough have answered, the rest get only a
 // grace period.
-func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listing, what Listing) {
-	r := events.Request{Prefix: what.Prefix, After: what.After, Limit: what.Limit}
+func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listing, listing Listing) {
+	r := events.Request{Prefix: listing.Prefix, After: listing.After, Limit: listing.Limit}
 	pages := make([]nodePage, len(l.names))
-	within, leave := context.WithCancel(ctx)
-	defer leave()
+	within, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var wait sync.WaitGroup
 	var answered atomic.Int32
 	for i := from; i < len(pages); i++ {
@@ -390,7 +391,7 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 			p := &pages[i]
 			p.keys, p.last, p.err = l.client.fetchPage(within, l.names[i], r)
 			if p.err == nil && int(answered.Add(1)) == len(pages)-l.spare {
-				time.AfterFunc(l.client.timeout/graceDivisor, leave)
+				time.AfterFunc(l.client.timeout/graceDivisor, cancel)
 			}
 		})
 	}
@@ -451,9 +452,9 @@ func (c *Client) spareDuringMove(ctx context.Context, m *placement.Map) int {
 	if err := c.discover(ctx, d, c.timeout, func() bool { return true }); err != nil || d.newest().Earlier == nil {
 		return 0
 	}
-	least := placement.Spare(m.Copies())
+	spare := placement.Spare(m.Copies())
 	for _, earlier := range d.newest().Earlier {
-		least = min(least, placement.Spare(earlier.Copies))
+		spare = min(spare, placement.Spare(earlier.Copies))
 	}
-	return least
+	return spare
 }

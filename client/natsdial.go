@@ -107,7 +107,8 @@ func CheckServer(address string) error {
 	// A / or # in a password would end the host early.
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || u.User == nil && strings.Contains(text, "@") {
-		return fmt.Errorf("%w: the address of a NATS server, %s, cannot be read: write nats://HOST:PORT; NATS_USER and NATS_PASSWORD say who you are", events.ErrUsage, Addresses(address))
+		return fmt.Errorf("%w: the address of a NATS server, %s, cannot be read: write nats://HOST:PORT; "+
+			"NATS_USER and NATS_PASSWORD say who you are", events.ErrUsage, Addresses(address))
 	}
 	return nil
 }
@@ -136,20 +137,20 @@ func findAuthError(servers []string, options []nats.Option) error {
 	if len(servers) == 1 {
 		return nil
 	}
-	said := make([]error, len(servers))
-	var asked sync.WaitGroup
+	errs := make([]error, len(servers))
+	var wg sync.WaitGroup
 	for i, server := range servers {
-		asked.Go(func() {
+		wg.Go(func() {
 			conn, err := nats.Connect(server, options...)
 			if err == nil {
 				conn.Close()
 			}
-			said[i] = err
+			errs[i] = err
 		})
 	}
-	asked.Wait()
-	if i := slices.IndexFunc(said, isAuthError); i >= 0 {
-		return said[i]
+	wg.Wait()
+	if i := slices.IndexFunc(errs, isAuthError); i >= 0 {
+		return errs[i]
 	}
 	return nil
 }

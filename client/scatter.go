@@ -51,7 +51,7 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 	for _, name := range names {
 		s.ByNode[name] = 0
 	}
-	trials := make([]scatterPut, 0, count)
+	puts := make([]scatterPut, 0, count)
 	var mu sync.Mutex // held while done runs
 	group, inner := errgroup.WithContext(ctx)
 	group.SetLimit(scatterConcurrency)
@@ -60,8 +60,8 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 			break
 		}
 		key := []byte(rand.Text())
-		s.Tried, trials = append(s.Tried, key), append(trials, scatterPut{key: key})
-		t := &trials[i]
+		s.Tried, puts = append(s.Tried, key), append(puts, scatterPut{key: key})
+		t := &puts[i]
 		group.Go(func() error {
 			t.stored, t.err = c.putWithRetry(inner, key, fmt.Appendf(nil, "value %d", i))
 			mu.Lock()
@@ -80,9 +80,9 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 	if err != nil {
 		return s, err
 	}
-	said := c.locate(ctx, m, s.Tried)
-	for i := range trials {
-		s.check(m, &trials[i], func(node string) events.Status { return said[node][i] })
+	status := c.locate(ctx, m, s.Tried)
+	for i := range puts {
+		s.check(m, &puts[i], func(node string) events.Status { return status[node][i] })
 	}
 	return s, ctx.Err()
 }
@@ -132,8 +132,8 @@ func (c *Client) Clean(ctx context.Context, s Scattered, done func()) (gone int,
 // the others.
 func (c *Client) ReadBack(ctx context.Context, keys [][]byte, done func()) (found int, err error) {
 	for _, key := range keys {
-		if over := contextErr(ctx); over != nil {
-			return found, errors.Join(err, over)
+		if ctxErr := contextErr(ctx); ctxErr != nil {
+			return found, errors.Join(err, ctxErr)
 		}
 		if _, getErr := c.Get(ctx, key); getErr != nil {
 			err = errors.Join(err, fmt.Errorf("get %q: %w", key, getErr))
@@ -148,20 +148,20 @@ func (c *Client) ReadBack(ctx context.Context, keys [][]byte, done func()) (foun
 // locate asks every node of m which of keys it holds. It returns each node's status for each key, which is
 // [events.StatusSilent] if the node did not answer.
 func (c *Client) locate(ctx context.Context, m *placement.Map, keys [][]byte) map[string][]events.Status {
-	said := map[string][]events.Status{}
+	status := map[string][]events.Status{}
 	var wait sync.WaitGroup
 	for i := range m.Len() {
 		list := slices.Repeat([]events.Status{events.StatusSilent}, len(keys))
-		said[m.NodeName(i)] = list
+		status[m.NodeName(i)] = list
 		wait.Go(func() { c.locateOnNode(ctx, m, i, keys, list) })
 	}
 	wait.Wait()
-	return said
+	return status
 }
 
 // locateOnNode queries node i of m. Until the timeout it retries the keys that the node owns but lacks, because a put
 // is acknowledged before its last copy arrives.
-func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys [][]byte, said []events.Status) {
+func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys [][]byte, status []events.Status) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	open := make([]int, len(keys))
@@ -170,12 +170,12 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 	}
 	for pause := firstRetryDelay; ; pause *= 2 {
 		for some := range slices.Chunk(open, events.MaxEntries) {
-			if !c.locateBatch(ctx, m.NodeName(i), keys, some, said) {
+			if !c.locateBatch(ctx, m.NodeName(i), keys, some, status) {
 				return
 			}
 		}
 		open = slices.DeleteFunc(open, func(k int) bool {
-			return said[k] == events.StatusFound || m.Ordinal(i, keys[k]) == 0
+			return status[k] == events.StatusFound || m.Ordinal(i, keys[k]) == 0
 		})
 		if len(open) == 0 {
 			return
@@ -189,7 +189,7 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 }
 
 // locateBatch queries a node for the keys at the indexes in some, and reports whether it answered.
-func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, some []int, said []events.Status) bool {
+func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, some []int, status []events.Status) bool {
 	reqs := make([]events.Request, len(some))
 	for i, k := range some {
 		reqs[i] = events.Request{Key: keys[k], Head: true}
@@ -204,7 +204,7 @@ func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, so
 	}
 	for i, k := range some {
 		if answers[i].Code == "" {
-			said[k] = answers[i].Status
+			status[k] = answers[i].Status
 		}
 	}
 	return true
@@ -212,13 +212,13 @@ func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, so
 
 // check compares the holders of a key with the rules, and updates s. For a node that did not answer, it relies on the
 // put's result.
-func (s *Scattered) check(m *placement.Map, t *scatterPut, said func(node string) events.Status) {
+func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node string) events.Status) {
 	owners := m.Names(m.Owners(t.key, nil))
 	var others []string
 	held, silent := 0, 0
 	for _, name := range m.Names(nil) {
-		owns, isSilent := slices.Contains(owners, name), said(name) == events.StatusSilent
-		holds := said(name) == events.StatusFound || isSilent && slices.Contains(t.stored, name)
+		owns, isSilent := slices.Contains(owners, name), status(name) == events.StatusSilent
+		holds := status(name) == events.StatusFound || isSilent && slices.Contains(t.stored, name)
 		switch {
 		case holds && owns:
 			held++

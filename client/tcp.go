@@ -123,16 +123,16 @@ const replyGrace = 500 * time.Millisecond
 // send sends r and delivers the result to replies. If the connection fails first, as it does when the entry node has
 // restarted unnoticed, a read or an unsent write is retried once on a new connection.
 func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- nodeReply) {
-	ask := func(conn *entryConn, take func(nodeReply)) {
+	try := func(conn *entryConn, take func(nodeReply)) {
 		_, err := conn.Send(r, receiverFunc(func(text []byte, err error) { take(parseNodeReply(r.Node, text, err)) }))
 		if err != nil {
 			take(nodeReply{node: r.Node, err: err})
 		}
 	}
-	ask(conn, func(first nodeReply) {
+	try(conn, func(first nodeReply) {
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
-			ask(t.connection(), func(second nodeReply) { replies <- second })
+			try(t.connection(), func(second nodeReply) { replies <- second })
 			return
 		}
 		replies <- first

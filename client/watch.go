@@ -84,17 +84,18 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("watch %q: %w", prefix, err)
 	}
-	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(), maxValue: min(o.Values, events.MaxValue)}
+	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(),
+		maxValue: min(o.Values, events.MaxValue)}
 	w.messages = make(chan *nats.Msg, w.queueSize())
 	// Subscribe to all events, because any of them may report losses.
 	var err error
 	if w.sub, err = bus.conn.ChanSubscribe(bus.activeSubjects().Events(), w.messages); err == nil {
 		w.status = bus.conn.StatusChanged(nats.CONNECTED, nats.CLOSED)
-		within, cancel := context.WithTimeout(ctx, c.timeout)
+		setupCtx, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		err = Subscribed(within, bus.conn, bus.activeSubjects().Events())
+		err = Subscribed(setupCtx, bus.conn, bus.activeSubjects().Events())
 		if err == nil && w.maxValue > 0 {
-			err = w.subscribeValues(ctx, within)
+			err = w.subscribeValues(ctx, setupCtx)
 		}
 		if err != nil || ctx.Err() != nil {
 			w.close()
@@ -261,8 +262,8 @@ const ackToken = ".asked"
 
 // awaitAcks waits for the missing nodes, but only for a grace period, because they may be down.
 func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing map[string]bool) error {
-	enough := time.NewTimer(w.client.timeout / graceDivisor)
-	defer enough.Stop()
+	timer := time.NewTimer(w.client.timeout / graceDivisor)
+	defer timer.Stop()
 	for {
 		waits := false
 		for _, is := range missing {
@@ -282,7 +283,7 @@ func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing
 			if last.Code == events.ErrRefused {
 				return quorum.Refusal(last)
 			}
-		case <-enough.C:
+		case <-timer.C:
 			return w.checkPermission()
 		case <-ctx.Done():
 			return ctx.Err()

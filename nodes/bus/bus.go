@@ -223,8 +223,8 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		return
 	}
 	name := s.assignIDs(reqs, m.Reply)
-	for i, room := 0, int32(min(s.conn.MaxPayload(), math.MaxInt32)); i < len(reqs); i++ {
-		reqs[i].Room = room
+	for i, limit := 0, int32(min(s.conn.MaxPayload(), math.MaxInt32)); i < len(reqs); i++ {
+		reqs[i].Room = limit
 	}
 	if op == events.OpGet {
 		s.limitReads(reqs)
@@ -296,9 +296,9 @@ const answerOverhead = 256
 
 // limitReads caps the bytes that a get reads at what fits in one reply.
 func (s *Server) limitReads(reqs []events.Request) {
-	room := max(int(s.conn.MaxPayload())-len(reqs)*answerOverhead, answerOverhead)
-	if reqs[0].Limit <= 0 || reqs[0].Limit > room {
-		reqs[0].Limit = room
+	limit := max(int(s.conn.MaxPayload())-len(reqs)*answerOverhead, answerOverhead)
+	if reqs[0].Limit <= 0 || reqs[0].Limit > limit {
+		reqs[0].Limit = limit
 	}
 }
 

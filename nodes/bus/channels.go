@@ -46,8 +46,8 @@ func (c *Channels) notifyLost() {
 	c.mu.Lock()
 	all := slices.Collect(maps.Values(c.watchers))
 	c.mu.Unlock()
-	for _, hear := range all {
-		hear(events.Event{Type: events.EventLost})
+	for _, handle := range all {
+		handle(events.Event{Type: events.EventLost})
 	}
 }
 
@@ -73,18 +73,18 @@ func (c *Channels) Publish(channel, message []byte) error {
 	return unreachable(err)
 }
 
-// Listen calls hear with each message that others publish on any channel, until stop is called.
-func (c *Channels) Listen(hear func(channel, message []byte)) (stop func(), err error) {
-	return c.subscribe(func(m *nats.Msg) { hear(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
+// Listen calls handle with each message that others publish on any channel, until stop is called.
+func (c *Channels) Listen(handle func(channel, message []byte)) (stop func(), err error) {
+	return c.subscribe(func(m *nats.Msg) { handle(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
 }
 
-// Watch calls hear with each change of a key, until stop is called. A key with several copies causes one event per
+// Watch calls handle with each change of a key, until stop is called. A key with several copies causes one event per
 // copy. An event of type [events.EventLost] reports that events may be missing.
-func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
-	forget := c.addWatcher(hear)
+func (c *Channels) Watch(handle func(events.Event)) (stop func(), err error) {
+	forget := c.addWatcher(handle)
 	end, err := c.subscribe(func(m *nats.Msg) {
 		if e, err := events.DecodeEvent(m.Data); err == nil {
-			hear(e)
+			handle(e)
 		}
 	}, c.subjects.Event("*", events.EventPut), c.subjects.Event("*", events.EventDelete),
 		c.subjects.Event("*", events.EventExpire))
@@ -98,13 +98,13 @@ func (c *Channels) Watch(hear func(events.Event)) (stop func(), err error) {
 	}, nil
 }
 
-// addWatcher registers hear for [Channels.notifyLost].
-func (c *Channels) addWatcher(hear func(events.Event)) (forget func()) {
+// addWatcher registers handle for [Channels.notifyLost].
+func (c *Channels) addWatcher(handle func(events.Event)) (forget func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lastID++
 	number := c.lastID
-	c.watchers[number] = hear
+	c.watchers[number] = handle
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -113,7 +113,7 @@ func (c *Channels) addWatcher(hear func(events.Event)) (forget func()) {
 }
 
 // subscribe returns once the server has registered the subscriptions.
-func (c *Channels) subscribe(hear nats.MsgHandler, subjects ...string) (stop func(), err error) {
+func (c *Channels) subscribe(handle nats.MsgHandler, subjects ...string) (stop func(), err error) {
 	conn, err := c.connection()
 	if err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (c *Channels) subscribe(hear nats.MsgHandler, subjects ...string) (stop fun
 		}
 	}
 	for _, subject := range subjects {
-		sub, err := conn.Subscribe(subject, hear)
+		sub, err := conn.Subscribe(subject, handle)
 		if err != nil {
 			stop()
 			return nil, unreachable(err)

@@ -21,16 +21,16 @@ const serviceName = "dht"
 // endpoints, and by default lets only one node answer.
 func (s *Server) serveDiscovery() error {
 	answers := map[micro.Verb]func(micro.ServiceIdentity, events.Info) any{
-		micro.PingVerb: func(who micro.ServiceIdentity, _ events.Info) any {
-			return micro.Ping{ServiceIdentity: who, Type: micro.PingResponseType}
+		micro.PingVerb: func(identity micro.ServiceIdentity, _ events.Info) any {
+			return micro.Ping{ServiceIdentity: identity, Type: micro.PingResponseType}
 		},
 		micro.InfoVerb:  s.serviceInfo,
 		micro.StatsVerb: s.serviceStats,
 	}
 	id := s.identity(s.node.Info()).ID
 	for verb, answer := range answers {
-		for _, whom := range [][2]string{{"", ""}, {serviceName, ""}, {serviceName, id}} {
-			subject, err := micro.ControlSubject(verb, whom[0], whom[1])
+		for _, target := range [][2]string{{"", ""}, {serviceName, ""}, {serviceName, id}} {
+			subject, err := micro.ControlSubject(verb, target[0], target[1])
 			if err != nil {
 				return fmt.Errorf("subject of service %s: %w", serviceName, err)
 			}
@@ -84,8 +84,8 @@ func serviceVersion(build string) string {
 	return "0.0.0-unreleased"
 }
 
-func (s *Server) serviceInfo(who micro.ServiceIdentity, info events.Info) any {
-	answer := micro.Info{ServiceIdentity: who, Type: micro.InfoResponseType,
+func (s *Server) serviceInfo(identity micro.ServiceIdentity, info events.Info) any {
+	answer := micro.Info{ServiceIdentity: identity, Type: micro.InfoResponseType,
 		Description: fmt.Sprintf("node %s of %s: %s", info.Node, info.Cluster.Name, info.Rule)}
 	for _, op := range events.Ops() {
 		answer.Endpoints = append(answer.Endpoints, micro.EndpointInfo{Name: string(op),
@@ -105,8 +105,8 @@ type endpointData struct {
 }
 
 // serviceStats reports the operations that nodes count.
-func (s *Server) serviceStats(who micro.ServiceIdentity, info events.Info) any {
-	answer := micro.Stats{ServiceIdentity: who, Type: micro.StatsResponseType, Started: info.Started}
+func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) any {
+	answer := micro.Stats{ServiceIdentity: identity, Type: micro.StatsResponseType, Started: info.Started}
 	for _, op := range []events.Op{events.OpPut, events.OpGet, events.OpDelete, events.OpUpdate, events.OpKeys} {
 		took := info.Took[op]
 		e := &micro.EndpointStats{Name: string(op), Subject: s.Subjects.Broadcast(op),

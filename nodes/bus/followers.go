@@ -66,7 +66,7 @@ func (f *follower) wants(e *events.Event) bool {
 }
 
 // sendValue sends a change with its value to the followers that want it, and reports whether it sent any.
-func (p *Publisher) sendValue(e *events.Event) (heard bool) {
+func (p *Publisher) sendValue(e *events.Event) (sent bool) {
 	p.mu.Lock()
 	p.followers.bytes -= len(e.Value)
 	list := slices.Clone(p.followers.list)
@@ -74,8 +74,8 @@ func (p *Publisher) sendValue(e *events.Event) (heard bool) {
 	for i := range list {
 		if f := &list[i]; f.wants(e) && f.expires.After(p.clock.Now()) {
 			p.buf = append(append(e.AppendTo(p.buf[:0]), '\n'), e.Value...)
-			heard = p.conn.Publish(f.subject, p.buf) == nil || heard // if too large, only the plain event arrives
+			sent = p.conn.Publish(f.subject, p.buf) == nil || sent // if too large, only the plain event arrives
 		}
 	}
-	return heard
+	return sent
 }

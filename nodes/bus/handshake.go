@@ -82,7 +82,7 @@ func (h *handshake) queryAll() {
 }
 
 // queryNode queries one node, unless it has just been queried or too many queries are open.
-func (h *handshake) queryNode(name string, lasting time.Duration) {
+func (h *handshake) queryNode(name string, timeout time.Duration) {
 	now, pending := time.Now(), 0
 	for _, q := range h.open {
 		if q.to == name && now.Sub(q.sent) < minQueryInterval {
@@ -93,7 +93,7 @@ func (h *handshake) queryNode(name string, lasting time.Duration) {
 		}
 	}
 	if pending < maxPending {
-		h.send(h.server.Subjects.Node(name, events.OpInfo), query{name, now, now.Add(lasting)})
+		h.send(h.server.Subjects.Node(name, events.OpInfo), query{name, now, now.Add(timeout)})
 	}
 }
 
@@ -183,8 +183,8 @@ func (h *handshake) run(ctx context.Context) {
 	s, tries := h.server, 1
 	defer h.close()
 	defer s.publishHeartbeat(true)
-	beat := time.NewTimer(s.node.UntilHeartbeat())
-	defer beat.Stop()
+	heartbeat := time.NewTimer(s.node.UntilHeartbeat())
+	defer heartbeat.Stop()
 	connected := s.conn.StatusChanged(nats.CONNECTED)
 	defer s.conn.RemoveStatusListener(connected)
 	// Send the first query directly, because events can postpone the timer and a starting node waits for the answers.
@@ -198,13 +198,13 @@ func (h *handshake) run(ctx context.Context) {
 		case <-timer.C:
 			tries++
 			timer.Reset(h.poll(tries))
-		case <-beat.C:
+		case <-heartbeat.C:
 			s.publishHeartbeat(false)
-			beat.Reset(s.node.UntilHeartbeat())
+			heartbeat.Reset(s.node.UntilHeartbeat())
 		case <-changed: // announce the new map immediately
 			changed = s.node.MapChanged()
 			s.publishHeartbeat(false)
-			beat.Reset(s.node.UntilHeartbeat())
+			heartbeat.Reset(s.node.UntilHeartbeat())
 			for _, name := range h.members.Unaware() {
 				h.queryNode(name, confirmTimeout)
 			}

@@ -83,14 +83,14 @@ func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	for i := range reqs {
 		reqs[i].Left = p.peers.timeout.Milliseconds()
 	}
-	room := int(p.peers.conn.MaxPayload())
-	parts := split(reqs, room)
+	limit := int(p.peers.conn.MaxPayload())
+	parts := split(reqs, limit)
 	all := join(len(parts), done)
 	for i, part := range parts {
 		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part), timeout: p.peers.timeout,
 			raw: part[0].Raw, done: func(r reply, err error) { all(i, r.answers, err) }}
-		if len(m.text) > room {
-			all(i, []events.Answer{p.tooLarge(len(m.text), room)}, nil)
+		if len(m.text) > limit {
+			all(i, []events.Answer{p.tooLarge(len(m.text), limit)}, nil)
 			continue
 		}
 		p.enqueue(m)
@@ -101,31 +101,31 @@ func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 // longer. done is called once, possibly before Forward returns, and must not block. The caller must not modify text
 // until then.
 func (p *Peer) Forward(op events.Op, text []byte, within time.Duration, done func(reply []byte, err error)) {
-	if room := int(p.peers.conn.MaxPayload()); len(text) > room {
-		done(events.AppendAnswers(nil, p.tooLarge(len(text), room)), nil)
+	if limit := int(p.peers.conn.MaxPayload()); len(text) > limit {
+		done(events.AppendAnswers(nil, p.tooLarge(len(text), limit)), nil)
 		return
 	}
 	p.enqueue(&message{peer: p, op: op, text: text, timeout: max(within, p.peers.timeout),
 		done: func(r reply, err error) { done(r.text, err) }})
 }
 
-func (p *Peer) tooLarge(size, room int) events.Answer {
-	err := fmt.Errorf("%w: the request has %d bytes, the bus to %s carries %d", events.ErrTooLarge, size, p.name, room)
+func (p *Peer) tooLarge(size, limit int) events.Answer {
+	err := fmt.Errorf("%w: the request has %d bytes, the bus to %s carries %d", events.ErrTooLarge, size, p.name, limit)
 	return events.Answer{Node: p.name, Status: events.StatusError, Code: events.ErrTooLarge, Error: err.Error()}
 }
 
 // sizeFieldLen is the maximum length of the size field, which every entry but the last one has.
 const sizeFieldLen = len(`,"size":1048576`)
 
-// split divides reqs into messages of at most room bytes. Each has at most one request that returns an old value,
+// split divides reqs into messages of at most limit bytes. Each has at most one request that returns an old value,
 // because a node rejects more.
-func split(reqs []events.Request, room int) (parts [][]events.Request) {
+func split(reqs []events.Request, limit int) (parts [][]events.Request) {
 	from, size, old := 0, 0, 0
 	var entry []byte
 	for i := range reqs {
 		entry = events.AppendRequests(entry[:0], reqs[i])
 		n := len(entry) + sizeFieldLen
-		if i > from && (size+n > room || reqs[i].Old && old > 0) {
+		if i > from && (size+n > limit || reqs[i].Old && old > 0) {
 			parts = append(parts, reqs[from:i])
 			from, size, old = i, 0, 0
 		}
@@ -225,7 +225,7 @@ func (p *Peers) publish(m *message) {
 		subject = p.subjects.Peer(m.peer.name, m.op)
 	}
 	var got reply
-	asked := p.clock.Now()
+	sentAt := p.clock.Now()
 	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.timeout,
 		Take: func(text []byte) (ok bool) { got, ok = m.parseReply(text); return ok },
 		Done: func(err error) {
@@ -235,7 +235,7 @@ func (p *Peers) publish(m *message) {
 			}
 			overdue := errors.Is(err, inbox.ErrOverdue)
 			if overdue {
-				p.OnTimeout(m.peer.name, asked)
+				p.OnTimeout(m.peer.name, sentAt)
 			}
 			sent := overdue || errors.Is(err, inbox.ErrClosed)
 			m.finish(reply{}, &coordinator.NoAnswer{Sent: sent, Overdue: overdue, Cause: err})

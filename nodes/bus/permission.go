@@ -20,12 +20,12 @@ type denial struct {
 // awaitOwnAnswer waits until the node has answered its own query, which proves that it can receive requests and reply.
 // The error names the subject that the NATS server denies.
 func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
-	const patience, again = 10 * time.Second, 100 * time.Millisecond
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	const timeout, interval = 10 * time.Second, 100 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	retry := time.NewTicker(again)
+	retry := time.NewTicker(interval)
 	defer retry.Stop()
-	h.queryNode(s.node.Name, patience)
+	h.queryNode(s.node.Name, timeout)
 	for {
 		select {
 		case msg := <-h.answers:
@@ -36,7 +36,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 			if err := s.lastPermissionError(); err != nil {
 				return err
 			}
-			h.queryNode(s.node.Name, patience)
+			h.queryNode(s.node.Name, timeout)
 		case <-ctx.Done():
 			return fmt.Errorf("%w: node %s does not hear on the bus what it asks itself (%s)",
 				events.ErrUnreachable, s.node.Name, s.Subjects.Node(s.node.Name, events.OpInfo))

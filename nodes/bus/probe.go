@@ -32,27 +32,28 @@ func (h *handshake) probe(ctx context.Context) error {
 	p := probe{handshake: h, since: h.server.node.Clock.Now()}
 	p.hasPeers = len(p.unanswered()) > 0
 	begun, pause := time.Now(), firstProbeDelay
-	again, enough := time.NewTimer(0), time.NewTimer(probeTimeout)
-	defer again.Stop()
-	defer enough.Stop()
-	for heard, over := false, false; !over || h.awaitsConfirmation(time.Now()) && time.Since(begun) < probeTimeout+confirmTimeout; {
+	retry, timer := time.NewTimer(0), time.NewTimer(probeTimeout)
+	defer retry.Stop()
+	defer timer.Stop()
+	complete, done := false, false
+	for !done || h.awaitsConfirmation(time.Now()) && time.Since(begun) < probeTimeout+confirmTimeout {
 		select {
 		case msg := <-h.answers:
 			if err := p.handleAnswer(msg); err != nil {
 				return err
 			}
-		case <-again.C:
+		case <-retry.C:
 			h.queryAll()
-			again.Reset(pause)
+			retry.Reset(pause)
 			pause *= 2
-		case <-enough.C:
-			over = true
+		case <-timer.C:
+			done = true
 		case <-ctx.Done():
 			return nil
 		}
-		if !heard && p.allAnswered() {
-			heard, over = true, !p.maybeTaken
-			enough.Reset(duplicateGrace)
+		if !complete && p.allAnswered() {
+			complete, done = true, !p.maybeTaken
+			timer.Reset(duplicateGrace)
 		}
 	}
 	return nil

@@ -128,7 +128,7 @@ func signal(c chan<- struct{}) {
 func (p *Publisher) run(gone <-chan struct{}) {
 	pause := time.NewTimer(0)
 	defer pause.Stop()
-	var taken backlog
+	var batch backlog
 	for open := true; open; {
 		select {
 		case <-p.wake:
@@ -140,9 +140,9 @@ func (p *Publisher) run(gone <-chan struct{}) {
 		case <-gone:
 			open = false
 		}
-		taken = p.swapQueue(taken)
-		switch heard := p.send(taken.events); {
-		case !heard:
+		batch = p.swapQueue(batch)
+		switch delivered := p.send(batch.events); {
+		case !delivered:
 			pause.Reset(idleInterval)
 		case p.interest == nil:
 			pause.Reset(batchInterval)
@@ -153,28 +153,28 @@ func (p *Publisher) run(gone <-chan struct{}) {
 }
 
 // swapQueue returns the queued events, and reuses spare as the new queue.
-func (p *Publisher) swapQueue(spare backlog) (taken backlog) {
+func (p *Publisher) swapQueue(spare backlog) (batch backlog) {
 	if cap(spare.events) > 2*urgentQueued { // after a burst
 		spare = backlog{}
 	}
 	clear(spare.events)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	taken, p.queue = p.queue, backlog{spare.events[:0], spare.keys[:0]}
-	return taken
+	batch, p.queue = p.queue, backlog{spare.events[:0], spare.keys[:0]}
+	return batch
 }
 
 // send publishes a batch, and reports whether any event had a subscriber. Events that the connection rejects are
 // counted as lost.
-func (p *Publisher) send(taken []events.Event) (heard bool) {
+func (p *Publisher) send(batch []events.Event) (delivered bool) {
 	clear(p.hasSubscriber)
 	lost, unsent := int64(0), int64(0)
-	for i := range taken {
-		e := &taken[i]
+	for i := range batch {
+		e := &batch[i]
 		if e.Value != nil { // first, because a watcher ignores the second event for a change
-			heard = p.sendValue(e) || heard
+			delivered = p.sendValue(e) || delivered
 		}
-		heard = p.sendToUsers(e) || heard
+		delivered = p.sendToUsers(e) || delivered
 		if !p.isSubscribed(e.Type) {
 			unsent += e.Lost
 			continue
@@ -184,18 +184,18 @@ func (p *Publisher) send(taken []events.Event) (heard bool) {
 			lost += 1 + e.Lost
 			continue
 		}
-		heard = true
+		delivered = true
 	}
-	if heard { // also report the losses carried by unsent events
+	if delivered { // also report the losses carried by unsent events
 		lost += unsent
 	}
 	p.countLost(lost)
-	return heard
+	return delivered
 }
 
 // sendToUsers sends a key's event to the restricted users who have access to that key, and reports whether any of them
 // is subscribed.
-func (p *Publisher) sendToUsers(e *events.Event) (heard bool) {
+func (p *Publisher) sendToUsers(e *events.Event) (delivered bool) {
 	if p.users == nil || len(e.Key) == 0 {
 		return false
 	}
@@ -203,10 +203,10 @@ func (p *Publisher) sendToUsers(e *events.Event) (heard bool) {
 		subject := p.baseSubjects.Of(user).Event(p.node, e.Type)
 		if p.interest == nil || p.interest(subject) {
 			p.buf = e.AppendTo(p.buf[:0])
-			heard = p.conn.Publish(subject, p.buf) == nil || heard
+			delivered = p.conn.Publish(subject, p.buf) == nil || delivered
 		}
 	}
-	return heard
+	return delivered
 }
 
 // isSubscribed reports whether events of a type have a subscriber. It queries the server once per batch.

@@ -18,17 +18,17 @@ func (s *Server) respond(m *nats.Msg, answers []events.Answer) {
 	if m.Reply == "" || slices.ContainsFunc(answers, isRefusal) && s.InDoubt() {
 		return
 	}
-	room, _ := s.buffers.Get().(*[]byte)
-	if room == nil {
-		room = new([]byte)
+	buf, _ := s.buffers.Get().(*[]byte)
+	if buf == nil {
+		buf = new([]byte)
 	}
-	message := events.AppendAnswers((*room)[:0], answers...)
+	message := events.AppendAnswers((*buf)[:0], answers...)
 	if limit := int(s.conn.MaxPayload()); len(message) > limit || slices.ContainsFunc(answers, valueOmitted) {
 		message = s.encodeWithin(message[:0], answers, limit)
 	}
 	s.logError("answer", m.Respond(message)) // which copies it
-	*room = message
-	s.buffers.Put(room)
+	*buf = message
+	s.buffers.Put(buf)
 }
 
 func isRefusal(a events.Answer) bool { return a.Code != "" }

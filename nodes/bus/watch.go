@@ -43,21 +43,21 @@ func (p *Publisher) startWatch(limit int) {
 }
 
 // enable turns the watch on for the given duration. With several observers, the highest rate applies.
-func (w *watch) enable(perSecond int, lasting time.Duration, now time.Time) {
+func (w *watch) enable(perSecond int, duration time.Duration, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if perSecond >= w.rate || now.After(w.until) {
 		if perSecond != w.rate {
 			w.tokens = rate.NewLimiter(rate.Every(tick)*rate.Limit(max(1, perSecond/ticksPerSecond)), perSecond)
 		}
-		w.rate, w.until = perSecond, now.Add(lasting)
+		w.rate, w.until = perSecond, now.Add(duration)
 	}
 	w.on.Store(true)
 	if w.offTimer == nil {
-		w.offTimer = time.AfterFunc(lasting, func() { w.on.Store(false) })
+		w.offTimer = time.AfterFunc(duration, func() { w.on.Store(false) })
 		return
 	}
-	w.offTimer.Reset(lasting)
+	w.offTimer.Reset(duration)
 }
 
 // admit returns how many of n answers may be published now. The burst is one second's worth, refilled at each tick.

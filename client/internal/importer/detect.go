@@ -133,7 +133,8 @@ func unknownFormatError(text []byte) error {
 	if meant := textfile.Meant(first); meant != "" {
 		return errors.New(meant)
 	}
-	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value", quoteFirstRune(text))
+	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value",
+		quoteFirstRune(text))
 }
 
 // quoteFirstRune returns the first character of text, quoted.

@@ -103,23 +103,23 @@ func checkNotRecords(before, fields []field) error {
 	for _, f := range before {
 		earlier[f.name] = f
 	}
-	again, apart := "", ""
+	shared, distinct := "", ""
 	for _, f := range fields {
 		other, has := earlier[f.name]
 		if !has {
 			continue
 		}
-		again = cmp.Or(again, f.name)
-		if apart == "" && f.canBeKey() && other.canBeKey() && !bytes.Equal(f.value, other.value) {
-			apart = f.name
+		shared = cmp.Or(shared, f.name)
+		if distinct == "" && f.canBeKey() && other.canBeKey() && !bytes.Equal(f.value, other.value) {
+			distinct = f.name
 		}
 	}
-	if again == "" {
+	if shared == "" {
 		return nil
 	}
-	err := fmt.Errorf("the object before has %q, too, so they are records, of which each would replace the last", again)
-	if apart != "" {
-		err = fmt.Errorf("%w: %s stores each whole, under its %s", err, keyFlag(apart), apart)
+	err := fmt.Errorf("the object before has %q, too, so they are records, of which each would replace the last", shared)
+	if distinct != "" {
+		err = fmt.Errorf("%w: %s stores each whole, under its %s", err, keyFlag(distinct), distinct)
 	}
 	return recordsError{err}
 }

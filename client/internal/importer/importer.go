@@ -138,11 +138,11 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 // firstNonSpace peeks at the first byte that is not white space. It returns 0 if there is none.
 func firstNonSpace(in *bufio.Reader) byte {
 	for n := 1; ; n++ {
-		some, err := in.Peek(n)
+		peeked, err := in.Peek(n)
 		if err != nil {
 			return 0
 		}
-		if c := some[n-1]; !isSpace(c) {
+		if c := peeked[n-1]; !isSpace(c) {
 			return c
 		}
 	}

@@ -45,8 +45,8 @@ func (o *jsonStream) lineNumber() int { return max(o.startLine, 1) }
 
 // hasBuffered reports whether another object follows, as far as is known without blocking.
 func (o *jsonStream) hasBuffered() bool {
-	some, _ := o.in.Peek(o.in.Buffered())
-	return o.array != notInArray || len(bytes.Trim(some, " \t\r\n")) > 0
+	chunk, _ := o.in.Peek(o.in.Buffered())
+	return o.array != notInArray || len(bytes.Trim(chunk, " \t\r\n")) > 0
 }
 
 func (o *jsonStream) next() ([]Item, error) {
@@ -82,21 +82,21 @@ func (o *jsonStream) readObject() ([]byte, error) {
 	}
 	var raw []byte
 	for in := (braceScanner{}); ; {
-		some, err := o.buffered()
+		chunk, err := o.buffered()
 		if errors.Is(err, io.EOF) {
 			return nil, errors.New("the file ends within the object that begins here")
 		} else if err != nil {
 			return nil, err
 		}
-		n, whole, err := in.scan(some)
+		n, whole, err := in.scan(chunk)
 		if err == nil && len(raw)+n > maxObject {
 			return raw, errLongObject
 		}
 		if err != nil {
 			return nil, err
 		}
-		raw = append(raw, some[:n]...)
-		o.line += bytes.Count(some[:n], []byte("\n"))
+		raw = append(raw, chunk[:n]...)
+		o.line += bytes.Count(chunk[:n], []byte("\n"))
 		_, err = o.in.Discard(n)
 		if whole || err != nil {
 			return raw, err
@@ -164,8 +164,8 @@ type braceScanner struct {
 }
 
 // scan consumes bytes up to the end of the object. It returns their number, and whether the object ended.
-func (b *braceScanner) scan(some []byte) (n int, whole bool, err error) {
-	for i, c := range some {
+func (b *braceScanner) scan(chunk []byte) (n int, whole bool, err error) {
+	for i, c := range chunk {
 		switch {
 		case b.inString && c == '\n':
 			return 0, false, errors.New("a text is not closed, or has a line break that is not written as \\n")
@@ -184,7 +184,7 @@ func (b *braceScanner) scan(some []byte) (n int, whole bool, err error) {
 			}
 		}
 	}
-	return len(some), false, nil
+	return len(chunk), false, nil
 }
 
 // byteOrderMark can occur in the middle of input made by concatenating files.
@@ -196,14 +196,14 @@ func (o *jsonStream) skipSpace() (byte, error) {
 		if mark, _ := o.in.Peek(len(byteOrderMark)); string(mark) == byteOrderMark {
 			_, _ = o.in.Discard(len(byteOrderMark))
 		}
-		some, err := o.buffered()
+		chunk, err := o.buffered()
 		if err != nil {
 			return 0, err
 		}
-		if !isSpace(some[0]) {
-			return some[0], nil
+		if !isSpace(chunk[0]) {
+			return chunk[0], nil
 		}
-		if some[0] == '\n' {
+		if chunk[0] == '\n' {
 			o.line++
 		}
 		_, _ = o.in.Discard(1)
@@ -332,16 +332,16 @@ func checkItem(i Item) error {
 
 // syntaxError describes the first syntax error in raw, and its position.
 func syntaxError(raw []byte) error {
-	var wrong *json.SyntaxError
-	if err := json.Unmarshal(raw, new(json.RawMessage)); !errors.As(err, &wrong) {
+	var syntaxErr *json.SyntaxError
+	if err := json.Unmarshal(raw, new(json.RawMessage)); !errors.As(err, &syntaxErr) {
 		return errors.New("it is no JSON")
 	}
-	at := min(max(int(wrong.Offset)-1, 0), len(raw)-1)
+	at := min(max(int(syntaxErr.Offset)-1, 0), len(raw)-1)
 	where := fmt.Sprintf("at byte %d of the object", at+1)
 	if lines := bytes.Count(raw[:at], []byte("\n")); lines > 0 {
 		where = fmt.Sprintf("on line %d of the object", lines+1)
 	}
-	return fmt.Errorf("it is no JSON: %s, %s", describeSyntaxError(raw, at, wrong.Error()), where)
+	return fmt.Errorf("it is no JSON: %s, %s", describeSyntaxError(raw, at, syntaxErr.Error()), where)
 }
 
 // describeSyntaxError explains the character at raw[at], and what was expected there. why is encoding/json's message.

@@ -60,15 +60,15 @@ func (t *table) next() ([]Item, error) {
 
 // rowError translates an error from reading a row.
 func (t *table) rowError(err error) error {
-	var wrong *csv.ParseError
-	isWrong := errors.As(err, &wrong)
-	if isWrong {
-		t.line = t.headerLines + wrong.StartLine
+	var parseErr *csv.ParseError
+	isParseErr := errors.As(err, &parseErr)
+	if isParseErr {
+		t.line = t.headerLines + parseErr.StartLine
 	}
 	switch {
 	case t.limit.N <= 0:
 		return fmt.Errorf("a row is at most %d MiB long", maxObject>>20)
-	case isWrong:
+	case isParseErr:
 		return errors.New(`a quote is not closed, or stands within a cell: write "" for it, and " around the cell`)
 	}
 	return err

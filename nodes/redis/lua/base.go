@@ -239,11 +239,11 @@ func (m *machine) concatPairs(l *glua.LState, n int) int {
 			join = l.GetMetaField(right, "__concat")
 		}
 		if join == glua.LNil {
-			wrong := left
+			invalid := left
 			if isStringOrNumber(left) {
-				wrong = right
+				invalid = right
 			}
-			l.RaiseError("attempt to concatenate a %s value", wrong.Type())
+			l.RaiseError("attempt to concatenate a %s value", invalid.Type())
 		}
 		right = callValue(l, join, left, right)
 	}

@@ -39,8 +39,8 @@ type budget struct {
 	done         chan struct{}              // always closed; Done returns it to stop the run
 }
 
-func newBudget(most limits) budget {
-	b := budget{limits: most, done: make(chan struct{})}
+func newBudget(allowed limits) budget {
+	b := budget{limits: allowed, done: make(chan struct{})}
 	close(b.done)
 	return b
 }

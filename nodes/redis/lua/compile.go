@@ -102,12 +102,12 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 			chunk, err, r.gotoAlias = renamed, nil, alias
 		}
 	}
-	if wrong := (*parse.Error)(nil); errors.As(err, &wrong) {
-		near := wrong.Token
-		if wrong.Pos.Line == parse.EOF {
+	if parseErr := (*parse.Error)(nil); errors.As(err, &parseErr) {
+		near := parseErr.Token
+		if parseErr.Pos.Line == parse.EOF {
 			return nil, fmt.Errorf("%s:%d: unexpected symbol near '<eof>'", name, 1+strings.Count(text, "\n"))
 		}
-		return nil, fmt.Errorf("%s:%d: unexpected symbol near '%s'", name, wrong.Pos.Line, near)
+		return nil, fmt.Errorf("%s:%d: unexpected symbol near '%s'", name, parseErr.Pos.Line, near)
 	}
 	if err != nil {
 		return nil, err

@@ -56,11 +56,11 @@ func rewordError(text string) string {
 		return text
 	}
 	if at := operationPattern.FindStringSubmatch(text); at != nil {
-		wrong := at[1]
-		if wrong == "number" {
-			wrong = at[2]
+		invalid := at[1]
+		if invalid == "number" {
+			invalid = at[2]
 		}
-		text = strings.Replace(text, at[0], "attempt to perform arithmetic on a "+wrong+" value", 1)
+		text = strings.Replace(text, at[0], "attempt to perform arithmetic on a "+invalid+" value", 1)
 	}
 	text = strings.Replace(text, "__unm undefined", "attempt to perform arithmetic on a non-numeric value", 1)
 	text = indexPattern.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")

@@ -78,9 +78,9 @@ func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []
 	case 's':
 		s := []byte(checkString(l, n))
 		if precise {
-			most := 0
-			_, _ = fmt.Sscan(digits, &most)
-			s = s[:min(most, len(s))]
+			precision := 0
+			_, _ = fmt.Sscan(digits, &precision)
+			s = s[:min(precision, len(s))]
 		}
 		return pad(out, s, width, flags)
 	}

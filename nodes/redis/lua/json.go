@@ -84,18 +84,18 @@ func (e *jsonEncoder) number(f float64) {
 // arrayLength returns the length of t as a JSON array, or 0 if t must be encoded as an object.
 func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
 	const dense, alwaysTaken = 2, 10
-	most, n := 0, 0
+	maxIndex, n := 0, 0
 	for key := range eachField(t) {
 		i, ok := key.(glua.LNumber)
 		if !ok || i < 1 || i != glua.LNumber(math.Floor(float64(i))) {
 			return 0
 		}
-		most, n = max(most, int(min(i, math.MaxInt32))), n+1
+		maxIndex, n = max(maxIndex, int(min(i, math.MaxInt32))), n+1
 	}
-	if most > dense*n && most > alwaysTaken {
+	if maxIndex > dense*n && maxIndex > alwaysTaken {
 		e.l.RaiseError("Cannot serialise table: excessively sparse array")
 	}
-	return most
+	return maxIndex
 }
 
 func (e *jsonEncoder) array(t *glua.LTable, n, depth int) {

@@ -28,10 +28,10 @@ type Machines struct {
 	limits
 }
 
-// NewMachines returns a pool that stops each run after the duration within.
-func NewMachines(within time.Duration) *Machines {
+// NewMachines returns a pool that stops each run after timeout.
+func NewMachines(timeout time.Duration) *Machines {
 	n := max(2, runtime.GOMAXPROCS(0))
-	all := &Machines{make(chan *machine, n), limits{10_000_000, 64 << 20, within}}
+	all := &Machines{make(chan *machine, n), limits{10_000_000, 64 << 20, timeout}}
 	for range n {
 		all.free <- nil
 	}
@@ -81,9 +81,9 @@ const (
 	maxRegisters     = 1 << 18
 )
 
-func newMachine(most limits) *machine {
+func newMachine(allowed limits) *machine {
 	m := &machine{frozen: map[*glua.LTable]*glua.LTable{}, coroutines: map[*glua.LState]*coroutine{},
-		budget: newBudget(most)}
+		budget: newBudget(allowed)}
 	m.lua = glua.NewState(glua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, MinimizeStackMemory: true,
 		RegistrySize: initialRegisters, RegistryMaxSize: maxRegisters, RegistryGrowStep: initialRegisters})
 	m.null = m.lua.NewUserData()

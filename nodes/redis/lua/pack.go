@@ -51,12 +51,12 @@ func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth 
 	return append(out, 0xc0)
 }
 
-// appendSize appends the header for a length n. If n is at most most, it is combined with the type byte short.
+// appendSize appends the header for a length n. If n is at most limit, it is combined with the type byte short.
 // Otherwise it follows one of the consecutive type bytes from long, for lengths of 1, 2 and 4 bytes. Arrays and maps
 // have no 1-byte form.
-func appendSize(out []byte, n int, short byte, most int, long byte) []byte {
+func appendSize(out []byte, n int, short byte, limit int, long byte) []byte {
 	switch {
-	case n <= most:
+	case n <= limit:
 		return append(out, short|byte(n))
 	case n <= math.MaxUint8 && long == 0xd9:
 		return append(out, long, byte(n))
@@ -104,14 +104,14 @@ func packNumber(out []byte, f float64) []byte {
 // packTable packs t as an array if its keys are 1 to n, and as a map otherwise.
 func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth int) []byte {
 	n, list := 0, true
-	most := glua.LNumber(0)
+	limit := glua.LNumber(0)
 	for key := range eachField(t) {
 		i, ok := key.(glua.LNumber)
 		list = list && ok && i >= 1 && i == glua.LNumber(math.Floor(float64(i)))
-		most, n = max(most, i), n+1
+		limit, n = max(limit, i), n+1
 	}
 	m.budget.chargeSteps(l, n)
-	if list && most == glua.LNumber(n) {
+	if list && limit == glua.LNumber(n) {
 		out = appendSize(out, n, 0x90, 15, 0xdc)
 		for i := range n {
 			out = m.appendPacked(l, out, item(t, i+1), depth)
@@ -137,21 +137,21 @@ func (m *machine) unpackLimit(l *glua.LState) int {
 	return m.unpack(l, max(0, optInt(l, 2, 0)), optInt(l, 3, 0), true)
 }
 
-// unpack pushes up to most values, starting at the offset from. If withOffset is set, it first pushes the offset at
+// unpack pushes up to limit values, starting at the offset from. If withOffset is set, it first pushes the offset at
 // which it stopped, or -1 at the end of the input.
-func (m *machine) unpack(l *glua.LState, most, from int, tells bool) int {
+func (m *machine) unpack(l *glua.LState, limit, from int, withOffset bool) int {
 	data := checkString(l, 1)
 	if from < 0 || from > len(data) {
 		l.RaiseError("Start offset %d greater than input length %d.", from, len(data))
 	}
 	u := unpacker{m: m, l: l, data: data[from:]}
 	values := []glua.LValue{}
-	for len(u.data) > 0 && len(values) < most {
+	for len(u.data) > 0 && len(values) < limit {
 		m.budget.chargeBytes(l, 2*itemCost) // here and on the stack
 		values = append(values, u.value(0))
 	}
 	n := 0
-	if tells {
+	if withOffset {
 		at := glua.LNumber(-1)
 		if len(u.data) > 0 {
 			at = glua.LNumber(len(data) - len(u.data))

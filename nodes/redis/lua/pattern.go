@@ -203,13 +203,13 @@ func (m *matcher) inSet(c byte, p, end int) bool {
 	return !in
 }
 
-func (m *matcher) matchGreedy(s, p, end, least int) int {
+func (m *matcher) matchGreedy(s, p, end, minCount int) int {
 	n := 0
 	for m.matchOne(s+n, p, end) {
 		m.step()
 		n++
 	}
-	for ; n >= least; n-- {
+	for ; n >= minCount; n-- {
 		if to := m.match(s+n, end+1); to >= 0 {
 			return to
 		}

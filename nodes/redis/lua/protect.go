@@ -58,8 +58,8 @@ func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 	if !ok {
 		return glua.LString(err.Error())
 	}
-	if words, ok := api.Object.(glua.LString); ok {
-		message := strings.Clone(rewordError(string(words))) // a constant cannot be tracked
+	if msg, ok := api.Object.(glua.LString); ok {
+		message := strings.Clone(rewordError(string(msg))) // a constant cannot be tracked
 		m.budget.chargeBytes(l, len(message))
 		m.budget.trackString(message)
 		return glua.LString(message)
@@ -71,8 +71,8 @@ func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 func (m *machine) pcall(l *glua.LState) int {
 	results, ok := m.protect(l, l.CheckAny(1), arguments(l, 2)...)
 	if t, isTable := first(results).(*glua.LTable); isTable && !ok {
-		if words, ok := t.RawGetString("err").(glua.LString); ok {
-			results[0] = words
+		if msg, ok := t.RawGetString("err").(glua.LString); ok {
+			results[0] = msg
 		}
 	}
 	return pushAll(l, ok, results)

@@ -93,11 +93,11 @@ func (m *machine) reply(out *resp.Writer, v glua.LValue) error {
 	return m.budget.err
 }
 
-func (m *machine) write(out *resp.Writer, v glua.LValue, most, depth int) error {
+func (m *machine) write(out *resp.Writer, v glua.LValue, limit, depth int) error {
 	if m.budget.exhausted() {
 		return m.budget.err
 	}
-	if len(out.Buf) > most || depth > maxReplyDepth {
+	if len(out.Buf) > limit || depth > maxReplyDepth {
 		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, maxReplyBytes,
 			maxReplyDepth)
 	}
@@ -118,7 +118,7 @@ func (m *machine) write(out *resp.Writer, v glua.LValue, most, depth int) error 
 			out.Null()
 		}
 	case *glua.LTable:
-		return m.writeTable(out, v, most, depth)
+		return m.writeTable(out, v, limit, depth)
 	default:
 		out.Null()
 	}
@@ -136,7 +136,7 @@ func truncated(f float64) int64 {
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
 // writeTable writes t as the reply type that a special field selects, or else as an array up to the first nil.
-func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, most, depth int) error {
+func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, limit, depth int) error {
 	if text, ok := t.RawGetString("err").(glua.LString); ok {
 		out.Error(string(text))
 		return nil
@@ -162,10 +162,10 @@ func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, most, depth int) 
 		return nil
 	}
 	if all, ok := t.RawGetString("map").(*glua.LTable); ok {
-		return m.writeMembers(out, all, true, most, depth)
+		return m.writeMembers(out, all, true, limit, depth)
 	}
 	if all, ok := t.RawGetString("set").(*glua.LTable); ok {
-		return m.writeMembers(out, all, false, most, depth)
+		return m.writeMembers(out, all, false, limit, depth)
 	}
 	n := 0
 	for t.RawGetInt(n+1) != glua.LNil {
@@ -173,14 +173,14 @@ func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, most, depth int) 
 	}
 	out.Array(n)
 	for i := range n {
-		if err := m.write(out, t.RawGetInt(i+1), most, depth+1); err != nil {
+		if err := m.write(out, t.RawGetInt(i+1), limit, depth+1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *machine) writeMembers(out *resp.Writer, t *glua.LTable, pairs bool, most, depth int) (err error) {
+func (m *machine) writeMembers(out *resp.Writer, t *glua.LTable, pairs bool, limit, depth int) (err error) {
 	n := 0
 	for range eachField(t) {
 		n++
@@ -192,10 +192,10 @@ func (m *machine) writeMembers(out *resp.Writer, t *glua.LTable, pairs bool, mos
 	}
 	for key, value := range eachField(t) {
 		if err == nil {
-			err = m.write(out, key, most, depth+1)
+			err = m.write(out, key, limit, depth+1)
 		}
 		if err == nil && pairs {
-			err = m.write(out, value, most, depth+1)
+			err = m.write(out, value, limit, depth+1)
 		}
 	}
 	return err

@@ -33,9 +33,9 @@ func position(n, size int) int {
 }
 
 // optInt returns argument n as an integer, or fallback if it is nil or missing.
-func optInt(l *glua.LState, n, without int) int {
+func optInt(l *glua.LState, n, fallback int) int {
 	if l.Get(n) == glua.LNil {
-		return without
+		return fallback
 	}
 	return checkInt(l, n)
 }
@@ -195,12 +195,12 @@ func (m *machine) gsub(l *glua.LState) int {
 	if !isStringOrNumber(with) && with.Type() != glua.LTTable && with.Type() != glua.LTFunction {
 		l.ArgError(3, "string/function/table expected")
 	}
-	most := optInt(l, 4, len(s)+1)
+	limit := optInt(l, 4, len(s)+1)
 	match := m.matcher(l, s, pattern)
 	anchored := strings.HasPrefix(pattern, "^")
 	var out []byte
 	at, n := 0, 0
-	for n < most {
+	for n < limit {
 		from, to := match.find(at)
 		if from < 0 {
 			break
