@@ -1,4 +1,4 @@
-// Package bus is a node's NATS front end.
+// Package bus is a node's NATS front end: it serves the requests that arrive on the bus.
 //
 // [Server] subscribes to requests, passes them to the node or its coordinator, and publishes the answers. It makes no
 // decisions about keys. [Publisher] publishes the node's events, [Peers] sends requests to nodes that have no TCP
