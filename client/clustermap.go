@@ -99,8 +99,14 @@ func (c *Client) currentMap(ctx context.Context) (*placement.Map, error) {
 }
 
 func (c *Client) noAnswerError() error {
-	return fmt.Errorf("%w from any node%s: is the cluster up?", events.ErrUnreachable, c.subjectHint())
+	return fmt.Errorf("%w from any node%s: %w", events.ErrUnreachable, c.subjectHint(), clusterDownError{})
 }
+
+// clusterDownError ends the error of a request that no node answered. The CLI detects it by its ClusterDown method.
+type clusterDownError struct{}
+
+func (clusterDownError) Error() string     { return "is the cluster up?" }
+func (clusterDownError) ClusterDown() bool { return true }
 
 func (c *Client) cachedMap() (m *placement.Map, stale bool) {
 	c.mu.Lock()
@@ -344,8 +350,8 @@ func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Durati
 		case errors.Is(err, events.ErrRefused), ctx.Err() != nil && err != nil:
 			return err
 		case ctx.Err() != nil:
-			return fmt.Errorf("%w from any node within %v%s: is the cluster up?",
-				events.ErrUnreachable, timeout, c.subjectHint())
+			return fmt.Errorf("%w from any node within %v%s: %w",
+				events.ErrUnreachable, timeout, c.subjectHint(), clusterDownError{})
 		}
 	}
 }
