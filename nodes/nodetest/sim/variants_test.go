@@ -26,11 +26,11 @@ var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/proposal.go",
 		"if r.write.Agreed() {", "if true {", "9"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
-		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "30"},
+		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "116"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.promise(r.Key, r.Version)", "_ = promised", "34"},
+		"n.promises.promise(r.Key, r.Version)", "_ = promised", "50"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
-		"n.promises.promise(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.promise(r.Key, r.Next)\n}", "451"},
+		"n.promises.promise(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.promise(r.Key, r.Next)\n}", "147"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "1"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
@@ -38,19 +38,19 @@ var variants = []variant{
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
 		"return w.newest, Overtaken", "return w.newest, Untouched", "50"},
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
-		"known := o.find(id)", `known := o.find("")`, "3"},
+		"known := o.find(id)", `known := o.find("")`, "45"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
-		"case again && ", "case false && ", "225"},
+		"case again && ", "case false && ", "101"},
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "13"},
+			"if op.Writes() && len(r.ID) > 0 {", "36"},
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
-		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "1"},
+		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "3"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
 		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "9"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
-		"case r.blind() && !r.current.record.Deleted:", "case false:", "22"},
+		"case r.blind() && !r.current.record.Deleted:", "case false:", "14"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
@@ -64,15 +64,15 @@ var variants = []variant{
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"if err := r.compare(ctx, name); err != nil {", "if err := error(nil); err != nil {", "1"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"r.Disagree(records[i].Key)", "_ = done", "41"},
+		"r.Disagree(records[i].Key)", "_ = done", "127"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "116"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "855"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "386"},
+		"case v.Over():", "case true:", "401"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "386"},
+		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "118"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "386"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "401"},
 }
 
 // apiece are rules for owners that decide each for itself.
@@ -80,7 +80,7 @@ var apiece = []variant{
 	{"a new owner gets nothing from those before", "nodes/repair/home.go",
 		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "58"},
 	{"a write is undone where one owner refuses it", "events/quorum/quorum.go",
-		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "803"},
+		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "181"},
 	{"a delete hides nothing that another owner had", "events/quorum/operation.go",
 		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "2"},
 }
@@ -88,12 +88,12 @@ var apiece = []variant{
 // clocks are rules for wall clocks that are wrong.
 var clocks = []variant{
 	{"a version far ahead of the wall clock is refused", "events/version.go",
-		"if v.tick() > lastTaken {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "6"},
+		"if v.tick() > lastTaken {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "9"},
 	{"a write is stamped by its sender", "nodes/write.go", "version, ok := b.stamp(i, &current)\n",
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "11"},
 	{"time is measured by the wall clock", "events/version.go",
-		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "6"},
+		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "7"},
 	{"a time to live is a moment", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
 	{"values end by the wall clock", "events/calendar.go",
 		"return a.date.Add(elapsed + a.slew*elapsed/slewRate)", "return now.Round(0).Add(0 * elapsed)", "14"},
@@ -102,11 +102,11 @@ var clocks = []variant{
 // sleeping are rules for the expiry clock of a machine that sleeps, is paused or restarts.
 var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
-		"slept := max(a.slept, c.slept())", "slept := a.slept", "3"},
+		"slept := max(a.slept, c.slept())", "slept := a.slept", "7"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
-		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "57"},
+		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "163"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
-		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "70"},
+		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "140"},
 	{"that a value has ended is not written", "events/answer.go",
 		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "33"},
 }
@@ -122,38 +122,38 @@ var ages = []variant{
 // single are rules for keys that have one copy.
 var single = []variant{
 	{"an owner knows no write again", "nodes/coordinator/dedup.go",
-		"if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "121"},
+		"if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "222"},
 }
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
 var folders = []variant{
 	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "3"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "94"},
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "67"},
 }
 
 // transactions are rules by which several keys change in one step.
 var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
-		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "12"},
+		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "3"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "19"},
+		"forEach(len(changes), t.validate, done)", "done(nil)", "6"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "177"},
+		"if err != nil && committed {", "if false {", "28"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
-		"primary.replace(primary.store())", "primary.store()", "71"},
+		"primary.replace(primary.store())", "primary.store()", "3"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
-		"k.abort(primary, done)", "k.release(in, false, done)", "244"},
+		"k.abort(primary, done)", "k.release(in, false, done)", "308"},
 	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "23"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
 var batches = []variant{
 	{"a later get of a pipeline returns an older value", "nodes/coordinator/outcome.go",
-		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "1"},
+		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "131"},
 	{"a transaction does not check the keys that it has read", "nodes/transaction.go",
 		"hold = hold && b.prepareUpdate(i, u, &current)",
-		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "1"},
+		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "121"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
