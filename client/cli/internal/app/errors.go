@@ -35,6 +35,12 @@ type ExitError int
 
 func (e ExitError) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
+// clusterDownError is implemented by the client's error for a request that no node answered.
+type clusterDownError interface {
+	error
+	ClusterDown() bool
+}
+
 // PrintError prints the error of a command to stderr, as JSON if --json is set.
 func (a *App) PrintError(ctx context.Context, err error) {
 	if errors.As(err, new(reportedError)) {
@@ -52,7 +58,11 @@ func (a *App) PrintError(ctx context.Context, err error) {
 		}{UserMessage(err), code})
 	case a.Quiet && errors.Is(err, events.ErrNotFound):
 	default:
-		text := strings.Replace(UserMessage(err), "is the cluster up?", "is the cluster up? dht doctor says what is wrong", 1)
+		text := UserMessage(err)
+		if down, ok := errors.AsType[clusterDownError](err); ok && down.ClusterDown() {
+			// Other errors may follow in the message, and the advice belongs to this one.
+			text = strings.Replace(text, down.Error(), down.Error()+" dht doctor says what is wrong", 1)
+		}
 		fmt.Fprintf(a.Err, "dht: %s\n", term.Escaped(text, "\n"))
 	}
 }
