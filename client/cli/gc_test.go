@@ -7,7 +7,7 @@ import (
 
 // A small process has some room for garbage, more when it is filled fast; a large one has as much as it scans, or a
 // quarter of what lives in it.
-func TestGarbageFor(t *testing.T) {
+func TestGCPercent(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {
 		live, scanned, soon uint64
@@ -24,7 +24,7 @@ func TestGarbageFor(t *testing.T) {
 	}
 }
 
-func TestCollection_Soon(t *testing.T) {
+func TestGCCycle_ProjectedAlloc(t *testing.T) {
 	begin := time.Now()
 	last, now := gcCycle{begin, 1000}, gcCycle{begin.Add(minGCInterval / 4), 3000}
 	if got := now.projectedAlloc(last); got != 8000 {

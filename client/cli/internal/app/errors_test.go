@@ -14,8 +14,8 @@ import (
 	"testing"
 )
 
-// TestPlainly holds that no call of the system is named where we have words.
-func TestPlainly(t *testing.T) {
+// TestUserMessage holds that no call of the system is named where we have words.
+func TestUserMessage(t *testing.T) {
 	folder := t.TempDir()
 	_, missing := os.Open(filepath.Join(folder, "none"))
 	long := os.Mkdir(filepath.Join(folder, strings.Repeat("x", 300)), 0o700)

@@ -25,8 +25,8 @@ func obeys(out string) bool {
 	return term.Visible(text) != text || strings.Contains(out, "\x1b]") || strings.Contains(out, "\u009b")
 }
 
-// TestComplain_Hostile reports a refusal in somebody's words.
-func TestComplain_Hostile(t *testing.T) {
+// TestPrintError_Hostile reports a refusal in somebody's words.
+func TestPrintError_Hostile(t *testing.T) {
 	for _, asJSON := range []bool{false, true} {
 		var out bytes.Buffer
 		a := &App{Err: term.New(&out)}

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestSeldom_ShowsAWarningOnceAMinute counts those that were kept back; another
+// TestRepeatLimiter_ShowsAWarningOnceAMinute counts those that were kept back; another
 // peer's, and news that are none, are shown.
-func TestSeldom_ShowsAWarningOnceAMinute(t *testing.T) {
+func TestRepeatLimiter_ShowsAWarningOnceAMinute(t *testing.T) {
 	var out strings.Builder
 	now := time.Unix(1000, 0)
 	log := slog.New(newRepeatLimiter(slog.NewTextHandler(&out, nil), func() time.Time { return now }))

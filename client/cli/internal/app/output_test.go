@@ -7,8 +7,8 @@ import (
 	"dht/client/cli/term"
 )
 
-// TestLine_NoTerminal: what cannot be redrawn is printed now and then only.
-func TestLine_NoTerminal(t *testing.T) {
+// TestStatusLine_NoTerminal: what cannot be redrawn is printed now and then only.
+func TestStatusLine_NoTerminal(t *testing.T) {
 	var out bytes.Buffer
 	a := &App{Err: term.New(&out)}
 	show := a.StatusLine()
