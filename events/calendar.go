@@ -63,10 +63,14 @@ func NewCalendar(now func() time.Time) *Calendar {
 // NewCalendarWithSleep is like [NewCalendar], and adds the time that the machine sleeps. slept returns how much time
 // the monotonic reading of now has missed in total, or less.
 func NewCalendarWithSleep(now func() time.Time, slept func() time.Duration) *Calendar {
-	c := &Calendar{now: now, slept: slept}
-	c.anchor.Store(&anchor{at: now(), date: time.UnixMilli(0), slept: slept()})
+	before := slept()
+	c := &Calendar{now: now, slept: func() time.Duration { return slept() - before }}
+	c.anchor.Store(&anchor{at: now(), date: time.UnixMilli(0)})
 	return c
 }
+
+// Slept returns how long the machine has slept since the clock was created.
+func (c *Calendar) Slept() time.Duration { return c.update(func(*anchor) {}).slept }
 
 // Now returns the date.
 func (c *Calendar) Now() time.Time { return c.At(c.now()) }

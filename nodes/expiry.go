@@ -34,6 +34,9 @@ func (n *Node) beginClock() {
 	}
 	now := n.Clock.Now()
 	peers := n.members.Clocks(now, n.ExpiryNow())
+	for i := range peers {
+		peers[i].Delay += n.Calendar.Slept() // a report may be older by any sleep, which its round trip has missed
+	}
 	date := startingDate(peers, now.Round(0), n.Store.ExpiryWatermark().Add(-WatermarkLead))
 	if len(peers) == 0 && n.current.Load().replicated() {
 		n.Calendar.Estimate(date)

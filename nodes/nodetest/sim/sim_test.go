@@ -54,6 +54,9 @@ func TestSimulation_HardSeeds(t *testing.T) {
 			t.Errorf("every-match, seed %d: %s", seed, fault)
 		}
 	}
+	if fault := faultOf(sim.RunSleep(540, nil), nil); fault != "" {
+		t.Errorf("sleep, seed 540: %s", fault)
+	}
 	for _, seed := range []uint64{4092, 5079} {
 		if fault := faultOf(sim.Run(seed, nil), nil); fault != "" {
 			t.Errorf("seed %d: %s", seed, fault)
