@@ -48,6 +48,12 @@ func (n *Node) beginClock() {
 	n.syncClock(now)
 }
 
+// KnowsTime reports whether the expiry clock is good enough to decide about expiry at a consistency level. An estimate
+// suffices only for level one.
+func (n *Node) KnowsTime(level events.Level) bool {
+	return level == events.LevelOne || !n.provisional.Load()
+}
+
 // errProvisional refuses a request that needs the date before any other node has confirmed it.
 func (n *Node) errProvisional() error {
 	return fmt.Errorf("%w: %s has not reached any other node since it started; nothing was done",

@@ -1,6 +1,7 @@
 package nodes_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -109,6 +110,12 @@ func TestExpiry_StartsAlone(t *testing.T) {
 	b.StartExpiryClock()
 	b.want(b.one(events.OpGet, key("k")), events.StatusError, events.ErrOwnerOffline)
 	b.want(b.one(events.OpGet, events.Request{Key: []byte("k"), Level: events.LevelOne}), events.StatusDeleted, "")
+	if err := b.Admit(events.OpPut, &events.Request{Key: []byte("k"), TTL: 1000}); !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("a put with a TTL: %v", err)
+	}
+	if err := b.Admit(events.OpPut, &events.Request{Key: []byte("k")}); err != nil {
+		t.Errorf("a put without a TTL: %v", err)
+	}
 	b.hear(mac)
 	b.want(b.one(events.OpGet, key("k")), events.StatusFound, "")
 }

@@ -283,12 +283,15 @@ func (n *Node) observe(op events.Op, reqs []events.Request, answers []events.Ans
 func (n *Node) Refuse(err error) events.Answer { return n.current.Load().Refuse(err) }
 
 // Admit returns an error if the node must not coordinate r: it is malformed or for another map, the node is not ready,
-// or r needs a quorum while the expiry clock is provisional.
+// or r sets an expiry time that the node cannot compute yet.
 func (n *Node) Admit(op events.Op, r *events.Request) error {
-	if err := n.current.Load().admit(op, r); err != nil || r.Level == events.LevelOne || !n.provisional.Load() {
+	if err := n.current.Load().admit(op, r); err != nil {
 		return err
 	}
-	return n.errProvisional()
+	if (r.TTL > 0 || r.Expires != 0 && !r.Raw) && !n.KnowsTime(r.Level) {
+		return n.errProvisional()
+	}
+	return nil
 }
 
 // RecordAnswers counts and observes the answers of a coordinator.

@@ -159,7 +159,7 @@ func (n *snapshot) answerRecord(record *events.Record, err error, r *events.Requ
 		return n.notStored(v, r)
 	case isLocked(r, record):
 		return n.Refuse(errLocked)
-	case record.HasEnded(date) && r.Level != events.LevelOne && n.provisional.Load():
+	case record.HasEnded(date) && !n.KnowsTime(r.Level):
 		return n.Refuse(n.errProvisional())
 	}
 	return n.describeRecord(record, r.Key, v.Owner, now, date)

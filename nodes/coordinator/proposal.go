@@ -209,7 +209,7 @@ func (r *proposal) verdict() quorum.Verdict {
 // advance continues after a phase is decided.
 func (r *proposal) advance(verdict quorum.Verdict) {
 	switch {
-	case verdict == quorum.Lost:
+	case verdict == quorum.Lost, r.needsTime():
 		r.retry()
 	case r.write.Phase() == quorum.Reading && r.write.Lacks():
 		r.needValue = true
@@ -224,6 +224,16 @@ func (r *proposal) advance(verdict quorum.Verdict) {
 	default:
 		r.succeed()
 	}
+}
+
+// needsTime reports whether the phase has found a value with an expiry time that the node cannot judge yet. It learns
+// the time as soon as it has met the owners that have just answered.
+func (r *proposal) needsTime() bool {
+	if r.write.Phase() == quorum.Accepting || r.register.proposer.Node.KnowsTime(r.requests[0].r.Level) {
+		return false
+	}
+	base, _ := r.write.Base()
+	return base.Expires != 0 && !base.IsIntent()
 }
 
 // afterRead returns the record if a quorum holds it. Otherwise it writes the newest record back, because that may have
