@@ -77,7 +77,7 @@ func do(batch *coordinator.Batch, level events.Level, op events.Op, r events.Req
 
 // readAll returns copies of the current records of keys.
 func readAll(batch *coordinator.Batch, level events.Level, keys [][]byte,
-memory *footprint) (map[string]*entry, error) {
+	memory *footprint) (map[string]*entry, error) {
 	entries := make(map[string]*entry, len(keys))
 	for ; len(keys) > 0; keys = keys[batch.Len():] {
 		batch.Reset()
@@ -112,7 +112,7 @@ func newEntry(key []byte, a events.Answer) *entry {
 
 // writeAll commits entries atomically. It returns [coordinator.ErrConflict] if any key has changed since it was read.
 func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys [][]byte,
-entries map[string]*entry) error {
+	entries map[string]*entry) error {
 	writes := make([]events.Request, len(keys))
 	for i, key := range keys {
 		writes[i] = entries[string(key)].request()
@@ -166,7 +166,7 @@ func (m *Manager) writeAtOwner(batch *coordinator.Batch, level events.Level, wri
 	for i := range writes {
 		batch.Reset()
 		fetch := events.Request{Key: writes[i].Key, Update: events.UpdateDelete, If: events.IfVersion,
-Before: m.noVersion}
+			Before: m.noVersion}
 		if _, err := do(batch, level, events.OpUpdate, fetch); err != nil {
 			return err
 		}

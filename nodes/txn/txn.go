@@ -39,7 +39,7 @@ type Manager struct {
 // NewManager returns a manager that commits through c.
 func NewManager(c *coordinator.Coordinator) *Manager {
 	return &Manager{coordinator: c, node: c.Node, noVersion: c.Node.Info().ID,
-memory: semaphore.NewWeighted(sharedBytes), groups: groupCommit{queues: map[string]*commitQueue{}}}
+		memory: semaphore.NewWeighted(sharedBytes), groups: groupCommit{queues: map[string]*commitQueue{}}}
 }
 
 // Txn is one transaction. It may be run only once.
