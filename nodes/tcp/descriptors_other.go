@@ -2,6 +2,6 @@
 
 package tcp
 
-// descriptors is how many files this process may have open, where there is such a
+// maxOpenFiles is how many files this process may have open, where there is such a
 // limit.
-func descriptors() (n uint64, ok bool) { return 0, false }
+func maxOpenFiles() (n uint64, ok bool) { return 0, false }

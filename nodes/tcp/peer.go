@@ -36,49 +36,49 @@ type Peer interface {
 
 // peer is another node, over TCP or, as long as no address of it is known, elsewhere.
 type peer struct {
-	pool      *Pool
-	name      string
-	addr      string // as the cluster file says; empty where it does not
-	elsewhere Peer   // nil: there is no other way
-	link      link
+	pool     *Pool
+	name     string
+	addr     string // as the cluster file says; empty where it does not
+	fallback Peer   // nil: there is no other way
+	link     link
 
-	messages sync.Pool // room to encode one in, *[]byte
+	buffers sync.Pool // room to encode one in, *[]byte
 
-	mu   sync.Mutex // guards what follows
-	conn *mux.Conn  // nil: there is none
-	at   string     // where it was reached last
-	why  string     // it cannot be reached; empty when it can, or nobody has tried
+	mu       sync.Mutex // guards what follows
+	conn     *mux.Conn  // nil: there is none
+	lastAddr string     // where it was reached last
+	lastErr  string     // it cannot be reached; empty when it can, or nobody has tried
 }
 
 func newPeer(pl *Pool, name string) *peer {
 	p := &peer{pool: pl, name: name, addr: pl.Peers[name],
-		messages: sync.Pool{New: func() any { return new([]byte) }}}
+		buffers: sync.Pool{New: func() any { return new([]byte) }}}
 	if pl.FallbackPeer != nil && p.addr == "" {
-		p.elsewhere = pl.FallbackPeer(name)
+		p.fallback = pl.FallbackPeer(name)
 	}
 	return p
 }
 
-// listens reports whether an address of the peer is known.
-func (p *peer) listens() bool {
+// hasAddress reports whether an address of the peer is known.
+func (p *peer) hasAddress() bool {
 	return p.addr != "" || len(p.addresses()) > 0
 }
 
-// reply gets what a peer has replied, or a *[mux.Error].
-type reply func(text []byte, err error)
+// replyFunc gets what a peer has replied, or a *[mux.Error].
+type replyFunc func(text []byte, err error)
 
 // Receive implements [mux.Receiver].
-func (r reply) Receive(text []byte, err error) { r(text, err) }
+func (r replyFunc) Receive(text []byte, err error) { r(text, err) }
 
 // send asks the peer, which may take the time within; 0 is the usual. done is called once, maybe before send
 // returns, with the reply, which is valid until it returns, or a *[mux.Error]; it must not block. message is not used
 // after send has returned.
-func (p *peer) send(op events.Op, message []byte, within time.Duration, done reply) {
-	if within <= 0 {
-		within = p.pool.Timeout
+func (p *peer) send(op events.Op, message []byte, timeout time.Duration, done replyFunc) {
+	if timeout <= 0 {
+		timeout = p.pool.Timeout
 	}
-	r := mux.Request{Op: op, Message: message, Until: time.Now().Add(within)}
-	for again := true; ; again = false { // once more where the connection has ended just now
+	r := mux.Request{Op: op, Message: message, Until: time.Now().Add(timeout)}
+	for retry := true; ; retry = false { // once more where the connection has ended just now
 		conn, err := p.connection()
 		if err == nil {
 			_, err = conn.Send(r, done)
@@ -86,16 +86,16 @@ func (p *peer) send(op events.Op, message []byte, within time.Duration, done rep
 		if err == nil {
 			return
 		}
-		if conn == nil || !again {
-			done(nil, unsent(err))
+		if conn == nil || !retry {
+			done(nil, notSentError(err))
 			return
 		}
-		p.lost(conn)
+		p.clearConn(conn)
 	}
 }
 
-// unsent is err, of which it is sure that nothing was sent.
-func unsent(err error) error {
+// notSentError is err, of which it is sure that nothing was sent.
+func notSentError(err error) error {
 	if errors.As(err, new(*mux.Error)) {
 		return err
 	}
@@ -104,110 +104,110 @@ func unsent(err error) error {
 
 // Send asks the peer, which has as long as the requests say, or the usual time.
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	if p.elsewhere != nil && !p.listens() {
-		p.elsewhere.Send(op, reqs, done)
+	if p.fallback != nil && !p.hasAddress() {
+		p.fallback.Send(op, reqs, done)
 		return
 	}
-	within := time.Duration(0)
+	timeout := time.Duration(0)
 	for i := range reqs {
 		if reqs[i].Left <= 0 {
 			reqs[i].Left = p.pool.Timeout.Milliseconds()
 		}
-		within = max(within, time.Duration(reqs[i].Left)*time.Millisecond)
+		timeout = max(timeout, time.Duration(reqs[i].Left)*time.Millisecond)
 	}
-	n, room := len(reqs), p.messages.Get().(*[]byte)
-	*room = events.AppendRequests((*room)[:0], reqs...)
-	p.send(op, *room, within, func(text []byte, err error) {
+	n, buf := len(reqs), p.buffers.Get().(*[]byte)
+	*buf = events.AppendRequests((*buf)[:0], reqs...)
+	p.send(op, *buf, timeout, func(text []byte, err error) {
 		if err != nil {
-			done(nil, noAnswer(err))
+			done(nil, toNoAnswer(err))
 			return
 		}
 		done(events.AnswersOf(p.name, op, bytes.Clone(text), n))
 	})
-	if cap(*room) <= maxKeepOut {
-		p.messages.Put(room)
+	if cap(*buf) <= maxReusedBuffer {
+		p.buffers.Put(buf)
 	}
 }
 
 // Forward implements [Peer].
-func (p *peer) Forward(op events.Op, message []byte, within time.Duration, done func([]byte, error)) {
-	if p.elsewhere != nil && !p.listens() {
-		p.elsewhere.Forward(op, message, within, done)
+func (p *peer) Forward(op events.Op, message []byte, timeout time.Duration, done func([]byte, error)) {
+	if p.fallback != nil && !p.hasAddress() {
+		p.fallback.Forward(op, message, timeout, done)
 		return
 	}
-	within = max(within, p.pool.Timeout)
-	p.send(op, message, within, func(text []byte, err error) { done(bytes.Clone(text), noAnswer(err)) })
+	timeout = max(timeout, p.pool.Timeout)
+	p.send(op, message, timeout, func(text []byte, err error) { done(bytes.Clone(text), toNoAnswer(err)) })
 }
 
-// noAnswer says for the coordinator why a peer has not replied.
-func noAnswer(err error) error {
-	if failed := (*mux.Error)(nil); errors.As(err, &failed) {
-		return &coordinator.NoAnswer{Sent: failed.Sent, Overdue: errors.Is(err, mux.ErrOverdue), Cause: failed}
+// toNoAnswer says for the coordinator why a peer has not replied.
+func toNoAnswer(err error) error {
+	if muxErr := (*mux.Error)(nil); errors.As(err, &muxErr) {
+		return &coordinator.NoAnswer{Sent: muxErr.Sent, Overdue: errors.Is(err, mux.ErrOverdue), Cause: muxErr}
 	}
 	return err
 }
 
 // connection is that to the peer. Where there is none one begins: what is sent waits for it.
 func (p *peer) connection() (*mux.Conn, error) {
-	listens := p.listens()
+	hasAddress := p.hasAddress()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case p.conn != nil:
 		return p.conn, nil
-	case !listens:
+	case !hasAddress:
 		return nil, errors.New("the cluster file gives it no tcp address")
 	case p.pool.ctx.Err() != nil:
 		return nil, errClosing
 	}
 	conn := mux.New()
 	p.conn = conn
-	p.pool.wait.Go(func() { p.run(conn) })
+	p.pool.wg.Go(func() { p.run(conn) })
 	return conn, nil
 }
 
 // run makes a connection and serves it until it fails or the server closes.
 func (p *peer) run(conn *mux.Conn) {
 	defer context.AfterFunc(p.pool.ctx, func() { conn.Fail(errClosing) })()
-	defer p.lost(conn)
+	defer p.clearConn(conn)
 	clock := p.pool.node.Clock
-	begun := clock.Now()
+	start := clock.Now()
 	wire, ordered, err := p.connect()
 	for errors.Is(err, os.ErrDeadlineExceeded) && conn.Waits() { // somebody has more time than usual
 		wire, ordered, err = p.connect()
 	}
 	if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
-		p.note(err)
+		p.recordDialResult(err)
 	}
 	if err != nil {
 		if errors.Is(err, syscall.ECONNREFUSED) {
-			p.pool.node.Members().Gone(p.name, begun, clock.Now())
+			p.pool.node.Members().Gone(p.name, start, clock.Now())
 		}
 		p.link.failed.Store(true)
 		conn.Fail(err)
 		return
 	}
-	p.link.begin()
+	p.link.connected()
 	_ = conn.Run(wire, ordered)
-	p.link.end()
+	p.link.disconnected()
 	select {
-	case p.pool.lost <- struct{}{}:
+	case p.pool.connLost <- struct{}{}:
 	default:
 	}
 }
 
-// hangUp ends the connection.
-func (p *peer) hangUp(why error) {
+// disconnect ends the connection.
+func (p *peer) disconnect(cause error) {
 	p.mu.Lock()
 	conn := p.conn
 	p.mu.Unlock()
 	if conn != nil {
-		conn.Fail(why)
+		conn.Fail(cause)
 	}
 }
 
-// lost forgets a connection that has failed.
-func (p *peer) lost(conn *mux.Conn) {
+// clearConn forgets a connection that has failed.
+func (p *peer) clearConn(conn *mux.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.conn == conn {
@@ -220,25 +220,25 @@ func (p *peer) lost(conn *mux.Conn) {
 func (p *peer) mayBeStarting(err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return errors.Is(err, syscall.ECONNREFUSED) && p.at == "" && !p.link.failed.Load()
+	return errors.Is(err, syscall.ECONNREFUSED) && p.lastAddr == "" && !p.link.failed.Load()
 }
 
-// note says once why the peer cannot be reached, and that it can be again.
-func (p *peer) note(err error) {
-	why := ""
-	if failed := (*net.OpError)(nil); errors.As(err, &failed) {
-		why = failed.Op + ": " + failed.Err.Error() // the whole has another port each time
+// recordDialResult says once why the peer cannot be reached, and that it can be again.
+func (p *peer) recordDialResult(err error) {
+	reason := ""
+	if opErr := (*net.OpError)(nil); errors.As(err, &opErr) {
+		reason = opErr.Op + ": " + opErr.Err.Error() // the whole has another port each time
 	} else if err != nil {
-		why = err.Error()
+		reason = err.Error()
 	}
 	p.mu.Lock()
-	before, at := p.why, p.at
-	p.why = why
+	before, addr := p.lastErr, p.lastAddr
+	p.lastErr = reason
 	p.mu.Unlock()
 	switch {
-	case why == before:
-	case why == "":
-		p.pool.Logger.Info("reached a node again", "node", p.name, "addr", at)
+	case reason == before:
+	case reason == "":
+		p.pool.Logger.Info("reached a node again", "node", p.name, "addr", addr)
 	default:
 		p.pool.Logger.Warn("cannot reach a node", "node", p.name, "addr", p.addr, "err", err)
 	}
@@ -250,21 +250,21 @@ func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
 	ctx, cancel := context.WithTimeout(p.pool.ctx, p.pool.Timeout)
 	defer cancel()
 	addrs := p.addresses()
-	until, _ := ctx.Deadline()
+	deadline, _ := ctx.Deadline()
 	for i, addr := range addrs {
-		within, cancel := context.WithTimeout(ctx, time.Until(until)/time.Duration(len(addrs)-i))
-		conn, ordered, failed := p.dial(within, addr)
+		dialCtx, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(len(addrs)-i))
+		conn, ordered, dialErr := p.dial(dialCtx, addr)
 		cancel()
 		switch {
-		case failed == nil:
+		case dialErr == nil:
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.at = addr
+			p.lastAddr = addr
 			return conn, ordered, nil
 		case err == nil:
-			err = failed
+			err = dialErr
 		default:
-			err = fmt.Errorf("%w; %w", err, failed)
+			err = fmt.Errorf("%w; %w", err, dialErr)
 		}
 	}
 	return nil, false, err
@@ -275,9 +275,9 @@ func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
 func (p *peer) addresses() (list []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := []string{p.at, p.addr, p.pool.address(p.name)}
-	if p.why != "" {
-		all = append(all, p.pool.seen(p.name))
+	all := []string{p.lastAddr, p.addr, p.pool.address(p.name)}
+	if p.lastErr != "" {
+		all = append(all, p.pool.observedAddress(p.name))
 	}
 	for _, addr := range all {
 		if addr != "" && !slices.Contains(list, addr) {
@@ -294,7 +294,7 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 	if err != nil {
 		return nil, false, err
 	}
-	conn, err := p.encrypted(ctx, keptAlive(plain))
+	conn, err := p.startTLS(ctx, withKeepAlive(plain))
 	if err != nil {
 		_ = plain.Close()
 		return nil, false, fmt.Errorf("speak TLS with %s: %w", addr, err)
@@ -307,19 +307,19 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 	return wrapRawSocket(conn), ordered, conn.SetDeadline(time.Time{})
 }
 
-// encrypted is conn where nodes speak TLS with each other: another node at its end has shown its certificate.
-func (p *peer) encrypted(ctx context.Context, conn net.Conn) (net.Conn, error) {
+// startTLS is conn where nodes speak TLS with each other: another node at its end has shown its certificate.
+func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	if p.pool.Dial == nil {
 		return conn, nil
 	}
-	encrypted := tls.Client(wrapRawSocket(conn), p.pool.Dial)
-	if err := encrypted.HandshakeContext(ctx); err != nil {
+	tlsConn := tls.Client(wrapRawSocket(conn), p.pool.Dial)
+	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	if node := access.ByCertificate(encrypted.ConnectionState()); node == nil || node.Name != p.name {
+	if node := access.ByCertificate(tlsConn.ConnectionState()); node == nil || node.Name != p.name {
 		return nil, fmt.Errorf("%w: it shows the certificate of another node than %s", events.ErrConfig, p.name)
 	}
-	return encrypted, nil
+	return tlsConn, nil
 }
 
 // handshake makes sure that the peer is at the other end. Whether it goes by the same map each
@@ -329,7 +329,7 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if err := p.admit(reply); err != nil {
+	if err := p.verifyInfo(reply); err != nil {
 		return false, err
 	}
 	hello := p.pool.Hello(p.name, "")
@@ -338,8 +338,8 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	return !answer.Numbered, err
 }
 
-// admit takes what the node at the peer's address says of itself.
-func (p *peer) admit(reply resp.Reply) error {
+// verifyInfo takes what the node at the peer's address says of itself.
+func (p *peer) verifyInfo(reply resp.Reply) error {
 	if reply.Kind != '$' {
 		return fmt.Errorf("it answers %q", reply.Text)
 	}

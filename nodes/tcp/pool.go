@@ -48,13 +48,13 @@ type Pool struct {
 	node  *nodes.Node
 	runID events.Version // of this process
 
-	ctx     context.Context
-	cancel  context.CancelFunc
-	wait    sync.WaitGroup // for heartbeatLoop and the connections
-	failed  chan error
-	lost    chan struct{} // holds a token when a connection has ended
-	turn    int           // index of the next lost peer to retry; only heartbeatLoop uses it
-	pending sync.Pool     // of *pending, for inbound requests
+	ctx       context.Context
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup // for heartbeatLoop and the connections
+	failed    chan error
+	connLost  chan struct{} // holds a token when a connection has ended
+	nextRetry int           // index of the next lost peer to retry; only heartbeatLoop uses it
+	pending   sync.Pool     // of *pending, for inbound requests
 
 	peersMu    sync.Mutex // guards what follows
 	peers      map[string]*peer
@@ -70,13 +70,13 @@ func NewPool(node *nodes.Node, o Options) *Pool {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	pl := &Pool{Options: o, node: node, runID: node.Info().ID, failed: make(chan error, 1),
-		lost: make(chan struct{}, 1), peers: map[string]*peer{}, advertised: map[string]advertisedAddr{}}
+		connLost: make(chan struct{}, 1), peers: map[string]*peer{}, advertised: map[string]advertisedAddr{}}
 	pl.ctx, pl.cancel = context.WithCancel(context.Background())
 	return pl
 }
 
 // Start begins to exchange heartbeats, and returns at once.
-func (pl *Pool) Start() { pl.wait.Go(pl.heartbeatLoop) }
+func (pl *Pool) Start() { pl.wg.Go(pl.heartbeatLoop) }
 
 // Context returns a context that is canceled by [Pool.Cancel].
 func (pl *Pool) Context() context.Context { return pl.ctx }
@@ -87,7 +87,7 @@ func (pl *Pool) Cancel() { pl.cancel() }
 // Close cancels the pool and waits until its connections are closed.
 func (pl *Pool) Close() {
 	pl.cancel()
-	pl.wait.Wait()
+	pl.wg.Wait()
 }
 
 // Peer returns the node called name, which must not be this one.
@@ -103,7 +103,7 @@ func (pl *Pool) Forward(name string, op events.Op, message []byte, within time.D
 func (pl *Pool) Broadcast(op events.Op, message []byte) (replies <-chan []byte, n int) {
 	var targets []*peer
 	for _, name := range pl.Others() {
-		if p := pl.peer(name); p.listens() && pl.node.Members().Up(name, pl.node.Clock.Now()) {
+		if p := pl.peer(name); p.hasAddress() && pl.node.Members().Up(name, pl.node.Clock.Now()) {
 			targets = append(targets, p)
 		}
 	}
@@ -162,9 +162,9 @@ const maxAdvertised = 256
 // Locate notes where a node says that it is reached, and from where it has begun a connection. It may be about to
 // join, by a map that this one has yet to follow.
 func (pl *Pool) Locate(name, addr string, from net.Addr) {
-	host, _, unknown := net.SplitHostPort(from.String())
+	host, _, fromErr := net.SplitHostPort(from.String())
 	_, port, err := net.SplitHostPort(addr)
-	if err != nil || unknown != nil { // it is not reached over TCP
+	if err != nil || fromErr != nil { // it is not reached over TCP
 		return
 	}
 	pl.peersMu.Lock()
@@ -177,7 +177,7 @@ func (pl *Pool) Locate(name, addr string, from net.Addr) {
 
 // advertisedAddr is where a node is reached: as it says, and by the address from which it was heard. That one is right where the
 // node's has changed while it runs.
-type advertisedAddr struct{ addr, seen string }
+type advertisedAddr struct{ addr, observed string }
 
 // address is where a node says that it is reached. What it said when it was asked itself counts
 // more than what anybody may say.
@@ -190,11 +190,11 @@ func (pl *Pool) address(name string) string {
 	return pl.advertised[name].addr
 }
 
-// seen is where a node may be reached that is not where it says.
-func (pl *Pool) seen(name string) string {
+// observedAddress is where a node may be reached that is not where it says.
+func (pl *Pool) observedAddress(name string) string {
 	pl.peersMu.Lock()
 	defer pl.peersMu.Unlock()
-	return pl.advertised[name].seen
+	return pl.advertised[name].observed
 }
 
 // Others are all nodes that may be asked but this one: those of the map in force first.
@@ -204,8 +204,8 @@ func (pl *Pool) Others() []string {
 
 var errLeft = errors.New("it has left the cluster")
 
-// forget lets go of nodes that have left the cluster, and hold no record any more.
-func (pl *Pool) forget() {
+// removeDeparted lets go of nodes that have left the cluster, and hold no record any more.
+func (pl *Pool) removeDeparted() {
 	names := pl.Others()
 	var left []*peer
 	pl.peersMu.Lock()
@@ -217,6 +217,6 @@ func (pl *Pool) forget() {
 	}
 	pl.peersMu.Unlock()
 	for _, p := range left {
-		p.hangUp(errLeft)
+		p.disconnect(errLeft)
 	}
 }

@@ -46,72 +46,72 @@ type Requests struct {
 	in          *resp.Reader
 	fromPeer    bool
 
-	mu      sync.Mutex // guards what follows
-	changed sync.Cond  // something was answered, or written
-	open    int        // requests without a reply
-	usual   int        // bytes of a reply
-	out     []byte     // replies that are not written yet
-	spare   []byte     // for out, when that is being written
-	message []byte     // room to encode one answer in
-	writing bool       // somebody writes, or will as soon as he has read what has come
-	lost    bool       // nobody takes replies any more
-	writer  sync.WaitGroup
+	mu       sync.Mutex // guards what follows
+	changed  sync.Cond  // something was answered, or written
+	inFlight int        // requests without a reply
+	avgReply int        // bytes of a reply
+	out      []byte     // replies that are not written yet
+	spare    []byte     // for out, when that is being written
+	scratch  []byte     // room to encode one answer in
+	writing  bool       // somebody writes, or will as soon as he has read what has come
+	lost     bool       // nobody takes replies any more
+	writer   sync.WaitGroup
 }
 
 const (
-	maxRequests = 4096      // of one connection without a reply
-	maxReplies  = 4 << 20   // bytes of replies that are expected, or wait to be written: then nothing more is read
-	maxAnswer   = 1 << 20   // bytes of values in the answer to a message of several gets
-	firstGuess  = 16 << 10  // bytes of a reply, until some have been measured
-	flushAt     = 64 << 10  // bytes of replies that are written before more requests are read
-	maxKeepOut  = 256 << 10 // capacity above which a buffer is not reused
+	maxRequests     = 4096      // of one connection without a reply
+	maxReplyBytes   = 4 << 20   // bytes of replies that are expected, or wait to be written: then nothing more is read
+	maxAnswerBytes  = 1 << 20   // bytes of values in the answer to a message of several gets
+	initialAvgReply = 16 << 10  // bytes of a reply, until some have been measured
+	flushThreshold  = 64 << 10  // bytes of replies that are written before more requests are read
+	maxReusedBuffer = 256 << 10 // capacity above which a buffer is not reused
 )
 
 // NewRequests returns a server for the requests that arrive in in. Only a connection fromPeer, which has passed the
 // handshake as another node, may use the operations between nodes.
 func NewRequests(pool *Pool, c *coordinator.Coordinator, conn Conn, in *resp.Reader, fromPeer bool) *Requests {
-	r := &Requests{pool: pool, coordinator: c, conn: conn, in: in, fromPeer: fromPeer, usual: firstGuess}
+	r := &Requests{pool: pool, coordinator: c, conn: conn, in: in, fromPeer: fromPeer, avgReply: initialAvgReply}
 	r.changed.L = &r.mu
 	return r
 }
 
 // Serve starts every request that has been read, and reports whether there was any. An error is a protocol violation.
-func (r *Requests) Serve() (begun bool, failed error) {
+func (r *Requests) Serve() (started bool, failed error) {
 	r.mu.Lock()
-	mine := !r.writing
+	isWriter := !r.writing
 	r.writing = true
 	r.mu.Unlock()
 
-	for full := true; full && r.awaitCapacity(mine); {
+	for full := true; full && r.awaitCapacity(isWriter); {
 		r.coordinator.Coalesce(func() {
-			for full = false; !full && failed == nil; begun = true {
+			for full = false; !full && failed == nil; started = true {
 				args, ok, err := r.in.Next()
 				if failed = err; !ok {
 					return
 				}
-				full, failed = r.begin(args)
+				full, failed = r.start(args)
 			}
 		})
 	}
-	if mine {
+	if isWriter {
 		r.write(true)
 	}
-	return begun, failed
+	return started, failed
 }
 
 // awaitCapacity waits until there is room for another request; it reports false when nobody takes replies any more. mine
 // says that nobody else writes what was answered.
-func (r *Requests) awaitCapacity(mine bool) bool {
+func (r *Requests) awaitCapacity(isWriter bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for !r.lost && (r.isFull() || mine && len(r.out) >= flushAt) {
-		if mine && len(r.out) > 0 {
+	for !r.lost && (r.isFull() || isWriter && len(r.out) >= flushThreshold) {
+		if isWriter && len(r.out) > 0 {
 			r.mu.Unlock()
 			r.write(false)
 			r.mu.Lock()
 			continue
 		}
-		if r.open == 0 && len(r.out) == 0 {
+		if r.inFlight == 0 && len(r.out) == 0 {
 			return true
 		}
 		r.changed.Wait()
@@ -121,7 +121,7 @@ func (r *Requests) awaitCapacity(mine bool) bool {
 
 // isFull reports whether replies have to be written before another request is read. mu must be held.
 func (r *Requests) isFull() bool {
-	return r.open >= maxRequests || len(r.out)+r.open*r.usual >= maxReplies
+	return r.inFlight >= maxRequests || len(r.out)+r.inFlight*r.avgReply >= maxReplyBytes
 }
 
 // Lost reports whether a write has failed, so that the connection must be closed.
@@ -134,31 +134,31 @@ func (r *Requests) Lost() bool {
 // Wait blocks until every request has been answered.
 func (r *Requests) Wait() {
 	r.mu.Lock()
-	for r.open > 0 {
+	for r.inFlight > 0 {
 		r.changed.Wait()
 	}
 	r.mu.Unlock()
 	r.writer.Wait()
 }
 
-// begin begins one request, and reports whether replies go before the next one. An error ends the connection.
-func (r *Requests) begin(args [][]byte) (full bool, err error) {
+// start begins one request, and reports whether replies go before the next one. An error ends the connection.
+func (r *Requests) start(args [][]byte) (full bool, err error) {
 	number, q, err := mux.ParseRequest(args)
 	if err != nil {
 		return false, err
 	}
 	r.mu.Lock()
-	r.open++
-	full = r.isFull() || len(r.out) >= flushAt
+	r.inFlight++
+	full = r.isFull() || len(r.out) >= flushThreshold
 	r.mu.Unlock()
-	if err := r.do(number, &q); err != nil {
-		r.answered(number, r.pool.node.Refuse(err))
+	if err := r.handle(number, &q); err != nil {
+		r.replyAnswers(number, r.pool.node.Refuse(err))
 	}
 	return full, nil
 }
 
-// do has a request carried out. An error says that nothing was done.
-func (r *Requests) do(number uint64, q *mux.Request) error {
+// handle has a request carried out. An error says that nothing was done.
+func (r *Requests) handle(number uint64, q *mux.Request) error {
 	node := r.pool.node
 	user, authenticated := r.conn.User()
 	switch {
@@ -205,7 +205,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 		}
 		pool.peer(q.Node).Forward(op, message, TimeLeft(message), func(text []byte, err error) {
 			if err != nil {
-				r.answered(number, pool.node.Refuse(coordinator.NoAnswerError(node, op, err)))
+				r.replyAnswers(number, pool.node.Refuse(coordinator.NoAnswerError(node, op, err)))
 				return
 			}
 			r.reply(number, user.Redact(op, text))
@@ -217,7 +217,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 		}
 		r.reply(number, user.Redact(op, text))
 	case q.Op == events.OpApply: // which takes as long as others take to agree
-		r.writer.Go(func() { r.answered(number, r.coordinator.Proposer.Apply(message)) })
+		r.writer.Go(func() { r.replyAnswers(number, r.coordinator.Proposer.Apply(message)) })
 	case reqs[0].Outcome && !r.fromPeer:
 		if len(reqs) == 1 {
 			r.coordinator.DoOne(q.Op, reqs[0], p.replyOne)
@@ -226,7 +226,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 		r.coordinator.DoAll(q.Op, reqs, nil, p.reply)
 	default:
 		if q.Op == events.OpGet && len(reqs) > 1 { // what has no room is asked for again, alone
-			reqs[0].Limit = min(cmp.Or(reqs[0].Limit, maxAnswer), maxAnswer)
+			reqs[0].Limit = min(cmp.Or(reqs[0].Limit, maxAnswerBytes), maxAnswerBytes)
 		}
 		p.answers = slices.Grow(p.answers, len(reqs))
 		r.coordinator.Proposer.DoUnbounded(q.Op, reqs, p.answers, p.reply)
@@ -248,25 +248,25 @@ func (r *Requests) newPending(number uint64) *pending {
 	p, _ := r.pool.pending.Get().(*pending)
 	if p == nil {
 		p = &pending{}
-		p.reply, p.replyOne = p.end, func(a events.Answer) { p.end([]events.Answer{a}) }
+		p.reply, p.replyOne = p.complete, func(a events.Answer) { p.complete([]events.Answer{a}) }
 	}
 	p.requests, p.number = r, number
 	return p
 }
 
-func (p *pending) end(answers []events.Answer) {
+func (p *pending) complete(answers []events.Answer) {
 	r := p.requests
-	r.answered(p.number, answers...)
+	r.replyAnswers(p.number, answers...)
 	clear(p.reqs)
 	clear(p.answers[:min(len(p.reqs), cap(p.answers))])
 	p.requests = nil
 	r.pool.pending.Put(p)
 }
 
-func (r *Requests) answered(number uint64, answers ...events.Answer) {
+func (r *Requests) replyAnswers(number uint64, answers ...events.Answer) {
 	r.mu.Lock()
-	r.message = events.AppendAnswers(r.message[:0], answers...)
-	r.replyLocked(number, r.message)
+	r.scratch = events.AppendAnswers(r.scratch[:0], answers...)
+	r.replyLocked(number, r.scratch)
 }
 
 func (r *Requests) reply(number uint64, message []byte) {
@@ -277,8 +277,8 @@ func (r *Requests) reply(number uint64, message []byte) {
 // replyLocked queues a reply, and has it written. It releases mu.
 func (r *Requests) replyLocked(number uint64, message []byte) {
 	r.out = mux.AppendReply(r.out, number, message)
-	r.open--
-	r.usual += (len(message) - r.usual) / 8
+	r.inFlight--
+	r.avgReply += (len(message) - r.avgReply) / 8
 	if !r.writing {
 		r.writing = true
 		r.writer.Go(func() { // while mu is held: the connection does not end before it is counted
@@ -291,7 +291,7 @@ func (r *Requests) replyLocked(number uint64, message []byte) {
 }
 
 // write writes replies as long as there are any; last lets others write what comes afterwards.
-func (r *Requests) write(last bool) {
+func (r *Requests) write(release bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.out) > 0 {
@@ -300,7 +300,7 @@ func (r *Requests) write(last bool) {
 		r.mu.Unlock()
 		err := r.conn.Write(out)
 		r.mu.Lock()
-		if r.spare = out; cap(out) > maxKeepOut {
+		if r.spare = out; cap(out) > maxReusedBuffer {
 			r.spare = nil
 		}
 		if err != nil {
@@ -309,7 +309,7 @@ func (r *Requests) write(last bool) {
 		}
 		r.changed.Broadcast()
 	}
-	r.writing = !last
+	r.writing = !release
 }
 
 const (

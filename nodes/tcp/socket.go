@@ -16,13 +16,13 @@ type Holder interface {
 }
 
 // Tune prepares an accepted connection for many small requests and for long idle periods.
-func Tune(conn net.Conn) net.Conn { return wrapRawSocket(keptAlive(conn)) }
+func Tune(conn net.Conn) net.Conn { return wrapRawSocket(withKeepAlive(conn)) }
 
 // keepAliveIdle is how long a connection is idle before the system probes it, as in Redis. By Go's default it would
 // wake a phone's radio each 15 s.
 const keepAliveIdle = 5 * time.Minute
 
-func keptAlive(conn net.Conn) net.Conn {
+func withKeepAlive(conn net.Conn) net.Conn {
 	if t, ok := conn.(*net.TCPConn); ok {
 		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle}) // else it is probed more often
 	}
@@ -31,18 +31,18 @@ func keptAlive(conn net.Conn) net.Conn {
 
 // MaxClients returns wanted, or less if the process may not open enough files for that many connections.
 func MaxClients(wanted int) int {
-	if n, ok := descriptors(); ok {
-		return min(wanted, clientsOf(n))
+	if n, ok := maxOpenFiles(); ok {
+		return min(wanted, clientLimit(n))
 	}
 	return wanted
 }
 
-// keptBack is how many descriptors clients never get, where there are enough: they
+// reservedFiles is how many descriptors clients never get, where there are enough: they
 // are for the journal, for other nodes and for whoever asks how the node is. So is a
 // quarter of all, for clients of the bus and of HTTP.
-const keptBack = 64
+const reservedFiles = 64
 
-// clientsOf is how many of so many descriptors clients may have.
-func clientsOf(descriptors uint64) int {
-	return int(min(descriptors-min(descriptors/2, keptBack+descriptors/4), 1<<20))
+// clientLimit is how many of so many descriptors clients may have.
+func clientLimit(descriptors uint64) int {
+	return int(min(descriptors-min(descriptors/2, reservedFiles+descriptors/4), 1<<20))
 }

@@ -24,13 +24,13 @@ import (
 type socket struct {
 	net.Conn
 	raw     syscall.RawConn
-	in, out half
+	in, out direction
 	mu      sync.Mutex // guards held and closing
 	hold
 }
 
-// half is one direction of a socket.
-type half struct {
+// direction is one direction of a socket.
+type direction struct {
 	mu    sync.Mutex // guards what follows
 	wait  func(try func(fd uintptr) bool) error
 	try   func(fd uintptr) bool // moves buf through the socket; false: it must wait
@@ -39,9 +39,9 @@ type half struct {
 	errno syscall.Errno
 }
 
-// maxAtOnce bounds the bytes of one system call, and so the time for which
+// maxSyscallBytes bounds the bytes of one system call, and so the time for which
 // nobody can have the processor.
-const maxAtOnce = 64 << 10
+const maxSyscallBytes = 64 << 10
 
 // wrapRawSocket makes the most of a TCP connection; others stay as they are.
 func wrapRawSocket(conn net.Conn) net.Conn {
@@ -68,9 +68,9 @@ func (s *socket) Read(b []byte) (int, error) {
 	case len(b) == 0:
 		return 0, nil
 	case s.fd != 0:
-		return s.take(b[:min(len(b), maxAtOnce)])
+		return s.recv(b[:min(len(b), maxSyscallBytes)])
 	}
-	n, err := s.in.move("read", b[:min(len(b), maxAtOnce)])
+	n, err := s.in.do("read", b[:min(len(b), maxSyscallBytes)])
 	if n == 0 && err == nil {
 		err = io.EOF
 	}
@@ -78,9 +78,9 @@ func (s *socket) Read(b []byte) (int, error) {
 }
 
 // Write writes all of b.
-func (s *socket) Write(b []byte) (int, error) { return s.out.move("write", b) }
+func (s *socket) Write(b []byte) (int, error) { return s.out.do("write", b) }
 
-func (h *half) move(what string, b []byte) (int, error) {
+func (h *direction) do(op string, b []byte) (int, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.buf, h.n, h.errno = b, 0, 0
@@ -89,20 +89,20 @@ func (h *half) move(what string, b []byte) (int, error) {
 		return h.n, err
 	}
 	if h.errno != 0 {
-		return h.n, os.NewSyscallError(what, h.errno)
+		return h.n, os.NewSyscallError(op, h.errno)
 	}
 	return h.n, nil
 }
 
-func (h *half) read(fd uintptr) bool {
+func (h *direction) read(fd uintptr) bool {
 	h.n, h.errno = transfer(syscall.SYS_READ, fd, unsafe.Pointer(unsafe.SliceData(h.buf)), len(h.buf))
 	return h.errno != syscall.EAGAIN
 }
 
-func (h *half) write(fd uintptr) bool {
+func (h *direction) write(fd uintptr) bool {
 	for h.n < len(h.buf) {
 		var n int
-		b := h.buf[h.n:min(len(h.buf), h.n+maxAtOnce)]
+		b := h.buf[h.n:min(len(h.buf), h.n+maxSyscallBytes)]
 		n, h.errno = transfer(syscall.SYS_WRITE, fd, unsafe.Pointer(unsafe.SliceData(b)), len(b))
 		if h.errno != 0 {
 			return h.errno != syscall.EAGAIN
@@ -114,9 +114,9 @@ func (h *half) write(fd uintptr) bool {
 
 // transfer reads or writes. The socket is in non-blocking mode, as package net has
 // made it.
-func transfer(trap, fd uintptr, what unsafe.Pointer, size int) (int, syscall.Errno) {
+func transfer(trap, fd uintptr, ptr unsafe.Pointer, size int) (int, syscall.Errno) {
 	for {
-		n, _, errno := syscall.RawSyscall(trap, fd, uintptr(what), uintptr(size))
+		n, _, errno := syscall.RawSyscall(trap, fd, uintptr(ptr), uintptr(size))
 		switch errno {
 		case 0:
 			return int(n), 0
@@ -146,10 +146,10 @@ type hold struct {
 // Hold calls next whenever something may have come, until it reports that no more is
 // wanted. Reads do not wait meanwhile: there may be nothing.
 func (s *socket) Hold(next func() (more bool)) error {
-	if !s.begin() {
+	if !s.acquire() {
 		return net.ErrClosed
 	}
-	defer s.letGo()
+	defer s.release()
 	return s.raw.Read(func(fd uintptr) bool {
 		if s.fd == 0 { // messages are to say how much is behind them, or that the end is: older kernels do not
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_INQ, 1)
@@ -165,14 +165,14 @@ func (s *socket) Hold(next func() (more bool)) error {
 	})
 }
 
-func (s *socket) begin() bool {
+func (s *socket) acquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held = !s.closing
 	return s.held
 }
 
-func (s *socket) letGo() {
+func (s *socket) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held, s.fd = false, 0; s.closing {
@@ -192,15 +192,15 @@ func (s *socket) Close() error {
 	return s.raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
 }
 
-// take reads what is there, and notes whether there is more.
-func (h *hold) take(b []byte) (int, error) {
+// recv reads what is there, and notes whether there is more.
+func (h *hold) recv(b []byte) (int, error) {
 	h.buffer.Base = unsafe.SliceData(b)
 	h.buffer.SetLen(len(b))
 	h.message = syscall.Msghdr{Iov: &h.buffer, Iovlen: 1, Control: &h.control[0]}
 	h.message.SetControllen(len(h.control))
 	n, errno := transfer(unix.SYS_RECVMSG, h.fd, unsafe.Pointer(&h.message), 0)
 	h.buffer.Base = nil
-	h.more = errno == 0 && !h.isLast()
+	h.more = errno == 0 && !h.drained()
 	switch {
 	case errno == syscall.EAGAIN:
 		return 0, ErrNoData
@@ -212,8 +212,8 @@ func (h *hold) take(b []byte) (int, error) {
 	return n, nil
 }
 
-// isLast reports whether the message says that nothing is behind it.
-func (h *hold) isLast() bool {
+// drained reports whether the message says that nothing is behind it.
+func (h *hold) drained() bool {
 	head := (*syscall.Cmsghdr)(unsafe.Pointer(&h.control[0]))
 	return int(h.message.Controllen) >= syscall.CmsgLen(4) && head.Level == unix.IPPROTO_TCP &&
 		head.Type == unix.TCP_CM_INQ && *(*int32)(unsafe.Pointer(&h.control[syscall.CmsgLen(0)])) == 0

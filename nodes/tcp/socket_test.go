@@ -151,7 +151,7 @@ func TestQuick_Gone(t *testing.T) {
 
 func TestClientsOf_KeepsSomeBack(t *testing.T) {
 	for descriptors, want := range map[uint64]int{64: 32, 256: 128, 1024: 704, 20_000: 14_936, 1 << 40: 1 << 20, 10: 5} {
-		if got := clientsOf(descriptors); got != want {
+		if got := clientLimit(descriptors); got != want {
 			t.Errorf("of %d descriptors clients get %d, want %d", descriptors, got, want)
 		}
 	}
