@@ -10,10 +10,10 @@ import (
 
 // fieldOp is one thing that BITFIELD is to do.
 type fieldOp struct {
-	word     string // GET, SET or INCRBY
+	name     string // GET, SET or INCRBY
 	encoding encoding
-	place    int64
-	n        int64
+	offset   int64
+	operand  int64
 	overflow string
 }
 
@@ -27,26 +27,26 @@ func replyBitField(env *Env, c *Call) error {
 	}
 	results, size := make([]*int64, len(ops)), int64(0)
 	for _, op := range ops {
-		if op.word != "GET" {
-			size = max(size, (op.place+int64(op.encoding.bits)+7)/8)
+		if op.name != "GET" {
+			size = max(size, (op.offset+int64(op.encoding.bits)+7)/8)
 		}
 	}
-	decide := func(current []byte) (next []byte, err error) {
-		if next, err = grown(current, size); err != nil {
+	modify := func(current []byte) (next []byte, err error) {
+		if next, err = padded(current, size); err != nil {
 			return nil, err
 		}
 		for i, op := range ops {
-			results[i] = op.do(next)
+			results[i] = op.apply(next)
 		}
 		return next, nil
 	}
 	if size > 0 {
-		err = env.compareAndSwap(c.Args[1], decide)
+		err = env.compareAndSwap(c.Args[1], modify)
 	} else {
 		defer env.Keyspace.Reset()
 		var a events.Answer
-		if a, err = env.one(events.OpGet, events.Request{Key: c.Args[1]}); err == nil {
-			_, err = decide(found(a))
+		if a, err = env.do(events.OpGet, events.Request{Key: c.Args[1]}); err == nil {
+			_, err = modify(valueOrNil(a))
 		}
 	}
 	if err != nil {
@@ -63,24 +63,24 @@ func replyBitField(env *Env, c *Call) error {
 	return nil
 }
 
-// do returns nil where the number would overflow, and that is to fail.
-func (op *fieldOp) do(value []byte) *int64 {
-	was := op.encoding.get(value, op.place)
-	if op.word == "GET" {
-		return &was
+// apply returns nil where the number would overflow, and that is to fail.
+func (op *fieldOp) apply(value []byte) *int64 {
+	old := op.encoding.get(value, op.offset)
+	if op.name == "GET" {
+		return &old
 	}
-	next, ok := op.encoding.add(was, op.n, op.overflow)
-	if op.word == "SET" {
-		if next, ok = op.encoding.add(op.n, 0, op.overflow); op.n < 0 && !op.encoding.signed && op.overflow == "SAT" {
+	next, ok := op.encoding.add(old, op.operand, op.overflow)
+	if op.name == "SET" {
+		if next, ok = op.encoding.add(op.operand, 0, op.overflow); op.operand < 0 && !op.encoding.signed && op.overflow == "SAT" {
 			next, _ = op.encoding.add(math.MaxInt64, 0, "SAT") // Redis takes it for a very large number
 		}
 	}
 	if !ok {
 		return nil
 	}
-	op.encoding.set(value, op.place, next)
-	if op.word == "SET" {
-		return &was
+	op.encoding.set(value, op.offset, next)
+	if op.name == "SET" {
+		return &old
 	}
 	return &next
 }
@@ -88,12 +88,12 @@ func (op *fieldOp) do(value []byte) *int64 {
 func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 	overflow := "WRAP"
 	for len(args) > 0 {
-		op := fieldOp{word: strings.ToUpper(string(args[0])), overflow: overflow}
-		least := map[string]int{"OVERFLOW": 2, "GET": 3, "SET": 4, "INCRBY": 4}[op.word]
-		if least == 0 || len(args) < least {
+		op := fieldOp{name: strings.ToUpper(string(args[0])), overflow: overflow}
+		arity := map[string]int{"OVERFLOW": 2, "GET": 3, "SET": 4, "INCRBY": 4}[op.name]
+		if arity == 0 || len(args) < arity {
 			return nil, ErrSyntax
 		}
-		if op.word == "OVERFLOW" {
+		if op.name == "OVERFLOW" {
 			overflow = strings.ToUpper(string(args[1]))
 			if overflow != "WRAP" && overflow != "SAT" && overflow != "FAIL" {
 				return nil, Error("ERR Invalid OVERFLOW type specified")
@@ -102,18 +102,18 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 			continue
 		}
 		if op.encoding, err = parseEncoding(args[1]); err == nil {
-			op.place, err = op.encoding.offset(args[2])
+			op.offset, err = op.encoding.parseOffset(args[2])
 		}
-		if err == nil && least == 4 {
-			op.n, err = ParseInt(args[3])
+		if err == nil && arity == 4 {
+			op.operand, err = ParseInt(args[3])
 		}
 		if err != nil {
 			return nil, err
 		}
-		if readOnly && op.word != "GET" {
+		if readOnly && op.name != "GET" {
 			return nil, Error("ERR BITFIELD_RO only supports the GET subcommand")
 		}
-		ops, args = append(ops, op), args[least:]
+		ops, args = append(ops, op), args[arity:]
 	}
 	return ops, nil
 }
@@ -132,11 +132,11 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 	return e, nil
 }
 
-// offset reads the place of a number: in bits, or behind # in numbers.
-func (e encoding) offset(arg []byte) (int64, error) {
-	text, counted := bytes.CutPrefix(arg, []byte("#"))
+// parseOffset reads the place of a number: in bits, or behind # in numbers.
+func (e encoding) parseOffset(arg []byte) (int64, error) {
+	text, inFields := bytes.CutPrefix(arg, []byte("#"))
 	n, err := ParseInt(text)
-	if counted && n < maxBits {
+	if inFields && n < maxBits {
 		n *= int64(e.bits)
 	}
 	if err != nil || n < 0 || n >= maxBits {

@@ -16,7 +16,7 @@ const (
 	maxBits            = 1 << 32 // of a value in Redis
 )
 
-func bitOffset(arg []byte) (int64, error) {
+func parseBitOffset(arg []byte) (int64, error) {
 	n, err := ParseInt(arg)
 	if err != nil || n < 0 || n >= maxBits {
 		return 0, errBitOffset
@@ -25,23 +25,23 @@ func bitOffset(arg []byte) (int64, error) {
 }
 
 func beginGetBit(env *Env, c *Call) error {
-	if _, err := bitOffset(c.Args[2]); err != nil {
+	if _, err := parseBitOffset(c.Args[2]); err != nil {
 		return err
 	}
-	return get(env, c)
+	return beginGet(env, c)
 }
 
 func replyGetBit(env *Env, c *Call) error {
 	a, err := env.Outcome(c.First)
 	if err == nil {
-		place, _ := bitOffset(c.Args[2])
-		env.Out.Int(bitAt(found(a), place))
+		offset, _ := parseBitOffset(c.Args[2])
+		env.Out.Int(bitAt(valueOrNil(a), offset))
 	}
 	return err
 }
 
-// found is the value that a get found, nil where there is none.
-func found(a events.Answer) []byte {
+// valueOrNil is the value that a get found, nil where there is none.
+func valueOrNil(a events.Answer) []byte {
 	if a.Status != events.StatusFound {
 		return nil
 	}
@@ -49,7 +49,7 @@ func found(a events.Answer) []byte {
 }
 
 func replySetBit(env *Env, c *Call) error {
-	place, err := bitOffset(c.Args[2])
+	offset, err := parseBitOffset(c.Args[2])
 	if err != nil {
 		return err
 	}
@@ -57,23 +57,23 @@ func replySetBit(env *Env, c *Call) error {
 	if err != nil || bit&^1 != 0 {
 		return errBit
 	}
-	was := int64(0)
+	old := int64(0)
 	err = env.compareAndSwap(c.Args[1], func(current []byte) (next []byte, err error) {
-		was = bitAt(current, place)
-		if next, err = grown(current, place>>3+1); err == nil {
-			setBit(next, place, bit)
+		old = bitAt(current, offset)
+		if next, err = padded(current, offset>>3+1); err == nil {
+			setBit(next, offset, bit)
 		}
 		return next, err
 	})
 	if err == nil {
-		env.Out.Int(was)
+		env.Out.Int(old)
 	}
 	return err
 }
 
-// bitRange reads [start [end [BYTE|BIT]]] as the first and the last place of a value that are meant; there is none
+// parseBitRange reads [start [end [BYTE|BIT]]] as the first and the last place of a value that are meant; there is none
 // where the first is behind the last.
-func bitRange(value []byte, args [][]byte) (from, to int64, err error) {
+func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
 	size, unit := int64(len(value)), int64(8)
 	if len(args) > 3 {
 		return 0, 0, ErrSyntax
@@ -115,7 +115,7 @@ func replyBitCount(env *Env, c *Call) error {
 	case len(c.Args) == 3:
 		return ErrSyntax
 	}
-	from, to, err := bitRange(a.Value, c.Args[2:])
+	from, to, err := parseBitRange(a.Value, c.Args[2:])
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func replyBitCount(env *Env, c *Call) error {
 			to = from - 1
 		}
 	}
-	env.Out.Int(onesBetween(a.Value, from, to))
+	env.Out.Int(countOnes(a.Value, from, to))
 	return nil
 }
 
@@ -145,15 +145,15 @@ func replyBitPos(env *Env, c *Call) error {
 		env.Out.Int(-bit)
 		return nil
 	}
-	from, to, err := bitRange(a.Value, c.Args[3:])
+	from, to, err := parseBitRange(a.Value, c.Args[3:])
 	if err != nil {
 		return err
 	}
-	place := firstBetween(a.Value, bit, from, to)
-	if place < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // zeros follow the value
-		place = int64(len(a.Value)) * 8
+	offset := findBit(a.Value, bit, from, to)
+	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // zeros follow the value
+		offset = int64(len(a.Value)) * 8
 	}
-	env.Out.Int(place)
+	env.Out.Int(offset)
 	return nil
 }
 
@@ -172,21 +172,21 @@ func replyBitOp(env *Env, c *Call) error {
 	var result []byte
 	for i, key := range sources { // one value at a time is held beside the result
 		env.Keyspace.Reset()
-		a, err := env.one(events.OpGet, events.Request{Key: key})
+		a, err := env.do(events.OpGet, events.Request{Key: key})
 		switch {
 		case err != nil:
 			return err
 		case i == 0 && operation != "NOT":
-			result = bytes.Clone(found(a))
+			result = bytes.Clone(valueOrNil(a))
 		default:
-			result = combine(operation, result, found(a))
+			result = combine(operation, result, valueOrNil(a))
 		}
 	}
 	r, op := events.Request{Key: c.Args[2], Value: result}, events.OpPut
 	if len(result) == 0 {
 		op = events.OpDelete
 	}
-	_, err := env.one(op, r)
+	_, err := env.do(op, r)
 	if err == nil {
 		env.Out.Int(int64(len(result)))
 	}
@@ -196,23 +196,23 @@ func replyBitOp(env *Env, c *Call) error {
 // Values as rows of bits: the first one is the highest of the first byte.
 
 // bitAt is the bit at place, 0 behind the value.
-func bitAt(value []byte, place int64) int64 {
-	if place>>3 >= int64(len(value)) {
+func bitAt(value []byte, offset int64) int64 {
+	if offset>>3 >= int64(len(value)) {
 		return 0
 	}
-	return int64(value[place>>3] >> (7 - place&7) & 1)
+	return int64(value[offset>>3] >> (7 - offset&7) & 1)
 }
 
 // setBit sets the bit at place, which the value has.
-func setBit(value []byte, place, bit int64) {
-	mask := byte(1) << (7 - place&7)
-	if value[place>>3] &^= mask; bit != 0 {
-		value[place>>3] |= mask
+func setBit(value []byte, offset, bit int64) {
+	mask := byte(1) << (7 - offset&7)
+	if value[offset>>3] &^= mask; bit != 0 {
+		value[offset>>3] |= mask
 	}
 }
 
-// onesBetween counts the bits that are set from one place to another, both included.
-func onesBetween(value []byte, from, to int64) (n int64) {
+// countOnes counts the bits that are set from one place to another, both included.
+func countOnes(value []byte, from, to int64) (n int64) {
 	for ; from <= to && from&7 != 0; from++ {
 		n += bitAt(value, from)
 	}
@@ -225,8 +225,8 @@ func onesBetween(value []byte, from, to int64) (n int64) {
 	return n
 }
 
-// firstBetween is the first place of such a bit from one to another, -1 where there is none.
-func firstBetween(value []byte, bit, from, to int64) int64 {
+// findBit is the first place of such a bit from one to another, -1 where there is none.
+func findBit(value []byte, bit, from, to int64) int64 {
 	skipped := byte(0) // bytes without one
 	if bit == 0 {
 		skipped = 0xff
@@ -274,16 +274,16 @@ type encoding struct {
 }
 
 // get reads the number at place, as the bits of an int64.
-func (e encoding) get(value []byte, place int64) int64 {
+func (e encoding) get(value []byte, offset int64) int64 {
 	n := uint64(0)
 	for i := range int64(e.bits) {
-		n = n<<1 | uint64(bitAt(value, place+i))
+		n = n<<1 | uint64(bitAt(value, offset+i))
 	}
-	return e.extend(n)
+	return e.truncate(n)
 }
 
-// extend makes the lowest bits of n a number.
-func (e encoding) extend(n uint64) int64 {
+// truncate makes the lowest bits of n a number.
+func (e encoding) truncate(n uint64) int64 {
 	free := 64 - e.bits
 	if e.signed {
 		return int64(n<<free) >> free
@@ -292,22 +292,22 @@ func (e encoding) extend(n uint64) int64 {
 }
 
 // set writes the number at place, which the value has.
-func (e encoding) set(value []byte, place, n int64) {
+func (e encoding) set(value []byte, offset, n int64) {
 	for i := range int64(e.bits) {
-		setBit(value, place+i, n>>(int64(e.bits)-1-i)&1)
+		setBit(value, offset+i, n>>(int64(e.bits)-1-i)&1)
 	}
 }
 
 // add is the sum of two numbers where it fits; otherwise what the way to overflow makes of it, and ok is false where
 // that is FAIL.
 func (e encoding) add(n, by int64, overflow string) (sum int64, ok bool) {
-	least, most := int64(0), int64(1)<<(e.bits-1)<<1-1 // 63 bits at most
+	lowest, highest := int64(0), int64(1)<<(e.bits-1)<<1-1 // 63 bits at most
 	if e.signed {
-		most = int64(uint64(1)<<(e.bits-1) - 1)
-		least = -most - 1
+		highest = int64(uint64(1)<<(e.bits-1) - 1)
+		lowest = -highest - 1
 	}
 	sum = n + by
-	tooHigh, tooLow := sum > most, sum < least
+	tooHigh, tooLow := sum > highest, sum < lowest
 	if (n^sum)&(by^sum) < 0 { // it does not even fit 64 bits
 		tooHigh, tooLow = n > 0, n < 0
 	}
@@ -317,9 +317,9 @@ func (e encoding) add(n, by int64, overflow string) (sum int64, ok bool) {
 	case overflow == "FAIL":
 		return 0, false
 	case overflow == "SAT" && tooHigh:
-		return most, true
+		return highest, true
 	case overflow == "SAT":
-		return least, true
+		return lowest, true
 	}
-	return e.extend(uint64(sum)), true
+	return e.truncate(uint64(sum)), true
 }

@@ -14,52 +14,52 @@ import (
 
 // compareAndSwap makes one atomic step of reading a value, deciding, and writing what comes of it: when somebody else has
 // written in between, it begins anew. The key keeps its expiry. decide returns nil where nothing is to be written.
-func (env *Env) compareAndSwap(key []byte, decide func(current []byte) (next []byte, err error)) error {
+func (env *Env) compareAndSwap(key []byte, modify func(current []byte) (next []byte, err error)) error {
 	defer env.Keyspace.Reset()
-	const pause = time.Millisecond
-	for begun := time.Now(); time.Since(begun) < env.Timeout; {
+	const maxBackoff = time.Millisecond
+	for start := time.Now(); time.Since(start) < env.Timeout; {
 		env.Keyspace.Reset()
-		current, err := env.current(key)
+		current, err := env.readCurrent(key)
 		if err != nil {
 			return err
 		}
-		next, err := decide(current.Value)
+		next, err := modify(current.Value)
 		if err != nil || next == nil {
 			return err
 		}
-		done, err := env.replace(key, next, &current, events.Request{Keep: true})
+		done, err := env.replaceIfUnchanged(key, next, &current, events.Request{Keep: true})
 		if err != nil || done {
 			return err
 		}
-		time.Sleep(rand.N(pause)) // of those who meet, one is done each time
+		time.Sleep(rand.N(maxBackoff)) // of those who meet, one is done each time
 	}
 	return fmt.Errorf("%w: others write %q all the time; nothing was done", events.ErrBusy, key)
 }
 
-// current is what more than half of the owners know of a key: an older value could never be replaced.
-func (env *Env) current(key []byte) (events.Answer, error) {
+// readCurrent is what more than half of the owners know of a key: an older value could never be replaced.
+func (env *Env) readCurrent(key []byte) (events.Answer, error) {
 	defer func(level events.Level) { env.Level = level }(env.Level)
 	env.Level = txn.ReadLevel(env.Level)
-	a, err := env.one(events.OpGet, events.Request{Key: key})
+	a, err := env.do(events.OpGet, events.Request{Key: key})
 	if a.Status != events.StatusFound {
 		a.Value = nil
 	}
 	return a, err
 }
 
-// replace writes a value in place of what stood, with the expiry that r says. It reports false where something else
+// replaceIfUnchanged writes a value in place of what stood, with the expiry that r says. It reports false where something else
 // stands by now.
-func (env *Env) replace(key, value []byte, stood *events.Answer, r events.Request) (done bool, err error) {
+func (env *Env) replaceIfUnchanged(key, value []byte, expected *events.Answer, r events.Request) (done bool, err error) {
 	r.Key, r.Value, r.Update, r.If = key, value, events.UpdateSet, events.IfAbsent
-	if stood.Status == events.StatusFound {
-		r.If, r.Before = events.IfVersion, stood.Version
+	if expected.Status == events.StatusFound {
+		r.If, r.Before = events.IfVersion, expected.Version
 	}
-	a, err := env.one(events.OpUpdate, r)
+	a, err := env.do(events.OpUpdate, r)
 	return a.Status == events.StatusStored, err
 }
 
-// grown is a copy of value that has at least size bytes, zeros behind the others.
-func grown(value []byte, size int64) ([]byte, error) {
+// padded is a copy of value that has at least size bytes, zeros behind the others.
+func padded(value []byte, size int64) ([]byte, error) {
 	if size > events.MaxValue {
 		return nil, Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 	}
@@ -69,11 +69,11 @@ func grown(value []byte, size int64) ([]byte, error) {
 }
 
 func replySetRange(env *Env, c *Call) error {
-	at, err := ParseInt(c.Args[2])
+	offset, err := ParseInt(c.Args[2])
 	if err != nil {
 		return err
 	}
-	if at < 0 {
+	if offset < 0 {
 		return Error("ERR offset is out of range")
 	}
 	part, size := c.Args[3], 0
@@ -81,10 +81,10 @@ func replySetRange(env *Env, c *Call) error {
 		if size = len(current); len(part) == 0 {
 			return nil, nil
 		}
-		if next, err = grown(current, min(at, events.MaxValue)+int64(len(part))); err != nil {
+		if next, err = padded(current, min(offset, events.MaxValue)+int64(len(part))); err != nil {
 			return nil, err
 		}
-		copy(next[at:], part)
+		copy(next[offset:], part)
 		size = len(next)
 		return next, nil
 	})
@@ -110,12 +110,12 @@ func replyIncrByFloat(env *Env, c *Call) error {
 	return err
 }
 
-func getSub(env *Env, c *Call) error {
+func beginGetSubKey(env *Env, c *Call) error {
 	env.Submit(events.OpGet, events.Request{Key: c.Args[2]})
 	return nil
 }
 
-func headSub(env *Env, c *Call) error {
+func beginHeadSubKey(env *Env, c *Call) error {
 	env.Submit(events.OpGet, events.Request{Key: c.Args[2], Head: true})
 	return nil
 }
@@ -200,7 +200,7 @@ const (
 const (
 	errNotFloat   Error = "ERR value is not a valid float"
 	errNotFinite  Error = "ERR increment would produce NaN or Infinity"
-	longestFloat        = 5 << 10 // digits
+	maxFloatLen         = 5 << 10 // digits
 	floatAlphabet       = "0123456789+-.eE"
 )
 
@@ -210,7 +210,7 @@ func parseFloat(text []byte) (*big.Float, error) {
 	if (word == "inf" || word == "infinity") && len(text)-len(word) <= 1 {
 		return new(big.Float).SetInf(text[0] == '-'), nil
 	}
-	if strings.Trim(string(text), floatAlphabet) != "" || len(text) > longestFloat {
+	if strings.Trim(string(text), floatAlphabet) != "" || len(text) > maxFloatLen {
 		return nil, errNotFloat
 	}
 	f, _, err := big.ParseFloat(string(text), 10, floatPrecision, big.ToNearestEven)

@@ -133,9 +133,9 @@ func WrongArity(name string) error {
 
 // ErrorText formats err as an error Reply: a code in capitals, then the message.
 func ErrorText(err error) string {
-	var words Error
-	if errors.As(err, &words) {
-		return string(words)
+	var verbatim Error
+	if errors.As(err, &verbatim) {
+		return string(verbatim)
 	}
 	code := events.ErrInternal
 	errors.As(err, &code)

@@ -80,8 +80,8 @@ func (env *Env) expiryNow() time.Time {
 	return env.Node.ExpiryNow()
 }
 
-// one asks for one key, and waits. What was answered stays until the batch is reset.
-func (env *Env) one(op events.Op, r events.Request) (events.Answer, error) {
+// do asks for one key, and waits. What was answered stays until the batch is reset.
+func (env *Env) do(op events.Op, r events.Request) (events.Answer, error) {
 	env.Submit(op, r)
 	env.Keyspace.Wait()
 	return env.Outcome(env.Keyspace.Len() - 1)

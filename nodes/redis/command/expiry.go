@@ -11,21 +11,21 @@ import (
 // expiry is when a value ends: at a moment, or so long after it is written.
 type expiry struct{ at, ttl int64 } // unix milliseconds, milliseconds
 
-// of lets r write a value that ends then. Owners of earlier versions look at the moment only.
-func (e expiry) of(r events.Request) events.Request {
+// apply lets r write a value that ends then. Owners of earlier versions look at the moment only.
+func (e expiry) apply(r events.Request) events.Request {
 	r.Expires, r.TTL = e.at, e.ttl
 	return r
 }
 
 // setOptions are what SET and GETEX take behind key and value.
 type setOptions struct {
-	condition events.Condition
-	expiry    string // EX, PX, EXAT or PXAT, if one was given
-	time      []byte // behind it
-	expires   expiry // what that means
-	keep      bool
-	persist   bool
-	old       bool
+	condition    events.Condition
+	expiryOption string // EX, PX, EXAT or PXAT, if one was given
+	expiryArg    []byte // behind it
+	expires      expiry // what that means
+	keepTTL      bool
+	persist      bool
+	returnOld    bool
 }
 
 func (env *Env) parseSet(args [][]byte) (o setOptions, err error) {
@@ -37,58 +37,58 @@ func (env *Env) parseSet(args [][]byte) (o setOptions, err error) {
 		case word == "XX" && o.condition != events.IfAbsent:
 			o.condition = events.IfPresent
 		case word == "GET":
-			o.old = true
-		case word == "KEEPTTL" && o.expiry == "":
-			o.keep = true
+			o.returnOld = true
+		case word == "KEEPTTL" && o.expiryOption == "":
+			o.keepTTL = true
 		default:
-			if i, err = o.parseExpiry(args, i, word); err != nil {
+			if i, err = o.parseExpiryOption(args, i, word); err != nil {
 				return o, err
 			}
 		}
 	}
-	return o, env.setExpires(&o, args[0])
+	return o, env.resolveExpiry(&o, args[0])
 }
 
 func (env *Env) parseGetEx(args [][]byte) (o setOptions, err error) {
 	for i := 2; i < len(args); i++ {
 		word := strings.ToUpper(string(args[i]))
-		if word == "PERSIST" && o.expiry == "" {
+		if word == "PERSIST" && o.expiryOption == "" {
 			o.persist = true
 			continue
 		}
-		if i, err = o.parseExpiry(args, i, word); err != nil {
+		if i, err = o.parseExpiryOption(args, i, word); err != nil {
 			return o, err
 		}
 	}
-	return o, env.setExpires(&o, args[0])
+	return o, env.resolveExpiry(&o, args[0])
 }
 
-// parseExpiry reads an option such as EX 10 standing at i, and returns where it
+// parseExpiryOption reads an option such as EX 10 standing at i, and returns where it
 // ends. The last of several counts, as long as they are of one kind.
-func (o *setOptions) parseExpiry(args [][]byte, i int, word string) (int, error) {
+func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, error) {
 	known := word == "EX" || word == "PX" || word == "EXAT" || word == "PXAT"
-	if !known || o.expiry != "" && o.expiry != word || o.keep || o.persist || i+1 == len(args) {
+	if !known || o.expiryOption != "" && o.expiryOption != word || o.keepTTL || o.persist || i+1 == len(args) {
 		return i, ErrSyntax
 	}
-	o.expiry, o.time = word, args[i+1]
+	o.expiryOption, o.expiryArg = word, args[i+1]
 	return i + 1, nil
 }
 
-// setExpires reads the time that was given, if one was, once all options are.
-func (env *Env) setExpires(o *setOptions, command []byte) (err error) {
-	if o.expiry != "" {
-		o.expires, err = env.expiry(o.time, o.expiry[0] == 'E', strings.HasSuffix(o.expiry, "AT"), string(command))
+// resolveExpiry reads the time that was given, if one was, once all options are.
+func (env *Env) resolveExpiry(o *setOptions, command []byte) (err error) {
+	if o.expiryOption != "" {
+		o.expires, err = env.parseExpiry(o.expiryArg, o.expiryOption[0] == 'E', strings.HasSuffix(o.expiryOption, "AT"), string(command))
 	}
 	return err
 }
 
-// expiry reads a time of expiry. It must be positive.
-func (env *Env) expiry(arg []byte, seconds, absolute bool, command string) (expiry, error) {
+// parseExpiry reads a time of expiry. It must be positive.
+func (env *Env) parseExpiry(arg []byte, seconds, absolute bool, command string) (expiry, error) {
 	n, err := ParseInt(arg)
 	if err != nil {
 		return expiry{}, err
 	}
-	e, ok := env.moment(n, seconds, absolute)
+	e, ok := env.toExpiry(n, seconds, absolute)
 	if n <= 0 || !ok {
 		return expiry{}, invalidExpiry(command)
 	}
@@ -99,8 +99,8 @@ func invalidExpiry(command string) error {
 	return Error(fmt.Sprintf("ERR invalid expire time in '%s' command", strings.ToLower(command)))
 }
 
-// moment turns a time as clients give it into milliseconds; ok is false when they do not fit.
-func (env *Env) moment(n int64, seconds, absolute bool) (e expiry, ok bool) {
+// toExpiry turns a time as clients give it into milliseconds; ok is false when they do not fit.
+func (env *Env) toExpiry(n int64, seconds, absolute bool) (e expiry, ok bool) {
 	if seconds {
 		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
 			return e, false
@@ -110,8 +110,8 @@ func (env *Env) moment(n int64, seconds, absolute bool) (e expiry, ok bool) {
 	if absolute {
 		return expiry{at: n}, true
 	}
-	date := env.expiryNow().UnixMilli()
-	return expiry{date + n, max(n, 0)}, n <= math.MaxInt64-date
+	now := env.expiryNow().UnixMilli()
+	return expiry{now + n, max(n, 0)}, n <= math.MaxInt64-now
 }
 
 func beginExpire(env *Env, c *Call) error {
@@ -124,15 +124,15 @@ func beginExpire(env *Env, c *Call) error {
 		return err
 	}
 	name := c.Command.Name
-	end, ok := env.moment(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
+	expires, ok := env.toExpiry(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
 	if !ok {
 		return invalidExpiry(name)
 	}
-	if end.ttl == 0 && !strings.HasSuffix(name, "AT") {
-		end.at = 1
+	if expires.ttl == 0 && !strings.HasSuffix(name, "AT") {
+		expires.at = 1
 	}
-	end.at = max(end.at, 1) // a moment that has passed deletes the key; 0 would mean never
-	env.Submit(events.OpUpdate, end.of(events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}))
+	expires.at = max(expires.at, 1) // a moment that has passed deletes the key; 0 would mean never
+	env.Submit(events.OpUpdate, expires.apply(events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}))
 	return nil
 }
 

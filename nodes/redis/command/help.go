@@ -95,7 +95,7 @@ func (p *argumentParser) choices() []Argument {
 			}
 			var all []Argument
 			for _, one := range choices {
-				all = append(all, joined(one))
+				all = append(all, sequence(one))
 			}
 			return []Argument{{name: "choice", oneOf: true, args: all}}
 		case "|":
@@ -105,13 +105,13 @@ func (p *argumentParser) choices() []Argument {
 		case "[":
 			*last = p.optional(*last)
 		default:
-			*last = append(*last, p.one(word))
+			*last = append(*last, p.argument(word))
 		}
 	}
 }
 
-// one reads an argument, and the token in front of it.
-func (p *argumentParser) one(word string) Argument {
+// argument reads an argument, and the token in front of it.
+func (p *argumentParser) argument(word string) Argument {
 	if word != strings.ToUpper(word) {
 		return Argument{name: word}
 	}
@@ -126,7 +126,7 @@ func (p *argumentParser) optional(before []Argument) []Argument {
 	group := p.choices()
 	n := len(group) - 1
 	if n < 1 || group[n].token != "..." {
-		one := joined(group)
+		one := sequence(group)
 		one.optional = true
 		return append(before, one)
 	}
@@ -136,13 +136,13 @@ func (p *argumentParser) optional(before []Argument) []Argument {
 	if repeats {
 		before = before[:len(before)-n]
 	}
-	one := joined(group)
+	one := sequence(group)
 	one.optional, one.multiple = !repeats, true
 	return append(before, one)
 }
 
-// joined is one argument that stands for all of a sequence.
-func joined(args []Argument) Argument {
+// sequence is one argument that stands for all of a sequence.
+func sequence(args []Argument) Argument {
 	if len(args) == 1 {
 		return args[0]
 	}

@@ -8,16 +8,16 @@ import (
 	"dht/events"
 )
 
-// maxCompared bounds the memory and the time that LCS takes: it compares each byte of one value with each of the
+// maxLCSCells bounds the memory and the time that LCS takes: it compares each byte of one value with each of the
 // other.
-const maxCompared = 16 << 20
+const maxLCSCells = 16 << 20
 
 // match is a part that two values have in common, by the places where it begins and ends in both.
 type match struct{ from, to [2]int }
 
-// common is the longest row of bytes that both values have, though others may stand between them, and its parts, the
+// longestCommonSubsequence is the longest row of bytes that both values have, though others may stand between them, and its parts, the
 // last one first.
-func common(a, b []byte) (row []byte, parts []match) {
+func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
 	width := len(b) + 1
 	lengths := make([]uint32, (len(a)+1)*width) // of what the first bytes of both have
 	for i := range a {
@@ -34,7 +34,7 @@ func common(a, b []byte) (row []byte, parts []match) {
 		switch {
 		case a[i-1] == b[j-1]:
 			i, j = i-1, j-1
-			row = append(row, a[i])
+			seq = append(seq, a[i])
 			if last := len(parts) - 1; last >= 0 && parts[last].from == [2]int{i + 1, j + 1} {
 				parts[last].from = [2]int{i, j}
 			} else {
@@ -46,13 +46,13 @@ func common(a, b []byte) (row []byte, parts []match) {
 			j--
 		}
 	}
-	slices.Reverse(row)
-	return row, parts
+	slices.Reverse(seq)
+	return seq, parts
 }
 
 type lcsOptions struct {
 	length, index, withLength bool
-	least                     int64
+	minMatchLen               int64
 }
 
 func parseLCS(args [][]byte) (o lcsOptions, err error) {
@@ -66,7 +66,7 @@ func parseLCS(args [][]byte) (o lcsOptions, err error) {
 			o.withLength = true
 		case word == "MINMATCHLEN" && i+1 < len(args):
 			i++
-			if o.least, err = ParseInt(args[i]); err != nil {
+			if o.minMatchLen, err = ParseInt(args[i]); err != nil {
 				return o, err
 			}
 		default:
@@ -95,8 +95,8 @@ func replyLCS(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
-	a, b := found(answers[0]), found(answers[1])
-	if (len(a)+1)*(len(b)+1) > maxCompared {
+	a, b := valueOrNil(answers[0]), valueOrNil(answers[1])
+	if (len(a)+1)*(len(b)+1) > maxLCSCells {
 		return Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 	}
 	release, ok := env.Host.ReserveLarge()
@@ -104,21 +104,21 @@ func replyLCS(env *Env, c *Call) error {
 		return fmt.Errorf("%w: others compare long values; nothing was done", events.ErrBusy)
 	}
 	defer release()
-	row, parts := common(a, b)
+	seq, parts := longestCommonSubsequence(a, b)
 	switch {
 	case o.length:
-		env.Out.Int(int64(len(row)))
+		env.Out.Int(int64(len(seq)))
 	case o.index:
-		env.matches(o, parts, len(row))
+		env.writeMatches(o, parts, len(seq))
 	default:
-		env.Out.Bulk(row)
+		env.Out.Bulk(seq)
 	}
 	return nil
 }
 
-func (env *Env) matches(o lcsOptions, parts []match, length int) {
+func (env *Env) writeMatches(o lcsOptions, parts []match, length int) {
 	size := func(m match) int64 { return int64(m.to[0] - m.from[0] + 1) }
-	parts = slices.DeleteFunc(parts, func(m match) bool { return size(m) < o.least })
+	parts = slices.DeleteFunc(parts, func(m match) bool { return size(m) < o.minMatchLen })
 	env.Out.Map(2)
 	env.Out.Text("matches")
 	env.Out.Array(len(parts))

@@ -51,7 +51,7 @@ func replyMSetNX(env *Env, c *Call) error {
 			written = append(written, events.Answer{})
 			continue
 		}
-		a, err := env.one(events.OpUpdate, events.Request{Key: entry[0], Value: entry[1], Update: events.UpdateSet,
+		a, err := env.do(events.OpUpdate, events.Request{Key: entry[0], Value: entry[1], Update: events.UpdateSet,
 			If: events.IfAbsent})
 		if err == nil && a.Status == events.StatusStored {
 			written = append(written, a)
@@ -59,9 +59,9 @@ func replyMSetNX(env *Env, c *Call) error {
 		}
 		for i, a := range written {
 			if !a.Version.IsZero() {
-				_, errBack := env.deleteIfUnchanged(entries[i][0], &a)
+				_, undoErr := env.deleteIfUnchanged(entries[i][0], &a)
 				if err == nil {
-					err = errBack
+					err = undoErr
 				}
 			}
 		}
@@ -76,7 +76,7 @@ func replyMSetNX(env *Env, c *Call) error {
 
 // deleteIfUnchanged deletes a key unless somebody else has written it since.
 func (env *Env) deleteIfUnchanged(key []byte, written *events.Answer) (done bool, err error) {
-	a, err := env.one(events.OpUpdate, events.Request{Key: key, Update: events.UpdateDelete, If: events.IfVersion,
+	a, err := env.do(events.OpUpdate, events.Request{Key: key, Update: events.UpdateDelete, If: events.IfVersion,
 		Before: written.Version})
 	return a.Status == events.StatusDeleted, err
 }
@@ -101,7 +101,7 @@ func replyCopy(env *Env, c *Call) error {
 		return Error("ERR source and destination objects are the same")
 	}
 	defer env.Keyspace.Reset()
-	source, err := env.one(events.OpGet, events.Request{Key: from})
+	source, err := env.do(events.OpGet, events.Request{Key: from})
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func replyCopy(env *Env, c *Call) error {
 		if !replace {
 			op, r.Update, r.If = events.OpUpdate, events.UpdateSet, events.IfAbsent
 		}
-		a, err := env.one(op, r)
+		a, err := env.do(op, r)
 		if err != nil {
 			return err
 		}
@@ -127,7 +127,7 @@ func replyRenameNX(env *Env, c *Call) error {
 	from, to := c.Args[1], c.Args[2]
 	for {
 		env.Keyspace.Reset()
-		source, err := env.current(from)
+		source, err := env.readCurrent(from)
 		switch {
 		case err != nil:
 			return err
@@ -137,7 +137,7 @@ func replyRenameNX(env *Env, c *Call) error {
 			env.Out.Int(0)
 			return nil
 		}
-		a, err := env.one(events.OpUpdate, events.Request{Key: to, Value: source.Value, Expires: source.Expires,
+		a, err := env.do(events.OpUpdate, events.Request{Key: to, Value: source.Value, Expires: source.Expires,
 			Update: events.UpdateSet, If: events.IfAbsent})
 		if err != nil {
 			return err
@@ -151,8 +151,8 @@ func replyRenameNX(env *Env, c *Call) error {
 			env.Out.Int(1)
 			return nil
 		}
-		if _, errBack := env.deleteIfUnchanged(to, &a); err != nil || errBack != nil {
-			return cmp.Or(err, errBack)
+		if _, undoErr := env.deleteIfUnchanged(to, &a); err != nil || undoErr != nil {
+			return cmp.Or(err, undoErr)
 		}
 	}
 }
@@ -184,12 +184,12 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 			return err
 		}
 	}
-	counted := int64(0)
+	count := int64(0)
 	err := env.eachSlice(cmd, whole, func(part *Call) error {
 		answers, err := env.outcomes(part)
 		for _, a := range answers {
 			if cmd.Write && a.Status == events.StatusDeleted || !cmd.Write && a.Status == events.StatusFound {
-				counted++
+				count++
 			}
 		}
 		return err
@@ -200,7 +200,7 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 	case cmd.Name == "MSET":
 		env.Out.Simple("OK")
 	default:
-		env.Out.Int(counted)
+		env.Out.Int(count)
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 // replySlicedValues is MGET of very many keys. Whoever holds them is asked twice:
 // once the first value is written no error can stand but in the place of another.
 func replySlicedValues(env *Env, whole *Call) error {
-	heads := &Command{Name: whole.Command.Name, Begin: head, Keys: AllKeys}
+	heads := &Command{Name: whole.Command.Name, Begin: beginHead, Keys: AllKeys}
 	err := env.eachSlice(heads, whole, func(part *Call) error {
 		_, err := env.outcomes(part)
 		return err
@@ -217,23 +217,23 @@ func replySlicedValues(env *Env, whole *Call) error {
 		return err
 	}
 	env.Out.Array(len(whole.Args) - 1)
-	values := &Command{Name: whole.Command.Name, Begin: get, Keys: AllKeys}
+	values := &Command{Name: whole.Command.Name, Begin: beginGet, Keys: AllKeys}
 	return env.eachSlice(values, whole, func(part *Call) error {
 		for i := range part.N {
-			env.element(part.First + i)
+			env.writeElement(part.First + i)
 		}
 		return nil
 	})
 }
 
-// element writes the value that question i found, or what went wrong, and forgets
+// writeElement writes the value that question i found, or what went wrong, and forgets
 // it.
-func (env *Env) element(i int) {
+func (env *Env) writeElement(i int) {
 	a, err := env.Outcome(i)
 	if err != nil {
 		env.Out.Error(ErrorText(err))
 	} else {
-		env.value(a)
+		env.writeValue(a)
 	}
 	env.Keyspace.ReleaseValues(i, i+1)
 	_ = env.Host.FlushIfFull()

@@ -10,8 +10,8 @@ import (
 	"dht/nodes/coordinator"
 )
 
-// get asks for the values of the keys that the arguments are, or of the first.
-func get(env *Env, c *Call) error {
+// beginGet asks for the values of the keys that the arguments are, or of the first.
+func beginGet(env *Env, c *Call) error {
 	keys := c.Args[1:]
 	if c.Command.Keys == OneKey {
 		keys = keys[:1]
@@ -22,9 +22,9 @@ func get(env *Env, c *Call) error {
 	return nil
 }
 
-// head asks for all but the values of the keys that the arguments are, or of the
+// beginHead asks for all but the values of the keys that the arguments are, or of the
 // first.
-func head(env *Env, c *Call) error {
+func beginHead(env *Env, c *Call) error {
 	keys := c.Args[1:]
 	if c.Command.Keys == OneKey {
 		keys = keys[:1]
@@ -40,12 +40,12 @@ func replyValue(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
-	env.value(a)
+	env.writeValue(a)
 	return nil
 }
 
-// value is what a get found, or null.
-func (env *Env) value(a events.Answer) {
+// writeValue is what a get found, or null.
+func (env *Env) writeValue(a events.Answer) {
 	if a.Status == events.StatusFound {
 		env.Host.Bulk(a.Value)
 	} else {
@@ -70,10 +70,10 @@ func replyValues(env *Env, c *Call) error {
 	env.Out.Array(len(answers))
 	for i, a := range answers {
 		if env.Keyspace.ValueOmitted(c.First + i) {
-			env.element(c.First + i)
+			env.writeElement(c.First + i)
 			continue
 		}
-		env.value(a)
+		env.writeValue(a)
 		if env.Host.FlushIfFull() != nil {
 			return nil // nobody takes it
 		}
@@ -128,7 +128,7 @@ func beginRange(env *Env, c *Call) error {
 	if err := errors.Join(errFrom, errTo); err != nil {
 		return ErrNotInteger
 	}
-	return get(env, c)
+	return beginGet(env, c)
 }
 
 func replyRange(env *Env, c *Call) error {
@@ -138,12 +138,12 @@ func replyRange(env *Env, c *Call) error {
 	}
 	from, _ := ParseInt(c.Args[2])
 	to, _ := ParseInt(c.Args[3])
-	env.Host.Bulk(cut(a.Value, from, to))
+	env.Host.Bulk(substring(a.Value, from, to))
 	return nil
 }
 
-// cut is value[from:to+1] where negative places count from the end.
-func cut(value []byte, from, to int64) []byte {
+// substring is value[from:to+1] where negative places count from the end.
+func substring(value []byte, from, to int64) []byte {
 	size := int64(len(value))
 	if from < 0 && to < 0 && from > to {
 		return nil
@@ -171,14 +171,14 @@ func beginSet(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
-	r = o.expires.of(r)
-	if !o.keep && !o.old && o.condition == "" {
+	r = o.expires.apply(r)
+	if !o.keepTTL && !o.returnOld && o.condition == "" {
 		env.Submit(events.OpPut, r)
 		return nil
 	}
-	r.Update, r.If, r.Keep, r.Old = events.UpdateSet, o.condition, o.keep, o.old
+	r.Update, r.If, r.Keep, r.Old = events.UpdateSet, o.condition, o.keepTTL, o.returnOld
 	c.Flags = flagUpdate
-	if o.old {
+	if o.returnOld {
 		c.Flags = flagOld
 	}
 	env.Submit(events.OpUpdate, r)
@@ -187,10 +187,10 @@ func beginSet(env *Env, c *Call) error {
 
 // Flags of a call.
 const (
-	flagUpdate = 1 + iota // SET became an update
-	flagOld               // and gives the old value
-	flagWrong             // GETEX with a time that is none
-	flagTxn               // RENAME across owners is a transaction
+	flagUpdate        = 1 + iota // SET became an update
+	flagOld                      // and gives the old value
+	flagInvalidExpiry            // GETEX with a time that is none
+	flagTxn                      // RENAME across owners is a transaction
 )
 
 func replySet(env *Env, c *Call) error {
@@ -199,7 +199,7 @@ func replySet(env *Env, c *Call) error {
 	case err != nil:
 		return err
 	case c.Flags == flagOld:
-		env.old(a)
+		env.writeOld(a)
 	case a.Status == events.StatusStored:
 		env.Out.Simple("OK")
 	default:
@@ -208,8 +208,8 @@ func replySet(env *Env, c *Call) error {
 	return nil
 }
 
-// old is the value that stood before an update, or null.
-func (env *Env) old(a events.Answer) {
+// writeOld is the value that stood before an update, or null.
+func (env *Env) writeOld(a events.Answer) {
 	if a.Before.IsZero() {
 		env.Out.Null()
 	} else {
@@ -218,11 +218,11 @@ func (env *Env) old(a events.Answer) {
 }
 
 func beginSetEx(env *Env, c *Call) error {
-	expires, err := env.expiry(c.Args[2], c.Command.Name == "SETEX", false, c.Command.Name)
+	expires, err := env.parseExpiry(c.Args[2], c.Command.Name == "SETEX", false, c.Command.Name)
 	if err != nil {
 		return err
 	}
-	env.Submit(events.OpPut, expires.of(events.Request{Key: c.Args[1], Value: c.Args[3]}))
+	env.Submit(events.OpPut, expires.apply(events.Request{Key: c.Args[1], Value: c.Args[3]}))
 	return nil
 }
 
@@ -279,8 +279,8 @@ func beginSetNX(env *Env, c *Call) error {
 	return nil
 }
 
-// replyDone is 1 when an update was done, else 0.
-func replyDone(env *Env, c *Call) error {
+// replyApplied is 1 when an update was done, else 0.
+func replyApplied(env *Env, c *Call) error {
 	a, err := env.Outcome(c.First)
 	switch {
 	case err != nil:
@@ -296,7 +296,7 @@ func replyDone(env *Env, c *Call) error {
 func replyOld(env *Env, c *Call) error {
 	a, err := env.Outcome(c.First)
 	if err == nil {
-		env.old(a)
+		env.writeOld(a)
 	}
 	return err
 }
@@ -313,18 +313,18 @@ func beginGetDel(env *Env, c *Call) error {
 
 func beginGetEx(env *Env, c *Call) error {
 	if len(c.Args) == 2 {
-		return get(env, c)
+		return beginGet(env, c)
 	}
 	o, err := env.parseGetEx(c.Args)
 	switch {
 	case errors.Is(err, ErrSyntax):
 		return err
 	case err != nil: // a time that is none matters only where there is a value
-		c.Flags = flagWrong
-		return get(env, c)
+		c.Flags = flagInvalidExpiry
+		return beginGet(env, c)
 	}
 	c.Flags = flagUpdate
-	env.Submit(events.OpUpdate, o.expires.of(events.Request{Key: c.Args[1], Update: events.UpdateTouch, Old: true}))
+	env.Submit(events.OpUpdate, o.expires.apply(events.Request{Key: c.Args[1], Update: events.UpdateTouch, Old: true}))
 	return nil
 }
 
@@ -332,10 +332,10 @@ func replyGetEx(env *Env, c *Call) error {
 	switch c.Flags {
 	case flagUpdate:
 		return replyOld(env, c)
-	case flagWrong:
+	case flagInvalidExpiry:
 		if a, err := env.Outcome(c.First); err != nil || a.Status == events.StatusFound {
-			_, wrong := env.parseGetEx(c.Args)
-			return cmp.Or(err, wrong)
+			_, parseErr := env.parseGetEx(c.Args)
+			return cmp.Or(err, parseErr)
 		}
 	}
 	return replyValue(env, c)

@@ -9,7 +9,7 @@ func Strings() []Command {
 			Help: "key\nTake one from a number."},
 		{Name: "DECRBY", Arity: 3, Begin: beginIncr, Reply: replySum, Write: true, Keys: OneKey, Since: "1.0.0",
 			Help: "key decrement\nTake from a number."},
-		{Name: "GET", Arity: 2, Begin: get, Reply: replyValue, Keys: OneKey, Since: "1.0.0",
+		{Name: "GET", Arity: 2, Begin: beginGet, Reply: replyValue, Keys: OneKey, Since: "1.0.0",
 			Help: "key\nReturn the value of a key."},
 		{Name: "GETDEL", Arity: 2, Begin: beginGetDel, Reply: replyOld, Write: true, Keys: OneKey, Since: "6.2.0",
 			Help: "key\nDelete a key, and return its value."},
@@ -29,7 +29,7 @@ func Strings() []Command {
 		{Name: "LCS", Arity: -3, Begin: beginLCS, Reply: replyLCS, Keys: TwoKeys, Since: "7.0.0",
 			Help: "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]\n" +
 				"Return the longest row of bytes that two values have in common."},
-		{Name: "MGET", Arity: -2, Begin: get, Reply: replyValues, Keys: AllKeys, Since: "1.0.0",
+		{Name: "MGET", Arity: -2, Begin: beginGet, Reply: replyValues, Keys: AllKeys, Since: "1.0.0",
 			Help: "key [key ...]\nReturn the values of keys."},
 		{Name: "MSET", Arity: -3, Begin: beginMSet, Reply: replyStored, Write: true, Keys: PairKeys, Since: "1.0.1",
 			Help: "key value [key value ...]\nStore several values."},
@@ -44,11 +44,11 @@ func Strings() []Command {
 				"Store a value."},
 		{Name: "SETEX", Arity: 4, Begin: beginSetEx, Reply: replyStored, Write: true, Keys: OneKey, Since: "2.0.0",
 			Help: "key seconds value\nStore a value that expires."},
-		{Name: "SETNX", Arity: 3, Begin: beginSetNX, Reply: replyDone, Write: true, Keys: OneKey, Since: "1.0.0",
+		{Name: "SETNX", Arity: 3, Begin: beginSetNX, Reply: replyApplied, Write: true, Keys: OneKey, Since: "1.0.0",
 			Help: "key value\nStore a value unless the key exists."},
 		{Name: "SETRANGE", Arity: 4, Barrier: true, Reply: replySetRange, Write: true, Keys: OneKey, Since: "2.2.0",
 			Help: "key offset value\nOverwrite a part of a value."},
-		{Name: "STRLEN", Arity: 2, Begin: head, Reply: replyLength, Keys: OneKey, Since: "2.2.0",
+		{Name: "STRLEN", Arity: 2, Begin: beginHead, Reply: replyLength, Keys: OneKey, Since: "2.2.0",
 			Help: "key\nReturn how many bytes a value has."},
 		{Name: "SUBSTR", Arity: 4, Begin: beginRange, Reply: replyRange, Keys: OneKey, Since: "1.0.0",
 			Help: "key start end\nReturn a part of a value: GETRANGE by its old name."},
@@ -62,16 +62,16 @@ func Generic() []Command {
 			Help: "source destination [DB destination-db] [REPLACE]\nStore the value of a key under another one, too."},
 		{Name: "DEL", Arity: -2, Begin: beginDelete, Reply: replyDeleted, Write: true, Keys: AllKeys, Since: "1.0.0",
 			Help: "key [key ...]\nDelete keys."},
-		{Name: "EXISTS", Arity: -2, Begin: head, Reply: replyExists, Keys: AllKeys, Since: "1.0.0",
+		{Name: "EXISTS", Arity: -2, Begin: beginHead, Reply: replyExists, Keys: AllKeys, Since: "1.0.0",
 			Help: "key [key ...]\nCount which of the keys exist."},
 		{Name: "RENAME", Arity: 3, Begin: beginRename, Reply: replyRename, Write: true, Keys: TwoKeys, Since: "1.0.0",
 			Help: "key newkey\nGive a value another key; at one copy it must have the same owner."},
 		{Name: "RENAMENX", Arity: 3, Barrier: true, Reply: atomicIfPossible(replyRenameNX), Write: true, Keys: TwoKeys,
 			Since: "1.0.0",
 			Help:  "key newkey\nGive a value another key, unless that exists."},
-		{Name: "TOUCH", Arity: -2, Begin: head, Reply: replyExists, Keys: AllKeys, Since: "3.2.1",
+		{Name: "TOUCH", Arity: -2, Begin: beginHead, Reply: replyExists, Keys: AllKeys, Since: "3.2.1",
 			Help: "key [key ...]\nCount which of the keys exist."},
-		{Name: "TYPE", Arity: 2, Begin: head, Reply: replyType, Keys: OneKey, Since: "1.0.0",
+		{Name: "TYPE", Arity: 2, Begin: beginHead, Reply: replyType, Keys: OneKey, Since: "1.0.0",
 			Help: "key\nReturn string where the key exists."},
 		{Name: "UNLINK", Arity: -2, Begin: beginDelete, Reply: replyDeleted, Write: true, Keys: AllKeys, Since: "4.0.0",
 			Help: "key [key ...]\nDelete keys."},
@@ -81,23 +81,23 @@ func Generic() []Command {
 // Expiry returns the commands that set and read expiry times.
 func Expiry() []Command {
 	return []Command{
-		{Name: "EXPIRE", Arity: -3, Begin: beginExpire, Reply: replyDone, Write: true, Keys: OneKey, Since: "1.0.0",
+		{Name: "EXPIRE", Arity: -3, Begin: beginExpire, Reply: replyApplied, Write: true, Keys: OneKey, Since: "1.0.0",
 			Help: "key seconds [NX|XX|GT|LT]\nSet in how many seconds a key expires."},
-		{Name: "EXPIREAT", Arity: -3, Begin: beginExpire, Reply: replyDone, Write: true, Keys: OneKey, Since: "1.2.0",
+		{Name: "EXPIREAT", Arity: -3, Begin: beginExpire, Reply: replyApplied, Write: true, Keys: OneKey, Since: "1.2.0",
 			Help: "key unix-time-seconds [NX|XX|GT|LT]\nSet when a key expires, in seconds since 1970."},
-		{Name: "EXPIRETIME", Arity: 2, Begin: head, Reply: replyTTL, Keys: OneKey, Since: "7.0.0",
+		{Name: "EXPIRETIME", Arity: 2, Begin: beginHead, Reply: replyTTL, Keys: OneKey, Since: "7.0.0",
 			Help: "key\nReturn when a key expires, in seconds since 1970."},
-		{Name: "PERSIST", Arity: 2, Begin: beginPersist, Reply: replyDone, Write: true, Keys: OneKey, Since: "2.2.0",
+		{Name: "PERSIST", Arity: 2, Begin: beginPersist, Reply: replyApplied, Write: true, Keys: OneKey, Since: "2.2.0",
 			Help: "key\nLet a key never expire."},
-		{Name: "PEXPIRE", Arity: -3, Begin: beginExpire, Reply: replyDone, Write: true, Keys: OneKey, Since: "2.6.0",
+		{Name: "PEXPIRE", Arity: -3, Begin: beginExpire, Reply: replyApplied, Write: true, Keys: OneKey, Since: "2.6.0",
 			Help: "key milliseconds [NX|XX|GT|LT]\nSet in how many milliseconds a key expires."},
-		{Name: "PEXPIREAT", Arity: -3, Begin: beginExpire, Reply: replyDone, Write: true, Keys: OneKey, Since: "2.6.0",
+		{Name: "PEXPIREAT", Arity: -3, Begin: beginExpire, Reply: replyApplied, Write: true, Keys: OneKey, Since: "2.6.0",
 			Help: "key unix-time-milliseconds [NX|XX|GT|LT]\nSet when a key expires, in milliseconds since 1970."},
-		{Name: "PEXPIRETIME", Arity: 2, Begin: head, Reply: replyTTL, Keys: OneKey, Since: "7.0.0",
+		{Name: "PEXPIRETIME", Arity: 2, Begin: beginHead, Reply: replyTTL, Keys: OneKey, Since: "7.0.0",
 			Help: "key\nReturn when a key expires, in milliseconds since 1970."},
-		{Name: "PTTL", Arity: 2, Begin: head, Reply: replyTTL, Keys: OneKey, Since: "2.6.0",
+		{Name: "PTTL", Arity: 2, Begin: beginHead, Reply: replyTTL, Keys: OneKey, Since: "2.6.0",
 			Help: "key\nReturn in how many milliseconds a key expires."},
-		{Name: "TTL", Arity: 2, Begin: head, Reply: replyTTL, Keys: OneKey, Since: "1.0.0",
+		{Name: "TTL", Arity: 2, Begin: beginHead, Reply: replyTTL, Keys: OneKey, Since: "1.0.0",
 			Help: "key\nReturn in how many seconds a key expires."},
 	}
 }
@@ -105,7 +105,7 @@ func Expiry() []Command {
 // Bitmaps returns the commands of the bitmap group.
 func Bitmaps() []Command {
 	return []Command{
-		{Name: "BITCOUNT", Arity: -2, Begin: get, Reply: replyBitCount, Keys: OneKey, Since: "2.6.0",
+		{Name: "BITCOUNT", Arity: -2, Begin: beginGet, Reply: replyBitCount, Keys: OneKey, Since: "2.6.0",
 			Help: "key [start end [BYTE|BIT]]\nCount the bits that are set."},
 		{Name: "BITFIELD", Arity: -2, Barrier: true, Reply: replyBitField, Write: true, Keys: OneKey, Since: "3.2.0",
 			Help: "key [GET encoding offset|[OVERFLOW WRAP|SAT|FAIL] SET encoding offset value|" +
@@ -115,7 +115,7 @@ func Bitmaps() []Command {
 			Help: "key [GET encoding offset ...]\nRead numbers of any size in a value."},
 		{Name: "BITOP", Arity: -4, Barrier: true, Reply: replyBitOp, Write: true, Keys: RestKeys, Since: "2.6.0",
 			Help: "operation destkey key [key ...]\nStore what AND, OR, XOR or NOT makes of values."},
-		{Name: "BITPOS", Arity: -3, Begin: get, Reply: replyBitPos, Keys: OneKey, Since: "2.8.7",
+		{Name: "BITPOS", Arity: -3, Begin: beginGet, Reply: replyBitPos, Keys: OneKey, Since: "2.8.7",
 			Help: "key bit [start [end [BYTE|BIT]]]\nReturn where the first bit stands that is 1, or 0."},
 		{Name: "GETBIT", Arity: 3, Begin: beginGetBit, Reply: replyGetBit, Keys: OneKey, Since: "2.2.0",
 			Help: "key offset\nReturn one bit of a value."},
@@ -127,13 +127,13 @@ func Bitmaps() []Command {
 // Object returns the subcommands of OBJECT.
 func Object() []Command {
 	return []Command{
-		{Name: "ENCODING", Arity: 3, Begin: getSub, Reply: replyEncoding, Keys: SubKey, Since: "2.2.3",
+		{Name: "ENCODING", Arity: 3, Begin: beginGetSubKey, Reply: replyEncoding, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn how Redis would keep the value: int, embstr or raw."},
-		{Name: "FREQ", Arity: 3, Begin: headSub, Reply: replyFreq, Keys: SubKey, Since: "4.0.0",
+		{Name: "FREQ", Arity: 3, Begin: beginHeadSubKey, Reply: replyFreq, Keys: SubKey, Since: "4.0.0",
 			Help: "key\nRefused: nobody counts how often a key is used."},
-		{Name: "IDLETIME", Arity: 3, Begin: headSub, Reply: replyIdleTime, Keys: SubKey, Since: "2.2.3",
+		{Name: "IDLETIME", Arity: 3, Begin: beginHeadSubKey, Reply: replyIdleTime, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn how many seconds ago the key was written; reading it does not count."},
-		{Name: "REFCOUNT", Arity: 3, Begin: headSub, Reply: replyRefCount, Keys: SubKey, Since: "2.2.3",
+		{Name: "REFCOUNT", Arity: 3, Begin: beginHeadSubKey, Reply: replyRefCount, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn 1."},
 	}
 }
@@ -141,7 +141,7 @@ func Object() []Command {
 // Memory returns the subcommands of MEMORY.
 func Memory() []Command {
 	return []Command{
-		{Name: "USAGE", Arity: -3, Begin: headSub, Reply: replyUsage, Keys: SubKey, Since: "4.0.0",
+		{Name: "USAGE", Arity: -3, Begin: beginHeadSubKey, Reply: replyUsage, Keys: SubKey, Since: "4.0.0",
 			Help: "key [SAMPLES count]\nReturn about how many bytes of memory a key and its value take."},
 	}
 }
