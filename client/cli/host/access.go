@@ -19,19 +19,19 @@ import (
 
 // security is what protects a node from others.
 type security struct {
-	certs     *certs.Files  // nil: all is sent in plain
-	users     *access.Users // nil: everybody may do everything
-	usersFrom atomic.Int64  // when the file was written from which users were read, in Unix nanoseconds
+	certs        *certs.Files  // nil: all is sent in plain
+	users        *access.Users // nil: everybody may do everything
+	usersModTime atomic.Int64  // when the file was written from which users were read, in Unix nanoseconds
 }
 
 func (n *Node) openSecurity() (err error) {
-	if folder := n.config.TLSFolder(); folder != "" {
-		if n.certs, err = certs.Open(folder, n.self.Name); err != nil {
+	if dir := n.config.TLSFolder(); dir != "" {
+		if n.certs, err = certs.Open(dir, n.self.Name); err != nil {
 			return err
 		}
 	}
 	if file := n.config.UsersFile(); file != "" {
-		n.usersFrom.Store(written(file)) // before it is read: it may be replaced meanwhile
+		n.usersModTime.Store(modTime(file)) // before it is read: it may be replaced meanwhile
 		accounts, err := configs.LoadUsers(file)
 		if err != nil {
 			return err
@@ -41,8 +41,8 @@ func (n *Node) openSecurity() (err error) {
 	return nil
 }
 
-// written is when a file was written, 0 where there is none.
-func written(file string) int64 {
+// modTime is when a file was written, 0 where there is none.
+func modTime(file string) int64 {
 	info, err := os.Stat(file)
 	if err != nil {
 		return 0
@@ -61,8 +61,8 @@ func (n *Node) watchUsers(ctx context.Context) (stop func()) {
 	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for wait(ctx, pollUsersEvery+n.node.BeatInterval.UntilBeat(n.o.Now().Add(pollUsersEvery))) == nil {
-			if at := written(n.config.UsersFile()); at != 0 && at != n.usersFrom.Load() {
+		for sleep(ctx, pollUsersEvery+n.node.BeatInterval.UntilBeat(n.o.Now().Add(pollUsersEvery))) == nil {
+			if at := modTime(n.config.UsersFile()); at != 0 && at != n.usersModTime.Load() {
 				n.reloadUsers()
 			}
 		}
@@ -88,7 +88,7 @@ func (n *Node) Reload() {
 
 // reloadUsers reads the file of users, and disconnects users who were removed or changed.
 func (n *Node) reloadUsers() {
-	n.usersFrom.Store(written(n.config.UsersFile()))
+	n.usersModTime.Store(modTime(n.config.UsersFile()))
 	accounts, err := configs.LoadUsers(n.config.UsersFile())
 	if err != nil {
 		n.log.Warn("the users stay as they were", "err", err)
@@ -102,7 +102,7 @@ func (n *Node) reloadUsers() {
 }
 
 // authenticate returns what a client of the node's NATS server may do.
-func (n *Node) authenticate(c broker.Credentials) (may broker.Permissions, err error) {
+func (n *Node) authenticate(c broker.Credentials) (perms broker.Permissions, err error) {
 	var user *access.User
 	if c.Nkey != "" {
 		user, err = n.users.ByNkey(c.Nkey)
@@ -110,15 +110,15 @@ func (n *Node) authenticate(c broker.Credentials) (may broker.Permissions, err e
 		user, err = n.users.Authenticate(context.Background(), c.Address, c.User, c.Password)
 	}
 	if err == nil {
-		may.Publish, may.Subscribe = user.Subjects(events.NewSubjects(n.config.Prefix))
+		perms.Publish, perms.Subscribe = user.Subjects(events.NewSubjects(n.config.Prefix))
 	}
-	return may, err
+	return perms, err
 }
 
 func (n *Node) secureBroker(o *broker.Options) {
 	if n.certs != nil {
-		dials := &dials{self: n.self.Name, last: map[string]time.Time{}}
-		o.TLS, o.Nodes = n.certs.Site(), dials.watch(n.certs.Nodes())
+		dials := &dialTracker{self: n.self.Name, last: map[string]time.Time{}}
+		o.TLS, o.Nodes = n.certs.Site(), dials.install(n.certs.Nodes())
 	}
 	if n.users != nil {
 		o.Authenticate = n.authenticate

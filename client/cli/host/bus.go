@@ -15,47 +15,47 @@ import (
 )
 
 const (
-	reconnectFirst  = 250 * time.Millisecond
-	reconnectAtMost = 5 * time.Second
+	minReconnectDelay = 250 * time.Millisecond
+	maxReconnectDelay = 5 * time.Second
 )
 
-// lastError is why a node is not let in, as its log has last said it.
-type lastError struct {
+// connectErrors is why a node is not let in, as its log has last said it.
+type connectErrors struct {
 	conn atomic.Pointer[nats.Conn] // nil until it has tried for the first time
 
-	mu   sync.Mutex // guards what follows: a connection may be lost while somebody makes it anew
-	said string
+	mu     sync.Mutex // guards what follows: a connection may be lost while somebody makes it anew
+	logged string
 }
 
-// news is what the log should say after so many tries: nobody else hears of a wrong password, or of a certificate that
+// unlogged is what the log should say after so many tries: nobody else hears of a wrong password, or of a certificate that
 // nobody vouches for.
-func (l *lastError) news(tries int) (err error) {
+func (l *connectErrors) unlogged(tries int) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if tries == 1 {
-		l.said = ""
+		l.logged = ""
 	}
 	if conn := l.conn.Load(); conn != nil {
 		err = conn.LastError()
 	}
-	if err == nil || err.Error() == l.said {
+	if err == nil || err.Error() == l.logged {
 		return nil
 	}
-	l.said = err.Error()
+	l.logged = err.Error()
 	return err
 }
 
-// reconnectAfter is the pause after all servers were tried for the nth time: for
+// reconnectDelay is the pause after all servers were tried for the nth time: for
 // ever, ever more seldom, and not all nodes at once.
-func reconnectAfter(n int) time.Duration {
-	pause := min(reconnectFirst<<min(n-1, 10), reconnectAtMost)
+func reconnectDelay(n int) time.Duration {
+	pause := min(minReconnectDelay<<min(n-1, 10), maxReconnectDelay)
 	return pause - rand.N(pause/4)
 }
 
 // connect joins the bus: an embedded server of its own, or outside ones.
 func (n *Node) connect(ctx context.Context) (err error) {
-	var last lastError
-	opts := n.connection(&last)
+	var last connectErrors
+	opts := n.natsOptions(&last)
 	if len(n.config.NATS) == 0 {
 		if err := n.openBroker(ctx); err != nil {
 			return err
@@ -78,8 +78,8 @@ func (n *Node) connect(ctx context.Context) (err error) {
 	return n.waitForServer(ctx, client.Addresses(servers))
 }
 
-// connection says how the node holds on to its bus.
-func (n *Node) connection(last *lastError) []nats.Option {
+// natsOptions says how the node holds on to its bus.
+func (n *Node) natsOptions(last *connectErrors) []nats.Option {
 	var lost atomic.Pointer[time.Time] // when; nil while it is there
 	return []nats.Option{
 		nats.Name("dht node " + n.self.Name),
@@ -88,11 +88,11 @@ func (n *Node) connection(last *lastError) []nats.Option {
 		nats.MaxReconnects(-1),
 		nats.IgnoreAuthErrorAbort(), // a password may be mended while the node runs
 		nats.CustomReconnectDelay(func(tries int) time.Duration {
-			if err := last.news(tries); err != nil {
+			if err := last.unlogged(tries); err != nil {
 				n.log.Warn("a NATS server does not let this node in: NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA "+
 					"say who it is", "err", err)
 			}
-			return reconnectAfter(tries)
+			return reconnectDelay(tries)
 		}),
 		client.Pings(5*time.Second, 2),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
@@ -136,24 +136,24 @@ func (n *Node) watchRoutes(ctx context.Context) (stop func()) {
 	var wait sync.WaitGroup
 	wait.Go(func() {
 		// The server speaks a moment before it has met another one, or lost it.
-		soon := []time.Duration{100 * time.Millisecond, time.Second}
-		joined, left := peersOf(n.broker.Joined()), 0
-		look := time.NewTimer(time.Hour)
-		defer look.Stop()
+		delays := []time.Duration{100 * time.Millisecond, time.Second}
+		joined, remaining := peersOf(n.broker.Joined()), 0
+		timer := time.NewTimer(time.Hour)
+		defer timer.Stop()
 		for {
 			select {
 			case <-ctx.Done():
 				return
 			case <-n.broker.News():
-				left = len(soon)
-			case <-look.C:
+				remaining = len(delays)
+			case <-timer.C:
 				now := peersOf(n.broker.Joined())
 				n.logRoutes(joined, now)
 				joined = now
 			}
-			if left > 0 {
-				look.Reset(soon[len(soon)-left])
-				left--
+			if remaining > 0 {
+				timer.Reset(delays[len(delays)-remaining])
+				remaining--
 			}
 		}
 	})

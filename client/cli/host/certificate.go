@@ -10,8 +10,8 @@ import (
 	"dht/events"
 )
 
-// certificateEnded says that nobody reaches the node any more, for its certificate is over.
-func (n *Node) certificateEnded() error {
+// checkCertificate says that nobody reaches the node any more, for its certificate is over.
+func (n *Node) checkCertificate() error {
 	if n.certs == nil {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (n *Node) watchCertificate(ctx context.Context) (stop func()) {
 				n.log.Warn("the certificate of this node ends soon, or has ended: dht certs makes a new one",
 					"ends", end.Format(time.DateOnly))
 			}
-			if wait(ctx, 24*time.Hour) != nil {
+			if sleep(ctx, 24*time.Hour) != nil {
 				return
 			}
 		}

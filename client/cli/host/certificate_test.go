@@ -31,7 +31,7 @@ func TestNode_CertificateEnds(t *testing.T) {
 		n := &Node{self: configs.Node{Name: "linux"}, security: security{certs: files},
 			log: slog.New(slog.NewTextHandler(&log, nil)),
 			o:   Options{Now: func() time.Time { return files.Ends().Add(-left) }}}
-		if err := n.certificateEnded(); (err != nil) != want.ended {
+		if err := n.checkCertificate(); (err != nil) != want.ended {
 			t.Errorf("%v before its end it is not ready for: %v", left, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

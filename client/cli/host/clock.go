@@ -13,26 +13,26 @@ import (
 func (n *Node) watchClock(ctx context.Context) (stop func()) {
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		said := time.Duration(0)
-		for wait(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // the machine is awake for the beat
-			said = remarkClock(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), said)
+		logged := time.Duration(0)
+		for sleep(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // the machine is awake for the beat
+			logged = logClockOffset(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), logged)
 		}
 	})
 	return watching.Wait
 }
 
-// remarkClock says how far the clock is off where that is not what it said last, and returns what it said last.
-func remarkClock(log *slog.Logger, off, said time.Duration) time.Duration {
-	if off.Abs() <= monitor.ClockOff {
-		off = 0
+// logClockOffset says how far the clock is off where that is not what it said last, and returns what it said last.
+func logClockOffset(log *slog.Logger, offset, logged time.Duration) time.Duration {
+	if offset.Abs() <= monitor.ClockOff {
+		offset = 0
 	}
 	switch {
-	case (off - said).Abs() <= monitor.ClockOff:
-		return said
-	case off == 0:
+	case (offset - logged).Abs() <= monitor.ClockOff:
+		return logged
+	case offset == 0:
 		log.Info("this machine's clock is right again")
 	default:
-		log.Warn("this machine's clock is "+monitor.Ahead(off)+" the other nodes': "+monitor.SetClock, "off", off)
+		log.Warn("this machine's clock is "+monitor.Ahead(offset)+" the other nodes': "+monitor.SetClock, "off", offset)
 	}
-	return off
+	return offset
 }

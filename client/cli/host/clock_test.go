@@ -22,7 +22,7 @@ func TestRemarkClock(t *testing.T) {
 		{0, ""},
 	} {
 		var log strings.Builder
-		said = remarkClock(slog.New(slog.NewTextHandler(&log, nil)), step.off, said)
+		said = logClockOffset(slog.New(slog.NewTextHandler(&log, nil)), step.off, said)
 		if got := log.String(); !strings.Contains(got, step.want) || (got == "") != (step.want == "") {
 			t.Errorf("off by %v: %q, want %q", step.off, got, step.want)
 		}

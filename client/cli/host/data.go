@@ -11,8 +11,8 @@ import (
 // place of its empty one, as after the disk was mounted. The caller should close the node and open it again.
 var ErrDataReturned = errors.New("the data directory was replaced")
 
-// dataReturned returns [ErrDataReturned] if the node's data is missing and its data directory has been replaced.
-func (n *Node) dataReturned() error {
+// checkDataReturned returns [ErrDataReturned] if the node's data is missing and its data directory has been replaced.
+func (n *Node) checkDataReturned() error {
 	if n.directory == nil || n.node.Missing() == nil {
 		return nil
 	}
@@ -39,10 +39,10 @@ func (n *Node) watchData(ctx context.Context) (stop func()) {
 				warned = true
 			}
 			wasMissing = missing != nil
-			if err := n.dataReturned(); err != nil {
+			if err := n.checkDataReturned(); err != nil {
 				n.fail(err)
 			}
-			if wait(ctx, n.node.UntilHeartbeat()) != nil {
+			if sleep(ctx, n.node.UntilHeartbeat()) != nil {
 				return
 			}
 		}

@@ -24,10 +24,10 @@ func TestDials(t *testing.T) {
 		{"a", "b", 0, false},
 		{"a", "b", time.Millisecond, true},
 		{"b", "a", time.Millisecond, false},
-		{"a", "b", 2 * dialWithin, false},
+		{"a", "b", 2 * dialWindow, false},
 	} {
-		d := dials{self: test.self, last: map[string]time.Time{}}
-		c := d.watch(&tls.Config{})
+		d := dialTracker{self: test.self, last: map[string]time.Time{}}
+		c := d.install(&tls.Config{})
 		if test.dialed > 0 {
 			if err := c.VerifyConnection(certified(test.other)); err != nil {
 				t.Fatal(err)
@@ -48,7 +48,7 @@ func TestRoutes(t *testing.T) {
 	c := &configs.Config{Nodes: []configs.Node{{Name: "a", Route: "0.0.0.0:1", Advertise: "a.lan"},
 		{Name: "b", Route: "127.0.0.1:2"}, {Name: "phone", Leaf: true}}}
 	for i, want := range []string{"a.lan:1 127.0.0.1:2", "a.lan:1"} {
-		if got := strings.Join(routes(c, c.Nodes[i]), " "); got != want {
+		if got := strings.Join(routeAddrs(c, c.Nodes[i]), " "); got != want {
 			t.Errorf("%s dials %s, want %s", c.Nodes[i].Name, got, want)
 		}
 	}

@@ -58,31 +58,31 @@ type Node struct {
 	self   configs.Node
 	log    *slog.Logger
 	security
-	parts     []part
-	broker    *broker.Broker // nil with outside NATS servers
-	conn      *nats.Conn     // nil without a bus
-	peers     *bus.Peers     // nil without a bus
-	bus       *bus.Server    // nil without a bus
-	pool      *tcp.Pool      // nil without a tcp address
-	redis     *redis.Server  // nil without a tcp address
-	page      *web.Server    // nil without an http address
-	store     *store.Journal
-	directory os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
-	stream    func() *events.Stream // nil, as what follows: the journal is in a folder
-	inDoubt   func() bool           // another process may be the node by now
-	node      *nodes.Node
-	repair    *repair.Repair
-	rounds    *coordinator.Proposer
-	opened    time.Time      // when it began to meet the others
-	began     *placement.Map // by which it did
-	failed    chan error
-	stop      context.CancelFunc
-	done      chan struct{}
+	parts      []part
+	broker     *broker.Broker // nil with outside NATS servers
+	conn       *nats.Conn     // nil without a bus
+	peers      *bus.Peers     // nil without a bus
+	bus        *bus.Server    // nil without a bus
+	pool       *tcp.Pool      // nil without a tcp address
+	redis      *redis.Server  // nil without a tcp address
+	web        *web.Server    // nil without an http address
+	store      *store.Journal
+	directory  os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
+	stream     func() *events.Stream // nil, as what follows: the journal is in a folder
+	inDoubt    func() bool           // another process may be the node by now
+	node       *nodes.Node
+	repair     *repair.Repair
+	proposer   *coordinator.Proposer
+	openedAt   time.Time      // when it began to meet the others
+	initialMap *placement.Map // by which it did
+	failed     chan error
+	stop       context.CancelFunc
+	done       chan struct{}
 }
 
 // part is one running thing of a node, closed in the reverse order of opening.
 type part struct {
-	what  string
+	name  string
 	close func() error
 }
 
@@ -92,7 +92,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	refuseAtFileLimit()
+	ignoreFileSizeSignal()
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -154,9 +154,9 @@ func (o Options) check() error {
 // Ready says why nobody should send requests here now; nil: nothing speaks against it. A node that
 // has left still answers them, but is about to be stopped. One that waits for a place hands them on,
 // and whoever starts several such nodes one after the other need not wait for it.
-func (n *Node) Ready() error { return cmp.Or(n.node.Ready(), n.partsReady(), n.hasLeft()) }
+func (n *Node) Ready() error { return cmp.Or(n.node.Ready(), n.partsReady(), n.checkMember()) }
 
-func (n *Node) hasLeft() error {
+func (n *Node) checkMember() error {
 	if m := n.node.Map(); m.Index(n.self.Name) < 0 && !n.store.Newest().IsZero() {
 		return fmt.Errorf("%w: %s has left the cluster with epoch %d or before", events.ErrStaleMap, n.self.Name, m.Epoch())
 	}
@@ -167,7 +167,7 @@ func (n *Node) partsReady() error {
 	if err := n.store.Ready(); err != nil {
 		return err
 	}
-	if err := n.certificateEnded(); err != nil {
+	if err := n.checkCertificate(); err != nil {
 		return err
 	}
 	if n.conn != nil && !n.conn.IsConnected() {
@@ -178,7 +178,7 @@ func (n *Node) partsReady() error {
 			return err
 		}
 	}
-	return n.metAll()
+	return n.checkPeersMet()
 }
 
 // Info describes the node and the map it holds.
@@ -213,10 +213,10 @@ func (n *Node) TCPAddr() net.Addr {
 
 // PageURL is the address of its page; empty where it has none.
 func (n *Node) PageURL() string {
-	if n.page == nil {
+	if n.web == nil {
 		return ""
 	}
-	return n.page.URL()
+	return n.web.URL()
 }
 
 // Failed delivers the reason why the node cannot go on.
@@ -232,7 +232,7 @@ func (n *Node) Close() error {
 func (n *Node) closeParts() (err error) {
 	for i := len(n.parts) - 1; i >= 0; i-- {
 		if closeErr := n.parts[i].close(); closeErr != nil {
-			err = errors.Join(err, fmt.Errorf("close %s: %w", n.parts[i].what, closeErr))
+			err = errors.Join(err, fmt.Errorf("close %s: %w", n.parts[i].name, closeErr))
 		}
 	}
 	n.parts = nil
@@ -273,7 +273,7 @@ func (n *Node) watch() {
 		case err := <-n.obsolete():
 			n.fail(err)
 		case <-n.store.Failed():
-			n.fail(cmp.Or(n.dataReturned(), n.store.Err()))
+			n.fail(cmp.Or(n.checkDataReturned(), n.store.Err()))
 		}
 	}()
 }

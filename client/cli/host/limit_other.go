@@ -2,4 +2,4 @@
 
 package host
 
-func refuseAtFileLimit() {}
+func ignoreFileSizeSignal() {}

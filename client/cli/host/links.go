@@ -23,9 +23,9 @@ func nodeOf(server string) string {
 func (n *Node) links() (links []events.Link) {
 	switch {
 	case n.broker != nil:
-		links = n.routes(n.broker.Joined())
+		links = n.routeLinks(n.broker.Joined())
 	case n.conn != nil:
-		links = append(links, outside(n.conn.IsConnected(), client.Addresses(n.conn.ConnectedUrl()), n.config.NATS))
+		links = append(links, externalLink(n.conn.IsConnected(), client.Addresses(n.conn.ConnectedUrl()), n.config.NATS))
 	}
 	if n.pool != nil {
 		links = append(links, n.pool.Links()...)
@@ -33,16 +33,16 @@ func (n *Node) links() (links []events.Link) {
 	return links
 }
 
-// routes are those to the servers of the other nodes by the map in force, joined or not. Who is not
+// routeLinks are those to the servers of the other nodes by the map in force, joined or not. Who is not
 // in the cluster file has come later: its server is known when it has joined. A leaf joins one server only.
-func (n *Node) routes(joined []string) (links []events.Link) {
+func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	for i := range joined {
 		joined[i] = nodeOf(joined[i])
 	}
 	for _, name := range n.node.Members().View().Names() {
 		isJoined := slices.Contains(joined, name)
-		filed, _ := n.config.Node(name)
-		if direct := filed.Route != "" && !n.self.Leaf; name == n.self.Name || !direct && !isJoined {
+		configured, _ := n.config.Node(name)
+		if direct := configured.Route != "" && !n.self.Leaf; name == n.self.Name || !direct && !isJoined {
 			continue
 		}
 		l := events.Link{To: name, Path: events.PathRoute, State: events.LinkDown}
@@ -54,13 +54,13 @@ func (n *Node) routes(joined []string) (links []events.Link) {
 	return links
 }
 
-// absent reports whether nobody listened where the server of another node joins this one's.
-func (n *Node) absent(name string) bool {
-	filed, _ := n.config.Node(name)
-	return n.broker.Refused(filed.Reached().Route)
+// routeRefused reports whether nobody listened where the server of another node joins this one's.
+func (n *Node) routeRefused(name string) bool {
+	configured, _ := n.config.Node(name)
+	return n.broker.Refused(configured.Reached().Route)
 }
 
-func outside(connected bool, url string, servers []string) events.Link {
+func externalLink(connected bool, url string, servers []string) events.Link {
 	if connected {
 		return events.Link{To: url, Path: events.PathNATS, State: events.LinkUp}
 	}

@@ -11,7 +11,7 @@ import (
 func (n *Node) watchMap(ctx context.Context) (stop func()) {
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		for epoch := n.began.Epoch(); ; {
+		for epoch := n.initialMap.Epoch(); ; {
 			changed := n.node.MapChanged() // before the look at the map, so that none is missed
 			if now := n.Info(); now.Map.Epoch > epoch {
 				epoch = now.Map.Epoch

@@ -31,8 +31,8 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 	return kept, nil
 }
 
-// older calls each with all records of the folder that was set aside, tombstones too.
-func (n *Node) older(each func(events.Record) error) error {
+// scanSetAside calls each with all records of the folder that was set aside, tombstones too.
+func (n *Node) scanSetAside(each func(events.Record) error) error {
 	if n.o.Older == "" {
 		return nil
 	}

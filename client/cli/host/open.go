@@ -47,13 +47,13 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.openStore(ctx, m, &o); err != nil {
 		return err
 	}
-	if err := n.alone(ctx); err != nil {
+	if err := n.checkDuplicate(ctx); err != nil {
 		return err
 	}
-	if o.Map, o.Earlier, err = n.maps(m); err != nil {
+	if o.Map, o.Earlier, err = n.loadMaps(m); err != nil {
 		return err
 	}
-	if n.page == nil {
+	if n.web == nil {
 		if err := n.listenHTTP(); err != nil {
 			return err
 		}
@@ -74,13 +74,13 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
-	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.ask, Wait: n.waitForMap, Failed: n.logRepair,
-		Older: n.older, Resolve: func(keys ...[]byte) { n.rounds.Resolve(keys...) }})
-	n.opened, n.began = n.node.Clock.Now(), o.Map
+	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.request, Wait: n.waitForMap, Failed: n.logRepairError,
+		Older: n.scanSetAside, Resolve: func(keys ...[]byte) { n.proposer.Resolve(keys...) }})
+	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	if listener != nil {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 	}
-	n.rounds = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
+	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
 	n.resumeWrites()
 	c := n.newCoordinator()
 	if listener != nil {
@@ -100,35 +100,35 @@ func (n *Node) resumeWrites() {
 	if n.stream != nil {
 		return
 	}
-	n.rounds.Resume(n.store.TakeOver())
+	n.proposer.Resume(n.store.TakeOver())
 	n.parts = append(n.parts, part{"recent writes", func() error {
-		if handover := n.rounds.Handover(); handover != nil {
+		if handover := n.proposer.Handover(); handover != nil {
 			_ = n.store.HandOver(handover) // on a full disk the next run starts as after a crash
 		}
 		return nil
 	}})
 }
 
-func (n *Node) openStore(ctx context.Context, m *placement.Map, of *nodes.Options) (err error) {
+func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.Options) (err error) {
 	o := store.Options{
 		Owner:  store.Owner{Cluster: n.config.Name, Node: n.self.Name, Map: m.ID()},
 		Map:    m.Cluster(),
 		Log:    n.log,
 		Memory: n.config.Memory,
 		Now:    n.o.Now,
-		Date:   of.Calendar.Agreed,
+		Date:   nodeOpts.Calendar.Agreed,
 	}
-	if of.Notify != nil {
+	if nodeOpts.Notify != nil {
 		o.Notify = func(e events.Event) {
-			if e.Type != events.EventExpire || e.Expires >= of.Calendar.Begun().UnixMilli() { // else the node was down
-				of.Notify(e)
+			if e.Type != events.EventExpire || e.Expires >= nodeOpts.Calendar.Begun().UnixMilli() { // else the node was down
+				nodeOpts.Notify(e)
 			}
 		}
 	}
 	if n.config.InStream(n.self) {
 		err = n.openStream(ctx, o)
 	} else {
-		err = n.openFolder(o)
+		err = n.openDirectory(o)
 	}
 	if err != nil {
 		return err
@@ -144,20 +144,20 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, of *nodes.Option
 	return n.store.SetMaps(inForce.ID(), n.o.Maps)
 }
 
-func (n *Node) openFolder(o store.Options) (err error) {
-	folder := n.config.DataFolder(n.self)
-	if err := os.MkdirAll(filepath.Dir(folder), 0o700); err != nil {
+func (n *Node) openDirectory(o store.Options) (err error) {
+	dir := n.config.DataFolder(n.self)
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return fmt.Errorf("make data folder of node %s: %w", n.self.Name, err)
 	}
 	o.ReserveSpace = true
-	switch n.store, err = store.Open(folder, o); {
+	switch n.store, err = store.Open(dir, o); {
 	case errors.Is(err, store.ErrGivenUp):
 		return &members.ObsoleteError{GivenUp: true, Reason: fmt.Sprintf(
 			"%s was given up by epoch %d, and what it holds must not come back", n.self.Name, o.Map.Lost[n.self.Name])}
 	case err != nil:
 		return err
 	}
-	n.directory, _ = os.Stat(folder) // without it, the node only misses the return of a missing directory
+	n.directory, _ = os.Stat(dir) // without it, the node only misses the return of a missing directory
 	return nil
 }
 
@@ -179,9 +179,9 @@ func (n *Node) openStream(ctx context.Context, o store.Options) error {
 	return nil
 }
 
-// maps are the cluster map in force and those before it that are not over, as far as the
+// loadMaps are the cluster map in force and those before it that are not over, as far as the
 // folder knows: the cluster may have changed since the file was written.
-func (n *Node) maps(file *placement.Map) (m *placement.Map, earlier []*placement.Map, err error) {
+func (n *Node) loadMaps(file *placement.Map) (m *placement.Map, earlier []*placement.Map, err error) {
 	known, err := placement.ParseAll(n.store.Maps())
 	switch {
 	case err != nil:
@@ -203,10 +203,10 @@ func (n *Node) listenHTTP() (err error) {
 	if addr == "" {
 		return nil
 	}
-	if n.page, err = web.Listen(addr, n.siteOptions()); err != nil {
+	if n.web, err = web.Listen(addr, n.siteOptions()); err != nil {
 		return fmt.Errorf("node %s: %w", n.self.Name, err)
 	}
-	n.parts = append(n.parts, part{"http", n.page.Close})
+	n.parts = append(n.parts, part{"http", n.web.Close})
 	return nil
 }
 
@@ -214,13 +214,13 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 	self := n.self
 	o := broker.Options{
 		Name:      serverName(self.Name),
-		Cluster:   clusterOf(n.config, self),
+		Cluster:   natsClusterName(n.config, self),
 		Listen:    self.Bus,
 		Advertise: self.Advertise,
 		Route:     self.Route,
-		Routes:    routes(n.config, self),
+		Routes:    routeAddrs(n.config, self),
 		Hub:       self.Hub,
-		Hubs:      hubs(n.config, self),
+		Hubs:      hubAddrs(n.config, self),
 		PollEvery: beatInterval(self).Duration(),
 		Logger:    n.log,
 	}
@@ -240,14 +240,14 @@ func (n *Node) openPeers(clock *events.Clock) (err error) {
 	if n.peers, err = bus.NewPeers(n.conn, events.NewSubjects(n.config.Prefix), clock, 0); err != nil {
 		return fmt.Errorf("node %s: %w", n.self.Name, err)
 	}
-	n.peers.OnTimeout = n.unanswered
+	n.peers.OnTimeout = n.handleTimeout
 	n.parts = append(n.parts, part{"peers on the bus", n.peers.Close})
 	return nil
 }
 
-// unanswered holds another node for down, and asks it whether it is.
-func (n *Node) unanswered(name string, asked time.Time) {
-	n.node.Members().Unanswered(name, asked, n.node.Clock.Now())
+// handleTimeout holds another node for down, and asks it whether it is.
+func (n *Node) handleTimeout(name string, sentAt time.Time) {
+	n.node.Members().Unanswered(name, sentAt, n.node.Clock.Now())
 	n.bus.Probe(name)
 }
 
@@ -311,7 +311,7 @@ func (n *Node) peer(name string) coordinator.Peer {
 
 // newCoordinator returns the one coordinator that all front ends share.
 func (n *Node) newCoordinator() *coordinator.Coordinator {
-	o := coordinator.Options{Node: n.node, Proposer: n.rounds, Peer: n.peer}
+	o := coordinator.Options{Node: n.node, Proposer: n.proposer, Peer: n.peer}
 	if n.pool != nil {
 		o.Context, o.Patience, o.Timeout = n.pool.Context(), redis.DefaultClientTimeout, n.pool.Timeout
 		return coordinator.New(o)
@@ -323,13 +323,13 @@ func (n *Node) newCoordinator() *coordinator.Coordinator {
 }
 
 func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
-	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.rounds,
+	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.proposer,
 		Coordinator: c, InDoubt: n.inDoubt, Users: n.users}
 	if n.broker != nil {
 		o.Interest = n.broker.Interest
 	}
 	if n.broker != nil && !n.self.Leaf { // which joins one of the others only
-		o.Absent = n.absent
+		o.Absent = n.routeRefused
 	}
 	if n.redis != nil {
 		// for those who monitor the node there
@@ -345,7 +345,7 @@ func (n *Node) serve(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := wait(ctx, n.node.StartExpiryClock()); err != nil {
+	if err := sleep(ctx, n.node.StartExpiryClock()); err != nil {
 		return err
 	}
 	if n.redis != nil {

@@ -17,25 +17,25 @@ import (
 // serveHTTP shows the page. It is closed before anything else is: what it shows
 // comes over the paths that every client takes.
 func (n *Node) serveHTTP(ctx context.Context) (err error) {
-	if n.page == nil {
+	if n.web == nil {
 		return nil
 	}
-	b := web.Backend{Info: n.Info, Ready: n.Ready, Damage: len(n.store.Damage()), Pages: pages(n.config)}
+	b := web.Backend{Info: n.Info, Ready: n.Ready, Damage: len(n.store.Damage()), Pages: webURLs(n.config)}
 	if n.conn == nil {
 		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.clientOptions())
 	} else {
-		err = n.viewBus(&b)
+		err = n.connectWebUI(&b)
 	}
 	if err != nil {
 		return err
 	}
-	n.parts = append(n.parts, part{"client of the page", b.Client.Close}, part{"http", n.page.Close})
-	return n.page.Serve(b)
+	n.parts = append(n.parts, part{"client of the page", b.Client.Close}, part{"http", n.web.Close})
+	return n.web.Serve(b)
 }
 
-// pages is where the cluster file says that each node serves its page. An address
+// webURLs is where the cluster file says that each node serves its page. An address
 // without a host or port is none that a browser could go to.
-func pages(c *configs.Config) map[string]string {
+func webURLs(c *configs.Config) map[string]string {
 	known := map[string]string{}
 	for _, n := range c.Nodes {
 		at := n.Reached().HTTP
@@ -48,10 +48,10 @@ func pages(c *configs.Config) map[string]string {
 	return known
 }
 
-// viewBus gives the page a connection of its own: what it has to wait for never
+// connectWebUI gives the page a connection of its own: what it has to wait for never
 // holds up the node.
-func (n *Node) viewBus(b *web.Backend) error {
-	opts := []nats.Option{nats.Name("dht page of " + n.self.Name), nats.RetryOnFailedConnect(true), unprinted}
+func (n *Node) connectWebUI(b *web.Backend) error {
+	opts := []nats.Option{nats.Name("dht page of " + n.self.Name), nats.RetryOnFailedConnect(true), ignoreAsyncErrors}
 	if n.broker != nil {
 		b.NATS = n.broker.Monitor()
 		opts = append(opts, n.broker.InProcess())
@@ -75,9 +75,9 @@ func (n *Node) viewBus(b *web.Backend) error {
 	return err
 }
 
-// unprinted keeps the library from printing what a subscription could not take:
+// ignoreAsyncErrors keeps the library from printing what a subscription could not take:
 // the page counts and shows that.
-func unprinted(o *nats.Options) error {
+func ignoreAsyncErrors(o *nats.Options) error {
 	o.AsyncErrorCB = func(*nats.Conn, *nats.Subscription, error) {}
 	return nil
 }

@@ -18,7 +18,7 @@ func (n *Node) startRepair(ctx context.Context) {
 	go func() {
 		defer close(done)
 		if n.node.Refilling() && n.repair.Refill(running) == nil {
-			n.sayFilled()
+			n.announceFilled()
 		}
 		_ = n.repair.Run(running) // it ends with its context
 	}()
@@ -29,21 +29,21 @@ func (n *Node) startRepair(ctx context.Context) {
 	}})
 }
 
-func (n *Node) logRepair(err error) {
+func (n *Node) logRepairError(err error) {
 	if !errors.Is(err, events.ErrBusy) && !errors.Is(err, events.ErrStaleMap) { // it waits for the same
 		n.log.Warn("cannot repair now", "err", err)
 	}
 }
 
-// ask asks a node, maybe this one, and waits.
-func (n *Node) ask(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+// request asks a node, maybe this one, and waits.
+func (n *Node) request(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 	type outcome struct {
 		answers []events.Answer
 		err     error
 	}
 	done := make(chan outcome, 1)
 	if node == n.self.Name {
-		n.rounds.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done <- outcome{answers, nil} })
+		n.proposer.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done <- outcome{answers, nil} })
 	} else {
 		n.peer(node).Send(op, reqs, func(answers []events.Answer, err error) { done <- outcome{answers, err} })
 	}
@@ -68,8 +68,8 @@ func (n *Node) waitForMap(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// wait returns after d, or before with the reason why ctx has ended.
-func wait(ctx context.Context, d time.Duration) error {
+// sleep returns after d, or before with the reason why ctx has ended.
+func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
