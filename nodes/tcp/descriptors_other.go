@@ -2,6 +2,5 @@
 
 package tcp
 
-// maxOpenFiles is how many files this process may have open, where there is such a
-// limit.
+// maxOpenFiles reports that this system has no limit on open files.
 func maxOpenFiles() (n uint64, ok bool) { return 0, false }

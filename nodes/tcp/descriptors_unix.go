@@ -4,8 +4,7 @@ package tcp
 
 import "syscall"
 
-// maxOpenFiles is how many files this process may have open. The runtime has raised
-// that to what the system allows.
+// maxOpenFiles returns the process's limit on open files. The Go runtime has already raised it to the hard limit.
 func maxOpenFiles() (n uint64, ok bool) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

@@ -8,11 +8,11 @@ import (
 	"dht/events"
 )
 
-// link says whether a peer can be reached, as far as anybody has tried.
+// link tracks whether a peer is reachable, judging by the connection attempts so far.
 type link struct {
-	conns      atomic.Int32 // that are connected
-	failed     atomic.Bool  // the last one ended, or never began
-	exchanging atomic.Bool  // a beat or an info is under way
+	conns      atomic.Int32 // established connections
+	failed     atomic.Bool  // the last connection broke, or could not be established
+	exchanging atomic.Bool  // a heartbeat or info request is in flight
 }
 
 func (l *link) connected() {
@@ -36,30 +36,29 @@ func (l *link) state() events.LinkState {
 }
 
 const (
-	// OpBeat exchanges beats: each of the two hears that the other is up.
+	// OpBeat exchanges heartbeats, so that each of two nodes learns that the other is up.
 	OpBeat events.Op = "beat"
-	// catchUpInterval is how often others are asked, for a while, whether they follow a newer map.
+	// For catchUpPeriod after a map change, peers that are behind are polled every catchUpInterval.
 	catchUpInterval = events.BeatEvery / 20
 	catchUpPeriod   = 2 * time.Second
-	// maxRetriedPeers is how many lost peers are tried at each beat, in turn. Where a hundred nodes start on a busy
-	// machine and each tries all others, none has time to answer, and they never meet.
+	// maxRetriedPeers limits how many unreachable peers are redialed per heartbeat, round-robin. If a hundred nodes
+	// start on a busy machine and each dials all the others, none has time to reply and they never connect.
 	maxRetriedPeers = 10
-	// redialDelay is how soon nobody listens any more where a process has ended.
+	// redialDelay is the pause after a lost connection. By then the listener of a process that exited is closed.
 	redialDelay = 100 * time.Millisecond
 )
 
-// heartbeatLoop looks after the peers: at each beat it exchanges beats with those who were not
-// heard otherwise, as without a bus nobody is, and with those that were lost. When this node
-// follows a newer map they hear of that at once.
+// heartbeatLoop runs a heartbeat round at each interval and after a lost connection, until the pool is canceled. When
+// this node adopts a newer map, it notifies all peers immediately.
 func (pl *Pool) heartbeatLoop() {
-	maxSilence := 3 * pl.node.BeatInterval.Duration() / 2 // they are heard over the bus
+	maxSilence := 3 * pl.node.BeatInterval.Duration() / 2 // heartbeats normally arrive over the bus
 	if pl.Meet {
 		maxSilence = pl.node.BeatInterval.Duration() / 2
 		pl.sendHeartbeats(pl.Others())
 	}
 	next := time.NewTimer(pl.node.UntilHeartbeat())
 	defer next.Stop()
-	catchUp := time.NewTicker(catchUpInterval) // for who is behind
+	catchUp := time.NewTicker(catchUpInterval)
 	defer catchUp.Stop()
 	changed, until := pl.node.MapChanged(), time.Now()
 	for {
@@ -90,10 +89,11 @@ func (pl *Pool) heartbeatLoop() {
 	}
 }
 
-// heartbeatRound exchanges beats with the peers that are lost, or were silent for so long.
+// heartbeatRound exchanges heartbeats with the peers that are unreachable, use an older map, or have sent no heartbeat
+// for maxSilence.
 func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 	members, now := pl.node.Members(), pl.node.Clock.Now()
-	if pl.Meet { // nothing else shows that this node listens
+	if pl.Meet { // without a bus, nothing else marks this node as up
 		members.Beat(pl.node.Heartbeat(), events.PathTCP, now)
 	}
 	pl.removeDeparted()
@@ -119,7 +119,7 @@ func (pl *Pool) sendHeartbeats(names []string) {
 	}
 }
 
-// Beat exchanges beats with another node, soon. It reports whether there is an address to try.
+// Beat starts a heartbeat exchange with another node. It reports whether that node has an address to try.
 func (pl *Pool) Beat(name string) (tried bool) {
 	if !slices.Contains(pl.Others(), name) {
 		return false
@@ -135,7 +135,8 @@ func (p *peer) sendHeartbeat() {
 	p.exchange(OpBeat, p.pool.node.Heartbeat().Message(), p.pool.HandleHeartbeat)
 }
 
-// exchange asks the peer something about itself, unless that is under way.
+// exchange sends a request to the peer and passes a successful reply to handle. It does nothing if another exchange is
+// in flight.
 func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte)) {
 	if !p.link.exchanging.CompareAndSwap(false, true) {
 		return
@@ -148,7 +149,7 @@ func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte))
 	})
 }
 
-// HandleHeartbeat takes another node's beat, and asks that node itself for what is new.
+// HandleHeartbeat records another node's heartbeat, and requests that node's description if it has changed.
 func (pl *Pool) HandleHeartbeat(message []byte) {
 	b, err := events.DecodeBeat(message)
 	if err != nil || !pl.node.HandleHeartbeat(b, events.PathTCP) {
@@ -162,13 +163,13 @@ func (pl *Pool) HandleHeartbeat(message []byte) {
 		p.exchange(events.OpInfo, nil, func(reply []byte) {
 			if info, err := events.DecodeInfo(reply); err == nil {
 				pl.node.Members().RoundTrip(info.Node, time.Since(sentAt))
-				_ = pl.handleInfo(info) // that it cannot stay is delivered by Failed
+				_ = pl.handleInfo(info) // a conflict is reported through Failed
 			}
 		})
 	}
 }
 
-// linkStatus is the link as others see it.
+// linkStatus describes the link for monitoring.
 func (p *peer) linkStatus() events.Link {
 	l := events.Link{To: p.name, Path: events.PathTCP, State: p.link.state()}
 	if l.State == events.LinkDown {

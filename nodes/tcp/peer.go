@@ -21,33 +21,32 @@ import (
 )
 
 var (
-	errClosing = errors.New("this node is closing") // nothing is asked any more
+	errClosing = errors.New("this node is closing")
 )
 
-// Peer is another node, as this one asks it for its clients. Safe for concurrent use.
+// Peer is another node, to which this one sends requests on behalf of its clients. It is safe for concurrent use.
 type Peer interface {
 	coordinator.Peer
-	// Forward hands on a message as it came, and its reply as it comes. The node has
-	// the time within to answer, or the usual where that is longer. done is called once,
-	// maybe before Forward returns, with the reply or a *[coordinator.NoAnswer]; it must
-	// not block. message must stay untouched until then.
+	// Forward sends an encoded message and returns the reply undecoded. The timeout is within or the default, whichever
+	// is longer. done is called once, possibly before Forward returns, with the reply or a *[coordinator.NoAnswer]; it
+	// must not block. The caller must not modify message until then.
 	Forward(op events.Op, message []byte, within time.Duration, done func(reply []byte, err error))
 }
 
-// peer is another node, over TCP or, as long as no address of it is known, elsewhere.
+// peer implements [Peer] over TCP. It uses the fallback while no address is known.
 type peer struct {
 	pool     *Pool
 	name     string
-	addr     string // as the cluster file says; empty where it does not
-	fallback Peer   // nil: there is no other way
+	addr     string // from the cluster file; may be empty
+	fallback Peer   // may be nil
 	link     link
 
-	buffers sync.Pool // room to encode one in, *[]byte
+	buffers sync.Pool // of *[]byte, for encoding requests
 
 	mu       sync.Mutex // guards what follows
-	conn     *mux.Conn  // nil: there is none
-	lastAddr string     // where it was reached last
-	lastErr  string     // it cannot be reached; empty when it can, or nobody has tried
+	conn     *mux.Conn  // nil while disconnected
+	lastAddr string     // address of the last successful dial
+	lastErr  string     // why the last dial failed; empty if it succeeded or there was none
 }
 
 func newPeer(pl *Pool, name string) *peer {
@@ -59,26 +58,25 @@ func newPeer(pl *Pool, name string) *peer {
 	return p
 }
 
-// hasAddress reports whether an address of the peer is known.
+// hasAddress reports whether any address of the peer is known.
 func (p *peer) hasAddress() bool {
 	return p.addr != "" || len(p.addresses()) > 0
 }
 
-// replyFunc gets what a peer has replied, or a *[mux.Error].
+// replyFunc receives a peer's reply, or a *[mux.Error].
 type replyFunc func(text []byte, err error)
 
 // Receive implements [mux.Receiver].
 func (r replyFunc) Receive(text []byte, err error) { r(text, err) }
 
-// send asks the peer, which may take the time within; 0 is the usual. done is called once, maybe before send
-// returns, with the reply, which is valid until it returns, or a *[mux.Error]; it must not block. message is not used
-// after send has returned.
+// send sends a request to the peer. A timeout of 0 means the default. done is called once, possibly before send
+// returns, with the reply or a *[mux.Error]; it must not block or retain the reply. send does not retain message.
 func (p *peer) send(op events.Op, message []byte, timeout time.Duration, done replyFunc) {
 	if timeout <= 0 {
 		timeout = p.pool.Timeout
 	}
 	r := mux.Request{Op: op, Message: message, Until: time.Now().Add(timeout)}
-	for retry := true; ; retry = false { // once more where the connection has ended just now
+	for retry := true; ; retry = false { // retry once if the connection has just broken
 		conn, err := p.connection()
 		if err == nil {
 			_, err = conn.Send(r, done)
@@ -94,7 +92,7 @@ func (p *peer) send(op events.Op, message []byte, timeout time.Duration, done re
 	}
 }
 
-// notSentError is err, of which it is sure that nothing was sent.
+// notSentError wraps the error of a request that was certainly not sent.
 func notSentError(err error) error {
 	if errors.As(err, new(*mux.Error)) {
 		return err
@@ -102,7 +100,7 @@ func notSentError(err error) error {
 	return &mux.Error{Cause: err}
 }
 
-// Send asks the peer, which has as long as the requests say, or the usual time.
+// Send implements [coordinator.Peer]. It waits for the longest timeout in reqs; those without one get the default.
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	if p.fallback != nil && !p.hasAddress() {
 		p.fallback.Send(op, reqs, done)
@@ -139,7 +137,7 @@ func (p *peer) Forward(op events.Op, message []byte, timeout time.Duration, done
 	p.send(op, message, timeout, func(text []byte, err error) { done(bytes.Clone(text), toNoAnswer(err)) })
 }
 
-// toNoAnswer says for the coordinator why a peer has not replied.
+// toNoAnswer converts a *[mux.Error] to a *[coordinator.NoAnswer].
 func toNoAnswer(err error) error {
 	if muxErr := (*mux.Error)(nil); errors.As(err, &muxErr) {
 		return &coordinator.NoAnswer{Sent: muxErr.Sent, Overdue: errors.Is(err, mux.ErrOverdue), Cause: muxErr}
@@ -147,7 +145,7 @@ func toNoAnswer(err error) error {
 	return err
 }
 
-// connection is that to the peer. Where there is none one begins: what is sent waits for it.
+// connection returns the connection to the peer, and starts to dial if there is none. Requests queue up meanwhile.
 func (p *peer) connection() (*mux.Conn, error) {
 	hasAddress := p.hasAddress()
 	p.mu.Lock()
@@ -166,14 +164,14 @@ func (p *peer) connection() (*mux.Conn, error) {
 	return conn, nil
 }
 
-// run makes a connection and serves it until it fails or the server closes.
+// run dials the peer and serves conn until it fails or the pool is canceled.
 func (p *peer) run(conn *mux.Conn) {
 	defer context.AfterFunc(p.pool.ctx, func() { conn.Fail(errClosing) })()
 	defer p.clearConn(conn)
 	clock := p.pool.node.Clock
 	start := clock.Now()
 	wire, ordered, err := p.connect()
-	for errors.Is(err, os.ErrDeadlineExceeded) && conn.Waits() { // somebody has more time than usual
+	for errors.Is(err, os.ErrDeadlineExceeded) && conn.Waits() { // a request has a longer timeout than the dial
 		wire, ordered, err = p.connect()
 	}
 	if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
@@ -196,7 +194,7 @@ func (p *peer) run(conn *mux.Conn) {
 	}
 }
 
-// disconnect ends the connection.
+// disconnect fails the current connection, if any.
 func (p *peer) disconnect(cause error) {
 	p.mu.Lock()
 	conn := p.conn
@@ -206,7 +204,7 @@ func (p *peer) disconnect(cause error) {
 	}
 }
 
-// clearConn forgets a connection that has failed.
+// clearConn drops a failed connection, so that the next request dials again.
 func (p *peer) clearConn(conn *mux.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -215,19 +213,19 @@ func (p *peer) clearConn(conn *mux.Conn) {
 	}
 }
 
-// mayBeStarting reports whether nobody listens yet, at the first try: nodes of one cluster are often started
-// together.
+// mayBeStarting reports whether err is a refusal of the very first dial. That is not worth a warning, because the nodes
+// of a cluster are often started together.
 func (p *peer) mayBeStarting(err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return errors.Is(err, syscall.ECONNREFUSED) && p.lastAddr == "" && !p.link.failed.Load()
 }
 
-// recordDialResult says once why the peer cannot be reached, and that it can be again.
+// recordDialResult stores the result of a dial, and logs it if it differs from the previous one.
 func (p *peer) recordDialResult(err error) {
 	reason := ""
 	if opErr := (*net.OpError)(nil); errors.As(err, &opErr) {
-		reason = opErr.Op + ": " + opErr.Err.Error() // the whole has another port each time
+		reason = opErr.Op + ": " + opErr.Err.Error() // omit the local port, which differs each time
 	} else if err != nil {
 		reason = err.Error()
 	}
@@ -244,8 +242,8 @@ func (p *peer) recordDialResult(err error) {
 	}
 }
 
-// connect reaches the peer at one of its addresses. One where nobody answers leaves time
-// for the others.
+// connect tries the peer's addresses in order. They share the timeout, so that an unresponsive address leaves time for
+// the others.
 func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
 	ctx, cancel := context.WithTimeout(p.pool.ctx, p.pool.Timeout)
 	defer cancel()
@@ -270,8 +268,8 @@ func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
 	return nil, false, err
 }
 
-// addresses are where the peer was reached last, where the cluster file says that it is,
-// and where it says so itself; and if it is not reached there, where it was seen.
+// addresses returns the addresses to try: the last one that worked, the configured one, the advertised one and, after a
+// failed dial, the observed one.
 func (p *peer) addresses() (list []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -287,7 +285,8 @@ func (p *peer) addresses() (list []string) {
 	return list
 }
 
-// dial asks who listens there: another node is no peer. ordered says that it is of a version before numbers.
+// dial connects to addr and verifies that the peer is there. ordered reports that the peer runs an older version, which
+// does not number requests and replies in order.
 func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool, err error) {
 	var dialer net.Dialer
 	plain, err := dialer.DialContext(ctx, "tcp", addr)
@@ -307,7 +306,8 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 	return wrapRawSocket(conn), ordered, conn.SetDeadline(time.Time{})
 }
 
-// startTLS is conn where nodes speak TLS with each other: another node at its end has shown its certificate.
+// startTLS performs the TLS handshake and verifies that the certificate is the peer's. It returns conn itself if the
+// cluster does not use TLS.
 func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	if p.pool.Dial == nil {
 		return conn, nil
@@ -322,8 +322,8 @@ func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	return tlsConn, nil
 }
 
-// handshake makes sure that the peer is at the other end. Whether it goes by the same map each
-// request asks by itself.
+// handshake verifies the peer's identity and negotiates numbered requests. Each request checks for itself that both
+// nodes use the same map.
 func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	reply, err := resp.Once(conn, []byte("DHT"), []byte(events.OpInfo))
 	if err != nil {
@@ -338,7 +338,7 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	return !answer.Numbered, err
 }
 
-// verifyInfo takes what the node at the peer's address says of itself.
+// verifyInfo checks that reply describes the expected node, and records the description.
 func (p *peer) verifyInfo(reply resp.Reply) error {
 	if reply.Kind != '$' {
 		return fmt.Errorf("it answers %q", reply.Text)
@@ -347,7 +347,7 @@ func (p *peer) verifyInfo(reply resp.Reply) error {
 	if err != nil {
 		return err
 	}
-	// Somebody else's node there is no reason to stop: this peer is not reached.
+	// A different node at this address is not fatal: the peer is merely unreachable.
 	if cluster := p.pool.node.Map().Name(); info.Node != p.name || info.Cluster.Name != cluster {
 		return fmt.Errorf("%w: it is node %q of cluster %q, not %q of %q",
 			events.ErrConfig, info.Node, info.Cluster.Name, p.name, cluster)

@@ -31,7 +31,7 @@ type Options struct {
 	FallbackPeer func(name string) Peer
 
 	Dial    *tls.Config   // nil: plain TCP
-	Timeout time.Duration // how long a peer may take to answer; 0: 2 s
+	Timeout time.Duration // how long a peer may take to reply; 0: 2 s
 	// Meet connects to all peers at once and exchanges heartbeats with them continually, for a node without a bus.
 	Meet   bool
 	Logger *slog.Logger // nil: discard
@@ -128,8 +128,8 @@ func (pl *Pool) Info() ([]byte, error) {
 	return events.EncodeInfo(info)
 }
 
-// Failed delivers the reason why this node cannot stay in the cluster: another
-// process has its name, or another map is in force.
+// Failed delivers the reason why this node cannot stay in the cluster: another process has its name, or the cluster
+// uses a conflicting map.
 func (pl *Pool) Failed() <-chan error { return pl.failed }
 
 // handleInfo passes a peer's description to the node, and reports a fatal conflict to [Pool.Failed].
@@ -144,7 +144,7 @@ func (pl *Pool) handleInfo(info events.Info) error {
 	return err
 }
 
-// peer is the node called name, which is another one.
+// peer returns the peer called name, creating it on first use. name must not be this node's.
 func (pl *Pool) peer(name string) *peer {
 	pl.peersMu.Lock()
 	defer pl.peersMu.Unlock()
@@ -156,15 +156,15 @@ func (pl *Pool) peer(name string) *peer {
 	return p
 }
 
-// maxAdvertised bounds the addresses of nodes that nobody has to know.
+// maxAdvertised bounds Pool.advertised, whose names need not be in any map.
 const maxAdvertised = 256
 
-// Locate notes where a node says that it is reached, and from where it has begun a connection. It may be about to
-// join, by a map that this one has yet to follow.
+// Locate records the address that a node advertises, and the address that its connection came from. The node may be
+// joining under a map that this node has not adopted yet.
 func (pl *Pool) Locate(name, addr string, from net.Addr) {
 	host, _, fromErr := net.SplitHostPort(from.String())
 	_, port, err := net.SplitHostPort(addr)
-	if err != nil || fromErr != nil { // it is not reached over TCP
+	if err != nil || fromErr != nil { // not reachable over TCP
 		return
 	}
 	pl.peersMu.Lock()
@@ -175,12 +175,12 @@ func (pl *Pool) Locate(name, addr string, from net.Addr) {
 	pl.advertised[name] = advertisedAddr{addr, net.JoinHostPort(host, port)}
 }
 
-// advertisedAddr is where a node is reached: as it says, and by the address from which it was heard. That one is right where the
-// node's has changed while it runs.
+// advertisedAddr holds the address that a node advertises, and the same port on the host that its connection came from.
+// The latter is the right one if the node's IP address has changed since it started.
 type advertisedAddr struct{ addr, observed string }
 
-// address is where a node says that it is reached. What it said when it was asked itself counts
-// more than what anybody may say.
+// address returns a node's advertised address. The address from the node's own description takes precedence over one
+// from an inbound handshake, which is less trustworthy.
 func (pl *Pool) address(name string) string {
 	if addr := pl.node.Members().Addresses(name).TCP; addr != "" {
 		return addr
@@ -190,21 +190,21 @@ func (pl *Pool) address(name string) string {
 	return pl.advertised[name].addr
 }
 
-// observedAddress is where a node may be reached that is not where it says.
+// observedAddress returns the address to try if a node is unreachable at its advertised one.
 func (pl *Pool) observedAddress(name string) string {
 	pl.peersMu.Lock()
 	defer pl.peersMu.Unlock()
 	return pl.advertised[name].observed
 }
 
-// Others are all nodes that may be asked but this one: those of the map in force first.
+// Others returns the names of all other known nodes, those of the current map first.
 func (pl *Pool) Others() []string {
 	return slices.DeleteFunc(pl.node.Members().View().Names(), func(name string) bool { return name == pl.node.Name })
 }
 
 var errLeft = errors.New("it has left the cluster")
 
-// removeDeparted lets go of nodes that have left the cluster, and hold no record any more.
+// removeDeparted disconnects the nodes that have left the cluster and no longer hold any records.
 func (pl *Pool) removeDeparted() {
 	names := pl.Others()
 	var left []*peer

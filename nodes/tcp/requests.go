@@ -47,22 +47,22 @@ type Requests struct {
 	fromPeer    bool
 
 	mu       sync.Mutex // guards what follows
-	changed  sync.Cond  // something was answered, or written
+	changed  sync.Cond  // signaled when a reply is queued or written
 	inFlight int        // requests without a reply
-	avgReply int        // bytes of a reply
+	avgReply int        // moving average of the reply size, in bytes
 	out      []byte     // replies that are not written yet
-	spare    []byte     // for out, when that is being written
-	scratch  []byte     // room to encode one answer in
-	writing  bool       // somebody writes, or will as soon as he has read what has come
-	lost     bool       // nobody takes replies any more
+	spare    []byte     // replaces out during a write
+	scratch  []byte     // buffer for encoding one reply
+	writing  bool       // a goroutine is writing, or will after it has started the buffered requests
+	lost     bool       // a write has failed
 	writer   sync.WaitGroup
 }
 
 const (
-	maxRequests     = 4096      // of one connection without a reply
-	maxReplyBytes   = 4 << 20   // bytes of replies that are expected, or wait to be written: then nothing more is read
-	maxAnswerBytes  = 1 << 20   // bytes of values in the answer to a message of several gets
-	initialAvgReply = 16 << 10  // bytes of a reply, until some have been measured
+	maxRequests     = 4096      // in flight per connection
+	maxReplyBytes   = 4 << 20   // of expected and unwritten replies, above which reading pauses
+	maxAnswerBytes  = 1 << 20   // of values in the reply to a batch of gets
+	initialAvgReply = 16 << 10  // assumed reply size until some have been measured
 	flushThreshold  = 64 << 10  // bytes of replies that are written before more requests are read
 	maxReusedBuffer = 256 << 10 // capacity above which a buffer is not reused
 )
@@ -99,8 +99,8 @@ func (r *Requests) Serve() (started bool, failed error) {
 	return started, failed
 }
 
-// awaitCapacity waits until there is room for another request; it reports false when nobody takes replies any more. mine
-// says that nobody else writes what was answered.
+// awaitCapacity waits until another request may start. It returns false if a write has failed. If isWriter is set, the
+// caller is responsible for writing, so awaitCapacity flushes the queued replies itself.
 func (r *Requests) awaitCapacity(isWriter bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,7 +141,8 @@ func (r *Requests) Wait() {
 	r.writer.Wait()
 }
 
-// start begins one request, and reports whether replies go before the next one. An error ends the connection.
+// start starts one request, and reports whether replies must be written before the next. An error is fatal to the
+// connection.
 func (r *Requests) start(args [][]byte) (full bool, err error) {
 	number, q, err := mux.ParseRequest(args)
 	if err != nil {
@@ -157,7 +158,7 @@ func (r *Requests) start(args [][]byte) (full bool, err error) {
 	return full, nil
 }
 
-// handle has a request carried out. An error says that nothing was done.
+// handle authorizes a request and executes it. An error means that it was not executed.
 func (r *Requests) handle(number uint64, q *mux.Request) error {
 	node := r.pool.node
 	user, authenticated := r.conn.User()
@@ -177,7 +178,7 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(r.fromPeer && q.Op.Peer()):
 		return fmt.Errorf("%w: no operation %q", events.ErrBadRequest, q.Op)
 	}
-	q.Message = bytes.Clone(q.Message) // it is used until that is done
+	q.Message = bytes.Clone(q.Message) // the request outlives the read buffer
 	r.conn.Observe(q.Op, q.Message)
 	p := r.newPending(number)
 	reqs, err := events.DecodeRequestsInto(p.reqs, q.Op, q.Message)
@@ -190,7 +191,7 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 	return r.dispatch(p, q, user)
 }
 
-// dispatch has a request that may be asked carried out by this node, or the one that it is for.
+// dispatch executes an authorized request on this node, or forwards it to the node that it names.
 func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error {
 	pool, number, reqs := r.pool, p.number, p.reqs
 	op, node, message := q.Op, q.Node, q.Message // q stays on the stack
@@ -216,7 +217,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 			return err
 		}
 		r.reply(number, user.Redact(op, text))
-	case q.Op == events.OpApply: // which takes as long as others take to agree
+	case q.Op == events.OpApply: // blocks until the other nodes agree
 		r.writer.Go(func() { r.replyAnswers(number, r.coordinator.Proposer.Apply(message)) })
 	case reqs[0].Outcome && !r.fromPeer:
 		if len(reqs) == 1 {
@@ -225,7 +226,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 		}
 		r.coordinator.DoAll(q.Op, reqs, nil, p.reply)
 	default:
-		if q.Op == events.OpGet && len(reqs) > 1 { // what has no room is asked for again, alone
+		if q.Op == events.OpGet && len(reqs) > 1 { // the client fetches omitted values separately
 			reqs[0].Limit = min(cmp.Or(reqs[0].Limit, maxAnswerBytes), maxAnswerBytes)
 		}
 		p.answers = slices.Grow(p.answers, len(reqs))
@@ -234,12 +235,12 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 	return nil
 }
 
-// pending is a numbered request until it is answered. Its memory is used again.
+// pending is a request in flight. Instances are pooled.
 type pending struct {
 	requests *Requests
 	number   uint64
 	reqs     []events.Request
-	answers  []events.Answer // empty, for this node's own
+	answers  []events.Answer // empty buffer for this node's answers
 	reply    func([]events.Answer)
 	replyOne func(events.Answer)
 }
@@ -274,15 +275,15 @@ func (r *Requests) reply(number uint64, message []byte) {
 	r.replyLocked(number, message)
 }
 
-// replyLocked queues a reply, and has it written. It releases mu.
+// replyLocked queues a reply, and starts a writer if there is none. It releases mu.
 func (r *Requests) replyLocked(number uint64, message []byte) {
 	r.out = mux.AppendReply(r.out, number, message)
 	r.inFlight--
 	r.avgReply += (len(message) - r.avgReply) / 8
 	if !r.writing {
 		r.writing = true
-		r.writer.Go(func() { // while mu is held: the connection does not end before it is counted
-			runtime.Gosched() // what is answered together is written together
+		r.writer.Go(func() { // under mu, so that Wait cannot miss the goroutine
+			runtime.Gosched() // let more replies accumulate
 			r.write(true)
 		})
 	}
@@ -290,7 +291,7 @@ func (r *Requests) replyLocked(number uint64, message []byte) {
 	r.mu.Unlock()
 }
 
-// write writes replies as long as there are any; last lets others write what comes afterwards.
+// write writes replies until none is queued. If release is set, the caller then gives up the role of writer.
 func (r *Requests) write(release bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -313,11 +314,11 @@ func (r *Requests) write(release bool) {
 }
 
 const (
-	maxTimeLeft = time.Minute            // that a sender may ask for
+	maxTimeLeft = time.Minute            // the longest timeout that a sender may request
 	maxMargin   = 100 * time.Millisecond // by which a node gives up before the sender, so that the sender learns why
 )
 
-// TimeLeft returns slightly less than how long the sender of a message will wait, or 0 if it does not say.
+// TimeLeft returns slightly less than the timeout in a message, or 0 if it has none.
 func TimeLeft(message []byte) time.Duration {
 	var r events.Request
 	if _, err := events.NextRequest(message, &r); err != nil || r.Left == 0 {

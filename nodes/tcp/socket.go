@@ -18,13 +18,13 @@ type Holder interface {
 // Tune prepares an accepted connection for many small requests and for long idle periods.
 func Tune(conn net.Conn) net.Conn { return wrapRawSocket(withKeepAlive(conn)) }
 
-// keepAliveIdle is how long a connection is idle before the system probes it, as in Redis. By Go's default it would
-// wake a phone's radio each 15 s.
+// keepAliveIdle is how long a connection is idle before the system probes it, as in Redis. Go's default would wake a
+// phone's radio every 15 s.
 const keepAliveIdle = 5 * time.Minute
 
 func withKeepAlive(conn net.Conn) net.Conn {
 	if t, ok := conn.(*net.TCPConn); ok {
-		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle}) // else it is probed more often
+		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle}) // a failure only means more probes
 	}
 	return conn
 }
@@ -37,12 +37,11 @@ func MaxClients(wanted int) int {
 	return wanted
 }
 
-// reservedFiles is how many descriptors clients never get, where there are enough: they
-// are for the journal, for other nodes and for whoever asks how the node is. So is a
-// quarter of all, for clients of the bus and of HTTP.
+// reservedFiles is the number of file descriptors kept for the journal, peers and health checks. Another quarter of the
+// limit is kept for bus and HTTP clients. Together they never exceed half of the limit.
 const reservedFiles = 64
 
-// clientLimit is how many of so many descriptors clients may have.
+// clientLimit returns how many of the given file descriptors clients may use.
 func clientLimit(descriptors uint64) int {
 	return int(min(descriptors-min(descriptors/2, reservedFiles+descriptors/4), 1<<20))
 }

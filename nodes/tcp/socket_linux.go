@@ -14,13 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socket is a TCP connection whose reads and writes do not let the Go scheduler
-// know that a system call begins. It would take the processor away from whoever is in
-// one for 20 µs, which a small write to a loopback address may take, and wake
-// another thread to go on with it; but a socket that never blocks gives it back
-// sooner than that is done. A GET costs an eighth less processor time
-// (BenchmarkBesideRedis). The race detector would not see what goes from one end
-// to the other, and so does without. Safe for concurrent use.
+// socket is a TCP connection that reads and writes with raw system calls, bypassing the Go scheduler. It is safe for
+// concurrent use.
+//
+// The scheduler hands the processor to another thread once a system call has taken 20 µs, as a small write to a
+// loopback address can. A non-blocking socket returns before that handoff completes, so avoiding it saves an eighth of
+// the CPU time of a GET (BenchmarkBesideRedis). Race builds do not use socket, because the detector would miss the
+// synchronization between its two ends.
 type socket struct {
 	net.Conn
 	raw     syscall.RawConn
@@ -29,21 +29,20 @@ type socket struct {
 	hold
 }
 
-// direction is one direction of a socket.
+// direction is the read or the write half of a socket.
 type direction struct {
 	mu    sync.Mutex // guards what follows
 	wait  func(try func(fd uintptr) bool) error
-	try   func(fd uintptr) bool // moves buf through the socket; false: it must wait
+	try   func(fd uintptr) bool // transfers buf; false if that would block
 	buf   []byte
 	n     int
 	errno syscall.Errno
 }
 
-// maxSyscallBytes bounds the bytes of one system call, and so the time for which
-// nobody can have the processor.
+// maxSyscallBytes bounds one system call, and thereby the time for which it cannot be preempted.
 const maxSyscallBytes = 64 << 10
 
-// wrapRawSocket makes the most of a TCP connection; others stay as they are.
+// wrapRawSocket wraps a TCP connection in a socket. It returns other connections unchanged.
 func wrapRawSocket(conn net.Conn) net.Conn {
 	t, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -59,10 +58,10 @@ func wrapRawSocket(conn net.Conn) net.Conn {
 	return s
 }
 
-// SyscallConn is the socket itself.
+// SyscallConn implements [syscall.Conn].
 func (s *socket) SyscallConn() (syscall.RawConn, error) { return s.raw, nil }
 
-// Read reads what is there, at most 64 KiB of it.
+// Read reads at most 64 KiB. While the socket is held, it returns [ErrNoData] instead of blocking.
 func (s *socket) Read(b []byte) (int, error) {
 	switch {
 	case len(b) == 0:
@@ -112,8 +111,8 @@ func (h *direction) write(fd uintptr) bool {
 	return true
 }
 
-// transfer reads or writes. The socket is in non-blocking mode, as package net has
-// made it.
+// transfer makes a raw system call, and retries it on EINTR. It never blocks, because package net has put the socket in
+// non-blocking mode.
 func transfer(trap, fd uintptr, ptr unsafe.Pointer, size int) (int, syscall.Errno) {
 	for {
 		n, _, errno := syscall.RawSyscall(trap, fd, uintptr(ptr), uintptr(size))
@@ -127,31 +126,31 @@ func transfer(trap, fd uintptr, ptr unsafe.Pointer, size int) (int, syscall.Errn
 	}
 }
 
-// hold is a socket as its reader holds it. Package net forgets what has come whenever
-// a read begins, and so has to try each time whether something is there: one system
-// call in vain for each request. Who holds the socket begins only once, and learns
-// with what has come whether more is there. That makes a GET an eighth cheaper.
+// hold is the state of a socket during [socket.Hold].
+//
+// Package net resets a socket's readiness at the start of each read, so it must try a read before it waits: one wasted
+// system call per request. Hold stays within a single read, and learns from TCP_INQ whether more data is queued. That
+// makes a GET an eighth cheaper.
 type hold struct {
 	held    bool // guarded by socket.mu
-	closing bool // the same: to be closed when it is let go
+	closing bool // guarded by socket.mu; release closes the socket
 
-	// what follows is the reader's
-	fd      uintptr // 0: it is not held, and reads wait
-	more    bool    // something may be there
+	// Only the reader uses the remaining fields.
+	fd      uintptr // 0 if the socket is not held, so that reads block
+	more    bool    // more data may be queued
 	message syscall.Msghdr
 	buffer  syscall.Iovec
 	control [64]byte
 }
 
-// Hold calls next whenever something may have come, until it reports that no more is
-// wanted. Reads do not wait meanwhile: there may be nothing.
+// Hold implements [Holder].
 func (s *socket) Hold(next func() (more bool)) error {
 	if !s.acquire() {
 		return net.ErrClosed
 	}
 	defer s.release()
 	return s.raw.Read(func(fd uintptr) bool {
-		if s.fd == 0 { // messages are to say how much is behind them, or that the end is: older kernels do not
+		if s.fd == 0 { // have recvmsg report queued bytes and EOF; older kernels do not support it
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_INQ, 1)
 			s.fd = fd
 		}
@@ -159,7 +158,7 @@ func (s *socket) Hold(next func() (more bool)) error {
 			if !s.more {
 				return false
 			}
-			runtime.Gosched() // others that are ready go first
+			runtime.Gosched() // be fair to other connections
 		}
 		return true
 	})
@@ -180,8 +179,8 @@ func (s *socket) release() {
 	}
 }
 
-// Close ends the connection. It does not wait for who holds the socket, which is closed
-// when that one lets go.
+// Close closes the connection without waiting for Hold to return. A held socket is shut down now, and closed when it is
+// released.
 func (s *socket) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,7 +191,7 @@ func (s *socket) Close() error {
 	return s.raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
 }
 
-// recv reads what is there, and notes whether there is more.
+// recv reads without blocking, and records whether more data is queued.
 func (h *hold) recv(b []byte) (int, error) {
 	h.buffer.Base = unsafe.SliceData(b)
 	h.buffer.SetLen(len(b))
@@ -212,7 +211,7 @@ func (h *hold) recv(b []byte) (int, error) {
 	return n, nil
 }
 
-// drained reports whether the message says that nothing is behind it.
+// drained reports whether the last recvmsg left the receive queue empty.
 func (h *hold) drained() bool {
 	head := (*syscall.Cmsghdr)(unsafe.Pointer(&h.control[0]))
 	return int(h.message.Controllen) >= syscall.CmsgLen(4) && head.Level == unix.IPPROTO_TCP &&

@@ -4,5 +4,5 @@ package tcp
 
 import "net"
 
-// wrapRawSocket makes the most of a TCP connection, where something can be made of it.
+// wrapRawSocket returns conn unchanged. Raw system calls are used only on Linux, without the race detector.
 func wrapRawSocket(conn net.Conn) net.Conn { return conn }
