@@ -8,7 +8,7 @@ import (
 	"dht/events"
 )
 
-// fieldOp is one thing that BITFIELD is to do.
+// fieldOp is one subcommand of BITFIELD.
 type fieldOp struct {
 	name     string // GET, SET or INCRBY
 	encoding encoding
@@ -63,7 +63,7 @@ func replyBitField(env *Env, c *Call) error {
 	return nil
 }
 
-// apply returns nil where the number would overflow, and that is to fail.
+// apply executes op on value and returns its result, or nil on overflow with OVERFLOW FAIL.
 func (op *fieldOp) apply(value []byte) *int64 {
 	old := op.encoding.get(value, op.offset)
 	if op.name == "GET" {
@@ -72,7 +72,7 @@ func (op *fieldOp) apply(value []byte) *int64 {
 	next, ok := op.encoding.add(old, op.operand, op.overflow)
 	if op.name == "SET" {
 		if next, ok = op.encoding.add(op.operand, 0, op.overflow); op.operand < 0 && !op.encoding.signed && op.overflow == "SAT" {
-			next, _ = op.encoding.add(math.MaxInt64, 0, "SAT") // Redis takes it for a very large number
+			next, _ = op.encoding.add(math.MaxInt64, 0, "SAT") // Redis treats it as a very large number
 		}
 	}
 	if !ok {
@@ -118,7 +118,7 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 	return ops, nil
 }
 
-// parseEncoding reads u8, i16 …
+// parseEncoding parses a type such as u8 or i16.
 func parseEncoding(arg []byte) (e encoding, err error) {
 	if len(arg) < 2 || arg[0] != 'i' && arg[0] != 'u' {
 		return e, errEncoding
@@ -132,7 +132,7 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 	return e, nil
 }
 
-// parseOffset reads the place of a number: in bits, or behind # in numbers.
+// parseOffset parses a bit offset. With a # prefix it counts in fields of this width.
 func (e encoding) parseOffset(arg []byte) (int64, error) {
 	text, inFields := bytes.CutPrefix(arg, []byte("#"))
 	n, err := ParseInt(text)

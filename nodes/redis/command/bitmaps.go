@@ -40,7 +40,7 @@ func replyGetBit(env *Env, c *Call) error {
 	return err
 }
 
-// valueOrNil is the value that a get found, nil where there is none.
+// valueOrNil returns the value that a get found, or nil.
 func valueOrNil(a events.Answer) []byte {
 	if a.Status != events.StatusFound {
 		return nil
@@ -71,8 +71,7 @@ func replySetBit(env *Env, c *Call) error {
 	return err
 }
 
-// parseBitRange reads [start [end [BYTE|BIT]]] as the first and the last place of a value that are meant; there is none
-// where the first is behind the last.
+// parseBitRange parses [start [end [BYTE|BIT]]] into an inclusive range of bit offsets. It is empty if from > to.
 func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
 	size, unit := int64(len(value)), int64(8)
 	if len(args) > 3 {
@@ -119,7 +118,7 @@ func replyBitCount(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
-	if len(c.Args) > 3 { // before the value both may mean its first byte, but not in this order
+	if len(c.Args) > 3 { // a reversed negative range is empty, even if both ends are clamped to the first byte
 		start, _ := ParseInt(c.Args[2])
 		if end, _ := ParseInt(c.Args[3]); end < start && start < 0 {
 			to = from - 1
@@ -141,7 +140,7 @@ func replyBitPos(env *Env, c *Call) error {
 	switch {
 	case err != nil:
 		return err
-	case a.Status != events.StatusFound: // zeros without end
+	case a.Status != events.StatusFound: // an absent key is all zeros
 		env.Out.Int(-bit)
 		return nil
 	}
@@ -150,7 +149,7 @@ func replyBitPos(env *Env, c *Call) error {
 		return err
 	}
 	offset := findBit(a.Value, bit, from, to)
-	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // zeros follow the value
+	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // the value counts as padded with zeros
 		offset = int64(len(a.Value)) * 8
 	}
 	env.Out.Int(offset)
@@ -170,7 +169,7 @@ func replyBitOp(env *Env, c *Call) error {
 	}
 	defer env.Keyspace.Reset()
 	var result []byte
-	for i, key := range sources { // one value at a time is held beside the result
+	for i, key := range sources { // hold only one source in memory at a time
 		env.Keyspace.Reset()
 		a, err := env.do(events.OpGet, events.Request{Key: key})
 		switch {
@@ -193,9 +192,9 @@ func replyBitOp(env *Env, c *Call) error {
 	return err
 }
 
-// Values as rows of bits: the first one is the highest of the first byte.
+// Bit offset 0 is the most significant bit of the first byte.
 
-// bitAt is the bit at place, 0 behind the value.
+// bitAt returns the bit at offset, or 0 beyond the end of value.
 func bitAt(value []byte, offset int64) int64 {
 	if offset>>3 >= int64(len(value)) {
 		return 0
@@ -203,7 +202,7 @@ func bitAt(value []byte, offset int64) int64 {
 	return int64(value[offset>>3] >> (7 - offset&7) & 1)
 }
 
-// setBit sets the bit at place, which the value has.
+// setBit sets the bit at offset, which must be within value.
 func setBit(value []byte, offset, bit int64) {
 	mask := byte(1) << (7 - offset&7)
 	if value[offset>>3] &^= mask; bit != 0 {
@@ -211,7 +210,7 @@ func setBit(value []byte, offset, bit int64) {
 	}
 }
 
-// countOnes counts the bits that are set from one place to another, both included.
+// countOnes counts the set bits in the inclusive range.
 func countOnes(value []byte, from, to int64) (n int64) {
 	for ; from <= to && from&7 != 0; from++ {
 		n += bitAt(value, from)
@@ -225,9 +224,9 @@ func countOnes(value []byte, from, to int64) (n int64) {
 	return n
 }
 
-// findBit is the first place of such a bit from one to another, -1 where there is none.
+// findBit returns the first offset of bit in the inclusive range, or -1.
 func findBit(value []byte, bit, from, to int64) int64 {
-	skipped := byte(0) // bytes without one
+	skipped := byte(0) // a byte that does not contain bit
 	if bit == 0 {
 		skipped = 0xff
 	}
@@ -244,7 +243,7 @@ func findBit(value []byte, bit, from, to int64) int64 {
 	return -1
 }
 
-// combine is what BITOP makes of two values; the shorter one counts as if zeros followed.
+// combine applies a BITOP operation to two values. The shorter one is padded with zeros.
 func combine(operation string, a, b []byte) []byte {
 	result := make([]byte, max(len(a), len(b)))
 	copy(result, a)
@@ -267,13 +266,13 @@ func combine(operation string, a, b []byte) []byte {
 	return result
 }
 
-// encoding is a number of so many bits in a value.
+// encoding is the integer type of a bit field.
 type encoding struct {
 	signed bool
 	bits   int
 }
 
-// get reads the number at place, as the bits of an int64.
+// get returns the field at offset.
 func (e encoding) get(value []byte, offset int64) int64 {
 	n := uint64(0)
 	for i := range int64(e.bits) {
@@ -282,7 +281,7 @@ func (e encoding) get(value []byte, offset int64) int64 {
 	return e.truncate(n)
 }
 
-// truncate makes the lowest bits of n a number.
+// truncate returns the low e.bits bits of n, sign-extended if e is signed.
 func (e encoding) truncate(n uint64) int64 {
 	free := 64 - e.bits
 	if e.signed {
@@ -291,15 +290,14 @@ func (e encoding) truncate(n uint64) int64 {
 	return int64(n << free >> free)
 }
 
-// set writes the number at place, which the value has.
+// set writes the field at offset, which must be within value.
 func (e encoding) set(value []byte, offset, n int64) {
 	for i := range int64(e.bits) {
 		setBit(value, offset+i, n>>(int64(e.bits)-1-i)&1)
 	}
 }
 
-// add is the sum of two numbers where it fits; otherwise what the way to overflow makes of it, and ok is false where
-// that is FAIL.
+// add returns n+by, wrapped or saturated according to overflow. ok is false if it overflows and the mode is FAIL.
 func (e encoding) add(n, by int64, overflow string) (sum int64, ok bool) {
 	lowest, highest := int64(0), int64(1)<<(e.bits-1)<<1-1 // 63 bits at most
 	if e.signed {
@@ -308,7 +306,7 @@ func (e encoding) add(n, by int64, overflow string) (sum int64, ok bool) {
 	}
 	sum = n + by
 	tooHigh, tooLow := sum > highest, sum < lowest
-	if (n^sum)&(by^sum) < 0 { // it does not even fit 64 bits
+	if (n^sum)&(by^sum) < 0 { // the sum overflows int64
 		tooHigh, tooLow = n > 0, n < 0
 	}
 	switch {

@@ -12,8 +12,8 @@ import (
 	"dht/nodes/txn"
 )
 
-// compareAndSwap makes one atomic step of reading a value, deciding, and writing what comes of it: when somebody else has
-// written in between, it begins anew. The key keeps its expiry. decide returns nil where nothing is to be written.
+// compareAndSwap atomically replaces the value of key with the result of modify, retrying on conflict until
+// env.Timeout. The key keeps its expiry time. If modify returns nil, nothing is written.
 func (env *Env) compareAndSwap(key []byte, modify func(current []byte) (next []byte, err error)) error {
 	defer env.Keyspace.Reset()
 	const maxBackoff = time.Millisecond
@@ -31,12 +31,12 @@ func (env *Env) compareAndSwap(key []byte, modify func(current []byte) (next []b
 		if err != nil || done {
 			return err
 		}
-		time.Sleep(rand.N(maxBackoff)) // of those who meet, one is done each time
+		time.Sleep(rand.N(maxBackoff)) // one contender wins each round
 	}
 	return fmt.Errorf("%w: others write %q all the time; nothing was done", events.ErrBusy, key)
 }
 
-// readCurrent is what more than half of the owners know of a key: an older value could never be replaced.
+// readCurrent reads key from a majority of its owners. A compare-and-swap based on a stale value could never succeed.
 func (env *Env) readCurrent(key []byte) (events.Answer, error) {
 	defer func(level events.Level) { env.Level = level }(env.Level)
 	env.Level = txn.ReadLevel(env.Level)
@@ -47,8 +47,8 @@ func (env *Env) readCurrent(key []byte) (events.Answer, error) {
 	return a, err
 }
 
-// replaceIfUnchanged writes a value in place of what stood, with the expiry that r says. It reports false where something else
-// stands by now.
+// replaceIfUnchanged writes value, with the expiry settings of r, if the key still has the expected version or is still
+// absent. It reports whether it did.
 func (env *Env) replaceIfUnchanged(key, value []byte, expected *events.Answer, r events.Request) (done bool, err error) {
 	r.Key, r.Value, r.Update, r.If = key, value, events.UpdateSet, events.IfAbsent
 	if expected.Status == events.StatusFound {
@@ -58,7 +58,7 @@ func (env *Env) replaceIfUnchanged(key, value []byte, expected *events.Answer, r
 	return a.Status == events.StatusStored, err
 }
 
-// padded is a copy of value that has at least size bytes, zeros behind the others.
+// padded returns a copy of value, padded with zeros to at least size bytes.
 func padded(value []byte, size int64) ([]byte, error) {
 	if size > events.MaxValue {
 		return nil, Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
@@ -120,7 +120,7 @@ func beginHeadSubKey(env *Env, c *Call) error {
 	return nil
 }
 
-// replyFound answers null where there is no such key.
+// replyFound calls reply if the key exists, and otherwise writes null.
 func (env *Env) replyFound(c *Call, reply func(events.Answer) error) error {
 	a, err := env.Outcome(c.First)
 	switch {
@@ -133,7 +133,7 @@ func (env *Env) replyFound(c *Call, reply func(events.Answer) error) error {
 	return reply(a)
 }
 
-// maxEmbedded is the longest value that Redis keeps in one piece with its key.
+// maxEmbedded is the length of the longest value that Redis encodes as embstr.
 const maxEmbedded = 44
 
 func replyEncoding(env *Env, c *Call) error {
@@ -171,7 +171,7 @@ func replyRefCount(env *Env, c *Call) error {
 	})
 }
 
-// entrySize is about what a node keeps of a key beside its bytes and those of the value.
+// entrySize is the approximate memory overhead of a key, in bytes.
 const entrySize = 48
 
 func replyUsage(env *Env, c *Call) error {
@@ -189,8 +189,7 @@ func replyUsage(env *Env, c *Call) error {
 	})
 }
 
-// INCRBYFLOAT reckons as Redis does on most machines: with the 64 bits of precision and the range of the processor's
-// longest floating point number, and 17 digits behind the point.
+// INCRBYFLOAT matches Redis on x86: the precision and range of a long double, and 17 decimal places.
 const (
 	floatPrecision = 64
 	maxExponent    = 16384
@@ -204,7 +203,7 @@ const (
 	floatAlphabet       = "0123456789+-.eE"
 )
 
-// parseFloat reads a number; infinity is one.
+// parseFloat parses a decimal number or infinity.
 func parseFloat(text []byte) (*big.Float, error) {
 	word := strings.ToLower(strings.TrimLeft(string(text[:min(len(text), 16)]), "+-"))
 	if (word == "inf" || word == "infinity") && len(text)-len(word) <= 1 {
@@ -220,7 +219,7 @@ func parseFloat(text []byte) (*big.Float, error) {
 	return f, nil
 }
 
-// addFloat adds to the number that a value is; nil is 0.
+// addFloat returns the formatted sum of value and by. A nil value counts as 0.
 func addFloat(value []byte, by *big.Float) ([]byte, error) {
 	sum := new(big.Float).SetPrec(floatPrecision)
 	if value != nil {

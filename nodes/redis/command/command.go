@@ -14,6 +14,12 @@ import (
 
 // Command is a data command. It runs in two phases, so that the commands of a pipeline can share round trips: Begin
 // submits requests, the caller waits for the [Keyspace], and Reply turns their outcomes into a reply.
+//
+// Invariants:
+//
+//   - A Command is immutable and shared by all clients. The state of an invocation is in its [Call].
+//   - The caller has checked Arity before Begin or Reply runs.
+//   - Begin writes no reply. If it fails, its error is the reply and Reply is not called.
 type Command struct {
 	Name  string
 	Arity int // the number of arguments including the name; negative: at least that many
@@ -48,9 +54,9 @@ const (
 	TwoKeys             // the first two
 	AllKeys             // all arguments
 	PairKeys            // every second one
-	SubKey              // that of a subcommand
+	SubKey              // the argument after a subcommand
 	RestKeys            // all arguments but the first one
-	CountedKeys         // as many as the second argument says, behind it
+	CountedKeys         // the second argument is the number of keys that follow it
 )
 
 // Span returns the positions of the first and the last key, and the distance between keys. The name is at 0, and -1 is
@@ -131,7 +137,7 @@ func WrongArity(name string) error {
 	return Error("ERR wrong number of arguments for '" + strings.ToLower(name) + "' command")
 }
 
-// ErrorText formats err as an error Reply: a code in capitals, then the message.
+// ErrorText formats err as an error reply: a code in capitals, then the message.
 func ErrorText(err error) string {
 	var verbatim Error
 	if errors.As(err, &verbatim) {
@@ -145,7 +151,7 @@ func ErrorText(err error) string {
 // ParseInt parses a decimal integer as strictly as Redis does.
 func ParseInt(arg []byte) (int64, error) {
 	n, err := strconv.ParseInt(string(arg), 10, 64)
-	if err != nil || strconv.FormatInt(n, 10) != string(arg) { // "+5" and "05" are none to Redis
+	if err != nil || strconv.FormatInt(n, 10) != string(arg) { // Redis rejects "+5" and "05"
 		return 0, ErrNotInteger
 	}
 	return n, nil

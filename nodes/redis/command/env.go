@@ -11,8 +11,14 @@ import (
 	"dht/nodes/txn"
 )
 
-// Keyspace executes requests, which are numbered from 0 in the order of submission. A [coordinator.Batch] sends them
-// to the cluster, and documents the methods. A [txn.View] applies them to a transaction.
+// Keyspace executes requests. A [coordinator.Batch] sends them to the cluster, and documents the methods. A [txn.View]
+// applies them to a transaction.
+//
+// Invariants:
+//
+//   - Requests are numbered from 0 in the order of submission. Reset discards them and restarts the numbering.
+//   - Requests for the same key take effect in that order.
+//   - An outcome is available after Wait, and until Reset.
 type Keyspace interface {
 	Submit(op events.Op, r events.Request)
 	Wait()
@@ -80,15 +86,14 @@ func (env *Env) expiryNow() time.Time {
 	return env.Node.ExpiryNow()
 }
 
-// do asks for one key, and waits. What was answered stays until the batch is reset.
+// do submits one request and waits for its outcome, which stays valid until the keyspace is reset.
 func (env *Env) do(op events.Op, r events.Request) (events.Answer, error) {
 	env.Submit(op, r)
 	env.Keyspace.Wait()
 	return env.Outcome(env.Keyspace.Len() - 1)
 }
 
-// outcomes are those of all questions of a command; the first error is that of
-// the command.
+// outcomes returns the answers to all requests of a call, or the first error.
 func (env *Env) outcomes(c *Call) (answers []events.Answer, err error) {
 	answers = make([]events.Answer, c.N)
 	for i := range answers {

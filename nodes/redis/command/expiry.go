@@ -8,21 +8,21 @@ import (
 	"dht/events"
 )
 
-// expiry is when a value ends: at a moment, or so long after it is written.
-type expiry struct{ at, ttl int64 } // unix milliseconds, milliseconds
+// expiry is an absolute expiry time, with the TTL that it was computed from, if any.
+type expiry struct{ at, ttl int64 } // Unix milliseconds, milliseconds
 
-// apply lets r write a value that ends then. Owners of earlier versions look at the moment only.
+// apply returns r with this expiry. Owners that run older versions ignore the TTL and use the absolute time.
 func (e expiry) apply(r events.Request) events.Request {
 	r.Expires, r.TTL = e.at, e.ttl
 	return r
 }
 
-// setOptions are what SET and GETEX take behind key and value.
+// setOptions are the options of SET and GETEX.
 type setOptions struct {
 	condition    events.Condition
 	expiryOption string // EX, PX, EXAT or PXAT, if one was given
-	expiryArg    []byte // behind it
-	expires      expiry // what that means
+	expiryArg    []byte // the argument of expiryOption
+	expires      expiry // computed from the two
 	keepTTL      bool
 	persist      bool
 	returnOld    bool
@@ -63,8 +63,8 @@ func (env *Env) parseGetEx(args [][]byte) (o setOptions, err error) {
 	return o, env.resolveExpiry(&o, args[0])
 }
 
-// parseExpiryOption reads an option such as EX 10 standing at i, and returns where it
-// ends. The last of several counts, as long as they are of one kind.
+// parseExpiryOption parses an option such as EX 10 at args[i], and returns the index of its argument. If the same
+// option is repeated, the last one wins.
 func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, error) {
 	known := word == "EX" || word == "PX" || word == "EXAT" || word == "PXAT"
 	if !known || o.expiryOption != "" && o.expiryOption != word || o.keepTTL || o.persist || i+1 == len(args) {
@@ -74,7 +74,7 @@ func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, 
 	return i + 1, nil
 }
 
-// resolveExpiry reads the time that was given, if one was, once all options are.
+// resolveExpiry computes o.expires. It runs after all options are parsed, so that syntax errors take precedence.
 func (env *Env) resolveExpiry(o *setOptions, command []byte) (err error) {
 	if o.expiryOption != "" {
 		o.expires, err = env.parseExpiry(o.expiryArg, o.expiryOption[0] == 'E', strings.HasSuffix(o.expiryOption, "AT"), string(command))
@@ -82,7 +82,7 @@ func (env *Env) resolveExpiry(o *setOptions, command []byte) (err error) {
 	return err
 }
 
-// parseExpiry reads a time of expiry. It must be positive.
+// parseExpiry parses a TTL or an expiry time, which must be positive.
 func (env *Env) parseExpiry(arg []byte, seconds, absolute bool, command string) (expiry, error) {
 	n, err := ParseInt(arg)
 	if err != nil {
@@ -99,7 +99,7 @@ func invalidExpiry(command string) error {
 	return Error(fmt.Sprintf("ERR invalid expire time in '%s' command", strings.ToLower(command)))
 }
 
-// toExpiry turns a time as clients give it into milliseconds; ok is false when they do not fit.
+// toExpiry converts a client's TTL or Unix time to an expiry. ok is false on overflow.
 func (env *Env) toExpiry(n int64, seconds, absolute bool) (e expiry, ok bool) {
 	if seconds {
 		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
@@ -131,13 +131,12 @@ func beginExpire(env *Env, c *Call) error {
 	if expires.ttl == 0 && !strings.HasSuffix(name, "AT") {
 		expires.at = 1
 	}
-	expires.at = max(expires.at, 1) // a moment that has passed deletes the key; 0 would mean never
+	expires.at = max(expires.at, 1) // a time in the past deletes the key, but 0 would mean never
 	env.Submit(events.OpUpdate, expires.apply(events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}))
 	return nil
 }
 
-// expireCondition reads NX, XX, GT and LT. What never expires is later than all,
-// so that GT asks for an expiry as XX does.
+// expireCondition parses NX, XX, GT and LT. No expiry counts as an infinite TTL, so GT implies XX.
 func expireCondition(args [][]byte) (events.Condition, error) {
 	var nx, xx, gt, lt bool
 	for _, arg := range args {

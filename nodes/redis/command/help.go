@@ -18,7 +18,7 @@ func WriteTexts(out *resp.Writer, list ...string) {
 type Argument struct {
 	name, token        string
 	optional, multiple bool
-	oneOf              bool // of what follows
+	oneOf              bool // args are alternatives
 	args               []Argument
 }
 
@@ -83,7 +83,7 @@ func (p *argumentParser) next() (word string) {
 	return word
 }
 
-// choices reads up to the end of a group.
+// choices parses alternatives up to the end of the current group.
 func (p *argumentParser) choices() []Argument {
 	choices := [][]Argument{nil}
 	for {
@@ -110,7 +110,7 @@ func (p *argumentParser) choices() []Argument {
 	}
 }
 
-// argument reads an argument, and the token in front of it.
+// argument parses a name, a token, or a token followed by a name.
 func (p *argumentParser) argument(word string) Argument {
 	if word != strings.ToUpper(word) {
 		return Argument{name: word}
@@ -121,7 +121,7 @@ func (p *argumentParser) argument(word string) Argument {
 	return Argument{token: word}
 }
 
-// optional reads what may be left out, or repeats what stands in front.
+// optional parses a [] group and appends it to before. A group that repeats the end of before replaces it.
 func (p *argumentParser) optional(before []Argument) []Argument {
 	group := p.choices()
 	n := len(group) - 1
@@ -141,7 +141,7 @@ func (p *argumentParser) optional(before []Argument) []Argument {
 	return append(before, one)
 }
 
-// sequence is one argument that stands for all of a sequence.
+// sequence wraps several arguments in one.
 func sequence(args []Argument) Argument {
 	if len(args) == 1 {
 		return args[0]

@@ -8,18 +8,16 @@ import (
 	"dht/events"
 )
 
-// maxLCSCells bounds the memory and the time that LCS takes: it compares each byte of one value with each of the
-// other.
+// maxLCSCells bounds the memory and time of LCS, which are proportional to the product of the values' lengths.
 const maxLCSCells = 16 << 20
 
-// match is a part that two values have in common, by the places where it begins and ends in both.
+// match is a substring common to two values, given by its first and last offset in each.
 type match struct{ from, to [2]int }
 
-// longestCommonSubsequence is the longest row of bytes that both values have, though others may stand between them, and its parts, the
-// last one first.
+// longestCommonSubsequence returns the LCS of a and b, and its contiguous parts in reverse order.
 func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
 	width := len(b) + 1
-	lengths := make([]uint32, (len(a)+1)*width) // of what the first bytes of both have
+	lengths := make([]uint32, (len(a)+1)*width) // LCS length for each pair of prefixes
 	for i := range a {
 		for j := range b {
 			at := (i+1)*width + j + 1

@@ -10,10 +10,10 @@ import (
 	"dht/events"
 )
 
-// Commands that write one key as long as something is so of another one. By themselves each key is one atomic step,
-// and others may see what is between two of them.
+// atomicIfPossible wraps a command that writes one key depending on another. It runs the command in a transaction if
+// the keys can change together and the values fit. Otherwise each key changes atomically by itself, and other clients
+// may see intermediate states.
 
-// atomicIfPossible makes such a command atomic where its keys can change together, and its values fit one step.
 func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 	return func(env *Env, c *Call) error {
 		keys := c.Command.Keys.List(c.Args)
@@ -28,8 +28,8 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 	}
 }
 
-// replyMSetNX writes all keys, or none where one is there. It writes them in the same order as everybody, so that of
-// two who want the same keys one gets all; what was written in vain is taken back.
+// replyMSetNX writes all keys, or none if any exists. It writes in sorted order, so that one of two competing clients
+// gets all keys. On a conflict it undoes its earlier writes.
 func replyMSetNX(env *Env, c *Call) error {
 	if len(c.Args)%2 == 0 {
 		return WrongArity(c.Command.Name)
@@ -47,7 +47,7 @@ func replyMSetNX(env *Env, c *Call) error {
 	defer env.Keyspace.Reset()
 	var written []events.Answer
 	for i, entry := range entries {
-		if i+1 < len(entries) && bytes.Equal(entry[0], entries[i+1][0]) { // the last of several counts
+		if i+1 < len(entries) && bytes.Equal(entry[0], entries[i+1][0]) { // the last duplicate wins
 			written = append(written, events.Answer{})
 			continue
 		}
@@ -74,7 +74,7 @@ func replyMSetNX(env *Env, c *Call) error {
 	return nil
 }
 
-// deleteIfUnchanged deletes a key unless somebody else has written it since.
+// deleteIfUnchanged deletes key if it still has the version in written.
 func (env *Env) deleteIfUnchanged(key []byte, written *events.Answer) (done bool, err error) {
 	a, err := env.do(events.OpUpdate, events.Request{Key: key, Update: events.UpdateDelete, If: events.IfVersion,
 		Before: written.Version})
@@ -121,8 +121,8 @@ func replyCopy(env *Env, c *Call) error {
 	return nil
 }
 
-// replyRenameNX writes the new key, and then deletes the old one: another value that stands there by then is renamed
-// instead.
+// replyRenameNX writes the new key and then deletes the old one. If the old key has changed in between, it undoes the
+// write and retries.
 func replyRenameNX(env *Env, c *Call) error {
 	from, to := c.Args[1], c.Args[2]
 	for {
@@ -164,7 +164,7 @@ const MaxArgs = 1024
 // arguments, and does not crowd out other clients at a node. It returns c if there is no such variant.
 func (c *Command) Sliced() *Command {
 	switch {
-	case c.Begin == nil: // it is a step of its own, and sees to it
+	case c.Begin == nil: // it submits its own requests, and limits them itself
 	case c.Name == "MGET":
 		return &Command{Name: c.Name, Barrier: true, Reply: replySlicedValues}
 	case c.Keys == AllKeys, c.Keys == PairKeys:
@@ -205,8 +205,8 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 	return nil
 }
 
-// replySlicedValues is MGET of very many keys. Whoever holds them is asked twice:
-// once the first value is written no error can stand but in the place of another.
+// replySlicedValues is MGET for very many keys. It first checks all keys without their values, because once the array
+// has begun, an error can only be reported as an element.
 func replySlicedValues(env *Env, whole *Call) error {
 	heads := &Command{Name: whole.Command.Name, Begin: beginHead, Keys: AllKeys}
 	err := env.eachSlice(heads, whole, func(part *Call) error {
@@ -226,8 +226,7 @@ func replySlicedValues(env *Env, whole *Call) error {
 	})
 }
 
-// writeElement writes the value that question i found, or what went wrong, and forgets
-// it.
+// writeElement writes the value or the error of request i as an array element, and releases the value.
 func (env *Env) writeElement(i int) {
 	a, err := env.Outcome(i)
 	if err != nil {
@@ -239,8 +238,7 @@ func (env *Env) writeElement(i int) {
 	_ = env.Host.FlushIfFull()
 }
 
-// eachSlice does a command for some of its keys at a time, and calls done when
-// these are answered.
+// eachSlice submits cmd for MaxArgs arguments at a time, and calls done when each slice has completed.
 func (env *Env) eachSlice(cmd *Command, whole *Call, done func(*Call) error) error {
 	defer env.Keyspace.Reset()
 	for from := 1; from < len(whole.Args) && !env.Host.Disconnected(); from += MaxArgs {

@@ -10,7 +10,7 @@ import (
 	"dht/nodes/coordinator"
 )
 
-// beginGet asks for the values of the keys that the arguments are, or of the first.
+// beginGet requests the value of each key of the call.
 func beginGet(env *Env, c *Call) error {
 	keys := c.Args[1:]
 	if c.Command.Keys == OneKey {
@@ -22,8 +22,7 @@ func beginGet(env *Env, c *Call) error {
 	return nil
 }
 
-// beginHead asks for all but the values of the keys that the arguments are, or of the
-// first.
+// beginHead requests the metadata of each key of the call, without its value.
 func beginHead(env *Env, c *Call) error {
 	keys := c.Args[1:]
 	if c.Command.Keys == OneKey {
@@ -44,7 +43,7 @@ func replyValue(env *Env, c *Call) error {
 	return nil
 }
 
-// writeValue is what a get found, or null.
+// writeValue writes the value that a get found, or null.
 func (env *Env) writeValue(a events.Answer) {
 	if a.Status == events.StatusFound {
 		env.Host.Bulk(a.Value)
@@ -53,9 +52,8 @@ func (env *Env) writeValue(a events.Answer) {
 	}
 }
 
-// replyValues writes one value after another: those that had no room beside others
-// are fetched as their turn comes. What goes wrong only then stands where the value
-// would.
+// replyValues writes an array of values. Values that the batch omitted to save memory are fetched one at a time. If
+// such a fetch fails, the error becomes that element of the array.
 func replyValues(env *Env, c *Call) error {
 	answers := make([]events.Answer, c.N)
 	for i := range answers {
@@ -75,13 +73,13 @@ func replyValues(env *Env, c *Call) error {
 		}
 		env.writeValue(a)
 		if env.Host.FlushIfFull() != nil {
-			return nil // nobody takes it
+			return nil // the client is gone
 		}
 	}
 	return nil
 }
 
-// replyCount counts for how many keys the answer has the status.
+// replyCount writes the number of answers that have the given status.
 func (env *Env) replyCount(c *Call, status events.Status) error {
 	answers, err := env.outcomes(c)
 	if err != nil {
@@ -142,7 +140,7 @@ func replyRange(env *Env, c *Call) error {
 	return nil
 }
 
-// substring is value[from:to+1] where negative places count from the end.
+// substring returns value[from:to+1], clamped to its bounds. Negative offsets count from the end.
 func substring(value []byte, from, to int64) []byte {
 	size := int64(len(value))
 	if from < 0 && to < 0 && from > to {
@@ -185,11 +183,11 @@ func beginSet(env *Env, c *Call) error {
 	return nil
 }
 
-// Flags of a call.
+// Values of [Call.Flags].
 const (
-	flagUpdate        = 1 + iota // SET became an update
-	flagOld                      // and gives the old value
-	flagInvalidExpiry            // GETEX with a time that is none
+	flagUpdate        = 1 + iota // the command was submitted as an update
+	flagOld                      // SET was submitted as an update that returns the old value
+	flagInvalidExpiry            // GETEX has an invalid expiry time
 	flagTxn                      // RENAME across owners is a transaction
 )
 
@@ -208,7 +206,7 @@ func replySet(env *Env, c *Call) error {
 	return nil
 }
 
-// writeOld is the value that stood before an update, or null.
+// writeOld writes the value from before an update, or null.
 func (env *Env) writeOld(a events.Answer) {
 	if a.Before.IsZero() {
 		env.Out.Null()
@@ -279,7 +277,7 @@ func beginSetNX(env *Env, c *Call) error {
 	return nil
 }
 
-// replyApplied is 1 when an update was done, else 0.
+// replyApplied writes 1 if an update was applied, and otherwise 0.
 func replyApplied(env *Env, c *Call) error {
 	a, err := env.Outcome(c.First)
 	switch {
@@ -319,7 +317,7 @@ func beginGetEx(env *Env, c *Call) error {
 	switch {
 	case errors.Is(err, ErrSyntax):
 		return err
-	case err != nil: // a time that is none matters only where there is a value
+	case err != nil: // an invalid expiry time is an error only if the key exists
 		c.Flags = flagInvalidExpiry
 		return beginGet(env, c)
 	}
@@ -395,8 +393,8 @@ func beginRename(env *Env, c *Call) error {
 	return nil
 }
 
-// OrderRename waits for earlier requests about both keys. Ordering one may forget the other, which is ordered again
-// on submission: nothing conflicts with it by then.
+// OrderRename waits for earlier requests for both keys. Ordering the second key may drop the record of the first. That
+// is safe: submission records it again, and no earlier request conflicts with it by then.
 func (env *Env) OrderRename(from, to []byte) {
 	env.Keyspace.Order(from, true)
 	env.Keyspace.Order(to, true)
