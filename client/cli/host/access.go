@@ -17,11 +17,11 @@ import (
 	"dht/nodes/access"
 )
 
-// security is what protects a node from others.
+// security holds a node's certificates and users.
 type security struct {
-	certs        *certs.Files  // nil: all is sent in plain
-	users        *access.Users // nil: everybody may do everything
-	usersModTime atomic.Int64  // when the file was written from which users were read, in Unix nanoseconds
+	certs        *certs.Files  // nil: no TLS
+	users        *access.Users // nil: no authentication
+	usersModTime atomic.Int64  // of the users file when it was last read, in Unix nanoseconds
 }
 
 func (n *Node) openSecurity() (err error) {
@@ -31,7 +31,7 @@ func (n *Node) openSecurity() (err error) {
 		}
 	}
 	if file := n.config.UsersFile(); file != "" {
-		n.usersModTime.Store(modTime(file)) // before it is read: it may be replaced meanwhile
+		n.usersModTime.Store(modTime(file)) // before reading, so that a concurrent change is not missed
 		accounts, err := configs.LoadUsers(file)
 		if err != nil {
 			return err
@@ -41,7 +41,7 @@ func (n *Node) openSecurity() (err error) {
 	return nil
 }
 
-// modTime is when a file was written, 0 where there is none.
+// modTime returns a file's modification time in Unix nanoseconds, or 0 on error.
 func modTime(file string) int64 {
 	info, err := os.Stat(file)
 	if err != nil {
@@ -50,11 +50,11 @@ func modTime(file string) int64 {
 	return info.ModTime().UnixNano()
 }
 
-// pollUsersEvery is how often a node looks whether the file of users has changed: at the next beat, when it is awake
-// anyway.
+// pollUsersEvery is how often the users file is checked for changes. The check is delayed to the next heartbeat, when
+// the machine is awake anyway.
 const pollUsersEvery = 4 * events.BeatEvery
 
-// watchUsers reads the file of users whenever it has changed, until ctx ends; stop waits for that.
+// watchUsers reloads the users file whenever it changes.
 func (n *Node) watchUsers(ctx context.Context) (stop func()) {
 	if n.users == nil {
 		return func() {}
@@ -70,8 +70,8 @@ func (n *Node) watchUsers(ctx context.Context) (stop func()) {
 	return watching.Wait
 }
 
-// Reload reads the node's certificate and the file of users again, now. What cannot be read stays as it was, and the
-// log says why. The cluster file is not read: a node goes by the map that the cluster has agreed on.
+// Reload rereads the node's certificate and the users file. If one cannot be read, Reload logs the error and keeps the
+// old contents. It does not reread the cluster file, because a node uses the map that the cluster has agreed on.
 func (n *Node) Reload() {
 	if n.certs != nil {
 		if err := n.certs.Reload(); err != nil {
@@ -86,7 +86,7 @@ func (n *Node) Reload() {
 	}
 }
 
-// reloadUsers reads the file of users, and disconnects users who were removed or changed.
+// reloadUsers reads the users file, and disconnects users that were removed or changed.
 func (n *Node) reloadUsers() {
 	n.usersModTime.Store(modTime(n.config.UsersFile()))
 	accounts, err := configs.LoadUsers(n.config.UsersFile())
@@ -101,7 +101,7 @@ func (n *Node) reloadUsers() {
 	n.log.Info("read the file of users", "users", len(accounts), "changed or gone", len(changed))
 }
 
-// authenticate returns what a client of the node's NATS server may do.
+// authenticate returns the permissions of a client of the embedded NATS server.
 func (n *Node) authenticate(c broker.Credentials) (perms broker.Permissions, err error) {
 	var user *access.User
 	if c.Nkey != "" {
@@ -136,7 +136,7 @@ func (n *Node) siteTLS() *tls.Config {
 	return n.certs.Site()
 }
 
-// clientOptions are those of a client in this process: it is the node.
+// clientOptions returns the options for an in-process client, which authenticates as the node.
 func (n *Node) clientOptions() client.Options {
 	var o client.Options
 	if n.certs != nil {

@@ -7,7 +7,7 @@ import (
 	"dht/events"
 )
 
-// addresses are where others reach what the node serves, with Redis clients on listener.
+// addresses returns the addresses that the node advertises. listener is the TCP listener, or nil.
 func (n *Node) addresses(listener net.Listener) (a events.Addresses) {
 	at := n.self.Reached()
 	if listener != nil {
@@ -23,9 +23,8 @@ func (n *Node) addresses(listener net.Listener) (a events.Addresses) {
 	return a
 }
 
-// advertisedAddr is the host that the cluster file says, with the port on which the node
-// listens, which the system chose where the file says 0. It is empty where the file says
-// no host that others could dial.
+// advertisedAddr combines the configured host with the actual port, which the system chooses if the configured one is
+// 0. It returns "" if the configured host cannot be dialed.
 func advertisedAddr(configured, listening string) string {
 	host, _, err := net.SplitHostPort(configured)
 	if ip := net.ParseIP(host); err != nil || host == "" || ip != nil && ip.IsUnspecified() {

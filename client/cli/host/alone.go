@@ -10,11 +10,11 @@ import (
 	"dht/nodes/access"
 )
 
-// duplicateCheckTimeout is how long a start waits for a machine that says neither yes nor no.
+// duplicateCheckTimeout limits how long an unresponsive address delays the start.
 const duplicateCheckTimeout = time.Second
 
-// checkDuplicate returns [events.ErrNameTaken] when another process is this node already, on the machine where the cluster file
-// says that it is: this one listens nowhere yet. Over several machines the two do not hear each other on the bus.
+// checkDuplicate returns [events.ErrNameTaken] if another process serves this node at its configured address. It must
+// run before this process listens. The bus does not detect duplicates that run on different machines.
 func (n *Node) checkDuplicate(ctx context.Context) error {
 	addr := n.self.Reached().TCP
 	if n.certs == nil || n.o.TCP != nil || addr == "" || n.config.InStream(n.self) {
@@ -24,7 +24,7 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	defer cancel()
 	dialer := tls.Dialer{Config: n.certs.Client()}
 	conn, err := dialer.DialContext(ctx, "tcp", addr)
-	if err != nil { // as it should be
+	if err != nil { // the normal case
 		return nil
 	}
 	defer func() { _ = conn.Close() }()

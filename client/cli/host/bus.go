@@ -19,16 +19,16 @@ const (
 	maxReconnectDelay = 5 * time.Second
 )
 
-// connectErrors is why a node is not let in, as its log has last said it.
+// connectErrors deduplicates the log messages about rejected NATS connections.
 type connectErrors struct {
-	conn atomic.Pointer[nats.Conn] // nil until it has tried for the first time
+	conn atomic.Pointer[nats.Conn] // nil until the first attempt has returned
 
-	mu     sync.Mutex // guards what follows: a connection may be lost while somebody makes it anew
+	mu     sync.Mutex // guards logged: reconnect attempts can overlap
 	logged string
 }
 
-// unlogged is what the log should say after so many tries: nobody else hears of a wrong password, or of a certificate that
-// nobody vouches for.
+// unlogged returns the connection's last error, unless it has already returned that error during this outage. Nothing
+// else reports a wrong password or an untrusted certificate.
 func (l *connectErrors) unlogged(tries int) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,14 +45,13 @@ func (l *connectErrors) unlogged(tries int) (err error) {
 	return err
 }
 
-// reconnectDelay is the pause after all servers were tried for the nth time: for
-// ever, ever more seldom, and not all nodes at once.
+// reconnectDelay returns the pause after the nth pass over all servers: capped exponential backoff with jitter.
 func reconnectDelay(n int) time.Duration {
 	pause := min(minReconnectDelay<<min(n-1, 10), maxReconnectDelay)
 	return pause - rand.N(pause/4)
 }
 
-// connect joins the bus: an embedded server of its own, or outside ones.
+// connect connects to the bus, through an embedded NATS server or external ones.
 func (n *Node) connect(ctx context.Context) (err error) {
 	var last connectErrors
 	opts := n.natsOptions(&last)
@@ -66,7 +65,7 @@ func (n *Node) connect(ctx context.Context) (err error) {
 	} else {
 		opts = append(opts, n.o.NATS...)
 	}
-	if n.config.InStream(n.self) { // where it can do nothing without a server, it is to find another one soon
+	if n.config.InStream(n.self) { // the journal depends on the server, so fail over quickly
 		opts = append(opts, client.Pings(time.Second, 3))
 	}
 	servers := strings.Join(n.config.NATS, ",")
@@ -78,15 +77,15 @@ func (n *Node) connect(ctx context.Context) (err error) {
 	return n.waitForServer(ctx, client.Addresses(servers))
 }
 
-// natsOptions says how the node holds on to its bus.
+// natsOptions returns the options that keep the node connected to the bus.
 func (n *Node) natsOptions(last *connectErrors) []nats.Option {
-	var lost atomic.Pointer[time.Time] // when; nil while it is there
+	var lost atomic.Pointer[time.Time] // when the connection was lost; nil while connected
 	return []nats.Option{
 		nats.Name("dht node " + n.self.Name),
 		nats.RetryOnFailedConnect(true), // start order does not matter: the servers may come later
-		nats.ReconnectBufSize(-1),       // an answer that comes late is worse than none
+		nats.ReconnectBufSize(-1),       // a late reply is worse than none
 		nats.MaxReconnects(-1),
-		nats.IgnoreAuthErrorAbort(), // a password may be mended while the node runs
+		nats.IgnoreAuthErrorAbort(), // a password may be fixed while the node runs
 		nats.CustomReconnectDelay(func(tries int) time.Duration {
 			if err := last.unlogged(tries); err != nil {
 				n.log.Warn("a NATS server does not let this node in: NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA "+
@@ -99,7 +98,7 @@ func (n *Node) natsOptions(last *connectErrors) []nats.Option {
 			n.log.Warn("the bus says", "err", err)
 		}),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) {
-			if now := time.Now(); err != nil && lost.CompareAndSwap(nil, &now) { // not when the node closes it
+			if now := time.Now(); err != nil && lost.CompareAndSwap(nil, &now) { // err is nil on Close
 				n.log.Warn("the bus is lost", "err", err)
 			}
 		}),
@@ -112,9 +111,9 @@ func (n *Node) natsOptions(last *connectErrors) []nats.Option {
 	}
 }
 
-// waitForServer returns when the node is connected to its bus.
+// waitForServer blocks until the node is connected to the bus.
 func (n *Node) waitForServer(ctx context.Context, servers string) error {
-	connected := n.conn.StatusChanged(nats.CONNECTED) // before the first look: it may connect in between
+	connected := n.conn.StatusChanged(nats.CONNECTED) // subscribe before checking, so that no change is missed
 	defer n.conn.RemoveStatusListener(connected)
 	for !n.conn.IsConnected() {
 		n.log.Info("waiting for a NATS server", "servers", servers)
@@ -127,15 +126,15 @@ func (n *Node) waitForServer(ctx context.Context, servers string) error {
 	return nil
 }
 
-// watchRoutes logs which peers' servers are lost and back, until ctx ends; stop
-// waits for that. A server that is back may hold another map.
+// watchRoutes reacts when the route to a peer's NATS server is lost or restored. A peer that returns may have a
+// different map.
 func (n *Node) watchRoutes(ctx context.Context) (stop func()) {
 	if n.broker == nil {
 		return func() {}
 	}
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		// The server speaks a moment before it has met another one, or lost it.
+		// The server signals shortly before its routes change, so check twice afterwards.
 		delays := []time.Duration{100 * time.Millisecond, time.Second}
 		joined, remaining := peersOf(n.broker.Joined()), 0
 		timer := time.NewTimer(time.Hour)
@@ -168,13 +167,14 @@ func peersOf(servers []string) map[string]bool {
 	return peers
 }
 
-// logRoutes says what has changed.
+// logRoutes logs the routes that were lost or added, and probes the peers.
 func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range before {
 		if !now[peer] {
 			n.log.Warn("the route to a peer is lost", "peer", peer)
-			if n.pool == nil || !n.pool.Beat(peer) { // over TCP it shows at once whether it lives
-				// Not Gone: such a node is still asked, as it refuses at once. On the bus nobody refuses.
+			if n.pool == nil || !n.pool.Beat(peer) { // TCP shows at once whether the peer is alive
+				// Not Gone: a gone node still gets requests, because TCP refuses them at once. On the bus they would
+				// time out.
 				now := n.node.Clock.Now()
 				n.node.Members().Unanswered(peer, now, now)
 			}
@@ -183,7 +183,7 @@ func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range now {
 		if !before[peer] {
 			n.log.Info("the route to a peer is there", "peer", peer)
-			n.bus.SendHeartbeat() // whoever beats seldom would not be heard for long
+			n.bus.SendHeartbeat() // the next regular heartbeat may be far off
 			n.bus.ProbeAll()
 		}
 	}

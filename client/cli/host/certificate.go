@@ -10,7 +10,7 @@ import (
 	"dht/events"
 )
 
-// checkCertificate says that nobody reaches the node any more, for its certificate is over.
+// checkCertificate returns an error if the node's certificate has expired, which makes the node unreachable.
 func (n *Node) checkCertificate() error {
 	if n.certs == nil {
 		return nil
@@ -23,7 +23,7 @@ func (n *Node) checkCertificate() error {
 		n.self.Name, end.Format(time.DateOnly))
 }
 
-// watchCertificate has the log say each day that the node's certificate ends soon, until ctx ends; stop waits for that.
+// watchCertificate logs a daily warning when the node's certificate is about to expire.
 func (n *Node) watchCertificate(ctx context.Context) (stop func()) {
 	if n.certs == nil {
 		return func() {}

@@ -9,19 +9,19 @@ import (
 	"dht/client/monitor"
 )
 
-// watchClock has the log say that the machine's clock is wrong, until ctx ends; stop waits for that.
+// watchClock logs when the machine's clock differs from those of the other nodes.
 func (n *Node) watchClock(ctx context.Context) (stop func()) {
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		logged := time.Duration(0)
-		for sleep(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // the machine is awake for the beat
+		for sleep(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // wake up together with the heartbeat
 			logged = logClockOffset(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), logged)
 		}
 	})
 	return watching.Wait
 }
 
-// logClockOffset says how far the clock is off where that is not what it said last, and returns what it said last.
+// logClockOffset logs offset if it differs significantly from the one logged before. It returns the last one logged.
 func logClockOffset(log *slog.Logger, offset, logged time.Duration) time.Duration {
 	if offset.Abs() <= monitor.ClockOff {
 		offset = 0

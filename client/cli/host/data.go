@@ -22,8 +22,7 @@ func (n *Node) checkDataReturned() error {
 	return ErrDataReturned
 }
 
-// watchData logs it when the node's data is missing or older than it should be, and looks for a missing data directory
-// to return. It runs until ctx ends; stop waits for that.
+// watchData logs when the node's data is missing or stale, and fails the node when a missing data directory returns.
 func (n *Node) watchData(ctx context.Context) (stop func()) {
 	var watching sync.WaitGroup
 	watching.Go(func() {

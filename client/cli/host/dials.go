@@ -11,10 +11,12 @@ import (
 	"dht/nodes/access"
 )
 
-// dialTracker keep two nodes from joining each other's NATS servers at the same time. Of two connections each server keeps
-// the one that it sees first, and closes the other. Over a long way these differ: both are closed, and a second later
-// it happens again, until chance ends it. So the node whose name comes first refuses the other's connection while it
-// dials itself. Without TLS nobody says that a server dials: there it stays as it is.
+// dialTracker keeps two NATS servers from opening routes to each other at the same time.
+//
+// Of two such connections, each server keeps the one that it sees first and closes the other. With high latency they
+// choose differently, so both are closed, and this repeats every second until the timing happens to differ. To break
+// the tie, the node whose name sorts first rejects the other's connection while it is dialing. This needs TLS, whose
+// callbacks are the only sign that a server is dialing.
 type dialTracker struct {
 	self string
 
@@ -22,10 +24,10 @@ type dialTracker struct {
 	last map[string]time.Time // when each node was dialed
 }
 
-// dialWindow is how long a server may take to join another one that has answered.
+// dialWindow is how long a server may take to establish a route after the TLS handshake.
 const dialWindow = 3 * time.Second
 
-// install adds to c, which both ends of such a connection use, that dials notes and refuses them.
+// install adds hooks to c that record outbound connections and reject conflicting inbound ones. It returns c.
 func (d *dialTracker) install(c *tls.Config) *tls.Config {
 	accepting := c.Clone()
 	accepting.VerifyConnection = d.accept
@@ -45,7 +47,7 @@ func (d *dialTracker) recordDial(to tls.ConnectionState) error {
 
 func (d *dialTracker) accept(from tls.ConnectionState) error {
 	node := access.ByCertificate(from)
-	if node == nil || node.Name <= d.self { // this node itself, for one
+	if node == nil || node.Name <= d.self { // includes connections from this node itself
 		return nil
 	}
 	d.mu.Lock()
@@ -56,8 +58,8 @@ func (d *dialTracker) accept(from tls.ConnectionState) error {
 	return nil
 }
 
-// routeAddrs are the addresses at which a node's server joins others. Its own advertised one is among them: another process
-// may be this node there. A server that dials itself notices, and stops.
+// routeAddrs returns the addresses that a node's NATS server dials. They include its own advertised address, to detect
+// another process that runs as this node. A server that dials itself notices and stops trying.
 func routeAddrs(c *configs.Config, self configs.Node) (list []string) {
 	for _, other := range c.Nodes {
 		if route := other.Reached().Route; route != "" && (other.Name != self.Name || self.Advertise != "") {

@@ -1,10 +1,9 @@
-// Package host assembles a node: it opens the parts that a cluster file asks for,
-// gives each to those that need it, and closes them in the reverse order.
+// Package host assembles a node: it opens the parts that a cluster file calls for, wires them together, and closes them
+// in reverse order.
 //
-// It decides nothing about keys, reads neither flags nor the environment and writes
-// nothing but its log: who runs a node says in [Options] what to do. The command
-// line runs nodes by it, and so do tests that want whole ones. It may import every
-// package below the command line.
+// It has no logic about keys, reads neither flags nor the environment, and prints nothing but its log. The caller
+// configures it through [Options]. The command line uses it to run nodes, as do tests that need complete ones. It may
+// import every package below the command line.
 package host
 
 import (
@@ -33,25 +32,32 @@ import (
 	"dht/nodes/tcp"
 )
 
-// Options say which node to run, and how.
+// Options configure [Open].
 type Options struct {
-	Config     *configs.Config  // the cluster file, which must not change any more
-	Node       configs.Node     // of Config, or one that has no place in it yet: then Maps are needed
-	Maps       []events.Cluster // the one in force, and earlier ones that are not over; nil: the data folder knows
-	Insecure   bool             // listen where other machines can reach
+	Config     *configs.Config  // the cluster file; must not be modified afterwards
+	Node       configs.Node     // one of Config's nodes, or a node that is not in it yet, which requires Maps
+	Maps       []events.Cluster // the current map, then earlier ones still in use; nil: those in the data directory
+	Insecure   bool             // allow addresses that other machines can reach without TLS or users
 	NoBus      bool             // TCP only
-	AllowFlush bool             // FLUSHDB deletes
-	Standby    bool             // wait until the process that is the node has gone: only where the journal is in a stream
-	Older      string           // folder of the node that was set aside for an empty one, see [SetAside]; empty: there is none
-	Build      string           // what the node says it was built from
-	TCP        net.Listener     // on the node's tcp address; nil: yet to be opened
-	NATS       []nats.Option    // who the node is to outside NATS servers
-	Logger     *slog.Logger     // nil: nowhere
+	AllowFlush bool             // enable FLUSHDB
+	Standby    bool             // wait until the node's active process has exited; requires a journal in a stream
+	Older      string           // the directory that [SetAside] returned, if any
+	Build      string           // the build that the node reports
+	TCP        net.Listener     // a listener on the node's tcp address; nil: Open creates one
+	NATS       []nats.Option    // credentials for external NATS servers
+	Logger     *slog.Logger     // nil: discard
 
 	Now func() time.Time // the machine's clock; nil: time.Now
 }
 
-// Node is a node with all its parts, which answers wherever it is to be reached.
+// Node is a running node with all its parts, serving on all its configured addresses.
+//
+// Invariants:
+//
+//   - The journal is opened before the node serves any request, so a second process for the same node disturbs nothing.
+//   - Parts are closed in the reverse order of opening, also when [Open] fails.
+//   - The background watchers have returned before any part is closed.
+//   - A failure does not close the node. [Node.Failed] delivers the first one, and the caller calls [Node.Close].
 type Node struct {
 	o      Options
 	config *configs.Config
@@ -59,7 +65,7 @@ type Node struct {
 	log    *slog.Logger
 	security
 	parts      []part
-	broker     *broker.Broker // nil with outside NATS servers
+	broker     *broker.Broker // nil with external NATS servers
 	conn       *nats.Conn     // nil without a bus
 	peers      *bus.Peers     // nil without a bus
 	bus        *bus.Server    // nil without a bus
@@ -68,26 +74,26 @@ type Node struct {
 	web        *web.Server    // nil without an http address
 	store      *store.Journal
 	directory  os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
-	stream     func() *events.Stream // nil, as what follows: the journal is in a folder
-	inDoubt    func() bool           // another process may be the node by now
+	stream     func() *events.Stream // nil unless the journal is in a stream
+	inDoubt    func() bool           // likewise; reports whether another process may have taken over
 	node       *nodes.Node
 	repair     *repair.Repair
 	proposer   *coordinator.Proposer
-	openedAt   time.Time      // when it began to meet the others
-	initialMap *placement.Map // by which it did
+	openedAt   time.Time      // when the node began to contact its peers
+	initialMap *placement.Map // the map at that time
 	failed     chan error
 	stop       context.CancelFunc
 	done       chan struct{}
 }
 
-// part is one running thing of a node, closed in the reverse order of opening.
+// part is a running component of a node.
 type part struct {
 	name  string
 	close func() error
 }
 
-// Open acquires everything a node needs, then lets it answer. On failure nothing
-// stays behind. Until ctx ends it waits for outside NATS servers.
+// Open opens all parts of a node and starts serving. It waits for external NATS servers until ctx is done. On failure
+// it closes everything that it has opened.
 func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := o.check(); err != nil {
 		return nil, err
@@ -127,7 +133,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	return n, nil
 }
 
-// check says what keeps the node from being run like this.
+// check validates the options.
 func (o Options) check() error {
 	c, n := o.Config, o.Node
 	switch exposed := n.Exposed(); {
@@ -151,9 +157,9 @@ func (o Options) check() error {
 	return nil
 }
 
-// Ready says why nobody should send requests here now; nil: nothing speaks against it. A node that
-// has left still answers them, but is about to be stopped. One that waits for a place hands them on,
-// and whoever starts several such nodes one after the other need not wait for it.
+// Ready returns nil if clients should send requests to this node, and otherwise the reason. A node that has left the
+// cluster is not ready: it still serves, but is about to be stopped. A node that waits to join is ready: it forwards
+// requests, and several such nodes can be started in sequence without waiting.
 func (n *Node) Ready() error { return cmp.Or(n.node.Ready(), n.partsReady(), n.checkMember()) }
 
 func (n *Node) checkMember() error {
@@ -184,10 +190,10 @@ func (n *Node) partsReady() error {
 // Info describes the node and the map it holds.
 func (n *Node) Info() events.Info { return n.node.Info() }
 
-// Journal is where the node keeps its records: a folder, or a stream.
+// Journal returns the name of the directory or stream that holds the node's records.
 func (n *Node) Journal() string { return n.store.Name() }
 
-// NATSAddr is the URL of the node's own NATS server; empty where it has none.
+// NATSAddr returns the URL of the embedded NATS server, or "" if there is none.
 func (n *Node) NATSAddr() string {
 	if n.broker == nil {
 		return ""
@@ -195,7 +201,7 @@ func (n *Node) NATSAddr() string {
 	return n.broker.URL()
 }
 
-// RouteAddr is where other nodes' NATS servers join this one's; nil where it has none.
+// RouteAddr returns the address on which the embedded NATS server accepts routes, or nil.
 func (n *Node) RouteAddr() net.Addr {
 	if n.broker == nil {
 		return nil
@@ -203,7 +209,7 @@ func (n *Node) RouteAddr() net.Addr {
 	return n.broker.RouteAddr()
 }
 
-// TCPAddr is where Redis clients and other nodes reach it; nil where they do not.
+// TCPAddr returns the address for Redis clients and other nodes, or nil.
 func (n *Node) TCPAddr() net.Addr {
 	if n.redis == nil {
 		return nil
@@ -211,7 +217,7 @@ func (n *Node) TCPAddr() net.Addr {
 	return n.redis.Addr()
 }
 
-// PageURL is the address of its page; empty where it has none.
+// PageURL returns the URL of the web UI, or "" if there is none.
 func (n *Node) PageURL() string {
 	if n.web == nil {
 		return ""
@@ -219,10 +225,10 @@ func (n *Node) PageURL() string {
 	return n.web.URL()
 }
 
-// Failed delivers the reason why the node cannot go on.
+// Failed delivers the node's first fatal error.
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// Close answers what is in flight, then closes every part. It is idempotent.
+// Close completes the requests in flight, then closes every part. It is idempotent.
 func (n *Node) Close() error {
 	n.stop()
 	<-n.done
@@ -239,7 +245,7 @@ func (n *Node) closeParts() (err error) {
 	return err
 }
 
-// watch waits for the first reason why the node cannot go on.
+// watch starts the background watchers, which run until [Node.Close] or until a part fails.
 func (n *Node) watch() {
 	var brokerFailed, busFailed, tcpFailed <-chan error
 	if n.broker != nil {
@@ -278,7 +284,7 @@ func (n *Node) watch() {
 	}()
 }
 
-// fail delivers the first reason why the node cannot go on.
+// fail reports a fatal error, unless one is pending already.
 func (n *Node) fail(err error) {
 	select {
 	case n.failed <- err:
@@ -287,7 +293,7 @@ func (n *Node) fail(err error) {
 }
 
 // obsolete delivers the reason to set the data directory aside. A stream is left to the operator: its node stays up,
-// serves nothing, and says why.
+// serves nothing, and reports why.
 func (n *Node) obsolete() <-chan error {
 	if n.stream != nil {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"dht/events"
 )
 
-// hubAddrs are the addresses at which a leaf joins the others.
+// hubAddrs returns the addresses through which a leaf can connect to the cluster.
 func hubAddrs(c *configs.Config, self configs.Node) (list []string) {
 	if !self.Leaf {
 		return nil
@@ -23,7 +23,7 @@ func hubAddrs(c *configs.Config, self configs.Node) (list []string) {
 	return list
 }
 
-// beatInterval is how often a node beats: a leaf may be a phone, which should sleep.
+// beatInterval returns a node's heartbeat interval. It is longer for a leaf, which may be a phone that should sleep.
 func beatInterval(self configs.Node) events.BeatInterval {
 	if self.Leaf {
 		return events.LeafInterval
@@ -31,7 +31,7 @@ func beatInterval(self configs.Node) events.BeatInterval {
 	return 0
 }
 
-// natsClusterName is the name that the joined servers of a cluster share. A leaf has none: it joins one of them alone.
+// natsClusterName returns the cluster name of the embedded NATS servers. A leaf has none: it connects to one hub.
 func natsClusterName(c *configs.Config, self configs.Node) string {
 	if self.Leaf {
 		return ""
@@ -39,12 +39,11 @@ func natsClusterName(c *configs.Config, self configs.Node) string {
 	return "dht-" + c.Name
 }
 
-// leafReplyTimeout is how long the others may take to answer a leaf, whose radio may have to wake first.
+// leafReplyTimeout is how long a leaf waits for replies. Its radio may have to wake up first.
 const leafReplyTimeout = 3 * time.Second
 
-// watchHub keeps a leaf joined to a hub until ctx ends; stop waits for that. After each beat it gives the others time
-// to answer. If nobody does, the connection to the hub is dead, as after a phone has changed its network: then it dials
-// anew. While no hub can be reached it dials for a moment at each beat only.
+// watchHub keeps a leaf connected to a hub. If no node replies to a heartbeat, the connection is dead, as after a phone
+// has changed networks, and the leaf redials. While no hub is reachable, it dials only briefly at each heartbeat.
 func (n *Node) watchHub(ctx context.Context) (stop func()) {
 	if n.broker == nil || !n.self.Leaf {
 		return func() {}
@@ -69,7 +68,7 @@ func (n *Node) watchHub(ctx context.Context) (stop func()) {
 	return watching.Wait
 }
 
-// isolated reports whether no other node has answered since the last beat.
+// isolated reports whether no other node has replied since the last heartbeat.
 func (n *Node) isolated() bool {
 	since := n.node.Clock.Now().Add(-2 * leafReplyTimeout)
 	silent, others := n.node.Members().Silent(events.PathNATS, since), n.node.Map().Names(nil)
@@ -79,6 +78,6 @@ func (n *Node) isolated() bool {
 
 func (n *Node) setDialing(on bool) {
 	if err := n.broker.Dial(on); err != nil {
-		n.log.Debug("no change", "err", err) // until the next beat
+		n.log.Debug("no change", "err", err) // retried at the next heartbeat
 	}
 }

@@ -7,6 +7,6 @@ import (
 	"syscall"
 )
 
-// ignoreFileSizeSignal lets a write beyond the largest size that a file may have fail,
-// as one to a full disk does, where the system would end the process.
+// ignoreFileSizeSignal makes a write beyond the file size limit fail, as on a full disk, instead of killing the
+// process.
 func ignoreFileSizeSignal() { signal.Ignore(syscall.SIGXFSZ) }

@@ -10,16 +10,16 @@ import (
 	"dht/events"
 )
 
-// serverName is what a node's embedded NATS server is called: two nodes of one
-// name must meet, so that one is refused.
+// serverName returns a unique name for a node's embedded NATS server. Two processes with the same node name must be
+// able to connect, so that one of them is rejected.
 func serverName(node string) string { return node + "-" + uuid.NewString() }
 
-// nodeOf is the node whose server is called so.
+// nodeOf is the inverse of serverName.
 func nodeOf(server string) string {
 	return server[:max(0, len(server)-len(uuid.Nil.String())-1)]
 }
 
-// links says how the node is connected to the others.
+// links describes the node's connections to the other nodes.
 func (n *Node) links() (links []events.Link) {
 	switch {
 	case n.broker != nil:
@@ -33,8 +33,9 @@ func (n *Node) links() (links []events.Link) {
 	return links
 }
 
-// routeLinks are those to the servers of the other nodes by the map in force, joined or not. Who is not
-// in the cluster file has come later: its server is known when it has joined. A leaf joins one server only.
+// routeLinks describes the routes to the other nodes' NATS servers, given the names of the connected ones. A route that
+// is not configured is listed only while it is up. That applies to nodes that joined after the cluster file was
+// written, and to all routes of a leaf.
 func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	for i := range joined {
 		joined[i] = nodeOf(joined[i])
@@ -54,7 +55,7 @@ func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	return links
 }
 
-// routeRefused reports whether nobody listened where the server of another node joins this one's.
+// routeRefused reports whether another node's route address has refused the connection.
 func (n *Node) routeRefused(name string) bool {
 	configured, _ := n.config.Node(name)
 	return n.broker.Refused(configured.Reached().Route)

@@ -7,12 +7,12 @@ import (
 	"dht/events"
 )
 
-// watchMap logs it when the node follows a newer cluster map, until ctx ends; stop waits for that.
+// watchMap logs when the node adopts a newer cluster map.
 func (n *Node) watchMap(ctx context.Context) (stop func()) {
 	var wait sync.WaitGroup
 	wait.Go(func() {
 		for epoch := n.initialMap.Epoch(); ; {
-			changed := n.node.MapChanged() // before the look at the map, so that none is missed
+			changed := n.node.MapChanged() // before reading the map, so that no change is missed
 			if now := n.Info(); now.Map.Epoch > epoch {
 				epoch = now.Map.Epoch
 				n.logMap(now)

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// refillLogDelay is how long a new node is waited for without a word.
+	// refillLogDelay is how long Filled waits for a refill before it logs the reason.
 	refillLogDelay = 3 * time.Second
-	// meetTimeout is how long after its start a node waits for others that are up and do not
-	// answer it. Who is down is not waited for when that shows.
+	// meetTimeout is how long a starting node waits for unresponsive peers. It does not wait for peers that are known
+	// to be down.
 	meetTimeout = 10 * time.Second
 )
 
-// Filled waits until the node takes part: it has to meet those that are up. Where keys have
-// several copies, one whose folder is new first takes over what the others hold, and needs
-// them all for that. If the node fails meanwhile, Filled returns an error and leaves the reason to [Node.Failed].
+// Filled waits until the node participates in the cluster, which requires contact with all peers that are up. If keys
+// have several copies, a node with a new data directory must first copy its records from the others, and needs all of
+// them for that. If the node fails meanwhile, Filled returns an error and leaves the reason to [Node.Failed].
 func (n *Node) Filled(ctx context.Context) error {
 	logged := false
 	for start := time.Now(); n.node.Refilling() || n.checkPeersMet() != nil; {
@@ -38,7 +38,7 @@ func (n *Node) Filled(ctx context.Context) error {
 	return nil
 }
 
-// announceFilled lets the others know that the node takes part from now on: they may wait for it.
+// announceFilled notifies the other nodes, which may be waiting, that this node now participates.
 func (n *Node) announceFilled() {
 	if n.bus != nil {
 		n.bus.SendHeartbeat()
@@ -51,16 +51,16 @@ func (n *Node) announceFilled() {
 	}
 }
 
-// probePeers shows at once which of the others are down, and need not be waited for.
+// probePeers finds out at once which peers are down, so that the node does not wait for them.
 func (n *Node) probePeers() {
 	for _, other := range n.node.Map().Names(nil) {
 		n.pool.Beat(other)
 	}
 }
 
-// checkPeersMet says whom the node has yet to meet after its start: what it, or its NATS server,
-// sends to them may not arrive. A write would then wait for an answer, and in the end nobody
-// could say what has become of it. Whoever has joined the cluster since has met this node by then.
+// checkPeersMet returns an error that names the peers that a starting node has not reached yet. Messages to them may be
+// lost, so a write could time out with an unknown outcome. Nodes that joined after the start are ignored, because
+// joining has put them in contact with this node.
 func (n *Node) checkPeersMet() error {
 	now, path := n.node.Clock.Now(), events.PathNATS
 	if n.bus == nil {

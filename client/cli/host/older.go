@@ -31,7 +31,7 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 	return kept, nil
 }
 
-// scanSetAside calls each with all records of the folder that was set aside, tombstones too.
+// scanSetAside calls each for every record in the directory that was set aside, including tombstones.
 func (n *Node) scanSetAside(each func(events.Record) error) error {
 	if n.o.Older == "" {
 		return nil
@@ -43,7 +43,7 @@ func (n *Node) scanSetAside(each func(events.Record) error) error {
 	}
 	for after, more := []byte(nil), true; more && err == nil; {
 		var records []events.Record
-		if records, more, err = old.Scan(after, 1000); errors.Is(err, events.ErrCorrupt) { // these are certain
+		if records, more, err = old.Scan(after, 1000); errors.Is(err, events.ErrCorrupt) { // the records returned are intact
 			err = nil
 		}
 		if len(records) == 0 {

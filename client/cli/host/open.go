@@ -26,8 +26,8 @@ import (
 	"dht/nodes/tcp"
 )
 
-// open acquires what the node needs, in the order in which one part needs another.
-// The journal comes first, so that a second process of the node disturbs nothing.
+// open opens the parts in dependency order. The journal comes first, so that a second process for the same node
+// disturbs nothing.
 func (n *Node) open(ctx context.Context) error {
 	m, err := n.config.Map()
 	if err != nil {
@@ -94,8 +94,8 @@ func (n *Node) open(ctx context.Context) error {
 	return nil
 }
 
-// resumeWrites carries the outcomes of recent writes over a clean stop. A journal in a stream does without: a node
-// must be able to stop while the NATS servers are away.
+// resumeWrites preserves the outcomes of recent writes across a clean restart. It skips a journal in a stream, because
+// a node must be able to stop while the NATS servers are down.
 func (n *Node) resumeWrites() {
 	if n.stream != nil {
 		return
@@ -120,7 +120,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 	}
 	if nodeOpts.Notify != nil {
 		o.Notify = func(e events.Event) {
-			if e.Type != events.EventExpire || e.Expires >= nodeOpts.Calendar.Begun().UnixMilli() { // else the node was down
+			if e.Type != events.EventExpire || e.Expires >= nodeOpts.Calendar.Begun().UnixMilli() { // skip keys that expired while the node was down
 				nodeOpts.Notify(e)
 			}
 		}
@@ -161,8 +161,8 @@ func (n *Node) openDirectory(o store.Options) (err error) {
 	return nil
 }
 
-// openStream opens a journal on the bus. A supervisor may ask meanwhile whether the process lives; one that stands
-// by beside the active one on its machine has no address of its own for that.
+// openStream opens a journal in a JetStream stream. That can take long, so it starts HTTP first for liveness checks. A
+// standby on the same machine as the active process cannot bind that address yet, which is not an error.
 func (n *Node) openStream(ctx context.Context, o store.Options) error {
 	if err := n.listenHTTP(); err != nil && !n.o.Standby {
 		return err
@@ -179,8 +179,8 @@ func (n *Node) openStream(ctx context.Context, o store.Options) error {
 	return nil
 }
 
-// loadMaps are the cluster map in force and those before it that are not over, as far as the
-// folder knows: the cluster may have changed since the file was written.
+// loadMaps returns the current cluster map and the earlier ones still in use. It prefers the stored maps to file,
+// because the cluster may have changed since the cluster file was written.
 func (n *Node) loadMaps(file *placement.Map) (m *placement.Map, earlier []*placement.Map, err error) {
 	known, err := placement.ParseAll(n.store.Maps())
 	switch {
@@ -196,8 +196,7 @@ func (n *Node) loadMaps(file *placement.Map) (m *placement.Map, earlier []*place
 	return m, known[1:], nil
 }
 
-// listenHTTP says to supervisors that the process lives, from now on, where the
-// cluster file gives an http address.
+// listenHTTP starts to serve liveness checks, if the node has an http address.
 func (n *Node) listenHTTP() (err error) {
 	addr := n.self.HTTP
 	if addr == "" {
@@ -232,7 +231,7 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 	return nil
 }
 
-// openPeers lets the node ask others over the bus.
+// openPeers prepares for requests to other nodes over the bus.
 func (n *Node) openPeers(clock *events.Clock) (err error) {
 	if n.conn == nil {
 		return nil
@@ -245,14 +244,13 @@ func (n *Node) openPeers(clock *events.Clock) (err error) {
 	return nil
 }
 
-// handleTimeout holds another node for down, and asks it whether it is.
+// handleTimeout marks an unresponsive node as down, and probes it.
 func (n *Node) handleTimeout(name string, sentAt time.Time) {
 	n.node.Members().Unanswered(name, sentAt, n.node.Clock.Now())
 	n.bus.Probe(name)
 }
 
-// listen reserves the address for Redis clients and the other nodes, where the
-// cluster file gives one.
+// listen binds the address for Redis clients and other nodes. It returns nil if the node has none.
 func (n *Node) listen() (net.Listener, error) {
 	if n.self.TCP == "" {
 		return nil, nil
@@ -265,7 +263,7 @@ func (n *Node) listen() (net.Listener, error) {
 		}
 	}
 	n.parts = append(n.parts, part{"tcp address", func() error {
-		if err := listener.Close(); !errors.Is(err, net.ErrClosed) { // by the server on it
+		if err := listener.Close(); !errors.Is(err, net.ErrClosed) { // the Redis server may have closed it
 			return err
 		}
 		return nil
@@ -301,7 +299,7 @@ func (n *Node) redisOptions() redis.Options {
 	return o
 }
 
-// peer is another node: over TCP where both listen there, else over the bus.
+// peer returns another node. Requests go over TCP if both nodes have a tcp address, and otherwise over the bus.
 func (n *Node) peer(name string) coordinator.Peer {
 	if n.pool != nil {
 		return n.pool.Peer(name)
@@ -328,17 +326,17 @@ func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
 	if n.broker != nil {
 		o.Interest = n.broker.Interest
 	}
-	if n.broker != nil && !n.self.Leaf { // which joins one of the others only
+	if n.broker != nil && !n.self.Leaf { // a leaf connects to only one other server
 		o.Absent = n.routeRefused
 	}
 	if n.redis != nil {
-		// for those who monitor the node there
+		// Show bus requests to MONITOR clients.
 		o.OnRequest = func(op events.Op, reqs []events.Request) { n.redis.Heard("bus", op, reqs) }
 	}
 	return o
 }
 
-// serve lets the node answer wherever it is to be reached.
+// serve starts serving on all of the node's addresses.
 func (n *Node) serve(ctx context.Context) error {
 	if n.bus != nil {
 		if err := n.bus.Serve(ctx); err != nil {
@@ -350,7 +348,7 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 	if n.redis != nil {
 		n.redis.Serve()
-		if n.bus != nil { // else it beats them all by itself
+		if n.bus != nil { // without a bus, the pool contacts all peers itself
 			n.probePeers()
 		}
 	}

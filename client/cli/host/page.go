@@ -14,8 +14,7 @@ import (
 	"dht/events"
 )
 
-// serveHTTP shows the page. It is closed before anything else is: what it shows
-// comes over the paths that every client takes.
+// serveHTTP starts the web UI. The UI is closed before all other parts, because it uses them as an ordinary client.
 func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	if n.web == nil {
 		return nil
@@ -33,8 +32,8 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	return n.web.Serve(b)
 }
 
-// webURLs is where the cluster file says that each node serves its page. An address
-// without a host or port is none that a browser could go to.
+// webURLs returns the URL of each node's web UI. It skips addresses that a browser cannot open: those without a
+// specific host or port.
 func webURLs(c *configs.Config) map[string]string {
 	known := map[string]string{}
 	for _, n := range c.Nodes {
@@ -48,8 +47,7 @@ func webURLs(c *configs.Config) map[string]string {
 	return known
 }
 
-// connectWebUI gives the page a connection of its own: what it has to wait for never
-// holds up the node.
+// connectWebUI gives the web UI its own bus connection, so that it never delays the node.
 func (n *Node) connectWebUI(b *web.Backend) error {
 	opts := []nats.Option{nats.Name("dht page of " + n.self.Name), nats.RetryOnFailedConnect(true), ignoreAsyncErrors}
 	if n.broker != nil {
@@ -75,14 +73,14 @@ func (n *Node) connectWebUI(b *web.Backend) error {
 	return err
 }
 
-// ignoreAsyncErrors keeps the library from printing what a subscription could not take:
-// the page counts and shows that.
+// ignoreAsyncErrors keeps the NATS library from printing slow-consumer errors. The web UI counts and shows dropped
+// messages itself.
 func ignoreAsyncErrors(o *nats.Options) error {
 	o.AsyncErrorCB = func(*nats.Conn, *nats.Subscription, error) {}
 	return nil
 }
 
-// dialable is where this machine reaches what listens on addr.
+// dialable returns the address at which this machine reaches a listener on addr.
 func dialable(addr net.Addr) string {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok || !tcp.IP.IsUnspecified() {

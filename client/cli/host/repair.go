@@ -8,7 +8,7 @@ import (
 	"dht/events"
 )
 
-// startRepair lets the node keep its copies as they should be, until it closes.
+// startRepair runs the refill and the repair of copies in the background, until the node is closed.
 func (n *Node) startRepair(ctx context.Context) {
 	if n.pool == nil && n.peers == nil {
 		return
@@ -20,7 +20,7 @@ func (n *Node) startRepair(ctx context.Context) {
 		if n.node.Refilling() && n.repair.Refill(running) == nil {
 			n.announceFilled()
 		}
-		_ = n.repair.Run(running) // it ends with its context
+		_ = n.repair.Run(running) // returns only when canceled
 	}()
 	n.parts = append(n.parts, part{"repair", func() error {
 		stop()
@@ -30,12 +30,12 @@ func (n *Node) startRepair(ctx context.Context) {
 }
 
 func (n *Node) logRepairError(err error) {
-	if !errors.Is(err, events.ErrBusy) && !errors.Is(err, events.ErrStaleMap) { // it waits for the same
+	if !errors.Is(err, events.ErrBusy) && !errors.Is(err, events.ErrStaleMap) { // both are transient
 		n.log.Warn("cannot repair now", "err", err)
 	}
 }
 
-// request asks a node, maybe this one, and waits.
+// request sends reqs to a node, possibly this one, and waits for the answers.
 func (n *Node) request(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 	type outcome struct {
 		answers []events.Answer
@@ -55,7 +55,7 @@ func (n *Node) request(ctx context.Context, node string, op events.Op, reqs []ev
 	}
 }
 
-// waitForMap is wait, but for a change of the map: then there is something to do at once.
+// waitForMap is like sleep, but returns early when the cluster map changes.
 func (n *Node) waitForMap(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -68,7 +68,7 @@ func (n *Node) waitForMap(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// sleep returns after d, or before with the reason why ctx has ended.
+// sleep waits for d. If ctx is done first, it returns the cause.
 func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
