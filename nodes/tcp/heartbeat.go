@@ -72,7 +72,8 @@ func (pl *Pool) heartbeatLoop() {
 			pl.sendHeartbeats(pl.Others())
 			continue
 		case now := <-catchUp.C:
-			if pl.sendHeartbeats(pl.node.Members().View().Behind); now.After(until) {
+			pl.sendHeartbeats(pl.node.Members().View().Behind)
+			if now.After(until) {
 				catchUp.Stop()
 			}
 			continue
@@ -125,7 +126,8 @@ func (pl *Pool) Beat(name string) (tried bool) {
 		return false
 	}
 	p := pl.peer(name)
-	if tried = p.hasAddress(); tried {
+	tried = p.hasAddress()
+	if tried {
 		p.sendHeartbeat()
 	}
 	return tried

@@ -86,7 +86,8 @@ func (r *Requests) Serve() (started bool, failed error) {
 		r.coordinator.Coalesce(func() {
 			for full = false; !full && failed == nil; started = true {
 				args, ok, err := r.in.Next()
-				if failed = err; !ok {
+				failed = err
+				if !ok {
 					return
 				}
 				full, failed = r.start(args)
@@ -182,7 +183,8 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 	r.conn.Observe(q.Op, q.Message)
 	p := r.newPending(number)
 	reqs, err := events.DecodeRequestsInto(p.reqs, q.Op, q.Message)
-	if p.reqs = reqs; err == nil {
+	p.reqs = reqs
+	if err == nil {
 		err = user.Check(q.Op, reqs)
 	}
 	if err != nil {
@@ -301,7 +303,8 @@ func (r *Requests) write(release bool) {
 		r.mu.Unlock()
 		err := r.conn.Write(out)
 		r.mu.Lock()
-		if r.spare = out; cap(out) > maxReusedBuffer {
+		r.spare = out
+		if cap(out) > maxReusedBuffer {
 			r.spare = nil
 		}
 		if err != nil {

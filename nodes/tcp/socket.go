@@ -24,7 +24,8 @@ const keepAliveIdle = 5 * time.Minute
 
 func withKeepAlive(conn net.Conn) net.Conn {
 	if t, ok := conn.(*net.TCPConn); ok {
-		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle}) // a failure only means more probes
+		// A failure only means more frequent probes.
+		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle})
 	}
 	return conn
 }

@@ -174,7 +174,8 @@ func (s *socket) acquire() bool {
 func (s *socket) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held, s.fd = false, 0; s.closing {
+	s.held, s.fd = false, 0
+	if s.closing {
 		_ = s.Conn.Close()
 	}
 }

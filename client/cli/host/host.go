@@ -151,8 +151,8 @@ func (o Options) check() error {
 		return fmt.Errorf("%w: node %s keeps its journal in a folder, which nobody else has: "+
 			"--standby is for journal = \"jetstream\"", events.ErrConfig, n.Name)
 	case !o.NoBus && n.Bus == "" && !n.Leaf && len(c.NATS) == 0:
-		return fmt.Errorf("%w: node %s has no bus address in %s: give it one, or say --no-bus", events.ErrConfig, n.Name,
-			c.File)
+		return fmt.Errorf("%w: node %s has no bus address in %s: give it one, or say --no-bus",
+			events.ErrConfig, n.Name, c.File)
 	}
 	return nil
 }
@@ -164,7 +164,8 @@ func (n *Node) Ready() error { return cmp.Or(n.node.Ready(), n.partsReady(), n.c
 
 func (n *Node) checkMember() error {
 	if m := n.node.Map(); m.Index(n.self.Name) < 0 && !n.store.Newest().IsZero() {
-		return fmt.Errorf("%w: %s has left the cluster with epoch %d or before", events.ErrStaleMap, n.self.Name, m.Epoch())
+		return fmt.Errorf("%w: %s has left the cluster with epoch %d or before",
+			events.ErrStaleMap, n.self.Name, m.Epoch())
 	}
 	return nil
 }

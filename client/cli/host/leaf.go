@@ -56,7 +56,8 @@ func (n *Node) watchHub(ctx context.Context) (stop func()) {
 				return
 			}
 			wasAlone := alone
-			switch alone = len(n.broker.Joined()) == 0; {
+			alone = len(n.broker.Joined()) == 0
+			switch {
 			case alone:
 				n.setDialing(!wasAlone) // it may just have lost its hub
 			case n.isolated():

@@ -25,7 +25,8 @@ func (n *Node) links() (links []events.Link) {
 	case n.broker != nil:
 		links = n.routeLinks(n.broker.Joined())
 	case n.conn != nil:
-		links = append(links, externalLink(n.conn.IsConnected(), client.Addresses(n.conn.ConnectedUrl()), n.config.NATS))
+		links = append(links,
+			externalLink(n.conn.IsConnected(), client.Addresses(n.conn.ConnectedUrl()), n.config.NATS))
 	}
 	if n.pool != nil {
 		links = append(links, n.pool.Links()...)

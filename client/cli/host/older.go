@@ -21,7 +21,8 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 	dir, name := filepath.Clean(config.DataFolder(node)), "older-"+time.Now().Format("20060102-150405")
 	_, notLink := os.Readlink(dir)
 	_, notJoined := os.Stat(filepath.Join(dir, configs.Kept))
-	if kept = dir + "." + name; notLink != nil && notJoined != nil && os.Rename(dir, kept) == nil {
+	kept = dir + "." + name
+	if notLink != nil && notJoined != nil && os.Rename(dir, kept) == nil {
 		return kept, nil
 	}
 	kept = filepath.Join(dir, name)
@@ -43,7 +44,8 @@ func (n *Node) scanSetAside(each func(events.Record) error) error {
 	}
 	for after, more := []byte(nil), true; more && err == nil; {
 		var records []events.Record
-		if records, more, err = old.Scan(after, 1000); errors.Is(err, events.ErrCorrupt) { // the records returned are intact
+		records, more, err = old.Scan(after, 1000)
+		if errors.Is(err, events.ErrCorrupt) { // the records returned are intact
 			err = nil
 		}
 		if len(records) == 0 {

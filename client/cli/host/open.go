@@ -80,7 +80,8 @@ func (n *Node) open(ctx context.Context) error {
 	if listener != nil {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 	}
-	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer, Missed: n.repair.Disagree})
+	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
+		Missed: n.repair.Disagree})
 	n.resumeWrites()
 	c := n.newCoordinator()
 	if listener != nil {
@@ -120,7 +121,8 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 	}
 	if nodeOpts.Notify != nil {
 		o.Notify = func(e events.Event) {
-			if e.Type != events.EventExpire || e.Expires >= nodeOpts.Calendar.Begun().UnixMilli() { // skip keys that expired while the node was down
+			// Skip keys that expired while the node was down.
+			if e.Type != events.EventExpire || e.Expires >= nodeOpts.Calendar.Begun().UnixMilli() {
 				nodeOpts.Notify(e)
 			}
 		}
@@ -150,7 +152,8 @@ func (n *Node) openDirectory(o store.Options) (err error) {
 		return fmt.Errorf("make data folder of node %s: %w", n.self.Name, err)
 	}
 	o.ReserveSpace = true
-	switch n.store, err = store.Open(dir, o); {
+	n.store, err = store.Open(dir, o)
+	switch {
 	case errors.Is(err, store.ErrGivenUp):
 		return &members.ObsoleteError{GivenUp: true, Reason: fmt.Sprintf(
 			"%s was given up by epoch %d, and what it holds must not come back", n.self.Name, o.Map.Lost[n.self.Name])}
@@ -189,7 +192,8 @@ func (n *Node) loadMaps(file *placement.Map) (m *placement.Map, earlier []*place
 	case len(known) == 0:
 		return file, nil, nil
 	}
-	if m = known[0]; m.Epoch() > file.Epoch() {
+	m = known[0]
+	if m.Epoch() > file.Epoch() {
 		n.log.Info("the cluster has a newer map than the file",
 			"file", n.config.File, "epoch", file.Epoch(), "in force", m.Epoch())
 	}

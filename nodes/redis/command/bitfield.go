@@ -71,7 +71,8 @@ func (op *fieldOp) apply(value []byte) *int64 {
 	}
 	next, ok := op.encoding.add(old, op.operand, op.overflow)
 	if op.name == "SET" {
-		if next, ok = op.encoding.add(op.operand, 0, op.overflow); op.operand < 0 && !op.encoding.signed && op.overflow == "SAT" {
+		next, ok = op.encoding.add(op.operand, 0, op.overflow)
+		if op.operand < 0 && !op.encoding.signed && op.overflow == "SAT" {
 			next, _ = op.encoding.add(math.MaxInt64, 0, "SAT") // Redis treats it as a very large number
 		}
 	}

@@ -205,7 +205,8 @@ func bitAt(value []byte, offset int64) int64 {
 // setBit sets the bit at offset, which must be within value.
 func setBit(value []byte, offset, bit int64) {
 	mask := byte(1) << (7 - offset&7)
-	if value[offset>>3] &^= mask; bit != 0 {
+	value[offset>>3] &^= mask
+	if bit != 0 {
 		value[offset>>3] |= mask
 	}
 }

@@ -49,7 +49,7 @@ func (env *Env) readCurrent(key []byte) (events.Answer, error) {
 
 // replaceIfUnchanged writes value, with the expiry settings of r, if the key still has the expected version or is still
 // absent. It reports whether it did.
-func (env *Env) replaceIfUnchanged(key, value []byte, expected *events.Answer, r events.Request) (done bool, err error) {
+func (env *Env) replaceIfUnchanged(key, value []byte, expected *events.Answer, r events.Request) (bool, error) {
 	r.Key, r.Value, r.Update, r.If = key, value, events.UpdateSet, events.IfAbsent
 	if expected.Status == events.StatusFound {
 		r.If, r.Before = events.IfVersion, expected.Version
@@ -78,7 +78,8 @@ func replySetRange(env *Env, c *Call) error {
 	}
 	part, size := c.Args[3], 0
 	err = env.compareAndSwap(c.Args[1], func(current []byte) (next []byte, err error) {
-		if size = len(current); len(part) == 0 {
+		size = len(current)
+		if len(part) == 0 {
 			return nil, nil
 		}
 		if next, err = padded(current, min(offset, events.MaxValue)+int64(len(part))); err != nil {
@@ -160,7 +161,8 @@ func replyIdleTime(env *Env, c *Call) error {
 func replyFreq(env *Env, c *Call) error {
 	return env.replyFound(c, func(events.Answer) error {
 		return Error("ERR An LFU maxmemory policy is not selected, access frequency not tracked. " +
-			"Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.")
+			"Please note that when switching between policies at runtime LRU and LFU data " +
+			"will take some time to adjust.")
 	})
 }
 

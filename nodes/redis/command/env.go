@@ -17,8 +17,8 @@ import (
 // Invariants:
 //
 //   - Requests are numbered from 0 in the order of submission. Reset discards them and restarts the numbering.
-//   - Requests for the same key take effect in that order.
-//   - An outcome is available after Wait, and until Reset.
+//   - Requests for the same key take effect in that order if one of them is a write.
+//   - An outcome is available after Wait, and until Reset. ReleaseValues drops its value earlier.
 type Keyspace interface {
 	Submit(op events.Op, r events.Request)
 	Wait()

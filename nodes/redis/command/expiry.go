@@ -77,7 +77,8 @@ func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, 
 // resolveExpiry computes o.expires. It runs after all options are parsed, so that syntax errors take precedence.
 func (env *Env) resolveExpiry(o *setOptions, command []byte) (err error) {
 	if o.expiryOption != "" {
-		o.expires, err = env.parseExpiry(o.expiryArg, o.expiryOption[0] == 'E', strings.HasSuffix(o.expiryOption, "AT"), string(command))
+		seconds, absolute := o.expiryOption[0] == 'E', strings.HasSuffix(o.expiryOption, "AT")
+		o.expires, err = env.parseExpiry(o.expiryArg, seconds, absolute, string(command))
 	}
 	return err
 }
@@ -132,7 +133,8 @@ func beginExpire(env *Env, c *Call) error {
 		expires.at = 1
 	}
 	expires.at = max(expires.at, 1) // a time in the past deletes the key, but 0 would mean never
-	env.Submit(events.OpUpdate, expires.apply(events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}))
+	r := events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}
+	env.Submit(events.OpUpdate, expires.apply(r))
 	return nil
 }
 
