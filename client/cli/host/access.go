@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,19 +54,15 @@ func modTime(file string) int64 {
 const pollUsersEvery = 4 * events.BeatEvery
 
 // watchUsers reloads the users file whenever it changes.
-func (n *Node) watchUsers(ctx context.Context) (stop func()) {
+func (n *Node) watchUsers(ctx context.Context) {
 	if n.users == nil {
-		return func() {}
+		return
 	}
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		for sleep(ctx, pollUsersEvery+n.node.BeatInterval.UntilBeat(n.o.Now().Add(pollUsersEvery))) == nil {
-			if at := modTime(n.config.UsersFile()); at != 0 && at != n.usersModTime.Load() {
-				n.reloadUsers()
-			}
+	for sleep(ctx, pollUsersEvery+n.node.BeatInterval.UntilBeat(n.o.Now().Add(pollUsersEvery))) == nil {
+		if at := modTime(n.config.UsersFile()); at != 0 && at != n.usersModTime.Load() {
+			n.reloadUsers()
 		}
-	})
-	return watching.Wait
+	}
 }
 
 // Reload rereads the node's certificate and the users file. If one cannot be read, Reload logs the error and keeps the

@@ -128,35 +128,31 @@ func (n *Node) waitForServer(ctx context.Context, servers string) error {
 
 // watchRoutes reacts when the route to a peer's NATS server is lost or restored. A peer that returns may have a
 // different map.
-func (n *Node) watchRoutes(ctx context.Context) (stop func()) {
+func (n *Node) watchRoutes(ctx context.Context) {
 	if n.broker == nil {
-		return func() {}
+		return
 	}
-	var wait sync.WaitGroup
-	wait.Go(func() {
-		// The server signals shortly before its routes change, so check twice afterwards.
-		delays := []time.Duration{100 * time.Millisecond, time.Second}
-		joined, remaining := peersOf(n.broker.Joined()), 0
-		timer := time.NewTimer(time.Hour)
-		defer timer.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-n.broker.News():
-				remaining = len(delays)
-			case <-timer.C:
-				now := peersOf(n.broker.Joined())
-				n.logRoutes(joined, now)
-				joined = now
-			}
-			if remaining > 0 {
-				timer.Reset(delays[len(delays)-remaining])
-				remaining--
-			}
+	// The server signals shortly before its routes change, so check twice afterwards.
+	delays := []time.Duration{100 * time.Millisecond, time.Second}
+	joined, remaining := peersOf(n.broker.Joined()), 0
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.broker.News():
+			remaining = len(delays)
+		case <-timer.C:
+			now := peersOf(n.broker.Joined())
+			n.logRoutes(joined, now)
+			joined = now
 		}
-	})
-	return wait.Wait
+		if remaining > 0 {
+			timer.Reset(delays[len(delays)-remaining])
+			remaining--
+		}
+	}
 }
 
 func peersOf(servers []string) map[string]bool {

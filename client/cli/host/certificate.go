@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"dht/client/monitor"
@@ -24,21 +23,17 @@ func (n *Node) checkCertificate() error {
 }
 
 // watchCertificate logs a daily warning when the node's certificate is about to expire.
-func (n *Node) watchCertificate(ctx context.Context) (stop func()) {
+func (n *Node) watchCertificate(ctx context.Context) {
 	if n.certs == nil {
-		return func() {}
+		return
 	}
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		for {
-			if end := n.certs.Ends(); end.Sub(n.o.Now()) < monitor.EndsSoon {
-				n.log.Warn("the certificate of this node ends soon, or has ended: dht certs makes a new one",
-					"ends", end.Format(time.DateOnly))
-			}
-			if sleep(ctx, 24*time.Hour) != nil {
-				return
-			}
+	for {
+		if end := n.certs.Ends(); end.Sub(n.o.Now()) < monitor.EndsSoon {
+			n.log.Warn("the certificate of this node ends soon, or has ended: dht certs makes a new one",
+				"ends", end.Format(time.DateOnly))
 		}
-	})
-	return watching.Wait
+		if sleep(ctx, 24*time.Hour) != nil {
+			return
+		}
+	}
 }

@@ -36,7 +36,7 @@ func TestNode_CertificateEnds(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		n.watchCertificate(ctx)()
+		n.watchCertificate(ctx)
 		if strings.Contains(log.String(), "dht certs") != want.says {
 			t.Errorf("%v before its end the log says %q", left, &log)
 		}

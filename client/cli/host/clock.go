@@ -3,22 +3,17 @@ package host
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"time"
 
 	"dht/client/monitor"
 )
 
 // watchClock logs when the machine's clock differs from those of the other nodes.
-func (n *Node) watchClock(ctx context.Context) (stop func()) {
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		logged := time.Duration(0)
-		for sleep(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // wake up together with the heartbeat
-			logged = logClockOffset(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), logged)
-		}
-	})
-	return watching.Wait
+func (n *Node) watchClock(ctx context.Context) {
+	logged := time.Duration(0)
+	for sleep(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // wake up together with the heartbeat
+		logged = logClockOffset(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), logged)
+	}
 }
 
 // logClockOffset logs offset if it differs significantly from the one logged before. It returns the last one logged.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"sync"
 )
 
 // ErrDataReturned is delivered by [Node.Failed] when a node whose data is missing finds another data directory in the
@@ -23,28 +22,24 @@ func (n *Node) checkDataReturned() error {
 }
 
 // watchData logs when the node's data is missing or stale, and fails the node when a missing data directory returns.
-func (n *Node) watchData(ctx context.Context) (stop func()) {
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		for wasMissing, warned := false, false; ; {
-			missing, warning := n.node.Missing(), n.node.Warning()
-			switch {
-			case missing != nil && !wasMissing:
-				n.log.Error("serving no keys", "data", n.Journal(), "because", missing)
-			case missing == nil && wasMissing:
-				n.log.Warn("the loss of the data is confirmed: serving again", "data", n.Journal())
-			case warning != "" && !warned:
-				n.log.Warn("serving, but "+warning, "data", n.Journal())
-				warned = true
-			}
-			wasMissing = missing != nil
-			if err := n.checkDataReturned(); err != nil {
-				n.fail(err)
-			}
-			if sleep(ctx, n.node.UntilHeartbeat()) != nil {
-				return
-			}
+func (n *Node) watchData(ctx context.Context) {
+	for wasMissing, warned := false, false; ; {
+		missing, warning := n.node.Missing(), n.node.Warning()
+		switch {
+		case missing != nil && !wasMissing:
+			n.log.Error("serving no keys", "data", n.Journal(), "because", missing)
+		case missing == nil && wasMissing:
+			n.log.Warn("the loss of the data is confirmed: serving again", "data", n.Journal())
+		case warning != "" && !warned:
+			n.log.Warn("serving, but "+warning, "data", n.Journal())
+			warned = true
 		}
-	})
-	return watching.Wait
+		wasMissing = missing != nil
+		if err := n.checkDataReturned(); err != nil {
+			n.fail(err)
+		}
+		if sleep(ctx, n.node.UntilHeartbeat()) != nil {
+			return
+		}
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -82,8 +83,8 @@ type Node struct {
 	openedAt   time.Time      // when the node began to contact its peers
 	initialMap *placement.Map // the map at that time
 	failed     chan error
-	stop       context.CancelFunc
-	done       chan struct{}
+	stop       context.CancelFunc // stops the watchers
+	watchers   sync.WaitGroup
 }
 
 // part is a running component of a node.
@@ -105,8 +106,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger,
-		failed: make(chan error, 1), done: make(chan struct{})}
+	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1)}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.closeParts())
@@ -232,7 +232,7 @@ func (n *Node) Failed() <-chan error { return n.failed }
 // Close completes the requests in flight, then closes every part. It is idempotent.
 func (n *Node) Close() error {
 	n.stop()
-	<-n.done
+	n.watchers.Wait()
 	return n.closeParts()
 }
 
@@ -246,8 +246,21 @@ func (n *Node) closeParts() (err error) {
 	return err
 }
 
-// watch starts the background watchers, which run until [Node.Close] or until a part fails.
+// watch starts the background watchers. Each one blocks until its context is canceled by [Node.Close], or returns
+// early if it has nothing to watch.
 func (n *Node) watch() {
+	ctx, stop := context.WithCancel(context.Background())
+	n.stop = stop
+	for _, watcher := range []func(context.Context){
+		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers,
+		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures,
+	} {
+		n.watchers.Go(func() { watcher(ctx) })
+	}
+}
+
+// watchFailures reports the first failure of a part.
+func (n *Node) watchFailures(ctx context.Context) {
 	var brokerFailed, busFailed, tcpFailed <-chan error
 	if n.broker != nil {
 		brokerFailed = n.broker.Failed()
@@ -258,31 +271,19 @@ func (n *Node) watch() {
 	if n.redis != nil {
 		tcpFailed = n.pool.Failed()
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	n.stop = stop
-	go func() {
-		defer close(n.done)
-		defer n.watchRoutes(ctx)()
-		defer n.watchMap(ctx)()
-		defer n.watchHub(ctx)()
-		defer n.watchUsers(ctx)()
-		defer n.watchCertificate(ctx)()
-		defer n.watchClock(ctx)()
-		defer n.watchData(ctx)()
-		select {
-		case <-ctx.Done():
-		case err := <-brokerFailed:
-			n.fail(err)
-		case err := <-busFailed:
-			n.fail(err)
-		case err := <-tcpFailed:
-			n.fail(err)
-		case err := <-n.obsolete():
-			n.fail(err)
-		case <-n.store.Failed():
-			n.fail(cmp.Or(n.checkDataReturned(), n.store.Err()))
-		}
-	}()
+	select {
+	case <-ctx.Done():
+	case err := <-brokerFailed:
+		n.fail(err)
+	case err := <-busFailed:
+		n.fail(err)
+	case err := <-tcpFailed:
+		n.fail(err)
+	case err := <-n.obsolete():
+		n.fail(err)
+	case <-n.store.Failed():
+		n.fail(cmp.Or(n.checkDataReturned(), n.store.Err()))
+	}
 }
 
 // fail reports a fatal error, unless one is pending already.

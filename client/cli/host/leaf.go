@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"dht/configs"
@@ -44,29 +43,25 @@ const leafReplyTimeout = 3 * time.Second
 
 // watchHub keeps a leaf connected to a hub. If no node replies to a heartbeat, the connection is dead, as after a phone
 // has changed networks, and the leaf redials. While no hub is reachable, it dials only briefly at each heartbeat.
-func (n *Node) watchHub(ctx context.Context) (stop func()) {
+func (n *Node) watchHub(ctx context.Context) {
 	if n.broker == nil || !n.self.Leaf {
-		return func() {}
+		return
 	}
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		for alone := false; sleep(ctx, n.node.UntilHeartbeat()) == nil; {
-			n.setDialing(true)
-			if sleep(ctx, leafReplyTimeout) != nil {
-				return
-			}
-			wasAlone := alone
-			alone = len(n.broker.Joined()) == 0
-			switch {
-			case alone:
-				n.setDialing(!wasAlone) // it may just have lost its hub
-			case n.isolated():
-				n.log.Warn("nobody answers by way of the hub: dialing anew")
-				n.broker.Rejoin()
-			}
+	for alone := false; sleep(ctx, n.node.UntilHeartbeat()) == nil; {
+		n.setDialing(true)
+		if sleep(ctx, leafReplyTimeout) != nil {
+			return
 		}
-	})
-	return watching.Wait
+		wasAlone := alone
+		alone = len(n.broker.Joined()) == 0
+		switch {
+		case alone:
+			n.setDialing(!wasAlone) // it may just have lost its hub
+		case n.isolated():
+			n.log.Warn("nobody answers by way of the hub: dialing anew")
+			n.broker.Rejoin()
+		}
+	}
 }
 
 // isolated reports whether no other node has replied since the last heartbeat.

@@ -2,29 +2,24 @@ package host
 
 import (
 	"context"
-	"sync"
 
 	"dht/events"
 )
 
 // watchMap logs when the node adopts a newer cluster map.
-func (n *Node) watchMap(ctx context.Context) (stop func()) {
-	var wait sync.WaitGroup
-	wait.Go(func() {
-		for epoch := n.initialMap.Epoch(); ; {
-			changed := n.node.MapChanged() // before reading the map, so that no change is missed
-			if now := n.Info(); now.Map.Epoch > epoch {
-				epoch = now.Map.Epoch
-				n.logMap(now)
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case <-changed:
-			}
+func (n *Node) watchMap(ctx context.Context) {
+	for epoch := n.initialMap.Epoch(); ; {
+		changed := n.node.MapChanged() // before reading the map, so that no change is missed
+		if now := n.Info(); now.Map.Epoch > epoch {
+			epoch = now.Map.Epoch
+			n.logMap(now)
 		}
-	})
-	return wait.Wait
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		}
+	}
 }
 
 func (n *Node) logMap(now events.Info) {
