@@ -19,22 +19,22 @@ import (
 // before it reads anything. Safe for concurrent use.
 type outbox struct {
 	session *session
-	turn    sync.Mutex // held by who writes: what it writes stays together
+	writeMu sync.Mutex // held by who writes: what it writes stays together
 
-	mu      sync.Mutex // guards what follows
-	drained sync.Cond  // some chunk is written, or nothing is any more
-	chunks  [][]byte
-	shared  int  // of chunks, those whose room is that of all connections
-	running bool // there are chunks, and somebody writes them
-	err     error
-	writer  sync.WaitGroup
+	mu           sync.Mutex // guards what follows
+	drained      sync.Cond  // some chunk is written, or nothing is any more
+	chunks       [][]byte
+	sharedChunks int  // of chunks, those whose room is that of all connections
+	running      bool // there are chunks, and somebody writes them
+	err          error
+	writer       sync.WaitGroup
 }
 
 const (
-	chunkSize       = 16 << 10
-	maxUnreadChunks = 64 << 20 / chunkSize // chunks that may wait for one client
-	firstTry        = time.Second          // at most, that a client may take nothing before replies wait for it here
-	leastChunks     = 1                    // that need no room of others
+	chunkSize          = 16 << 10
+	maxUnreadChunks    = 64 << 20 / chunkSize // chunks that may wait for one client
+	directWriteTimeout = time.Second          // at most, that a client may take nothing before replies wait for it here
+	privateChunks      = 1                    // that need no room of others
 )
 
 func (o *outbox) init(s *session) {
@@ -45,8 +45,8 @@ func (o *outbox) init(s *session) {
 // write writes b, or keeps it. It waits when there is no room. An error says that
 // the client takes nothing any more.
 func (o *outbox) write(b []byte) error {
-	o.turn.Lock()
-	defer o.turn.Unlock()
+	o.writeMu.Lock()
+	defer o.writeMu.Unlock()
 	o.mu.Lock()
 	running, err := o.running, o.err
 	o.mu.Unlock()
@@ -54,24 +54,24 @@ func (o *outbox) write(b []byte) error {
 		return err
 	}
 	if !running {
-		o.session.setWriteDeadline(time.Now(), min(firstTry, o.session.server.ClientTimeout))
+		o.session.setWriteDeadline(time.Now(), min(directWriteTimeout, o.session.server.ClientTimeout))
 		n, err := o.session.conn.Write(b)
-		if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) || o.session.ending() {
+		if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) || o.session.isDraining() {
 			return err
 		}
 		b = b[n:]
 	}
-	return o.keep(b)
+	return o.enqueue(b)
 }
 
-// keep adds b to what waits.
-func (o *outbox) keep(b []byte) error {
+// enqueue adds b to what waits.
+func (o *outbox) enqueue(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(b) > 0 && o.err == nil {
 		last := len(o.chunks) - 1
 		if last < 1 || len(o.chunks[last]) == chunkSize { // the first one is being written
-			if !o.room() {
+			if !o.reserveChunk() {
 				o.drained.Wait()
 				continue
 			}
@@ -89,13 +89,13 @@ func (o *outbox) keep(b []byte) error {
 	return o.err
 }
 
-// room takes room for one more chunk, if there is some. mu must be held.
-func (o *outbox) room() bool {
+// reserveChunk takes room for one more chunk, if there is some. mu must be held.
+func (o *outbox) reserveChunk() bool {
 	switch {
-	case len(o.chunks)-o.shared < leastChunks:
+	case len(o.chunks)-o.sharedChunks < privateChunks:
 		return true
-	case len(o.chunks) < maxUnreadChunks && o.session.server.rooms.unread.TryAcquire(chunkSize):
-		o.shared++
+	case len(o.chunks) < maxUnreadChunks && o.session.server.memory.unread.TryAcquire(chunkSize):
+		o.sharedChunks++
 		return true
 	}
 	return false
@@ -117,9 +117,9 @@ func (o *outbox) run() {
 		}
 		o.chunks[0] = nil
 		o.chunks = o.chunks[1:]
-		for o.shared > len(o.chunks) {
-			o.shared--
-			o.session.server.rooms.unread.Release(chunkSize)
+		for o.sharedChunks > len(o.chunks) {
+			o.sharedChunks--
+			o.session.server.memory.unread.Release(chunkSize)
 		}
 		o.running = len(o.chunks) > 0
 		o.drained.Broadcast()
@@ -136,7 +136,7 @@ func (s *session) writeSlowly(b []byte) error {
 	for {
 		s.setWriteDeadline(time.Now(), s.server.ClientTimeout)
 		n, err := s.conn.Write(b)
-		if n == 0 || !errors.Is(err, os.ErrDeadlineExceeded) || s.ending() {
+		if n == 0 || !errors.Is(err, os.ErrDeadlineExceeded) || s.isDraining() {
 			return err
 		}
 		b = b[n:]
@@ -148,7 +148,7 @@ type feed struct {
 	session      *session
 	user         *access.User    // who asked; nil where there are no users
 	usersChanged <-chan struct{} // closed when user may have been removed
-	ended        chan struct{}   // closed when nothing more is written
+	done         chan struct{}   // closed when nothing more is written
 	wake         chan struct{}   // holds a token while there is something to write
 
 	mu     sync.Mutex // guards what follows
@@ -156,33 +156,33 @@ type feed struct {
 	closed bool
 }
 
-// maxFed is how many bytes may wait in all feeds together.
-const maxFed = 128 << 20
+// maxQueuedBytes is how many bytes may wait in all feeds together.
+const maxQueuedBytes = 128 << 20
 
 func newFeed(s *session) feed {
-	return feed{session: s, user: s.user, usersChanged: s.usersChanged, ended: make(chan struct{}),
+	return feed{session: s, user: s.user, usersChanged: s.usersChanged, done: make(chan struct{}),
 		wake: make(chan struct{}, 1)}
 }
 
 // add queues text. It reports false where so many bytes would wait, or too many for all clients.
-func (f *feed) add(text []byte, most int) bool {
+func (f *feed) add(text []byte, limit int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
 		return true
 	}
-	fits := len(f.unread)+len(text) <= most && f.fed().Add(int64(len(text))) <= maxFed
+	fits := len(f.unread)+len(text) <= limit && f.queuedBytes().Add(int64(len(text))) <= maxQueuedBytes
 	switch {
 	case fits:
 		f.unread = append(f.unread, text...)
-	case len(f.unread)+len(text) <= most:
-		f.fed().Add(-int64(len(text)))
+	case len(f.unread)+len(text) <= limit:
+		f.queuedBytes().Add(-int64(len(text)))
 	}
 	signal(f.wake)
 	return fits
 }
 
-func (f *feed) fed() *atomic.Int64 { return &f.session.server.fed }
+func (f *feed) queuedBytes() *atomic.Int64 { return &f.session.server.queuedBytes }
 
 func signal(c chan<- struct{}) {
 	select {
@@ -192,8 +192,8 @@ func signal(c chan<- struct{}) {
 }
 
 // run writes what take gives until close. A client that takes none for long is left, and who may not see it any more.
-func (f *feed) run(take func(spare []byte) []byte, write func([]byte) error) {
-	defer close(f.ended)
+func (f *feed) run(swap func(spare []byte) []byte, write func([]byte) error) {
+	defer close(f.done)
 	var text []byte
 	for {
 		select {
@@ -203,15 +203,15 @@ func (f *feed) run(take func(spare []byte) []byte, write func([]byte) error) {
 			}
 		case <-f.usersChanged:
 		}
-		if text = take(text); f.isGone() || write(text) != nil {
+		if text = swap(text); f.userRemoved() || write(text) != nil {
 			_ = f.session.conn.Close()
 			return
 		}
 	}
 }
 
-// isGone reports whether the user was removed.
-func (f *feed) isGone() bool {
+// userRemoved reports whether the user was removed.
+func (f *feed) userRemoved() bool {
 	select {
 	case <-f.usersChanged:
 		f.usersChanged = f.session.server.Users.Changed()
@@ -221,12 +221,12 @@ func (f *feed) isGone() bool {
 	}
 }
 
-// take returns what is queued, for spare.
-func (f *feed) take(spare []byte) (text []byte) {
+// swap returns what is queued, for spare.
+func (f *feed) swap(spare []byte) (text []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	text, f.unread = f.unread, spare[:0]
-	f.fed().Add(-int64(len(text)))
+	f.queuedBytes().Add(-int64(len(text)))
 	return text
 }
 
@@ -236,8 +236,8 @@ func (f *feed) close() {
 	f.closed = true
 	close(f.wake)
 	f.mu.Unlock()
-	<-f.ended
-	f.take(nil) // a client that is gone took no more
+	<-f.done
+	f.swap(nil) // a client that is gone took no more
 }
 
 // What all connections together may hold is bounded before it is there: by the
@@ -246,58 +246,58 @@ func (f *feed) close() {
 // Each connection has a little of its own besides, so that none waits for others to
 // do small things.
 const (
-	unreadRoom = 128 << 20 // for replies that were not taken
-	inputRoom  = 128 << 20 // for commands that have arrived in part
-	hugeRoom   = 2         // commands of more than inputUnit that may arrive at a time
-	inputUnit  = 3 << 20   // for one of them: the largest value fits
+	maxUnreadBytes   = 128 << 20 // for replies that were not taken
+	maxInputBytes    = 128 << 20 // for commands that have arrived in part
+	maxHugeCommands  = 2         // commands of more than inputUnit that may arrive at a time
+	inputReservation = 3 << 20   // for one of them: the largest value fits
 )
 
 // memoryLimits are what all connections share.
 type memoryLimits struct{ unread, input, huge *semaphore.Weighted }
 
-func newRooms() *memoryLimits {
-	return &memoryLimits{unread: semaphore.NewWeighted(unreadRoom), input: semaphore.NewWeighted(inputRoom),
-		huge: semaphore.NewWeighted(hugeRoom)}
+func newMemoryLimits() *memoryLimits {
+	return &memoryLimits{unread: semaphore.NewWeighted(maxUnreadBytes), input: semaphore.NewWeighted(maxInputBytes),
+		huge: semaphore.NewWeighted(maxHugeCommands)}
 }
 
-// grow takes room for a command that is to take so many bytes, or gives it back: a
+// reserveInput takes room for a command that is to take so many bytes, or gives it back: a
 // unit at once for whatever is not small, so that nobody waits for more while he
 // holds some; and for what is more than that one of a few places, whose holders
 // wait for nobody.
-func (s *session) grow(bytes int) error {
-	switch large, huge := bytes > 0, bytes > inputUnit; {
-	case huge && !s.huge:
-		s.huge = s.waitFor(s.server.rooms.huge, 1)
-		return s.noInput(s.huge)
-	case large && !s.large:
-		s.large = s.waitFor(s.server.rooms.input, inputUnit)
-		return s.noInput(s.large)
+func (s *session) reserveInput(bytes int) error {
+	switch large, huge := bytes > 0, bytes > inputReservation; {
+	case huge && !s.holdsHuge:
+		s.holdsHuge = s.acquire(s.server.memory.huge, 1)
+		return s.inputError(s.holdsHuge)
+	case large && !s.holdsInput:
+		s.holdsInput = s.acquire(s.server.memory.input, inputReservation)
+		return s.inputError(s.holdsInput)
 	case large:
 		return nil
 	}
-	if s.large {
-		s.server.rooms.input.Release(inputUnit)
+	if s.holdsInput {
+		s.server.memory.input.Release(inputReservation)
 	}
-	if s.huge {
-		s.server.rooms.huge.Release(1)
+	if s.holdsHuge {
+		s.server.memory.huge.Release(1)
 	}
-	s.large, s.huge = false, false
+	s.holdsInput, s.holdsHuge = false, false
 	return nil
 }
 
-func (s *session) noInput(took bool) error {
-	if took {
+func (s *session) inputError(acquired bool) error {
+	if acquired {
 		return nil
 	}
 	return errors.New("no room for so large a command: too many clients send large ones")
 }
 
-// waitFor takes room that others must give back first, if they do in time.
-func (s *session) waitFor(room *semaphore.Weighted, n int64) bool {
-	if room.TryAcquire(n) {
+// acquire takes room that others must give back first, if they do in time.
+func (s *session) acquire(sem *semaphore.Weighted, n int64) bool {
+	if sem.TryAcquire(n) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(s.server.ctx, s.server.ClientTimeout)
 	defer cancel()
-	return room.Acquire(ctx, n) == nil
+	return sem.Acquire(ctx, n) == nil
 }

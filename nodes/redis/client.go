@@ -33,9 +33,9 @@ func clientCommands() []handler {
 		handler{name: "LIST", arity: -2, reply: replyList, quiet: true, role: access.Monitor, since: "2.4.0",
 			help: "[TYPE NORMAL|MASTER|REPLICA|PUBSUB] [ID client-id [client-id ...]]\n" +
 				"Return information about client connections: of all, those of a type, or of some IDs."},
-		handler{name: "NO-EVICT", arity: 3, reply: replySwitch, quiet: true, since: "7.0.0",
+		handler{name: "NO-EVICT", arity: 3, reply: replyIgnoredSwitch, quiet: true, since: "7.0.0",
 			help: "(ON|OFF)\nAccepted: no client is evicted here."},
-		handler{name: "NO-TOUCH", arity: 3, reply: replySwitch, since: "7.2.0",
+		handler{name: "NO-TOUCH", arity: 3, reply: replyIgnoredSwitch, since: "7.2.0",
 			help: "(ON|OFF)\nAccepted: no key is evicted here."},
 		handler{name: "REPLY", arity: 3, reply: replyReply, since: "3.2.0",
 			help: "(ON|OFF|SKIP)\nControl the replies sent to the current connection."},
@@ -71,11 +71,11 @@ func replySetName(s *session, c *call) error {
 	if !isClientName(name) {
 		return errClientName
 	}
-	s.rename(name)
+	s.setName(name)
 	return replyOK(s, c)
 }
 
-func (s *session) rename(name string) {
+func (s *session) setName(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.name = name
@@ -104,8 +104,8 @@ func replyID(s *session, _ *call) error {
 	return nil
 }
 
-// replySwitch takes ON or OFF for what makes no difference here.
-func replySwitch(s *session, c *call) error {
+// replyIgnoredSwitch takes ON or OFF for what makes no difference here.
+func replyIgnoredSwitch(s *session, c *call) error {
 	if !resp.Is(c.Args[2], "ON") && !resp.Is(c.Args[2], "OFF") {
 		return command.ErrSyntax
 	}
@@ -125,22 +125,22 @@ const (
 // replyReply takes ON, OFF or SKIP: whoever does not read replies would take the
 // next one for that of a later command.
 func replyReply(s *session, c *call) error {
-	was := s.mute
+	mode := s.mute
 	switch strings.ToUpper(string(c.Args[2])) {
 	case "ON":
 		s.unmute()
 		return replyOK(s, c)
 	case "OFF":
-		was = muteAll
+		mode = muteAll
 	case "SKIP":
-		if was != muteAll {
-			was = muteNext
+		if mode != muteAll {
+			mode = muteNext
 		}
 	default:
 		return command.ErrSyntax
 	}
 	_ = s.flush() // what was answered before
-	s.mute = was
+	s.mute = mode
 	return nil
 }
 
@@ -155,13 +155,13 @@ func (s *session) unmute() {
 // unmuted sends a reply in spite of CLIENT REPLY: to Redis the confirmation of a subscription is a message.
 func unmuted(reply func(*session, *call) error) func(*session, *call) error {
 	return func(s *session, c *call) error {
-		was := s.mute
+		mode := s.mute
 		s.unmute()
 		err := reply(s, c)
-		if was != muteNone {
+		if mode != muteNone {
 			_ = s.flush()
 		}
-		s.mute = was
+		s.mute = mode
 		return err
 	}
 }
@@ -174,22 +174,22 @@ type client struct {
 	libVersion string
 	since      time.Time
 	active     time.Time // when it was last written to
-	seen       seen
+	snapshot   snapshot
 }
 
-// seen is a connection as it was when replies were last sent.
-type seen struct {
-	user     string
-	command  *handler
-	protocol int
-	monitors bool
-	peer     bool // it is another node
-	in, room int  // bytes that had arrived, and that could
-	out, has int  // bytes of replies, and of their buffer
+// snapshot is a connection as it was when replies were last sent.
+type snapshot struct {
+	user        string
+	command     *handler
+	protocol    int
+	monitoring  bool
+	peer        bool // it is another node
+	in, inFree  int  // bytes that had arrived, and that could
+	out, outCap int  // bytes of replies, and of their buffer
 }
 
 func replyClientInfo(s *session, _ *call) error {
-	s.expose()
+	s.updateSnapshot()
 	s.out.Verbatim(s.describe())
 	return nil
 }
@@ -200,7 +200,7 @@ func replyList(s *session, c *call) error {
 	if err != nil {
 		return err
 	}
-	s.expose()
+	s.updateSnapshot()
 	var text strings.Builder
 	for _, session := range s.server.clients() {
 		if keep(session.id) {
@@ -250,20 +250,20 @@ func (s *Server) clients() []*session {
 	return slices.SortedFunc(maps.Keys(s.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
 }
 
-// expose lets others see what this connection does, which it alone changes.
-func (s *session) expose() {
-	in, room := s.in.Room()
-	now := seen{command: s.last, protocol: max(s.out.Proto, 2), monitors: s.monitor != nil, peer: s.peer,
-		in: in, room: room, out: len(s.out.Buf), has: cap(s.out.Buf)}
+// updateSnapshot lets others see what this connection does, which it alone changes.
+func (s *session) updateSnapshot() {
+	in, free := s.in.Room()
+	now := snapshot{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
+		in: in, inFree: free, out: len(s.out.Buf), outCap: cap(s.out.Buf)}
 	if s.user != nil {
 		now.user = s.user.Name
 	}
-	if now == s.seen {
+	if now == s.snapshot {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.seen = now
+	s.snapshot = now
 }
 
 // describe is the session's line of CLIENT LIST. Arguments of a command lie in
@@ -271,20 +271,20 @@ func (s *session) expose() {
 func (s *session) describe() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, flags, name, is := time.Now(), "N", "NULL", &s.seen
-	if is.monitors {
+	now, flags, name, snap := time.Now(), "N", "NULL", &s.snapshot
+	if snap.monitoring {
 		flags = "O"
 	}
-	if is.command != nil {
-		name = strings.ToLower(is.command.name)
+	if snap.command != nil {
+		name = strings.ToLower(snap.command.name)
 	}
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=0 sub=0 psub=0 ssub=0 multi=-1"+
 		" qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=%d rbp=%d obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s"+
 		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
 		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)),
 		seconds(now.Sub(s.active)), flags,
-		is.in, is.room, is.has, is.has, is.out, is.in+is.room+is.has, name, cmp.Or(is.user, "default"),
-		max(is.protocol, 2), s.library, s.libVersion)
+		snap.in, snap.inFree, snap.outCap, snap.outCap, snap.out, snap.in+snap.inFree+snap.outCap, name, cmp.Or(snap.user, "default"),
+		max(snap.protocol, 2), s.library, s.libVersion)
 }
 
 func seconds(d time.Duration) int { return int(d.Seconds()) }
@@ -300,30 +300,30 @@ func descriptor(conn net.Conn) (number int) {
 	return number
 }
 
-// victims says which connections CLIENT KILL is to close.
-type victims struct {
+// killFilter says which connections CLIENT KILL is to close.
+type killFilter struct {
 	id                int64
 	addr, laddr, user string
-	all               bool // the client itself, too
+	includeSelf       bool // the client itself, too
 	none              bool // there are none of that type
 }
 
 // replyKill answers CLIENT KILL ADDR, or CLIENT KILL FILTER VALUE …, which counts.
 func replyKill(s *session, c *call) error {
 	if len(c.Args) == 3 {
-		if killClients(s, victims{addr: string(c.Args[2]), all: true}) == 0 {
+		if killClients(s, killFilter{addr: string(c.Args[2]), includeSelf: true}) == 0 {
 			return command.Error("ERR No such client")
 		}
 		return replyOK(s, c)
 	}
-	v, err := parseVictims(s, c.Args[2:])
+	v, err := parseKillFilter(s, c.Args[2:])
 	if err == nil {
 		s.out.Int(killClients(s, v))
 	}
 	return err
 }
 
-func parseVictims(s *session, args [][]byte) (v victims, err error) {
+func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 	if len(args)%2 != 0 {
 		return v, command.ErrSyntax
 	}
@@ -348,8 +348,8 @@ func parseVictims(s *session, args [][]byte) (v victims, err error) {
 			}
 			v.none = v.none || !keep(0)
 		case "SKIPME":
-			v.all = resp.Is(args[1], "NO")
-			if !v.all && !resp.Is(args[1], "YES") {
+			v.includeSelf = resp.Is(args[1], "NO")
+			if !v.includeSelf && !resp.Is(args[1], "YES") {
 				return v, command.ErrSyntax
 			}
 		default:
@@ -361,11 +361,11 @@ func parseVictims(s *session, args [][]byte) (v victims, err error) {
 
 // killClients closes the connections of clients that are meant, and counts them. Those of other nodes go on unless one is
 // named.
-func killClients(s *session, v victims) (n int64) {
+func killClients(s *session, v killFilter) (n int64) {
 	for _, other := range s.server.clients() {
 		switch {
-		case v.none || other == s && !v.all:
-		case !other.is(v):
+		case v.none || other == s && !v.includeSelf:
+		case !other.matchesFilter(v):
 		case other == s:
 			n++
 			s.quit = true // behind the reply
@@ -377,11 +377,11 @@ func killClients(s *session, v victims) (n int64) {
 	return n
 }
 
-func (s *session) is(v victims) bool {
+func (s *session) matchesFilter(v killFilter) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	named := v.id != 0 || v.addr != "" || v.laddr != ""
 	return (v.id == 0 || v.id == s.id) && (v.addr == "" || v.addr == s.conn.RemoteAddr().String()) &&
 		(v.laddr == "" || v.laddr == s.conn.LocalAddr().String()) &&
-		(v.user == "" || v.user == cmp.Or(s.seen.user, "default")) && (named || !s.seen.peer)
+		(v.user == "" || v.user == cmp.Or(s.snapshot.user, "default")) && (named || !s.snapshot.peer)
 }

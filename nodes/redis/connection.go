@@ -24,7 +24,7 @@ type authentication struct {
 	authenticated atomic.Bool     // other goroutines see it
 	usersChanged  <-chan struct{} // closed when user may have been removed; nil: nobody can remove it
 	preAuthCount  int             // commands so far without authentication
-	authUntil     time.Time       // by then there must be one
+	authDeadline  time.Time       // by then there must be one
 }
 
 const (
@@ -45,7 +45,7 @@ func userLimits() resp.Limits {
 
 // identify authenticates a client by its certificate, if it has one. Where there are no users that is not needed.
 func (s *session) identify() error {
-	s.authUntil = time.Now().Add(s.server.ClientTimeout / 3)
+	s.authDeadline = time.Now().Add(s.server.ClientTimeout / 3)
 	if s.server.TLS != nil {
 		if err := s.handshakeTLS(); err != nil {
 			return err
@@ -61,7 +61,7 @@ func (s *session) identify() error {
 
 // handshakeTLS encrypts the connection. A client that does not speak TLS gets an answer that says so.
 func (s *session) handshakeTLS() error {
-	ctx, cancel := context.WithDeadline(s.server.ctx, s.authUntil)
+	ctx, cancel := context.WithDeadline(s.server.ctx, s.authDeadline)
 	defer cancel()
 	err := s.tls.HandshakeContext(ctx)
 	if plain := (tls.RecordHeaderError{}); errors.As(err, &plain) && plain.Conn != nil {
@@ -70,7 +70,7 @@ func (s *session) handshakeTLS() error {
 			"or dht -c with its cluster file\r\n"))
 	}
 	if err == nil {
-		s.wire.left = -1
+		s.wire.handshakeLeft = -1
 		s.user = access.ByCertificate(s.tls.ConnectionState())
 	}
 	return err
@@ -90,7 +90,7 @@ func (s *session) logOut() {
 	}
 	s.user, s.usersChanged, s.peer = nil, nil, false
 	s.authenticated.Store(false)
-	s.preAuthCount, s.authUntil = 0, time.Now().Add(s.server.ClientTimeout/3)
+	s.preAuthCount, s.authDeadline = 0, time.Now().Add(s.server.ClientTimeout/3)
 	s.in.Limit(preAuthLimits())
 }
 
@@ -160,8 +160,8 @@ func noPermission(err error) error {
 	return command.Error("NOPERM " + strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
 }
 
-// source is where commands are read from. With TLS the first read must come after [session.handshakeTLS].
-func (s *session) source() io.Reader {
+// newInput is where commands are read from. With TLS the first read must come after [session.handshakeTLS].
+func (s *session) newInput() io.Reader {
 	if s.server.TLS == nil {
 		return s.conn
 	}
@@ -173,8 +173,8 @@ func (s *session) source() io.Reader {
 // wire is the connection below TLS.
 type wire struct {
 	net.Conn
-	outbox *outbox
-	left   int // bytes that may still come in the handshake; negative after it
+	outbox        *outbox
+	handshakeLeft int // bytes that may still come in the handshake; negative after it
 }
 
 // Write queues encrypted bytes, so that it ends in time: after a write that did not, TLS gives up the connection.
@@ -187,14 +187,14 @@ func (w *wire) Write(b []byte) (int, error) {
 
 // Read bounds the handshake: TLS itself would keep 64 KiB for a client that nobody knows yet.
 func (w *wire) Read(b []byte) (int, error) {
-	if w.left < 0 {
+	if w.handshakeLeft < 0 {
 		return w.Conn.Read(b)
 	}
-	if w.left == 0 {
+	if w.handshakeLeft == 0 {
 		return 0, errHandshakeTooLong
 	}
-	n, err := w.Conn.Read(b[:min(len(b), w.left)])
-	w.left -= n
+	n, err := w.Conn.Read(b[:min(len(b), w.handshakeLeft)])
+	w.handshakeLeft -= n
 	return n, err
 }
 
@@ -203,15 +203,15 @@ const maxHandshake = 8 << 10
 
 var errHandshakeTooLong = errors.New("the handshake is too long")
 
-// makeRoom closes the oldest connection without authentication, for one more. It is called with mu held.
-func (s *Server) makeRoom() {
+// evictUnauthenticated closes the oldest connection without authentication, for one more. It is called with mu held.
+func (s *Server) evictUnauthenticated() {
 	if s.TLS == nil && s.Users == nil { // who has not been let in yet has only just come
 		return
 	}
 	var oldest *session
-	for one := range s.sessions {
-		if !one.authenticated.Load() && (oldest == nil || one.id < oldest.id) {
-			oldest = one
+	for other := range s.sessions {
+		if !other.authenticated.Load() && (oldest == nil || other.id < oldest.id) {
+			oldest = other
 		}
 	}
 	if oldest != nil {
@@ -224,7 +224,7 @@ func replyPing(s *session, c *call) error {
 	switch {
 	case len(c.Args) > 2:
 		return command.WrongArity("ping")
-	case s.listensOnly():
+	case s.inSubscribeMode():
 		s.out.Array(2)
 		s.out.Text("pong")
 		s.out.Bulk(bytes.Join(c.Args[1:], nil))
@@ -282,14 +282,14 @@ func replyHello(s *session, c *call) error {
 	if !s.authenticated.Load() {
 		return errHelloFirst
 	}
-	s.speak(proto)
-	s.rename(name)
+	s.setProtocol(proto)
+	s.setName(name)
 	writeHello(s)
 	return nil
 }
 
-// speak chooses which RESP the client reads.
-func (s *session) speak(proto int) {
+// setProtocol chooses which RESP the client reads.
+func (s *session) setProtocol(proto int) {
 	if s.out.Proto = proto; s.subscriber != nil {
 		s.subscriber.proto.Store(int32(proto))
 	}
@@ -349,7 +349,7 @@ func beginSelect(s *session, c *call) error {
 }
 
 const (
-	errElsewhere command.Error = "ERR not carried out: this connection selected a database that is not here, there is only database 0"
+	errOtherDatabase command.Error = "ERR not carried out: this connection selected a database that is not here, there is only database 0"
 )
 
 func replyQuit(s *session, _ *call) error {
@@ -362,16 +362,16 @@ func beginReset(s *session, _ *call) error {
 	s.unmonitor()
 	s.unsubscribe()
 	s.logOut()
-	s.forgetTransaction()
+	s.discardTransaction()
 	s.database, s.env.Level, s.ownView = 0, "", s.server.OwnView
 	return nil
 }
 
 func replyReset(s *session, _ *call) error {
 	s.untrack()
-	s.speak(0)
+	s.setProtocol(0)
 	s.unmute()
-	s.rename("")
+	s.setName("")
 	s.out.Simple("RESET")
 	return nil
 }

@@ -50,29 +50,29 @@ func (c *handler) sliced() *handler {
 type commandHost struct{ *session }
 
 func (s commandHost) Bulk(b []byte) {
-	if s.held && len(s.out.Buf)+len(b) > maxReplied {
-		s.tooLong = true
+	if s.capturing && len(s.out.Buf)+len(b) > maxReplyBytes {
+		s.captureOverflow = true
 		return
 	}
-	if len(b) < flushAt || s.held {
+	if len(b) < flushThreshold || s.capturing {
 		s.out.Bulk(b)
 		return
 	}
 	s.out.BulkHead(len(b))
 	if s.flush() == nil && s.mute == muteNone && s.write(b) != nil {
-		s.quit, s.lost = true, true
+		s.quit, s.disconnected = true, true
 	}
 	s.out.Buf = append(s.out.Buf, '\r', '\n')
 }
 
 func (s commandHost) FlushIfFull() error {
-	if len(s.out.Buf) < flushAt {
+	if len(s.out.Buf) < flushThreshold {
 		return nil
 	}
 	return s.flush()
 }
 
-func (s commandHost) Disconnected() bool { return s.lost }
+func (s commandHost) Disconnected() bool { return s.disconnected }
 
 // Atomically joins the transaction that is under way, if there is one.
 func (s commandHost) Atomically(keys [][]byte, do func() error) error {
@@ -89,8 +89,8 @@ func (s commandHost) Atomically(keys [][]byte, do func() error) error {
 }
 
 func (s commandHost) ReserveLarge() (release func(), ok bool) {
-	slots := s.server.rooms.huge
-	return func() { slots.Release(1) }, s.waitFor(slots, 1)
+	slots := s.server.memory.huge
+	return func() { slots.Release(1) }, s.acquire(slots, 1)
 }
 
 // transact commits t with do as its body, and returns what the last attempt has replied.
@@ -100,7 +100,7 @@ func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error
 	}
 	t.Do = func(view *txn.View) (err error) {
 		s.env.Keyspace = view
-		reply, err = s.keep(s.out.Empty(), do)
+		reply, err = s.capture(s.out.Empty(), do)
 		s.env.Keyspace = s.batch
 		return err
 	}
@@ -108,10 +108,10 @@ func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error
 	return reply, err
 }
 
-// do executes one command outside the pipeline: for EXEC or for a script.
-func (s *session) do(c *call) error {
+// execute executes one command outside the pipeline: for EXEC or for a script.
+func (s *session) execute(c *call) error {
 	if s.database != 0 && c.cmd.keyspace { // selected within the script
-		return errElsewhere
+		return errOtherDatabase
 	}
 	s.env.Keyspace.Reset()
 	if view := s.env.View(); view != nil {
@@ -127,19 +127,19 @@ func (s *session) do(c *call) error {
 	return c.cmd.reply(s, c)
 }
 
-// errReplies is why a reply is not sent that had to be kept back.
-var errReplies = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
-	events.ErrTooLarge, maxReplied)
+// errRepliesTooLarge is why a reply is not sent that had to be kept back.
+var errRepliesTooLarge = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
+	events.ErrTooLarge, maxReplyBytes)
 
-// keep calls do, and returns what it has replied to out instead of sending it.
-func (s *session) keep(out resp.Writer, do func() error) (reply []byte, err error) {
-	replies, held, tooLong := s.out, s.held, s.tooLong
-	s.out, s.held, s.tooLong = out, true, false
-	if err = do(); err == nil && s.tooLong {
-		err = errReplies
+// capture calls do, and returns what it has replied to out instead of sending it.
+func (s *session) capture(out resp.Writer, do func() error) (reply []byte, err error) {
+	replies, held, tooLong := s.out, s.capturing, s.captureOverflow
+	s.out, s.capturing, s.captureOverflow = out, true, false
+	if err = do(); err == nil && s.captureOverflow {
+		err = errRepliesTooLarge
 	}
 	reply = s.out.Buf
-	s.out, s.held, s.tooLong = replies, held, tooLong
+	s.out, s.capturing, s.captureOverflow = replies, held, tooLong
 	return reply, err
 }
 

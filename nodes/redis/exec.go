@@ -16,7 +16,7 @@ import (
 type execution struct {
 	session *session
 	calls   []call
-	pieces  []bool   // by call: it is one key of a command whose keys have several owners
+	isPiece []bool   // by call: it is one key of a command whose keys have several owners
 	results []result // by call
 	watched []txn.Watch
 	size    int // of the replies and messages that are kept
@@ -42,7 +42,7 @@ func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	e := &execution{session: s, watched: watched}
 	database := selectDatabases(s, calls)
 	counts := e.spread(calls)
-	if err := e.run(e.unanswered(), true); err != nil {
+	if err := e.run(e.resolveKnown(), true); err != nil {
 		return err
 	}
 	switch {
@@ -70,14 +70,14 @@ func selectDatabases(s *session, calls []call) int64 {
 		case c.cmd.name == "SELECT":
 			c.err = beginSelect(s, c)
 		case s.database != 0 && c.cmd.keyspace:
-			c.err = errElsewhere
+			c.err = errOtherDatabase
 		}
 	}
 	return s.database
 }
 
-// unanswered replies to the calls whose outcome is known already, and returns the indices of the others.
-func (e *execution) unanswered() (indices []int) {
+// resolveKnown replies to the calls whose outcome is known already, and returns the indices of the others.
+func (e *execution) resolveKnown() (indices []int) {
 	e.results = make([]result, len(e.calls))
 	for i := range e.calls {
 		switch c := &e.calls[i]; {
@@ -97,14 +97,14 @@ func (e *execution) run(indices []int, join bool) error {
 	stages := e.plan(indices, join)
 	if isSplit(stages) {
 		if len(e.watched) > 0 {
-			return e.session.server.splitError(errApart)
+			return e.session.server.splitError(errWatchSplit)
 		}
 		if err := e.checkOwners(indices); err != nil {
 			return err
 		}
 	}
 	for _, st := range stages {
-		e.alone(st.before...)
+		e.runStandalone(st.before...)
 		e.preloadScripts(st)
 		for _, p := range st.parts {
 			e.commit(p)
@@ -112,9 +112,9 @@ func (e *execution) run(indices []int, join bool) error {
 		if e.changed {
 			return nil
 		}
-		e.list(st.listings, st.parts)
-		e.alone(st.after...)
-		e.alone(st.barrier...)
+		e.runListings(st.listings, st.parts)
+		e.runStandalone(st.after...)
+		e.runStandalone(st.barrier...)
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (e *execution) run(indices []int, join bool) error {
 func (e *execution) preloadScripts(st *stage) {
 	for _, i := range st.after {
 		if c := &e.calls[i]; c.cmd.name == "SCRIPT|LOAD" {
-			_, _ = e.session.keep(e.session.out.Empty(), func() error { return c.cmd.reply(e.session, c) })
+			_, _ = e.session.capture(e.session.out.Empty(), func() error { return c.cmd.reply(e.session, c) })
 		}
 	}
 }
@@ -167,23 +167,23 @@ func (e *execution) runPart(p *part) error {
 			messages += m.Size
 		}
 		p.size = len(s.out.Buf) + messages
-		if e.size+p.size > maxReplied {
-			return errReplies
+		if e.size+p.size > maxReplyBytes {
+			return errRepliesTooLarge
 		}
 	}
 	return nil
 }
 
-// alone executes calls outside any step.
-func (e *execution) alone(indices ...int) {
+// runStandalone executes calls outside any step.
+func (e *execution) runStandalone(indices ...int) {
 	if e.err != nil {
 		e.fail(errSkipped, indices...)
 		return
 	}
 	for _, i := range indices {
-		reply, err := e.session.keep(e.session.out.Empty(), func() error { e.reply(i); return nil })
-		if e.executed = true; err != nil || e.size+len(reply) > maxReplied {
-			e.fail(errReplies, i)
+		reply, err := e.session.capture(e.session.out.Empty(), func() error { e.reply(i); return nil })
+		if e.executed = true; err != nil || e.size+len(reply) > maxReplyBytes {
+			e.fail(errRepliesTooLarge, i)
 			continue
 		}
 		e.size, e.results[i].reply = e.size+len(reply), reply
@@ -205,7 +205,7 @@ func (e *execution) reply(i int) {
 	if e.session.env.View() == nil && len(c.Args) > command.MaxArgs {
 		c.cmd = c.cmd.sliced()
 	}
-	if err := e.session.do(&c); err != nil {
+	if err := e.session.execute(&c); err != nil {
 		e.session.out.Error(command.ErrorText(err))
 	}
 }
@@ -221,7 +221,7 @@ func (e *execution) spread(calls []call) (counts []int) {
 		}
 		e.calls, counts = append(e.calls, pieces...), append(counts, len(pieces))
 		for range pieces {
-			e.pieces = append(e.pieces, len(pieces) > 1)
+			e.isPiece = append(e.isPiece, len(pieces) > 1)
 		}
 	}
 	return counts

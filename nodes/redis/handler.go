@@ -80,16 +80,16 @@ func (s *session) admit(args [][]byte) (*handler, error) {
 	}
 	switch {
 	case s.in.Oversize() > 0:
-		err = oversize(s.in.Oversize())
-	case err == nil && s.listensOnly() && !mayWhileListening(cmd.name):
-		err = errListens(cmd.name)
+		err = oversizeError(s.in.Oversize())
+	case err == nil && s.inSubscribeMode() && !allowedInSubscribeMode(cmd.name):
+		err = subscribeModeError(cmd.name)
 	case err == nil && s.monitor != nil && cmd.keyspace:
 		err = errMonitors
 	case err == nil && s.database != 0 && cmd.keyspace:
-		err = errElsewhere
+		err = errOtherDatabase
 	}
 	if err != nil && s.transaction != nil && (cmd == nil || !cmd.inMulti) {
-		s.transaction.wrong = true
+		s.transaction.aborted = true
 	}
 	switch {
 	case cmd == nil:
@@ -101,8 +101,8 @@ func (s *session) admit(args [][]byte) (*handler, error) {
 	return cmd, err
 }
 
-// oversize says that an argument was not taken.
-func oversize(size int) error {
+// oversizeError says that an argument was not taken.
+func oversizeError(size int) error {
 	if size > maxBulk {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
 			events.ErrTooLarge, events.MaxValue, size)
@@ -113,10 +113,10 @@ func oversize(size int) error {
 
 // lookup finds a command and checks how many arguments it has.
 func (s *Server) lookup(args [][]byte) (*handler, error) {
-	var room [32]byte
-	c := s.commands[string(upper(room[:0], args[0]))]
+	var buf [32]byte
+	c := s.commands[string(upper(buf[:0], args[0]))]
 	if c != nil && c.subs != nil && len(args) > 1 {
-		sub := c.subs[string(upper(room[:0], args[1]))]
+		sub := c.subs[string(upper(buf[:0], args[1]))]
 		if sub == nil {
 			return nil, command.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'. Try %s HELP.", args[1], c.name))
 		}
@@ -124,7 +124,7 @@ func (s *Server) lookup(args [][]byte) (*handler, error) {
 	}
 	switch {
 	case c == nil:
-		s.warnOfOtherType(string(upper(room[:0], args[0])))
+		s.warnOfOtherType(string(upper(buf[:0], args[0])))
 		return nil, unknownCommand(args)
 	case c.arity > 0 && len(args) != c.arity, len(args) < -c.arity:
 		return c, command.WrongArity(c.name)
@@ -132,10 +132,10 @@ func (s *Server) lookup(args [][]byte) (*handler, error) {
 	return c, nil
 }
 
-// speaksHTTP reports whether a word that is no command begins a line of HTTP that
+// isHTTP reports whether a word that is no command begins a line of HTTP that
 // a browser sends: a web page could have it send commands behind it. Redis does
 // the same.
-func speaksHTTP(word []byte) bool { return resp.Is(word, "POST") || resp.Is(word, "HOST:") }
+func isHTTP(word []byte) bool { return resp.Is(word, "POST") || resp.Is(word, "HOST:") }
 
 // upper appends the upper-case word to dst, cut off where no command is as long.
 func upper(dst, word []byte) []byte {
@@ -210,21 +210,21 @@ func (c *counts) micros() float64 {
 	return float64(c.nanos.Load()) / 1000 * float64(c.calls.Load()) / float64(max(c.timed.Load(), 1))
 }
 
-// timeEvery is how many batches pass for each that is timed: to look at the clock
+// timingInterval is how many batches pass for each that is timed: to look at the clock
 // twice costs a hundredth of a GET.
-const timeEvery = 16
+const timingInterval = 16
 
-// timed is when a batch begins that is to be timed, or zero.
-func (s *session) timed() (begun time.Time) {
-	if s.batches%timeEvery == 0 {
+// startTiming is when a batch begins that is to be timed, or zero.
+func (s *session) startTiming() (begun time.Time) {
+	if s.batches%timingInterval == 0 {
 		begun = time.Now()
 	}
 	s.batches++
 	return begun
 }
 
-// count notes how long the commands took that were answered together.
-func (s *session) count(begun time.Time) {
+// recordTiming notes how long the commands took that were answered together.
+func (s *session) recordTiming(begun time.Time) {
 	if begun.IsZero() {
 		return
 	}

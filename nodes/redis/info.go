@@ -59,10 +59,10 @@ func replyInfo(s *session, c *call) error {
 		wanted[strings.ToLower(string(arg))] = true
 	}
 	all := wanted["all"] || wanted["everything"]
-	usual := all || len(wanted) == 0 || wanted["default"]
+	defaults := all || len(wanted) == 0 || wanted["default"]
 	var shown []string
 	for _, section := range sections() {
-		if all || usual && !section.extra || wanted[strings.ToLower(section.name)] {
+		if all || defaults && !section.extra || wanted[strings.ToLower(section.name)] {
 			lines := append([]string{"# " + section.name}, section.lines(s.server)...)
 			if !s.user.Owns(nil) {
 				lines = slices.DeleteFunc(lines, isAboutAllKeys)
@@ -124,7 +124,7 @@ func (s *Server) infoPersistence() []string { return []string{"loading:0", "aof_
 func (s *Server) infoStats() []string {
 	gets := s.node.Info().Requests[events.OpGet]
 	calls := int64(0)
-	for _, c := range s.everyCommand() {
+	for _, c := range s.allHandlers() {
 		calls += c.counts.calls.Load()
 	}
 	return []string{
@@ -154,7 +154,7 @@ func (s *Server) infoCPU() []string {
 // long it was from being complete to its reply; commands that came together share
 // it, and some are timed for all.
 func (s *Server) infoCommands() (lines []string) {
-	for _, c := range s.everyCommand() {
+	for _, c := range s.allHandlers() {
 		calls, rejected := c.counts.calls.Load(), c.counts.rejected.Load()
 		if calls+rejected == 0 {
 			continue
@@ -168,8 +168,8 @@ func (s *Server) infoCommands() (lines []string) {
 	return lines
 }
 
-// everyCommand is the table in order, with the subcommands.
-func (s *Server) everyCommand() (all []*handler) {
+// allHandlers is the table in order, with the subcommands.
+func (s *Server) allHandlers() (all []*handler) {
 	for _, name := range slices.Sorted(maps.Keys(s.commands)) {
 		all = append(all, s.commands[name])
 		for _, sub := range slices.Sorted(maps.Keys(s.commands[name].subs)) {

@@ -64,13 +64,13 @@ func replyCommandInfo(s *session, c *call) error {
 	}
 	s.out.Array(len(c.Args) - 2)
 	for _, name := range c.Args[2:] {
-		writeCommandInfo(&s.out, s.server.named(string(name)))
+		writeCommandInfo(&s.out, s.server.handlerByName(string(name)))
 	}
 	return nil
 }
 
-// named is the command called name, CLIENT|LIST for one, or nil.
-func (s *Server) named(name string) *handler {
+// handlerByName is the command called name, CLIENT|LIST for one, or nil.
+func (s *Server) handlerByName(name string) *handler {
 	name, sub, ok := strings.Cut(strings.ToUpper(name), "|")
 	c := s.commands[name]
 	if ok && c != nil {
@@ -142,7 +142,7 @@ func writeCommandInfo(out *resp.Writer, c *handler) {
 
 func replyResetStat(s *session, c *call) error {
 	s.server.stats.accepted.Store(0)
-	for _, cmd := range s.server.everyCommand() {
+	for _, cmd := range s.server.allHandlers() {
 		cmd.counts.reset()
 	}
 	return replyOK(s, c)
@@ -150,14 +150,14 @@ func replyResetStat(s *session, c *call) error {
 
 // replyConfigSet takes which notifications clients want.
 func replyConfigSet(s *session, c *call) error {
-	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), notification) {
+	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), notifySetting) {
 		return replyNoConfig(s, c)
 	}
-	flags, err := flagsOf(string(c.Args[3]))
+	flags, err := parseNotifyFlags(string(c.Args[3]))
 	if err != nil {
 		return err
 	}
-	s.server.subscriptions.noticed.Store(&flags)
+	s.server.subscriptions.notifyFlags.Store(&flags)
 	return replyOK(s, c)
 }
 
@@ -168,15 +168,15 @@ func replyNoConfig(_ *session, c *call) error {
 
 // replyConfigGet gives settings that clients ask for.
 func replyConfigGet(s *session, c *call) error {
-	patterns, noticed := c.Args[2:], "AKE"
-	if flags := s.server.subscriptions.noticed.Load(); flags != nil {
-		noticed = flagsText(*flags)
+	patterns, enabled := c.Args[2:], "AKE"
+	if flags := s.server.subscriptions.notifyFlags.Load(); flags != nil {
+		enabled = formatNotifyFlags(*flags)
 	}
 	settings := map[string]string{
 		"save": "", "appendonly": "yes", "appendfsync": "always", "databases": "1",
 		"maxmemory": "0", "maxclients": strconv.Itoa(s.server.MaxConns), "timeout": "0",
-		notification: noticed,
-		"port":       port(s.server.Addr().String()),
+		notifySetting: enabled,
+		"port":        port(s.server.Addr().String()),
 	}
 	var names []string
 	for name := range settings {
@@ -198,18 +198,18 @@ func replyConfigGet(s *session, c *call) error {
 func replyCommandDocs(s *session, c *call) error {
 	var named []*handler
 	for _, name := range c.Args[2:] {
-		if cmd := s.server.named(string(name)); cmd != nil {
+		if cmd := s.server.handlerByName(string(name)); cmd != nil {
 			named = append(named, cmd)
 		}
 	}
 	if len(c.Args) == 2 {
-		named = sorted(s.server.commands)
+		named = sortedHandlers(s.server.commands)
 	}
 	writeDocs(&s.out, named)
 	return nil
 }
 
-func sorted(table map[string]*handler) []*handler {
+func sortedHandlers(table map[string]*handler) []*handler {
 	list := make([]*handler, 0, len(table))
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		list = append(list, table[name])
@@ -238,7 +238,7 @@ func writeDocs(out *resp.Writer, commands []*handler) {
 		}
 		if len(c.subs) > 0 {
 			out.Text("subcommands")
-			writeDocs(out, sorted(c.subs))
+			writeDocs(out, sortedHandlers(c.subs))
 		}
 	}
 }

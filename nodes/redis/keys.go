@@ -30,7 +30,7 @@ func eachPage(s *session, r events.Request, do func(keys [][]byte) error) error 
 func replyKeys(s *session, c *call) error {
 	pattern := c.Args[1]
 	var found [][]byte
-	err := eachPage(s, events.Request{Prefix: literal(pattern)}, func(keys [][]byte) error {
+	err := eachPage(s, events.Request{Prefix: literalPrefix(pattern)}, func(keys [][]byte) error {
 		for _, key := range keys {
 			if matches(pattern, key) {
 				found = append(found, key)
@@ -51,8 +51,8 @@ func writeKeys(out *resp.Writer, keys [][]byte) {
 	}
 }
 
-// scan is what SCAN is asked for.
-type scan struct {
+// scanOptions is what SCAN is asked for.
+type scanOptions struct {
 	from    uint32 // [events.ScanPlace]
 	pattern []byte
 	count   int
@@ -66,7 +66,7 @@ func replyScan(s *session, c *call) error {
 	}
 	var p page
 	if !o.none {
-		p, err = listPage(s, events.Request{Prefix: literal(o.pattern), Scan: o.from, Limit: o.count})
+		p, err = listPage(s, events.Request{Prefix: literalPrefix(o.pattern), Scan: o.from, Limit: o.count})
 	}
 	if err != nil {
 		return err
@@ -81,8 +81,8 @@ func replyScan(s *session, c *call) error {
 	return nil
 }
 
-func parseScan(args [][]byte) (o scan, err error) {
-	o = scan{pattern: []byte("*"), count: 10}
+func parseScan(args [][]byte) (o scanOptions, err error) {
+	o = scanOptions{pattern: []byte("*"), count: 10}
 	cursor, err := parseCursor(string(args[1]))
 	if err != nil {
 		return o, command.Error("ERR invalid cursor")
@@ -159,13 +159,13 @@ const maxCounted = 10_000
 // countAll is how many keys the nodes have, through the copies of each; certain is false where that may be wrong.
 func countAll(s *session) (n int64, certain bool) {
 	l := newListing(s, events.Request{Head: true})
-	if l.askEach(); len(l.failures()) > 0 {
+	if l.fetchOnce(); len(l.failures()) > 0 {
 		return 0, false
 	}
 	n = l.count
 	copies := int64(min(int(l.view.Map.Copies()), l.view.Map.Len()))
 	switch {
-	case l.alone:
+	case l.localOnly:
 		return n, true
 	case !l.view.Over() || copies < 1:
 		return 0, false
@@ -232,8 +232,8 @@ func flushKeys(s *session, keys [][]byte) error {
 	return nil
 }
 
-// literal is what every key that matches pattern begins with.
-func literal(pattern []byte) []byte {
+// literalPrefix is what every key that matches pattern begins with.
+func literalPrefix(pattern []byte) []byte {
 	for i, c := range pattern {
 		switch c {
 		case '*', '?', '[', '\\':
@@ -248,11 +248,11 @@ func literal(pattern []byte) []byte {
 func matches(pattern, key []byte) bool {
 	// Where the last star stands, and which part of the key it has taken: going
 	// back further cannot help.
-	star, taken := -1, 0
+	star, resume := -1, 0
 	p, k := 0, 0
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
-			star, taken = p, k
+			star, resume = p, k
 			p++
 			continue
 		}
@@ -266,8 +266,8 @@ func matches(pattern, key []byte) bool {
 		if star < 0 {
 			return false
 		}
-		taken++
-		p, k = star+1, taken
+		resume++
+		p, k = star+1, resume
 	}
 	for p < len(pattern) && pattern[p] == '*' {
 		p++
@@ -295,8 +295,8 @@ func matchOne(pattern []byte, c byte) (size int, ok bool) {
 // pattern, as in Redis.
 func matchClass(pattern []byte, c byte) (size int, ok bool) {
 	i := 1
-	not := i < len(pattern) && pattern[i] == '^'
-	if not {
+	negated := i < len(pattern) && pattern[i] == '^'
+	if negated {
 		i++
 	}
 	for ; i < len(pattern) && pattern[i] != ']'; i++ {
@@ -312,5 +312,5 @@ func matchClass(pattern []byte, c byte) (size int, ok bool) {
 		}
 		ok = ok || min(low, high) <= c && c <= max(low, high)
 	}
-	return min(i+1, len(pattern)), ok != not
+	return min(i+1, len(pattern)), ok != negated
 }

@@ -33,27 +33,27 @@ func listPage(s *session, r events.Request) (page, error) {
 	}
 	r.Prefix = prefix
 	l := newListing(s, r)
-	if err := l.ask(); err != nil {
+	if err := l.fetch(); err != nil {
 		return page{}, err
 	}
-	p := l.cut()
-	doubtful := l.merge(&p)
-	err = dropAbsent(s, &p, doubtful)
+	p := l.truncate()
+	unconfirmed := l.merge(&p)
+	err = dropAbsent(s, &p, unconfirmed)
 	s.rewind.apply(&p, &r)
 	return p, err
 }
 
 // dropAbsent takes those of some keys of a page out that are not there: not all owners have them.
-func dropAbsent(s *session, p *page, doubtful []int) error {
+func dropAbsent(s *session, p *page, unconfirmed []int) error {
 	defer s.batch.Reset()
-	for some := range slices.Chunk(doubtful, command.MaxArgs) {
+	for chunk := range slices.Chunk(unconfirmed, command.MaxArgs) {
 		s.batch.Reset()
-		for _, i := range some {
+		for _, i := range chunk {
 			s.env.Submit(events.OpGet, events.Request{Key: p.keys[i], Head: true})
 		}
 		s.batch.Wait()
-		for question, i := range some {
-			a, err := s.env.Outcome(question)
+		for j, i := range chunk {
+			a, err := s.env.Outcome(j)
 			if err != nil {
 				return err
 			}
@@ -68,34 +68,34 @@ func dropAbsent(s *session, p *page, doubtful []int) error {
 
 // listing is one page of several nodes.
 type listing struct {
-	server *Server
-	view   *members.View
-	names  []string // of the nodes: first those of the map, in its order, unless only this one is asked
-	alone  bool     // it is
-	r      events.Request
-	heard  []listed
-	ends   []listed // the last key of each that has more
-	failed []error  // why a node did not answer
-	count  int64    // of the keys that all have, where they were asked for that
+	server    *Server
+	view      *members.View
+	names     []string // of the nodes: first those of the map, in its order, unless only this one is asked
+	localOnly bool     // it is
+	r         events.Request
+	keys      []listedKey
+	lastKeys  []listedKey // the last key of each that has more
+	failed    []error     // why a node did not answer
+	count     int64       // of the keys that all have, where they were asked for that
 }
 
-// listed is a key that one node has.
-type listed struct {
+// listedKey is a key that one node has.
+type listedKey struct {
 	key   []byte
 	place uint32 // in a scan; 0: the order is that of the bytes
 	node  int    // index of its name
 }
 
-func (a listed) compare(b listed) int {
+func (a listedKey) compare(b listedKey) int {
 	return cmp.Or(cmp.Compare(a.place, b.place), bytes.Compare(a.key, b.key))
 }
 
 func newListing(s *session, r events.Request) *listing {
 	view, self := s.server.node.Members().View(), s.server.node.Name
-	l := &listing{server: s.server, view: view, alone: s.ownView, r: r}
+	l := &listing{server: s.server, view: view, localOnly: s.ownView, r: r}
 	for _, name := range view.Names() {
 		wanted := view.Map.Index(name) >= 0 || name == self || slices.Contains(view.Unclean, name)
-		if name == self || wanted && !l.alone {
+		if name == self || wanted && !l.localOnly {
 			l.names = append(l.names, name)
 		}
 	}
@@ -103,15 +103,15 @@ func newListing(s *session, r events.Request) *listing {
 	return l
 }
 
-// ask asks all nodes. While keys move to other nodes it does so twice: what one of them had passed on before it was
+// fetch asks all nodes. While keys move to other nodes it does so twice: what one of them had passed on before it was
 // asked, the other one has by the second time.
-func (l *listing) ask() error {
-	l.askEach()
-	if !l.alone && !l.view.Over() {
-		l.askEach()
+func (l *listing) fetch() error {
+	l.fetchOnce()
+	if !l.localOnly && !l.view.Over() {
+		l.fetchOnce()
 	}
-	if failures := l.failures(); len(failures) > l.mayMiss() {
-		return failures[l.mayMiss()]
+	if failures := l.failures(); len(failures) > l.maxFailures() {
+		return failures[l.maxFailures()]
 	}
 	return nil
 }
@@ -126,21 +126,21 @@ type nodePage struct {
 // stragglerWait is how long a node may take after enough others have answered, beside the time that these took.
 const stragglerWait = 100 * time.Millisecond
 
-// askEach asks the nodes that have not failed yet. It waits long only for those that the listing cannot do without.
-func (l *listing) askEach() {
+// fetchOnce asks the nodes that have not failed yet. It waits long only for those that the listing cannot do without.
+func (l *listing) fetchOnce() {
 	pages, waiting, begun := make(chan nodePage, len(l.names)), map[int]bool{}, time.Now()
 	for i, name := range l.names {
 		if l.failed[i] == nil {
 			waiting[i] = true
-			l.server.askKeys(name, l.r, func(a []events.Answer, err error) { pages <- nodePage{i, a, err} })
+			l.server.requestKeys(name, l.r, func(a []events.Answer, err error) { pages <- nodePage{i, a, err} })
 		}
 	}
-	var giveUp <-chan time.Time
+	var timeout <-chan time.Time
 	for len(waiting) > 0 {
-		if len(waiting)+len(l.failures()) > l.mayMiss() {
-			giveUp = nil
-		} else if giveUp == nil {
-			giveUp = time.After(stragglerWait + time.Since(begun))
+		if len(waiting)+len(l.failures()) > l.maxFailures() {
+			timeout = nil
+		} else if timeout == nil {
+			timeout = time.After(stragglerWait + time.Since(begun))
 		}
 		select {
 		case p := <-pages:
@@ -148,7 +148,7 @@ func (l *listing) askEach() {
 			if l.failed[p.node] = p.err; p.err == nil {
 				l.add(p.node, p.answers)
 			}
-		case <-giveUp:
+		case <-timeout:
 			for i := range waiting {
 				l.failed[i] = coordinator.NoAnswerError(l.names[i], events.OpKeys, &coordinator.NoAnswer{Cause: mux.ErrOverdue})
 			}
@@ -167,37 +167,37 @@ func (l *listing) add(node int, answers []events.Answer) {
 	last := len(answers) - 1
 	l.count += answers[last].Bytes
 	for _, a := range answers[:last] {
-		key := listed{key: a.Key, node: node}
+		key := listedKey{key: a.Key, node: node}
 		if l.r.Scan > 0 {
 			key.place = events.ScanPlace(a.Key)
 		}
-		l.heard = append(l.heard, key)
+		l.keys = append(l.keys, key)
 	}
 	if answers[last].More && last > 0 {
-		l.ends = append(l.ends, l.heard[len(l.heard)-1])
+		l.lastKeys = append(l.lastKeys, l.keys[len(l.keys)-1])
 	}
 }
 
-// mayMiss is how many nodes can be done without: more than half of each key's owners must have answered.
-func (l *listing) mayMiss() int {
-	if l.alone {
+// maxFailures is how many nodes can be done without: more than half of each key's owners must have answered.
+func (l *listing) maxFailures() int {
+	if l.localOnly {
 		return 0
 	}
-	least := l.view.Map.Len()
+	tolerated := l.view.Map.Len()
 	for _, m := range append([]*placement.Map{l.view.Map}, l.view.Earlier...) {
 		copies := max(1, min(int(m.Copies()), m.Len())) // every-match may mean one
-		least = min(least, (copies-1)/2)
+		tolerated = min(tolerated, (copies-1)/2)
 	}
-	return least
+	return tolerated
 }
 
-// cut ends the page where the first node ends that has more: behind it that node's keys are not known.
-func (l *listing) cut() page {
-	slices.SortFunc(l.heard, listed.compare)
-	if len(l.ends) == 0 {
+// truncate ends the page where the first node ends that has more: behind it that node's keys are not known.
+func (l *listing) truncate() page {
+	slices.SortFunc(l.keys, listedKey.compare)
+	if len(l.lastKeys) == 0 {
 		return page{}
 	}
-	end := slices.MinFunc(l.ends, listed.compare)
+	end := slices.MinFunc(l.lastKeys, listedKey.compare)
 	p := page{next: l.r, more: true}
 	if p.next.Scan > 0 {
 		p.next.Scan = end.place + 1
@@ -205,48 +205,48 @@ func (l *listing) cut() page {
 	} else {
 		p.next.After = end.key
 	}
-	behind := func(k listed) bool { return k.place > end.place || end.place == 0 && k.compare(end) > 0 }
-	if i := slices.IndexFunc(l.heard, behind); i >= 0 {
-		l.heard = l.heard[:i]
+	pastEnd := func(k listedKey) bool { return k.place > end.place || end.place == 0 && k.compare(end) > 0 }
+	if i := slices.IndexFunc(l.keys, pastEnd); i >= 0 {
+		l.keys = l.keys[:i]
 	}
 	return p
 }
 
 // merge gives the page each key once, and returns which of them may not be there.
-func (l *listing) merge(p *page) (doubtful []int) {
-	var room [8]int
-	for rest := l.heard; len(rest) > 0; {
-		key, by := rest[0].key, room[:0]
+func (l *listing) merge(p *page) (unconfirmed []int) {
+	var buf [8]int
+	for rest := l.keys; len(rest) > 0; {
+		key, holders := rest[0].key, buf[:0]
 		for len(rest) > 0 && bytes.Equal(rest[0].key, key) {
-			by, rest = append(by, rest[0].node), rest[1:]
+			holders, rest = append(holders, rest[0].node), rest[1:]
 		}
-		if !l.certain(key, by) {
-			doubtful = append(doubtful, len(p.keys))
+		if !l.isConfirmed(key, holders) {
+			unconfirmed = append(unconfirmed, len(p.keys))
 		}
 		p.keys = append(p.keys, key)
 	}
-	return doubtful
+	return unconfirmed
 }
 
-// certain reports whether a key is there that some nodes have: all its owners that answer do.
-func (l *listing) certain(key []byte, by []int) bool {
-	if l.alone || l.view.Over() && l.view.Map.Copies() == 1 {
+// isConfirmed reports whether a key is there that some nodes have: all its owners that answer do.
+func (l *listing) isConfirmed(key []byte, holders []int) bool {
+	if l.localOnly || l.view.Over() && l.view.Map.Copies() == 1 {
 		return true
 	}
-	var room [8]int
-	owners := l.view.Map.Owners(key, room[:0])
+	var buf [8]int
+	owners := l.view.Map.Owners(key, buf[:0])
 	answered := func(owner int) bool { return l.failed[owner] == nil }
-	missing := func(owner int) bool { return answered(owner) && !slices.Contains(by, owner) }
+	missing := func(owner int) bool { return answered(owner) && !slices.Contains(holders, owner) }
 	return !slices.ContainsFunc(owners, missing) && slices.ContainsFunc(owners, answered)
 }
 
-// askKeys asks one node for a page of keys. done is called once, maybe before askKeys returns.
-func (s *Server) askKeys(name string, r events.Request, done func([]events.Answer, error)) {
+// requestKeys asks one node for a page of keys. done is called once, maybe before askKeys returns.
+func (s *Server) requestKeys(name string, r events.Request, done func([]events.Answer, error)) {
 	members, now := s.node.Members(), s.node.Clock.Now()
 	switch {
 	case name == s.node.Name:
 		s.node.Do(events.OpKeys, []events.Request{r}, func(answers []events.Answer) {
-			done(answers, refused(name, answers))
+			done(answers, listError(name, answers))
 		})
 	case !members.Up(name, now) && !members.Refuses(name, now):
 		done(nil, coordinator.NoAnswerError(name, events.OpKeys, &coordinator.NoAnswer{Cause: errDown}))
@@ -256,15 +256,15 @@ func (s *Server) askKeys(name string, r events.Request, done func([]events.Answe
 				done(nil, coordinator.NoAnswerError(name, events.OpKeys, err))
 				return
 			}
-			done(answers, refused(name, answers))
+			done(answers, listError(name, answers))
 		})
 	}
 }
 
 var errDown = errors.New("it is down")
 
-// refused is why a node lists nothing.
-func refused(name string, answers []events.Answer) error {
+// listError is why a node lists nothing.
+func listError(name string, answers []events.Answer) error {
 	last := &answers[len(answers)-1]
 	if last.Code == events.ErrBadRequest { // all that is sent is right
 		return fmt.Errorf("%w: %s runs an earlier version, which cannot do that: update it", events.ErrRefused, name)

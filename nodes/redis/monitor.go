@@ -16,45 +16,45 @@ import (
 // monitors are the clients that said MONITOR: they are shown every command that
 // this node is sent. Safe for concurrent use.
 type monitors struct {
-	watching atomic.Pointer[[]*monitor] // nil where nobody does: that is all a command costs then
+	active atomic.Pointer[[]*monitor] // nil where nobody does: that is all a command costs then
 
 	mu sync.Mutex // held while watching is replaced
 }
 
 const (
-	maxMonitors = 16      // at once: each command is written to each
-	maxUnread   = 1 << 20 // bytes of lines that wait for one to read
+	maxMonitors       = 16      // at once: each command is written to each
+	maxMonitorBacklog = 1 << 20 // bytes of lines that wait for one to read
 )
 
-func (m *monitors) add(one *monitor) error {
+func (m *monitors) add(mon *monitor) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var all []*monitor
-	if old := m.watching.Load(); old != nil {
+	if old := m.active.Load(); old != nil {
 		all = *old
 	}
 	if len(all) >= maxMonitors {
 		return command.Error(fmt.Sprintf("ERR %d clients monitor this node already", maxMonitors))
 	}
-	all = append(slices.Clone(all), one)
-	m.watching.Store(&all)
+	all = append(slices.Clone(all), mon)
+	m.active.Store(&all)
 	return nil
 }
 
 // remove frees the place of one, if it has one.
-func (m *monitors) remove(one *monitor) {
+func (m *monitors) remove(mon *monitor) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := m.watching.Load()
+	all := m.active.Load()
 	if all == nil {
 		return
 	}
-	rest := slices.DeleteFunc(slices.Clone(*all), func(other *monitor) bool { return other == one })
+	rest := slices.DeleteFunc(slices.Clone(*all), func(other *monitor) bool { return other == mon })
 	if len(rest) == 0 {
-		m.watching.Store(nil)
+		m.active.Store(nil)
 		return
 	}
-	m.watching.Store(&rest)
+	m.active.Store(&rest)
 }
 
 // monitor is one such client. What it does not read in time is lost, counted and said.
@@ -63,17 +63,17 @@ type monitor struct {
 	lost atomic.Int64 // lines
 }
 
-// show queues a line.
-func (m *monitor) show(line []byte) {
-	if !m.add(line, maxUnread) {
+// send queues a line.
+func (m *monitor) send(line []byte) {
+	if !m.add(line, maxMonitorBacklog) {
 		m.lost.Add(1)
 	}
 }
 
-// take returns what is queued, for spare.
-func (m *monitor) take(spare []byte) (lines []byte) {
+// swap returns what is queued, for spare.
+func (m *monitor) swap(spare []byte) (lines []byte) {
 	lost := m.lost.Swap(0)
-	if lines = m.feed.take(spare); lost > 0 { // in a form that clients can parse, as if this node had sent it
+	if lines = m.feed.swap(spare); lost > 0 { // in a form that clients can parse, as if this node had sent it
 		text := fmt.Sprintf("%d lines lost: this client reads too slowly", lost)
 		lines = appendLine(lines, m.session.now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
 	}
@@ -93,7 +93,7 @@ func replyMonitor(s *session, _ *call) error {
 	s.monitor = m
 	s.out.Simple("OK")
 	_ = s.flush() // in front of the first line
-	s.server.wait.Go(func() { m.run(m.take, s.write) })
+	s.server.background.Go(func() { m.run(m.swap, s.write) })
 	return nil
 }
 
@@ -113,37 +113,37 @@ func (s *session) unmonitor() {
 
 func (s *session) now() time.Time { return s.server.node.Clock.Now() }
 
-// show gives the monitors a command that was begun.
-func (s *session) show(c *call) {
-	watching := s.server.monitors.watching.Load()
-	if watching == nil || c.cmd.quiet {
+// monitorCall gives the monitors a command that was begun.
+func (s *session) monitorCall(c *call) {
+	active := s.server.monitors.active.Load()
+	if active == nil || c.cmd.quiet {
 		return
 	}
-	s.showLine(*watching, redacted(c.cmd.name, c.Args)...)
+	s.monitorLine(*active, redacted(c.cmd.name, c.Args)...)
 }
 
-// showMessage gives the monitors what a peer's message asks, a line for each
+// monitorMessage gives the monitors what a peer's message asks, a line for each
 // entry: the key, and what is to become of it.
-func (s *session) showMessage(c *call, op events.Op, message []byte) {
-	watching := s.server.monitors.watching.Load()
-	if watching == nil {
+func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
+	active := s.server.monitors.active.Load()
+	if active == nil {
 		return
 	}
-	front := c.Args
-	if last := len(front) - 1; len(message) == len(front[last]) { // info may do without
-		front = front[:last]
+	prefix := c.Args
+	if last := len(prefix) - 1; len(message) == len(prefix[last]) { // info may do without
+		prefix = prefix[:last]
 	}
-	front = slices.Clip(front)
+	prefix = slices.Clip(prefix)
 	if op == events.OpInfo {
-		s.showLine(*watching, front...)
+		s.monitorLine(*active, prefix...)
 		return
 	}
 	reqs, err := events.DecodeRequests(message)
 	if err != nil {
-		s.showLine(*watching, append(front, []byte("(unreadable)"))...)
+		s.monitorLine(*active, append(prefix, []byte("(unreadable)"))...)
 	}
 	for i := range reqs {
-		s.showLine(*watching, appendEntry(front, op, &reqs[i])...)
+		s.monitorLine(*active, appendEntry(prefix, op, &reqs[i])...)
 	}
 }
 
@@ -151,15 +151,15 @@ func (s *session) showMessage(c *call, op events.Op, message []byte) {
 // than TCP; path stands where a client's address would, as a Unix socket: clients can
 // parse that. It costs next to nothing while nobody monitors.
 func (s *Server) Heard(path string, op events.Op, reqs []events.Request) {
-	watching := s.monitors.watching.Load()
-	if watching == nil {
+	active := s.monitors.active.Load()
+	if active == nil {
 		return
 	}
-	front := slices.Clip([][]byte{[]byte("DHT"), []byte(op)})
+	prefix := slices.Clip([][]byte{[]byte("DHT"), []byte(op)})
 	for i := range reqs {
-		line := appendLine(nil, s.node.Clock.Now(), "unix:"+path, appendEntry(front, op, &reqs[i])...)
-		for _, m := range *watching {
-			m.show(line)
+		line := appendLine(nil, s.node.Clock.Now(), "unix:"+path, appendEntry(prefix, op, &reqs[i])...)
+		for _, m := range *active {
+			m.send(line)
 		}
 	}
 }
@@ -190,10 +190,10 @@ func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
 	return append(words, r.Key)
 }
 
-func (s *session) showLine(watching []*monitor, words ...[]byte) {
+func (s *session) monitorLine(active []*monitor, words ...[]byte) {
 	line := appendLine(nil, s.now(), s.conn.RemoteAddr().String(), words...)
-	for _, m := range watching {
-		m.show(line)
+	for _, m := range active {
+		m.send(line)
 	}
 }
 
@@ -223,8 +223,8 @@ func redacted(name string, args [][]byte) [][]byte {
 // What is cut of a line is said in the words of Redis's SLOWLOG. A key is never
 // cut.
 const (
-	maxShown = events.MaxKey // bytes of one argument
-	maxLine  = 64 << 10      // bytes of a line after which no further argument is begun
+	maxMonitorArg  = events.MaxKey // bytes of one argument
+	maxMonitorLine = 64 << 10      // bytes of a line after which no further argument is begun
 )
 
 // appendLine appends one line as MONITOR shows it.
@@ -233,13 +233,13 @@ func appendLine[T ~string | ~[]byte](dst []byte, at time.Time, client string, wo
 	begun := len(dst)
 	for i, word := range words {
 		dst = append(dst, ' ')
-		if len(dst)-begun > maxLine {
+		if len(dst)-begun > maxMonitorLine {
 			dst = appendQuoted(dst, fmt.Sprintf("... (%d more arguments)", len(words)-i), "")
 			break
 		}
 		cut := ""
-		if more := len(word) - maxShown; more > 0 {
-			word, cut = word[:maxShown], fmt.Sprintf("... (%d more bytes)", more)
+		if more := len(word) - maxMonitorArg; more > 0 {
+			word, cut = word[:maxMonitorArg], fmt.Sprintf("... (%d more bytes)", more)
 		}
 		dst = appendQuoted(dst, word, cut)
 	}

@@ -12,26 +12,26 @@ import (
 
 // transaction is what stands between MULTI and EXEC. Nothing is carried out before EXEC.
 type transaction struct {
-	calls []call
-	size  int64 // of their arguments
-	wrong bool  // some command was refused: then none is carried out
+	calls   []call
+	size    int64 // of their arguments
+	aborted bool  // some command was refused: then none is carried out
 }
 
 const (
-	maxQueued  = 4 << 20  // bytes of one transaction
-	maxReplied = 16 << 20 // bytes of all its replies
+	maxTransactionBytes = 4 << 20  // bytes of one transaction
+	maxReplyBytes       = 16 << 20 // bytes of all its replies
 )
 
 const (
-	errExecAbort command.Error = "EXECABORT Transaction discarded because of previous errors."
-	errApart     command.Error = "EXECABORT Transaction discarded: keys were watched, and not all of its keys can change " +
+	errExecAbort  command.Error = "EXECABORT Transaction discarded because of previous errors."
+	errWatchSplit command.Error = "EXECABORT Transaction discarded: keys were watched, and not all of its keys can change " +
 		"in one step here"
-	errNested    command.Error = "ERR MULTI calls can not be nested"
-	errNoMulti   command.Error = "ERR EXEC without MULTI"
-	errNoDiscard command.Error = "ERR DISCARD without MULTI"
-	errWatchHere command.Error = "ERR WATCH inside MULTI is not allowed"
-	errWatchMany command.Error = "ERR too many keys are watched"
-	errQueued    command.Error = "ERR the transaction is too long"
+	errNested             command.Error = "ERR MULTI calls can not be nested"
+	errNoMulti            command.Error = "ERR EXEC without MULTI"
+	errNoDiscard          command.Error = "ERR DISCARD without MULTI"
+	errWatchInMulti       command.Error = "ERR WATCH inside MULTI is not allowed"
+	errTooManyWatches     command.Error = "ERR too many keys are watched"
+	errTransactionTooLong command.Error = "ERR the transaction is too long"
 )
 
 // queue keeps a command until EXEC.
@@ -42,15 +42,15 @@ func (s *session) queue(cmd *handler, args [][]byte) error {
 		size += int64(len(arg)) + 64
 	}
 	switch {
-	case !cmd.inTransaction():
-		t.wrong = true
+	case !cmd.allowedInMulti():
+		t.aborted = true
 		return command.Error("ERR " + cmd.name + " is not possible in a transaction")
-	case t.size+size > maxQueued || s.server.fed.Add(size) > maxFed:
-		if t.size+size <= maxQueued {
-			s.server.fed.Add(-size)
+	case t.size+size > maxTransactionBytes || s.server.queuedBytes.Add(size) > maxQueuedBytes:
+		if t.size+size <= maxTransactionBytes {
+			s.server.queuedBytes.Add(-size)
 		}
-		t.wrong = true
-		return errQueued
+		t.aborted = true
+		return errTransactionTooLong
 	}
 	kept := make([][]byte, len(args))
 	for i, arg := range args {
@@ -60,8 +60,8 @@ func (s *session) queue(cmd *handler, args [][]byte) error {
 	return nil
 }
 
-// inTransaction reports whether the command can be carried out in a transaction.
-func (c *handler) inTransaction() bool {
+// allowedInMulti reports whether the command can be carried out in a transaction.
+func (c *handler) allowedInMulti() bool {
 	switch name, _, _ := strings.Cut(c.name, "|"); name {
 	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // they leave the connection as it is
 		return true
@@ -78,10 +78,10 @@ func (c *handler) isTransactional() bool {
 	return c.keyspace && c.keys != command.NoKeys
 }
 
-// forgetTransaction ends a transaction, and what was watched for it.
-func (s *session) forgetTransaction() {
+// discardTransaction ends a transaction, and what was watched for it.
+func (s *session) discardTransaction() {
 	if s.transaction != nil {
-		s.server.fed.Add(-s.transaction.size)
+		s.server.queuedBytes.Add(-s.transaction.size)
 	}
 	s.transaction, s.watched = nil, nil
 }
@@ -98,25 +98,25 @@ func replyDiscard(s *session, c *call) error {
 	if s.transaction == nil {
 		return errNoDiscard
 	}
-	s.forgetTransaction()
+	s.discardTransaction()
 	return replyOK(s, c)
 }
 
 func replyExec(s *session, c *call) error {
 	t, watched := s.transaction, s.watched
 	if len(c.Args) > 1 {
-		s.forgetTransaction()
+		s.discardTransaction()
 		return command.Error("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")
 	}
 	if t == nil {
 		return errNoMulti
 	}
-	s.forgetTransaction()
-	if t.wrong {
+	s.discardTransaction()
+	if t.aborted {
 		return errExecAbort
 	}
 	for i := range t.calls {
-		s.show(&t.calls[i])
+		s.monitorCall(&t.calls[i])
 	}
 	return executeAll(s, t.calls, watched)
 }
@@ -128,13 +128,13 @@ func replyOK(s *session, _ *call) error {
 
 const (
 	maxWatched = 1024 // keys
-	// renewEvery leaves time for another try, also if the client is idle and each try is late by [restAfter].
+	// renewEvery leaves time for another try, also if the client is idle and each try is late by [idleAfter].
 	renewEvery = 12 * time.Second
 )
 
 func replyWatch(s *session, c *call) error {
 	if s.transaction != nil {
-		return errWatchHere
+		return errWatchInMulti
 	}
 	if len(s.watched) == 0 {
 		s.renewAt = s.server.node.ExpiryNow().Add(renewEvery)
@@ -144,7 +144,7 @@ func replyWatch(s *session, c *call) error {
 			continue
 		}
 		if len(s.watched) == maxWatched {
-			return errWatchMany
+			return errTooManyWatches
 		}
 		w, err := s.server.txns.Watch(s.batch, s.env.Level, key)
 		if err != nil {

@@ -39,7 +39,7 @@ func beginNode(s *session, c *call) error {
 		return s.handshakeErr
 	}
 	if resp.Is(args[0], string(tcp.OpBeat)) {
-		return beginBeat(s, c, args[1:])
+		return beginHeartbeat(s, c, args[1:])
 	}
 	if resp.Is(args[0], "PEER") && len(args) > 1 {
 		if !s.peer {
@@ -48,23 +48,23 @@ func beginNode(s *session, c *call) error {
 		return beginLocal(s, c, args[1:], events.PeerOps())
 	}
 	if !resp.Is(args[0], "NODE") {
-		return beginLocal(s, c, args, asked())
+		return beginLocal(s, c, args, clientOps())
 	}
 	if len(args) < 3 {
 		return command.WrongArity("dht node")
 	}
 	name := string(args[1])
 	if name == s.server.node.Name {
-		return beginLocal(s, c, args[2:], asked())
+		return beginLocal(s, c, args[2:], clientOps())
 	}
 	return beginForward(s, c, name, args[2:])
 }
 
-// asked are the operations that anybody may ask for.
-func asked() []events.Op { return append(events.Ops(), events.OpApply) }
+// clientOps are the operations that anybody may ask for.
+func clientOps() []events.Op { return append(events.Ops(), events.OpApply) }
 
-// message reads OP [MESSAGE], where OP is one of ops.
-func message(args [][]byte, ops []events.Op) (op events.Op, text []byte, err error) {
+// parseMessage reads OP [MESSAGE], where OP is one of ops.
+func parseMessage(args [][]byte, ops []events.Op) (op events.Op, text []byte, err error) {
 	op = events.Op(lower(args[0]))
 	if len(args) > 2 {
 		return op, nil, command.WrongArity("dht")
@@ -127,11 +127,11 @@ func beginView(s *session, c *call, args [][]byte) error {
 
 // beginLocal asks this node alone.
 func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
-	op, text, err := message(args, ops)
+	op, text, err := parseMessage(args, ops)
 	if err != nil {
 		return err
 	}
-	s.showMessage(c, op, text)
+	s.monitorMessage(c, op, text)
 	if op == events.OpApply {
 		if err := s.user.May(op); err != nil {
 			return err
@@ -177,22 +177,22 @@ func beginForward(s *session, c *call, name string, args [][]byte) error {
 	if !slices.Contains(s.server.pool.Others(), name) {
 		return fmt.Errorf("%w: the map has no node %q", events.ErrBadRequest, name)
 	}
-	op, text, err := message(args, asked())
+	op, text, err := parseMessage(args, clientOps())
 	if err != nil {
 		return err
 	}
 	if text, err = s.user.CheckMessage(op, text); err != nil {
 		return err
 	}
-	s.showMessage(c, op, text)
+	s.monitorMessage(c, op, text)
 	c.Flags = flagRaw
 	orderMessage(s, op, text)
 	f := &forwarded{message: append([]byte{}, text...)}
 	c.forwarded = f
-	within, user := tcp.TimeLeft(text), s.user
+	timeout, user := tcp.TimeLeft(text), s.user
 	writes := max(1, min(1+bytes.Count(text, []byte("\n")), events.MaxEntries))
 	s.batch.Await(name, op, writes, func(done func(error)) {
-		s.server.pool.Forward(name, op, f.message, within, func(reply []byte, err error) {
+		s.server.pool.Forward(name, op, f.message, timeout, func(reply []byte, err error) {
 			f.reply = user.Redact(op, reply)
 			done(err)
 		})
@@ -254,10 +254,10 @@ func replyNode(s *session, c *call) error {
 			return err
 		}
 	}
-	s.message = events.AppendAnswers(s.message[:0], answers...)
-	s.env.Host.Bulk(s.message)
-	if cap(s.message) > maxKeepOut {
-		s.message = nil
+	s.scratch = events.AppendAnswers(s.scratch[:0], answers...)
+	s.env.Host.Bulk(s.scratch)
+	if cap(s.scratch) > maxRetainedBuffer {
+		s.scratch = nil
 	}
 	return nil
 }
@@ -299,8 +299,8 @@ func beginHello(s *session, c *call, args [][]byte) error {
 	return err
 }
 
-// beginBeat answers DHT BEAT MESSAGE, by which two nodes hear that the other is up.
-func beginBeat(s *session, c *call, args [][]byte) error {
+// beginHeartbeat answers DHT BEAT MESSAGE, by which two nodes hear that the other is up.
+func beginHeartbeat(s *session, c *call, args [][]byte) error {
 	if len(args) != 1 {
 		return command.WrongArity("dht beat")
 	}
@@ -319,7 +319,7 @@ func (s numberedConn) Write(b []byte) error { return s.write(b) }
 
 func (s numberedConn) Close() { _ = s.conn.Close() }
 
-func (s numberedConn) Script(sha []byte) []byte { return s.server.scripts.answer(sha) }
+func (s numberedConn) Script(sha []byte) []byte { return s.server.scripts.handleScriptOp(sha) }
 
 func (s numberedConn) User() (*access.User, bool) {
 	s.revalidate()
@@ -327,9 +327,9 @@ func (s numberedConn) User() (*access.User, bool) {
 }
 
 func (s numberedConn) Observe(op events.Op, message []byte) {
-	if s.server.monitors.watching.Load() != nil {
+	if s.server.monitors.active.Load() != nil {
 		c := newCall(nil, [][]byte{[]byte("DHT"), []byte(op), message}, nil)
-		s.showMessage(&c, op, message)
+		s.monitorMessage(&c, op, message)
 	}
 }
 

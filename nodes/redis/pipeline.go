@@ -24,7 +24,7 @@ const maxCalls = 2048 // begun together
 // begin starts one command. What it asks is answered by finish.
 func (s *session) begin(args [][]byte) {
 	cmd, err := s.admit(args)
-	if err != nil && speaksHTTP(args[0]) {
+	if err != nil && isHTTP(args[0]) {
 		s.server.warnings.browser.log(s.server.Logger,
 			"cut a client off that speaks HTTP: a web page may try to send commands", "client",
 			s.conn.RemoteAddr())
@@ -36,20 +36,20 @@ func (s *session) begin(args [][]byte) {
 	}
 	if err == nil && s.transaction != nil && !cmd.inMulti {
 		if err = s.queue(cmd, args); err == nil {
-			cmd = queued()
+			cmd = queuedHandler()
 		}
 	} else if err == nil && len(args) > command.MaxArgs {
 		cmd = cmd.sliced()
 	}
 	// At several copies the two keys of a rename may have coordinators that know nothing of each other.
-	alone := err == nil && (cmd.barrier || cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1)
+	barrier := err == nil && (cmd.barrier || cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1)
 	if s.mute == muteNext {
-		alone, s.mute = true, muteThis
+		barrier, s.mute = true, muteThis
 	}
-	if alone {
+	if barrier {
 		s.finish()
 	}
-	if s.last = cmd; err != nil {
+	if s.lastCmd = cmd; err != nil {
 		cmd = nil // it is not begun
 	}
 	s.calls = append(s.calls, newCall(cmd, args, err))
@@ -59,10 +59,10 @@ func (s *session) begin(args [][]byte) {
 		c.err = cmd.begin(s, c)
 	}
 	if err == nil {
-		s.show(c)
+		s.monitorCall(c)
 	}
 	c.N = s.batch.Len() - c.First
-	if alone || len(s.calls) >= maxCalls || s.batch.Full() {
+	if barrier || len(s.calls) >= maxCalls || s.batch.Full() {
 		s.finish()
 	}
 	if s.mute == muteThis {
@@ -70,8 +70,8 @@ func (s *session) begin(args [][]byte) {
 	}
 }
 
-// queued stands for a command that waits for EXEC.
-func queued() *handler {
+// queuedHandler stands for a command that waits for EXEC.
+func queuedHandler() *handler {
 	return &handler{name: "QUEUED", quiet: true, counts: &counts{}, reply: func(s *session, _ *call) error {
 		s.out.Simple("QUEUED")
 		return nil
@@ -81,23 +81,23 @@ func queued() *handler {
 // finish answers everything that was begun.
 func (s *session) finish() {
 	if len(s.calls) > 0 {
-		begun := s.timed()
+		begun := s.startTiming()
 		s.batch.Wait()
 		s.replyTo(len(s.calls))
-		s.count(begun)
+		s.recordTiming(begun)
 	}
 	s.batch.Reset()
 	clear(s.calls)
-	s.calls, s.answered = s.calls[:0], 0
+	s.calls, s.replied = s.calls[:0], 0
 }
 
 // replyTo replies to the first n commands that were begun.
 func (s *session) replyTo(n int) {
-	for ; s.answered < n; s.answered++ {
-		if s.lost { // nobody takes replies
+	for ; s.replied < n; s.replied++ {
+		if s.disconnected { // nobody takes replies
 			return
 		}
-		c := &s.calls[s.answered]
+		c := &s.calls[s.replied]
 		if c.err == nil {
 			c.err = c.cmd.reply(s, c)
 		}
@@ -107,15 +107,15 @@ func (s *session) replyTo(n int) {
 			}
 			s.out.Error(command.ErrorText(c.err))
 		}
-		if len(s.out.Buf) >= flushAt {
+		if len(s.out.Buf) >= flushThreshold {
 			_ = s.flush()
 		}
 	}
 }
 
-// answerEarlier replies to all commands but the one that is being begun, and forgets
+// replyToEarlier replies to all commands but the one that is being begun, and forgets
 // their values.
-func (s *session) answerEarlier() {
+func (s *session) replyToEarlier() {
 	last := len(s.calls) - 1
 	if last < 0 {
 		return
@@ -130,5 +130,5 @@ func (s *session) answerEarlier() {
 	}
 }
 
-// giveUp leaves a client for whose values there is no room.
-func (s *session) giveUp() { s.quit, s.lost = true, true }
+// abort leaves a client for whose values there is no room.
+func (s *session) abort() { s.quit, s.disconnected = true, true }

@@ -16,7 +16,7 @@ import (
 type stage struct {
 	before   []int // commands about the node that precede all steps
 	parts    []*part
-	listings []int // see [execution.list]
+	listings []int // see [execution.runListings]
 	after    []int // the other commands about the node
 	barrier  []int // at most one: FLUSHDB, or a command whose keys cannot change together
 
@@ -50,17 +50,17 @@ func (e *execution) plan(indices []int, join bool) []*stage {
 		switch keys := c.keys(); {
 		case len(keys) == 0 && (c.cmd.isTransactional() || !c.cmd.write):
 			st.addKeyless(i, c.cmd)
-		case len(keys) > 0 && (across || server.txns.SameOwners(keys)) && (join || !e.pieces[i]):
+		case len(keys) > 0 && (across || server.txns.SameOwners(keys)) && (join || !e.isPiece[i]):
 			p := st.partNamed(nameOf(keys[0]))
 			p.Add(keys...)
-			p.calls, p.joined = append(p.calls, i), p.joined || across || e.pieces[i]
+			p.calls, p.joined = append(p.calls, i), p.joined || across || e.isPiece[i]
 		default:
 			st.barrier, st = []int{i}, &stage{}
 			stages = append(stages, st)
 		}
 	}
 	for _, st := range stages {
-		st.complete()
+		st.assignKeyless()
 		e.hasListings = e.hasListings || len(st.listings) > 0
 	}
 	return stages
@@ -110,8 +110,8 @@ func (st *stage) addKeyless(i int, cmd *handler) {
 	}
 }
 
-// complete gives the commands without keys to the last part, so that nothing is published unless all parts commit.
-func (st *stage) complete() {
+// assignKeyless gives the commands without keys to the last part, so that nothing is published unless all parts commit.
+func (st *stage) assignKeyless() {
 	if len(st.keyless) > 0 {
 		if len(st.parts) == 0 {
 			st.partNamed("")
@@ -183,8 +183,8 @@ func flipped(t *txn.View, before []flip) []flip {
 	return slices.DeleteFunc(before, func(f flip) bool { return t.Exists(f.key) == f.existed })
 }
 
-// list executes the listings of a stage whose parts have committed, the last one first.
-func (e *execution) list(listings []int, parts []*part) {
+// runListings executes the listings of a stage whose parts have committed, the last one first.
+func (e *execution) runListings(listings []int, parts []*part) {
 	if len(listings) == 0 {
 		return
 	}
@@ -198,7 +198,7 @@ func (e *execution) list(listings []int, parts []*part) {
 	m := s.server.node.Map()
 	for _, i := range slices.Backward(calls) {
 		if !e.calls[i].cmd.isTransactional() {
-			e.alone(i)
+			e.runStandalone(i)
 		}
 		for _, f := range e.results[i].flips {
 			if !s.ownView || m.Ordinal(m.Index(s.server.node.Name), f.key) > 0 {
@@ -217,7 +217,7 @@ func (r *rewind) undo(f flip) {
 }
 
 // apply corrects the page that answers a request.
-func (r *rewind) apply(p *page, asked *events.Request) {
+func (r *rewind) apply(p *page, req *events.Request) {
 	if len(r.existed) == 0 {
 		return
 	}
@@ -226,7 +226,7 @@ func (r *rewind) apply(p *page, asked *events.Request) {
 		return flipped
 	})
 	for key, existed := range r.existed {
-		if existed && p.covers([]byte(key), asked) {
+		if existed && p.covers([]byte(key), req) {
 			p.keys = append(p.keys, []byte(key))
 		}
 	}
@@ -234,12 +234,12 @@ func (r *rewind) apply(p *page, asked *events.Request) {
 }
 
 // covers reports whether key would be on the page if it existed.
-func (p *page) covers(key []byte, asked *events.Request) bool {
+func (p *page) covers(key []byte, req *events.Request) bool {
 	switch place := events.ScanPlace(key); {
-	case !bytes.HasPrefix(key, asked.Prefix):
+	case !bytes.HasPrefix(key, req.Prefix):
 		return false
-	case asked.Scan > 0:
-		return place >= asked.Scan && (!p.more || place < p.next.Scan)
+	case req.Scan > 0:
+		return place >= req.Scan && (!p.more || place < p.next.Scan)
 	}
-	return bytes.Compare(key, asked.After) > 0 && (!p.more || bytes.Compare(key, p.next.After) <= 0)
+	return bytes.Compare(key, req.After) > 0 && (!p.more || bytes.Compare(key, p.next.After) <= 0)
 }

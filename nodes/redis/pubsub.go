@@ -40,12 +40,12 @@ func pubSubCommands() []handler {
 // is the channel's own name, except for notifications: those of one key need that key, and the others all keys.
 func scopeOf(name []byte, pattern bool) []byte {
 	if pattern {
-		name = literal(name)
+		name = literalPrefix(name)
 	}
-	if key, ok := bytes.CutPrefix(name, []byte(notices+keyChannel)); ok {
+	if key, ok := bytes.CutPrefix(name, []byte(notifyPrefix+keyChannel)); ok {
 		return key
 	}
-	if bytes.HasPrefix(name, []byte(notices)) || pattern && strings.HasPrefix(notices, string(name)) {
+	if bytes.HasPrefix(name, []byte(notifyPrefix)) || pattern && strings.HasPrefix(notifyPrefix, string(name)) {
 		return nil
 	}
 	return name
@@ -168,14 +168,14 @@ func (s *session) unsubscribe() {
 	}
 }
 
-// listensOnly reports whether the client may say nothing but what is about subscriptions: with RESP2 it could not
+// inSubscribeMode reports whether the client may say nothing but what is about subscriptions: with RESP2 it could not
 // tell a reply from a message.
-func (s *session) listensOnly() bool {
+func (s *session) inSubscribeMode() bool {
 	return s.subscriber != nil && s.out.Proto != 3 && len(s.subscriber.channels)+len(s.subscriber.patterns) > 0
 }
 
-// errListens refuses a command to such a client.
-func errListens(name string) error {
+// subscribeModeError refuses a command to such a client.
+func subscribeModeError(name string) error {
 	return command.Error(fmt.Sprintf("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "+
 		"are allowed in this context", strings.ToLower(name)))
 }
@@ -220,8 +220,8 @@ func replySubscribers(s *session, c *call) error {
 	return nil
 }
 
-// mayWhileListening are the commands that such a client may send.
-func mayWhileListening(name string) bool {
+// allowedInSubscribeMode are the commands that such a client may send.
+func allowedInSubscribeMode(name string) bool {
 	switch name {
 	case "SUBSCRIBE", "PSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "PING", "QUIT", "RESET":
 		return true

@@ -54,7 +54,7 @@ func replyNoFunctions(s *session, _ *call) error {
 const (
 	errUndeclared command.Error = "ERR Script attempted to access a key that is not among its KEYS"
 	errNoScript   command.Error = "NOSCRIPT No matching script. Please use EVAL."
-	errManyKeys   command.Error = "CROSSSLOT Keys in request don't hash to the same slot: " +
+	errCrossSlot  command.Error = "CROSSSLOT Keys in request don't hash to the same slot: " +
 		"the keys of a script need the same owners"
 )
 
@@ -69,7 +69,7 @@ func replyEval(s *session, c *call) error {
 		return err
 	}
 	if !s.server.txns.CanCommit(keys) {
-		return s.server.splitError(errManyKeys)
+		return s.server.splitError(errCrossSlot)
 	}
 	return s.env.Host.Atomically(keys, func() error {
 		r := lua.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
@@ -92,7 +92,7 @@ func runScript(s *session, code *lua.Script, r *lua.Run) error {
 // callFromScript carries out a command of a script, and writes its reply to out.
 func (s *session) callFromScript(out *resp.Writer, args [][]byte, readOnly bool) {
 	begun := len(out.Buf)
-	reply, err := s.keep(*out, func() error { return doForScript(s, args, readOnly) })
+	reply, err := s.capture(*out, func() error { return doForScript(s, args, readOnly) })
 	if out.Buf = reply; err != nil {
 		out.Buf = out.Buf[:begun]
 		out.Error(command.ErrorText(err))
@@ -121,7 +121,7 @@ func doForScript(s *session, args [][]byte, readOnly bool) error {
 		return err
 	}
 	c := newCall(cmd, args, nil)
-	return s.do(&c)
+	return s.execute(&c)
 }
 
 // scriptOf is what a command is to run.
@@ -165,7 +165,7 @@ func replyScriptFlush(s *session, c *call) error {
 		return command.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 	}
 	s.server.scripts.flush()
-	s.server.askForScripts(nil)
+	s.server.broadcastScriptOp(nil)
 	return replyOK(s, c)
 }
 
@@ -178,12 +178,12 @@ type scripts struct {
 	machines *lua.Machines
 
 	mu    sync.Mutex // guards what follows
-	known map[string]*knownScript
+	cache map[string]*cachedScript
 	size  int // of their texts
 	uses  int // so far
 }
 
-type knownScript struct {
+type cachedScript struct {
 	*lua.Script
 	used   int    // the last time, as uses counts
 	loaded bool   // by SCRIPT LOAD on this node
@@ -191,7 +191,7 @@ type knownScript struct {
 }
 
 // evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses.
-func (k *knownScript) evictedBefore(other *knownScript, shares map[string]int) bool {
+func (k *cachedScript) evictedBefore(other *cachedScript, shares map[string]int) bool {
 	switch {
 	case k.loaded != other.loaded:
 		return other.loaded
@@ -209,15 +209,15 @@ const (
 	maxScriptBytes = 4 << 20
 )
 
-func newScripts(within time.Duration) *scripts {
-	return &scripts{machines: lua.NewMachines(within), known: map[string]*knownScript{}}
+func newScripts(timeout time.Duration) *scripts {
+	return &scripts{machines: lua.NewMachines(timeout), cache: map[string]*cachedScript{}}
 }
 
 // find is the script of that SHA-1, or nil.
 func (s *scripts) find(sha string) *lua.Script {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	known := s.known[sha]
+	known := s.cache[sha]
 	if known == nil {
 		return nil
 	}
@@ -226,7 +226,7 @@ func (s *scripts) find(sha string) *lua.Script {
 	return known.Script
 }
 
-// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD, see [knownScript] for loader.
+// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD, see [cachedScript] for loader.
 func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Script, err error) {
 	if code = s.find(lua.Name(text)); code != nil && !loaded {
 		return code, nil
@@ -238,11 +238,11 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	known := s.known[code.SHA]
+	known := s.cache[code.SHA]
 	if known == nil {
 		s.uses++
-		known = &knownScript{Script: code, used: s.uses}
-		s.known[code.SHA] = known
+		known = &cachedScript{Script: code, used: s.uses}
+		s.cache[code.SHA] = known
 		s.size += len(code.Text)
 	}
 	if loaded && !known.loaded {
@@ -250,7 +250,7 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 	} else if loaded && known.loader != loader {
 		known.loader = ""
 	}
-	for len(s.known) > maxScripts || s.size > maxScriptBytes {
+	for len(s.cache) > maxScripts || s.size > maxScriptBytes {
 		s.evict()
 	}
 	return code, nil
@@ -258,30 +258,30 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 
 func (s *scripts) evict() {
 	shares := map[string]int{}
-	for _, known := range s.known {
+	for _, known := range s.cache {
 		if known.loaded {
 			shares[known.loader] += max(len(known.Text), maxScriptBytes/maxScripts)
 		}
 	}
-	var oldest *knownScript
-	for _, known := range s.known {
+	var oldest *cachedScript
+	for _, known := range s.cache {
 		if oldest == nil || known.evictedBefore(oldest, shares) {
 			oldest = known
 		}
 	}
-	delete(s.known, oldest.SHA)
+	delete(s.cache, oldest.SHA)
 	s.size -= len(oldest.Text)
 }
 
 func (s *scripts) flush() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clear(s.known)
+	clear(s.cache)
 	s.size = 0
 }
 
-// answer answers [tcp.OpScript]: with nothing where the script is not known.
-func (s *scripts) answer(sha []byte) []byte {
+// handleScriptOp answers [tcp.OpScript]: with nothing where the script is not known.
+func (s *scripts) handleScriptOp(sha []byte) []byte {
 	if len(sha) == 0 {
 		s.flush()
 	} else if known := s.find(string(sha)); known != nil {
@@ -296,7 +296,7 @@ func (s *Server) findScript(name []byte) *lua.Script {
 	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
 		return known
 	}
-	text := s.askForScripts([]byte(sha))
+	text := s.broadcastScriptOp([]byte(sha))
 	if text == nil {
 		return nil
 	}
@@ -308,20 +308,20 @@ func (s *Server) findScript(name []byte) *lua.Script {
 // gets NOSCRIPT because of that sends the text.
 const scriptWait = 250 * time.Millisecond
 
-// askForScripts sends [tcp.OpScript] to the other nodes that are up, and waits for their answers, or for the script.
-func (s *Server) askForScripts(sha []byte) (text []byte) {
+// broadcastScriptOp sends [tcp.OpScript] to the other nodes that are up, and waits for their answers, or for the script.
+func (s *Server) broadcastScriptOp(sha []byte) (text []byte) {
 	texts, n := s.pool.Broadcast(tcp.OpScript, sha)
-	var giveUp <-chan time.Time
+	var timeout <-chan time.Time
 	for range n {
 		select {
 		case text := <-texts:
 			if len(text) > 0 && lua.Name(text) == string(sha) {
 				return text
 			}
-		case <-giveUp:
+		case <-timeout:
 			return nil
 		}
-		giveUp = time.After(scriptWait)
+		timeout = time.After(scriptWait)
 	}
 	return nil
 }

@@ -70,19 +70,19 @@ type Server struct {
 	ctx         context.Context // the pool's: canceled when Close stops waiting
 	timeout     time.Duration   // the pool's: how long a peer may take to answer
 
-	rooms         *memoryLimits
+	memory        *memoryLimits
 	commands      map[string]*handler
 	scripts       *scripts
 	stats         stats
 	monitors      monitors
 	subscriptions subscriptions
-	fed           atomic.Int64 // bytes that wait in all feeds
+	queuedBytes   atomic.Int64 // bytes that wait in all feeds
 	warnings      struct{ refused, full, browser, otherType *warning }
 
-	stopping chan struct{}
-	wait     sync.WaitGroup // for accept and the feeds
-	served   sync.WaitGroup // for the sessions
-	closed   sync.Once
+	stopping     chan struct{}
+	background   sync.WaitGroup // for accept and the feeds
+	sessionsDone sync.WaitGroup // for the sessions
+	closeOnce    sync.Once
 
 	mu       sync.Mutex // guards what follows
 	sessions map[*session]struct{}
@@ -99,7 +99,7 @@ type stats struct {
 // starts and closes both listener and pool, because a session that waits for a peer ends only when the pool does.
 func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Options) *Server {
 	s := &Server{Options: o.withDefaults(), listener: listener, node: c.Node, pool: pool, coordinator: c,
-		txns: txn.NewManager(c), ctx: pool.Context(), timeout: pool.Timeout, rooms: newRooms(), commands: commands(),
+		txns: txn.NewManager(c), ctx: pool.Context(), timeout: pool.Timeout, memory: newMemoryLimits(), commands: commands(),
 		scripts: newScripts(pool.Timeout), stopping: make(chan struct{}), sessions: map[*session]struct{}{}}
 	s.subscriptions.channels = o.Channels
 	w := &s.warnings
@@ -112,7 +112,7 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
 // Serve answers from now on, until Close, and returns at once.
 func (s *Server) Serve() {
-	s.wait.Go(s.accept)
+	s.background.Go(s.accept)
 	s.pool.Start()
 }
 
@@ -144,7 +144,7 @@ func (s *Server) start(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.sessions) >= s.MaxConns {
-		s.makeRoom()
+		s.evictUnauthenticated()
 	}
 	switch {
 	case s.draining:
@@ -160,10 +160,10 @@ func (s *Server) start(conn net.Conn) {
 	s.lastID++
 	session := newSession(s, tcp.Tune(conn), s.lastID)
 	s.sessions[session] = struct{}{}
-	s.served.Go(func() {
+	s.sessionsDone.Go(func() {
 		if err := session.identify(); err != nil {
 			s.Logger.Debug("turned a connection away", "client", conn.RemoteAddr(), "err", err)
-			session.end()
+			session.close()
 		} else {
 			session.serve()
 		}
@@ -174,48 +174,48 @@ func (s *Server) start(conn net.Conn) {
 }
 
 // reject closes a connection, and says why: but not by TLS, for which it would wait for a handshake.
-func (s *Server) reject(conn net.Conn, why string) {
+func (s *Server) reject(conn net.Conn, reply string) {
 	if s.TLS == nil {
 		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
-		_, _ = conn.Write([]byte(why))
+		_, _ = conn.Write([]byte(reply))
 	}
 	_ = conn.Close()
 }
 
-// drainFor is how long a connection goes on being served while the server
+// drainTimeout is how long a connection goes on being served while the server
 // closes: requests that are on the way are answered.
-const drainFor = 50 * time.Millisecond
+const drainTimeout = 50 * time.Millisecond
 
 // Close stops listening, answers what is in flight, closes every connection and
 // returns. Peers and clients that hang do not hold it up for longer than a peer
 // may take to answer. It is idempotent; the store must still be open.
 func (s *Server) Close() error {
-	s.closed.Do(func() {
+	s.closeOnce.Do(func() {
 		close(s.stopping)
 		_ = s.listener.Close()
-		s.eachSession(func(session *session) { session.drain(time.Now().Add(drainFor)) })
+		s.stopSessions(func(session *session) { session.drain(time.Now().Add(drainTimeout)) })
 		served := make(chan struct{})
 		go func() {
 			defer close(served)
-			s.served.Wait()
+			s.sessionsDone.Wait()
 		}()
-		patience := time.NewTimer(drainFor + s.timeout)
-		defer patience.Stop()
+		timeout := time.NewTimer(drainTimeout + s.timeout)
+		defer timeout.Stop()
 		select {
 		case <-served:
-		case <-patience.C:
+		case <-timeout.C:
 		}
 		s.pool.Cancel() // what waits for a peer fails now
-		s.eachSession(func(session *session) { _ = session.conn.Close() })
+		s.stopSessions(func(session *session) { _ = session.conn.Close() })
 		<-served
-		s.wait.Wait()
+		s.background.Wait()
 		s.pool.Close()
 	})
 	return nil
 }
 
-// eachSession calls f with every session; none begins any more.
-func (s *Server) eachSession(f func(*session)) {
+// stopSessions calls f with every session; none begins any more.
+func (s *Server) stopSessions(f func(*session)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.draining = true

@@ -39,58 +39,58 @@ type session struct {
 	batch        *coordinator.Batch
 	env          command.Env   // for data commands; its keyspace is batch, except during a transaction
 	calls        []call        // begun and not yet reset
-	answered     int           // of calls, those that are replied to
-	message      []byte        // room to encode one in
+	replied      int           // of calls, those that are replied to
+	scratch      []byte        // room to encode one in
 	monitor      *monitor      // nil unless the client said MONITOR
 	subscriber   *subscriber   // nil unless it has subscribed to something
 	tracker      *tracker      // nil unless it is told what changes
-	shared       bool          // somebody else writes, too, while turn is free
-	turn         sync.Mutex    // held while commands are answered, from then on
-	last         *handler      // that was begun
+	hasFeed      bool          // somebody else writes, too, while turn is free
+	writeMu      sync.Mutex    // held while commands are answered, from then on
+	lastCmd      *handler      // that was begun
 	batches      int           // answered so far
 	quit         bool          // nothing more is served
-	lost         bool          // the client takes no replies
+	disconnected bool          // the client takes no replies
 	peer         bool          // it is a connection of another node
 	handshakeErr error         // why this is a connection of another node, but of no peer
 	requests     *tcp.Requests // nil unless each request has a number
 	partial      bool          // a command has arrived in part, and has a deadline
-	restAt       time.Time
-	large        bool // it has room for a command that is not small
-	huge         bool // and for a very large one
+	idleAt       time.Time
+	holdsInput   bool // it has room for a command that is not small
+	holdsHuge    bool // and for a very large one
 
-	transaction *transaction // since MULTI; nil: there is none
-	watched     []txn.Watch
-	renewAt     time.Time // see [session.renewWatches]
-	rewind      rewind    // for a listing within a transaction
-	held        bool      // replies are kept back
-	tooLong     bool      // and one of them was left out
-	database    int64     // that the client selected; only 0 is here
-	ownView     bool      // listings are those of this node
-	mute        mute      // the replies that the client does not want
+	transaction     *transaction // since MULTI; nil: there is none
+	watched         []txn.Watch
+	renewAt         time.Time // see [session.renewWatches]
+	rewind          rewind    // for a listing within a transaction
+	capturing       bool      // replies are kept back
+	captureOverflow bool      // and one of them was left out
+	database        int64     // that the client selected; only 0 is here
+	ownView         bool      // listings are those of this node
+	mute            mute      // the replies that the client does not want
 
-	mu         sync.Mutex // guards the deadlines, and client
-	draining   bool
-	writeUntil time.Time // the deadline that the connection has for writes
+	mu            sync.Mutex // guards the deadlines, and client
+	draining      bool
+	writeDeadline time.Time // the deadline that the connection has for writes
 }
 
 const (
-	maxArgs    = 1 << 20
-	maxCommand = 64 << 20
-	maxBulk    = 16 << 20  // the messages of peers; a value is at most events.MaxValue
-	maxSkip    = 512 << 20 // of an argument that is refused, and the connection kept; as Redis has it
-	flushAt    = 64 << 10  // bytes of replies that are not kept back
-	maxKeepOut = 256 << 10
+	maxArgs           = 1 << 20
+	maxCommand        = 64 << 20
+	maxBulk           = 16 << 20  // the messages of peers; a value is at most events.MaxValue
+	maxSkip           = 512 << 20 // of an argument that is refused, and the connection kept; as Redis has it
+	flushThreshold    = 64 << 10  // bytes of replies that are not kept back
+	maxRetainedBuffer = 256 << 10
 )
 
 func newSession(s *Server, conn net.Conn, id int64) *session {
 	now := time.Now()
 	session := &session{server: s, conn: conn, id: id, client: client{since: now, active: now}, ownView: s.OwnView}
-	session.in = resp.NewReader(session.source(), userLimits())
-	session.batch = s.coordinator.NewBatch(session.answerEarlier, session.giveUp)
+	session.in = resp.NewReader(session.newInput(), userLimits())
+	session.batch = s.coordinator.NewBatch(session.replyToEarlier, session.abort)
 	session.env = command.Env{Keyspace: session.batch, Out: &session.out, Host: commandHost{session}, Node: s.node,
 		Txns: s.txns, Timeout: s.timeout}
 	session.outbox.init(session)
-	session.in.Grow = session.grow
+	session.in.Grow = session.reserveInput
 	session.in.Rest() // until something comes
 	return session
 }
@@ -98,30 +98,30 @@ func newSession(s *Server, conn net.Conn, id int64) *session {
 // serve answers until the client leaves, breaks the protocol or is too slow, or
 // the server closes.
 func (s *session) serve() {
-	defer s.end()
-	if !s.answer() { // nothing yet: there are deadlines from now on
+	defer s.close()
+	if !s.process() { // nothing yet: there are deadlines from now on
 		return
 	}
-	err := s.listen()
-	for s.rests(err) {
-		err = s.listen()
+	err := s.readLoop()
+	for s.enterIdle(err) {
+		err = s.readLoop()
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		s.server.Logger.Debug("connection ended", "client", s.conn.RemoteAddr(), "err", err)
 	}
 }
 
-// listen answers whatever comes, until nothing more is to be answered, or an error ends it.
-func (s *session) listen() error {
+// readLoop answers whatever comes, until nothing more is to be answered, or an error ends it.
+func (s *session) readLoop() error {
 	var err error
 	next := func() (more bool) {
 		if err = s.in.Fill(); err != nil {
 			return errors.Is(err, tcp.ErrNoData)
 		}
-		return s.answer()
+		return s.process()
 	}
-	if held, ok := s.conn.(tcp.Holder); ok && s.tls == nil {
-		return cmp.Or(held.Hold(next), err)
+	if holder, ok := s.conn.(tcp.Holder); ok && s.tls == nil {
+		return cmp.Or(holder.Hold(next), err)
 	}
 	for next() {
 		// Others that are ready go first: by then the next request may be there,
@@ -131,23 +131,23 @@ func (s *session) listen() error {
 	return err
 }
 
-// answer answers every command that has arrived. It reports whether more are to be read.
-func (s *session) answer() (more bool) {
+// process answers every command that has arrived. It reports whether more are to be read.
+func (s *session) process() (more bool) {
 	if s.requests != nil {
 		return numberedConn{s}.serve()
 	}
-	if s.shared {
-		s.turn.Lock()
+	if s.hasFeed {
+		s.writeMu.Lock()
 	}
-	more = s.answerAll()
-	if s.shared { // maybe only since then
-		s.turn.Unlock()
+	more = s.processCommands()
+	if s.hasFeed { // maybe only since then
+		s.writeMu.Unlock()
 	}
 	return more
 }
 
-func (s *session) answerAll() (more bool) {
-	begun, err := s.take()
+func (s *session) processCommands() (more bool) {
+	begun, err := s.beginBuffered()
 	s.finish()
 	if err != nil {
 		s.out.Error("ERR " + err.Error())
@@ -164,8 +164,8 @@ func (s *session) answerAll() (more bool) {
 	return true
 }
 
-// end leaves the client.
-func (s *session) end() {
+// close leaves the client.
+func (s *session) close() {
 	if s.requests != nil {
 		s.requests.Wait()
 	}
@@ -177,18 +177,18 @@ func (s *session) end() {
 	}
 	_ = s.conn.Close()
 	s.unmonitor()
-	s.forgetTransaction()
+	s.discardTransaction()
 	s.untrack()
 	if s.unsubscribe(); s.subscriber != nil {
 		s.subscriber.close()
 	}
 	s.batch.Reset()
-	_ = s.grow(0)
+	_ = s.reserveInput(0)
 }
 
-// take begins every command that has arrived, and counts them. Errors are
+// beginBuffered begins every command that has arrived, and counts them. Errors are
 // violations of the protocol.
-func (s *session) take() (begun int, err error) {
+func (s *session) beginBuffered() (begun int, err error) {
 	for ; !s.quit && s.requests == nil; begun++ {
 		args, ok, err := s.in.Next()
 		if !ok || err != nil {
@@ -207,34 +207,34 @@ func (s *session) setReadDeadline(complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.authenticated.Load() {
-		if s.restAt = (time.Time{}); !s.draining {
-			_ = s.conn.SetReadDeadline(s.authUntil)
+		if s.idleAt = (time.Time{}); !s.draining {
+			_ = s.conn.SetReadDeadline(s.authDeadline)
 		}
 		return
 	}
-	if partial == s.partial && !(partial && complete) && (partial || s.restAt.Sub(s.active) > restAfter/2) {
+	if partial == s.partial && !(partial && complete) && (partial || s.idleAt.Sub(s.active) > idleAfter/2) {
 		return
 	}
 	now := time.Now() // it costs more than the lock: active is as good for most batches
-	s.partial, s.restAt = partial, time.Time{}
+	s.partial, s.idleAt = partial, time.Time{}
 	if s.draining {
 		return
 	}
 	until := now.Add(s.server.ClientTimeout)
 	if !partial {
-		until = now.Add(restAfter)
-		s.restAt = until
+		until = now.Add(idleAfter)
+		s.idleAt = until
 	}
 	_ = s.conn.SetReadDeadline(until)
 }
 
-// restAfter is how long a client is idle before its connection gives back what
+// idleAfter is how long a client is idle before its connection gives back what
 // memory it can do without.
-const restAfter = 10 * time.Second
+const idleAfter = 10 * time.Second
 
-// rests reports whether nothing came for so long that the connection rests from now
+// enterIdle reports whether nothing came for so long that the connection rests from now
 // on. It then has no read deadline, except to renew its watches.
-func (s *session) rests(err error) bool {
+func (s *session) enterIdle(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) || s.in.Partial() || !s.authenticated.Load() {
 		return false
 	}
@@ -244,33 +244,33 @@ func (s *session) rests(err error) bool {
 	if s.draining {
 		return false
 	}
-	if s.restAt = (time.Time{}); len(s.watched) > 0 {
-		s.restAt = time.Now().Add(restAfter)
+	if s.idleAt = (time.Time{}); len(s.watched) > 0 {
+		s.idleAt = time.Now().Add(idleAfter)
 	}
-	_ = s.conn.SetReadDeadline(s.restAt)
+	_ = s.conn.SetReadDeadline(s.idleAt)
 	s.in.Rest()
-	s.out.Buf, s.message = nil, nil
+	s.out.Buf, s.scratch = nil, nil
 	s.calls = nil
 	s.batch.ReleaseBuffers()
 	return true
 }
 
 // drain lets the session end when nothing more has arrived by then.
-func (s *session) drain(by time.Time) {
+func (s *session) drain(deadline time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.draining = true
-	_ = s.conn.SetReadDeadline(by)
+	_ = s.conn.SetReadDeadline(deadline)
 	_ = s.conn.SetWriteDeadline(time.Now().Add(s.server.timeout))
 }
 
 // flush writes the replies so far. A client that does not take them in time is
 // left.
 func (s *session) flush() error {
-	if s.lost {
-		return errLost
+	if s.disconnected {
+		return errDisconnected
 	}
-	if s.held { // what they answer may have to be done again
+	if s.capturing { // what they answer may have to be done again
 		return nil
 	}
 	if s.mute != muteNone {
@@ -279,19 +279,19 @@ func (s *session) flush() error {
 	if len(s.out.Buf) == 0 {
 		return nil
 	}
-	s.expose()
+	s.updateSnapshot()
 	err := s.write(s.out.Buf)
-	if s.out.Buf = s.out.Buf[:0]; cap(s.out.Buf) > maxKeepOut {
+	if s.out.Buf = s.out.Buf[:0]; cap(s.out.Buf) > maxRetainedBuffer {
 		s.out.Buf = nil
 	}
 	if err != nil {
-		s.quit, s.lost = true, true
+		s.quit, s.disconnected = true, true
 	}
 	return err
 }
 
-// errLost is why nothing is written any more.
-var errLost = errors.New("the client takes no replies")
+// errDisconnected is why nothing is written any more.
+var errDisconnected = errors.New("the client takes no replies")
 
 // write writes b, which the client must take in time. Safe for concurrent use.
 func (s *session) write(b []byte) error {
@@ -304,18 +304,18 @@ func (s *session) write(b []byte) error {
 
 // setWriteDeadline gives the client so long, or half of it at least, to take what is written
 // now, unless the server closes and has set a time.
-func (s *session) setWriteDeadline(now time.Time, long time.Duration) {
+func (s *session) setWriteDeadline(now time.Time, timeout time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.active = now
-	if left := s.writeUntil.Sub(now); !s.draining && (left < long/2 || left > long) {
-		s.writeUntil = now.Add(long)
-		_ = s.conn.SetWriteDeadline(s.writeUntil)
+	if left := s.writeDeadline.Sub(now); !s.draining && (left < timeout/2 || left > timeout) {
+		s.writeDeadline = now.Add(timeout)
+		_ = s.conn.SetWriteDeadline(s.writeDeadline)
 	}
 }
 
-// ending reports whether the server closes.
-func (s *session) ending() bool {
+// isDraining reports whether the server closes.
+func (s *session) isDraining() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.draining

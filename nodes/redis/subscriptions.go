@@ -17,10 +17,10 @@ type Channels interface {
 	// Publish sends a message to the others.
 	Publish(channel, message []byte) error
 	// Listen calls hear with each message of others from now on, until stop.
-	Listen(hear func(channel, message []byte)) (stop func(), err error)
+	Listen(handle func(channel, message []byte)) (stop func(), err error)
 	// Watch calls hear with each change of a key from now on, until stop: maybe once for each copy. An event of type
 	// [events.EventLost] says that some may not have been heard.
-	Watch(hear func(events.Event)) (stop func(), err error)
+	Watch(handle func(events.Event)) (stop func(), err error)
 }
 
 // subscriber is a client that hears messages.
@@ -31,49 +31,49 @@ type subscriber struct {
 	channels, patterns map[string]bool // of its session alone; true: it hears notifications by that
 }
 
-// maxHeard is how many bytes of messages may wait for one client to read; then it is cut off, as in Redis.
-const maxHeard = 8 << 20
+// maxSubscriberBacklog is how many bytes of messages may wait for one client to read; then it is cut off, as in Redis.
+const maxSubscriberBacklog = 8 << 20
 
 // newSubscriber begins to write to a client beside its replies.
 func newSubscriber(s *session) *subscriber {
-	one := &subscriber{feed: newFeed(s), channels: map[string]bool{}, patterns: map[string]bool{}}
-	one.proto.Store(int32(s.out.Proto))
-	s.turn.Lock() // until all is answered that has arrived
-	s.shared = true
-	s.server.wait.Go(func() {
-		one.run(one.take, func(text []byte) error {
-			s.turn.Lock()
-			defer s.turn.Unlock()
+	sub := &subscriber{feed: newFeed(s), channels: map[string]bool{}, patterns: map[string]bool{}}
+	sub.proto.Store(int32(s.out.Proto))
+	s.writeMu.Lock() // until all is answered that has arrived
+	s.hasFeed = true
+	s.server.background.Go(func() {
+		sub.run(sub.swap, func(text []byte) error {
+			s.writeMu.Lock()
+			defer s.writeMu.Unlock()
 			return s.write(text)
 		})
 	})
-	return one
+	return sub
 }
 
-func (one *subscriber) table(patterns bool) map[string]bool {
+func (sub *subscriber) table(patterns bool) map[string]bool {
 	if patterns {
-		return one.patterns
+		return sub.patterns
 	}
-	return one.channels
+	return sub.channels
 }
 
-// hear queues a message, or leaves a client that reads too slowly.
-func (one *subscriber) hear(pattern, channel, text []byte) {
-	if !one.add(appendMessage(nil, int(one.proto.Load()), pattern, channel, text), maxHeard) {
-		_ = one.session.conn.Close()
+// send queues a message, or leaves a client that reads too slowly.
+func (sub *subscriber) send(pattern, channel, text []byte) {
+	if !sub.add(appendMessage(nil, int(sub.proto.Load()), pattern, channel, text), maxSubscriberBacklog) {
+		_ = sub.session.conn.Close()
 	}
 }
 
 // subscriptions are those of all clients of a node. Safe for concurrent use.
 type subscriptions struct {
-	channels Channels // nil: there are no others
-	seen     seenChanges
-	tracking tracking
-	noticed  atomic.Pointer[string] // the notifications that somebody has asked for; nil: nobody has
+	channels    Channels // nil: there are no others
+	seen        seenChanges
+	tracking    tracking
+	notifyFlags atomic.Pointer[string] // the notifications that somebody has asked for; nil: nobody has
 
-	changing sync.Mutex // held while somebody subscribes or unsubscribes
-	messages listening
-	changes  listening
+	changeMu sync.Mutex // held while somebody subscribes or unsubscribes
+	messages sharedListener
+	changes  sharedListener
 	size     atomic.Int64 // bytes that all of them take, about
 
 	mu       sync.RWMutex // guards what follows
@@ -81,24 +81,24 @@ type subscriptions struct {
 	patterns map[string]map[*subscriber]bool
 }
 
-// listening is something that is heard as long as somebody wants it.
-type listening struct {
-	wanted int
-	stop   func()
+// sharedListener is something that is heard as long as somebody wants it.
+type sharedListener struct {
+	refs int
+	stop func()
 }
 
-func (l *listening) begin(start func() (func(), error)) (err error) {
-	if l.wanted == 0 {
+func (l *sharedListener) acquire(start func() (func(), error)) (err error) {
+	if l.refs == 0 {
 		if l.stop, err = start(); err != nil {
 			return err
 		}
 	}
-	l.wanted++
+	l.refs++
 	return nil
 }
 
-func (l *listening) end() {
-	if l.wanted--; l.wanted == 0 {
+func (l *sharedListener) release() {
+	if l.refs--; l.refs == 0 {
 		l.stop()
 	}
 }
@@ -110,31 +110,31 @@ func (h *subscriptions) table(patterns bool) *map[string]map[*subscriber]bool {
 	return &h.byName
 }
 
-// maxSubscribed is how many bytes the subscriptions of all clients may take.
-const maxSubscribed = 64 << 20
+// maxSubscriptionBytes is how many bytes the subscriptions of all clients may take.
+const maxSubscriptionBytes = 64 << 20
 
 const errSubscriptions command.Error = "ERR the clients of this node have too many subscriptions"
 
 // subscriptionSize is about how many bytes a subscription takes.
 func subscriptionSize(name string) int64 { return int64(len(name)) + 256 }
 
-func (h *subscriptions) add(one *subscriber, name string, patterns bool) error {
-	own := one.table(patterns)
+func (h *subscriptions) add(sub *subscriber, name string, patterns bool) error {
+	own := sub.table(patterns)
 	if _, known := own[name]; known {
 		return nil
 	}
-	isNoticed := h.isNoticed(name, patterns)
-	h.changing.Lock()
-	defer h.changing.Unlock()
-	if h.size.Load()+subscriptionSize(name) > maxSubscribed {
+	notified := h.wantsNotifications(name, patterns)
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
+	if h.size.Load()+subscriptionSize(name) > maxSubscriptionBytes {
 		return errSubscriptions
 	}
 	if h.channels != nil {
-		if err := h.listen(isNoticed); err != nil {
+		if err := h.listen(notified); err != nil {
 			return err
 		}
 	}
-	own[name] = isNoticed
+	own[name] = notified
 	h.size.Add(subscriptionSize(name))
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -145,29 +145,29 @@ func (h *subscriptions) add(one *subscriber, name string, patterns bool) error {
 	if (*all)[name] == nil {
 		(*all)[name] = map[*subscriber]bool{}
 	}
-	(*all)[name][one] = isNoticed
+	(*all)[name][sub] = notified
 	return nil
 }
 
 // listen begins to hear what a subscription is about, notifications included if it is noticed.
-func (h *subscriptions) listen(isNoticed bool) error {
-	hear := func(channel, text []byte) { h.deliver(channel, text) }
-	if err := h.messages.begin(func() (func(), error) { return h.channels.Listen(hear) }); err != nil {
+func (h *subscriptions) listen(notified bool) error {
+	handle := func(channel, text []byte) { h.deliver(channel, text) }
+	if err := h.messages.acquire(func() (func(), error) { return h.channels.Listen(handle) }); err != nil {
 		return err
 	}
-	if !isNoticed {
+	if !notified {
 		return nil
 	}
-	err := h.changes.begin(func() (func(), error) { return h.channels.Watch(h.notify) })
+	err := h.changes.acquire(func() (func(), error) { return h.channels.Watch(h.notify) })
 	if err != nil {
-		h.messages.end()
+		h.messages.release()
 	}
 	return err
 }
 
-func (h *subscriptions) remove(one *subscriber, name string, patterns bool) {
-	own := one.table(patterns)
-	isNoticed, known := own[name]
+func (h *subscriptions) remove(sub *subscriber, name string, patterns bool) {
+	own := sub.table(patterns)
+	notified, known := own[name]
 	if !known {
 		return
 	}
@@ -175,48 +175,48 @@ func (h *subscriptions) remove(one *subscriber, name string, patterns bool) {
 	h.size.Add(-subscriptionSize(name))
 	h.mu.Lock()
 	all := *h.table(patterns)
-	if delete(all[name], one); len(all[name]) == 0 {
+	if delete(all[name], sub); len(all[name]) == 0 {
 		delete(all, name)
 	}
 	h.mu.Unlock()
 	if h.channels == nil {
 		return
 	}
-	h.changing.Lock()
-	defer h.changing.Unlock()
-	h.messages.end()
-	if isNoticed {
-		h.changes.end()
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
+	h.messages.release()
+	if notified {
+		h.changes.release()
 	}
 }
 
 // deliver gives a message to all clients here that want it, and counts them.
 func (h *subscriptions) deliver(channel, text []byte) (n int64) {
-	h.each(channel, func(one *subscriber, pattern []byte) {
-		one.hear(pattern, channel, text)
+	h.each(channel, func(sub *subscriber, pattern []byte) {
+		sub.send(pattern, channel, text)
 		n++
 	})
 	return n
 }
 
 // each calls do for all clients here that want the messages of a channel, with the pattern by which they do, or nil.
-func (h *subscriptions) each(channel []byte, do func(one *subscriber, pattern []byte)) {
-	h.eachOf(channel, func(one *subscriber, pattern []byte, _ bool) { do(one, pattern) })
+func (h *subscriptions) each(channel []byte, do func(sub *subscriber, pattern []byte)) {
+	h.eachMatch(channel, func(sub *subscriber, pattern []byte, _ bool) { do(sub, pattern) })
 }
 
-// eachOf is each, and says who has asked for notifications.
-func (h *subscriptions) eachOf(channel []byte, do func(one *subscriber, pattern []byte, isNoticed bool)) {
+// eachMatch is each, and says who has asked for notifications.
+func (h *subscriptions) eachMatch(channel []byte, do func(sub *subscriber, pattern []byte, notified bool)) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	for one, isNoticed := range h.byName[string(channel)] {
-		do(one, nil, isNoticed)
+	for sub, notified := range h.byName[string(channel)] {
+		do(sub, nil, notified)
 	}
 	for pattern, all := range h.patterns {
 		if !matches([]byte(pattern), channel) {
 			continue
 		}
-		for one, isNoticed := range all {
-			do(one, []byte(pattern), isNoticed)
+		for sub, notified := range all {
+			do(sub, []byte(pattern), notified)
 		}
 	}
 }
@@ -243,17 +243,17 @@ type seenChanges struct {
 }
 
 type change struct {
-	what    events.EventType
+	kind    events.EventType
 	version events.Version
 }
 
 const maxSeen = 16_384
 
 func (s *seenChanges) isNew(e events.Event) bool {
-	one := change{e.Type, e.Version}
+	c := change{e.Type, e.Version}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known[one] {
+	if s.known[c] {
 		return false
 	}
 	if s.known == nil {
@@ -263,39 +263,39 @@ func (s *seenChanges) isNew(e events.Event) bool {
 		delete(s.known, s.order[0])
 		s.order = s.order[1:]
 	}
-	s.known[one] = true
-	s.order = append(s.order, one)
+	s.known[c] = true
+	s.order = append(s.order, c)
 	return true
 }
 
 // Redis's keyspace notifications: what happens to a key is a message to two channels.
 const (
-	notices      = "__key"
+	notifyPrefix = "__key"
 	keyChannel   = "space@0__:" // the key follows; the message is what happened
 	eventChannel = "event@0__:" // what happened follows; the message is the key
 )
 
-// notification is the setting by which clients choose what they are told of; noticeFlags are its letters, as Redis
+// notifySetting is the setting by which clients choose what they are told of; noticeFlags are its letters, as Redis
 // writes them.
 const (
-	notification = "notify-keyspace-events"
-	noticeFlags  = "g$lshzxetdnKEm"
-	everyNotice  = "g$lshzxetd" // is written A
+	notifySetting   = "notify-keyspace-events"
+	allNotifyFlags  = "g$lshzxetdnKEm"
+	allEventClasses = "g$lshzxetd" // is written A
 )
 
 // notice is what a change of a key is called, and the letter that stands for it.
-var noticeOf = map[events.EventType]struct{ word, flag string }{
+var notifications = map[events.EventType]struct{ word, flag string }{
 	events.EventPut: {"set", "$"}, events.EventDelete: {"del", "g"}, events.EventExpire: {"expired", "x"},
 }
 
-// flagsOf reads the setting.
-func flagsOf(text string) (flags string, err error) {
-	text = strings.ReplaceAll(text, "A", everyNotice)
-	if strings.Trim(text, noticeFlags) != "" {
+// parseNotifyFlags reads the setting.
+func parseNotifyFlags(text string) (flags string, err error) {
+	text = strings.ReplaceAll(text, "A", allEventClasses)
+	if strings.Trim(text, allNotifyFlags) != "" {
 		return "", command.Error(fmt.Sprintf("ERR CONFIG SET failed (possibly related to argument '%s') - "+
-			"Invalid event class character. Use 'Ag$lshzxeKEtmdn'.", notification))
+			"Invalid event class character. Use 'Ag$lshzxeKEtmdn'.", notifySetting))
 	}
-	for _, flag := range noticeFlags {
+	for _, flag := range allNotifyFlags {
 		if strings.ContainsRune(text, flag) {
 			flags += string(flag)
 		}
@@ -303,43 +303,43 @@ func flagsOf(text string) (flags string, err error) {
 	return flags, nil
 }
 
-// flagsText is the setting as clients read it.
-func flagsText(flags string) string { return strings.Replace(flags, everyNotice, "A", 1) }
+// formatNotifyFlags is the setting as clients read it.
+func formatNotifyFlags(flags string) string { return strings.Replace(flags, allEventClasses, "A", 1) }
 
-// isNoticed reports whether a subscription is about notifications. One to everything is when somebody has asked for
+// wantsNotifications reports whether a subscription is about notifications. One to everything is when somebody has asked for
 // them: others would hear more than they expect.
-func (h *subscriptions) isNoticed(name string, pattern bool) bool {
-	return strings.HasPrefix(name, notices) ||
-		pattern && h.noticed.Load() != nil && strings.HasPrefix(notices, string(literal([]byte(name))))
+func (h *subscriptions) wantsNotifications(name string, pattern bool) bool {
+	return strings.HasPrefix(name, notifyPrefix) ||
+		pattern && h.notifyFlags.Load() != nil && strings.HasPrefix(notifyPrefix, string(literalPrefix([]byte(name))))
 }
 
 // notify tells who wants to hear it what has happened to a key.
 func (h *subscriptions) notify(e events.Event) {
-	h.tracking.hear(e)
+	h.tracking.handleEvent(e)
 	if e.Type == events.EventLost || !h.seen.isNew(e) {
 		return
 	}
-	flags := noticeFlags
-	if asked := h.noticed.Load(); asked != nil {
-		flags = *asked
+	flags := allNotifyFlags
+	if configured := h.notifyFlags.Load(); configured != nil {
+		flags = *configured
 	}
-	notice := noticeOf[e.Type]
-	if !strings.Contains(flags, notice.flag) {
+	kind := notifications[e.Type]
+	if !strings.Contains(flags, kind.flag) {
 		return
 	}
 	if strings.Contains(flags, "K") {
-		h.sendNotice(append([]byte(notices+keyChannel), e.Key...), []byte(notice.word))
+		h.sendNotification(append([]byte(notifyPrefix+keyChannel), e.Key...), []byte(kind.word))
 	}
 	if strings.Contains(flags, "E") {
-		h.sendNotice([]byte(notices+eventChannel+notice.word), e.Key)
+		h.sendNotification([]byte(notifyPrefix+eventChannel+kind.word), e.Key)
 	}
 }
 
-// sendNotice gives a notification to those who have asked for such.
-func (h *subscriptions) sendNotice(channel, text []byte) {
-	h.eachOf(channel, func(one *subscriber, pattern []byte, isNoticed bool) {
-		if isNoticed {
-			one.hear(pattern, channel, text)
+// sendNotification gives a notification to those who have asked for such.
+func (h *subscriptions) sendNotification(channel, text []byte) {
+	h.eachMatch(channel, func(sub *subscriber, pattern []byte, notified bool) {
+		if notified {
+			sub.send(pattern, channel, text)
 		}
 	})
 }

@@ -17,30 +17,30 @@ import (
 
 // tracker is a client that is told what changes. Its session alone uses what says how.
 type tracker struct {
-	to       *subscriber
-	keeps    keeping
-	prefixes [][]byte // of the keys that it is told of, whether it has read them or not; nil: only of those that it has
-	noLoop   bool     // it would hear less, if anybody knew who has changed a key
-	next     cached
-	queued   [][]byte // keys that EXEC is to read
+	subscriber *subscriber
+	mode       trackingMode
+	prefixes   [][]byte // of the keys that it is told of, whether it has read them or not; nil: only of those that it has
+	noLoop     bool     // it would hear less, if anybody knew who has changed a key
+	next       cachingHint
+	queued     [][]byte // keys that EXEC is to read
 }
 
-// keeping says which of the keys that a client reads it keeps.
-type keeping int
+// trackingMode says which of the keys that a client reads it keeps.
+type trackingMode int
 
 const (
-	keepsAll  keeping = iota
-	keepsSome         // those after CLIENT CACHING YES
-	keepsMost         // all but those after CLIENT CACHING NO
+	trackAll    trackingMode = iota
+	trackOptIn               // those after CLIENT CACHING YES
+	trackOptOut              // all but those after CLIENT CACHING NO
 )
 
-// cached is what the client has said of its next command.
-type cached int
+// cachingHint is what the client has said of its next command.
+type cachingHint int
 
 const (
-	cachedUsually cached = iota
-	cachedYes
-	cachedNo
+	cachingDefault cachingHint = iota
+	cachingYes
+	cachingNo
 )
 
 // tracking knows which client has read which keys. Safe for concurrent use.
@@ -53,30 +53,30 @@ type tracking struct {
 // maxTracked is how many keys are known to be read; whoever has read another one is told that it has changed.
 const maxTracked = 1 << 20
 
-func (t *tracking) add(one *tracker) {
+func (t *tracking) add(tr *tracker) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.trackers == nil {
 		t.readers, t.trackers = map[string][]*tracker{}, map[*tracker]bool{}
 	}
-	t.trackers[one] = true
+	t.trackers[tr] = true
 }
 
 // remove forgets a client. What it has read is forgotten when that changes.
-func (t *tracking) remove(one *tracker) {
+func (t *tracking) remove(tr *tracker) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if delete(t.trackers, one); len(t.trackers) == 0 {
+	if delete(t.trackers, tr); len(t.trackers) == 0 {
 		t.readers = map[string][]*tracker{}
 	}
 }
 
-// read notes that a client is about to read a key.
-func (t *tracking) read(one *tracker, key []byte) {
+// recordRead notes that a client is about to read a key.
+func (t *tracking) recordRead(tr *tracker, key []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	readers := t.readers[string(key)]
-	if slices.Contains(readers, one) {
+	if slices.Contains(readers, tr) {
 		return
 	}
 	for old, readers := range t.readers {
@@ -87,17 +87,17 @@ func (t *tracking) read(one *tracker, key []byte) {
 		delete(t.readers, old)
 	}
 	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // who has left
-	t.readers[string(key)] = append(readers, one)
+	t.readers[string(key)] = append(readers, tr)
 }
 
-// hear tells clients what has changed. Several copies of a key change one after the other, and each may have been read
+// handleEvent tells clients what has changed. Several copies of a key change one after the other, and each may have been read
 // in between: so each change counts.
-func (t *tracking) hear(e events.Event) {
+func (t *tracking) handleEvent(e events.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e.Type == events.EventLost || e.Lost > 0 { // nobody knows what has changed
-		for one := range t.trackers {
-			one.invalidate(nil)
+		for tr := range t.trackers {
+			tr.invalidate(nil)
 		}
 		clear(t.readers)
 	}
@@ -106,18 +106,18 @@ func (t *tracking) hear(e events.Event) {
 	}
 	t.invalidate(t.readers[string(e.Key)], e.Key)
 	delete(t.readers, string(e.Key))
-	for one := range t.trackers {
-		if slices.ContainsFunc(one.prefixes, func(prefix []byte) bool { return bytes.HasPrefix(e.Key, prefix) }) {
-			one.invalidate(e.Key)
+	for tr := range t.trackers {
+		if slices.ContainsFunc(tr.prefixes, func(prefix []byte) bool { return bytes.HasPrefix(e.Key, prefix) }) {
+			tr.invalidate(e.Key)
 		}
 	}
 }
 
 // invalidate tells those of some clients that are still here. mu must be held.
 func (t *tracking) invalidate(readers []*tracker, key []byte) {
-	for _, one := range readers {
-		if t.trackers[one] {
-			one.invalidate(key)
+	for _, tr := range readers {
+		if t.trackers[tr] {
+			tr.invalidate(key)
 		}
 	}
 }
@@ -133,18 +133,18 @@ func (t *tracker) invalidate(key []byte) {
 		w.Array(1)
 		w.Bulk(key)
 	}
-	if !t.to.add(w.Buf, maxHeard) {
-		_ = t.to.session.conn.Close()
+	if !t.subscriber.add(w.Buf, maxSubscriberBacklog) {
+		_ = t.subscriber.session.conn.Close()
 	}
 }
 
-// keepsNext reports whether the client keeps what its next command reads.
-func (t *tracker) keepsNext() bool {
-	switch t.keeps {
-	case keepsSome:
-		return t.next == cachedYes
-	case keepsMost:
-		return t.next != cachedNo
+// cachesNext reports whether the client keeps what its next command reads.
+func (t *tracker) cachesNext() bool {
+	switch t.mode {
+	case trackOptIn:
+		return t.next == cachingYes
+	case trackOptOut:
+		return t.next != cachingNo
 	}
 	return true
 }
@@ -152,23 +152,23 @@ func (t *tracker) keepsNext() bool {
 // track notes what a command is about to read, for a client that keeps it.
 func (s *session) track(cmd *handler, args [][]byte) {
 	t := s.tracker
-	if t.prefixes == nil && t.keepsNext() && !cmd.write {
+	if t.prefixes == nil && t.cachesNext() && !cmd.write {
 		_ = cmd.keys.Each(args, func(key []byte) error {
-			if s.transaction != nil && !s.transaction.wrong { // EXEC reads it
+			if s.transaction != nil && !s.transaction.aborted { // EXEC reads it
 				t.queued = append(t.queued, bytes.Clone(key))
 			}
-			s.server.subscriptions.tracking.read(t, key)
+			s.server.subscriptions.tracking.recordRead(t, key)
 			return nil
 		})
 	}
 	switch {
 	case cmd.name == "EXEC":
 		for _, key := range t.queued {
-			s.server.subscriptions.tracking.read(t, key)
+			s.server.subscriptions.tracking.recordRead(t, key)
 		}
-		t.next, t.queued = cachedUsually, nil
+		t.next, t.queued = cachingDefault, nil
 	case cmd.name != "MULTI" && s.transaction == nil:
-		t.next, t.queued = cachedUsually, nil
+		t.next, t.queued = cachingDefault, nil
 	}
 }
 
@@ -181,22 +181,22 @@ func (s *session) untrack() {
 }
 
 // track begins to tell a client what changes.
-func (h *subscriptions) track(one *tracker) error {
-	h.changing.Lock()
-	defer h.changing.Unlock()
-	h.tracking.add(one) // before the first change is heard
-	if err := h.changes.begin(func() (func(), error) { return h.channels.Watch(h.notify) }); err != nil {
-		h.tracking.remove(one)
+func (h *subscriptions) track(tr *tracker) error {
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
+	h.tracking.add(tr) // before the first change is heard
+	if err := h.changes.acquire(func() (func(), error) { return h.channels.Watch(h.notify) }); err != nil {
+		h.tracking.remove(tr)
 		return err
 	}
 	return nil
 }
 
-func (h *subscriptions) untrack(one *tracker) {
-	h.changing.Lock()
-	defer h.changing.Unlock()
-	h.tracking.remove(one)
-	h.changes.end()
+func (h *subscriptions) untrack(tr *tracker) {
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
+	h.tracking.remove(tr)
+	h.changes.release()
 }
 
 const (
@@ -212,7 +212,7 @@ const (
 
 // replyTracking begins or ends to tell the client what changes.
 func replyTracking(s *session, c *call) error {
-	one, broadcast, err := trackerOf(c.Args[3:])
+	tr, broadcast, err := parseTracker(c.Args[3:])
 	switch on := strings.ToUpper(string(c.Args[2])); {
 	case err != nil:
 		return err
@@ -228,7 +228,7 @@ func replyTracking(s *session, c *call) error {
 	case s.tracker != nil && (s.tracker.prefixes != nil) != broadcast:
 		return errTracking
 	}
-	for _, prefix := range one.prefixes {
+	for _, prefix := range tr.prefixes {
 		if err := s.user.MayUse(events.OpGet, prefix); err != nil {
 			return noPermission(err)
 		}
@@ -237,25 +237,25 @@ func replyTracking(s *session, c *call) error {
 		s.subscriber = newSubscriber(s)
 	}
 	s.untrack()
-	one.to = s.subscriber
-	if err := s.server.subscriptions.track(one); err != nil {
+	tr.subscriber = s.subscriber
+	if err := s.server.subscriptions.track(tr); err != nil {
 		return err
 	}
-	s.tracker = one
+	s.tracker = tr
 	return replyOK(s, c)
 }
 
-// trackerOf reads the options of CLIENT TRACKING.
-func trackerOf(args [][]byte) (t *tracker, broadcast bool, err error) {
+// parseTracker reads the options of CLIENT TRACKING.
+func parseTracker(args [][]byte) (t *tracker, broadcast bool, err error) {
 	t = &tracker{}
 	for i := 0; i < len(args); i++ {
 		switch option := strings.ToUpper(string(args[i])); {
 		case option == "BCAST":
 			broadcast = true
-		case option == "OPTIN" && t.keeps != keepsMost:
-			t.keeps = keepsSome
-		case option == "OPTOUT" && t.keeps != keepsSome:
-			t.keeps = keepsMost
+		case option == "OPTIN" && t.mode != trackOptOut:
+			t.mode = trackOptIn
+		case option == "OPTOUT" && t.mode != trackOptIn:
+			t.mode = trackOptOut
 		case option == "NOLOOP":
 			t.noLoop = true
 		case option == "PREFIX" && i+1 < len(args):
@@ -270,7 +270,7 @@ func trackerOf(args [][]byte) (t *tracker, broadcast bool, err error) {
 	switch {
 	case t.prefixes != nil && !broadcast:
 		return nil, false, command.Error("ERR PREFIX option requires BCAST mode to be enabled")
-	case broadcast && t.keeps != keepsAll:
+	case broadcast && t.mode != trackAll:
 		return nil, false, command.Error("ERR OPTIN and OPTOUT are not compatible with BCAST")
 	case broadcast && t.prefixes == nil:
 		t.prefixes = [][]byte{{}}
@@ -284,12 +284,12 @@ func replyCaching(s *session, c *call) error {
 	switch {
 	case !yes && !no:
 		return command.ErrSyntax
-	case s.tracker == nil || s.tracker.keeps == keepsAll:
+	case s.tracker == nil || s.tracker.mode == trackAll:
 		return errCaching
-	case yes && s.tracker.keeps == keepsSome:
-		s.tracker.next = cachedYes
-	case no && s.tracker.keeps == keepsMost:
-		s.tracker.next = cachedNo
+	case yes && s.tracker.mode == trackOptIn:
+		s.tracker.next = cachingYes
+	case no && s.tracker.mode == trackOptOut:
+		s.tracker.next = cachingNo
 	default:
 		return errCachingMode
 	}
@@ -333,12 +333,12 @@ func (t *tracker) flags() []string {
 	flags := []string{"on"}
 	for _, flag := range []struct {
 		name string
-		is   bool
+		set  bool
 	}{
-		{"bcast", t.prefixes != nil}, {"optin", t.keeps == keepsSome}, {"optout", t.keeps == keepsMost},
-		{"caching-yes", t.next == cachedYes}, {"caching-no", t.next == cachedNo}, {"noloop", t.noLoop},
+		{"bcast", t.prefixes != nil}, {"optin", t.mode == trackOptIn}, {"optout", t.mode == trackOptOut},
+		{"caching-yes", t.next == cachingYes}, {"caching-no", t.next == cachingNo}, {"noloop", t.noLoop},
 	} {
-		if flag.is {
+		if flag.set {
 			flags = append(flags, flag.name)
 		}
 	}

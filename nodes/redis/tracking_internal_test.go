@@ -10,12 +10,12 @@ func TestTracking_ForgetsReadersThatHaveLeft(t *testing.T) {
 	var all tracking
 	stays, key := new(tracker), []byte("k")
 	all.add(stays)
-	all.read(stays, key)
+	all.recordRead(stays, key)
 	var last *tracker
 	for range 100 {
 		last = new(tracker)
 		all.add(last)
-		all.read(last, key)
+		all.recordRead(last, key)
 		all.remove(last)
 	}
 	if readers := all.readers["k"]; !slices.Equal(readers, []*tracker{stays, last}) {
