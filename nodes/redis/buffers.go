@@ -13,28 +13,27 @@ import (
 	"dht/nodes/access"
 )
 
-// outbox is what a client has been answered and does not take. As long as it takes
-// replies they are written at once; when it does not they wait here, and commands
-// are read on, until there is no more room: a client may send all that it has
-// before it reads anything. Safe for concurrent use.
+// outbox buffers the replies that a client has not read yet. Writes go directly to the connection while the client
+// keeps up. Otherwise they are queued, up to a limit, and the session keeps reading, because a client may send its
+// whole pipeline before it reads any reply. It is safe for concurrent use.
 type outbox struct {
 	session *session
-	writeMu sync.Mutex // held by who writes: what it writes stays together
+	writeMu sync.Mutex // keeps the bytes of one write contiguous
 
-	mu           sync.Mutex // guards what follows
-	drained      sync.Cond  // some chunk is written, or nothing is any more
+	mu           sync.Mutex // guards the fields below
+	drained      sync.Cond  // signaled when a chunk has been written or has failed
 	chunks       [][]byte
-	sharedChunks int  // of chunks, those whose room is that of all connections
-	running      bool // there are chunks, and somebody writes them
+	sharedChunks int  // chunks charged to memoryLimits.unread
+	running      bool // the writer goroutine is running
 	err          error
 	writer       sync.WaitGroup
 }
 
 const (
 	chunkSize          = 16 << 10
-	maxUnreadChunks    = 64 << 20 / chunkSize // chunks that may wait for one client
-	directWriteTimeout = time.Second          // at most, that a client may take nothing before replies wait for it here
-	privateChunks      = 1                    // that need no room of others
+	maxUnreadChunks    = 64 << 20 / chunkSize // per client
+	directWriteTimeout = time.Second          // how long a write may block before the rest is queued
+	privateChunks      = 1                    // chunks that are not charged to the shared limit
 )
 
 func (o *outbox) init(s *session) {
@@ -42,8 +41,7 @@ func (o *outbox) init(s *session) {
 	o.drained.L = &o.mu
 }
 
-// write writes b, or keeps it. It waits when there is no room. An error says that
-// the client takes nothing any more.
+// write sends or queues b, and blocks while the queue is full. After an error the connection is unusable.
 func (o *outbox) write(b []byte) error {
 	o.writeMu.Lock()
 	defer o.writeMu.Unlock()
@@ -64,13 +62,12 @@ func (o *outbox) write(b []byte) error {
 	return o.enqueue(b)
 }
 
-// enqueue adds b to what waits.
 func (o *outbox) enqueue(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(b) > 0 && o.err == nil {
 		last := len(o.chunks) - 1
-		if last < 1 || len(o.chunks[last]) == chunkSize { // the first one is being written
+		if last < 1 || len(o.chunks[last]) == chunkSize { // chunk 0 is being written
 			if !o.reserveChunk() {
 				o.drained.Wait()
 				continue
@@ -89,7 +86,7 @@ func (o *outbox) enqueue(b []byte) error {
 	return o.err
 }
 
-// reserveChunk takes room for one more chunk, if there is some. mu must be held.
+// reserveChunk tries to reserve memory for one more chunk. mu must be held.
 func (o *outbox) reserveChunk() bool {
 	switch {
 	case len(o.chunks)-o.sharedChunks < privateChunks:
@@ -101,14 +98,14 @@ func (o *outbox) reserveChunk() bool {
 	return false
 }
 
-// run writes what waits, until nothing does.
+// run writes queued chunks until none is left.
 func (o *outbox) run() {
 	for {
 		o.mu.Lock()
 		first := o.chunks[0]
 		o.mu.Unlock()
 		err := o.session.writeSlowly(first)
-		if err != nil { // the client may send nothing more, and wait for the rest
+		if err != nil { // otherwise the client might wait forever for the remaining replies
 			_ = o.session.conn.Close()
 		}
 		o.mu.Lock()
@@ -131,7 +128,7 @@ func (o *outbox) run() {
 	}
 }
 
-// writeSlowly writes b. The client may take its time, as long as it takes some.
+// writeSlowly writes b, extending the deadline as long as the client makes progress.
 func (s *session) writeSlowly(b []byte) error {
 	for {
 		s.setWriteDeadline(time.Now(), s.server.ClientTimeout)
@@ -143,20 +140,20 @@ func (s *session) writeSlowly(b []byte) error {
 	}
 }
 
-// feed writes to a client what others give it. Whoever does never waits.
+// feed pushes data from other goroutines to a client. Producers never block.
 type feed struct {
 	session      *session
-	user         *access.User    // who asked; nil where there are no users
+	user         *access.User    // nil if the server has no users
 	usersChanged <-chan struct{} // closed when user may have been removed
-	done         chan struct{}   // closed when nothing more is written
+	done         chan struct{}   // closed when run returns
 	wake         chan struct{}   // holds a token while there is something to write
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	unread []byte
 	closed bool
 }
 
-// maxQueuedBytes is how many bytes may wait in all feeds together.
+// maxQueuedBytes limits the total size of all feeds and queued MULTI commands.
 const maxQueuedBytes = 128 << 20
 
 func newFeed(s *session) feed {
@@ -164,7 +161,7 @@ func newFeed(s *session) feed {
 		wake: make(chan struct{}, 1)}
 }
 
-// add queues text. It reports false where so many bytes would wait, or too many for all clients.
+// add queues text. It reports false if that would exceed limit for this feed, or maxQueuedBytes.
 func (f *feed) add(text []byte, limit int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -191,7 +188,8 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// run writes what take gives until close. A client that takes none for long is left, and who may not see it any more.
+// run writes what swap returns until the feed is closed. It disconnects the client if a write fails or the user has
+// been removed.
 func (f *feed) run(swap func(spare []byte) []byte, write func([]byte) error) {
 	defer close(f.done)
 	var text []byte
@@ -210,7 +208,6 @@ func (f *feed) run(swap func(spare []byte) []byte, write func([]byte) error) {
 	}
 }
 
-// userRemoved reports whether the user was removed.
 func (f *feed) userRemoved() bool {
 	select {
 	case <-f.usersChanged:
@@ -221,7 +218,7 @@ func (f *feed) userRemoved() bool {
 	}
 }
 
-// swap returns what is queued, for spare.
+// swap returns the queued data and reuses spare as the next buffer.
 func (f *feed) swap(spare []byte) (text []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -230,29 +227,27 @@ func (f *feed) swap(spare []byte) (text []byte) {
 	return text
 }
 
-// close ends the writing; what is queued is written before.
+// close writes the remaining data and stops the feed.
 func (f *feed) close() {
 	f.mu.Lock()
 	f.closed = true
 	close(f.wake)
 	f.mu.Unlock()
 	<-f.done
-	f.swap(nil) // a client that is gone took no more
+	f.swap(nil) // release what a disconnected client left unread
 }
 
-// What all connections together may hold is bounded before it is there: by the
-// replies that nobody has taken, and by the commands that have arrived in part; by
-// the values that may come back and the writes that wait, package coordinator does.
-// Each connection has a little of its own besides, so that none waits for others to
-// do small things.
+// Limits on the memory of all connections together, which is reserved before it is allocated. Package coordinator
+// limits the values being read and the pending writes. Each connection also has a small private allowance, so that
+// small requests never wait for other connections.
 const (
-	maxUnreadBytes   = 128 << 20 // for replies that were not taken
-	maxInputBytes    = 128 << 20 // for commands that have arrived in part
-	maxHugeCommands  = 2         // commands of more than inputUnit that may arrive at a time
-	inputReservation = 3 << 20   // for one of them: the largest value fits
+	maxUnreadBytes   = 128 << 20 // for unread replies
+	maxInputBytes    = 128 << 20 // for partly received commands
+	maxHugeCommands  = 2         // commands larger than inputReservation that may be received concurrently
+	inputReservation = 3 << 20   // per large command; fits the largest value
 )
 
-// memoryLimits are what all connections share.
+// memoryLimits holds the semaphores that enforce the limits above.
 type memoryLimits struct{ unread, input, huge *semaphore.Weighted }
 
 func newMemoryLimits() *memoryLimits {
@@ -260,10 +255,9 @@ func newMemoryLimits() *memoryLimits {
 		huge: semaphore.NewWeighted(maxHugeCommands)}
 }
 
-// reserveInput takes room for a command that is to take so many bytes, or gives it back: a
-// unit at once for whatever is not small, so that nobody waits for more while he
-// holds some; and for what is more than that one of a few places, whose holders
-// wait for nobody.
+// reserveInput reserves memory for a command of the given size; 0 releases it. To avoid deadlock, a large command
+// reserves all of inputReservation at once. A still larger one also needs one of a few slots, whose holders never wait
+// for more.
 func (s *session) reserveInput(bytes int) error {
 	switch large, huge := bytes > 0, bytes > inputReservation; {
 	case huge && !s.holdsHuge:
@@ -292,7 +286,7 @@ func (s *session) inputError(acquired bool) error {
 	return errors.New("no room for so large a command: too many clients send large ones")
 }
 
-// acquire takes room that others must give back first, if they do in time.
+// acquire acquires n from sem. It reports false after the client timeout.
 func (s *session) acquire(sem *semaphore.Weighted, n int64) bool {
 	if sem.TryAcquire(n) {
 		return true

@@ -104,7 +104,7 @@ func replyID(s *session, _ *call) error {
 	return nil
 }
 
-// replyIgnoredSwitch takes ON or OFF for what makes no difference here.
+// replyIgnoredSwitch accepts ON or OFF for a setting that has no effect here.
 func replyIgnoredSwitch(s *session, c *call) error {
 	if !resp.Is(c.Args[2], "ON") && !resp.Is(c.Args[2], "OFF") {
 		return command.ErrSyntax
@@ -112,18 +112,18 @@ func replyIgnoredSwitch(s *session, c *call) error {
 	return replyOK(s, c)
 }
 
-// mute says which replies a client does not want.
+// mute is the CLIENT REPLY mode: it selects the replies to suppress.
 type mute int
 
 const (
 	muteNone mute = iota
 	muteAll
-	muteNext // that of the next command
-	muteThis // that of the command which is carried out now
+	muteNext // the reply to the next command
+	muteThis // the reply to the current command
 )
 
-// replyReply takes ON, OFF or SKIP: whoever does not read replies would take the
-// next one for that of a later command.
+// replyReply implements CLIENT REPLY. It cannot be ignored: a client that expects no reply would attribute it to a
+// later command.
 func replyReply(s *session, c *call) error {
 	mode := s.mute
 	switch strings.ToUpper(string(c.Args[2])) {
@@ -139,12 +139,12 @@ func replyReply(s *session, c *call) error {
 	default:
 		return command.ErrSyntax
 	}
-	_ = s.flush() // what was answered before
+	_ = s.flush() // earlier replies are still sent
 	s.mute = mode
 	return nil
 }
 
-// unmute drops what was not wanted; replies are sent from now on.
+// unmute discards the suppressed replies and turns replies back on.
 func (s *session) unmute() {
 	if s.mute != muteNone {
 		s.out.Buf = s.out.Buf[:0]
@@ -152,7 +152,7 @@ func (s *session) unmute() {
 	s.mute = muteNone
 }
 
-// unmuted sends a reply in spite of CLIENT REPLY: to Redis the confirmation of a subscription is a message.
+// unmuted exempts reply from CLIENT REPLY, because Redis treats subscription confirmations as messages.
 func unmuted(reply func(*session, *call) error) func(*session, *call) error {
 	return func(s *session, c *call) error {
 		mode := s.mute
@@ -166,26 +166,25 @@ func unmuted(reply func(*session, *call) error) func(*session, *call) error {
 	}
 }
 
-// client is what a client has said of itself, and what others may see of its
-// connection; the session alone changes it.
+// client is the part of a session that CLIENT LIST shows. Only the session itself modifies it.
 type client struct {
 	name       string
 	library    string
 	libVersion string
 	since      time.Time
-	active     time.Time // when it was last written to
+	active     time.Time // time of the last write
 	snapshot   snapshot
 }
 
-// snapshot is a connection as it was when replies were last sent.
+// snapshot is the state of a connection when it last sent replies.
 type snapshot struct {
 	user        string
 	command     *handler
 	protocol    int
 	monitoring  bool
-	peer        bool // it is another node
-	in, inFree  int  // bytes that had arrived, and that could
-	out, outCap int  // bytes of replies, and of their buffer
+	peer        bool // the other end is a node
+	in, inFree  int  // used and free bytes of the input buffer
+	out, outCap int  // length and capacity of the reply buffer
 }
 
 func replyClientInfo(s *session, _ *call) error {
@@ -211,8 +210,7 @@ func replyList(s *session, c *call) error {
 	return nil
 }
 
-// clientFilter says which clients are meant. There are only those of the normal
-// type.
+// clientFilter parses the arguments of CLIENT LIST. All clients have the type "normal".
 func clientFilter(args [][]byte) (keep func(id int64) bool, err error) {
 	word := ""
 	if len(args) > 0 {
@@ -243,14 +241,14 @@ func clientFilter(args [][]byte) (keep func(id int64) bool, err error) {
 	return nil, command.ErrSyntax
 }
 
-// clients are all sessions, oldest first.
+// clients returns all sessions, oldest first.
 func (s *Server) clients() []*session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.SortedFunc(maps.Keys(s.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
 }
 
-// updateSnapshot lets others see what this connection does, which it alone changes.
+// updateSnapshot makes the session's current state visible to other goroutines.
 func (s *session) updateSnapshot() {
 	in, free := s.in.Room()
 	now := snapshot{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
@@ -266,8 +264,7 @@ func (s *session) updateSnapshot() {
 	s.snapshot = now
 }
 
-// describe is the session's line of CLIENT LIST. Arguments of a command lie in
-// the buffer of what has arrived, and take no memory of their own.
+// describe returns the session's line of CLIENT LIST. argv-mem is 0 because arguments alias the input buffer.
 func (s *session) describe() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -289,7 +286,7 @@ func (s *session) describe() string {
 
 func seconds(d time.Duration) int { return int(d.Seconds()) }
 
-// descriptor is the number of a connection's socket, -1 when it has none.
+// descriptor returns the file descriptor of conn, or -1 if it has none.
 func descriptor(conn net.Conn) (number int) {
 	number = -1
 	if c, ok := conn.(syscall.Conn); ok {
@@ -300,15 +297,15 @@ func descriptor(conn net.Conn) (number int) {
 	return number
 }
 
-// killFilter says which connections CLIENT KILL is to close.
+// killFilter selects the connections that CLIENT KILL closes.
 type killFilter struct {
 	id                int64
 	addr, laddr, user string
-	includeSelf       bool // the client itself, too
-	none              bool // there are none of that type
+	includeSelf       bool // SKIPME no
+	none              bool // TYPE matches no client
 }
 
-// replyKill answers CLIENT KILL ADDR, or CLIENT KILL FILTER VALUE …, which counts.
+// replyKill implements CLIENT KILL ADDR, and CLIENT KILL FILTER VALUE …, which returns a count.
 func replyKill(s *session, c *call) error {
 	if len(c.Args) == 3 {
 		if killClients(s, killFilter{addr: string(c.Args[2]), includeSelf: true}) == 0 {
@@ -359,8 +356,8 @@ func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 	return v, nil
 }
 
-// killClients closes the connections of clients that are meant, and counts them. Those of other nodes go on unless one is
-// named.
+// killClients closes the matching connections and returns their number. Connections from other nodes match only by ID
+// or address.
 func killClients(s *session, v killFilter) (n int64) {
 	for _, other := range s.server.clients() {
 		switch {
@@ -368,7 +365,7 @@ func killClients(s *session, v killFilter) (n int64) {
 		case !other.matchesFilter(v):
 		case other == s:
 			n++
-			s.quit = true // behind the reply
+			s.quit = true // close after the reply
 		default:
 			n++
 			_ = other.conn.Close()

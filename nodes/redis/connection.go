@@ -17,14 +17,13 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// authentication is who is at the other end of a connection, as far as that is proven. Without users everybody is
-// authenticated.
+// authentication is the verified identity of a connection. If the server has no users, every client is authenticated.
 type authentication struct {
-	user          *access.User    // nil before, and where there are no users
-	authenticated atomic.Bool     // other goroutines see it
-	usersChanged  <-chan struct{} // closed when user may have been removed; nil: nobody can remove it
-	preAuthCount  int             // commands so far without authentication
-	authDeadline  time.Time       // by then there must be one
+	user          *access.User    // nil before login, or if the server has no users
+	authenticated atomic.Bool     // read by other goroutines
+	usersChanged  <-chan struct{} // closed when user may have been removed; nil if it cannot be
+	preAuthCount  int             // commands received while unauthenticated
+	authDeadline  time.Time       // the client must authenticate by then
 }
 
 const (
@@ -43,7 +42,7 @@ func userLimits() resp.Limits {
 	return resp.Limits{Args: maxArgs, Bulk: maxBulk, Command: maxCommand, Skip: maxSkip}
 }
 
-// identify authenticates a client by its certificate, if it has one. Where there are no users that is not needed.
+// identify performs the TLS handshake, if any, and authenticates the client if it needs no password.
 func (s *session) identify() error {
 	s.authDeadline = time.Now().Add(s.server.ClientTimeout / 3)
 	if s.server.TLS != nil {
@@ -59,7 +58,7 @@ func (s *session) identify() error {
 	return nil
 }
 
-// handshakeTLS encrypts the connection. A client that does not speak TLS gets an answer that says so.
+// handshakeTLS performs the TLS handshake. A plaintext client gets an error reply that explains the problem.
 func (s *session) handshakeTLS() error {
 	ctx, cancel := context.WithDeadline(s.server.ctx, s.authDeadline)
 	defer cancel()
@@ -76,14 +75,14 @@ func (s *session) handshakeTLS() error {
 	return err
 }
 
-// setUser carries out commands for user from now on.
+// setUser marks the session as authenticated as user.
 func (s *session) setUser(user *access.User, usersChanged <-chan struct{}) {
 	s.user, s.usersChanged = user, usersChanged
 	s.in.Limit(userLimits())
 	s.authenticated.Store(true)
 }
 
-// logOut ends the authentication by a password. One by a certificate lasts as long as the connection.
+// logOut ends a password login. A certificate login lasts as long as the connection.
 func (s *session) logOut() {
 	if s.usersChanged == nil {
 		return
@@ -107,8 +106,8 @@ func (s *session) revalidate() {
 	}
 }
 
-// authenticate takes a user's name and password. Without users it accepts the default one with any password, as Redis
-// does without a password.
+// authenticate logs in with a name and password. If the server has no users, it accepts "default" with any password, as
+// Redis does.
 func (s *session) authenticate(name, password []byte) error {
 	if s.server.Users == nil {
 		if string(name) != "default" {
@@ -116,7 +115,7 @@ func (s *session) authenticate(name, password []byte) error {
 		}
 		return nil
 	}
-	usersChanged := s.server.Users.Changed() // before: the user may be removed meanwhile
+	usersChanged := s.server.Users.Changed() // get this first, to notice a concurrent removal
 	user, err := s.server.Users.Authenticate(s.server.ctx, s.conn.RemoteAddr().String(), string(name), string(password))
 	if errors.Is(err, events.ErrRefused) {
 		return errWrongPass
@@ -127,7 +126,7 @@ func (s *session) authenticate(name, password []byte) error {
 	return err
 }
 
-// authorize returns nil if the client may send a command, which is nil if there is none of that name.
+// authorize returns nil if the client may run c. c may be nil (an unknown command) only before authentication.
 func (s *session) authorize(c *handler, args [][]byte) error {
 	s.revalidate()
 	switch {
@@ -142,7 +141,7 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 		return nil
 	case c.role != "":
 		return noPermission(s.user.Require(c.role, strings.ReplaceAll(c.name, "|", " ")))
-	case c.keys == command.NoKeys: // listings and commands about channels check their arguments themselves
+	case c.keys == command.NoKeys: // listings and pub/sub commands check their own arguments
 		return nil
 	}
 	op := events.OpGet
@@ -152,7 +151,7 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 	return noPermission(c.keys.Each(args, func(key []byte) error { return s.user.MayUse(op, key) }))
 }
 
-// noPermission is the error of a user who lacks a right, in the word by which clients know it; nil where err is.
+// noPermission converts a permission error to the NOPERM error that Redis clients recognize. It returns nil for nil.
 func noPermission(err error) error {
 	if err == nil {
 		return nil
@@ -160,7 +159,7 @@ func noPermission(err error) error {
 	return command.Error("NOPERM " + strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
 }
 
-// newInput is where commands are read from. With TLS the first read must come after [session.handshakeTLS].
+// newInput returns the reader for commands. With TLS, the first read must follow [session.handshakeTLS].
 func (s *session) newInput() io.Reader {
 	if s.server.TLS == nil {
 		return s.conn
@@ -174,10 +173,10 @@ func (s *session) newInput() io.Reader {
 type wire struct {
 	net.Conn
 	outbox        *outbox
-	handshakeLeft int // bytes that may still come in the handshake; negative after it
+	handshakeLeft int // remaining byte budget of the handshake; negative after it
 }
 
-// Write queues encrypted bytes, so that it ends in time: after a write that did not, TLS gives up the connection.
+// Write goes through the outbox, because a write timeout would permanently break the TLS connection.
 func (w *wire) Write(b []byte) (int, error) {
 	if err := w.outbox.write(b); err != nil {
 		return 0, err
@@ -185,7 +184,7 @@ func (w *wire) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Read bounds the handshake: TLS itself would keep 64 KiB for a client that nobody knows yet.
+// Read limits the size of the handshake. Otherwise TLS would buffer 64 KiB for an unauthenticated client.
 func (w *wire) Read(b []byte) (int, error) {
 	if w.handshakeLeft < 0 {
 		return w.Conn.Read(b)
@@ -198,14 +197,14 @@ func (w *wire) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// maxHandshake has room for several certificates; a node sends one.
+// maxHandshake fits several certificates; a node sends one.
 const maxHandshake = 8 << 10
 
 var errHandshakeTooLong = errors.New("the handshake is too long")
 
-// evictUnauthenticated closes the oldest connection without authentication, for one more. It is called with mu held.
+// evictUnauthenticated closes the oldest unauthenticated connection to free a slot. mu must be held.
 func (s *Server) evictUnauthenticated() {
-	if s.TLS == nil && s.Users == nil { // who has not been let in yet has only just come
+	if s.TLS == nil && s.Users == nil { // unauthenticated sessions are merely new
 		return
 	}
 	var oldest *session
@@ -216,7 +215,7 @@ func (s *Server) evictUnauthenticated() {
 	}
 	if oldest != nil {
 		delete(s.sessions, oldest)
-		_ = oldest.conn.Close() // not by TLS, which would write first
+		_ = oldest.conn.Close() // bypass TLS, whose Close would write an alert
 	}
 }
 
@@ -288,7 +287,6 @@ func replyHello(s *session, c *call) error {
 	return nil
 }
 
-// setProtocol chooses which RESP the client reads.
 func (s *session) setProtocol(proto int) {
 	if s.out.Proto = proto; s.subscriber != nil {
 		s.subscriber.proto.Store(int32(proto))
@@ -331,9 +329,8 @@ func replyAuth(s *session, c *call) error {
 	return err
 }
 
-// beginSelect takes 0, the only database. A client that means another one of the 16
-// that Redis has must not work on this one, should it not look at the reply: what
-// follows is refused until it selects 0.
+// beginSelect accepts only database 0. After a SELECT of another of Redis's 16 databases, keyspace commands are refused
+// until 0 is selected, so that a client that ignores the error cannot modify the wrong data.
 func beginSelect(s *session, c *call) error {
 	n, err := command.ParseInt(c.Args[1])
 	if err != nil {

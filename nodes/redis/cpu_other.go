@@ -4,5 +4,5 @@ package redis
 
 import "time"
 
-// cpuTime is what this process has used of the processors, where that is known.
+// cpuTime returns the CPU time used by this process, if available.
 func cpuTime() (user, system time.Duration, ok bool) { return 0, 0, false }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// cpuTime is what this process has used of the processors, where that is known.
+// cpuTime returns the CPU time used by this process, if available.
 func cpuTime() (user, system time.Duration, ok bool) {
 	var used syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &used) != nil {

@@ -74,7 +74,7 @@ func (s commandHost) FlushIfFull() error {
 
 func (s commandHost) Disconnected() bool { return s.disconnected }
 
-// Atomically joins the transaction that is under way, if there is one.
+// Atomically runs do in a transaction on keys, or in the current transaction if there is one.
 func (s commandHost) Atomically(keys [][]byte, do func() error) error {
 	if s.env.View() != nil {
 		return do()
@@ -93,7 +93,7 @@ func (s commandHost) ReserveLarge() (release func(), ok bool) {
 	return func() { slots.Release(1) }, s.acquire(slots, 1)
 }
 
-// transact commits t with do as its body, and returns what the last attempt has replied.
+// transact commits t with do as its body, and returns the replies of the last attempt.
 func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error) {
 	if !s.user.Owns(nil) {
 		t.Tenant = s.user.Name
@@ -108,9 +108,9 @@ func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error
 	return reply, err
 }
 
-// execute executes one command outside the pipeline: for EXEC or for a script.
+// execute runs one command outside the pipeline, for EXEC or a script.
 func (s *session) execute(c *call) error {
-	if s.database != 0 && c.cmd.keyspace { // selected within the script
+	if s.database != 0 && c.cmd.keyspace { // the script ran SELECT
 		return errOtherDatabase
 	}
 	s.env.Keyspace.Reset()
@@ -127,11 +127,10 @@ func (s *session) execute(c *call) error {
 	return c.cmd.reply(s, c)
 }
 
-// errRepliesTooLarge is why a reply is not sent that had to be kept back.
 var errRepliesTooLarge = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
 	events.ErrTooLarge, maxReplyBytes)
 
-// capture calls do, and returns what it has replied to out instead of sending it.
+// capture calls do with out as the reply writer, and returns the replies instead of sending them.
 func (s *session) capture(out resp.Writer, do func() error) (reply []byte, err error) {
 	replies, held, tooLong := s.out, s.capturing, s.captureOverflow
 	s.out, s.capturing, s.captureOverflow = out, true, false
@@ -143,7 +142,7 @@ func (s *session) capture(out resp.Writer, do func() error) (reply []byte, err e
 	return reply, err
 }
 
-// splitError adds to an error about keys that cannot change together what would let them.
+// splitError adds advice to an error about keys that cannot be updated atomically.
 func (s *Server) splitError(err command.Error) error {
 	switch m := s.node.Map(); {
 	case s.txns.HasIntents():

@@ -1,82 +1,73 @@
-// Package redis serves the Redis protocol: it owns a node's TCP listener, and its sessions, pipelines, pub/sub, MULTI,
-// scripts and administrative commands.
+// Package redis serves the Redis protocol. It owns a node's TCP listener and implements sessions, pipelines, pub/sub,
+// MULTI, scripts and the administrative commands.
 //
-// Every node accepts a request for any key, and forwards it one hop to the owners. The commands that read and write
+// Every node accepts a request for any key and forwards it one hop to the owners. The commands that read and write
 // keys are in package command, transactions in package txn, and the connections between nodes in package tcp. This
 // package does not depend on the bus.
 //
 // # Commands
 //
-// A [Server] speaks RESP2 and RESP3 and answers the commands of Redis for
-// connections, strings, expiry and keys. They are about the whole cluster, KEYS, SCAN, DBSIZE,
-// RANDOMKEY and FLUSHDB too, unless DHT VIEW says otherwise.
-// Messages of PUBLISH go by way of [Channels], which the bus is.
-// Errors begin with a code in capitals: OWNEROFFLINE, UNKNOWN, REFUSED, … are
-// those of [events.Code].
+// A [Server] speaks RESP2 and RESP3 and implements the Redis commands for connections, strings, expiry and keys. They
+// apply to the whole cluster; DHT VIEW limits KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB to one node. Published messages
+// travel through [Channels], which the bus implements. Errors begin with an upper-case code; OWNEROFFLINE, UNKNOWN,
+// REFUSED and the like correspond to [events.Code].
 //
-// What is not understood changes nothing: unknown words of a command are "ERR syntax
-// error", and of several keys none is changed when one is refused. Nor is carried
-// out what follows a refused command that gives it its meaning. A SELECT of another database than 0 refuses
-// commands about keys until 0 is selected. A value that is too long is passed over
-// and refused, and the connection goes on. testdata has what Redis 7.0 answers, and
-// TestServer_AnswersAsRedis holds a node to it.
+// An invalid command changes nothing. An unknown option is a syntax error, and if one of several keys is refused, none
+// is changed. Commands that depend on a refused one are refused too: after a SELECT of a database other than 0,
+// keyspace commands fail until 0 is selected. An oversized value is skipped and refused, and the connection stays open.
+// TestServer_AnswersAsRedis compares a node with the replies of Redis 7.0 that are recorded in testdata.
 //
-// MONITOR shows what clients send to the connected node, as Redis does, and
-// what other nodes forward to it: a line for each entry of a message, such as
-// "DHT" "put" "KEY" "VALUE". Of an argument 1,024 bytes are shown, of a command
-// 64 KiB. A client that reads too slowly hears how many lines it has lost.
+// MONITOR shows the commands that clients send to the connected node, as in Redis, and the requests that other nodes
+// forward to it, one line per entry, such as "DHT" "put" "KEY" "VALUE". Arguments are truncated to 1,024 bytes and
+// commands to 64 KiB. A client that reads too slowly is notified of the number of dropped lines.
 //
 // # Transactions
 //
-// EXEC runs the commands since MULTI on copies of the records, which are then written on condition that no key has
-// changed; otherwise it runs them again. That is one atomic step for all keys of the same owners, and at several copies
-// for any 256 keys. Other transactions are split into several steps. A script, see package lua, is always one step.
+// EXEC runs the queued commands on copies of the records and writes them back if no key has changed; otherwise it
+// retries. The commit is atomic for all keys with the same owners and, with several copies, for any 256 keys. Other
+// transactions are split into several commits. A script (see package lua) is always atomic.
 //
 // # Forwarding
 //
-//	DHT OP [MESSAGE]              what this node alone answers, never forwarded
-//	DHT NODE NAME OP [MESSAGE]    the same of the node called NAME
-//	DHT LEVEL one|quorum|all      how many owners commands want from now on, see [events.Level]
-//	DHT VIEW node|cluster         whose keys KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB mean from now on
+//	DHT OP [MESSAGE]              execute on this node, without forwarding
+//	DHT NODE NAME OP [MESSAGE]    execute on the node called NAME
+//	DHT LEVEL one|quorum|all      set the consistency level of the connection, see [events.Level]
+//	DHT VIEW node|cluster         set the scope of KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB
 //
-// OP is an [events.Op], MESSAGE what the bus carries for it, and so is the
-// reply. Clients that want the answer of a certain node send the second; where that node has
-// no tcp address, the message goes over the bus.
+// OP is an [events.Op]. MESSAGE and the reply are encoded as on the bus. If the node called NAME has no TCP address,
+// the message is sent over the bus.
 //
-// Nodes keep one connection to each other, and so does the Go library. It begins with DHT HELLO: each of the two
-// says its cluster, name, map and run, and repeats what the other made up. Whoever does not answer that as the node
-// that is meant does counts as offline, again after each reconnect. From then on each request has a number, and its
-// reply comes when it is ready, see package mux. A node asks for what another one answers alone; a client has the node
-// bring its request to the end. Nodes of a version before numbers are asked by the first form, and answer in order.
+// A node keeps one connection to each other node, and so does the Go library. The connection begins with DHT HELLO, in
+// which each side sends its cluster, name, map and run ID, and echoes the other's nonce. A node that does not answer
+// with the expected identity counts as offline; the check is repeated on every reconnect. After the handshake, requests
+// are numbered and replies may arrive in any order, see package mux. A node's request is executed by the receiver
+// alone, whereas a client's request is coordinated by the receiver. Nodes of versions without numbered requests are
+// sent DHT OP and reply in order.
 //
-// A request carries the time that its sender still waits. Where that is longer than the usual time the node in between
-// waits as long, a minute at most.
+// A request carries its sender's remaining timeout. If that exceeds the default timeout, the forwarding node waits as
+// long, up to one minute.
 //
-// Who does not hear another node on the bus exchanges beats with it at each of its own, by DHT
-// BEAT: see [events.Beat]. An owner that is down is not asked, unless nobody listened there
-// a moment ago: that shows again at once, or it is back. One that cannot be reached where the
-// cluster file says is tried where it said last that it is.
+// A node that receives no heartbeats from another node on the bus exchanges them with DHT BEAT instead, see
+// [events.Beat]. No requests are sent to an owner that is down, unless it recently refused a connection: then another
+// attempt either fails immediately or finds it back up. A node that is unreachable at its address in the cluster file
+// is tried at the address that it last announced.
 //
 // # Changes of the cluster map
 //
-// The map may change while a node serves. Connections between nodes stay: each request
-// names the map by which it was asked, and who goes by another one refuses it. What was
-// refused so is asked again, as soon as both go by the same map, for the usual time at most;
-// so clients notice nothing. A node that follows a newer map exchanges beats with all others
-// at once, and a new node says with DHT HELLO where it is reached.
+// The map may change while a node is serving, and connections between nodes stay open. Each request names the map that
+// routed it, and a node that uses a different map refuses it. The request is retried once both nodes use the same map,
+// within the default timeout, so clients do not notice. A node that adopts a newer map immediately exchanges heartbeats
+// with all others, and a new node announces its address in DHT HELLO.
 //
 // # Pipelines
 //
-// All commands that have arrived on a connection are begun together, one
-// message for each node concerned, and answered in their order: the puts of a
-// pipeline share the owner's commit, and wait for each other. A command about a
-// key that an earlier one of the pipeline changes waits for that one. A node that
-// did not answer in time is not waited for again by what arrived together. Two
-// writes of one key keep their order.
+// All commands that have arrived on a connection are started together, with one message per node involved, and are
+// answered in order. The writes of a pipeline thus share the owner's commit and complete together. A command waits for
+// any earlier command that changes its key, so two writes to one key keep their order. Once a node has timed out, the
+// other commands that arrived at the same time do not wait for it again.
 //
-// # Web pages
+// # Cross-protocol requests
 //
-// A page can make a browser send what it likes to any port. A client whose line
-// begins with POST or Host: is cut off, as Redis does, and what follows is not
-// carried out.
+// A web page can make a browser send arbitrary data to any port. As in Redis, a client that sends a line beginning
+// with POST or Host: is disconnected, and the rest of its input is not executed.
 package redis

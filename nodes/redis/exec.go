@@ -12,32 +12,32 @@ import (
 	"dht/nodes/txn"
 )
 
-// execution runs the commands of a transaction in the stages that [execution.plan] forms, and collects their replies.
+// execution is one EXEC. It runs the commands in the stages formed by [execution.plan] and collects their replies.
 type execution struct {
 	session *session
 	calls   []call
-	isPiece []bool   // by call: it is one key of a command whose keys have several owners
+	isPiece []bool   // by call: it is one key of a command that was spread over several owners
 	results []result // by call
 	watched []txn.Watch
-	size    int // of the replies and messages that are kept
+	size    int // bytes of buffered replies and messages
 
-	hasListings bool // the steps must record their flips
+	hasListings bool // the parts must record their flips
 
 	executed bool  // something may have had an effect
 	changed  bool  // a watched key has changed
-	err      error // why a step failed; nothing is executed after it
+	err      error // why a part failed; nothing is executed after it
 }
 
-// result is what one command of a transaction has produced.
+// result is the output of one command of a transaction.
 type result struct {
 	reply    []byte
-	messages []txn.Hook // sent after the last write
-	flips    []flip     // for the listings before it
+	messages []txn.Hook // published after the last write
+	flips    []flip     // for earlier listings
 }
 
 const errSkipped command.Error = "ERR not executed: another part of the transaction has failed"
 
-// executeAll replies to all commands of a transaction, or returns why none was executed.
+// executeAll executes and replies to the commands of a transaction. If it returns an error, none was executed.
 func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	e := &execution{session: s, watched: watched}
 	database := selectDatabases(s, calls)
@@ -61,8 +61,8 @@ func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	return nil
 }
 
-// selectDatabases decides the SELECTs of a transaction ahead, because steps are repeated and reordered. It sets the
-// errors of the calls, and returns the database that is selected after the last one.
+// selectDatabases evaluates the SELECTs of a transaction in advance, because parts are retried and reordered. It sets
+// the errors of the calls and returns the database selected at the end.
 func selectDatabases(s *session, calls []call) int64 {
 	defer func(before int64) { s.database = before }(s.database)
 	for i := range calls {
@@ -76,7 +76,7 @@ func selectDatabases(s *session, calls []call) int64 {
 	return s.database
 }
 
-// resolveKnown replies to the calls whose outcome is known already, and returns the indices of the others.
+// resolveKnown records the results that are already known, and returns the indices of the other calls.
 func (e *execution) resolveKnown() (indices []int) {
 	e.results = make([]result, len(e.calls))
 	for i := range e.calls {
@@ -92,7 +92,7 @@ func (e *execution) resolveKnown() (indices []int) {
 	return indices
 }
 
-// run executes some calls, see [execution.plan]. After an error it has executed none.
+// run plans and executes the given calls. If it returns an error, none was executed.
 func (e *execution) run(indices []int, join bool) error {
 	stages := e.plan(indices, join)
 	if isSplit(stages) {
@@ -119,7 +119,7 @@ func (e *execution) run(indices []int, join bool) error {
 	return nil
 }
 
-// preloadScripts loads the scripts of each SCRIPT LOAD that is put off, which an EVALSHA in the steps may need.
+// preloadScripts runs each deferred SCRIPT LOAD early, because an EVALSHA in the stage's parts may need it.
 func (e *execution) preloadScripts(st *stage) {
 	for _, i := range st.after {
 		if c := &e.calls[i]; c.cmd.name == "SCRIPT|LOAD" {
@@ -128,8 +128,8 @@ func (e *execution) preloadScripts(st *stage) {
 	}
 }
 
-// commit executes the calls of a part as one step. If that is too large only because it joins commands across owners,
-// they are planned again without joining: no key has been locked or written by then.
+// commit executes the calls of a part atomically. If the part is too large only because it joins commands across
+// owners, it is planned again without joining. No key has been locked or written at that point.
 func (e *execution) commit(p *part) {
 	if e.err != nil {
 		e.fail(errSkipped, p.calls...)
@@ -152,7 +152,7 @@ func (e *execution) commit(p *part) {
 	e.fail(err, p.calls...)
 }
 
-// runPart replies to the calls of a part one after the other. It is called once for each attempt.
+// runPart executes the calls of a part in order. It is called once per attempt.
 func (e *execution) runPart(p *part) error {
 	s, t := e.session, e.session.env.View()
 	messages := 0
@@ -174,7 +174,7 @@ func (e *execution) runPart(p *part) error {
 	return nil
 }
 
-// runStandalone executes calls outside any step.
+// runStandalone executes calls outside any [txn.Txn].
 func (e *execution) runStandalone(indices ...int) {
 	if e.err != nil {
 		e.fail(errSkipped, indices...)
@@ -190,7 +190,7 @@ func (e *execution) runStandalone(indices ...int) {
 	}
 }
 
-// fail makes err the result of some calls.
+// fail sets the result of the given calls to err.
 func (e *execution) fail(err error, indices ...int) {
 	out := e.session.out.Empty()
 	out.Error(command.ErrorText(err))
@@ -201,7 +201,7 @@ func (e *execution) fail(err error, indices ...int) {
 
 // reply executes one call.
 func (e *execution) reply(i int) {
-	c := e.calls[i] // it may be done again
+	c := e.calls[i] // copy, because the call may be retried
 	if e.session.env.View() == nil && len(c.Args) > command.MaxArgs {
 		c.cmd = c.cmd.sliced()
 	}
@@ -210,8 +210,8 @@ func (e *execution) reply(i int) {
 	}
 }
 
-// spread takes the calls of a transaction, and returns how many pieces it has made of each. At one copy MGET, MSET, DEL
-// and the like become one command for each key if the keys have several owners, so that each owner still has one step.
+// spread fills e.calls and returns the number of pieces of each call. With one copy, MGET, MSET, DEL and the like are
+// split into one command per key if their keys have different owners, so that each owner still commits once.
 func (e *execution) spread(calls []call) (counts []int) {
 	server := e.session.server
 	for i := range calls {
@@ -227,7 +227,7 @@ func (e *execution) spread(calls []call) (counts []int) {
 	return counts
 }
 
-// isSpreadable reports whether the command treats each of its keys by itself.
+// isSpreadable reports whether the command handles each of its keys independently.
 func (c *call) isSpreadable() bool {
 	return c.err == nil && (c.cmd.keys == command.AllKeys || c.cmd.name == "MSET")
 }
@@ -247,7 +247,7 @@ func (c *call) pieces() (pieces []call) {
 	return pieces
 }
 
-// writeMerged writes the reply to a command from those to its pieces. The first error stands for all.
+// writeMerged merges the replies to the pieces of a command. If any piece failed, it writes the first error.
 func writeMerged(out *resp.Writer, c *call, pieces []result) {
 	failed := slices.IndexFunc(pieces, func(r result) bool { return r.reply[0] == '-' })
 	switch {

@@ -18,33 +18,32 @@ import (
 type handler struct {
 	data *command.Command // nil unless it is a data command
 
-	name  string // of a subcommand: CLIENT|LIST
-	arity int    // with the name itself; negative: at least so many
-	// barrier makes all earlier commands of a pipeline be answered first, and later
-	// ones begin only afterwards.
+	name  string // for a subcommand, of the form CLIENT|LIST
+	arity int    // argument count including the name; -n means at least n
+	// barrier makes the command run after all earlier commands of a pipeline, and before all later ones.
 	barrier bool
-	begin   func(*session, *call) error // asks nodes; may be nil
+	begin   func(*session, *call) error // submits requests; may be nil
 	reply   func(*session, *call) error // writes the reply, or returns an error
 
-	quiet    bool // MONITOR does not show it as it came
-	keyspace bool // refused to a client that monitors
-	inMulti  bool // carried out at once, also in a transaction
-	preAuth  bool // carried out without authentication, too
+	quiet    bool // MONITOR does not show it verbatim
+	keyspace bool // refused after MONITOR, or SELECT of another database
+	inMulti  bool // executed immediately, even inside MULTI
+	preAuth  bool // allowed before authentication
 
-	role access.Role // that a user needs for it, where it is about more than some keys
+	role access.Role // required role, if access to the keys is not enough
 
-	subs map[string]*handler // what the second word may be, where it is part of the name
-	help string              // its arguments, and on a second line what it does
+	subs map[string]*handler // subcommands by name
+	help string              // argument syntax, a newline, and a description
 
 	counts *counts
 
 	write bool
 	keys  command.KeySpec
-	group string // as Redis names them: string, generic, connection …
-	since string // the version of Redis that had it first
+	group string // Redis command group: string, generic, connection …
+	since string // the Redis version that introduced it
 }
 
-// commands are all that a server knows, by name.
+// commands returns the command table, keyed by name.
 func commands() map[string]*handler {
 	table := map[string]*handler{}
 	add := func(group string, keyspace bool, lists ...[]handler) {
@@ -72,7 +71,7 @@ func commands() map[string]*handler {
 	return table
 }
 
-// admit finds a command, or says why it is not carried out.
+// admit looks up a command and checks that the session may run it now.
 func (s *session) admit(args [][]byte) (*handler, error) {
 	cmd, err := s.server.lookup(args)
 	if err == nil || !s.authenticated.Load() {
@@ -101,7 +100,7 @@ func (s *session) admit(args [][]byte) (*handler, error) {
 	return cmd, err
 }
 
-// oversizeError says that an argument was not taken.
+// oversizeError returns the error for an argument that the reader skipped.
 func oversizeError(size int) error {
 	if size > maxBulk {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
@@ -111,7 +110,7 @@ func oversizeError(size int) error {
 		events.ErrTooLarge, maxCommand)
 }
 
-// lookup finds a command and checks how many arguments it has.
+// lookup finds a command and checks its arity.
 func (s *Server) lookup(args [][]byte) (*handler, error) {
 	var buf [32]byte
 	c := s.commands[string(upper(buf[:0], args[0]))]
@@ -132,12 +131,11 @@ func (s *Server) lookup(args [][]byte) (*handler, error) {
 	return c, nil
 }
 
-// isHTTP reports whether a word that is no command begins a line of HTTP that
-// a browser sends: a web page could have it send commands behind it. Redis does
-// the same.
+// isHTTP reports whether word starts a line of a browser's HTTP request. A web page could smuggle commands in such a
+// request. Redis has the same check.
 func isHTTP(word []byte) bool { return resp.Is(word, "POST") || resp.Is(word, "HOST:") }
 
-// upper appends the upper-case word to dst, cut off where no command is as long.
+// upper appends word to dst in upper case, truncated to cap(dst), which exceeds every command name.
 func upper(dst, word []byte) []byte {
 	for _, c := range word[:min(len(word), cap(dst))] {
 		if 'a' <= c && c <= 'z' {
@@ -159,8 +157,7 @@ func unknownCommand(args [][]byte) error {
 	return command.Error(text)
 }
 
-// container is a command whose second word is part of its name. HELP lists what
-// that word may be.
+// container returns a command that consists of subcommands, and adds a HELP subcommand.
 func container(name, since string, subs ...handler) handler {
 	c := handler{name: name, arity: -2, since: since, help: "\nDo one of several things: see " + name + " HELP.",
 		subs: map[string]*handler{}}
@@ -190,12 +187,12 @@ func replyHelp(s *session, c *call) error {
 	return nil
 }
 
-// counts is what became of a command, for INFO. Safe for concurrent use.
+// counts holds the statistics of one command for INFO. It is safe for concurrent use.
 type counts struct {
 	calls    atomic.Int64
-	rejected atomic.Int64 // not begun
+	rejected atomic.Int64 // refused before execution
 	failed   atomic.Int64
-	timed    atomic.Int64 // of the calls, those that took
+	timed    atomic.Int64 // number of calls sampled in nanos
 	nanos    atomic.Int64
 }
 
@@ -205,16 +202,15 @@ func (c *counts) reset() {
 	}
 }
 
-// micros is how long all calls took, reckoned from those that were timed.
+// micros estimates the total duration of all calls from the sampled ones.
 func (c *counts) micros() float64 {
 	return float64(c.nanos.Load()) / 1000 * float64(c.calls.Load()) / float64(max(c.timed.Load(), 1))
 }
 
-// timingInterval is how many batches pass for each that is timed: to look at the clock
-// twice costs a hundredth of a GET.
+// timingInterval is the number of batches per timed batch. Reading the clock twice costs 1% of a GET.
 const timingInterval = 16
 
-// startTiming is when a batch begins that is to be timed, or zero.
+// startTiming returns the current time if this batch is sampled, and the zero time otherwise.
 func (s *session) startTiming() (begun time.Time) {
 	if s.batches%timingInterval == 0 {
 		begun = time.Now()
@@ -223,7 +219,7 @@ func (s *session) startTiming() (begun time.Time) {
 	return begun
 }
 
-// recordTiming notes how long the commands took that were answered together.
+// recordTiming divides the duration of a sampled batch among its commands.
 func (s *session) recordTiming(begun time.Time) {
 	if begun.IsZero() {
 		return
@@ -240,8 +236,8 @@ func (s *session) recordTiming(begun time.Time) {
 // otherTypes are the commands of Redis that create values other than strings.
 const otherTypes = "GEOADD HINCRBY HINCRBYFLOAT HMSET HSET HSETNX LPUSH PFADD RPUSH SADD XADD XGROUP ZADD ZINCRBY"
 
-// warnOfOtherType tells the operator that a program needs what is not here: some libraries hide the refusal. Other
-// unknown words are not logged, because they may be anything that somebody has typed.
+// warnOfOtherType logs a command for an unsupported data type, because some libraries hide the error. Other unknown
+// commands are not logged: they may contain arbitrary user input.
 func (s *Server) warnOfOtherType(name string) {
 	if !slices.Contains(strings.Fields(otherTypes), name) {
 		return

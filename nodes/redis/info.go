@@ -14,12 +14,10 @@ import (
 	"dht/events"
 )
 
-// redisVersion is the version of Redis whose commands these are: clients read
-// it to know what they may send.
+// redisVersion is the reported Redis version. Clients use it to detect which commands are available.
 const redisVersion = "7.0.15"
 
-// replyTime answers with the date of the cluster: limiters compare what it says at one node with what it said at
-// another.
+// replyTime returns the cluster's expiry clock, because rate limiters compare times read from different nodes.
 func replyTime(s *session, _ *call) error {
 	now := s.server.node.ExpiryNow()
 	s.out.Array(2)
@@ -31,7 +29,7 @@ func replyTime(s *session, _ *call) error {
 // section is one part of INFO.
 type section struct {
 	name  string
-	extra bool // shown when it is asked for, or all are
+	extra bool // not shown by default
 	lines func(*Server) []string
 }
 
@@ -51,8 +49,7 @@ func sections() []section {
 	}
 }
 
-// replyInfo answers INFO [section …]: without one those that Redis shows by
-// default, and what is this program's own.
+// replyInfo implements INFO [section …]. The default is Redis's default sections plus Dht.
 func replyInfo(s *session, c *call) error {
 	wanted := map[string]bool{}
 	for _, arg := range c.Args[1:] {
@@ -74,7 +71,7 @@ func replyInfo(s *session, c *call) error {
 	return nil
 }
 
-// isAboutAllKeys reports whether a line of INFO counts keys, or their use, and so is hidden from a user with some keys.
+// isAboutAllKeys reports whether an INFO line counts keys or their use. Users limited to some keys do not see it.
 func isAboutAllKeys(line string) bool {
 	return slices.ContainsFunc([]string{"db0:", "dht_keys:", "dht_misplaced:", "keyspace_", "cmdstat_"},
 		func(prefix string) bool { return strings.HasPrefix(line, prefix) })
@@ -150,9 +147,8 @@ func (s *Server) infoCPU() []string {
 	}
 }
 
-// infoCommands lists every command that was sent, in Redis's words. usec is how
-// long it was from being complete to its reply; commands that came together share
-// it, and some are timed for all.
+// infoCommands returns the statistics of every command used, in Redis's format. usec is the time from receipt to reply.
+// It is sampled, and divided evenly among the commands of a batch.
 func (s *Server) infoCommands() (lines []string) {
 	for _, c := range s.allHandlers() {
 		calls, rejected := c.counts.calls.Load(), c.counts.rejected.Load()
@@ -168,7 +164,7 @@ func (s *Server) infoCommands() (lines []string) {
 	return lines
 }
 
-// allHandlers is the table in order, with the subcommands.
+// allHandlers returns all commands and subcommands, sorted by name.
 func (s *Server) allHandlers() (all []*handler) {
 	for _, name := range slices.Sorted(maps.Keys(s.commands)) {
 		all = append(all, s.commands[name])

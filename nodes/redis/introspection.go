@@ -13,7 +13,7 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// introspectionCommands say to clients what they may send and how the node is set up.
+// introspectionCommands returns COMMAND and CONFIG.
 func introspectionCommands() []handler {
 	list := container("COMMAND", "2.8.13",
 		handler{name: "COUNT", arity: 2, reply: replyCommandCount, since: "2.8.13",
@@ -69,7 +69,7 @@ func replyCommandInfo(s *session, c *call) error {
 	return nil
 }
 
-// handlerByName is the command called name, CLIENT|LIST for one, or nil.
+// handlerByName returns the command with the given name, such as CLIENT|LIST, or nil.
 func (s *Server) handlerByName(name string) *handler {
 	name, sub, ok := strings.Cut(strings.ToUpper(name), "|")
 	c := s.commands[name]
@@ -113,8 +113,7 @@ func replyCommandList(s *session, c *call) error {
 	return nil
 }
 
-// writeCommandInfo is name, arity, flags, how the keys stand, and the group; then no tips and key specifications; then
-// the subcommands.
+// writeCommandInfo writes the name, arity, flags, key positions, group, empty tips and key specs, and subcommands.
 func writeCommandInfo(out *resp.Writer, c *handler) {
 	if c == nil {
 		out.Null()
@@ -148,7 +147,7 @@ func replyResetStat(s *session, c *call) error {
 	return replyOK(s, c)
 }
 
-// replyConfigSet takes which notifications clients want.
+// replyConfigSet implements CONFIG SET, which supports only notify-keyspace-events.
 func replyConfigSet(s *session, c *call) error {
 	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), notifySetting) {
 		return replyNoConfig(s, c)
@@ -166,7 +165,7 @@ func replyNoConfig(_ *session, c *call) error {
 		strings.ToUpper(string(c.Args[1]))))
 }
 
-// replyConfigGet gives settings that clients ask for.
+// replyConfigGet implements CONFIG GET for the settings that clients commonly read.
 func replyConfigGet(s *session, c *call) error {
 	patterns, enabled := c.Args[2:], "AKE"
 	if flags := s.server.subscriptions.notifyFlags.Load(); flags != nil {
@@ -194,7 +193,7 @@ func replyConfigGet(s *session, c *call) error {
 	return nil
 }
 
-// replyCommandDocs answers COMMAND DOCS [name …], by which redis-cli helps who types.
+// replyCommandDocs implements COMMAND DOCS [name …], which redis-cli uses for hints.
 func replyCommandDocs(s *session, c *call) error {
 	var named []*handler
 	for _, name := range c.Args[2:] {

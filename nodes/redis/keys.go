@@ -51,12 +51,12 @@ func writeKeys(out *resp.Writer, keys [][]byte) {
 	}
 }
 
-// scanOptions is what SCAN is asked for.
+// scanOptions holds the arguments of SCAN.
 type scanOptions struct {
 	from    uint32 // [events.ScanPlace]
 	pattern []byte
 	count   int
-	none    bool // of the type asked for there are none
+	none    bool // TYPE matches no key
 }
 
 func replyScan(s *session, c *call) error {
@@ -87,7 +87,7 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 	if err != nil {
 		return o, command.Error("ERR invalid cursor")
 	}
-	if o.from = 1; cursor <= math.MaxUint32 { // else it is of an earlier version: twice is allowed, never is not
+	if o.from = 1; cursor <= math.MaxUint32 { // A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
 		o.from = max(1, uint32(cursor))
 	}
 	for i := 2; i < len(args); i += 2 {
@@ -115,8 +115,7 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 	return o, nil
 }
 
-// parseCursor reads a number as C does, which Redis leaves it to: signs are taken,
-// nothing is 0.
+// parseCursor parses a number like C's strtoul, which Redis uses: a sign is allowed, and "" is 0.
 func parseCursor(text string) (uint64, error) {
 	if text == "" {
 		return 0, nil
@@ -152,11 +151,11 @@ func replySize(s *session, _ *call) error {
 	return err
 }
 
-// maxCounted is how many keys are counted one by one. Of more it does not matter whether the last copy of one that is
-// being written is there yet.
+// maxCounted is the size up to which DBSIZE counts keys one by one. Above it, the error caused by partly replicated
+// writes is negligible.
 const maxCounted = 10_000
 
-// countAll is how many keys the nodes have, through the copies of each; certain is false where that may be wrong.
+// countAll divides the sum of the nodes' key counts by the number of copies. certain is false if n is unreliable.
 func countAll(s *session) (n int64, certain bool) {
 	l := newListing(s, events.Request{Head: true})
 	if l.fetchOnce(); len(l.failures()) > 0 {
@@ -173,7 +172,7 @@ func countAll(s *session) (n int64, certain bool) {
 	return (n + copies/2) / copies, copies == 1 || n > maxCounted*copies
 }
 
-// replyRandomKey gives the next key behind a random place.
+// replyRandomKey returns the first key after a random scan position.
 func replyRandomKey(s *session, _ *call) error {
 	for _, from := range []uint32{1 + rand.Uint32N(math.MaxUint32), 1} {
 		for r := (events.Request{Scan: from, Limit: 1}); ; {
@@ -194,7 +193,7 @@ func replyRandomKey(s *session, _ *call) error {
 	return nil
 }
 
-// replyFlush deletes all keys, where the server allows that. Those that only this node is to lose are what it owns.
+// replyFlush deletes all keys, if the server allows it. In the node view it deletes the keys that this node owns.
 func replyFlush(s *session, c *call) error {
 	if args := c.Args[1:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
 		return command.ErrSyntax
@@ -232,7 +231,7 @@ func flushKeys(s *session, keys [][]byte) error {
 	return nil
 }
 
-// literalPrefix is what every key that matches pattern begins with.
+// literalPrefix returns the prefix shared by all keys that match pattern.
 func literalPrefix(pattern []byte) []byte {
 	for i, c := range pattern {
 		switch c {
@@ -243,11 +242,10 @@ func literalPrefix(pattern []byte) []byte {
 	return pattern
 }
 
-// matches is Redis's matching of a key with a pattern: * any bytes, ? one byte,
-// [a-z] [^a-z] one of a class, \x exactly x.
+// matches reports whether key matches a Redis glob pattern: * matches any bytes, ? one byte, [a-z] and [^a-z] one byte
+// of a class, and \x a literal x.
 func matches(pattern, key []byte) bool {
-	// Where the last star stands, and which part of the key it has taken: going
-	// back further cannot help.
+	// The position of the last star, and the end of what it has consumed. Backtracking further cannot help.
 	star, resume := -1, 0
 	p, k := 0, 0
 	for k < len(key) {
@@ -275,8 +273,7 @@ func matches(pattern, key []byte) bool {
 	return p == len(pattern)
 }
 
-// matchOne matches one byte with the front of a pattern, and says how long that
-// is.
+// matchOne matches c against the first element of pattern, and returns the length of that element.
 func matchOne(pattern []byte, c byte) (size int, ok bool) {
 	switch pattern[0] {
 	case '?':
@@ -291,8 +288,7 @@ func matchOne(pattern []byte, c byte) (size int, ok bool) {
 	return 1, pattern[0] == c
 }
 
-// matchClass matches one byte with a class; one without an end ends with the
-// pattern, as in Redis.
+// matchClass matches c against a class. An unterminated class extends to the end of the pattern, as in Redis.
 func matchClass(pattern []byte, c byte) (size int, ok bool) {
 	i := 1
 	negated := i < len(pattern) && pattern[i] == '^'
@@ -303,7 +299,7 @@ func matchClass(pattern []byte, c byte) (size int, ok bool) {
 		low := pattern[i]
 		high := low
 		switch {
-		case low == '\\' && i+1 < len(pattern): // one byte: a range does not begin with it
+		case low == '\\' && i+1 < len(pattern): // an escaped byte cannot start a range
 			i++
 			low, high = pattern[i], pattern[i]
 		case i+2 < len(pattern) && pattern[i+1] == '-':

@@ -16,16 +16,16 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// listPage is some of the keys that a listing goes through, each once.
+// page is one page of a key listing, without duplicates.
 type page struct {
 	keys [][]byte
-	next events.Request // what lists those behind them
-	more bool           // there may be some
+	next events.Request // the request for the next page
+	more bool           // there may be another page
 }
 
-// listPage lists keys in the order that r asks for: of the whole cluster, or of this node where the client wants that.
-// A key that is there all the time is on one of the pages that follow each other, whatever happens meanwhile. It is an
-// error where too many nodes are down for that.
+// listPage returns one page of keys in the order that r specifies, from the whole cluster or, in the node view, from
+// this node. A key that exists throughout a listing appears on one of its pages. listPage fails if too many nodes are
+// down to guarantee that.
 func listPage(s *session, r events.Request) (page, error) {
 	prefix, err := s.user.MayList(r.Prefix)
 	if err != nil {
@@ -43,7 +43,7 @@ func listPage(s *session, r events.Request) (page, error) {
 	return p, err
 }
 
-// dropAbsent takes those of some keys of a page out that are not there: not all owners have them.
+// dropAbsent reads the keys that only some owners listed, and removes those that do not exist from p.
 func dropAbsent(s *session, p *page, unconfirmed []int) error {
 	defer s.batch.Reset()
 	for chunk := range slices.Chunk(unconfirmed, command.MaxArgs) {
@@ -66,24 +66,24 @@ func dropAbsent(s *session, p *page, unconfirmed []int) error {
 	return nil
 }
 
-// listing is one page of several nodes.
+// listing collects one page from several nodes.
 type listing struct {
 	server    *Server
 	view      *members.View
-	names     []string // of the nodes: first those of the map, in its order, unless only this one is asked
-	localOnly bool     // it is
+	names     []string // the nodes to query; unless localOnly, those of the map come first, in map order
+	localOnly bool     // query only this node
 	r         events.Request
 	keys      []listedKey
-	lastKeys  []listedKey // the last key of each that has more
-	failed    []error     // why a node did not answer
-	count     int64       // of the keys that all have, where they were asked for that
+	lastKeys  []listedKey // the last key of each node that has more
+	failed    []error     // by node: why it did not answer
+	count     int64       // sum of the nodes' key counts, if requested
 }
 
-// listedKey is a key that one node has.
+// listedKey is a key as listed by one node.
 type listedKey struct {
 	key   []byte
-	place uint32 // in a scan; 0: the order is that of the bytes
-	node  int    // index of its name
+	place uint32 // scan position; 0 if keys are in byte order
+	node  int    // index into listing.names
 }
 
 func (a listedKey) compare(b listedKey) int {
@@ -103,8 +103,8 @@ func newListing(s *session, r events.Request) *listing {
 	return l
 }
 
-// fetch asks all nodes. While keys move to other nodes it does so twice: what one of them had passed on before it was
-// asked, the other one has by the second time.
+// fetch queries all nodes. While keys are moving it does so twice: a key that left its old owner before the first round
+// is on its new owner by the second.
 func (l *listing) fetch() error {
 	l.fetchOnce()
 	if !l.localOnly && !l.view.Over() {
@@ -116,17 +116,17 @@ func (l *listing) fetch() error {
 	return nil
 }
 
-// nodePage is what one node has listed, or why it has not.
+// nodePage is the response of one node.
 type nodePage struct {
 	node    int
 	answers []events.Answer
 	err     error
 }
 
-// stragglerWait is how long a node may take after enough others have answered, beside the time that these took.
+// stragglerWait is how long to wait for the remaining nodes once enough have answered, plus the time those took.
 const stragglerWait = 100 * time.Millisecond
 
-// fetchOnce asks the nodes that have not failed yet. It waits long only for those that the listing cannot do without.
+// fetchOnce queries the nodes that have not failed yet. It waits only briefly for nodes that are not needed.
 func (l *listing) fetchOnce() {
 	pages, waiting, begun := make(chan nodePage, len(l.names)), map[int]bool{}, time.Now()
 	for i, name := range l.names {
@@ -157,12 +157,12 @@ func (l *listing) fetchOnce() {
 	}
 }
 
-// failures say why nodes have not answered.
+// failures returns the errors of the nodes that did not answer.
 func (l *listing) failures() []error {
 	return slices.DeleteFunc(slices.Clone(l.failed), func(err error) bool { return err == nil })
 }
 
-// add takes what a node has answered.
+// add records the response of one node.
 func (l *listing) add(node int, answers []events.Answer) {
 	last := len(answers) - 1
 	l.count += answers[last].Bytes
@@ -178,20 +178,20 @@ func (l *listing) add(node int, answers []events.Answer) {
 	}
 }
 
-// maxFailures is how many nodes can be done without: more than half of each key's owners must have answered.
+// maxFailures returns how many nodes may fail while a majority of each key's owners still answers.
 func (l *listing) maxFailures() int {
 	if l.localOnly {
 		return 0
 	}
 	tolerated := l.view.Map.Len()
 	for _, m := range append([]*placement.Map{l.view.Map}, l.view.Earlier...) {
-		copies := max(1, min(int(m.Copies()), m.Len())) // every-match may mean one
+		copies := max(1, min(int(m.Copies()), m.Len())) // every-match may yield a single owner
 		tolerated = min(tolerated, (copies-1)/2)
 	}
 	return tolerated
 }
 
-// truncate ends the page where the first node ends that has more: behind it that node's keys are not known.
+// truncate ends the page at the smallest of lastKeys, because that node's later keys are unknown.
 func (l *listing) truncate() page {
 	slices.SortFunc(l.keys, listedKey.compare)
 	if len(l.lastKeys) == 0 {
@@ -201,7 +201,7 @@ func (l *listing) truncate() page {
 	p := page{next: l.r, more: true}
 	if p.next.Scan > 0 {
 		p.next.Scan = end.place + 1
-		end.key = nil // all keys of its place are known
+		end.key = nil // all keys at this position are known
 	} else {
 		p.next.After = end.key
 	}
@@ -212,7 +212,7 @@ func (l *listing) truncate() page {
 	return p
 }
 
-// merge gives the page each key once, and returns which of them may not be there.
+// merge adds each key to p once, and returns the indices of the keys that may not exist.
 func (l *listing) merge(p *page) (unconfirmed []int) {
 	var buf [8]int
 	for rest := l.keys; len(rest) > 0; {
@@ -228,7 +228,7 @@ func (l *listing) merge(p *page) (unconfirmed []int) {
 	return unconfirmed
 }
 
-// isConfirmed reports whether a key is there that some nodes have: all its owners that answer do.
+// isConfirmed reports whether every responding owner of key is among the nodes that listed it.
 func (l *listing) isConfirmed(key []byte, holders []int) bool {
 	if l.localOnly || l.view.Over() && l.view.Map.Copies() == 1 {
 		return true
@@ -240,7 +240,7 @@ func (l *listing) isConfirmed(key []byte, holders []int) bool {
 	return !slices.ContainsFunc(owners, missing) && slices.ContainsFunc(owners, answered)
 }
 
-// requestKeys asks one node for a page of keys. done is called once, maybe before askKeys returns.
+// requestKeys requests a page of keys from one node. done is called once, possibly before requestKeys returns.
 func (s *Server) requestKeys(name string, r events.Request, done func([]events.Answer, error)) {
 	members, now := s.node.Members(), s.node.Clock.Now()
 	switch {
@@ -263,10 +263,10 @@ func (s *Server) requestKeys(name string, r events.Request, done func([]events.A
 
 var errDown = errors.New("it is down")
 
-// listError is why a node lists nothing.
+// listError returns the error in a node's response, if any.
 func listError(name string, answers []events.Answer) error {
 	last := &answers[len(answers)-1]
-	if last.Code == events.ErrBadRequest { // all that is sent is right
+	if last.Code == events.ErrBadRequest { // the request is valid, so the node must be too old
 		return fmt.Errorf("%w: %s runs an earlier version, which cannot do that: update it", events.ErrRefused, name)
 	}
 	return last.Err()

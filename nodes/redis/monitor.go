@@ -13,17 +13,16 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// monitors are the clients that said MONITOR: they are shown every command that
-// this node is sent. Safe for concurrent use.
+// monitors is the set of clients that sent MONITOR. It is safe for concurrent use.
 type monitors struct {
-	active atomic.Pointer[[]*monitor] // nil where nobody does: that is all a command costs then
+	active atomic.Pointer[[]*monitor] // nil if empty, so that a command then costs one load
 
-	mu sync.Mutex // held while watching is replaced
+	mu sync.Mutex // serializes updates of active
 }
 
 const (
-	maxMonitors       = 16      // at once: each command is written to each
-	maxMonitorBacklog = 1 << 20 // bytes of lines that wait for one to read
+	maxMonitors       = 16      // every command is written to each of them
+	maxMonitorBacklog = 1 << 20 // unread bytes per monitor
 )
 
 func (m *monitors) add(mon *monitor) error {
@@ -41,7 +40,7 @@ func (m *monitors) add(mon *monitor) error {
 	return nil
 }
 
-// remove frees the place of one, if it has one.
+// remove removes mon, if it is present.
 func (m *monitors) remove(mon *monitor) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -57,10 +56,10 @@ func (m *monitors) remove(mon *monitor) {
 	m.active.Store(&rest)
 }
 
-// monitor is one such client. What it does not read in time is lost, counted and said.
+// monitor is a client that sent MONITOR. Lines that it does not read in time are dropped, and their count is reported.
 type monitor struct {
 	feed
-	lost atomic.Int64 // lines
+	lost atomic.Int64 // dropped lines
 }
 
 // send queues a line.
@@ -70,18 +69,17 @@ func (m *monitor) send(line []byte) {
 	}
 }
 
-// swap returns what is queued, for spare.
+// swap is like [feed.swap], and appends a notice if lines were dropped.
 func (m *monitor) swap(spare []byte) (lines []byte) {
 	lost := m.lost.Swap(0)
-	if lines = m.feed.swap(spare); lost > 0 { // in a form that clients can parse, as if this node had sent it
+	if lines = m.feed.swap(spare); lost > 0 { // formatted as a command from this node, so that clients can parse it
 		text := fmt.Sprintf("%d lines lost: this client reads too slowly", lost)
 		lines = appendLine(lines, m.session.now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
 	}
 	return lines
 }
 
-// replyMonitor begins to show this client what others send. Once more is not
-// answered, as Redis has it.
+// replyMonitor implements MONITOR. A repeated MONITOR gets no reply, as in Redis.
 func replyMonitor(s *session, _ *call) error {
 	if s.monitor != nil {
 		return nil
@@ -92,16 +90,14 @@ func replyMonitor(s *session, _ *call) error {
 	}
 	s.monitor = m
 	s.out.Simple("OK")
-	_ = s.flush() // in front of the first line
+	_ = s.flush() // OK must precede the first line
 	s.server.background.Go(func() { m.run(m.swap, s.write) })
 	return nil
 }
 
-// errMonitors is what Redis says, which takes a client that monitors for a
-// replica.
+// errMonitors is the error of Redis, which treats a monitor as a replica.
 const errMonitors command.Error = "ERR Replica can't interact with the keyspace"
 
-// unmonitor shows this client no more.
 func (s *session) unmonitor() {
 	if s.monitor == nil {
 		return
@@ -113,7 +109,7 @@ func (s *session) unmonitor() {
 
 func (s *session) now() time.Time { return s.server.node.Clock.Now() }
 
-// monitorCall gives the monitors a command that was begun.
+// monitorCall sends a command to the monitors.
 func (s *session) monitorCall(c *call) {
 	active := s.server.monitors.active.Load()
 	if active == nil || c.cmd.quiet {
@@ -122,15 +118,14 @@ func (s *session) monitorCall(c *call) {
 	s.monitorLine(*active, redacted(c.cmd.name, c.Args)...)
 }
 
-// monitorMessage gives the monitors what a peer's message asks, a line for each
-// entry: the key, and what is to become of it.
+// monitorMessage sends a peer's message to the monitors, one line per entry.
 func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 	active := s.server.monitors.active.Load()
 	if active == nil {
 		return
 	}
 	prefix := c.Args
-	if last := len(prefix) - 1; len(message) == len(prefix[last]) { // info may do without
+	if last := len(prefix) - 1; len(message) == len(prefix[last]) { // info may have no message
 		prefix = prefix[:last]
 	}
 	prefix = slices.Clip(prefix)
@@ -147,9 +142,8 @@ func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 	}
 }
 
-// Heard gives the monitors a request that came to this node on another path
-// than TCP; path stands where a client's address would, as a Unix socket: clients can
-// parse that. It costs next to nothing while nobody monitors.
+// Heard reports to the monitors a request that did not arrive over TCP. path is shown as a Unix socket address, which
+// clients can parse. Heard is nearly free when there are no monitors.
 func (s *Server) Heard(path string, op events.Op, reqs []events.Request) {
 	active := s.monitors.active.Load()
 	if active == nil {
@@ -164,7 +158,7 @@ func (s *Server) Heard(path string, op events.Op, reqs []events.Request) {
 	}
 }
 
-// appendEntry appends to words what one entry of a message asks.
+// appendEntry appends the arguments of one request to words.
 func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
 	switch op {
 	case events.OpKeys:
@@ -197,7 +191,7 @@ func (s *session) monitorLine(active []*monitor, words ...[]byte) {
 	}
 }
 
-// redacted is a command without its passwords.
+// redacted returns args with the passwords replaced.
 func redacted(name string, args [][]byte) [][]byte {
 	secrets := 0
 	switch name {
@@ -220,11 +214,10 @@ func redacted(name string, args [][]byte) [][]byte {
 	return args
 }
 
-// What is cut of a line is said in the words of Redis's SLOWLOG. A key is never
-// cut.
+// Truncation is marked as in Redis's SLOWLOG. A key is never truncated.
 const (
 	maxMonitorArg  = events.MaxKey // bytes of one argument
-	maxMonitorLine = 64 << 10      // bytes of a line after which no further argument is begun
+	maxMonitorLine = 64 << 10      // no further argument is added to a longer line
 )
 
 // appendLine appends one line as MONITOR shows it.

@@ -10,11 +10,11 @@ import (
 	"dht/nodes/txn"
 )
 
-// transaction is what stands between MULTI and EXEC. Nothing is carried out before EXEC.
+// transaction holds the commands queued between MULTI and EXEC.
 type transaction struct {
 	calls   []call
-	size    int64 // of their arguments
-	aborted bool  // some command was refused: then none is carried out
+	size    int64 // bytes of their arguments
+	aborted bool  // a command was refused, so EXEC will fail
 }
 
 const (
@@ -34,7 +34,7 @@ const (
 	errTransactionTooLong command.Error = "ERR the transaction is too long"
 )
 
-// queue keeps a command until EXEC.
+// queue adds a command to the open transaction.
 func (s *session) queue(cmd *handler, args [][]byte) error {
 	t := s.transaction
 	size := int64(0)
@@ -60,10 +60,10 @@ func (s *session) queue(cmd *handler, args [][]byte) error {
 	return nil
 }
 
-// allowedInMulti reports whether the command can be carried out in a transaction.
+// allowedInMulti reports whether the command may be queued in a transaction.
 func (c *handler) allowedInMulti() bool {
 	switch name, _, _ := strings.Cut(c.name, "|"); name {
-	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // they leave the connection as it is
+	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // these do not change the connection's mode
 		return true
 	}
 	return c.keyspace && c.name != "DHT" || c.isTransactional()
@@ -78,7 +78,7 @@ func (c *handler) isTransactional() bool {
 	return c.keyspace && c.keys != command.NoKeys
 }
 
-// discardTransaction ends a transaction, and what was watched for it.
+// discardTransaction drops the open transaction and all watches.
 func (s *session) discardTransaction() {
 	if s.transaction != nil {
 		s.server.queuedBytes.Add(-s.transaction.size)
@@ -128,7 +128,7 @@ func replyOK(s *session, _ *call) error {
 
 const (
 	maxWatched = 1024 // keys
-	// renewEvery leaves time for another try, also if the client is idle and each try is late by [idleAfter].
+	// renewEvery leaves time for a retry, even if the client is idle and each attempt is late by [idleAfter].
 	renewEvery = 12 * time.Second
 )
 
@@ -160,8 +160,8 @@ func replyUnwatch(s *session, c *call) error {
 	return replyOK(s, c)
 }
 
-// renewWatches confirms from time to time that the watched keys which were absent have not been written. A WATCH can so
-// last longer than a tombstone. It must be called between commands.
+// renewWatches periodically confirms that absent watched keys have not been written, so that a WATCH can outlive a
+// tombstone. It must be called between commands.
 func (s *session) renewWatches() {
 	if len(s.watched) == 0 || s.server.node.ExpiryNow().Before(s.renewAt) {
 		return

@@ -22,8 +22,8 @@ func nodeCommands() []handler {
 			"Say what commands mean here, or ask a certain node."}}
 }
 
-// beginNode begins DHT OP [MESSAGE], DHT PEER OP MESSAGE, which only another node may
-// ask, DHT NODE NAME OP [MESSAGE], DHT LEVEL LEVEL, or DHT VIEW NODE|CLUSTER.
+// beginNode dispatches the forms of DHT: OP [MESSAGE], NODE NAME OP [MESSAGE], LEVEL, VIEW, HELLO, BEAT, and PEER OP
+// MESSAGE, which only other nodes may send.
 func beginNode(s *session, c *call) error {
 	args := c.Args[1:]
 	if resp.Is(args[0], "HELLO") {
@@ -60,10 +60,10 @@ func beginNode(s *session, c *call) error {
 	return beginForward(s, c, name, args[2:])
 }
 
-// clientOps are the operations that anybody may ask for.
+// clientOps returns the operations that are not restricted to peers.
 func clientOps() []events.Op { return append(events.Ops(), events.OpApply) }
 
-// parseMessage reads OP [MESSAGE], where OP is one of ops.
+// parseMessage parses OP [MESSAGE], where OP must be one of ops.
 func parseMessage(args [][]byte, ops []events.Op) (op events.Op, text []byte, err error) {
 	op = events.Op(lower(args[0]))
 	if len(args) > 2 {
@@ -89,17 +89,17 @@ func lower(word []byte) string {
 	return string(b)
 }
 
-// Flags of a call to DHT.
+// Flags of a DHT call, which select its reply.
 const (
-	flagInfo  = 10 + iota // this node describes itself
-	flagRaw               // a peer's reply is handed on
-	flagWhole             // one question, and whatever answers there are
-	flagHello             // this node says who it is
-	flagLevel             // it is noted, as is the view
-	flagApply             // another cluster map is decided on
+	flagInfo  = 10 + iota // this node's info
+	flagRaw               // a peer's reply, unchanged
+	flagWhole             // all answers to a single request
+	flagHello             // this node's hello or heartbeat
+	flagLevel             // OK, for LEVEL and VIEW
+	flagApply             // the outcome of proposing a cluster map
 )
 
-// beginLevel lets commands that follow on this connection want so many owners.
+// beginLevel sets the consistency level of the connection.
 func beginLevel(s *session, c *call, args [][]byte) (err error) {
 	if len(args) != 1 {
 		return command.WrongArity("dht level")
@@ -112,7 +112,7 @@ func beginLevel(s *session, c *call, args [][]byte) (err error) {
 	return nil
 }
 
-// beginView lets commands that list keys mean those of this node, or of the cluster.
+// beginView selects whether key listings cover this node or the cluster.
 func beginView(s *session, c *call, args [][]byte) error {
 	if len(args) != 1 {
 		return command.WrongArity("dht view")
@@ -125,7 +125,7 @@ func beginView(s *session, c *call, args [][]byte) error {
 	return fmt.Errorf("%w: view %.32q is not node or cluster", events.ErrBadRequest, args[0])
 }
 
-// beginLocal asks this node alone.
+// beginLocal executes a message on this node, without forwarding.
 func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 	op, text, err := parseMessage(args, ops)
 	if err != nil {
@@ -145,7 +145,7 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 			return err
 		}
 	}
-	// They would be refused when it is too late.
+	// Check the limit up front: a later refusal would come too late.
 	if values := events.OldValues(reqs); err == nil && values > coordinator.MaxValues {
 		err = fmt.Errorf("%w: a message of %d updates that give old values: at most %d",
 			events.ErrTooLarge, values, coordinator.MaxValues)
@@ -165,14 +165,13 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 	return nil
 }
 
-// forwarded is a message that is sent on as it came, and its reply.
+// forwarded is a relayed message and its reply.
 type forwarded struct {
 	message []byte
 	reply   []byte
 }
 
-// beginForward hands a message on to the node it is for. It is sent as it came, and
-// its reply returned as it comes.
+// beginForward relays a message to the named node without decoding it or its reply.
 func beginForward(s *session, c *call, name string, args [][]byte) error {
 	if !slices.Contains(s.server.pool.Others(), name) {
 		return fmt.Errorf("%w: the map has no node %q", events.ErrBadRequest, name)
@@ -200,8 +199,7 @@ func beginForward(s *session, c *call, name string, args [][]byte) error {
 	return nil
 }
 
-// orderMessage orders the keys of a message that is handed on. One that cannot be
-// read is refused by the node that it is for.
+// orderMessage orders the keys of a relayed message within the pipeline. The target node rejects a malformed one.
 func orderMessage(s *session, op events.Op, message []byte) {
 	if op == events.OpKeys {
 		s.batch.WaitForWrites()
@@ -222,7 +220,7 @@ func orderMessage(s *session, op events.Op, message []byte) {
 	}
 }
 
-// replyNode writes what was answered as one bulk string.
+// replyNode writes the reply to a DHT command. Answers are encoded as one bulk string.
 func replyNode(s *session, c *call) error {
 	switch c.Flags {
 	case flagLevel:
@@ -262,8 +260,8 @@ func replyNode(s *session, c *call) error {
 	return nil
 }
 
-// verifyPeer returns nil if this is a connection of the node called name, or nobody can say: without TLS any
-// client may claim that name.
+// verifyPeer checks that the connection has the certificate of the named node. Without TLS any client may claim any
+// name.
 func verifyPeer(s *session, name string) error {
 	if s.server.TLS == nil || s.user != nil && s.user.Role == access.Node && s.user.Name == name {
 		return nil
@@ -271,8 +269,8 @@ func verifyPeer(s *session, name string) error {
 	return fmt.Errorf("%w: whoever says to be node %q has not shown its certificate", events.ErrRefused, name)
 }
 
-// beginHello answers DHT HELLO MESSAGE, with which another node begins, and a client that numbers its
-// requests. One that means another node hears who is here, and is served nothing else on this connection.
+// beginHello implements DHT HELLO MESSAGE, the handshake of nodes and of clients that number their requests. A caller
+// that expected a different node receives this node's identity, and its further DHT operations are refused.
 func beginHello(s *session, c *call, args [][]byte) error {
 	if len(args) != 1 {
 		return command.WrongArity("dht hello")
@@ -299,7 +297,7 @@ func beginHello(s *session, c *call, args [][]byte) error {
 	return err
 }
 
-// beginHeartbeat answers DHT BEAT MESSAGE, by which two nodes hear that the other is up.
+// beginHeartbeat implements DHT BEAT MESSAGE, with which two nodes exchange heartbeats.
 func beginHeartbeat(s *session, c *call, args [][]byte) error {
 	if len(args) != 1 {
 		return command.WrongArity("dht beat")
@@ -333,7 +331,7 @@ func (s numberedConn) Observe(op events.Op, message []byte) {
 	}
 }
 
-// serve starts the requests that have arrived, and reports whether more are to be read.
+// serve starts the buffered requests and reports whether to continue reading.
 func (s numberedConn) serve() (more bool) {
 	begun, err := s.requests.Serve()
 	if err != nil {

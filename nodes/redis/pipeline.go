@@ -19,9 +19,9 @@ func newCall(cmd *handler, args [][]byte, err error) call {
 // keys returns the keys among the call's arguments.
 func (c *call) keys() [][]byte { return c.cmd.keys.List(c.Args) }
 
-const maxCalls = 2048 // begun together
+const maxCalls = 2048 // per batch
 
-// begin starts one command. What it asks is answered by finish.
+// begin starts one command. finish waits for its requests and writes the reply.
 func (s *session) begin(args [][]byte) {
 	cmd, err := s.admit(args)
 	if err != nil && isHTTP(args[0]) {
@@ -41,7 +41,7 @@ func (s *session) begin(args [][]byte) {
 	} else if err == nil && len(args) > command.MaxArgs {
 		cmd = cmd.sliced()
 	}
-	// At several copies the two keys of a rename may have coordinators that know nothing of each other.
+	// With several copies, the two keys of a rename may have independent coordinators.
 	barrier := err == nil && (cmd.barrier || cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1)
 	if s.mute == muteNext {
 		barrier, s.mute = true, muteThis
@@ -50,7 +50,7 @@ func (s *session) begin(args [][]byte) {
 		s.finish()
 	}
 	if s.lastCmd = cmd; err != nil {
-		cmd = nil // it is not begun
+		cmd = nil
 	}
 	s.calls = append(s.calls, newCall(cmd, args, err))
 	c := &s.calls[len(s.calls)-1]
@@ -70,7 +70,7 @@ func (s *session) begin(args [][]byte) {
 	}
 }
 
-// queuedHandler stands for a command that waits for EXEC.
+// queuedHandler returns the placeholder that replies to a command queued for EXEC.
 func queuedHandler() *handler {
 	return &handler{name: "QUEUED", quiet: true, counts: &counts{}, reply: func(s *session, _ *call) error {
 		s.out.Simple("QUEUED")
@@ -78,7 +78,7 @@ func queuedHandler() *handler {
 	}}
 }
 
-// finish answers everything that was begun.
+// finish waits for all begun commands and writes their replies.
 func (s *session) finish() {
 	if len(s.calls) > 0 {
 		begun := s.startTiming()
@@ -94,7 +94,7 @@ func (s *session) finish() {
 // replyTo replies to the first n commands that were begun.
 func (s *session) replyTo(n int) {
 	for ; s.replied < n; s.replied++ {
-		if s.disconnected { // nobody takes replies
+		if s.disconnected {
 			return
 		}
 		c := &s.calls[s.replied]
@@ -113,8 +113,7 @@ func (s *session) replyTo(n int) {
 	}
 }
 
-// replyToEarlier replies to all commands but the one that is being begun, and forgets
-// their values.
+// replyToEarlier replies to all commands before the one being begun, and releases their values.
 func (s *session) replyToEarlier() {
 	last := len(s.calls) - 1
 	if last < 0 {
@@ -130,5 +129,5 @@ func (s *session) replyToEarlier() {
 	}
 }
 
-// abort leaves a client for whose values there is no room.
+// abort ends the session. The batch calls it when it cannot reserve memory for the client's values.
 func (s *session) abort() { s.quit, s.disconnected = true, true }

@@ -11,29 +11,29 @@ import (
 	"dht/nodes/txn"
 )
 
-// stage is a run of commands of a transaction in which all that can change together is one step. Commands that name no
-// key never divide a step. The fields hold indices of calls, and are executed in this order.
+// stage is a run of commands in which all that can commit atomically form one part. Commands without keys never split a
+// part. The fields hold call indices and are executed in this order.
 type stage struct {
-	before   []int // commands about the node that precede all steps
+	before   []int // node commands that precede all parts
 	parts    []*part
 	listings []int // see [execution.runListings]
-	after    []int // the other commands about the node
-	barrier  []int // at most one: FLUSHDB, or a command whose keys cannot change together
+	after    []int // the other node commands
+	barrier  []int // at most one: FLUSHDB, or a command whose keys cannot commit atomically
 
 	byName  map[string]*part // see [txn.Manager.Partition]
 	keyless []int            // PUBLISH, TIME and the like, which join the last part
 }
 
-// part is the commands of one step.
+// part is the commands that commit in one [txn.Txn].
 type part struct {
 	txn.Txn
-	calls  []int // their indices
-	size   int   // of their replies and messages
-	joined bool  // a plan without joining would divide it
+	calls  []int // indices into execution.calls
+	size   int   // bytes of replies and messages
+	joined bool  // a plan without joining would split it
 }
 
-// plan divides some calls into stages. With join it makes one step of keys with different owners where it can, and
-// puts the pieces of a command into their owners' steps.
+// plan divides the given calls into stages. If join is set, it combines keys with different owners into one part where
+// possible, and adds the pieces of a spread command to their owners' parts.
 func (e *execution) plan(indices []int, join bool) []*stage {
 	server, st := e.session.server, &stage{}
 	stages := []*stage{st}
@@ -66,8 +66,8 @@ func (e *execution) plan(indices []int, join bool) []*stage {
 	return stages
 }
 
-// commitsAcrossOwners reports whether the keys of some calls, and the watched ones, have different owners and still
-// change together.
+// commitsAcrossOwners reports whether the calls' keys and the watched keys have different owners, but can still commit
+// atomically.
 func (e *execution) commitsAcrossOwners(indices []int) bool {
 	server := e.session.server
 	if !server.txns.HasIntents() {
@@ -110,7 +110,7 @@ func (st *stage) addKeyless(i int, cmd *handler) {
 	}
 }
 
-// assignKeyless gives the commands without keys to the last part, so that nothing is published unless all parts commit.
+// assignKeyless adds the keyless commands to the last part, so that nothing is published unless all parts commit.
 func (st *stage) assignKeyless() {
 	if len(st.keyless) > 0 {
 		if len(st.parts) == 0 {
@@ -122,11 +122,11 @@ func (st *stage) assignKeyless() {
 	}
 }
 
-// isSplit reports whether a plan is more than one step.
+// isSplit reports whether a plan has more than one stage or part.
 func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].parts) > 1 }
 
-// checkOwners returns an error if too many owners of a key of the calls are known to be down. A split transaction would
-// then be executed in part.
+// checkOwners returns an error if any key of the calls has too many owners that are known to be down, because a split
+// transaction would then be executed only in part.
 func (e *execution) checkOwners(indices []int) error {
 	node := e.session.server.node
 	m, down := node.Map(), node.Members().Down(node.Clock.Now())
@@ -150,10 +150,10 @@ func (e *execution) checkOwners(indices []int) error {
 	return nil
 }
 
-// A listing (DBSIZE, KEYS, SCAN, RANDOMKEY) cannot be part of a step, and must not divide one. It runs after the steps
-// of its stage have committed, with the effect of the commands behind it taken back.
+// A listing (DBSIZE, KEYS, SCAN, RANDOMKEY) cannot run inside a part and must not split one. It runs after the parts of
+// its stage have committed, and the effects of later commands are undone in its result.
 
-// flip says that a command has created or deleted a key.
+// flip records that a command created or deleted a key.
 type flip struct {
 	key     []byte
 	existed bool // before the command
@@ -165,7 +165,7 @@ type rewind struct {
 	surplus int64 // how many more keys there were
 }
 
-// existence returns for each key of a call whether it exists now, or nothing unless wanted.
+// existence records whether each key of c exists now. It returns nil unless wanted is set.
 func existence(t *txn.View, c *call, wanted bool) (keys []flip) {
 	if !wanted {
 		return nil
@@ -183,7 +183,7 @@ func flipped(t *txn.View, before []flip) []flip {
 	return slices.DeleteFunc(before, func(f flip) bool { return t.Exists(f.key) == f.existed })
 }
 
-// runListings executes the listings of a stage whose parts have committed, the last one first.
+// runListings executes the listings of a stage, in reverse order, after its parts have committed.
 func (e *execution) runListings(listings []int, parts []*part) {
 	if len(listings) == 0 {
 		return
@@ -216,7 +216,7 @@ func (r *rewind) undo(f flip) {
 	}
 }
 
-// apply corrects the page that answers a request.
+// apply corrects p, the page returned for req.
 func (r *rewind) apply(p *page, req *events.Request) {
 	if len(r.existed) == 0 {
 		return

@@ -36,8 +36,8 @@ func pubSubCommands() []handler {
 	}
 }
 
-// scopeOf returns the key, or prefix of keys, that a user needs for a channel or for all that a pattern matches. That
-// is the channel's own name, except for notifications: those of one key need that key, and the others all keys.
+// scopeOf returns the key or key prefix that a user needs access to for a channel or pattern. That is the name itself,
+// except for notifications: a keyspace channel needs its key, and the others need all keys.
 func scopeOf(name []byte, pattern bool) []byte {
 	if pattern {
 		name = literalPrefix(name)
@@ -85,10 +85,10 @@ func replyPublish(s *session, c *call) error {
 // published is a message to a channel.
 type published struct{ channel, text []byte }
 
-// size is about how much memory the message takes.
+// size estimates the memory that the message uses.
 func (m published) size() int { return len(m.channel) + len(m.text) + 128 }
 
-// publish sends a message to all who want it, and counts those of this node.
+// publish sends a message to all subscribers in the cluster, and returns the number on this node.
 func (s *Server) publish(m published) (n int64, err error) {
 	if s.Channels != nil {
 		if err := s.Channels.Publish(m.channel, m.text); err != nil {
@@ -120,7 +120,7 @@ func replySubscribe(s *session, c *call) error {
 	return nil
 }
 
-// writeSubscribed says how many subscriptions there are now.
+// writeSubscribed confirms a subscription change, with the client's new subscription count.
 func writeSubscribed(s *session, c *call, name []byte) {
 	count := 0
 	if s.subscriber != nil {
@@ -168,13 +168,12 @@ func (s *session) unsubscribe() {
 	}
 }
 
-// inSubscribeMode reports whether the client may say nothing but what is about subscriptions: with RESP2 it could not
-// tell a reply from a message.
+// inSubscribeMode reports whether the client is limited to subscription commands, because RESP2 cannot distinguish
+// replies from messages.
 func (s *session) inSubscribeMode() bool {
 	return s.subscriber != nil && s.out.Proto != 3 && len(s.subscriber.channels)+len(s.subscriber.patterns) > 0
 }
 
-// subscribeModeError refuses a command to such a client.
 func subscribeModeError(name string) error {
 	return command.Error(fmt.Sprintf("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "+
 		"are allowed in this context", strings.ToLower(name)))
@@ -220,7 +219,6 @@ func replySubscribers(s *session, c *call) error {
 	return nil
 }
 
-// allowedInSubscribeMode are the commands that such a client may send.
 func allowedInSubscribeMode(name string) bool {
 	switch name {
 	case "SUBSCRIBE", "PSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "PING", "QUIT", "RESET":
@@ -229,7 +227,7 @@ func allowedInSubscribeMode(name string) bool {
 	return false
 }
 
-// appendMessage appends what a client reads of a message: by which pattern it hears it, unless that is nil.
+// appendMessage appends a pushed message, or a pmessage if pattern is not nil.
 func appendMessage(dst []byte, proto int, pattern, channel, text []byte) []byte {
 	w := resp.Writer{Buf: dst, Proto: proto}
 	if pattern == nil {

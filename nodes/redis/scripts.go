@@ -58,7 +58,7 @@ const (
 		"the keys of a script need the same owners"
 )
 
-// replyEval runs a script as one step, in the order in which all writes of its keys are.
+// replyEval runs a script as one transaction, serialized with all other writes to its keys.
 func replyEval(s *session, c *call) error {
 	keys, args, err := command.CutKeys(c.Args[2:])
 	if err != nil {
@@ -77,7 +77,7 @@ func replyEval(s *session, c *call) error {
 	})
 }
 
-// runScript runs a script within a step. What it wrote does not count where it was stopped.
+// runScript runs a script in the current transaction. If the script is aborted, its writes are rolled back.
 func runScript(s *session, code *lua.Script, r *lua.Run) error {
 	database, undo := s.database, s.env.View().Savepoint()
 	err := s.server.scripts.machines.Do(code, r)
@@ -89,7 +89,7 @@ func runScript(s *session, code *lua.Script, r *lua.Run) error {
 	return nil
 }
 
-// callFromScript carries out a command of a script, and writes its reply to out.
+// callFromScript executes a command for a script and writes the reply to out.
 func (s *session) callFromScript(out *resp.Writer, args [][]byte, readOnly bool) {
 	begun := len(out.Buf)
 	reply, err := s.capture(*out, func() error { return doForScript(s, args, readOnly) })
@@ -124,7 +124,7 @@ func doForScript(s *session, args [][]byte, readOnly bool) error {
 	return s.execute(&c)
 }
 
-// scriptOf is what a command is to run.
+// scriptOf returns the script of an EVAL or EVALSHA call.
 func scriptOf(s *session, c *call) (*lua.Script, error) {
 	if strings.HasPrefix(c.cmd.name, "EVALSHA") {
 		code := s.server.findScript(c.Args[1])
@@ -173,21 +173,21 @@ func replyScriptKill(*session, *call) error {
 	return command.Error("NOTBUSY No scripts in execution right now.")
 }
 
-// scripts are those that clients have sent, and what runs them. Safe for concurrent use.
+// scripts is the script cache and the interpreter pool. It is safe for concurrent use.
 type scripts struct {
 	machines *lua.Machines
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	cache map[string]*cachedScript
-	size  int // of their texts
-	uses  int // so far
+	size  int // total bytes of source
+	uses  int // logical clock for LRU eviction
 }
 
 type cachedScript struct {
 	*lua.Script
-	used   int    // the last time, as uses counts
+	used   int    // value of scripts.uses at the last use
 	loaded bool   // by SCRIPT LOAD on this node
-	loader string // the name of a user with some keys, if nobody else has loaded it
+	loader string // the user who loaded it, if that user is limited to some keys and is the only one
 }
 
 // evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses.
@@ -201,9 +201,9 @@ func (k *cachedScript) evictedBefore(other *cachedScript, shares map[string]int)
 	return k.used < other.used
 }
 
-// Limits of the script cache. The least recently used script is evicted, but those of SCRIPT LOAD only when no others
-// are left: a client that uses EVAL has the text at hand, and one that uses EVALSHA may not. Of those, the loader with
-// the largest share loses one, so that a user with some keys cannot push out the scripts of the others.
+// Limits of the script cache. Eviction is LRU, but scripts from SCRIPT LOAD go last, because a client that uses EVAL
+// has the source and one that uses EVALSHA may not. Among those, the loader with the largest share loses one, so that a
+// user limited to some keys cannot evict the scripts of others.
 const (
 	maxScripts     = 1000
 	maxScriptBytes = 4 << 20
@@ -213,7 +213,7 @@ func newScripts(timeout time.Duration) *scripts {
 	return &scripts{machines: lua.NewMachines(timeout), cache: map[string]*cachedScript{}}
 }
 
-// find is the script of that SHA-1, or nil.
+// find returns the cached script with the given SHA-1, or nil.
 func (s *scripts) find(sha string) *lua.Script {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,7 +226,7 @@ func (s *scripts) find(sha string) *lua.Script {
 	return known.Script
 }
 
-// compile returns the script of a text, and caches it. loaded is true for SCRIPT LOAD, see [cachedScript] for loader.
+// compile compiles and caches a script. loaded is true for SCRIPT LOAD; see [cachedScript] for loader.
 func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Script, err error) {
 	if code = s.find(lua.Name(text)); code != nil && !loaded {
 		return code, nil
@@ -280,7 +280,7 @@ func (s *scripts) flush() {
 	s.size = 0
 }
 
-// handleScriptOp answers [tcp.OpScript]: with nothing where the script is not known.
+// handleScriptOp serves [tcp.OpScript]. It returns the script's source, or nil. An empty sha flushes the cache.
 func (s *scripts) handleScriptOp(sha []byte) []byte {
 	if len(sha) == 0 {
 		s.flush()
@@ -290,7 +290,7 @@ func (s *scripts) handleScriptOp(sha []byte) []byte {
 	return nil
 }
 
-// findScript is the script of that SHA-1, which this node or another one knows, or nil.
+// findScript returns the script with the given SHA-1 from the cache or from another node, or nil.
 func (s *Server) findScript(name []byte) *lua.Script {
 	sha := strings.ToLower(string(name))
 	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
@@ -304,11 +304,11 @@ func (s *Server) findScript(name []byte) *lua.Script {
 	return code
 }
 
-// scriptWait is how long the other nodes have to send a script after the first of them has answered. A client that
-// gets NOSCRIPT because of that sends the text.
+// scriptWait is how long to wait for the next node's response once one has answered. A client that gets NOSCRIPT as a
+// result sends the source.
 const scriptWait = 250 * time.Millisecond
 
-// broadcastScriptOp sends [tcp.OpScript] to the other nodes that are up, and waits for their answers, or for the script.
+// broadcastScriptOp sends [tcp.OpScript] to the other live nodes, and waits for the script or for all responses.
 func (s *Server) broadcastScriptOp(sha []byte) (text []byte) {
 	texts, n := s.pool.Broadcast(tcp.OpScript, sha)
 	var timeout <-chan time.Time

@@ -57,9 +57,11 @@ func (o Options) withDefaults() Options {
 // Server serves Redis clients and other nodes on one listener. It is safe for concurrent use.
 //
 // Invariants:
-//   - Each connection is one session with a goroutine of its own, and there are at most MaxConns.
-//   - The memory that all sessions hold together is bounded, see memoryLimits.
-//   - No session starts after Close has begun, and none is left when it returns.
+//
+//   - Each connection is one session with its own goroutine, and there are at most MaxConns sessions.
+//   - The memory that all sessions hold together is bounded, see memoryLimits and maxQueuedBytes.
+//   - The command table does not change after New, except for its atomic counters.
+//   - No session starts once Close has begun to drain them, and none is left when Close returns.
 type Server struct {
 	Options
 	listener    net.Listener
@@ -76,7 +78,7 @@ type Server struct {
 	stats         stats
 	monitors      monitors
 	subscriptions subscriptions
-	queuedBytes   atomic.Int64 // bytes that wait in all feeds
+	queuedBytes   atomic.Int64 // total size of all feeds and queued MULTI commands
 	warnings      struct{ refused, full, browser, otherType *warning }
 
 	stopping     chan struct{}
@@ -84,7 +86,7 @@ type Server struct {
 	sessionsDone sync.WaitGroup // for the sessions
 	closeOnce    sync.Once
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	sessions map[*session]struct{}
 	draining bool
 	lastID   int64
@@ -107,10 +109,10 @@ func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Op
 	return s
 }
 
-// Addr is where the server listens.
+// Addr returns the address that the server listens on.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
-// Serve answers from now on, until Close, and returns at once.
+// Serve starts serving in the background until Close is called. It returns immediately.
 func (s *Server) Serve() {
 	s.background.Go(s.accept)
 	s.pool.Start()
@@ -122,7 +124,7 @@ func (s *Server) accept() {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // out of file descriptors, for one: others may close some
+		if err != nil { // for example out of file descriptors, which may be temporary
 			s.warnings.refused.log(s.Logger,
 				"cannot accept a connection", "err", err)
 			select {
@@ -139,7 +141,7 @@ func (s *Server) accept() {
 	}
 }
 
-// start serves a connection on a goroutine of its own, or turns it away.
+// start serves a connection on its own goroutine, or rejects it.
 func (s *Server) start(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +175,7 @@ func (s *Server) start(conn net.Conn) {
 	})
 }
 
-// reject closes a connection, and says why: but not by TLS, for which it would wait for a handshake.
+// reject sends an error reply and closes conn. With TLS it sends nothing, to avoid waiting for a handshake.
 func (s *Server) reject(conn net.Conn, reply string) {
 	if s.TLS == nil {
 		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
@@ -182,13 +184,11 @@ func (s *Server) reject(conn net.Conn, reply string) {
 	_ = conn.Close()
 }
 
-// drainTimeout is how long a connection goes on being served while the server
-// closes: requests that are on the way are answered.
+// drainTimeout is how long Close keeps reading from connections, so that requests in flight are answered.
 const drainTimeout = 50 * time.Millisecond
 
-// Close stops listening, answers what is in flight, closes every connection and
-// returns. Peers and clients that hang do not hold it up for longer than a peer
-// may take to answer. It is idempotent; the store must still be open.
+// Close stops listening, answers the requests in flight and closes every connection. Unresponsive peers and clients
+// delay it by about the peer timeout at most. Close is idempotent. The store must still be open.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		close(s.stopping)
@@ -205,7 +205,7 @@ func (s *Server) Close() error {
 		case <-served:
 		case <-timeout.C:
 		}
-		s.pool.Cancel() // what waits for a peer fails now
+		s.pool.Cancel() // fail the requests that still wait for a peer
 		s.stopSessions(func(session *session) { _ = session.conn.Close() })
 		<-served
 		s.background.Wait()
@@ -214,7 +214,7 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// stopSessions calls f with every session; none begins any more.
+// stopSessions prevents new sessions from starting and calls f for each existing one.
 func (s *Server) stopSessions(f func(*session)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

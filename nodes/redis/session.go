@@ -18,18 +18,20 @@ import (
 	"dht/nodes/txn"
 )
 
-// session is one inbound connection, of a client or of another node.
+// session is one inbound connection, from a client or from another node.
 //
 // Invariants:
-//   - Replies are sent in the order of the commands, until DHT HELLO switches to numbered requests.
-//   - Its own goroutine runs everything but drain, write and the methods that take mu. The exception is the body of
-//     a transaction, which the leader of a group commit runs while this goroutine is blocked in transact.
-//   - Nothing is sent while held is set, because the commands may have to run again.
+//
+//   - Replies are sent in command order, until DHT HELLO switches to numbered requests.
+//   - The session's goroutine runs everything except drain, write and the methods that lock mu. The exception is a
+//     transaction body, which the leader of a group commit runs while this goroutine is blocked in transact.
+//   - No reply is sent while capturing is set, because the commands may have to run again.
+//   - Once hasFeed is set, pushed messages are written only between batches of replies: both hold writeMu.
 type session struct {
 	server *Server
 	conn   net.Conn
-	tls    *tls.Conn // over wire; nil: all is sent in plain
-	wire   *wire     // over conn
+	tls    *tls.Conn // wraps wire; nil without TLS
+	wire   *wire     // wraps conn
 	id     int64
 	in     *resp.Reader
 	out    resp.Writer
@@ -39,46 +41,46 @@ type session struct {
 	batch        *coordinator.Batch
 	env          command.Env   // for data commands; its keyspace is batch, except during a transaction
 	calls        []call        // begun and not yet reset
-	replied      int           // of calls, those that are replied to
-	scratch      []byte        // room to encode one in
-	monitor      *monitor      // nil unless the client said MONITOR
-	subscriber   *subscriber   // nil unless it has subscribed to something
-	tracker      *tracker      // nil unless it is told what changes
-	hasFeed      bool          // somebody else writes, too, while turn is free
-	writeMu      sync.Mutex    // held while commands are answered, from then on
-	lastCmd      *handler      // that was begun
-	batches      int           // answered so far
-	quit         bool          // nothing more is served
-	disconnected bool          // the client takes no replies
-	peer         bool          // it is a connection of another node
-	handshakeErr error         // why this is a connection of another node, but of no peer
-	requests     *tcp.Requests // nil unless each request has a number
-	partial      bool          // a command has arrived in part, and has a deadline
+	replied      int           // number of calls whose reply has been written
+	scratch      []byte        // reusable buffer for encoding messages
+	monitor      *monitor      // nil unless the client sent MONITOR
+	subscriber   *subscriber   // nil until the client subscribes or enables tracking
+	tracker      *tracker      // nil unless CLIENT TRACKING is on
+	hasFeed      bool          // a subscriber feed also writes to the connection
+	writeMu      sync.Mutex    // if hasFeed: held while processing commands, and by the feed's writes
+	lastCmd      *handler      // the most recent command
+	batches      int           // number of batches completed
+	quit         bool          // serve no further commands
+	disconnected bool          // replies can no longer be sent
+	peer         bool          // the other end is a node of this cluster
+	handshakeErr error         // why DHT HELLO was rejected
+	requests     *tcp.Requests // nil unless requests are numbered
+	partial      bool          // a command is partly received and has a read deadline
 	idleAt       time.Time
-	holdsInput   bool // it has room for a command that is not small
-	holdsHuge    bool // and for a very large one
+	holdsInput   bool // holds a reservation of memoryLimits.input
+	holdsHuge    bool // holds a slot of memoryLimits.huge
 
-	transaction     *transaction // since MULTI; nil: there is none
+	transaction     *transaction // nil outside MULTI
 	watched         []txn.Watch
 	renewAt         time.Time // see [session.renewWatches]
 	rewind          rewind    // for a listing within a transaction
-	capturing       bool      // replies are kept back
-	captureOverflow bool      // and one of them was left out
-	database        int64     // that the client selected; only 0 is here
-	ownView         bool      // listings are those of this node
-	mute            mute      // the replies that the client does not want
+	capturing       bool      // replies are collected instead of sent
+	captureOverflow bool      // a captured reply was dropped because of its size
+	database        int64     // the selected database; only 0 exists
+	ownView         bool      // listings cover only this node
+	mute            mute      // set by CLIENT REPLY
 
-	mu            sync.Mutex // guards the deadlines, and client
+	mu            sync.Mutex // guards client, the deadlines and draining
 	draining      bool
-	writeDeadline time.Time // the deadline that the connection has for writes
+	writeDeadline time.Time // the connection's current write deadline
 }
 
 const (
 	maxArgs           = 1 << 20
 	maxCommand        = 64 << 20
-	maxBulk           = 16 << 20  // the messages of peers; a value is at most events.MaxValue
-	maxSkip           = 512 << 20 // of an argument that is refused, and the connection kept; as Redis has it
-	flushThreshold    = 64 << 10  // bytes of replies that are not kept back
+	maxBulk           = 16 << 20  // sized for peer messages; a value is at most events.MaxValue
+	maxSkip           = 512 << 20 // largest oversized argument that is skipped without disconnecting, as in Redis
+	flushThreshold    = 64 << 10  // buffered reply bytes that trigger a flush
 	maxRetainedBuffer = 256 << 10
 )
 
@@ -91,15 +93,14 @@ func newSession(s *Server, conn net.Conn, id int64) *session {
 		Txns: s.txns, Timeout: s.timeout}
 	session.outbox.init(session)
 	session.in.Grow = session.reserveInput
-	session.in.Rest() // until something comes
+	session.in.Rest() // hold no buffer until data arrives
 	return session
 }
 
-// serve answers until the client leaves, breaks the protocol or is too slow, or
-// the server closes.
+// serve runs until the client disconnects, violates the protocol or times out, or the server closes.
 func (s *session) serve() {
 	defer s.close()
-	if !s.process() { // nothing yet: there are deadlines from now on
+	if !s.process() { // nothing has been read yet; this sets the first deadline
 		return
 	}
 	err := s.readLoop()
@@ -111,7 +112,7 @@ func (s *session) serve() {
 	}
 }
 
-// readLoop answers whatever comes, until nothing more is to be answered, or an error ends it.
+// readLoop reads and processes commands until the session is done or a read fails.
 func (s *session) readLoop() error {
 	var err error
 	next := func() (more bool) {
@@ -124,14 +125,13 @@ func (s *session) readLoop() error {
 		return cmp.Or(holder.Hold(next), err)
 	}
 	for next() {
-		// Others that are ready go first: by then the next request may be there,
-		// and need not be waited for.
+		// Yield, so that the next request may have arrived and the read need not block.
 		runtime.Gosched()
 	}
 	return err
 }
 
-// process answers every command that has arrived. It reports whether more are to be read.
+// process executes the buffered commands and reports whether to continue reading.
 func (s *session) process() (more bool) {
 	if s.requests != nil {
 		return numberedConn{s}.serve()
@@ -140,7 +140,7 @@ func (s *session) process() (more bool) {
 		s.writeMu.Lock()
 	}
 	more = s.processCommands()
-	if s.hasFeed { // maybe only since then
+	if s.hasFeed { // a command may have just set it, and locked writeMu
 		s.writeMu.Unlock()
 	}
 	return more
@@ -164,16 +164,16 @@ func (s *session) processCommands() (more bool) {
 	return true
 }
 
-// close leaves the client.
+// close closes the connection and releases the session's resources.
 func (s *session) close() {
 	if s.requests != nil {
 		s.requests.Wait()
 	}
 	s.outbox.writer.Wait()
-	s.server.monitors.remove(s.monitor) // a client that sees the end may monitor again at once
+	s.server.monitors.remove(s.monitor) // free the slot first: the client may reconnect immediately
 	if s.tls != nil {
 		_ = s.tls.Close()
-		s.outbox.writer.Wait() // for its last word
+		s.outbox.writer.Wait() // for the TLS close alert
 	}
 	_ = s.conn.Close()
 	s.unmonitor()
@@ -186,8 +186,7 @@ func (s *session) close() {
 	_ = s.reserveInput(0)
 }
 
-// beginBuffered begins every command that has arrived, and counts them. Errors are
-// violations of the protocol.
+// beginBuffered begins every buffered command and returns their number. An error is a protocol violation.
 func (s *session) beginBuffered() (begun int, err error) {
 	for ; !s.quit && s.requests == nil; begun++ {
 		args, ok, err := s.in.Next()
@@ -199,9 +198,9 @@ func (s *session) beginBuffered() (begun int, err error) {
 	return begun, nil
 }
 
-// setReadDeadline gives a command that has begun to arrive a deadline, so that a client
-// that sends a byte now and then holds nothing for long. It is another command
-// when some were complete since the last time.
+// setReadDeadline sets the deadline for a partly received command, so that a trickling client cannot hold memory for
+// long, or else for authentication or going idle. If complete is set, a command has been completed since the last call,
+// so a partial one is new and gets a fresh deadline.
 func (s *session) setReadDeadline(complete bool) {
 	partial := s.in.Partial()
 	s.mu.Lock()
@@ -215,7 +214,7 @@ func (s *session) setReadDeadline(complete bool) {
 	if partial == s.partial && !(partial && complete) && (partial || s.idleAt.Sub(s.active) > idleAfter/2) {
 		return
 	}
-	now := time.Now() // it costs more than the lock: active is as good for most batches
+	now := time.Now() // costs more than the lock, so the check above uses s.active
 	s.partial, s.idleAt = partial, time.Time{}
 	if s.draining {
 		return
@@ -228,12 +227,11 @@ func (s *session) setReadDeadline(complete bool) {
 	_ = s.conn.SetReadDeadline(until)
 }
 
-// idleAfter is how long a client is idle before its connection gives back what
-// memory it can do without.
+// idleAfter is how long a client must be inactive before its session releases its buffers.
 const idleAfter = 10 * time.Second
 
-// enterIdle reports whether nothing came for so long that the connection rests from now
-// on. It then has no read deadline, except to renew its watches.
+// enterIdle reports whether err is the idle timeout, and if so releases the session's buffers. An idle session has no
+// read deadline, except to renew its watches.
 func (s *session) enterIdle(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) || s.in.Partial() || !s.authenticated.Load() {
 		return false
@@ -255,7 +253,7 @@ func (s *session) enterIdle(err error) bool {
 	return true
 }
 
-// drain lets the session end when nothing more has arrived by then.
+// drain makes the session stop reading at deadline.
 func (s *session) drain(deadline time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -264,13 +262,12 @@ func (s *session) drain(deadline time.Time) {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(s.server.timeout))
 }
 
-// flush writes the replies so far. A client that does not take them in time is
-// left.
+// flush sends the buffered replies. If the client does not read them in time, the session ends.
 func (s *session) flush() error {
 	if s.disconnected {
 		return errDisconnected
 	}
-	if s.capturing { // what they answer may have to be done again
+	if s.capturing { // the commands may have to run again
 		return nil
 	}
 	if s.mute != muteNone {
@@ -290,10 +287,9 @@ func (s *session) flush() error {
 	return err
 }
 
-// errDisconnected is why nothing is written any more.
 var errDisconnected = errors.New("the client takes no replies")
 
-// write writes b, which the client must take in time. Safe for concurrent use.
+// write sends b, subject to the client timeout. It is safe for concurrent use.
 func (s *session) write(b []byte) error {
 	if s.tls == nil {
 		return s.outbox.write(b)
@@ -302,8 +298,8 @@ func (s *session) write(b []byte) error {
 	return err
 }
 
-// setWriteDeadline gives the client so long, or half of it at least, to take what is written
-// now, unless the server closes and has set a time.
+// setWriteDeadline ensures that the write deadline is between timeout/2 and timeout from now. It does not override the
+// deadline set by drain.
 func (s *session) setWriteDeadline(now time.Time, timeout time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -314,7 +310,6 @@ func (s *session) setWriteDeadline(now time.Time, timeout time.Duration) {
 	}
 }
 
-// isDraining reports whether the server closes.
 func (s *session) isDraining() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,33 +12,33 @@ import (
 	"dht/nodes/redis/command"
 )
 
-// Channels bring what is published here to the other nodes, and the other way round. Safe for concurrent use.
+// Channels carries published messages and key changes between nodes. It must be safe for concurrent use.
 type Channels interface {
-	// Publish sends a message to the others.
+	// Publish sends a message to the other nodes.
 	Publish(channel, message []byte) error
-	// Listen calls hear with each message of others from now on, until stop.
+	// Listen calls handle for each message from another node, until stop is called.
 	Listen(handle func(channel, message []byte)) (stop func(), err error)
-	// Watch calls hear with each change of a key from now on, until stop: maybe once for each copy. An event of type
-	// [events.EventLost] says that some may not have been heard.
+	// Watch calls handle for each key change, possibly once per copy, until stop is called. An event of type
+	// [events.EventLost] means that changes may have been missed.
 	Watch(handle func(events.Event)) (stop func(), err error)
 }
 
-// subscriber is a client that hears messages.
+// subscriber is a client that receives pushed messages.
 type subscriber struct {
 	feed
-	proto atomic.Int32 // which RESP it speaks
+	proto atomic.Int32 // RESP version
 
-	channels, patterns map[string]bool // of its session alone; true: it hears notifications by that
+	channels, patterns map[string]bool // used only by its session; true if the subscription receives notifications
 }
 
-// maxSubscriberBacklog is how many bytes of messages may wait for one client to read; then it is cut off, as in Redis.
+// maxSubscriberBacklog limits the unread bytes of a subscriber. Beyond it the client is disconnected, as in Redis.
 const maxSubscriberBacklog = 8 << 20
 
-// newSubscriber begins to write to a client beside its replies.
+// newSubscriber starts the feed that pushes messages to s between its replies.
 func newSubscriber(s *session) *subscriber {
 	sub := &subscriber{feed: newFeed(s), channels: map[string]bool{}, patterns: map[string]bool{}}
 	sub.proto.Store(int32(s.out.Proto))
-	s.writeMu.Lock() // until all is answered that has arrived
+	s.writeMu.Lock() // unlocked by session.process
 	s.hasFeed = true
 	s.server.background.Go(func() {
 		sub.run(sub.swap, func(text []byte) error {
@@ -57,31 +57,31 @@ func (sub *subscriber) table(patterns bool) map[string]bool {
 	return sub.channels
 }
 
-// send queues a message, or leaves a client that reads too slowly.
+// send queues a message, or disconnects a client that reads too slowly.
 func (sub *subscriber) send(pattern, channel, text []byte) {
 	if !sub.add(appendMessage(nil, int(sub.proto.Load()), pattern, channel, text), maxSubscriberBacklog) {
 		_ = sub.session.conn.Close()
 	}
 }
 
-// subscriptions are those of all clients of a node. Safe for concurrent use.
+// subscriptions holds the subscriptions of all clients of a node. It is safe for concurrent use.
 type subscriptions struct {
-	channels    Channels // nil: there are no others
+	channels    Channels // nil without a bus
 	seen        seenChanges
 	tracking    tracking
-	notifyFlags atomic.Pointer[string] // the notifications that somebody has asked for; nil: nobody has
+	notifyFlags atomic.Pointer[string] // notify-keyspace-events; nil if never set
 
-	changeMu sync.Mutex // held while somebody subscribes or unsubscribes
+	changeMu sync.Mutex // serializes subscribing and unsubscribing
 	messages sharedListener
 	changes  sharedListener
-	size     atomic.Int64 // bytes that all of them take, about
+	size     atomic.Int64 // estimated bytes of all subscriptions
 
-	mu       sync.RWMutex // guards what follows
+	mu       sync.RWMutex // guards the fields below
 	byName   map[string]map[*subscriber]bool
 	patterns map[string]map[*subscriber]bool
 }
 
-// sharedListener is something that is heard as long as somebody wants it.
+// sharedListener is a reference-counted listener on [Channels].
 type sharedListener struct {
 	refs int
 	stop func()
@@ -110,12 +110,12 @@ func (h *subscriptions) table(patterns bool) *map[string]map[*subscriber]bool {
 	return &h.byName
 }
 
-// maxSubscriptionBytes is how many bytes the subscriptions of all clients may take.
+// maxSubscriptionBytes limits the memory of all subscriptions of a node.
 const maxSubscriptionBytes = 64 << 20
 
 const errSubscriptions command.Error = "ERR the clients of this node have too many subscriptions"
 
-// subscriptionSize is about how many bytes a subscription takes.
+// subscriptionSize estimates the memory that a subscription uses.
 func subscriptionSize(name string) int64 { return int64(len(name)) + 256 }
 
 func (h *subscriptions) add(sub *subscriber, name string, patterns bool) error {
@@ -149,7 +149,7 @@ func (h *subscriptions) add(sub *subscriber, name string, patterns bool) error {
 	return nil
 }
 
-// listen begins to hear what a subscription is about, notifications included if it is noticed.
+// listen acquires the message listener and, if notified is set, the change listener.
 func (h *subscriptions) listen(notified bool) error {
 	handle := func(channel, text []byte) { h.deliver(channel, text) }
 	if err := h.messages.acquire(func() (func(), error) { return h.channels.Listen(handle) }); err != nil {
@@ -190,7 +190,7 @@ func (h *subscriptions) remove(sub *subscriber, name string, patterns bool) {
 	}
 }
 
-// deliver gives a message to all clients here that want it, and counts them.
+// deliver sends a message to the local subscribers and returns their number.
 func (h *subscriptions) deliver(channel, text []byte) (n int64) {
 	h.each(channel, func(sub *subscriber, pattern []byte) {
 		sub.send(pattern, channel, text)
@@ -199,12 +199,12 @@ func (h *subscriptions) deliver(channel, text []byte) (n int64) {
 	return n
 }
 
-// each calls do for all clients here that want the messages of a channel, with the pattern by which they do, or nil.
+// each calls do for each local subscriber of channel, with the matching pattern or nil.
 func (h *subscriptions) each(channel []byte, do func(sub *subscriber, pattern []byte)) {
 	h.eachMatch(channel, func(sub *subscriber, pattern []byte, _ bool) { do(sub, pattern) })
 }
 
-// eachMatch is each, and says who has asked for notifications.
+// eachMatch is like each, and also passes whether the subscription receives notifications.
 func (h *subscriptions) eachMatch(channel []byte, do func(sub *subscriber, pattern []byte, notified bool)) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -221,23 +221,23 @@ func (h *subscriptions) eachMatch(channel []byte, do func(sub *subscriber, patte
 	}
 }
 
-// names are the channels or patterns that have subscribers.
+// names returns the channels or patterns that have subscribers.
 func (h *subscriptions) names(patterns bool) []string {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return slices.Sorted(maps.Keys(*h.table(patterns)))
 }
 
-// count is how many clients have subscribed to a channel.
+// count returns the number of subscribers of a channel.
 func (h *subscriptions) count(name string) int {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return len(h.byName[name])
 }
 
-// seenChanges are the last changes that were heard of: each owner of a key says the same.
+// seenChanges deduplicates recent changes, because every owner of a key reports the same change.
 type seenChanges struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	known map[change]bool
 	order []change // oldest first
 }
@@ -268,27 +268,26 @@ func (s *seenChanges) isNew(e events.Event) bool {
 	return true
 }
 
-// Redis's keyspace notifications: what happens to a key is a message to two channels.
+// Channel names of keyspace notifications. Each change is published on two channels.
 const (
 	notifyPrefix = "__key"
-	keyChannel   = "space@0__:" // the key follows; the message is what happened
-	eventChannel = "event@0__:" // what happened follows; the message is the key
+	keyChannel   = "space@0__:" // followed by the key; the message is the event
+	eventChannel = "event@0__:" // followed by the event; the message is the key
 )
 
-// notifySetting is the setting by which clients choose what they are told of; noticeFlags are its letters, as Redis
-// writes them.
+// The setting that selects notifications, and its flags in Redis's order.
 const (
 	notifySetting   = "notify-keyspace-events"
 	allNotifyFlags  = "g$lshzxetdnKEm"
-	allEventClasses = "g$lshzxetd" // is written A
+	allEventClasses = "g$lshzxetd" // abbreviated as A
 )
 
-// notice is what a change of a key is called, and the letter that stands for it.
+// notifications maps an event type to its Redis event name and class flag.
 var notifications = map[events.EventType]struct{ word, flag string }{
 	events.EventPut: {"set", "$"}, events.EventDelete: {"del", "g"}, events.EventExpire: {"expired", "x"},
 }
 
-// parseNotifyFlags reads the setting.
+// parseNotifyFlags validates and normalizes a value of notify-keyspace-events.
 func parseNotifyFlags(text string) (flags string, err error) {
 	text = strings.ReplaceAll(text, "A", allEventClasses)
 	if strings.Trim(text, allNotifyFlags) != "" {
@@ -303,17 +302,16 @@ func parseNotifyFlags(text string) (flags string, err error) {
 	return flags, nil
 }
 
-// formatNotifyFlags is the setting as clients read it.
 func formatNotifyFlags(flags string) string { return strings.Replace(flags, allEventClasses, "A", 1) }
 
-// wantsNotifications reports whether a subscription is about notifications. One to everything is when somebody has asked for
-// them: others would hear more than they expect.
+// wantsNotifications reports whether a subscription receives keyspace notifications. A catch-all pattern does only
+// after notify-keyspace-events has been set, because its client would not expect them otherwise.
 func (h *subscriptions) wantsNotifications(name string, pattern bool) bool {
 	return strings.HasPrefix(name, notifyPrefix) ||
 		pattern && h.notifyFlags.Load() != nil && strings.HasPrefix(notifyPrefix, string(literalPrefix([]byte(name))))
 }
 
-// notify tells who wants to hear it what has happened to a key.
+// notify sends the invalidations and keyspace notifications for a change.
 func (h *subscriptions) notify(e events.Event) {
 	h.tracking.handleEvent(e)
 	if e.Type == events.EventLost || !h.seen.isNew(e) {
@@ -335,7 +333,6 @@ func (h *subscriptions) notify(e events.Event) {
 	}
 }
 
-// sendNotification gives a notification to those who have asked for such.
 func (h *subscriptions) sendNotification(channel, text []byte) {
 	h.eachMatch(channel, func(sub *subscriber, pattern []byte, notified bool) {
 		if notified {

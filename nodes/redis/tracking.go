@@ -11,30 +11,30 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// Clients keep values that they have read, and are told when one changes: CLIENT TRACKING. What a client reads is noted
-// before any node is asked, and it is told only between replies: so it hears of each change that came after the value
-// which it was given.
+// CLIENT TRACKING lets clients cache values and receive invalidations. A read is recorded before it is sent to any
+// node, and invalidations are written only between replies. A client is therefore notified of every change that is
+// newer than the value it received.
 
-// tracker is a client that is told what changes. Its session alone uses what says how.
+// tracker is a client with tracking enabled. Only its session uses mode, next and queued.
 type tracker struct {
 	subscriber *subscriber
 	mode       trackingMode
-	prefixes   [][]byte // of the keys that it is told of, whether it has read them or not; nil: only of those that it has
-	noLoop     bool     // it would hear less, if anybody knew who has changed a key
+	prefixes   [][]byte // BCAST prefixes; nil: only keys that the client has read are tracked
+	noLoop     bool     // reported but ignored, because events do not identify the writer
 	next       cachingHint
-	queued     [][]byte // keys that EXEC is to read
+	queued     [][]byte // keys that EXEC will read
 }
 
-// trackingMode says which of the keys that a client reads it keeps.
+// trackingMode selects which of a client's reads are tracked.
 type trackingMode int
 
 const (
 	trackAll    trackingMode = iota
-	trackOptIn               // those after CLIENT CACHING YES
+	trackOptIn               // only those after CLIENT CACHING YES
 	trackOptOut              // all but those after CLIENT CACHING NO
 )
 
-// cachingHint is what the client has said of its next command.
+// cachingHint is the CLIENT CACHING setting for the next command.
 type cachingHint int
 
 const (
@@ -43,14 +43,14 @@ const (
 	cachingNo
 )
 
-// tracking knows which client has read which keys. Safe for concurrent use.
+// tracking records which clients have read which keys. It is safe for concurrent use.
 type tracking struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	readers  map[string][]*tracker
 	trackers map[*tracker]bool
 }
 
-// maxTracked is how many keys are known to be read; whoever has read another one is told that it has changed.
+// maxTracked limits the number of tracked keys. Beyond it, arbitrary keys are invalidated and dropped.
 const maxTracked = 1 << 20
 
 func (t *tracking) add(tr *tracker) {
@@ -62,7 +62,7 @@ func (t *tracking) add(tr *tracker) {
 	t.trackers[tr] = true
 }
 
-// remove forgets a client. What it has read is forgotten when that changes.
+// remove unregisters a client. Its reads are dropped lazily, when the keys change.
 func (t *tracking) remove(tr *tracker) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,7 +71,7 @@ func (t *tracking) remove(tr *tracker) {
 	}
 }
 
-// recordRead notes that a client is about to read a key.
+// recordRead records that a client is about to read key.
 func (t *tracking) recordRead(tr *tracker, key []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,16 +86,16 @@ func (t *tracking) recordRead(tr *tracker, key []byte) {
 		t.invalidate(readers, []byte(old))
 		delete(t.readers, old)
 	}
-	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // who has left
+	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // drop removed clients
 	t.readers[string(key)] = append(readers, tr)
 }
 
-// handleEvent tells clients what has changed. Several copies of a key change one after the other, and each may have been read
-// in between: so each change counts.
+// handleEvent sends the invalidations for a change. It does not deduplicate events: the copies of a key change one
+// after another, and a client may have read an old copy in between.
 func (t *tracking) handleEvent(e events.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e.Type == events.EventLost || e.Lost > 0 { // nobody knows what has changed
+	if e.Type == events.EventLost || e.Lost > 0 { // any key may have changed
 		for tr := range t.trackers {
 			tr.invalidate(nil)
 		}
@@ -113,7 +113,7 @@ func (t *tracking) handleEvent(e events.Event) {
 	}
 }
 
-// invalidate tells those of some clients that are still here. mu must be held.
+// invalidate notifies the readers that are still registered. mu must be held.
 func (t *tracking) invalidate(readers []*tracker, key []byte) {
 	for _, tr := range readers {
 		if t.trackers[tr] {
@@ -122,7 +122,7 @@ func (t *tracking) invalidate(readers []*tracker, key []byte) {
 	}
 }
 
-// invalidate says that a key has changed; nil: all may have.
+// invalidate sends an invalidation for key, or for all keys if key is nil.
 func (t *tracker) invalidate(key []byte) {
 	w := resp.Writer{Proto: 3}
 	w.Push(2)
@@ -138,7 +138,7 @@ func (t *tracker) invalidate(key []byte) {
 	}
 }
 
-// cachesNext reports whether the client keeps what its next command reads.
+// cachesNext reports whether the client caches what its next command reads.
 func (t *tracker) cachesNext() bool {
 	switch t.mode {
 	case trackOptIn:
@@ -149,7 +149,7 @@ func (t *tracker) cachesNext() bool {
 	return true
 }
 
-// track notes what a command is about to read, for a client that keeps it.
+// track records the keys that a command is about to read, if the client caches them.
 func (s *session) track(cmd *handler, args [][]byte) {
 	t := s.tracker
 	if t.prefixes == nil && t.cachesNext() && !cmd.write {
@@ -172,7 +172,6 @@ func (s *session) track(cmd *handler, args [][]byte) {
 	}
 }
 
-// untrack tells the client no more.
 func (s *session) untrack() {
 	if s.tracker != nil {
 		s.server.subscriptions.untrack(s.tracker)
@@ -180,11 +179,11 @@ func (s *session) untrack() {
 	}
 }
 
-// track begins to tell a client what changes.
+// track registers a tracker and starts listening for changes.
 func (h *subscriptions) track(tr *tracker) error {
 	h.changeMu.Lock()
 	defer h.changeMu.Unlock()
-	h.tracking.add(tr) // before the first change is heard
+	h.tracking.add(tr) // before the first change can arrive
 	if err := h.changes.acquire(func() (func(), error) { return h.channels.Watch(h.notify) }); err != nil {
 		h.tracking.remove(tr)
 		return err
@@ -210,7 +209,7 @@ const (
 		"OPTOUT mode."
 )
 
-// replyTracking begins or ends to tell the client what changes.
+// replyTracking implements CLIENT TRACKING.
 func replyTracking(s *session, c *call) error {
 	tr, broadcast, err := parseTracker(c.Args[3:])
 	switch on := strings.ToUpper(string(c.Args[2])); {
@@ -245,7 +244,7 @@ func replyTracking(s *session, c *call) error {
 	return replyOK(s, c)
 }
 
-// parseTracker reads the options of CLIENT TRACKING.
+// parseTracker parses the options of CLIENT TRACKING.
 func parseTracker(args [][]byte) (t *tracker, broadcast bool, err error) {
 	t = &tracker{}
 	for i := 0; i < len(args); i++ {
@@ -278,7 +277,7 @@ func parseTracker(args [][]byte) (t *tracker, broadcast bool, err error) {
 	return t, broadcast, nil
 }
 
-// replyCaching takes whether the client keeps what its next command reads.
+// replyCaching implements CLIENT CACHING.
 func replyCaching(s *session, c *call) error {
 	yes, no := resp.Is(c.Args[2], "YES"), resp.Is(c.Args[2], "NO")
 	switch {
@@ -301,7 +300,7 @@ func replyGetRedir(s *session, _ *call) error {
 	return nil
 }
 
-// redirectID is 0 where invalidations come on the same connection, and -1 where none come.
+// redirectID returns 0 if invalidations arrive on the same connection, and -1 if tracking is off.
 func redirectID(s *session) int64 {
 	if s.tracker == nil {
 		return -1
@@ -328,7 +327,7 @@ func replyTrackingInfo(s *session, _ *call) error {
 	return nil
 }
 
-// flags are how the client is told, in Redis's words.
+// flags returns the tracking options as CLIENT TRACKINGINFO names them.
 func (t *tracker) flags() []string {
 	flags := []string{"on"}
 	for _, flag := range []struct {
