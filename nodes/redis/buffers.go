@@ -109,7 +109,8 @@ func (o *outbox) run() {
 			_ = o.session.conn.Close()
 		}
 		o.mu.Lock()
-		if o.err = err; err != nil {
+		o.err = err
+		if err != nil {
 			o.chunks = o.chunks[:1]
 		}
 		o.chunks[0] = nil
@@ -201,7 +202,8 @@ func (f *feed) run(swap func(spare []byte) []byte, write func([]byte) error) {
 			}
 		case <-f.usersChanged:
 		}
-		if text = swap(text); f.userRemoved() || write(text) != nil {
+		text = swap(text)
+		if f.userRemoved() || write(text) != nil {
 			_ = f.session.conn.Close()
 			return
 		}

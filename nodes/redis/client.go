@@ -335,7 +335,8 @@ func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 		case "LADDR":
 			v.laddr = text
 		case "USER":
-			if v.user = text; s.server.Users == nil && text != "default" {
+			v.user = text
+			if s.server.Users == nil && text != "default" {
 				return v, command.Error(fmt.Sprintf("ERR No such user '%s'", text))
 			}
 		case "TYPE":

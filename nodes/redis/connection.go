@@ -131,7 +131,8 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 	s.revalidate()
 	switch {
 	case !s.authenticated.Load():
-		if s.preAuthCount++; s.preAuthCount > preAuthCommands {
+		s.preAuthCount++
+		if s.preAuthCount > preAuthCommands {
 			s.quit = true
 		} else if c != nil && c.preAuth {
 			return nil
@@ -271,7 +272,8 @@ func replyHello(s *session, c *call) error {
 			i += 2
 		case strings.EqualFold(string(c.Args[i]), "SETNAME") && left >= 1:
 			i++
-			if name = string(c.Args[i]); !isClientName(name) {
+			name = string(c.Args[i])
+			if !isClientName(name) {
 				return errClientName
 			}
 		default:
@@ -288,7 +290,8 @@ func replyHello(s *session, c *call) error {
 }
 
 func (s *session) setProtocol(proto int) {
-	if s.out.Proto = proto; s.subscriber != nil {
+	s.out.Proto = proto
+	if s.subscriber != nil {
 		s.subscriber.proto.Store(int32(proto))
 	}
 }

@@ -182,7 +182,8 @@ func (e *execution) runStandalone(indices ...int) {
 	}
 	for _, i := range indices {
 		reply, err := e.session.capture(e.session.out.Empty(), func() error { e.reply(i); return nil })
-		if e.executed = true; err != nil || e.size+len(reply) > maxReplyBytes {
+		e.executed = true
+		if err != nil || e.size+len(reply) > maxReplyBytes {
 			e.fail(errRepliesTooLarge, i)
 			continue
 		}

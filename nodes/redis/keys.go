@@ -87,7 +87,8 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 	if err != nil {
 		return o, command.Error("ERR invalid cursor")
 	}
-	if o.from = 1; cursor <= math.MaxUint32 { // A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
+	o.from = 1
+	if cursor <= math.MaxUint32 { // A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
 		o.from = max(1, uint32(cursor))
 	}
 	for i := 2; i < len(args); i += 2 {
@@ -138,7 +139,8 @@ func replySize(s *session, _ *call) error {
 		return err
 	}
 	n, certain := countAll(s)
-	if n = max(0, n+s.rewind.surplus); !certain {
+	n = max(0, n+s.rewind.surplus)
+	if !certain {
 		n = 0
 		err = eachPage(s, events.Request{}, func(keys [][]byte) error {
 			n += int64(len(keys))
@@ -158,7 +160,8 @@ const maxCounted = 10_000
 // countAll divides the sum of the nodes' key counts by the number of copies. certain is false if n is unreliable.
 func countAll(s *session) (n int64, certain bool) {
 	l := newListing(s, events.Request{Head: true})
-	if l.fetchOnce(); len(l.failures()) > 0 {
+	l.fetchOnce()
+	if len(l.failures()) > 0 {
 		return 0, false
 	}
 	n = l.count
@@ -184,7 +187,8 @@ func replyRandomKey(s *session, _ *call) error {
 				s.out.Bulk(p.keys[rand.IntN(len(p.keys))])
 				return nil
 			}
-			if r = p.next; !p.more {
+			r = p.next
+			if !p.more {
 				break
 			}
 		}

@@ -145,7 +145,8 @@ func (l *listing) fetchOnce() {
 		select {
 		case p := <-pages:
 			delete(waiting, p.node)
-			if l.failed[p.node] = p.err; p.err == nil {
+			l.failed[p.node] = p.err
+			if p.err == nil {
 				l.add(p.node, p.answers)
 			}
 		case <-timeout:

@@ -72,7 +72,8 @@ func (m *monitor) send(line []byte) {
 // swap is like [feed.swap], and appends a notice if lines were dropped.
 func (m *monitor) swap(spare []byte) (lines []byte) {
 	lost := m.lost.Swap(0)
-	if lines = m.feed.swap(spare); lost > 0 { // formatted as a command from this node, so that clients can parse it
+	lines = m.feed.swap(spare)
+	if lost > 0 { // formatted as a command from this node, so that clients can parse it
 		text := fmt.Sprintf("%d lines lost: this client reads too slowly", lost)
 		lines = appendLine(lines, m.session.now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
 	}

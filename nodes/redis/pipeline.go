@@ -49,7 +49,8 @@ func (s *session) begin(args [][]byte) {
 	if barrier {
 		s.finish()
 	}
-	if s.lastCmd = cmd; err != nil {
+	s.lastCmd = cmd
+	if err != nil {
 		cmd = nil
 	}
 	s.calls = append(s.calls, newCall(cmd, args, err))

@@ -89,7 +89,8 @@ func (e *execution) commitsAcrossOwners(indices []int) bool {
 func (st *stage) partNamed(name string) *part {
 	p := st.byName[name]
 	if p == nil {
-		if p = (&part{}); st.byName == nil {
+		p = &part{}
+		if st.byName == nil {
 			st.byName = map[string]*part{}
 		}
 		st.parts, st.byName[name] = append(st.parts, p), p
@@ -209,7 +210,8 @@ func (e *execution) runListings(listings []int, parts []*part) {
 }
 
 func (r *rewind) undo(f flip) {
-	if r.existed[string(f.key)] = f.existed; f.existed {
+	r.existed[string(f.key)] = f.existed
+	if f.existed {
 		r.surplus++
 	} else {
 		r.surplus--

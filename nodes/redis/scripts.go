@@ -93,7 +93,8 @@ func runScript(s *session, code *lua.Script, r *lua.Run) error {
 func (s *session) callFromScript(out *resp.Writer, args [][]byte, readOnly bool) {
 	begun := len(out.Buf)
 	reply, err := s.capture(*out, func() error { return doForScript(s, args, readOnly) })
-	if out.Buf = reply; err != nil {
+	out.Buf = reply
+	if err != nil {
 		out.Buf = out.Buf[:begun]
 		out.Error(command.ErrorText(err))
 	}
@@ -228,7 +229,8 @@ func (s *scripts) find(sha string) *lua.Script {
 
 // compile compiles and caches a script. loaded is true for SCRIPT LOAD; see [cachedScript] for loader.
 func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Script, err error) {
-	if code = s.find(lua.Name(text)); code != nil && !loaded {
+	code = s.find(lua.Name(text))
+	if code != nil && !loaded {
 		return code, nil
 	}
 	if code == nil {

@@ -179,7 +179,8 @@ func (s *session) close() {
 	s.unmonitor()
 	s.discardTransaction()
 	s.untrack()
-	if s.unsubscribe(); s.subscriber != nil {
+	s.unsubscribe()
+	if s.subscriber != nil {
 		s.subscriber.close()
 	}
 	s.batch.Reset()
@@ -206,7 +207,8 @@ func (s *session) setReadDeadline(complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.authenticated.Load() {
-		if s.idleAt = (time.Time{}); !s.draining {
+		s.idleAt = time.Time{}
+		if !s.draining {
 			_ = s.conn.SetReadDeadline(s.authDeadline)
 		}
 		return
@@ -242,7 +244,8 @@ func (s *session) enterIdle(err error) bool {
 	if s.draining {
 		return false
 	}
-	if s.idleAt = (time.Time{}); len(s.watched) > 0 {
+	s.idleAt = time.Time{}
+	if len(s.watched) > 0 {
 		s.idleAt = time.Now().Add(idleAfter)
 	}
 	_ = s.conn.SetReadDeadline(s.idleAt)
@@ -278,7 +281,8 @@ func (s *session) flush() error {
 	}
 	s.updateSnapshot()
 	err := s.write(s.out.Buf)
-	if s.out.Buf = s.out.Buf[:0]; cap(s.out.Buf) > maxRetainedBuffer {
+	s.out.Buf = s.out.Buf[:0]
+	if cap(s.out.Buf) > maxRetainedBuffer {
 		s.out.Buf = nil
 	}
 	if err != nil {

@@ -98,7 +98,8 @@ func (l *sharedListener) acquire(start func() (func(), error)) (err error) {
 }
 
 func (l *sharedListener) release() {
-	if l.refs--; l.refs == 0 {
+	l.refs--
+	if l.refs == 0 {
 		l.stop()
 	}
 }
@@ -175,7 +176,8 @@ func (h *subscriptions) remove(sub *subscriber, name string, patterns bool) {
 	h.size.Add(-subscriptionSize(name))
 	h.mu.Lock()
 	all := *h.table(patterns)
-	if delete(all[name], sub); len(all[name]) == 0 {
+	delete(all[name], sub)
+	if len(all[name]) == 0 {
 		delete(all, name)
 	}
 	h.mu.Unlock()

@@ -66,7 +66,8 @@ func (t *tracking) add(tr *tracker) {
 func (t *tracking) remove(tr *tracker) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if delete(t.trackers, tr); len(t.trackers) == 0 {
+	delete(t.trackers, tr)
+	if len(t.trackers) == 0 {
 		t.readers = map[string][]*tracker{}
 	}
 }
