@@ -280,8 +280,8 @@ func (s *session) describe() string {
 		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
 		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)),
 		seconds(now.Sub(s.active)), flags,
-		snap.in, snap.inFree, snap.outCap, snap.outCap, snap.out, snap.in+snap.inFree+snap.outCap, name, cmp.Or(snap.user, "default"),
-		max(snap.protocol, 2), s.library, s.libVersion)
+		snap.in, snap.inFree, snap.outCap, snap.outCap, snap.out, snap.in+snap.inFree+snap.outCap, name,
+		cmp.Or(snap.user, "default"), max(snap.protocol, 2), s.library, s.libVersion)
 }
 
 func seconds(d time.Duration) int { return int(d.Seconds()) }

@@ -242,7 +242,8 @@ func replyEcho(s *session, c *call) error {
 }
 
 const (
-	errNoPassword command.Error = "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
+	errNoPassword command.Error = "ERR AUTH <password> called without any password configured for the default user. " +
+		"Are you sure your configuration is correct?"
 	errWrongPass  command.Error = "WRONGPASS invalid username-password pair or user is disabled."
 	errNoProto    command.Error = "NOPROTO unsupported protocol version"
 	errHelloFirst command.Error = "NOAUTH HELLO must be called with the client already authenticated, otherwise the " +
@@ -349,7 +350,8 @@ func beginSelect(s *session, c *call) error {
 }
 
 const (
-	errOtherDatabase command.Error = "ERR not carried out: this connection selected a database that is not here, there is only database 0"
+	errOtherDatabase command.Error = "ERR not carried out: this connection selected a database that is not here, " +
+		"there is only database 0"
 )
 
 func replyQuit(s *session, _ *call) error {

@@ -88,7 +88,8 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 		return o, command.Error("ERR invalid cursor")
 	}
 	o.from = 1
-	if cursor <= math.MaxUint32 { // A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
+	// A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
+	if cursor <= math.MaxUint32 {
 		o.from = max(1, uint32(cursor))
 	}
 	for i := 2; i < len(args); i += 2 {

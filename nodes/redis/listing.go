@@ -151,7 +151,8 @@ func (l *listing) fetchOnce() {
 			}
 		case <-timeout:
 			for i := range waiting {
-				l.failed[i] = coordinator.NoAnswerError(l.names[i], events.OpKeys, &coordinator.NoAnswer{Cause: mux.ErrOverdue})
+				l.failed[i] = coordinator.NoAnswerError(l.names[i], events.OpKeys,
+					&coordinator.NoAnswer{Cause: mux.ErrOverdue})
 			}
 			return
 		}

@@ -16,7 +16,8 @@ import (
 func pubSubCommands() []handler {
 	return []handler{
 		{name: "PUBLISH", arity: 3, begin: beginPublish, reply: replyPublish, write: true, since: "2.0.0",
-			help: "channel message\nSend a message to all who have subscribed to a channel, and count those of this node."},
+			help: "channel message\nSend a message to all who have subscribed to a channel, " +
+				"and count those of this node."},
 		{name: "SUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
 			help: "channel [channel ...]\nHear what is published to channels."},
 		{name: "PSUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
@@ -175,8 +176,8 @@ func (s *session) inSubscribeMode() bool {
 }
 
 func subscribeModeError(name string) error {
-	return command.Error(fmt.Sprintf("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "+
-		"are allowed in this context", strings.ToLower(name)))
+	return command.Error(fmt.Sprintf("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "+
+		"PING / QUIT / RESET are allowed in this context", strings.ToLower(name)))
 }
 
 // visibleSubscriptions returns the channels or patterns that have subscribers and are within the user's keys.
@@ -188,8 +189,8 @@ func visibleSubscriptions(s *session, patterns bool) []string {
 
 func replyChannels(s *session, c *call) error {
 	if len(c.Args) > 3 {
-		return command.Error(fmt.Sprintf("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.",
-			c.Args[1]))
+		return command.Error(fmt.Sprintf(
+			"ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.", c.Args[1]))
 	}
 	names := visibleSubscriptions(s, false)
 	if len(c.Args) == 3 {

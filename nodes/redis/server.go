@@ -101,8 +101,9 @@ type stats struct {
 // starts and closes both listener and pool, because a session that waits for a peer ends only when the pool does.
 func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Options) *Server {
 	s := &Server{Options: o.withDefaults(), listener: listener, node: c.Node, pool: pool, coordinator: c,
-		txns: txn.NewManager(c), ctx: pool.Context(), timeout: pool.Timeout, memory: newMemoryLimits(), commands: commands(),
-		scripts: newScripts(pool.Timeout), stopping: make(chan struct{}), sessions: map[*session]struct{}{}}
+		txns: txn.NewManager(c), ctx: pool.Context(), timeout: pool.Timeout, memory: newMemoryLimits(),
+		commands: commands(), scripts: newScripts(pool.Timeout), stopping: make(chan struct{}),
+		sessions: map[*session]struct{}{}}
 	s.subscriptions.channels = o.Channels
 	w := &s.warnings
 	w.refused, w.full, w.browser, w.otherType = newWarning(), newWarning(), newWarning(), newWarning()

@@ -87,7 +87,7 @@ func (t *tracking) recordRead(tr *tracker, key []byte) {
 		t.invalidate(readers, []byte(old))
 		delete(t.readers, old)
 	}
-	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // drop removed clients
+	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // drop stale entries
 	t.readers[string(key)] = append(readers, tr)
 }
 
@@ -200,14 +200,14 @@ func (h *subscriptions) untrack(tr *tracker) {
 }
 
 const (
-	errRedirect command.Error = "ERR REDIRECT is not supported: speak RESP3 (HELLO 3), and invalidations come on the same " +
-		"connection"
-	errTracking command.Error = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and " +
-		"then re-enabling it with a different mode."
-	errCaching command.Error = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or " +
-		"OPTOUT mode enabled"
-	errCachingMode command.Error = "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode, NO in " +
-		"OPTOUT mode."
+	errRedirect command.Error = "ERR REDIRECT is not supported: speak RESP3 (HELLO 3), and invalidations come " +
+		"on the same connection"
+	errTracking command.Error = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, " +
+		"and then re-enabling it with a different mode."
+	errCaching command.Error = "ERR CLIENT CACHING can be called only when the client is in tracking mode with " +
+		"OPTIN or OPTOUT mode enabled"
+	errCachingMode command.Error = "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode, " +
+		"NO in OPTOUT mode."
 )
 
 // replyTracking implements CLIENT TRACKING.
