@@ -25,8 +25,8 @@ func bulks(reply string) (list []string) {
 	return list
 }
 
-// scanOptions goes through all keys, each page through the next one of clients, and returns how often it found each.
-func scanOptions(tb testing.TB, clients []*rawClient, options string, between func(page int)) map[string]int {
+// scan goes through all keys, each page through the next one of clients, and returns how often it found each.
+func scan(tb testing.TB, clients []*rawClient, options string, between func(page int)) map[string]int {
 	tb.Helper()
 	seen, cursor := map[string]int{}, "0"
 	for page := 0; ; page++ {
@@ -63,7 +63,7 @@ func TestScan_MissesNothing(t *testing.T) {
 		for i := range stays {
 			v.want("SET "+key(i)+" v", "+OK\r\n")
 		}
-		seen := scanOptions(t, clients, "COUNT 7 MATCH *stays-*", func(page int) {
+		seen := scan(t, clients, "COUNT 7 MATCH *stays-*", func(page int) {
 			v.ask(fmt.Sprintf("SET l%d-stays-guest v", page))
 			v.ask(fmt.Sprintf("DEL l%d-stays-guest", page/2))
 		})
@@ -163,7 +163,7 @@ func TestKeys_YetToMove(t *testing.T) {
 		v.want("DEL l2", map[bool]string{true: ":1\r\n", false: ":0\r\n"}[name == "linux"])
 		v.want("KEYS *", "*3\r\n$2\r\na1\r\n$2\r\nl1\r\n$2\r\nm1\r\n")
 		v.want("DBSIZE", ":3\r\n")
-		if seen := scanOptions(t, []*rawClient{v}, "COUNT 1", func(int) {}); len(seen) != 3 || seen["l1"] != 1 {
+		if seen := scan(t, []*rawClient{v}, "COUNT 1", func(int) {}); len(seen) != 3 || seen["l1"] != 1 {
 			t.Errorf("a scan through %s finds %v", name, seen)
 		}
 	}
