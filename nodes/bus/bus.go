@@ -239,9 +239,13 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		s.coordinate(op, reqs, m)
 		return
 	}
-	if op.Writes() && s.canIgnore(reqs) {
-		return
+	if !op.Writes() || !s.canIgnore(reqs) {
+		s.execute(op, reqs, name, m)
 	}
+}
+
+// execute passes reqs to the node, or to its proposer if they may have to wait, and replies to m.
+func (s *Server) execute(op events.Op, reqs []events.Request, name string, m *nats.Msg) {
 	coordinated := slices.ContainsFunc(reqs, func(r events.Request) bool { return r.To != "" })
 	if !op.Writes() && !op.Peer() && !coordinated {
 		s.node.Do(op, reqs, func(answers []events.Answer) { s.respond(m, answers) })

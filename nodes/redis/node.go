@@ -145,7 +145,7 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 			return err
 		}
 	}
-	// Check the limit up front: a later refusal would come too late.
+	// Refuse the whole message before any of its updates is executed.
 	if values := events.OldValues(reqs); err == nil && values > coordinator.MaxValues {
 		err = fmt.Errorf("%w: a message of %d updates that give old values: at most %d",
 			events.ErrTooLarge, values, coordinator.MaxValues)

@@ -74,9 +74,15 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
+	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
+	n.openServers(listener, publisher)
+	return nil
+}
+
+// openServers builds the coordinator and the front ends that share it. listener is nil if the node has no TCP port.
+func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.request, Wait: n.waitForMap, Failed: n.logRepairError,
 		Older: n.scanSetAside, Resolve: func(keys ...[]byte) { n.proposer.Resolve(keys...) }})
-	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	if listener != nil {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 	}
@@ -92,7 +98,6 @@ func (n *Node) open(ctx context.Context) error {
 		n.bus = bus.New(n.conn, n.node, publisher, n.busOptions(c))
 		n.parts = append(n.parts, part{"bus", n.bus.Close})
 	}
-	return nil
 }
 
 // resumeWrites preserves the outcomes of recent writes across a clean restart. It skips a journal in a stream, because

@@ -60,7 +60,8 @@ func (m *matcher) find(at int) (from, to int) {
 	return -1, -1
 }
 
-// match matches the pattern from p against the text from s. It returns the end of the match, or -1.
+// match matches the pattern from p against the text from s. It returns the end of the match, or -1. It is one
+// function so that only quantifiers and captures recurse.
 func (m *matcher) match(s, p int) int {
 	m.depth++
 	if m.depth > maxMatchDepth {
