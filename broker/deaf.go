@@ -163,7 +163,7 @@ func (w *watcher) look(now time.Time) {
 	w.readers = readers
 	if w.cutOff > 0 {
 		w.logging.Do(func() {
-			w.log.Warn("clients are cut off that do not read: too much waits for them",
+			w.log.Warn("disconnecting slow clients: too much output is pending",
 				"clients", w.cutOff, "most_bytes", maxPending)
 			w.cutOff = 0
 		})

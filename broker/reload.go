@@ -39,7 +39,7 @@ func (b *Broker) change(set func(*server.Options)) error {
 func keepUsers(opts *server.Options) error {
 	pair, err := nkeys.CreateOperator()
 	if err != nil {
-		return fmt.Errorf("make a key: %w", err)
+		return fmt.Errorf("generate a key: %w", err)
 	}
 	defer pair.Wipe()
 	nobody, err := pair.PublicKey()

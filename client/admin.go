@@ -138,7 +138,8 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("%w: no node has answered in time; it may be decided by now: look, or ask again", events.ErrUnknown)
+	return fmt.Errorf("%w: no node answered in time; the change may have been applied: check, or try again",
+		events.ErrUnknown)
 }
 
 // applyTimeout is longer than the nodes take to decide.
@@ -184,8 +185,8 @@ func (c *Client) checkHashTags(ctx context.Context, m *placement.Map, next event
 			return fmt.Errorf("%w: hash_tags needs support from every node, and %s does not respond: start it first; "+
 				"nothing was changed", events.ErrRefused, name)
 		case !info.HashTags:
-			return fmt.Errorf("%w: %s runs a release without hash_tags (%s): upgrade it first; nothing was changed",
-				events.ErrRefused, name, info.Build)
+			return fmt.Errorf("%w: %s runs a release without hash_tags (v0.2.0 or older): upgrade it first; "+
+				"nothing was changed", events.ErrRefused, name)
 		}
 	}
 	return nil

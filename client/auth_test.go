@@ -18,7 +18,7 @@ import (
 func TestConnectTCP_Authentication(t *testing.T) {
 	for says, want := range map[string]error{
 		"-WRONGPASS invalid username-password pair": events.ErrRefused,
-		"-TRYAGAIN too many clients log in at once": events.ErrBusy,
+		"-TRYAGAIN too many clients are logging in": events.ErrBusy,
 	} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 func (c *Client) doBroadcast(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
 	result, err := c.retryBroadcast(ctx, op, r, o)
 	if o.partial && err != nil && !errors.Is(err, events.ErrUnknown) {
-		err = fmt.Errorf("%w: some owner may have done it, and not every other one: %w", events.ErrUnknown, err)
+		err = fmt.Errorf("%w: some owners may have applied the write, but not all: %w", events.ErrUnknown, err)
 	}
 	return result, err
 }
@@ -67,7 +67,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 		switch {
 		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators deduplicate
 			twice && retry && left > 0 && ctx.Err() == nil:
-			return result, fmt.Errorf("%w: it was sent twice, and what became of the first time is not known (%v)",
+			return result, fmt.Errorf("%w: the request was sent twice, and the outcome of the first attempt is unknown (%v)",
 				events.ErrUnknown, outcome.Err)
 		case !retry, left == 0, ctx.Err() != nil:
 			return result, withContextErr(caller, outcome.Err)
@@ -141,7 +141,7 @@ func (c *Client) sendBroadcast(ctx context.Context, b *broadcast) (sent int, err
 	text := events.AppendRequests(nil, *b.ask.Request)
 	m := idempotentMessage(b.ask.Op, text)
 	if limit := c.transport.MaxMessage(); len(text) > limit {
-		const why = "%w: a value of %d bytes under a key of %d does not fit the bus, which carries messages of %d"
+		const why = "%w: a value of %d bytes with a key of %d exceeds the NATS message limit of %d"
 		return 0, fmt.Errorf(why, events.ErrTooLarge, len(b.ask.Request.Value), len(b.ask.Request.Key), limit)
 	}
 	m.Again = nil
@@ -423,7 +423,7 @@ func parseInfo(reply []byte) (info events.Info, m *placement.Map, err error) {
 		return info, nil, fmt.Errorf("cluster map of %s: %w", info.Node, err)
 	}
 	if m.ID() != info.Map || !slices.Contains(involvedNodes(info), info.Node) {
-		return info, nil, fmt.Errorf("%w: %s names map %s, and has no place in it",
+		return info, nil, fmt.Errorf("%w: %s reports map %s, but is not a member of it",
 			events.ErrUnreachable, info.Node, info.Map)
 	}
 	return info, m, nil

@@ -38,7 +38,7 @@ type busTransport struct {
 var _ Transport = (*busTransport)(nil)
 
 // errNotSentInTime means that the deadline passed before the request was sent.
-var errNotSentInTime = fmt.Errorf("%w: the time for it was over before it was sent", events.ErrUnreachable)
+var errNotSentInTime = fmt.Errorf("%w: the request timed out before it was sent", events.ErrUnreachable)
 
 // resendDelay is the pause before retrying a message that could not be sent during a reconnect.
 const resendDelay = 20 * time.Millisecond
@@ -83,7 +83,7 @@ func (t *busTransport) nextReconnect() <-chan struct{} {
 }
 
 // errNoResponders means that the user has no subjects of its own.
-var errNoResponders = fmt.Errorf("%w: nobody listens there", events.ErrRefused)
+var errNoResponders = fmt.Errorf("%w: no responders", events.ErrRefused)
 
 // openCall registers a call and returns a channel that delivers its result. Only a trial ends on a server's "no
 // responders" notice. Other calls cannot rely on it, because one passive subscriber to dht.> suppresses it.
@@ -179,7 +179,7 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 		}
 		switch {
 		case errors.Is(err, nats.ErrMaxPayload):
-			return sent, fmt.Errorf("%w: the message has %d bytes, the bus carries %d",
+			return sent, fmt.Errorf("%w: the message has %d bytes, the NATS limit is %d",
 				events.ErrTooLarge, len(text), t.conn.MaxPayload())
 		case err != nil:
 			again.Reset(resendDelay)
@@ -283,7 +283,7 @@ func permissionError(err error) (v events.Violation, refusal error) {
 	v = events.ReadViolation(err.Error())
 	op := events.Op(v.Subject[strings.LastIndexByte(v.Subject, '.')+1:])
 	if role := access.Needs(op); !v.Subscribe && role != access.Node {
-		return v, fmt.Errorf("%w: %s takes %s: the NATS server does not let you %s", events.ErrRefused, op,
+		return v, fmt.Errorf("%w: %s requires %s: the NATS server does not let you %s", events.ErrRefused, op,
 			role.WithArticle(), v)
 	}
 	return v, fmt.Errorf("%w: the NATS server does not let you %s", events.ErrRefused, v)

@@ -48,7 +48,7 @@ func newBusConn(c *Client, node string) *busConn {
 // Send implements [nodeConn].
 func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error) {
 	if limit := b.client.transport.MaxMessage(); len(r.Message) > limit {
-		return 0, &mux.Error{Cause: fmt.Errorf("%w: a request of %d bytes does not fit the bus, which carries messages of %d",
+		return 0, &mux.Error{Cause: fmt.Errorf("%w: a request of %d bytes exceeds the NATS message limit of %d",
 			events.ErrTooLarge, len(r.Message), limit)}
 	}
 	b.mu.Lock()

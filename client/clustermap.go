@@ -138,7 +138,7 @@ func (c *Client) fetchMap() (*placement.Map, error) {
 			return m, err
 		}
 		if time.Until(until) <= 0 {
-			return nil, fmt.Errorf("%w: nobody who named a cluster map stands by it", events.ErrUnreachable)
+			return nil, fmt.Errorf("%w: no node confirmed the cluster map that it had announced", events.ErrUnreachable)
 		}
 	}
 }
@@ -267,7 +267,7 @@ func (d *discovery) handleReply(reply []byte) {
 	case err != nil:
 		d.rejection = err
 	case wanted != "" && info.Cluster.Name != wanted:
-		d.rejection = fmt.Errorf("%w: the nodes that answer are of cluster %q, not of %q",
+		d.rejection = fmt.Errorf("%w: the nodes that answer belong to cluster %q, not %q",
 			events.ErrWrongCluster, info.Cluster.Name, wanted)
 	case !d.answered[info.Node] && !d.discredited[claim{info.Node, info.Map}]: // a node's first answer counts
 		d.record(info, m)

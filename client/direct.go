@@ -189,7 +189,7 @@ func (q *pending) failOver(t *attempt) error {
 }
 
 // errNoDirectRoute means that no single node could take the request. Nothing was applied, so it can be broadcast.
-var errNoDirectRoute = errors.New("no node can be asked alone")
+var errNoDirectRoute = errors.New("no node can take the request directly")
 
 // hedge pings the slow node and, for a read, tries another node as well.
 func (q *pending) hedge() {
@@ -234,7 +234,7 @@ func (q *pending) awaitedNode() string {
 	if slices.Contains(owners, tried) {
 		return tried
 	}
-	return fmt.Sprintf("%s (asked through %s)", owners[0], tried)
+	return fmt.Sprintf("%s (via %s)", owners[0], tried)
 }
 
 // abandon cancels the outstanding attempts. No reply arrives after it returns.

@@ -299,7 +299,7 @@ func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], do
 		err = l.failed
 	}
 	if err != nil && l.unknown > 0 {
-		err = fmt.Errorf("%w; %d more may be in or not", err, l.unknown)
+		err = fmt.Errorf("%w; %d more may or may not have been stored", err, l.unknown)
 	}
 	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired}, err
 }

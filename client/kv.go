@@ -185,7 +185,7 @@ func (c *Client) Add(ctx context.Context, key []byte, n int64, opts ...Option) (
 		return 0, result, err
 	}
 	if sum, err = strconv.ParseInt(string(result.Value), 10, 64); err != nil {
-		err = fmt.Errorf("%w: the sum is said to be %q", events.ErrInternal, result.Value)
+		err = fmt.Errorf("%w: the node returned %q as the sum", events.ErrInternal, result.Value)
 	}
 	return sum, result, err
 }
@@ -230,9 +230,9 @@ func (o options) conditionFailed(s events.Status) bool {
 func conditionError(r Result) (Result, error) {
 	r.Status = events.StatusUnchanged
 	if r.Before.IsZero() {
-		return r, fmt.Errorf("%w: nothing stands under this key", events.ErrRefused)
+		return r, fmt.Errorf("%w: the key does not exist", events.ErrRefused)
 	}
-	return r, fmt.Errorf("%w: version %s stands under this key", events.ErrRefused, r.Before)
+	return r, fmt.Errorf("%w: the current version is %s", events.ErrRefused, r.Before)
 }
 
 // Each is the outcome for one key of [Client.PutMany], [Client.GetMany] or [Client.DeleteMany].

@@ -55,7 +55,7 @@ func (s *crowd) Ask(ctx context.Context, to string, m client.Message, take func(
 // once: the others go in, and are counted.
 func TestClient_LoadCountsWhatIsIn(t *testing.T) {
 	const atOnce = 40
-	for names, want := range map[string]string{"bad": "readonly", "bad silent": "; 1 more may be in or not", "silent": "; 1 more may be in or not"} {
+	for names, want := range map[string]string{"bad": "readonly", "bad silent": "; 1 more may or may not have been stored", "silent": "; 1 more may or may not have been stored"} {
 		s := &crowd{}
 		s.together.Add(atOnce)
 		odd := strings.Fields(names)

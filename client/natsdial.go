@@ -107,8 +107,8 @@ func CheckServer(address string) error {
 	// A / or # in a password would end the host early.
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || u.User == nil && strings.Contains(text, "@") {
-		return fmt.Errorf("%w: the address of a NATS server, %s, cannot be read: write nats://HOST:PORT; "+
-			"NATS_USER and NATS_PASSWORD say who you are", events.ErrUsage, Addresses(address))
+		return fmt.Errorf("%w: invalid NATS server address %s: "+
+			"write nats://HOST:PORT, and put the login in NATS_USER and NATS_PASSWORD", events.ErrUsage, Addresses(address))
 	}
 	return nil
 }
@@ -119,8 +119,8 @@ func dialError(servers string, err error) error {
 	case err == nil:
 		return nil
 	case isAuthError(err):
-		return fmt.Errorf("%w: the NATS server (%s) does not let you in: NATS_USER, NATS_PASSWORD and NATS_CREDS "+
-			"say who you are, else the file login beside the cluster file", events.ErrRefused, Addresses(servers))
+		return fmt.Errorf("%w: the NATS server (%s) rejected the login: set NATS_USER and NATS_PASSWORD, or NATS_CREDS, "+
+			"or put the file login beside the cluster file", events.ErrRefused, Addresses(servers))
 	}
 	return fmt.Errorf("%w from any NATS server (%s): %w", events.ErrUnreachable, Addresses(servers), withoutURL(err))
 }
@@ -159,7 +159,7 @@ func findAuthError(servers []string, options []nats.Option) error {
 func withoutURL(err error) error {
 	var parse *url.Error
 	if errors.As(err, &parse) && parse.Op == "parse" {
-		return errors.New("an address cannot be read")
+		return errors.New("invalid address")
 	}
 	return err
 }

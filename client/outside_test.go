@@ -133,7 +133,7 @@ func TestClient_SmallBus(t *testing.T) {
 	}
 	began := time.Now()
 	if _, err := cl.Put(t.Context(), []byte("k"), make([]byte, 70_000)); !errors.Is(err, events.ErrTooLarge) || !strings.Contains(err.Error(), "65536") {
-		t.Errorf("a value that does not fit the bus: %v", err)
+		t.Errorf("a value that exceeds the NATS message limit: %v", err)
 	}
 	if took := time.Since(began); took > 2*time.Second {
 		t.Errorf("that it is too large was said after %v", took)

@@ -244,7 +244,7 @@ func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node stri
 	}
 	if len(others) > 0 {
 		s.Duplicates++
-		s.Faults = append(s.Faults, fmt.Errorf("%q is kept by %v too, though %v own it", t.key, others, owners))
+		s.Faults = append(s.Faults, fmt.Errorf("%q is also stored on %v, though %v own it", t.key, others, owners))
 	}
 }
 

@@ -45,7 +45,7 @@ type entryConn struct {
 
 var (
 	errClosed       = errors.New("the client is closed")
-	errDisconnected = errors.New("the connection was cut")
+	errDisconnected = errors.New("the connection was lost")
 )
 
 // ConnectTCP connects to a cluster through the node that listens on addr, given as host:port. While that node is up,
@@ -175,9 +175,9 @@ func parseRefusal(text string) error {
 	case events.ErrOwnerOffline.RESPWord():
 		return fmt.Errorf("%w: %s", events.ErrOwnerOffline, why)
 	case "NOAUTH":
-		return fmt.Errorf("%w: say who you are, by a user and a password", events.ErrRefused)
+		return fmt.Errorf("%w: log in with a user and a password", events.ErrRefused)
 	}
-	return fmt.Errorf("%w: it answers %q", events.ErrInternal, text)
+	return fmt.Errorf("%w: unexpected reply %q", events.ErrInternal, text)
 }
 
 // report passes on to m whether the node was reached, if the entry node found that out.
@@ -274,13 +274,13 @@ func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	case reply.Kind == '-':
 		return info, parseRefusal(string(reply.Text))
 	case reply.Kind != '$':
-		return info, fmt.Errorf("it answers %q", reply.Text)
+		return info, fmt.Errorf("unexpected reply %q", reply.Text)
 	}
 	if info, err = events.DecodeInfo(reply.Text); err != nil {
 		return info, err
 	}
 	if name := info.Cluster.Name; t.cluster != "" && name != t.cluster {
-		return info, fmt.Errorf("%w: the node at %s is of cluster %q, not of %q",
+		return info, fmt.Errorf("%w: the node at %s belongs to cluster %q, not %q",
 			events.ErrWrongCluster, t.addr, name, t.cluster)
 	}
 	return info, nil
@@ -327,7 +327,7 @@ type nodeDialer struct {
 	remoteServer bool
 }
 
-var errNoAddress = errors.New("the node tells no address that this machine can reach")
+var errNoAddress = errors.New("the node advertises no address that this machine can reach")
 
 // dialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
 func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello) (net.Conn, error) {
@@ -337,7 +337,7 @@ func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello)
 	conn, ordered, err := d.dial(ctx, addr, func(net.Conn) (mux.Hello, error) { return hello, nil })
 	if ordered {
 		_ = conn.Close()
-		return nil, fmt.Errorf("%w: the node does not number requests", events.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the node does not support numbered requests", events.ErrBadRequest)
 	}
 	return conn, err
 }
@@ -396,7 +396,7 @@ func authenticate(conn net.Conn, user, password string) error {
 	case err != nil || reply.Kind != '-':
 		return err
 	case bytes.HasPrefix(reply.Text, []byte(events.ErrBusy.RESPWord())):
-		return fmt.Errorf("%w: too many clients log in to the node at once", events.ErrBusy)
+		return fmt.Errorf("%w: too many clients are logging in to the node", events.ErrBusy)
 	}
-	return fmt.Errorf("%w: the node does not let %s in", events.ErrRefused, user)
+	return fmt.Errorf("%w: the node rejected the login of %s", events.ErrRefused, user)
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // ErrNoBus is returned when a client from [ConnectTCP] is asked to watch keys, which requires the bus.
-var ErrNoBus = errors.New("events go over the bus only, and this client has none")
+var ErrNoBus = errors.New("watching requires a NATS connection, and this client has none")
 
 // Change is a change of one key, as reported by the first owner to make it durable.
 type Change struct {
@@ -176,7 +176,7 @@ func (w *watch) run(ctx context.Context, yield func(Change, error) bool) {
 // deliver yields any losses, and then the change in m. It returns false to end the watch.
 func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, error) bool) bool {
 	if dropped := w.allDropped(); dropped > w.dropped {
-		lost := &LostError{Events: int64(dropped - w.dropped), Why: "whoever watches is too slow"}
+		lost := &LostError{Events: int64(dropped - w.dropped), Why: "the watcher is too slow"}
 		w.dropped = dropped
 		if !yield(Change{}, lost) {
 			return false
@@ -187,7 +187,7 @@ func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, err
 		return true // not from a node
 	}
 	if e.Lost > 0 && e.Type != events.EventLost && !yield(Change{},
-		&LostError{Events: e.Lost, Why: e.Node + " had more to report than the bus took"}) {
+		&LostError{Events: e.Lost, Why: e.Node + " had more events than it could publish"}) {
 		return false
 	}
 	switch e.Type {

@@ -76,7 +76,7 @@ func CheckAddress(addr string) error {
 		return fmt.Errorf("is not host:port")
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("has no port: write a number from 1 to 65535 behind the colon")
+		return fmt.Errorf("has no port: write a number from 1 to 65535 after the colon")
 	}
 	return nil
 }

@@ -34,8 +34,8 @@ func (c *Config) check() error {
 			"nats = […], or give tcp addresses for --no-bus", events.ErrConfig))
 	}
 	if c.Users != "" && c.TLS == "" {
-		return inKey("users", fmt.Errorf("%w: users need tls, by which nodes know each other: write tls = \"tls\", "+
-			"and say dht certs", events.ErrConfig))
+		return inKey("users", fmt.Errorf("%w: users requires tls, which nodes use to authenticate each other: "+
+			"write tls = \"tls\" and run dht certs", events.ErrConfig))
 	}
 	if c.RedisView != "" && c.RedisView != NodeView && c.RedisView != "cluster" {
 		return inKey("redis_view",
@@ -116,8 +116,8 @@ func (c *Config) checkJournals() error {
 		}
 	}
 	if !inStream && c.Replicas > 0 {
-		return inKey("replicas", fmt.Errorf("%w: replicas = %d is for journal = \"jetstream\"; copies says how many "+
-			"nodes keep a key", events.ErrConfig, c.Replicas))
+		return inKey("replicas", fmt.Errorf("%w: replicas = %d is for journal = \"jetstream\"; "+
+			"copies sets how many nodes store a key", events.ErrConfig, c.Replicas))
 	}
 	return nil
 }
@@ -127,8 +127,8 @@ func (c *Config) checkLeaves() error {
 	isHub := func(n Node) bool { return n.Hub != "" }
 	for i, n := range c.Nodes {
 		if n.Leaf && len(c.NATS) == 0 && !slices.ContainsFunc(c.Nodes, isHub) {
-			return inTable(i, "leaf", fmt.Errorf("%w: %s is a leaf, which only dials out: give another node the address at "+
-				"which it joins, as in hub = \"0.0.0.0:7422\"", events.ErrConfig, n.Name))
+			return inTable(i, "leaf", fmt.Errorf("%w: %s is a leaf, which only dials out: "+
+				"give another node an address for it to dial, as in hub = \"0.0.0.0:7422\"", events.ErrConfig, n.Name))
 		}
 	}
 	return nil
@@ -138,8 +138,8 @@ func (c *Config) checkLeaves() error {
 func (n Node) check() (key string, err error) {
 	switch {
 	case n.Advertise != "" && !isHost(n.Advertise):
-		return "advertise", fmt.Errorf("%w: advertise = %q is no host that others can dial: write a name or an address, "+
-			"without a port", events.ErrConfig, n.Advertise)
+		return "advertise", fmt.Errorf("%w: advertise = %q is not a host that others can dial: "+
+			"write a name or an address, without a port", events.ErrConfig, n.Advertise)
 	case n.Leaf && (n.Advertise != "" || n.Route != "" || n.Hub != ""):
 		return "leaf", fmt.Errorf("%w: a leaf only dials out: leave out advertise, route and hub, or leaf = true",
 			events.ErrConfig)
@@ -149,8 +149,8 @@ func (n Node) check() (key string, err error) {
 			return l.Key, fmt.Errorf("%w: %s = %q %w", events.ErrConfig, l.Key, l.Addr, err)
 		}
 		if l.Key != "http" && l.everywhere() && n.Advertise == "" && !n.Leaf {
-			return l.Key, fmt.Errorf("%w: %s = %q is no address that others can dial: write one of this machine's own, "+
-				"or say which with advertise", events.ErrConfig, l.Key, l.Addr)
+			return l.Key, fmt.Errorf("%w: %s = %q is not an address that others can dial: "+
+				"write one of the machine's addresses, or set advertise", events.ErrConfig, l.Key, l.Addr)
 		}
 	}
 	return "", nil
@@ -159,10 +159,10 @@ func (n Node) check() (key string, err error) {
 // Wants are the flags that node n does not start without, each with the reason.
 func (c *Config) Wants(n Node) (flags []string) {
 	if exposed := n.Exposed(); len(exposed) > 0 && !c.Secured() {
-		flags = append(flags, fmt.Sprintf("--insecure, for other machines reach %s", exposed[0].Addr))
+		flags = append(flags, fmt.Sprintf("--insecure, because other machines can reach %s", exposed[0].Addr))
 	}
 	if n.Bus == "" && len(c.NATS) == 0 && !n.Leaf {
-		flags = append(flags, "--no-bus, for it has no bus address")
+		flags = append(flags, "--no-bus, because it has no bus address")
 	}
 	return flags
 }

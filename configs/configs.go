@@ -160,12 +160,12 @@ func (c *Config) Follows(old *placement.Map) error {
 	case err != nil:
 		return err
 	case c.Name != old.Name():
-		return fmt.Errorf("%s:%d: %w: name = %q is another cluster than %q, which is in force: write name = %q",
+		return fmt.Errorf("%s:%d: %w: name = %q does not match the running cluster %q: write name = %q",
 			c.File, c.nameLine, events.ErrConfig, c.Name, old.Name(), old.Name())
 	case c.Epoch > old.Epoch() || m.ID() == old.ID():
 		return nil
 	}
-	return fmt.Errorf("%s:%d: %w: epoch = %d is not higher than %d, which is in force: write epoch = %d",
+	return fmt.Errorf("%s:%d: %w: epoch = %d is not higher than the current epoch %d: write epoch = %d",
 		c.File, c.epochLine, events.ErrConfig, c.Epoch, old.Epoch(), old.Epoch()+1)
 }
 

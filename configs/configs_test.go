@@ -79,21 +79,21 @@ func TestParse_Refuses(t *testing.T) {
 		"name = \"x\"\nName = \"y\"\nepoch = 1" + node:                                               `x.toml:2: config: unknown key "Name"`,
 		"name = \"x\"\nepoch = 1" + node + "Bus = \"127.0.0.1:2\"":                                   `x.toml:7: config: unknown key "Bus"`,
 		"\xff\xfen\x00":                                                                                                   "x.toml:1:1: config: expected '=' after key",
-		"name = \"Z\xfcrich\"":                                                                                            `x.toml:1: it is not UTF-8, but perhaps windows-1252, where it says "Zürich": save it as UTF-8`,
-		"name = 1\nepoch = 1" + node:                                                                                      "x.toml:1:8: config: name is a text, in quotes",
+		"name = \"Z\xfcrich\"":                                                                                            `x.toml:1: it is not UTF-8, but perhaps windows-1252, in which it reads "Zürich": save it as UTF-8`,
+		"name = 1\nepoch = 1" + node:                                                                                      "x.toml:1:8: config: name is a string, in quotes",
 		"name = \"x\"\nepoch = 1.5" + node:                                                                                "x.toml:2:9: config: epoch is a whole number, at least 1",
 		"name = \"x\"\nepoch = -1" + node:                                                                                 "x.toml:2:9: config: epoch is a whole number, at least 1",
 		"name = \"x\"\nepoch = 1\nnats = \"nats://x:1\"" + node:                                                           "x.toml:3:8: config: nats is a list of texts",
 		"name = \"x\"\nepoch = 1\nnode = 5":                                                                               "x.toml:3:8: config: every node begins with a line [[node]]",
-		"name = \"x\"\nepoch = 1" + node + "tcp = 7401":                                                                   "x.toml:7:7: config: node.tcp is a text, in quotes",
+		"name = \"x\"\nepoch = 1" + node + "tcp = 7401":                                                                   "x.toml:7:7: config: node.tcp is a string, in quotes",
 		"name = \"x\"\nepoch = 1\nnats = [\"nats://me:secret@host:x\"]" + node:                                            `nats server 1 of 1 is not`,
 		"name = \"x\"\nepoch = 1" + node + "tcp = \"127.0.0.1:0\"":                                                        `node a: config: tcp = "127.0.0.1:0" has no port: write a number from 1 to 65535`,
 		"name = \"x\"\nepoch = 1" + node + "tcp = \"127.0.0.1:redis\"":                                                    `has no port`,
 		"name = \"x\"\nepoch = 1" + node + "tcp = \"127.0.0.1:-1\"":                                                       `has no port`,
 		"name = \"x\"\nepoch = 1" + node + "tcp = \"127.0.0.1:\"":                                                         `has no port`,
 		"name = \"x\"\nepoch = 1" + node + "tcp = \"nats://127.0.0.1:1\"":                                                 `is not host:port`,
-		"name = \"x\"\nepoch = 1" + node + "tcp = \":7401\"":                                                              `tcp = ":7401" is no address that others can dial`,
-		"name = \"x\"\nepoch = 1" + node + "route = \"[::]:6222\"":                                                        `route = "[::]:6222" is no address that others can dial`,
+		"name = \"x\"\nepoch = 1" + node + "tcp = \":7401\"":                                                              `tcp = ":7401" is not an address that others can dial`,
+		"name = \"x\"\nepoch = 1" + node + "route = \"[::]:6222\"":                                                        `route = "[::]:6222" is not an address that others can dial`,
 		"name = \"x\"\nepoch = 1" + node + "tcp = \"127.0.0.1:1\"":                                                        `tcp of a and bus of a have the same address, 127.0.0.1:1`,
 		"name = \"x\"\nepoch = 1" + node + "[[node]]\nname = \"b\"\nrule = \"otherwise\"\nbus = \"localhost:01\"":         `bus of a and bus of b have the same address, localhost:01`,
 		"name = \"x\"\nepoch = 1" + node + "[[node]]\nname = \"b\"\nrule = \"otherwise\"\ntcp = \"[::ffff:127.0.0.1]:1\"": `have the same address`,
@@ -105,13 +105,13 @@ func TestParse_Refuses(t *testing.T) {
 		"name = \"x\"\nepoch = 1\nredis_view = \"all\"" + node:                                                            `redis_view = "all": write "cluster" or "node"`,
 		"name = \"x\"\nepoch = 1" + node + node:                                                                           `two nodes are named "a"`,
 
-		file + "advertise = \"10.0.0.5:1\"":       `advertise = "10.0.0.5:1" is no host that others can dial`,
-		file + "advertise = \"0.0.0.0\"":          `advertise = "0.0.0.0" is no host that others can dial`,
+		file + "advertise = \"10.0.0.5:1\"":       `advertise = "10.0.0.5:1" is not a host that others can dial`,
+		file + "advertise = \"0.0.0.0\"":          `advertise = "0.0.0.0" is not a host that others can dial`,
 		file + `data = "D:\backup\new"`:           `in "…" a backslash begins an escape: write data = 'D:\backup\new'`,
 		file + `data = "D:\data"`:                 `in "…" a backslash begins an escape: write a path in single quotes`,
-		file + `data = "$HOME/dht"`:               `data = "$HOME/dht": write the whole path, or ~/ for the home folder`,
-		file + `data = "~bob/dht"`:                `write the whole path`,
-		file + `data = '%APPDATA%\dht'`:           `write the whole path`,
+		file + `data = "$HOME/dht"`:               `data = "$HOME/dht": write the full path, or ~/ for the home directory`,
+		file + `data = "~bob/dht"`:                `write the full path`,
+		file + `data = '%APPDATA%\dht'`:           `write the full path`,
 		file + "tcp = \"127.0.0.1\u00a0:1\"":      `is not host:port`,
 		file + "leaf = \"yes\"":                   `leaf is true or false`,
 		file + "leaf = true":                      `a is a leaf, which only dials out: give another node`,
@@ -184,13 +184,13 @@ func TestReadFile_Refuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"":                            "a file without a name is none",
-		folder:                        folder + " is a folder, and a file is wanted",
-		os.DevNull:                    os.DevNull + " is a pipe or a device, and a file is wanted",
-		large:                         large + " is longer than 1 MiB, which is the most",
+		"":                            "the file name is empty",
+		folder:                        folder + " is a directory, not a file",
+		os.DevNull:                    os.DevNull + " is a pipe or a device, not a file",
+		large:                         large + " is larger than the limit of 1 MiB",
 		filepath.Join(folder, "none"): "there is no " + filepath.Join(folder, "none"),
-		filepath.Join(large, "x"):     filepath.Join(large, "x") + " takes a file for a folder",
-		strings.Repeat("long", 100):   "no file has a name as long as longlong",
+		filepath.Join(large, "x"):     filepath.Join(large, "x") + " uses a file as a directory",
+		strings.Repeat("long", 100):   "file name too long: longlong",
 	} {
 		if _, err := configs.ReadFile(path); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", path, err, want)
@@ -206,7 +206,7 @@ func TestConfig_Wants(t *testing.T) {
 		t.Fatal(err)
 	}
 	a, b := strings.Join(c.Wants(c.Nodes[0]), " "), strings.Join(c.Wants(c.Nodes[1]), " ")
-	if a != "--insecure, for other machines reach 192.0.2.1:1" || b != "--no-bus, for it has no bus address" {
+	if a != "--insecure, because other machines can reach 192.0.2.1:1" || b != "--no-bus, because it has no bus address" {
 		t.Errorf("a wants %q, b %q", a, b)
 	}
 }
@@ -234,14 +234,14 @@ func TestConfig_Follows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const write3 = " is not higher than 2, which is in force: write epoch = 3"
+	const write3 = " is not higher than the current epoch 2: write epoch = 3"
 	for head, want := range map[string]string{
 		"name = 'x'\nepoch = 3\ncopies = 'every-match'": "",
 		"name = 'x'\nepoch = 2\nmemory = '64MB'":        "", // the map is the same
 		"name = 'x'\nepoch = 2\ncopies = 'every-match'": "x.toml:2: config: epoch = 2" + write3,
 		"# older\n\nepoch = 1\nname = 'x'":              "x.toml:3: config: epoch = 1" + write3,
-		"epoch = 3\nname = 'y'": `x.toml:2: config: name = "y" is another cluster than "x", ` +
-			`which is in force: write name = "x"`,
+		"epoch = 3\nname = 'y'": `x.toml:2: config: name = "y" does not match the running cluster "x": ` +
+			`write name = "x"`,
 	} {
 		err := parse(head).Follows(old)
 		if want == "" && err != nil || want != "" && (!errors.Is(err, events.ErrConfig) || err.Error() != want) {

@@ -68,7 +68,7 @@ func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	case meant != "":
 		return meant
 	case letter == '`':
-		return "this is the fence of a text that was copied: take it out"
+		return "this is a Markdown code fence: remove it"
 	case letter == '/':
 		return "a comment begins with #"
 	case strings.Contains(text, "escape"):
@@ -81,11 +81,11 @@ func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	case "epoch":
 		return "epoch is a whole number, at least 1"
 	case "nats":
-		return `nats is a list of texts, ["nats://host:4222"]`
+		return `nats is a list of strings, ["nats://host:4222"]`
 	case "http_hosts":
 		return `http_hosts is a list of names, ["dht.example"]`
 	case "user.keys":
-		return `keys is a list of texts, ["alice/"]`
+		return `keys is a list of strings, ["alice/"]`
 	case "hash_tags":
 		return "hash_tags is true or false"
 	case "node.leaf":
@@ -93,9 +93,9 @@ func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	case "node":
 		return "every node begins with a line [[node]]"
 	case "":
-		return "a value of another kind is wanted here"
+		return "the value has the wrong type"
 	}
-	return key + " is a text, in quotes"
+	return key + " is a string, in quotes"
 }
 
 // otherCase refuses keys in capital letters: the library takes Name for name, and

@@ -99,7 +99,7 @@ func SaveExample(c *Config) error {
 // ForgetExample lets the example have its usual ports again.
 func ForgetExample() error {
 	if err := os.Remove(exampleFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget the ports of the example: %w", InWords(exampleFile(), err))
+		return fmt.Errorf("remove the ports of the example: %w", InWords(exampleFile(), err))
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func FindKept(name, folder string) (path string, err error) {
 	case err != nil:
 		return "", fmt.Errorf("find the cluster file of %s: %w", name, err)
 	case len(found) > 1:
-		return "", fmt.Errorf("%w: nodes of several clusters are called %s here: say -c %s, or another's",
+		return "", fmt.Errorf("%w: several clusters here have a node called %s: choose one, as in -c %s",
 			events.ErrConfig, name, found[0])
 	case len(found) == 0:
 		return "", nil

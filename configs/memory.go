@@ -20,7 +20,7 @@ func parseMemory(text string) (int64, error) {
 	}
 	if parts := thousands.FindStringSubmatch(text); parts != nil {
 		fraction := strings.TrimRight(parts[1]+"."+parts[2], "0")
-		return 0, fmt.Errorf("%w: memory = %q may be two sizes: write \"%s%s%s\" or \"%s%[5]s\"", events.ErrConfig, text,
+		return 0, fmt.Errorf("%w: memory = %q is ambiguous: write \"%s%s%s\" or \"%s%[5]s\"", events.ErrConfig, text,
 			parts[1], parts[2], parts[3], strings.TrimRight(fraction, "."))
 	}
 	if strings.Count(text, ",") == 1 { // which the library leaves out

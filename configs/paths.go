@@ -80,7 +80,7 @@ func (c *Config) checkPaths() error {
 			return fmt.Errorf("%w: %s = %s: in \"…\" a backslash begins an escape: write %[2]s = '%[4]s'", events.ErrConfig, key,
 				written, strings.Trim(written, `"`))
 		case ofAShell.MatchString(name) && !exists(c.beside(name)):
-			return fmt.Errorf("%w: %s = %q: write the whole path, or ~/ for the home folder", events.ErrConfig, key, name)
+			return fmt.Errorf("%w: %s = %q: write the full path, or ~/ for the home directory", events.ErrConfig, key, name)
 		}
 		return nil
 	}

@@ -25,7 +25,7 @@ func ReadFile(path string) ([]byte, error) {
 	case info.IsDir():
 		return nil, InWords(path, syscall.EISDIR)
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is a pipe or a device, and a file is wanted", path)
+		return nil, fmt.Errorf("%s is a pipe or a device, not a file", path)
 	}
 	file, err := os.Open(path)
 	if err != nil {
@@ -37,7 +37,7 @@ func ReadFile(path string) ([]byte, error) {
 	case err != nil:
 		return nil, InWords(path, err)
 	case len(text) > MaxFile:
-		return nil, fmt.Errorf("%s is longer than 1 MiB, which is the most", path)
+		return nil, fmt.Errorf("%s is larger than the limit of 1 MiB", path)
 	}
 	return text, nil
 }
@@ -69,23 +69,23 @@ func InWords(path string, err error) error {
 	why := ""
 	switch {
 	case path == "":
-		why = "a file without a name is none"
+		why = "the file name is empty"
 	case errors.Is(err, fs.ErrNotExist):
 		why = "there is no " + path
 	case errors.Is(err, fs.ErrPermission):
-		why = "you may not use " + path + ": look at its permissions, and its folders'"
+		why = "permission denied for " + path + ": check its permissions and those of its directories"
 	case errors.Is(err, syscall.EISDIR):
-		why = path + " is a folder, and a file is wanted"
+		why = path + " is a directory, not a file"
 	case errors.Is(err, syscall.ENOTDIR):
-		why = path + " takes a file for a folder"
+		why = path + " uses a file as a directory"
 	case errors.Is(err, syscall.EROFS):
-		why = path + " is on a disk that is read-only"
+		why = path + " is on a read-only disk"
 	case errors.Is(err, syscall.ENOSPC):
 		why = "the disk of " + path + " is full"
 	case errors.Is(err, syscall.ENOLCK), errors.Is(err, errors.ErrUnsupported):
-		why = path + " is on a disk that cannot lock it: use one of this machine's own"
+		why = path + " is on a file system without locks: use a local disk"
 	case errors.Is(err, syscall.ENAMETOOLONG):
-		why = "no file has a name as long as " + path[:min(32, len(path))] + "…"
+		why = "file name too long: " + path[:min(32, len(path))] + "…"
 	default:
 		return err
 	}

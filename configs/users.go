@@ -32,7 +32,7 @@ type userFile struct {
 func LoadUsers(path string) (list []access.Account, err error) {
 	text, err := ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("%w: read the file of users: %w", events.ErrConfig, err)
+		return nil, fmt.Errorf("%w: read the users file: %w", events.ErrConfig, err)
 	}
 	var f userFile
 	if text, err = decode(path, text, &f); err != nil {
@@ -55,15 +55,15 @@ func LoadUsers(path string) (list []access.Account, err error) {
 func (u user) check() error {
 	switch {
 	case placement.CheckName("user", u.Name) != nil:
-		return errors.New("has a name that is not of a-z, 0-9 and -")
+		return errors.New("has an invalid name: use a-z, 0-9 and -")
 	case !slices.Contains(access.Roles(), access.Role(u.Role)):
 		return fmt.Errorf("has the role %q: write %s", u.Role, RoleNames())
 	case slices.Contains(u.Keys, ""), u.Keys != nil && len(u.Keys) == 0:
-		return errors.New(`has no keys, or "" among them, which are all: leave keys out`)
+		return errors.New(`has an empty keys list, or "" in it: leave keys out to allow all keys`)
 	case u.Password == "" && u.Nkey == "":
 		return errors.New("has neither a password nor an nkey")
 	case u.Password != "" && !access.IsHash(u.Password):
-		return errors.New("has a password that is not hashed: let dht users add write it")
+		return errors.New("has a password that is not hashed: set it with dht users add")
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func SaveUsers(path string, list []access.Account) error {
 		err = WriteFile(path, text)
 	}
 	if err != nil {
-		return fmt.Errorf("write the file of users: %w", err)
+		return fmt.Errorf("write the users file: %w", err)
 	}
 	return nil
 }
@@ -108,13 +108,13 @@ func LoadLogin(path string) (name, password string, err error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", "", nil
 	case err != nil:
-		return "", "", fmt.Errorf("%w: read who you are: %w", events.ErrConfig, err)
+		return "", "", fmt.Errorf("%w: read the login file: %w", events.ErrConfig, err)
 	}
 	line, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
 	line = strings.TrimSpace(line)
 	end := strings.IndexFunc(line, unicode.IsSpace)
 	if end < 0 {
-		return "", "", fmt.Errorf("%w: %s is to hold one line, USER PASSWORD", events.ErrConfig, path)
+		return "", "", fmt.Errorf("%w: %s must contain one line: USER PASSWORD", events.ErrConfig, path)
 	}
 	return line[:end], strings.TrimSpace(line[end:]), nil
 }

@@ -61,14 +61,14 @@ func TestLoadUsers_Refuses(t *testing.T) {
 	const alice = "[[user]]\nname = \"a\"\nrole = "
 	for text, want := range map[string]string{
 		`name = "a"`: `unknown key "name"`,
-		"[[user]]\nname = \"A\"\nrole = \"reader\"\npassword = \"" + hash + "\"": `user "A" has a name`,
+		"[[user]]\nname = \"A\"\nrole = \"reader\"\npassword = \"" + hash + "\"": `user "A" has an invalid name`,
 		alice + "\"root\"\nnkey = \"U\"":                                         "write reader, writer, monitor",
 		alice + "\"reader\"":                                                     "neither a password nor an nkey",
 		alice + "\"reader\"\npassword = \"secret\"":                              "not hashed",
-		alice + "\"reader\"\nkeys = [\"\"]\npassword = \"" + hash + "\"":         "which are all",
-		alice + "\"reader\"\nkeys = []\npassword = \"" + hash + "\"":             "which are all",
+		alice + "\"reader\"\nkeys = [\"\"]\npassword = \"" + hash + "\"":         "leave keys out to allow all keys",
+		alice + "\"reader\"\nkeys = []\npassword = \"" + hash + "\"":             "leave keys out to allow all keys",
 		alice + "\"reader\"\nRole = \"admin\"\nnkey = \"U\"":                     `users.toml:4: config: unknown key "Role"`,
-		alice + "\"reader\"\nkeys = \"a/\"\nnkey = \"U\"":                        `users.toml:4:8: config: keys is a list of texts, ["alice/"]`,
+		alice + "\"reader\"\nkeys = \"a/\"\nnkey = \"U\"":                        `users.toml:4:8: config: keys is a list of strings, ["alice/"]`,
 		strings.Repeat(alice+"\"reader\"\nnkey = \"U\"\n", 2):                    `two users are named "a"`,
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

@@ -154,7 +154,7 @@ func AnswersOf(name string, op Op, msg []byte, n int) ([]Answer, error) {
 	}
 	for i := range answers {
 		if answers[i].Node != name {
-			return nil, fmt.Errorf("%w: an answer of %q to what %s was asked", ErrInternal, answers[i].Node, name)
+			return nil, fmt.Errorf("%w: %q answered a request that was sent to %s", ErrInternal, answers[i].Node, name)
 		}
 	}
 	switch {

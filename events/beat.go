@@ -64,10 +64,10 @@ func (b Beat) Message() []byte {
 // DecodeBeat reads what [Beat.Message] wrote. Every failure is [ErrBadRequest].
 func DecodeBeat(message []byte) (b Beat, err error) {
 	if err := json.Unmarshal(message, &b); err != nil {
-		return Beat{}, fmt.Errorf("%w: decode beat: %v", ErrBadRequest, err)
+		return Beat{}, fmt.Errorf("%w: decode heartbeat: %v", ErrBadRequest, err)
 	}
 	if b.Node == "" || b.Run.IsZero() || b.Map == (MapID{}) {
-		return Beat{}, fmt.Errorf("%w: decode beat: it names no node, run or map", ErrBadRequest)
+		return Beat{}, fmt.Errorf("%w: decode heartbeat: it names no node, run or map", ErrBadRequest)
 	}
 	return b, nil
 }

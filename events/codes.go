@@ -53,7 +53,7 @@ var conditions = [...]condition{
 	{ErrReadOnly, "node is read-only: its disk takes no writes", StatusReadOnly, exitRefused, httpUnavailable, "READONLY"},
 	{ErrStopped, "node has stopped writing", StatusError, exitFailure, httpUnavailable, "STOPPED"},
 	{ErrNameTaken, "name already taken", StatusError, exitFailure, httpInternal, "NAMETAKEN"},
-	{ErrWrongFolder, "wrong data folder", StatusError, exitFailure, httpInternal, "WRONGFOLDER"},
+	{ErrWrongFolder, "wrong data directory", StatusError, exitFailure, httpInternal, "WRONGFOLDER"},
 	{ErrWrongCluster, "wrong cluster", StatusError, exitRefused, httpInternal, "WRONGCLUSTER"},
 	{ErrLocked, "already in use", StatusError, exitFailure, httpInternal, "LOCKED"},
 	{ErrNotNumber, "not a number", StatusError, exitFailure, httpConflict, "ERR"},

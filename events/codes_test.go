@@ -32,7 +32,7 @@ busy           4   503  TRYAGAIN      busy        busy
 readonly       4   503  READONLY      readonly    node is read-only: its disk takes no writes
 stopped        1   503  STOPPED       error       node has stopped writing
 name-taken     1   500  NAMETAKEN     error       name already taken
-wrong-folder   1   500  WRONGFOLDER   error       wrong data folder
+wrong-folder   1   500  WRONGFOLDER   error       wrong data directory
 wrong-cluster  4   500  WRONGCLUSTER  error       wrong cluster
 locked         1   500  LOCKED        error       already in use
 not-number     1   409  ERR           error       not a number

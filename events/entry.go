@@ -46,13 +46,13 @@ func (b *body) split(s *scanner) (value, rest []byte, err error) {
 	rest = s.Rest()
 	switch {
 	case b.stands && b.size > 0:
-		return nil, nil, fmt.Errorf("%w: the head has a value and a size of %d: say one", ErrBadRequest, b.size)
+		return nil, nil, fmt.Errorf("%w: the head has both a value and a size of %d: send only one", ErrBadRequest, b.size)
 	case b.stands:
 		return b.inline, rest, nil
 	case b.size < 0:
 		return rest, nil, nil
 	case b.size > int64(len(rest)):
-		return nil, nil, fmt.Errorf("%w: size says %d bytes, %d follow", ErrBadRequest, b.size, len(rest))
+		return nil, nil, fmt.Errorf("%w: size is %d bytes, but %d follow", ErrBadRequest, b.size, len(rest))
 	}
 	return rest[:b.size:b.size], rest[b.size:], nil
 }

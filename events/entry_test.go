@@ -87,15 +87,15 @@ func TestDecodeRequests_Refuses(t *testing.T) {
 	deep := `{"x-deep":` + strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + `}`
 	for message, want := range map[string]string{
 		"hello":                         `the head: column 1 is 'h', not '{'`,
-		`{"key":"a"`:                    "the head: it ends where ',' or '}' should stand",
+		`{"key":"a"`:                    "the head: it ends where ',' or '}' is expected",
 		`{"key":"a"} x`:                 `the head: column 13 is 'x', not the end of the line`,
 		`{"key":"a","key":"b"}`:         "more than one key",
 		`{"key":"a","key64":"AA=="}`:    "more than one key",
 		`{"value":"a","value64":""}`:    "more than one value",
-		`{"value":"a","size":1}`:        "say one",
+		`{"value":"a","size":1}`:        "send only one",
 		"{\"size\":9}\nhello":           "size says 9 bytes, 5 follow",
 		`{"size":-1}`:                   "negative",
-		`{"size":99999999999999999999}`: "not one of 64 bits",
+		`{"size":99999999999999999999}`: "does not fit in 64 bits",
 		`{"size":-}`:                    "a whole number",
 		`{"size":1.5}`:                  "column 10",
 		`{"key64":"%"}`:                 "base64",

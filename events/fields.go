@@ -245,7 +245,7 @@ func (in *requestReader) unknown(name []byte) error {
 	if bytes.HasPrefix(name, []byte("x-")) {
 		return in.s.Skip()
 	}
-	return fmt.Errorf("%w: field %q is not known; names of your own begin with x-", ErrBadRequest, clip(name))
+	return fmt.Errorf("%w: field %q is not known; custom fields must begin with x-", ErrBadRequest, clip(name))
 }
 
 func (in *requestReader) read(f field, name []byte) (err error) {
@@ -290,7 +290,7 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	case fieldScan:
 		var n int64
 		if n, err = s.natural(); n > math.MaxUint32 {
-			err = fmt.Errorf("%w: there is no place %d", ErrBadRequest, n)
+			err = fmt.Errorf("%w: scan position %d is out of range", ErrBadRequest, n)
 		}
 		r.Scan = uint32(n)
 	case fieldHead:
@@ -355,11 +355,11 @@ func (in *requestReader) check(op Op) error {
 	}
 	switch {
 	case alien != 0 && in.r.Update != "" && op == OpUpdate:
-		return fmt.Errorf("%w: field %q: update %s takes none", ErrBadRequest, alien.first(), in.r.Update)
+		return fmt.Errorf("%w: field %q: not valid for update %s", ErrBadRequest, alien.first(), in.r.Update)
 	case alien != 0:
-		return fmt.Errorf("%w: field %q: %s takes none", ErrBadRequest, alien.first(), op)
+		return fmt.Errorf("%w: field %q: not valid for %s", ErrBadRequest, alien.first(), op)
 	case in.r.Keep && in.r.Expires != 0:
-		return fmt.Errorf("%w: field \"expires\": with \"keep\" the expiry stays: say one", ErrBadRequest)
+		return fmt.Errorf("%w: field \"expires\": cannot be combined with \"keep\"", ErrBadRequest)
 	}
 	return nil
 }

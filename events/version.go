@@ -195,7 +195,7 @@ func tickAt(t time.Time) uint64 {
 // [ErrClockAhead], and moves nothing. The time is not looked at: once it bounded how far ahead v might be.
 func (c *Clock) Admit(_ time.Time, v Version) error {
 	if v.tick() > lastTaken {
-		return fmt.Errorf("%w: no clock has stamped %s yet", ErrClockAhead, v)
+		return fmt.Errorf("%w: version %s is too far in the future", ErrClockAhead, v)
 	}
 	c.Observe(v)
 	return nil

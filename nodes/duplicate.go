@@ -21,7 +21,7 @@ const fenceDuplicateFor = 2 * time.Duration(events.LeafInterval) * events.BeatEv
 // FenceDuplicate makes the node refuse requests for a while, because another process has its name. The caller repeats
 // it as long as that lasts. Each process lacks the other's promises and records, and neither can tell which is right.
 func (n *Node) FenceDuplicate(why error) {
-	why = fmt.Errorf("%w: stop one of the two, until then neither answers", why)
+	why = fmt.Errorf("%w: stop one of the two; until then neither answers", why)
 	n.duplicate.Store(&duplicate{why, n.Clock.Now().Add(fenceDuplicateFor)})
 }
 

@@ -91,7 +91,7 @@ func ValidateReplicatedUpdate(r *events.Request) error {
 		return err
 	}
 	if r.Update == events.UpdateInstall || r.Update == events.UpdateStep {
-		return fmt.Errorf("%w: no %s where keys have several copies", events.ErrBadRequest, r.Update)
+		return fmt.Errorf("%w: update %s is not supported with several copies", events.ErrBadRequest, r.Update)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 	case m.Lost(n.Name) <= before.Epoch():
 	case !n.Store.Newest().IsZero():
 		return &members.ObsoleteError{GivenUp: true, Maps: clusters(m, earlier), Reason: fmt.Sprintf(
-			"%s was given up by epoch %d, and what it holds must not come back: start it with an empty data folder",
+			"%s was declared lost in epoch %d, and its old data must not be used: start it with an empty data directory",
 			n.Name, m.Lost(n.Name))}
 	case n.missing.Load(): // giving the node up has confirmed the loss
 		if err := n.acceptStore(); err != nil {
@@ -37,7 +37,7 @@ func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 		return err
 	}
 	n.adopted = true
-	n.Notify(events.Event{Type: events.EventMap, Detail: fmt.Sprintf("map %s follows %s", m.ID(), before.ID())})
+	n.Notify(events.Event{Type: events.EventMap, Detail: fmt.Sprintf("map %s replaces %s", m.ID(), before.ID())})
 	return nil
 }
 
@@ -65,7 +65,7 @@ func (n *Node) installMap(m *placement.Map, earlier []*placement.Map) error {
 	before := n.writeMap.Swap(m)
 	if err := n.Store.SetMaps(m.ID(), clusters(m, earlier)); err != nil {
 		n.writeMap.Store(before)
-		return fmt.Errorf("follow map %s: %w", m.ID(), err)
+		return fmt.Errorf("adopt map %s: %w", m.ID(), err)
 	}
 	n.Store.Forget(events.Version{}) // other nodes may now hold older records of deleted keys
 	n.barrier()
@@ -94,7 +94,7 @@ func (n *snapshot) checkEarlierOwners(r *events.Request, now time.Time) error {
 		switch {
 		case !slices.Contains(v.Behind, name):
 		case n.members.Up(name, now):
-			return fmt.Errorf("%w: %s still goes by an earlier one than %s", events.ErrStaleMap, name, n.Map.ID())
+			return fmt.Errorf("%w: %s still uses a map older than %s", events.ErrStaleMap, name, n.Map.ID())
 		default:
 			return fmt.Errorf("%w: %s, which owned the key before map %s, is down", events.ErrOwnerOffline, name, n.Map.ID())
 		}
@@ -145,7 +145,7 @@ func (n *Node) FinishMapChange() error {
 		return nil
 	}
 	if err := n.Store.SetMaps(v.Map.ID(), clusters(v.Map, []*placement.Map{})); err != nil {
-		return fmt.Errorf("end the change to map %s: %w", v.Map.ID(), err)
+		return fmt.Errorf("finish the change to map %s: %w", v.Map.ID(), err)
 	}
 	n.members.SetMap(v.Map, []*placement.Map{}, true)
 	return nil

@@ -49,7 +49,8 @@ func (n *snapshot) isSuccessor(next []byte) bool {
 
 func (n *snapshot) admitMapBallot(b *batch, r *events.Request) error {
 	if r.Map == (events.MapID{}) || n.index < 0 {
-		return fmt.Errorf("%w: which map follows only its own nodes decide, by its name", events.ErrBadRequest)
+		return fmt.Errorf("%w: a vote on the next map must name the current map and go to one of its nodes",
+			events.ErrBadRequest)
 	}
 	if err := n.checkMap(b.op, r); err != nil {
 		return err

@@ -359,7 +359,7 @@ func (n *snapshot) checkMap(op events.Op, r *events.Request) error {
 	}
 	if r.Map != (events.MapID{}) && r.Map != n.Map.ID() {
 		n.reportMismatch(r.Map, "a "+string(op))
-		return fmt.Errorf("%w: you believe in %s, %s holds %s", events.ErrStaleMap, r.Map, n.Name, n.Map.ID())
+		return fmt.Errorf("%w: the request names map %s, %s uses %s", events.ErrStaleMap, r.Map, n.Name, n.Map.ID())
 	}
 	if op.Lists() || op == events.OpDigest || r.Repair {
 		return n.Missing()
@@ -372,7 +372,7 @@ func (n *snapshot) Ready() error {
 		return err
 	}
 	if newer := n.members.View().Newer; newer != nil {
-		return fmt.Errorf("%w: it is %s, and %s is about to follow it", events.ErrStaleMap, newer, n.Name)
+		return fmt.Errorf("%w: it is %s, and %s is about to adopt it", events.ErrStaleMap, newer, n.Name)
 	}
 	return nil
 }
@@ -383,5 +383,5 @@ func (n *Node) staleMapError() error {
 	if why == nil || newer == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: it is %s, and %s cannot go by it: %s", events.ErrStaleMap, newer, n.Name, *why)
+	return fmt.Errorf("%w: it is %s, and %s cannot use it: %s", events.ErrStaleMap, newer, n.Name, *why)
 }

@@ -98,7 +98,7 @@ func (n *Node) AdoptNewerMap(info events.Info) {
 	case members.Superseded:
 		if err := n.adopt(info); err != nil {
 			n.Notify(events.Event{Type: events.EventMapMismatch,
-				Detail: fmt.Sprintf("map %s is in force, so says %s: %s holds %s and answers nothing by it any more: %v",
+				Detail: fmt.Sprintf("map %s is current according to %s: %s has map %s and has stopped serving it: %v",
 					info.Map, info.Node, n.Name, n.Map().ID(), err)})
 		}
 	case members.Unchanged:
@@ -154,7 +154,7 @@ func mapsOf(info events.Info) (m *placement.Map, earlier []*placement.Map, err e
 func (n *Node) reportMismatch(other events.MapID, sender string) {
 	if n.members.Mismatch(other, n.Clock.Now()) {
 		n.Notify(events.Event{Type: events.EventMapMismatch,
-			Detail: fmt.Sprintf("%s believes in map %s, %s holds %s", sender, other, n.Name, n.Map().ID())})
+			Detail: fmt.Sprintf("%s names map %s, %s uses %s", sender, other, n.Name, n.Map().ID())})
 	}
 }
 
@@ -163,7 +163,7 @@ func (n *snapshot) absenceError(v *members.View, now time.Time) error {
 	if !v.Doubted(now) {
 		return nil
 	}
-	return fmt.Errorf("%w: a newer one was heard of, by which another node may have the key, and %s still holds %s",
+	return fmt.Errorf("%w: a newer map may give the key to another node, and %s still uses %s",
 		events.ErrStaleMap, n.Name, n.Map.ID())
 }
 

@@ -20,7 +20,7 @@ func (n *snapshot) read(op events.Op, reqs []events.Request, buf []events.Answer
 		if len(reqs) == 1 {
 			return n.list(op, &reqs[0])
 		}
-		return []events.Answer{n.Refuse(fmt.Errorf("%w: one listing a message: its answer has many entries already",
+		return []events.Answer{n.Refuse(fmt.Errorf("%w: send one listing per message",
 			events.ErrBadRequest))}
 	}
 	return []events.Answer{n.Refuse(fmt.Errorf("%w: no operation %q", events.ErrBadRequest, op))}
@@ -130,8 +130,8 @@ func (n *snapshot) omitValue(a *events.Answer, size int, r *events.Request) {
 }
 
 func errReplyFull(size int) error {
-	return fmt.Errorf("%w: the answer has no room for the %d bytes of this value: "+
-		"ask for fewer keys at a time, or over TCP", events.ErrTooLarge, size)
+	return fmt.Errorf("%w: the %d bytes of this value do not fit in the answer: "+
+		"ask for fewer keys at a time, or use TCP", events.ErrTooLarge, size)
 }
 
 // needsStoreLookup reports whether the store may have a record for r, and otherwise sets the answer. A node that is not
@@ -186,7 +186,7 @@ func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, 
 		err = nil
 	}
 	if others.Map != n.Map { // the view would name the nodes of another map
-		err = fmt.Errorf("%w: %s is in force by now", events.ErrStaleMap, others.Map.ID())
+		err = fmt.Errorf("%w: the current map is now %s", events.ErrStaleMap, others.Map.ID())
 	}
 	if err != nil {
 		a = n.Refuse(err)
@@ -207,7 +207,7 @@ func (b *batch) read(i int, r *events.Request) {
 		}
 		var err error
 		if current.Corrupt {
-			err = fmt.Errorf("%w: damage hides what stands", events.ErrCorrupt)
+			err = fmt.Errorf("%w: the current value is damaged on disk", events.ErrCorrupt)
 		}
 		now := b.node.Clock.Now()
 		*a = b.node.answerRecord(&current, err, r, verdict, now, b.node.Calendar.At(now))
@@ -272,7 +272,7 @@ func (n *snapshot) listPage(r *events.Request, limit int) (keys []events.KeyInfo
 	case r.Scan == 0:
 		return n.Store.List(r.Prefix, r.After, limit)
 	case len(r.After) > 0:
-		return nil, false, fmt.Errorf("%w: fields \"after\" and \"scan\" are places in different orders: say one",
+		return nil, false, fmt.Errorf("%w: fields \"after\" and \"scan\" cannot be combined",
 			events.ErrBadRequest)
 	}
 	return n.Store.ListByHash(r.Prefix, r.Scan, limit)
@@ -281,7 +281,7 @@ func (n *snapshot) listPage(r *events.Request, limit int) (keys []events.KeyInfo
 // countKeys returns an answer whose Bytes is the number of live keys.
 func (n *snapshot) countKeys(r *events.Request) events.Answer {
 	if len(r.Prefix)|len(r.After)|int(r.Scan) != 0 {
-		return n.Refuse(fmt.Errorf("%w: field \"head\": only all keys are counted", events.ErrBadRequest))
+		return n.Refuse(fmt.Errorf("%w: field \"head\": only all keys can be counted", events.ErrBadRequest))
 	}
 	a := n.answer("")
 	a.Bytes = int64(n.Store.Stats().Keys)

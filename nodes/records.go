@@ -26,7 +26,7 @@ func (n *Node) Walk(after, upTo []byte, limit int, owned func(owners []int) bool
 	for last = after; limit > 0; {
 		records, left, err := n.Store.Scan(last, min(limit, scanPage))
 		if err != nil && events.CodeOf(err) != events.ErrCorrupt {
-			return last, true, fmt.Errorf("look through the records of %s: %w", n.Name, err)
+			return last, true, fmt.Errorf("scan the records of %s: %w", n.Name, err)
 		}
 		limit -= len(records)
 		for i := range records {

@@ -44,6 +44,6 @@ func (n *snapshot) refillError() error {
 	if !n.replicated() || !n.Refilling() {
 		return nil
 	}
-	return fmt.Errorf("%w: the data folder of %s is new: it takes over what the other nodes hold, "+
-		"and needs them all for that", events.ErrBusy, n.Name)
+	return fmt.Errorf("%w: the data directory of %s is new: "+
+		"it is copying its records from the other nodes, which must all be up", events.ErrBusy, n.Name)
 }

@@ -65,7 +65,7 @@ func (n *Node) barrier() {
 // may have read the records already. It is called from the store as it decides.
 func (n *snapshot) supersededError() error {
 	if m := n.writeMap.Load(); m != n.Map {
-		return fmt.Errorf("%w: %s is in force by now", events.ErrStaleMap, m.ID())
+		return fmt.Errorf("%w: the current map is now %s", events.ErrStaleMap, m.ID())
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func (n *snapshot) parseTransaction(r *events.Request, b *batch) (updates []even
 			err = validateUpdate(&u)
 		}
 		if err == nil && u.Update != events.UpdateSet && u.Update != events.UpdateDelete && u.Update != events.UpdateRead {
-			err = fmt.Errorf("%w: no %s within a step", events.ErrBadRequest, u.Update)
+			err = fmt.Errorf("%w: %s is not allowed in a transaction", events.ErrBadRequest, u.Update)
 		}
 		if err == nil {
 			err = n.soleOwner(u.Key)
@@ -70,7 +70,8 @@ func (b *batch) prepareUpdate(i int, u *events.Request, current *events.Record) 
 	a := &b.answers[i]
 	if !b.checkPrecondition(a, u, current) {
 		if len(a.AlsoAsk) > 0 {
-			*a = b.refuse(a.Owner, fmt.Errorf("%w: %q is on its way here from an earlier owner", events.ErrBusy, u.Key))
+			*a = b.refuse(a.Owner, fmt.Errorf("%w: %q is still being moved here from its previous owner",
+				events.ErrBusy, u.Key))
 		}
 		return false
 	}

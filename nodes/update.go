@@ -46,10 +46,11 @@ func validateUpdate(r *events.Request) error {
 		return fmt.Errorf("%w: no condition %q", events.ErrBadRequest, r.If)
 	}
 	if (r.If == events.IfVersion) == r.Before.IsZero() {
-		return fmt.Errorf("%w: the condition version, and nothing else, has a before", events.ErrBadRequest)
+		return fmt.Errorf("%w: \"before\" is required with the condition version, and not valid otherwise",
+			events.ErrBadRequest)
 	}
 	if installs := r.Update == events.UpdateInstall; installs == r.Version.IsZero() {
-		return fmt.Errorf("%w: the owner stamps an update; a record to adopt, and nothing else, has a version",
+		return fmt.Errorf("%w: \"version\" is required to adopt a record, and not valid in other updates",
 			events.ErrBadRequest)
 	}
 	return nil
@@ -82,7 +83,7 @@ func (n *snapshot) soleOwner(key []byte) error {
 	switch {
 	case len(owners) > 1:
 		return fmt.Errorf("%w: at copies = %s the key belongs to %d nodes: "+
-			"what depends on a value is atomic only at one owner", events.ErrRefused, n.Map.Copies(), len(owners))
+			"an update that depends on the value needs a single owner", events.ErrRefused, n.Map.Copies(), len(owners))
 	case owners[0] != n.index:
 		return fmt.Errorf("%w: %q belongs to %s, not to %s: two keys change together only where both have the same owner",
 			events.ErrRefused, key, n.Map.NodeName(owners[0]), n.Name)
@@ -161,7 +162,7 @@ func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *
 	n := b.node
 	now := n.ExpiryNow()
 	if current.Corrupt {
-		*a = b.refuse(a.Owner, fmt.Errorf("%w: what stands under %q cannot be read: put it anew",
+		*a = b.refuse(a.Owner, fmt.Errorf("%w: the value of %q is damaged: put it again",
 			events.ErrCorrupt, r.Key))
 		return false
 	}
@@ -193,7 +194,7 @@ func describeUpdate(a *events.Answer, r *events.Request, current *events.Record,
 	}
 	a.Status = verdict(current, live, r, now)
 	if space := int(r.Room) - updateHead; r.Room > 0 && len(a.Value) > space {
-		return fmt.Errorf("%w: the old value has %d bytes, the answer could carry %d: nothing was done",
+		return fmt.Errorf("%w: the old value has %d bytes, the answer can hold %d: nothing was done",
 			events.ErrTooLarge, len(a.Value), space)
 	}
 	return nil
@@ -280,7 +281,7 @@ func updated(current events.Record, r *events.Request, now time.Time) (next even
 		next.Value, next.Expires = nil, 0
 	}
 	if len(next.Value) > events.MaxValue {
-		err = fmt.Errorf("%w: the value would be %d bytes long, the longest has %d",
+		err = fmt.Errorf("%w: the value would be %d bytes long, the limit is %d",
 			events.ErrTooLarge, len(next.Value), events.MaxValue)
 	}
 	return next, err

@@ -47,7 +47,7 @@ func (n *snapshot) admitBallot(r *events.Request) error {
 		return err
 	}
 	if !n.replicated() {
-		return fmt.Errorf("%w: at copies = %s nobody coordinates", events.ErrBadRequest, n.Map.Copies())
+		return fmt.Errorf("%w: there is no coordinator at copies = %s", events.ErrBadRequest, n.Map.Copies())
 	}
 	return n.observeBallot(r)
 }
@@ -55,7 +55,7 @@ func (n *snapshot) admitBallot(r *events.Request) error {
 // observeBallot advances the clock past the ballots of r.
 func (n *snapshot) observeBallot(r *events.Request) error {
 	if r.Version.IsZero() {
-		return fmt.Errorf("%w: a ballot has a version", events.ErrBadRequest)
+		return fmt.Errorf("%w: a ballot needs a version", events.ErrBadRequest)
 	}
 	return n.Clock.Admit(time.Time{}, later(r.Version, r.Next))
 }
@@ -92,7 +92,7 @@ func (b *batch) prepare(a *events.Answer, r *events.Request, current *events.Rec
 		n.promises.promise(r.Key, r.Version)
 	}
 	if current.Corrupt {
-		*a = b.refuse(a.Owner, fmt.Errorf("%w: damage hides what stands", events.ErrCorrupt))
+		*a = b.refuse(a.Owner, fmt.Errorf("%w: the current value is damaged on disk", events.ErrCorrupt))
 		return
 	}
 	a.Name(current)

@@ -25,7 +25,7 @@ func NewJetStream(ctx context.Context, conn *nats.Conn, replicas int, timeout ti
 	}
 	bucket, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "dht-bench", Replicas: replicas})
 	if err != nil {
-		return JetStream{}, fmt.Errorf("make a JetStream bucket: %w", err)
+		return JetStream{}, fmt.Errorf("create a JetStream bucket: %w", err)
 	}
 	return JetStream{js, bucket}, nil
 }
@@ -59,5 +59,5 @@ func asked(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("ask JetStream: %w", err)
+	return fmt.Errorf("JetStream request: %w", err)
 }

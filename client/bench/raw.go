@@ -131,7 +131,7 @@ func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Durati
 	err := r.conn.PublishMsg(&nats.Msg{Subject: r.subject + "." + string(op) + "." + owner,
 		Reply: r.inbox + strconv.FormatUint(id, 36), Data: r.ask[op]})
 	if err != nil {
-		return fmt.Errorf("ask the responders: %w", err)
+		return fmt.Errorf("request to the responders: %w", err)
 	}
 	select {
 	case <-answered:

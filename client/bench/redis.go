@@ -75,12 +75,12 @@ func (r *Redis) do(ctx context.Context, args ...[]byte) ([]byte, error) {
 	results := make(chan result, 1)
 	done := func(reply resp.Reply, err error) { results <- result{reply, err} }
 	if !r.pipe.Send(time.Now().Add(r.timeout), done, args...) {
-		return nil, fmt.Errorf("ask Redis: %w", net.ErrClosed)
+		return nil, fmt.Errorf("request to Redis: %w", net.ErrClosed)
 	}
 	select {
 	case got := <-results:
 		if got.err == nil && got.reply.Kind == '-' {
-			got.err = fmt.Errorf("answer of Redis: %s", got.reply.Text)
+			got.err = fmt.Errorf("reply from Redis: %s", got.reply.Text)
 		}
 		return got.reply.Text, got.err
 	case <-ctx.Done():

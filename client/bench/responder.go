@@ -37,7 +37,7 @@ func (r Responder) Serve(ctx context.Context, conn *nats.Conn, ready func() erro
 		err = ready()
 	}
 	if err != nil {
-		return fmt.Errorf("answer in the place of %s: %w", r.Node, err)
+		return fmt.Errorf("start a responder for %s: %w", r.Node, err)
 	}
 	<-ctx.Done()
 	return sub.Unsubscribe()

@@ -35,7 +35,7 @@ func (b *Bus) listen(ctx context.Context, op Op, key []byte, do func() error) (s
 	subject := b.Subjects.Broadcast(events.Op(op))
 	asked, err := b.Conn.SubscribeSync(subject)
 	if err != nil {
-		return s, fmt.Errorf("listen to %s: %w", subject, err)
+		return s, fmt.Errorf("subscribe to %s: %w", subject, err)
 	}
 	defer func() { err = errors.Join(err, asked.Unsubscribe()) }()
 	if err := do(); err != nil {
@@ -44,7 +44,7 @@ func (b *Bus) listen(ctx context.Context, op Op, key []byte, do func() error) (s
 	for !bytes.Contains(s.ask, key) { // others may ask, too
 		m, err := asked.NextMsgWithContext(ctx)
 		if err != nil {
-			return s, fmt.Errorf("listen to %s: %w", subject, err)
+			return s, fmt.Errorf("subscribe to %s: %w", subject, err)
 		}
 		s.ask = m.Data
 	}

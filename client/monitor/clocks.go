@@ -9,7 +9,7 @@ import (
 const ClockOff = time.Second
 
 // SetClock is what to do about a wrong clock.
-const SetClock = "let the machine take the time from the network (NTP)"
+const SetClock = "synchronize the machine's clock (NTP)"
 
 // Ahead says how far a clock is ahead of another one, or behind.
 func Ahead(off time.Duration) string {

@@ -36,7 +36,7 @@ func Faults(cards []Card) (list []string) {
 	list = append(list, streamFaults(cards)...)
 	for _, c := range cards {
 		left := c.Repair.Left
-		switch moves := fmt.Sprintf("%s moves %d keys to their new owners", c.Name, c.Misplaced); {
+		switch moves := fmt.Sprintf("%s is moving %d keys to their new owners", c.Name, c.Misplaced); {
 		case c.Misplaced > 0 && left > 0:
 			list = append(list, fmt.Sprintf("%s: %d are left.", moves, left))
 		case c.Misplaced > 0:
@@ -45,8 +45,8 @@ func Faults(cards []Card) (list []string) {
 			list = append(list, fmt.Sprintf("Copies to be repaired by %s: %d.", c.Name, left))
 		}
 	}
-	list = append(list, unlike(cards, "another cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
-	return append(list, unlike(cards, "another build", release)...)
+	list = append(list, unlike(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
+	return append(list, unlike(cards, "a different build", release)...)
 }
 
 // EndsSoon is how long before its end a certificate is spoken of.
@@ -59,9 +59,9 @@ func endings(cards []Card, now time.Time) (list []string) {
 		switch day := c.CertificateEnds.Format(time.DateOnly); {
 		case c.CertificateEnds.IsZero() || left > EndsSoon:
 		case left <= 0:
-			list = append(list, fmt.Sprintf("The certificate of %s ended on %s: dht certs makes a new one.", c.Name, day))
+			list = append(list, fmt.Sprintf("The certificate of %s expired on %s: renew it with dht certs.", c.Name, day))
 		default:
-			list = append(list, fmt.Sprintf("The certificate of %s ends on %s, in %d days: dht certs makes a new one.",
+			list = append(list, fmt.Sprintf("The certificate of %s expires on %s, in %d days: renew it with dht certs.",
 				c.Name, day, int(left.Hours()/24)))
 		}
 	}
@@ -70,19 +70,20 @@ func endings(cards []Card, now time.Time) (list []string) {
 
 // absence says what it means that nodes are down.
 func absence(cards []Card, down []string) string {
-	is, it, keeps := "is", "it", "keeps"
+	is, its := "is", "its"
 	if len(down) > 1 {
-		is, it, keeps = "are", "they", "keep"
+		is, its = "are", "their"
 	}
 	copies := int(Copies(cards))
 	spare := (copies - 1) / 2 // a majority is enough
 	switch {
 	case copies < 2:
-		return fmt.Sprintf("%s %s down: what only %s %s is offline.", names(down), is, it, keeps)
+		return fmt.Sprintf("%s %s down: keys stored only there are unavailable.", names(down), is)
 	case len(down) > spare:
-		return fmt.Sprintf("%s %s down: what has %d of its %d copies there is offline.", names(down), is, spare+1, copies)
+		return fmt.Sprintf("%s %s down: keys with %d of their %d copies there are unavailable.",
+			names(down), is, spare+1, copies)
 	}
-	return fmt.Sprintf("%s %s down: the others have copies of all that %s %s.", names(down), is, it, keeps)
+	return fmt.Sprintf("%s %s down: other nodes have copies of all %s keys.", names(down), is, its)
 }
 
 // Copies is how many there are of each key, as the nodes say that are up; 0 when none is.
@@ -133,7 +134,7 @@ func unlike(cards []Card, what string, of func(Card) string) (list []string) {
 	}
 	for _, c := range cards {
 		if c.Up && of(c) != "" && of(c) != usual {
-			list = append(list, fmt.Sprintf("%s has %s than most: %s, not %s.", c.Name, what, of(c), usual))
+			list = append(list, fmt.Sprintf("%s has %s from most nodes: %s, not %s.", c.Name, what, of(c), usual))
 		}
 	}
 	return list
@@ -141,12 +142,15 @@ func unlike(cards []Card, what string, of func(Card) string) (list []string) {
 
 var commit = regexp.MustCompile(`-([0-9a-f]{12})(?:\+|$)`)
 
-// release is what was built, whatever it was built by, where, and for which
-// machine: its commit, else its version. It is empty when the build does not say.
+// releases maps commits to the numbers of the releases that report only their commit.
+var releases = map[string]string{"3f4739cd4cb0": "v0.1.0", "6bc81163d5de": "v0.2.0"}
+
+// release identifies the source of a node's build, regardless of compiler and platform: by release number, commit or
+// version. It is empty if the build reports none.
 func release(c Card) string {
 	version, _, _ := strings.Cut(c.Build, " ")
 	if found := commit.FindStringSubmatch(version); found != nil {
-		return found[1]
+		return cmp.Or(releases[found[1]], found[1])
 	}
 	version, _, _ = strings.Cut(version, "+")
 	if version == "(devel)" || version == "unknown" {

@@ -34,7 +34,7 @@ func TestFaults(t *testing.T) {
 		{"certificates end", func(linux, mac, android *monitor.Card) {
 			linux.CertificateEnds = time.Date(2001, 2, 3, 0, 0, 0, 0, time.UTC)
 			mac.CertificateEnds = time.Now().Add(monitor.EndsSoon + time.Hour)
-		}, []string{"The certificate of linux ended on 2001-02-03: dht certs makes a new one."}},
+		}, []string{"The certificate of linux expired on 2001-02-03: renew it with dht certs."}},
 		{"clocks are off", func(linux, mac, android *monitor.Card) {
 			linux.ClockOffMS, mac.ClockOffMS, android.ClockOffMS = 7_200_003, 900, -73*365*24*3_600_000
 		}, []string{"The clock of linux is 2h0m0s ahead of the other nodes': " + monitor.SetClock + ".",
@@ -45,9 +45,9 @@ func TestFaults(t *testing.T) {
 		{"a node is down, and so are the links to it", func(linux, mac, _ *monitor.Card) {
 			down(mac)
 			linux.Links = link("mac", events.PathRoute, events.LinkDown)
-		}, []string{"mac is down: what only it keeps is offline."}},
+		}, []string{"mac is down: keys stored only there are unavailable."}},
 		{"two nodes are down", func(linux, mac, _ *monitor.Card) { down(linux, mac) },
-			[]string{"linux and mac are down: what only they keep is offline."}},
+			[]string{"linux and mac are down: keys stored only there are unavailable."}},
 		{"a route, as both its ends report", func(linux, mac, _ *monitor.Card) {
 			linux.Links, mac.Links = link("mac", events.PathRoute, events.LinkDown), link("linux", events.PathRoute, events.LinkDown)
 		}, []string{"The route between linux and mac is down."}},
@@ -62,8 +62,8 @@ func TestFaults(t *testing.T) {
 			[]string{"android moves 3 keys to their new owners: 2 are left."}},
 		{"another map, another build", func(_, _, android *monitor.Card) {
 			android.Map.Epoch, android.Build = 2, "v2 go1.26 android/arm64"
-		}, []string{"android has another cluster map than most: 2-0000000000000001, not 1-0000000000000001.",
-			"android has another build than most: v2, not v1."}},
+		}, []string{"android has a different cluster map from most nodes: 2-0000000000000001, not 1-0000000000000001.",
+			"android has a different build from most nodes: v2, not v1."}},
 		{"builds of one commit, and one that does not say", func(linux, mac, android *monitor.Card) {
 			linux.Build = "v0.0.0-20261128124513-0123456789ab go1.26.8 linux/amd64"
 			mac.Build = "v0.0.0-20261128124513-0123456789ab+dirty go1.27.0 darwin/arm64"
@@ -72,23 +72,27 @@ func TestFaults(t *testing.T) {
 		{"builds of two commits", func(linux, mac, android *monitor.Card) {
 			linux.Build = "v0.0.0-20261128124513-0123456789ab go1.26.8 linux/amd64"
 			mac.Build, android.Build = linux.Build, "v0.0.0-20261128124514-ba9876543210 go1.26.8 android/arm64"
-		}, []string{"android has another build than most: ba9876543210, not 0123456789ab."}},
+		}, []string{"android has a different build from most nodes: ba9876543210, not 0123456789ab."}},
+		{"builds of two releases", func(linux, mac, android *monitor.Card) {
+			linux.Build = "v0.0.0-20261128124514-6bc81163d5de go1.26.8 linux/amd64"
+			mac.Build, android.Build = linux.Build, "v0.0.0-20261128124513-3f4739cd4cb0 go1.26.8 android/arm64"
+		}, []string{"android has a different build from most nodes: v0.1.0, not v0.2.0."}},
 		{"a node is down, of three copies", func(linux, mac, android *monitor.Card) {
 			down(mac)
 			linux.Copies, android.Copies = 3, 3
-		}, []string{"mac is down: the others have copies of all that it keeps."}},
+		}, []string{"mac is down: other nodes have copies of all its keys."}},
 		{"two nodes are down, of three copies", func(linux, mac, android *monitor.Card) {
 			down(linux, mac)
 			android.Copies = 3
-		}, []string{"linux and mac are down: what has 2 of its 3 copies there is offline."}},
+		}, []string{"linux and mac are down: keys with 2 of their 3 copies there are unavailable."}},
 		{"a node is down, of two copies", func(linux, mac, android *monitor.Card) {
 			down(mac)
 			linux.Copies, android.Copies = 2, 2
-		}, []string{"mac is down: what has 1 of its 2 copies there is offline."}},
+		}, []string{"mac is down: keys with 1 of their 2 copies there are unavailable."}},
 		{"copies to be repaired", func(_, _, android *monitor.Card) { android.Repair = events.Repair{Left: 3, Done: 1} },
 			[]string{"Copies to be repaired by android: 3."}},
 		{"many nodes", func(linux, mac, android *monitor.Card) { down(linux, mac, android) },
-			[]string{"linux, mac and android are down: what only they keep is offline."}},
+			[]string{"linux, mac and android are down: keys stored only there are unavailable."}},
 	} {
 		if got := monitor.Faults(cards(tt.change)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %q, want %q", tt.what, got, tt.want)
@@ -101,7 +105,7 @@ func TestFaults_NamesFew(t *testing.T) {
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
 		cards = append(cards, monitor.Card{Name: name})
 	}
-	want := []string{"a, b and 3 more are down: what only they keep is offline."}
+	want := []string{"a, b and 3 more are down: keys stored only there are unavailable."}
 	if got := monitor.Faults(cards); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}

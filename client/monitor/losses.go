@@ -25,11 +25,11 @@ func (l *losses) show(now time.Time, show func(Line)) {
 	}
 	l.shown = now
 	for _, node := range slices.Sorted(maps.Keys(l.unpublished)) {
-		show(Line{Time: now, Lost: l.unpublished[node], Detail: node + " answered more than it publishes"})
+		show(Line{Time: now, Lost: l.unpublished[node], Detail: node + " answered more requests than it could report"})
 	}
 	clear(l.unpublished)
 	if l.unfollowed > 0 {
-		show(Line{Time: now, Lost: l.unfollowed, Detail: "more at once than a monitor can follow"})
+		show(Line{Time: now, Lost: l.unfollowed, Detail: "more events than the monitor can keep up with"})
 		l.unfollowed = 0
 	}
 }

@@ -30,7 +30,7 @@ func TestCorrelator_LossIsCountedAndMemoryBounded(t *testing.T) {
 	b.correlator.Tick(at(2900))
 	b.is("2100 dht.event.mac.expire expire@mac ")
 	b.correlator.Tick(at(3200)) // what linux did not publish is no silence, and counted already
-	b.is("3200    lost 2 (linux answered more than it publishes)", "3200    lost 10 (mac answered more than it publishes)")
+	b.is("3200    lost 2 (linux answered more requests than it could report)", "3200    lost 10 (mac answered more requests than it could report)")
 }
 
 // Of a request that all were asked a line is shown when all have published theirs,
@@ -47,7 +47,7 @@ func TestCorrelator_OnlyWholeLines(t *testing.T) {
 	b.event(101, events.Event{Type: events.EventLost, Node: "linux", Lost: 1})
 	b.correlator.Tick(at(2000))
 	b.is("0 dht.put put k0 linux:stored mac:stored android:stored 1ms",
-		"2000    lost 1 (linux answered more than it publishes)", "2000    lost 2 (mac answered more than it publishes)")
+		"2000    lost 1 (linux answered more requests than it could report)", "2000    lost 2 (mac answered more requests than it could report)")
 }
 
 // Who looks at one node is shown its losses alone.
@@ -58,7 +58,7 @@ func TestCorrelator_LossOfOneNode(t *testing.T) {
 			b.event(0, events.Event{Type: events.EventLost, Node: node, Lost: 5})
 		}
 		b.correlator.Tick(at(2000))
-		b.is("2000    lost 5 (linux answered more than it publishes)")
+		b.is("2000    lost 5 (linux answered more requests than it could report)")
 	}
 }
 
@@ -73,5 +73,5 @@ func TestCorrelator_LossElsewhere(t *testing.T) {
 	b.answer(4, "mac", events.OpPut, "k", no, v[0])
 	b.correlator.Tick(at(1500))
 	b.is("0 dht.node.linux.get get@linux k linux:silent", "1 dht.put put k linux:stored mac:not-stored android:silent 3ms",
-		"1500    lost 1 (mac answered more than it publishes)")
+		"1500    lost 1 (mac answered more requests than it could report)")
 }

@@ -29,11 +29,11 @@ func NewFilter(s events.Subjects, pattern string) (Filter, error) {
 		case t == "":
 			why = "a token between dots is empty"
 		case strings.ContainsAny(t, " \t\r\n"):
-			why = "a subject has no spaces"
+			why = "a subject cannot contain spaces"
 		case t == ">" && i < len(tokens)-1:
-			why = `">" stands for all the rest and comes last`
+			why = `">" matches all remaining tokens and must come last`
 		case len(t) > 1 && strings.ContainsAny(t, "*>"):
-			why = fmt.Sprintf(`"*" and ">" stand for whole tokens, not for part of %q`, t)
+			why = fmt.Sprintf(`"*" and ">" match whole tokens, not part of %q`, t)
 		}
 		if why != "" {
 			return Filter{}, fmt.Errorf("%w: pattern %q: %s", events.ErrBadRequest, pattern, why)

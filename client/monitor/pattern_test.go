@@ -28,11 +28,11 @@ func TestNewFilter(t *testing.T) {
 		"dht.put.more":          "matches no subject",
 		"dht.":                  "is empty",
 		".dht":                  "is empty",
-		"dht.>.put":             "comes last",
-		"dht.p*":                "not for part",
-		"dht.event.lin ux.put":  "no spaces",
-		"dht.event.linux.put>":  "not for part",
-		"dht.event.linux.put\n": "no spaces",
+		"dht.>.put":             "must come last",
+		"dht.p*":                "not part",
+		"dht.event.lin ux.put":  "cannot contain spaces",
+		"dht.event.linux.put>":  "not part",
+		"dht.event.linux.put\n": "cannot contain spaces",
 	} {
 		f, err := monitor.NewFilter(events.NewSubjects(""), pattern)
 		switch {

@@ -18,9 +18,9 @@ func Journal(s *events.Stream) string {
 		text += fmt.Sprintf(" has %s, led by %s", replicas(s), s.Leader)
 	}
 	if len(s.Standby) == 0 {
-		return text + "; nobody stands by"
+		return text + "; no standby"
 	}
-	return text + "; standing by: " + strings.Join(s.Standby, ", ")
+	return text + "; standby: " + strings.Join(s.Standby, ", ")
 }
 
 func replicas(s *events.Stream) string {
@@ -36,9 +36,10 @@ func streamFaults(cards []Card) (list []string) {
 		switch s := c.Stream; {
 		case s == nil:
 		case s.Leader == "":
-			list = append(list, fmt.Sprintf("The NATS servers do not say how stream %s of %s is: writes wait.", s.Name, c.Name))
+			list = append(list, fmt.Sprintf("The NATS servers report no leader for stream %s of %s: writes are waiting.",
+				s.Name, c.Name))
 		case len(s.Behind) > 0:
-			list = append(list, fmt.Sprintf("Stream %s of %s is not whole on %s.", s.Name, c.Name, names(s.Behind)))
+			list = append(list, fmt.Sprintf("Stream %s of %s is behind on %s.", s.Name, c.Name, names(s.Behind)))
 		}
 	}
 	return list

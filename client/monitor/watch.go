@@ -100,7 +100,8 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), answers...)...)
 	if errors.Is(err, events.ErrRefused) && w.filter.requests() {
 		// Where there are users nobody but nodes hears requests. What nodes say of their answers shows them, too.
-		w.queue(Line{Time: time.Now(), Detail: "requests are seen by their answers: only nodes hear what is asked"})
+		w.queue(Line{Time: time.Now(), Detail: "requests are shown from their answers: "+
+			"only nodes may subscribe to requests"})
 		err = client.Subscribed(ctx, w.conn, answers...)
 	}
 	if errors.Is(err, events.ErrRefused) { // a server may yet come
@@ -190,10 +191,10 @@ func (w *watcher) take(m *nats.Msg) {
 func (w *watcher) moved(s nats.Status) {
 	if s == nats.RECONNECTING {
 		w.correlator.Missed()
-		w.queue(Line{Time: time.Now(), Detail: "not connected: what happens now is not seen"})
+		w.queue(Line{Time: time.Now(), Detail: "disconnected: events are being missed"})
 		return
 	}
-	w.queue(Line{Time: time.Now(), Detail: "connected again, to " + client.Addresses(w.conn.ConnectedUrl())})
+	w.queue(Line{Time: time.Now(), Detail: "reconnected to " + client.Addresses(w.conn.ConnectedUrl())})
 	w.ask()
 }
 
@@ -202,7 +203,7 @@ func (w *watcher) moved(s nats.Status) {
 func (w *watcher) woke(now time.Time, asleep time.Duration) {
 	w.correlator.Missed()
 	w.queue(Line{Time: now,
-		Detail: fmt.Sprintf("stopped for %v: not all that happened meanwhile is seen", asleep.Round(time.Second))})
+		Detail: fmt.Sprintf("paused for %v: some events may have been missed", asleep.Round(time.Second))})
 	w.ask()
 }
 

@@ -178,8 +178,8 @@ func TestWatch_Reconnects(t *testing.T) {
 	if err := conn.ForceReconnect(); err != nil {
 		t.Fatal(err)
 	}
-	until("not connected")
-	until("connected again, to nats://")
+	until("disconnected")
+	until("reconnected to nats://")
 	until("linux:stored mac:not-stored")
 	if err := stop(); err != nil {
 		t.Error(err)

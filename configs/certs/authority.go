@@ -30,7 +30,7 @@ const (
 )
 
 // errNoKey says that certificates can be made elsewhere only.
-var errNoKey = errors.New("its ca.key is on the machine on which the cluster's certificates were made")
+var errNoKey = errors.New("ca.key is on the machine where the cluster's certificates were created")
 
 // Authority signs the certificates of a cluster's nodes.
 type Authority struct {
@@ -44,20 +44,20 @@ func OpenAuthority(folder, cluster string) (*Authority, error) {
 	var err error
 	a.pair, err = tls.LoadX509KeyPair(a.path(authorityFile), a.path(authorityKey))
 	if !errors.Is(err, fs.ErrNotExist) {
-		return a, wrapped("read the cluster's authority", err)
+		return a, wrapped("read the cluster's CA", err)
 	}
 	if _, err := os.Stat(a.path(authorityFile)); err == nil {
 		return nil, fmt.Errorf("sign certificates in %s: %w", folder, errNoKey)
 	}
 	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of certificates: %w", err)
+		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	now := time.Now()
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "dht " + cluster}, IsCA: true, MaxPathLenZero: true,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		NotBefore: now.Add(-clocksDiffer), NotAfter: now.Add(authorityLasts)}
 	a.pair, err = a.make(template, authorityFile, authorityKey)
-	return a, wrapped("make the cluster's authority", err)
+	return a, wrapped("create the cluster's CA", err)
 }
 
 func wrapped(what string, err error) error {
@@ -81,7 +81,7 @@ func (a *Authority) Issue(node string, hosts []string) (made bool, err error) {
 		NotBefore:   now.Add(-clocksDiffer), NotAfter: now.Add(nodeLasts)}
 	template.DNSNames, template.IPAddresses = namesOf(hosts)
 	_, err = a.make(template, node+".pem", node+".key")
-	return true, wrapped("make the certificate of node "+node, err)
+	return true, wrapped("create the certificate of node "+node, err)
 }
 
 // namesOf are the hosts of a node with those that every node has.

@@ -44,10 +44,10 @@ func Open(folder, node string) (*Files, error) {
 	f := &Files{folder: folder, node: node, authority: x509.NewCertPool()}
 	text, err := os.ReadFile(filepath.Join(folder, authorityFile))
 	if err != nil {
-		return nil, fmt.Errorf("read the cluster's authority: %w", err)
+		return nil, fmt.Errorf("read the cluster's CA: %w", err)
 	}
 	if !f.authority.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("read the cluster's authority: %s holds no certificate in PEM", f.path(authorityFile))
+		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(authorityFile))
 	}
 	f.ends = endOf(text)
 	if node == "" {

@@ -1,4 +1,4 @@
-# Three nodes, each with a volume of its own for its keys. Programs of this machine reach north.
+# Three nodes, each with its own data volume. Only north's ports are published, on this machine's loopback address.
 
 name: dht
 
@@ -15,7 +15,7 @@ x-node: &node
   restart: unless-stopped
 
 services:
-  # The first time it writes the cluster file, certificates, and an admin's password.
+  # On the first run, this writes the cluster file, certificates, and an admin's password.
   init:
     build: *build
     entrypoint: [sh, -c, "[ -e cluster.toml ] || dht init hosts --folder . north=north east=east west=west"]

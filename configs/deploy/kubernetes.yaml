@@ -1,5 +1,5 @@
-# Three nodes, each a pod that keeps its name, its address and its volume. Write where your image is into `image`.
-# Certificates and users are in the Secret `dht`, which README.md makes.
+# Three nodes, each a pod that keeps its name, its address and its volume. Set `image` to your image.
+# Certificates and users are in the Secret `dht`, which docs/guides/deploy.md shows how to create.
 
 apiVersion: v1
 kind: ConfigMap
@@ -9,7 +9,7 @@ data:
   cluster.toml: |
     name   = "pods"
     epoch  = 1
-    copies = 3 # any one pod may be away, or lose its volume
+    copies = 3 # any one pod may be down, or lose its volume
     tls    = "."
     users  = "users.toml"
 
@@ -53,7 +53,7 @@ spec:
     - {name: nats, port: 4222}
     - {name: https, port: 8401}
 ---
-# Gives each pod the name that the cluster file advertises. New nodes fill up from each other before they are ready.
+# Gives each pod the name that the cluster file advertises. New nodes must reach each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -79,7 +79,7 @@ metadata:
 spec:
   serviceName: dht-nodes
   replicas: 3
-  podManagementPolicy: Parallel # the first one is ready only when the others are there
+  podManagementPolicy: Parallel # the first one is ready only when the others are running
   selector:
     matchLabels: {app: dht}
   template:
@@ -92,7 +92,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      topologySpreadConstraints: # on three machines, where there are three
+      topologySpreadConstraints: # on three machines, if there are three
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -110,7 +110,7 @@ spec:
           volumeMounts:
             - {name: cluster, mountPath: /etc/dht, readOnly: true}
             - {name: keys, mountPath: /data}
-          startupProbe: # it answers when it has read its records: a minute and more where there are many millions
+          startupProbe: # it answers after loading its records, which takes over a minute for many millions
             httpGet: {path: /healthz, port: 8401, scheme: HTTPS}
             periodSeconds: 2
             failureThreshold: 300

@@ -11,14 +11,14 @@ import (
 // Host is a machine on which a node is to run. One without an address only dials out: a phone.
 type Host struct{ Node, Address string }
 
-const head = `# The cluster %[1]s: the same file on every machine. Say  dht rules FILE  after a change, and
-# dht apply FILE  to have running nodes go by it.
+const head = `# The cluster %[1]s. Every machine has the same file. After a change, check it with
+# "dht rules FILE", then send it to the running nodes with "dht apply FILE".
 
 name   = "%[1]s"
 epoch  = 1
-copies = %[2]d                   # so many nodes keep each key
-tls    = "tls"               # folder with certificates: dht certs
-users  = "users.toml"        # who may do what: dht users
+copies = %[2]d                   # how many nodes store each key
+tls    = "tls"               # certificate directory: see dht certs
+users  = "users.toml"        # users and their roles: see dht users
 `
 
 const node = `
@@ -43,7 +43,7 @@ func ports() []port {
 		{"bus", 4222, true, "NATS, for clients"},
 		{"route", 6222, false, "NATS, for the other nodes"},
 		{"hub", 7422, false, "NATS, for nodes that only dial out"},
-		{"http", 8401, true, "the page, metrics, health"},
+		{"http", 8401, true, "web UI, metrics, health"},
 	}
 }
 

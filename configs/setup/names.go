@@ -37,7 +37,7 @@ func AddNames(c *configs.Config, names []string) error {
 		}
 	}
 	if err := os.MkdirAll(c.TLSFolder(), 0o700); err != nil {
-		return fmt.Errorf("make the directory of certificates: %w", err)
+		return fmt.Errorf("create the certificate directory: %w", err)
 	}
 	return configs.WriteFile(filepath.Join(c.TLSFolder(), namesFile), []byte(strings.Join(all, "\n")+"\n"))
 }

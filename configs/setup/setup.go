@@ -54,7 +54,7 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 		return nil, fmt.Errorf("%w: there is a cluster in %s already", events.ErrConfig, folder)
 	}
 	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return nil, fmt.Errorf("make the cluster's folder: %w", err)
+		return nil, fmt.Errorf("create the cluster's directory: %w", err)
 	}
 	password, hash, err := access.NewPassword()
 	if err == nil {
@@ -102,7 +102,7 @@ func Add(c *configs.Config, hosts []Host) (*configs.Config, error) {
 // host. It returns their names.
 func Certify(c *configs.Config) (made []string, err error) {
 	if c.TLS == "" {
-		return nil, fmt.Errorf("%w: %s names no folder for certificates: write tls = %q", events.ErrConfig, c.File, tlsFolder)
+		return nil, fmt.Errorf("%w: %s names no certificate directory: write tls = %q", events.ErrConfig, c.File, tlsFolder)
 	}
 	authority, err := certs.OpenAuthority(c.TLSFolder(), c.Name)
 	if err != nil {
@@ -162,7 +162,7 @@ func saveLogin(c *configs.Config, name, password string) error {
 // users are those of the cluster; none where there is no such file yet.
 func users(c *configs.Config) ([]access.Account, error) {
 	if c.Users == "" {
-		return nil, fmt.Errorf("%w: %s names no file of users: write users = %q", events.ErrConfig, c.File, usersFile)
+		return nil, fmt.Errorf("%w: %s names no users file: write users = %q", events.ErrConfig, c.File, usersFile)
 	}
 	list, err := configs.LoadUsers(c.UsersFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -190,7 +190,7 @@ func Distribute(c *configs.Config) (changed bool, err error) {
 	for _, n := range c.Nodes {
 		anew, err := distribute(c, n.Name)
 		if err != nil {
-			return changed, fmt.Errorf("write the folder for %s: %w", n.Name, err)
+			return changed, fmt.Errorf("write the directory for %s: %w", n.Name, err)
 		}
 		changed = changed || anew
 	}

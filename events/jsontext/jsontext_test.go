@@ -56,10 +56,10 @@ func TestScanner_WalksAnObject(t *testing.T) {
 func TestScanner_NamesTheColumn(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"a" 1}`:               "column 6 is '1', not ':'",
-		`{"a":1`:                "it ends where ',' or '}' should stand",
+		`{"a":1`:                "it ends where ',' or '}' is expected",
 		`{"a":[1 2]}`:           "column 9 is '2', not ',' or ']'",
 		`{"a":tru}`:             "column 6 is 't', not a JSON value",
-		`{"a":1.e5}`:            "what begins at column 6 is no JSON number",
+		`{"a":1.e5}`:            "invalid JSON number at column 6",
 		`{"a":"\q"}`:            `the string at column 6 has the unknown escape \q`,
 		`{"a":"\ud800"}`:        `the string at column 6 has a bad \u escape`,
 		"{\"a\":\"\xff\"}":      "the string at column 6 is not UTF-8",

@@ -64,7 +64,7 @@ func (s *Scanner) space() {
 
 func (s *Scanner) fail(want string) error {
 	if s.pos >= len(s.buf) {
-		return fmt.Errorf("it ends where %s should stand", want)
+		return fmt.Errorf("it ends where %s is expected", want)
 	}
 	return fmt.Errorf("column %d is %q, not %s", s.pos+1, s.buf[s.pos], want)
 }
@@ -204,7 +204,7 @@ func (s *Scanner) Integer() (int64, error) {
 	for ; s.pos < len(s.buf) && '0' <= s.buf[s.pos] && s.buf[s.pos] <= '9'; s.pos++ {
 		digit := int64(s.buf[s.pos] - '0')
 		if n > (math.MaxInt64-digit)/10 {
-			return 0, fmt.Errorf("the number at column %d is not one of 64 bits", start+1)
+			return 0, fmt.Errorf("the number at column %d does not fit in 64 bits", start+1)
 		}
 		n = 10*n + digit
 	}
@@ -257,7 +257,7 @@ func (s *Scanner) skipNumber() error {
 		s.pos++
 	}
 	if !json.Valid(s.buf[start:s.pos]) {
-		return fmt.Errorf("what begins at column %d is no JSON number", start+1)
+		return fmt.Errorf("invalid JSON number at column %d", start+1)
 	}
 	return nil
 }

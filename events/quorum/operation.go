@@ -151,7 +151,7 @@ func (o *Operation) afterNewest() bool {
 		}
 		o.first.Status, o.first.Winner.Status = status, status
 		if err := o.tally.Outcome().Err; err != nil && !errors.Is(err, events.ErrNotFound) {
-			o.err = fmt.Errorf("%w: nothing stands any more, but whether anything did: %v", events.ErrUnknown, err)
+			o.err = fmt.Errorf("%w: the key is deleted, but it is unknown whether it existed: %v", events.ErrUnknown, err)
 		}
 		return false
 	}

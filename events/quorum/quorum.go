@@ -95,7 +95,7 @@ func (t *Tally) Add(a events.Answer) {
 	}
 	if t.underAnother(&a) && a.Status != events.StatusStaleMap {
 		a = events.Answer{Node: a.Node, Status: events.StatusStaleMap, Map: a.Map,
-			Error: fmt.Sprintf("it holds map %s, not %s", a.Map, t.q.Map)}
+			Error: fmt.Sprintf("it uses map %s, not %s", a.Map, t.q.Map)}
 	}
 	t.answers[i] = a
 	t.missing--
@@ -262,9 +262,11 @@ func (t *Tally) refusedBy(a *events.Answer, done *Outcome) Outcome {
 	o := refused(a)
 	switch silent := t.SilentOf(t.q.Owners); {
 	case done.Status != "" && done.Status != events.StatusUnchanged: // the tombstone of what is absent hides something
-		o.Err = fmt.Errorf("%w: %s has done it, and not every other owner: %w", events.ErrUnknown, done.Winner.Node, o.Err)
+		o.Err = fmt.Errorf("%w: %s applied the write, but not every other owner did: %w",
+			events.ErrUnknown, done.Winner.Node, o.Err)
 	case len(silent) > 0 && t.q.Op != events.OpUpdate: // which is for one owner only, and so refused by all
-		o.Err = fmt.Errorf("%w: %s did not answer, and may have done it: %w", events.ErrUnknown, list(silent), o.Err)
+		o.Err = fmt.Errorf("%w: %s did not answer, and may have applied the write: %w",
+			events.ErrUnknown, list(silent), o.Err)
 	}
 	return o
 }
@@ -325,13 +327,13 @@ func (t *Tally) uncertain(o Outcome, asked []string) error {
 // condition.
 func Refusal(a events.Answer) error {
 	if a.Status == events.StatusNotStored {
-		return fmt.Errorf("%w: %s says that it is no owner: %s", events.ErrRefused, a.Node, a.Reason)
+		return fmt.Errorf("%w: %s reports that it is not an owner: %s", events.ErrRefused, a.Node, a.Reason)
 	}
 	code := cmp.Or(a.Status.Code(), a.Code, events.ErrInternal)
 	if a.Error != "" {
-		return fmt.Errorf("%w: %s says: %s", code, a.Node, strings.TrimPrefix(a.Error, code.Error()+": "))
+		return fmt.Errorf("%w: %s reports: %s", code, a.Node, strings.TrimPrefix(a.Error, code.Error()+": "))
 	}
-	return fmt.Errorf("%w: so says %s", code, a.Node)
+	return fmt.Errorf("%w: reported by %s", code, a.Node)
 }
 
 func list(names []string) string { return strings.Join(names, " and ") }

@@ -19,7 +19,7 @@ func CheckUTF8(text []byte) (line int, err error) {
 	}
 	line = 1 + bytes.Count(text[:firstWrong(text)], []byte("\n"))
 	if word := onWindows(text); word != "" {
-		return line, fmt.Errorf("it is not UTF-8, but perhaps windows-1252, where it says %q", word)
+		return line, fmt.Errorf("it is not UTF-8, but perhaps windows-1252, in which it reads %q", word)
 	}
 	return line, errors.New("it is not UTF-8")
 }
@@ -63,18 +63,18 @@ func Meant(r rune) string {
 		{"‐‑‒–—−", "-"},
 	} {
 		if strings.ContainsRune(l.alike, r) {
-			return fmt.Sprintf("%c stands there, and %s is wanted", r, l.meant)
+			return fmt.Sprintf("found %c, expected %s", r, l.meant)
 		}
 	}
 	switch {
 	case r == '\u00a0' || r == '\u202f':
-		return "a no-break space stands there, and a plain one is wanted"
+		return "found a no-break space, expected a plain one"
 	case r > unicode.MaxASCII && unicode.IsSpace(r) || r == '\u3000':
-		return fmt.Sprintf("the space U+%04X stands there, and a plain one is wanted", r)
+		return fmt.Sprintf("found the space U+%04X, expected a plain one", r)
 	case unicode.Is(unicode.Cf, r):
-		return fmt.Sprintf("the character U+%04X stands there, which cannot be seen: delete it", r)
+		return fmt.Sprintf("found the invisible character U+%04X: delete it", r)
 	case '！' <= r && r <= '～': // those of East Asian keyboards, in the order of ASCII
-		return fmt.Sprintf("%c stands there, and %c is wanted", r, r-'！'+'!')
+		return fmt.Sprintf("found %c, expected %c", r, r-'！'+'!')
 	}
 	return ""
 }

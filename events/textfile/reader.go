@@ -26,7 +26,7 @@ func NewReader(r io.Reader, encoding string) (io.Reader, error) {
 	}
 	known, err := htmlindex.Get(encoding)
 	if err != nil {
-		return nil, fmt.Errorf("nothing is known of the encoding %q: write one as web pages do, as in windows-1252", encoding)
+		return nil, fmt.Errorf("unknown encoding %q: use a standard name, such as windows-1252", encoding)
 	}
 	t.convert = func(in io.Reader) io.Reader { return transform.NewReader(in, strict{known.NewDecoder()}) }
 	return t, nil
@@ -36,7 +36,7 @@ func NewReader(r io.Reader, encoding string) (io.Reader, error) {
 func All(b []byte, most int) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(&reader{in: bufio.NewReader(bytes.NewReader(b))}, int64(most)+1))
 	if err == nil && len(text) > most {
-		err = fmt.Errorf("it is longer than %d bytes, which is the most", most)
+		err = fmt.Errorf("it is longer than the limit of %d bytes", most)
 	}
 	return text, err
 }
@@ -94,7 +94,7 @@ func (u unzipped) Read(p []byte) (int, error) {
 func unzipError(err error) error {
 	if errors.Is(err, gzip.ErrHeader) || errors.Is(err, gzip.ErrChecksum) || errors.Is(err, io.ErrUnexpectedEOF) ||
 		errors.As(err, new(flate.CorruptInputError)) {
-		return fmt.Errorf("it is compressed by gzip, and damaged or not whole: %w", err)
+		return fmt.Errorf("the gzip data is damaged or truncated: %w", err)
 	}
 	return err
 }
@@ -121,7 +121,7 @@ type strict struct{ transform.Transformer }
 func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = s.Transformer.Transform(dst, src, atEOF)
 	if bytes.Contains(dst[:written], []byte("\ufffd")) {
-		return 0, 0, errors.New("it has bytes that mean nothing in the encoding that you have named")
+		return 0, 0, errors.New("it has bytes that are invalid in the given encoding")
 	}
 	return written, read, err
 }

@@ -73,10 +73,10 @@ func TestNewReader(t *testing.T) {
 
 func TestNewReader_Refuses(t *testing.T) {
 	for want, c := range map[string]struct{ saved, encoding string }{
-		"damaged or not whole": {zipped(text)[:30], ""},
+		"damaged or truncated": {zipped(text)[:30], ""},
 		"half a character":     {"\xff\xfe\x00\xd8a\x00", ""},
 		"within a character":   {"\xff\xfea", ""},
-		"mean nothing":         {"\xff\xff", "shift_jis"},
+		"invalid in the given encoding":         {"\xff\xff", "shift_jis"},
 	} {
 		r, err := textfile.NewReader(strings.NewReader(c.saved), c.encoding)
 		if err != nil {
@@ -123,7 +123,7 @@ func TestAll(t *testing.T) {
 }
 
 func TestCheckUTF8(t *testing.T) {
-	const says = `it is not UTF-8, but perhaps windows-1252, where it says "Zürich"`
+	const says = `it is not UTF-8, but perhaps windows-1252, in which it reads "Zürich"`
 	for text, want := range map[string]string{
 		"Zürich":                   "0 <nil>",
 		"a\nput Z\xfcrich 1\n":     "2 " + says,
@@ -139,9 +139,9 @@ func TestCheckUTF8(t *testing.T) {
 
 func TestMeant(t *testing.T) {
 	for r, want := range map[rune]string{
-		'“': `“ stands there, and " is wanted`, '’': `’ stands there, and ' is wanted`,
-		'\u00a0': "a no-break space", '\u2003': "U+2003", '\u3000': "U+3000", '\u200b': "U+200B stands there, which cannot be seen",
-		'－': "－ stands there, and - is wanted", '＝': "= is wanted", 'ｏ': "o is wanted", '–': "- is wanted",
+		'“': `found “, expected "`, '’': `found ’, expected '`,
+		'\u00a0': "a no-break space", '\u2003': "U+2003", '\u3000': "U+3000", '\u200b': "the invisible character U+200B",
+		'－': "found －, expected -", '＝': "expected =", 'ｏ': "expected o", '–': "expected -",
 		'"': "", 'ü': "", ' ': "", '東': "",
 	} {
 		if got := textfile.Meant(r); !strings.Contains(got, want) || want == "" && got != "" {

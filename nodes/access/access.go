@@ -77,10 +77,11 @@ func (u *User) May(op events.Op) error {
 	case u == nil:
 		return nil
 	case !u.Role.may(op):
-		return fmt.Errorf("%w: %s is %s, and %s takes %s", events.ErrRefused, u.Name, u.Role.WithArticle(), op,
+		return fmt.Errorf("%w: %s is %s, and %s requires %s", events.ErrRefused, u.Name, u.Role.WithArticle(), op,
 			Needs(op).WithArticle())
 	case len(u.Keys) > 0 && (op == events.OpWatch || op == events.OpApply || op.Peer()):
-		return fmt.Errorf("%w: %s may use %s only, and %s is about all keys", events.ErrRefused, u.Name, u.scope(), op)
+		return fmt.Errorf("%w: %s may use %s only, and %s requires access to all keys",
+			events.ErrRefused, u.Name, u.scope(), op)
 	}
 	return nil
 }
@@ -91,7 +92,8 @@ func (u *User) Require(role Role, what string) error {
 	if u == nil || (u.Role == role || u.Role == Admin || u.Role == Node) && len(u.Keys) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: %s takes %s who may use all keys, and %s is none", events.ErrRefused, what, role.WithArticle(),
+	return fmt.Errorf("%w: %s requires %s with access to all keys, which %s is not",
+		events.ErrRefused, what, role.WithArticle(),
 		u.Name)
 }
 
@@ -144,7 +146,8 @@ func (u *User) MayList(prefix []byte) ([]byte, error) {
 	if len(within) == 1 {
 		return []byte(within[0]), nil
 	}
-	return nil, fmt.Errorf("%w: %s may use %s only: list those with one such prefix", events.ErrRefused, u.Name, u.scope())
+	return nil, fmt.Errorf("%w: %s may use %s only: list one of these prefixes at a time",
+		events.ErrRefused, u.Name, u.scope())
 }
 
 // MayCount returns nil if the user may know how many keys there are.
@@ -152,7 +155,7 @@ func (u *User) MayCount() error {
 	if err := u.May(events.OpKeys); err != nil || u.Owns(nil) {
 		return err
 	}
-	return fmt.Errorf("%w: %s may use %s only, and not know how many others there are", events.ErrRefused, u.Name,
+	return fmt.Errorf("%w: %s may use %s only, and may not count all keys", events.ErrRefused, u.Name,
 		u.scope())
 }
 
@@ -183,7 +186,7 @@ func (u *User) Check(op events.Op, reqs []events.Request) error {
 		case op == events.OpKeys:
 			r.Prefix, err = u.MayList(r.Prefix)
 		case r.Update == events.UpdateStep || r.Raw: // both name other keys in their values
-			err = fmt.Errorf("%w: only nodes ask for a step or an intent", events.ErrRefused)
+			err = fmt.Errorf("%w: only nodes may send transactions and intents", events.ErrRefused)
 		case len(r.Key) > 0:
 			err = u.MayUse(op, r.Key)
 		}

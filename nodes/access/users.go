@@ -117,7 +117,7 @@ func (u *Users) Changed() <-chan struct{} {
 }
 
 // errCredentials is the same for whatever is wrong: nobody learns by it which users there are.
-var errCredentials = fmt.Errorf("%w: there is no such user with this password", events.ErrRefused)
+var errCredentials = fmt.Errorf("%w: wrong user name or password", events.ErrRefused)
 
 // hashWithin is how long a client waits while hashes are computed for others.
 const hashWithin = 5 * time.Second
@@ -139,7 +139,7 @@ func (u *Users) Authenticate(ctx context.Context, address, name, password string
 	ctx, cancel := context.WithTimeout(ctx, hashWithin)
 	defer cancel()
 	if u.hashing.lock(ctx, address) != nil {
-		return nil, fmt.Errorf("%w: too many clients log in at once", events.ErrBusy)
+		return nil, fmt.Errorf("%w: too many clients are logging in", events.ErrBusy)
 	}
 	defer u.hashing.unlock()
 	wrong := bcrypt.CompareHashAndPassword([]byte(hash), []byte(password))

@@ -26,7 +26,7 @@ func (s *Server) publishHeartbeat(going bool) {
 	if s.conn.IsConnected() {
 		b := s.node.Heartbeat()
 		b.Going = going
-		s.logError("say that the node is up", s.conn.Publish(s.Subjects.Beat(b.Node), b.Message()))
+		s.logError("publish heartbeat", s.conn.Publish(s.Subjects.Beat(b.Node), b.Message()))
 	}
 }
 

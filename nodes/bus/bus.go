@@ -310,7 +310,8 @@ func (s *Server) limitReads(reqs []events.Request) {
 // of the bus, and those values would be lost.
 func checkOldValues(reqs []events.Request) error {
 	if values := events.OldValues(reqs); values > 1 {
-		return fmt.Errorf("%w: a message of %d updates that give old values: one at a time", events.ErrTooLarge, values)
+		return fmt.Errorf("%w: a message of %d updates that return old values: send one at a time",
+			events.ErrTooLarge, values)
 	}
 	return nil
 }

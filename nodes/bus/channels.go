@@ -62,12 +62,12 @@ func (c *Channels) Publish(channel, message []byte) error {
 	}
 	subject := c.subjects.Channel(channel)
 	if len(subject) > maxSubject {
-		return fmt.Errorf("%w: the name of the channel has %d bytes as a NATS subject, %d are possible",
+		return fmt.Errorf("%w: the channel name has %d bytes as a NATS subject, the limit is %d",
 			events.ErrTooLarge, len(subject), maxSubject)
 	}
 	err = conn.Publish(subject, message)
 	if errors.Is(err, nats.ErrMaxPayload) {
-		return fmt.Errorf("%w: the NATS server takes messages of %d bytes, this one has %d", events.ErrTooLarge,
+		return fmt.Errorf("%w: the NATS message limit is %d bytes, this message has %d", events.ErrTooLarge,
 			conn.MaxPayload(), len(message))
 	}
 	return unreachable(err)

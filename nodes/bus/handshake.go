@@ -104,7 +104,7 @@ func (h *handshake) send(subject string, q query) {
 	h.open[inbox] = q
 	s := h.server
 	text, _ := json.Marshal(querySender{From: s.node.Name, Run: s.runID, Map: s.node.Map().ID()}) // cannot fail
-	s.logError("ask who is there", s.conn.PublishRequest(subject, inbox, text))
+	s.logError("discover other nodes", s.conn.PublishRequest(subject, inbox, text))
 }
 
 // expire closes the queries whose deadline has passed.
@@ -288,7 +288,7 @@ func (h *handshake) reportConflict(other events.Info, conflict error) {
 	if !h.members.Report(other.ID, time.Now()) {
 		return
 	}
-	h.server.Logger.Error("another process is in conflict with this node, which stays",
+	h.server.Logger.Error("another process conflicts with this node; this node keeps running",
 		"other", other.Node, "run", other.ID, "err", conflict)
 	h.server.publisher.Notify(events.Event{Type: events.EventMapMismatch, Detail: conflict.Error()})
 }

@@ -110,7 +110,8 @@ func (p *Peer) Forward(op events.Op, text []byte, within time.Duration, done fun
 }
 
 func (p *Peer) tooLarge(size, limit int) events.Answer {
-	err := fmt.Errorf("%w: the request has %d bytes, the bus to %s carries %d", events.ErrTooLarge, size, p.name, limit)
+	err := fmt.Errorf("%w: the request has %d bytes, the NATS limit to %s is %d",
+		events.ErrTooLarge, size, p.name, limit)
 	return events.Answer{Node: p.name, Status: events.StatusError, Code: events.ErrTooLarge, Error: err.Error()}
 }
 

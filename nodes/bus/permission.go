@@ -38,7 +38,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 			}
 			h.queryNode(s.node.Name, timeout)
 		case <-ctx.Done():
-			return fmt.Errorf("%w: node %s does not hear on the bus what it asks itself (%s)",
+			return fmt.Errorf("%w: node %s does not receive its own request on the bus (%s)",
 				events.ErrUnreachable, s.node.Name, s.Subjects.Node(s.node.Name, events.OpInfo))
 		}
 	}
@@ -81,7 +81,7 @@ func (s *Server) Ready() error {
 // permission has been restored.
 func (s *Server) reconnectIfDenied() {
 	if s.denied.Load() != nil {
-		s.logError("connect anew", s.conn.ForceReconnect())
+		s.logError("reconnect", s.conn.ForceReconnect())
 	}
 }
 

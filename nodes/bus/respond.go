@@ -82,17 +82,18 @@ func (s *Server) encodeWithin(message []byte, answers []events.Answer, limit int
 	if len(message) <= limit {
 		return message
 	}
-	err := fmt.Errorf("%w: %d answers exceed the bus's %d bytes, what became of each is not known: send fewer at a time",
+	err := fmt.Errorf("%w: %d answers exceed the NATS limit of %d bytes, so their outcomes are unknown: "+
+		"send fewer at a time",
 		events.ErrTooLarge, len(answers), limit)
 	return events.AppendAnswers(message[:0], s.node.Refuse(err))
 }
 
 func tooLarge(size int64, entries, limit int) error {
 	if entries == 1 {
-		return fmt.Errorf("%w: the value has %d bytes, the bus carries messages of %d: ask over TCP",
+		return fmt.Errorf("%w: the value has %d bytes, the NATS limit is %d: read it over TCP",
 			events.ErrTooLarge, size, limit)
 	}
-	return fmt.Errorf("%w: the answers to this message exceed the bus's %d bytes: ask for fewer keys at a time",
+	return fmt.Errorf("%w: the answers to this message exceed the NATS limit of %d bytes: ask for fewer keys at a time",
 		events.ErrTooLarge, limit)
 }
 
@@ -105,7 +106,7 @@ func (s *Server) respondInfo(m *nats.Msg, user *access.User) {
 		err = m.Respond(user.Redact(events.OpInfo, message))
 	}
 	if errors.Is(err, nats.ErrMaxPayload) {
-		err = fmt.Errorf("%w: what this node says of itself has %d bytes, the bus carries %d",
+		err = fmt.Errorf("%w: this node's info has %d bytes, the NATS limit is %d",
 			events.ErrTooLarge, len(message), s.conn.MaxPayload())
 		s.respond(m, []events.Answer{s.node.Refuse(err)})
 	}

@@ -103,7 +103,7 @@ func TestBatch_PartlyDone(t *testing.T) {
 	batch.Submit(events.OpPut, put("l1", "v"))
 	batch.Wait()
 	_, err := batch.Outcome(0)
-	if events.CodeOf(err) != events.ErrUnknown || !strings.Contains(err.Error(), "linux has done it") {
+	if events.CodeOf(err) != events.ErrUnknown || !strings.Contains(err.Error(), "linux applied the write") {
 		t.Errorf("it is answered %v", err)
 	}
 	batch.Reset()

@@ -142,7 +142,7 @@ func (b *Batch) valueOmitted(q *batchItem) bool {
 	return false
 }
 
-var errNoBudget = errors.New("no room for a value in time")
+var errNoBudget = errors.New("timed out waiting for memory for a value")
 
 // refetch requests an omitted value in a message of its own.
 func (b *Batch) refetch(q *batchItem) error {
@@ -150,7 +150,7 @@ func (b *Batch) refetch(q *batchItem) error {
 		return errNoBudget
 	}
 	if q.owned && q.req.Map != b.roster.m.ID() {
-		return fmt.Errorf("%w: what it was asked by is not in force any more", events.ErrStaleMap)
+		return fmt.Errorf("%w: the map changed after the request was sent", events.ErrStaleMap)
 	}
 	for i := range q.n {
 		at := &b.slots[q.first+i]
@@ -158,7 +158,7 @@ func (b *Batch) refetch(q *batchItem) error {
 			continue
 		}
 		if b.rewritten(q) {
-			return fmt.Errorf("%w: the value was changed by somebody else before, and by this pipeline behind: "+
+			return fmt.Errorf("%w: another client changed the value, and a later write in this pipeline has replaced it: "+
 				"read it again", events.ErrBusy)
 		}
 		b.fetching = true

@@ -131,7 +131,7 @@ func (t *transaction) commit() {
 		case errors.Is(err, ErrConflict):
 			t.releaseAll(false, ErrAborted)
 		default: // the next request that meets an intent resolves it
-			t.done(fmt.Errorf("%w: the transaction is done as a whole or not at all: %v", events.ErrUnknown, err))
+			t.done(fmt.Errorf("%w: the transaction was applied either completely or not at all: %v", events.ErrUnknown, err))
 		}
 	})
 }

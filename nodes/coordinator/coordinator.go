@@ -96,7 +96,7 @@ func (o Options) await(event <-chan struct{}, atMost time.Duration) {
 
 var (
 	errClosing      = errors.New("this node is closing")
-	errUnresponsive = errors.New("it has just not answered in time") // reasons for not sending a request
+	errUnresponsive = errors.New("it timed out recently") // reasons for not sending a request
 	errDown         = errors.New("it is down")
 )
 
@@ -108,7 +108,7 @@ func NoAnswerError(name string, op events.Op, err error) error {
 	case !errors.As(err, &none):
 		return fmt.Errorf("%w: from %s: %w", events.ErrInternal, name, err)
 	case !none.Sent && errors.Is(err, events.ErrStaleMap):
-		return fmt.Errorf("%w: %s cannot be asked, nothing was done: %w", events.ErrStaleMap, name, err)
+		return fmt.Errorf("%w: cannot send to %s, nothing was done: %w", events.ErrStaleMap, name, err)
 	case !none.Sent:
 		return fmt.Errorf("%w: %s cannot be reached, nothing was done: %w", events.ErrOwnerOffline, name, err)
 	case !op.Writes():

@@ -83,7 +83,7 @@ func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Ans
 		return nil, false
 	case again && o.now().Before(o.incompleteUntil):
 		o.mu.Unlock()
-		err := fmt.Errorf("%w: it was sent before, and what became of it then is not known", events.ErrUnknown)
+		err := fmt.Errorf("%w: the request was sent before, and the outcome of that attempt is unknown", events.ErrUnknown)
 		reply(slices.Repeat([]events.Answer{o.refuse(err)}, n))
 		return nil, false
 	}

@@ -90,8 +90,8 @@ func (in *intent) release(committed bool) events.Request {
 // checkSize returns an error if the intent is too large to be stored.
 func (in *intent) checkSize() error {
 	if size := len(in.encode()) + len(stateCommitted) - len(statePending); size > events.MaxValue {
-		return fmt.Errorf("%w: a transaction keeps the old and the new value of %q together, %d bytes, and %d is the "+
-			"most; nothing was done, write this key by itself", events.ErrTooLarge, in.key, size, events.MaxValue)
+		return fmt.Errorf("%w: a transaction stores the old and new value of %q together, %d bytes, and the limit is %d; "+
+			"nothing was done, write this key by itself", events.ErrTooLarge, in.key, size, events.MaxValue)
 	}
 	return nil
 }

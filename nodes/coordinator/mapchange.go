@@ -45,10 +45,10 @@ func (c *Proposer) Apply(message []byte) events.Answer {
 func (c *Proposer) propose(value []byte) (events.MapID, error) {
 	var next events.Cluster
 	if err := json.Unmarshal(value, &next); err != nil {
-		return events.MapID{}, fmt.Errorf("%w: the value is no cluster map: %v", events.ErrBadRequest, err)
+		return events.MapID{}, fmt.Errorf("%w: the value is not a cluster map: %v", events.ErrBadRequest, err)
 	}
 	if !c.applying.CompareAndSwap(false, true) {
-		return events.MapID{}, fmt.Errorf("%w: %s is just asked for another map", events.ErrBusy, c.Node.Name)
+		return events.MapID{}, fmt.Errorf("%w: %s is already applying another map", events.ErrBusy, c.Node.Name)
 	}
 	defer c.applying.Store(false)
 	before := c.Node.Map()
@@ -82,7 +82,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 		return m, nil
 	}
 	if m.Index(c.Node.Name) < 0 {
-		return m, fmt.Errorf("%w: %s has no place in the cluster", events.ErrRefused, c.Node.Name)
+		return m, fmt.Errorf("%w: %s is not a member of the cluster", events.ErrRefused, c.Node.Name)
 	}
 	if err := checkSuccessor(wanted, m); err != nil {
 		return m, err
@@ -110,10 +110,10 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 // checkSuccessor returns an error if next cannot follow m.
 func checkSuccessor(next, m *placement.Map) error {
 	if next.Name() != m.Name() {
-		return fmt.Errorf("%w: it is of cluster %q, not %q", events.ErrWrongCluster, next.Name(), m.Name())
+		return fmt.Errorf("%w: the map is for cluster %q, not %q", events.ErrWrongCluster, next.Name(), m.Name())
 	}
 	if next.Epoch() != m.Epoch()+1 {
-		return fmt.Errorf("%w: epoch %d does not follow %d, which is in force", events.ErrStaleMap, next.Epoch(), m.Epoch())
+		return fmt.Errorf("%w: epoch %d does not follow the current epoch %d", events.ErrStaleMap, next.Epoch(), m.Epoch())
 	}
 	return nil
 }

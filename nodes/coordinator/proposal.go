@@ -303,19 +303,19 @@ func (r *proposal) retry() {
 // unreplicatedError is the error for a proposal that a change to one copy has interrupted.
 func (r *proposal) unreplicatedError() error {
 	if r.write.Attempted() {
-		return fmt.Errorf("%w: by map %s nobody coordinates, and it may have been applied before",
+		return fmt.Errorf("%w: map %s has no coordinators, and the request may have been applied earlier",
 			events.ErrUnknown, r.m.ID())
 	}
-	return fmt.Errorf("%w: by map %s nobody coordinates; nothing was done", events.ErrStaleMap, r.m.ID())
+	return fmt.Errorf("%w: map %s has no coordinators; nothing was done", events.ErrStaleMap, r.m.ID())
 }
 
 // timeoutError is the error for a proposal that has not reached a quorum in time.
 func (r *proposal) timeoutError() error {
 	if r.write.Attempted() {
-		return fmt.Errorf("%w: too few of %s have answered in time; it may have been applied",
+		return fmt.Errorf("%w: too few of %s answered in time; it may have been applied",
 			events.ErrUnknown, strings.Join(r.owners, ", "))
 	}
-	return fmt.Errorf("%w: too few of %s have answered in time; nothing was done",
+	return fmt.Errorf("%w: too few of %s answered in time; nothing was done",
 		events.ErrOwnerOffline, strings.Join(r.owners, ", "))
 }
 
@@ -559,7 +559,7 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 		case readOnly && r.mayStore == 0:
 			r.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
 		case isMapKey(g.key) && a.Status == events.StatusStaleMap:
-			r.fail(fmt.Errorf("%w: %s goes by another one already", events.ErrStaleMap, a.Node))
+			r.fail(fmt.Errorf("%w: %s already uses another map", events.ErrStaleMap, a.Node))
 		case verdict != before:
 			r.advance(verdict)
 		case verdict == quorum.Open && r.sends == 1 && to.phase == quorum.Preparing && r.write.Refused():

@@ -203,10 +203,10 @@ func (c *Proposer) admit(m *placement.Map, op events.Op, r *events.Request) erro
 		return err
 	}
 	if m.Copies() < 2 {
-		return fmt.Errorf("%w: at copies = %s nobody coordinates", events.ErrBadRequest, m.Copies())
+		return fmt.Errorf("%w: there is no coordinator at copies = %s", events.ErrBadRequest, m.Copies())
 	}
 	if m.Ordinal(m.Index(c.Node.Name), r.Key) == 0 {
-		return fmt.Errorf("%w: %s owns nothing of this key and cannot coordinate it", events.ErrRefused, c.Node.Name)
+		return fmt.Errorf("%w: %s does not own this key and cannot coordinate it", events.ErrRefused, c.Node.Name)
 	}
 	if op != events.OpUpdate {
 		return nil

@@ -295,7 +295,7 @@ func (q *queue) send(e *entry) {
 	}
 	if len(q.waiting) >= maxWaiting || q.bytes+e.size() > maxWaitingBytes {
 		q.mu.Unlock()
-		e.done(events.Answer{}, &NoAnswer{Cause: fmt.Errorf("%w: too much waits for it", events.ErrBusy)})
+		e.done(events.Answer{}, &NoAnswer{Cause: fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)})
 		return
 	}
 	q.waiting = append(q.waiting, e)

@@ -33,7 +33,8 @@ func (t *Table) olderStore(info events.Info) error {
 		info.Remembers[t.self.Name].Compare(t.self.Newest()) <= 0 {
 		return nil
 	}
-	err := &ObsoleteError{Reason: fmt.Sprintf("the folder of %s is an older copy: %s remembers newer records of it",
+	err := &ObsoleteError{Reason: fmt.Sprintf("the data directory of %s is an older copy: "+
+		"%s remembers newer records of it",
 		t.self.Name, info.Node)}
 	if info.Earlier != nil && info.Map == t.View().Map.ID() {
 		err.Maps = append([]events.Cluster{info.Cluster}, info.Earlier...)

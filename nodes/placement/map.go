@@ -153,7 +153,7 @@ func (m *Map) gapError(key string) error {
 		return fmt.Errorf("%w: these rules cannot be shown to cover every key: add a node with the rule otherwise",
 			events.ErrConfig)
 	}
-	return fmt.Errorf("%w: the rules leave keys unclaimed: nobody would keep %q; add a node with the rule otherwise",
+	return fmt.Errorf("%w: the rules leave keys unclaimed: no node would store %q; add a node with the rule otherwise",
 		events.ErrConfig, key)
 }
 

@@ -127,7 +127,7 @@ func (p *parser) otherwise() (Rule, error) {
 func (p *parser) prefix() (Rule, error) {
 	text, err := strconv.Unquote(p.token)
 	if err != nil || p.token[0] != '"' {
-		return Rule{}, p.expected(`a text in double quotes, as in prefix "eu/"`)
+		return Rule{}, p.expected(`a string in double quotes, as in prefix "eu/"`)
 	}
 	if text == "" {
 		return Rule{}, p.fail("an empty prefix would claim every key")

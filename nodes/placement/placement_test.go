@@ -55,9 +55,9 @@ func TestParseRule_ErrorsPointAtTheColumn(t *testing.T) {
 		"md5 % 10 in 5":         `column 14: expected "..", found the end`,
 		"md5 % 2 == 0 or":       `column 14: expected the end of the rule, found "or"`,
 		"md5 % 2 == -1":         `column 12: expected a remainder, found "-1"`,
-		"prefix eu/":            `column 8: expected a text in double quotes`,
+		"prefix eu/":            `column 8: expected a string in double quotes`,
 		`prefix ""`:             "column 8: an empty prefix would claim every key",
-		`prefix "eu`:            `column 8: expected a text in double quotes`,
+		`prefix "eu`:            `column 8: expected a string in double quotes`,
 		"otherwise weight":      "column 17: expected a weight, found the end",
 		"otherwise weight 1001": "column 18: a weight here is 1 to 1000, not 1001",
 		"otherwise heavy":       `column 11: expected weight or the end of the rule, found "heavy"`,
@@ -301,10 +301,10 @@ func TestNew_RefusesBadMaps(t *testing.T) {
 		cluster events.Cluster
 		want    string
 	}{
-		"gap":       {cluster(1, "a: md5 % 2 == 0", "b: sha1 % 3 == 0"), `nobody would keep "`},
-		"tiny gap":  {cluster(1, "a: md5 % 1000 in 0..998"), `nobody would keep "`},
+		"gap":       {cluster(1, "a: md5 % 2 == 0", "b: sha1 % 3 == 0"), `no node would store "`},
+		"tiny gap":  {cluster(1, "a: md5 % 1000 in 0..998"), `no node would store "`},
 		"unproven":  {cluster(1, "a: md5 % 9223372036854775808 in 1..9223372036854775807"), "add a node with the rule otherwise"},
-		"prefixes":  {cluster(1, `a: prefix "x"`), `nobody would keep "0"`},
+		"prefixes":  {cluster(1, `a: prefix "x"`), `no node would store "0"`},
 		"twice":     {cluster(1, "a: otherwise", "a: md5 % 2 == 0"), `two nodes are named "a"`},
 		"name":      {cluster(1, "A: otherwise"), `node name "A"`},
 		"rule":      {cluster(1, "a: otherwise", "b: md5"), "node b: config: rule"},

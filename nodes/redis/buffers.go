@@ -285,7 +285,7 @@ func (s *session) inputError(acquired bool) error {
 	if acquired {
 		return nil
 	}
-	return errors.New("no room for so large a command: too many clients send large ones")
+	return errors.New("not enough memory for this command: too many clients are sending large ones")
 }
 
 // acquire acquires n from sem. It reports false after the client timeout.

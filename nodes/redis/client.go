@@ -18,7 +18,7 @@ import (
 func clientCommands() []handler {
 	return []handler{container("CLIENT", "2.4.0",
 		handler{name: "CACHING", arity: 3, barrier: true, reply: replyCaching, since: "6.0.0",
-			help: "(YES|NO)\nSay whether the client keeps what the next command reads."},
+			help: "(YES|NO)\nEnable or disable tracking of the keys that the next command reads."},
 		handler{name: "GETNAME", arity: 2, reply: replyGetName, since: "2.6.9",
 			help: "\nReturn the name of the current connection."},
 		handler{name: "GETREDIR", arity: 2, reply: replyGetRedir, since: "6.0.0",
@@ -40,12 +40,12 @@ func clientCommands() []handler {
 		handler{name: "REPLY", arity: 3, reply: replyReply, since: "3.2.0",
 			help: "(ON|OFF|SKIP)\nControl the replies sent to the current connection."},
 		handler{name: "SETINFO", arity: 4, reply: replySetInfo, since: "7.2.0",
-			help: "(LIB-NAME|LIB-VER) <value>\nSet what the client library says of itself."},
+			help: "(LIB-NAME|LIB-VER) <value>\nSet the name or version of the client library."},
 		handler{name: "SETNAME", arity: 3, reply: replySetName, since: "2.6.9",
 			help: "<name>\nAssign the name <name> to the current connection."},
 		handler{name: "TRACKING", arity: -3, barrier: true, reply: replyTracking, since: "6.0.0",
-			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n" +
-				"Tell the client when a key changes that it has read."},
+			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n"+
+				"Notify the client when a key that it has read changes."},
 		handler{name: "TRACKINGINFO", arity: 2, reply: replyTrackingInfo, since: "6.2.0",
 			help: "\nReport tracking status for the current connection."},
 	)}

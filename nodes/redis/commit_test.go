@@ -60,7 +60,7 @@ func TestScripts_ValuesTooLongTogether(t *testing.T) {
 	v := connect(t, clusterOf(t, 3).addr("mac"))
 	const grow = `EVAL "redis.call('incr',KEYS[1]) return redis.call('setrange',KEYS[2],599999,'x')" 2 l1 m1`
 	v.want(grow, ":600000\r\n")
-	if got := v.ask(grow); !strings.HasPrefix(got, `-TOOLARGE a transaction keeps the old and the new value of "m1"`) {
+	if got := v.ask(grow); !strings.HasPrefix(got, `-TOOLARGE a transaction stores the old and new value of "m1"`) {
 		t.Errorf("answered %q", got)
 	}
 	v.want("GET l1", "$1\r\n1\r\n")

@@ -350,7 +350,7 @@ func beginSelect(s *session, c *call) error {
 }
 
 const (
-	errOtherDatabase command.Error = "ERR not carried out: this connection selected a database that is not here, " +
+	errOtherDatabase command.Error = "ERR not executed: this connection selected a database that does not exist; "+
 		"there is only database 0"
 )
 

@@ -223,7 +223,7 @@ func TestServer_AnotherMap(t *testing.T) {
 		redistest.Options{Meet: true, Peers: map[string]string{"mac": s.addr("mac")}})
 	select {
 	case err := <-newcomer.Failed():
-		if !strings.Contains(err.Error(), "another map of the same epoch") {
+		if !strings.Contains(err.Error(), "a different map with the same epoch") {
 			t.Error(err)
 		}
 	case <-time.After(5 * time.Second):
@@ -242,7 +242,7 @@ func TestServer_BadInput(t *testing.T) {
 		"\x16\x03\x01\x02" + "hello of TLS\r\n":   "-ERR unknown command '\x16\x03\x01\x02hello', with args beginning with: 'of' 'TLS' \r\n",
 		"*1\r\n$4\r\nPING\r\n*1\r\n$-5\r\n":       "+PONG\r\n",
 		"*2\r\n$3\r\nGET\r\n$0\r\n\r\n":           "-ERR a key is 1 to 1024 bytes long, this one 0\r\n",
-		"GET " + strings.Repeat("k", 1025) + "\n": "-ERR linux says: a key is 1 to 1024 bytes long, this one 1025\r\n",
+		"GET " + strings.Repeat("k", 1025) + "\n": "-ERR linux reports: a key is 1 to 1024 bytes long, this one 1025\r\n",
 	} {
 		v := connect(t, s.addr("linux"))
 		v.send(in)
@@ -402,7 +402,7 @@ func TestServer_TooLarge(t *testing.T) {
 	if got := v.reply(); got != "+OK\r\n" {
 		t.Errorf("the largest value is answered %q", got)
 	}
-	v.want("APPEND m1 x", "-TOOLARGE mac says: the value would be 1040385 bytes long, the longest has 1040384\r\n")
+	v.want("APPEND m1 x", "-TOOLARGE mac reports: the value would be 1040385 bytes long, the limit is 1040384\r\n")
 	v.want("STRLEN m1", fmt.Sprintf(":%d\r\n", len(largest)))
 }
 

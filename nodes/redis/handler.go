@@ -159,7 +159,7 @@ func unknownCommand(args [][]byte) error {
 
 // container returns a command that consists of subcommands, and adds a HELP subcommand.
 func container(name, since string, subs ...handler) handler {
-	c := handler{name: name, arity: -2, since: since, help: "\nDo one of several things: see " + name + " HELP.",
+	c := handler{name: name, arity: -2, since: since, help: "\nA container for subcommands: see " + name + " HELP.",
 		subs: map[string]*handler{}}
 	subs = append(subs, handler{name: "HELP", arity: 2, reply: replyHelp, since: "5.0.0", help: "\nPrint this help."})
 	for _, sub := range subs {
@@ -243,7 +243,7 @@ func (s *Server) warnOfOtherType(name string) {
 		return
 	}
 	s.warnings.otherType.log(s.Logger,
-		"refused a command for lists, hashes, sets or streams: its program needs a store that has them",
+		"refused a command for lists, hashes, sets or streams: dht stores only strings",
 		"command", name)
 }
 
@@ -261,7 +261,7 @@ func connectionCommands() []handler {
 			since: "1.0.0", help: "\nClose the connection."},
 		{name: "RESET", arity: 1, barrier: true, begin: beginReset, reply: replyReset, inMulti: true, preAuth: true,
 			since: "6.2.0",
-			help:  "\nMake the connection as if it were new."},
+			help:  "\nReset the connection."},
 		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK, since: "1.0.0",
 			help: "index\nSelect a database: there is only 0."},
 	}
@@ -270,24 +270,24 @@ func connectionCommands() []handler {
 func multiCommands() []handler {
 	return []handler{
 		{name: "DISCARD", arity: 1, barrier: true, reply: replyDiscard, inMulti: true, since: "2.0.0",
-			help: "\nForget the commands since MULTI."},
+			help: "\nDiscard the commands queued since MULTI."},
 		{name: "EXEC", arity: -1, barrier: true, reply: replyExec, inMulti: true, since: "1.2.0",
 			help: "\nExecute the commands since MULTI; at one copy atomically for each owner."},
 		{name: "MULTI", arity: 1, barrier: true, reply: replyMulti, inMulti: true, since: "1.2.0",
-			help: "\nKeep the commands that follow until EXEC."},
+			help: "\nStart a transaction: queue commands until EXEC."},
 		{name: "UNWATCH", arity: 1, barrier: true, reply: replyUnwatch, since: "2.2.0",
-			help: "\nLet EXEC do its work whatever has changed."},
+			help: "\nStop watching all keys."},
 		{name: "WATCH", arity: -2, barrier: true, reply: replyWatch, inMulti: true, keys: command.AllKeys,
-			since: "2.2.0", help: "key [key ...]\nLet EXEC do nothing if one of the keys has changed by then."},
+			since: "2.2.0", help: "key [key ...]\nAbort the next EXEC if any of the keys changes."},
 	}
 }
 
 func serverCommands() []handler {
 	return []handler{
 		{name: "INFO", arity: -1, barrier: true, reply: replyInfo, since: "1.0.0",
-			help: "[section ...]\nReturn what there is to know of the node."},
+			help: "[section ...]\nReturn information and statistics about the node."},
 		{name: "MONITOR", arity: 1, barrier: true, quiet: true, reply: replyMonitor, role: access.Admin, since: "1.0.0",
-			help: "\nShow every command that the node is sent."},
+			help: "\nShow every command that the node receives."},
 		{name: "TIME", arity: 1, reply: replyTime, since: "2.6.0",
 			help: "\nReturn the node's time in seconds and microseconds."},
 	}
@@ -298,9 +298,9 @@ func databaseCommands() []handler {
 		{name: "DBSIZE", arity: 1, barrier: true, reply: replySize, since: "1.0.0",
 			help: "\nCount the keys."},
 		{name: "FLUSHALL", arity: -1, barrier: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
-			help: "[ASYNC|SYNC]\nDelete all keys, where the node is allowed to."},
+			help: "[ASYNC|SYNC]\nDelete all keys, if the node runs with --allow-flush."},
 		{name: "FLUSHDB", arity: -1, barrier: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
-			help: "[ASYNC|SYNC]\nDelete all keys, where the node is allowed to."},
+			help: "[ASYNC|SYNC]\nDelete all keys, if the node runs with --allow-flush."},
 	}
 }
 
@@ -309,7 +309,7 @@ func listingCommands() []handler {
 		{name: "KEYS", arity: 2, barrier: true, reply: replyKeys, since: "1.0.0",
 			help: "pattern\nReturn all keys that match a pattern."},
 		{name: "RANDOMKEY", arity: 1, barrier: true, reply: replyRandomKey, since: "1.0.0",
-			help: "\nReturn any key."},
+			help: "\nReturn a random key."},
 		{name: "SCAN", arity: -2, barrier: true, reply: replyScan, since: "2.8.0",
 			help: "cursor [MATCH pattern] [COUNT count] [TYPE type]\nReturn keys page by page."},
 	}

@@ -34,10 +34,10 @@ func introspectionCommands() []handler {
 		handler{name: "RESETSTAT", arity: 2, quiet: true, reply: replyResetStat, role: access.Admin, since: "2.0.0",
 			help: "\nReset statistics reported by the INFO command."},
 		handler{name: "REWRITE", arity: 2, quiet: true, reply: replyNoConfig, since: "2.8.0",
-			help: "\nRefused: the cluster file says how a node runs."},
+			help: "\nNot supported: settings are in the cluster file."},
 		handler{name: "SET", arity: -4, quiet: true, reply: replyConfigSet, role: access.Writer, since: "2.0.0",
-			help: "<directive> <value>\nTake notify-keyspace-events, which are always on; else refused: " +
-				"the cluster file says how a node runs."},
+			help: "<directive> <value>\n"+
+				"Accept notify-keyspace-events, which are always on. Other settings are in the cluster file."},
 	)}
 }
 
@@ -161,7 +161,7 @@ func replyConfigSet(s *session, c *call) error {
 }
 
 func replyNoConfig(_ *session, c *call) error {
-	return command.Error(fmt.Sprintf("ERR CONFIG %s is not supported: the cluster file says how a node runs",
+	return command.Error(fmt.Sprintf("ERR CONFIG %s is not supported: settings are in the cluster file",
 		strings.ToUpper(string(c.Args[1]))))
 }
 

@@ -269,7 +269,7 @@ var errDown = errors.New("it is down")
 func listError(name string, answers []events.Answer) error {
 	last := &answers[len(answers)-1]
 	if last.Code == events.ErrBadRequest { // the request is valid, so the node must be too old
-		return fmt.Errorf("%w: %s runs an earlier version, which cannot do that: update it", events.ErrRefused, name)
+		return fmt.Errorf("%w: %s runs an older release that does not support this: upgrade it", events.ErrRefused, name)
 	}
 	return last.Err()
 }

@@ -33,7 +33,7 @@ func (m *monitors) add(mon *monitor) error {
 		all = *old
 	}
 	if len(all) >= maxMonitors {
-		return command.Error(fmt.Sprintf("ERR %d clients monitor this node already", maxMonitors))
+		return command.Error(fmt.Sprintf("ERR %d clients are already monitoring this node", maxMonitors))
 	}
 	all = append(slices.Clone(all), mon)
 	m.active.Store(&all)

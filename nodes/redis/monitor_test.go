@@ -183,7 +183,7 @@ func TestMonitor_Ends(t *testing.T) {
 	for range 16 {
 		watchers = append(watchers, monitor(t, s.addr("linux")))
 	}
-	v.want("MONITOR", "-ERR 16 clients monitor this node already\r\n")
+	v.want("MONITOR", "-ERR 16 clients are already monitoring this node\r\n")
 	watchers[0].Close()
 	for end := time.Now().Add(5 * time.Second); v.ask("MONITOR") != "+OK\r\n"; {
 		if time.Now().After(end) {

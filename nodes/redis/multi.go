@@ -24,8 +24,8 @@ const (
 
 const (
 	errExecAbort  command.Error = "EXECABORT Transaction discarded because of previous errors."
-	errWatchSplit command.Error = "EXECABORT Transaction discarded: keys were watched, and not all of its keys " +
-		"can change in one step here"
+	errWatchSplit command.Error = "EXECABORT Transaction discarded: "+
+		"keys were watched, and its keys cannot all be changed atomically here"
 	errNested             command.Error = "ERR MULTI calls can not be nested"
 	errNoMulti            command.Error = "ERR EXEC without MULTI"
 	errNoDiscard          command.Error = "ERR DISCARD without MULTI"

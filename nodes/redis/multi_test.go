@@ -109,7 +109,7 @@ func TestMulti_Replies(t *testing.T) {
 		{"APPEND l1 yz", ":3"}, {"GETRANGE l1 1 1", "$1\r\ny"}, {"SETRANGE l1 0 a", ":3"}, {"TTL l1", ":100"},
 		{"SETBIT l1 0 0", ":0"}, {"GET l1", "$3\r\nayz"}, {"MGET l1", "*1\r\n$3\r\nayz"}, {"DEL l1", ":1"}, {"EXISTS l1", ":0"},
 		{"INCRBYFLOAT l1 1.5", "$3\r\n1.5"}, {"PING", "+PONG"}, {"SELECT 1", "-ERR DB index is out of range"},
-		{"GET l1", "-ERR not carried out: this connection selected a database that is not here, there is only database 0"}} {
+		{"GET l1", "-ERR not executed: this connection selected a database that does not exist; there is only database 0"}} {
 		v.want(one[0], "+QUEUED\r\n")
 		want.WriteString(one[1] + "\r\n")
 	}
@@ -174,7 +174,7 @@ func setMany(t *testing.T, v *rawClient) {
 func TestSelect_AnotherDatabase(t *testing.T) {
 	needs.Programs(t, "redis-cli")
 	s := cluster(t)
-	const refused = "-ERR not carried out: this connection selected a database that is not here, there is only database 0\r\n"
+	const refused = "-ERR not executed: this connection selected a database that does not exist; there is only database 0\r\n"
 	v := connect(t, s.addr("mac"))
 	v.want("SET l1 v", "+OK\r\n")
 	v.send("SELECT 1\r\nSET l1 w\r\nDEL l1\r\nFLUSHDB\r\nGET l1\r\nPING\r\nSELECT x\r\nGET l1\r\nSELECT 0\r\nGET l1\r\n")
@@ -190,7 +190,7 @@ func TestSelect_AnotherDatabase(t *testing.T) {
 	v.want("GET l1", refused)
 	v.want("RESET", "+RESET\r\n")
 	v.want("GET l1", "$1\r\nv\r\n")
-	if got := run(t, "", "redis-cli", s.addr("linux"), "-n", "1", "SET", "l1", "w"); !strings.Contains(got, "not carried out") {
+	if got := run(t, "", "redis-cli", s.addr("linux"), "-n", "1", "SET", "l1", "w"); !strings.Contains(got, "not executed") {
 		t.Errorf("redis-cli -n 1 prints %q", got)
 	}
 }

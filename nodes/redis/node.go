@@ -18,8 +18,8 @@ import (
 
 func nodeCommands() []handler {
 	return []handler{{name: "DHT", arity: -2, quiet: true, begin: beginNode, reply: replyNode, since: "7.0.0",
-		help: "LEVEL (one|quorum|all)|VIEW (node|cluster)|[NODE name] operation [message]\n" +
-			"Say what commands mean here, or ask a certain node."}}
+		help: "LEVEL (one|quorum|all)|VIEW (node|cluster)|[NODE name] operation [message]\n"+
+			"Set the connection's level or view, or send a request to a node."}}
 }
 
 // beginNode dispatches the forms of DHT: OP [MESSAGE], NODE NAME OP [MESSAGE], LEVEL, VIEW, HELLO, BEAT, and PEER OP
@@ -147,7 +147,7 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 	}
 	// Refuse the whole message before any of its updates is executed.
 	if values := events.OldValues(reqs); err == nil && values > coordinator.MaxValues {
-		err = fmt.Errorf("%w: a message of %d updates that give old values: at most %d",
+		err = fmt.Errorf("%w: a message of %d updates that return old values: at most %d",
 			events.ErrTooLarge, values, coordinator.MaxValues)
 	}
 	switch {
@@ -266,7 +266,7 @@ func verifyPeer(s *session, name string) error {
 	if s.server.TLS == nil || s.user != nil && s.user.Role == access.Node && s.user.Name == name {
 		return nil
 	}
-	return fmt.Errorf("%w: whoever says to be node %q has not shown its certificate", events.ErrRefused, name)
+	return fmt.Errorf("%w: the peer claims to be node %q, but has not shown its certificate", events.ErrRefused, name)
 }
 
 // beginHello implements DHT HELLO MESSAGE, the handshake of nodes and of clients that number their requests. A caller
@@ -277,7 +277,7 @@ func beginHello(s *session, c *call, args [][]byte) error {
 	}
 	var theirs mux.Hello
 	if err := json.Unmarshal(args[0], &theirs); err != nil {
-		return fmt.Errorf("%w: the hello cannot be read: %v", events.ErrBadRequest, err)
+		return fmt.Errorf("%w: invalid hello: %v", events.ErrBadRequest, err)
 	}
 	mine := s.server.pool.Hello(theirs.Node, theirs.Asked)
 	s.handshakeErr = mine.Admits(theirs)

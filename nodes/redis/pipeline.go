@@ -26,7 +26,7 @@ func (s *session) begin(args [][]byte) {
 	cmd, err := s.admit(args)
 	if err != nil && isHTTP(args[0]) {
 		s.server.warnings.browser.log(s.server.Logger,
-			"cut a client off that speaks HTTP: a web page may try to send commands", "client",
+			"disconnected a client that sent HTTP: a web page may be trying to send commands", "client",
 			s.conn.RemoteAddr())
 		s.quit = true
 		return

@@ -16,16 +16,15 @@ import (
 func pubSubCommands() []handler {
 	return []handler{
 		{name: "PUBLISH", arity: 3, begin: beginPublish, reply: replyPublish, write: true, since: "2.0.0",
-			help: "channel message\nSend a message to all who have subscribed to a channel, " +
-				"and count those of this node."},
+			help: "channel message\nPublish a message to a channel, and return the number of subscribers on this node."},
 		{name: "SUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
-			help: "channel [channel ...]\nHear what is published to channels."},
+			help: "channel [channel ...]\nSubscribe to channels."},
 		{name: "PSUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
-			help: "pattern [pattern ...]\nHear what is published to channels whose names match patterns."},
+			help: "pattern [pattern ...]\nSubscribe to channels that match patterns."},
 		{name: "UNSUBSCRIBE", arity: -1, barrier: true, reply: unmuted(replyUnsubscribe), since: "2.0.0",
-			help: "[channel ...]\nHear no more of channels, of all where none is named."},
+			help: "[channel ...]\nUnsubscribe from the given channels, or from all."},
 		{name: "PUNSUBSCRIBE", arity: -1, barrier: true, reply: unmuted(replyUnsubscribe), since: "2.0.0",
-			help: "[pattern ...]\nHear no more of patterns, of all where none is named."},
+			help: "[pattern ...]\nUnsubscribe from the given patterns, or from all."},
 		container("PUBSUB", "2.8.0",
 			handler{name: "CHANNELS", arity: -2, reply: replyChannels, since: "2.8.0",
 				help: "[pattern]\nReturn the channels to which clients of this node have subscribed."},
@@ -62,7 +61,7 @@ func beginPublish(s *session, c *call) error {
 	return nil
 }
 
-var errNoBus = command.Error("ERR messages go over the NATS bus, and this node runs without")
+var errNoBus = command.Error("ERR pub/sub needs the NATS bus, and this node runs without it")
 
 func replyPublish(s *session, c *call) error {
 	m := published{c.Args[1], c.Args[2]}

@@ -246,7 +246,7 @@ func TestPublish_SlowReader(t *testing.T) {
 
 func TestPublish_NoBus(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
-	const want = "-ERR messages go over the NATS bus, and this node runs without\r\n"
+	const want = "-ERR pub/sub needs the NATS bus, and this node runs without it\r\n"
 	v.want("PUBLISH news x", want)
 	v.want("SUBSCRIBE news", want)
 }

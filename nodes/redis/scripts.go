@@ -18,7 +18,7 @@ func scriptCommands() []handler {
 	const args = " numkeys [key [key ...]] [arg [arg ...]]\n"
 	return []handler{
 		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
-			since: "2.6.0", help: "script" + args + "Run a script in Lua as one step."},
+			since: "2.6.0", help: "script" + args + "Run a Lua script atomically."},
 		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
 			since: "2.6.0", help: "sha1" + args + "Run a script that was loaded."},
 		{name: "EVALSHA_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
@@ -36,13 +36,13 @@ func scriptContainer() []handler {
 			help: "[LIBRARYNAME library-name-pattern] [WITHCODE]\nReturn all functions: there are none."},
 	), container("SCRIPT", "2.6.0",
 		handler{name: "EXISTS", arity: -3, reply: replyScriptExists, since: "2.6.0",
-			help: "sha1 [sha1 ...]\nReturn of each script whether it is loaded."},
+			help: "sha1 [sha1 ...]\nReport whether each script is loaded."},
 		handler{name: "FLUSH", arity: -2, reply: replyScriptFlush, role: access.Writer, since: "2.6.0",
-			help: "[ASYNC|SYNC]\nForget all scripts."},
+			help: "[ASYNC|SYNC]\nRemove all loaded scripts."},
 		handler{name: "KILL", arity: 2, reply: replyScriptKill, since: "2.6.0",
-			help: "\nRefused: a script ends soon by itself."},
+			help: "\nNot supported: scripts are stopped at their time limit."},
 		handler{name: "LOAD", arity: 3, reply: replyScriptLoad, since: "2.6.0",
-			help: "script\nKeep a script, and return its SHA-1."},
+			help: "script\nLoad a script, and return its SHA-1."},
 	)}
 }
 

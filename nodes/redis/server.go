@@ -155,7 +155,7 @@ func (s *Server) start(conn net.Conn) {
 		return
 	case len(s.sessions) >= s.MaxConns:
 		s.warnings.full.log(s.Logger,
-			"turned a client away: there are as many as there may be", "clients",
+			"rejected a client: the connection limit is reached", "clients",
 			len(s.sessions))
 		s.reject(conn, "-ERR max number of clients reached\r\n")
 		return
@@ -165,7 +165,7 @@ func (s *Server) start(conn net.Conn) {
 	s.sessions[session] = struct{}{}
 	s.sessionsDone.Go(func() {
 		if err := session.identify(); err != nil {
-			s.Logger.Debug("turned a connection away", "client", conn.RemoteAddr(), "err", err)
+			s.Logger.Debug("rejected a connection", "client", conn.RemoteAddr(), "err", err)
 			session.close()
 		} else {
 			session.serve()

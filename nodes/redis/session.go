@@ -291,7 +291,7 @@ func (s *session) flush() error {
 	return err
 }
 
-var errDisconnected = errors.New("the client takes no replies")
+var errDisconnected = errors.New("the client is not reading replies")
 
 // write sends b, subject to the client timeout. It is safe for concurrent use.
 func (s *session) write(b []byte) error {

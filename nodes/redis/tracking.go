@@ -200,8 +200,8 @@ func (h *subscriptions) untrack(tr *tracker) {
 }
 
 const (
-	errRedirect command.Error = "ERR REDIRECT is not supported: speak RESP3 (HELLO 3), and invalidations come " +
-		"on the same connection"
+	errRedirect command.Error = "ERR REDIRECT is not supported: "+
+		"use RESP3 (HELLO 3), and invalidations arrive on the same connection"
 	errTracking command.Error = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, " +
 		"and then re-enabling it with a different mode."
 	errCaching command.Error = "ERR CLIENT CACHING can be called only when the client is in tracking mode with " +

@@ -14,7 +14,7 @@ func TestTracking_TellsReaders(t *testing.T) {
 	t.Parallel()
 	s := talking(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
-	reader.want("CLIENT TRACKING ON", "-ERR REDIRECT is not supported: speak RESP3 (HELLO 3), and invalidations come on the same connection\r\n")
+	reader.want("CLIENT TRACKING ON", "-ERR REDIRECT is not supported: use RESP3 (HELLO 3), and invalidations arrive on the same connection\r\n")
 	reader.ask("HELLO 3")
 	reader.want("CLIENT GETREDIR", ":-1\r\n")
 	reader.want("CLIENT TRACKING ON", "+OK\r\n")

@@ -139,7 +139,7 @@ func (r *Repair) heal(ctx context.Context, at string, key []byte) (hidden bool, 
 			return true, err
 		}
 		if a := answers[0]; a.Code != "" {
-			return true, fmt.Errorf("heal %q: %w", key, quorum.Refusal(a))
+			return true, fmt.Errorf("repair %q: %w", key, quorum.Refusal(a))
 		} else if a.Under().Compare(newest.Under()) > 0 {
 			newest = a
 		}

@@ -30,7 +30,7 @@ func (r *Repair) bringHome(ctx context.Context) error {
 		return err
 	}
 	if err := r.survey(ctx); err != nil {
-		return fmt.Errorf("look whether all is home: %w", err)
+		return fmt.Errorf("check for misplaced keys: %w", err)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			err = r.wait(ctx, untilOver)
 		default:
 			if err := r.bringBack(ctx, others); err != nil {
-				r.Failed(fmt.Errorf("bring back what only the older folder has: %w", err))
+				r.Failed(fmt.Errorf("recover records from the older data directory: %w", err))
 			}
 			err = r.Node.FinishRefill(promised)
 		}

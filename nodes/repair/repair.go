@@ -122,7 +122,7 @@ func (r *Repair) follow(ctx context.Context) error {
 	m := r.Node.Map()
 	if m != r.by {
 		if err := r.survey(ctx); err != nil {
-			return fmt.Errorf("look what belongs elsewhere by map %s: %w", m.ID(), err)
+			return fmt.Errorf("find misplaced keys under map %s: %w", m.ID(), err)
 		}
 		r.goBy(m)
 	}

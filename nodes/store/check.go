@@ -35,7 +35,7 @@ type Damage struct {
 func (d Damage) String() string {
 	text := fmt.Sprintf("%s:%d: %s", d.File, d.Line, d.Reason)
 	if len(d.Key) > 0 {
-		text += fmt.Sprintf(" (it seems to be of key %q)", d.Key)
+		text += fmt.Sprintf(" (probably key %q)", d.Key)
 	}
 	return text
 }

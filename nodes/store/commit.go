@@ -144,7 +144,7 @@ func (c *committer) nowFull(full bool, why error) {
 	c.full = full
 	if full {
 		c.logging.Do(func() {
-			j.options.Log.Error("the disk takes no writes: they are refused until it does", "journal", j.name, "err", why)
+			j.options.Log.Error("the disk is not writable: refusing writes until it is", "journal", j.name, "err", why)
 		})
 	}
 	j.mu.Lock()
@@ -163,7 +163,7 @@ func (c *committer) publish() {
 	}
 	for entries := range slices.Chunk(c.batch.entries, step) {
 		if err := c.journal.publish(entries); err != nil { // it was reserved
-			c.journal.fail(fmt.Errorf("show what was written: %w", err))
+			c.journal.fail(fmt.Errorf("index written records: %w", err))
 		}
 	}
 }

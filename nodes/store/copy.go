@@ -29,11 +29,11 @@ func Copy(from, to *Journal) (n int, err error) {
 		to.note(func(o *Ownership) { said.End = o.End; *o = said }, done)
 	})
 	if err != nil {
-		return n, fmt.Errorf("copy whose journal it is to %s: %w", to.Name(), err)
+		return n, fmt.Errorf("copy the journal's metadata to %s: %w", to.Name(), err)
 	}
 	there, err := from.pages(to.compare)
 	if err == nil && there != n {
-		err = fmt.Errorf("%w: %d records, and then %d", events.ErrInternal, n, there)
+		err = fmt.Errorf("%w: copied %d records, then found %d", events.ErrInternal, n, there)
 	}
 	if err != nil {
 		return n, fmt.Errorf("compare %s with %s: %w", to.Name(), from.Name(), err)
@@ -88,7 +88,7 @@ func (j *Journal) compare(records []events.Record) error {
 		}
 		if !bytes.Equal(got.Value, want.Value) || got.Version != want.Version || got.Written != want.Written ||
 			got.Expires != want.Expires || got.Deleted != want.Deleted {
-			return fmt.Errorf("%w: %q is not what it was", events.ErrCorrupt, want.Key)
+			return fmt.Errorf("%w: %q differs from the original", events.ErrCorrupt, want.Key)
 		}
 	}
 	return nil

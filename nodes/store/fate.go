@@ -44,4 +44,4 @@ func noSpace(err error) bool {
 }
 
 // errNumbers is that the last segment has the highest number there is.
-var errNumbers = errors.New("there is no number for another segment: dump the records and load them into a new folder")
+var errNumbers = errors.New("segment numbers are exhausted: dump the records and load them into a new data directory")

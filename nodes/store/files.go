@@ -66,7 +66,7 @@ func (f *files) Note(_ context.Context, o Ownership) error {
 }
 
 func (f *files) errReadOnly() error {
-	return fmt.Errorf("%w: data folder %s was opened to read only; restart the node when its disk can be written to",
+	return fmt.Errorf("%w: data directory %s was opened read-only; restart the node when its disk is writable",
 		events.ErrReadOnly, f.folder.dir)
 }
 
@@ -78,7 +78,7 @@ func (f *files) Load(context.Context, *Journal) error {
 	}
 	if f.folder.readOnly {
 		err := f.errReadOnly()
-		f.journal.options.Log.Warn("nothing can be written", "err", err)
+		f.journal.options.Log.Warn("the data directory is not writable", "err", err)
 		f.journal.setErr(err)
 		return nil
 	}
@@ -104,7 +104,7 @@ func (f *files) mend(l *loader) error {
 		f.use(l.segments[n-1])
 	}
 	if l.torn > 0 {
-		f.journal.options.Log.Warn("cut off what a crash left of unanswered writes",
+		f.journal.options.Log.Warn("truncated unacknowledged writes left by a crash",
 			"segment", segment.Name(f.active.Number), "bytes", l.torn)
 	}
 	if f.active == nil || l.cut { // what is cut short must show, however much is written behind it
@@ -252,7 +252,7 @@ func (f *files) remember() {
 	case fateStop:
 		j.fail(err)
 	default:
-		j.options.Log.Warn("how far the journal reaches could not be noted", "journal", j.name, "err", err)
+		j.options.Log.Warn("cannot record the journal's last segment", "journal", j.name, "err", err)
 	}
 }
 

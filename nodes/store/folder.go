@@ -48,11 +48,11 @@ func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
 	}
 	lock, err := take(filepath.Join(dir, lockName))
 	if err != nil {
-		return nil, fmt.Errorf("lock data folder %s: %w", dir, err)
+		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
 	}
 	opened, err := fs.OpenDir(dir)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open data folder %s: %w", dir, err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("open data directory %s: %w", dir, err), lock.Close())
 	}
 	return &folder{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName),
 		opened: opened}, nil
@@ -75,7 +75,7 @@ func (f *folder) sync() error { return segment.Durable(f.opened.Sync()) }
 // another process may be using the one that has its name now.
 func (f *folder) ours() error {
 	if _, same := f.opened.Named(f.dir); !same {
-		return fmt.Errorf("data folder %s was moved or removed while the node ran; restart the node", f.dir)
+		return fmt.Errorf("data directory %s was moved or removed while the node ran; restart the node", f.dir)
 	}
 	if _, same := f.lock.Named(f.lockPath); !same {
 		return errMoved(f.lockPath)
@@ -118,7 +118,7 @@ func (f *folder) readOwner() (w Ownership, err error) {
 		return w, f.mustBeNew()
 	}
 	if err != nil {
-		return w, fmt.Errorf("read whose folder it is: %w", err)
+		return w, fmt.Errorf("read the data directory's owner: %w", err)
 	}
 	if err = json.Unmarshal(b, &w); errors.Is(err, events.ErrWrongFolder) {
 		return w, fmt.Errorf("read %s: %w", f.path(ownerName), err)
@@ -136,7 +136,7 @@ func (f *folder) mustBeNew() error {
 	case err != nil:
 		return err
 	case len(segments) > 0:
-		return fmt.Errorf("%w: %s has records but no %s that says whose they are", events.ErrCorrupt, f.dir, ownerName)
+		return fmt.Errorf("%w: %s has records but no %s that names their node", events.ErrCorrupt, f.dir, ownerName)
 	}
 	return f.syncAbove()
 }
@@ -153,7 +153,7 @@ func (f *folder) syncAbove() error {
 			return nil
 		case errors.Is(err, syscall.EINVAL), errors.Is(err, errors.ErrUnsupported): // it has no names to lose
 		case err != nil:
-			return fmt.Errorf("make the way to data folder %s durable: %w", f.dir, err)
+			return fmt.Errorf("sync the parents of data directory %s: %w", f.dir, err)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (f *folder) writeOwner(w Ownership) error {
 func (f *folder) segments() (numbers []uint32, err error) {
 	names, err := f.fs.Names(f.dir)
 	if err != nil {
-		return nil, fmt.Errorf("list data folder: %w", err)
+		return nil, fmt.Errorf("list data directory: %w", err)
 	}
 	for _, name := range names {
 		if n, ok := segment.ParseName(name); ok {
@@ -197,7 +197,7 @@ func (f *folder) segments() (numbers []uint32, err error) {
 func (f *folder) tidy(merged []uint32) error {
 	names, err := f.fs.Names(f.dir)
 	if err != nil {
-		return fmt.Errorf("list data folder: %w", err)
+		return fmt.Errorf("list data directory: %w", err)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, tempTail) })
 	for _, n := range merged {
@@ -205,7 +205,7 @@ func (f *folder) tidy(merged []uint32) error {
 	}
 	for _, name := range names {
 		if err := f.fs.Remove(f.path(name)); err != nil {
-			return fmt.Errorf("tidy data folder: %w", err)
+			return fmt.Errorf("clean up data directory: %w", err)
 		}
 	}
 	return nil

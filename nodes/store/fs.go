@@ -78,7 +78,7 @@ func openFile(name string, flag int) (File, error) {
 	}
 	id, err := identify(f)
 	if err == nil && !id.info.Mode().IsRegular() {
-		err = fmt.Errorf("%s is no file", name)
+		err = fmt.Errorf("%s is not a regular file", name)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -89,7 +89,7 @@ func openFile(name string, flag int) (File, error) {
 // sayLink says it in plain words when name is a link.
 func sayLink(name string, err error) error {
 	if errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.EMLINK) { // FreeBSD says the latter, see open(2) there
-		return fmt.Errorf("%s is a link, and links are not followed in a data folder: put the file itself there", name)
+		return fmt.Errorf("%s is a link, and links are not followed in a data directory: put the file itself there", name)
 	}
 	return err
 }

@@ -190,8 +190,8 @@ func (j *Journal) stop(err error) (first bool) {
 	if !j.setErr(err) {
 		return false
 	}
-	j.options.Log.Error("nothing is written any more", "journal", j.name, "err", err)
-	j.options.Notify(events.Event{Type: events.EventCorrupt, Detail: "nothing is written any more: " + err.Error()})
+	j.options.Log.Error("writes have stopped", "journal", j.name, "err", err)
+	j.options.Notify(events.Event{Type: events.EventCorrupt, Detail: "writes have stopped: " + err.Error()})
 	return true
 }
 

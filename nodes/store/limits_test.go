@@ -96,7 +96,7 @@ func TestLimits_SegmentNumbers(t *testing.T) {
 	disk.SetContent(filepath.Join("data", segment.Name(math.MaxUint32)), seal.AppendTo(bytes.Clone(content)))
 	before := len(names(disk))
 	_, err := store.Open("data", store.Options{FS: disk, Owner: owner})
-	if err == nil || !strings.Contains(err.Error(), "no number for another segment") {
+	if err == nil || !strings.Contains(err.Error(), "segment numbers are exhausted") {
 		t.Fatalf("got %v", err)
 	}
 	if got := names(disk); len(got) != before {

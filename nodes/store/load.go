@@ -48,7 +48,7 @@ func (f *files) hide() {
 	j := f.journal
 	j.doubt = &doubt{certain: f.certain, why: fmt.Errorf("%w: %s: %v", events.ErrCorrupt, j.name, f.damage[0])}
 	for _, d := range f.damage {
-		j.options.Log.Error("data folder is damaged", "folder", j.name, "damage", d.String())
+		j.options.Log.Error("data directory is damaged", "folder", j.name, "damage", d.String())
 		j.doubt.places = append(j.doubt.places, d.String())
 		if p := (position{d.segment, d.off + d.size}); f.hidden.before(p) {
 			f.hidden = p
@@ -174,7 +174,7 @@ func (r *segmentReader) checkEnd() {
 		r.loader.cut = r.loader.cut || r.last
 	case !s.Sealed && (!r.last || s.End+r.shift < r.durable || s.At > 0):
 		r.number++
-		r.damaged(s.End, 0, errors.New("the segment is cut short"))
+		r.damaged(s.End, 0, errors.New("the segment is truncated"))
 		r.loader.cut = r.loader.cut || r.last
 	}
 }
@@ -191,7 +191,7 @@ func (r *segmentReader) line(off int64, raw []byte, ended bool) error {
 	}
 	err := segment.Parse(raw, &r.parsed)
 	if err == nil && r.segment.Sealed {
-		err = errors.New("it stands behind the end of the segment")
+		err = errors.New("it comes after the end of the segment")
 	}
 	if err != nil {
 		return r.bad(off, raw, err)
@@ -271,7 +271,7 @@ func (r *segmentReader) belongs() bool {
 
 // another trusts nothing of a segment that stands under another one's name.
 func (r *segmentReader) another() error {
-	why := fmt.Errorf("it is another segment's: what is in the file is not %s", segment.Name(r.segment.Number))
+	why := fmt.Errorf("the file holds another segment, not %s", segment.Name(r.segment.Number))
 	r.damaged(0, r.size, why)
 	r.foreign, r.segment.End, r.open = true, r.size, nil
 	return segment.ErrStop

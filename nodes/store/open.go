@@ -93,7 +93,7 @@ func (o Options) WithDefaults() Options {
 func Open(dir string, o Options) (_ *Journal, err error) {
 	o = o.WithDefaults()
 	if o.Owner.Cluster == "" || o.Owner.Node == "" {
-		return nil, fmt.Errorf("open store: %w: whose folder it is is not said: %s", events.ErrConfig, o.Owner)
+		return nil, fmt.Errorf("open store: %w: the owner needs a cluster and a node name: %s", events.ErrConfig, o.Owner)
 	}
 	folder, err := takeFolder(dir, o)
 	if err != nil {
@@ -116,7 +116,7 @@ func takeFolder(dir string, o Options) (*folder, error) {
 		return lockFolder(o.FS, dir, true)
 	}
 	if err := o.FS.MkdirAll(dir); err != nil {
-		return nil, fmt.Errorf("make data folder: %w", err)
+		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	folder, err := lockFolder(o.FS, dir, false)
 	if writeProtected(err) {

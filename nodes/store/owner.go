@@ -51,7 +51,7 @@ func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 		return err
 	}
 	if lost := c.Lost[o.Node]; known.Node == o.Node && known.Cluster == o.Cluster && lost > known.Map.Epoch {
-		return fmt.Errorf("%w: %s is of epoch %d, and %s was given up by epoch %d: its records must not come back",
+		return fmt.Errorf("%w: %s is from epoch %d, and %s was declared lost in epoch %d: its old data must not be used",
 			ErrGivenUp, j.name, known.Map.Epoch, o.Node, lost)
 	}
 	next, err := known.succeed(o, j.name)
@@ -90,13 +90,13 @@ func (w Ownership) succeed(o Owner, dir string) (Ownership, error) {
 	case w.Owner == Owner{}:
 		return Ownership{Owner: o, New: true}, nil
 	case w.Cluster != o.Cluster, w.Node != o.Node:
-		return refuse("give it a folder of its own (data = …)")
+		return refuse("give it its own data directory (data = …)")
 	case o.Map.Epoch < w.Map.Epoch && len(w.Maps) > 0: // the cluster has a newer map than the file
 		return w, nil
 	case o.Map.Epoch < w.Map.Epoch:
 		return refuse("use the cluster file with the higher epoch")
 	case o.Map.Epoch == w.Map.Epoch && o.Map.Hash != w.Map.Hash:
-		return refuse("change the nodes, the rules or copies by dht apply")
+		return refuse("change the nodes, the rules or copies with dht apply")
 	case o.Map == w.Map:
 		return w, nil
 	}
@@ -165,7 +165,8 @@ func (w *Ownership) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	if says.Format > Format {
-		return fmt.Errorf("%w: a newer version of dht has written it (format %d, this version knows %d): use that version",
+		return fmt.Errorf("%w: it was written by a newer release of dht (format %d, this release reads %d): "+
+			"use that release",
 			events.ErrWrongFolder, says.Format, Format)
 	}
 	return json.Unmarshal(b, (*plainOwnership)(w))

@@ -296,12 +296,12 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 	conn, err := p.startTLS(ctx, withKeepAlive(plain))
 	if err != nil {
 		_ = plain.Close()
-		return nil, false, fmt.Errorf("speak TLS with %s: %w", addr, err)
+		return nil, false, fmt.Errorf("TLS handshake with %s: %w", addr, err)
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	if ordered, err = p.handshake(conn); err != nil {
 		_ = conn.Close()
-		return nil, false, fmt.Errorf("ask who is at %s: %w", addr, err)
+		return nil, false, fmt.Errorf("identify the node at %s: %w", addr, err)
 	}
 	return wrapRawSocket(conn), ordered, conn.SetDeadline(time.Time{})
 }
@@ -317,7 +317,7 @@ func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 		return nil, err
 	}
 	if node := access.ByCertificate(tlsConn.ConnectionState()); node == nil || node.Name != p.name {
-		return nil, fmt.Errorf("%w: it shows the certificate of another node than %s", events.ErrConfig, p.name)
+		return nil, fmt.Errorf("%w: its certificate is not that of %s", events.ErrConfig, p.name)
 	}
 	return tlsConn, nil
 }
@@ -341,7 +341,7 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 // verifyInfo checks that reply describes the expected node, and records the description.
 func (p *peer) verifyInfo(reply resp.Reply) error {
 	if reply.Kind != '$' {
-		return fmt.Errorf("it answers %q", reply.Text)
+		return fmt.Errorf("unexpected reply %q", reply.Text)
 	}
 	info, err := events.DecodeInfo(reply.Text)
 	if err != nil {

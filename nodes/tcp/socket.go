@@ -7,7 +7,7 @@ import (
 )
 
 // ErrNoData is returned by a read that found nothing, on a connection whose reads do not block: see [Holder].
-var ErrNoData = errors.New("nothing has come")
+var ErrNoData = errors.New("no data is available")
 
 // Holder is a connection that can be read with fewer system calls. On Linux [Tune] returns one.
 type Holder interface {

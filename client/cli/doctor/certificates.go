@@ -33,7 +33,7 @@ func (m *Machine) certificates() (list []Finding) {
 	folder := m.Config.TLSFolder()
 	failed := func(name string, err error) Finding {
 		return Finding{"tls", Bad, configs.InWords(filepath.Join(folder, name), err).Error(),
-			"bring this machine its folder again; dht certs makes what is missing, where the cluster was made"}
+			"copy this node's files here again; dht certs creates missing ones on the machine that has ca.key"}
 	}
 	ca, err := configs.ReadFile(filepath.Join(folder, "ca.pem"))
 	if err != nil {
@@ -60,7 +60,8 @@ func (m *Machine) certificates() (list []Finding) {
 
 // certified says how good the certificate of a node is at a time.
 func certified(ca []byte, p pair, now time.Time) Finding {
-	const check, renew, copyBoth = "tls", "make a new one: dht certs", "copy both from where dht certs made them"
+	const check, renew, copyBoth = "tls", "create a new one: dht certs", "copy both from the machine where you "+
+		"ran dht certs"
 	roots, err := parse(ca)
 	if err != nil {
 		return Finding{check, Bad, "ca.pem: " + err.Error(), renew}
@@ -83,14 +84,15 @@ func certified(ca []byte, p pair, now time.Time) Finding {
 		return Finding{check, Bad, "other users of this machine can read " + p.name + ".key",
 			"chmod 600 " + p.name + ".key"}
 	case now.Before(chain[0].NotBefore):
-		return Finding{check, Bad, fmt.Sprintf("%s begins on %s", whose, chain[0].NotBefore.Format(time.DateOnly)),
-			"look at this machine's clock"}
+		return Finding{check, Bad, fmt.Sprintf("%s is not valid before %s",
+			whose, chain[0].NotBefore.Format(time.DateOnly)),
+			"check this machine's clock"}
 	case now.After(end):
-		return Finding{check, Bad, fmt.Sprintf("%s has ended on %s", whose, end.Format(time.DateOnly)), renew}
+		return Finding{check, Bad, fmt.Sprintf("%s expired on %s", whose, end.Format(time.DateOnly)), renew}
 	case end.Sub(now) < renewBefore:
-		return Finding{check, Warn, fmt.Sprintf("%s ends on %s", whose, end.Format(time.DateOnly)), renew}
+		return Finding{check, Warn, fmt.Sprintf("%s expires on %s", whose, end.Format(time.DateOnly)), renew}
 	}
-	return Finding{check, OK, fmt.Sprintf("%s is good until %s", whose, end.Format(time.DateOnly)), ""}
+	return Finding{check, OK, fmt.Sprintf("%s is valid until %s", whose, end.Format(time.DateOnly)), ""}
 }
 
 // parse reads at least one certificate.

@@ -94,15 +94,15 @@ func TestCertified(t *testing.T) {
 		after time.Duration // its begin
 		want  string
 	}{
-		{ca, linux, day, "ok: the certificate of linux is good until 2027-01-01"},
-		{ca, linux, 340 * day, "warn: the certificate of linux ends on 2027-01-01"},
-		{ca, linux, 366 * day, "bad: the certificate of linux has ended on 2027-01-01"},
-		{ca, linux, -day, "bad: the certificate of linux begins on 2026-01-01"},
-		{renewed, linux, 2 * day, "ok: the certificate of linux is good until 2027-01-01"},
+		{ca, linux, day, "ok: the certificate of linux is valid until 2027-01-01"},
+		{ca, linux, 340 * day, "warn: the certificate of linux expires on 2027-01-01"},
+		{ca, linux, 366 * day, "bad: the certificate of linux expired on 2027-01-01"},
+		{ca, linux, -day, "bad: the certificate of linux is not valid before 2026-01-01"},
+		{renewed, linux, 2 * day, "ok: the certificate of linux is valid until 2027-01-01"},
 		{other, linux, day, "bad: the certificate of linux is not signed by ca.pem"},
 		{ca, readable, day, "bad: other users of this machine can read linux.key"},
 		{ca, mixed, day, "bad: linux.key does not belong to linux.pem"},
-		{brief, brief.pair("linux", year), 49 * day, "warn: the certificate authority ends on 2026-02-20"},
+		{brief, brief.pair("linux", year), 49 * day, "warn: the certificate authority expires on 2026-02-20"},
 		{signer{pem: []byte("no")}, linux, day, "bad: ca.pem: no certificate in PEM"},
 	} {
 		if got := lines([]Finding{certified(test.ca.pem, test.pair, begin.Add(test.after))}); got != test.want {
@@ -131,7 +131,7 @@ func TestMachine_Certificates(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := "ok: the certificate of linux is good until " + end.UTC().Format(time.DateOnly)
+	want := "ok: the certificate of linux is valid until " + end.UTC().Format(time.DateOnly)
 	if got := lines(m.certificates()); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

@@ -19,7 +19,7 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 	const check = "cluster"
 	switch {
 	case errors.Is(silence, events.ErrUnreachable):
-		return []Finding{{check, Warn, silence.Error(), "start the nodes, or look below why none can be reached"}}
+		return []Finding{{check, Warn, silence.Error(), "start the nodes, or see below why none can be reached"}}
 	case silence != nil:
 		return []Finding{{check, Bad, silence.Error(), ""}}
 	}
@@ -37,10 +37,10 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 		switch {
 		case !n.Up && slices.Contains(here, n.Name):
 		case !n.Up:
-			list = append(list, Finding{check, Warn, n.Name + " does not answer", "start it, or look what it logs"})
+			list = append(list, Finding{check, Warn, n.Name + " does not answer", "start it, or check its log"})
 		case n.Info.Map != newest && !n.Info.Unavailable:
-			list = append(list, Finding{check, Warn, fmt.Sprintf("%s goes by map %s, others by %s", n.Name, n.Info.Map, newest),
-				"wait until all have heard of the change: dht status"})
+			list = append(list, Finding{check, Warn, fmt.Sprintf("%s uses map %s, others use %s", n.Name, n.Info.Map, newest),
+				"wait until the change has reached every node: dht status"})
 		case n.Info.Unready != "":
 			list = append(list, Finding{check, Bad, n.Name + " is up, but not ready: " + n.Info.Unready, ""})
 		case n.Info.Warning != "":
@@ -48,13 +48,13 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 		}
 	}
 	if waiting := placeless(here, status); len(waiting) > 0 {
-		list = append(list, Finding{check, Warn, "the cluster has no place yet for " + strings.Join(waiting, " and "),
+		list = append(list, Finding{check, Warn, "the cluster map does not yet include " + strings.Join(waiting, " and "),
 			"start it, and then: dht apply " + c.File})
 	} else {
 		list = append(list, inForce(c, newest)...)
 	}
 	if list == nil {
-		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up, and go by what the file says", up, len(status)), ""}}
+		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up and match the file", up, len(status)), ""}}
 	}
 	return list
 }
@@ -86,14 +86,15 @@ func inForce(c *configs.Config, newest events.MapID) []Finding {
 		return nil
 	case c.Epoch < newest.Epoch:
 		return []Finding{{check, Warn,
-			fmt.Sprintf("this file is of epoch %d, and epoch %d is in force, which says something else", c.Epoch, newest.Epoch),
-			"copy the file here that was applied last"}}
+			fmt.Sprintf("this file has epoch %d, but the cluster is at epoch %d with different settings",
+				c.Epoch, newest.Epoch),
+			"copy the most recently applied file here"}}
 	case m.Epoch() > newest.Epoch:
 		return []Finding{{check, Warn,
-			fmt.Sprintf("this file is of epoch %d, and epoch %d is still in force", m.Epoch(), newest.Epoch),
+			fmt.Sprintf("this file has epoch %d, but the cluster is still at epoch %d", m.Epoch(), newest.Epoch),
 			"dht apply " + c.File}}
 	}
-	return []Finding{{check, Bad, fmt.Sprintf("the other nodes have another file, also of epoch %d", newest.Epoch),
+	return []Finding{{check, Bad, fmt.Sprintf("the other nodes have a different file, also with epoch %d", newest.Epoch),
 		"copy theirs here, or change the cluster: dht apply " + c.File}}
 }
 
@@ -120,9 +121,9 @@ func clocks(status []client.NodeStatus) (list []Finding) {
 		return nil
 	case len(offs) > 1 && here.Abs() > clockOff:
 		return []Finding{{check, Warn,
-			fmt.Sprintf("this machine's is %s those of most nodes", monitor.Ahead(here)), monitor.SetClock}}
+			fmt.Sprintf("this machine's clock is %s those of most nodes", monitor.Ahead(here)), monitor.SetClock}}
 	case list == nil:
-		says := fmt.Sprintf("those of the nodes differ by less than %v from this machine's", clockOff)
+		says := fmt.Sprintf("the nodes' clocks differ by less than %v from this machine's", clockOff)
 		return []Finding{{check, OK, says, ""}}
 	}
 	return list

@@ -79,22 +79,23 @@ func kept(name, folder string, d disk, err error) Finding {
 	const check = "disk"
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
-		return Finding{check, Bad, "the disk of " + name + " is full", "make room on it, or name another folder with data"}
+		return Finding{check, Bad, "the disk of " + name + " is full", "free some space, or set data to another directory"}
 	case err != nil:
-		return Finding{check, Bad, fmt.Sprintf("%s cannot write to its data folder: %v", name, configs.InWords(folder, err)),
-			"give the folder to the user who runs the node, or name another one with data"}
+		return Finding{check, Bad, fmt.Sprintf("%s cannot write to its data directory: %v",
+			name, configs.InWords(folder, err)),
+			"give the node's user write access, or set data to another directory"}
 	case d.known && d.free < noSpace:
-		return Finding{check, Bad, fmt.Sprintf("%s has %d MB left", name, d.free>>20), "make room on that disk"}
+		return Finding{check, Bad, fmt.Sprintf("%s has %d MB left", name, d.free>>20), "free some space on that disk"}
 	case d.known && d.free < lowSpace:
-		return Finding{check, Warn, fmt.Sprintf("%s has %d MB left", name, d.free>>20), "make room on that disk"}
+		return Finding{check, Warn, fmt.Sprintf("%s has %d MB left", name, d.free>>20), "free some space on that disk"}
 	case d.remote != "":
 		return Finding{check, Warn, fmt.Sprintf("%s keeps its keys on %s", name, d.remote),
-			"name a folder on a disk of this machine's own with data: a shared one may lose what it has acknowledged"}
+			"set data to a directory on a local disk: shared storage may lose acknowledged writes"}
 	case d.synced > slowSync:
-		return Finding{check, Warn, fmt.Sprintf("%s needs %v for each write until it is on disk", name, rounded(d.synced)),
-			"use a quicker disk, or look what else writes to it"}
+		return Finding{check, Warn, fmt.Sprintf("%s takes %v to sync each write to disk", name, rounded(d.synced)),
+			"use a faster disk, or check what else writes to it"}
 	}
-	says := fmt.Sprintf("%s needs %v until a write is on disk", name, rounded(d.synced))
+	says := fmt.Sprintf("%s takes %v to sync a write", name, rounded(d.synced))
 	if d.known {
 		says += fmt.Sprintf(", and has %.1f GB left", float64(d.free)/1e9)
 	}

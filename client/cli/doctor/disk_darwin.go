@@ -9,7 +9,7 @@ func space(folder string) (free uint64, remote string, known bool) {
 		return 0, "", false
 	}
 	if s.Flags&0x1000 == 0 { // MNT_LOCAL
-		remote = "a disk of another machine"
+		remote = "a network file system"
 	}
 	return s.Bavail * uint64(s.Bsize), remote, true
 }

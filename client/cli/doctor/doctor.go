@@ -129,7 +129,7 @@ func HasKey(c *configs.Config, name string) bool {
 // file looks at what the cluster file says.
 func (m *Machine) file() (list []Finding) {
 	if _, err := m.Config.Map(); err != nil {
-		return []Finding{{"file", Bad, err.Error(), "give each key a node: dht rules shows the gap"}}
+		return []Finding{{"file", Bad, err.Error(), "make the rules cover every key: dht rules shows the gap"}}
 	}
 	for _, n := range m.Nodes {
 		for _, flag := range m.Config.Wants(n) {
@@ -138,13 +138,13 @@ func (m *Machine) file() (list []Finding) {
 		}
 	}
 	if len(m.Nodes) == 0 {
-		list = append(list, Finding{"file", Warn, "it has no node with an address of this machine",
-			"say which one it is: dht doctor NODE"})
+		list = append(list, Finding{"file", Warn, "no node in the file has an address of this machine",
+			"name the node: dht doctor NODE"})
 	}
 	if list != nil {
 		return list
 	}
-	return []Finding{{"file", OK, fmt.Sprintf("%s, epoch %d: every key has its node; on this machine: %s",
+	return []Finding{{"file", OK, fmt.Sprintf("%s, epoch %d: every key has an owner; on this machine: %s",
 		m.Config.Name, m.Config.Epoch, listed(names(m.Nodes))), ""}}
 }
 

@@ -126,13 +126,13 @@ func TestCluster(t *testing.T) {
 		silence  error
 		contains string // all that is wrong
 	}{
-		{2, id, id, nil, "ok: 2 of 2 nodes are up, and go by what the file says"},
+		{2, id, id, nil, "ok: 2 of 2 nodes are up and match the file"},
 		{2, id, events.MapID{}, nil, "warn: mac does not answer"},
 		{2, id, older, nil, "warn: mac goes by map 1-0000000000000005, others by " + id.String()},
-		{1, id, id, nil, "ok: 2 of 2 nodes are up, and go by what the file says"},
-		{1, other, other, nil, "warn: this file is of epoch 1, and epoch 2 is in force, which says something else"},
-		{3, id, id, nil, "warn: this file is of epoch 3, and epoch 2 is still in force"},
-		{2, other, other, nil, "bad: the other nodes have another file, also of epoch 2"},
+		{1, id, id, nil, "ok: 2 of 2 nodes are up and match the file"},
+		{1, other, other, nil, "warn: this file has epoch 1, but the cluster is at epoch 2 with different settings"},
+		{3, id, id, nil, "warn: this file has epoch 3, but the cluster is still at epoch 2"},
+		{2, other, other, nil, "bad: the other nodes have a different file, also with epoch 2"},
 		{2, id, id, fmt.Errorf("%w from x", events.ErrUnreachable), "warn: no answer from x"},
 		{2, id, id, fmt.Errorf("%w: x", events.ErrWrongCluster), "bad: wrong cluster: x"},
 	} {
@@ -148,7 +148,7 @@ func TestCluster(t *testing.T) {
 		t.Errorf("a node that is about to start here: %s", got)
 	}
 	joining := []client.NodeStatus{node("linux", other)}
-	if got := lines(cluster(second, []string{"mac"}, joining, nil)); got != "warn: the cluster has no place yet for mac" {
+	if got := lines(cluster(second, []string{"mac"}, joining, nil)); got != "warn: the cluster map does not yet include mac" {
 		t.Errorf("a node that joins: %s", got)
 	}
 	got := lines(cluster(second, nil, []client.NodeStatus{full}, nil))
@@ -200,13 +200,13 @@ func TestNames(t *testing.T) {
 		t.Fatalf("the file has the names %s", got)
 	}
 	list := named(names, []error{nil, &net.DNSError{}}, true)
-	if got := lines(list); got != "bad: nobody knows the host linux.lan" || !strings.Contains(list[0].Do, "--dns") {
+	if got := lines(list); got != "bad: cannot resolve the host linux.lan" || !strings.Contains(list[0].Do, "--dns") {
 		t.Errorf("%+v", list)
 	}
 	if list = named(names, []error{nil, &net.DNSError{}}, false); strings.Contains(list[0].Do, "--dns") {
 		t.Errorf("where the system has a DNS server: %+v", list)
 	}
-	if got := lines(named(names, []error{nil, nil}, false)); got != "ok: bus.lan and linux.lan can be looked up" {
+	if got := lines(named(names, []error{nil, nil}, false)); got != "ok: bus.lan and linux.lan can be resolved" {
 		t.Error(got)
 	}
 }
@@ -220,14 +220,14 @@ func TestListening(t *testing.T) {
 		failures []error // tcp, bus
 		want     string
 	}{
-		{false, []error{nil, nil}, "ok: those of linux are free"},
-		{true, []error{taken, taken}, "ok: linux serves its own"},
+		{false, []error{nil, nil}, "ok: the ports of linux are free"},
+		{true, []error{taken, taken}, "ok: linux is listening on its ports"},
 		{true, []error{nil, nil}, "warn: linux is up, but not on this machine's ports"},
-		{false, []error{nil, taken}, "bad: linux cannot listen on 127.0.0.1:4222 (bus): another process does"},
+		{false, []error{nil, taken}, "bad: linux cannot listen on 127.0.0.1:4222 (bus): the port is in use"},
 		{true, []error{syscall.EADDRNOTAVAIL, taken},
 			"bad: linux cannot listen on 127.0.0.1:7401 (tcp): this machine has no such address"},
 		{false, []error{syscall.EACCES, nil},
-			"bad: linux cannot listen on 127.0.0.1:7401 (tcp): ports below 1024 are for the system"},
+			"bad: linux cannot listen on 127.0.0.1:7401 (tcp): ports below 1024 need privileges"},
 	} {
 		if got := lines(listening(n, test.up, test.failures)); got != test.want {
 			t.Errorf("up %v, %v: %s, want %s", test.up, test.failures, got, test.want)
@@ -240,8 +240,8 @@ func TestDialled(t *testing.T) {
 	addrs := []string{"l:1", "l:2", "l:3", "m:1", "p:1"}
 	got := lines(dialled(who, addrs, []error{syscall.ECONNREFUSED, nil, syscall.ECONNREFUSED, syscall.EHOSTUNREACH,
 		fmt.Errorf("dial: %w", context.DeadlineExceeded)}, map[string]bool{"linux": true}))
-	if want := "bad: linux cannot be reached at l:1, l:3: nobody listens there\n" +
-		"warn: mac cannot be reached at m:1: no way leads to that host\n" +
+	if want := "bad: linux cannot be reached at l:1, l:3: connection refused\n" +
+		"warn: mac cannot be reached at m:1: no route to host\n" +
 		"warn: pi cannot be reached at p:1: no answer in time"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
@@ -264,13 +264,13 @@ func TestMachine_Peers(t *testing.T) {
 		t.Error(got)
 	}
 	l.Close()
-	want := "warn: mac cannot be reached at " + l.Addr().String() + ": nobody listens there"
+	want := "warn: mac cannot be reached at " + l.Addr().String() + ": connection refused"
 	if got := lines(m.peers(t.Context())); got != want {
 		t.Error(got)
 	}
 	c.Nodes[0].Leaf, c.Nodes[1].Hub = true, "ws://127.0.0.1:1"
 	m.Nodes = c.Nodes[:1]
-	if got := lines(m.peers(t.Context())); got != "warn: mac cannot be reached at 127.0.0.1:1: nobody listens there" {
+	if got := lines(m.peers(t.Context())); got != "warn: mac cannot be reached at 127.0.0.1:1: connection refused" {
 		t.Errorf("a leaf dials hubs only: %s", got)
 	}
 	m.Nodes = c.Nodes
@@ -298,8 +298,8 @@ func TestMachine_Ports(t *testing.T) {
 	c := load(t, 1, oneMachine)
 	c.Nodes[0].Bus = l.Addr().String()
 	for silence, want := range map[error]string{
-		events.ErrUnreachable: "bad: linux cannot listen on " + l.Addr().String() + " (bus): another process does",
-		events.ErrRefused:     "ok: linux serves its own",
+		events.ErrUnreachable: "bad: linux cannot listen on " + l.Addr().String() + " (bus): the port is in use",
+		events.ErrRefused:     "ok: linux is listening on its ports",
 	} {
 		m := Machine{Config: c, Nodes: c.Nodes[:1], Silence: silence}
 		if got := lines(m.ports(t.Context())); got != want {
@@ -316,16 +316,16 @@ func TestKept(t *testing.T) {
 		err  error
 		want string
 	}{
-		{good, nil, "ok: linux needs 1.0 ms until a write is on disk, and has 20.0 GB left"},
-		{disk{synced: time.Millisecond}, nil, "ok: linux needs 1.0 ms until a write is on disk"},
+		{good, nil, "ok: linux takes 1.0 ms to sync a write, and has 20.0 GB left"},
+		{disk{synced: time.Millisecond}, nil, "ok: linux takes 1.0 ms to sync a write"},
 		{with(func(d *disk) { d.free = 500 << 20 }), nil, "warn: linux has 500 MB left"},
 		{with(func(d *disk) { d.free = 5 << 20 }), nil, "bad: linux has 5 MB left"},
 		{with(func(d *disk) { d.remote = "NFS" }), nil, "warn: linux keeps its keys on NFS"},
 		{with(func(d *disk) { d.synced = time.Second }), nil,
-			"warn: linux needs 1000.0 ms for each write until it is on disk"},
+			"warn: linux takes 1000.0 ms to sync each write to disk"},
 		{disk{}, &fs.PathError{Err: syscall.ENOSPC}, "bad: the disk of linux is full"},
-		{disk{}, &fs.PathError{Err: syscall.EACCES}, "bad: linux cannot write to its data folder: you may not use x: " +
-			"look at its permissions, and its folders'"},
+		{disk{}, &fs.PathError{Err: syscall.EACCES}, "bad: linux cannot write to its data directory: permission denied for x: " +
+			"check its permissions and those of its directories"},
 	} {
 		if got := lines([]Finding{kept("linux", "x", test.disk, test.err)}); got != test.want {
 			t.Errorf("%s, want %s", got, test.want)

@@ -61,21 +61,21 @@ func hostsOf(c *configs.Config) (hosts []string) {
 
 func named(hosts []string, failures []error, noDNS bool) (list []Finding) {
 	const check = "names"
-	do := "mend the name, or write an address"
+	do := "fix the name, or use an IP address"
 	if noDNS {
-		do = "say which DNS server knows it: --dns ADDR, or DHT_DNS=ADDR; your router is one"
+		do = "name a DNS server, such as your router: --dns ADDR, or DHT_DNS=ADDR"
 	}
 	for i, host := range hosts {
 		if failures[i] != nil {
-			list = append(list, Finding{check, Bad, "nobody knows the host " + host, do})
+			list = append(list, Finding{check, Bad, "cannot resolve the host " + host, do})
 		}
 	}
 	switch {
 	case list != nil:
 	case len(hosts) == 0:
-		list = []Finding{{check, OK, "the file has addresses only", ""}}
+		list = []Finding{{check, OK, "the file has only IP addresses", ""}}
 	default:
-		list = []Finding{{check, OK, listed(hosts) + " can be looked up", ""}}
+		list = []Finding{{check, OK, listed(hosts) + " can be resolved", ""}}
 	}
 	return list
 }
@@ -118,12 +118,13 @@ func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 			free++
 		case up && !errors.Is(err, syscall.EADDRNOTAVAIL): // it does: another process would have kept it from starting
 		case errors.Is(err, syscall.EADDRINUSE):
-			list = append(list, Finding{check, Bad, says + "another process does", "end that one, or write another port"})
+			list = append(list, Finding{check, Bad, says + "the port is in use", "stop the other process, or choose "+
+				"another port"})
 		case errors.Is(err, syscall.EADDRNOTAVAIL):
 			list = append(list, Finding{check, Bad, says + "this machine has no such address",
-				"listen on 0.0.0.0, and say with advertise where others dial"})
+				"listen on 0.0.0.0, and set advertise to the address that others dial"})
 		case errors.Is(err, fs.ErrPermission):
-			list = append(list, Finding{check, Bad, says + "ports below 1024 are for the system", "write a higher port"})
+			list = append(list, Finding{check, Bad, says + "ports below 1024 need privileges", "choose a higher port"})
 		default:
 			list = append(list, Finding{check, Bad, says + err.Error(), ""})
 		}
@@ -134,9 +135,9 @@ func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 		list = []Finding{{check, Warn, n.Name + " is up, but not on this machine's ports",
 			"start each node on one machine only"}}
 	case up:
-		list = []Finding{{check, OK, n.Name + " serves its own", ""}}
+		list = []Finding{{check, OK, n.Name + " is listening on its ports", ""}}
 	default:
-		list = []Finding{{check, OK, "those of " + n.Name + " are free", ""}}
+		list = []Finding{{check, OK, "the ports of " + n.Name + " are free", ""}}
 	}
 	return list
 }
@@ -220,11 +221,11 @@ func unreached(err error) (why, do string) {
 	var dns *net.DNSError
 	switch {
 	case errors.As(err, &dns):
-		return "nobody knows that host", "mend its name first"
+		return "unknown host", "fix its name first"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "nobody listens there", "start it, or look at its address and its firewall"
+		return "connection refused", "start it, or check its address and its firewall"
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		return "no way leads to that host", "join the same network, or a VPN; else make this node a leaf"
+		return "no route to host", "join the same network or a VPN, or make this node a leaf"
 	case errors.Is(err, context.DeadlineExceeded), isTimeout(err):
 		return "no answer in time", "wake that machine, or open the port in its firewall"
 	}

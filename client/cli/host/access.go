@@ -70,14 +70,14 @@ func (n *Node) watchUsers(ctx context.Context) {
 func (n *Node) Reload() {
 	if n.certs != nil {
 		if err := n.certs.Reload(); err != nil {
-			n.log.Warn("the certificate stays as it was", "err", err)
+			n.log.Warn("cannot reload the certificate; keeping the current one", "err", err)
 		}
 	}
 	if n.users != nil {
 		n.reloadUsers()
 	}
 	if n.certs == nil && n.users == nil {
-		n.log.Info("there is nothing to read anew: this cluster has neither certificates nor users")
+		n.log.Info("nothing to reload: this cluster has neither certificates nor users")
 	}
 }
 
@@ -86,14 +86,14 @@ func (n *Node) reloadUsers() {
 	n.usersModTime.Store(modTime(n.config.UsersFile()))
 	accounts, err := configs.LoadUsers(n.config.UsersFile())
 	if err != nil {
-		n.log.Warn("the users stay as they were", "err", err)
+		n.log.Warn("cannot reload the users; keeping the current ones", "err", err)
 		return
 	}
 	changed := n.users.Replace(accounts)
 	if n.broker != nil {
 		n.broker.Disconnect(func(user string) bool { return changed[user] })
 	}
-	n.log.Info("read the file of users", "users", len(accounts), "changed or gone", len(changed))
+	n.log.Info("reloaded the users file", "users", len(accounts), "changed or removed", len(changed))
 }
 
 // authenticate returns the permissions of a client of the embedded NATS server.

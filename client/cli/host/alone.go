@@ -32,6 +32,6 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	if remote == nil || remote.Name != n.self.Name {
 		return nil
 	}
-	return fmt.Errorf("%w: node %s runs already, at %s: start here the node whose folder this machine was to get",
+	return fmt.Errorf("%w: node %s is already running at %s: start the node that was set up for this machine",
 		events.ErrNameTaken, n.self.Name, addr)
 }

@@ -60,7 +60,7 @@ func (n *Node) connect(ctx context.Context) (err error) {
 			return err
 		}
 		opts = append(opts, n.broker.InProcess(), nats.ReconnectErrHandler(func(_ *nats.Conn, err error) {
-			n.log.Warn("this node's own NATS server does not let it in", "err", err)
+			n.log.Warn("the embedded NATS server rejected this node's login", "err", err)
 		}))
 	} else {
 		opts = append(opts, n.o.NATS...)
@@ -88,24 +88,24 @@ func (n *Node) natsOptions(last *connectErrors) []nats.Option {
 		nats.IgnoreAuthErrorAbort(), // a password may be fixed while the node runs
 		nats.CustomReconnectDelay(func(tries int) time.Duration {
 			if err := last.unlogged(tries); err != nil {
-				n.log.Warn("a NATS server does not let this node in: NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA "+
-					"say who it is", "err", err)
+				n.log.Warn("a NATS server rejected this node's login: check NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA",
+					"err", err)
 			}
 			return reconnectDelay(tries)
 		}),
 		client.Pings(5*time.Second, 2),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
-			n.log.Warn("the bus says", "err", err)
+			n.log.Warn("NATS error", "err", err)
 		}),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) {
 			if now := time.Now(); err != nil && lost.CompareAndSwap(nil, &now) { // err is nil on Close
-				n.log.Warn("the bus is lost", "err", err)
+				n.log.Warn("disconnected from NATS", "err", err)
 			}
 		}),
 		nats.ReconnectHandler(func(conn *nats.Conn) {
 			if since := lost.Swap(nil); since != nil {
 				after := time.Since(*since).Round(time.Millisecond)
-				n.log.Info("the bus is back", "server", client.Addresses(conn.ConnectedUrl()), "after", after)
+				n.log.Info("reconnected to NATS", "server", client.Addresses(conn.ConnectedUrl()), "after", after)
 			}
 		}),
 	}
@@ -167,7 +167,7 @@ func peersOf(servers []string) map[string]bool {
 func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range before {
 		if !now[peer] {
-			n.log.Warn("the route to a peer is lost", "peer", peer)
+			n.log.Warn("the route to a peer is down", "peer", peer)
 			if n.pool == nil || !n.pool.Beat(peer) { // TCP shows at once whether the peer is alive
 				// Not Gone: a gone node still gets requests, because TCP refuses them at once. On the bus they would
 				// time out.
@@ -178,7 +178,7 @@ func (n *Node) logRoutes(before, now map[string]bool) {
 	}
 	for peer := range now {
 		if !before[peer] {
-			n.log.Info("the route to a peer is there", "peer", peer)
+			n.log.Info("the route to a peer is up", "peer", peer)
 			n.bus.SendHeartbeat() // the next regular heartbeat may be far off
 			n.bus.ProbeAll()
 		}

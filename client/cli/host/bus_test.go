@@ -38,7 +38,7 @@ func TestNode_WrongPassword(t *testing.T) {
 		NATS: []nats.Option{nats.UserInfo("me", "secret")},
 		Logger: slog.New(slog.NewTextHandler(writer(func(line []byte) {
 			log.Write(line)
-			if bytes.Contains(line, []byte("does not let this node in")) {
+			if bytes.Contains(line, []byte("rejected this node's login")) {
 				stop()
 			}
 		}), nil))})
@@ -61,9 +61,9 @@ func TestNode_RouteIsLost(t *testing.T) {
 	defer lose()
 	linux, err := host.Open(t.Context(), host.Options{Config: config, Node: config.Nodes[0],
 		Logger: slog.New(slog.NewTextHandler(writer(func(line []byte) {
-			if bytes.Contains(line, []byte("the route to a peer is there")) {
+			if bytes.Contains(line, []byte("the route to a peer is up")) {
 				meet()
-			} else if bytes.Contains(line, []byte("the route to a peer is lost")) {
+			} else if bytes.Contains(line, []byte("the route to a peer is down")) {
 				lose()
 			}
 		}), nil))})

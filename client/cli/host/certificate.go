@@ -18,7 +18,7 @@ func (n *Node) checkCertificate() error {
 	if n.o.Now().Before(end) {
 		return nil
 	}
-	return fmt.Errorf("%w: the certificate of %s ended on %s: dht certs makes a new one", events.ErrUnreachable,
+	return fmt.Errorf("%w: the certificate of %s expired on %s: renew it with dht certs", events.ErrUnreachable,
 		n.self.Name, end.Format(time.DateOnly))
 }
 
@@ -29,7 +29,7 @@ func (n *Node) watchCertificate(ctx context.Context) {
 	}
 	for {
 		if end := n.certs.Ends(); end.Sub(n.o.Now()) < monitor.EndsSoon {
-			n.log.Warn("the certificate of this node ends soon, or has ended: dht certs makes a new one",
+			n.log.Warn("this node's certificate expires soon or has expired: renew it with dht certs",
 				"ends", end.Format(time.DateOnly))
 		}
 		if sleep(ctx, 24*time.Hour) != nil {

@@ -25,7 +25,7 @@ func logClockOffset(log *slog.Logger, offset, logged time.Duration) time.Duratio
 	case (offset - logged).Abs() <= monitor.ClockOff:
 		return logged
 	case offset == 0:
-		log.Info("this machine's clock is right again")
+		log.Info("this machine's clock is correct again")
 	default:
 		log.Warn("this machine's clock is "+monitor.Ahead(offset)+" the other nodes': "+monitor.SetClock, "off", offset)
 	}

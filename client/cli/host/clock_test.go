@@ -18,7 +18,7 @@ func TestRemarkClock(t *testing.T) {
 		{2 * time.Hour, "2h0m0s ahead of the other nodes'"},
 		{2*time.Hour + 100*time.Millisecond, ""},
 		{-3 * time.Second, "3s behind the other nodes'"},
-		{-200 * time.Millisecond, "right again"},
+		{-200 * time.Millisecond, "correct again"},
 		{0, ""},
 	} {
 		var log strings.Builder

@@ -138,8 +138,8 @@ func (o Options) check() error {
 	c, n := o.Config, o.Node
 	switch exposed := n.Exposed(); {
 	case len(exposed) > 0 && !o.Insecure && !c.Secured():
-		return fmt.Errorf("%w: node %s would listen on %s (%s), which other machines reach, without TLS or users: "+
-			"bind a loopback address, let dht init make both, or say --insecure",
+		return fmt.Errorf("%w: node %s would listen on %s (%s), which other machines can reach, without TLS or users: "+
+			"bind a loopback address, set up both with dht init, or pass --insecure",
 			events.ErrConfig, n.Name, exposed[0].Addr, exposed[0].Key)
 	case o.NoBus && n.TCP == "":
 		return fmt.Errorf("%w: node %s has no tcp address in %s, and --no-bus leaves it no other way to be reached",
@@ -148,10 +148,10 @@ func (o Options) check() error {
 		return fmt.Errorf("%w: node %s keeps its journal in a stream on the bus: leave out --no-bus",
 			events.ErrConfig, n.Name)
 	case o.Standby && !c.InStream(n):
-		return fmt.Errorf("%w: node %s keeps its journal in a folder, which nobody else has: "+
-			"--standby is for journal = \"jetstream\"", events.ErrConfig, n.Name)
+		return fmt.Errorf("%w: node %s keeps its journal in a local directory: --standby requires journal = \"jetstream\"",
+			events.ErrConfig, n.Name)
 	case !o.NoBus && n.Bus == "" && !n.Leaf && len(c.NATS) == 0:
-		return fmt.Errorf("%w: node %s has no bus address in %s: give it one, or say --no-bus",
+		return fmt.Errorf("%w: node %s has no bus address in %s: give it one, or pass --no-bus",
 			events.ErrConfig, n.Name, c.File)
 	}
 	return nil
@@ -164,7 +164,7 @@ func (n *Node) Ready() error { return cmp.Or(n.node.Ready(), n.partsReady(), n.c
 
 func (n *Node) checkMember() error {
 	if m := n.node.Map(); m.Index(n.self.Name) < 0 && !n.store.Newest().IsZero() {
-		return fmt.Errorf("%w: %s has left the cluster with epoch %d or before",
+		return fmt.Errorf("%w: %s has left the cluster, in epoch %d or earlier",
 			events.ErrStaleMap, n.self.Name, m.Epoch())
 	}
 	return nil

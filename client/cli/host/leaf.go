@@ -58,7 +58,7 @@ func (n *Node) watchHub(ctx context.Context) {
 		case alone:
 			n.setDialing(!wasAlone) // it may just have lost its hub
 		case n.isolated():
-			n.log.Warn("nobody answers by way of the hub: dialing anew")
+			n.log.Warn("no node answers through the hub: reconnecting")
 			n.broker.Rejoin()
 		}
 	}

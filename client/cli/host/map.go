@@ -24,8 +24,8 @@ func (n *Node) watchMap(ctx context.Context) {
 
 func (n *Node) logMap(now events.Info) {
 	if now.Rule == "" {
-		n.log.Info("has no place in the newer cluster map", "epoch", now.Map.Epoch)
+		n.log.Info("this node is not in the newer cluster map", "epoch", now.Map.Epoch)
 		return
 	}
-	n.log.Info("follows a newer cluster map", "epoch", now.Map.Epoch, "rule", now.Rule)
+	n.log.Info("adopted a newer cluster map", "epoch", now.Map.Epoch, "rule", now.Rule)
 }

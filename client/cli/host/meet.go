@@ -29,10 +29,10 @@ func (n *Node) Filled(ctx context.Context) error {
 		}
 		if !logged && n.node.Refilling() && time.Since(start) > refillLogDelay {
 			logged = true
-			n.log.Info("waiting for all other nodes: the data folder is new, and they may hold records for it")
+			n.log.Info("waiting for all other nodes: the data directory is new, and they may hold records for it")
 		}
 		if err := sleep(ctx, 10*time.Millisecond); err != nil {
-			return fmt.Errorf("take over what the other nodes hold: %w", err)
+			return fmt.Errorf("copy records from the other nodes: %w", err)
 		}
 	}
 	return nil
@@ -74,6 +74,6 @@ func (n *Node) checkPeersMet() error {
 	if len(unmet) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: it has just started, and has yet to meet %s",
+	return fmt.Errorf("%w: it has just started, and has not yet reached %s",
 		events.ErrUnreachable, strings.Join(unmet, " and "))
 }

@@ -154,14 +154,14 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 func (n *Node) openDirectory(o store.Options) (err error) {
 	dir := n.config.DataFolder(n.self)
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
-		return fmt.Errorf("make data folder of node %s: %w", n.self.Name, err)
+		return fmt.Errorf("create data directory of node %s: %w", n.self.Name, err)
 	}
 	o.ReserveSpace = true
 	n.store, err = store.Open(dir, o)
 	switch {
 	case errors.Is(err, store.ErrGivenUp):
 		return &members.ObsoleteError{GivenUp: true, Reason: fmt.Sprintf(
-			"%s was given up by epoch %d, and what it holds must not come back", n.self.Name, o.Map.Lost[n.self.Name])}
+			"%s was declared lost in epoch %d, and its old data must not be used", n.self.Name, o.Map.Lost[n.self.Name])}
 	case err != nil:
 		return err
 	}
@@ -193,14 +193,14 @@ func (n *Node) loadMaps(file *placement.Map) (m *placement.Map, earlier []*place
 	known, err := placement.ParseAll(n.store.Maps())
 	switch {
 	case err != nil:
-		return nil, nil, fmt.Errorf("cluster map in the data folder of %s: %w", n.self.Name, err)
+		return nil, nil, fmt.Errorf("cluster map in the data directory of %s: %w", n.self.Name, err)
 	case len(known) == 0:
 		return file, nil, nil
 	}
 	m = known[0]
 	if m.Epoch() > file.Epoch() {
 		n.log.Info("the cluster has a newer map than the file",
-			"file", n.config.File, "epoch", file.Epoch(), "in force", m.Epoch())
+			"file", n.config.File, "epoch", file.Epoch(), "current", m.Epoch())
 	}
 	return m, known[1:], nil
 }

@@ -28,7 +28,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.parts = append(n.parts, part{"client of the page", b.Client.Close}, part{"http", n.web.Close})
+	n.parts = append(n.parts, part{"web UI client", b.Client.Close}, part{"http", n.web.Close})
 	return n.web.Serve(b)
 }
 
@@ -49,7 +49,7 @@ func webURLs(c *configs.Config) map[string]string {
 
 // connectWebUI gives the web UI its own bus connection, so that it never delays the node.
 func (n *Node) connectWebUI(b *web.Backend) error {
-	opts := []nats.Option{nats.Name("dht page of " + n.self.Name), nats.RetryOnFailedConnect(true), ignoreAsyncErrors}
+	opts := []nats.Option{nats.Name("dht web UI of " + n.self.Name), nats.RetryOnFailedConnect(true), ignoreAsyncErrors}
 	if n.broker != nil {
 		b.NATS = n.broker.Monitor()
 		opts = append(opts, n.broker.InProcess())
@@ -60,7 +60,7 @@ func (n *Node) connectWebUI(b *web.Backend) error {
 	if err != nil {
 		return err
 	}
-	n.parts = append(n.parts, part{"bus connection of the page", func() error { conn.Close(); return nil }})
+	n.parts = append(n.parts, part{"web UI bus connection", func() error { conn.Close(); return nil }})
 	everything, err := monitor.NewFilter(events.NewSubjects(n.config.Prefix), "")
 	if err != nil {
 		return err

@@ -31,7 +31,7 @@ func (n *Node) startRepair(ctx context.Context) {
 
 func (n *Node) logRepairError(err error) {
 	if !errors.Is(err, events.ErrBusy) && !errors.Is(err, events.ErrStaleMap) { // both are transient
-		n.log.Warn("cannot repair now", "err", err)
+		n.log.Warn("repair failed", "err", err)
 	}
 }
 

@@ -101,18 +101,18 @@ type unsupportedFormat struct {
 // unsupportedFormats are recognized by their first bytes. A pattern sees each byte that is not UTF-8 as U+FFFD. A
 // command in the advice must work on the file: TestLoad_Suggestions runs each one.
 var unsupportedFormats = [...]unsupportedFormat{
-	{`^\(\x{fffd}/\x{fffd}`, "this is compressed by zstd: zstd -dc FILE | dht load -"},
-	{`^\x{fffd}7zXZ`, "this is compressed by xz: xz -dc FILE | dht load -"},
-	{`^BZh`, "this is compressed by bzip2: bzip2 -dc FILE | dht load -"},
+	{`^\(\x{fffd}/\x{fffd}`, "the file is compressed with zstd: zstd -dc FILE | dht load -"},
+	{`^\x{fffd}7zXZ`, "the file is compressed with xz: xz -dc FILE | dht load -"},
+	{`^BZh`, "the file is compressed with bzip2: bzip2 -dc FILE | dht load -"},
 	{`^PK\x03\x04`, "this is a zip archive or a spreadsheet: unzip it, or save it as CSV"},
-	{`^REDIS\d{4}`, "this is a snapshot of Redis (RDB), which is not supported: export its keys as JSON or CSV"},
-	{`^\*\d+\r?\n\$\d+`, "this is the protocol of Redis: send it to a node's Redis port"},
+	{`^REDIS\d{4}`, "this is a Redis snapshot (RDB), which is not supported: export its keys as JSON or CSV"},
+	{`^\*\d+\r?\n\$\d+`, "this is the Redis protocol: send it to a node's Redis port"},
 	{`^(?i:set|mset|setex|psetex|setnx|append|incr|incrby|del|expire|hset|lpush|rpush|sadd|zadd|select` +
-		`|flushall|multi|auth) `, "these are commands of Redis: run them in a Redis client"},
-	{`^(dht )?(put|get|delete|keys) `, "these are commands of dht: dht shell < FILE"},
-	{"^```", "this is the fence of a text that was copied: take out that line, and the last one"},
-	{`^(//|/\*)`, "this is a comment, which JSON has not: take it out"},
-	{`^<`, "this is XML or HTML, and JSON or a table (CSV) is wanted"},
+		`|flushall|multi|auth) `, "these are Redis commands: run them in a Redis client"},
+	{`^(dht )?(put|get|delete|keys) `, "these are dht commands: dht shell < FILE"},
+	{"^```", "this is a Markdown code fence: remove this line and the last one"},
+	{`^(//|/\*)`, "JSON does not allow comments: remove this one"},
+	{`^<`, "this is XML or HTML; expected JSON or a table (CSV)"},
 }
 
 func formatAdvice(text []byte) error {

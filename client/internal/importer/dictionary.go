@@ -70,7 +70,7 @@ type nestedError struct{ error }
 func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	for _, f := range fields {
 		if !p.options.Flatten && (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) {
-			err := fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in small letters; "+
+			err := fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in lower case; "+
 				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name)
 			return nil, suggestFlatten(err, fields)
 		}
@@ -90,7 +90,7 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 		if at := slices.IndexFunc(flat.items, isBelow); at >= 0 {
 			effect = fmt.Sprintf("stores its values under keys such as %q", flat.items[at].Key)
 		}
-		return nil, nestedError{fmt.Errorf("the value of %q is %s, not a text; --flatten %s", f.name, f.kind(), effect)}
+		return nil, nestedError{fmt.Errorf("the value of %q is %s, not a string; --flatten %s", f.name, f.kind(), effect)}
 	}
 	flat.report(p.options)
 	return flat.items, nil
@@ -117,9 +117,9 @@ func checkNotRecords(before, fields []field) error {
 	if shared == "" {
 		return nil
 	}
-	err := fmt.Errorf("the object before has %q, too, so they are records, of which each would replace the last", shared)
+	err := fmt.Errorf("the previous object also has %q, so these are records that would overwrite each other", shared)
 	if distinct != "" {
-		err = fmt.Errorf("%w: %s stores each whole, under its %s", err, keyFlag(distinct), distinct)
+		err = fmt.Errorf("%w: %s stores each whole object under its %s", err, keyFlag(distinct), distinct)
 	}
 	return recordsError{err}
 }

@@ -22,7 +22,7 @@ func consulExport(raw []byte) ([]Item, error) {
 		Value []byte
 	}
 	if err := json.Unmarshal(raw, &in); err != nil {
-		return nil, fmt.Errorf("it has flags as an export of Consul, whose values are base64: %w", err)
+		return nil, fmt.Errorf("it looks like a Consul export, whose values are base64: %w", err)
 	}
 	item := Item{Key: []byte(in.Key), Value: in.Value}
 	return []Item{item}, checkItem(item)
@@ -39,7 +39,7 @@ func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
 		Size  *int
 	}{TTL: noTTL, Value: json.RawMessage("null")}
 	if err := json.Unmarshal(raw, &in); err != nil {
-		return nil, fmt.Errorf("it has db and type as a line of redis-dump, and is none: %w", err)
+		return nil, fmt.Errorf("it looks like a redis-dump line, but is invalid: %w", err)
 	}
 	if in.TTL == goneTTL || in.Type == "none" {
 		p.options.warn("skipped %q, which was gone when redis-dump read it", in.Key)
@@ -50,10 +50,10 @@ func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
 	}
 	switch {
 	case in.DB.String() != p.redisDB:
-		return nil, fmt.Errorf("%q is of database %s, and the keys before of %s: export one database at a time",
+		return nil, fmt.Errorf("%q is from database %s, but earlier keys are from %s: export one database at a time",
 			in.Key, in.DB, p.redisDB)
 	case in.Type != "string":
-		return nil, fmt.Errorf("%q is a %s of Redis, and dht stores strings only: remove the other types from the file",
+		return nil, fmt.Errorf("%q is a Redis %s, and dht stores strings only: remove the other types from the file",
 			in.Key, in.Type)
 	case in.TTL > int64(math.MaxInt64/time.Second):
 		return nil, fmt.Errorf("the ttl of %q is too large", in.Key)
@@ -167,7 +167,7 @@ func (e *etcdExport) advance() error {
 	case "more":
 		err = e.in.Decode(&more)
 		if more {
-			return errors.New("etcdctl printed some of its keys only: leave out --limit")
+			return errors.New("etcdctl printed only some of the keys: leave out --limit")
 		}
 	default:
 		err = e.in.Decode(new(json.RawMessage))
@@ -184,8 +184,8 @@ func (e *etcdExport) entry() (Item, error) {
 		return Item{}, etcdError(err)
 	}
 	if len(kv.Lease) > 0 && string(kv.Lease) != "0" {
-		return Item{}, fmt.Errorf(`%q ends with a lease, and the file does not say when: remove the "lease" fields to `+
-			"store such keys without a TTL", kv.Key)
+		return Item{}, fmt.Errorf("%q has a lease, but the file has no expiry time: "+
+			"remove the \"lease\" fields to store such keys without a TTL", kv.Key)
 	}
 	item := Item{Key: kv.Key, Value: kv.Value}
 	e.hasValue = e.hasValue || len(kv.Value) > 0

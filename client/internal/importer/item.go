@@ -45,11 +45,11 @@ func ParseItem(b []byte) (*Item, error) {
 func keyField(fields []field, name string) ([]byte, error) {
 	at := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
 	if at < 0 {
-		return nil, fmt.Errorf("it has no %q, which is to be its key", name)
+		return nil, fmt.Errorf("the key field %q is missing", name)
 	}
 	f := fields[at]
 	if !f.isScalar() || f.is('t') || f.is('f') {
-		return nil, fmt.Errorf("%q is to be its key, and is %s", name, f.kind())
+		return nil, fmt.Errorf("the key field %q is %s", name, f.kind())
 	}
 	key, err := f.scalar()
 	if err != nil {
@@ -70,13 +70,13 @@ func parseEntry(fields []field) (item Item, err error) {
 	}
 	switch {
 	case has("key") && has("key64"):
-		return item, errors.New("it has key and key64: one of them")
+		return item, errors.New("it has both key and key64: keep one")
 	case has("value") && has("value64"):
-		return item, errors.New("it has value and value64: one of them")
+		return item, errors.New("it has both value and value64: keep one")
 	case item.Version.IsZero() && item.Expires >= 1e14: // the year 5138; a real dump, which has versions, is exempt
 		return item, fmt.Errorf("expires is milliseconds since 1970, and %d looks like a smaller unit", item.Expires)
 	case !has("value") && !has("value64"):
-		return item, errors.New("it has a key, and no value or value64; \"value\":\"\" is the empty one")
+		return item, errors.New("it has a key but no value or value64; write \"value\":\"\" for an empty value")
 	}
 	return item, checkItem(item)
 }
@@ -99,14 +99,15 @@ func (i *Item) setField(f field) (err error) {
 		var text string
 		text, err = f.text()
 		if err == nil && i.Version.UnmarshalText([]byte(text)) != nil {
-			err = fmt.Errorf("version %q is none", text)
+			err = fmt.Errorf("invalid version %q", text)
 		}
 	case "expires":
 		i.Expires, err = parseExpires(f.value)
 	case "crc", "synced", "deleted", "dropped":
-		err = fmt.Errorf("%q is no field of a dump; dht dump --data FOLDER prints a node's folder as one", f.name)
+		err = fmt.Errorf("%q is not a dump field; dht dump --data DIR converts a node's data directory to a dump", f.name)
 	default:
-		err = unknownFieldError{fmt.Errorf("%q is no field of a dump, and its \"key\" makes it no dictionary", f.name)}
+		err = unknownFieldError{fmt.Errorf("%q is not a dump field, and an object with \"key\" is not read as a dictionary",
+			f.name)}
 	}
 	return err
 }
@@ -139,7 +140,7 @@ func (f field) bytes() ([]byte, error) {
 
 func (f field) text() (text string, err error) {
 	if !f.is('"') {
-		return "", fmt.Errorf("%q is %s, not a text", f.name, f.kind())
+		return "", fmt.Errorf("%q is %s, not a string", f.name, f.kind())
 	}
 	if err := checkSurrogates(f.value); err != nil {
 		return "", err

@@ -72,7 +72,7 @@ func (o *jsonStream) nextOfEtcd() ([]Item, error) {
 	return items, err
 }
 
-var errLongObject = fmt.Errorf("an object is at most %d MiB long: write one of each key", maxObject>>20)
+var errLongObject = fmt.Errorf("an object is at most %d MiB long: write one object per key", maxObject>>20)
 
 // readObject returns the next object, or io.EOF at the end. Errors do not name the line, which is o.startLine. With
 // errLongObject it also returns what it has read.
@@ -129,10 +129,10 @@ func (o *jsonStream) seekObject() error {
 		case c == ']' && (o.array == afterBracket || o.array == afterElement):
 			o.array = notInArray
 		case c == ']' && o.array == afterComma:
-			return errors.New("a comma stands before ]: take it out")
+			return errors.New("trailing comma before ]: remove it")
 		case c == ',':
-			return errors.New("a comma stands between objects that are in no array: take it out, or write [ before the " +
-				"first and ] behind the last")
+			return errors.New("comma between objects outside an array: "+
+				"remove it, or put [ before the first and ] after the last")
 		default:
 			return o.notObjectError()
 		}
@@ -144,7 +144,7 @@ func (o *jsonStream) seekObject() error {
 func (o *jsonStream) notObjectError() error {
 	head, _ := o.in.Peek(o.in.Buffered())
 	if o.array != notInArray {
-		return fmt.Errorf("an array is to have objects, and here is %s", quoteFirstRune(head))
+		return fmt.Errorf("expected an object in the array, found %s", quoteFirstRune(head))
 	}
 	return unknownFormatError(head)
 }
@@ -168,7 +168,7 @@ func (b *braceScanner) scan(chunk []byte) (n int, whole bool, err error) {
 	for i, c := range chunk {
 		switch {
 		case b.inString && c == '\n':
-			return 0, false, errors.New("a text is not closed, or has a line break that is not written as \\n")
+			return 0, false, errors.New("a string is not closed, or has a line break that is not written as \\n")
 		case b.escaped:
 			b.escaped = false
 		case b.inString:
@@ -230,7 +230,7 @@ func (f field) kind() string {
 	case 'n':
 		return "null"
 	case '"':
-		return "a text"
+		return "a string"
 	}
 	return "a number"
 }
@@ -257,7 +257,7 @@ func parseFields(raw []byte) (fields []field, err error) {
 		i = nextToken(raw, nextToken(raw, end)+1) // skip the colon
 		end = endOfValue(raw, i)
 		if seen[name] {
-			return nil, fmt.Errorf("%q is there twice", name)
+			return nil, fmt.Errorf("%q appears twice", name)
 		}
 		seen[name] = true
 		fields = append(fields, field{name, raw[i:end]})
@@ -314,8 +314,8 @@ func unquote(raw []byte) (text string, err error) {
 // checkUTF8 returns an error with advice if raw is not valid UTF-8.
 func checkUTF8(raw []byte) error {
 	if _, err := textfile.CheckUTF8(raw); err != nil {
-		return fmt.Errorf("%w: say what it is in, as in --encoding windows-1252; what is no text is written as base64 "+
-			"(key64, value64)", err)
+		return fmt.Errorf("%w: "+
+			"name its encoding, as in --encoding windows-1252, or write binary data as base64 (key64, value64)", err)
 	}
 	return nil
 }
@@ -334,14 +334,14 @@ func checkItem(i Item) error {
 func syntaxError(raw []byte) error {
 	var syntaxErr *json.SyntaxError
 	if err := json.Unmarshal(raw, new(json.RawMessage)); !errors.As(err, &syntaxErr) {
-		return errors.New("it is no JSON")
+		return errors.New("invalid JSON")
 	}
 	at := min(max(int(syntaxErr.Offset)-1, 0), len(raw)-1)
 	where := fmt.Sprintf("at byte %d of the object", at+1)
 	if lines := bytes.Count(raw[:at], []byte("\n")); lines > 0 {
 		where = fmt.Sprintf("on line %d of the object", lines+1)
 	}
-	return fmt.Errorf("it is no JSON: %s, %s", describeSyntaxError(raw, at, syntaxErr.Error()), where)
+	return fmt.Errorf("invalid JSON: %s, %s", describeSyntaxError(raw, at, syntaxErr.Error()), where)
 }
 
 // describeSyntaxError explains the character at raw[at], and what was expected there. why is encoding/json's message.
@@ -353,19 +353,19 @@ func describeSyntaxError(raw []byte, at int, why string) string {
 	}
 	switch isEnd := letter == '}' || letter == ']'; {
 	case isEnd && bytes.HasSuffix(before, []byte(",")):
-		return fmt.Sprintf("a comma stands before %c: take it out", letter)
+		return fmt.Sprintf("trailing comma before %c: remove it", letter)
 	case letter == '/' || letter == '#':
-		return "it has a comment: take it out"
+		return "it has a comment: remove it"
 	case letter == '\'':
-		return `' stands there, and " is wanted`
+		return `found ', expected "`
 	}
 	for _, at := range [...]struct{ part, wanted string }{
-		{"beginning of object key", "a name in quotes is wanted"},
-		{"beginning of value", "a value is wanted"},
-		{"after object key:value", "a comma or } is wanted"},
-		{"after object key", "a colon is wanted"},
-		{"after array element", "a comma or ] is wanted"},
-		{"in string escape code", `\ begins an escape, and \\ stands for itself`},
+		{"beginning of object key", "expected a name in quotes"},
+		{"beginning of value", "expected a value"},
+		{"after object key:value", "expected a comma or }"},
+		{"after object key", "expected a colon"},
+		{"after array element", "expected a comma or ]"},
+		{"in string escape code", `\ begins an escape; write \\ for a backslash`},
 	} {
 		if strings.Contains(why, at.part) {
 			return fmt.Sprintf("%s, not %q", at.wanted, letter)

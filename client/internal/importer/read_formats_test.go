@@ -55,8 +55,8 @@ func TestRead_Flatten(t *testing.T) {
 		"base: &b {x: 1, y: 2}\nmine:\n  <<: *b\n  y: 3\n":             "base/x=1 base/y=2 mine/y=3 mine/x=1",
 
 		`{"a/b":1,"a":{"b":2}}`:   `!bad request: line 1: two values would be stored under "a/b"`,
-		`{"a":{"b":1,"b":2}}`:     `!bad request: line 1: "b" is there twice`,
-		"a:\n  b: 1\n  b: 2\n":    `!bad request: line 3: "b" is there twice`,
+		`{"a":{"b":1,"b":2}}`:     `!bad request: line 1: "b" appears twice`,
+		"a:\n  b: 1\n  b: 2\n":    `!bad request: line 3: "b" appears twice`,
 		"a: 1\nb: !Ref x\n":       "!bad request: line 2: the YAML tag !Ref is not supported",
 		"a: 1\nb: 2\n\tc: 3\n":    "!bad request: line .*: invalid YAML: .* not tabs",
 		"a:\n  b:\u00a01\n":       "!bad request: line 2: a no-break space",
@@ -106,7 +106,7 @@ func TestRead_Columns(t *testing.T) {
 		"key,value\r\na,\"1\r\n\"\"2\n3\r4\r\r\n\"\r\nb,5\r\n": "a=1\r\n\"2\n3\r4\r\r\n b=5",
 
 		"key,note,value\na,x\n":            "!bad request: line 2: the row has a key and no value",
-		"key,value,KEY\na,1,b\n":           "!bad request: line 1: two columns have one name",
+		"key,value,KEY\na,1,b\n":           "!bad request: line 1: two columns have the same name",
 		"key,value,ttl\na,1,soon\n":        `!bad request: line 2: invalid ttl "soon"`,
 		"key,value,ttl\na,1,0\n":           `!bad request: line 2: invalid ttl "0"`,
 		"key;value;ttl\na;1;3.600\n":       `!bad request: line 2: invalid ttl "3.600"`,

@@ -38,12 +38,12 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		`[{"a":"1"},` + "\n" + `{"b":"2","c":"3"}]` + "\n":  "a=1 b=2 c=3",
 		`[{"key":"a","value":"1"}, {"key":"b","value":""}]`: "a=1 b=",
 		`[] [ ] {"a":"1"}`:                 "a=1",
-		`[{"a":"1"},]`:                     "a=1 !bad request: line 1: a comma stands before ]: take it out",
+		`[{"a":"1"},]`:                     "a=1 !bad request: line 1: trailing comma before ]: remove it",
 		`[{"a":"1"} {"b":"2"}]`:            "a=1 !bad request: line 1: a comma is missing before this object",
 		"[{\"a\":\"1\"},\n":                "a=1 !bad request: line 2: the file ends within its array: ] is missing",
-		`[1, 2]`:                           `!bad request: line 1: an array is to have objects, and here is "1"`,
-		`[["a","1"]]`:                      `!bad request: line 1: an array is to have objects, and here is "["`,
-		"{\"a\":\"1\"},\n{\"b\":\"2\"},\n": "a=1 !bad request: line 1: a comma stands between objects",
+		`[1, 2]`:                           `!bad request: line 1: expected an object in the array, found "1"`,
+		`[["a","1"]]`:                      `!bad request: line 1: expected an object in the array, found "["`,
+		"{\"a\":\"1\"},\n{\"b\":\"2\"},\n": "a=1 !bad request: line 1: comma between objects",
 
 		// Records, each of which would replace the one before.
 		`{"name":"Ann","city":"Rome"}` + "\n" + `{"name":"Bob","city":"Rome"}`: "!bad request: line 2: .* has \"name\", too, .* --key name ",
@@ -65,7 +65,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		`[{"key":"greeting","flags":0,"value":"aGVsbG8="}]`:                                                              "greeting=hello",
 		`[{"LockIndex":0,"Key":"a/","Flags":0,"Value":null,"CreateIndex":5,"ModifyIndex":5}]`:                            "a/=",
 		`{"header":{"revision":5},"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}`:                       "a=1 b=",
-		`{"header":{},"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}`:                                                  "!bad request: line 1: \"a\" ends with a lease",
+		`{"header":{},"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}`:                                                  "!bad request: line 1: \"a\" has a lease",
 		`{"header":{},"kvs":[{"key":"YQ=="}],"more":true}`:                                                               "!bad request: .* leave out --limit",
 		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}`:                                               "a=1",
 		`{"db":0,"key":"a","ttl":-1,"type":"hash","value":{"x":"1"},"size":1}`:                                           "!bad request: .* \"a\" is a hash of Redis",
@@ -78,7 +78,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		"Prices of May\n\nkey, value\na, \"1\"\n":          "a=1",
 		"sep=;\nkey;value;\na;1;\n;;\n":                    "a=1",
 		"```\nkey,value\na,1\n```\n":                       "a=1",
-		"key,value\na,1,2\n":                               `!bad request: line 2: "2" stands in no column`,
+		"key,value\na,1,2\n":                               `!bad request: line 2: "2" is beyond the last column`,
 		"key,value\na\n":                                   "!bad request: line 2: the row has a key and no value",
 		"key,value\na,\"1\nb,2\n":                          "!bad request: line 2: a quote is not closed",
 		"key,value\nZ\xfcrich,1\n":                         "!bad request: line 2: it is not UTF-8, .* \"Zürich\"",
@@ -91,17 +91,17 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 
 		// Other texts.
 		"greeting: hello\ncity: Rome\n":     "greeting=hello city=Rome",
-		"\xfd7zXZ\x00\x00\x04\xe6\xd6":      "!bad request: line 1: this is compressed by xz: xz -dc FILE | dht load -",
-		"(\xb5/\xfd\x04X\x11":               "!bad request: line 1: this is compressed by zstd: zstd -dc FILE | dht load -",
-		"SET greeting \"hello\"\nSET a b\n": "!bad request: line 1: these are commands of Redis: ",
-		"*3\r\n$3\r\nSET\r\n":               "!bad request: line 1: this is the protocol of Redis: ",
-		"\nput a b\n":                       "!bad request: line 2: these are commands of dht: dht shell < FILE",
+		"\xfd7zXZ\x00\x00\x04\xe6\xd6":      "!bad request: line 1: the file is compressed with xz: xz -dc FILE | dht load -",
+		"(\xb5/\xfd\x04X\x11":               "!bad request: line 1: the file is compressed with zstd: zstd -dc FILE | dht load -",
+		"SET greeting \"hello\"\nSET a b\n": "!bad request: line 1: these are Redis commands: ",
+		"*3\r\n$3\r\nSET\r\n":               "!bad request: line 1: this is the Redis protocol: ",
+		"\nput a b\n":                       "!bad request: line 2: these are dht commands: dht shell < FILE",
 		"A=1\nB=2\n":                        "A=1 B=2",
-		"\u00a0{\"a\":\"1\"}":               "!bad request: line 1: a no-break space stands there",
-		"{\"a\":\"1\",}":                    "!bad request: line 1: it is no JSON: a comma stands before }: take it out, at byte 10 of the object",
-		"{\n\"a\": “1”}":                    "!bad request: line 1: .* “ stands there, and \" is wanted, on line 2 of the object",
-		"{'a':'1'}":                         "!bad request: .* ' stands there, and \" is wanted",
-		"{\"a\":\"1\" // one\n}":            "!bad request: .* it has a comment: take it out",
+		"\u00a0{\"a\":\"1\"}":               "!bad request: line 1: found a no-break space",
+		"{\"a\":\"1\",}":                    "!bad request: line 1: invalid JSON: trailing comma before }: remove it, at byte 10 of the object",
+		"{\n\"a\": “1”}":                    "!bad request: line 1: .* found “, expected \", on line 2 of the object",
+		"{'a':'1'}":                         "!bad request: .* found ', expected \"",
+		"{\"a\":\"1\" // one\n}":            "!bad request: .* it has a comment: remove it",
 	} {
 		for _, in := range []io.Reader{strings.NewReader(text), iotest.DataErrReader(strings.NewReader(text))} {
 			if got := summary(client.ReadItems(in)); !matches(want, got) {
@@ -130,7 +130,7 @@ func TestReadObjects_Table(t *testing.T) {
 		"name;city;born\nAnn;Rome;0042\nBob;\"a \"\"b\"\"\"\n": `Ann={"name":"Ann","city":"Rome","born":"0042"} ` +
 			`Bob={"name":"Bob","city":"a \"b\"","born":""}`,
 		"id,city\n1,Rome\n":         `!bad request: line 1: no column is called "name"; there are id, city`,
-		"name,city,name\na,b,c\n":   "!bad request: line 1: two columns have one name",
+		"name,city,name\na,b,c\n":   "!bad request: line 1: two columns have the same name",
 		`[{"name":"Ann","born":5}]`: `Ann={"name":"Ann","born":5}`,
 	} {
 		if got := summary(client.ReadObjects(strings.NewReader(text), "name")); !matches(want, got) {

@@ -69,7 +69,7 @@ func (t *table) rowError(err error) error {
 	case t.limit.N <= 0:
 		return fmt.Errorf("a row is at most %d MiB long", maxObject>>20)
 	case isParseErr:
-		return errors.New(`a quote is not closed, or stands within a cell: write "" for it, and " around the cell`)
+		return errors.New(`a quote is not closed, or is inside a cell: write it as "" and put " around the cell`)
 	}
 	return err
 }
@@ -82,7 +82,7 @@ func (t *table) checkRow(cells []string) error {
 		switch {
 		case i < len(t.columns) && t.columns[i] != "", !isFilled(cell):
 		case i > 0:
-			return fmt.Errorf("%q stands in no column: write \" around a cell that has the separator in it", cell)
+			return fmt.Errorf("%q is beyond the last column: put \" around a cell that contains the separator", cell)
 		case !t.numbered:
 			t.numbered = true
 			t.options.warn("skipped the first column, which has no name")
@@ -283,7 +283,7 @@ func (t *table) setColumns(cells []string) (bool, error) {
 		case columnKey, columnValue, columnTTL, columnExpires:
 			cells[i] = name
 			if len(indexesOf(cells, name)) > 1 {
-				return false, errors.New("two columns have one name")
+				return false, errors.New("two columns have the same name")
 			}
 		case "":
 		default:
@@ -312,7 +312,7 @@ func (t *table) setObjectColumns(cells []string) (bool, error) {
 		return false, nil
 	}
 	if hasDuplicates(names) {
-		return false, errors.New("two columns have one name")
+		return false, errors.New("two columns have the same name")
 	}
 	if len(matches) > 1 {
 		return false, fmt.Errorf("both %s and %s match %q: write %s", cells[matches[0]], cells[matches[1]], t.options.Key,
@@ -366,7 +366,7 @@ func (t *table) wrongColumnsError(names, rows []string, separator rune) error {
 	if t.options.Key != "" {
 		return fmt.Errorf("no column is called %q; there are %s", t.options.Key, columns)
 	}
-	err := fmt.Errorf("this is a table with the columns %s, and key and value are wanted", columns)
+	err := fmt.Errorf("this table has the columns %s; expected key and value", columns)
 	for i, name := range names {
 		if name != "" && !hasDuplicates(names) && isUniqueColumn(i, rows, separator) {
 			return fmt.Errorf("%w; %s stores each row as a JSON object", err, keyFlag(name))

@@ -186,7 +186,7 @@ func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
 		case key.Kind != yaml.ScalarNode:
 			return key, errors.New("the key of a mapping must be a string or a number")
 		case m.names[key.Value] == node:
-			return key, fmt.Errorf("%q is there twice", key.Value)
+			return key, fmt.Errorf("%q appears twice", key.Value)
 		case m.names[key.Value] == nil:
 			m.names[key.Value], m.entries = node, append(m.entries, yamlEntry{key.Value, value})
 		}

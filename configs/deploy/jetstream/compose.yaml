@@ -1,5 +1,5 @@
 # Three NATS servers, which keep the records, and two nodes without a disk. Each node is two processes: one is active,
-# the other stands by. Which is which they decide by themselves.
+# the other is a standby. A lease decides which is which.
 
 name: dht-jetstream
 
@@ -15,7 +15,7 @@ x-node: &node
     DHT_CONFIG: /cluster.toml
   volumes: ["./cluster.toml:/cluster.toml:ro"]
   read_only: true
-  restart: unless-stopped # also a process that another one has replaced: it ends, and is to stand by
+  restart: unless-stopped # a process that loses its lease exits, and restarts as the standby
   deploy:
     replicas: 2
 
@@ -33,7 +33,7 @@ services:
     command: [--name, nats-3, --config, /nats.conf]
     volumes: ["./nats.conf:/nats.conf:ro", "streams-3:/data"]
 
-  # --insecure: in a container http must listen for others, too. Only this network reaches it.
+  # --insecure: in a container, http must listen on all addresses. Only this network can reach it.
   north:
     <<: *node
     command: [node, north, --standby, --insecure]

@@ -1,6 +1,5 @@
-# Two nodes without a disk, on a NATS cluster with JetStream that runs already. Each node is a Deployment of two pods:
-# one is active, the other stands by. Write the address of your NATS servers into `nats`, and where your image is into
-# `image`, twice.
+# Two nodes without a disk, on an existing NATS cluster with JetStream. Each node is a Deployment of two pods:
+# one is active, the other is a standby. Set `nats` to your NATS servers, and both `image` fields to your image.
 
 apiVersion: v1
 kind: ConfigMap
@@ -10,11 +9,11 @@ data:
   cluster.toml: |
     name     = "diskless"
     epoch    = 1
-    copies   = 1      # one node answers for a key: its stream has the replicas
+    copies   = 1      # one node owns each key; its stream is replicated
     nats     = ["nats://nats:4222"]
     journal  = "jetstream"
     replicas = 3
-    memory   = "64MB" # for keys and values in each process: the rest is read from the stream
+    memory   = "64MB" # cache in each process; other values are read from the stream
 
     [[node]]
     name = "north"
@@ -32,8 +31,8 @@ metadata:
   name: dht-north
 spec:
   replicas: 2
-  # There is no readiness probe: a pod that stands by is never ready by /readyz, and a rollout would wait for it for
-  # ever. Instead a new pod gets some seconds to read the stream before an old one has to go.
+  # There is no readiness probe: a standby never passes /readyz, so a rollout would wait for it forever.
+  # Instead a new pod gets a few seconds to read the stream before an old one is stopped.
   minReadySeconds: 10
   strategy:
     rollingUpdate:
@@ -49,7 +48,7 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: {type: RuntimeDefault}
-      topologySpreadConstraints: # on two machines, where there are two
+      topologySpreadConstraints: # on two machines, if there are two
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -98,7 +97,7 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: {type: RuntimeDefault}
-      topologySpreadConstraints: # on two machines, where there are two
+      topologySpreadConstraints: # on two machines, if there are two
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway

@@ -33,7 +33,7 @@ func (env *Env) compareAndSwap(key []byte, modify func(current []byte) (next []b
 		}
 		time.Sleep(rand.N(maxBackoff)) // one contender wins each round
 	}
-	return fmt.Errorf("%w: others write %q all the time; nothing was done", events.ErrBusy, key)
+	return fmt.Errorf("%w: too many concurrent writes to %q; nothing was done", events.ErrBusy, key)
 }
 
 // readCurrent reads key from a majority of its owners. A compare-and-swap based on a stale value could never succeed.

@@ -99,7 +99,7 @@ func replyLCS(env *Env, c *Call) error {
 	}
 	release, ok := env.Host.ReserveLarge()
 	if !ok {
-		return fmt.Errorf("%w: others compare long values; nothing was done", events.ErrBusy)
+		return fmt.Errorf("%w: other clients are comparing long values; nothing was done", events.ErrBusy)
 	}
 	defer release()
 	seq, parts := longestCommonSubsequence(a, b)

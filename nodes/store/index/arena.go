@@ -123,7 +123,7 @@ func (a *arena) keepPromises() {
 // free pieces.
 func (a *arena) addPage(c *class, size int) error {
 	if n := len(a.pages); n == maxPages || a.most > 0 && n == a.most {
-		return fmt.Errorf("%w: they take %d MiB, which is all that can be", ErrFull, n*pageSize>>20)
+		return fmt.Errorf("%w: they take %d MiB, which is the limit", ErrFull, n*pageSize>>20)
 	}
 	page, err := a.newPage()
 	if err != nil {

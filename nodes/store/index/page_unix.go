@@ -12,14 +12,14 @@ import (
 func newPage() ([]byte, error) {
 	p, err := syscall.Mmap(-1, 0, pageSize, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
 	if err != nil {
-		return nil, fmt.Errorf("take memory from the system: %w", err)
+		return nil, fmt.Errorf("allocate memory: %w", err)
 	}
 	return p, nil
 }
 
 func freePage(p []byte) error {
 	if err := syscall.Munmap(p); err != nil {
-		return fmt.Errorf("give memory back to the system: %w", err)
+		return fmt.Errorf("release memory: %w", err)
 	}
 	return nil
 }

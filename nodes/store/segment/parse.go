@@ -13,8 +13,8 @@ import (
 
 var (
 	errChecksum = errors.New("its checksum does not match")
-	ErrNoEnd    = errors.New("it has no end")
-	errForm     = errors.New("it is not of a form this version knows")
+	ErrNoEnd    = errors.New("it is truncated")
+	errForm     = errors.New("its format is unknown to this release")
 )
 
 // Parse reads one line without its newline. The record aliases raw, except

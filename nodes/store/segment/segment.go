@@ -106,7 +106,7 @@ func (s *Segment) write(lines []byte) error {
 		return nil
 	}
 	if undone := s.Trim(); undone != nil {
-		return fmt.Errorf("take back what %q cut short: %w", err, undone)
+		return fmt.Errorf("undo the partial write after %q: %w", err, undone)
 	}
 	return err
 }
@@ -159,7 +159,7 @@ func (s *Segment) FillUpTo(most int64) { s.maxFill = min(most, fillLimit) }
 func (s *Segment) Mend() error {
 	if s.End > 0 {
 		if _, err := s.File.WriteAt([]byte{'\n'}, s.End-1); err != nil {
-			return fmt.Errorf("mend %s: %w", Name(s.Number), err)
+			return fmt.Errorf("repair %s: %w", Name(s.Number), err)
 		}
 	}
 	return s.Trim()

@@ -48,7 +48,7 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 		case err == nil && slices.ContainsFunc(l.stream.CachedInfo().Config.Subjects, l.isTaken):
 			return cluster, nil
 		case err == nil && cluster == both:
-			return "", fmt.Errorf("%w: it does not take what is written to %s", events.ErrConfig, l.records())
+			return "", fmt.Errorf("%w: it does not capture the subject %s", events.ErrConfig, l.records())
 		case missing && prefix == events.DefaultPrefix:
 			free = cluster
 		case err != nil && !missing:
@@ -87,7 +87,7 @@ func (l *log) isTaken(subject string) bool {
 func (l *log) measure(ctx context.Context) error {
 	info, err := l.stream.Info(ctx)
 	if err != nil {
-		return fmt.Errorf("ask for stream %s: %w", l.name, err)
+		return fmt.Errorf("look up stream %s: %w", l.name, err)
 	}
 	most := min(int(l.options.Conn.MaxPayload()), maxMessage)
 	if limit := int(info.Config.MaxMsgSize); limit > 0 {
@@ -95,7 +95,7 @@ func (l *log) measure(ctx context.Context) error {
 	}
 	l.largest = most - headerRoom
 	if l.largest <= headRoom {
-		return fmt.Errorf("%w: the NATS servers take messages of %d bytes only", events.ErrConfig, most)
+		return fmt.Errorf("%w: the NATS servers limit messages to %d bytes", events.ErrConfig, most)
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (l *log) tend(ctx context.Context, info *jetstream.StreamInfo) {
 	}
 	for _, text := range why {
 		if !slices.Contains(l.warned, text) {
-			l.options.Log.Warn("the stream's settings weaken what is promised", "stream", l.name, "why", text)
+			l.options.Log.Warn("the stream's settings weaken the guarantees", "stream", l.name, "why", text)
 		}
 	}
 	l.warned = why
@@ -141,13 +141,13 @@ func weaknesses(c *jetstream.StreamConfig, state *jetstream.StreamState) (list [
 		list = append(list, fmt.Sprintf("the servers delete records: %s is %v", what, limit))
 	}
 	if c.Storage == jetstream.MemoryStorage {
-		list = append(list, "it is in the servers' memory: nothing outlives their end")
+		list = append(list, "it uses memory storage: records are lost when the servers stop")
 	}
 	if c.PersistMode == jetstream.AsyncPersistMode {
-		list = append(list, "persist_mode is async: it acknowledges what is not written yet")
+		list = append(list, "persist_mode is async: it acknowledges writes before they are on disk")
 	}
 	if c.Replicas < 2 {
-		list = append(list, "it has one replica: the disk of one server is all that there is")
+		list = append(list, "it has one replica: records are on a single server's disk")
 	}
 	if c.Retention != jetstream.LimitsPolicy {
 		forgets("retention", c.Retention)
@@ -164,7 +164,7 @@ func weaknesses(c *jetstream.StreamConfig, state *jetstream.StreamState) (list [
 		case c.Discard == jetstream.DiscardOld:
 			forgets(what, limit)
 		case float64(used) > 0.8*float64(limit):
-			list = append(list, fmt.Sprintf("%s of %s are in use (%s), and what is full takes no writes", text(used),
+			list = append(list, fmt.Sprintf("%s of %s are in use (%s), and writes fail when it is full", text(used),
 				text(uint64(limit)), what))
 		}
 	}
@@ -179,16 +179,16 @@ func weaknesses(c *jetstream.StreamConfig, state *jetstream.StreamState) (list [
 // refusals says what keeps the node from using its stream as it must.
 func refusals(c *jetstream.StreamConfig) (list []string) {
 	if c.DenyPurge {
-		list = append(list, "nobody may purge it: it grows for ever")
+		list = append(list, "purging is denied: it grows without bound")
 	}
 	if c.Sealed {
-		list = append(list, "it is sealed: it takes no writes")
+		list = append(list, "it is sealed: it accepts no writes")
 	}
 	if c.NoAck {
-		list = append(list, "no_ack is true: whether it has a write is known after a second")
+		list = append(list, "no_ack is true: confirming a write takes a second")
 	}
 	if c.MaxConsumers == 1 {
-		list = append(list, "max_consumers is 1: no other process can stand by")
+		list = append(list, "max_consumers is 1: a standby cannot run")
 	}
 	return list
 }

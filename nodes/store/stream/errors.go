@@ -93,20 +93,20 @@ func (l *log) explain(err error) error {
 	api := (*jetstream.APIError)(nil)
 	switch {
 	case errors.Is(err, jetstream.ErrLimitMarkerTTLNotSupported):
-		return fmt.Errorf("%w: NATS server %s is too old for a journal: it wants %s or newer", events.ErrConfig,
+		return fmt.Errorf("%w: NATS server %s is too old for a journal: use %s or newer", events.ErrConfig,
 			l.options.Conn.ConnectedServerVersion(), leastVersion)
 	case !errors.As(err, &api):
 		return err
 	}
 	switch api.ErrorCode {
 	case codeReplicasUnsupport:
-		return fmt.Errorf("%w: replicas = %d wants so many NATS servers in a cluster, and this one stands alone: %w",
+		return fmt.Errorf("%w: replicas = %d needs that many clustered NATS servers, and this one is standalone: %w",
 			events.ErrConfig, l.options.Replicas, err)
 	case codeOverlap:
-		return fmt.Errorf("%w: another stream takes what is written to %s: give the cluster a prefix of its own, or "+
-			"that stream other subjects: %w", events.ErrConfig, l.records(), err)
+		return fmt.Errorf("%w: another stream captures the subject %s: "+
+			"give the cluster its own prefix, or change that stream's subjects: %w", events.ErrConfig, l.records(), err)
 	case jetstream.JSErrCodeJetStreamNotEnabledForAccount:
-		return fmt.Errorf("%w: the NATS servers keep no streams for this user: enable JetStream for its account: %w",
+		return fmt.Errorf("%w: JetStream is not available to this user: enable JetStream for its account: %w",
 			events.ErrConfig, err)
 	}
 	return err

@@ -29,7 +29,7 @@ func (h Holder) String() string { return fmt.Sprintf("%s (process %d)", h.Host, 
 func newHolder() Holder {
 	host, err := os.Hostname()
 	if err != nil {
-		host = "a machine without a name"
+		host = "unknown host"
 	}
 	return Holder{Host: host, Process: os.Getpid(), ID: nuid.Next()}
 }
@@ -87,7 +87,7 @@ func (l *lease) find(ctx context.Context) (jetstream.KeyValue, error) {
 	bucket, err := l.js.KeyValue(ctx, l.name)
 	if errors.Is(err, jetstream.ErrBucketNotFound) {
 		bucket, err = l.js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: l.name, Replicas: l.replicas,
-			Description: "which process is which node", LimitMarkerTTL: time.Minute})
+			Description: "leases: the active process of each node", LimitMarkerTTL: time.Minute})
 	}
 	if errors.Is(err, jetstream.ErrBucketExists) { // made by another node just now
 		bucket, err = l.js.KeyValue(ctx, l.name)

@@ -20,7 +20,7 @@ import (
 // Owner implements [store.Log]. It shuts out whoever wrote to the stream before: the last note is written once
 // more, behind everything that it knows of.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
-	err := l.persist(ctx, "read whose stream it is", l.shutOut)
+	err := l.persist(ctx, "read the stream's owner", l.shutOut)
 	return l.said, err
 }
 
@@ -28,7 +28,7 @@ func (l *log) shutOut(ctx context.Context) error {
 	l.writer = nuid.Next()
 	info, err := l.stream.Info(ctx)
 	if err != nil {
-		return fmt.Errorf("ask for stream %s: %w", l.name, err)
+		return fmt.Errorf("look up stream %s: %w", l.name, err)
 	}
 	if l.loaded > info.State.LastSeq { // what was read meanwhile its servers have lost
 		return &finalError{errPurged}
@@ -41,22 +41,22 @@ func (l *log) shutOut(ctx context.Context) error {
 		l.lease.from.Store(0)
 		return nil
 	case errors.Is(err, jetstream.ErrMsgNotFound):
-		return fmt.Errorf("%w: stream %s does not say whose it is", events.ErrCorrupt, l.name)
+		return fmt.Errorf("%w: stream %s does not name its owner", events.ErrCorrupt, l.name)
 	case err != nil:
 		return err
 	}
 	if err = l.readNote(note); errors.Is(err, events.ErrWrongFolder) { // a newer program's: see [store.Format]
-		return &finalError{fmt.Errorf("read whose stream %s is: %w", l.name, err)}
+		return &finalError{fmt.Errorf("read the owner of stream %s: %w", l.name, err)}
 	}
 	if err != nil {
-		return fmt.Errorf("%w: whose stream %s is: %w", events.ErrCorrupt, l.name, err)
+		return fmt.Errorf("%w: owner of stream %s: %w", events.ErrCorrupt, l.name, err)
 	}
 	switch err = l.Note(ctx, l.said); {
 	case errors.Is(err, errAnother): // without a lease, for the last time
 		l.replaced.Store(false)
 		return errors.New(err.Error())
 	case errors.Is(err, events.ErrReadOnly): // nobody else can write either
-		l.options.Log.Warn("the stream is full: it is opened nevertheless", "stream", l.name, "err", err)
+		l.options.Log.Warn("the stream is full; opening it anyway", "stream", l.name, "err", err)
 		err = nil
 	}
 	l.fence = l.last
@@ -101,7 +101,7 @@ func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) erro
 		}
 		parts, err := replay(j, l.parts, m)
 		if err != nil {
-			return &finalError{fmt.Errorf("%w; if it is none of this program's: nats stream rmm %s %d", err, l.name, m.seq)}
+			return &finalError{fmt.Errorf("%w; if dht did not write it, remove it: nats stream rmm %s %d", err, l.name, m.seq)}
 		}
 		if m.part.i == m.part.n && m.part.n > 1 {
 			l.batches.add(m.seq+1-uint64(m.part.n), m.seq)
@@ -121,7 +121,7 @@ func (l *log) missing(ctx context.Context, seq uint64) error {
 	if info.State.FirstSeq > l.loaded+1 {
 		return &finalError{errPurged}
 	}
-	l.options.Log.Error("messages were deleted from the stream: what only they said is lost", "stream", l.name,
+	l.options.Log.Error("messages were deleted from the stream: records stored only in them are lost", "stream", l.name,
 		"from", l.loaded+1, "to", seq-1)
 	return nil
 }

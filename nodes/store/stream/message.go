@@ -106,7 +106,7 @@ func recordAt(key, message []byte, at segment.Place) (events.Record, error) {
 			return a.Record(), nil
 		}
 	}
-	return events.Record{}, fmt.Errorf("%w: message %d does not hold what it did", events.ErrCorrupt, sequenceOf(at))
+	return events.Record{}, fmt.Errorf("%w: message %d no longer holds the record", events.ErrCorrupt, sequenceOf(at))
 }
 
 // batches remembers which messages belong together, where a batch has several. Safe for concurrent use.

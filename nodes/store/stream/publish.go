@@ -75,7 +75,7 @@ func (l *log) Note(ctx context.Context, o store.Ownership) error {
 	}
 	var err error
 	if m.Data, err = json.Marshal(o); err != nil {
-		return fmt.Errorf("write whose stream it is: %w", err)
+		return fmt.Errorf("write the stream's owner: %w", err)
 	}
 	if err := l.publish(ctx, m); err != nil {
 		return err
@@ -101,7 +101,7 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 		if err = l.judge(ctx, id, err); err == nil {
 			l.last++
 			if logged {
-				l.options.Log.Info("the stream takes writes again", "stream", l.name,
+				l.options.Log.Info("the stream accepts writes again", "stream", l.name,
 					"after", time.Since(begun).Round(time.Millisecond))
 			}
 			return nil
@@ -110,11 +110,11 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 			return final.error
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("%w: stream %s did not say whether it has the last writes: %w", events.ErrUnknown, l.name, err)
+			return fmt.Errorf("%w: stream %s did not acknowledge the last writes: %w", events.ErrUnknown, l.name, err)
 		}
 		if l.trouble.Store(&err); !logged && time.Since(begun) > logAfter {
 			logged = true
-			l.options.Log.Warn("writes wait for the stream", "stream", l.name, "err", err)
+			l.options.Log.Warn("writes are waiting for the stream", "stream", l.name, "err", err)
 		}
 		select {
 		case <-time.After(againAfter):
@@ -128,7 +128,7 @@ func (l *log) try(ctx context.Context, m *nats.Msg) error {
 	defer cancel()
 	ack, err := l.js.PublishMsg(ctx, m, jetstream.WithRetryAttempts(0))
 	if err == nil && ack.Sequence != l.last+1 {
-		return &finalError{fmt.Errorf("%w: stream %s has put message %d at %d",
+		return &finalError{fmt.Errorf("%w: stream %s stored message %d at sequence %d",
 			events.ErrUnknown, l.name, l.last+1, ack.Sequence)}
 	}
 	return err
@@ -168,7 +168,7 @@ func (l *log) refuse(ctx context.Context, id string, why error) error {
 	if err == nil || errors.As(err, new(*finalError)) {
 		return err
 	}
-	return &finalError{fmt.Errorf("%w: stream %s did not say whether it has the last writes: %w",
+	return &finalError{fmt.Errorf("%w: stream %s did not acknowledge the last writes: %w",
 		events.ErrUnknown, l.name, err)}
 }
 
@@ -192,7 +192,7 @@ func (l *log) locate(ctx context.Context, id string, err error) error {
 		return err
 	}
 	next, failed := l.stored(ctx, request{Seq: l.last + 1})
-	why := fmt.Errorf("%w to stream %s: it is node %s now", errAnother, l.name, l.options.Owner.Node)
+	why := fmt.Errorf("%w to stream %s: it has taken over node %s", errAnother, l.name, l.options.Owner.Node)
 	switch {
 	case errors.Is(failed, jetstream.ErrMsgNotFound): // purged since: it may have been this one, and count
 		why = fmt.Errorf("%w: %w", events.ErrUnknown, why)
@@ -217,13 +217,13 @@ func (l *log) lost(last uint64, err error) error {
 		l.short = now
 	}
 	if now.Sub(l.short) < shortFor {
-		return fmt.Errorf("it ends with message %d, and has acknowledged %d: %w", last, l.last, err)
+		return fmt.Errorf("it ends at message %d, but had acknowledged %d: %w", last, l.last, err)
 	}
-	return &finalError{fmt.Errorf("stream %s has lost its last %d messages, which it had acknowledged: say "+
-		"sync_interval: always to its NATS servers", l.name, l.last-last)}
+	return &finalError{fmt.Errorf("stream %s has lost its last %d acknowledged messages: set sync_interval: "+
+		"always on its NATS servers", l.name, l.last-last)}
 }
 
-var errAnother = errors.New("another process writes")
+var errAnother = errors.New("another process is writing")
 
 // request asks for one message.
 type request struct {

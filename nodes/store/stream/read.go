@@ -46,7 +46,7 @@ func (l *log) Read(key []byte, at segment.Place) (events.Record, error) {
 // Ready implements [store.Log].
 func (l *log) Ready() error {
 	if why := l.trouble.Load(); why != nil {
-		return fmt.Errorf("%w: stream %s does not take writes: %w", events.ErrUnreachable, l.name, *why)
+		return fmt.Errorf("%w: stream %s does not accept writes: %w", events.ErrUnreachable, l.name, *why)
 	}
 	return l.Current()
 }

@@ -327,7 +327,7 @@ func TestStream_Emptied(t *testing.T) {
 	}
 	j.log.ask(t.Context(), nil)
 	err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
-	if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "emptied by somebody else") {
+	if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "purged by another program") {
 		t.Errorf("got %v", err)
 	}
 	h.Want(before)

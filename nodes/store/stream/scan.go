@@ -41,14 +41,14 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 	for seq, delivered := uint64(0), uint64(0); seq < through; {
 		m, err := messages.Next(jetstream.NextContext(ctx))
 		if err != nil {
-			return fmt.Errorf("read stream %s behind message %d: %w", l.name, seq, err)
+			return fmt.Errorf("read stream %s after message %d: %w", l.name, seq, err)
 		}
 		meta, err := m.Metadata()
 		if err != nil {
-			return fmt.Errorf("read stream %s behind message %d: %w", l.name, seq, err)
+			return fmt.Errorf("read stream %s after message %d: %w", l.name, seq, err)
 		}
 		if delivered++; meta.Sequence.Consumer != delivered {
-			return fmt.Errorf("read stream %s behind message %d: some were lost on the way", l.name, seq)
+			return fmt.Errorf("read stream %s after message %d: some were lost in transit", l.name, seq)
 		}
 		if seq = meta.Sequence.Stream; seq > through {
 			return nil

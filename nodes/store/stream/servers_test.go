@@ -100,7 +100,7 @@ func TestOpen_ReplicasOnOneServer(t *testing.T) {
 	o := options(serve(t), "linux", store.Options{})
 	o.Replicas = 3
 	if _, err := stream.Open(t.Context(), o); !errors.Is(err, events.ErrConfig) ||
-		!strings.Contains(err.Error(), "this one stands alone") {
+		!strings.Contains(err.Error(), "this one is standalone") {
 		t.Errorf("got %v", err)
 	}
 }

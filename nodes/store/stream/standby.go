@@ -85,7 +85,7 @@ func (l *log) follow(ctx context.Context) *store.Journal {
 		if ctx.Err() != nil {
 			return j
 		}
-		l.options.Log.Warn("the stream is read anew", "stream", l.name, "err", err)
+		l.options.Log.Warn("reading the stream again", "stream", l.name, "err", err)
 		_ = j.Abandon() // it was never opened
 		select {
 		case <-time.After(pause):
@@ -112,7 +112,7 @@ func (l *log) keep(ctx context.Context) {
 			return
 		}
 		if err != nil && !troubled && ctx.Err() == nil {
-			l.options.Log.Warn("the lease cannot be renewed: nothing is answered without it", "node", l.lease.key, "err", err)
+			l.options.Log.Warn("cannot renew the lease: not serving until it is renewed", "node", l.lease.key, "err", err)
 		}
 		if err == nil && troubled {
 			l.options.Log.Info("the lease is renewed again", "node", l.lease.key)

@@ -97,7 +97,7 @@ func (l *log) ask(ctx context.Context, standby map[string]string) *events.Stream
 		return s
 	}
 	if first := info.State.FirstSeq; first > l.first.Load() && first > l.fence {
-		gone := fmt.Errorf("%w: stream %s was emptied by somebody else", store.ErrGone, l.name)
+		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)
 	}
 	s.Bytes, s.Replicas = info.State.Bytes, info.Config.Replicas

@@ -171,7 +171,8 @@ func (l *log) Current() error {
 	if l.lease.valid() {
 		return nil
 	}
-	return fmt.Errorf("%w: %s cannot renew its lease, and another process may be it", events.ErrBusy, l.lease.key)
+	return fmt.Errorf("%w: %s cannot renew its lease, and another process may have taken over",
+		events.ErrBusy, l.lease.key)
 }
 
 // confirm returns when the stream has shown that nobody else has written there, by taking another note.
@@ -207,7 +208,7 @@ func (l *log) Finish() {
 	l.stop()
 	l.background.Wait()
 	if err := l.lease.release(context.Background()); err != nil {
-		l.options.Log.Info("the lease was not given back: it ends by itself", "node", l.lease.key, "err", err)
+		l.options.Log.Info("cannot release the lease: it will expire", "node", l.lease.key, "err", err)
 	}
 }
 

@@ -55,7 +55,7 @@ func ParseRequest(args [][]byte) (number uint64, r Request, err error) {
 		return 0, r, fmt.Errorf("%w: a request is NUMBER OP MESSAGE [NODE]", events.ErrBadRequest)
 	}
 	if number, err = strconv.ParseUint(string(args[0]), 10, 64); err != nil || number == 0 {
-		return 0, r, fmt.Errorf("%w: %.20q is no number of a request", events.ErrBadRequest, args[0])
+		return 0, r, fmt.Errorf("%w: %.20q is not a request number", events.ErrBadRequest, args[0])
 	}
 	r = Request{Op: opNamed(args[1]), Message: args[2]}
 	if len(args) == 4 {

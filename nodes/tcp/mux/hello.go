@@ -39,7 +39,7 @@ func (h Hello) Greet(conn io.ReadWriter) (answer Hello, err error) {
 		return answer, err
 	}
 	if reply.Kind != '$' || json.Unmarshal(reply.Text, &answer) != nil {
-		return answer, fmt.Errorf("%w: what is there is no node, it answers %.100q", events.ErrConfig, reply.Text)
+		return answer, fmt.Errorf("%w: the server is not a dht node, it replied %.100q", events.ErrConfig, reply.Text)
 	}
 	return answer, h.judge(answer)
 }
@@ -51,7 +51,7 @@ func (h Hello) judge(answer Hello) error {
 		return fmt.Errorf("%w: it is node %q of cluster %q, not %q of %q",
 			events.ErrConfig, answer.Node, answer.Cluster, h.To, h.Cluster)
 	case answer.Asked != h.Asked || answer.To != h.Node:
-		return fmt.Errorf("%w: what is there answers for node %q, and not to what was asked", events.ErrConfig, h.To)
+		return fmt.Errorf("%w: node %q answered, but not for this hello", events.ErrConfig, h.To)
 	case answer.Run == h.Run:
 		return fmt.Errorf("%w: it is this node itself", events.ErrConfig)
 	}

@@ -52,14 +52,14 @@ func (e *Error) Unwrap() error { return e.Cause }
 // Refusal is what a node of a version before numbers says in place of a reply: a Redis error.
 type Refusal struct{ Text string }
 
-func (e *Refusal) Error() string { return fmt.Sprintf("it answers %q", e.Text) }
+func (e *Refusal) Error() string { return fmt.Sprintf("unexpected reply %q", e.Text) }
 
 // ErrOverdue is the cause when a reply did not come in time.
 var ErrOverdue = errors.New("no answer in time")
 
 var (
 	errBusy  = fmt.Errorf("%w: too many requests are under way on one connection", events.ErrBusy)
-	errIdle  = errors.New("nothing was asked for a while")
+	errIdle  = errors.New("the connection was idle")
 	errEnded = errors.New("the connection was closed")
 	errReply = fmt.Errorf("%w: a reply without a number", events.ErrBadRequest)
 )
@@ -348,7 +348,7 @@ func (c *Conn) hand(number uint64, reply []byte, refused error) error {
 	c.mu.Lock()
 	if number == 0 || number > c.handed {
 		c.mu.Unlock()
-		return fmt.Errorf("%w: a reply to number %d, which was not asked", events.ErrBadRequest, number)
+		return fmt.Errorf("%w: a reply to unknown request %d", events.ErrBadRequest, number)
 	}
 	w := c.pending[number]
 	delete(c.pending, number)

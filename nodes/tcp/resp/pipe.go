@@ -196,7 +196,7 @@ func (p *Pipe) hand(reply Reply) error {
 	p.mu.Lock()
 	if p.sent == 0 || len(p.waiting) == 0 {
 		p.mu.Unlock()
-		return errors.New("a reply that nobody asked for")
+		return errors.New("a reply without a request")
 	}
 	first := p.waiting[0]
 	p.waiting = p.waiting[1:]

@@ -241,7 +241,7 @@ func (r *Reader) bulk() (ok bool, err error) {
 	}
 	end := r.pos + size
 	if r.buf[r.start+end] != '\r' || r.buf[r.start+end+1] != '\n' {
-		return false, fmt.Errorf("%w: expected CRLF behind a bulk string", ErrProtocol)
+		return false, fmt.Errorf("%w: expected CRLF after a bulk string", ErrProtocol)
 	}
 	if len(r.spans) == cap(r.spans) && len(r.spans) >= fewArgs {
 		if err := r.grow(len(r.buf), 2*len(r.spans)); err != nil {

@@ -54,7 +54,7 @@ func (r *Reader) bulkReply() (reply Reply, ok bool, err error) {
 		return Reply{}, false, nil
 	}
 	if b[end] != '\r' || b[end+1] != '\n' {
-		return Reply{}, false, fmt.Errorf("%w: expected CRLF behind a bulk string", ErrProtocol)
+		return Reply{}, false, fmt.Errorf("%w: expected CRLF after a bulk string", ErrProtocol)
 	}
 	r.start += end + 2
 	return Reply{'$', b[from:end:end]}, true, nil
