@@ -1,8 +1,10 @@
-// Package broker runs an embedded NATS server: one inside each node, joined to
-// the others by routes, or one alone.
+// Package broker runs an embedded NATS server, either alone or joined to others.
 //
-// It knows servers, addresses and routes; it knows nothing of keys, nodes or
-// subjects. It imports nats-server and the standard library.
+// Servers join each other by routes, in any order, and none of them is central. A leaf does not listen for other
+// servers: it dials one hub, and fails over to another. The caller decides whether a server requires TLS and a login
+// from clients, and certificates from other servers.
+//
+// The package knows nothing of keys, nodes or subjects, and imports no other package of this module.
 package broker
 
 import (

@@ -13,7 +13,14 @@
 // # Errors
 //
 // Errors wrap the codes of package events; test for them with [errors.Is]. A write that fails with [events.ErrUnknown]
-// may or may not have been applied.
+// may or may not have been applied: a put or delete is safe to repeat, but an Add may count twice. A write that fails
+// with [events.ErrOwnerOffline] was not applied. [events.ErrNotFound] means that the owners reported the key absent,
+// never that they were down.
+//
+// # Compatibility
+//
+// The exported API of the packages client, events, configs, broker and nodes/placement stays compatible with the last
+// release. See docs/guides/go.md for how to add the module to a program, and for examples.
 package client
 
 import (

@@ -1,10 +1,8 @@
-// Package configs holds the cluster files and loads them: one TOML file, the
-// same on every machine, says which nodes there are, what each keeps and where
-// each listens.
+// Package configs loads and validates cluster files, and embeds the example.
 //
-// It checks what a file says; it starts nothing and does not read flags or the
-// environment. It imports events and placement, a TOML library, and the XDG
-// folders.
+// A cluster file is one TOML file, the same on every machine. It lists the nodes, the rule by which each stores keys,
+// and their addresses; docs/reference/configuration.md describes every key. The package also reads the users file and
+// the login file. It starts nothing, and reads no flags.
 package configs
 
 import (

@@ -25,7 +25,7 @@ const (
 	ErrReadOnly     Code = "readonly"      // the disk is full, or cannot be written to
 	ErrStopped      Code = "stopped"       // the node writes no more: its disk failed, its folder was moved, or it is closing
 	ErrNameTaken    Code = "name-taken"    // another process has this node's name
-	ErrWrongFolder  Code = "wrong-folder"  // the data folder belongs to something else
+	ErrWrongFolder  Code = "wrong-folder"  // the data directory belongs to something else
 	ErrWrongCluster Code = "wrong-cluster" // the nodes belong to another cluster than the client's
 	ErrLocked       Code = "locked"        // another process uses the data folder
 	ErrNotNumber    Code = "not-number"    // the value that stands is no number, or the sum would be none

@@ -2,7 +2,8 @@
 // refuses it.
 //
 // The package opens no sockets, and a node never waits for another one before it answers. Front ends such as package
-// bus deliver the requests, and package coordinator combines the answers of several nodes.
+// bus deliver the requests, and package coordinator combines the answers of several nodes. See
+// docs/design/architecture.md.
 package nodes
 
 import (

@@ -1,4 +1,5 @@
-// Package network is for tests: the way to a TCP address, slow, or still all at once. It imports nothing of ours.
+// Package network simulates a slow or broken link in tests. It forwards TCP connections to a server, and limits the
+// rate of the data that the server sends. It can also stall all data without closing the connections.
 package network
 
 import (

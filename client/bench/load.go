@@ -1,8 +1,7 @@
-// Package bench puts a store under load, and measures how long its requests take.
+// Package bench puts a store under load and measures the latency of its requests.
 //
-// It decides when each request begins, and counts; it knows how to ask a cluster, and what that
-// is compared with. It prints nothing, starts no process and knows no command line. It may import
-// events, the library, the RESP codec and nats.go.
+// It schedules and counts the requests, and has drivers for a dht cluster and for the stores that it is compared with.
+// It prints nothing and starts no process. Results are in docs/performance.md.
 package bench
 
 import (

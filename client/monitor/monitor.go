@@ -1,10 +1,8 @@
-// Package monitor shows what goes over the bus: a monitor is a client that only
-// listens.
+// Package monitor observes a cluster: the traffic on its bus, and the state of its nodes.
 //
-// A [Reader] makes sights of messages, a [Correlator] makes lines of sights, and
-// [Watch] brings both to a connection; a [Snapshot] is what nodes say of
-// themselves. It changes nothing but that nodes publish their answers while it
-// watches. It imports events, client and nats.go.
+// A [Reader] decodes messages, a [Correlator] combines each request with its answers into a [Line], and [Watch] runs
+// both on a connection. A [Snapshot] holds what the nodes report about themselves. The only effect of a monitor is that
+// nodes publish their answers while it watches. See docs/guides/monitoring.md.
 package monitor
 
 import (

@@ -1,9 +1,11 @@
-// Package certs makes and reads what the machines of a cluster know each other by: one authority, and a
-// certificate that it has signed for each node.
+// Package certs creates and reads a cluster's certificate authority (CA) and the certificate of each node.
 //
-// All lie in one folder: ca.pem, NAME.pem and NAME.key; ca.key, which signs others, only where they are made. A
-// certificate names its node, not where that is reached: an address may change. It imports the standard
-// library alone, knows no cluster file and opens no connection.
+// One directory holds ca.pem, and NAME.pem and NAME.key for each node. The CA's key, ca.key, stays on the machine where
+// certificates are created: it can sign a certificate for any node. Nodes verify each other by name, not by address, so
+// an address may change. A certificate also lists host names and addresses, for other programs such as curl. Only TLS
+// 1.3 is used. See docs/guides/security.md.
+//
+// The package imports only the standard library, and opens no connection.
 package certs
 
 import (

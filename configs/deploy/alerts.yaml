@@ -10,8 +10,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: >-
-            `dht status` shows which keys are unavailable. Check the node's log for why it stopped, then restart it with its
-            data directory.
+            `dht status` shows which keys are unavailable. Check the node's log for why it stopped, then restart it
+            with its data directory.
       - alert: DhtNoNodes
         expr: absent(up{job="dht"})
         for: 5m
@@ -58,8 +58,8 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
-            Run `dht certs` on the machine where the cluster was created, and copy the new files to the nodes, which reload
-            them automatically. Once the certificate has expired, the node is unreachable.
+            Run `dht certs` on the machine where the cluster was created, and copy the new files to the nodes, which
+            reload them automatically. Once the certificate has expired, the node is unreachable.
       - alert: DhtClockOff
         expr: dht_clock_off_seconds > 1 or dht_clock_off_seconds < -1
         for: 5m

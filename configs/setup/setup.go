@@ -1,15 +1,15 @@
-// Package setup makes the files of a cluster over several machines: the cluster file, certificates, users, and a
-// folder for each machine that holds just what it needs, ready to be copied there.
+// Package setup writes the files of a cluster that spans several machines. It implements dht init, dht certs and dht
+// users.
 //
-// All lie in one folder, which stays with whoever looks after the cluster:
+// The files are in one directory, which the operator keeps:
 //
-//	cluster.toml     the same everywhere
-//	users.toml       who may do what; passwords stand there as hashes
-//	login            the user and password of an admin
-//	tls/             the authority with its key, and each node's certificate
-//	hosts/NAME/      for the machine of node NAME
+//	cluster.toml     the cluster file, the same on every machine
+//	users.toml       users, their roles and their password hashes
+//	login            the name and password of an admin
+//	tls/             the CA with its key, and each node's certificate
+//	hosts/NAME/      the files to copy to the machine of node NAME
 //
-// It writes files and opens no connection. It imports configs, certs and access.
+// The package opens no connection. See docs/guides/machines.md.
 package setup
 
 import (

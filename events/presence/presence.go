@@ -1,9 +1,11 @@
-// Package presence knows which nodes are up, as far as one process hears: a node, or a
-// client.
+// Package presence tracks which nodes are up, as seen by one node or client.
 //
-// It is pure but for its mutex: times are arguments, and whoever hears something passes
-// it on. It steers whom to ask and whom to wait for, and never says who owns a key. It
-// imports package events only.
+// A node counts as up for 3 s after its last message, or for three heartbeat intervals if that is longer, up to 30 s.
+// It counts as down at once if it announces its shutdown, refuses a connection, or times out and has sent nothing
+// since.
+//
+// This view can be wrong. It only decides which node to try first and which to wait for, never which node owns a key.
+// The package has no clock and no network: the caller reports each message with its time.
 package presence
 
 import (

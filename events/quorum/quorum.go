@@ -1,30 +1,24 @@
-// Package quorum decides what the answers of nodes amount to: one pure state
-// machine, used by whoever gathers answers.
+// Package quorum derives the outcome of a request from the answers of the nodes. The Go client and the coordinator
+// share it.
 //
-// It has no clock and no network: whoever drives it tells it each answer, and
-// reads the outcome when it is decided or when waiting ends. It imports package
-// events only.
+// It is a state machine without clock or network: the caller feeds it each answer, and reads the outcome when it is
+// decided or the caller stops waiting. A [Tally] counts the answers to one request. An [Operation] reports which
+// further requests are needed, and finally the outcome.
 //
-// A [Tally] says what the answers to one request amount to, an [Operation] what has
-// to be asked besides, and in the end the outcome.
+// The rules for the one owner of a key at copies = 1, and for all its owners at copies = "every-match":
 //
-// The rules, for the one owner of a key at copies = 1 and for every claimant at
-// copies = "every-match":
-//
-//   - Silence is never not-stored and never absent.
-//   - A put or delete is done when every owner says so. With an owner silent it is
-//     unknown: it may have been applied. So it is with one that refuses, when another may have done it.
-//   - A get wants the owners, and every node that they name as one to ask: it may
-//     know something newer, from an earlier map. The newest version counts, be it
-//     a value or a delete.
-//   - At "every-match" one owner's value is enough when another stays silent.
-//   - Any other answer of an owner is an error of that condition.
-//   - At several copies a get wants enough owners that hold exactly the same. A write is
-//     brought to them by its coordinator, see [Write], whose answer is the outcome.
-//   - An answer under another map is no owner's: it is stale-map. One under a newer
-//     map makes every get stale-map, whoever gave it: nothing that the owners by
-//     the older map say means that a key is absent. A write that they have done is done:
-//     the owners by the newer map write nothing before these follow it.
+//   - A missing answer never counts as not-stored or absent.
+//   - A put or delete succeeds when every owner confirms it. If an owner does not answer, the outcome is unknown: the
+//     write may have been applied. The same holds if one owner refuses and another may have applied it.
+//   - A get needs the owners, and every node that they name as possibly holding something newer from an earlier map.
+//     The newest version wins, whether it is a value or a tombstone.
+//   - At "every-match", one owner's value is enough if another owner does not answer.
+//   - Any other answer from an owner is an error with that answer's code.
+//   - At several copies, a get needs enough owners with identical records. A write goes through its coordinator, see
+//     [Write], whose answer is the outcome.
+//   - An answer under a different map is not an owner's answer: it counts as stale-map. An answer under a newer map,
+//     from any node, makes a get stale-map, because the previous owners cannot tell that a key is absent. A write that
+//     they have applied still counts: the new owners write nothing until the previous ones have adopted the map.
 package quorum
 
 import (

@@ -1,6 +1,8 @@
-// Package textfile reads the texts that people bring as their programs have saved them: with a byte order mark, as
-// UTF-16, compressed by gzip, with the line ends of any system. What comes out is UTF-8. Texts that are not in UTF-8,
-// and characters that only look like the one that is wanted, it names.
+// Package textfile reads text files as editors save them: with a byte order mark, in UTF-16, compressed with gzip, or
+// with any system's line endings. The result is UTF-8 without a byte order mark.
+//
+// Other encodings are rejected unless the caller names one. Errors identify the line, and name look-alike characters
+// such as curly quotes and no-break spaces. [ParseEnv] parses .env files.
 package textfile
 
 import (

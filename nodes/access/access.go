@@ -1,7 +1,7 @@
-// Package access says who may do what: users, their roles and the keys that are theirs. It is the one
-// definition for the bus, TCP and HTTP, and for commands that explain a refusal.
+// Package access defines users, their roles, and the key prefixes that they may use. The NATS, TCP and HTTP front ends
+// all enforce this one definition. A nil [User] may do everything: that is every client of a cluster without users.
 //
-// It reads no file and opens no connection: package configs reads the file of users. It imports events and bcrypt.
+// The package reads no file and opens no connection; package configs reads the users file. See docs/guides/security.md.
 package access
 
 import (

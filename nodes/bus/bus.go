@@ -4,7 +4,8 @@
 // decisions about keys. [Publisher] publishes the node's events, [Peers] sends requests to nodes that have no TCP
 // path, and [Channels] carries Redis pub/sub messages.
 //
-// The package knows neither the TCP path nor which process runs the NATS server.
+// The package knows neither the TCP path nor which process runs the NATS server. The subjects are listed in
+// docs/reference/messages.md.
 package bus
 
 import (

@@ -6,7 +6,7 @@
 // quorum decides what a set of answers means; this package sends the messages.
 //
 // Other nodes are reached through the [Peer] interface, over TCP or NATS. The package knows no encodings, sockets or
-// Redis commands.
+// Redis commands. See docs/design/replication.md for the protocols.
 package coordinator
 
 import (

@@ -1,11 +1,8 @@
-// Package members is what a node knows of the others of its cluster: who was heard
-// when and by which path, by which map, who is clean, and which newer maps were
-// named.
+// Package members tracks what a node knows about the other nodes of its cluster: when and by which path each was last
+// heard, which map it uses, whether it holds misplaced records, and which newer maps were announced.
 //
-// It is pure: it has no clock, no goroutine and no socket. Whoever hears something
-// passes it on with the time; package nodes and package bus act on what follows.
-// Liveness steers requests, it never moves ownership: nothing here changes who owns
-// a key.
+// It has no clock, goroutine or socket. The caller reports each message with its time, and packages nodes and bus act
+// on the result. Liveness steers requests, but never changes which node owns a key.
 package members
 
 import (

@@ -1,9 +1,5 @@
-// Package nodetest holds what tests of nodes share: a cluster of nodes over
-// stores in memory, and the suite that demands the same answers of every path
-// that leads to them.
-//
-// It is imported by tests only. It imports events, quorum, nodes, coordinator,
-// placement and the store in memory (storetest).
+// Package nodetest has test helpers: a cluster of nodes with in-memory stores, and a conformance suite that requires
+// the same answers from every path to a node. Only tests import it. See docs/design/testing.md.
 package nodetest
 
 import (

@@ -1,9 +1,6 @@
-// Package placement decides which nodes keep a key: rules, the cluster map, and
-// the order in which the map's nodes are preferred for a key.
+// Package placement decides which nodes store a key. It parses rules, and builds the cluster map, which ranks the nodes
+// for each key. The rule language is described in docs/guides/placement.md.
 //
-// Everything here is a pure function of the map and the key, exact on every
-// machine: no clock, no liveness (which may steer a request but never moves
-// ownership), no floating point in a decision. It is not a membership service
-// and stores nothing. It imports package events, and xxh3 for its one hash that
-// the standard library lacks.
+// Every result is a pure function of the map and the key, and is the same on every machine: no decision depends on a
+// clock, on which nodes are up, or on floating point.
 package placement

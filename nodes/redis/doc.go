@@ -29,13 +29,8 @@
 //
 // # Forwarding
 //
-//	DHT OP [MESSAGE]              execute on this node, without forwarding
-//	DHT NODE NAME OP [MESSAGE]    execute on the node called NAME
-//	DHT LEVEL one|quorum|all      set the consistency level of the connection, see [events.Level]
-//	DHT VIEW node|cluster         set the scope of KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB
-//
-// OP is an [events.Op]. MESSAGE and the reply are encoded as on the bus. If the node called NAME has no TCP address,
-// the message is sent over the bus.
+// The DHT command carries the messages of the bus over TCP; docs/reference/messages.md lists its forms. A request for a
+// node without a TCP address is sent over the bus.
 //
 // A node keeps one connection to each other node, and so does the Go library. The connection begins with DHT HELLO, in
 // which each side sends its cluster, name, map and run ID, and echoes the other's nonce. A node that does not answer

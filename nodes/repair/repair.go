@@ -1,18 +1,15 @@
-// Package repair brings every record to its owners, and drops it elsewhere.
+// Package repair copies every record to its owners, and drops it from other nodes.
 //
-// It is one loop over what a node holds, page by page in the order of keys. With each
-// other node it compares digests of what both own, lists only where these differ, and
-// copies what is newer, in both directions. After an absence it first takes what was
-// written meanwhile. A record is copied as it is, version included: its owner takes it
-// as something that a coordinator asks it to accept, so that repair needs no promise and
-// breaks none.
+// One loop walks a node's records page by page, in key order. For each other node it compares digests of the keys that
+// both own, lists only the ranges that differ, and copies the newer records in both directions. After an absence it
+// first fetches what was written meanwhile. A record is copied unchanged, including its version, and the owner treats
+// it like an accept from a coordinator, so repair needs no Paxos promise and breaks none.
 //
-// A tombstone goes when all owners hold it, or something newer, and nothing older is on its
-// way: no age alone makes that safe.
+// A tombstone is dropped when all owners hold it or something newer, and nothing older is in flight. Age alone never
+// makes that safe.
 //
-// It decides nothing about who owns a key, knows neither sockets nor clocks, and keeps
-// nothing on disk: whoever runs it says how nodes are asked and how to wait. It imports
-// events, nodes and placement.
+// The package has no sockets or clock and stores nothing: the caller supplies the means to send requests and to wait.
+// See docs/design/repair.md.
 package repair
 
 import (

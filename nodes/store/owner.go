@@ -166,8 +166,7 @@ func (w *Ownership) UnmarshalJSON(b []byte) error {
 	}
 	if says.Format > Format {
 		return fmt.Errorf("%w: it was written by a newer release of dht (format %d, this release reads %d): "+
-			"use that release",
-			events.ErrWrongFolder, says.Format, Format)
+			"use that release", events.ErrWrongFolder, says.Format, Format)
 	}
 	return json.Unmarshal(b, (*plainOwnership)(w))
 }

@@ -1,7 +1,9 @@
 // Package txn runs optimistic transactions over several keys, independently of any client protocol.
 //
 // A [Manager] reads the keys of a [Txn], lets it change private copies through a [View], and commits the copies on
-// condition that no key has changed. After a conflict it starts again.
+// condition that no key has changed. After a conflict it starts again. Transactions that wait for the same key commit
+// as one group. A transaction on one key commits by a conditional update. One on several keys commits by one request to
+// their common owner, or at several copies by [coordinator.Coordinator.Commit].
 //
 // The package takes the time from the node's clock and randomness from the proposer, and blocks only in the
 // coordinator's Await option, so that a deterministic simulation can drive it.

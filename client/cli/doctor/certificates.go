@@ -60,8 +60,8 @@ func (m *Machine) certificates() (list []Finding) {
 
 // certified says how good the certificate of a node is at a time.
 func certified(ca []byte, p pair, now time.Time) Finding {
-	const check, renew, copyBoth = "tls", "create a new one: dht certs", "copy both from the machine where you "+
-		"ran dht certs"
+	const check, renew = "tls", "create a new one: dht certs"
+	const copyBoth = "copy both from the machine where you ran dht certs"
 	roots, err := parse(ca)
 	if err != nil {
 		return Finding{check, Bad, "ca.pem: " + err.Error(), renew}

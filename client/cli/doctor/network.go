@@ -118,8 +118,8 @@ func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 			free++
 		case up && !errors.Is(err, syscall.EADDRNOTAVAIL): // it does: another process would have kept it from starting
 		case errors.Is(err, syscall.EADDRINUSE):
-			list = append(list, Finding{check, Bad, says + "the port is in use", "stop the other process, or choose "+
-				"another port"})
+			list = append(list, Finding{check, Bad, says + "the port is in use",
+				"stop the other process, or choose another port"})
 		case errors.Is(err, syscall.EADDRNOTAVAIL):
 			list = append(list, Finding{check, Bad, says + "this machine has no such address",
 				"listen on 0.0.0.0, and set advertise to the address that others dial"})

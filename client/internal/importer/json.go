@@ -314,8 +314,8 @@ func unquote(raw []byte) (text string, err error) {
 // checkUTF8 returns an error with advice if raw is not valid UTF-8.
 func checkUTF8(raw []byte) error {
 	if _, err := textfile.CheckUTF8(raw); err != nil {
-		return fmt.Errorf("%w: "+
-			"name its encoding, as in --encoding windows-1252, or write binary data as base64 (key64, value64)", err)
+		return fmt.Errorf("%w: name its encoding, as in --encoding windows-1252, "+
+			"or write binary data as base64 (key64, value64)", err)
 	}
 	return nil
 }

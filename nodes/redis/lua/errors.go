@@ -64,7 +64,7 @@ func rewordError(text string) string {
 	}
 	text = strings.Replace(text, "__unm undefined", "attempt to perform arithmetic on a non-numeric value", 1)
 	text = indexPattern.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")
-	text = strings.Replace(text, "attempt to call a non-function object", "attempt to call a value that is "+
-		"not a function", 1)
+	text = strings.Replace(text, "attempt to call a non-function object",
+		"attempt to call a value that is not a function", 1)
 	return argumentPattern.ReplaceAllString(text, "bad argument #$1 to '$2' (")
 }

@@ -1,12 +1,9 @@
-// Package segment is one file of a journal: the lines in it, and how they are
-// appended, sealed, read, and judged after a crash.
+// Package segment implements one file of a journal: its lines, and how they are appended, sealed, read, and checked
+// after a crash.
 //
-// A [Line] is a record, a dropped key, or what a segment says about itself; package
-// store documents the format. [Parse] accepts exactly what [Line.AppendTo] writes.
-// A [Segment] is appended to by one goroutine, and read by any.
+// A [Line] is a record, a dropped key, or metadata of the segment; see docs/reference/data-format.md. [Parse] accepts
+// exactly what [Line.AppendTo] writes. One goroutine appends to a [Segment], and any may read it.
 //
-// It does not know which other segments there are, nor which of the records in
-// them stands: that is what package store and its index are for. It opens and
-// names no file: it is given a [File]. It imports the standard library and package
-// events.
+// The package does not know the other segments, or which records are current: package store and its index do. It opens
+// no file, but is given a [File].
 package segment

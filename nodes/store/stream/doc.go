@@ -1,42 +1,26 @@
-// Package stream keeps a node's journal in a JetStream stream, on NATS servers that somebody runs already:
-// they replicate it, and the node has no disk of its own.
+// Package stream keeps a node's journal in a JetStream stream on external NATS servers, which replicate it, so that the
+// node needs no disk. It implements [store.Log]. The names and messages are specified in docs/reference/data-format.md.
 //
-// # The stream
+// # Durability
 //
-// A node has one, named by cluster and node: dht_three_linux; where another cluster of that name was there first, or
-// the cluster has a prefix, by that too: dht_mine_three_linux. Its messages are
+// A record is stored when a majority of the stream's servers have acknowledged it. Each message carries the sequence
+// number that it must follow, so if two processes act as the same node, one is refused and exits. An unacknowledged
+// message is resent with the same ID until its outcome is known. Meanwhile writes wait and reads continue.
 //
-//	dht.journal.linux.records  a batch: entries as on the bus, "found" with a value, "deleted" for a tombstone,
-//	                           "not-stored" where the key is kept no longer
-//	dht.journal.linux.owner    whose stream it is, as a folder's node.json says it
+// # Cleanup
 //
-// The newest version of a key stands. Headers say how many entries there are (Dht-Entries), who wrote
-// them (Nats-Msg-Id), and where a batch has several messages, which this one is (Dht-Part: 2/3): what does not
-// follow its first part up to the last was never confirmed, and does not count.
+// When the stream is more than twice the size of the live records, the live records of the oldest messages are
+// rewritten and those messages are purged. A tombstone in the oldest message therefore hides nothing, and is dropped
+// when it is old enough. The owner message is rewritten before a purge, because it also records the newest version ever
+// stored.
 //
-// # What can be relied on
+// # Leases
 //
-// Stored means acknowledged by the stream's majority. Each message carries the sequence that it must follow: of
-// two processes that take themselves for the same node one is refused, and ends. A message without an
-// acknowledgement is sent again under the same id until it is known whether it is in the stream; meanwhile
-// writes wait, and reads go on.
+// A key in a key-value bucket names the active process of each node. It expires after two seconds unless it is renewed;
+// if the servers do not expire it because their clock was set back, others take it after four. A process that cannot
+// renew its lease stops answering. A new holder waits until the previous lease cannot be in use, unless that was
+// released. A process that takes its lease again first confirms through the stream that no other process has written.
+// Clocks need only run at the same rate.
 //
-// # What is cleaned up
-//
-// What still stands of the oldest messages is written anew, and they are purged, when the stream takes more than
-// twice what is live. So a tombstone in the oldest message hides nothing, and may go when it is old enough. Before a
-// purge the owner's note is written anew: it also knows the newest version that was ever recorded.
-//
-// # Who may write
-//
-// A key of the bucket dht_three says which process is the node. It expires after two seconds unless it is renewed;
-// where the servers do not let it end, as their clock was set back, others take it after four. Who cannot renew it
-// answers nothing. Who takes it waits until nobody else can go by it any more, unless it was given back; who takes it
-// again first has the stream show that nobody else has written. Clocks need only run alike. Others that stand by follow
-// the stream meanwhile. Where one has missed messages that were purged it begins anew.
-//
-// # What it is not
-//
-// It decides nothing: package store does, whose [store.Log] it implements. It imports that, package segment for
-// places and lines, events, and the NATS client.
+// A standby follows the stream meanwhile, and starts over if it has missed messages that were purged.
 package stream

@@ -219,8 +219,8 @@ func (l *log) lost(last uint64, err error) error {
 	if now.Sub(l.short) < shortFor {
 		return fmt.Errorf("it ends at message %d, but had acknowledged %d: %w", last, l.last, err)
 	}
-	return &finalError{fmt.Errorf("stream %s has lost its last %d acknowledged messages: set sync_interval: "+
-		"always on its NATS servers", l.name, l.last-last)}
+	return &finalError{fmt.Errorf("stream %s has lost its last %d acknowledged messages: "+
+		"set sync_interval: always on its NATS servers", l.name, l.last-last)}
 }
 
 var errAnother = errors.New("another process is writing")
