@@ -100,7 +100,7 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), answers...)...)
 	if errors.Is(err, events.ErrRefused) && w.filter.requests() {
 		// Where there are users nobody but nodes hears requests. What nodes say of their answers shows them, too.
-		w.queue(Line{Time: time.Now(), Detail: "requests are shown from their answers: "+
+		w.queue(Line{Time: time.Now(), Detail: "requests are shown from their answers: " +
 			"only nodes may subscribe to requests"})
 		err = client.Subscribed(ctx, w.conn, answers...)
 	}

@@ -73,10 +73,10 @@ func TestNewReader(t *testing.T) {
 
 func TestNewReader_Refuses(t *testing.T) {
 	for want, c := range map[string]struct{ saved, encoding string }{
-		"damaged or truncated": {zipped(text)[:30], ""},
-		"half a character":     {"\xff\xfe\x00\xd8a\x00", ""},
-		"within a character":   {"\xff\xfea", ""},
-		"invalid in the given encoding":         {"\xff\xff", "shift_jis"},
+		"damaged or truncated":          {zipped(text)[:30], ""},
+		"half a character":              {"\xff\xfe\x00\xd8a\x00", ""},
+		"within a character":            {"\xff\xfea", ""},
+		"invalid in the given encoding": {"\xff\xff", "shift_jis"},
 	} {
 		r, err := textfile.NewReader(strings.NewReader(c.saved), c.encoding)
 		if err != nil {

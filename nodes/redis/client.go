@@ -44,7 +44,7 @@ func clientCommands() []handler {
 		handler{name: "SETNAME", arity: 3, reply: replySetName, since: "2.6.9",
 			help: "<name>\nAssign the name <name> to the current connection."},
 		handler{name: "TRACKING", arity: -3, barrier: true, reply: replyTracking, since: "6.0.0",
-			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n"+
+			help: "(ON|OFF) [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\n" +
 				"Notify the client when a key that it has read changes."},
 		handler{name: "TRACKINGINFO", arity: 2, reply: replyTrackingInfo, since: "6.2.0",
 			help: "\nReport tracking status for the current connection."},

@@ -350,7 +350,7 @@ func beginSelect(s *session, c *call) error {
 }
 
 const (
-	errOtherDatabase command.Error = "ERR not executed: this connection selected a database that does not exist; "+
+	errOtherDatabase command.Error = "ERR not executed: this connection selected a database that does not exist; " +
 		"there is only database 0"
 )
 

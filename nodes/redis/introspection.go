@@ -36,7 +36,7 @@ func introspectionCommands() []handler {
 		handler{name: "REWRITE", arity: 2, quiet: true, reply: replyNoConfig, since: "2.8.0",
 			help: "\nNot supported: settings are in the cluster file."},
 		handler{name: "SET", arity: -4, quiet: true, reply: replyConfigSet, role: access.Writer, since: "2.0.0",
-			help: "<directive> <value>\n"+
+			help: "<directive> <value>\n" +
 				"Accept notify-keyspace-events, which are always on. Other settings are in the cluster file."},
 	)}
 }

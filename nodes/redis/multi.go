@@ -24,7 +24,7 @@ const (
 
 const (
 	errExecAbort  command.Error = "EXECABORT Transaction discarded because of previous errors."
-	errWatchSplit command.Error = "EXECABORT Transaction discarded: "+
+	errWatchSplit command.Error = "EXECABORT Transaction discarded: " +
 		"keys were watched, and its keys cannot all be changed atomically here"
 	errNested             command.Error = "ERR MULTI calls can not be nested"
 	errNoMulti            command.Error = "ERR EXEC without MULTI"

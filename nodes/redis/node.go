@@ -18,7 +18,7 @@ import (
 
 func nodeCommands() []handler {
 	return []handler{{name: "DHT", arity: -2, quiet: true, begin: beginNode, reply: replyNode, since: "7.0.0",
-		help: "LEVEL (one|quorum|all)|VIEW (node|cluster)|[NODE name] operation [message]\n"+
+		help: "LEVEL (one|quorum|all)|VIEW (node|cluster)|[NODE name] operation [message]\n" +
 			"Set the connection's level or view, or send a request to a node."}}
 }
 

@@ -200,7 +200,7 @@ func (h *subscriptions) untrack(tr *tracker) {
 }
 
 const (
-	errRedirect command.Error = "ERR REDIRECT is not supported: "+
+	errRedirect command.Error = "ERR REDIRECT is not supported: " +
 		"use RESP3 (HELLO 3), and invalidations arrive on the same connection"
 	errTracking command.Error = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, " +
 		"and then re-enabling it with a different mode."

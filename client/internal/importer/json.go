@@ -131,7 +131,7 @@ func (o *jsonStream) seekObject() error {
 		case c == ']' && o.array == afterComma:
 			return errors.New("trailing comma before ]: remove it")
 		case c == ',':
-			return errors.New("comma between objects outside an array: "+
+			return errors.New("comma between objects outside an array: " +
 				"remove it, or put [ before the first and ] after the last")
 		default:
 			return o.notObjectError()

@@ -14,7 +14,7 @@ func Strings() []Command {
 		{Name: "GETDEL", Arity: 2, Begin: beginGetDel, Reply: replyOld, Write: true, Keys: OneKey, Since: "6.2.0",
 			Help: "key\nDelete a key, and return its value."},
 		{Name: "GETEX", Arity: -2, Begin: beginGetEx, Reply: replyGetEx, Write: true, Keys: OneKey, Since: "6.2.0",
-			Help: "key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST]\n"+
+			Help: "key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST]\n" +
 				"Return a value, and set its expiry time."},
 		{Name: "GETRANGE", Arity: 4, Begin: beginRange, Reply: replyRange, Keys: OneKey, Since: "2.4.0",
 			Help: "key start end\nReturn a part of a value."},
@@ -27,7 +27,7 @@ func Strings() []Command {
 		{Name: "INCRBYFLOAT", Arity: 3, Barrier: true, Reply: replyIncrByFloat, Write: true, Keys: OneKey,
 			Since: "2.6.0", Help: "key increment\nIncrement a floating-point number."},
 		{Name: "LCS", Arity: -3, Begin: beginLCS, Reply: replyLCS, Keys: TwoKeys, Since: "7.0.0",
-			Help: "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]\n"+
+			Help: "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]\n" +
 				"Return the longest common subsequence of two values."},
 		{Name: "MGET", Arity: -2, Begin: beginGet, Reply: replyValues, Keys: AllKeys, Since: "1.0.0",
 			Help: "key [key ...]\nReturn the values of keys."},
