@@ -83,7 +83,7 @@ func TestParse_Refuses(t *testing.T) {
 		"name = 1\nepoch = 1" + node:                                                                                      "x.toml:1:8: config: name is a string, in quotes",
 		"name = \"x\"\nepoch = 1.5" + node:                                                                                "x.toml:2:9: config: epoch is a whole number, at least 1",
 		"name = \"x\"\nepoch = -1" + node:                                                                                 "x.toml:2:9: config: epoch is a whole number, at least 1",
-		"name = \"x\"\nepoch = 1\nnats = \"nats://x:1\"" + node:                                                           "x.toml:3:8: config: nats is a list of texts",
+		"name = \"x\"\nepoch = 1\nnats = \"nats://x:1\"" + node:                                                           "x.toml:3:8: config: nats is a list of strings",
 		"name = \"x\"\nepoch = 1\nnode = 5":                                                                               "x.toml:3:8: config: every node begins with a line [[node]]",
 		"name = \"x\"\nepoch = 1" + node + "tcp = 7401":                                                                   "x.toml:7:7: config: node.tcp is a string, in quotes",
 		"name = \"x\"\nepoch = 1\nnats = [\"nats://me:secret@host:x\"]" + node:                                            `nats server 1 of 1 is not`,

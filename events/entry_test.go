@@ -93,7 +93,7 @@ func TestDecodeRequests_Refuses(t *testing.T) {
 		`{"key":"a","key64":"AA=="}`:    "more than one key",
 		`{"value":"a","value64":""}`:    "more than one value",
 		`{"value":"a","size":1}`:        "send only one",
-		"{\"size\":9}\nhello":           "size says 9 bytes, 5 follow",
+		"{\"size\":9}\nhello":           "size is 9 bytes, but 5 follow",
 		`{"size":-1}`:                   "negative",
 		`{"size":99999999999999999999}`: "does not fit in 64 bits",
 		`{"size":-}`:                    "a whole number",

@@ -141,7 +141,7 @@ func TestNode_GivenUp(t *testing.T) {
 		if follows := b.Map().Epoch() == 2; follows != empty {
 			t.Errorf("empty %v: it follows %v", empty, follows)
 		}
-		if why := b.Info().Unready; strings.Contains(why, "start it with an empty data folder") == empty {
+		if why := b.Info().Unready; strings.Contains(why, "start it with an empty data directory") == empty {
 			t.Errorf("empty %v: it says %q", empty, why)
 		}
 	}

@@ -57,9 +57,9 @@ func TestFaults(t *testing.T) {
 		{"a full disk", func(_, mac, _ *monitor.Card) { mac.Unready = "read-only: no space left on device" },
 			[]string{"mac is not ready: read-only: no space left on device."}},
 		{"misplaced keys", func(_, _, android *monitor.Card) { android.Misplaced = 3 },
-			[]string{"android moves 3 keys to their new owners."}},
+			[]string{"android is moving 3 keys to their new owners."}},
 		{"keys on their way", func(_, _, android *monitor.Card) { android.Misplaced, android.Repair.Left = 3, 2 },
-			[]string{"android moves 3 keys to their new owners: 2 are left."}},
+			[]string{"android is moving 3 keys to their new owners: 2 are left."}},
 		{"another map, another build", func(_, _, android *monitor.Card) {
 			android.Map.Epoch, android.Build = 2, "v2 go1.26 android/arm64"
 		}, []string{"android has a different cluster map from most nodes: 2-0000000000000001, not 1-0000000000000001.",

@@ -44,7 +44,7 @@ func TestUser_May(t *testing.T) {
 		t.Errorf("without users: %v", err)
 	}
 	err := (&access.User{Name: "bob", Role: access.Reader}).May(events.OpPut)
-	if want := "refused: bob is a reader, and put takes a writer"; err == nil || err.Error() != want {
+	if want := "refused: bob is a reader, and put requires a writer"; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }

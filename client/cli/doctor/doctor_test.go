@@ -128,7 +128,7 @@ func TestCluster(t *testing.T) {
 	}{
 		{2, id, id, nil, "ok: 2 of 2 nodes are up and match the file"},
 		{2, id, events.MapID{}, nil, "warn: mac does not answer"},
-		{2, id, older, nil, "warn: mac goes by map 1-0000000000000005, others by " + id.String()},
+		{2, id, older, nil, "warn: mac uses map 1-0000000000000005, others use " + id.String()},
 		{1, id, id, nil, "ok: 2 of 2 nodes are up and match the file"},
 		{1, other, other, nil, "warn: this file has epoch 1, but the cluster is at epoch 2 with different settings"},
 		{3, id, id, nil, "warn: this file has epoch 3, but the cluster is still at epoch 2"},
@@ -184,7 +184,7 @@ func TestClocks(t *testing.T) {
 	}
 	here, mac, pi := at("here", 0), at("mac", -2*time.Hour), at("pi", -2*time.Hour)
 	if got := lines(clocks([]client.NodeStatus{here, mac, pi})); got !=
-		"warn: this machine's is 2h0m0s ahead of those of most nodes" {
+		"warn: this machine's clock is 2h0m0s ahead of those of most nodes" {
 		t.Errorf("this machine's is wrong: %s", got)
 	}
 	if got := clocks([]client.NodeStatus{{Name: "down"}}); got != nil {

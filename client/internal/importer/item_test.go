@@ -65,7 +65,7 @@ func TestReadItems_Refuses(t *testing.T) {
 		`{"key":"a","value":"b","expires":-1}`:        "expires is milliseconds",
 		`{"key":"a","value":"b","expires":1.5}`:       "expires is milliseconds",
 		`{"key":"a","value":"b","expires":null}`:      "expires is milliseconds",
-		`{"key":"a","value":"b","version":"1"}`:       `version "1" is none`,
+		`{"key":"a","value":"b","version":"1"}`:       `invalid version "1"`,
 		`{"key":"a","value":"b","node":1}`:            `"node" is a number`,
 		`{"key":"a","value64":"%"}`:                   "value64 is not base64",
 		`{"key":"a","deleted":true,"crc":"00000000"}`: "dht dump --data DIR converts a node's data directory to a dump",

@@ -42,7 +42,7 @@ func TestRead_Scalars(t *testing.T) {
 		`{"key":"k","db":{"port":1}}`: "!bad request: line 1: .* --flatten",
 		`{"Key":"k","db":{"port":1}}`: "!bad request: line 1: .* --flatten",
 		`{"a":null}`:                  "!bad request: line 1: .* --flatten skips it",
-		`{"id":1,"a":{"b":1}}` + "\n" + `{"id":2,"a":{"b":1}}`: "!bad request: line 2: .* records, .* --key id ",
+		`{"id":1,"a":{"b":1}}` + "\n" + `{"id":2,"a":{"b":1}}`: "!bad request: line 2: .* records that .* --key id ",
 	})
 }
 
@@ -59,7 +59,7 @@ func TestRead_Flatten(t *testing.T) {
 		"a:\n  b: 1\n  b: 2\n":    `!bad request: line 3: "b" appears twice`,
 		"a: 1\nb: !Ref x\n":       "!bad request: line 2: the YAML tag !Ref is not supported",
 		"a: 1\nb: 2\n\tc: 3\n":    "!bad request: line .*: invalid YAML: .* not tabs",
-		"a:\n  b:\u00a01\n":       "!bad request: line 2: a no-break space",
+		"a:\n  b:\u00a01\n":       "!bad request: line 2: found a no-break space",
 		"a:\u00a01\nb: 2\n":       "!bad request: line .*: invalid YAML: .* a no-break space",
 		"a: &a [*a]\n":            "!bad request: line 1: the document is nested too deeply",
 		"- one\n- two\n":          "!bad request: line 1: expected a YAML mapping",

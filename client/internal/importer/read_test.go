@@ -46,7 +46,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		"{\"a\":\"1\"},\n{\"b\":\"2\"},\n": "a=1 !bad request: line 1: comma between objects",
 
 		// Records, each of which would replace the one before.
-		`{"name":"Ann","city":"Rome"}` + "\n" + `{"name":"Bob","city":"Rome"}`: "!bad request: line 2: .* has \"name\", too, .* --key name ",
+		`{"name":"Ann","city":"Rome"}` + "\n" + `{"name":"Bob","city":"Rome"}`: "!bad request: line 2: .* also has \"name\", .* --key name ",
 		`[{"city":"Rome","name":"Ann"},{"city":"Rome","name":"Bob"}]`:          "!bad request: line 1: .* --key name ",
 		`{"name":"Ann","city":"Rome"} {"name":"Bob"}`:                          "!bad request: .* --key name ",
 		`{"title":"x"} {"name":"Ann"} {"name":"Bob"}`:                          "title=x !bad request: .* --key name ",
@@ -68,7 +68,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		`{"header":{},"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}`:                                                  "!bad request: line 1: \"a\" has a lease",
 		`{"header":{},"kvs":[{"key":"YQ=="}],"more":true}`:                                                               "!bad request: .* leave out --limit",
 		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}`:                                               "a=1",
-		`{"db":0,"key":"a","ttl":-1,"type":"hash","value":{"x":"1"},"size":1}`:                                           "!bad request: .* \"a\" is a hash of Redis",
+		`{"db":0,"key":"a","ttl":-1,"type":"hash","value":{"x":"1"},"size":1}`:                                           "!bad request: .* \"a\" is a Redis hash",
 		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1"}{"db":1,"key":"a","ttl":-1,"type":"string","value":"2"}`: "a=1 !bad request: .* database 1",
 
 		// Tables.
@@ -83,7 +83,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		"key,value\na,\"1\nb,2\n":                          "!bad request: line 2: a quote is not closed",
 		"key,value\nZ\xfcrich,1\n":                         "!bad request: line 2: it is not UTF-8, .* \"Zürich\"",
 		"key,value,note\na,1,x\n":                          "a=1",
-		"name,city\nAnn,Rome\n":                            "!bad request: line 1: .* the columns name, city, .*; --key name ",
+		"name,city\nAnn,Rome\n":                            "!bad request: line 1: .* the columns name, city; .*; --key name ",
 		"key,value\n" + strings.Repeat("x", 1025) + ",1\n": "!bad request: line 2: a key is 1 to 1024 bytes long, this one 1025",
 
 		"Schl\xfcssel;Wert\n1;2\n":                "!bad request: line 1: it is not UTF-8, .* \"Schlüssel\"",

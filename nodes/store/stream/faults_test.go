@@ -126,7 +126,7 @@ func TestOpen_ShutsOthersOut(t *testing.T) {
 	zombie := storetest.NewHarness(t, old)
 	err = zombie.Apply(storetest.Write(events.Record{Key: []byte("k"), Value: []byte("late"), Version: h.Clock.Next()}))
 	if !errors.Is(err, events.ErrStopped) ||
-		!strings.Contains(err.Error(), "another process writes to stream dht_three_linux") {
+		!strings.Contains(err.Error(), "another process is writing to stream dht_three_linux") {
 		t.Errorf("the old one is told %v", err)
 	}
 	select {
