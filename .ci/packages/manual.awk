@@ -28,6 +28,13 @@ listed && match($0, /[^ ]   */) { # a flag or a command, and what it does
 	next
 }
 
+!shown && !listed && /^  / { # a table in the description
+	if (!table) print ".nf"
+	table = 1
+}
+
+table && /^$/ { print ".fi"; table = 0 }
+
 /^$/ { print shown || listed ? "" : ".PP"; next }
 
 { print plain($0) }

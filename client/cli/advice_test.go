@@ -19,7 +19,7 @@ func TestAdvice_NoNodeAnswers(t *testing.T) {
 		var stdout, stderr strings.Builder
 		args := append([]string{"-c", "example", "-s", b.URL(), "--timeout", "100ms"}, strings.Fields(line)...)
 		status := cli.Run(t.Context(), args, nil, &stdout, &stderr)
-		if status != 5 || !strings.Contains(stderr.String(), ": is the cluster up? dht doctor says what is wrong") {
+		if status != 5 || !strings.Contains(stderr.String(), ": is the cluster up? run dht doctor to diagnose") {
 			t.Errorf("dht %s: status %d, stderr %q", line, status, &stderr)
 		}
 	}

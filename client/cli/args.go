@@ -22,7 +22,7 @@ func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if near := root.SuggestionsFor(args[0]); len(near) > 0 {
 		return fmt.Errorf("unknown command %q: did you mean %s?", args[0], strings.Join(near, " or "))
 	}
-	return fmt.Errorf("unknown command %q; help lists them all", args[0])
+	return fmt.Errorf("unknown command %q; run help for a list of commands", args[0])
 }
 
 // withUsageError wraps an argument validator so that it fails with the command's usage line.
@@ -55,6 +55,8 @@ func initHelp(root *cobra.Command) {
 func initCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	completion := subcommand(root, "completion")
+	completion.Short = "Print a shell completion script"
+	completion.Long, completion.Example = completionHelp, completionExample
 	initBashCompletion(completion)
 	completion.Args = func(_ *cobra.Command, words []string) error {
 		if len(words) == 0 {
@@ -64,7 +66,7 @@ func initCompletion(root *cobra.Command) {
 		for _, cmd := range completion.Commands() {
 			shells = append(shells, cmd.Name())
 		}
-		return fmt.Errorf("no completion for %q; there is one for %s", words[0], strings.Join(shells, ", "))
+		return fmt.Errorf("no completion for %q; the supported shells are %s", words[0], strings.Join(shells, ", "))
 	}
 	completion.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 }
@@ -87,10 +89,7 @@ var bashFallbacks string
 // initBashCompletion makes "completion bash" print a script without dependencies.
 func initBashCompletion(completion *cobra.Command) {
 	bash := subcommand(completion, "bash")
-	bash.Long = "Print the completion script for bash: source it, or put it where bash-completion looks. It needs nothing else.\n\n" +
-		"  source <(dht completion bash)                                       for this shell\n" +
-		"  dht completion bash > ~/.local/share/bash-completion/completions/dht  for all, with the package bash-completion\n" +
-		"  echo 'source <(dht completion bash)' >> ~/.bashrc                     for all, without it"
+	bash.Long, bash.Example = bashHelp, bashExample
 	bash.RunE = func(cmd *cobra.Command, _ []string) error {
 		plain, err := cmd.Flags().GetBool("no-descriptions")
 		if err != nil {

@@ -84,16 +84,10 @@ func execute(ctx context.Context, a *app.App, root *cobra.Command, args []string
 
 func newRoot(a *app.App, groups []group) *cobra.Command {
 	root := &cobra.Command{
-		Use:   "dht",
-		Short: "A hash table spread over the machines you already have",
-		Long: "A hash table spread over the machines you already have, by placement rules\n" +
-			"you can read aloud, on a NATS message bus without a central server.",
-		Example: "  dht demo                    the whole experiment in one process\n" +
-			"  dht up                      three nodes on this machine\n" +
-			"  dht put greeting hello      from another terminal\n" +
-			"  dht shell                   the same at a prompt\n" +
-			"  dht help put                what a command does, with examples\n" +
-			"  dht doctor                  what is wrong on this machine, and what to do",
+		Use:                        "dht",
+		Short:                      "A hash table spread over the machines you already have",
+		Long:                       rootHelp,
+		Example:                    rootExample,
 		Version:                    app.BuildVersion(),
 		SilenceUsage:               true,
 		SilenceErrors:              true,
@@ -126,10 +120,27 @@ func newRoot(a *app.App, groups []group) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(benchcmd.Child(a))
+	root.AddCommand(versionCommand(a), benchcmd.Child(a))
 	initHelp(root)
 	acceptDays(root)
 	return root
+}
+
+func versionCommand(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "version",
+		Short:   "Print the version of this program",
+		Long:    versionHelp,
+		Example: versionExample,
+		Args:    withUsageError(cobra.NoArgs),
+		RunE: func(*cobra.Command, []string) error {
+			if a.JSON {
+				return a.PrintJSON(app.ThisBuild())
+			}
+			_, err := fmt.Fprintln(a.Out, "dht version", app.BuildVersion())
+			return err
+		},
+	}
 }
 
 // group is a section of the command list in the help.
@@ -145,16 +156,16 @@ func commandGroups(a *app.App) []group {
 			keycmd.Put(a), keycmd.Get(a), keycmd.Delete(a), keycmd.Keys(a), keycmd.Explain(a),
 			keycmd.Dump(a), keycmd.Load(a), keycmd.Scatter(a),
 		}},
-		{cobra.Group{ID: "cluster", Title: "The cluster:"}, true, []*cobra.Command{
+		{cobra.Group{ID: "cluster", Title: "Cluster:"}, true, []*cobra.Command{
 			clustercmd.Status(a), clustercmd.Top(a), clustercmd.Monitor(a), clustercmd.Watch(a), clustercmd.Rules(a),
 			clustercmd.Apply(a), clustercmd.Drain(a), clustercmd.Replace(a), clustercmd.ConfirmLoss(a),
 			benchcmd.Bench(a),
 		}},
-		{cobra.Group{ID: "run", Title: "Run it:"}, false, []*cobra.Command{
+		{cobra.Group{ID: "run", Title: "Running nodes:"}, false, []*cobra.Command{
 			keycmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),
 			nodecmd.Fsck(a), nodecmd.Journal(a),
 		}},
-		{cobra.Group{ID: "machines", Title: "Over several machines:"}, false, []*cobra.Command{
+		{cobra.Group{ID: "machines", Title: "Setup:"}, false, []*cobra.Command{
 			nodecmd.Init(a), nodecmd.Doctor(a), nodecmd.Certs(a), nodecmd.Users(a),
 		}},
 	}

@@ -31,7 +31,7 @@ func flagError(words []string) func(*cobra.Command, error) error {
 		case errors.As(err, &invalid):
 			return fmt.Errorf("%s %s: %s", longName(invalid.GetFlag()), invalid.GetValue(), valueHint(invalid.GetFlag()))
 		case errors.As(err, &syntax):
-			return fmt.Errorf("%s is no flag", syntax.GetSpecifiedFlag())
+			return fmt.Errorf("%s is not a valid flag", syntax.GetSpecifiedFlag())
 		}
 		return err
 	}
@@ -43,14 +43,14 @@ func longName(f *pflag.Flag) string { return "--" + f.Name }
 func valueHint(f *pflag.Flag) string {
 	switch f.Value.Type() {
 	case "duration":
-		return "write a time with its unit, as in 10s, 5m or 24h"
+		return "use a duration with a unit, such as 10s, 5m or 24h"
 	case "int":
-		return "write a whole number"
+		return "use a whole number"
 	case "bool":
-		return "write true or false"
+		return "use true or false"
 	}
 	name, _ := pflag.UnquoteUsage(f)
-	return "write " + longName(f) + " " + strings.ToUpper(name)
+	return "use " + longName(f) + " " + strings.ToUpper(name)
 }
 
 // rejectEmptyFlags rejects a flag with an empty value, typically an unset shell variable. It would otherwise be treated
@@ -76,13 +76,13 @@ func emptyFlagError(f *pflag.Flag) error {
 func unknownShorthandError(cmd *cobra.Command, words []string, letters string) error {
 	at := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "-") && strings.HasSuffix(w, letters) })
 	if at < 0 {
-		return fmt.Errorf("-%s is no flag", letters)
+		return fmt.Errorf("-%s is not a valid flag", letters)
 	}
 	line := cmd.CommandPath() + " … -- " + shell.Quoted(words[at])
 	if !slices.ContainsFunc(words[at+1:], isFlag) { // -- would turn a later flag into an argument
 		line = quotedLine(slices.Concat([]string{"dht"}, words[:at], []string{"--"}, words[at:]))
 	}
-	return fmt.Errorf("%s is no flag; as a key or value write it last, behind --: %s", words[at], line)
+	return fmt.Errorf("%s is not a flag; to use it as a key or value, put it last, after --: %s", words[at], line)
 }
 
 func quotedLine(words []string) string {

@@ -28,7 +28,7 @@ func TestNoFlag(t *testing.T) {
 			args = append(args, w.Text)
 		}
 		_, err := execute(t.Context(), a, newRoot(a, commandGroups(a)), args)
-		if err == nil || !strings.HasSuffix(err.Error(), " is no flag; as a key or value write it last, behind --: "+want) {
+		if err == nil || !strings.HasSuffix(err.Error(), " is not a flag; to use it as a key or value, put it last, after --: "+want) {
 			t.Errorf("dht %s says %v, want %s", line, err, want)
 		}
 	}

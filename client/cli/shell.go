@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	xterm "golang.org/x/term"
@@ -25,16 +26,10 @@ import (
 func shellCommand(a *app.App) *cobra.Command {
 	encoding := ""
 	cmd := &cobra.Command{
-		Use:   "shell",
-		Short: "Put, get, delete, look and explain at a prompt, over one connection",
-		Long: "The commands at a prompt, with the same flags and words, over one connection. Up and down go through earlier\n" +
-			"lines, Ctrl-R searches them, Tab completes verbs, flags, nodes and keys, Ctrl-C drops the line or stops the\n" +
-			"command, Ctrl-D leaves.\n\n" +
-			"Earlier lines are kept for next time in " + shell.HistoryFile() + ", which you alone\n" +
-			"can read; values are not kept, nor is a line that begins with a blank.\n\n" +
-			"When stdin is no terminal its lines are run in order, # begins a comment, and a line that fails is named; the\n" +
-			"exit status is that of the first one that failed.",
-		Example: "  dht shell\n  printf 'put greeting hello\\nget greeting\\n' | dht shell",
+		Use:     "shell",
+		Short:   "Run commands at an interactive prompt",
+		Long:    shellHelp,
+		Example: shellExample,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s := &interpreter{App: a, session: &app.Session{Flags: a.Flags}}
@@ -79,7 +74,7 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	a := s.lineApp()
 	if err = checkLine(line, words, closed); err == nil {
 		var cmd *cobra.Command
-		cmd, err = execute(ctx, a, s.lineRoot(a), args)
+		cmd, err = execute(ctx, a, s.lineRoot(a), lowerCommand(args))
 		if a.Started {
 			kept = historyEntry(line, cmd)
 		}
@@ -94,10 +89,23 @@ func (s *interpreter) run(ctx context.Context, line, prefix string) (kept string
 	return kept, app.Reported(err)
 }
 
+// lowerCommand converts the command name in args to lower case, and also the topic of help. It modifies args.
+func lowerCommand(args []string) []string {
+	for i, word := range args {
+		if strings.HasPrefix(word, "-") {
+			break
+		}
+		if args[i] = strings.ToLower(word); args[i] != "help" {
+			break
+		}
+	}
+	return args
+}
+
 // checkLine rejects a line that would be split or decoded differently than the user intended.
 func checkLine(line string, words []shell.Word, closed bool) error {
 	if _, err := textfile.CheckUTF8([]byte(line)); err != nil {
-		return fmt.Errorf("%w%w: say what it is in, as in dht shell --encoding windows-1252", app.ErrUsage, err)
+		return fmt.Errorf("%w%w: specify the encoding, as in dht shell --encoding windows-1252", app.ErrUsage, err)
 	}
 	if !closed {
 		return fmt.Errorf("%wa quote is not closed", app.ErrUsage)
@@ -125,12 +133,12 @@ func (s *interpreter) lineRoot(a *app.App) *cobra.Command {
 			outside[cmd.Name()] = true
 		}
 	}
-	root := newRoot(a, append(groups, group{cobra.Group{ID: "shell", Title: "This prompt:"}, true,
+	root := newRoot(a, append(groups, group{cobra.Group{ID: "shell", Title: "Shell:"}, true,
 		[]*cobra.Command{s.exitCommand()}}))
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.Args = func(root *cobra.Command, args []string) error {
 		if len(args) > 0 && outside[args[0]] {
-			return fmt.Errorf("%s is no command of this prompt: type it in another terminal", args[0])
+			return fmt.Errorf("%s is not available in the shell: run it in another terminal", args[0])
 		}
 		return rejectUnknownCommand(root, args)
 	}
@@ -158,7 +166,7 @@ func (s *interpreter) exitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "exit",
 		Aliases: []string{"quit"},
-		Short:   "Leave",
+		Short:   "Exit the shell",
 		Args:    cobra.NoArgs,
 		Run:     func(*cobra.Command, []string) { s.exited = true },
 	}
@@ -166,17 +174,21 @@ func (s *interpreter) exitCommand() *cobra.Command {
 
 // printMenu lists the shell's commands, one per line.
 func printMenu(a *app.App, groups []group) {
+	var rows [][2]string
 	for _, group := range groups {
 		for _, cmd := range group.commands {
-			printMenuLine(a, cmd.Use, cmd.Short[:strings.IndexAny(cmd.Short+",", ",;:")])
+			rows = append(rows, [2]string{cmd.Use, cmd.Short})
 		}
 	}
-	printMenuLine(a, "help VERB", "More about one of them, with its flags")
-	printMenuLine(a, "exit", "Leave; Ctrl-D does too")
-}
-
-func printMenuLine(a *app.App, what, text string) {
-	fmt.Fprintf(a.Out, "  %s %s\n", a.Out.Bold(fmt.Sprintf("%-18s", what)), text)
+	rows = append(rows, [2]string{"help COMMAND", "Show the help of a command"},
+		[2]string{"exit", "Exit the shell (or press Ctrl-D)"})
+	width := 0
+	for _, row := range rows {
+		width = max(width, utf8.RuneCountInString(row[0]))
+	}
+	for _, row := range rows {
+		fmt.Fprintf(a.Out, "  %s  %s\n", a.Out.Bold(fmt.Sprintf("%-*s", width, row[0])), row[1])
+	}
 }
 
 // runScript runs all lines of text, even after a failure, and returns the first error.
@@ -249,7 +261,7 @@ func (s *interpreter) greet(ctx context.Context) string {
 		name, nodes = look[0], look[1]
 	case <-time.After(greetingTimeout):
 	}
-	s.Notef("%s: %s.  Type %s for what there is, Tab to complete, Ctrl-D to leave.", s.Err.Bold(name),
+	s.Notef("%s: %s.  Type %s for commands, Tab to complete, Ctrl-D to exit.", s.Err.Bold(name),
 		term.Visible(nodes), s.Err.Bold("help"))
 	return name
 }

@@ -30,6 +30,7 @@ func (s *interpreter) complete(ctx context.Context, line string, cursor int) (
 			args = append(args, w.Text)
 		}
 	}
+	lowerCommand(args[1:])
 	var out bytes.Buffer
 	a := s.lineApp()
 	a.Out, a.Err = term.New(&out), term.New(io.Discard)

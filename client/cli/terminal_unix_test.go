@@ -117,7 +117,7 @@ func TestTerminal_PutWaitsForNobody(t *testing.T) {
 		}
 	}
 	s := c.at("NO_COLOR=1", "put", "k")
-	s.expect("reading the value from the terminal; Ctrl-D ends it")
+	s.expect("reading the value from the terminal; press Ctrl-D to finish")
 	s.types("\x04")
 	s.ends(2)
 	if got := c.dht("get", "k"); got != "kept" {
@@ -174,7 +174,7 @@ func TestTerminal_ApplyAsks(t *testing.T) {
 	}
 	c.dht("apply", second, "--yes")
 	s := c.at("NO_COLOR=1", "apply", first)
-	s.expect("the rule of mac became sha1 % 4 == 0 since, at epoch 2")
+	s.expect("the rule of mac became sha1 % 4 == 0 at epoch 2")
 	s.expect("undo it? [y/N]")
 	s.types("\r")
 	s.ends(4)

@@ -28,7 +28,12 @@ type Pace struct {
 	total int       // that there were to move
 	first int       // that were left when they were counted first
 	since time.Time // when that was
+	idle  time.Time // since when no key has been left to move; zero while some are
 }
+
+// settleTime is how long no key must be left before all are reported as moved. Nodes also report none just after a
+// change, until they have counted.
+const settleTime = 2 * time.Second
 
 // Next is how far a change is that is under way, and the pace by then.
 func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
@@ -39,6 +44,12 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 		p.first, p.since = change.Keys, now
 	}
 	p.total = max(p.total, change.Total)
+	if change.Keys > 0 {
+		p.idle = time.Time{}
+	} else if p.idle.IsZero() {
+		p.idle = now
+	}
+	settled := change.Keys == 0 && now.Sub(p.idle) >= settleTime
 	is := Progress{Epoch: p.epoch, Keys: change.Keys, Total: p.total, Bytes: change.Bytes,
 		RemainingMS: p.remaining(change.Keys, now).Milliseconds()}
 	for _, l := range change.Left {
@@ -46,7 +57,10 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 			is.Down = append(is.Down, l.Node)
 		}
 	}
-	is.Text = is.text()
+	if p.first == 0 && !settled {
+		is.Total = 0 // not counted yet: a full bar would be wrong
+	}
+	is.Text = is.text(settled)
 	return is, p
 }
 
@@ -61,20 +75,22 @@ func (p Pace) remaining(left int, now time.Time) time.Duration {
 }
 
 // text says who is waited for, how much is left, and for how long.
-func (p Progress) text() string {
+func (p Progress) text(settled bool) string {
 	var parts []string
 	for _, name := range p.Down {
-		parts = append(parts, name+" is down and waited for")
+		parts = append(parts, "waiting for "+name+", which is down")
 	}
 	switch {
 	case p.Keys > 0:
 		parts = append(parts, fmt.Sprintf("%s of %s keys are still to move, %s", humanize.Comma(int64(p.Keys)),
 			humanize.Comma(int64(p.Total)), humanize.Bytes(uint64(p.Bytes))))
 	case len(parts) > 0:
-	case p.Total > 0:
-		return "All keys have moved, nodes tidy up"
+	case p.Total == 0:
+		return "Counting the keys to move"
+	case settled:
+		return "All keys have moved; deleting the old copies"
 	default:
-		return "Nodes look through their keys"
+		return "Checking for more keys to move"
 	}
 	if p.RemainingMS > 0 {
 		parts = append(parts, fmt.Sprintf("about %v left", time.Duration(p.RemainingMS)*time.Millisecond))

@@ -21,16 +21,25 @@ func TestPace(t *testing.T) {
 	}
 	for name, steps := range map[string][]step{
 		"to its end": {
-			{0, moving(0, 0), "Nodes look through their keys", ""},
+			{0, moving(0, 0), "Counting the keys to move", ""},
 			{time.Second, moving(12000, 14000), "12,000 of 14,000 keys are still to move, 1.2 MB", "░░░░"},
 			{11 * time.Second, moving(9000, 14000), "9,000 of 14,000 keys are still to move, 900 kB, about 30s left", "█░░░"},
 			{12 * time.Second, moving(1, 9000), "1 of 14,000 keys are still to move, 100 B, about 1s left", "███░"},
-			{13 * time.Second, moving(0, 0), "All keys have moved, nodes tidy up", "████"},
+			{13 * time.Second, moving(0, 0), "Checking for more keys to move", "████"},
+			{15 * time.Second, moving(0, 0), "All keys have moved; deleting the old copies", "████"},
+		},
+		"the nodes have not counted yet": {
+			{0, moving(0, 2404), "Counting the keys to move", ""},
+			{time.Second, moving(2404, 2404), "2,404 of 2,404 keys are still to move, 240 kB", "░░░░"},
+		},
+		"there are only copies to delete": {
+			{0, moving(0, 100), "Counting the keys to move", ""},
+			{2 * time.Second, moving(0, 100), "All keys have moved; deleting the old copies", "████"},
 		},
 		"a node is down": {
 			{0, client.Moving{Left: append(left, client.Leaving{Node: "pi"}), Keys: 5, Total: 5, Bytes: 50},
-				"pi is down and waited for, 5 of 5 keys are still to move, 50 B", "░░░░"},
-			{time.Second, client.Moving{Left: []client.Leaving{{Node: "pi"}}}, "pi is down and waited for", "████"},
+				"waiting for pi, which is down, 5 of 5 keys are still to move, 50 B", "░░░░"},
+			{time.Second, client.Moving{Left: []client.Leaving{{Node: "pi"}}}, "waiting for pi, which is down", "████"},
 		},
 		"another change follows": {
 			{0, moving(100, 100), "100 of 100 keys are still to move, 10 kB", "░░░░"},

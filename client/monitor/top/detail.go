@@ -29,7 +29,7 @@ func (m Model) details(cards []monitor.Card) []string {
 	}
 	if room := m.height / 2; len(lines) > room {
 		lines = append(lines[:room-1],
-			dim(fmt.Sprintf("          … %d more lines on a higher screen", len(lines)-room+1)))
+			dim(fmt.Sprintf("          … %d more lines on a taller screen", len(lines)-room+1)))
 	}
 	return lines
 }
@@ -46,7 +46,7 @@ func (m Model) caption(c monitor.Card) string {
 
 func rulesSay(c monitor.Card) string {
 	if c.Pinned {
-		return "  (keys of a location: no share can be expected)"
+		return "  (a prefix rule has no expected share)"
 	}
 	return fmt.Sprintf("  (%.1f%% of all keys, expected %.1f%%)", 100*c.Share, 100*c.Expected)
 }

@@ -73,14 +73,14 @@ func lasting(d time.Duration) string {
 	return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
 }
 
-// percents writes the actual share of the expected one: 48 of 50%.
+// percents formats the actual share with the expected one in parentheses: 48% (50%).
 func percents(actual, expected float64) string {
 	digits := 0
 	if expected < 0.0995 {
 		digits = 1
 	}
-	return strconv.FormatFloat(100*actual, 'f', digits, 64) + " of " +
-		strconv.FormatFloat(100*expected, 'f', digits, 64) + "%"
+	return strconv.FormatFloat(100*actual, 'f', digits, 64) + "% (" +
+		strconv.FormatFloat(100*expected, 'f', digits, 64) + "%)"
 }
 
 // sparkline draws the last values as bars, one cell each, the highest in full.

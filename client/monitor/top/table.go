@@ -1,7 +1,9 @@
 package top
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +32,7 @@ const (
 	ruleColumn      = "RULE"
 	misplacedColumn = "MISPLACED"
 
+	expendable  = 9  // the lowest rank of columns that are dropped before a rule is cut
 	extra       = 10 // the lowest rank of columns for wide terminals
 	shortestCut = 14 // what is left, at least, of names and rules that are cut
 )
@@ -51,10 +54,10 @@ func columns(cards []monitor.Card) []column {
 		{title: "", rank: 1, left: true, width: len("down"), cell: state, paint: paintState},
 		{title: ruleColumn, rank: 6, left: true, cell: func(c monitor.Card) string { return c.Rule }},
 		{title: held, rank: 2, width: 6, order: byKeys, cell: keys},
-		{title: "SHARE", rank: 7, width: 9, cell: share},
+		{title: "SHARE", rank: 7, width: 11, cell: share},
 		{title: "READ/S", rank: 3, width: 6, order: byReads, cell: reads},
 		{title: "WRITE/S", rank: 4, width: 7, order: byWrites, cell: writes},
-		{title: "P50", rank: 9, width: 5, cell: func(c monitor.Card) string { return latency(c.P50US) }},
+		{title: "P50", rank: expendable, width: 5, cell: func(c monitor.Card) string { return latency(c.P50US) }},
 		{title: "P99", rank: 5, width: 5, order: byP99, cell: func(c monitor.Card) string { return latency(c.P99US) }},
 		{title: "LINKS", rank: 8, cell: links, paint: paintLinks},
 		{title: misplacedColumn, rank: extra + 1, order: byMisplaced, cell: misplaced, paint: paintMisplaced},
@@ -142,7 +145,7 @@ func layOut(cards []monitor.Card, width int, o order, reverse bool) table {
 	}
 	for t.width() > width && len(t.columns) > 1 {
 		last := slices.MaxFunc(t.columns, func(a, b column) int { return a.rank - b.rank })
-		if last.rank < extra && t.squeeze(width) {
+		if last.rank < expendable && t.squeeze(width) {
 			break
 		}
 		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.title == last.title })
@@ -275,13 +278,22 @@ func (t table) lost(c monitor.Card, note string) (text string) {
 	return fit(text+"  "+note, t.width())
 }
 
-// Table lays out cards for somebody who looks once: a heading, then a line for
-// each. Columns that do not fit width are left out.
+// Table returns a heading and one line for each card. Columns that do not fit width are left out, and rules that do not
+// fit follow the table in full. A width of 0 selects the standard columns, and nothing is cut.
 func Table(cards []monitor.Card, width int) (lines []string) {
-	t := layOut(cards, width, byMap, false)
+	t := layOut(cards, cmp.Or(width, math.MaxInt), byMap, false)
+	if width == 0 {
+		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.rank >= extra })
+	}
 	lines = append(lines, t.head())
 	for _, c := range cards {
 		lines = append(lines, t.row(c, "does not answer", false))
+	}
+	rules := slices.IndexFunc(t.columns, func(c column) bool { return c.title == ruleColumn })
+	for _, c := range cards {
+		if rules >= 0 && ansi.StringWidth(c.Rule) > t.columns[rules].width {
+			lines = append(lines, strings.Split(ansi.Wrap("Rule of "+c.Name+": "+c.Rule, width, ""), "\n")...)
+		}
 	}
 	return lines
 }

@@ -150,7 +150,7 @@ func (v *viewer) misses(text string) {
 
 func TestView_80x24(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.sees("dht top", "asking the nodes", "q quit")
+	v.sees("dht top", "querying the nodes", "q quit")
 	v.look(0, three(100))
 	v.sees("since the nodes' start")
 	for i := 1; i <= 3; i++ {
@@ -160,10 +160,10 @@ func TestView_80x24(t *testing.T) {
 reads/s  17.5k ███                      writes/s  2400 ███
 keys      100k  data 2.0 MB  p50 117µs  p99 6.1ms                        over 1s
 All is well.
-NODE          RULE             KEYS     SHARE READ/S WRITE/S   P50   P99 LINKS
-linux    up   md5 % 2 == 0    50000 50 of 50%  13.0k    1200 116µs 6.0ms   4/4
-mac      up   sha1 % 3 == 0   16700 17 of 17%   4000     400 116µs 6.1ms   4/4
-android  up   otherwise       33300 33 of 33%    500     800 4.6ms 6.3ms   4/4
+NODE          RULE             KEYS       SHARE READ/S WRITE/S   P50   P99 LINKS
+linux    up   md5 % 2 == 0    50000   50% (50%)  13.0k    1200 116µs 6.0ms   4/4
+mac      up   sha1 % 3 == 0   16700   17% (17%)   4000     400 116µs 6.1ms   4/4
+android  up   otherwise       33300   33% (33%)    500     800 4.6ms 6.3ms   4/4
 
 
 
@@ -210,11 +210,11 @@ func TestView_Copies(t *testing.T) {
 		list[i].Expected, list[i].Info.Keys, list[i].Info.Cluster.Copies = 1, 500, 3
 	}
 	v.look(0, list)
-	v.sees("3 copies of each key", "copies    1500", "All is well.", "COPIES", "500 100 of 100%")
+	v.sees("3 copies of each key", "copies    1500", "All is well.", "COPIES", "500 100% (100%)")
 	v.misses("REPAIR")
 	list[2].Info.Keys, list[2].Info.Repair = 100, events.Repair{Left: 400, Done: 20}
 	v.look(1, list)
-	v.sees("Copies to be repaired by android: 400.", "REPAIR", "500 100 of 100%", "100  20 of 100%", "400\n")
+	v.sees("Copies to be repaired by android: 400.", "REPAIR", "500 100% (100%)", "100  20% (100%)", "400\n")
 	v.press("end")
 	v.sees("holds     100 keys", "400 copies to be repaired")
 }
@@ -283,7 +283,7 @@ func TestView_Unreachable(t *testing.T) {
 	v.look(1, three(100))
 	v.sees("All is well.")
 	v.send(top.Look{At: start.Add(6 * time.Second), Err: errors.New("no answer from any node")})
-	v.sees("0 of 3 nodes up", "Nobody answers for 5s, trying again: no answer from any node", "linux    down md5 % 2 == 0   down for 5s")
+	v.sees("0 of 3 nodes up", "No response for 5s, trying again: no answer from any node", "linux    down md5 % 2 == 0   down for 5s")
 	v.misses("17.5k")
 }
 
@@ -394,7 +394,7 @@ func TestView_ManyNodes(t *testing.T) {
 	}
 	v := newViewer(t, 80, 24)
 	v.look(0, list)
-	v.sees("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up", "1.6 of 2.0%", "48/49", "node-07")
+	v.sees("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up", "1.6% (2.0%)", "48/49", "node-07")
 	v.sees("routes    node-41 down, node-01 up", " more\n", "1/50")
 	v.misses("node-20  up")
 	v.press("end")
@@ -455,5 +455,27 @@ func TestTable(t *testing.T) {
 		if name := ansi.Strip(lines[4]); !strings.HasPrefix(name, "a-node-with-") || !strings.Contains(name, " up ") {
 			t.Errorf("in %d cells: %s", width, name)
 		}
+	}
+}
+
+func TestTable_RulesAreShownInFull(t *testing.T) {
+	const long = `prefix "europe/customers/by-name/"`
+	table := func(rule string, width int) string {
+		cards := monitor.Snapshot{}.Next(append(three(100), node("nas", rule, 0.25, 10, 100, 5, 5))).Cards
+		return ansi.Strip(strings.Join(top.Table(cards, width), "\n"))
+	}
+	for _, test := range []struct {
+		rule  string
+		width int
+	}{{"otherwise weight 2", 80}, {long, 120}, {long, 0}} {
+		if got := table(test.rule, test.width); !strings.Contains(got, "up   "+test.rule+" ") || strings.Contains(got, "…") {
+			t.Errorf("width %d: the rule is cut:\n%s", test.width, got)
+		}
+	}
+	if got := table(long, 80); !strings.HasSuffix(got, "\nRule of nas: "+long) {
+		t.Errorf("a rule that does not fit is not repeated below the table:\n%s", got)
+	}
+	if got := table(long, 0); !strings.Contains(got, "P99 LINKS\n") {
+		t.Errorf("width 0: want the standard columns:\n%s", got)
 	}
 }

@@ -85,7 +85,7 @@ func (m Model) title() string {
 func copies(c events.Copies) string {
 	switch c {
 	case events.EveryMatch:
-		return "a copy at every match"
+		return "a copy on every matching node"
 	case 1:
 		return "one copy of each key"
 	}
@@ -126,10 +126,10 @@ func (m Model) health() string {
 	case m.err != nil && m.looks == 0:
 		return red(fit(fmt.Sprintf("Trying again: %v", m.err), m.width))
 	case m.err != nil:
-		return red(fit(fmt.Sprintf("Nobody answers for %s, trying again: %v",
+		return red(fit(fmt.Sprintf("No response for %s, trying again: %v",
 			lasting(m.now.Sub(m.heard)), m.err), m.width))
 	case m.looks == 0:
-		return dim("asking the nodes …")
+		return dim("querying the nodes …")
 	case len(faults) == 0:
 		return green("All is well.")
 	}

@@ -4,12 +4,9 @@ package app
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"io"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"strings"
 
 	"dht/client/cli/term"
@@ -35,16 +32,6 @@ func WithInterrupt(ctx context.Context) (context.Context, context.CancelFunc) {
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { cancel(events.ErrInterrupted) })
 	return inner, func() { stop(); cancel(nil) }
-}
-
-// BuildVersion returns the module version, Go version and platform of this binary.
-func BuildVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-	v := cmp.Or(info.Main.Version, "(devel)")
-	return v + " " + runtime.Version() + " " + runtime.GOOS + "/" + runtime.GOARCH
 }
 
 // FreePort is a listen address for which the system picks a free loopback port.

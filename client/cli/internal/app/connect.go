@@ -137,11 +137,11 @@ func (g *Flags) adviseUnreachable(err error) error {
 	case !errors.Is(err, events.ErrUnreachable) || g.TCP != "" || g.serversGiven():
 		return err
 	case g.IsExample():
-		return WithAdvice(err, "dht up starts three nodes on this machine")
+		return WithAdvice(err, "run dht up to start three nodes on this machine")
 	case g.ConfigGiven():
-		return WithAdvice(err, "dht doctor says what is wrong")
+		return WithAdvice(err, "run dht doctor to diagnose")
 	}
-	return WithAdvice(err, "the cluster file is "+g.ConfigFile+", and dht doctor says what is wrong")
+	return WithAdvice(err, "the cluster file is "+g.ConfigFile+"; run dht doctor to diagnose")
 }
 
 // NodeAddresses returns the addresses that the running nodes advertise, by node name.

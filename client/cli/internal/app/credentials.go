@@ -61,9 +61,9 @@ func Credentials() (opts []nats.Option) {
 // which it does without a size limit.
 func CheckCredentials() error {
 	for _, f := range []struct{ variable, holds, what string }{
-		{"NATS_CREDS", "BEGIN NATS USER JWT", "credentials of a NATS user"},
-		{"NATS_NKEY", "SU", "seed of a NATS user's key"},
-		{"NATS_CA", "BEGIN CERTIFICATE", "certificate in PEM"},
+		{"NATS_CREDS", "BEGIN NATS USER JWT", "NATS user credentials"},
+		{"NATS_NKEY", "SU", "NATS user seed"},
+		{"NATS_CA", "BEGIN CERTIFICATE", "PEM certificate"},
 	} {
 		path := os.Getenv(f.variable)
 		if path == "" {
@@ -77,9 +77,9 @@ func CheckCredentials() error {
 		switch {
 		case err != nil:
 		case !bytes.Contains(text, []byte(f.holds)):
-			err = fmt.Errorf("%s holds no %s", path, f.what)
+			err = fmt.Errorf("%s contains no %s", path, f.what)
 		case !bytes.Equal(saved, text): // the NATS library does not decode other encodings
-			err = fmt.Errorf("%s is to be plain text: save it as UTF-8, without a byte order mark", path)
+			err = fmt.Errorf("%s must be plain text: save it as UTF-8, without a byte order mark", path)
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %s: %w", events.ErrConfig, f.variable, err)

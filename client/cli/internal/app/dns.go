@@ -42,7 +42,7 @@ func dnsServer(text string) (string, error) {
 	}
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	if err != nil {
-		return "", errors.New("write the address of a DNS server, as in 192.168.1.1")
+		return "", errors.New("use the IP address of a DNS server, such as 192.168.1.1")
 	}
 	return netip.AddrPortFrom(ip, 53).String(), nil
 }

@@ -61,7 +61,7 @@ func (a *App) PrintError(ctx context.Context, err error) {
 		text := UserMessage(err)
 		if down, ok := errors.AsType[clusterDownError](err); ok && down.ClusterDown() {
 			// Other errors may follow in the message, and the advice belongs to this one.
-			text = strings.Replace(text, down.Error(), down.Error()+" dht doctor says what is wrong", 1)
+			text = strings.Replace(text, down.Error(), down.Error()+" run dht doctor to diagnose", 1)
 		}
 		fmt.Fprintf(a.Err, "dht: %s\n", term.Escaped(text, "\n"))
 	}
@@ -159,13 +159,13 @@ func UserMessage(err error) string {
 		}
 	})
 	for original, reworded := range map[string]string{
-		"nats: no servers available for connection": "nobody listens there",
-		"nats: Authorization Violation":             "it wants a user that it knows: NATS_USER and NATS_PASSWORD, or NATS_CREDS, say who you are",
-		"nats: Authorization Expired":               "what says who you are is no longer valid: NATS_CREDS names the file",
+		"nats: no servers available for connection": "connection refused",
+		"nats: Authorization Violation":             "login failed: set NATS_USER and NATS_PASSWORD, or NATS_CREDS",
+		"nats: Authorization Expired":               "the credentials have expired: set NATS_CREDS to a current file",
 		"nats: tls error: tls: failed to verify certificate: x509: certificate signed by unknown authority": "" +
-			"it speaks TLS, and nothing here says whose certificate is good: name its cluster file with -c, " +
-			"or ca.pem with NATS_CA",
-		"nats: secure connection required": "it wants TLS: write tls:// before its address",
+			"the server's TLS certificate is signed by an unknown CA: pass its cluster file with -c, " +
+			"or set NATS_CA to its ca.pem",
+		"nats: secure connection required": "the server requires TLS: begin its address with tls://",
 	} {
 		text = strings.ReplaceAll(text, original, reworded)
 	}
@@ -187,7 +187,7 @@ func walkCauses(err error, visit func(error)) {
 	}
 }
 
-const timeoutMessage = "it does not answer in time"
+const timeoutMessage = "timed out"
 
 // describeCause returns a plain description of a file system or network error, or "" to keep its message.
 func describeCause(err error) string {
@@ -200,13 +200,13 @@ func describeCause(err error) string {
 	case *os.LinkError:
 		return configs.InWords(e.New, e).Error()
 	case *url.Error: // its message contains the URL, including any password
-		return "its address is not of the form nats://host:port"
+		return "the address is not of the form nats://host:port"
 	case *net.OpError:
 		return describeNetError(e)
 	case *net.DNSError:
-		return fmt.Sprintf("there is no host called %q", e.Name)
+		return fmt.Sprintf("unknown host %q", e.Name)
 	case tls.RecordHeaderError:
-		return "it does not speak TLS, and its cluster file here says that it does"
+		return "the server does not use TLS, but the cluster file sets tls"
 	}
 	return ""
 }
@@ -220,17 +220,17 @@ func describeNetError(e *net.OpError) string {
 	}
 	switch {
 	case errors.As(e, &dns):
-		return fmt.Sprintf("there is no host called %q", dns.Name)
+		return fmt.Sprintf("unknown host %q", dns.Name)
 	case errors.As(e, &wrong):
 		return fmt.Sprintf("%q is not of the form host:port", wrong.Addr)
 	case errors.Is(e, syscall.ECONNREFUSED):
-		return "nobody listens" + where
+		return "connection refused" + where
 	case errors.Is(e, syscall.ECONNRESET), errors.Is(e, syscall.EPIPE):
-		return "the other side has closed the connection"
+		return "connection closed by the peer"
 	case errors.Is(e, syscall.EADDRNOTAVAIL):
 		return "this machine has no such address" + strings.Replace(where, " on", ",", 1)
 	case errors.Is(e, fs.ErrPermission):
-		return "you may not listen" + where + ": ports below 1024 are for the system"
+		return "no permission to listen" + where + ": ports below 1024 require privileges"
 	case e.Timeout():
 		return timeoutMessage
 	}

@@ -43,16 +43,16 @@ func DefaultFlags() Flags {
 // Register adds the global flags to f, with the current values of g as defaults.
 func (g *Flags) Register(f *pflag.FlagSet) {
 	f.VarP(configFlag{g}, "config", "c",
-		"cluster `FILE`; without one that of this user or machine, else three nodes here, which is -c example (DHT_CONFIG)")
+		"cluster `FILE`, or \"example\" for the built-in one (DHT_CONFIG)")
 	f.VarP(&serverList{list: &g.servers}, "server", "s", "NATS `URL` to connect to; may be repeated (NATS_URL)")
-	f.StringVar(&g.TCP, "tcp", g.TCP, "talk to the node at `ADDR` over TCP instead of the bus")
-	f.BoolVar(&g.JSON, "json", g.JSON, "print JSON; errors too")
-	f.BoolVarP(&g.Quiet, "quiet", "q", g.Quiet, "print data and errors only")
-	f.DurationVar(&g.Timeout, "timeout", g.Timeout, "how long a request may take")
+	f.StringVar(&g.TCP, "tcp", g.TCP, "connect to the node at `ADDR` over TCP instead of the bus")
+	f.BoolVar(&g.JSON, "json", g.JSON, "print results and errors as JSON")
+	f.BoolVarP(&g.Quiet, "quiet", "q", g.Quiet, "print only data and errors")
+	f.DurationVar(&g.Timeout, "timeout", g.Timeout, "time limit for each request")
 	f.StringVar(&g.DNS, "dns", g.DNS,
-		"ask the DNS server at `ADDR` for names, where the system does not say which ("+DNSVariable+")")
+		"resolve host names with the DNS server at `ADDR` ("+DNSVariable+")")
 	f.StringVar(&g.level, "level", g.level,
-		"`LEVEL` at which a key's owners must agree: one, quorum (more than half, the default) or all")
+		"consistency `LEVEL`: one, quorum (the default) or all of a key's owners")
 }
 
 // configFlag is -c. A file that it names counts as chosen, even if it is the one that would be found anyway.
@@ -89,16 +89,16 @@ func (l *serverList) Replace(list []string) error { *l.list = list; return nil }
 // Check validates the global flags.
 func (g *Flags) Check() error {
 	if g.Timeout <= 0 {
-		return fmt.Errorf("%w--timeout %v: a request takes some time", ErrUsage, g.Timeout)
+		return fmt.Errorf("%w--timeout %v: must be positive", ErrUsage, g.Timeout)
 	}
 	if _, err := events.ParseLevel(g.level); g.level != "" && err != nil {
-		return fmt.Errorf("%w--level %s: it is one, quorum or all", ErrUsage, g.level)
+		return fmt.Errorf("%w--level %s: use one, quorum or all", ErrUsage, g.level)
 	}
 	if _, err := dnsServer(g.DNS); g.DNS != "" && err != nil {
 		return fmt.Errorf("%w--dns %s: %w", ErrUsage, g.DNS, err)
 	}
 	if g.Session != nil && g.DNS != g.Session.DNS {
-		return fmt.Errorf("%w--dns is for all lines: dht shell --dns %s", ErrUsage, g.DNS)
+		return fmt.Errorf("%w--dns applies to the whole shell: start it with dht shell --dns %s", ErrUsage, g.DNS)
 	}
 	if err := configs.CheckAddress(g.TCP); g.TCP != "" && err != nil {
 		return fmt.Errorf("%w--tcp %s %w", ErrUsage, client.Addresses(g.TCP), err) // Addresses hides a password
@@ -109,7 +109,7 @@ func (g *Flags) Check() error {
 // RequireBus returns an error if --tcp was given.
 func (g *Flags) RequireBus(cmd *cobra.Command) error {
 	if g.TCP != "" {
-		return fmt.Errorf("%w%s works on the bus only, not with --tcp", ErrUsage, cmd.Name())
+		return fmt.Errorf("%w%s needs the bus: omit --tcp", ErrUsage, cmd.Name())
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 // expected.
 func (a *App) Stdin(ctx context.Context, what string) io.Reader {
 	if a.StdinIsTerminal() {
-		a.Notef("reading %s from the terminal; Ctrl-D ends it", what)
+		a.Notef("reading %s from the terminal; press Ctrl-D to finish", what)
 	}
 	return CancelableReader(ctx, a.OpenStdin)
 }
@@ -69,7 +69,7 @@ func OpenFile(ctx context.Context, what, path string) (io.Reader, error) {
 func CheckCurlyQuotes(line string, words []shell.Word) error {
 	for _, w := range words {
 		if first, _ := utf8.DecodeRuneInString(line[w.From:]); strings.ContainsRune("“”„«‘", first) {
-			return fmt.Errorf("%w%s; as a part of the text write it in quotes: %s", ErrUsage, textfile.Meant(first),
+			return fmt.Errorf("%w%s; to keep it as part of the text, quote it: %s", ErrUsage, textfile.Meant(first),
 				shell.InQuotes(w.Text))
 		}
 	}
@@ -98,5 +98,5 @@ func (a *App) Confirm(ctx context.Context, question string) (yes bool, err error
 
 // RegisterEncoding adds the --encoding flag, for input whose encoding cannot be detected.
 func RegisterEncoding(cmd *cobra.Command, encoding *string) {
-	cmd.Flags().StringVar(encoding, "encoding", "", "the text is in `ENCODING`, as in windows-1252; UTF-8 and UTF-16 are known")
+	cmd.Flags().StringVar(encoding, "encoding", "", "input `ENCODING`, such as windows-1252; UTF-8 and UTF-16 are detected")
 }

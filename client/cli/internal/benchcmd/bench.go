@@ -31,19 +31,10 @@ type benchmark struct {
 func Bench(a *app.App) *cobra.Command {
 	b := benchmark{Load: bench.Load{Callers: 64, Duration: 3 * time.Second}, bytes: 100, keys: 10_000, rounds: 1}
 	cmd := &cobra.Command{
-		Use:   "bench [put|get|mixed]…",
-		Short: "Measure how many requests the cluster answers, and how fast",
-		Long: "Put and get keys for a while, as many callers of one client, and say how many requests were answered\n" +
-			"a second, and how long they took. mixed is as many puts as gets. The keys begin with " + bench.Prefix + "\n" +
-			"and are put before anything is measured. In the end they are deleted, unless --keep is given.\n\n" +
-			"Each caller asks again as soon as he has an answer. With --rate requests begin by a schedule instead,\n" +
-			"and count from when they were due: if the cluster stands still for a moment, all those that were due\n" +
-			"then are late, as they are for users.\n\n" +
-			"--raw and --against measure others by the same load, in processes of their own that end with this one.\n" +
-			"--raw sends messages like the cluster's to processes that do nothing but answer.",
-		Example: "  dht bench\n  dht bench get --callers 1 --duration 10s\n  dht bench put --rate 1000\n" +
-			"  dht bench --rounds 5 --raw --against jetstream\n" +
-			"  dht bench mixed --count 100000 --bytes 1000 --json",
+		Use:       "bench [put|get|mixed]…",
+		Short:     "Measure throughput and latency",
+		Long:      benchHelp,
+		Example:   benchExample,
 		ValidArgs: []cobra.Completion{string(bench.Put), string(bench.Get), string(bench.Mixed)},
 		Args:      cobra.OnlyValidArgs,
 		PreRunE: func(cmd *cobra.Command, args []string) error {
@@ -54,7 +45,7 @@ func Bench(a *app.App) *cobra.Command {
 				b.ops = append(b.ops, bench.Op(arg))
 			}
 			if b.raw && a.TCP != "" {
-				return fmt.Errorf("%w--raw measures the bus, not --tcp", app.ErrUsage)
+				return fmt.Errorf("%w--raw measures the bus: omit --tcp", app.ErrUsage)
 			}
 			err := b.check()
 			a.Bulk = true
@@ -72,42 +63,41 @@ func Bench(a *app.App) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return runBench(cmd.Context(), a, b) },
 	}
 	b.register(cmd)
-	cmd.Flags().BoolVar(&a.Unshared, "unshared", false, "callers share no messages")
+	cmd.Flags().BoolVar(&a.Unshared, "unshared", false, "send each request in its own bus message")
 	return cmd
 }
 
 func (b *benchmark) register(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.IntVar(&b.Callers, "callers", b.Callers, "how many ask at the same time")
-	f.IntVar(&b.bytes, "bytes", b.bytes, "of each value")
-	f.IntVar(&b.keys, "keys", b.keys, "how many there are")
-	f.DurationVar(&b.Duration, "duration", b.Duration, "of each measurement")
-	f.IntVar(&b.Count, "count", 0, "requests of each measurement, however long they take")
-	f.Float64Var(&b.Rate, "rate", 0, "requests that are due each second; without it callers ask again at once")
-	f.IntVar(&b.rounds, "rounds", b.rounds, "measure all in turn so often, and print medians")
-	f.BoolVar(&b.raw, "raw", false, "measure also how fast the bus is, with processes that do nothing but answer")
+	f.IntVar(&b.Callers, "callers", b.Callers, "number of concurrent callers")
+	f.IntVar(&b.bytes, "bytes", b.bytes, "size of each value in bytes")
+	f.IntVar(&b.keys, "keys", b.keys, "number of distinct keys")
+	f.DurationVar(&b.Duration, "duration", b.Duration, "length of each measurement")
+	f.IntVar(&b.Count, "count", 0, "number of requests in each measurement, instead of a duration")
+	f.Float64Var(&b.Rate, "rate", 0, "start this many requests per second (default: as fast as possible)")
+	f.IntVar(&b.rounds, "rounds", b.rounds, "repeat all measurements this many times, and print medians")
+	f.BoolVar(&b.raw, "raw", false, "also measure the bus alone")
 	f.StringSliceVar(&b.against, "against", nil,
-		"measure another `STORE` in the same rounds: jetstream, redis, redis://HOST:PORT;\n"+
-			"bucket, which is JetStream's on the cluster's own NATS servers;\n"+
-			"or this cluster, asked in another way: broadcast, addressed, unshared")
+		"also measure `STORE` in the same rounds; may be repeated")
 	f.StringVar(&b.route, "route", "auto",
 		"`ROUTE` of requests: broadcast (to every node), addressed (to the owners), auto")
-	f.StringVar(&b.chart, "svg", "", "draw how long requests take into `FILE`; - prints it instead of the table")
+	f.StringVar(&b.chart, "svg", "", "write an SVG chart of the latencies to `FILE`; - prints it instead of the table")
 	_ = cmd.MarkFlagFilename("svg", "svg")
-	f.BoolVar(&b.keep, "keep", false, "leave the keys there; dht delete --prefix "+bench.Prefix+" deletes them")
+	f.BoolVar(&b.keep, "keep", false, "keep the keys; dht delete --prefix "+bench.Prefix+" removes them later")
 }
 
 func (b *benchmark) check() error {
 	switch {
 	case b.Callers < 1 || b.keys < 1 || b.rounds < 1:
-		return fmt.Errorf("%w--callers %d --keys %d --rounds %d: at least one of each", app.ErrUsage,
+		return fmt.Errorf("%w--callers %d --keys %d --rounds %d: each must be at least 1", app.ErrUsage,
 			b.Callers, b.keys, b.rounds)
 	case b.bytes < 0 || b.Count < 0 || b.Rate < 0 || b.Duration <= 0:
-		return fmt.Errorf("%w--bytes %d --count %d --rate %v --duration %v: none can be less than nothing", app.ErrUsage,
+		return fmt.Errorf("%w--bytes %d --count %d --rate %v --duration %v: none may be negative, and the duration must "+
+			"be positive", app.ErrUsage,
 			b.bytes, b.Count, b.Rate, b.Duration)
 	}
 	if b.route != "auto" && b.route != broadcast && b.route != addressed {
-		return fmt.Errorf("%w--route %s: it is broadcast, addressed or auto", app.ErrUsage, b.route)
+		return fmt.Errorf("%w--route %s: use broadcast, addressed or auto", app.ErrUsage, b.route)
 	}
 	for _, name := range b.against {
 		if err := checkStore(name); err != nil {
@@ -166,7 +156,7 @@ func deleteBenchKeys(ctx context.Context, a *app.App, list []target, keys *bench
 		return keys.Delete(ctx, c.store, step)
 	})
 	if err != nil {
-		return fmt.Errorf("some keys are left, which dht delete --prefix %s deletes: %w", bench.Prefix, err)
+		return fmt.Errorf("some keys are left (remove them with dht delete --prefix %s): %w", bench.Prefix, err)
 	}
 	return nil
 }

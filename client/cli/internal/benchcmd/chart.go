@@ -59,7 +59,7 @@ type latencyLine struct{ Title, Class, Points string }
 // writeLatencies writes an SVG chart of latency by percentile.
 func writeLatencies(w io.Writer, b benchmark, list []series) error {
 	c := latencyChart{Width: app.ChartWidth, Title: "How long requests take", Margin: app.ChartMargin,
-		Subtitle: b.String() + ". So many of the requests took no longer:",
+		Subtitle: b.String() + ". Latency by percentile:",
 		Left:     latencyLeft, Right: app.ChartWidth - app.ChartMargin - 12}
 	class := map[string]string{}
 	at := app.ChartMargin

@@ -34,7 +34,7 @@ type childTask struct {
 func Child(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:    "bench-child",
-		Short:  "What dht bench runs beside the cluster",
+		Short:  "Run a helper process of dht bench",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -45,7 +45,7 @@ func Child(a *app.App) *cobra.Command {
 			line, err := in.ReadBytes('\n')
 			var w childTask
 			if err = errors.Join(err, json.Unmarshal(line, &w)); err != nil {
-				return fmt.Errorf("read what to do: %w", err)
+				return fmt.Errorf("read the task: %w", err)
 			}
 			var working sync.WaitGroup
 			working.Go(func() {
@@ -80,7 +80,7 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 func startChild(a *app.App, w childTask) (readyLine string, stop func() error, err error) {
 	task, err := json.Marshal(w)
 	if err != nil {
-		return "", nil, fmt.Errorf("write what to do: %w", err)
+		return "", nil, fmt.Errorf("encode the task: %w", err)
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -91,14 +91,14 @@ func startChild(a *app.App, w childTask) (readyLine string, stop func() error, e
 	cmd.Args[0], cmd.Stderr = "dht", &stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
-		return "", nil, fmt.Errorf("start a process to measure: %w", err)
+		return "", nil, fmt.Errorf("start a benchmark process: %w", err)
 	}
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("start a process to measure: %w", err)
+		return "", nil, fmt.Errorf("start a benchmark process: %w", err)
 	}
 	stop = func() error {
 		_ = in.Close() // fails if the process has already exited
@@ -111,7 +111,7 @@ func startChild(a *app.App, w childTask) (readyLine string, stop func() error, e
 		readyLine, err = bufio.NewReader(out).ReadString('\n')
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("start a process to measure: %w", cmp.Or(stop(), err))
+		return "", nil, fmt.Errorf("start a benchmark process: %w", cmp.Or(stop(), err))
 	}
 	return strings.TrimSpace(readyLine), stop, nil
 }

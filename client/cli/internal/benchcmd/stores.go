@@ -40,7 +40,7 @@ func checkStore(name string) error {
 		found && configs.CheckAddress(addr) == nil:
 		return nil
 	}
-	return fmt.Errorf("%w--against %s: it is jetstream, bucket, redis, redis://HOST:PORT, broadcast, "+
+	return fmt.Errorf("%w--against %s: use jetstream, bucket, redis, redis://HOST:PORT, broadcast, "+
 		"addressed or unshared", app.ErrUsage, client.Addresses(name))
 }
 
@@ -63,7 +63,7 @@ func clusterVariant(ctx context.Context, a *app.App, name string) (c target, err
 		return c, err
 	}
 	c = target{name: name, store: bench.Cluster{Client: variant}, close: variant.Close, ephemeral: true,
-		about: "the same nodes, asked by a client with this option"}
+		about: "the same nodes, queried by a client with this option"}
 	c.route, err = routeName(ctx, a, variant)
 	return c, err
 }
@@ -164,7 +164,7 @@ func startRedis(ctx context.Context, a *app.App, addr string) (c target, err err
 func serveStore(ctx context.Context, name string, ready func(addr string) error) (err error) {
 	dir, err := os.MkdirTemp("", "dht-bench-")
 	if err != nil {
-		return fmt.Errorf("make a temporary folder: %w", err)
+		return fmt.Errorf("create a temporary directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if name == redis {

@@ -31,28 +31,22 @@ type changeOptions struct {
 }
 
 func (o *changeOptions) register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.yes, "yes", false, "change it without a question")
+	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "only show what would change")
-	cmd.Flags().BoolVar(&o.now, "now", false, "do not wait until another change is over")
-	cmd.Flags().BoolVar(&o.loseKeys, "lose-keys", false, "give up keys that only a node has which is down and leaves")
+	cmd.Flags().BoolVar(&o.now, "now", false, "do not wait for a change in progress")
+	cmd.Flags().BoolVar(&o.loseKeys, "lose-keys", false, "abandon keys stored only on removed nodes that are down")
 	cmd.Flags().Uint64Var(&o.ifEpoch, "if-epoch", 0,
-		"refuse it unless the epoch in force is `N`, so that no other change is undone")
+		"refuse the change unless the current epoch is `N`")
 }
 
 // Apply returns the apply command.
 func Apply(a *app.App) *cobra.Command {
 	var o changeOptions
 	cmd := &cobra.Command{
-		Use:   "apply FILE",
-		Short: "Change the nodes, rules or copies of a running cluster",
-		Long: "Let a running cluster go by the nodes, rules and copies of a cluster file. It shows what moves, and asks;\n" +
-			"then the nodes bring their keys to whom they belong, while they serve. The epoch is raised by itself,\n" +
-			"whatever the file says. Where it is lower there than in force, others may have changed the cluster since: what\n" +
-			"that would undo is said, and asked for by itself. dht rules --live prints a file with what is in force, to edit.\n" +
-			"Ctrl-C ends the watching, not the change; to apply the same file again is safe. Start a new machine before: it\n" +
-			"waits until it has a place. Keep one that leaves running until its keys are gone.\n" +
-			"Without -c it reaches the cluster as FILE says.",
-		Example:           "  dht apply new.toml --dry-run\n  dht apply new.toml",
+		Use:               "apply FILE",
+		Short:             "Change the nodes, rules or copies of a cluster",
+		Long:              applyHelp,
+		Example:           applyExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: app.CompleteFirst(app.CompleteFile("toml")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -69,7 +63,7 @@ func Apply(a *app.App) *cobra.Command {
 					return events.Cluster{}, err
 				}
 				if config.Name != before.Name() {
-					return events.Cluster{}, fmt.Errorf("%w: %s is of cluster %q, the nodes that answer are of %q",
+					return events.Cluster{}, fmt.Errorf("%w: %s is for cluster %q, but the running nodes belong to %q",
 						events.ErrWrongCluster, config.File, config.Name, before.Name())
 				}
 				return config.Cluster(), nil
@@ -84,7 +78,7 @@ func Apply(a *app.App) *cobra.Command {
 func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	wanted func(before *placement.Map) (events.Cluster, error)) error {
 	if !o.yes && !o.dryRun && !a.CanPrompt() {
-		return fmt.Errorf("%wnobody can be asked here whether to change the cluster: say --yes, or --dry-run", app.ErrUsage)
+		return fmt.Errorf("%wcannot prompt before changing the cluster: pass --yes or --dry-run", app.ErrUsage)
 	}
 	ctx, stop := app.WithInterrupt(ctx)
 	defer stop()
@@ -100,7 +94,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	case after == nil && o.dryRun:
 		return previewChange(ctx, a, c, nodes, before, before)
 	case after == nil:
-		a.Notef("The cluster goes by this already, with epoch %d.", before.Epoch())
+		a.Notef("The cluster already has these settings, at epoch %d.", before.Epoch())
 		return watchChange(ctx, a, c)
 	}
 	if !o.dryRun {
@@ -130,18 +124,18 @@ func confirmUndo(ctx context.Context, a *app.App, o changeOptions, before, after
 		return nil
 	}
 	for _, c := range undone {
-		when := fmt.Sprintf("since, at epoch %d", c.Epoch)
+		when := fmt.Sprintf("at epoch %d", c.Epoch)
 		if c.Epoch == 0 {
-			when = "perhaps since"
+			when = "at an unknown epoch"
 		}
-		a.Notef("%s %s: %s, of epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File,
+		a.Notef("%s %s: %s, at epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File,
 			o.file.Epoch)
 	}
 	if o.yes || o.dryRun {
 		return nil
 	}
 	if sure, err := a.Confirm(ctx, "undo it? [y/N] "); err != nil || !sure {
-		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; dht rules --live prints what is in force, to edit",
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; run dht rules --live to get the current settings",
 			events.ErrRefused))
 	}
 	return nil
@@ -187,7 +181,7 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 		}
 		after, err = nextMap(cluster, before)
 		if after != nil && o.ifEpoch != 0 && before.Epoch() != o.ifEpoch {
-			err = fmt.Errorf("%w, of epoch %d: nothing was changed", events.ErrStaleMap, before.Epoch())
+			err = fmt.Errorf("%w (epoch %d): nothing was changed", events.ErrStaleMap, before.Epoch())
 		}
 		if err != nil || after == nil || !waits || !slices.ContainsFunc(nodes, isChanging) {
 			return nodes, before, after, err
@@ -196,7 +190,7 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 		if err != nil || len(change.Left) == 0 {
 			return nodes, before, after, err
 		}
-		a.Notef("Epoch %d is still on its way, and this change waits for that. To change at once: --now", before.Epoch())
+		a.Notef("Waiting for the change to epoch %d to finish. To skip the wait, pass --now.", before.Epoch())
 		if err := watchChange(ctx, a, c); err != nil {
 			return nil, nil, nil, err
 		}
@@ -220,7 +214,7 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, before, aft
 	if err := c.Apply(ctx, after.Cluster()); err != nil {
 		return err
 	}
-	a.Notef("The cluster goes by epoch %d now, and serves. Keys are on their way.", after.Epoch())
+	a.Notef("The cluster is now at epoch %d. Keys are moving while it serves.", after.Epoch())
 	if err := watchChange(ctx, a, c); err != nil {
 		return err
 	}
@@ -237,7 +231,7 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, before, aft
 func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *placement.Map) error {
 	for _, name := range after.Names(nil) {
 		if before.Index(name) < 0 && !c.Answers(ctx, name) {
-			return fmt.Errorf("%w from %s, to join: start it first, and it waits for its place; nothing was changed",
+			return fmt.Errorf("%w from %s, which would join: start it first; nothing was changed",
 				events.ErrUnreachable, name)
 		}
 	}
@@ -273,7 +267,7 @@ func watchChange(ctx context.Context, a *app.App, c *client.Client) error {
 	show("")
 	switch {
 	case ctx.Err() != nil:
-		a.Notef("The change goes on by itself. To see how far it is: dht apply with the same file")
+		a.Notef("The change continues in the background. Run dht top to see its progress.")
 	case err == nil:
 		a.Notef("Every key is where it belongs.")
 	}

@@ -18,11 +18,10 @@ import (
 func Drain(a *app.App) *cobra.Command {
 	var o changeOptions
 	cmd := &cobra.Command{
-		Use:   "drain NODE",
-		Short: "Take a node out of a running cluster: its keys go to the others first",
-		Long: "Take a node out of a running cluster: it brings its keys to the others, while all serve. When that is done\n" +
-			"it may be stopped. Take it out of the cluster file, too.",
-		Example:           "  dht drain mac",
+		Use:               "drain NODE",
+		Short:             "Move a node's keys away and remove it",
+		Long:              drainHelp,
+		Example:           drainExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -33,7 +32,7 @@ func Drain(a *app.App) *cobra.Command {
 				}
 				c.Nodes = slices.Delete(c.Nodes, i, i+1)
 				if len(c.Nodes) < int(before.Copies()) {
-					err = fmt.Errorf("%w: copies = %s needs as many nodes: add one before %s leaves, or apply a file with fewer "+
+					err = fmt.Errorf("%w: copies = %s needs at least that many nodes: add one before %s leaves, or apply a file with fewer "+
 						"copies", events.ErrRefused, before.Copies(), args[0])
 				}
 				return c, err
@@ -55,7 +54,7 @@ func warnStillInFile(a *app.App, node string) {
 	}
 	if c, err := a.LoadConfig(); err == nil {
 		if _, err := c.Node(node); err == nil {
-			a.Notef("Take %s out of %s, too: dht apply would bring it back.", node, c.File)
+			a.Notef("Remove %s from %s too, or dht apply will add it again.", node, c.File)
 		}
 	}
 }
@@ -73,11 +72,10 @@ func findNode(m *placement.Map, node string) (c events.Cluster, place int, err e
 func Replace(a *app.App) *cobra.Command {
 	var o changeOptions
 	cmd := &cobra.Command{
-		Use:   "replace OLD NEW",
-		Short: "Put a new machine in the place of one that is gone for good",
-		Long: "Give the place of a node, and its rule, to a new machine. Start that one before, with a cluster file that\n" +
-			"names it. Where keys have several copies it takes over what the others hold.",
-		Example:           "  dht replace mac mini",
+		Use:               "replace OLD NEW",
+		Short:             "Replace a node with a new one",
+		Long:              replaceHelp,
+		Example:           replaceExample,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -112,8 +110,8 @@ func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys b
 		return after, nil
 	}
 	if enough := before.Majority(); len(gone) >= enough && !loseKeys {
-		const text = "%w: down: %s, and with that about %s that nobody else may have: start it first, or say --lose-keys"
-		return nil, fmt.Errorf(text, events.ErrRefused, app.JoinNames(gone), app.Plural(estimateLostKeys(keys, share), "key"))
+		const text = "%w: about %s may exist only on %s (down): restart first, or pass --lose-keys"
+		return nil, fmt.Errorf(text, events.ErrRefused, app.Plural(estimateLostKeys(keys, share), "key"), app.JoinNames(gone))
 	}
 	next := after.Cluster()
 	next.Lost = maps.Clone(next.Lost)
@@ -134,12 +132,10 @@ func estimateLostKeys(others int, share float64) int {
 // ConfirmLoss returns the confirm-loss command.
 func ConfirmLoss(a *app.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "confirm-loss NODE",
-		Short: "Let a node whose data is lost for good serve again, without it",
-		Long: "With one copy of each key, a node that starts with an empty data directory serves nothing if the other\n" +
-			"nodes remember that it stored keys: its disk may only be unmounted. This command confirms that the data\n" +
-			"is lost. The node then reports its former keys as not found, and accepts writes.",
-		Example:           "  dht confirm-loss mac\n  dht load monday.jsonl",
+		Use:               "confirm-loss NODE",
+		Short:             "Let a node serve again after it lost its data",
+		Long:              confirmLossHelp,
+		Example:           confirmLossExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -76,6 +76,7 @@ func showChange(a *app.App, before, after *placement.Map, change placement.Chang
 		return a.PrintJSON(newChangeJSON(before, after, change, now))
 	}
 	drawChange(a, before, after, change, now)
+	noteIdleWeights(a, after)
 	return nil
 }
 
@@ -150,20 +151,20 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 		notes = totalNote(c, copies, now)
 	}
 	if c.Tagged {
-		notes = append(notes, "Keys that contain a {tag} are placed anew, because hash_tags changes.")
+		notes = append(notes, "Keys that contain a {tag} may get new owners, because hash_tags changes.")
 	}
 	if more := len(c.Moves) - maxMoves; more > 0 {
 		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", app.Plural(more, "more move")))
 	}
 	if slices.Contains(now.moveSizes(c), nil) {
-		notes = append(notes, "?: who may hold those keys is down.")
+		notes = append(notes, "?: the nodes that may store those keys are down.")
 	}
 	for _, n := range c.Stranded {
-		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they are brought away.", n.Name,
+		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they have moved.", n.Name,
 			a.Out.Bad(describeShare(n, c.Exact))))
 	}
 	if !c.Exact {
-		notes = append(notes, "Counted over random keys: there are too many cases to count exactly.")
+		notes = append(notes, "Estimated from random keys: there are too many cases to count exactly.")
 	}
 	return notes
 }

@@ -22,13 +22,10 @@ func Monitor(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var rate int
 	cmd := &cobra.Command{
-		Use:   "monitor [SUBJECT]",
-		Short: "Show the live bus: each request with what every node answered",
-		Long: "Show what goes over the bus until interrupted: a line for each request, with what every node\n" +
-			"answered and how long it took, and for whatever else happens at a node. SUBJECT is a NATS\n" +
-			"pattern of the requests and events to show; without one, everything of the cluster is shown.\n" +
-			"What cannot be shown in time is counted and said; no node waits for a monitor.",
-		Example: "  dht monitor\n  dht monitor 'dht.event.linux.>'\n  dht monitor dht.put --for 10s --json",
+		Use:     "monitor [SUBJECT]",
+		Short:   "Show live requests with each node's answer",
+		Long:    monitorHelp,
+		Example: monitorExample,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			pattern := ""
@@ -36,14 +33,14 @@ func Monitor(a *app.App) *cobra.Command {
 				pattern = args[0]
 			}
 			if rate < 1 {
-				return fmt.Errorf("%w--rate %d: at least one answer a second", app.ErrUsage, rate)
+				return fmt.Errorf("%w--rate %d: must be at least 1", app.ErrUsage, rate)
 			}
 			return limit.run(cmd, func(ctx context.Context) error { return runMonitor(ctx, a, pattern, rate) })
 		},
 	}
 	limit.register(cmd)
 	cmd.Flags().IntVar(&rate, "rate", events.WatchRate,
-		"answers a second that each node publishes, and once as many in a burst; the others are counted")
+		"answers per second that each node publishes, and the burst size; the rest are counted")
 	return cmd
 }
 
@@ -51,7 +48,7 @@ func Monitor(a *app.App) *cobra.Command {
 type timeLimit struct{ duration time.Duration }
 
 func (l *timeLimit) register(cmd *cobra.Command) {
-	cmd.Flags().DurationVar(&l.duration, "for", 0, "stop after this long")
+	cmd.Flags().DurationVar(&l.duration, "for", 0, "stop after this time")
 }
 
 func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) error {
@@ -59,7 +56,7 @@ func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) err
 	limited, cancel := ctx, context.CancelFunc(func() {})
 	if cmd.Flags().Changed("for") {
 		if l.duration <= 0 {
-			return fmt.Errorf("%w--for %v: it must last for some time; without --for it goes on until Ctrl-C",
+			return fmt.Errorf("%w--for %v: must be positive; omit --for to run until interrupted",
 				app.ErrUsage, l.duration)
 		}
 		limited, cancel = context.WithTimeout(ctx, l.duration)
@@ -76,7 +73,7 @@ func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) err
 }
 
 func runMonitor(ctx context.Context, a *app.App, pattern string, rate int) error {
-	config, options, err := busOptions(a, "monitor", "redis-cli -h %s -p %s monitor shows what that node is sent")
+	config, options, err := busOptions(a, "monitor", "use redis-cli -h %s -p %s monitor to see that node's requests")
 	if err != nil {
 		return err
 	}
@@ -161,6 +158,6 @@ func busOptions(a *app.App, what, instead string) (*configs.Config, client.Optio
 	if host, port, err := net.SplitHostPort(addr); err == nil && instead != "" {
 		instead = "; " + fmt.Sprintf(instead, host, port)
 	}
-	return nil, client.Options{}, fmt.Errorf("%w%s listens to the bus, and over TCP there is none%s", app.ErrUsage, what,
+	return nil, client.Options{}, fmt.Errorf("%w%s needs the bus, and does not work over TCP%s", app.ErrUsage, what,
 		instead)
 }

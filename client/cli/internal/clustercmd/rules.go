@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -39,21 +40,16 @@ type rulesJSON struct {
 func Rules(a *app.App) *cobra.Command {
 	against, live := "", false
 	cmd := &cobra.Command{
-		Use:   "rules [FILE]",
-		Short: "Check a cluster file: what share each node keeps, overlaps, gaps",
-		Long: "Check a cluster file without any node: what share of all keys each node's rule claims and the node keeps, which\n" +
-			"rules overlap, and whether there is anything that a node would refuse to start with (exit status 1): a key that\n" +
-			"nobody keeps, two nodes with one address, an address that others cannot dial.\n\n" +
-			"With --against it shows what FILE would change where OTHER is in force: which keys move from whom to whom, and\n" +
-			"whether nodes would take it in the place of OTHER (else the exit status is 1). It changes nothing. How many\n" +
-			"keys that are says dht apply FILE --dry-run, which asks the nodes.",
-		Example:           "  dht rules\n  dht rules configs/three.toml\n  dht rules new.toml --against old.toml",
+		Use:               "rules [FILE]",
+		Short:             "Check a cluster file and show each node's share",
+		Long:              rulesHelp,
+		Example:           rulesExample,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(app.CompleteFile("toml")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if live {
 				if len(args) > 0 || against != "" {
-					return fmt.Errorf("%w--live asks the nodes: leave out FILE and --against", app.ErrUsage)
+					return fmt.Errorf("%w--live queries the nodes: omit FILE and --against", app.ErrUsage)
 				}
 				return printLiveConfig(cmd.Context(), a)
 			}
@@ -75,9 +71,9 @@ func Rules(a *app.App) *cobra.Command {
 			return checkRules(a, config, m)
 		},
 	}
-	cmd.Flags().StringVar(&against, "against", "", "show what would change where the cluster file `OTHER` is in force")
+	cmd.Flags().StringVar(&against, "against", "", "show what would change compared with the cluster file `OTHER`")
 	_ = cmd.MarkFlagFilename("against", "toml")
-	cmd.Flags().BoolVar(&live, "live", false, "print a cluster file with what is in force")
+	cmd.Flags().BoolVar(&live, "live", false, "print a cluster file with the settings of the running cluster")
 	return cmd
 }
 
@@ -126,6 +122,7 @@ func checkRules(a *app.App, config *configs.Config, m *placement.Map) error {
 		}
 	} else {
 		drawRules(a, m, shares)
+		noteIdleWeights(a, m)
 	}
 	for _, n := range config.Nodes {
 		for _, flag := range config.Wants(n) {
@@ -134,6 +131,34 @@ func checkRules(a *app.App, config *configs.Config, m *placement.Map) error {
 	}
 	_, err := config.Map()
 	return err
+}
+
+// noteIdleWeights prints a note if m has weights, and every node would store the same share without them.
+func noteIdleWeights(a *app.App, m *placement.Map) {
+	plain, weighted := m.Cluster(), []string(nil)
+	for i, n := range plain.Nodes {
+		if rule := m.NodeRule(i); rule.IsOtherwise() && rule.String() != "otherwise" {
+			plain.Nodes[i].Rule, weighted = "otherwise", append(weighted, n.Name)
+		}
+	}
+	without, err := placement.Parse(plain)
+	if len(weighted) == 0 || err != nil {
+		return
+	}
+	sameShare := func(a, b placement.NodeShare) bool { return a.Share.Cmp(b.Share) == 0 }
+	if !slices.EqualFunc(m.Shares().Nodes, without.Shares().Nodes, sameShare) {
+		return
+	}
+	subject := "The weight of " + weighted[0] + " has"
+	if len(weighted) > 1 {
+		subject = "The weights of " + app.JoinNames(weighted) + " have"
+	}
+	reason := `a weight matters only if "otherwise" nodes of different weights compete for a copy`
+	if int(m.Copies()) >= m.Len() {
+		reason = fmt.Sprintf("with %s on %s, every node stores every key",
+			app.Count(int(m.Copies()), "copy", "copies"), app.Plural(m.Len(), "node"))
+	}
+	a.Notef("%s no effect on the shares: %s.", subject, reason)
 }
 
 func newRulesJSON(s placement.Shares, example string, gap bool) rulesJSON {
@@ -148,7 +173,7 @@ func newRulesJSON(s placement.Shares, example string, gap bool) rulesJSON {
 }
 
 // prefixNote is printed below the shares if there is a prefix rule.
-const prefixNote = "Shares are of the keys that no prefix claims: how many begin so depends on the keys."
+const prefixNote = "Shares are of the keys that no prefix claims; the share of a prefix depends on your keys."
 
 // maxDenominator is the largest denominator of a share that is shown as a fraction.
 const maxDenominator = 24
@@ -191,10 +216,10 @@ func drawRules(a *app.App, m *placement.Map, s placement.Shares) {
 		fmt.Fprintln(a.Out, prefixNote)
 	}
 	if !s.Exact {
-		fmt.Fprintln(a.Out, "Counted over random keys: these moduli are too large together to count exactly.")
+		fmt.Fprintln(a.Out, "Estimated from random keys: the combined moduli are too large to count exactly.")
 	}
 	if s.Gap.Sign() > 0 {
-		fmt.Fprintf(a.Out, "%s of all keys are kept by nobody.\n", a.Out.Bad(show(s.Gap)))
+		fmt.Fprintf(a.Out, "%s of all keys have no owner.\n", a.Out.Bad(show(s.Gap)))
 	}
 }
 

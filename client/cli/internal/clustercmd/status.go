@@ -22,15 +22,13 @@ func Status(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "status",
 		SuggestFor: []string{"info", "nodes", "ps"},
-		Short:      "Show the nodes at a glance",
-		Long: "Show the nodes at a glance, and what is wrong with them. Rates and latencies are those since each node's start,\n" +
-			"or with --over those of so long from now on. A wide terminal shows more.\n" +
-			"The exit status is 5 if a node is down or serves no keys.",
-		Example: "  dht status\n  dht status --over 5s\n  dht status --json | jq -r 'select(.up|not).name'",
-		Args:    cobra.NoArgs,
+		Short:      "Show the state of each node",
+		Long:       statusHelp,
+		Example:    statusExample,
+		Args:       cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if over < 0 {
-				return fmt.Errorf("%w--over %v: how long to look cannot be negative", app.ErrUsage, over)
+				return fmt.Errorf("%w--over %v: the duration cannot be negative", app.ErrUsage, over)
 			}
 			c, err := a.ClientWithFallback(cmd.Context())
 			if err != nil {
@@ -49,7 +47,7 @@ func Status(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().DurationVar(&over, "over", 0,
-		"measure rates and latencies for this long, rather than since each node's start")
+		"measure rates and latencies over this period, not since each node started")
 	return cmd
 }
 
@@ -77,11 +75,11 @@ func describeLeaving(list []client.Leaving) string {
 	for _, l := range list {
 		switch {
 		case !l.Up:
-			parts = append(parts, l.Node+" is down and waited for")
+			parts = append(parts, "waiting for "+l.Node+", which is down")
 		case l.Records > 0:
-			parts = append(parts, fmt.Sprintf("%s brings away %s", l.Node, app.Plural(l.Records, "key")))
+			parts = append(parts, fmt.Sprintf("%s has %s to move", l.Node, app.Plural(l.Records, "key")))
 		default:
-			parts = append(parts, l.Node+" looks through its keys")
+			parts = append(parts, l.Node+" is checking its keys")
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -133,7 +131,7 @@ func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
 		}
 		return nil
 	}
-	for _, line := range top.Table(cards, a.Out.Columns()) {
+	for _, line := range top.Table(cards, a.Out.Width()) {
 		fmt.Fprintln(a.Out, a.Out.Plain(line))
 	}
 	if a.Quiet {
@@ -143,6 +141,7 @@ func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
 	if over > 0 {
 		since = fmt.Sprintf("over %v", over)
 	}
+	fmt.Fprintln(a.Out, a.Out.Dim("Shares in parentheses are those expected from the rules."))
 	fmt.Fprintln(a.Out, a.Out.Dim("Rates and latencies "+since+"."))
 	for _, card := range cards {
 		if journal := monitor.Journal(card.Stream); journal != "" {

@@ -23,26 +23,23 @@ import (
 func Top(a *app.App) *cobra.Command {
 	var every time.Duration
 	cmd := &cobra.Command{
-		Use:   "top",
-		Short: "Watch the nodes on a full screen",
-		Long: "Watch the nodes on a full screen: their keys, rates and latencies, what is wrong, and each one in detail.\n" +
-			"It fits 80×24, uses more when there is more, and works over ssh.\n\n" +
-			"s and S sort by the next column or the one before, r the other way round; / filters, Esc ends that;\n" +
-			"arrows, j, k, g, G and PgUp, PgDn choose a node; Enter hides its details or shows them; q ends it.",
-		Example: "  dht top\n  dht top --every 5s\n  dht top --tcp 127.0.0.1:7401",
+		Use:     "top",
+		Short:   "Show a live, full-screen view of the nodes",
+		Long:    topHelp,
+		Example: topExample,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			keyboard, ok := terminalInput(a)
 			switch {
 			case !ok:
-				return fmt.Errorf("%wtop draws on a terminal: dht status --json says the same to a script", app.ErrUsage)
+				return fmt.Errorf("%wtop needs a terminal: in a script, use dht status --json", app.ErrUsage)
 			case every < 100*time.Millisecond:
-				return fmt.Errorf("%w--every %v: ten times a second is the most", app.ErrUsage, every)
+				return fmt.Errorf("%w--every %v: must be at least 100ms", app.ErrUsage, every)
 			}
 			return runTop(cmd.Context(), a, keyboard, every)
 		},
 	}
-	cmd.Flags().DurationVar(&every, "every", time.Second, "how often to look")
+	cmd.Flags().DurationVar(&every, "every", time.Second, "refresh interval")
 	return cmd
 }
 

@@ -18,12 +18,10 @@ func Watch(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var values bool
 	cmd := &cobra.Command{
-		Use:   "watch [PREFIX]",
-		Short: "Print changes of keys as they happen",
-		Long: "Print a line for each put, delete and expiry of a key that begins with PREFIX, of every key without one, until\n" +
-			"interrupted. What could not be shown is said. With --values each put has its value, up to 64 KiB: the one of that\n" +
-			"change, never a newer one.",
-		Example: "  dht watch user/\n  dht watch user/ --values\n  dht watch config/ --json | jq -r --unbuffered .key",
+		Use:     "watch [PREFIX]",
+		Short:   "Print changes to keys as they happen",
+		Long:    watchHelp,
+		Example: watchExample,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var o client.WatchOptions
@@ -37,7 +35,7 @@ func Watch(a *app.App) *cobra.Command {
 		},
 	}
 	limit.register(cmd)
-	cmd.Flags().BoolVar(&values, "values", false, "with the value of each put")
+	cmd.Flags().BoolVar(&values, "values", false, "include the value of each put")
 	return cmd
 }
 

@@ -22,11 +22,9 @@ func Delete(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "delete KEY… | --prefix TEXT",
 		SuggestFor: []string{"rm", "del", "remove"},
-		Short:      "Remove keys; removing what is not there is no error",
-		Long: "Remove keys, one or several, or with --prefix all that begin so, after a question on a terminal, which --yes\n" +
-			"answers. Removing what is not there is no error. When some cannot be removed the others are all the same, and\n" +
-			"the exit status is that of the first that could not.",
-		Example: "  dht delete greeting\n  dht delete a b c\n  dht delete --prefix user/ --yes",
+		Short:      "Delete keys",
+		Long:       deleteHelp,
+		Example:    deleteExample,
 		Args: func(_ *cobra.Command, args []string) error {
 			if (len(args) > 0) == (prefix != "") {
 				return errors.New("either keys or a prefix")
@@ -36,7 +34,7 @@ func Delete(a *app.App) *cobra.Command {
 		ValidArgsFunction: a.CompleteKey,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if prefix != "" && !yes && !a.CanPrompt() {
-				return fmt.Errorf("%wnobody can be asked here whether to delete all that begins with %q: say --yes", app.ErrUsage,
+				return fmt.Errorf("%wcannot prompt before deleting all keys with the prefix %q: pass --yes", app.ErrUsage,
 					prefix)
 			}
 			ctx, stop := app.WithInterrupt(cmd.Context())
@@ -62,7 +60,7 @@ func Delete(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "delete every key that begins with `TEXT`")
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete without a question")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -127,7 +125,7 @@ type deleteStats struct {
 func (d deleteStats) String() string {
 	text := "deleted " + app.Plural(d.deleted, "key")
 	if d.absent > 0 {
-		text += fmt.Sprintf(", %d not there", d.absent)
+		text += fmt.Sprintf(", %d absent", d.absent)
 	}
 	if d.failed > 0 {
 		text += fmt.Sprintf(", %d not deleted", d.failed)

@@ -25,27 +25,24 @@ import (
 func Demo(a *app.App) *cobra.Command {
 	copies := 1
 	cmd := &cobra.Command{
-		Use:   "demo",
-		Short: "The whole experiment in one process: scatter, restart, read back",
-		Long: "Three nodes with a NATS server each, on free ports and a temporary folder: put 100 random keys\n" +
-			"over the bus, hold every answer to the rules, list what each node keeps, stop all nodes,\n" +
-			"start them again and read everything back. With --copies 3 one node is stopped before that,\n" +
-			"and everything read back without it. The exit status says whether it all held.",
-		Example: "  dht demo\n  dht demo --copies 3",
+		Use:     "demo",
+		Short:   "Demonstrate a cluster in one process",
+		Long:    demoHelp,
+		Example: demoExample,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if copies < 1 || copies > 3 {
-				return fmt.Errorf("%w--copies %d: the demo has three nodes, so 1, 2 or 3", app.ErrUsage, copies)
+				return fmt.Errorf("%w--copies %d: the demo has three nodes, so use 1, 2 or 3", app.ErrUsage, copies)
 			}
 			dir, err := os.MkdirTemp("", "dht-demo-")
 			if err != nil {
-				return fmt.Errorf("make a temporary folder: %w", err)
+				return fmt.Errorf("create a temporary directory: %w", err)
 			}
 			defer os.RemoveAll(dir)
 			return runDemo(a, cmd, dir, events.Copies(copies))
 		},
 	}
-	cmd.Flags().IntVar(&copies, "copies", copies, "of each key")
+	cmd.Flags().IntVar(&copies, "copies", copies, "number of copies of each key: 1, 2 or 3")
 	return cmd
 }
 
@@ -53,7 +50,7 @@ const demoKeys = 100
 
 // demoIntro is the demo's opening line for each number of copies.
 var demoIntro = map[events.Copies]string{
-	1: "Putting %d random keys over the bus; every node decides by itself:",
+	1: "Putting %d random keys over the bus; each node applies the rules itself:",
 	2: "Putting %d random keys over the bus, two copies of each, both on disk before a put is done:",
 	3: "Putting %d random keys over the bus, three copies of each; a put is done when two are on disk:",
 }
@@ -69,7 +66,7 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 	if a.JSON {
 		text = io.Discard
 	}
-	fmt.Fprintf(text, "Three nodes, each with its own NATS server, joined: no central server.\n"+demoIntro[copies]+"\n\n",
+	fmt.Fprintf(text, "Three nodes, each with its own NATS server: no central server.\n"+demoIntro[copies]+"\n\n",
 		demoKeys)
 	keys, err := demoScatter(a, cmd, c.Client)
 	if err != nil {
@@ -96,11 +93,11 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 			return app.OneLine(err)
 		}
 	}
-	fmt.Fprintf(text, "And over TCP, as any Redis client does, whichever node is asked: %d of %d keys.\n",
+	fmt.Fprintf(text, "Read back over TCP through each node, as a Redis client would: %d of %d keys.\n",
 		found, demoKeys)
 	next := "Next: " + a.CommandLine("dht up")
 	if copies > 1 {
-		next = fmt.Sprintf("Write copies = %s into a cluster file for the same.", copies)
+		next = fmt.Sprintf("%s --copies %s", next, copies)
 	}
 	fmt.Fprintf(text, "%s\n", a.Out.Dim(fmt.Sprintf("It took %.1f s. %s", time.Since(began).Seconds(), next)))
 	return nil
@@ -166,13 +163,13 @@ func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNo
 			return err
 		}
 		if m.Ordinal(m.Index(k.Node), k.Key) == 0 {
-			return fmt.Errorf("%s keeps %q, which belongs to others", k.Node, k.Key)
+			return fmt.Errorf("%s stores %q, but does not own it", k.Node, k.Key)
 		}
 		listed[k.Node]++
 	}
 	for name, n := range byNode {
 		if listed[name] != n {
-			return fmt.Errorf("%s answered that it has %d keys and lists %d", name, n, listed[name])
+			return fmt.Errorf("%s acknowledged %d keys, but lists %d", name, n, listed[name])
 		}
 	}
 	return nil

@@ -25,16 +25,14 @@ func Dump(a *app.App) *cobra.Command {
 	var l keyFilter
 	var dir, output string
 	cmd := &cobra.Command{
-		Use:   "dump",
-		Short: "Print every key with its value as JSON lines, for dht load",
-		Long: "Print every key with its value as JSON lines, for dht load. A dump that fails ends with a line that\n" +
-			"says so, and dht load fails on that line. With -o, FILE is replaced only by a complete dump.",
-		Example: "  dht dump -o backup.jsonl\n  dht dump --node linux --prefix user/\n" +
-			"  dht dump --data FOLDER         while its node is down",
-		Args: cobra.NoArgs,
+		Use:     "dump",
+		Short:   "Export keys and values as JSON lines",
+		Long:    dumpHelp,
+		Example: dumpExample,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" && l.node != "" {
-				return fmt.Errorf("%w--data reads a folder, --node asks a node: say one", app.ErrUsage)
+				return fmt.Errorf("%w--data and --node cannot be used together", app.ErrUsage)
 			}
 			dump := func(w io.Writer) error {
 				if dir != "" {
@@ -54,7 +52,7 @@ func Dump(a *app.App) *cobra.Command {
 		},
 	}
 	l.register(a, cmd)
-	cmd.Flags().StringVar(&dir, "data", "", "read the data folder `FOLDER` itself, while its node is down")
+	cmd.Flags().StringVar(&dir, "data", "", "read the data directory `DIR` of a stopped node")
 	cmd.Flags().StringVarP(&output, "output", "o", "", "write to `FILE` atomically; compressed if its name ends in .gz")
 	_ = cmd.MarkFlagDirname("data")
 	_ = cmd.MarkFlagFilename("output", "jsonl", "gz")

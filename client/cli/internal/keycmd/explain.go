@@ -21,8 +21,9 @@ import (
 func Explain(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "explain KEY",
-		Short:             "Show where a key belongs and why, and what each node answers now",
-		Example:           "  dht explain greeting",
+		Short:             "Show where a key belongs, and why",
+		Long:              explainHelp,
+		Example:           explainExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -64,7 +65,7 @@ func explain(a *app.App, cmd *cobra.Command, key []byte) (e client.Explanation, 
 	if err != nil {
 		return e, "", err
 	}
-	a.Notef("no node answers; this is what the rules of %s say", config.File)
+	a.Notef("no node responds; using the rules of %s", config.File)
 	e = client.Explanation{Key: key, Explanation: m.Explain(key)}
 	for _, name := range m.Names(nil) {
 		e.Answers = append(e.Answers, events.Answer{Node: name, Status: events.StatusSilent})
@@ -83,7 +84,7 @@ func printExplanation(a *app.App, e client.Explanation) {
 	if len(e.Hashes) > 0 {
 		fmt.Fprintf(out, "The %s has these hashes:\n\n", hashed)
 	} else {
-		fmt.Fprintf(out, "No rule takes a hash of the %s.\n", hashed)
+		fmt.Fprintf(out, "No rule uses a hash of the %s.\n", hashed)
 	}
 	for _, h := range placement.Hashes() {
 		if hex, ok := e.Hashes[h]; ok {
@@ -101,7 +102,7 @@ func printExplanation(a *app.App, e client.Explanation) {
 	}
 	out.Table([]string{"  NODE", "RULE", "CLAIMS IT", "BECAUSE"}, rows)
 	fmt.Fprintf(out, "\nSo it belongs to %s.", out.Bold(strings.Join(e.Owners, ", then ")))
-	fmt.Fprint(out, " Asked now, the nodes answer:\n\n")
+	fmt.Fprint(out, " The nodes' current answers:\n\n")
 	rows = nil
 	for _, answer := range sortedAnswers(e) {
 		why := term.Visible(describeAnswer(e, answer))

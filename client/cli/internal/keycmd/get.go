@@ -25,12 +25,11 @@ type getJSON struct {
 // Get returns the get command.
 func Get(a *app.App) *cobra.Command {
 	return &cobra.Command{
-		Use:        "get KEY",
-		SuggestFor: []string{"cat", "read"},
-		Short:      "Print the value stored under a key",
-		Long: "Print the exact bytes stored under a key; in a shell, a newline after them. On a terminal what is no text is\n" +
-			"written as \\x1b, for a terminal would obey it.",
-		Example:           "  dht get greeting\n  dht get photo > photo.jpg",
+		Use:               "get KEY",
+		SuggestFor:        []string{"cat", "read"},
+		Short:             "Print the value of a key",
+		Long:              getHelp,
+		Example:           getExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
@@ -69,7 +68,7 @@ func printValue(a *app.App, r client.Result) error {
 func escapeValue(a *app.App, value []byte) []byte {
 	text := term.Escaped(string(value), "\n\t")
 	if text != string(value) {
-		a.Notef("what is no text is written as \\x1b; a file or a pipe gets the bytes themselves")
+		a.Notef("unprintable bytes are escaped, as in \\x1b; redirect the output to get the exact bytes")
 	}
 	return []byte(text)
 }

@@ -18,7 +18,7 @@ import (
 type keyFilter struct{ node, prefix string }
 
 func (l *keyFilter) register(a *app.App, cmd *cobra.Command) {
-	cmd.Flags().StringVar(&l.node, "node", "", "only the keys of the node called `NAME`")
+	cmd.Flags().StringVar(&l.node, "node", "", "only keys on the node `NAME`")
 	cmd.Flags().StringVar(&l.prefix, "prefix", "", "only keys that begin with `TEXT`")
 	_ = cmd.RegisterFlagCompletionFunc("node", a.CompleteNode)
 }
@@ -27,20 +27,22 @@ func (l *keyFilter) register(a *app.App, cmd *cobra.Command) {
 func Keys(a *app.App) *cobra.Command {
 	var l keyFilter
 	cmd := &cobra.Command{
-		Use:        "keys [NODE | PREFIX]",
-		SuggestFor: []string{"ls", "list", "scan"},
-		Short:      "List keys and the nodes that keep each",
-		Long: "List the keys of the cluster, one line each: its nodes, the key, bytes of the value. With the name of a node, list\n" +
-			"what that node keeps; any other word is what the keys begin with. All keys are there as long as more than half of\n" +
-			"the owners of each answer. Otherwise what the others have is listed, and the exit status is 5.",
-		Example:           "  dht keys\n  dht keys linux\n  dht keys user/\n  dht keys --prefix user/ --json",
+		Use:               "keys [NODE | PREFIX]",
+		SuggestFor:        []string{"ls", "list", "scan"},
+		Short:             "List keys and the nodes that store them",
+		Long:              keysHelp,
+		Example:           keysExample,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteNode),
 		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if err := l.parseArgs(cmd.Context(), c, args); err != nil {
 				return err
 			}
-			return listKeys(cmd.Context(), a, c, l)
+			listed, err := listKeys(cmd.Context(), a, c, l)
+			if err == nil && listed == 0 {
+				noteNoKeys(cmd.Context(), a, c, l, len(args) == 1 && l.node != args[0])
+			}
+			return err
 		}),
 	}
 	l.register(a, cmd)
@@ -59,14 +61,32 @@ func (l *keyFilter) parseArgs(ctx context.Context, c *client.Client, args []stri
 	case m.Index(args[0]) >= 0:
 		l.node = args[0]
 	case l.prefix != "":
-		return fmt.Errorf("%w%q is no node, and --prefix says already what the keys begin with", app.ErrUsage, args[0])
+		return fmt.Errorf("%w%q is not a node, and --prefix already gives the prefix", app.ErrUsage, args[0])
 	default:
 		l.prefix = args[0]
 	}
 	return nil
 }
 
-func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) error {
+// noteNoKeys explains an empty listing. If maybeNode is set, the prefix may be a mistyped node name.
+func noteNoKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter, maybeNode bool) {
+	text := "no keys"
+	if l.node != "" {
+		text += " on " + term.Visible(l.node)
+	}
+	if l.prefix != "" {
+		text += fmt.Sprintf(" begin with %q", l.prefix)
+	}
+	if maybeNode {
+		if m, err := c.Map(ctx); err == nil {
+			text += ", and no node has that name; the nodes are " + term.Visible(app.JoinNames(m.Names(nil)))
+		}
+	}
+	a.Notef("%s", text)
+}
+
+// listKeys prints the keys that match l, and returns their number.
+func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) (listed int, _ error) {
 	list := c.List(ctx, []byte(l.prefix))
 	if l.node != "" {
 		list = c.Keys(ctx, l.node, []byte(l.prefix))
@@ -75,7 +95,7 @@ func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) er
 	for k, err := range list {
 		switch {
 		case errors.Is(err, events.ErrRefused): // every other node would refuse too
-			return err
+			return listed, err
 		case err != nil:
 			failures = errors.Join(failures, err)
 			continue
@@ -89,8 +109,9 @@ func listKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter) er
 			_, err = fmt.Fprintf(a.Out, "%s\t%s\t%d\n", term.Visible(nodes), term.Legible(k.Key), k.Bytes)
 		}
 		if err != nil {
-			return err
+			return listed, err
 		}
+		listed++
 	}
-	return app.OneLine(failures)
+	return listed, app.OneLine(failures)
 }

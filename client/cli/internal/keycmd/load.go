@@ -34,19 +34,10 @@ type loader struct {
 func Load(a *app.App) *cobra.Command {
 	var l loader
 	cmd := &cobra.Command{
-		Use:   "load FILE",
-		Short: "Put every key of a dump, or of a JSON, YAML, CSV or .env file",
-		Long: "Put every key of a file, overwriting existing values. The format is detected from the content.\n\n" +
-			"  a dump        the output of dht dump\n" +
-			"  JSON, YAML    {\"name\": \"value\", \"port\": 8080}; nested values need --flatten\n" +
-			"  CSV           columns key and value, optionally ttl (seconds, or as in 7d)\n" +
-			"  .env          lines NAME=VALUE\n" +
-			"  an export     of Consul, etcdctl or redis-dump\n\n" +
-			"With --key each object or row is stored whole, under the key in its FIELD. An error ends the load and names its\n" +
-			"line; the keys before it stay. --dry-run finds such errors first. FILE may be compressed by gzip. - reads stdin.",
-		Example: "  dht load backup.jsonl\n  dht load backup.jsonl --prefix user/ --dry-run\n" +
-			"  dht load app.yaml --flatten\n  dht dump | dht -c other.toml load -\n  dht load people.jsonl --key id\n" +
-			"  dht load prices.csv --key article --encoding windows-1252",
+		Use:               "load FILE",
+		Short:             "Import a dump, or a JSON, YAML, CSV or .env file",
+		Long:              loadHelp,
+		Example:           loadExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: app.CompleteFirst(app.CompleteFile("jsonl", "json", "yaml", "yml", "env", "csv", "tsv", "gz")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -66,9 +57,9 @@ func Load(a *app.App) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&l.read.Key, "key", "", "put whole objects, each under what its `FIELD` holds")
+	f.StringVar(&l.read.Key, "key", "", "store each object or row whole, under the value of its `FIELD`")
 	f.BoolVar(&l.read.Flatten, "flatten", false, "store nested values under keys such as db/host")
-	f.BoolVar(&l.read.AllowIncomplete, "allow-incomplete", false, "accept a dump that failed before its end")
+	f.BoolVar(&l.read.AllowIncomplete, "allow-incomplete", false, "accept a dump that failed part-way")
 	f.StringVar(&l.prefix, "prefix", "", "load only the keys that begin with `PREFIX`")
 	f.BoolVar(&l.dryRun, "dry-run", false, "check the file and list its keys without storing them")
 	app.RegisterEncoding(cmd, &l.encoding)
@@ -167,10 +158,10 @@ func reportLoad(a *app.App, l *loader, loaded client.Loaded, err error) error {
 		text = "would load " + app.Plural(loaded.Keys, "key")
 	}
 	if loaded.Again > 0 {
-		text += fmt.Sprintf("; %d came again, and the last one stands", loaded.Again)
+		text += fmt.Sprintf("; %d repeated (the last value wins)", loaded.Again)
 	}
 	if loaded.Ended > 0 {
-		text += fmt.Sprintf("; %d had ended", loaded.Ended)
+		text += fmt.Sprintf("; %d already expired", loaded.Ended)
 	}
 	if l.skipped > 0 {
 		text += fmt.Sprintf("; skipped %d without the prefix", l.skipped)

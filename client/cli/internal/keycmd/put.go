@@ -17,19 +17,18 @@ import (
 func Put(a *app.App) *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
-		Use:        "put KEY [VALUE]",
-		SuggestFor: []string{"set", "store"},
-		Short:      "Store a value under a key",
-		Long: "Store a value under a key. Without VALUE, or with -, the value is read from stdin; an empty one is stored only\n" +
-			"when it is asked for, with '' or -. What begins with - goes behind --.",
-		Example:           "  dht put greeting hello\n  dht put photo < photo.jpg\n  dht put session abc --ttl 10m\n  dht put temperature -- -5",
+		Use:               "put KEY [VALUE]",
+		SuggestFor:        []string{"set", "store"},
+		Short:             "Store a value under a key",
+		Long:              putHelp,
+		Example:           putExample,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var opts []client.Option
 			if cmd.Flags().Changed("ttl") {
 				if ttl <= 0 {
-					return fmt.Errorf("%w--ttl %v: a value must live for some time", app.ErrUsage, ttl)
+					return fmt.Errorf("%w--ttl %v: the TTL must be positive", app.ErrUsage, ttl)
 				}
 				opts = append(opts, client.TTL(ttl))
 			}
@@ -40,7 +39,7 @@ func Put(a *app.App) *cobra.Command {
 			return put(a, cmd, args[0], value, opts)
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 0, "forget the value after this long: 10s, 5m, 24h, 7d")
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "expire the value after this time, such as 10s, 5m, 24h or 7d")
 	return cmd
 }
 
@@ -62,7 +61,7 @@ func put(a *app.App, cmd *cobra.Command, key string, value []byte, opts []client
 }
 
 // missingValueHint is the advice for a put without a value. A missing value is never treated as an empty one.
-const missingValueHint = "write the value after the key; '' is the empty one"
+const missingValueHint = "write the value after the key; use '' for an empty value"
 
 // readValue returns the value argument, or else all of stdin. Empty stdin is accepted only if the argument is "-".
 func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
@@ -73,7 +72,7 @@ func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
 	case a.In == nil:
 		return nil, fmt.Errorf("%w%s", app.ErrUsage, missingValueHint)
 	case !given && a.StdinIsTerminal() && (a.JSON || a.Quiet): // no note could explain the wait
-		return nil, fmt.Errorf("%w%s, - reads what is typed", app.ErrUsage, missingValueHint)
+		return nil, fmt.Errorf("%w%s, or - to read it from the terminal", app.ErrUsage, missingValueHint)
 	}
 	value, err := io.ReadAll(io.LimitReader(a.Stdin(ctx, "the value"), events.MaxValue+1))
 	switch {
@@ -83,7 +82,7 @@ func readValue(ctx context.Context, a *app.App, args []string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: a value is at most %d bytes long, and there is more on stdin", events.ErrTooLarge,
 			events.MaxValue)
 	case len(value) == 0 && !given:
-		return nil, fmt.Errorf("%wthere is nothing on stdin: %s, and so is - here", app.ErrUsage, missingValueHint)
+		return nil, fmt.Errorf("%wstdin is empty: %s, or - to accept empty input", app.ErrUsage, missingValueHint)
 	}
 	return value, nil
 }

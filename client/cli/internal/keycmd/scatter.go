@@ -28,13 +28,13 @@ func Scatter(a *app.App) *cobra.Command {
 	count, chart, clean := 100, "", false
 	cmd := &cobra.Command{
 		Use:     "scatter",
-		Short:   "Put random keys, hold every node's answers to the rules, show who keeps what",
-		Long:    "Put random alphanumeric keys, ask every node about each, and hold the answers to the rules. A key that is missing or kept twice makes the exit status 1. With --clean the keys are deleted in the end.",
-		Example: "  dht scatter --count 1000\n  dht scatter --count 1000 --svg scatter.svg\n  dht scatter --clean",
+		Short:   "Put random keys and verify their placement",
+		Long:    scatterHelp,
+		Example: scatterExample,
 		Args:    cobra.NoArgs,
 		PreRunE: func(*cobra.Command, []string) error {
 			if count < 1 {
-				return fmt.Errorf("%w--count %d: at least one key", app.ErrUsage, count)
+				return fmt.Errorf("%w--count %d: must be at least 1", app.ErrUsage, count)
 			}
 			return a.CheckChart(chart)
 		},
@@ -54,9 +54,9 @@ func Scatter(a *app.App) *cobra.Command {
 			return app.OneLine(errors.Join(err, left))
 		}),
 	}
-	cmd.Flags().IntVar(&count, "count", count, "how many keys")
-	cmd.Flags().BoolVar(&clean, "clean", false, "delete the keys again")
-	cmd.Flags().StringVar(&chart, "svg", "", "draw a chart into `FILE`; - prints it instead of the table")
+	cmd.Flags().IntVar(&count, "count", count, "number of keys")
+	cmd.Flags().BoolVar(&clean, "clean", false, "delete the keys afterwards")
+	cmd.Flags().StringVar(&chart, "svg", "", "write an SVG chart to `FILE`; - prints it instead of the table")
 	_ = cmd.MarkFlagFilename("svg", "svg")
 	return cmd
 }
@@ -79,9 +79,9 @@ func cleanScatter(a *app.App, cmd *cobra.Command, c *client.Client, s client.Sca
 	defer end()
 	removed, err := c.Clean(context.WithoutCancel(cmd.Context()), s, step)
 	if err != nil {
-		return &removed, fmt.Errorf("%s deleted again, %d not: %w", app.Plural(removed, "key"), len(s.Tried)-removed, err)
+		return &removed, fmt.Errorf("%s deleted, %d not deleted: %w", app.Plural(removed, "key"), len(s.Tried)-removed, err)
 	}
-	a.Notef("%s deleted again", app.Plural(removed, "key"))
+	a.Notef("%s deleted", app.Plural(removed, "key"))
 	return &removed, nil
 }
 
@@ -108,7 +108,7 @@ func scatterError(s client.Scattered) error {
 	if s.Missing+s.Duplicates == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d of %d keys are missing, %d are kept where the rules do not say; first: %w", s.Missing, s.Keys,
+	return fmt.Errorf("%d of %d keys are missing, %d are misplaced; first: %w", s.Missing, s.Keys,
 		s.Duplicates, s.Faults[0])
 }
 
@@ -118,7 +118,7 @@ func scatterSummary(s client.Scattered) string {
 		return fmt.Sprintf("%d stored, %d missing, %d kept twice.", s.Stored, s.Missing, s.Duplicates)
 	}
 	if s.Repair > 0 {
-		return fmt.Sprintf("%d of %d keys stored, none where the rules do not say; %s to be repaired.", s.Stored, s.Keys,
+		return fmt.Sprintf("%d of %d keys stored, none misplaced; %s to be repaired.", s.Stored, s.Keys,
 			app.Count(s.Repair, "copy", "copies"))
 	}
 	return fmt.Sprintf("%d of %d keys stored, each where the rules say and nowhere else.", s.Stored, s.Keys)

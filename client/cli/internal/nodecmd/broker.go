@@ -21,8 +21,9 @@ func Broker(a *app.App) *cobra.Command {
 	var logs app.LogFlags
 	cmd := &cobra.Command{
 		Use:     "broker",
-		Short:   "Run one NATS server alone, for nodes whose file names it with nats = […]",
-		Example: "  dht broker --listen 127.0.0.1:4222\n  dht broker --jetstream /var/lib/streams",
+		Short:   "Run a standalone NATS server",
+		Long:    brokerHelp,
+		Example: brokerExample,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			defer func() { err = app.MarkPermanent(err) }()
@@ -30,7 +31,8 @@ func Broker(a *app.App) *cobra.Command {
 				return fmt.Errorf("%w--listen %s %w", app.ErrUsage, listen, err)
 			}
 			if !configs.Loopback(listen) && !insecure {
-				return fmt.Errorf("%w: the broker would listen on %s, which other machines reach, without TLS or users: bind a loopback address, or say --insecure", events.ErrConfig, listen)
+				return fmt.Errorf("%w: the broker would listen on %s, which other machines can reach, without TLS "+
+					"or users: bind a loopback address, or pass --insecure", events.ErrConfig, listen)
 			}
 			storage.Sync = true
 			log, err := logs.Logger(a)
@@ -49,11 +51,11 @@ func Broker(a *app.App) *cobra.Command {
 			return b.Close()
 		},
 	}
-	cmd.Flags().StringVar(&listen, "listen", listen, "`HOST:PORT` for clients and nodes")
+	cmd.Flags().StringVar(&listen, "listen", listen, "listen for clients and nodes on `HOST:PORT`")
 	cmd.Flags().StringVar(&storage.Folder, "jetstream", "",
-		"keep streams in `FOLDER`, each write synced: for journal = \"jetstream\"")
+		"store JetStream streams in `DIR` and sync each write, for journal = \"jetstream\"")
 	_ = cmd.MarkFlagDirname("jetstream")
 	logs.Register(cmd)
-	cmd.Flags().BoolVar(&insecure, "insecure", false, "listen where other machines can reach, without TLS or users")
+	cmd.Flags().BoolVar(&insecure, "insecure", false, "allow non-loopback addresses without TLS or users")
 	return cmd
 }

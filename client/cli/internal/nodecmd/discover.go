@@ -46,15 +46,15 @@ func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) 
 	case 1:
 		return j.queryCluster(ctx, conn, prefixes[0])
 	default:
-		return r, fmt.Errorf("%w: several clusters share the NATS server: say --prefix %s", events.ErrConfig,
+		return r, fmt.Errorf("%w: several clusters share the NATS server: pass --prefix %s", events.ErrConfig,
 			strings.Join(prefixes, ", or "))
 	}
 }
 
 // credentialsRequiredError explains how to join a cluster that requires certificates or a login.
 func credentialsRequiredError(server string) error {
-	return fmt.Errorf("%w: %s lets in only whom it knows. Where the cluster's files are, "+
-		"dht init CLUSTER NODE=HOST makes those of this machine; for somebody's own NATS servers NATS_CA names ca.pem",
+	return fmt.Errorf("%w: %s requires a login or a certificate: on the machine with the cluster's files, "+
+		"run dht init CLUSTER NODE=HOST to create this node's files; for external NATS servers, set NATS_CA",
 		events.ErrConfig, client.Addresses(server))
 }
 

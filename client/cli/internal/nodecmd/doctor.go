@@ -17,16 +17,11 @@ import (
 // Doctor returns the doctor command.
 func Doctor(a *app.App) *cobra.Command {
 	return &cobra.Command{
-		Use:        "doctor [NODE]",
-		SuggestFor: []string{"check", "diagnose"},
-		Short:      "Check this machine for its nodes of the cluster file, and say what to do",
-		Long: "Check whether this machine can run its nodes of the cluster file: that the file is good, and what is in\n" +
-			"force; that ports are free, other nodes reached, names known, clocks alike, disks writable and certificates\n" +
-			"valid. Which nodes those are it sees by their addresses; a leaf has none, so say its name. It changes\n" +
-			"nothing, and may run before the nodes are started, or beside them. The exit status is 1 where something is\n" +
-			"bad.",
-		Example: "  dht doctor\n  dht -c mine.toml doctor phone\n" +
-			"  dht doctor --json | jq -r 'select(.level==\"bad\").do'",
+		Use:               "doctor [NODE]",
+		SuggestFor:        []string{"check", "diagnose"},
+		Short:             "Diagnose problems on this machine",
+		Long:              doctorHelp,
+		Example:           doctorExample,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -60,7 +55,7 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 	c, err := a.LoadConfig()
 	if err != nil {
 		broken := doctor.Finding{Check: "file", Level: doctor.Bad, Says: app.UserMessage(err),
-			Do: "mend it, or name another one with -c"}
+			Do: "fix it, or pass another file with -c"}
 		return append([]doctor.Finding{broken}, doctor.System(os.Getenv)...), nil
 	}
 	m := doctor.Machine{Config: c, Within: a.Timeout, Getenv: os.Getenv, NoDNS: a.NoDNS()}

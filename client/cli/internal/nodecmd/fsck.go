@@ -29,12 +29,10 @@ type fsckJSON struct {
 func Fsck(a *app.App) *cobra.Command {
 	var repair bool
 	cmd := &cobra.Command{
-		Use:   "fsck [FOLDER]",
-		Short: "Check data folders while their nodes are down, and repair them",
-		Long: "Check a data folder, or those of every node of the cluster file that are on this machine, and name every\n" +
-			"line that cannot be trusted; the exit status is 1 when there is one. With --repair such lines are moved\n" +
-			"aside, and what they may have held is said to be lost: until then it is answered corrupt, never absent.",
-		Example:           "  dht fsck\n  dht fsck /var/lib/dht/linux --repair",
+		Use:               "fsck [DIR]",
+		Short:             "Check and repair the data of stopped nodes",
+		Long:              fsckHelp,
+		Example:           fsckExample,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -45,7 +43,7 @@ func Fsck(a *app.App) *cobra.Command {
 			return fsck(a, dirs, repair)
 		},
 	}
-	cmd.Flags().BoolVar(&repair, "repair", false, "move bad lines aside and say what was lost")
+	cmd.Flags().BoolVar(&repair, "repair", false, "move damaged records aside and report what was lost")
 	return cmd
 }
 
@@ -64,7 +62,7 @@ func dataDirs(a *app.App, args []string) (dirs []string, err error) {
 		}
 	}
 	if len(dirs) == 0 {
-		return nil, fmt.Errorf("%w: no node of %s has a data folder here: name one", events.ErrConfig, config.File)
+		return nil, fmt.Errorf("%w: no node of %s has a data directory on this machine: pass one as an argument", events.ErrConfig, config.File)
 	}
 	return dirs, nil
 }
@@ -90,7 +88,7 @@ func fsck(a *app.App, dirs []string, repair bool) error {
 		failures = errors.Join(failures, err)
 	}
 	if damaged > 0 && !repair {
-		failures = errors.Join(failures, fmt.Errorf("%w: %s cannot be trusted; --repair moves bad lines aside",
+		failures = errors.Join(failures, fmt.Errorf("%w: damage found in %s; run with --repair to move it aside",
 			events.ErrCorrupt, app.Plural(damaged, "place")))
 	}
 	return app.OneLine(failures)
@@ -115,7 +113,7 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) erro
 		fmt.Fprintf(a.Out, "  %s\n", term.Visible(d.String()))
 	}
 	if r.Torn > 0 {
-		fmt.Fprintf(a.Out, "  %s of writes that a crash cut off before they were confirmed: the next start drops them\n",
+		fmt.Fprintf(a.Out, "  %s of unacknowledged writes, cut off by a crash: the next start discards them\n",
 			app.Plural(int(r.Torn), "byte"))
 	}
 	return nil

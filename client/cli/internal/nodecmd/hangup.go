@@ -36,7 +36,7 @@ func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<
 				return
 			}
 			if again == nil {
-				log.Info("SIGHUP: there is nothing to read anew; for a changed flag, start again")
+				log.Info("SIGHUP: nothing to reload; restart to change a flag")
 				continue
 			}
 			select {

@@ -21,22 +21,17 @@ func Init(a *app.App) *cobra.Command {
 	var copies int
 	var dir string
 	cmd := &cobra.Command{
-		Use:   "init CLUSTER NODE=HOST…",
-		Short: "Write the files of a cluster over several machines: nodes, certificates, users",
-		Long: "Write the files of a cluster over several machines: the cluster file, certificates, an admin's password,\n" +
-			"and a folder for each machine, ready to be copied there. HOST is the name or address by which the others\n" +
-			"reach that machine. A NODE without one only dials out, as a phone does, or a laptop behind somebody's router.\n" +
-			"Commands on this machine find the cluster without -c, unless they find another one: " + configs.UserFile() + "\n" +
-			"leads there.\n\n" +
-			"Where the cluster has its files already, the nodes are added to them.",
-		Example: "  dht init home linux=10.0.0.5 mac=mac.local phone\n  scp -r home/hosts/linux 10.0.0.5:dht",
+		Use:     "init CLUSTER NODE=HOST…",
+		Short:   "Create the files for a multi-machine cluster",
+		Long:    initHelp,
+		Example: initExample,
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			var hosts []setup.Host
 			for _, arg := range args[1:] {
 				name, host, _ := strings.Cut(arg, "=")
 				if strings.Contains(arg, "=") && host == "" {
-					return fmt.Errorf("%w%s: write NODE=HOST, or NODE alone where it only dials out", app.ErrUsage, arg)
+					return fmt.Errorf("%w%s: use NODE=HOST, or NODE alone for a leaf", app.ErrUsage, arg)
 				}
 				hosts = append(hosts, setup.Host{Node: name, Address: host})
 			}
@@ -44,8 +39,8 @@ func Init(a *app.App) *cobra.Command {
 			return initCluster(a, name, cmp.Or(dir, name), copies, hosts)
 		},
 	}
-	cmd.Flags().IntVar(&copies, "copies", 0, "how many nodes keep each key; 3 unless there are fewer")
-	cmd.Flags().StringVar(&dir, "folder", "", "write into `FOLDER`; its name is CLUSTER otherwise")
+	cmd.Flags().IntVar(&copies, "copies", 0, "number of copies of each key (default 3, or the number of nodes if lower)")
+	cmd.Flags().StringVar(&dir, "folder", "", "write the files to `DIR` (default CLUSTER)")
 	_ = cmd.MarkFlagDirname("folder")
 	return cmd
 }
@@ -55,12 +50,12 @@ func hasAddress(h setup.Host) bool { return h.Address != "" }
 func initCluster(a *app.App, name, dir string, copies int, hosts []setup.Host) error {
 	if _, err := os.Stat(setup.File(dir)); err == nil {
 		if copies != 0 {
-			return fmt.Errorf("%w--copies: %s says how many there are", app.ErrUsage, setup.File(dir))
+			return fmt.Errorf("%w--copies applies only to a new cluster: edit %s and run dht apply", app.ErrUsage, setup.File(dir))
 		}
 		return addNodes(a, setup.File(dir), name, hosts)
 	}
 	if !slices.ContainsFunc(hosts, hasAddress) {
-		return fmt.Errorf("%wsay where the others reach a machine, as in %s=10.0.0.5: who only dials out needs one",
+		return fmt.Errorf("%wat least one node needs an address, as in %s=10.0.0.5: leaves connect to it",
 			app.ErrUsage, hosts[0].Node)
 	}
 	if copies == 0 {
@@ -80,7 +75,7 @@ func addNodes(a *app.App, file, name string, hosts []setup.Host) error {
 		return err
 	}
 	if c.Name != name {
-		return fmt.Errorf("%w: %s is of the cluster %q, not of %q", events.ErrWrongCluster, file, c.Name, name)
+		return fmt.Errorf("%w: %s is for cluster %q, not %q", events.ErrWrongCluster, file, c.Name, name)
 	}
 	grown, err := setup.Add(c, hosts)
 	if err != nil {
@@ -118,12 +113,29 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 		}
 		rows = append(rows, []string{n.Name, command})
 	}
-	fmt.Fprintf(a.Out, "The files of %s are in %s. Bring each machine its own:\n\n", c.Name, dir)
+	fmt.Fprintf(a.Out, "The files of %s are in %s. Copy each node's directory to its machine:\n\n", c.Name, dir)
 	a.Out.Table([]string{"NODE", "COPY"}, rows)
 	fmt.Fprintf(a.Out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
 		filepath.Base(c.File), then, c.File)
+	printWebUI(a, c)
 	linkUserConfig(a, c.File)
 	return nil
+}
+
+// printWebUI prints the URL of the first node that serves the web UI to other machines, and how to log in.
+func printWebUI(a *app.App, c *configs.Config) {
+	for _, n := range c.Nodes {
+		if addr := n.Reached().HTTP; addr != "" {
+			fmt.Fprintf(a.Out, "Web UI: %s\n", c.PageURL(addr))
+			if c.Users != "" {
+				fmt.Fprintf(a.Out, "        The user name and password are in %s.\n", c.LoginFile())
+			}
+			if c.TLS != "" {
+				fmt.Fprintf(a.Out, "        Import the CA %s into your browser.\n", filepath.Join(c.TLSFolder(), "ca.pem"))
+			}
+			return
+		}
+	}
 }
 
 // linkUserConfig makes file this user's default cluster file, unless there already is one.
@@ -138,11 +150,11 @@ func linkUserConfig(a *app.App, file string) {
 	}
 	switch {
 	case err != nil:
-		a.Notef("Commands do not find it by themselves: %s. DHT_CONFIG=%s says which it is.", app.UserMessage(err), abs)
+		a.Notef("Could not make it your default cluster file: %s. Set DHT_CONFIG=%s instead.", app.UserMessage(err), abs)
 	case found == abs:
-		a.Notef("Your commands here find it without -c, by %s.", configs.UserFile())
+		a.Notef("It is now your default cluster file, linked from %s.", configs.UserFile())
 	default:
-		a.Notef("Without -c your commands here go to the cluster of %s.", found)
+		a.Notef("Without -c, your commands still use %s.", found)
 	}
 }
 
@@ -150,14 +162,10 @@ func linkUserConfig(a *app.App, file string) {
 func Certs(a *app.App) *cobra.Command {
 	var names []string
 	cmd := &cobra.Command{
-		Use:   "certs",
-		Short: "Make and renew the certificates of the cluster file's nodes",
-		Long: "Make a certificate for each node of the cluster file that has none, or one that ends within 60 days, in\n" +
-			"the folder that tls names. The first time it makes the authority, too, that signs them all. Nodes take a new\n" +
-			"certificate without a restart when its files are on their machine.\n\n" +
-			"A certificate has the addresses of its node. --name adds one that all nodes share, such as a load balancer's or\n" +
-			"a Kubernetes Service's. It is saved in the file names beside the certificates, so renewals keep it.",
-		Example: "  dht -c home/cluster.toml certs\n  dht certs --name dht --name dht.default.svc",
+		Use:     "certs",
+		Short:   "Create and renew node certificates",
+		Long:    certsHelp,
+		Example: certsExample,
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return updateFiles(a, func(c *configs.Config) error {
@@ -166,7 +174,7 @@ func Certs(a *app.App) *cobra.Command {
 				}
 				made, err := setup.Certify(c)
 				if err == nil {
-					a.Notef("%s", listOrNone(made, "made certificates for ", "all certificates are good for 60 days or more"))
+					a.Notef("%s", listOrNone(made, "created certificates for ", "all certificates are valid for 60 days or more"))
 				}
 				return err
 			})
@@ -190,7 +198,7 @@ func updateFiles(a *app.App, change func(*configs.Config) error) error {
 		return err
 	}
 	if a.IsExample() {
-		return fmt.Errorf("%w: say which cluster, as in -c home/cluster.toml; dht init makes one", events.ErrConfig)
+		return fmt.Errorf("%w: no cluster file: pass one, as in -c home/cluster.toml, or create one with dht init", events.ErrConfig)
 	}
 	if err := change(c); err != nil {
 		return err
@@ -200,7 +208,7 @@ func updateFiles(a *app.App, change func(*configs.Config) error) error {
 	}
 	changed, err := setup.Distribute(c)
 	if changed {
-		a.Notef("copy what is in %s to the machines", filepath.Join(filepath.Dir(c.LoginFile()), "hosts"))
+		a.Notef("copy the updated directories in %s to their machines", filepath.Join(filepath.Dir(c.LoginFile()), "hosts"))
 	}
 	return err
 }

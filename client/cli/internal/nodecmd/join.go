@@ -37,10 +37,10 @@ type joiner struct {
 
 func (j *joiner) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&j.server, "join", "",
-		"without a cluster file: join the running cluster that has a NATS server at `ADDR`")
-	cmd.Flags().StringVar(&j.rule, "rule", "otherwise", "with --join: the `RULE` by which the node claims keys")
+		"join the running cluster with a NATS server at `ADDR`, without a cluster file")
+	cmd.Flags().StringVar(&j.rule, "rule", "otherwise", "with --join: the node's placement `RULE`")
 	cmd.Flags().StringVar(&j.prefix, "prefix", "",
-		"with --join: the cluster's `PREFIX`, where several clusters share a NATS server")
+		"with --join: the cluster's subject `PREFIX`, if several clusters share a NATS server")
 }
 
 // check validates the flags, and completes the server's URL.
@@ -48,12 +48,12 @@ func (j *joiner) check(cmd *cobra.Command) error {
 	given := cmd.Flags().Changed
 	switch {
 	case j.server == "" && given("rule"):
-		return fmt.Errorf("%w--rule goes with --join: a cluster file has the rules of its nodes", app.ErrUsage)
+		return fmt.Errorf("%w--rule requires --join: otherwise the cluster file sets the rule", app.ErrUsage)
 	case j.server == "" && given("prefix"):
-		return fmt.Errorf("%w--prefix goes with --join: a cluster file has its own", app.ErrUsage)
+		return fmt.Errorf("%w--prefix requires --join: otherwise the cluster file sets the prefix", app.ErrUsage)
 	case j.server != "" && (given("config") || given("no-bus")):
-		return fmt.Errorf("%w--join takes the cluster map from the bus: leave out --config and --no-bus, "+
-			"or --join where there is a cluster file", app.ErrUsage)
+		return fmt.Errorf("%w--join takes the cluster map from the bus: omit --config and --no-bus, "+
+			"or omit --join to use a cluster file", app.ErrUsage)
 	}
 	if _, err := placement.ParseRule(j.rule); err != nil {
 		return fmt.Errorf("--rule: %w", err)
@@ -84,7 +84,7 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 		return errors.Join(err, keptErr)
 	case kept != "":
 		if err != nil {
-			j.log.Warn("the cluster does not answer there: the node starts by what it knows", "file", kept, "err", err)
+			j.log.Warn("the cluster is unreachable: starting from the saved cluster file", "file", kept, "err", err)
 		}
 		j.rejoining = true
 		if opts.Config, err = configs.Load(kept); err == nil {
@@ -122,7 +122,7 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
 		if hasPlace {
-			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: take another name\n"+
+			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: choose another name\n"+
 				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
 				events.ErrNameTaken, r.m.Name(), name, dir)
 		}
@@ -136,7 +136,7 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 			events.ErrWrongFolder, dir, name)
 	}
 	if !hasPlace && r.maps == nil {
-		return false, fmt.Errorf("%w: the nodes of %s have yet to take over a newer cluster file: wait until all are up",
+		return false, fmt.Errorf("%w: the nodes of %s have not all adopted the newest cluster map: wait until all are up",
 			events.ErrBusy, r.m.Name())
 	}
 	return givenUp, nil
@@ -207,7 +207,7 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
 		return err
 	}
-	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are on their way", opts.Config.Name, opts.Node.Name, opts.Node.Rule),
+	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are moving", opts.Config.Name, opts.Node.Name, opts.Node.Rule),
 		"cluster file", opts.Config.File)
 	return nil
 }
@@ -221,7 +221,7 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.
 		if err := requestMembership(ctx, c, n); errors.Is(err, events.ErrConfig) {
 			return requested, err
 		} else if err != nil && ctx.Err() == nil {
-			j.log.Warn("the cluster has not given the node a place yet", "err", err)
+			j.log.Warn("could not join the cluster yet; retrying", "err", err)
 			pause = joinRetryInterval
 		}
 		select {

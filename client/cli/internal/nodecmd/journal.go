@@ -18,30 +18,29 @@ import (
 // Journal returns the journal command.
 func Journal(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "journal",
-		Short: "Move a node's records from a folder to a JetStream stream, or back",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:     "journal",
+		Short:   "Move a node's data between disk and JetStream",
+		Long:    journalHelp,
+		Example: journalExample,
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	var to string
 	move := &cobra.Command{
-		Use:   "copy NODE --to jetstream|folder",
-		Short: "Copy a node's journal while the node is down, and compare the two",
-		Long: "Copy a node's journal from its data folder to its stream on the NATS servers of the cluster file,\n" +
-			"or back, while the node is down, and compare the two. What was there before stays. The cluster file\n" +
-			"says which of them the node uses when it starts.",
-		Example: "  dht -c office.toml journal copy linux --to jetstream\n" +
-			"  dht -c office.toml journal copy linux --to folder",
-		Args: cobra.ExactArgs(1),
+		Use:     "copy NODE --to jetstream|folder",
+		Short:   "Copy the journal of a stopped node",
+		Long:    journalCopyHelp,
+		Example: journalCopyExample,
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if to != configs.InJetStream && to != "folder" {
-				return fmt.Errorf("%w--to %q: it is jetstream or folder", app.ErrUsage, to)
+				return fmt.Errorf("%w--to %q: use jetstream or folder", app.ErrUsage, to)
 			}
 			return copyJournal(cmd.Context(), a, args[0], to == configs.InJetStream)
 		},
 		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
 	}
-	move.Flags().StringVar(&to, "to", "", "where to: `jetstream` or folder")
+	move.Flags().StringVar(&to, "to", "", "`DESTINATION` of the copy: jetstream or folder")
 	cmd.AddCommand(move)
 	return cmd
 }

@@ -25,13 +25,10 @@ func Node(a *app.App) *cobra.Command {
 	var join joiner
 	var data string
 	cmd := &cobra.Command{
-		Use:   "node NAME",
-		Short: "Run one node of the cluster file, or join a running cluster",
-		Long: "Run one node of the cluster file, with a NATS server of its own joined to the others' (or on the outside\n" +
-			"servers that the file names), until interrupted.\n\n" +
-			"With --join it needs no cluster file: it takes the cluster map from the nodes that run, and asks them for a\n" +
-			"place. It keeps what it has learned in its data folder. The same command starts it again.",
-		Example:           "  dht node linux\n  dht -c mine.toml node phone\n  dht node pi --join 192.168.1.5:4222",
+		Use:               "node NAME",
+		Short:             "Run one node, or join a running cluster",
+		Long:              nodeHelp,
+		Example:           nodeExample,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -69,13 +66,13 @@ func Node(a *app.App) *cobra.Command {
 			return runNode(ctx, opts, join, reload)
 		},
 	}
-	cmd.Flags().BoolVar(&opts.NoBus, "no-bus", false, "answer over TCP only, without NATS")
+	cmd.Flags().BoolVar(&opts.NoBus, "no-bus", false, "serve over TCP only, without NATS")
 	cmd.Flags().BoolVar(&opts.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
 	cmd.Flags().BoolVar(&opts.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",
-		"listen where other machines can reach, without TLS or users ("+app.InsecureVariable+")")
+		"allow non-loopback addresses without TLS or users ("+app.InsecureVariable+")")
 	cmd.Flags().BoolVar(&opts.Standby, "standby", false,
-		"wait until the process that is this node has gone, and take over")
-	cmd.Flags().StringVar(&data, "data", "", "keep the keys in `FOLDER`")
+		"if another process is running this node, wait until it exits and take over")
+	cmd.Flags().StringVar(&data, "data", "", "use `DIR` as the data directory")
 	_ = cmd.MarkFlagDirname("data")
 	join.register(cmd)
 	logs.Register(cmd)
@@ -90,7 +87,7 @@ func adviseBusyPort(err error, node string) error {
 	if !errors.Is(err, syscall.EADDRINUSE) && !errors.Is(err, wsaEADDRINUSE) {
 		return err
 	}
-	return app.WithAdvice(err, "dht doctor "+node+" looks at all its ports")
+	return app.WithAdvice(err, "run dht doctor "+node+" to check its ports")
 }
 
 // setDataDir applies the --data flag.
@@ -99,7 +96,7 @@ func setDataDir(data string, opts *host.Options) error {
 	case data == "":
 		return nil
 	case opts.Config.InStream(opts.Node):
-		return fmt.Errorf("%w--data names a folder, and %s keeps its journal in a stream", app.ErrUsage, opts.Node.Name)
+		return fmt.Errorf("%w--data names a directory, but %s keeps its journal in a stream", app.ErrUsage, opts.Node.Name)
 	}
 	opts.Node.Data = data
 	return nil
@@ -129,7 +126,7 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 			opts.Logger.Warn(startsAsNew, "old data kept as", kept)
 			continue
 		}
-		opts.Logger.Warn("the data folder is an older copy: the node takes over what the others hold instead",
+		opts.Logger.Warn("the data directory is an older copy: fetching the keys from the other nodes instead",
 			"because", err, "kept as", kept)
 		opts.Older = kept
 	}
@@ -198,8 +195,8 @@ func awaitStop(ctx context.Context, opts host.Options, r *host.Node, reload <-ch
 // applied, or the node was removed. In that case applying its old file could remove other nodes.
 func warnNotMember(log *slog.Logger, i events.Info, file string) {
 	if i.Newest.IsZero() {
-		log.Warn("the cluster has no place for this node yet", "give it one", "dht apply "+file)
+		log.Warn("this node is not in the cluster map yet", "to add it", "dht apply "+file)
 		return
 	}
-	log.Warn("this node has left the cluster", "stop it", "when dht status says nothing of its keys")
+	log.Warn("this node has left the cluster", "stop it", "when dht status no longer lists it as leaving")
 }

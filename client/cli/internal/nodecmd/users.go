@@ -19,21 +19,25 @@ import (
 // Users returns the users command.
 func Users(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "users",
-		Short: "Say who may do what: add, list and remove users",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:     "users",
+		Short:   "Add, list and remove users",
+		Long:    usersHelp,
+		Example: usersExample,
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(addUserCommand(a), &cobra.Command{
 		Use:     "list",
-		Short:   "List users, their roles and the keys that they may use",
-		Example: "  dht -c home/cluster.toml users list",
+		Short:   "List users with their roles and key prefixes",
+		Long:    usersListHelp,
+		Example: usersListExample,
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return listUsers(a) },
 	}, &cobra.Command{
 		Use:     "remove NAME",
-		Short:   "Let a user in no more",
-		Example: "  dht -c home/cluster.toml users remove alice",
+		Short:   "Remove a user",
+		Long:    usersRemoveHelp,
+		Example: usersRemoveExample,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return updateFiles(a, func(c *configs.Config) error { return setup.RemoveUser(c, args[0]) })
@@ -46,12 +50,10 @@ func addUserCommand(a *app.App) *cobra.Command {
 	account := access.Account{}
 	ownPassword := false
 	cmd := &cobra.Command{
-		Use:   "add NAME",
-		Short: "Let a user in, with a new password, which is printed",
-		Long: "Let a user in, with a new password, which is printed once. Who is there already gets a new password, too,\n" +
-			"and keeps role and keys unless you say --role. A reader gets keys, a writer puts them, too, a monitor sees how\n" +
-			"the nodes are and no value, an admin does everything. Nodes take the changed file within seconds.",
-		Example: "  dht -c home/cluster.toml users add alice --role writer --keys alice/",
+		Use:     "add NAME",
+		Short:   "Add a user, or reset a password",
+		Long:    usersAddHelp,
+		Example: usersAddExample,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			account.Name = args[0]
@@ -73,10 +75,10 @@ func addUserCommand(a *app.App) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar((*string)(&account.Role), "role", "", "`ROLE`: "+configs.RoleNames()+"; a new user is a reader")
-	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil, "only keys that begin with `PREFIX`; may be repeated")
+	cmd.Flags().StringVar((*string)(&account.Role), "role", "", "`ROLE`: "+configs.RoleNames()+" (default reader for a new user)")
+	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil, "restrict the user to keys that begin with `PREFIX`; may be repeated")
 	cmd.Flags().BoolVar(&ownPassword, "password-stdin", false, "read the password from stdin")
-	cmd.Flags().StringVar(&account.Nkey, "nkey", "", "no password: on the bus, who has this `PUBLIC` NATS key")
+	cmd.Flags().StringVar(&account.Nkey, "nkey", "", "authenticate on the bus with this public NATS `KEY` instead of a password")
 	return cmd
 }
 
@@ -95,7 +97,7 @@ func newPassword(ctx context.Context, a *app.App, own bool) (password, hash stri
 	}
 	password = strings.TrimRight(string(text), "\r\n")
 	if len(password) < minPasswordLength {
-		return "", "", fmt.Errorf("%wthe password on stdin has %d characters: %d is the least", app.ErrUsage, len(password),
+		return "", "", fmt.Errorf("%wthe password on stdin has %d characters: use at least %d", app.ErrUsage, len(password),
 			minPasswordLength)
 	}
 	hash, err = access.Hash(password)
@@ -117,7 +119,7 @@ func listUsers(a *app.App) error {
 		return err
 	}
 	if c.Users == "" {
-		return fmt.Errorf("%w: %s names no file of users: everybody may do everything", events.ErrConfig, c.File)
+		return fmt.Errorf("%w: %s has no users setting, so access is unrestricted", events.ErrConfig, c.File)
 	}
 	list, err := configs.LoadUsers(c.UsersFile())
 	if err != nil {

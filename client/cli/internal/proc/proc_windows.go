@@ -33,7 +33,7 @@ func KillGroup(*exec.Cmd) {}
 func KillChildrenOnExit() error {
 	job, err := windows.CreateJobObject(nil, nil) // closed by the system when this process exits
 	if err != nil {
-		return fmt.Errorf("make a job: %w", err)
+		return fmt.Errorf("create a job object: %w", err)
 	}
 	limits := windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{BasicLimitInformation: windows.JOBOBJECT_BASIC_LIMIT_INFORMATION{
 		LimitFlags: windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE}}
@@ -43,7 +43,7 @@ func KillChildrenOnExit() error {
 		err = windows.AssignProcessToJobObject(job, windows.CurrentProcess())
 	}
 	if err != nil {
-		return fmt.Errorf("keep processes together: %w", err)
+		return fmt.Errorf("assign the process to a job object: %w", err)
 	}
 	return nil
 }

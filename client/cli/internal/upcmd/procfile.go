@@ -86,7 +86,7 @@ func basePort(env map[string]string) (int, error) {
 	text := cmp.Or(env["PORT"], os.Getenv("PORT"), "5000")
 	port, err := strconv.ParseUint(text, 10, 16)
 	if err != nil {
-		return 0, fmt.Errorf("%w: PORT=%s: write a number up to 65535", events.ErrConfig, text)
+		return 0, fmt.Errorf("%w: PORT=%s: use a number up to 65535", events.ErrConfig, text)
 	}
 	return int(port), nil
 }

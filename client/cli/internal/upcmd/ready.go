@@ -23,7 +23,7 @@ func announceReady(ctx, running context.Context, a *app.App, list []process, beg
 		select {
 		case <-running.Done():
 			if ctx.Err() == nil {
-				a.Notef("\n%s  A process has ended before; its last line above says why.\n", a.Err.Bad("Not ready."))
+				a.Notef("\n%s  A process exited during startup; see its output above.\n", a.Err.Bad("Not ready."))
 			}
 			return
 		case <-time.After(100 * time.Millisecond):
@@ -33,7 +33,7 @@ func announceReady(ctx, running context.Context, a *app.App, list []process, beg
 	text := fmt.Sprintf("%s  Try, in another terminal:  %s\n",
 		a.Err.Good("Ready."), a.Err.Bold(a.CommandLine("dht put greeting hello")))
 	if page := webUIURL(a, list); page != "" {
-		text += fmt.Sprintf("        Or look at it in a browser:  %s\n", a.Err.Bold(page))
+		text += fmt.Sprintf("        Or open the web UI:        %s\n", a.Err.Bold(page))
 	}
 	a.Notef("\n%s", text)
 }
@@ -97,6 +97,6 @@ func alreadyRunningError(ctx context.Context, a *app.App, list []process, began 
 	if len(names) == 0 {
 		return nil
 	}
-	return errors.New(strings.Join(names, ", ") + " answered before: other processes run the cluster already, and " +
-		a.CommandLine("dht status") + " shows them")
+	return errors.New(strings.Join(names, ", ") + " already running in other processes: see " +
+		a.CommandLine("dht status"))
 }

@@ -28,7 +28,7 @@ func runAsInit() error {
 		Sys:   &syscall.SysProcAttr{Setpgid: true}, // so that Ctrl-C reaches it only once, forwarded
 	})
 	if err != nil {
-		return fmt.Errorf("start this program once more: %w", err)
+		return fmt.Errorf("start a child process: %w", err)
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- reap(child.Pid) }()

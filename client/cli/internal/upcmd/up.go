@@ -24,15 +24,13 @@ import (
 func Up(a *app.App) *cobra.Command {
 	var procfile string
 	var insecure bool
+	var copies int
 	cmd := &cobra.Command{
 		Use:        "up [NAME…]",
 		SuggestFor: []string{"start", "run"},
-		Short:      "Run the Procfile: every node a process of its own",
-		Long: "Run the processes of the Procfile (or, where there is none, this machine's nodes of the cluster file)\n" +
-			"until interrupted, and say what to type next when the nodes are ready. A process that dies leaves the others\n" +
-			"running. As foreman does, it reads .env beside the Procfile, and gives each process a PORT: 5000, 5100 …, which\n" +
-			"nodes do not use.",
-		Example: "  dht up\n  dht up linux mac",
+		Short:      "Start the nodes of this machine, one process each",
+		Long:       upHelp,
+		Example:    upExample,
 		ValidArgsFunction: func(cmd *cobra.Command, names []string, prefix string) (
 			[]cobra.Completion, cobra.ShellCompDirective) {
 			return completeProcess(cmd.Context(), a, procfile, names, prefix)
@@ -45,6 +43,11 @@ func Up(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if cmd.Flags().Changed("copies") {
+				if err := checkCopies(a, copies); err != nil {
+					return err
+				}
+			}
 			if insecure {
 				for i := range list {
 					list[i].env = append(list[i].env, app.InsecureVariable+"=1")
@@ -53,11 +56,12 @@ func Up(a *app.App) *cobra.Command {
 			if os.Getpid() == 1 { // PID 1 must reap orphans
 				return runAsInit()
 			}
-			return runAll(cmd.Context(), a, list)
+			return runAll(cmd.Context(), a, list, events.Copies(copies))
 		},
 	}
-	cmd.Flags().StringVarP(&procfile, "file", "f", "", "`FILE` to run; without it, ./Procfile")
-	cmd.Flags().BoolVar(&insecure, "insecure", false, "say --insecure to each node")
+	cmd.Flags().StringVarP(&procfile, "file", "f", "", "run the Procfile `FILE` instead of ./Procfile")
+	cmd.Flags().IntVar(&copies, "copies", 0, "run the example cluster with `N` copies of each key: 1 (the default), 2 or 3")
+	cmd.Flags().BoolVar(&insecure, "insecure", false, "pass --insecure to each node")
 	return cmd
 }
 
@@ -106,7 +110,7 @@ func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process
 	if !chosen && slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Advertise != "" }) {
 		nodes = a.LocalNodes(ctx, config)
 		if len(nodes) == 0 {
-			return nil, fmt.Errorf("%w: no node of %s is on this machine, by its addresses: name one, as in dht up %s",
+			return nil, fmt.Errorf("%w: no node of %s has an address of this machine: name one, as in dht up %s",
 				events.ErrConfig, config.File, config.Nodes[0].Name)
 		}
 	}
@@ -119,9 +123,10 @@ func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process
 // killAfter is how long a process has to exit after SIGTERM.
 const killAfter = 5 * time.Second
 
-// runAll runs the processes until ctx is done or all have exited. It returns an error if any failed.
-func runAll(ctx context.Context, a *app.App, list []process) error {
-	forget, err := relocateExample(ctx, a, list)
+// runAll runs the processes until ctx is done or all have exited. It returns an error if any failed. copies is the
+// value of --copies, or 0.
+func runAll(ctx context.Context, a *app.App, list []process, copies events.Copies) error {
+	forget, err := prepareExample(ctx, a, list, copies)
 	if err != nil {
 		return err
 	}
@@ -170,7 +175,7 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 			err = proc.InstallAsDHT(self, dir)
 		}
 		if err != nil {
-			return nil, remove, fmt.Errorf("make dht known to the Procfile: %w", err)
+			return nil, remove, fmt.Errorf("put dht on the PATH of the Procfile: %w", err)
 		}
 	}
 	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
@@ -199,7 +204,7 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 		return nil
 	}
 	if err == nil {
-		fmt.Fprintln(out, "ended")
+		fmt.Fprintln(out, "exited")
 		return nil
 	}
 	fmt.Fprintf(out, "%s; start it again with: %s\n", a.Err.Bad(err.Error()), a.CommandLine(p.command))

@@ -1,0 +1,146 @@
+package clustercmd
+
+// Help texts. They are also the source of the manual pages and of docs/reference/commands.md.
+
+const statusHelp = `Show the state of each node, and any problems.
+
+  KEYS              keys on the node; COPIES if keys have several copies
+  SHARE             its share of all keys (the share expected from the rules)
+  READ/S, WRITE/S   requests per second; each is counted at one owner only
+  P50, P99          latency within the node, from request to answer
+  LINKS             working connections to other nodes and NATS servers
+
+Rates and latencies cover the time since each node started, or the period given
+with --over. A wide terminal shows more columns, and --json has all fields.
+
+The exit status is 5 if a node is down or serves no keys.`
+
+const statusExample = `  dht status
+  dht status --over 5s
+  dht status --json | jq -r 'select(.up|not).name'`
+
+const topHelp = `Show a live, full-screen view of the nodes.
+
+The view has the columns of dht status, the cluster's request rates, current
+problems, and the details of the selected node. It fits a terminal of 80×24,
+and shows more on a larger one.
+
+  Up, Down, k, j   select a node
+  PgUp, PgDn       move by a page
+  g, G             select the first or last node
+  Enter            show or hide the details
+  s, S             sort by the next or previous column
+  r                reverse the order
+  /                filter by name, state, rule or operating system
+  Esc              clear the filter
+  q                quit`
+
+const topExample = `  dht top
+  dht top --every 5s
+  dht top --tcp 127.0.0.1:7401`
+
+const monitorHelp = `Show live requests with each node's answer, until interrupted.
+
+There is one line for each request, with its latency, and one for each event on
+a node. SUBJECT is a NATS subject pattern that selects requests and events; by
+default all are shown.
+
+Nodes never wait for a monitor. Messages that it cannot show in time are
+skipped and counted. The command needs the bus, so it does not work with --tcp.`
+
+const monitorExample = `  dht monitor
+  dht monitor 'dht.event.linux.>'
+  dht monitor dht.put --for 10s --json`
+
+const watchHelp = `Print changes to keys as they happen, until interrupted.
+
+There is one line for each put, delete and expiry of a key that begins with
+PREFIX, or of any key if PREFIX is omitted. If changes may have been missed, a
+line says so.
+
+With --values, each put includes the value that it wrote, if that is at most 64
+KiB. The command needs the bus, so it does not work with --tcp.`
+
+const watchExample = `  dht watch user/
+  dht watch user/ --values
+  dht watch config/ --json | jq -r --unbuffered .key`
+
+const rulesHelp = `Check a cluster file and show each node's share of the keys.
+
+The command needs no running node. It shows the share that each rule claims,
+the share that each node stores, and where rules overlap. The exit status is 1
+if a node would refuse the file: for example, if some keys have no owner, two
+nodes have the same address, or other nodes cannot dial an address.
+
+With --against it shows which keys would move if FILE replaced OTHER. The exit
+status is 1 if nodes that use OTHER would not accept FILE. For the actual
+number of keys, run dht apply FILE --dry-run.
+
+With --live it prints a cluster file with the nodes, rules and copies of the
+running cluster, for you to edit and apply.`
+
+const rulesExample = `  dht rules
+  dht rules configs/three.toml
+  dht rules new.toml --against old.toml
+  dht rules --live > new.toml`
+
+const applyHelp = `Apply the nodes, rules and copies of a cluster file to a running cluster.
+
+The command shows which keys will move, asks for confirmation, and displays the
+progress. The cluster keeps serving. Nodes first copy keys to their new owners,
+then wait a few seconds and delete the old copies. More than half of the nodes
+must be up.
+
+Start a new node with the new file before you apply it; the node waits until it
+is added. Keep a removed node running until the command says that it may be
+stopped.
+
+The epoch is incremented automatically. If the file's epoch is lower than the
+cluster's, the file may be outdated: the command lists the newer changes that
+it would undo, and asks about them separately. To start from the current
+settings, run dht rules --live.
+
+A change waits for the previous one to finish, unless you pass --now. Of two
+simultaneous changes, one is refused. Ctrl-C stops the display, not the change;
+run the same command again to see the progress.
+
+Without -c, the command connects to the addresses in FILE.`
+
+const applyExample = `  dht rules --live > new.toml
+  dht apply new.toml --dry-run
+  dht apply new.toml
+  dht apply new.toml --yes --if-epoch 7`
+
+const drainHelp = `Move a node's keys to the other nodes, and remove it from the cluster.
+
+The cluster keeps serving. Keep the node running until the command says that it
+may be stopped. Then remove it from the cluster file too, or the next dht apply
+would add it again.
+
+A node that is down can be removed as well. If it may hold the only copy of
+some keys, you must pass --lose-keys.`
+
+const drainExample = `  dht drain mac --dry-run
+  dht drain mac`
+
+const replaceHelp = `Replace a node with a new one, for example after its machine has failed.
+
+NEW takes over the rule of OLD and its position in the cluster map. Start NEW
+first, with a cluster file that lists it. If keys have several copies, NEW
+fetches them from the other nodes.
+
+If OLD is down and may hold the only copy of some keys, you must pass
+--lose-keys.`
+
+const replaceExample = `  dht replace mac mini --dry-run
+  dht replace mac mini`
+
+const confirmLossHelp = `Let a node serve again after its data was permanently lost.
+
+With one copy of each key, a node that starts with an empty data directory
+serves nothing if the other nodes remember that it stored keys, because its
+disk may only be unmounted. This command confirms that the data is lost. The
+node then reports its former keys as not found, and accepts writes.`
+
+const confirmLossExample = `  dht confirm-loss mac
+  dht load monday.jsonl`

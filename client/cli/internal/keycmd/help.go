@@ -1,0 +1,137 @@
+package keycmd
+
+// Help texts. They are also the source of the manual pages and of docs/reference/commands.md.
+
+const putHelp = `Store a value under a key, replacing any current value.
+
+If VALUE is omitted or is -, the value is read from stdin. Empty input is an
+error unless VALUE is -; you can also store an empty value as ''. Write --
+before a key or value that begins with a dash.
+
+A key is 1 to 1024 bytes long, and a value at most 1,040,384 bytes (about 1
+MB). The command returns once the value is on disk, and names the nodes that
+have it so far.
+
+Durations take a unit from ms to d (days) and w (weeks), as in 90s or 1d12h.`
+
+const putExample = `  dht put greeting hello
+  dht put config/app < app.json
+  dht put session abc --ttl 10m
+  dht put temperature -- -5`
+
+const getHelp = `Print the value of a key.
+
+A file or pipe receives the exact bytes. On a terminal, control characters and
+invalid UTF-8 are escaped, as in \x1b, and a newline is added. With --json the
+output includes the version, the expiry time and the node; a value that is not
+UTF-8 is in the field value64, as base64.
+
+The exit status is 3 if the key does not exist, and 5 if its owners are
+unavailable.`
+
+const getExample = `  dht get greeting
+  dht get config/app > app.json
+  dht get session --json`
+
+const deleteHelp = `Delete the given keys, or all keys that begin with a prefix.
+
+Deleting a key that does not exist is not an error. With --prefix the command
+asks for confirmation; in a script, pass --yes.
+
+If some keys cannot be deleted, the others still are, and the exit status is
+that of the first failure.`
+
+const deleteExample = `  dht delete greeting
+  dht delete a b c
+  dht delete --prefix user/ --yes`
+
+const keysHelp = `List keys and the nodes that store them.
+
+Each line has three tab-separated fields: the nodes, the key, and the size of
+the value in bytes. An argument that is the name of a node lists the keys on
+that node. Any other argument is a prefix; use --prefix for a prefix that is
+also the name of a node.
+
+The list is complete as long as more than half of each key's owners respond.
+Otherwise the command lists what it can, and the exit status is 5.`
+
+const keysExample = `  dht keys
+  dht keys linux
+  dht keys user/
+  dht keys --prefix user/ --json`
+
+const explainHelp = `Show where a key belongs, and why.
+
+The output has the key's hashes, the result of each node's rule, the owners in
+order, and each node's current answer for the key, including which owners have
+an outdated copy. If no node responds, it explains the rules of the cluster
+file instead.`
+
+const explainExample = `  dht explain greeting`
+
+const dumpHelp = `Export keys and values as JSON lines, for dht load.
+
+A dump preserves expiry times. If it fails part-way, its last line says so, and
+dht load reports an error at that line. With -o, FILE is replaced only by a
+complete dump.
+
+With --data the command reads the data directory of a stopped node, and needs
+no running cluster.`
+
+const dumpExample = `  dht dump -o backup.jsonl.gz
+  dht dump --node linux --prefix user/
+  dht dump --data /var/lib/dht/linux`
+
+const loadHelp = `Import keys from a file, overwriting existing values.
+
+The format is detected from the content. FILE may be compressed with gzip, and
+- reads stdin.
+
+  dump         the output of dht dump, with expiry times
+  JSON, YAML   each field of an object; numbers and booleans as written.
+               With --flatten, nested values get keys such as db/host and
+               list/0, and nulls are skipped
+  CSV          the columns key and value, and optionally ttl (seconds, or
+               as in 7d) or expires (Unix milliseconds). Other columns are
+               skipped with a warning
+  .env         each NAME=VALUE line; $VARIABLES are not expanded
+  exports      the keys and strings of Consul, etcdctl and redis-dump
+
+With --key, each JSON or YAML object, or each row of a table, is stored whole
+under the value of its FIELD. Column names are not case-sensitive.
+
+If a key occurs more than once, the last value wins. Keys that have already
+expired are skipped. An error stops the load and names its line; the keys
+before it stay stored. Use --dry-run, which needs no cluster, to find such
+errors first.`
+
+const loadExample = `  dht load backup.jsonl
+  dht load backup.jsonl --prefix user/ --dry-run
+  dht load app.yaml --flatten
+  dht load people.jsonl --key id
+  dht load prices.csv --key article --encoding windows-1252
+  dht dump | dht -c other.toml load -`
+
+const scatterHelp = `Put random keys and verify their placement.
+
+The command queries every node about each key, checks the answers against the
+rules, and prints each node's actual and expected share. The exit status is 1
+if a key is missing, or is stored on a node that does not own it.
+
+The keys stay in the cluster unless you pass --clean.`
+
+const scatterExample = `  dht scatter --count 1000
+  dht scatter --count 1000 --svg scatter.svg
+  dht scatter --clean`
+
+const demoHelp = `Demonstrate a cluster of three nodes in one process.
+
+The demo puts 100 random keys, verifies their placement, restarts all nodes,
+and reads every key back. With --copies 3 it also reads them while one node is
+stopped. The exit status is 0 if every check passes.
+
+It uses free ports and a temporary directory, so it does not affect a running
+cluster.`
+
+const demoExample = `  dht demo
+  dht demo --copies 3`

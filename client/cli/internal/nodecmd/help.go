@@ -1,0 +1,146 @@
+package nodecmd
+
+// Help texts. They are also the source of the manual pages and of docs/reference/commands.md.
+
+const nodeHelp = `Run one node of the cluster file, until interrupted.
+
+The node embeds a NATS server that connects to those of the other nodes, unless
+the file names external servers.
+
+With --join, no cluster file is needed. The node fetches the cluster map from
+the running nodes, adds itself to it, and saves a cluster file in its data
+directory. Use the same command to start it again.
+
+On SIGHUP the node reloads its certificate and users. Logs are text on a
+terminal, and JSON otherwise. The exit status is 78 if the configuration must
+be fixed before a restart can succeed.`
+
+const nodeExample = `  dht node linux
+  dht -c home.toml node phone
+  dht node pi --join 192.168.1.5:4222`
+
+const brokerHelp = `Run a standalone NATS server, until interrupted.
+
+Nodes embed their own servers by default. Use this one for a cluster file that
+names external servers with nats = […]. It has neither TLS nor users, so it
+listens only on a loopback address unless you pass --insecure.`
+
+const brokerExample = `  dht broker --listen 127.0.0.1:4222
+  dht broker --jetstream /var/lib/streams`
+
+const fsckHelp = `Check and repair the data directories of stopped nodes.
+
+The command checks DIR, or the data directory of each node of the cluster file
+that has one on this machine. It lists every damaged record, and the exit
+status is 1 if there is any.
+
+A node reports keys that the damage may affect as corrupt, never as not found.
+--repair moves the damaged records aside, and reports what may have been lost.`
+
+const fsckExample = `  dht fsck
+  dht fsck /var/lib/dht/linux --repair`
+
+const journalHelp = `Move a node's data between its data directory and a JetStream stream.
+
+The journal is the log of records in which a node stores its keys. The journal
+setting of the cluster file selects where it is kept.`
+
+const journalExample = `  dht -c office.toml journal copy linux --to jetstream`
+
+const journalCopyHelp = `Copy the journal of a stopped node, and verify the copy.
+
+With --to jetstream it is copied from the node's data directory to its stream
+on the NATS servers of the cluster file; --to folder copies it back. The
+destination must have no records, and the source is left unchanged.
+
+Before you start the node, change its journal setting in the cluster file.`
+
+const journalCopyExample = `  dht -c office.toml journal copy linux --to jetstream
+  dht -c office.toml journal copy linux --to folder`
+
+const initHelp = `Create the files for a cluster of several machines.
+
+The command writes a cluster file, certificates, a user named admin with a
+random password, and one directory for each node, ready to be copied to its
+machine. It then prints the next steps and the URL of the web UI.
+
+HOST is the name or IP address at which the other nodes reach that machine. A
+NODE without =HOST is a leaf: it only makes outgoing connections, which suits a
+phone or a laptop behind NAT.
+
+Unless you already have a default cluster file, dht/cluster.toml in your
+configuration directory becomes a link to the new one, so that commands need no
+-c.
+
+If the cluster's files already exist, the nodes are added to them.`
+
+const initExample = `  dht init home linux=10.0.0.5 mac=mac.local phone
+  scp -r home/hosts/linux 10.0.0.5:dht
+  dht init home nas=10.0.0.7    # add a node later`
+
+const certsHelp = `Create and renew the certificates of the nodes.
+
+Each node of the cluster file gets a new certificate if it has none, or if its
+certificate expires within 60 days. The files are written to the directory that
+the tls setting names. The first run also creates the certificate authority
+(CA). A node loads a new certificate without a restart, once the files are on
+its machine.
+
+A certificate is valid for the addresses of its node. --name adds a name that
+all nodes share, such as that of a load balancer or a Kubernetes Service. It is
+saved in the file "names" beside the certificates, so renewals keep it.`
+
+const certsExample = `  dht -c home/cluster.toml certs
+  dht certs --name dht --name dht.default.svc`
+
+const doctorHelp = `Check whether this machine can run its nodes, and suggest fixes.
+
+The checks cover the cluster file and whether the running cluster matches it,
+ports, host names, connections to other nodes, clocks, disks and certificates.
+The command changes nothing, and can run before the nodes start or while they
+run.
+
+It recognizes this machine's nodes by their addresses, or by the only private
+key in the tls directory. For a leaf without a key, pass its name.
+
+A finding is ok, warn (something may go wrong) or bad (a node cannot start or
+cannot be reached). The exit status is 1 if any finding is bad.`
+
+const doctorExample = `  dht doctor
+  dht -c home.toml doctor phone
+  dht doctor --json | jq -r 'select(.level=="bad").do'`
+
+const usersHelp = `Add, list and remove the users of a cluster.
+
+These commands work on the users file that the cluster file names. After a
+change, copy that file to each machine. Nodes reload it within seconds.`
+
+const usersExample = `  dht users add alice --role writer
+  dht users list`
+
+const usersListHelp = `List users with their roles, and the key prefixes that they may use.`
+
+const usersListExample = `  dht -c home/cluster.toml users list`
+
+const usersRemoveHelp = `Remove a user.
+
+The change takes effect on a node within seconds after the users file on its
+machine is updated.`
+
+const usersRemoveExample = `  dht -c home/cluster.toml users remove alice`
+
+const usersAddHelp = `Add a user, or reset the password of an existing one.
+
+The new password is printed once. An existing user keeps its role unless you
+pass --role, and its key prefixes unless you pass --role or --keys. Nodes
+reload the users file within seconds after it changes on their machine.
+
+  reader    get, list and watch keys
+  writer    also put and delete keys
+  monitor   see the state and metrics of the nodes, but no values
+  admin     all of the above, and change the cluster map
+  node      receive and answer requests; for nodes only`
+
+const usersAddExample = `  dht users add alice --role writer --keys alice/
+  dht users add grafana --role monitor
+  dht users add bob --password-stdin < password.txt`

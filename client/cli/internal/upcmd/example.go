@@ -1,0 +1,114 @@
+package upcmd
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+)
+
+const (
+	portStep     = 100 // offset between the port ranges to try
+	maxPortSteps = 50  // how many ranges to try
+)
+
+// checkCopies validates the value of --copies.
+func checkCopies(a *app.App, copies int) error {
+	if !a.IsExample() {
+		return fmt.Errorf("%w--copies applies only to the example cluster, and %s sets its own: omit --copies, "+
+			"or add -c example", app.ErrUsage, a.ConfigFile)
+	}
+	if copies < 1 || copies > 3 {
+		return fmt.Errorf("%w--copies %d: the example has three nodes, so use 1, 2 or 3", app.ErrUsage, copies)
+	}
+	return nil
+}
+
+// exampleNames has the cluster name of the example for more than one copy. A different name means different data
+// directories, so that no variant opens the data of another.
+var exampleNames = map[events.Copies]string{2: "two-copies", 3: "three-copies"}
+
+// prepareExample sets the number of copies of the example cluster, unless copies is 0, and moves it to free ports. It
+// saves any changes for the nodes and for this user's other commands, until forget is called.
+func prepareExample(ctx context.Context, a *app.App, list []process, copies events.Copies) (forget func(), err error) {
+	forget = func() {}
+	if !a.IsExample() || !slices.ContainsFunc(list, func(p process) bool { return p.node() != "" }) {
+		return forget, nil
+	}
+	if anyNodeUp(ctx, a) {
+		return forget, checkRunningCopies(a, copies)
+	}
+	if err := configs.ForgetExample(); err != nil { // left over if dht up was killed
+		return forget, err
+	}
+	usual, err := a.LoadConfig()
+	if err != nil {
+		return forget, err
+	}
+	c := withFreePorts(a, usual)
+	if copies > 1 {
+		c.Name, c.Copies = exampleNames[copies], copies
+		a.Notef("Starting the example %q, with %s copies of each key. Its data is separate from that of plain dht up.",
+			c.Name, copies)
+	} else if c == usual {
+		return forget, nil
+	}
+	return func() { _ = configs.ForgetExample() }, configs.SaveExample(c)
+}
+
+// checkRunningCopies returns an error if the running example was started with another number of copies.
+func checkRunningCopies(a *app.App, copies events.Copies) error {
+	running, err := a.LoadConfig()
+	if err != nil || copies == 0 || copies == running.Copies {
+		return err
+	}
+	return fmt.Errorf("%w: the example is already running with copies = %s: stop it first", events.ErrConfig,
+		running.Copies)
+}
+
+// withFreePorts returns c, or a copy with higher ports if another program uses one of those in c.
+func withFreePorts(a *app.App, c *configs.Config) *configs.Config {
+	taken := busyAddress(c)
+	if taken == "" {
+		return c
+	}
+	for n := portStep; n <= portStep*maxPortSteps; n += portStep {
+		if higher := c.Higher(n); busyAddress(higher) == "" {
+			a.Notef("%s is in use, so all ports are raised by %d. Your commands will use the new ports.", taken, n)
+			return higher
+		}
+	}
+	return c // the nodes will report the busy ports
+}
+
+// anyNodeUp reports whether any node of the cluster file responds.
+func anyNodeUp(ctx context.Context, a *app.App) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	nodes, err := a.NodeStatus(ctx)
+	for _, n := range nodes {
+		if err == nil && n.Up {
+			return true
+		}
+	}
+	return false
+}
+
+// busyAddress returns an address in c that cannot be bound, or "" if all are free.
+func busyAddress(c *configs.Config) string {
+	for _, n := range c.Nodes {
+		for _, l := range n.Listens() {
+			free, err := net.Listen("tcp", l.Addr)
+			if err != nil {
+				return l.Addr
+			}
+			_ = free.Close()
+		}
+	}
+	return ""
+}
