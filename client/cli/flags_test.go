@@ -28,7 +28,8 @@ func TestNoFlag(t *testing.T) {
 			args = append(args, w.Text)
 		}
 		_, err := execute(t.Context(), a, newRoot(a, commandGroups(a)), args)
-		if err == nil || !strings.HasSuffix(err.Error(), " is not a flag; to use it as a key or value, put it last, after --: "+want) {
+		const advice = " is not a flag; to use it as a key or value, put it last, after --: "
+		if err == nil || !strings.HasSuffix(err.Error(), advice+want) {
 			t.Errorf("dht %s says %v, want %s", line, err, want)
 		}
 	}

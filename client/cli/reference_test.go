@@ -59,8 +59,8 @@ const referenceEnvironment = `
 | ´NATS_CA´ | A PEM file with the certificate authority of the NATS servers. |
 | ´NO_COLOR´ | If not empty, output has no colors. |
 | ´XDG_CONFIG_HOME´ | The directory that has ´dht/cluster.toml´; ´~/.config´ on Linux. |
-| ´XDG_DATA_HOME´ | The directory that has the default data directories, ´dht/CLUSTER/NODE´; ´~/.local/share´ on Linux. |
-| ´XDG_STATE_HOME´ | The directory that has the shell's history and the settings of the running example; ´~/.local/state´ on Linux. |
+| ´XDG_DATA_HOME´ | The parent of the default data directories, ´dht/CLUSTER/NODE´; ´~/.local/share´ on Linux. |
+| ´XDG_STATE_HOME´ | Holds the shell's history and the running example's settings; ´~/.local/state´ on Linux. |
 `
 
 // commandReference returns the page. It does not use [app.DefaultFlags], which depends on the environment.
@@ -76,7 +76,7 @@ func commandReference() string {
 	code := strings.NewReplacer("´", "`")
 	page.WriteString(code.Replace(referenceIntro))
 	for _, g := range groups {
-		fmt.Fprintf(&page, "\n| %s | |\n|---|---|\n", strings.TrimSuffix(g.Title, ":"))
+		fmt.Fprintf(&page, "\n| %s | Description |\n|---|---|\n", strings.TrimSuffix(g.Title, ":"))
 		for _, cmd := range withSubcommands(g.commands) {
 			path := cmd.CommandPath()
 			fmt.Fprintf(&page, "| [`%s`](#%s) | %s |\n", path, strings.ReplaceAll(path, " ", "-"), cmd.Short)
@@ -84,8 +84,7 @@ func commandReference() string {
 		}
 	}
 	page.WriteString("\n## Global flags\n")
-	_, general, _ := strings.Cut(root.Long[strings.Index(root.Long, "\n\n")+2:], "\n\n") // skip the introduction
-	writeDescription(&page, general)
+	writeDescription(&page, strings.SplitN(root.Long, "\n\n", 3)[2]) // without the two introductory paragraphs
 	writeFlags(&page, root.PersistentFlags())
 	return page.String() + code.Replace(referenceEnvironment) + sections.String()
 }

@@ -151,7 +151,7 @@ func TestTerminal_DeleteAsks(t *testing.T) {
 	s.expect("[y/N]")
 	s.types("Y\r")
 	s.ends(0)
-	if got := c.dht("keys"); got != "" {
+	if got := c.dht("keys"); got != "no keys\n" {
 		t.Errorf("there is still %s", got)
 	}
 }

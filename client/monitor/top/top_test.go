@@ -468,7 +468,8 @@ func TestTable_RulesAreShownInFull(t *testing.T) {
 		rule  string
 		width int
 	}{{"otherwise weight 2", 80}, {long, 120}, {long, 0}} {
-		if got := table(test.rule, test.width); !strings.Contains(got, "up   "+test.rule+" ") || strings.Contains(got, "…") {
+		got := table(test.rule, test.width)
+		if !strings.Contains(got, "up   "+test.rule+" ") || strings.Contains(got, "…") {
 			t.Errorf("width %d: the rule is cut:\n%s", test.width, got)
 		}
 	}

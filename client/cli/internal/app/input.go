@@ -98,5 +98,6 @@ func (a *App) Confirm(ctx context.Context, question string) (yes bool, err error
 
 // RegisterEncoding adds the --encoding flag, for input whose encoding cannot be detected.
 func RegisterEncoding(cmd *cobra.Command, encoding *string) {
-	cmd.Flags().StringVar(encoding, "encoding", "", "input `ENCODING`, such as windows-1252; UTF-8 and UTF-16 are detected")
+	cmd.Flags().StringVar(encoding, "encoding", "",
+		"input `ENCODING`, such as windows-1252; UTF-8 and UTF-16 are detected")
 }

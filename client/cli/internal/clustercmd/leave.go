@@ -32,8 +32,8 @@ func Drain(a *app.App) *cobra.Command {
 				}
 				c.Nodes = slices.Delete(c.Nodes, i, i+1)
 				if len(c.Nodes) < int(before.Copies()) {
-					err = fmt.Errorf("%w: copies = %s needs at least that many nodes: add one before %s leaves, or apply a file with fewer "+
-						"copies", events.ErrRefused, before.Copies(), args[0])
+					err = fmt.Errorf("%w: copies = %s needs at least that many nodes: add one before %s leaves, "+
+						"or apply a file with fewer copies", events.ErrRefused, before.Copies(), args[0])
 				}
 				return c, err
 			})

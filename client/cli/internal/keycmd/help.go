@@ -8,8 +8,8 @@ If VALUE is omitted or is -, the value is read from stdin. Empty input is an
 error unless VALUE is -; you can also store an empty value as ''. Write --
 before a key or value that begins with a dash.
 
-A key is 1 to 1024 bytes long, and a value at most 1,040,384 bytes (about 1
-MB). The command returns once the value is on disk, and names the nodes that
+A key is 1 to 1024 bytes long, and a value at most 1,040,384 bytes (about
+1 MB). The command returns once the value is on disk, and names the nodes that
 have it so far.
 
 Durations take a unit from ms to d (days) and w (weeks), as in 90s or 1d12h.`

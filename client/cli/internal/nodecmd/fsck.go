@@ -62,7 +62,8 @@ func dataDirs(a *app.App, args []string) (dirs []string, err error) {
 		}
 	}
 	if len(dirs) == 0 {
-		return nil, fmt.Errorf("%w: no node of %s has a data directory on this machine: pass one as an argument", events.ErrConfig, config.File)
+		return nil, fmt.Errorf("%w: no node of %s has a data directory on this machine: pass one as an argument",
+			events.ErrConfig, config.File)
 	}
 	return dirs, nil
 }

@@ -50,7 +50,8 @@ func hasAddress(h setup.Host) bool { return h.Address != "" }
 func initCluster(a *app.App, name, dir string, copies int, hosts []setup.Host) error {
 	if _, err := os.Stat(setup.File(dir)); err == nil {
 		if copies != 0 {
-			return fmt.Errorf("%w--copies applies only to a new cluster: edit %s and run dht apply", app.ErrUsage, setup.File(dir))
+			return fmt.Errorf("%w--copies applies only to a new cluster: edit %s and run dht apply", app.ErrUsage,
+				setup.File(dir))
 		}
 		return addNodes(a, setup.File(dir), name, hosts)
 	}
@@ -198,7 +199,8 @@ func updateFiles(a *app.App, change func(*configs.Config) error) error {
 		return err
 	}
 	if a.IsExample() {
-		return fmt.Errorf("%w: no cluster file: pass one, as in -c home/cluster.toml, or create one with dht init", events.ErrConfig)
+		return fmt.Errorf("%w: no cluster file: pass one, as in -c home/cluster.toml, or create one with dht init",
+			events.ErrConfig)
 	}
 	if err := change(c); err != nil {
 		return err

@@ -75,10 +75,13 @@ func addUserCommand(a *app.App) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar((*string)(&account.Role), "role", "", "`ROLE`: "+configs.RoleNames()+" (default reader for a new user)")
-	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil, "restrict the user to keys that begin with `PREFIX`; may be repeated")
+	cmd.Flags().StringVar((*string)(&account.Role), "role", "",
+		"`ROLE`: "+configs.RoleNames()+" (default reader for a new user)")
+	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil,
+		"restrict the user to keys that begin with `PREFIX`; may be repeated")
 	cmd.Flags().BoolVar(&ownPassword, "password-stdin", false, "read the password from stdin")
-	cmd.Flags().StringVar(&account.Nkey, "nkey", "", "authenticate on the bus with this public NATS `KEY` instead of a password")
+	cmd.Flags().StringVar(&account.Nkey, "nkey", "",
+		"authenticate on the bus with this public NATS `KEY` instead of a password")
 	return cmd
 }
 

@@ -60,7 +60,8 @@ func Up(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVarP(&procfile, "file", "f", "", "run the Procfile `FILE` instead of ./Procfile")
-	cmd.Flags().IntVar(&copies, "copies", 0, "run the example cluster with `N` copies of each key: 1 (the default), 2 or 3")
+	cmd.Flags().IntVar(&copies, "copies", 0,
+		"run the example cluster with `N` copies of each key: 1 (the default), 2 or 3")
 	cmd.Flags().BoolVar(&insecure, "insecure", false, "pass --insecure to each node")
 	return cmd
 }
