@@ -89,11 +89,11 @@ func readStateful(t *testing.T) (s stateful) {
 }
 
 // pods are the containers that Kubernetes makes of the set, each with the name that its headless service gives it. One
-// comes before them that makes the Secret by the commands of the README.
+// comes before them that makes the Secret by the commands of the manual.
 func (s stateful) pods(t *testing.T) (list []container) {
 	t.Helper()
 	commands := regexp.MustCompile(`(?s)dht init pods .*?\nkubectl apply`)
-	readme := contents(t, repository(t, "configs/deploy/README.md"))
+	readme := contents(t, repository(t, "docs/guides/deploy.md"))
 	made, _, _ := strings.Cut(commands.FindString(readme), "kubectl apply")
 	list = append(list, container{host: "admin", program: "sh", args: []string{"-ec", kubectl + made}, first: true,
 		folder: "/secret", volumes: map[string]string{"/secret": "secret"}})
@@ -148,7 +148,7 @@ func TestDeploy_Kubernetes(t *testing.T) {
 	if from[0].ConfigMap.Name != s.files.Metadata.Name || from[1].Secret.Name != "dht" {
 		t.Errorf("the cluster file is in %s, certificates are in dht, and pods look in %+v", s.files.Metadata.Name, from)
 	}
-	guide := contents(t, repository(t, "configs/deploy/README.md"))
+	guide := contents(t, repository(t, "docs/guides/deploy.md"))
 	if name := s.clients.Metadata.Name; !strings.Contains(guide, "pods/cluster.toml certs --name "+name+"\n") {
 		t.Errorf("clients dial %s, and the guide does not add that name to the certificates", name)
 	}

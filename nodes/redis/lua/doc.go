@@ -12,13 +12,5 @@
 // rewritten before it is compiled, and the libraries are implemented here. TestDo_MatchesRedis compares the result
 // with redis-server on generated programs.
 //
-// These differences remain:
-//   - Where Lua leaves it unspecified: the order of pairs, and the length of a table with holes.
-//   - A negative zero may lose its sign. Functions such as math.exp, and powers with a fractional exponent, may
-//     differ in the last bit.
-//   - Error messages do not name variables.
-//   - string.format keeps NUL bytes in %s and %c, where Redis cuts the argument off.
-//   - Calls nest 1,000 deep, and protected calls 150 deep. Redis allows about 20,000 and 200.
-//   - getmetatable returns false for a string, a library and _G.
-//   - struct, getfenv, setfenv, string.dump and the settings of cjson are missing. collectgarbage does nothing.
+// docs/reference/redis.md lists the differences that remain.
 package lua

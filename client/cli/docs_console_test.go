@@ -1,0 +1,239 @@
+package cli_test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// TestManual_Console runs the console blocks of each page on fresh nodes of dht up, and compares the output with the
+// page, except for numbers, IDs and bars.
+func TestManual_Console(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	needs.Programs(t, "curl", "redis-cli")
+	total := 0
+	for _, page := range pages(t) {
+		commands := commandsOf(strings.Join(blocks(t, repository(t, page), "console"), ""))
+		if len(commands) == 0 {
+			continue
+		}
+		total += len(commands)
+		t.Run(page, func(t *testing.T) {
+			r := newReader(t)
+			if !isUp(commands[0].line) {
+				r.start(shown{"dht up", "Ready."})
+			}
+			for _, c := range commands {
+				r.run(c.line, c.output)
+			}
+		})
+	}
+	if total < 35 {
+		t.Errorf("only %d commands found", total)
+	}
+}
+
+func isUp(command string) bool { return strings.HasPrefix(command, "dht up") }
+
+// blocks are the fenced blocks of a language.
+func blocks(t *testing.T, path, language string) (list []string) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fence := regexp.MustCompile("(?s)```" + language + "\n(.*?)```")
+	for _, block := range fence.FindAllStringSubmatch(string(text), -1) {
+		list = append(list, block[1])
+	}
+	return list
+}
+
+type shown struct{ line, output string }
+
+func commandsOf(block string) (list []shown) {
+	for line := range strings.Lines(block) {
+		if command, ok := strings.CutPrefix(line, "$ "); ok {
+			list = append(list, shown{line: strings.TrimSpace(command)})
+		} else if len(list) > 0 {
+			list[len(list)-1].output += line
+		}
+	}
+	return list
+}
+
+// reader follows the manual in a directory like a fresh clone, with the test binary as dht.
+type reader struct {
+	t       *testing.T
+	folder  string
+	env     []string
+	ports   *strings.Replacer // the built-in file's ports by this test's
+	up      *exec.Cmd
+	upOut   string         // what it has printed until it was ready
+	rest    sync.WaitGroup // for what it prints from then on
+	cluster shown          // that is up
+}
+
+func newReader(t *testing.T) *reader {
+	t.Helper()
+	folder := t.TempDir()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	bin := filepath.Join(folder, "bin")
+	must(os.Mkdir(bin, 0o700))
+	must(os.Symlink(self, filepath.Join(bin, "dht")))
+	root := repository(t, ".")
+	must(os.Mkdir(filepath.Join(folder, ".ci"), 0o700))
+	must(os.WriteFile(filepath.Join(folder, ".ci", "run"), []byte("#!/bin/sh\nexec '"+root+"/.ci/run' \"$@\"\n"), 0o700))
+	must(os.Symlink(repository(t, "Procfile"), filepath.Join(folder, "Procfile")))
+	config, ports := clusterFiles(t, folder)
+	r := &reader{t: t, folder: folder, ports: ports, env: append(os.Environ(),
+		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"),
+		"XDG_DATA_HOME="+filepath.Join(folder, "data"),
+		"DHT_CONFIG="+config, "DHT_LOG=terminal", "GORACE=atexit_sleep_ms=0")}
+	t.Cleanup(r.stop)
+	return r
+}
+
+func repository(t *testing.T, name string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join("..", "..", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// clusterFiles writes all of configs, on free ports, and returns the path of the built-in one.
+func clusterFiles(t *testing.T, folder string) (path string, ports *strings.Replacer) {
+	t.Helper()
+	text, err := os.ReadFile(repository(t, "configs/three.toml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	used := regexp.MustCompile(`127\.0\.0\.1:(\d+)`).FindAllStringSubmatch(string(text), -1)
+	free := needs.Ports(t, len(used))
+	var pairs []string
+	for i, address := range used {
+		pairs = append(pairs, address[1], fmt.Sprint(free+i))
+	}
+	ports = strings.NewReplacer(pairs...)
+	files, err := filepath.Glob(repository(t, "configs/*.toml"))
+	if err == nil {
+		err = os.Mkdir(filepath.Join(folder, "configs"), 0o700)
+	}
+	for _, file := range files {
+		copied := filepath.Join(folder, "configs", filepath.Base(file))
+		err = errors.Join(err, os.WriteFile(copied, []byte(ports.Replace(contents(t, file))), 0o600))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(folder, "configs", "three.toml"), ports
+}
+
+func (r *reader) command(line string) *exec.Cmd {
+	cmd := exec.Command("sh", "-c", r.ports.Replace(line))
+	cmd.Dir, cmd.Env = r.folder, r.env
+	return cmd
+}
+
+func (r *reader) run(line, want string) {
+	r.t.Helper()
+	if isUp(line) {
+		r.start(shown{line, want})
+		return
+	}
+	out, err := r.command(line).CombinedOutput()
+	if err != nil && !strings.Contains(string(out), "dht: ") {
+		r.t.Errorf("$ %s: %v", line, err)
+	}
+	r.compare(line, string(out), want)
+}
+
+// start leaves the cluster running, in the place of another one, when it has said what the
+// manual shows of it: that it is ready.
+func (r *reader) start(c shown) {
+	r.t.Helper()
+	r.stop()
+	r.up, r.cluster = r.command("exec "+c.line), c
+	out, err := r.up.StdoutPipe()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.up.Stderr = r.up.Stdout
+	if err := r.up.Start(); err != nil {
+		r.t.Fatal(err)
+	}
+	lines := bufio.NewScanner(out)
+	for r.upOut = ""; lines.Scan() && !strings.HasPrefix(lines.Text(), "Ready."); {
+		r.upOut += lines.Text() + "\n"
+	}
+	if err := lines.Err(); err != nil {
+		r.t.Fatal(err)
+	}
+	r.upOut += lines.Text()
+	r.rest.Go(func() { _, _ = io.Copy(io.Discard, out) })
+}
+
+func (r *reader) stop() {
+	if r.up == nil {
+		return
+	}
+	_ = r.up.Process.Signal(syscall.SIGINT)
+	r.rest.Wait()
+	if err := r.up.Wait(); err != nil {
+		r.t.Errorf("$ %s: %v", r.cluster.line, err)
+	}
+	r.up = nil
+	if !strings.Contains(r.upOut, "Ready.") || !strings.Contains(r.cluster.output, "Ready.") {
+		r.t.Errorf("dht up prints\n%s\nthe manual shows\n%s", r.upOut, r.cluster.output)
+	}
+}
+
+var (
+	varying = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8}"|[0-9.]+( ?(%|µs|ms|s\b))?|[█▉▊▋▌▍▎▏]+`)
+	blanks  = regexp.MustCompile(`[ \t]+`)
+)
+
+// compare holds output to what is shown, line by line.
+func (r *reader) compare(line, got, want string) {
+	r.t.Helper()
+	normal := func(s string) []string {
+		s = blanks.ReplaceAllString(varying.ReplaceAllString(s, "#"), " ")
+		return strings.Split(strings.TrimSpace(strings.ReplaceAll(s, " \n", "\n")), "\n")
+	}
+	g, w := normal(got), normal(want)
+	if len(g) != len(w) {
+		r.t.Errorf("$ %s prints\n%s\nthe manual shows\n%s", line, got, want)
+		return
+	}
+	for i := range g {
+		if trim(g[i]) != trim(w[i]) {
+			r.t.Errorf("$ %s: line %d is\n%s\nthe manual shows\n%s", line, i+1, g[i], w[i])
+		}
+	}
+}
+
+// trim drops a bar at the end: a small share has none.
+func trim(s string) string { return strings.TrimRight(s, " #") }

@@ -1,0 +1,237 @@
+package cli_test
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+// pages returns the paths of all Markdown files, relative to the repository.
+func pages(t *testing.T) (paths []string) {
+	t.Helper()
+	err := fs.WalkDir(os.DirFS(repository(t, ".")), ".", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.Name() == ".git" && entry.IsDir(), entry.Name() == "node_modules":
+			return fs.SkipDir
+		case filepath.Ext(path) == ".md":
+			paths = append(paths, path)
+		}
+		return nil
+	})
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no pages found: %v", err)
+	}
+	return paths
+}
+
+// TestManual_Layout checks that the README is short and links to every page, and that the code folders point to the
+// manual instead of having their own.
+func TestManual_Layout(t *testing.T) {
+	readme := contents(t, repository(t, "README.md"))
+	lines := strings.Split(readme, "\n")
+	if len(lines) > 120 || !strings.Contains(strings.Join(lines[:10], " "), "one copy of each key") {
+		t.Errorf("README.md has %d lines; want at most 120, with the default of one copy in the first ten", len(lines))
+	}
+	pointers := []string{"broker/README.md", "client/README.md", "configs/README.md", "events/README.md", "nodes/README.md"}
+	for _, page := range pointers {
+		if !strings.Contains(contents(t, repository(t, page)), "](../docs/") {
+			t.Errorf("%s does not link to the manual", page)
+		}
+	}
+	for _, page := range pages(t) {
+		if page != "README.md" && !slices.Contains(pointers, page) && !strings.Contains(readme, "]("+page+")") {
+			t.Errorf("README.md does not link to %s", page)
+		}
+	}
+}
+
+// TestManual_GoSnippets checks that each line of Go in the manual is in an example, and therefore compiles.
+// TestManual_OtherModule builds the complete program.
+func TestManual_GoSnippets(t *testing.T) {
+	examples, found := contents(t, repository(t, "client/example_test.go")), 0
+	for _, page := range pages(t) {
+		for _, block := range blocks(t, repository(t, page), "go") {
+			if strings.HasPrefix(block, "package main") {
+				continue
+			}
+			found++
+			for line := range strings.Lines(block) {
+				if !strings.Contains(examples, strings.TrimSpace(line)) {
+					t.Errorf("%s: no example has the line %q", page, line)
+				}
+			}
+		}
+	}
+	if found == 0 {
+		t.Fatal("no Go snippets found")
+	}
+}
+
+// TestManual_NamesTests checks that the tests on the page of guarantees exist, and that no other page names one.
+func TestManual_NamesTests(t *testing.T) {
+	const guarantees = "docs/design/guarantees.md"
+	known := testNames(t)
+	name := regexp.MustCompile("`((?:Test|Benchmark|Fuzz)\\w+|[\\w-]+\\.txtar)`")
+	found := 0
+	for _, page := range pages(t) {
+		for _, named := range name.FindAllStringSubmatch(contents(t, repository(t, page)), -1) {
+			found++
+			if !known[named[1]] || page != guarantees {
+				t.Errorf("%s names %s; want only existing tests, and only in %s", page, named[1], guarantees)
+			}
+		}
+	}
+	if found < 50 {
+		t.Errorf("only %d names of tests found", found)
+	}
+}
+
+// testNames are those of all test functions and scripts of the tree.
+func testNames(t *testing.T) map[string]bool {
+	t.Helper()
+	known := make(map[string]bool)
+	declared := regexp.MustCompile(`(?m)^func ((?:Test|Benchmark|Fuzz)\w+)\(`)
+	err := filepath.WalkDir(repository(t, "."), func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case strings.HasSuffix(path, ".txtar"):
+			known[entry.Name()] = true
+		case strings.HasSuffix(path, "_test.go"):
+			for _, f := range declared.FindAllStringSubmatch(contents(t, path), -1) {
+				known[f[1]] = true
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return known
+}
+
+// TestManual_Links wants a file or folder behind every link into this tree, and the heading that it names.
+func TestManual_Links(t *testing.T) {
+	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]*))?\)`)
+	found := 0
+	for _, page := range pages(t) {
+		path := repository(t, page)
+		for _, l := range link.FindAllStringSubmatch(contents(t, path), -1) {
+			found++
+			to := filepath.Join(filepath.Dir(path), l[1])
+			if l[1] == "" {
+				to = path
+			}
+			if _, err := os.Stat(to); err != nil {
+				t.Errorf("%s: %v", path, err)
+			} else if l[2] != "" && !slices.Contains(headings(t, to), l[2]) {
+				t.Errorf("%s: %s has no heading #%s", path, to, l[2])
+			}
+		}
+	}
+	if found < 30 {
+		t.Errorf("only %d links found", found)
+	}
+}
+
+// headings are those of a page, as links name them.
+func headings(t *testing.T, page string) (list []string) {
+	t.Helper()
+	heading, dropped := regexp.MustCompile(`(?m)^#+ (.+)$`), regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
+	for _, h := range heading.FindAllStringSubmatch(contents(t, page), -1) {
+		list = append(list, strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
+	}
+	return list
+}
+
+// wantRow fails unless a table on the page has a row that begins with name, followed by the other cells.
+func wantRow(t *testing.T, page, name string, cells ...string) {
+	t.Helper()
+	row := "\n| " + strings.Join(append([]string{"`" + name + "`"}, cells...), " | ") + " |"
+	if !strings.Contains(contents(t, repository(t, page)), row) {
+		t.Errorf("%s has no row:%s", page, row)
+	}
+}
+
+func TestManual_Packages(t *testing.T) {
+	for _, p := range packages(t) {
+		dir, inside := strings.CutPrefix(p.ImportPath, "dht/")
+		switch {
+		case !inside:
+		case strings.HasSuffix(dir, "test"), strings.HasPrefix(dir, "nodes/nodetest/"), dir == "broker/network":
+			wantRow(t, "docs/design/testing.md", dir)
+		default:
+			wantRow(t, "docs/design/architecture.md", dir)
+		}
+	}
+}
+
+// inSource returns the first group of each match of pattern in the files, of which there must be at least ten.
+func inSource(t *testing.T, pattern string, files ...string) (found []string) {
+	t.Helper()
+	for _, file := range files {
+		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(contents(t, repository(t, file)), -1) {
+			found = append(found, match[1])
+		}
+	}
+	if len(found) < 10 {
+		t.Fatalf("only %d matches of %s in %v", len(found), pattern, files)
+	}
+	return found
+}
+
+func TestManual_ConfigKeys(t *testing.T) {
+	for _, key := range inSource(t, `toml:"(\w+)`, "configs/configs.go", "configs/users.go") {
+		wantRow(t, "docs/reference/configuration.md", key)
+	}
+}
+
+func TestManual_ErrorCodes(t *testing.T) {
+	for _, name := range inSource(t, `Code = "([\w-]+)"`, "events/errors.go") {
+		code := events.Code(name)
+		wantRow(t, "docs/reference/errors.md", name, strconv.Itoa(code.ExitStatus()), strconv.Itoa(code.HTTPStatus()),
+			"`"+code.RESPWord()+"`")
+	}
+}
+
+func TestManual_RedisCommands(t *testing.T) {
+	needs.Programs(t, "redis-cli")
+	t.Parallel()
+	r := newReader(t)
+	r.start(shown{"dht up", "Ready."})
+	out, err := r.command("redis-cli -p 7401 COMMAND LIST").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := slices.DeleteFunc(strings.Fields(strings.ToUpper(string(out))),
+		func(name string) bool { return strings.Contains(name, "|") })
+	table, _, _ := strings.Cut(contents(t, repository(t, "docs/reference/redis.md")), "`DHT LEVEL")
+	var listed []string
+	for _, match := range regexp.MustCompile("`([A-Z_]+)`").FindAllStringSubmatch(table, -1) {
+		listed = append(listed, match[1])
+	}
+	slices.Sort(served)
+	slices.Sort(listed)
+	if !slices.Equal(served, listed) {
+		t.Errorf("nodes serve\n%v\nthe manual lists\n%v", served, listed)
+	}
+}
+
+func contents(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
