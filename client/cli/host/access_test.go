@@ -241,20 +241,24 @@ func TestAccess_Monitor(t *testing.T) {
 	}
 }
 
-// TestAccess_PlainPage: who leaves the s of https out is told so, in JSON as everywhere.
+// TestAccess_PlainPage: http:// on a TLS port redirects to https://, and the body explains it in JSON.
 func TestAccess_PlainPage(t *testing.T) {
 	l := newSecured(t)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.Replace(l.PageURL(), "https", "http", 1), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	answer, err := http.DefaultTransport.RoundTrip(r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer answer.Body.Close()
+	if to := answer.Header.Get("Location"); answer.StatusCode != http.StatusTemporaryRedirect || to != l.PageURL() {
+		t.Errorf("%s to %q", answer.Status, to)
+	}
 	var said struct{ Error, Code string }
-	if err := json.NewDecoder(answer.Body).Decode(&said); err != nil || !strings.Contains(said.Error, "HTTPS") || said.Code != "bad-request" {
+	err = json.NewDecoder(answer.Body).Decode(&said)
+	if err != nil || !strings.Contains(said.Error, "TLS") || said.Code != "bad-request" {
 		t.Errorf("%s: %+v, %v", answer.Status, said, err)
 	}
 }

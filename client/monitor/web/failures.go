@@ -35,9 +35,9 @@ func (w *jsonErrors) WriteHeader(status int) {
 	f := Failure{Code: events.ErrBadRequest}
 	switch path := w.request.URL.Path; {
 	case status == http.StatusNotFound: // another code than that of a key which is not there
-		f.Error = fmt.Sprintf("%v: there is no %s here", f.Code, path)
+		f.Error = fmt.Sprintf("%v: no such path: %s", f.Code, path)
 	case status == http.StatusMethodNotAllowed:
-		f.Error = fmt.Sprintf("%v: the methods here are %s", f.Code, h.Get("Allow"))
+		f.Error = fmt.Sprintf("%v: method not allowed; the allowed methods are %s", f.Code, h.Get("Allow"))
 	case status >= http.StatusInternalServerError:
 		f = Failure{fmt.Sprintf("%s: %s", path, http.StatusText(status)), events.ErrInternal}
 	default:
@@ -75,21 +75,15 @@ func (c wireConn) Write(text []byte) (int, error) {
 
 // inJSON is a response of the standard library to what it cannot read; nil: text is another one.
 func inJSON(text []byte) []byte {
-	const (
-		inWords = "Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"
-		noTLS   = "HTTP/1.0 400 Bad Request\r\n\r\n" // to plain HTTP where TLS is spoken
-	)
+	const inWords = "Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"
 	line, rest, _ := bytes.Cut(text, []byte("\r\n"))
 	why, found := bytes.CutPrefix(rest, []byte(inWords))
-	if bytes.HasPrefix(text, []byte(noTLS)) {
-		why, found = bytes.TrimSpace(text[len(noTLS):]), true
-	}
 	if !found || !bytes.HasPrefix(line, []byte("HTTP/1.")) {
 		return nil
 	}
 	f := Failure{Error: fmt.Sprintf("%v: %s", events.ErrBadRequest, why), Code: events.ErrBadRequest}
 	if bytes.HasPrefix(why, []byte("400 Bad Request")) {
-		f.Error += ": in an address a % stands as %25, a space as %20"
+		f.Error += ": in a URL, encode % as %25 and a space as %20"
 	}
 	body, err := json.Marshal(f)
 	if err != nil {

@@ -93,10 +93,10 @@ func Listen(addr string, o Options) (*Server, error) {
 		accept := net.Listener(&listener{Listener: tcpListener, spare: s.conns.spare, log: o.Logger,
 			logging: rate.Sometimes{Interval: time.Minute}, done: make(chan struct{})})
 		if o.TLS != nil {
-			accept = tls.NewListener(accept, o.TLS)
+			accept = tls.NewListener(redirectListener{accept, s.admit}, o.TLS)
 		}
 		if err := s.http.Serve(accept); !errors.Is(err, http.ErrServerClosed) {
-			o.Logger.Warn("the page is gone", "err", err)
+			o.Logger.Warn("the HTTP server has stopped", "err", err)
 		}
 	}()
 	return s, nil
@@ -154,7 +154,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	from := connectionOf(r)
 	if !from.work(forMachines(r.URL.Path)) {
 		w.Header().Set("Connection", "close")
-		fail(w, fmt.Errorf("%w: too many requests are under way", events.ErrBusy))
+		fail(w, fmt.Errorf("%w: too many requests in progress", events.ErrBusy))
 		return
 	}
 	defer from.rest()
