@@ -1,10 +1,9 @@
 // Does before the page what a person does, and holds it to what it should show.
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { chromium } from 'playwright-core'
 import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
-import { Screen } from './screen.mjs'
+import { Screen, launch } from './screen.mjs'
+import { files, images, links, neverScript, tree } from './values.mjs'
 
 const MARKED_WITHIN = 3000 // milliseconds from a death to the card that says so
 
@@ -12,7 +11,7 @@ async function cards(screen) {
   for (const name of names) await screen.card(name, 'up')
   await screen.card('linux', 'MD5 is even')
   await screen.card('mac', '16.7 % expected')
-  await screen.card('android', 'what no other rule claims')
+  await screen.card('android', 'all other keys')
 }
 
 // firstScreen has what a person comes for, without scrolling: how the nodes are, keys, a box to put one, what happens.
@@ -59,7 +58,7 @@ async function forms(screen, cluster) {
   }
   await screen.page.fill('#ttl', 'soon')
   await screen.ask('put', 'greeting')
-  await screen.shows('#outcome', 'This cannot be asked')
+  await screen.shows('#outcome', 'Invalid request')
   await screen.page.fill('#ttl', '10m')
   await screen.ask('put', 'short', 'lived')
   await screen.shows('#outcome', 'is stored on')
@@ -89,14 +88,14 @@ async function hostile(screen) {
 
 async function browse(screen) {
   await screen.page.click('[data-node=android] button')
-  await screen.page.locator('#browse-list button', { hasText: /^greeting$/ }).click()
+  await screen.page.locator('#browse-list a', { hasText: /^greeting$/ }).click()
   await screen.shows('#outcome .said', 'greeting is on android')
   await screen.shows('#outcome .value', /^hello$/)
   assert.equal(await screen.page.inputValue('#key'), 'greeting')
   assert.equal(await screen.page.inputValue('#value'), 'hello')
   await screen.page.fill('#browse-prefix', 'nothing-begins-so')
   await screen.page.press('#browse-prefix', 'Enter')
-  await screen.shows('#browse-note', 'android keeps no key that begins so')
+  await screen.shows('#browse-note', 'No keys with this prefix on android')
 }
 
 // browseAll: the keys of all nodes in one list, with how many there are.
@@ -108,11 +107,11 @@ async function browseAll(screen) {
     const counts = [...document.querySelectorAll('.keys-count')].map(card => Number(card.textContent))
     const total = counts.reduce((sum, n) => sum + n, 0)
     const sum = document.querySelector('#keys-sum').textContent
-    return sum.includes(`${total} of ${total} keys of all nodes`) && total
+    return sum.includes(`${total} of ${total} keys on all nodes`) && total
   })).jsonValue()
-  assert.equal(await screen.count('#browse-list li'), total)
+  assert.equal(await screen.count('#browse-list .leaf'), total)
   await screen.shows('#browse-list li', /greeting.*on android/)
-  await screen.shows('#browse-list li', /short.*until/)
+  await screen.shows('#browse-list li', /short.*expires/)
 }
 
 const other = (cluster, key, value, method = 'PUT') => fetch(`${cluster.pages.mac}v1/keys/${encodeURIComponent(key)}`, { method, body: value })
@@ -143,7 +142,7 @@ async function boxFollowsKey(screen, cluster) {
   await screen.ask('get', 'binary')
   await screen.shows('#outcome .dump', '00 ff')
   await screen.page.click('#put') // an empty box, over what could not be shown in it
-  await screen.shows('#outcome', 'the value that stands is no text')
+  await screen.shows('#outcome', 'the current value cannot be edited as text')
   assert.deepEqual(new Uint8Array(await (await fetch(`${cluster.pages.mac}v1/keys/binary`)).arrayBuffer()), raw)
 }
 
@@ -160,28 +159,28 @@ async function onlyWhatWasSeen(screen, cluster) {
   await screen.shows('#outcome .said', 'shared is stored on')
   await other(cluster, 'shared', 'theirs')
   await screen.ask('put', 'shared', 'mine at last')
-  await screen.shows('#outcome .said', 'Somebody else has changed shared')
+  await screen.shows('#outcome .said', 'Another client has changed shared')
   await screen.shows('.versus > :nth-child(1)', /Yours.*mine at last/)
   await screen.shows('.versus > :nth-child(2)', /Theirs.*theirs/)
   assert.equal(await read(cluster, 'shared'), 'theirs')
-  await accessibleNow(screen)
-  await screen.page.click('text=Put mine over it')
+  await screen.accessible()
+  await screen.page.click('text=Overwrite with mine')
   await screen.shows('#outcome .said', 'shared is stored on')
   assert.equal(await read(cluster, 'shared'), 'mine at last')
   await other(cluster, 'shared', 'theirs again')
   await screen.ask('put', 'shared', 'mine once more')
-  await screen.page.click('text=Take theirs')
+  await screen.page.click('text=Keep theirs')
   await screen.page.waitForFunction(() => document.querySelector('#value').value === 'theirs again')
   await other(cluster, 'shared', undefined, 'DELETE')
   await screen.page.click('#put')
-  await screen.shows('#outcome .said', 'Somebody else has deleted shared')
-  await screen.page.click('text=Put mine all the same')
+  await screen.shows('#outcome .said', 'Another client has deleted shared')
+  await screen.page.click('text=Put mine anyway')
   await screen.shows('#outcome .said', 'shared is stored on')
   await screen.ask('get', 'not-there')
   await screen.shows('#outcome', 'Nothing is stored under this key')
   await other(cluster, 'not-there', 'theirs')
   await screen.ask('put', 'not-there', 'mine')
-  await screen.shows('#outcome .said', 'Somebody else has changed not-there')
+  await screen.shows('#outcome .said', 'Another client has changed not-there')
   assert.equal(await read(cluster, 'not-there'), 'theirs')
 }
 
@@ -209,9 +208,10 @@ async function timeToLive(screen, cluster) {
 async function json(screen, cluster) {
   await other(cluster, 'doc', '{"b":[1,12345678901234567890],"a":{},"s":"a\\"{,"}')
   await screen.ask('get', 'doc')
-  await screen.shows('#outcome', 'JSON, laid out to be read')
+  await screen.shows('#outcome', 'JSON, formatted')
   assert.equal(await screen.page.textContent('#outcome .value'), '{\n  "b": [\n    1,\n    12345678901234567890\n  ],\n  "a": {},\n  "s": "a\\"{,"\n}')
   assert.equal(await screen.page.inputValue('#value'), '{"b":[1,12345678901234567890],"a":{},"s":"a\\"{,"}') // as it is stored
+  assert.deepEqual(await screen.page.locator('.json-name').allTextContents(), ['"b"', '"a"', '"s"'])
 }
 
 async function undo(screen, cluster) {
@@ -228,10 +228,10 @@ async function undo(screen, cluster) {
   await screen.shows('#outcome .said', 'precious is deleted from')
   await other(cluster, 'precious', 'theirs')
   await screen.page.click('text=Undo')
-  await screen.shows('#outcome .said', 'Somebody else has changed precious')
+  await screen.shows('#outcome .said', 'Another client has changed precious')
   assert.equal(await read(cluster, 'precious'), 'theirs')
   await screen.ask('delete', 'never-there')
-  await screen.shows('#outcome .said', 'There was nothing under never-there to delete')
+  await screen.shows('#outcome .said', 'Nothing to delete: never-there does not exist')
   assert.equal(await screen.count('text=Undo'), 0)
   await screen.shows('#tail li', /delete *never-there/) // or it would come while the next step has paused
 }
@@ -250,7 +250,7 @@ async function pauseAndFilter(screen) {
   await screen.page.fill('#tail-text', 'while-')
   await screen.page.waitForFunction(() => document.querySelectorAll('#tail > li').length === 1)
   await screen.page.selectOption('#tail-op', 'get')
-  await screen.shows('#tail-empty', 'No line fits the filter')
+  await screen.shows('#tail-empty', 'No lines match the filter')
   await screen.page.fill('#tail-text', '')
   await screen.page.selectOption('#tail-op', '')
   await screen.page.click('#tail-clear')
@@ -289,12 +289,12 @@ async function nodeDies(screen, cluster) {
 async function serverDies(screen, cluster) {
   await cluster.kill('linux')
   await screen.shows('#link', 'disconnected')
-  await screen.shows('#banner', 'linux does not answer since')
+  await screen.shows('#banner', 'linux has not responded since')
   await screen.ask('get', 'greeting')
   await screen.shows('#outcome', 'Not sent')
   assert.deepEqual(await screen.page.locator('#banner a').evaluateAll(links => links.map(a => [a.textContent, a.href])),
     [['mac', cluster.pages.mac], ['android', cluster.pages.android]])
-  await accessibleNow(screen)
+  await screen.accessible()
   const [away] = await Promise.all([screen.page.context().waitForEvent('page'), screen.page.click('#banner a', { modifiers: ['Control'] })])
   await away.locator('#facts', { hasText: 'served by mac' }).waitFor()
   await away.close()
@@ -304,8 +304,8 @@ async function serverDies(screen, cluster) {
   assert.equal(await screen.page.isVisible('#banner'), false)
 }
 
-async function keyboardOnly(screen) {
-  await screen.page.reload()
+async function keyboardOnly(screen, cluster) {
+  await screen.page.goto(cluster.pages.linux)
   await screen.shows('#link', 'live')
   const keyboard = screen.page.keyboard
   await keyboard.press('Tab')
@@ -352,7 +352,7 @@ async function phone(screen, cluster) {
 
 // notShown: lines that the page could not show are not lost data.
 async function notShown(screen) {
-  const loss = { time: new Date().toISOString(), lost: 9615, detail: 'more than this page can show' }
+  const loss = { time: new Date().toISOString(), lost: 9615, detail: 'too many events to show' }
   await screen.page.route('**/v1/events', route => route.fulfill({ contentType: 'text/event-stream', body: `event: lost\ndata: ${JSON.stringify(loss)}\n\n` }))
   await screen.page.reload()
   await screen.shows('#tail li', '9,615 lines not shown')
@@ -375,22 +375,16 @@ async function crowd(screen) {
 async function accessible(screen) {
   await screen.ask('explain', 'greeting')
   await screen.shows('.stops', 'android')
-  await accessibleNow(screen)
-}
-
-async function accessibleNow(screen) {
-  await screen.page.evaluate(readFileSync(new URL(import.meta.resolve('axe-core')), 'utf8'))
-  const { violations } = await screen.page.evaluate(() => axe.run())
-  assert.deepEqual(violations.map(v => `${v.id}: ${v.nodes.map(n => n.html).join(' ')}`), [])
+  await screen.accessible()
 }
 
 const [folder] = process.argv.slice(2)
 const cluster = await Cluster.start(`${folder}/dht`, folder)
-const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: process.getuid() === 0 ? ['--no-sandbox'] : [] })
+const browser = await launch()
 try {
   // Less motion: where things stand is measured, and a smooth scroll takes its time.
   const desk = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes]) {
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, files, images, neverScript, tree]) {
     console.time(step.name)
     await step(desk, cluster)
     console.timeEnd(step.name)

@@ -57,6 +57,13 @@ export class Cluster {
     await promisify(execFile)(this.binary, ['-c', file, 'apply', `${this.folder}/next.toml`, '--yes'])
   }
 
+  // load stores [key, value] pairs of text.
+  async load(pairs) {
+    const file = `${this.folder}/load.jsonl`
+    writeFileSync(file, pairs.map(([key, value]) => `${JSON.stringify({ key, value })}\n`).join(''))
+    await promisify(execFile)(this.binary, ['-c', `${this.folder}/three.toml`, 'load', file])
+  }
+
   stop() {
     for (const node of Object.values(this.nodes)) node.kill('SIGKILL')
   }

@@ -17,9 +17,9 @@ export async function copies(browser, binary, folder) {
     await screen.shows('#tail li', /put *greeting.*android *stored/)
     for (const name of names) await screen.card(name, /1 key(?!s)/)
     await screen.shows('#browse-list li', /greeting.*on android, linux and mac/) // once, and without being asked for
-    await screen.shows('#keys-sum', '1 key of all nodes')
+    await screen.shows('#keys-sum', 'showing 1 key on all nodes')
     await cluster.kill('mac')
-    await screen.card('mac', 'others have copies')
+    await screen.card('mac', 'other nodes have copies')
     await screen.shows('#link', 'mac is down')
     await screen.shows('#faults', 'mac is down: the others have copies of all that it keeps.')
     await screen.page.click('#browse button')
@@ -36,7 +36,7 @@ export async function copies(browser, binary, folder) {
     await screen.shows('.stop.owner', /mac/) // it may have the older version still, or the new one already
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android, (linux and mac|mac and linux)/)
-    await screen.shows('#keys-sum', '1 key of all nodes')
+    await screen.shows('#keys-sum', 'showing 1 key on all nodes')
     await changes(screen, cluster)
     assert.deepEqual(screen.problems, [])
   } finally {

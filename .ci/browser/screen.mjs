@@ -1,5 +1,16 @@
 // A browser window on the page of one node.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { chromium } from 'playwright-core'
+
 const PATIENCE = 8000 // milliseconds that anything may take
+
+// launch starts the chromium on PATH. Playwright passes --no-sandbox unless options.chromiumSandbox is set.
+export function launch(options) {
+  const executablePath = execFileSync('sh', ['-c', 'command -v chromium || command -v chromium-browser'], { encoding: 'utf8' }).trim()
+  return chromium.launch({ executablePath, ...options })
+}
 
 export class Screen {
   problems = [] // what no page may do: errors, dialogs, breaches of its policy
@@ -47,6 +58,12 @@ export class Screen {
     await this.page.fill('#key', key)
     if (value !== undefined) await this.page.fill('#value', value)
     await this.page.click(`#${verb}`)
+  }
+
+  async accessible() {
+    await this.page.evaluate(readFileSync(new URL(import.meta.resolve('axe-core')), 'utf8'))
+    const { violations } = await this.page.evaluate(() => axe.run())
+    assert.deepEqual(violations.map(v => `${v.id}: ${v.nodes.map(n => n.html).join(' ')}`), [])
   }
 
   count(selector) {

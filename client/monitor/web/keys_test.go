@@ -299,3 +299,39 @@ func TestKeys_List(t *testing.T) {
 		t.Errorf("nothing's: %q, more: %v", keys, more)
 	}
 }
+
+func TestKeys_ListWithDelimiter(t *testing.T) {
+	p := newPage(t)
+	for _, key := range []string{"a", "l/1", "l/x/1", "m/1", "m/2", "\xff/1"} {
+		p.ask("PUT", "/v1/keys/"+escape(key), nil)
+	}
+	for query, want := range map[string]string{
+		"":                 "a | l/ m/ \xff/ false",
+		"limit=2":          "a | l/ true",
+		"limit=2&after=l/": "| m/ \xff/ false",
+		"prefix=l/":        "l/1 | l/x/ false",
+		"node=mac":         "| m/ false",
+	} {
+		var list web.Listing
+		p.ask("GET", "/v1/keys?delimiter=/&"+query, nil).json(t, &list)
+		var got string
+		for _, k := range list.Keys {
+			got += k.Key + " "
+		}
+		got += "| "
+		for _, k := range list.Prefixes {
+			got += k.Key + string(k.Key64) + " "
+		}
+		if got += strconv.FormatBool(list.More); got != want {
+			t.Errorf("%s: %q, want %q", query, got, want)
+		}
+	}
+}
+
+// The web UI rejects a file that is too large before it sends it.
+func TestKeys_WebUIKnowsTheLimit(t *testing.T) {
+	want := "MAX_VALUE = " + strconv.Itoa(events.MaxValue) + " "
+	if g := newPage(t).ask("GET", "/assets/api.js", nil); !bytes.Contains(g.body, []byte(want)) {
+		t.Errorf("api.js lacks %q", want)
+	}
+}

@@ -16,6 +16,9 @@ type Listing struct {
 	Keys   []client.KeyReport `json:"keys"`
 	More   bool               `json:"more"`             // behind the last one: ask again with after
 	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing
+
+	// Prefixes replace the keys that contain the delimiter after the requested prefix. Each ends with the delimiter.
+	Prefixes []client.KeyText `json:"prefixes,omitempty"`
 }
 
 // Silent says why a node's keys are missing.
@@ -30,7 +33,7 @@ const (
 )
 
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "node", "prefix", "after", "limit")
+	values, err := query(r, "node", "prefix", "after", "limit", "delimiter")
 	if err != nil {
 		fail(w, err)
 		return
@@ -50,21 +53,36 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.work.Release(workOfListing)
-	page, err := s.Client.Page(r.Context(), client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
-		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit})
+	listing := client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
+		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit}
+	var page client.Page
+	var subtrees [][]byte
+	if delimiter := values.Get("delimiter"); delimiter == "" {
+		page, err = s.Client.Page(r.Context(), listing)
+	} else { // levels count from the requested prefix, not from the one that the user is limited to
+		t := tree{prefix: []byte(values.Get("prefix")), delimiter: []byte(delimiter), fetch: s.Client.Page}
+		page, subtrees, err = t.page(r.Context(), listing)
+	}
 	if err != nil {
 		fail(w, err)
 		return
 	}
+	connectionOf(r).moves() // from here on its client is waited for
+	reply(w, http.StatusOK, newListing(page, subtrees))
+}
+
+func newListing(page client.Page, subtrees [][]byte) Listing {
 	out := Listing{Keys: make([]client.KeyReport, 0, len(page.Keys)), More: page.More}
+	for _, subtree := range subtrees {
+		out.Prefixes = append(out.Prefixes, client.TextOf(subtree))
+	}
 	for _, k := range page.Keys {
 		out.Keys = append(out.Keys, k.Report())
 	}
 	for _, f := range page.Faults {
 		out.Silent = append(out.Silent, Silent{f.Node, Failure{f.Err.Error(), events.CodeOf(f.Err)}})
 	}
-	connectionOf(r).moves() // from here on its client is waited for
-	reply(w, http.StatusOK, out)
+	return out
 }
 
 func limitOf(values url.Values) (int, error) {
@@ -73,7 +91,7 @@ func limitOf(values url.Values) (int, error) {
 	}
 	n, err := strconv.Atoi(values.Get("limit"))
 	if err != nil || n < 1 {
-		return 0, fmt.Errorf("%w: limit %q: write a number from 1 to %d",
+		return 0, fmt.Errorf("%w: limit %q: use a number from 1 to %d",
 			events.ErrBadRequest, values.Get("limit"), pageMost)
 	}
 	return min(n, pageMost), nil

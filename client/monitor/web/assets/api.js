@@ -9,18 +9,20 @@ export class Failure extends Error {
   }
 }
 
-const escape = bytes => Array.from(bytes, b => (/[\w-]/.test(String.fromCharCode(b)) ? String.fromCharCode(b) : `%${b.toString(16).padStart(2, '0')}`)).join('')
+export const MAX_VALUE = 1040384 // bytes
+
+export const escape = bytes => Array.from(bytes, b => (/[\w-]/.test(String.fromCharCode(b)) ? String.fromCharCode(b) : `%${b.toString(16).padStart(2, '0')}`)).join('')
 
 async function ask(path, options) {
   let response
   try {
     response = await fetch(`v1/${path}`, { cache: 'no-store', ...options })
   } catch {
-    throw new Failure('offline', 'this page has lost its node, and goes on trying')
+    throw new Failure('offline', 'the connection to the node is lost; reconnecting')
   }
   if (response.ok) return response
   const body = await response.json().catch(() => ({}))
-  throw new Failure(body.code ?? 'internal', body.error ?? `the node answered ${response.status} ${response.statusText}`, response.status)
+  throw new Failure(body.code ?? 'internal', body.error ?? `the node returned ${response.status} ${response.statusText}`, response.status)
 }
 
 // path is where a key is asked for. A browser takes "." and ".." in an address
@@ -52,10 +54,12 @@ export async function get(key) {
   }
 }
 
+export const valueURL = key => `v1/${path('keys', key)}`
+
 export const remove = async (key, condition) => (await ask(path('keys', key), { method: 'DELETE', headers: headers(condition) })).json()
 export const explain = async key => (await ask(path('explain', key))).json()
 
 export async function list(node, prefix, after, limit) {
-  const query = [['node', encodeURIComponent(node)], ['prefix', escape(prefix)], ['after', escape(after)], ['limit', limit]]
+  const query = [['node', encodeURIComponent(node)], ['prefix', escape(prefix)], ['after', escape(after)], ['limit', limit], ['delimiter', '/']]
   return (await ask(`keys?${query.filter(([, v]) => v !== '').map(p => p.join('=')).join('&')}`)).json()
 }

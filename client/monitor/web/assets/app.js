@@ -1,5 +1,6 @@
 // The page: what the feed brings goes to the parts, and nothing else is kept.
 
+import { linkedKey } from './address.js'
 import { browse } from './browse.js'
 import { cards, details } from './cards.js'
 import { charts } from './charts.js'
@@ -11,7 +12,7 @@ import { tail } from './tail.js'
 import { inAll, legible, plural, timeOfDay } from './words.js'
 
 const announce = sentence => setText(byId('announce'), sentence)
-const show = keyBox({ announce, wrote: () => keys.changed() })
+const { show, clear } = keyBox({ announce, wrote: () => keys.changed(), opened: key => keys.select(key) })
 const lines = tail({ show, announce })
 const keys = browse({ show })
 const drawCards = cards(byId('cards'), { browse: keys.open, announce })
@@ -37,7 +38,7 @@ function status({ cluster, epoch, copies, node, build, nodes, pages = {}, error,
   const down = nodes.filter(n => !n.up).map(n => n.name)
   if (down.length) link('down', down.length === 1 ? `${down[0]} is down` : `${plural(down.length, 'node')} down`)
   else if (faults.length) link('unready', plural(faults.length, 'warning'))
-  else link('up', 'all well · live')
+  else link('up', 'healthy · live')
   byId('faults').hidden = !faults.length
   byId('faults').replaceChildren(...faults.map(fault => el('li', null, legible(fault))))
   setText(byId('cluster'), cluster)
@@ -71,7 +72,7 @@ function dead() {
   link('down', 'disconnected')
   byId('banner').hidden = false
   document.body.classList.add('stale')
-  const sentence = `${server || 'The node'} does not answer since ${timeOfDay(gone)}. What you see is from then; trying again …`
+  const sentence = `${server || 'The node'} has not responded since ${timeOfDay(gone)}. This view is out of date. Reconnecting …`
   byId('banner').replaceChildren(sentence, ...elsewhere())
   announce(sentence)
 }
@@ -79,7 +80,7 @@ function dead() {
 // elsewhere is where the other nodes show this page, those first that were up.
 function elsewhere() {
   const links = others.toSorted((a, b) => b.up - a.up).map(({ name, page }) => el('a', { href: page }, name))
-  return links.length ? [el('span', { class: 'elsewhere' }, 'The same page of ', ...links)] : []
+  return links.length ? [el('span', { class: 'elsewhere' }, 'Open the web UI on ', ...links)] : []
 }
 
 const writes = ['put', 'delete', 'update', 'expire']
@@ -89,4 +90,13 @@ function line(happened) {
   if (writes.includes(happened.op ?? happened.event)) keys.changed()
 }
 
+// openLink shows the key in the URL. Other fragments, such as that of the skip link, leave the box alone.
+function openLink() {
+  const key = linkedKey()
+  if (key) show(key, { focus: false })
+  else if (!location.hash) clear()
+}
+
+addEventListener('hashchange', openLink)
+openLink()
 follow('v1/events', { status, line, lost: lines.add, live, dead })

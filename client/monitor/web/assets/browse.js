@@ -1,96 +1,81 @@
-// The keys of the cluster, or of one node, a page at a time. The first page follows what happens.
+// The key browser: a filter, the tree of keys, and a summary. Open levels follow changes.
 
-import * as api from './api.js'
-import { arrows, byId, el, setOptions, setText } from './dom.js'
-import { bytes, date, keyOf, keyText, listed, number, plural, toBytes } from './words.js'
+import { arrows, byId, setOptions, setText } from './dom.js'
+import { Level } from './tree.js'
+import { number, plural, toBytes, toHex } from './words.js'
 
-const PAGE = 100
-const TYPED = 250 // milliseconds without a letter, before what begins so is listed
-const REST = 2000 // milliseconds between two looks at what has changed
+const TYPED = 250 // milliseconds after the last keystroke before the filter applies
+const REST = 2000 // milliseconds between two refreshes
+const REVEALED = 8 // levels that open by themselves to show the selected key
+const SLASH = 0x2f
 
-// browse returns what takes the nodes as they are now, open, which lists a node's keys,
-// and changed, to be called when keys are; show is called with a key that was chosen.
+// browse returns nodes, which takes the current nodes; open, which lists one node's keys; select, which
+// marks a key; and changed, to be called after a write. show is called with the key that the user chose.
 export function browse({ show }) {
   const node = byId('browse-node')
   const prefix = byId('browse-prefix')
   const list = byId('browse-list')
-  const more = byId('browse-more')
   const note = byId('browse-note')
   const stops = arrows(list)
-  let asked // {node, prefix, after}: what is listed, and behind which key it goes on; nothing before the first time
-  let cut = false, drawn = '', turn = 0, known = [], typing, looking
-  let waits = false // for the first page of what is asked: until then the list is that of before
+  const tree = { node: '', opened: new Set(), selected: '', drawn, failed }
+  let root, known = [], typing, refreshing, busy = false
+  let loading = false // until the first page arrives, the list is the previous one
 
-  async function page(again) {
-    const mine = ++turn
-    try {
-      const answer = await api.list(asked.node, asked.prefix, again ? new Uint8Array() : asked.after, PAGE)
-      if (mine === turn) add(answer, again)
-    } catch (err) {
-      if (!(err instanceof api.Failure)) throw err
-      if (mine !== turn || again && !waits) return
-      if (waits) list.replaceChildren()
-      waits = false
-      say(reason(asked.node, err))
-    }
-  }
-
-  // add appends a page, or replaces the only one by what it is now.
-  function add({ keys, more: goesOn, silent = [] }, again) {
-    if (asked.node && silent.length) throw new api.Failure(silent[0].code, silent[0].error)
-    const text = JSON.stringify(keys)
-    if (!again || waits || text !== drawn) {
-      if (again || waits) list.replaceChildren()
-      list.append(...keys.map(entry => row(entry, !asked.node)))
-    }
-    drawn = text
-    waits = false
-    asked.after = keys.length ? keyOf(keys.at(-1)) : asked.after
-    cut = goesOn
-    more.hidden = !cut
-    say([...silent.map(s => reason(s.node, s)), list.children.length ? '' : nothing()].filter(Boolean).join(' '))
+  function drawn() {
+    loading = false
+    const silent = new Map(root.levels().flatMap(level => level.silent).map(s => [s.node, reason(s.node, s)]))
+    say([...silent.values(), root.rows.size ? '' : nothing()].filter(Boolean).join(' '))
     summary()
     stops.refresh()
   }
 
-  const who = () => asked.node || (known.every(n => n.up) ? 'all nodes' : 'the nodes that are up')
-  const nothing = () => (!asked.node && !asked.prefix.length ? 'There is no key yet: put one.' : `${asked.node || 'No node'} keeps ${asked.node ? 'no' : 'a'} key${asked.prefix.length ? ' that begins so' : ''}.`)
+  function failed(err, level) {
+    if (loading) list.replaceChildren()
+    if (!level.rows.size || err.code !== 'offline') say(reason(tree.node, err)) // the banner reports a lost connection
+    loading = false
+  }
+
+  function nothing() {
+    if (!tree.node && !root.prefix.length) return 'There are no keys yet. Put one.'
+    return `No keys${root.prefix.length ? ' with this prefix' : ''}${tree.node ? ` on ${tree.node}` : ''}.`
+  }
 
   function say(sentence) {
     note.hidden = !sentence
     setText(note, sentence)
   }
 
-  // summary says how much of what there is stands in the list.
   function summary() {
-    if (!asked || waits) return
-    const shown = list.children.length
-    const counted = known.filter(n => n.up && (!asked.node || n.name === asked.node))
+    if (!root || loading) return
+    const shown = list.querySelectorAll('.leaf').length
+    const counted = known.filter(n => n.up && (!tree.node || n.name === tree.node))
     const total = counted.reduce((sum, n) => sum + n.keys, 0)
-    const each = asked.node || counted.every(n => n.copies === 1) // else nobody knows how many keys all copies are
-    const begins = asked.prefix.length ? ` that begin${!cut && shown === 1 ? 's' : ''} so` : ''
-    const many = cut ? `the first ${number(shown)} keys` : plural(shown, 'key')
-    setText(byId('keys-sum'), begins || !each ? `${many} of ${who()}${begins}` : `${number(shown)} of ${plural(Math.max(total, shown), 'key')} of ${who()}`)
+    const exact = !root.prefix.length && (tree.node || counted.every(n => n.copies === 1)) // copies would count twice
+    const count = exact ? `${number(shown)} of ${plural(Math.max(total, shown), 'key')}` : plural(shown, 'key')
+    const where = tree.node || (known.every(n => n.up) ? 'all nodes' : 'the nodes that are up')
+    setText(byId('keys-sum'), `showing ${count} on ${where}`)
   }
 
   function start() {
     clearTimeout(typing)
-    asked = { node: node.value, prefix: toBytes(prefix.value), after: new Uint8Array() }
-    cut = false
-    waits = true
-    more.hidden = true
-    return page()
+    root?.close()
+    tree.node = node.value
+    root = new Level(tree, list, toBytes(prefix.value))
+    loading = true
+    root.load()
   }
 
-  // look lists the first page anew, unless somebody is at work in the list or has gone on in it.
-  function look() {
-    looking = undefined
-    if (document.hidden || list.contains(document.activeElement)) return changed()
-    if (asked && list.children.length <= PAGE) page(true)
+  // refresh waits while the user is working in the list.
+  async function refresh() {
+    refreshing = undefined
+    if (busy || document.hidden || list.contains(document.activeElement)) return changed()
+    busy = true
+    await root?.refresh()
+    busy = false
   }
 
   function changed() {
-    looking ??= setTimeout(look, REST)
+    refreshing ??= setTimeout(refresh, REST)
   }
 
   byId('browse').addEventListener('submit', event => {
@@ -102,17 +87,18 @@ export function browse({ show }) {
     typing = setTimeout(start, TYPED)
   })
   node.addEventListener('change', start)
-  more.addEventListener('click', () => page())
   list.addEventListener('click', event => {
-    const chosen = event.target.closest('button')
-    if (chosen) show(chosen.key)
+    const link = event.target.closest('a')
+    if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return
+    event.preventDefault()
+    show(link.key)
   })
   return {
     changed,
     nodes(nodes) {
       known = nodes
       setOptions(node, nodes.map(n => n.name), 1)
-      if (asked) summary()
+      if (root) summary()
       else start()
     },
     open(name) {
@@ -122,16 +108,16 @@ export function browse({ show }) {
       byId('keys-title').scrollIntoView({ block: 'nearest' })
       node.focus({ preventScroll: true })
     },
+    select(key) {
+      tree.selected = toHex(key)
+      const ends = [...key.keys()].filter(i => key[i] === SLASH).slice(0, REVEALED)
+      for (const end of ends) tree.opened.add(toHex(key.subarray(0, end + 1)))
+      root?.sync()
+    },
   }
 }
 
-const reason = (node, { code, error, message }) => (code === 'owner-offline' && node
-  ? `${node} is down: its keys can be listed when it is back.` : `${node}: ${error ?? message}`)
-
-function row(entry, ofAll) {
-  const key = keyOf(entry)
-  const button = el('button', { type: 'button', class: 'key', tabindex: -1 }, el('bdi', null, keyText(key)))
-  button.key = key
-  const facts = [bytes(entry.bytes ?? 0), ofAll && `on ${listed(entry.nodes ?? [entry.node])}`, entry.expires && `until ${date(entry.expires)}`]
-  return el('li', null, button, el('span', { class: 'hint' }, facts.filter(Boolean).join(' · ')))
+function reason(node, { code, error, message }) {
+  if (code === 'owner-offline' && node) return `${node} is down: its keys can be listed when it is back.`
+  return [node, error ?? message].filter(Boolean).join(': ')
 }

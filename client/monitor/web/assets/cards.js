@@ -52,7 +52,7 @@ function card({ name }, browse) {
     fill.style.setProperty('--part', node.up ? Math.min(1, node.share) : 0)
     mark.style.setProperty('--part', Math.min(1, node.expected))
     mark.hidden = node.pinned
-    setText(note, node.up ? shareNote(node) : copies > 2 ? 'others have copies' : 'offline, not lost')
+    setText(note, node.up ? shareNote(node) : copies > 2 ? 'other nodes have copies' : 'offline, not lost')
     return change && `${name} is ${node.up ? 'up again' : 'down'}`
   }
   return { root, update }
@@ -66,8 +66,8 @@ const figures = {
   p50: n => (n.p50_us > 0 ? micros(n.p50_us) : NONE),
   p99: n => (n.p99_us > 0 ? micros(n.p99_us) : NONE),
   Stored: n => bytes(n.bytes),
-  'Up for': n => span(n.uptime_ms ?? 0),
-  'Runs on': n => system(n.os ?? NONE),
+  Uptime: n => span(n.uptime_ms ?? 0),
+  OS: n => system(n.os ?? NONE),
   Links: linksNote,
 }
 
@@ -91,8 +91,8 @@ function linksNote({ links = [], stream }) {
 // journalNote says who is a node whose journal is in a stream, and who stands by.
 function journalNote(stream) {
   if (!stream) return []
-  const standby = stream.standby?.length ? `standing by: ${stream.standby.join(', ')}` : 'nobody stands by'
-  const led = stream.leader ? `led by ${stream.leader}, ${plural(stream.replicas, 'replica')}` : 'no NATS server says how it is'
-  const behind = stream.behind?.length ? `✕ not whole on ${stream.behind.join(', ')}` : ''
+  const standby = stream.standby?.length ? `standby: ${stream.standby.join(', ')}` : 'no standby'
+  const led = stream.leader ? `led by ${stream.leader}, ${plural(stream.replicas, 'replica')}` : 'state unknown'
+  const behind = stream.behind?.length ? `✕ behind on ${stream.behind.join(', ')}` : ''
   return [el('br'), `On ${stream.active}; ${standby}. Stream ${stream.name}: ${led} `, el('span', { class: 'bad' }, behind)]
 }

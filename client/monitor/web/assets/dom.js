@@ -43,11 +43,11 @@ export function setOptions(select, names, fixed = 0) {
   if ([...select.options].some(option => option.value === chosen)) select.value = chosen
 }
 
-// arrows makes a list of buttons one stop of the Tab key: the arrow keys move in it.
+// arrows makes a list of buttons and links one stop of the Tab key: the arrow keys move in it.
 export function arrows(list) {
-  const buttons = () => [...list.querySelectorAll('button')]
+  const buttons = () => [...list.querySelectorAll('button, a')]
   const enter = button => {
-    for (const other of list.querySelectorAll('button[tabindex="0"]')) other.tabIndex = -1
+    for (const other of list.querySelectorAll('[tabindex="0"]')) other.tabIndex = -1
     if (button) button.tabIndex = 0
   }
   list.addEventListener('keydown', event => {
@@ -59,6 +59,6 @@ export function arrows(list) {
     enter(next)
     next?.focus()
   })
-  list.addEventListener('focusin', event => enter(event.target.closest('button')))
-  return { refresh: () => list.querySelector('button[tabindex="0"]') || enter(list.querySelector('button')) }
+  list.addEventListener('focusin', event => enter(event.target.closest('button, a')))
+  return { refresh: () => list.querySelector('[tabindex="0"]') || enter(list.querySelector('button, a')) }
 }

@@ -42,7 +42,7 @@ function stop(rule, i, hashes, owners, copies, answer = { node: rule.node, statu
     el('p', null, el('b', null, rule.node), el('code', null, rule.rule)),
     el('p', null, sum(rule, hashes), el('b', { class: rule.claims ? 'good' : 'hint' }, rule.claims ? 'yes' : 'no')),
     owns || !rule.claims ? '' : el('p', { class: 'hint' }, `but ${listed(owners)} ${owners.length > 1 ? 'come' : 'comes'} first`),
-    owns && !rule.claims && copies > 1 ? el('p', { class: 'hint' }, 'keeps a copy all the same') : '')
+    owns && !rule.claims && copies > 1 ? el('p', { class: 'hint' }, 'stores a copy anyway') : '')
   const [tone, sign] = answer.behind ? ['warn', '!'] : look(answer.status)
   const reply = el('div', { class: 'stop-answer' }, el('b', { class: tone }, `${sign} ${answer.status}`), el('p', { class: 'hint' }, meaning(answer, owns, owners.length)))
   return { owns, station, box, reply, root: el('li', { class: owns ? 'stop owner' : 'stop' }, station, box, reply) }
@@ -61,11 +61,11 @@ function meaning(answer, owns, owners) {
   const written = answer.version ? `, ${whenWritten(answer.version)}` : ''
   if (owners > 1 && owns && answer.status === 'silent') return 'an owner that is offline'
   switch (answer.status) {
-    case 'found': return owns ? `${owners > 1 ? 'has it' : 'the owner has it'}${written}` : 'kept from before the rules changed'
-    case 'absent': return `${owners > 1 ? 'an' : 'the'} owner, and nothing is stored`
+    case 'found': return owns ? `${owners > 1 ? 'has it' : 'the owner has it'}${written}` : 'left over from earlier rules'
+    case 'absent': return `${owners > 1 ? 'an' : 'the'} owner has no value`
     case 'deleted': return 'deleted, or expired'
-    case 'not-stored': return 'it is no owner'
-    case 'silent': return owns ? 'the owner is offline: neither read nor written now' : 'no answer'
+    case 'not-stored': return 'not an owner'
+    case 'silent': return owns ? 'the owner is offline: the key is unavailable' : 'no reply'
   }
   return answer.error ?? answer.reason ?? ''
 }

@@ -1,6 +1,9 @@
 // JSON, laid out for the eye. Nothing but blanks is changed: numbers keep all
 // their digits, and keys their order.
 
+import { el } from './dom.js'
+
+const COLOURED = 20_000 // characters; longer text is not worth an element per token
 const LONGEST = 200_000 // characters; beyond that nobody reads it
 
 // pretty is the text with line breaks and indents, or null where it is no JSON
@@ -20,6 +23,14 @@ export function pretty(text) {
       default: return token
     }
   }).join('')
+}
+
+// coloured splits the result of pretty into text and elements that mark names, strings and literals.
+export function coloured(json) {
+  if (json.length > COLOURED) return [json]
+  const parts = json.split(/("(?:[^"\\]|\\.)*"|[^\s[\]{}:,"]+)/) // every second part is a token
+  const kind = i => (parts[i + 1].startsWith(':') ? 'name' : parts[i].startsWith('"') ? 'string' : 'literal')
+  return parts.map((part, i) => (i % 2 ? el('span', { class: `json-${kind(i)}` }, part) : part))
 }
 
 function valid(text) {

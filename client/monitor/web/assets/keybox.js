@@ -1,36 +1,69 @@
 // The key box: put, get, delete, explain. It remembers what it has shown of a
 // key, so that a put changes only what was seen.
 
+import { remember } from './address.js'
 import * as api from './api.js'
 import { byId, keyName } from './dom.js'
-import { choices, conflict, failed, got, headline, wrote } from './outcome.js'
+import { choices, conflict, failed, got, headline, staged, tooLarge, wrote } from './outcome.js'
 import { explanation } from './explanation.js'
 import { asText, duration, fromHex, toBytes, toHex } from './words.js'
 
 const UNDO_FOR = 10_000 // milliseconds
 
-// keyBox returns what puts a key into the box; announce is called with what came of it, wrote when a key has changed.
-export function keyBox({ announce, wrote: changed }) {
+// keyBox returns show, which opens a key, and clear. It calls announce with each result, wrote after a write, and
+// opened with the key of each request.
+export function keyBox({ announce, wrote: changed, opened }) {
   const form = byId('box')
   const outcome = byId('outcome')
   let turn = 0 // of answers, only the last request's is shown
   let seen // {id, tag, expires, opaque} of the key seen last; no tag: nothing stands
   let filled = {} // {id, value, ttl}: what the page wrote into the box, of which key
+  let upload // the bytes of a chosen file, which the next put stores instead of the text
+  const welcome = [...outcome.children]
 
   async function run(verb, act, key) {
     const mine = ++turn
     outcome.setAttribute('aria-busy', 'true')
     let parts
     try {
-      parts = await act(key ?? readKey(form), () => mine === turn)
+      key ??= readKey(form)
+      remember(key)
+      opened(key)
+      parts = await act(key, () => mine === turn)
     } catch (err) {
       parts = failed(verb, err)
     }
     if (mine !== turn) return
+    report(parts)
+    if (verb !== 'get' && verb !== 'explain') changed()
+  }
+
+  function report(parts) {
     outcome.removeAttribute('aria-busy')
     outcome.replaceChildren(...parts)
     announce(parts[0].lastChild.textContent)
-    if (verb !== 'get' && verb !== 'explain') changed()
+  }
+
+  // attach shows a file in place of the text area. Without arguments it removes the file.
+  function attach(name, bytes) {
+    upload = bytes
+    form.value.hidden = Boolean(bytes)
+    byId('attached').hidden = !bytes
+    byId('attached-name').textContent = name ?? ''
+  }
+
+  // choose prepares a file for the next put. Its name completes a key that is empty or ends with a slash.
+  async function choose(file) {
+    const mine = ++turn
+    attach()
+    if (file.size > api.MAX_VALUE) return report(tooLarge(file, api.MAX_VALUE))
+    const bytes = await file.arrayBuffer().then(buffer => new Uint8Array(buffer), err => err)
+    if (mine !== turn) return
+    if (bytes instanceof Error) return report(failed('upload', bytes))
+    if (byId('key-as').value === 'text' && /(^|\/)$/.test(form.key.value)) form.key.value += file.name
+    unfill()
+    attach(file.name, bytes)
+    report(staged(file.name, bytes))
   }
 
   // see remembers what stands under a key: null is nothing.
@@ -42,6 +75,7 @@ export function keyBox({ announce, wrote: changed }) {
   // area keeps nothing but text, and line breaks of one kind.
   function fill(key, { value, expires }) {
     const text = asText(value)
+    attach()
     form.value.value = text ?? ''
     seen.opaque = form.value.value !== text
     if (seen.opaque) form.value.value = ''
@@ -76,21 +110,26 @@ export function keyBox({ announce, wrote: changed }) {
 
   async function put(key, current, condition = seen?.id === toHex(key) ? (seen.tag ? { match: seen.tag } : { none: true }) : {}) {
     const known = seen?.id === toHex(key) ? seen : {}
-    const value = toBytes(form.value.value)
-    if (known.opaque && !value.length) throw new api.Failure('bad-request', 'the value that stands is no text that can be changed here: type what shall stand instead')
+    const value = upload ?? toBytes(form.value.value)
+    if (known.opaque && !upload && !value.length) throw new api.Failure('bad-request', 'the current value cannot be edited as text: type a new value or upload a file')
     const ttl = form.ttl.value.trim()
     const life = known.expires && filled.id === known.id && ttl === filled.ttl ? { expires: known.expires } : { ttl }
     try {
       const result = await api.put(key, value, life, condition)
       if (current()) {
         see(key, { version: result.version, expires: life.expires })
+        if (value === upload) {
+          attach()
+          form.value.value = ''
+          seen.opaque = true // or a second put would replace the file with the empty text area
+        }
         filled = { id: toHex(key), value: form.value.value, ttl: form.ttl.value }
       }
       return wrote('put', key, result)
     } catch (err) {
       if (err.status === 412) return overtaken(key, value, current)
       if (err.status !== 409 || !Object.keys(condition).length) throw err
-      return [...failed('put', err), choices({ 'Put without looking': () => run('put', (k, now) => put(k, now, {}), key) })]
+      return [...failed('put', err), choices({ 'Put unconditionally': () => run('put', (k, now) => put(k, now, {}), key) })]
     }
   }
 
@@ -99,8 +138,8 @@ export function keyBox({ announce, wrote: changed }) {
     const theirs = await standing(key)
     if (current()) see(key, theirs)
     if (theirs && toHex(theirs.value) === toHex(mine)) return got(key, theirs) // nothing is left to do
-    const acts = { [theirs ? 'Put mine over it' : 'Put mine all the same']: () => run('put', put, key) }
-    if (theirs) acts['Take theirs'] = () => run('get', get, key)
+    const acts = { [theirs ? 'Overwrite with mine' : 'Put mine anyway']: () => run('put', put, key) }
+    if (theirs) acts['Keep theirs'] = () => run('get', get, key)
     return conflict(key, mine, theirs, acts)
   }
 
@@ -159,6 +198,17 @@ export function keyBox({ announce, wrote: changed }) {
     explain: () => run('explain', async key => explanation(key, await api.explain(key))),
   }
   for (const name of ['put', 'delete', 'explain']) byId(name).addEventListener('click', acts[name])
+  byId('upload').addEventListener('click', () => form.file.click())
+  form.file.addEventListener('change', () => {
+    const [file] = form.file.files
+    if (file) choose(file)
+    form.file.value = '' // so that the same file can be chosen again
+  })
+  byId('detach').addEventListener('click', () => {
+    attach()
+    outcome.replaceChildren(...welcome)
+    form.value.focus()
+  })
   form.key.addEventListener('input', unfill)
   byId('key-as').addEventListener('input', unfill)
   form.addEventListener('submit', event => {
@@ -172,16 +222,29 @@ export function keyBox({ announce, wrote: changed }) {
   })
 
   // show puts a key into the box, and shows its value.
-  return function show(key) {
+  function show(key, { focus = true } = {}) {
     const text = asText(key)
     const plain = text !== null && !/[\r\n]/.test(text) // an <input> drops line breaks
     byId('key-as').value = plain ? 'text' : 'hex'
     byId('key').value = plain ? text : toHex(key)
     unfill()
+    attach()
     acts.get()
-    outcome.focus({ preventScroll: true })
-    byId('box-title').scrollIntoView({ block: 'nearest' })
+    if (focus) outcome.focus({ preventScroll: true })
+    outcome.scrollIntoView({ block: 'nearest' })
   }
+
+  function clear() {
+    turn++
+    form.key.value = ''
+    unfill()
+    attach()
+    opened(new Uint8Array())
+    outcome.removeAttribute('aria-busy')
+    outcome.replaceChildren(...welcome)
+  }
+
+  return { show, clear }
 }
 
 const bytesOf = form => (byId('key-as').value === 'hex' ? fromHex(form.key.value) : toBytes(form.key.value))
@@ -191,7 +254,7 @@ const idOf = form => toHex(bytesOf(form) ?? [])
 
 function readKey(form) {
   const key = bytesOf(form)
-  if (key === null && form.key.value) throw new api.Failure('bad-request', 'a key in hex is an even number of digits 0 to 9, a to f')
-  if (!key?.length) throw new api.Failure('bad-request', 'a key has at least one byte')
+  if (key === null && form.key.value) throw new api.Failure('bad-request', 'a hex key needs an even number of the digits 0 to 9 and a to f')
+  if (!key?.length) throw new api.Failure('bad-request', 'enter a key')
   return key
 }

@@ -13,7 +13,7 @@ export function moving(panel, { announce }) {
   panel.append(el('div', { class: 'share-note' }, title, share), bar, text)
 
   return function update(progress) {
-    if (panel.hidden === Boolean(progress)) announce(progress ? 'keys are moving' : 'every key is where it belongs')
+    if (panel.hidden === Boolean(progress)) announce(progress ? 'keys are moving' : 'all keys have moved')
     panel.hidden = !progress
     if (!progress) return
     const { keys, total, text: words } = progress

@@ -1,22 +1,25 @@
 // What came of a request, in plain words: elements for the outcome of the key box.
 
+import { linkTo } from './address.js'
+import { valueURL } from './api.js'
 import { el, keyName } from './dom.js'
-import { pretty } from './json.js'
-import { asText, date, hexDump, inWords, legible, listed, look, plural, span, whenWritten } from './words.js'
+import { drawImage, imageFormat } from './image.js'
+import { coloured, pretty } from './json.js'
+import { asText, date, hexDump, inWords, keyText, legible, listed, look, plural, span, whenWritten } from './words.js'
 
 // What a failure means for the person before the page: a headline, and what to do.
 const failures = {
-  'not-found': ['calm', 'Nothing is stored under this key', 'Who owns it is up, and said so.'],
-  'owner-offline': ['bad', 'This key is offline', 'Nothing was done. What is stored is not lost: it can be read and written again when its owner is back, or enough of them.'],
-  unknown: ['warn', 'The outcome is not known', 'No answer came in time: it may have been done, or not. Doing it again is safe.'],
-  unreachable: ['bad', 'No node answers', 'The node that serves this page has lost the bus.'],
-  offline: ['bad', 'Not sent', 'Try again when the page says “live”.'],
-  superseded: ['warn', 'A newer version stands', 'Somebody wrote this key meanwhile; theirs is kept.'],
-  corrupt: ['bad', 'The value is damaged on the owner’s disk', 'dht fsck at that node says where.'],
-  readonly: ['bad', 'The owner’s disk is full', 'Nothing was done. It can be read, and written again when there is room.'],
-  busy: ['warn', 'Too much is going on', 'Nothing was done. Try again in a moment.'],
-  'bad-request': ['warn', 'This cannot be asked', 'Nothing was done.'],
-  'too-large': ['warn', 'Too large', 'A key has at most 1,024 bytes; with its value it must fit one message of 1 MiB.'],
+  'not-found': ['calm', 'Nothing is stored under this key', 'Its owner is up and reports no value.'],
+  'owner-offline': ['bad', 'This key is offline', 'Nothing was done. The data is not lost: the key is available again when enough of its owners are back.'],
+  unknown: ['warn', 'The outcome is not known', 'No reply arrived in time, so the write may or may not have been applied. It is safe to retry.'],
+  unreachable: ['bad', 'No node responds', 'The node that serves the web UI is disconnected from the bus.'],
+  offline: ['bad', 'Not sent', 'Try again when the header shows “live”.'],
+  superseded: ['warn', 'A newer version exists', 'Another client wrote this key in the meantime, and its value was kept.'],
+  corrupt: ['bad', 'The value is damaged on the owner’s disk', 'Run dht fsck on that node to locate the damage.'],
+  readonly: ['bad', 'The owner’s disk is full', 'Nothing was done. Reads still work. Free some disk space to write again.'],
+  busy: ['warn', 'The node is busy', 'Nothing was done. Try again in a moment.'],
+  'bad-request': ['warn', 'Invalid request', 'Nothing was done.'],
+  'too-large': ['warn', 'Too large', 'A key can be at most 1,024 bytes, and a value just under 1 MiB.'],
 }
 
 const marks = { good: '✓', calm: '∅', warn: '!', bad: '✕' }
@@ -46,7 +49,7 @@ export function wrote(verb, key, result) {
   const said = {
     stored: [keyName(key), ` is stored on ${nodes}`],
     deleted: [keyName(key), ` is deleted from ${nodes}`],
-    absent: ['There was nothing under ', keyName(key), ' to delete'],
+    absent: ['Nothing to delete: ', keyName(key), ' does not exist'],
   }[result.status] ?? [`The ${verb} of `, keyName(key), `: ${result.status}`]
   return [
     headline(look(result.status, verb)[0], ...said),
@@ -61,19 +64,55 @@ export function answerChip({ node, status, reason, error, detail }, op, note) {
     el('span', { 'aria-hidden': true }, mark), el('b', null, node), el('span', { class: 'word' }, inWords(status)), note && el('span', null, note))
 }
 
-export const got = (key, found) => [headline('good', keyName(key), found.node ? ` is on ${found.node}` : ' is found'), ...value(found)]
+export function got(key, found) {
+  const [body, facts] = value(found)
+  const download = el('a', { id: 'download', href: valueURL(key), download: keyText(key).split('/').findLast(Boolean) ?? 'value' }, 'Download')
+  facts.append(el('span', { class: 'actions' }, el('a', { id: 'key-link', href: linkTo(key) }, 'Link'), download))
+  return [headline('good', keyName(key), found.node ? ` is on ${found.node}` : ' was found'), body, facts]
+}
+
+export const staged = (name, bytes) => [headline('calm', el('bdi', { class: 'key' }, legible(name)), ' is not stored yet: press Put'), ...value({ value: bytes })]
+
+export const tooLarge = ({ name, size }, limit) => [
+  headline('warn', el('bdi', { class: 'key' }, legible(name)), ' is too large'),
+  el('p', { class: 'advice' }, `The file has ${plural(size, 'byte')}, and a value can have at most ${plural(limit, 'byte')}. Nothing was sent.`),
+]
+
+// image returns a preview and its caption. Both are filled in once the image is decoded.
+function image(bytes, format, label) {
+  const [body, caption] = [el('div', { class: 'value image' }), el('span', null, `${format} image`)]
+  drawImage(bytes, label).then(({ canvas, width, height }) => {
+    body.append(canvas)
+    caption.append(`, ${width} × ${height}`)
+  }, () => {
+    body.replaceWith(dump(bytes, label))
+    caption.append(' that cannot be decoded, shown in hex')
+  })
+  return [body, caption]
+}
+
+const dump = (bytes, label) => el('pre', { class: 'value dump', tabindex: 0, 'aria-label': label }, hexDump(bytes))
+
+// preview returns an element that shows bytes, and a caption.
+function preview(bytes, label) {
+  if (!bytes.length) return [el('p', { class: 'quiet' }, 'The value is empty.')]
+  const text = asText(bytes)
+  if (text !== null && !/[^\P{Cc}\n\t\r]/u.test(text)) {
+    const json = pretty(text)
+    const body = el('pre', { class: 'value', tabindex: 0, 'aria-label': label }, json === null ? text : coloured(json))
+    return [body, json !== null && (json === text ? 'JSON' : 'JSON, formatted')]
+  }
+  const format = imageFormat(bytes)
+  if (format) return image(bytes, format, label)
+  return [dump(bytes, label), `binary, ${bytes.length > 256 ? 'the first 256 bytes ' : ''}shown in hex`]
+}
 
 // value is a value as it can be read, and what there is to say of it.
 function value({ value: bytes, version, expires }, label = 'Value') {
-  const text = asText(bytes)
-  const readable = text !== null && !/[^\P{Cc}\n\t\r]/u.test(text)
-  const json = readable ? pretty(text) : null
-  const body = bytes.length === 0 ? el('p', { class: 'quiet' }, 'The value is empty.')
-    : el('pre', { class: readable ? 'value' : 'value dump', tabindex: 0, 'aria-label': label }, readable ? json ?? text : hexDump(bytes))
+  const [body, caption] = preview(bytes, label)
   return [body, about(
     plural(bytes.length, 'byte'),
-    json !== null && json !== text && 'JSON, laid out to be read',
-    readable ? '' : `not text, so in hex${bytes.length > 256 ? '; the first 256 bytes' : ''}`,
+    caption,
     version && whenWritten(version),
     expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)]
 }
@@ -83,7 +122,7 @@ function value({ value: bytes, version, expires }, label = 'Value') {
 export function conflict(key, mine, theirs, acts) {
   const side = (title, parts) => el('div', { role: 'group', 'aria-label': title }, el('h3', null, title), parts)
   return [
-    headline('warn', 'Somebody else has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you looked: nothing was done'),
+    headline('warn', 'Another client has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you read it. Nothing was done'),
     el('div', { class: 'versus' },
       mine && side('Yours', value({ value: mine }, 'Your value')),
       side('Theirs', theirs ? value(theirs, 'Their value') : [el('p', { class: 'quiet' }, 'Nothing is stored.')])),

@@ -57,7 +57,7 @@ export function tail({ show, announce }) {
   function draw(fitting, most) {
     const drawn = fitting.slice(-most)
     const more = fitting.length - drawn.length
-    if (more) drawn.unshift({ line: { time: drawn[0].line.time, detail: `${plural(more, 'line')} more, too fast to show: a filter finds them` } })
+    if (more) drawn.unshift({ line: { time: drawn[0].line.time, detail: `${plural(more, 'line')} skipped: use a filter to find them` } })
     list.prepend(...drawn.map(row).reverse())
     while (list.children.length > SHOWN) list.lastChild.remove()
     keys.refresh()
@@ -72,7 +72,7 @@ export function tail({ show, announce }) {
 
   function summary() {
     byId('tail-empty').hidden = list.children.length > 0
-    setText(byId('tail-empty'), none || (seen ? 'No line fits the filter.' : 'Nothing yet. Requests show here as they cross the bus.'))
+    setText(byId('tail-empty'), none || (seen ? 'No lines match the filter.' : 'Nothing yet. Requests appear here as they cross the bus.'))
     const waiting = held() && fresh.length ? `${paused() ? 'paused' : 'held'}, ${number(fresh.length)} waiting` : ''
     setText(byId('tail-sum'), [plural(seen, 'line'), lost ? `${number(lost)} not shown` : '', waiting].filter(Boolean).join(' · '))
   }
@@ -81,7 +81,7 @@ export function tail({ show, announce }) {
     const stop = !paused()
     pause.setAttribute('aria-pressed', stop)
     stopped = stop ? kept.slice(0, kept.length - fresh.length).slice(-KEPT) : []
-    setText(pause, stop ? 'Go on' : 'Pause')
+    setText(pause, stop ? 'Resume' : 'Pause')
     if (!stop) flush(SHOWN)
     summary()
   })

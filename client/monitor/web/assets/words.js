@@ -7,7 +7,7 @@ const day = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', timeStyle: '
 export const NONE = '–'
 
 export const number = n => group.format(n)
-export const inAll = copies => (copies === 1 ? 'one copy of each key' : copies > 1 ? `${copies} copies of each key` : 'a copy at every match')
+export const inAll = copies => (copies === 1 ? 'one copy of each key' : copies > 1 ? `${copies} copies of each key` : 'a copy on every matching node')
 export const plural = (n, noun, many = `${noun}s`) => `${number(n)} ${n === 1 ? noun : many}`
 export const listed = names => (names.length < 2 ? names.join() : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`)
 export const percent = share => `${(share * 100).toFixed(1)} %`
@@ -45,7 +45,7 @@ export function duration(ms) {
 // whenWritten says when a version was made: a UUIDv7 begins with it. Versions stay ahead after a clock was ahead.
 export function whenWritten(version) {
   const at = parseInt(version.replace('-', '').slice(0, 12), 16)
-  return at > Date.now() + 60_000 ? 'written at an unknown time, as a clock was wrong' : `written ${date(at)}`
+  return at > Date.now() + 60_000 ? 'write time unknown: a clock was ahead' : `written ${date(at)}`
 }
 
 export const system = os => ({ linux: 'Linux', darwin: 'macOS', android: 'Android', windows: 'Windows' })[os] ?? os
@@ -58,10 +58,10 @@ export function ruleInWords(rule) {
   const residue = rule.match(/^(\w+) % (\d+) (?:==|in) (\d+)(?:\.\.(\d+))?$/)
   if (residue) return residueInWords(hashName(residue[1]), +residue[2], +residue[3], residue[4])
   const prefix = rule.match(/^prefix "(.*)"$/)
-  if (prefix) return `the key begins with ${prefix[1]}`
+  if (prefix) return `keys that begin with ${prefix[1]}`
   const weight = rule.match(/^otherwise weight (\d+)$/)
-  if (weight) return `what no other rule claims, ${weight[1]} parts of it`
-  return rule === 'otherwise' ? 'what no other rule claims' : rule
+  if (weight) return `all other keys, weight ${weight[1]}`
+  return rule === 'otherwise' ? 'all other keys' : rule
 }
 
 function residueInWords(name, modulus, from, to) {

@@ -1,0 +1,132 @@
+// The keys as a tree by "/". Each level is fetched when it is opened, a page at a time.
+
+import { linkTo } from './address.js'
+import * as api from './api.js'
+import { el, setText } from './dom.js'
+import { bytes, date, keyOf, keyText, listed, toHex } from './words.js'
+
+const PAGE = 100
+
+// Level shows in list the keys and subtrees directly below prefix. All levels share tree:
+// {node, opened: the hex prefixes to show open, selected: a hex key, drawn(), failed(err, level)}.
+export class Level {
+  rows = new Map() // by hex key or prefix: {li, update(entry), level}
+  silent = []
+  more = false
+  #after = new Uint8Array()
+  #turn = 0
+  #closed = false
+  #moreRow
+
+  constructor(tree, list, prefix, depth = 0) {
+    Object.assign(this, { tree, list, prefix, depth })
+    const button = el('button', { type: 'button', class: 'key', tabindex: -1 }, 'Show more')
+    button.addEventListener('click', () => this.load(true))
+    this.#moreRow = el('li', { class: 'more' }, this.#indented(el('div', { class: 'row' }, button)))
+  }
+
+  // load fetches the first page again, or appends the next one.
+  async load(next = false) {
+    const mine = ++this.#turn
+    const current = () => mine === this.#turn && !this.#closed
+    try {
+      const page = await api.list(this.tree.node, this.prefix, next ? this.#after : new Uint8Array(), PAGE)
+      if (current()) this.#draw(page, next)
+    } catch (err) {
+      if (!(err instanceof api.Failure)) throw err
+      if (current()) this.tree.failed(err, this)
+    }
+  }
+
+  // close discards responses that are still on their way.
+  close() {
+    for (const level of this.levels()) level.#closed = true
+  }
+
+  // levels returns this level and the open ones below it.
+  levels() {
+    return [this, ...[...this.rows.values()].flatMap(row => row.level?.levels() ?? [])]
+  }
+
+  // refresh reloads the open levels, except those where the user has gone past the first page.
+  async refresh() {
+    for (const level of this.levels()) if (level.rows.size <= PAGE) await level.load()
+  }
+
+  // sync applies tree.opened and tree.selected.
+  sync() {
+    for (const level of this.levels()) for (const row of level.rows.values()) row.sync()
+  }
+
+  #draw({ keys, prefixes = [], more, silent = [] }, next) {
+    const entries = [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
+      .map(entry => ({ ...entry, id: toHex(keyOf(entry)) })).sort((a, b) => (a.id < b.id ? -1 : 1))
+    const before = this.rows
+    this.rows = new Map(next ? before : [])
+    for (const entry of entries) {
+      const row = before.get(entry.id) ?? (entry.subtree ? this.#subtreeRow(entry) : this.#keyRow(entry))
+      row.update?.(entry)
+      row.sync()
+      this.rows.set(entry.id, row)
+    }
+    if (entries.length) this.#after = keyOf(entries.at(-1))
+    for (const [id, row] of before) if (!this.rows.has(id)) row.level?.close()
+    Object.assign(this, { more, silent })
+    const items = [...[...this.rows.values()].map(row => row.li), ...(more ? [this.#moreRow] : [])]
+    if (items.length !== this.list.children.length || items.some((li, i) => li !== this.list.children[i])) {
+      const focused = this.#moreRow.contains(document.activeElement)
+      this.list.replaceChildren(...items)
+      if (focused) (items[before.size] ?? items.at(-1))?.querySelector('a, button').focus()
+    }
+    this.tree.drawn()
+  }
+
+  #name(key) {
+    return el('bdi', null, keyText(this.depth && key.length > this.prefix.length ? key.subarray(this.prefix.length) : key))
+  }
+
+  #indented(row) {
+    row.style.setProperty('--depth', Math.min(this.depth, 8))
+    return row
+  }
+
+  #keyRow(entry) {
+    const key = keyOf(entry)
+    const link = el('a', { class: 'key', href: linkTo(key), title: keyText(key), tabindex: -1 }, this.#name(key))
+    link.key = key
+    const facts = el('span', { class: 'hint' })
+    return {
+      li: el('li', { class: 'leaf' }, this.#indented(el('div', { class: 'row' }, link, facts))),
+      sync: () => link.setAttribute('aria-current', entry.id === this.tree.selected),
+      update: ({ bytes: size, nodes, node, expires }) => setText(facts, [bytes(size ?? 0),
+        !this.tree.node && `on ${listed(nodes ?? [node])}`, expires && `expires ${date(expires)}`].filter(Boolean).join(' · ')),
+    }
+  }
+
+  #subtreeRow(entry) {
+    const { tree } = this
+    const prefix = keyOf(entry)
+    const button = this.#indented(el('button', { type: 'button', class: 'key row subtree', tabindex: -1 }, this.#name(prefix)))
+    const row = { li: el('li', null, button) }
+    row.sync = () => {
+      const open = tree.opened.has(entry.id)
+      button.setAttribute('aria-expanded', open)
+      if (open && !row.level) {
+        row.level = new Level(tree, row.li.appendChild(el('ol')), prefix, this.depth + 1)
+        row.level.load()
+      } else if (!open && row.level) {
+        row.level.close()
+        row.level.list.remove()
+        row.level = undefined
+        tree.drawn()
+      }
+    }
+    const setOpen = open => {
+      tree.opened[open ? 'add' : 'delete'](entry.id)
+      row.sync()
+    }
+    button.addEventListener('click', () => setOpen(!row.level))
+    button.addEventListener('keydown', ({ key }) => /^Arrow(Left|Right)$/.test(key) && setOpen(key === 'ArrowRight'))
+    return row
+  }
+}

@@ -1,0 +1,86 @@
+package web
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"dht/client"
+	"dht/events"
+)
+
+const (
+	// minBatch is the number of keys fetched at a time where subtrees are large, and most keys would be skipped.
+	minBatch = 16
+	// treeBudget ends a page early. Each large subtree costs a round trip, which is slow while a node is down.
+	treeBudget = time.Second
+)
+
+// tree lists one level of the keys below prefix. Keys that contain the delimiter after the prefix form a subtree.
+type tree struct {
+	prefix, delimiter []byte
+	fetch             func(context.Context, client.Listing) (client.Page, error)
+}
+
+// subtreeOf returns key up to and including the first delimiter after the prefix, or nil if there is none.
+func (t tree) subtreeOf(key []byte) []byte {
+	rest, ok := bytes.CutPrefix(key, t.prefix)
+	i := bytes.Index(rest, t.delimiter)
+	if !ok || i < 0 {
+		return nil
+	}
+	return key[:len(t.prefix)+i+len(t.delimiter)]
+}
+
+// skip returns the greatest possible key in the subtree of key, or key itself if it is in no subtree.
+func (t tree) skip(key []byte) []byte {
+	subtree := t.subtreeOf(key)
+	if subtree == nil {
+		return key
+	}
+	return slices.Concat(subtree, bytes.Repeat([]byte{0xff}, max(0, events.MaxKey-len(subtree))))
+}
+
+// page returns up to l.Limit keys and subtrees. Its cost does not depend on the size of the subtrees.
+func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, subtrees [][]byte, err error) {
+	limit, deadline := l.Limit, time.Now().Add(treeBudget)
+	for l.After = t.skip(l.After); ; {
+		batch, err := t.fetch(ctx, l)
+		if err != nil {
+			return client.Page{}, nil, err
+		}
+		page.Faults = mergeFaults(page.Faults, batch.Faults)
+		used := 0 // keys of the batch up to its last entry
+		for i, k := range batch.Keys {
+			if bytes.Compare(k.Key, l.After) <= 0 {
+				continue
+			}
+			if len(page.Keys)+len(subtrees) == limit {
+				page.More = true
+				return page, subtrees, nil
+			}
+			if subtree := t.subtreeOf(k.Key); subtree != nil {
+				subtrees = append(subtrees, subtree)
+			} else {
+				page.Keys = append(page.Keys, k)
+			}
+			l.After, used = t.skip(k.Key), i+1
+		}
+		if !batch.More || used == 0 || time.Now().After(deadline) {
+			page.More = batch.More
+			return page, subtrees, nil
+		}
+		l.Limit = min(pageMost, max(minBatch, 2*used))
+	}
+}
+
+// mergeFaults adds the faults of nodes that have none yet.
+func mergeFaults(faults, more []client.Fault) []client.Fault {
+	for _, f := range more {
+		if !slices.ContainsFunc(faults, func(known client.Fault) bool { return known.Node == f.Node }) {
+			faults = append(faults, f)
+		}
+	}
+	return faults
+}
