@@ -45,7 +45,7 @@ func (s *Server) authenticate(r *http.Request) (*http.Request, error) {
 	if !given {
 		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		if name, password, given = strings.Cut(token, "."); !given {
-			return r, fmt.Errorf("%w: say who you are, by a user and a password", events.ErrRefused)
+			return r, fmt.Errorf("%w: login required: send a user name and password", events.ErrRefused)
 		}
 	}
 	user, err := s.Users.Authenticate(r.Context(), r.RemoteAddr, name, password)

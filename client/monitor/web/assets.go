@@ -14,6 +14,18 @@ import (
 //go:embed assets
 var assets embed.FS
 
+//go:embed openapi.json
+var openAPI []byte
+
+func serveOpenAPI(w http.ResponseWriter, r *http.Request) {
+	if _, err := query(r); err != nil {
+		fail(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(openAPI) // the client may be gone
+}
+
 // contentTypes are ours, not what this machine's tables say.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
@@ -52,7 +64,7 @@ func mountAssets(mux *http.ServeMux) error {
 		}
 		kind, known := contentTypes[path.Ext(name)]
 		if !known {
-			return fmt.Errorf("%s: no content type is known for it", name)
+			return fmt.Errorf("%s: unknown content type", name)
 		}
 		a := &asset{name, kind, content, fmt.Sprintf("\"%x\"", sha256.Sum256(content))}
 		mux.Handle("GET /"+name, a)

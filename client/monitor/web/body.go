@@ -35,13 +35,13 @@ func (b *body) release() { b.held.Release(b.taken) }
 func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength > events.MaxValue {
 		w.Header().Set("Connection", "close") // rather than read it all the same
-		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
+		return fmt.Errorf("%w: a value can be at most %d bytes, and this one has %d",
 			events.ErrTooLarge, events.MaxValue, r.ContentLength)
 	}
 	from := connectionOf(r)
 	err := b.readAll(w, r, from)
 	if err == nil && !from.work(false) {
-		err = fmt.Errorf("%w: too many requests are under way", events.ErrBusy)
+		err = fmt.Errorf("%w: too many requests in progress", events.ErrBusy)
 	}
 	return err
 }
@@ -59,16 +59,16 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 		switch {
 		case len(b.value) > events.MaxValue:
 			w.Header().Set("Connection", "close")
-			return fmt.Errorf("%w: a value is at most %d bytes long", events.ErrTooLarge, events.MaxValue)
+			return fmt.Errorf("%w: a value can be at most %d bytes", events.ErrTooLarge, events.MaxValue)
 		case errors.Is(err, io.EOF):
 			_ = control.SetReadDeadline(time.Time{}) // or the request would end with it
 			_ = control.SetWriteDeadline(time.Now().Add(writeWithin))
 			return nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return fmt.Errorf("%w: of the value %d bytes came in %v",
+			return fmt.Errorf("%w: the upload is too slow: received %d bytes in %v",
 				errSlow, len(b.value), time.Since(begun).Round(time.Second))
 		case err != nil:
-			return fmt.Errorf("%w: the value did not arrive: %v", events.ErrBadRequest, err)
+			return fmt.Errorf("%w: read the request body: %v", events.ErrBadRequest, err)
 		}
 	}
 }

@@ -24,17 +24,17 @@ func (s *site) changes(ctx context.Context, r *http.Request,
 	values url.Values) (iter.Seq2[client.Change, error], error) {
 	if !values.Has("values") {
 		if values.Has("prefix") {
-			return nil, fmt.Errorf("%w: prefix says whose values are wanted: say values=BYTES, too", events.ErrBadRequest)
+			return nil, fmt.Errorf("%w: prefix requires values=BYTES", events.ErrBadRequest)
 		}
 		return nil, nil
 	}
 	most, err := strconv.Atoi(values.Get("values"))
 	if err != nil || most < 1 || most > longestValue {
-		return nil, fmt.Errorf("%w: values %q: write how many bytes a value may have, up to %d", events.ErrBadRequest,
+		return nil, fmt.Errorf("%w: values %q: use a size in bytes from 1 to %d", events.ErrBadRequest,
 			values.Get("values"), longestValue)
 	}
 	if s.Watch == nil {
-		return nil, fmt.Errorf("%w: changes come over the bus, and this node runs without one", events.ErrRefused)
+		return nil, fmt.Errorf("%w: watching changes needs the bus, and this node runs without one", events.ErrRefused)
 	}
 	prefix, err := userOf(r).MayList([]byte(values.Get("prefix"))) // who may do that may read them, too
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *site) changes(ctx context.Context, r *http.Request,
 func (h *hub) pass(v *viewer, changes iter.Seq2[client.Change, error], back bool) (stop func()) {
 	if back {
 		h.give(v, frame("lost", monitor.Line{Time: time.Now(), Lost: 1,
-			Detail: "changes with values that came while this stream was away are gone: read the keys"}))
+			Detail: "changes made while the stream was disconnected are not replayed: read the keys again"}))
 	}
 	var passing sync.WaitGroup
 	passing.Go(func() {

@@ -269,7 +269,7 @@ func (s *stream) findLoss(atLeast int64) {
 			Detail string
 		}
 		must(s.t, json.Unmarshal([]byte(s.find("lost")), &loss))
-		if loss.Lost < 1 || loss.Detail != "more than this page can show" {
+		if loss.Lost < 1 || loss.Detail != "too many events to show" {
 			s.t.Fatalf("the loss is %+v", loss)
 		}
 		lost += loss.Lost
@@ -379,11 +379,11 @@ func TestEvents_GoOn(t *testing.T) {
 		happens("more")
 	}
 	var gone struct{ Lost int }
-	must(t, json.Unmarshal([]byte(p.streamAfter(second).find("lost", "not known any more")), &gone))
+	must(t, json.Unmarshal([]byte(p.streamAfter(second).find("lost", "no longer available")), &gone))
 	if gone.Lost != 2+5000-4096 {
 		t.Errorf("%d lines are said to be gone", gone.Lost)
 	}
 	for _, id := range []string{"another-7", "nonsense"} {
-		p.streamAfter(id).find("lost", "not known any more")
+		p.streamAfter(id).find("lost", "no longer available")
 	}
 }

@@ -57,7 +57,7 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 	case h.closed:
 		return nil, events.ErrStopped
 	case len(h.viewers) >= maxViewers:
-		return nil, fmt.Errorf("%w: %d are looking already", events.ErrBusy, maxViewers)
+		return nil, fmt.Errorf("%w: the limit of %d event streams is reached", events.ErrBusy, maxViewers)
 	}
 	if h.stop == nil {
 		h.begin()

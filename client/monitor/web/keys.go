@@ -26,7 +26,7 @@ func keyOf(escaped string, query url.Values) ([]byte, error) {
 	switch {
 	case err != nil || !query.Has("key64"):
 	case escaped != "":
-		err = errors.New("it stands in the path and in key64: give one of them")
+		err = errors.New("give it in the path or in key64, not both")
 	default:
 		var decoded []byte
 		decoded, err = base64.RawStdEncoding.DecodeString(plainBase64.Replace(strings.TrimRight(query.Get("key64"), "=")))
@@ -53,7 +53,8 @@ func (s *site) key(w http.ResponseWriter, r *http.Request, key []byte) {
 
 func wrongMethod(w http.ResponseWriter, allow string) {
 	w.Header().Set("Allow", allow)
-	failWith(w, http.StatusMethodNotAllowed, fmt.Errorf("%w: the methods here are %s", events.ErrBadRequest, allow))
+	failWith(w, http.StatusMethodNotAllowed,
+		fmt.Errorf("%w: method not allowed; the allowed methods are %s", events.ErrBadRequest, allow))
 }
 
 // levelOf is how many owners must agree, if the request says so.
@@ -100,7 +101,7 @@ func found(w http.ResponseWriter, r *http.Request, result client.Result, wants p
 	switch {
 	case wants.match != nil && !wants.match.name(result.Version, false):
 		preconditionFailed(w, result.Version,
-			fmt.Errorf("%w: version %s stands under this key", events.ErrRefused, result.Version))
+			fmt.Errorf("%w: the current version is %s", events.ErrRefused, result.Version))
 	case !wants.allows(result.Version):
 		w.WriteHeader(http.StatusNotModified)
 	default:
@@ -142,18 +143,18 @@ func putOptions(r *http.Request) ([]client.Option, error) {
 	case err != nil:
 		return nil, err
 	case values.Has("ttl") && values.Has("expires"):
-		return nil, fmt.Errorf("%w: write either ttl or expires", events.ErrBadRequest)
+		return nil, fmt.Errorf("%w: give ttl or expires, not both", events.ErrBadRequest)
 	case values.Has("ttl"):
 		ttl, err := events.ParseDuration(values.Get("ttl"))
 		if err != nil || ttl <= 0 {
-			return nil, fmt.Errorf("%w: ttl %q: write how long the value shall live, as in 10s, 5m or 24h",
+			return nil, fmt.Errorf("%w: ttl %q: use a positive duration such as 10s, 5m or 24h",
 				events.ErrBadRequest, values.Get("ttl"))
 		}
 		return append(opts, client.TTL(ttl)), nil
 	case values.Has("expires"):
 		at, err := strconv.ParseInt(values.Get("expires"), 10, 64)
 		if err != nil || at <= 0 {
-			return nil, fmt.Errorf("%w: expires %q: write when the value expires, in milliseconds since 1970",
+			return nil, fmt.Errorf("%w: expires %q: use a Unix time in milliseconds",
 				events.ErrBadRequest, values.Get("expires"))
 		}
 		return append(opts, client.ExpireAt(at)), nil

@@ -48,7 +48,7 @@ func (l *listener) Accept() (net.Conn, error) {
 func (l *listener) warn(err error) {
 	l.failures++
 	l.logging.Do(func() {
-		l.log.Warn("no HTTP connection can be accepted: out of files; raise ulimit -n", "err", err, "times", l.failures)
+		l.log.Warn("cannot accept HTTP connections: out of files; raise ulimit -n", "err", err, "times", l.failures)
 		l.failures = 0
 	})
 }

@@ -24,33 +24,41 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descRequests = describe("requests_total",
-		"Requests answered, by operation and by what was answered.", "op", "status")
+		"Requests answered, by operation and reply status.", "op", "status")
 	descDuration = describe("request_duration_seconds",
-		"Time from request to answer, of requests that this node carried out.", "op")
-	descKeys       = describe("keys", "Live keys held.")
-	descMisplaced  = describe("misplaced_keys", "Live keys held that belong to other nodes by the rules.")
-	descUnrepaired = describe("repair_left", "Records found to be missing at an owner, and not yet copied.")
+		"Time from request to reply, for requests that this node executed.", "op")
+	descKeys       = describe("keys", "Live keys stored on this node.")
+	descMisplaced  = describe("misplaced_keys", "Live keys stored here that the rules assign to other nodes.")
+	descUnrepaired = describe("repair_left", "Records known to be missing at an owner and not yet copied.")
 	descRepaired   = describe("repaired_records_total", "Records copied to an owner that lacked them.")
-	descCopied     = describe("repaired_bytes_total", "Bytes of the keys and values of those records.")
-	descBytes      = describe("store_bytes", "Bytes of the keys and values held.")
+	descCopied     = describe("repaired_bytes_total", "Bytes of keys and values copied by repair.")
+	descBytes      = describe("store_bytes", "Bytes of keys and values stored on this node.")
 	descPeers      = describe("peers",
 		"Connections to other nodes and to NATS servers, by path and state.", "path", "state")
 	descReady = describe("ready",
-		"1 while requests should be sent to the node; else 0, and why not.", "reason")
-	descDamage = describe("damaged_places", "Places of the data folder that were found damaged when the node started.")
+		"1 if the node is ready for requests; otherwise 0, with the error code as the reason.", "reason")
+	descDamage = describe("damaged_places", "Damaged regions found in the data directory at startup.")
 	descEnd    = describe("certificate_end_seconds",
-		"When the node's certificate ends, in seconds since 1970; +Inf where it has none.")
+		"Unix time at which the node's certificate expires; +Inf if it has none.")
 	descClock = describe("clock_off_seconds",
-		"How far the machine's clock is ahead of the other nodes'; below 0 it is behind.")
-	descMap   = describe("map_info", "The cluster map that the node goes by.", "cluster", "map")
+		"How far this machine's clock is ahead of the other nodes' clocks; negative if it is behind.")
+	descMap   = describe("map_info", "The cluster map that the node uses.", "cluster", "map")
 	descRule  = describe("rule_info", "The node's placement rule.", "cluster", "node", "rule")
-	descBuild = describe("build_info", "What the program was built from.", "version")
-	descStart = describe("start_time_seconds", "When the node started, in seconds since 1970.")
+	descBuild = describe("build_info", "The build of the program.", "version")
+	descStart = describe("start_time_seconds", "Unix time at which the node started.")
 )
 
 // metricsHandler serves them from a registry of its own, together with Go's and
 // the process's.
 func metricsHandler(node Backend) (http.Handler, error) {
+	registry, err := newRegistry(node)
+	if err != nil {
+		return nil, err
+	}
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4}), nil
+}
+
+func newRegistry(node Backend) (*prometheus.Registry, error) {
 	registry := prometheus.NewRegistry()
 	for _, c := range []prometheus.Collector{metrics{node}, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})} {
@@ -58,7 +66,7 @@ func metricsHandler(node Backend) (http.Handler, error) {
 			return nil, fmt.Errorf("register metrics: %w", err)
 		}
 	}
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4}), nil
+	return registry, nil
 }
 
 // Describe names every metric.

@@ -33,7 +33,7 @@ func harden(h http.Header) {
 // admit refuses what a browser sends for a page that is not ours.
 func (s *Server) admit(r *http.Request) error {
 	if !s.ours(r.Host) && (s.loopback || !forMachines(r.URL.Path)) {
-		return fmt.Errorf("%w: this server is not %q: a name that leads to it by way of DNS may belong to anybody; %s",
+		return fmt.Errorf("%w: host %q is not allowed, to prevent DNS rebinding; %s",
 			events.ErrRefused, r.Host, s.instead())
 	}
 	if s.viaProxy(r) {
@@ -43,7 +43,7 @@ func (s *Server) admit(r *http.Request) error {
 		return fmt.Errorf("%w: %w", events.ErrRefused, err)
 	}
 	if strings.HasPrefix(r.URL.Path, "/v1/") && fromElsewhere(r) {
-		return fmt.Errorf("%w: the API is for this server's own page, not for pages from elsewhere", events.ErrRefused)
+		return fmt.Errorf("%w: cross-origin requests to the API are not allowed", events.ErrRefused)
 	}
 	return nil
 }
@@ -96,9 +96,9 @@ func notPublic(name string) bool {
 // instead is what to do about a name that is not ours.
 func (s *Server) instead() string {
 	if s.loopback {
-		return "use localhost, or write the name into http_hosts of the cluster file"
+		return "use localhost, or add the name to http_hosts in the cluster file"
 	}
-	return "use the address, or write the name into http_hosts of the cluster file"
+	return "use the IP address, or add the name to http_hosts in the cluster file"
 }
 
 // forMachines is what supervisors and Prometheus ask for, by any name.

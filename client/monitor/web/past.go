@@ -87,7 +87,7 @@ func (h *hub) catchUp(v *viewer, id string) {
 			lost = 1 // how much others do is not for everybody
 		}
 		v.miss(h, frame("lost", monitor.Line{Time: time.Now(), Lost: lost,
-			Detail: "what happened while this stream was away is not known any more"}))
+			Detail: "events sent while the stream was disconnected are no longer available"}))
 	}
 	v.missed = append(v.missed, missed...)
 	v.miss(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.past.run, v.from))

@@ -141,7 +141,7 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 	for range maxTries {
 		if !p.allows(stands) {
 			return client.Result{Key: key, Status: events.StatusUnchanged, Before: stands},
-				fmt.Errorf("%w: the precondition does not hold", events.ErrRefused)
+				fmt.Errorf("%w: precondition failed", events.ErrRefused)
 		}
 		result, err := do(precisely(stands))
 		if result.Status != events.StatusUnchanged {
@@ -149,7 +149,7 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 		}
 		stands = result.Before
 	}
-	return client.Result{}, fmt.Errorf("%w: others change the key all the time, nothing was done", events.ErrBusy)
+	return client.Result{}, fmt.Errorf("%w: the key keeps changing; nothing was written, try again", events.ErrBusy)
 }
 
 // guess is what may stand: the only tag that If-Match has, or else what is there.

@@ -19,7 +19,7 @@ type Failure struct {
 func reply(w http.ResponseWriter, status int, v any) {
 	body, err := json.Marshal(v)
 	if err != nil {
-		status, body = http.StatusInternalServerError, []byte(`{"error":"cannot be written as JSON","code":"internal"}`)
+		status, body = http.StatusInternalServerError, []byte(`{"error":"cannot encode the response","code":"internal"}`)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)

@@ -51,7 +51,7 @@ func (s share) take(ctx context.Context, bytes int64) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: too many %s are under way", events.ErrBusy, s.what)
+	return fmt.Errorf("%w: too many %s in progress", events.ErrBusy, s.what)
 }
 
 func (s share) acquireWithin(ctx context.Context, d time.Duration, bytes int64) bool {

@@ -29,11 +29,11 @@ const maxOfBroker = 4
 
 func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	s := &site{Backend: b, users: o.Users, scheme: o.scheme(), mux: http.NewServeMux(),
-		bodies: newShare(forBodies, "values", conns.relieve), work: newShare(forWork, "requests", conns.relieve),
+		bodies: newShare(forBodies, "uploads", conns.relieve), work: newShare(forWork, "requests", conns.relieve),
 		broker: make(chan struct{}, maxOfBroker)}
 	s.hub = &hub{look: s.look, watch: b.Watch, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	if err := mountAssets(s.mux); err != nil {
-		return nil, fmt.Errorf("mount the page: %w", err)
+		return nil, fmt.Errorf("mount the web UI: %w", err)
 	}
 	metrics, err := metricsHandler(b)
 	if err != nil {
@@ -43,6 +43,7 @@ func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	s.mux.HandleFunc("GET /v1/status", s.status)
 	s.mux.HandleFunc("GET /v1/events", s.events)
 	s.mux.HandleFunc("GET /v1/keys", s.list)
+	s.mux.HandleFunc("GET /v1/openapi.json", serveOpenAPI)
 	s.mux.Handle("/nats/", forMonitors("/nats", http.HandlerFunc(s.nats)))
 	return s, nil
 }
@@ -50,7 +51,7 @@ func newSite(b Backend, o Options, conns *connections) (*site, error) {
 // ready says why requests cannot be answered.
 func (s *site) ready() error {
 	if s == nil {
-		return fmt.Errorf("%w: the node is starting, and not on the bus yet", events.ErrUnreachable)
+		return fmt.Errorf("%w: the node is starting and has not joined the bus yet", events.ErrUnreachable)
 	}
 	return s.Ready()
 }
@@ -103,14 +104,14 @@ func query(r *http.Request, known ...string) (url.Values, error) {
 	}
 	for name, given := range values {
 		if len(given) > 1 {
-			return nil, fmt.Errorf("%w: parameter %q is there %d times", events.ErrBadRequest, name, len(given))
+			return nil, fmt.Errorf("%w: parameter %q is given %d times", events.ErrBadRequest, name, len(given))
 		}
 		if !slices.Contains(known, name) {
-			there := "there are none"
+			there := "this route takes no parameters"
 			if len(known) > 0 {
-				there = "there is " + strings.Join(known, ", ")
+				there = "the parameters are " + strings.Join(known, ", ")
 			}
-			return nil, fmt.Errorf("%w: no parameter %q here; %s", events.ErrBadRequest, name, there)
+			return nil, fmt.Errorf("%w: unknown parameter %q; %s", events.ErrBadRequest, name, there)
 		}
 	}
 	return values, nil
@@ -119,7 +120,7 @@ func query(r *http.Request, known ...string) (url.Values, error) {
 // nats hands on to the embedded NATS server.
 func (s *site) nats(w http.ResponseWriter, r *http.Request) {
 	if s.NATS == nil {
-		fail(w, fmt.Errorf("%w: this node embeds no NATS server", events.ErrNotFound))
+		fail(w, fmt.Errorf("%w: this node has no embedded NATS server", events.ErrNotFound))
 		return
 	}
 	select {
@@ -127,6 +128,6 @@ func (s *site) nats(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.broker }()
 		http.StripPrefix("/nats", s.NATS).ServeHTTP(w, r)
 	default:
-		fail(w, fmt.Errorf("%w: %d requests to the NATS server are under way", events.ErrBusy, maxOfBroker))
+		fail(w, fmt.Errorf("%w: %d requests to the NATS server are in progress", events.ErrBusy, maxOfBroker))
 	}
 }

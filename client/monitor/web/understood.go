@@ -25,20 +25,20 @@ func understood(r *http.Request) *refusal {
 	for _, field := range []string{"X-Http-Method-Override", "X-Http-Method", "X-Method-Override"} {
 		if r.Header.Get(field) != "" {
 			return refuse(http.StatusBadRequest,
-				"%s is not obeyed: send the request with the method that is meant", field)
+				"%s is not supported: send the request with the intended method", field)
 		}
 	}
 	for field := range r.Header {
 		if strings.HasPrefix(field, "Dht-") {
 			return refuse(http.StatusBadRequest,
-				"no request has a header %s: how long a value shall live is said by ?ttl=1h or ?expires=UNIX-MILLISECONDS",
+				"%s is not a request header; to set an expiry, use ?ttl=1h or ?expires=UNIX-MILLISECONDS",
 				field)
 		}
 	}
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodDelete:
 		if r.ContentLength != 0 {
-			return refuse(http.StatusBadRequest, "a %s has no body here", r.Method)
+			return refuse(http.StatusBadRequest, "a %s request must not have a body", r.Method)
 		}
 	}
 	switch r.Method {
@@ -57,26 +57,26 @@ func understoodWrite(r *http.Request) *refusal {
 		condition := field == "If" || strings.HasPrefix(field, "If-") && field != "If-Match" && field != "If-None-Match"
 		if condition || slices.Contains(unkept, field) {
 			return refuse(http.StatusNotImplemented,
-				"%s is not known here; conditions are If-Match and If-None-Match", field)
+				"%s is not supported; the supported conditions are If-Match and If-None-Match", field)
 		}
 	}
 	for _, field := range []string{"Content-Range", "Range"} {
 		if h.Get(field) != "" {
-			return refuse(http.StatusBadRequest, "%s: a value is written as a whole", field)
+			return refuse(http.StatusBadRequest, "%s is not supported: send the whole value", field)
 		}
 	}
 	if h.Get("Expires") != "" {
-		return refuse(http.StatusBadRequest, "Expires is not obeyed: write ?ttl=1h or ?expires=UNIX-MILLISECONDS")
+		return refuse(http.StatusBadRequest, "Expires is not supported: use ?ttl=1h or ?expires=UNIX-MILLISECONDS")
 	}
 	for _, coding := range h.Values("Content-Encoding") {
 		if !strings.EqualFold(strings.TrimSpace(coding), "identity") {
 			return refuse(http.StatusUnsupportedMediaType,
-				"Content-Encoding %s is not undone here: send the bytes as they are to be stored", coding)
+				"Content-Encoding %s is not supported: send the value unencoded", coding)
 		}
 	}
 	if kind := h.Get("Content-Type"); strings.HasPrefix(strings.ToLower(strings.TrimSpace(kind)), "multipart/") {
 		return refuse(http.StatusUnsupportedMediaType,
-			"Content-Type %s: send the value's bytes alone, with curl by -T FILE or --data-binary", kind)
+			"Content-Type %s is not supported: send the raw value, as curl -T FILE or --data-binary does", kind)
 	}
 	return nil
 }
