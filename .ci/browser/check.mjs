@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
 import { Screen, launch } from './screen.mjs'
-import { files, images, links, neverScript, tree } from './values.mjs'
+import { files, images, linkOnPhone, links, neverScript, tree } from './values.mjs'
 
 const MARKED_WITHIN = 3000 // milliseconds from a death to the card that says so
 
@@ -391,6 +391,7 @@ try {
   }
   const small = await Screen.open(browser, cluster.pages.mac, { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, colorScheme: 'dark' })
   await phone(small, cluster)
+  await linkOnPhone(small, cluster)
   assert.deepEqual([...desk.problems, ...small.problems], [])
   for (const screen of [desk, small]) {
     await accessible(screen)

@@ -71,6 +71,13 @@ export async function links(screen, cluster) {
   assert.equal(await page.inputValue('#key'), '%zz%')
 }
 
+// linkOnPhone: a link shows its value without scrolling, although the nodes and the tree come first.
+export async function linkOnPhone(screen, cluster) {
+  await screen.page.goto(`${cluster.pages.linux}#key=docs/two`)
+  await screen.shows('#browse-list [aria-current=true]', 'two')
+  await screen.page.waitForFunction(() => document.querySelector('#outcome .value')?.getBoundingClientRect().bottom < innerHeight)
+}
+
 async function upload(screen, name, buffer) {
   const [chooser] = await Promise.all([screen.page.waitForEvent('filechooser'), screen.page.click('#upload')])
   await chooser.setFiles({ name, mimeType: 'application/octet-stream', buffer })

@@ -12,7 +12,7 @@ import { tail } from './tail.js'
 import { inAll, legible, plural, timeOfDay } from './words.js'
 
 const announce = sentence => setText(byId('announce'), sentence)
-const { show, clear } = keyBox({ announce, wrote: () => keys.changed(), opened: key => keys.select(key) })
+const { show, reveal, clear } = keyBox({ announce, wrote: () => keys.changed(), opened: key => keys.select(key) })
 const lines = tail({ show, announce })
 const keys = browse({ show })
 const drawCards = cards(byId('cards'), { browse: keys.open, announce })
@@ -32,6 +32,7 @@ function link(state, word) {
 }
 
 function status({ cluster, epoch, copies, node, build, nodes, pages = {}, error, faults = [], moving: progress, tail: noTail }) {
+  if (!server && linkedKey()) requestAnimationFrame(reveal) // the first cards push the box down
   server = node
   others = nodes.filter(n => n.name !== node && pages[n.name]).map(n => ({ name: n.name, page: pages[n.name], up: n.up }))
   const up = nodes.filter(n => n.up).length

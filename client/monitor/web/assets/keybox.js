@@ -9,9 +9,10 @@ import { explanation } from './explanation.js'
 import { asText, duration, fromHex, toBytes, toHex } from './words.js'
 
 const UNDO_FOR = 10_000 // milliseconds
+const MIN_VISIBLE = 100 // pixels of the outcome
 
-// keyBox returns show, which opens a key, and clear. It calls announce with each result, wrote after a write, and
-// opened with the key of each request.
+// keyBox returns show, which opens a key, reveal and clear. It calls announce with each result, wrote after a write,
+// and opened with the key of each request.
 export function keyBox({ announce, wrote: changed, opened }) {
   const form = byId('box')
   const outcome = byId('outcome')
@@ -20,6 +21,7 @@ export function keyBox({ announce, wrote: changed, opened }) {
   let filled = {} // {id, value, ttl}: what the page wrote into the box, of which key
   let upload // the bytes of a chosen file, which the next put stores instead of the text
   const welcome = [...outcome.children]
+  const { placeholder } = form.value
 
   async function run(verb, act, key) {
     const mine = ++turn
@@ -79,6 +81,7 @@ export function keyBox({ announce, wrote: changed, opened }) {
     form.value.value = text ?? ''
     seen.opaque = form.value.value !== text
     if (seen.opaque) form.value.value = ''
+    form.value.placeholder = seen.opaque ? 'not editable as text' : placeholder
     form.ttl.value = expires ? duration(expires - Date.now()) : ''
     filled = { id: toHex(key), value: form.value.value, ttl: form.ttl.value }
   }
@@ -87,6 +90,7 @@ export function keyBox({ announce, wrote: changed, opened }) {
   function unfill() {
     if (filled.id === undefined || filled.id === idOf(form)) return
     for (const name of ['value', 'ttl']) if (form[name].value === filled[name]) form[name].value = ''
+    form.value.placeholder = placeholder
     filled = {}
   }
 
@@ -231,7 +235,13 @@ export function keyBox({ announce, wrote: changed, opened }) {
     attach()
     acts.get()
     if (focus) outcome.focus({ preventScroll: true })
-    outcome.scrollIntoView({ block: 'nearest' })
+    reveal()
+  }
+
+  // reveal scrolls to the box if the outcome is out of sight, as it is on a phone.
+  function reveal() {
+    const { top } = outcome.getBoundingClientRect()
+    if (top < 0 || top > innerHeight - MIN_VISIBLE) byId('box-title').scrollIntoView({ block: 'start' })
   }
 
   function clear() {
@@ -244,7 +254,7 @@ export function keyBox({ announce, wrote: changed, opened }) {
     outcome.replaceChildren(...welcome)
   }
 
-  return { show, clear }
+  return { show, reveal, clear }
 }
 
 const bytesOf = form => (byId('key-as').value === 'hex' ? fromHex(form.key.value) : toBytes(form.key.value))
