@@ -21,7 +21,7 @@ export async function copies(browser, binary, folder) {
     await cluster.kill('mac')
     await screen.card('mac', 'other nodes have copies')
     await screen.shows('#link', 'mac is down')
-    await screen.shows('#faults', 'mac is down: the others have copies of all that it keeps.')
+    await screen.shows('#faults', 'mac is down: other nodes have copies of all its keys.')
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android and linux/)
     assert.equal(await screen.page.isVisible('#browse-note'), false) // no key is missing
@@ -47,7 +47,7 @@ export async function copies(browser, binary, folder) {
 // changes of the cluster map show how far the nodes are with them.
 async function changes(screen, cluster) {
   const over = cluster.apply({ 'copies = 3': 'copies = 1', 'md5 % 2 == 0': 'md5 % 2 == 1' })
-  await screen.shows('#moving', /Keys are moving.*%.*All keys have moved, nodes tidy up/)
+  await screen.shows('#moving', /Keys are moving.*%.*All keys have moved; deleting the old copies/)
   assert.equal(await screen.page.getAttribute('#moving [role=progressbar]', 'aria-valuenow'), '100')
   await over
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
