@@ -38,7 +38,7 @@ func TestCommandReference(t *testing.T) {
 
 const referenceIntro = `# Commands
 
-<!-- Generated from the help texts. Do not edit; run: ` + regenerate + ` -->
+<!-- Generated from the help texts. Do not edit: see client/cli/reference_test.go. -->
 
 This page has the same text as ´dht help COMMAND´. For exit statuses and error codes, see [Errors](errors.md).
 `

@@ -25,10 +25,10 @@ func TestTop(t *testing.T) {
 	s.expect("\x1b[?1049h")
 	s.draws(80, "epoch 1", "3 of 3 nodes up", "All is well.", "NODE", "linux", "md5 % 2 == 0", "android", "── ")
 	c.kill("mac")
-	s.expect("\x1b[31m", "what only it keeps is offline.", "down for")
+	s.expect("\x1b[31m", "keys stored only there are unavailable.", "down for")
 	s.types("/mac\r")
 	s.expect("(1 of 3)")
-	s.draws(120, "2 of 3 nodes up", "mac is down: what only it keeps is offline.", "NODE", "sha1 % 3 == 0", "down for")
+	s.draws(120, "2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "NODE", "sha1 % 3 == 0", "down for")
 	s.types("q")
 	s.ends(0)
 	for _, restored := range []string{"\x1b[?1049l", "\x1b[?25h"} { // the screen before, the cursor

@@ -190,7 +190,7 @@ func TestView_Wide(t *testing.T) {
 	list := three(100)
 	list[1].Info.Misplaced = 12
 	v.look(0, list)
-	v.sees("mac moves 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
+	v.sees("mac is moving 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
 }
 
 func TestView_MisplacedStrikes(t *testing.T) {
@@ -200,7 +200,7 @@ func TestView_MisplacedStrikes(t *testing.T) {
 	list := three(101)
 	list[2].Info.Misplaced = 7
 	v.look(1, list)
-	v.sees("android moves 7 keys to their new owners", "MISPLACED", "android", "33300", "7\n")
+	v.sees("android is moving 7 keys to their new owners", "MISPLACED", "android", "33300", "7\n")
 }
 
 func TestView_Copies(t *testing.T) {
@@ -258,7 +258,7 @@ func TestView_NodeDown(t *testing.T) {
 	v := newViewer(t, 80, 24)
 	v.look(0, three(100))
 	v.look(2, without(three(102), "mac"))
-	v.sees("2 of 3 nodes up", "mac is down: what only it keeps is offline.", "mac      down sha1 % 3 == 0  down for 2s")
+	v.sees("2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "mac      down sha1 % 3 == 0  down for 2s")
 	if content := v.model.View().Content; !strings.Contains(content, "\x1b[31mmac      down") {
 		t.Errorf("it is not red in %q", content)
 	}

@@ -26,7 +26,7 @@ func TestUserMessage(t *testing.T) {
 	addr := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
 	for err, want := range map[error]string{
 		missing: "there is no " + filepath.Join(folder, "none"),
-		long:    "no file has a name as long as ",
+		long:    "file name too long: ",
 		address: `"nowhere" is not of the form host:port`,
 		foreign: "this machine has no such address, 192.0.2.1:1",
 		parse:   "the address is not of the form nats://host:port",
@@ -35,8 +35,8 @@ func TestUserMessage(t *testing.T) {
 		&net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}:                                          "timed out",
 		&net.OpError{Op: "listen", Net: "tcp", Addr: addr, Err: os.NewSyscallError("bind", syscall.EACCES)}:        "no permission to listen on 127.0.0.1:1",
 		&net.OpError{Op: "dial", Net: "tcp", Err: &net.DNSError{Name: "nohost", Err: "no such host"}}:              `unknown host "nohost"`,
-		&fs.PathError{Op: "lock", Path: "x/lock", Err: syscall.ENOLCK}:                                             "x/lock is on a disk that cannot lock it",
-		&fs.PathError{Op: "mkdir", Path: "x", Err: syscall.EROFS}:                                                  "x is on a disk that is read-only",
+		&fs.PathError{Op: "lock", Path: "x/lock", Err: syscall.ENOLCK}:                                             "x/lock is on a file system without locks",
+		&fs.PathError{Op: "mkdir", Path: "x", Err: syscall.EROFS}:                                                  "x is on a read-only disk",
 		context.DeadlineExceeded:                    "timed out",
 		errors.New("nats: Authorization Violation"): "login failed: set NATS_USER",
 	} {

@@ -31,8 +31,8 @@ func TestPrintError_Hostile(t *testing.T) {
 		var out bytes.Buffer
 		a := &App{Err: term.New(&out)}
 		a.JSON = asJSON
-		a.PrintError(context.Background(), errors.New("linux says: "+strings.ReplaceAll(hostile, "\n", "")))
-		if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) || !strings.Contains(out.String(), "linux says") {
+		a.PrintError(context.Background(), errors.New("linux reports: "+strings.ReplaceAll(hostile, "\n", "")))
+		if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) || !strings.Contains(out.String(), "linux reports") {
 			t.Errorf("a terminal would obey %q", &out)
 		}
 	}

@@ -106,9 +106,9 @@ var forms = map[string]struct {
 		return encoded(out.String(), err)
 	}, ""},
 	"windows-1252": {func(text string) string { return encoded(charmap.Windows1252.NewEncoder().String(text)) },
-		`not UTF-8, but perhaps windows-1252, where it says "Zürich`},
-	"no-break space": {func(text string) string { return text }, "a no-break space stands there, and a plain one is wanted"},
-	"curly quotes":   {func(text string) string { return text }, `“ stands there, and " is wanted`},
+		`not UTF-8, but perhaps windows-1252, in which it reads "Zürich`},
+	"no-break space": {func(text string) string { return text }, "found a no-break space, expected a plain one"},
+	"curly quotes":   {func(text string) string { return text }, `found “, expected "`},
 }
 
 func encoded(text string, err error) string {
