@@ -390,8 +390,8 @@ try {
     console.timeEnd(step.name)
   }
   const small = await Screen.open(browser, cluster.pages.mac, { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, colorScheme: 'dark' })
+  await linkOnPhone(small, cluster) // first, because phone fills the first page of the tree
   await phone(small, cluster)
-  await linkOnPhone(small, cluster)
   assert.deepEqual([...desk.problems, ...small.problems], [])
   for (const screen of [desk, small]) {
     await accessible(screen)
