@@ -119,8 +119,8 @@ func dialError(servers string, err error) error {
 	case err == nil:
 		return nil
 	case isAuthError(err):
-		return fmt.Errorf("%w: the NATS server (%s) rejected the login: set NATS_USER and NATS_PASSWORD, or NATS_CREDS, "+
-			"or put the file login beside the cluster file", events.ErrRefused, Addresses(servers))
+		return fmt.Errorf("%w: the NATS server (%s) rejected the login: check NATS_USER and NATS_PASSWORD, "+
+			"NATS_CREDS, or the file login beside the cluster file", events.ErrRefused, Addresses(servers))
 	}
 	return fmt.Errorf("%w from any NATS server (%s): %w", events.ErrUnreachable, Addresses(servers), withoutURL(err))
 }

@@ -108,8 +108,12 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) erro
 	case len(r.Damage) > 0:
 		verdict = a.Out.Bad("damaged")
 	}
+	keys := app.Plural(r.Keys, "key")
+	if len(r.Damage) > 0 { // a damaged line may hide a newer value of any earlier key
+		keys += " written after the damage"
+	}
 	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(dir), term.Visible(r.Owner.Node),
-		term.Visible(r.Owner.Cluster), app.Plural(r.Keys, "key"), app.Plural(r.Segments, "segment"))
+		term.Visible(r.Owner.Cluster), keys, app.Plural(r.Segments, "segment"))
 	for _, d := range r.Damage {
 		fmt.Fprintf(a.Out, "  %s\n", term.Visible(d.String()))
 	}

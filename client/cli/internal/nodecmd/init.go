@@ -114,7 +114,7 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 		}
 		rows = append(rows, []string{n.Name, command})
 	}
-	fmt.Fprintf(a.Out, "The files of %s are in %s. Copy each node's directory to its machine:\n\n", c.Name, dir)
+	fmt.Fprintf(a.Out, "Wrote cluster %s to the directory %s. Copy each node's files to its machine:\n\n", c.Name, dir)
 	a.Out.Table([]string{"NODE", "COPY"}, rows)
 	fmt.Fprintf(a.Out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
 		filepath.Base(c.File), then, c.File)
