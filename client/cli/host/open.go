@@ -11,7 +11,6 @@ import (
 
 	"dht/broker"
 	"dht/client/monitor/web"
-	"dht/configs"
 	"dht/events"
 	"dht/events/uptime"
 	"dht/nodes"
@@ -290,20 +289,6 @@ func (n *Node) poolOptions() tcp.Options {
 	}
 	if n.peers != nil {
 		o.FallbackPeer = func(name string) tcp.Peer { return n.peers.Peer(name) }
-	}
-	return o
-}
-
-func (n *Node) redisOptions() redis.Options {
-	o := redis.Options{AllowFlush: n.o.AllowFlush, Logger: n.log, OwnView: n.config.RedisView == configs.NodeView,
-		Users: n.users}
-	if n.certs != nil {
-		o.TLS = n.certs.Server()
-	}
-	if n.peers != nil {
-		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
-		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
-		o.Channels = channels
 	}
 	return o
 }

@@ -1,0 +1,22 @@
+package host
+
+import (
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/bus"
+	"dht/nodes/redis"
+)
+
+func (n *Node) redisOptions() redis.Options {
+	o := redis.Options{AllowFlush: n.o.AllowFlush, Logger: n.log, OwnView: n.config.RedisView == configs.NodeView,
+		Users: n.users}
+	if n.certs != nil {
+		o.TLS = n.certs.Server()
+	}
+	if n.peers != nil {
+		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
+		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
+		o.Channels = channels
+	}
+	return o
+}
