@@ -293,7 +293,7 @@ func replyHello(s *session, c *call) error {
 func (s *session) setProtocol(proto int) {
 	s.out.Proto = proto
 	if s.subscriber != nil {
-		s.subscriber.proto.Store(int32(proto))
+		s.subscriber.SetProtocol(proto)
 	}
 }
 

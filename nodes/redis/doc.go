@@ -2,14 +2,14 @@
 // MULTI, scripts and the administrative commands.
 //
 // Every node accepts a request for any key and forwards it one hop to the owners. The commands that read and write
-// keys are in package command, transactions in package txn, and the connections between nodes in package tcp. This
-// package does not depend on the bus.
+// keys are in package command, subscriptions and tracked keys in package pubsub, transactions in package txn, and the
+// connections between nodes in package tcp. This package does not depend on the bus.
 //
 // # Commands
 //
 // A [Server] speaks RESP2 and RESP3 and implements the Redis commands for connections, strings, expiry and keys. They
 // apply to the whole cluster; DHT VIEW limits KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB to one node. Published messages
-// travel through [Channels], which the bus implements. Errors begin with an upper-case code; OWNEROFFLINE, UNKNOWN,
+// travel through [pubsub.Bus], which the bus implements. Errors begin with an upper-case code; OWNEROFFLINE, UNKNOWN,
 // REFUSED and the like correspond to [events.Code].
 //
 // An invalid command changes nothing. An unknown option is a syntax error, and if one of several keys is refused, none

@@ -10,7 +10,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
-	"dht/nodes/redis"
+	"dht/nodes/redis/pubsub"
 	"dht/nodes/redis/redistest"
 )
 
@@ -142,7 +142,7 @@ func TestMulti_CommandsBetweenWrites(t *testing.T) {
 
 // publishProbe is a bus that calls a function for each message.
 type publishProbe struct {
-	redis.Channels
+	pubsub.Bus
 	published func(message []byte)
 }
 

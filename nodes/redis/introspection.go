@@ -10,6 +10,8 @@ import (
 
 	"dht/nodes/access"
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/glob"
+	"dht/nodes/redis/pubsub"
 	"dht/nodes/tcp/resp"
 )
 
@@ -104,7 +106,7 @@ func replyCommandList(s *session, c *call) error {
 		return command.ErrSyntax
 	}
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s.server.commands)), func(name string) bool {
-		return !matches([]byte(pattern), []byte(strings.ToLower(name)))
+		return !glob.Match([]byte(pattern), []byte(strings.ToLower(name)))
 	})
 	s.out.Array(len(names))
 	for _, name := range names {
@@ -149,14 +151,12 @@ func replyResetStat(s *session, c *call) error {
 
 // replyConfigSet implements CONFIG SET, which supports only notify-keyspace-events.
 func replyConfigSet(s *session, c *call) error {
-	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), notifySetting) {
+	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), pubsub.NotifySetting) {
 		return replyNoConfig(s, c)
 	}
-	flags, err := parseNotifyFlags(string(c.Args[3]))
-	if err != nil {
+	if err := s.server.hub.SetNotifyFlags(string(c.Args[3])); err != nil {
 		return err
 	}
-	s.server.subscriptions.notifyFlags.Store(&flags)
 	return replyOK(s, c)
 }
 
@@ -167,19 +167,16 @@ func replyNoConfig(_ *session, c *call) error {
 
 // replyConfigGet implements CONFIG GET for the settings that clients commonly read.
 func replyConfigGet(s *session, c *call) error {
-	patterns, enabled := c.Args[2:], "AKE"
-	if flags := s.server.subscriptions.notifyFlags.Load(); flags != nil {
-		enabled = formatNotifyFlags(*flags)
-	}
+	patterns := c.Args[2:]
 	settings := map[string]string{
 		"save": "", "appendonly": "yes", "appendfsync": "always", "databases": "1",
 		"maxmemory": "0", "maxclients": strconv.Itoa(s.server.MaxConns), "timeout": "0",
-		notifySetting: enabled,
-		"port":        port(s.server.Addr().String()),
+		pubsub.NotifySetting: s.server.hub.NotifyFlags(),
+		"port":               port(s.server.Addr().String()),
 	}
 	var names []string
 	for name := range settings {
-		wanted := func(pattern []byte) bool { return matches(bytes.ToLower(pattern), []byte(name)) }
+		wanted := func(pattern []byte) bool { return glob.Match(bytes.ToLower(pattern), []byte(name)) }
 		if slices.ContainsFunc(patterns, wanted) {
 			names = append(names, name)
 		}

@@ -1,17 +1,45 @@
 package redis
 
 import (
-	"bytes"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"dht/events"
 	"dht/nodes/redis/command"
-	"dht/nodes/tcp/resp"
+	"dht/nodes/redis/glob"
+	"dht/nodes/redis/pubsub"
 	"dht/nodes/txn"
 )
+
+// subscriber is a session as a receiver of pushed messages.
+type subscriber struct {
+	*pubsub.Subscriber
+	feed
+}
+
+// maxSubscriberBacklog limits the unread bytes of a subscriber. Beyond it the client is disconnected, as in Redis.
+const maxSubscriberBacklog = 8 << 20
+
+// newSubscriber starts the feed that pushes messages to s between its replies.
+func newSubscriber(s *session) *subscriber {
+	sub := &subscriber{feed: newFeed(s)}
+	sub.Subscriber = s.server.hub.NewSubscriber(s.out.Proto, func(text []byte) {
+		if !sub.add(text, maxSubscriberBacklog) {
+			_ = s.conn.Close()
+		}
+	})
+	s.writeMu.Lock() // unlocked by session.process
+	s.hasFeed = true
+	s.server.background.Go(func() {
+		sub.run(sub.swap, func(text []byte) error {
+			s.writeMu.Lock()
+			defer s.writeMu.Unlock()
+			return s.write(text)
+		})
+	})
+	return sub
+}
 
 func pubSubCommands() []handler {
 	return []handler{
@@ -36,23 +64,8 @@ func pubSubCommands() []handler {
 	}
 }
 
-// scopeOf returns the key or key prefix that a user needs access to for a channel or pattern. That is the name itself,
-// except for notifications: a keyspace channel needs its key, and the others need all keys.
-func scopeOf(name []byte, pattern bool) []byte {
-	if pattern {
-		name = literalPrefix(name)
-	}
-	if key, ok := bytes.CutPrefix(name, []byte(notifyPrefix+keyChannel)); ok {
-		return key
-	}
-	if bytes.HasPrefix(name, []byte(notifyPrefix)) || pattern && strings.HasPrefix(notifyPrefix, string(name)) {
-		return nil
-	}
-	return name
-}
-
 func beginPublish(s *session, c *call) error {
-	if err := s.user.MayUse(events.OpPut, scopeOf(c.Args[1], false)); err != nil {
+	if err := s.user.MayUse(events.OpPut, pubsub.Scope(c.Args[1], false)); err != nil {
 		return noPermission(err)
 	}
 	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
@@ -64,44 +77,26 @@ func beginPublish(s *session, c *call) error {
 var errNoBus = command.Error("ERR pub/sub needs the NATS bus, and this node runs without it")
 
 func replyPublish(s *session, c *call) error {
-	m := published{c.Args[1], c.Args[2]}
+	channel, text := c.Args[1], c.Args[2]
 	if view := s.env.View(); view != nil {
-		send := func() { _, _ = s.server.publish(m) } // the transaction has committed, so nothing can fail it
-		if err := view.OnCommit(txn.Hook{Size: m.size(), Run: send}); err != nil {
+		send := func() { _, _ = s.server.hub.Publish(channel, text) } // the transaction has committed, so nothing can fail it
+		if err := view.OnCommit(txn.Hook{Size: len(channel) + len(text) + 128, Run: send}); err != nil {
 			return err
 		}
-		n := int64(0)
-		s.server.subscriptions.each(m.channel, func(*subscriber, []byte) { n++ })
-		s.out.Int(n)
+		s.out.Int(s.server.hub.Receivers(channel))
 		return nil
 	}
-	n, err := s.server.publish(m)
+	n, err := s.server.hub.Publish(channel, text)
 	if err == nil {
 		s.out.Int(n)
 	}
 	return err
 }
 
-// published is a message to a channel.
-type published struct{ channel, text []byte }
-
-// size estimates the memory that the message uses.
-func (m published) size() int { return len(m.channel) + len(m.text) + 128 }
-
-// publish sends a message to all subscribers in the cluster, and returns the number on this node.
-func (s *Server) publish(m published) (n int64, err error) {
-	if s.Channels != nil {
-		if err := s.Channels.Publish(m.channel, m.text); err != nil {
-			return 0, err
-		}
-	}
-	return s.subscriptions.deliver(m.channel, m.text), nil
-}
-
 func replySubscribe(s *session, c *call) error {
 	patterns := c.cmd.name[0] == 'P'
 	for _, name := range c.Args[1:] {
-		if err := s.user.MayUse(events.OpGet, scopeOf(name, patterns)); err != nil {
+		if err := s.user.MayUse(events.OpGet, pubsub.Scope(name, patterns)); err != nil {
 			return noPermission(err)
 		}
 	}
@@ -112,7 +107,7 @@ func replySubscribe(s *session, c *call) error {
 		s.subscriber = newSubscriber(s)
 	}
 	for _, name := range c.Args[1:] {
-		if err := s.server.subscriptions.add(s.subscriber, string(name), patterns); err != nil {
+		if err := s.subscriber.Subscribe(string(name), patterns); err != nil {
 			return err
 		}
 		writeSubscribed(s, c, name)
@@ -124,7 +119,7 @@ func replySubscribe(s *session, c *call) error {
 func writeSubscribed(s *session, c *call, name []byte) {
 	count := 0
 	if s.subscriber != nil {
-		count = len(s.subscriber.channels) + len(s.subscriber.patterns)
+		count = s.subscriber.Count()
 	}
 	s.out.Push(3)
 	s.out.Text(strings.ToLower(c.cmd.name))
@@ -140,7 +135,7 @@ func replyUnsubscribe(s *session, c *call) error {
 	patterns := c.cmd.name[0] == 'P'
 	names := c.Args[1:]
 	if s.subscriber != nil && len(names) == 0 {
-		for _, name := range slices.Sorted(maps.Keys(s.subscriber.table(patterns))) {
+		for _, name := range s.subscriber.Names(patterns) {
 			names = append(names, []byte(name))
 		}
 	}
@@ -149,7 +144,7 @@ func replyUnsubscribe(s *session, c *call) error {
 	}
 	for _, name := range names {
 		if s.subscriber != nil {
-			s.server.subscriptions.remove(s.subscriber, string(name), patterns)
+			s.subscriber.Unsubscribe(string(name), patterns)
 		}
 		writeSubscribed(s, c, name)
 	}
@@ -158,20 +153,15 @@ func replyUnsubscribe(s *session, c *call) error {
 
 // unsubscribe ends all subscriptions.
 func (s *session) unsubscribe() {
-	if s.subscriber == nil {
-		return
-	}
-	for _, patterns := range []bool{false, true} {
-		for name := range s.subscriber.table(patterns) {
-			s.server.subscriptions.remove(s.subscriber, name, patterns)
-		}
+	if s.subscriber != nil {
+		s.subscriber.UnsubscribeAll()
 	}
 }
 
 // inSubscribeMode reports whether the client is limited to subscription commands, because RESP2 cannot distinguish
 // replies from messages.
 func (s *session) inSubscribeMode() bool {
-	return s.subscriber != nil && s.out.Proto != 3 && len(s.subscriber.channels)+len(s.subscriber.patterns) > 0
+	return s.subscriber != nil && s.out.Proto != 3 && s.subscriber.Count() > 0
 }
 
 func subscribeModeError(name string) error {
@@ -181,8 +171,8 @@ func subscribeModeError(name string) error {
 
 // visibleSubscriptions returns the channels or patterns that have subscribers and are within the user's keys.
 func visibleSubscriptions(s *session, patterns bool) []string {
-	return slices.DeleteFunc(s.server.subscriptions.names(patterns), func(name string) bool {
-		return !s.user.Owns(scopeOf([]byte(name), patterns))
+	return slices.DeleteFunc(s.server.hub.Names(patterns), func(name string) bool {
+		return !s.user.Owns(pubsub.Scope([]byte(name), patterns))
 	})
 }
 
@@ -193,7 +183,7 @@ func replyChannels(s *session, c *call) error {
 	}
 	names := visibleSubscriptions(s, false)
 	if len(c.Args) == 3 {
-		names = slices.DeleteFunc(names, func(name string) bool { return !matches(c.Args[2], []byte(name)) })
+		names = slices.DeleteFunc(names, func(name string) bool { return !glob.Match(c.Args[2], []byte(name)) })
 	}
 	s.out.Array(len(names))
 	command.WriteTexts(&s.out, names...)
@@ -207,14 +197,14 @@ func replyPatterns(s *session, _ *call) error {
 
 func replySubscribers(s *session, c *call) error {
 	for _, name := range c.Args[2:] {
-		if scope := scopeOf(name, false); !s.user.Owns(scope) {
+		if scope := pubsub.Scope(name, false); !s.user.Owns(scope) {
 			return noPermission(s.user.MayUse(events.OpGet, scope))
 		}
 	}
 	s.out.Array(2 * len(c.Args[2:]))
 	for _, name := range c.Args[2:] {
 		s.out.Bulk(name)
-		s.out.Int(int64(s.server.subscriptions.count(string(name))))
+		s.out.Int(int64(s.server.hub.Count(string(name))))
 	}
 	return nil
 }
@@ -225,20 +215,4 @@ func allowedInSubscribeMode(name string) bool {
 		return true
 	}
 	return false
-}
-
-// appendMessage appends a pushed message, or a pmessage if pattern is not nil.
-func appendMessage(dst []byte, proto int, pattern, channel, text []byte) []byte {
-	w := resp.Writer{Buf: dst, Proto: proto}
-	if pattern == nil {
-		w.Push(3)
-		w.Text("message")
-	} else {
-		w.Push(4)
-		w.Text("pmessage")
-		w.Bulk(pattern)
-	}
-	w.Bulk(channel)
-	w.Bulk(text)
-	return w.Buf
 }

@@ -16,6 +16,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
+	"dht/nodes/redis/pubsub"
 	"dht/nodes/tcp"
 	"dht/nodes/txn"
 )
@@ -26,7 +27,7 @@ const DefaultClientTimeout = 30 * time.Second
 // Options configure a [Server]. The zero value of each field is valid.
 type Options struct {
 	// Channels carries published messages to and from the other nodes. If it is nil, only a single node has pub/sub.
-	Channels Channels
+	Channels pubsub.Bus
 
 	TLS   *tls.Config   // for inbound connections; nodes present their certificate; nil: plain TCP
 	Users *access.Users // nil: every client may do everything
@@ -72,14 +73,14 @@ type Server struct {
 	ctx         context.Context // the pool's: canceled when Close stops waiting
 	timeout     time.Duration   // the pool's: how long a peer may take to answer
 
-	memory        *memoryLimits
-	commands      map[string]*handler
-	scripts       *scripts
-	stats         stats
-	monitors      monitors
-	subscriptions subscriptions
-	queuedBytes   atomic.Int64 // total size of all feeds and queued MULTI commands
-	warnings      struct{ refused, full, browser, otherType *warning }
+	memory      *memoryLimits
+	commands    map[string]*handler
+	scripts     *scripts
+	stats       stats
+	monitors    monitors
+	hub         *pubsub.Hub
+	queuedBytes atomic.Int64 // total size of all feeds and queued MULTI commands
+	warnings    struct{ refused, full, browser, otherType *warning }
 
 	stopping     chan struct{}
 	background   sync.WaitGroup // for accept and the feeds
@@ -104,7 +105,7 @@ func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Op
 		txns: txn.NewManager(c), ctx: pool.Context(), timeout: pool.Timeout, memory: newMemoryLimits(),
 		commands: commands(), scripts: newScripts(pool.Timeout), stopping: make(chan struct{}),
 		sessions: map[*session]struct{}{}}
-	s.subscriptions.channels = o.Channels
+	s.hub = pubsub.NewHub(o.Channels)
 	w := &s.warnings
 	w.refused, w.full, w.browser, w.otherType = newWarning(), newWarning(), newWarning(), newWarning()
 	return s

@@ -2,9 +2,7 @@ package redis
 
 import (
 	"bytes"
-	"slices"
 	"strings"
-	"sync"
 
 	"dht/events"
 	"dht/nodes/redis/command"
@@ -15,14 +13,13 @@ import (
 // node, and invalidations are written only between replies. A client is therefore notified of every change that is
 // newer than the value it received.
 
-// tracker is a client with tracking enabled. Only its session uses mode, next and queued.
+// tracker is the state of CLIENT TRACKING in a session.
 type tracker struct {
-	subscriber *subscriber
-	mode       trackingMode
-	prefixes   [][]byte // BCAST prefixes; nil: only keys that the client has read are tracked
-	noLoop     bool     // reported but ignored, because events do not identify the writer
-	next       cachingHint
-	queued     [][]byte // keys that EXEC will read
+	mode     trackingMode
+	prefixes [][]byte // BCAST prefixes; nil: only keys that the client has read are tracked
+	noLoop   bool     // reported but ignored, because events do not identify the writer
+	next     cachingHint
+	queued   [][]byte // keys that EXEC will read
 }
 
 // trackingMode selects which of a client's reads are tracked.
@@ -43,102 +40,6 @@ const (
 	cachingNo
 )
 
-// tracking records which clients have read which keys. It is safe for concurrent use.
-type tracking struct {
-	mu       sync.Mutex // guards the fields below
-	readers  map[string][]*tracker
-	trackers map[*tracker]bool
-}
-
-// maxTracked limits the number of tracked keys. Beyond it, arbitrary keys are invalidated and dropped.
-const maxTracked = 1 << 20
-
-func (t *tracking) add(tr *tracker) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.trackers == nil {
-		t.readers, t.trackers = map[string][]*tracker{}, map[*tracker]bool{}
-	}
-	t.trackers[tr] = true
-}
-
-// remove unregisters a client. Its reads are dropped lazily, when the keys change.
-func (t *tracking) remove(tr *tracker) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.trackers, tr)
-	if len(t.trackers) == 0 {
-		t.readers = map[string][]*tracker{}
-	}
-}
-
-// recordRead records that a client is about to read key.
-func (t *tracking) recordRead(tr *tracker, key []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	readers := t.readers[string(key)]
-	if slices.Contains(readers, tr) {
-		return
-	}
-	for old, readers := range t.readers {
-		if len(t.readers) < maxTracked {
-			break
-		}
-		t.invalidate(readers, []byte(old))
-		delete(t.readers, old)
-	}
-	readers = slices.DeleteFunc(readers, func(other *tracker) bool { return !t.trackers[other] }) // drop stale entries
-	t.readers[string(key)] = append(readers, tr)
-}
-
-// handleEvent sends the invalidations for a change. It does not deduplicate events: the copies of a key change one
-// after another, and a client may have read an old copy in between.
-func (t *tracking) handleEvent(e events.Event) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if e.Type == events.EventLost || e.Lost > 0 { // any key may have changed
-		for tr := range t.trackers {
-			tr.invalidate(nil)
-		}
-		clear(t.readers)
-	}
-	if len(e.Key) == 0 {
-		return
-	}
-	t.invalidate(t.readers[string(e.Key)], e.Key)
-	delete(t.readers, string(e.Key))
-	for tr := range t.trackers {
-		if slices.ContainsFunc(tr.prefixes, func(prefix []byte) bool { return bytes.HasPrefix(e.Key, prefix) }) {
-			tr.invalidate(e.Key)
-		}
-	}
-}
-
-// invalidate notifies the readers that are still registered. mu must be held.
-func (t *tracking) invalidate(readers []*tracker, key []byte) {
-	for _, tr := range readers {
-		if t.trackers[tr] {
-			tr.invalidate(key)
-		}
-	}
-}
-
-// invalidate sends an invalidation for key, or for all keys if key is nil.
-func (t *tracker) invalidate(key []byte) {
-	w := resp.Writer{Proto: 3}
-	w.Push(2)
-	w.Text("invalidate")
-	if key == nil {
-		w.Null()
-	} else {
-		w.Array(1)
-		w.Bulk(key)
-	}
-	if !t.subscriber.add(w.Buf, maxSubscriberBacklog) {
-		_ = t.subscriber.session.conn.Close()
-	}
-}
-
 // cachesNext reports whether the client caches what its next command reads.
 func (t *tracker) cachesNext() bool {
 	switch t.mode {
@@ -158,14 +59,14 @@ func (s *session) track(cmd *handler, args [][]byte) {
 			if s.transaction != nil && !s.transaction.aborted { // EXEC reads it
 				t.queued = append(t.queued, bytes.Clone(key))
 			}
-			s.server.subscriptions.tracking.recordRead(t, key)
+			s.subscriber.Read(key)
 			return nil
 		})
 	}
 	switch {
 	case cmd.name == "EXEC":
 		for _, key := range t.queued {
-			s.server.subscriptions.tracking.recordRead(t, key)
+			s.subscriber.Read(key)
 		}
 		t.next, t.queued = cachingDefault, nil
 	case cmd.name != "MULTI" && s.transaction == nil:
@@ -175,28 +76,9 @@ func (s *session) track(cmd *handler, args [][]byte) {
 
 func (s *session) untrack() {
 	if s.tracker != nil {
-		s.server.subscriptions.untrack(s.tracker)
+		s.subscriber.Untrack()
 		s.tracker = nil
 	}
-}
-
-// track registers a tracker and starts listening for changes.
-func (h *subscriptions) track(tr *tracker) error {
-	h.changeMu.Lock()
-	defer h.changeMu.Unlock()
-	h.tracking.add(tr) // before the first change can arrive
-	if err := h.changes.acquire(func() (func(), error) { return h.channels.Watch(h.notify) }); err != nil {
-		h.tracking.remove(tr)
-		return err
-	}
-	return nil
-}
-
-func (h *subscriptions) untrack(tr *tracker) {
-	h.changeMu.Lock()
-	defer h.changeMu.Unlock()
-	h.tracking.remove(tr)
-	h.changes.release()
 }
 
 const (
@@ -237,8 +119,7 @@ func replyTracking(s *session, c *call) error {
 		s.subscriber = newSubscriber(s)
 	}
 	s.untrack()
-	tr.subscriber = s.subscriber
-	if err := s.server.subscriptions.track(tr); err != nil {
+	if err := s.subscriber.Track(tr.prefixes); err != nil {
 		return err
 	}
 	s.tracker = tr

@@ -12,6 +12,7 @@ import (
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
 	"dht/nodes/redis"
+	"dht/nodes/redis/pubsub"
 	"dht/nodes/tcp"
 )
 
@@ -25,7 +26,7 @@ type Options struct {
 
 	Proposer *coordinator.Proposer // nil: the coordinator's own
 
-	Channels      redis.Channels
+	Channels      pubsub.Bus
 	TLS           *tls.Config
 	Users         *access.Users
 	MaxConns      int

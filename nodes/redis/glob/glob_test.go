@@ -1,4 +1,4 @@
-package redis
+package glob
 
 import "testing"
 
@@ -14,7 +14,7 @@ func TestGlob_AsRedis(t *testing.T) {
 		{`[a\-c]`, `b`, false}, {`[a-\]`, `]`, true}, {`[\`, `\`, true}, {`[]`, `]`, false},
 		{`\*`, `*`, true}, {`\*`, `x`, false}, {`\`, `\`, true}, {`a\`, `a\`, true},
 	} {
-		if got := matches([]byte(tt.pattern), []byte(tt.key)); got != tt.want {
+		if got := Match([]byte(tt.pattern), []byte(tt.key)); got != tt.want {
 			t.Errorf("%s matches %s: %v", tt.pattern, tt.key, got)
 		}
 	}

@@ -1,0 +1,82 @@
+// Package glob matches the patterns of KEYS, SCAN and PSUBSCRIBE.
+package glob
+
+// Prefix returns the prefix shared by all keys that match pattern.
+func Prefix(pattern []byte) []byte {
+	for i, c := range pattern {
+		switch c {
+		case '*', '?', '[', '\\':
+			return pattern[:i]
+		}
+	}
+	return pattern
+}
+
+// Match reports whether key matches a Redis glob pattern: * matches any bytes, ? one byte, [a-z] and [^a-z] one byte
+// of a class, and \x a literal x.
+func Match(pattern, key []byte) bool {
+	// The position of the last star, and the end of what it has consumed. Backtracking further cannot help.
+	star, resume := -1, 0
+	p, k := 0, 0
+	for k < len(key) {
+		if p < len(pattern) && pattern[p] == '*' {
+			star, resume = p, k
+			p++
+			continue
+		}
+		if p < len(pattern) {
+			if size, ok := matchOne(pattern[p:], key[k]); ok {
+				p += size
+				k++
+				continue
+			}
+		}
+		if star < 0 {
+			return false
+		}
+		resume++
+		p, k = star+1, resume
+	}
+	for p < len(pattern) && pattern[p] == '*' {
+		p++
+	}
+	return p == len(pattern)
+}
+
+// matchOne matches c against the first element of pattern, and returns the length of that element.
+func matchOne(pattern []byte, c byte) (size int, ok bool) {
+	switch pattern[0] {
+	case '?':
+		return 1, true
+	case '[':
+		return matchClass(pattern, c)
+	case '\\':
+		if len(pattern) > 1 {
+			return 2, pattern[1] == c
+		}
+	}
+	return 1, pattern[0] == c
+}
+
+// matchClass matches c against a class. An unterminated class extends to the end of the pattern, as in Redis.
+func matchClass(pattern []byte, c byte) (size int, ok bool) {
+	i := 1
+	negated := i < len(pattern) && pattern[i] == '^'
+	if negated {
+		i++
+	}
+	for ; i < len(pattern) && pattern[i] != ']'; i++ {
+		low := pattern[i]
+		high := low
+		switch {
+		case low == '\\' && i+1 < len(pattern): // an escaped byte cannot start a range
+			i++
+			low, high = pattern[i], pattern[i]
+		case i+2 < len(pattern) && pattern[i+1] == '-':
+			i += 2
+			high = pattern[i]
+		}
+		ok = ok || min(low, high) <= c && c <= max(low, high)
+	}
+	return min(i+1, len(pattern)), ok != negated
+}

@@ -1,0 +1,70 @@
+package pubsub
+
+import (
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"dht/nodes/tcp/resp"
+)
+
+// Subscriber is a client that receives pushed messages. Its methods must not be called concurrently.
+type Subscriber struct {
+	hub   *Hub
+	push  func([]byte)
+	proto atomic.Int32 // RESP version
+
+	channels, patterns map[string]bool // true if the subscription receives notifications
+	tracker            *tracker        // nil unless it caches values
+}
+
+// NewSubscriber returns a subscriber whose messages go to push, encoded in the given version of RESP. push is called
+// from any goroutine, and must not block.
+func (h *Hub) NewSubscriber(proto int, push func([]byte)) *Subscriber {
+	sub := &Subscriber{hub: h, push: push, channels: map[string]bool{}, patterns: map[string]bool{}}
+	sub.SetProtocol(proto)
+	return sub
+}
+
+// SetProtocol sets the RESP version of later messages.
+func (sub *Subscriber) SetProtocol(proto int) { sub.proto.Store(int32(proto)) }
+
+// Count returns the number of subscriptions.
+func (sub *Subscriber) Count() int { return len(sub.channels) + len(sub.patterns) }
+
+// Names returns the subscribed channels or patterns, sorted.
+func (sub *Subscriber) Names(patterns bool) []string {
+	return slices.Sorted(maps.Keys(sub.table(patterns)))
+}
+
+// UnsubscribeAll removes all subscriptions.
+func (sub *Subscriber) UnsubscribeAll() {
+	for _, patterns := range []bool{false, true} {
+		for name := range sub.table(patterns) {
+			sub.Unsubscribe(name, patterns)
+		}
+	}
+}
+
+func (sub *Subscriber) table(patterns bool) map[string]bool {
+	if patterns {
+		return sub.patterns
+	}
+	return sub.channels
+}
+
+// send pushes a message, or a pmessage if pattern is not nil.
+func (sub *Subscriber) send(pattern, channel, text []byte) {
+	w := resp.Writer{Proto: int(sub.proto.Load())}
+	if pattern == nil {
+		w.Push(3)
+		w.Text("message")
+	} else {
+		w.Push(4)
+		w.Text("pmessage")
+		w.Bulk(pattern)
+	}
+	w.Bulk(channel)
+	w.Bulk(text)
+	sub.push(w.Buf)
+}
