@@ -9,6 +9,9 @@ import (
 	"dht/nodes/placement"
 )
 
+// Validate applies the checks of [Load] to a Config that was built in code. Errors are [events.ErrConfig].
+func (c *Config) Validate() error { return c.check() }
+
 // check refuses what no node would start with, and no client reach. It is the one
 // place that decides.
 func (c *Config) check() error {

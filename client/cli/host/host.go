@@ -99,7 +99,6 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	ignoreFileSizeSignal()
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/nats-io/nats.go"
-
 	"dht/client"
 	"dht/client/monitor"
 	"dht/client/monitor/web"
@@ -49,18 +47,13 @@ func webURLs(c *configs.Config) map[string]string {
 
 // connectWebUI gives the web UI its own bus connection, so that it never delays the node.
 func (n *Node) connectWebUI(b *web.Backend) error {
-	opts := []nats.Option{nats.Name("dht web UI of " + n.self.Name), nats.RetryOnFailedConnect(true), ignoreAsyncErrors}
 	if n.broker != nil {
 		b.NATS = n.broker.Monitor()
-		opts = append(opts, n.broker.InProcess())
-	} else {
-		opts = append(opts, n.o.NATS...)
 	}
-	conn, err := client.Dial(client.Options{Servers: n.config.NATS, NATS: opts})
+	conn, err := n.dialBus("web UI")
 	if err != nil {
 		return err
 	}
-	n.parts = append(n.parts, part{"web UI bus connection", func() error { conn.Close(); return nil }})
 	everything, err := monitor.NewFilter(events.NewSubjects(n.config.Prefix), "")
 	if err != nil {
 		return err
@@ -71,13 +64,6 @@ func (n *Node) connectWebUI(b *web.Backend) error {
 	b.Client, err = client.Connect(client.Options{Conn: conn, Prefix: n.config.Prefix, NoBeats: n.self.Leaf,
 		Route: client.RouteBroadcast})
 	return err
-}
-
-// ignoreAsyncErrors keeps the NATS library from printing slow-consumer errors. The web UI counts and shows dropped
-// messages itself.
-func ignoreAsyncErrors(o *nats.Options) error {
-	o.AsyncErrorCB = func(*nats.Conn, *nats.Subscription, error) {}
-	return nil
 }
 
 // dialable returns the address at which this machine reaches a listener on addr.

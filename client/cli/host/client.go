@@ -1,0 +1,43 @@
+package host
+
+import (
+	"context"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
+)
+
+// Connect returns a client of the cluster that authenticates as this node. [Node.Close] closes it, and must not be
+// called concurrently.
+func (n *Node) Connect(ctx context.Context) (c *client.Client, err error) {
+	if n.conn == nil {
+		c, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.clientOptions())
+	} else {
+		var conn *nats.Conn
+		if conn, err = n.dialBus("client"); err == nil {
+			c, err = client.Connect(client.Options{Conn: conn, Prefix: n.config.Prefix, NoBeats: n.self.Leaf})
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	n.parts = append(n.parts, part{"client", c.Close})
+	return c, nil
+}
+
+// dialBus opens another bus connection with the node's rights, so that a client in this process never delays the node.
+func (n *Node) dialBus(user string) (*nats.Conn, error) {
+	opts := []nats.Option{nats.Name("dht " + user + " of " + n.self.Name), nats.RetryOnFailedConnect(true)}
+	if n.broker != nil {
+		opts = append(opts, n.broker.InProcess())
+	} else {
+		opts = append(opts, n.o.NATS...)
+	}
+	conn, err := client.Dial(client.Options{Servers: n.config.NATS, NATS: opts})
+	if err != nil {
+		return nil, err
+	}
+	n.parts = append(n.parts, part{user + " bus connection", func() error { conn.Close(); return nil }})
+	return conn, nil
+}
