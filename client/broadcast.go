@@ -278,7 +278,8 @@ const graceDivisor = 4
 
 func resultOf(key []byte, o quorum.Outcome) Result {
 	return Result{Key: key, Status: o.Status, Version: o.Winner.Version, Value: o.Winner.Value,
-		Expires: o.Winner.Expires, Node: o.Winner.Node, Before: o.Winner.Before, answers: creditOwners(o)}
+		Expires: o.Winner.Expires, Node: o.Winner.Node, Before: o.Winner.Before, size: o.Winner.Bytes,
+		answers: creditOwners(o)}
 }
 
 // Level sets the consistency level of a request, which is how many owners must agree if keys have several copies:

@@ -33,6 +33,7 @@ type busTransport struct {
 	reconnected chan struct{}      // closed and replaced at each reconnect
 	denied      denial             // set if the inbox is forbidden, so that no reply can arrive
 	heartbeats  *nats.Subscription // nil until subscribed
+	rejectedAt  time.Time          // when a server first rejected the login since the connection was lost
 }
 
 var _ Transport = (*busTransport)(nil)
@@ -72,7 +73,19 @@ func (t *busTransport) onReconnect() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	close(t.reconnected)
-	t.reconnected = make(chan struct{})
+	t.reconnected, t.rejectedAt = make(chan struct{}), time.Time{}
+}
+
+// rejectedFor is how long the servers must reject a login before it counts as revoked. One of them may merely lack the
+// newest users, so the client gets the time to try the others.
+const rejectedFor = 3 * time.Second
+
+// loginRevoked reports whether the client cannot reconnect because its login is not valid any more.
+func (t *busTransport) loginRevoked() bool {
+	t.mu.Lock()
+	since := t.rejectedAt
+	t.mu.Unlock()
+	return !since.IsZero() && time.Since(since) > rejectedFor && !t.conn.IsConnected()
 }
 
 // nextReconnect returns a channel that is closed at the next reconnect.
@@ -292,6 +305,11 @@ func permissionError(err error) (v events.Violation, refusal error) {
 // onError ends the calls that the NATS server has forbidden. The server reports that only through this handler, so
 // they would otherwise time out.
 func (t *busTransport) onError(err error) {
+	if isAuthError(err) {
+		t.mu.Lock()
+		t.rejectedAt = cmp.Or(t.rejectedAt, time.Now())
+		t.mu.Unlock()
+	}
 	v, refusal := permissionError(err)
 	if refusal == nil {
 		return

@@ -88,6 +88,7 @@ type Client struct {
 	route        Route
 	noHeartbeats bool
 	router       *router // nil if every request is a broadcast
+	mirrors      *mirrors
 
 	ctx         context.Context // canceled by Close
 	cancel      context.CancelFunc
@@ -131,7 +132,7 @@ func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
 		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.pendingPool.New = c.makePending
+	c.pendingPool.New, c.mirrors = c.makePending, &mirrors{}
 	c.route, c.noHeartbeats, c.unshared = o.Route, o.NoBeats, o.Unshared
 	if o.Route != RouteBroadcast {
 		c.router = newRouter(c)
@@ -149,13 +150,15 @@ func New(t Transport, o Options) *Client {
 	return c
 }
 
-// spawn runs f on a goroutine that [Client.Close] waits for, unless the client is closed.
-func (c *Client) spawn(f func()) {
+// spawn runs f on a goroutine that [Client.Close] waits for. It returns false if the client is closed.
+func (c *Client) spawn(f func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ctx.Err() == nil {
-		c.background.Go(f)
+	if c.ctx.Err() != nil {
+		return false
 	}
+	c.background.Go(f)
+	return true
 }
 
 // Close cancels the requests in flight and closes the client's connections, except for [Options.Conn]. It is
@@ -173,7 +176,7 @@ func (c *Client) Close() error {
 func (c *Client) Share(o Options) *Client {
 	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster,
 		Met: c.onCluster, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
-	shared.clock, shared.presence = c.clock, c.presence
+	shared.clock, shared.presence, shared.mirrors = c.clock, c.presence, c.mirrors
 	if shared.router != nil && c.router != nil { // share the TCP connections too
 		shared.router = c.router
 	}

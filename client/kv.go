@@ -41,14 +41,16 @@ func (c *Client) Delete(ctx context.Context, key []byte, opts ...Option) (Result
 }
 
 // do executes a request through a single node if possible, and by broadcast otherwise.
-func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
-	o.deadline = c.deadline(ctx)
+func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *options) (result Result, err error) {
+	o.deadline, err = c.deadline(ctx), errNoDirectRoute
 	if q := c.startDirect(ctx, op, r, o); q != nil {
-		if result, err := q.finish(ctx, o); !errors.Is(err, errNoDirectRoute) {
-			return result, err
-		}
+		result, err = q.finish(ctx, o)
 	}
-	return c.doBroadcast(ctx, op, r, o)
+	if errors.Is(err, errNoDirectRoute) {
+		result, err = c.doBroadcast(ctx, op, r, o)
+	}
+	c.mirrors.applyWrite(op, &r, &result)
+	return result, err
 }
 
 // startDirect sends r to one node, which will complete it. If that is not possible, it sends nothing and returns nil.
@@ -98,7 +100,7 @@ func (c *Client) directResult(op events.Op, a *events.Answer, key []byte, m *pla
 		c.invalidateMap(m)
 	}
 	result := Result{Key: key, Status: a.Status, Version: a.Version, Value: a.Value, Expires: a.Expires, Node: a.Node,
-		Before: a.Before, owners: a.Owners, m: m}
+		Before: a.Before, size: a.Bytes, owners: a.Owners, m: m}
 	switch a.Status {
 	case events.StatusFound:
 		return result, nil
@@ -129,6 +131,7 @@ type Result struct {
 	Node    string         // the node whose answer determined Status
 	Before  events.Version // version that a conditional write found; zero if the key did not exist
 
+	size    int64           // of a value that was not requested
 	owners  []string        // the nodes that stored a write, if its coordinator reported them
 	answers []events.Answer // one per node; nil if only Node answered
 	m       *placement.Map
@@ -279,6 +282,9 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 	for begin := 0; begin < len(reqs); begin += batchSize {
 		end := min(begin+batchSize, len(reqs))
 		c.doBatch(ctx, op, reqs[begin:end], results[begin:end], c.optionsOf(opts))
+	}
+	for i := range reqs {
+		c.mirrors.applyWrite(op, &reqs[i], &results[i].Result)
 	}
 	return results
 }

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"encoding/json"
 	"time"
 	"unicode/utf8"
 
@@ -132,12 +134,31 @@ type ChangeReport struct {
 	Bytes   int64          `json:"bytes"`             // size of the value
 	Value   *string        `json:"value,omitempty"`   // if requested; Value64 replaces it if it is not valid UTF-8
 	Value64 []byte         `json:"value64,omitempty"`
+	Detail  string         `json:"detail,omitempty"` // why the watch is behind
+}
+
+// MarshalJSON omits the fields of a key from a marker.
+func (r ChangeReport) MarshalJSON() ([]byte, error) {
+	type fields ChangeReport // without this method
+	var v any = fields(r)
+	if r.Event == events.EventCurrent || r.Event == events.EventBehind {
+		v = struct {
+			Time   time.Time        `json:"time"`
+			Event  events.EventType `json:"event"`
+			Detail string           `json:"detail,omitempty"`
+		}{r.Time, r.Event, r.Detail}
+	}
+	var buf bytes.Buffer
+	out := json.NewEncoder(&buf)
+	out.SetEscapeHTML(false) // that is the choice of the caller's encoder
+	err := out.Encode(v)
+	return buf.Bytes(), err
 }
 
 // Report returns the JSON form of c.
 func (c Change) Report() ChangeReport {
 	r := ChangeReport{Time: c.ID.Time().UTC(), Event: c.Type, KeyText: TextOf(c.Key), Node: c.Node, Version: c.Version,
-		Expires: c.Expires, Bytes: c.Bytes}
+		Expires: c.Expires, Bytes: c.Bytes, Detail: c.Why}
 	if c.Value != nil {
 		r.Value, r.Value64 = textOrBytes(c.Value)
 	}

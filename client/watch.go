@@ -2,27 +2,27 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"iter"
-	"strings"
+	"sync"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"dht/events"
-	"dht/events/quorum"
+	"dht/nodes/feed"
+	"dht/nodes/feed/natsfeed"
+	"dht/nodes/placement"
 )
 
 // ErrNoBus is returned when a client from [ConnectTCP] is asked to watch keys, which requires the bus.
 var ErrNoBus = errors.New("watching requires a NATS connection, and this client has none")
 
-// Change is a change of one key, as reported by the first owner to make it durable.
+// Change is a change of one key that a quorum of its owners has stored, or a marker; see [WatchOptions.Current].
 type Change struct {
-	ID      events.Version   // identifies the event, and holds its time on the node's clock
-	Type    events.EventType // put, delete or expire
+	ID      events.Version   // identifies the event, and holds its time
+	Type    events.EventType // put, delete or expire; current or behind for a marker
 	Key     []byte
 	Node    string         // the node that reported it
 	Version events.Version // version of the record
@@ -31,11 +31,13 @@ type Change struct {
 	// Value is the value that this change stored, never a newer one, if [WatchOptions.Values] requests it. It is nil
 	// if the value exceeds that limit, or was replaced before it could be delivered.
 	Value []byte
+	Why   string // why the watch is behind
 }
 
-// LostError reports that a watch has missed changes, or may have. The caller can recover by reading the keys again.
+// LostError reports that a watch has missed changes, or may have. The caller can recover by reading the keys again,
+// or leave that to the watch with [WatchOptions.Current].
 type LostError struct {
-	Events int64 // number of lost events, for all keys; 0 if unknown
+	Events int64 // number of lost events; 0 if unknown
 	Why    string
 }
 
@@ -46,15 +48,19 @@ func (e *LostError) Error() string {
 	return fmt.Sprintf("%d events lost: %s", e.Events, e.Why)
 }
 
-// maxWatchQueue is the number of events buffered for a watcher. When the buffer is full, new events are dropped.
-const maxWatchQueue = 16_384
-
 // WatchOptions configure [Client.WatchWith].
 type WatchOptions struct {
 	Prefix []byte // watch only keys with this prefix
 	// Values is the size in bytes of the largest value to deliver with a put, up to [events.MaxValue]. Zero delivers
-	// no values. A higher limit reduces the number of changes that can be buffered for a slow watcher.
+	// no values.
 	Values int
+	// Current makes the watch catch up by itself. It yields a put for each existing key, a marker of type
+	// [events.EventCurrent], and then the changes. Instead of a [*LostError] it yields a marker of type
+	// [events.EventBehind], then the differences between what it has yielded and the cluster, and then the first marker
+	// again. A key never returns to an older version, unless the cluster has been restored to one.
+	//
+	// The watch keeps the version of each key in memory, and ends with [events.ErrTooLarge] beyond four million keys.
+	Current bool
 }
 
 // Watch is like [Client.WatchWith] for the keys with prefix, without values.
@@ -63,332 +69,271 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 }
 
 // WatchWith subscribes to changes of keys. The returned iterator yields the changes made after WatchWith returns,
-// until ctx is done, the client is closed or the loop ends. It can be used only once. One node's changes to one key
-// arrive in order.
+// until ctx is done, the client is closed or the loop ends. It can be used only once. The changes of one key arrive in
+// order, and those in quick succession may be combined into the last one.
 //
-// If changes are missed, the iterator yields a [*LostError] and continues. Any other error ends it, such as
-// [events.ErrUnreachable] when the client is closed.
+// Within 5 s of a change, or 30 s if its owner is a leaf, the iterator has either that change or a [*LostError], after
+// which it continues. If nodes are out of reach, it yields one when they fall silent and another when they are back.
+// Any other error ends it: [events.ErrRefused] if the user has lost the right to watch, or [events.ErrUnreachable] if
+// the client is closed.
 //
 // WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrRefused] or
 // the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
-	bus, prefix := busOf(c.transport), o.Prefix
-	if bus == nil {
-		return nil, fmt.Errorf("watch %q: %w", prefix, ErrNoBus)
-	}
-	if c.cluster != "" || bus.conn.Opts.User != "" { // fetching the map also selects the user's subjects
-		if _, err := c.Map(ctx); errors.Is(err, events.ErrWrongCluster) {
-			return nil, fmt.Errorf("watch %q: %w", prefix, err)
-		}
-	}
-	if err := contextErr(ctx); err != nil {
-		return nil, fmt.Errorf("watch %q: %w", prefix, err)
-	}
-	w := &watch{client: c, bus: bus, prefix: bytes.Clone(prefix), once: NewOnce(),
-		maxValue: min(o.Values, events.MaxValue)}
-	w.messages = make(chan *nats.Msg, w.queueSize())
-	// Subscribe to all events, because any of them may report losses.
+	o.Prefix, o.Values = bytes.Clone(o.Prefix), max(0, min(o.Values, events.MaxValue))
+	q := newWatchQueue()
+	var w *watch
 	var err error
-	if w.sub, err = bus.conn.ChanSubscribe(bus.activeSubjects().Events(), w.messages); err == nil {
-		w.status = bus.conn.StatusChanged(nats.CONNECTED, nats.CLOSED)
-		setupCtx, cancel := context.WithTimeout(ctx, c.timeout)
-		defer cancel()
-		err = Subscribed(setupCtx, bus.conn, bus.activeSubjects().Events())
-		if err == nil && w.maxValue > 0 {
-			err = w.subscribeValues(ctx, setupCtx)
-		}
-		if err != nil || ctx.Err() != nil {
-			w.close()
-		}
+	if o.Current {
+		w, err = c.follow(ctx, newView(c, o, q))
+	} else {
+		w, err = c.subscribe(ctx, o, feed.Handler{Change: q.addOrDrop, Behind: q.addLoss})
 	}
-	switch {
-	case ctx.Err() != nil: // not a failure of the bus
-		return nil, fmt.Errorf("watch %q: %w", prefix, contextErr(ctx))
-	case errors.Is(err, events.ErrRefused):
-		return nil, fmt.Errorf("watch %q: %w", prefix, err)
-	case err != nil:
-		return nil, fmt.Errorf("%w: watch %q: %v", events.ErrUnreachable, prefix, err)
+	if err != nil {
+		return nil, fmt.Errorf("watch %q: %w", o.Prefix, err)
 	}
-	stop := context.AfterFunc(ctx, w.close)
 	return func(yield func(Change, error) bool) {
-		defer w.close()
-		defer stop()
-		w.run(ctx, yield)
+		defer w.stop(context.Canceled)
+		for {
+			next, ok := q.take(w.ctx)
+			if !ok || ctx.Err() != nil {
+				break
+			}
+			if next.err == nil && !o.Current {
+				c.fetchMissingValue(w.ctx, &next.change, o.Values)
+			}
+			if !yield(next.change, next.err) {
+				return
+			}
+		}
+		if ctx.Err() == nil {
+			yield(Change{}, context.Cause(w.ctx))
+		}
 	}, nil
 }
 
-// watch is the state of one call of [Client.WatchWith].
+// fetchMissingValue reads the value of a put that arrived without it, and uses it if the version still matches.
+func (c *Client) fetchMissingValue(ctx context.Context, change *Change, limit int) {
+	if !lacksValue(change, limit) {
+		return
+	}
+	if r, err := c.Get(ctx, change.Key); err == nil && r.Version == change.Version {
+		change.Value = append([]byte{}, r.Value...)
+	}
+}
+
+func lacksValue(c *Change, limit int) bool {
+	return limit > 0 && c.Type == events.EventPut && c.Bytes <= int64(limit) && c.Value == nil
+}
+
+func changeOf(c feed.Change) Change {
+	return Change{ID: c.ID, Type: c.Type, Key: c.Key, Node: c.Node, Version: c.Version, Bytes: c.Bytes,
+		Expires: c.Expires, Value: c.Value}
+}
+
+// watch is a subscription to the change feed. Its context holds the reason why it has ended.
 type watch struct {
-	client   *Client
-	bus      *busTransport
-	prefix   []byte
-	messages chan *nats.Msg
-	sub      *nats.Subscription
-	status   chan nats.Status
-	dropped  int // dropped messages already reported
-	once     *Once
-
-	maxValue     int                // size limit for values; 0 means no values
-	inbox        string             // subject prefix for changes with values
-	valueSub     *nats.Subscription // nil without values
-	stopRenewing context.CancelFunc // stops renewing the request for values; nil without values
+	ctx  context.Context
+	stop context.CancelCauseFunc
+	feed *natsfeed.Subscription
 }
 
-// close is idempotent. It ignores errors from Unsubscribe, which fails only if the subscription has already ended.
-func (w *watch) close() {
-	_ = w.sub.Unsubscribe()
-	if w.valueSub != nil {
-		_ = w.valueSub.Unsubscribe()
-	}
-	if w.stopRenewing != nil {
-		w.stopRenewing()
-	}
-	w.bus.conn.RemoveStatusListener(w.status)
-}
-
-func (w *watch) run(ctx context.Context, yield func(Change, error) bool) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-w.bus.closed:
-			yield(Change{}, fmt.Errorf("%w: the client was closed", events.ErrUnreachable))
-			return
-		case s, ok := <-w.status:
-			switch {
-			case !ok: // ctx has ended
-				return
-			case s == nats.CLOSED:
-				yield(Change{}, fmt.Errorf("%w: the connection was closed", events.ErrUnreachable))
-				return
-			case s == nats.CONNECTED &&
-				!yield(Change{}, &LostError{Why: "the connection to the bus was lost for a while"}):
-				return
-			}
-		case m := <-w.messages:
-			if !w.deliver(ctx, m, yield) {
-				return
-			}
-		}
-	}
-}
-
-// deliver yields any losses, and then the change in m. It returns false to end the watch.
-func (w *watch) deliver(ctx context.Context, m *nats.Msg, yield func(Change, error) bool) bool {
-	if dropped := w.allDropped(); dropped > w.dropped {
-		lost := &LostError{Events: int64(dropped - w.dropped), Why: "the watcher is too slow"}
-		w.dropped = dropped
-		if !yield(Change{}, lost) {
-			return false
-		}
-	}
-	e, ok := w.parseEvent(m)
-	if !ok {
-		return true // not from a node
-	}
-	if e.Lost > 0 && e.Type != events.EventLost && !yield(Change{},
-		&LostError{Events: e.Lost, Why: e.Node + " had more events than it could publish"}) {
-		return false
-	}
-	switch e.Type {
-	case events.EventPut, events.EventDelete, events.EventExpire:
-		if bytes.HasPrefix(e.Key, w.prefix) && w.once.IsNew(&e) {
-			return yield(Change{e.ID, e.Type, e.Key, e.Node, e.Version, e.Bytes, e.Expires, w.valueOf(ctx, &e)}, nil)
-		}
-	}
-	return true
-}
-
-const (
-	// maxQueuedValueBytes limits the size of the values buffered for a watcher.
-	maxQueuedValueBytes = 64 << 20
-	minWatchQueue       = 64
-	// renewInterval is the interval at which the request for values is renewed.
-	renewInterval = events.WatchFor * 2 / 5
+var (
+	errClientClosed = fmt.Errorf("%w: the client was closed", events.ErrUnreachable)
+	errLoginRevoked = fmt.Errorf("%w: the NATS servers do not accept the login any more", events.ErrRefused)
 )
 
-// queueSize returns the number of messages to buffer. With values, each change arrives twice.
-func (w *watch) queueSize() int {
-	if w.maxValue <= 0 {
-		return maxWatchQueue
+// subscribe passes the changes that o selects to h, until ctx is done or the watch is stopped.
+func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) (*watch, error) {
+	bus := busOf(c.transport)
+	if bus == nil {
+		return nil, ErrNoBus
 	}
-	return max(minWatchQueue, min(maxWatchQueue, 2*maxQueuedValueBytes/(w.maxValue+maxAnswerHeader)))
+	if c.cluster != "" || bus.conn.Opts.User != "" { // fetching the map also selects the user's subjects
+		if _, err := c.Map(ctx); errors.Is(err, events.ErrWrongCluster) || errors.Is(err, events.ErrRefused) {
+			return nil, err
+		}
+	}
+	if err := bus.mayWatch(ctx); err != nil {
+		return nil, err
+	}
+	sub, err := natsfeed.Subscribe(ctx, natsfeed.Options{Handler: h, Conn: bus.conn, Subjects: bus.activeSubjects(),
+		Prefix: o.Prefix, Values: o.Values, Timeout: c.timeout, Map: c.mapOfEpoch, Up: c.isUp, Read: c.readStates})
+	if err != nil {
+		return nil, cmp.Or(contextErr(ctx), err)
+	}
+	w := &watch{feed: sub}
+	w.ctx, w.stop = context.WithCancelCause(ctx)
+	if !c.spawn(func() { w.stop(w.supervise(c, bus)); sub.Close() }) {
+		w.stop(errClientClosed)
+		sub.Close()
+		return nil, errClientClosed
+	}
+	return w, nil
 }
 
-// subscribeValues requests values from the nodes, and returns when those that are up have acknowledged. The request is
-// renewed until caller is done, whether or not the changes are being read.
-func (w *watch) subscribeValues(caller, ctx context.Context) (err error) {
-	w.inbox = events.NewInbox(w.bus.conn.Opts.InboxPrefix)
-	if w.valueSub, err = w.bus.conn.ChanSubscribe(w.inbox+events.ValuesToken, w.messages); err != nil {
-		return err
+// mayWatch returns an error unless the NATS server lets the client subscribe to events. That permission is how the
+// operators of outside servers allow watching.
+func (t *busTransport) mayWatch(ctx context.Context) error {
+	subject := t.activeSubjects().Events()
+	sub, err := t.conn.SubscribeSync(subject)
+	if err == nil {
+		_ = sub.Unsubscribe() // if the connection is closed by now, the feed reports that
+		err = Subscribed(ctx, t.conn, subject)
 	}
-	answers := make(chan *nats.Msg, maxWatchQueue)
-	sub, err := w.bus.conn.ChanSubscribe(w.inbox+ackToken, answers)
-	if err != nil {
-		return err
+	if err != nil && !errors.Is(err, events.ErrRefused) {
+		err = fmt.Errorf("%w: %v", events.ErrUnreachable, err)
 	}
-	defer func() { _ = sub.Unsubscribe() }()
-	m, err := w.client.currentMap(ctx)
-	if err != nil {
-		return err
-	}
-	missing := map[string]bool{}
-	for _, name := range m.Names(nil) {
-		missing[name] = w.client.isUp(name)
-	}
-	w.requestValues()
-	caller, w.stopRenewing = context.WithCancel(caller)
-	w.client.spawn(func() { w.renew(caller) })
-	return w.awaitAcks(ctx, answers, missing)
+	return cmp.Or(contextErr(ctx), err)
 }
 
-func (w *watch) renew(ctx context.Context) {
-	again := time.NewTicker(renewInterval)
-	defer again.Stop()
+// supervise waits until the watch must end, and returns why.
+func (w *watch) supervise(c *Client, bus *busTransport) error {
+	check := time.NewTicker(time.Second)
+	defer check.Stop()
 	for {
 		select {
-		case <-again.C:
-			w.requestValues()
-		case <-ctx.Done():
-			return
-		case <-w.client.ctx.Done():
-			return
-		}
-	}
-}
-
-// ackToken ends the subject on which nodes acknowledge a request for values.
-const ackToken = ".asked"
-
-// awaitAcks waits for the missing nodes, but only for a grace period, because they may be down.
-func (w *watch) awaitAcks(ctx context.Context, answers <-chan *nats.Msg, missing map[string]bool) error {
-	timer := time.NewTimer(w.client.timeout / graceDivisor)
-	defer timer.Stop()
-	for {
-		waits := false
-		for _, is := range missing {
-			waits = waits || is
-		}
-		if !waits {
+		case <-w.ctx.Done():
 			return nil
-		}
-		select {
-		case reply := <-answers:
-			list, err := events.DecodeAnswers(reply.Data)
-			if err != nil || len(list) == 0 {
-				continue
+		case <-w.feed.Done():
+			return w.feed.Err()
+		case <-c.ctx.Done():
+			return errClientClosed
+		case <-bus.closed:
+			return errClientClosed
+		case <-check.C:
+			if bus.loginRevoked() {
+				return errLoginRevoked
 			}
-			last := list[len(list)-1]
-			missing[last.Node] = false
-			if last.Code == events.ErrRefused {
-				return quorum.Refusal(last)
-			}
-		case <-timer.C:
-			return w.checkPermission()
-		case <-ctx.Done():
-			return ctx.Err()
 		}
 	}
 }
 
-// checkPermission returns [events.ErrRefused] if the user may not read values, in which case no node got the request.
-func (w *watch) checkPermission() error {
-	v, err := permissionError(w.bus.conn.LastError())
-	if errors.Is(err, events.ErrRefused) && strings.HasSuffix(v.Subject, "."+string(events.OpKeys)) {
-		return err
+// mapOfEpoch returns the cluster map, and fetches it again if the cached one is below epoch.
+func (c *Client) mapOfEpoch(ctx context.Context, epoch uint64) (*placement.Map, error) {
+	if m, _ := c.cachedMap(); m != nil && m.Epoch() < epoch {
+		c.invalidateMap(m)
 	}
-	return nil
+	return c.currentMap(ctx)
 }
 
-func (w *watch) requestValues() {
-	r := events.Request{Prefix: w.prefix, Limit: 1, Values: int32(w.maxValue)}
-	_ = w.bus.conn.PublishRequest(w.bus.activeSubjects().Broadcast(events.OpKeys), w.inbox+ackToken,
-		events.AppendRequests(nil, r))
-}
-
-// allDropped returns the number of messages dropped because the buffer was full.
-func (w *watch) allDropped() (n int) {
-	for _, sub := range []*nats.Subscription{w.sub, w.valueSub} {
-		if sub != nil {
-			dropped, _ := sub.Dropped() // fails if the subscription has ended
-			n += dropped
+// readStates reads keys at level quorum, without their values.
+func (c *Client) readStates(ctx context.Context, keys [][]byte) []feed.State {
+	reqs, states := requestsFor(keys), make([]feed.State, len(keys))
+	for i := range reqs {
+		reqs[i].Head = true
+	}
+	for i, r := range c.doMany(ctx, events.OpGet, reqs, []Option{Level(events.LevelQuorum)}) {
+		states[i] = feed.State{Version: r.Version, Live: r.Err == nil}
+		if !errors.Is(r.Err, events.ErrNotFound) {
+			states[i].Err = r.Err
 		}
 	}
-	return n
+	return states
 }
 
-// parseEvent decodes the event in m, and reports whether it came from a node.
-func (w *watch) parseEvent(m *nats.Msg) (e events.Event, ok bool) {
-	var err error
-	if w.valueSub != nil && m.Subject == w.valueSub.Subject {
-		e, err = events.DecodeChange(m.Data)
-		e.Lost = 0 // the event without the value reports the losses
-		return e, err == nil
-	}
-	e, err = events.DecodeEvent(m.Data)
-	return e, err == nil && m.Subject == w.bus.activeSubjects().Event(e.Node, e.Type)
-}
-
-// valueOf returns the value of a change. Nodes of older releases do not send it, so it is fetched with a get and used
-// if the version still matches.
-func (w *watch) valueOf(ctx context.Context, e *events.Event) []byte {
-	switch {
-	case w.maxValue <= 0 || e.Type != events.EventPut || e.Bytes > int64(w.maxValue):
-		return nil
-	case e.Value != nil:
-		return e.Value
-	case e.Bytes == 0:
-		return []byte{}
-	}
-	r, err := w.client.Get(ctx, e.Key)
-	if err != nil || r.Version != e.Version {
-		return nil
-	}
-	return r.Value
-}
-
-// Once filters out duplicate events. If a key has several copies, each owner publishes an event for the same change. A
-// Once is not safe for concurrent use.
-type Once struct {
-	seed maphash.Seed
-	seen map[changeID]struct{}
-	ring []changeID // the keys of seen; the oldest is at next
-	next int
-}
-
-// changeID identifies the write or the expiry of a record.
-type changeID struct {
-	key     uint64
-	version events.Version
-	expired bool
-}
-
+// Limits of what is buffered for a slow watcher.
 const (
-	// maxRemembered is the number of changes remembered. One owner may store a change well after the others.
-	maxRemembered = 16_384
-	// maxWriteAge is the age beyond which a stored record cannot belong to a put or delete that is still in flight.
-	maxWriteAge = 2 * events.MaxAge
+	maxQueuedChanges = 16_384
+	maxQueuedBytes   = 64 << 20
 )
 
-// NewOnce returns an empty filter.
-func NewOnce() *Once {
-	return &Once{seed: maphash.MakeSeed(), seen: map[changeID]struct{}{}}
+// watchQueue buffers what an iterator has yet to yield. It is safe for concurrent use.
+type watchQueue struct {
+	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
+
+	mu    sync.Mutex // guards the fields below
+	items []watchItem
+	bytes int
 }
 
-// IsNew reports whether e is the first event of its change. e must be a put, delete or expire event. An event for an
-// old record that was merely copied to a node is not new.
-func (o *Once) IsNew(e *events.Event) bool {
-	c := changeID{maphash.Bytes(o.seed, e.Key), e.Version, e.Type == events.EventExpire}
-	if _, known := o.seen[c]; known || !c.expired && e.ID.Time().Sub(e.Version.Time()) > maxWriteAge {
+type watchItem struct {
+	change Change
+	err    error
+}
+
+func newWatchQueue() *watchQueue {
+	return &watchQueue{filled: make(chan struct{}, 1), drained: make(chan struct{}, 1)}
+}
+
+// add queues a change, unless the queue is full.
+func (q *watchQueue) add(c Change) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.items) >= maxQueuedChanges || q.bytes >= maxQueuedBytes {
 		return false
 	}
-	o.seen[c] = struct{}{}
-	if len(o.ring) < maxRemembered {
-		o.ring = append(o.ring, c)
-		return true
-	}
-	delete(o.seen, o.ring[o.next])
-	o.ring[o.next] = c
-	o.next = (o.next + 1) % maxRemembered
+	q.items, q.bytes = append(q.items, watchItem{change: c}), q.bytes+len(c.Key)+len(c.Value)
+	signal(q.filled)
 	return true
+}
+
+// mark queues a marker, even if the queue is full. That cannot go on for ever: a watch becomes current again only by
+// adding the change that did not fit, or else the two markers cancel out.
+func (q *watchQueue) mark(c Change) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if n := len(q.items); n >= maxQueuedChanges && q.items[n-2].change.Type == c.Type && q.items[n-1].change.Key == nil {
+		q.items = q.items[:n-1]
+		return
+	}
+	q.items = append(q.items, watchItem{change: c})
+	signal(q.filled)
+}
+
+func (q *watchQueue) addOrDrop(c feed.Change) {
+	if !q.add(changeOf(c)) {
+		q.addLoss(feed.Loss{Changes: 1, Why: "the watcher is too slow"})
+	}
+}
+
+// addLoss queues a loss, even if the queue is full. Consecutive losses are combined.
+func (q *watchQueue) addLoss(l feed.Loss) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var last *LostError
+	if n := len(q.items); n > 0 && errors.As(q.items[n-1].err, &last) {
+		if last.Events == 0 || l.Changes == 0 { // one of the numbers is unknown
+			last.Events, l.Changes = 0, 0
+		}
+		last.Events, last.Why = last.Events+l.Changes, l.Why
+		return
+	}
+	q.items = append(q.items, watchItem{err: &LostError{Events: l.Changes, Why: l.Why}})
+	signal(q.filled)
+}
+
+// take returns the next item, or false if the queue is empty and ctx is done.
+func (q *watchQueue) take(ctx context.Context) (watchItem, bool) {
+	for {
+		if item, ok := q.pop(); ok {
+			return item, true
+		}
+		select {
+		case <-q.filled:
+		case <-ctx.Done():
+			return watchItem{}, false
+		}
+	}
+}
+
+func (q *watchQueue) pop() (item watchItem, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.items) == 0 {
+		return item, false
+	}
+	item, q.items[0], q.items = q.items[0], watchItem{}, q.items[1:]
+	q.bytes -= len(item.change.Key) + len(item.change.Value)
+	if len(q.items) <= maxQueuedChanges/2 && q.bytes <= maxQueuedBytes/2 {
+		signal(q.drained)
+	}
+	return item, true
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

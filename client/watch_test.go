@@ -124,60 +124,54 @@ func alone(t *testing.T) *client.Client {
 	return cl
 }
 
-// Whoever does not read in time hears how much was lost, and goes on.
+// A watcher that does not read in time learns how many changes it has lost, and continues.
 func TestClient_WatchCountsWhatIsLost(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	c := newCluster(t, one())
-	silent := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
-	cl := c.client(func(o *client.Options) { o.NATS = append(o.NATS, silent) })
+	cl := c.client()
 	next, stop := c.watch(cl, "")
 	defer stop()
-	const flood, unsent = 50_000, 7
-	conn := c.connect()
-	clock := events.NewClock(time.Now)
-	message := events.Event{Type: events.EventPut}.From("three", "linux", clock.Next()).About(events.Record{Key: []byte("k"), Version: clock.Next()})
-	answers := events.Event{Type: events.EventLost, Lost: 1000}.From("three", "linux", clock.Next())
-	if err := conn.Publish("dht.event.linux.lost", answers.AppendTo(nil)); err != nil { // they are no changes
+	reader, stopReader := c.watch(cl, "end")
+	defer stopReader()
+	const flood = 50_000
+	c.putMany(cl, "k", flood)
+	c.put(cl, "end", "x")
+	if _, err := reader(); err != nil { // by now the other watch has been sent everything too
 		t.Fatal(err)
 	}
-	for i := range flood {
-		e := message
-		if e.Version = clock.Next(); i == 0 {
-			e.Lost = unsent
-		}
-		if err := conn.Publish("dht.event.linux.put", e.AppendTo(nil)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := conn.Publish("dht.event.linux.put", []byte("no event at all")); err != nil {
-		t.Fatal(err)
-	}
-	if err := conn.Flush(); err != nil { // all of it comes before what ends it
-		t.Fatal(err)
-	}
-	// One put of these comes when there is room again.
-	seen, lost, ends := int64(0), int64(0), int64(0)
-	for end := false; !end; {
-		change, err := next()
+	var seen, lost int64
+	for seen+lost < flood+1 {
 		var l *client.LostError
-		switch {
-		case errors.As(err, &l):
+		switch _, err := next(); {
+		case errors.As(err, &l) && l.Events > 0:
 			lost += l.Events
 		case err != nil:
 			t.Fatal(err)
-		case string(change.Key) == "end":
-			end = true
 		default:
-			if seen++; seen%1000 == 0 {
-				ends++
-				c.put(cl, "end", "x")
-			}
+			seen++
 		}
 	}
-	// What is no event may be among those lost, and each of these puts but the last.
-	if lost == 0 || seen+lost < flood+unsent-1 || seen+lost > flood+unsent+ends {
-		t.Errorf("%d seen and %d lost of %d, and of %d that end it", seen, lost, flood+unsent, ends)
+	if lost == 0 || seen+lost != flood+1 {
+		t.Errorf("%d seen and %d lost of %d", seen, lost, flood+1)
+	}
+	c.put(cl, "after", "x")
+	if change, err := next(); err != nil || string(change.Key) != "after" {
+		t.Errorf("after the loss: %+v, %v", change, err)
+	}
+}
+
+// putMany stores n keys that begin with prefix.
+func (c *cluster) putMany(cl *client.Client, prefix string, n int) {
+	c.t.Helper()
+	items := make([]client.Item, n)
+	for i := range items {
+		items[i] = client.Item{Key: fmt.Appendf(nil, "%s%06d", prefix, i), Value: fmt.Append(nil, i)}
+	}
+	for _, r := range cl.PutMany(c.t.Context(), items) {
+		if r.Err != nil {
+			c.t.Fatal(r.Err)
+		}
 	}
 }
 

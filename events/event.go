@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// EventType is the last token of an event's subject. Answers are published only while
-// somebody watches; of what expires while a node is down nothing is.
+// EventType is the last token of an event's subject. Answers are published only while somebody watches.
 type EventType string
 
 const (
@@ -28,6 +27,12 @@ const (
 	EventMap         EventType = "map"          // the node follows a newer cluster map
 	EventMapMismatch EventType = "map-mismatch" // somebody believes in another cluster map
 	EventLost        EventType = "lost"         // Lost answers are not published: nobody asked for so many
+)
+
+// The markers of a watch that begins with the current values. Nodes do not publish them.
+const (
+	EventCurrent EventType = "current" // the changes so far add up to the current values
+	EventBehind  EventType = "behind"  // changes may have been missed; the differences follow
 )
 
 // EventTypes returns every type of event that a node publishes.

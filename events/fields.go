@@ -50,12 +50,14 @@ const (
 	fieldValues
 	fieldRaw
 	fieldSince
+	fieldFeed
+	fieldCause
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
 	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
-	"x-since"}
+	"x-since", "x-feed", "x-cause"}
 
 // fields is a set of them.
 type fields uint64
@@ -142,6 +144,10 @@ func votingField(name []byte) field {
 		return fieldRaw
 	case "x-since":
 		return fieldSince
+	case "x-feed":
+		return fieldFeed
+	case "x-cause":
+		return fieldCause
 	}
 	return fieldUnknown
 }
@@ -165,9 +171,10 @@ func taken(op Op, u Update) fields {
 	case OpDelete:
 		return writes | 1<<fieldVersion
 	case OpKeys:
-		return always | 1<<fieldPrefix | 1<<fieldAfter | 1<<fieldLimit | 1<<fieldScan | 1<<fieldHead | 1<<fieldValues
+		return always | 1<<fieldPrefix | 1<<fieldAfter | 1<<fieldLimit | 1<<fieldScan | 1<<fieldHead | 1<<fieldValues |
+			1<<fieldFeed
 	case OpWatch:
-		return always | 1<<fieldLimit
+		return always | 1<<fieldLimit | 1<<fieldPrefix | 1<<fieldFeed
 	case OpInfo:
 		return always
 	case OpApply:
@@ -178,7 +185,7 @@ func taken(op Op, u Update) fields {
 		return always | 1<<fieldKey | 1<<fieldVersion | 1<<fieldHead | 1<<fieldLimit
 	case OpAccept:
 		return always | 1<<fieldKey | 1<<fieldVersion | 1<<fieldValue | 1<<fieldExpires | 1<<fieldDeleted |
-			1<<fieldNext | 1<<fieldWritten | 1<<fieldRaw
+			1<<fieldNext | 1<<fieldWritten | 1<<fieldRaw | 1<<fieldCause
 	case OpRecords:
 		return ranged | 1<<fieldVersion
 	case OpDigest:
@@ -342,8 +349,20 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.Raw, err = s.Boolean()
 	case fieldAlsoAsked:
 		r.AlsoAsked, err = s.Boolean()
+	case fieldFeed:
+		r.Feed, err = s.small()
+	case fieldCause:
+		var n uint8
+		n, err = s.small()
+		r.Cause = Cause(n)
 	}
 	return err
+}
+
+// small reads a natural number, and caps it at what fits a byte.
+func (s *scanner) small() (uint8, error) {
+	n, err := s.natural()
+	return uint8(min(n, math.MaxUint8)), err
 }
 
 // check refuses fields that make no sense for op: what their sender had in mind
@@ -358,6 +377,8 @@ func (in *requestReader) check(op Op) error {
 		return fmt.Errorf("%w: field %q: not valid for update %s", ErrBadRequest, alien.first(), in.r.Update)
 	case alien != 0:
 		return fmt.Errorf("%w: field %q: not valid for %s", ErrBadRequest, alien.first(), op)
+	case op == OpWatch && in.r.Feed == 0 && len(in.r.Prefix) > 0:
+		return fmt.Errorf("%w: field \"prefix\": watch takes none without \"x-feed\"", ErrBadRequest)
 	case in.r.Keep && in.r.Expires != 0:
 		return fmt.Errorf("%w: field \"expires\": cannot be combined with \"keep\"", ErrBadRequest)
 	}

@@ -12,11 +12,11 @@ import (
 //	put     Key, Value, Version, Expires, Level
 //	get     Key, Level, Head; Limit of a message's first entry
 //	delete  Key, Version, Level
-//	keys    Prefix, After or Scan, Limit, Head, Values
+//	keys    Prefix, After or Scan, Limit, Head, Values, Feed
 //	update  Key, Value, Expires, and what [Update] says
-//	watch   Limit
+//	watch   Limit; Prefix and Feed
 //	prepare Key, Version, Head, Limit
-//	accept  Key, Value, Version, Written, Expires, Deleted, Next
+//	accept  Key, Value, Version, Written, Expires, Deleted, Next, Cause
 //	records After, UpTo, Version; To is the node that asks
 //	digest  After, UpTo, Value, Version; To is the node that asks
 //
@@ -72,6 +72,13 @@ type Request struct {
 	// so causes no event. It is what nodes ask of each other.
 	Raw bool
 
+	// Cause says why an accept is sent, for the change feed. Nodes of earlier versions ignore it.
+	Cause Cause
+
+	// Feed turns a keys or watch request into a subscription to the changes of the keys with Prefix, for so many
+	// seconds. Nodes of earlier versions ignore it.
+	Feed uint8
+
 	// Repair says that the node asks itself, to have what it should. It never travels.
 	Repair bool
 
@@ -94,6 +101,17 @@ type Request struct {
 	// Scan lists keys in the order of [ScanPlace], from there on; 0 is the order of their bytes.
 	Scan uint32
 }
+
+// Cause is the reason for an accept.
+type Cause uint8
+
+// The causes of an accept.
+const (
+	CauseWrite  Cause = iota // a client wrote the record
+	CauseTouch               // a client changed only its expiry time
+	CauseCopy                // a read or repair copies it
+	CauseExpiry              // it is the tombstone of a value that has expired
+)
 
 // Resend marks a write that is sent again, so long after it was first sent at that time in unix milliseconds. Its time
 // to live has begun by then: where several owners decide apart, it must not end later at those that get it only now.
@@ -118,13 +136,14 @@ func AppendRequests(dst []byte, reqs ...Request) []byte {
 func (r *Request) AppendTo(dst []byte, last bool) []byte {
 	h := head{buf: dst, sep: '{'}
 	h.bytes("key", r.Key)
-	if len(r.Prefix)|len(r.After)|len(r.UpTo)|r.Limit|int(r.Scan)|int(r.Values) != 0 {
+	if len(r.Prefix)|len(r.After)|len(r.UpTo)|r.Limit|int(r.Scan)|int(r.Values)|int(r.Feed) != 0 {
 		h.bytes("prefix", r.Prefix)
 		h.bytes("after", r.After)
 		h.bytes("upto", r.UpTo)
 		h.integer("scan", int64(r.Scan))
 		h.integer("limit", int64(r.Limit))
 		h.integer("x-values", int64(r.Values))
+		h.integer("x-feed", int64(r.Feed))
 	}
 	h.text("to", r.To)
 	h.flag("head", r.Head)
@@ -136,6 +155,7 @@ func (r *Request) AppendTo(dst []byte, last bool) []byte {
 		h.versionNamed("next", r.Next)
 	}
 	h.versionNamed("written", r.Written)
+	h.integer("x-cause", int64(r.Cause))
 	h.text("level", string(r.Level))
 	h.mapID(r.Map)
 	h.integer("x-left", r.Left)

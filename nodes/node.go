@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/feed"
 	"dht/nodes/members"
 	"dht/nodes/placement"
 )
@@ -97,6 +98,8 @@ type Options struct {
 	// Notify, if set, receives each durable change before the reply, and each fault. It fills in the node, and the
 	// event's ID if that is zero. It is called from any goroutine, and must not block or retain the event's slices.
 	Notify func(events.Event)
+	// Feed, if set, receives a vote for each durable change, before the reply.
+	Feed *feed.Source
 	// Observe, if set, receives all answers before the reply, except those to a [Ping]. The rules for Notify apply.
 	Observe func(op events.Op, reqs []events.Request, answers []events.Answer, took time.Duration)
 	// Health, if set, returns why the node cannot serve or can only read, for [events.Info].

@@ -124,7 +124,7 @@ func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (e
 		return events.Record{}, false
 	}
 	stamp(a, r, &next, version)
-	b.recordWrite(&next, r, r.Restores())
+	b.recordWrite(&next, r)
 	return next, true
 }
 
@@ -331,13 +331,13 @@ func (b *batch) rename(i int, r *events.Request) {
 		}
 		if done {
 			b.answers[i].Version = moved.Version
-			b.written = append(b.written, written{moved, r.ID})
+			b.written = append(b.written, written{Record: moved, request: r.ID})
 		}
 		return moved, done
 	}
 	remove := func(events.Record) (events.Record, bool) {
 		if done {
-			b.written = append(b.written, written{gone, r.ID})
+			b.written = append(b.written, written{Record: gone, request: r.ID})
 		}
 		return gone, done
 	}

@@ -141,7 +141,7 @@ func (b *batch) accept(a *events.Answer, r *events.Request, current *events.Reco
 	}
 	next := events.Record{Key: r.Key, Value: r.Value, Version: r.Version, Written: r.Written, Expires: r.Expires,
 		Deleted: r.Deleted}
-	b.recordWrite(&next, r, r.Raw)
+	b.recordAccept(&next, current, r)
 	return next, true
 }
 

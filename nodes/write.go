@@ -68,12 +68,6 @@ func (b *batch) free() {
 	}
 }
 
-// written is a record and the id of the request that wrote it.
-type written struct {
-	events.Record
-	request []byte
-}
-
 // entry answers one entry at once, or adds its change.
 func (b *batch) entry(i int, r *events.Request) {
 	n := b.node
@@ -136,7 +130,7 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 		if status == events.StatusAbsent {
 			return next, len(a.AlsoAsk) > 0
 		}
-		b.written = append(b.written, written{next, r.ID})
+		b.written = append(b.written, written{Record: next, request: r.ID})
 		return next, true
 	}
 }
@@ -176,14 +170,6 @@ func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *eve
 	return locked
 }
 
-// recordWrite notes a write for the events. Intents and restored records cause none.
-func (b *batch) recordWrite(next *events.Record, r *events.Request, restored bool) {
-	b.node.noteIntent(next)
-	if !next.IsIntent() && !restored {
-		b.written = append(b.written, written{*next, r.ID})
-	}
-}
-
 // finish sends the events and the reply when the store has finished or failed.
 func (b *batch) finish(err error) {
 	if b.bounded {
@@ -198,15 +184,7 @@ func (b *batch) finish(err error) {
 		b.answer()
 		return
 	}
-	clock := b.node.Clock
-	now := clock.Now()
-	for _, r := range b.written {
-		t := events.EventPut
-		if r.Deleted {
-			t = events.EventDelete
-		}
-		b.node.Notify(events.Event{ID: clock.EventID(now), Type: t, Request: r.request, Value: r.Value}.About(r.Record))
-	}
+	b.announce()
 	if b.sawExpiry {
 		b.node.afterExpiryIsDurable(b.answer)
 		return

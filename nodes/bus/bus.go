@@ -202,6 +202,10 @@ func (s *Server) listen(subject string, handle nats.MsgHandler) error {
 
 func (s *Server) handle(op events.Op, m *nats.Msg) {
 	reqs, err := events.DecodeRequestsOf(op, m.Data)
+	if err == nil && reqs[0].Feed > 0 {
+		s.subscribeToFeed(m, &reqs[0])
+		return
+	}
 	var user *access.User
 	if err == nil {
 		user, err = s.authorize(op, reqs, m.Subject)

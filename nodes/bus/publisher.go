@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/feed"
 )
 
 // Publisher queues a node's events from its creation, and publishes them once a [Server] serves. It uses a separate
@@ -40,6 +41,9 @@ type Publisher struct {
 	lost  int64 // events dropped since the last one that was queued
 
 	followers followers
+
+	feed     feed.Source
+	feedWake chan struct{} // signaled when the feed has something to send
 }
 
 // backlog is a queue of events. Their keys and request IDs are copies, concatenated in keys.
@@ -62,6 +66,8 @@ func NewPublisher(cluster, node string, clock *events.Clock) *Publisher {
 		reprobe: make(chan struct{}, 1), wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
 		subjects: map[events.EventType]string{}, hasSubscriber: map[events.EventType]bool{}}
 	p.watch.lost = p.publishLoss
+	p.feedWake = make(chan struct{}, 1)
+	p.feed.Node, p.feed.NewID, p.feed.Wake = node, clock.Next, func() { signal(p.feedWake) }
 	return p
 }
 
@@ -77,7 +83,9 @@ func (s *Server) startPublishing() (err error) {
 	for _, kind := range events.EventTypes() {
 		p.subjects[kind] = s.Subjects.Event(p.node, kind)
 	}
+	p.feed.Interval = s.node.BeatInterval
 	s.background.Go(func() { p.run(s.done) })
+	s.background.Go(s.runFeed)
 	return nil
 }
 

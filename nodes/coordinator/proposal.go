@@ -47,6 +47,7 @@ type attempt struct {
 	record  events.Record
 	answers []events.Answer
 	write   events.Version // see [origin]; zero if a client is writing the record
+	cause   events.Cause
 }
 
 // newProposal starts a proposal for requests of one consistency level.
@@ -134,7 +135,7 @@ func (r *proposal) blind() bool {
 func (r *proposal) evaluate(base events.Record, b events.Version) (changes bool) {
 	now := r.register.proposer.Node.ExpiryNow()
 	current, answers := base, make([]events.Answer, len(r.requests))
-	write := r.register.origin.of(&base)
+	write, cause := r.register.origin.of(&base), events.CauseCopy
 	for i, q := range r.requests {
 		next, a, err := nodes.Evaluate(q.op, &q.r, current, b.Earlier(len(r.requests)-i), now)
 		if err != nil {
@@ -147,6 +148,11 @@ func (r *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 		}
 		answers[i] = a
 		if err == nil && next.Known() {
+			if q.r.Update == events.UpdateTouch && cause != events.CauseWrite {
+				cause = events.CauseTouch
+			} else {
+				cause = events.CauseWrite
+			}
 			current, changes = next, true
 			if !isBookkeeping(&q.r, &next) {
 				write = events.Version{}
@@ -156,7 +162,7 @@ func (r *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 	if !current.Live(now) {
 		current = events.Record{Version: current.Version, Deleted: true}
 	}
-	r.current = (attempt{current, answers, write})
+	r.current = attempt{current, answers, write, cause}
 	if changes {
 		r.current.stamp(b)
 	}
@@ -187,7 +193,7 @@ func (r *proposal) accept(b events.Version, effect bool) {
 	record := &r.current.record
 	r.send(events.OpAccept, events.Request{Value: record.Value, Version: b, Written: record.Written,
 		Expires: record.Expires, Deleted: record.Deleted, Next: r.next, ID: r.requests[len(r.requests)-1].r.ID,
-		Raw: effect && r.restores()})
+		Raw: effect && r.restores(), Cause: r.current.cause})
 }
 
 // restores reports whether the proposal only puts back the record from before an intent, which watchers do not see.
@@ -277,6 +283,9 @@ func (r *proposal) afterPrepare() {
 		r.needValue = true
 		r.prepare()
 	default:
+		if ended {
+			r.current.cause = events.CauseExpiry
+		}
 		r.accept(b, r.write.Attempted())
 	}
 }

@@ -82,11 +82,15 @@ func (r *Repair) store(ctx context.Context, to string, records []events.Request)
 	op := events.OpAccept
 	if r.by.Copies() < 2 { // there is nobody to accept from
 		op = events.OpUpdate
-		for i := range records {
-			records[i].Update = events.UpdateInstall
-			if records[i].Deleted {
-				records[i].Deleted, records[i].Expires = false, 1 // an expired record is a tombstone of its version
-			}
+	}
+	for i := range records {
+		if op == events.OpAccept {
+			records[i].Cause = events.CauseCopy
+			continue
+		}
+		records[i].Update = events.UpdateInstall
+		if records[i].Deleted {
+			records[i].Deleted, records[i].Expires = false, 1 // an expired record is a tombstone of its version
 		}
 	}
 	answers, err := r.ask(ctx, to, op, records...)

@@ -78,6 +78,7 @@ type Node struct {
 	stream     func() *events.Stream // nil unless the journal is in a stream
 	inDoubt    func() bool           // likewise; reports whether another process may have taken over
 	node       *nodes.Node
+	expiries   expiries
 	repair     *repair.Repair
 	proposer   *coordinator.Proposer
 	openedAt   time.Time      // when the node began to contact its peers
@@ -252,7 +253,7 @@ func (n *Node) watch() {
 	n.stop = stop
 	for _, watcher := range []func(context.Context){
 		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers,
-		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures,
+		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue,
 	} {
 		n.watchers.Go(func() { watcher(ctx) })
 	}

@@ -41,7 +41,7 @@ func (n *Node) open(ctx context.Context) error {
 	var publisher *bus.Publisher
 	if !n.o.NoBus {
 		publisher = bus.NewPublisher(m.Name(), n.self.Name, o.Clock)
-		o.Notify, o.Observe = publisher.Notify, publisher.Observe
+		o.Notify, o.Observe, o.Feed = publisher.Notify, publisher.Observe, publisher.Feed()
 	}
 	if err := n.openStore(ctx, m, &o); err != nil {
 		return err
@@ -73,6 +73,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
+	n.expiries.attach(n.node)
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
 	return nil
@@ -125,8 +126,9 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 	}
 	if nodeOpts.Notify != nil {
 		o.Notify = func(e events.Event) {
-			// Skip keys that expired while the node was down.
-			if e.Type != events.EventExpire || e.Expires >= nodeOpts.Calendar.Begun().UnixMilli() {
+			if e.Type == events.EventExpire {
+				n.expiries.add(e, nodeOpts.Calendar.Begun())
+			} else {
 				nodeOpts.Notify(e)
 			}
 		}

@@ -1,0 +1,65 @@
+package host
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+)
+
+const (
+	// overdueDelay is how long subscribers of the change feed may need to find a node that has started.
+	overdueDelay = 2 * time.Second
+	maxOverdue   = 100_000
+)
+
+// expiries passes the store's expiry events to the node. It holds back those of values that expired while the node was
+// down, because nobody is subscribed yet when the store finds them.
+type expiries struct {
+	mu        sync.Mutex  // guards the fields below
+	node      *nodes.Node // nil while it is being opened
+	announced int64       // the previous process has announced the expiries up to this time, in Unix milliseconds
+	overdue   []events.Event
+	released  bool
+}
+
+func (x *expiries) attach(node *nodes.Node) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.node, x.announced = node, node.Store.ExpiryWatermark().Add(-nodes.WatermarkLead).UnixMilli()
+}
+
+// add handles an event of the store. begun is the time at which the expiry clock started.
+func (x *expiries) add(e events.Event, begun time.Time) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	switch {
+	case x.node == nil, e.Expires < begun.UnixMilli() && e.Expires <= x.announced:
+	case e.Expires >= begun.UnixMilli() || x.released:
+		x.node.Expired(e)
+	case len(x.overdue) < maxOverdue:
+		x.overdue = append(x.overdue, e)
+	}
+}
+
+// announceOverdue announces the expiries that were held back, except for keys that have been written since.
+func (n *Node) announceOverdue(ctx context.Context) {
+	if sleep(ctx, overdueDelay) != nil {
+		return
+	}
+	x := &n.expiries
+	x.mu.Lock()
+	overdue := x.overdue
+	x.overdue, x.released = nil, true
+	x.mu.Unlock()
+	for i, e := range overdue {
+		if r, err := n.store.Get(e.Key); err == nil && !r.Live(n.node.ExpiryNow()) {
+			n.node.Expired(e)
+		}
+		if i%1000 == 999 && sleep(ctx, 20*time.Millisecond) != nil { // let the publisher's queue drain
+			return
+		}
+	}
+}

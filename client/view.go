@@ -1,0 +1,401 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/nodes/feed"
+)
+
+const (
+	maxViewKeys  = 4_000_000
+	maxViewBytes = 1 << 30 // of a mirror's values
+	// maxTombstones is how many deletes are remembered, so that an older put that is still on its way cannot undo them.
+	maxTombstones = 65_536
+)
+
+// view holds the version of every key with a prefix, and keeps that equal to the cluster. It is the core of
+// [WatchOptions.Current], for which it queues each difference, and of a [Mirror], for which it keeps the values.
+//
+// Three sources change it concurrently: the feed, the client's own writes, and a comparison with the cluster after each
+// loss. The newer version always wins, except that a comparison overrules an entry that has not changed since it began.
+type view struct {
+	client *Client
+	o      WatchOptions
+	queue  *watchQueue   // nil for a mirror
+	work   chan struct{} // signaled when there is something to compare or fetch
+
+	mu         sync.RWMutex // guards the fields below
+	entries    map[string]entry
+	tombstones []string // keys that were deleted, oldest first
+	valueBytes int64
+	missing    map[string]bool // keys whose changes arrived without their values
+	round      uint32          // of the latest comparison
+	comparing  bool
+	stale      bool          // a loss has occurred since the latest comparison began
+	incomplete bool          // the feed is missing changes now
+	state      viewState     // as last announced
+	why        error         // the reason for being behind
+	changed    chan struct{} // closed at the next change of an entry or of state; nil if nobody waits
+	overflow   error         // a limit was exceeded
+}
+
+type entry struct {
+	version events.Version
+	value   []byte // only in a mirror
+	round   uint32 // in which the entry was last changed or confirmed
+	deleted bool
+}
+
+type viewState int
+
+const (
+	loading viewState = iota
+	current
+	behind
+)
+
+func newView(c *Client, o WatchOptions, q *watchQueue) *view {
+	return &view{client: c, o: o, queue: q, work: make(chan struct{}, 1), entries: map[string]entry{},
+		missing: map[string]bool{}, stale: true}
+}
+
+// follow keeps v up to date until the returned watch ends.
+func (c *Client) follow(ctx context.Context, v *view) (*watch, error) {
+	w, err := c.subscribe(ctx, v.o, feed.Handler{Change: v.receive, Behind: v.lose, Lacks: v.lacks})
+	if err == nil {
+		c.spawn(func() { w.stop(v.run(w.ctx)) }) // if the client is closed, so is the watch
+	}
+	return w, err
+}
+
+// isNewer reports whether c follows what e holds. The expiry of a value follows its put.
+func (e entry) isNewer(version events.Version, deleted bool) bool {
+	order := version.Compare(e.version)
+	return order > 0 || order == 0 && deleted && !e.deleted
+}
+
+func (v *view) lacks(c *feed.Change) bool {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	e, known := v.entries[string(c.Key)]
+	deleted := c.Type != events.EventPut
+	return e.isNewer(c.Version, deleted) && (!deleted || known && !e.deleted)
+}
+
+func (v *view) receive(c feed.Change) { v.update(changeOf(c)) }
+
+// update applies a change from the feed, or a write of this client.
+func (v *view) update(c Change) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch e := v.entries[string(c.Key)]; {
+	case !e.isNewer(c.Version, c.Type != events.EventPut):
+		// After a restore this may be news, which the comparison has read too early.
+		v.stale = v.stale || v.comparing && e.round != v.round && c.Version != e.version
+	case lacksValue(&c, v.o.Values) && len(v.missing) < maxQueuedChanges:
+		v.missing[string(c.Key)] = true
+		signal(v.work)
+	case lacksValue(&c, v.o.Values) || !v.set(c):
+		v.fallBehind(errors.New("the watcher is too slow"))
+	}
+}
+
+// set stores a change and passes it on. It returns false, and changes nothing, if the queue is full. mu must be held.
+func (v *view) set(c Change) bool {
+	key, deleted := string(c.Key), c.Type != events.EventPut
+	old, known := v.entries[key]
+	visible := !deleted || known && !old.deleted
+	if visible && v.queue != nil && !v.queue.add(c) {
+		return false
+	}
+	e := entry{version: c.Version, round: v.round, deleted: deleted}
+	if v.queue == nil && !deleted {
+		e.value = append([]byte{}, c.Value...) // c.Value is part of a larger message
+	}
+	v.entries[key] = e
+	v.valueBytes += int64(len(e.value) - len(old.value))
+	if deleted {
+		v.tombstones = append(v.tombstones, key)
+		v.forgetTombstones()
+	}
+	if len(v.entries) > maxViewKeys+len(v.tombstones) || v.valueBytes > maxViewBytes {
+		v.overflow = fmt.Errorf("%w: prefix %q has more than %d keys, or more than %d MiB of values: use a longer prefix",
+			events.ErrTooLarge, v.o.Prefix, maxViewKeys, maxViewBytes>>20)
+		signal(v.work)
+	}
+	if visible {
+		v.notify()
+	}
+	return true
+}
+
+// forgetTombstones drops the oldest ones. During a comparison it keeps more, because reads may be in flight.
+func (v *view) forgetTombstones() {
+	for len(v.tombstones) > maxTombstones && (!v.comparing || len(v.tombstones) > maxViewKeys) {
+		if key := v.tombstones[0]; v.entries[key].deleted {
+			delete(v.entries, key)
+		}
+		v.tombstones = v.tombstones[1:]
+	}
+}
+
+func (v *view) notify() {
+	if v.changed != nil {
+		close(v.changed)
+		v.changed = nil
+	}
+}
+
+func (v *view) lose(l feed.Loss) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.incomplete = l.Ongoing
+	v.fallBehind(errors.New(l.Why))
+}
+
+// fallBehind schedules a comparison. It announces that, unless the first one is still running and will soon be
+// repeated. mu must be held.
+func (v *view) fallBehind(why error) {
+	v.stale, v.why = true, why
+	signal(v.work)
+	if v.state == current || v.incomplete {
+		v.announce(behind)
+	}
+}
+
+// announce changes the state, and queues its marker. mu must be held.
+func (v *view) announce(state viewState) {
+	if v.state == state {
+		return
+	}
+	v.state = state
+	v.notify()
+	if v.queue == nil {
+		return
+	}
+	marker := Change{ID: v.client.clock.Next(), Type: events.EventCurrent}
+	if state == behind {
+		marker.Type, marker.Why = events.EventBehind, v.why.Error()
+	}
+	v.queue.mark(marker)
+}
+
+// Pauses between comparisons that fail.
+const (
+	minComparePause = 100 * time.Millisecond
+	maxComparePause = 2 * time.Second
+)
+
+// run compares and fetches until ctx is done, or until an error that retrying cannot fix.
+func (v *view) run(ctx context.Context) error {
+	for pause := minComparePause; ; {
+		keys, compare, err := v.nextWork()
+		switch {
+		case err != nil:
+			return err
+		case compare:
+			err = v.compare(ctx)
+		default:
+			err = v.fetch(ctx, keys, false)
+		}
+		if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrWrongCluster) {
+			return err
+		}
+		var retry <-chan time.Time
+		work := v.work
+		if v.finishWork(compare, err) {
+			retry, work, pause = time.After(pause), nil, min(2*pause, maxComparePause)
+		} else {
+			pause = minComparePause
+		}
+		select {
+		case <-work:
+		case <-retry:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// nextWork begins a comparison if one is needed, and otherwise returns the keys whose values are missing.
+func (v *view) nextWork() (keys []events.KeyInfo, compare bool, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if compare = v.stale; compare {
+		v.round++
+	}
+	for key := range maps.Keys(v.missing) {
+		keys = append(keys, events.KeyInfo{Key: []byte(key), Bytes: int64(v.o.Values)})
+	}
+	v.stale, v.comparing = false, true
+	clear(v.missing)
+	return keys, compare, v.overflow
+}
+
+// finishWork announces the result of a comparison or a fetch, and reports whether to retry after a pause. While the
+// feed is incomplete there is no point in that: its recovery starts a comparison.
+func (v *view) finishWork(compared bool, err error) (retry bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.comparing = false
+	v.forgetTombstones()
+	switch {
+	case v.incomplete:
+	case err != nil:
+		v.stale, v.why = true, err
+		v.announce(behind)
+		return true
+	case v.stale:
+		signal(v.work)
+	case compared:
+		v.announce(current)
+	}
+	return false
+}
+
+// A batch of keys to fetch has at most so many keys, and about so many bytes of values.
+const (
+	fetchKeys  = 1024
+	fetchBytes = 8 << 20
+)
+
+// compare lists the keys, and fetches those whose versions differ. It goes on after an error, to deliver what it can,
+// but only a complete listing shows which keys may be gone.
+func (v *view) compare(ctx context.Context) error {
+	batches := make(chan []events.KeyInfo, 2)
+	var listErr, fetchErr error
+	var listing sync.WaitGroup
+	listing.Go(func() {
+		defer close(batches)
+		listErr = v.listDifferences(ctx, func(batch []events.KeyInfo) { batches <- batch })
+	})
+	for batch := range batches {
+		if err := v.fetch(ctx, batch, true); fetchErr == nil {
+			fetchErr = err
+		}
+	}
+	listing.Wait()
+	if listErr != nil {
+		return listErr
+	}
+	return errors.Join(fetchErr, v.fetch(ctx, v.unconfirmed(), true))
+}
+
+func (v *view) listDifferences(ctx context.Context, send func([]events.KeyInfo)) (failure error) {
+	var batch []events.KeyInfo
+	for k, err := range v.client.List(ctx, v.o.Prefix) {
+		switch {
+		case err != nil:
+			failure = err
+		case !v.confirm(k.Key, k.Version):
+			batch = append(batch, k.KeyInfo)
+		}
+		if len(batch) == fetchKeys {
+			send(batch)
+			batch = nil
+		}
+	}
+	send(batch)
+	return failure
+}
+
+// confirm reports whether the view has this version of a key, or has since received a newer one.
+func (v *view) confirm(key []byte, version events.Version) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	e, known := v.entries[string(key)]
+	if known && e.version == version && !e.deleted {
+		e.round = v.round
+		v.entries[string(key)] = e
+	}
+	return known && e.round == v.round && !e.isNewer(version, false)
+}
+
+// unconfirmed returns the keys that the view has and the listing lacked.
+func (v *view) unconfirmed() (keys []events.KeyInfo) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	for key, e := range v.entries {
+		if !e.deleted && e.round != v.round {
+			keys = append(keys, events.KeyInfo{Key: []byte(key), Bytes: int64(len(e.value))})
+		}
+	}
+	slices.SortFunc(keys, func(a, b events.KeyInfo) int { return bytes.Compare(a.Key, b.Key) })
+	return keys
+}
+
+// fetch reads keys at level quorum and applies the results. overrule is set during a comparison.
+func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) (failure error) {
+	for len(keys) > 0 && ctx.Err() == nil {
+		var reqs []events.Request
+		for size := int64(0); len(keys) > 0 && len(reqs) < fetchKeys && size < fetchBytes; keys = keys[1:] {
+			head := v.o.Values == 0 || keys[0].Bytes > int64(v.o.Values)
+			reqs = append(reqs, events.Request{Key: keys[0].Key, Head: head})
+			if !head {
+				size += keys[0].Bytes
+			}
+		}
+		for i, r := range v.client.doMany(ctx, events.OpGet, reqs, []Option{Level(events.LevelQuorum)}) {
+			if r.Err != nil && !errors.Is(r.Err, events.ErrNotFound) {
+				failure = r.Err
+				continue
+			}
+			for c := v.changeFrom(&reqs[i], &r); !v.apply(c, overrule); {
+				select {
+				case <-v.queue.drained:
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+		}
+	}
+	return errors.Join(failure, ctx.Err())
+}
+
+// changeFrom describes the result of a read as a change.
+func (v *view) changeFrom(req *events.Request, r *Each) Change {
+	c := Change{Type: events.EventDelete, Key: req.Key, Node: r.Node, Version: r.Version}
+	if v.queue != nil {
+		c.ID = v.client.clock.Next()
+	}
+	if r.Err != nil {
+		return c
+	}
+	c.Type, c.Expires, c.Bytes = events.EventPut, r.Expires, max(r.size, int64(len(r.Value)))
+	if !req.Head && len(r.Value) <= v.o.Values {
+		c.Value = r.Value
+		if c.Value == nil {
+			c.Value = []byte{}
+		}
+	}
+	return c
+}
+
+// apply stores the result of a read, unless the view knows better. It returns false if the queue is full.
+func (v *view) apply(c Change, overrule bool) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	e, known := v.entries[string(c.Key)]
+	deleted := c.Type != events.EventPut
+	switch {
+	case known && e.version == c.Version && e.deleted == deleted:
+		e.round = v.round
+		v.entries[string(c.Key)] = e
+		return true
+	case !e.isNewer(c.Version, deleted) && (!overrule || e.round == v.round):
+		return true
+	case lacksValue(&c, v.o.Values): // it has shrunk since it was listed
+		v.missing[string(c.Key)] = true
+		signal(v.work)
+		return true
+	}
+	return v.set(c)
+}

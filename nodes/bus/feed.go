@@ -1,0 +1,82 @@
+package bus
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/feed"
+)
+
+// Feed returns the node's end of the change feed, for [nodes.Options].
+func (p *Publisher) Feed() *feed.Source { return &p.feed }
+
+// subscribeToFeed opens or renews the stream that r requests.
+func (s *Server) subscribeToFeed(m *nats.Msg, r *events.Request) {
+	if m.Reply == "" || s.InDoubt() {
+		return
+	}
+	name, values := s.feedUser(m), int(r.Values)
+	s.publisher.feed.Subscribe(feed.Request{Reply: m.Reply, Prefix: r.Prefix, Values: values,
+		Lease:     time.Duration(r.Feed) * time.Second,
+		Authorize: func() (func([]byte) bool, error) { return s.authorizeFeed(name, values > 0) }}, time.Now())
+}
+
+// feedUser returns the user whose rights limit a stream, or "" if only the NATS server's permissions apply. A stream
+// outlasts the request that the server has checked, so it is tied to the user who can read its inbox.
+func (s *Server) feedUser(m *nats.Msg) string {
+	if s.Users == nil {
+		return ""
+	}
+	if name := s.Subjects.UserOf(m.Subject); name != "" {
+		return name
+	}
+	name, _, _ := strings.Cut(strings.TrimPrefix(m.Reply, access.Inbox("")), ".")
+	if _, err := s.Users.Find(name); err != nil {
+		return ""
+	}
+	return name
+}
+
+func (s *Server) authorizeFeed(name string, values bool) (allowed func(key []byte) bool, err error) {
+	var user *access.User
+	if name != "" {
+		if user, err = s.Users.Find(name); err != nil {
+			return nil, fmt.Errorf("%w: user %s was removed", events.ErrRefused, name)
+		}
+	}
+	if values {
+		err = user.May(events.OpGet)
+	}
+	return user.Owns, err
+}
+
+// runFeed sends the streams until Close. Markers leave together with the heartbeats, so that they cost an idle machine
+// no extra wake-up.
+func (s *Server) runFeed() {
+	p := s.publisher
+	flush := feed.Flush{Listening: func(subject string) bool { return s.Interest == nil || s.Interest(subject) },
+		Publish: func(subject string, data []byte) { _ = p.conn.Publish(subject, data) }} // a failure shows as a gap
+	var marker <-chan time.Time // nil while there is no stream
+	for !flush.Stopping {
+		flush.Markers = false
+		select {
+		case <-p.feedWake:
+		case <-marker:
+			flush.Markers, marker = true, nil
+		case <-s.done:
+			flush.Stopping = true
+		}
+		flush.Now, flush.Epoch, flush.MaxPayload = time.Now(), s.node.Map().Epoch(), int(p.conn.MaxPayload())
+		if !s.InDoubt() { // otherwise another process may be writing, and a marker would claim too much
+			p.feed.Flush(flush)
+		}
+		if marker == nil && p.feed.Open() {
+			marker = time.After(s.node.BeatInterval.UntilBeat(s.node.Clock.Now()))
+		}
+	}
+}

@@ -1,0 +1,103 @@
+// Package feed is the change feed: it tells a subscriber about every change of the keys with a prefix, or that it may
+// have missed one. Watches, mirrors, keyspace notifications and client tracking are all built on it.
+//
+// Each node's [Source] sends each subscriber a numbered stream of its votes, the records that it has stored, with
+// progress markers in between. The subscriber's [Follower] detects gaps and silence in those streams, and acts as a
+// Paxos learner: a vote becomes a change when a quorum of the key's owners has cast it.
+//
+// The package has no sockets, goroutines or clocks; package natsfeed connects it to the bus. docs/design/events.md
+// explains the protocol.
+package feed
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"dht/events"
+)
+
+// Change is a change of one key that a quorum of its owners has stored.
+type Change struct {
+	ID      events.Version   `json:"id"`   // holds the time on the node's clock
+	Type    events.EventType `json:"type"` // put, delete or expire
+	Key     []byte           `json:"key64"`
+	Version events.Version   `json:"version"`           // the version that readers see
+	Expires int64            `json:"expires,omitempty"` // Unix milliseconds; 0 means never
+	Bytes   int64            `json:"bytes,omitempty"`   // size of the value
+	Touch   bool             `json:"touch,omitempty"`   // a put that changed only the expiry time
+	Node    string           `json:"-"`                 // the first owner that reported it
+	Value   []byte           `json:"-"`                 // nil unless it was requested and sent
+}
+
+// Vote reports that one owner has stored a record, or that a value has expired there.
+type Vote struct {
+	Change
+	Kind Kind `json:"kind,omitempty"`
+	// Ballot is the version under which the record is stored, if that is not Version. Only votes with the same ballot
+	// add up to a quorum.
+	Ballot events.Version `json:"ballot,omitzero"`
+	Owners int            `json:"owners,omitempty"` // how many nodes vote on the key; 0 if this one decides alone
+	Sent   bool           `json:"value,omitempty"`  // the value is part of the message
+}
+
+// Kind says why an owner stored a record.
+type Kind string
+
+// The kinds of votes.
+const (
+	Write Kind = ""     // a client wrote it
+	Copy  Kind = "copy" // a read or repair brought it to an owner that lacked it
+	Held  Kind = "held" // the owner had it already, or has just become an owner
+)
+
+// Message is one message of a stream. One without votes is a progress marker.
+type Message struct {
+	Node   string         `json:"node"`
+	Stream events.Version `json:"stream"` // changes when the node restarts or has forgotten the subscriber
+	Seq    uint64         `json:"seq"`    // the number of votes before this message, including those that were dropped
+	// Elapsed is the time in milliseconds from the request that the message replies to until it was complete. The
+	// subscriber knows when it sent that request, and so the age of the message, whatever the wall clocks say.
+	Elapsed  int64               `json:"elapsed_ms"`
+	Interval events.BeatInterval `json:"beat_interval,omitempty"` // between markers
+	Epoch    uint64              `json:"epoch"`                   // of the node's cluster map
+	Votes    []Vote              `json:"votes,omitempty"`
+	// Code ends the stream: the node is stopping, has too many subscribers, or refuses the user.
+	Code  events.Code `json:"code,omitempty"`
+	Error string      `json:"error,omitempty"`
+}
+
+// Encode returns the message as a line of JSON, followed by the values of its votes.
+func (m *Message) Encode() []byte {
+	data, _ := json.Marshal(m) // these fields always encode
+	data = append(data, '\n')
+	for i := range m.Votes {
+		if m.Votes[i].Sent {
+			data = append(data, m.Votes[i].Value...)
+		}
+	}
+	return data
+}
+
+// Decode parses the result of [Message.Encode]. The values alias data. Every failure is [events.ErrBadRequest].
+func Decode(data []byte) (m Message, err error) {
+	head, values, _ := bytes.Cut(data, []byte("\n"))
+	if err := json.Unmarshal(head, &m); err != nil {
+		return Message{}, fmt.Errorf("%w: decode feed message: %v", events.ErrBadRequest, err)
+	}
+	if m.Node == "" || m.Stream.IsZero() {
+		return Message{}, fmt.Errorf("%w: decode feed message: it names no node or stream", events.ErrBadRequest)
+	}
+	for i := range m.Votes {
+		v := &m.Votes[i]
+		v.Node = m.Node
+		if !v.Sent {
+			continue
+		}
+		if v.Bytes < 0 || v.Bytes > int64(len(values)) {
+			return Message{}, fmt.Errorf("%w: decode feed message: a value is cut off", events.ErrBadRequest)
+		}
+		v.Value, values = values[:v.Bytes:v.Bytes], values[v.Bytes:]
+	}
+	return m, nil
+}

@@ -1,0 +1,361 @@
+package feed
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// Handler receives what a [Follower] learns. Its functions must not block. They may keep their arguments.
+type Handler struct {
+	// Change is called once for each change, in order for each key.
+	Change func(Change)
+	// Behind is called when changes may have been missed.
+	Behind func(Loss)
+	// Vote, if set, is called whenever a single owner has stored something, chosen or not.
+	Vote func(key []byte)
+	// Lacks, if set, reports whether a change would be news to the subscriber. One that knows the version of every key
+	// thereby learns of copies that complete a write, where others are told of a possible loss.
+	Lacks func(*Change) bool
+}
+
+// Loss reports that changes may have been missed.
+type Loss struct {
+	Changes int64 // how many, if that is known
+	Why     string
+	// Ongoing says that further changes may be missed, until there is a Loss for which it is false.
+	Ongoing bool
+}
+
+const (
+	// silence is how long a node that sends a marker every second may be silent. It keeps the promise that a subscriber
+	// has a change or a notice within 5 s. leafSilence does so for 30 s.
+	silence     = 4 * time.Second
+	leafSilence = 25 * time.Second
+	// voteSpread is the longest time between two owners' votes for one write.
+	voteSpread = 2 * time.Second
+	// mapWithin is how long the follower may know of a newer map without having it.
+	mapWithin = 2500 * time.Millisecond
+
+	probeInterval = 500 * time.Millisecond
+	maxNodes      = 4096
+	never         = time.Duration(math.MinInt64 / 2)
+)
+
+// Follower is a subscriber's end of the feed: it follows the streams of all nodes. Times are durations since any fixed
+// moment, on a clock that counts sleep. It is not safe for concurrent use.
+//
+// The feed is complete while so few streams are broken that every quorum of owners includes an intact one. At one copy
+// that means none, and at three copies one, so a sleeping machine holds nobody back.
+type Follower struct {
+	handler Handler
+	learner learner
+	nodes   map[string]*node
+	m       *placement.Map // nil until SetMap
+	started bool
+
+	newestEpoch uint64
+	staleSince  time.Duration // when newestEpoch became newer than m
+	mapOverdue  bool
+}
+
+// node is the state of one node's stream.
+type node struct {
+	member bool // its votes count: it is in the map, or has left it without having said so yet
+	intact bool
+	hadGap bool
+
+	stream     events.Version
+	next       uint64 // the Seq of the next message
+	interval   events.BeatInterval
+	firstEpoch uint64        // of its map when the stream last became intact
+	asOf       time.Duration // the stream is complete up to this time
+	resumed    time.Duration // when its last gap ended
+	probed     time.Duration
+}
+
+func (n *node) deadline() time.Duration {
+	if n.interval.Duration() > events.BeatEvery {
+		return n.asOf + leafSilence
+	}
+	return n.asOf + silence
+}
+
+// NewFollower returns a follower that reports no losses until [Follower.Start].
+func NewFollower(h Handler) *Follower {
+	f := &Follower{handler: h, nodes: map[string]*node{}, learner: learner{changed: h.Change}}
+	f.learner.reset()
+	return f
+}
+
+// Start begins the period for which losses are reported. It reports one at once if the feed is not complete.
+func (f *Follower) Start() {
+	f.started = true
+	for _, n := range f.nodes {
+		n.hadGap = !n.intact
+	}
+	if !f.Complete() {
+		f.report(0, f.whyIncomplete())
+	}
+}
+
+// Map returns the map of the last call of [Follower.SetMap], or nil.
+func (f *Follower) Map() *placement.Map { return f.m }
+
+// Broken returns the nodes of the map whose streams are not intact.
+func (f *Follower) Broken() (names []string) {
+	for name, n := range f.nodes {
+		if n.member && !n.intact {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Complete reports whether every change is certain to be reported.
+func (f *Follower) Complete() bool {
+	return f.m != nil && !f.mapOverdue && len(f.Broken()) <= placement.Spare(f.m.Copies())
+}
+
+// CompleteUntil returns the time at which the feed stops being complete unless more messages arrive.
+func (f *Follower) CompleteUntil() time.Duration {
+	if !f.Complete() {
+		return never
+	}
+	var deadlines []time.Duration
+	for _, n := range f.nodes {
+		if n.member && n.intact {
+			deadlines = append(deadlines, n.deadline())
+		}
+	}
+	slices.Sort(deadlines)
+	return deadlines[placement.Spare(f.m.Copies())-len(f.Broken())]
+}
+
+func (f *Follower) whyIncomplete() string {
+	switch {
+	case f.m == nil:
+		return "no node answers"
+	case f.mapOverdue:
+		return "the new cluster map cannot be fetched"
+	}
+	return "cannot reach " + strings.Join(f.Broken(), ", ")
+}
+
+// report passes on a loss. The learner starts over, because after a restore the nodes may have older versions.
+func (f *Follower) report(changes int64, why string) {
+	if f.started {
+		f.learner.reset()
+		f.handler.Behind(Loss{Changes: changes, Why: why, Ongoing: !f.Complete()})
+	}
+}
+
+// NeedsMap returns the epoch of a map that the follower needs, at least, and whether it needs one.
+func (f *Follower) NeedsMap() (epoch uint64, needed bool) {
+	return f.newestEpoch, f.m == nil || f.newestEpoch > f.m.Epoch()
+}
+
+// SetMap tells the follower which nodes to follow. It ignores a map that is not newer.
+func (f *Follower) SetMap(m *placement.Map, now time.Duration) {
+	if f.m != nil && m.Epoch() <= f.m.Epoch() {
+		return
+	}
+	wasComplete, unseen := f.Complete(), 0
+	f.m, f.mapOverdue, f.staleSince = m, false, now
+	for name, n := range f.nodes {
+		n.member = n.member && (n.intact || m.Index(name) >= 0)
+	}
+	for _, name := range m.Names(nil) {
+		if f.nodes[name] == nil {
+			f.nodes[name] = &node{resumed: never, probed: never}
+		}
+		n := f.nodes[name]
+		if f.started && !n.member && (!n.intact || n.firstEpoch >= m.Epoch()) { // it may have voted before its stream began
+			n.hadGap, n.resumed = true, now
+		}
+		n.member = true
+		if !n.intact || n.resumed > now-voteSpread {
+			unseen++
+		}
+	}
+	if !wasComplete || unseen > placement.Spare(m.Copies()) {
+		f.report(0, "the cluster map has changed")
+	}
+}
+
+// Receive processes a message that shows a node's stream to be complete up to asOf. A zero Stream matches any.
+func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
+	n := f.nodes[m.Node]
+	if n == nil {
+		if len(f.nodes) >= maxNodes {
+			return
+		}
+		n = &node{resumed: never, probed: never}
+		f.nodes[m.Node] = n
+	}
+	f.noteEpoch(m.Epoch, now)
+	missed, why := n.gapBefore(m)
+	from := n.asOf
+	if !m.Stream.IsZero() {
+		n.stream = m.Stream
+	}
+	n.next, n.asOf, n.interval = m.Seq+uint64(len(m.Votes)), min(asOf, now), m.Interval
+	switch {
+	case m.Code != "":
+	case !n.intact && now < n.deadline():
+		f.resume(m, n, now)
+	case n.intact && why != "":
+		n.firstEpoch = m.Epoch
+		f.gap(n, from, now, missed, why)
+	}
+	for i := range m.Votes {
+		f.vote(n, &m.Votes[i], now)
+	}
+	if n.member && f.m.Index(m.Node) < 0 && m.Epoch >= f.m.Epoch() { // it knows that it has left, and so writes no more
+		n.member = false
+	}
+	if m.Code != "" {
+		n.asOf = from
+		f.interrupt(m.Node, now, m.Error)
+	}
+}
+
+func (f *Follower) noteEpoch(epoch uint64, now time.Duration) {
+	if epoch <= f.newestEpoch {
+		return
+	}
+	if _, stale := f.NeedsMap(); !stale {
+		f.staleSince = now
+	}
+	f.newestEpoch = epoch
+}
+
+// gapBefore explains why m does not continue the node's stream, if it does not.
+func (n *node) gapBefore(m *Message) (missed int64, why string) {
+	switch {
+	case !n.stream.IsZero() && !m.Stream.IsZero() && m.Stream != n.stream:
+		return 0, m.Node + " has restarted its stream of changes"
+	case m.Seq != n.next:
+		return max(0, int64(m.Seq-n.next)), "some changes from " + m.Node + " did not arrive"
+	}
+	return 0, ""
+}
+
+// resume marks a stream as intact. If the feed was incomplete, the subscriber may have missed changes until now.
+func (f *Follower) resume(m *Message, n *node, now time.Duration) {
+	wasComplete := f.Complete()
+	n.intact, n.firstEpoch = true, m.Epoch
+	if f.started {
+		n.resumed = now
+	}
+	if n.member && !wasComplete {
+		f.report(0, m.Node+" was out of reach")
+	}
+}
+
+// gap records that votes of n may be missing from the given time until now. That is a loss if the gaps of too many
+// streams overlap.
+func (f *Follower) gap(n *node, from, now time.Duration, missed int64, why string) {
+	if !f.started {
+		return
+	}
+	n.hadGap, n.resumed = true, now
+	if !n.member {
+		return
+	}
+	overlapping := 0
+	for _, other := range f.nodes {
+		if other.member && (!other.intact || other.resumed > from-voteSpread) {
+			overlapping++
+		}
+	}
+	maps.DeleteFunc(f.nodes, func(name string, other *node) bool { return !other.intact && f.m.Index(name) < 0 })
+	if overlapping > placement.Spare(f.m.Copies()) {
+		if f.m.Copies() != 1 {
+			missed = 0 // votes are not changes
+		}
+		f.report(missed, why)
+	}
+}
+
+// interrupt marks a stream as broken until its next message.
+func (f *Follower) interrupt(name string, now time.Duration, why string) {
+	if n := f.nodes[name]; n != nil && n.intact {
+		n.intact = false
+		f.gap(n, n.asOf, now, 0, why)
+	}
+}
+
+// Skip records that some votes of a node were lost, for a stream that has no numbers of its own.
+func (f *Follower) Skip(name string, missed int64, now time.Duration, why string) {
+	if n := f.nodes[name]; n != nil && n.intact {
+		f.gap(n, n.asOf, now, missed, why)
+	}
+}
+
+func (f *Follower) vote(from *node, v *Vote, now time.Duration) {
+	if f.handler.Vote != nil {
+		f.handler.Vote(v.Key)
+	}
+	isNew, suspect := v.Kind == Write && v.Type != events.EventExpire, false
+	switch {
+	case isNew:
+	case f.handler.Lacks != nil:
+		isNew = f.handler.Lacks(&v.Change)
+	case v.Kind == Copy:
+		for _, n := range f.nodes {
+			suspect = suspect || n != from && n.member && n.hadGap
+		}
+	}
+	if !f.learner.add(v, isNew, suspect, now) {
+		f.report(0, "too many changes are waiting for a quorum")
+	}
+}
+
+// Tick detects timeouts. It returns the nodes that should be sent the request again, because they are silent.
+func (f *Follower) Tick(now time.Duration) (probe []string) {
+	for _, name := range slices.Sorted(maps.Keys(f.nodes)) {
+		n := f.nodes[name]
+		if n == nil || !n.member {
+			continue
+		}
+		if now >= n.deadline() {
+			f.interrupt(name, now, "cannot reach "+name)
+		}
+		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4
+		if (late || !n.intact) && now-n.probed >= probeInterval {
+			n.probed, probe = now, append(probe, name)
+		}
+	}
+	if _, stale := f.NeedsMap(); stale && f.m != nil && !f.mapOverdue && now-f.staleSince > mapWithin {
+		f.mapOverdue = true
+		f.report(0, f.whyIncomplete())
+	}
+	if f.learner.overdue(now) {
+		f.report(0, "the outcome of a write cannot be determined")
+	}
+	return probe
+}
+
+// Undecided returns the keys whose writes lack a quorum of votes. The caller reads them at level quorum, and passes the
+// results to [Follower.Resolve].
+func (f *Follower) Undecided(now time.Duration) [][]byte { return f.learner.due(now) }
+
+// Resolve takes the results of reading the keys of [Follower.Undecided].
+func (f *Follower) Resolve(keys [][]byte, states []State) {
+	for i, key := range keys {
+		switch {
+		case states[i].Err == nil:
+			f.learner.resolve(key, states[i])
+		case f.learner.pending[string(key)] != nil:
+			f.report(0, fmt.Sprintf("the outcome of a write cannot be determined: %v", states[i].Err))
+		}
+	}
+}

@@ -1,0 +1,226 @@
+package feed
+
+import (
+	"slices"
+	"time"
+
+	"dht/events"
+)
+
+const (
+	maxRecentKeys   = 65_536   // keys whose last change or open votes are remembered
+	maxCandidates   = 16_384   // open versions of one key
+	maxPendingBytes = 64 << 20 // of the values of open votes
+
+	readAfter     = 500 * time.Millisecond // a write without a quorum of votes is then looked up
+	readInterval  = time.Second
+	giveUpAfter   = 10 * time.Second // on a write that is neither chosen nor replaced
+	suspectWithin = 3 * time.Second  // a suspect copy must turn out to be a change, or a loss is reported
+)
+
+// State is what a quorum read found under a key.
+type State struct {
+	Version events.Version // of the value or tombstone; zero if unknown
+	Live    bool
+	Err     error // why the key could not be read
+}
+
+// learner turns votes into changes. It reports the changes of one key in the order of their versions, each once. A
+// version whose quorum arrives after that of a newer one is skipped.
+//
+// A chosen write always has a vote in some intact stream, but its other votes may be in broken ones. So a write that
+// stays short of a quorum is decided by reading the key.
+type learner struct {
+	changed func(Change)
+
+	keys    map[string]*keyState
+	order   []string             // the keys of keys, oldest first
+	pending map[string]*keyState // those with a candidate that must be decided
+	bytes   int                  // of the candidates' values
+}
+
+type keyState struct {
+	decided    position     // of the last change that was reported
+	candidates []*candidate // newer versions, in ascending order
+	readAt     time.Duration
+}
+
+// position orders the changes of a key. The expiry of a value follows its put.
+type position struct {
+	version events.Version
+	gone    bool
+}
+
+func positionOf(c *Change) position { return position{c.Version, c.Type != events.EventPut} }
+
+func (p position) compare(q position) int {
+	switch order := p.version.Compare(q.version); {
+	case order != 0 || p.gone == q.gone:
+		return order
+	case p.gone:
+		return 1
+	}
+	return -1
+}
+
+// candidate is a version of a key that has votes, and has not been reported.
+type candidate struct {
+	Change
+	voters  []voter
+	since   time.Duration
+	copies  int  // owners that lacked it before a read or repair
+	quorum  bool // some ballot has a quorum of votes
+	isNew   bool // it was not chosen before the subscription, so it is a change once it is chosen
+	suspect bool // it is a copy whose write may be hidden in a gap of some stream
+}
+
+type voter struct {
+	node   string
+	ballot events.Version
+}
+
+func (l *learner) reset() {
+	l.keys, l.pending, l.order, l.bytes = map[string]*keyState{}, map[string]*keyState{}, nil, 0
+}
+
+// add counts a vote. isNew says that its version is known to be news, and suspect that it might be. add returns false
+// if the learner is out of memory, and has forgotten a vote that matters.
+func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
+	k, ok := l.stateOf(v.Key, now)
+	if positionOf(&v.Change).compare(k.decided) <= 0 {
+		return ok
+	}
+	i, found := slices.BinarySearchFunc(k.candidates, positionOf(&v.Change),
+		func(c *candidate, p position) int { return positionOf(&c.Change).compare(p) })
+	if !found {
+		k.candidates = slices.Insert(k.candidates, i, &candidate{Change: v.Change, since: now, suspect: suspect})
+		l.bytes += len(v.Value)
+	}
+	c := k.candidates[i]
+	if c.Value == nil && v.Value != nil {
+		c.Value, c.Touch = v.Value, v.Touch
+		l.bytes += len(v.Value)
+	}
+	c.count(v)
+	c.isNew = c.isNew || isNew
+	switch {
+	case c.quorum && (c.Type == events.EventExpire || k.hasNews(i)):
+		l.decide(k, i)
+	case c.isNew || c.suspect:
+		l.pending[string(v.Key)] = k
+	}
+	return ok && l.bytes <= maxPendingBytes && len(k.candidates) <= maxCandidates
+}
+
+func (c *candidate) count(v *Vote) {
+	if slices.Contains(c.voters, voter{v.Node, v.Ballot}) {
+		return
+	}
+	c.voters = append(c.voters, voter{v.Node, v.Ballot})
+	agree, need := 0, v.Owners/2+1
+	for _, other := range c.voters {
+		if other.ballot == v.Ballot {
+			agree++
+		}
+	}
+	if v.Kind == Copy {
+		c.copies++
+	}
+	c.quorum = c.quorum || agree >= need
+	c.isNew = c.isNew || c.copies > v.Owners-need // so many lacked it that the rest were no quorum
+}
+
+// hasNews reports whether choosing candidate i changes the key for the subscriber: it is new, or replaces one that is.
+func (k *keyState) hasNews(i int) bool {
+	return slices.ContainsFunc(k.candidates[:i+1], func(c *candidate) bool { return c.isNew })
+}
+
+// stateOf returns the state of a key, and evicts the oldest one if necessary. ok is false if that had open votes.
+func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) {
+	if k = l.keys[string(key)]; k != nil {
+		return k, true
+	}
+	ok = true
+	if len(l.order) >= maxRecentKeys {
+		oldest := l.keys[l.order[0]]
+		ok = !slices.ContainsFunc(oldest.candidates, func(c *candidate) bool {
+			return c.isNew || c.suspect || c.Type == events.EventExpire && now-c.since < giveUpAfter
+		})
+		l.drop(oldest, len(oldest.candidates))
+		delete(l.keys, l.order[0])
+		l.order = l.order[1:]
+	}
+	name := string(key)
+	k = &keyState{}
+	l.keys[name], l.order = k, append(l.order, name)
+	return k, ok
+}
+
+// decide reports candidate i, and drops it with the older ones.
+func (l *learner) decide(k *keyState, i int) {
+	change := k.candidates[i].Change
+	k.decided = positionOf(&change)
+	l.drop(k, i+1)
+	l.changed(change)
+}
+
+// drop removes the first n candidates of a key.
+func (l *learner) drop(k *keyState, n int) {
+	if n == 0 {
+		return
+	}
+	for _, c := range k.candidates[:n] {
+		l.bytes -= len(c.Value)
+	}
+	key := k.candidates[0].Key
+	k.candidates = slices.Delete(k.candidates, 0, n)
+	if !slices.ContainsFunc(k.candidates, func(c *candidate) bool { return c.isNew || c.suspect }) {
+		delete(l.pending, string(key))
+	}
+}
+
+// overdue reports whether some vote has been open for so long that it counts as a possible loss.
+func (l *learner) overdue(now time.Duration) bool {
+	for _, k := range l.pending {
+		for _, c := range k.candidates {
+			if age := now - c.since; c.isNew && age > giveUpAfter || !c.isNew && c.suspect && age > suspectWithin {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// due returns the keys that should be read now.
+func (l *learner) due(now time.Duration) (keys [][]byte) {
+	for key, k := range l.pending {
+		waiting := func(c *candidate) bool { return c.isNew && now-c.since >= readAfter }
+		if (k.readAt == 0 || now-k.readAt >= readInterval) && slices.ContainsFunc(k.candidates, waiting) {
+			k.readAt = now
+			keys = append(keys, []byte(key))
+		}
+	}
+	return keys
+}
+
+// resolve applies the result of a read that [learner.due] asked for.
+func (l *learner) resolve(key []byte, s State) {
+	k := l.pending[string(key)]
+	if k == nil {
+		return
+	}
+	for i, c := range slices.Backward(k.candidates) {
+		live := c.Type == events.EventPut
+		switch {
+		case live && s.Live && c.Version == s.Version,
+			!live && !s.Live && c.since <= k.readAt: // a tombstone gets a new version whenever it is written back
+			if k.hasNews(i) {
+				l.decide(k, i)
+			}
+			return
+		case c.Version.Compare(s.Version) < 0: // replaced by a write that has votes of its own
+			l.drop(k, i+1)
+			return
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package natsfeed
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/nodes/feed"
+)
+
+// fallback follows the nodes that send no stream: those of release 0.2.0 and earlier, and all of them if the NATS
+// server forbids the request. It takes their plain events for votes, and their heartbeats for markers. Those are not
+// numbered, so it assumes a gap whenever a heartbeat is missing or the connection was lost.
+type fallback struct {
+	s          *Subscription
+	nodes      map[string]*oldNode
+	reconnects uint64
+}
+
+type oldNode struct {
+	events, beats *nats.Subscription
+	last          feed.Message // the latest marker
+	heardAt       time.Duration
+	dropped       int // events that did not fit into the channel
+}
+
+const maxOldNodes = 4096
+
+// receiveAnswer handles a reply that is not part of a stream, and therefore comes from a node without a feed.
+func (f *fallback) receiveAnswer(data []byte) {
+	if answers, err := events.DecodeAnswers(data); err == nil && len(answers) > 0 {
+		last := answers[len(answers)-1]
+		f.add(last.Node, last.Map.Epoch)
+	}
+}
+
+// add subscribes to the events of a node.
+func (f *fallback) add(name string, epoch uint64) {
+	s := f.s
+	if f.nodes[name] != nil || name == "" || len(f.nodes) >= maxOldNodes {
+		return
+	}
+	n := &oldNode{last: feed.Message{Node: name, Epoch: epoch}, heardAt: s.clock.Elapsed()}
+	var err error
+	if n.beats, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Beat(name), s.messages); err != nil {
+		return
+	}
+	// Last, because only the last refusal is known. All types, because any event may report losses.
+	if n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), s.messages); err != nil {
+		_ = n.beats.Unsubscribe()
+		return
+	}
+	f.nodes[name], f.reconnects = n, s.o.Conn.Stats().Reconnects
+	s.flush()
+	s.follower.Receive(&n.last, n.heardAt, n.heardAt)
+}
+
+func (f *fallback) remove(name string) {
+	if n := f.nodes[name]; n != nil {
+		_, _ = n.events.Unsubscribe(), n.beats.Unsubscribe() // they fail only if the connection is closed
+		delete(f.nodes, name)
+	}
+}
+
+func (f *fallback) close() {
+	for name := range f.nodes {
+		f.remove(name)
+	}
+}
+
+// needs reports whether subject is that of a node's events.
+func (f *fallback) needs(subject string) bool {
+	for _, n := range f.nodes {
+		if n.events.Subject == subject {
+			return true
+		}
+	}
+	return false
+}
+
+func (f *fallback) tick() {
+	s, now := f.s, f.s.clock.Elapsed()
+	if m := s.follower.Map(); m != nil && len(s.ops) == 0 {
+		for _, name := range m.Names(nil) {
+			f.add(name, m.Epoch())
+		}
+	}
+	if len(f.nodes) == 0 {
+		return
+	}
+	reconnects := s.o.Conn.Stats().Reconnects
+	for name, n := range f.nodes {
+		if reconnects != f.reconnects {
+			s.follower.Skip(name, 0, now, "the connection to the bus was interrupted")
+		}
+		if dropped, _ := n.events.Dropped(); dropped > n.dropped {
+			s.follower.Skip(name, int64(dropped-n.dropped), now, "the watcher is too slow")
+			n.dropped = dropped
+		}
+	}
+	f.reconnects = reconnects
+}
+
+// receive handles an event or a heartbeat. It ignores those whose subject is not that of their node.
+func (f *fallback) receive(m *nats.Msg) {
+	subjects := f.s.o.Subjects
+	if e, err := events.DecodeEvent(m.Data); err == nil && m.Subject == subjects.Event(e.Node, e.Type) {
+		if n := f.nodes[e.Node]; n != nil {
+			f.receiveEvent(n, &e)
+		}
+	} else if b, err := events.DecodeBeat(m.Data); err == nil && m.Subject == subjects.Beat(b.Node) {
+		if n := f.nodes[b.Node]; n != nil {
+			f.receiveHeartbeat(n, &b)
+		}
+	}
+}
+
+func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
+	s, now := f.s, f.s.clock.Elapsed()
+	switch {
+	case e.Type == events.EventUp:
+		s.follower.Skip(e.Node, 0, now, e.Node+" has restarted")
+	case e.Lost > 0 && e.Type != events.EventLost: // that type counts answers
+		s.follower.Skip(e.Node, e.Lost, now, e.Node+" had more events than it could publish")
+	}
+	changes := []events.EventType{events.EventPut, events.EventDelete, events.EventExpire}
+	if !slices.Contains(changes, e.Type) || !bytes.HasPrefix(e.Key, s.o.Prefix) {
+		return
+	}
+	v := feed.Vote{Change: feed.Change{ID: e.ID, Type: e.Type, Key: e.Key, Version: e.Version, Expires: e.Expires,
+		Bytes: e.Bytes, Node: e.Node}}
+	if m := s.follower.Map(); m != nil && m.Copies() > 1 {
+		v.Owners = int(m.Copies())
+	}
+	message := n.last
+	message.Votes = []feed.Vote{v}
+	s.follower.Receive(&message, n.heardAt, now)
+	n.last.Seq++
+}
+
+func (f *fallback) receiveHeartbeat(n *oldNode, b *events.Beat) {
+	s, now := f.s, f.s.clock.Elapsed()
+	if now-n.heardAt > b.BeatInterval.Duration()+events.BeatEvery*3/4 {
+		s.follower.Skip(b.Node, 0, now, b.Node+" was out of reach")
+	}
+	n.heardAt, n.last.Stream, n.last.Epoch, n.last.Interval = now, b.Run, b.Map.Epoch, b.BeatInterval
+	if b.Going {
+		n.last.Code, n.last.Error = events.ErrStopped, b.Node+" is shutting down"
+	} else {
+		n.last.Code = ""
+	}
+	s.follower.Receive(&n.last, now, now)
+}

@@ -1,0 +1,294 @@
+// Package natsfeed subscribes to the change feed over NATS. Package feed decides what the messages mean; this package
+// sends the requests, keeps the time, and falls back to plain events for nodes that have no feed.
+package natsfeed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/events/uptime"
+	"dht/nodes/feed"
+	"dht/nodes/placement"
+)
+
+// Options configure a subscription.
+type Options struct {
+	feed.Handler // called on one goroutine, possibly before Subscribe returns
+
+	Conn     *nats.Conn
+	Subjects events.Subjects
+	Prefix   []byte
+	Values   int           // the size of the largest value to receive
+	Timeout  time.Duration // how long Subscribe waits for nodes; 0 means 2 s
+
+	// Map returns the cluster map. If it has a cached one below the given epoch, it should fetch a newer one.
+	Map func(ctx context.Context, epoch uint64) (*placement.Map, error)
+	// Up reports whether a node seems to be up. Subscribe does not wait for the others.
+	Up func(node string) bool
+	// Read reads keys at level quorum, without their values.
+	Read func(ctx context.Context, keys [][]byte) []feed.State
+}
+
+const (
+	lease         = 60 // seconds
+	renewInterval = 20 * time.Second
+	tickInterval  = 250 * time.Millisecond
+	// startGrace is how long Subscribe waits for the remaining nodes once it has enough of them.
+	startGrace  = 100 * time.Millisecond
+	maxMessages = 16_384 // received and not yet processed; further ones are dropped, which shows as a gap
+)
+
+// Subscription follows the feed until it is closed or fails. Its methods are safe for concurrent use.
+type Subscription struct {
+	o     Options
+	clock uptime.Clock
+	inbox string // prefix of the reply subjects, whose last token is the time of the request
+
+	completeUntil atomic.Int64 // on clock
+	cancel        context.CancelCauseFunc
+	ctx           context.Context
+	running       sync.WaitGroup
+	started       chan struct{} // closed when Subscribe may return
+
+	// The fields below belong to the goroutine that runs the subscription.
+	follower *feed.Follower
+	messages chan *nats.Msg
+	sub      *nats.Subscription
+	results  chan func() // of the calls of Map and Read
+	fetching bool
+	reading  bool
+	ops      []events.Op // that may carry the request; the first one is in use
+	renewed  time.Duration
+	fallback fallback
+}
+
+// Subscribe returns when the nodes that are up have begun their streams. If some have not, the handler gets an ongoing
+// loss. The error is [events.ErrRefused], [events.ErrUnreachable] or that of ctx, which limits only this call.
+func Subscribe(ctx context.Context, o Options) (*Subscription, error) {
+	if o.Timeout <= 0 {
+		o.Timeout = 2 * time.Second
+	}
+	s := &Subscription{o: o, clock: uptime.New(), inbox: events.NewInbox(o.Conn.Opts.InboxPrefix) + ".",
+		started: make(chan struct{}), follower: feed.NewFollower(o.Handler), messages: make(chan *nats.Msg, maxMessages),
+		results: make(chan func(), 2), ops: []events.Op{events.OpKeys}}
+	if o.Values == 0 { // the role monitor may watch keys, but not list them
+		s.ops = append(s.ops, events.OpWatch)
+	}
+	s.fallback = fallback{s: s, nodes: map[string]*oldNode{}}
+	var err error
+	if s.sub, err = o.Conn.ChanSubscribe(s.inbox+"*", s.messages); err != nil {
+		return nil, fmt.Errorf("%w: subscribe to changes: %v", events.ErrUnreachable, err)
+	}
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	s.running.Go(s.run)
+	select {
+	case <-s.started:
+		return s, nil
+	case <-s.ctx.Done():
+		err = s.Err()
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	s.Close()
+	return nil, err
+}
+
+// Done is closed when the subscription has ended.
+func (s *Subscription) Done() <-chan struct{} { return s.ctx.Done() }
+
+// Err returns why the subscription has ended: [events.ErrRefused] if the user has lost the right to it,
+// [events.ErrUnreachable] if the connection was closed, or [context.Canceled] after Close.
+func (s *Subscription) Err() error { return context.Cause(s.ctx) }
+
+// Complete reports whether the feed is complete now. After the process was paused it is false at once, before the
+// handler has been told.
+func (s *Subscription) Complete() bool {
+	return s.clock.Elapsed() < time.Duration(s.completeUntil.Load()) && s.ctx.Err() == nil
+}
+
+// Close ends the subscription, and waits until the handler is not called any more. The handler must not call it.
+func (s *Subscription) Close() {
+	s.cancel(nil)
+	s.running.Wait()
+}
+
+func (s *Subscription) run() {
+	defer s.unsubscribe()
+	s.fetchMap()
+	s.request("", lease)
+	s.flush()
+	ticker := time.NewTicker(startGrace / 4)
+	defer ticker.Stop()
+	for starting, deadline := true, s.o.Timeout; ; {
+		select {
+		case m := <-s.messages:
+			s.receive(m)
+		case apply := <-s.results:
+			apply()
+		case <-ticker.C:
+			s.tick()
+		case <-s.ctx.Done():
+			return
+		}
+		s.completeUntil.Store(int64(s.follower.CompleteUntil()))
+		if !starting || s.ctx.Err() != nil {
+			continue
+		}
+		now := s.clock.Elapsed()
+		if s.follower.Complete() {
+			deadline = min(deadline, now+startGrace)
+		}
+		if now >= deadline || s.follower.Map() != nil && !s.awaitsNodes(now) {
+			starting = false
+			s.follower.Start()
+			ticker.Reset(tickInterval)
+			close(s.started)
+		}
+	}
+}
+
+// awaitsNodes reports whether a stream may still begin. Nodes that seem to be down get a moment, because that may be
+// wrong.
+func (s *Subscription) awaitsNodes(now time.Duration) bool {
+	return slices.ContainsFunc(s.follower.Broken(), func(node string) bool { return now < startGrace || s.o.Up(node) })
+}
+
+func (s *Subscription) unsubscribe() {
+	s.request("", 1) // an outside server cannot tell the nodes that nobody listens
+	s.fallback.close()
+	_ = s.sub.Unsubscribe() // fails only if the connection is closed
+}
+
+// request asks one node, or all of them, to stream for so many seconds.
+func (s *Subscription) request(node string, seconds uint8) {
+	if len(s.ops) == 0 {
+		return
+	}
+	now, subject := s.clock.Elapsed(), s.o.Subjects.Node(node, s.ops[0])
+	if node == "" {
+		s.renewed, subject = now, s.o.Subjects.Broadcast(s.ops[0])
+	}
+	// A node without a feed takes this for a listing of one key.
+	r := events.Request{Prefix: s.o.Prefix, Limit: 1, Values: int32(s.o.Values), Feed: seconds}
+	reply := s.inbox + strconv.FormatInt(now.Milliseconds(), 10)
+	_ = s.o.Conn.PublishRequest(subject, reply, events.AppendRequests(nil, r)) // a failure shows as silence
+}
+
+// flush waits until the NATS server has processed everything, and then handles its refusals.
+func (s *Subscription) flush() {
+	if s.o.Conn.IsConnected() {
+		ctx, cancel := context.WithTimeout(s.ctx, s.o.Timeout)
+		defer cancel()
+		_ = s.o.Conn.FlushWithContext(ctx) // a failure shows as silence
+	}
+	s.checkPermissions()
+}
+
+// checkPermissions reacts to the NATS server's last refusal. If the request is forbidden, it tries the next operation,
+// and finally the plain events. If those are forbidden too, the subscription ends.
+func (s *Subscription) checkPermissions() {
+	err := s.o.Conn.LastError()
+	if !errors.Is(err, nats.ErrPermissionViolation) {
+		return
+	}
+	v := events.ReadViolation(err.Error())
+	_, op, _ := s.o.Subjects.Op(v.Subject)
+	switch {
+	case v.Subscribe && v.Subject != s.sub.Subject && !s.fallback.needs(v.Subject):
+	case !v.Subscribe && (len(s.ops) == 0 || op != s.ops[0]):
+	case v.Subscribe, s.o.Values > 0:
+		s.cancel(fmt.Errorf("%w: the NATS server does not let you %s", events.ErrRefused, v))
+	default:
+		s.ops = s.ops[1:]
+		s.request("", lease)
+		s.flush()
+	}
+}
+
+func (s *Subscription) receive(m *nats.Msg) {
+	token, isReply := strings.CutPrefix(m.Subject, s.inbox)
+	if !isReply {
+		s.fallback.receive(m)
+		return
+	}
+	sentAt, _ := strconv.ParseInt(token, 10, 64)
+	message, err := feed.Decode(m.Data)
+	switch {
+	case err != nil:
+		s.fallback.receiveAnswer(m.Data)
+	case message.Code == events.ErrRefused:
+		s.cancel(fmt.Errorf("%w%s", events.ErrRefused, strings.TrimPrefix(message.Error, events.ErrRefused.Error())))
+	default:
+		s.fallback.remove(message.Node)
+		s.follower.Receive(&message, time.Duration(sentAt+message.Elapsed)*time.Millisecond, s.clock.Elapsed())
+		if epoch, needed := s.follower.NeedsMap(); needed && epoch == message.Epoch {
+			s.fetchMap()
+		}
+	}
+}
+
+func (s *Subscription) tick() {
+	if s.o.Conn.IsClosed() {
+		s.cancel(fmt.Errorf("%w: the connection was closed", events.ErrUnreachable))
+		return
+	}
+	s.checkPermissions()
+	s.fallback.tick()
+	now := s.clock.Elapsed()
+	for _, node := range s.follower.Tick(now) {
+		s.request(node, lease)
+	}
+	if now-s.renewed >= renewInterval {
+		s.request("", lease)
+	}
+	if _, needed := s.follower.NeedsMap(); needed {
+		s.fetchMap()
+	}
+	if !s.reading {
+		s.read(s.follower.Undecided(now))
+	}
+}
+
+func (s *Subscription) fetchMap() {
+	if s.fetching {
+		return
+	}
+	s.fetching = true
+	epoch, _ := s.follower.NeedsMap()
+	s.running.Go(func() {
+		m, err := s.o.Map(s.ctx, epoch)
+		s.results <- func() {
+			s.fetching = false
+			switch {
+			case err == nil:
+				s.follower.SetMap(m, s.clock.Elapsed())
+			case errors.Is(err, events.ErrWrongCluster):
+				s.cancel(err)
+			}
+		}
+	})
+}
+
+func (s *Subscription) read(keys [][]byte) {
+	if len(keys) == 0 {
+		return
+	}
+	s.reading = true
+	s.running.Go(func() {
+		states := s.o.Read(s.ctx, keys)
+		s.results <- func() {
+			s.reading = false
+			s.follower.Resolve(keys, states)
+		}
+	})
+}

@@ -1,0 +1,226 @@
+package feed
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+)
+
+// Limits of a node's [Source].
+const (
+	MaxStreams      = 1024
+	maxQueuedVotes  = 65_536   // for all streams together, counted once per stream
+	maxQueuedBytes  = 64 << 20 // of their keys and values
+	maxMessageBytes = 128 << 10
+	voteOverhead    = 256 // at least the encoded size of a vote without key and value, and of a message without votes
+)
+
+// Request opens or renews a stream. Requests whose reply subjects differ only in the last token belong to one stream,
+// and its messages go to the latest of those subjects.
+type Request struct {
+	Reply  string
+	Prefix []byte
+	Values int           // the size of the largest value to send
+	Lease  time.Duration // after which the stream is dropped unless it is renewed
+	// Authorize returns which keys the subscriber may see, or why it may see none. It is called for every message,
+	// because rights can change.
+	Authorize func() (allowed func(key []byte) bool, err error)
+}
+
+// Source is a node's end of the feed. It queues the node's votes for the streams that want them. It is safe for
+// concurrent use, but only one goroutine may call [Source.Flush].
+type Source struct {
+	Node     string
+	Interval events.BeatInterval
+	NewID    func() events.Version // returns the ID of a new stream
+	Wake     func()                // is called when there is something to flush; it must not block
+
+	open atomic.Int32 // len(streams), for the fast path of Add
+
+	mu           sync.Mutex // guards the fields below
+	streams      []*stream
+	votes, bytes int // queued
+}
+
+// stream is the state of one subscriber.
+type stream struct {
+	Request
+	inbox     string // Reply without its last token
+	id        events.Version
+	requested time.Time // when the latest request arrived
+	markerDue bool      // that request has not been answered
+	queue     []*Vote
+	dropped   uint64 // votes after those in queue that did not fit
+	refusal   error  // if set, the stream ends with the next flush
+	seq       uint64 // used only by Flush
+}
+
+// Subscribe handles a request. The next flush answers it.
+func (s *Source) Subscribe(r Request, now time.Time) {
+	inbox := r.Reply[:max(0, strings.LastIndexByte(r.Reply, '.'))]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.streams, func(st *stream) bool { return st.inbox == inbox })
+	if i < 0 {
+		if len(s.streams) >= 2*MaxStreams { // even the refusals are queued up
+			return
+		}
+		i = len(s.streams)
+		s.streams = append(s.streams, &stream{inbox: inbox, id: s.NewID()})
+		s.open.Add(1)
+		if i >= MaxStreams {
+			s.streams[i].refusal = fmt.Errorf("%w: %s has %d subscribers already", events.ErrBusy, s.Node, MaxStreams)
+		}
+	}
+	r.Prefix = bytes.Clone(r.Prefix)
+	s.streams[i].Request, s.streams[i].requested, s.streams[i].markerDue = r, now, true
+	s.Wake()
+}
+
+// Open reports whether there is any stream.
+func (s *Source) Open() bool { return s.open.Load() > 0 }
+
+// Add queues a vote, and copies its slices if any stream wants it. Every writer of the node waits for this call.
+func (s *Source) Add(v *Vote) {
+	if !s.Open() {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var queued *Vote
+	for _, st := range s.streams {
+		switch {
+		case !bytes.HasPrefix(v.Key, st.Prefix):
+			continue
+		case s.votes >= maxQueuedVotes || s.bytes >= maxQueuedBytes:
+			st.dropped++
+			continue
+		case queued == nil:
+			clone := *v
+			clone.Key, clone.Value = bytes.Clone(v.Key), nil
+			queued = &clone
+			s.bytes += len(v.Key)
+			s.Wake()
+		}
+		if queued.Value == nil && st.wantsValue(v) {
+			queued.Value = append([]byte{}, v.Value...)
+			s.bytes += len(v.Value)
+		}
+		st.queue = append(st.queue, queued)
+		s.votes++
+	}
+}
+
+// wantsValue reports whether to send the value of v. A copy is rarely a change, so its value is not worth sending.
+func (r *Request) wantsValue(v *Vote) bool {
+	return r.Values > 0 && v.Type == events.EventPut && v.Kind == Write && v.Bytes <= int64(r.Values)
+}
+
+// Flush describes one call of [Source.Flush].
+type Flush struct {
+	Now        time.Time
+	Epoch      uint64 // of the node's map
+	Markers    bool   // send a progress marker on every stream that has nothing else to send
+	Stopping   bool   // end all streams
+	MaxPayload int
+	Listening  func(subject string) bool // reports false if a subject certainly has no subscriber
+	Publish    func(subject string, data []byte)
+}
+
+// Flush sends the queued votes, and drops the streams that have ended.
+func (s *Source) Flush(f Flush) {
+	for _, d := range s.takeDue(&f) {
+		allowed, err := d.Authorize()
+		switch {
+		case err != nil:
+			d.queue = nil
+		case d.refusal != nil:
+			err = d.refusal
+		case f.Stopping:
+			err = fmt.Errorf("%w: %s is shutting down", events.ErrStopped, s.Node)
+		}
+		s.send(&f, &d, allowed, err)
+		if err != nil {
+			s.remove(d.stream)
+		}
+	}
+}
+
+// delivery is what one flush sends on one stream.
+type delivery struct {
+	Request
+	stream  *stream
+	elapsed time.Duration
+	queue   []*Vote
+	dropped uint64
+	refusal error
+}
+
+// takeDue empties the queues. Everything that was added before f.Now is then either taken or already sent, which is
+// what a marker promises.
+func (s *Source) takeDue(f *Flush) (due []delivery) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.Markers {
+		s.streams = slices.DeleteFunc(s.streams, func(st *stream) bool {
+			return f.Now.Sub(st.requested) > st.Lease || !st.markerDue && !f.Listening(st.Reply)
+		})
+		s.open.Store(int32(len(s.streams)))
+	}
+	for _, st := range s.streams {
+		if f.Markers || f.Stopping || st.markerDue || len(st.queue) > 0 || st.dropped > 0 {
+			due = append(due, delivery{st.Request, st, max(0, f.Now.Sub(st.requested)), st.queue, st.dropped, st.refusal})
+			st.queue, st.dropped, st.markerDue = nil, 0, false
+		}
+	}
+	s.votes, s.bytes = 0, 0
+	return due
+}
+
+func (s *Source) remove(st *stream) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.streams = slices.DeleteFunc(s.streams, func(other *stream) bool { return other == st })
+	s.open.Store(int32(len(s.streams)))
+}
+
+// send publishes a delivery in as many messages as it needs, at least one. The last one ends the stream if end is set.
+func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end error) {
+	st := d.stream
+	m := Message{Node: s.Node, Stream: st.id, Elapsed: d.elapsed.Milliseconds(), Interval: s.Interval, Epoch: f.Epoch}
+	size := voteOverhead
+	publish := func() {
+		m.Seq = st.seq
+		f.Publish(d.Reply, m.Encode())
+		st.seq += uint64(len(m.Votes))
+		m.Votes, size = m.Votes[:0], voteOverhead
+	}
+	for _, queued := range d.queue {
+		if !allowed(queued.Key) {
+			continue
+		}
+		v, need := *queued, voteOverhead+2*len(queued.Key)
+		v.Sent = v.Value != nil && d.wantsValue(&v) && voteOverhead+need+len(v.Value) <= f.MaxPayload
+		if v.Sent {
+			need += len(v.Value)
+		}
+		if len(m.Votes) > 0 && size+need > min(maxMessageBytes, f.MaxPayload) {
+			publish()
+		}
+		m.Votes, size = append(m.Votes, v), size+need
+	}
+	if len(m.Votes) > 0 && (d.dropped > 0 || end != nil) {
+		publish()
+	}
+	st.seq += d.dropped
+	if end != nil {
+		m.Code, m.Error = events.CodeOf(end), end.Error()
+	}
+	publish()
+}
