@@ -16,6 +16,9 @@ import (
 // Channels relays Redis pub/sub messages between this node, the other nodes and NATS clients. It opens a separate
 // connection on first use, so that it does not receive its own messages.
 type Channels struct {
+	// Up returns the names of the other nodes that are up. It may be nil, and must be set before the first use.
+	Up func() []string
+
 	subjects events.Subjects
 	options  nats.Options
 
@@ -73,9 +76,35 @@ func (c *Channels) Publish(channel, message []byte) error {
 	return unreachable(err)
 }
 
-// Listen calls handle with each message that others publish on any channel, until stop is called.
+// Listen calls handle with each message that others publish on any channel, until stop is called. It returns when the
+// NATS servers of the nodes that are up have the subscription.
 func (c *Channels) Listen(handle func(channel, message []byte)) (stop func(), err error) {
-	return c.subscribe(func(m *nats.Msg) { handle(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
+	stop, err = c.subscribe(func(m *nats.Msg) { handle(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
+	if err == nil {
+		c.awaitNodes()
+	}
+	return stop, err
+}
+
+// confirmSubscriptionTimeout limits the wait for a node that counts as up, but does not respond.
+const confirmSubscriptionTimeout = time.Second
+
+// awaitNodes makes a round trip to each node that is up. A NATS server forwards a subscription before it reads the
+// connection's next message, and over the same route or leaf link. A node's response therefore proves that its server,
+// and each one on the way, has all earlier subscriptions of the connection.
+func (c *Channels) awaitNodes() {
+	conn, err := c.connection()
+	if err != nil || c.Up == nil {
+		return
+	}
+	var requests sync.WaitGroup
+	for _, name := range c.Up() {
+		requests.Go(func() {
+			// An unreachable node must not prevent subscriptions, so errors are ignored.
+			_, _ = conn.Request(c.subjects.Node(name, events.OpInfo), []byte("{}"), confirmSubscriptionTimeout)
+		})
+	}
+	requests.Wait()
 }
 
 // Watch calls handle with each change of a key, until stop is called. A key with several copies causes one event per

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"dht/events"
 	"dht/nodes/access"
 )
 
@@ -148,6 +149,7 @@ type feed struct {
 	usersChanged <-chan struct{} // closed when user may have been removed
 	done         chan struct{}   // closed when run returns
 	wake         chan struct{}   // holds a token while there is something to write
+	spare        []byte          // the data of the last flush
 
 	mu     sync.Mutex // guards the fields below
 	unread []byte
@@ -189,11 +191,10 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// run writes what swap returns until the feed is closed. It disconnects the client if a write fails or the user has
-// been removed.
-func (f *feed) run(swap func(spare []byte) []byte, write func([]byte) error) {
+// run calls flush whenever there is something to write, until the feed is closed. It disconnects the client if flush
+// fails.
+func (f *feed) run(flush func() error) {
 	defer close(f.done)
-	var text []byte
 	for {
 		select {
 		case _, open := <-f.wake:
@@ -202,12 +203,20 @@ func (f *feed) run(swap func(spare []byte) []byte, write func([]byte) error) {
 			}
 		case <-f.usersChanged:
 		}
-		text = swap(text)
-		if f.userRemoved() || write(text) != nil {
+		if flush() != nil {
 			_ = f.session.conn.Close()
 			return
 		}
 	}
+}
+
+// flush writes what swap returns, unless the user has been removed.
+func (f *feed) flush(swap func(spare []byte) []byte) error {
+	f.spare = swap(f.spare)
+	if f.userRemoved() {
+		return events.ErrRefused
+	}
+	return f.session.write(f.spare)
 }
 
 func (f *feed) userRemoved() bool {

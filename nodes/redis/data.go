@@ -82,6 +82,7 @@ func (s commandHost) Atomically(keys [][]byte, do func() error) error {
 	var t txn.Txn
 	t.Add(keys...)
 	reply, err := s.transact(&t, do)
+	s.invalidateWritten()
 	if err == nil {
 		s.out.Buf = append(s.out.Buf, reply...)
 	}
@@ -116,6 +117,9 @@ func (s *session) execute(c *call) error {
 	s.env.Keyspace.Reset()
 	if view := s.env.View(); view != nil {
 		view.BeginCommand()
+	}
+	if s.tracker != nil && c.isRead() {
+		s.tracker.confirmReads(c)
 	}
 	if c.cmd.begin != nil {
 		if err := c.cmd.begin(s, c); err != nil {

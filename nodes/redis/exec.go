@@ -42,10 +42,11 @@ func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	e := &execution{session: s, watched: watched}
 	database := selectDatabases(s, calls)
 	counts := e.spread(calls)
-	if err := e.run(e.resolveKnown(), true); err != nil {
-		return err
-	}
+	err := e.run(e.resolveKnown(), true)
+	s.invalidateWritten()
 	switch {
+	case err != nil:
+		return err
 	case e.err != nil && (!e.executed || e.changed):
 		return e.err
 	case e.changed:

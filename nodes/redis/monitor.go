@@ -92,7 +92,7 @@ func replyMonitor(s *session, _ *call) error {
 	s.monitor = m
 	s.out.Simple("OK")
 	_ = s.flush() // OK must precede the first line
-	s.server.background.Go(func() { m.run(m.swap, s.write) })
+	s.server.background.Go(func() { m.run(func() error { return m.flush(m.swap) }) })
 	return nil
 }
 

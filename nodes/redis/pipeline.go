@@ -31,9 +31,6 @@ func (s *session) begin(args [][]byte) {
 		s.quit = true
 		return
 	}
-	if err == nil && s.tracker != nil {
-		s.track(cmd, args)
-	}
 	if err == nil && s.transaction != nil && !cmd.inMulti {
 		if err = s.queue(cmd, args); err == nil {
 			cmd = queuedHandler()
@@ -56,6 +53,9 @@ func (s *session) begin(args [][]byte) {
 	s.calls = append(s.calls, newCall(cmd, args, err))
 	c := &s.calls[len(s.calls)-1]
 	c.First = s.batch.Len()
+	if err == nil && s.tracker != nil {
+		s.track(c)
+	}
 	if err == nil && cmd.begin != nil {
 		c.err = cmd.begin(s, c)
 	}
@@ -106,7 +106,11 @@ func (s *session) replyTo(n int) {
 			if c.cmd != nil {
 				c.cmd.counts.failed.Add(1)
 			}
+			s.invalidateFailed(c)
 			s.out.Error(command.ErrorText(c.err))
+		}
+		if s.tracker != nil {
+			s.endTransactionReads()
 		}
 		if len(s.out.Buf) >= flushThreshold {
 			_ = s.flush()

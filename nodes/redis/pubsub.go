@@ -32,10 +32,11 @@ func newSubscriber(s *session) *subscriber {
 	s.writeMu.Lock() // unlocked by session.process
 	s.hasFeed = true
 	s.server.background.Go(func() {
-		sub.run(sub.swap, func(text []byte) error {
+		sub.run(func() error {
 			s.writeMu.Lock()
 			defer s.writeMu.Unlock()
-			return s.write(text)
+			sub.Flushing()
+			return sub.flush(sub.swap)
 		})
 	})
 	return sub

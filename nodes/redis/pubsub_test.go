@@ -67,11 +67,14 @@ func (w *wire) notify(e events.Event) {
 }
 
 // talking are three nodes whose clients can send each other messages.
-func talking(t *testing.T, copies events.Copies) *servers {
+func talking(t *testing.T, copies events.Copies, adjust ...func(*nodetest.Cluster)) *servers {
 	t.Helper()
 	w := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 	c.Notify = w.notify
+	for _, f := range adjust {
+		f(c)
+	}
 	options := redistest.Options{Meet: true, Timeout: 20 * time.Second}
 	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &wireEnd{w} })
 }

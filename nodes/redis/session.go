@@ -178,11 +178,11 @@ func (s *session) close() {
 	_ = s.conn.Close()
 	s.unmonitor()
 	s.discardTransaction()
-	s.untrack()
 	s.unsubscribe()
 	if s.subscriber != nil {
-		s.subscriber.close()
+		s.subscriber.close() // before untrack, because its goroutine reads the tracking state
 	}
+	s.untrack()
 	s.batch.Reset()
 	_ = s.reserveInput(0)
 }

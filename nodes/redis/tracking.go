@@ -1,26 +1,44 @@
 package redis
 
 import (
-	"bytes"
+	"slices"
 	"strings"
 
 	"dht/events"
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/pubsub"
 	"dht/nodes/tcp/resp"
 )
 
 // CLIENT TRACKING lets clients cache values and receive invalidations. A read is recorded before it is sent to any
-// node, and invalidations are written only between replies. A client is therefore notified of every change that is
-// newer than the value it received.
+// node, and the invalidations from the hub are written only between batches of replies. A client is therefore notified
+// of every change that is newer than the value it received.
+//
+// The hub learns of a change too late for the client that made it, which could read the old value from its cache after
+// the reply. The session therefore writes an additional invalidation before the reply to a write.
 
 // tracker is the state of CLIENT TRACKING in a session.
 type tracker struct {
-	mode     trackingMode
-	prefixes [][]byte // BCAST prefixes; nil: only keys that the client has read are tracked
-	noLoop   bool     // reported but ignored, because events do not identify the writer
-	next     cachingHint
-	queued   [][]byte // keys that EXEC will read
+	trackingOptions
+	next cachingHint
+
+	// The fields below belong to the command that is running a transaction.
+	declared map[string]declaredKey
+	written  []string // keys to invalidate before the reply
+	stale    []string // keys to invalidate after the reply too, because it has values from before the write
 }
+
+// trackingOptions are the options of CLIENT TRACKING ON.
+type trackingOptions struct {
+	mode      trackingMode
+	broadcast bool
+	prefixes  []string // for broadcast
+	noLoop    bool     // no invalidation before the reply to a write; the hub cannot tell who made a change
+}
+
+// declaredKey is a key that a transaction may read. A transaction fetches its keys before its commands run, so all are
+// tracked in advance, and dropped afterwards unless a command has read them.
+type declaredKey struct{ wasTracked, read bool }
 
 // trackingMode selects which of a client's reads are tracked.
 type trackingMode int
@@ -51,33 +69,116 @@ func (t *tracker) cachesNext() bool {
 	return true
 }
 
+// isRead reports whether the keys of the call are tracked. A script reads only through the commands that it calls.
+func (c *call) isRead() bool { return !c.cmd.write && c.cmd.keyspace && !c.isScript() }
+
+func (c *call) isScript() bool { return c.cmd.keys == command.CountedKeys }
+
 // track records the keys that a command is about to read, if the client caches them.
-func (s *session) track(cmd *handler, args [][]byte) {
+func (s *session) track(c *call) {
 	t := s.tracker
-	if t.prefixes == nil && t.cachesNext() && !cmd.write {
-		_ = cmd.keys.Each(args, func(key []byte) error {
-			if s.transaction != nil && !s.transaction.aborted { // EXEC reads it
-				t.queued = append(t.queued, bytes.Clone(key))
-			}
-			s.subscriber.Read(key)
-			return nil
-		})
-	}
 	switch {
-	case cmd.name == "EXEC":
-		for _, key := range t.queued {
+	case t.broadcast || !t.cachesNext():
+	case c.cmd.name == "EXEC" && s.transaction != nil:
+		for i := range s.transaction.calls {
+			s.declareReads(&s.transaction.calls[i])
+		}
+	case c.isScript():
+		s.declareReads(c)
+	case c.isRead():
+		for _, key := range c.keys() {
 			s.subscriber.Read(key)
 		}
-		t.next, t.queued = cachingDefault, nil
-	case cmd.name != "MULTI" && s.transaction == nil:
-		t.next, t.queued = cachingDefault, nil
+	}
+	opens := c.cmd.name == "MULTI" || s.transaction != nil && c.cmd.name != "EXEC" && c.cmd.name != "DISCARD"
+	if !opens && !strings.HasPrefix(c.cmd.name, "CLIENT|") {
+		t.next = cachingDefault
+	}
+}
+
+// declareReads tracks the keys that c may read in a transaction.
+func (s *session) declareReads(c *call) {
+	t := s.tracker
+	if !c.isRead() && !c.isScript() {
+		return
+	}
+	if t.declared == nil {
+		t.declared = map[string]declaredKey{}
+	}
+	for _, key := range c.keys() {
+		if _, ok := t.declared[string(key)]; !ok {
+			t.declared[string(key)] = declaredKey{wasTracked: s.subscriber.Caches(key)}
+			s.subscriber.Read(key)
+		}
+	}
+}
+
+// confirmReads records that a command of a transaction reads its keys.
+func (t *tracker) confirmReads(c *call) {
+	for _, key := range c.keys() {
+		if d, ok := t.declared[string(key)]; ok {
+			t.declared[string(key)] = declaredKey{wasTracked: d.wasTracked, read: true}
+		}
+	}
+}
+
+// endTransactionReads runs after each reply. It drops the declared keys that were not read, and invalidates those that
+// were read and then written.
+func (s *session) endTransactionReads() {
+	t := s.tracker
+	for key, d := range t.declared {
+		if !d.wasTracked && !d.read {
+			s.subscriber.Forget([]byte(key))
+		}
+	}
+	s.writeInvalidations(t.stale)
+	t.declared, t.stale = nil, nil
+}
+
+// onWrite invalidates a key that the client has written, if it may be in the client's cache.
+func (s *session) onWrite(key []byte) {
+	t := s.tracker
+	d, declared := t.declared[string(key)]
+	if d.read {
+		t.stale = append(t.stale, string(key))
+	}
+	if d.wasTracked || !declared && s.subscriber.Caches(key) {
+		t.written = append(t.written, string(key))
+		s.invalidateWritten()
+	}
+}
+
+// invalidateWritten writes the invalidations that precede a reply. In a transaction they wait for its end.
+func (s *session) invalidateWritten() {
+	if t := s.tracker; t != nil && !s.capturing {
+		s.writeInvalidations(t.written)
+		t.written = nil
+	}
+}
+
+// invalidateFailed invalidates the keys of a failed write with several requests, of which some may have succeeded.
+func (s *session) invalidateFailed(c *call) {
+	if s.env.OnWrite != nil && c.N > 1 && c.cmd.write {
+		for _, key := range c.keys() {
+			s.onWrite(key)
+		}
+	}
+}
+
+func (s *session) writeInvalidations(keys []string) {
+	if s.out.Proto != 3 { // RESP2 would take them for replies
+		return
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		s.out.Buf = pubsub.AppendInvalidation(s.out.Buf, []byte(key))
 	}
 }
 
 func (s *session) untrack() {
 	if s.tracker != nil {
 		s.subscriber.Untrack()
-		s.tracker = nil
+		s.tracker, s.env.OnWrite = nil, nil
 	}
 }
 
@@ -94,7 +195,7 @@ const (
 
 // replyTracking implements CLIENT TRACKING.
 func replyTracking(s *session, c *call) error {
-	tr, broadcast, err := parseTracker(c.Args[3:])
+	o, err := parseTrackingOptions(c.Args[3:])
 	switch on := strings.ToUpper(string(c.Args[2])); {
 	case err != nil:
 		return err
@@ -107,56 +208,56 @@ func replyTracking(s *session, c *call) error {
 		return errRedirect
 	case s.server.Channels == nil:
 		return errNoBus
-	case s.tracker != nil && (s.tracker.prefixes != nil) != broadcast:
+	case s.tracker != nil && s.tracker.broadcast != o.broadcast:
 		return errTracking
 	}
-	for _, prefix := range tr.prefixes {
-		if err := s.user.MayUse(events.OpGet, prefix); err != nil {
+	for _, prefix := range o.prefixes {
+		if err := s.user.MayUse(events.OpGet, []byte(prefix)); err != nil {
 			return noPermission(err)
 		}
 	}
 	if s.subscriber == nil {
 		s.subscriber = newSubscriber(s)
 	}
-	s.untrack()
-	if err := s.subscriber.Track(tr.prefixes); err != nil {
+	if err := s.subscriber.Track(o.prefixes); err != nil {
 		return err
 	}
-	s.tracker = tr
+	s.tracker, s.env.OnWrite = &tracker{trackingOptions: o}, s.onWrite
+	if o.noLoop {
+		s.env.OnWrite = nil
+	}
 	return replyOK(s, c)
 }
 
-// parseTracker parses the options of CLIENT TRACKING.
-func parseTracker(args [][]byte) (t *tracker, broadcast bool, err error) {
-	t = &tracker{}
+func parseTrackingOptions(args [][]byte) (o trackingOptions, err error) {
 	for i := 0; i < len(args); i++ {
 		switch option := strings.ToUpper(string(args[i])); {
 		case option == "BCAST":
-			broadcast = true
-		case option == "OPTIN" && t.mode != trackOptOut:
-			t.mode = trackOptIn
-		case option == "OPTOUT" && t.mode != trackOptIn:
-			t.mode = trackOptOut
+			o.broadcast = true
+		case option == "OPTIN" && o.mode != trackOptOut:
+			o.mode = trackOptIn
+		case option == "OPTOUT" && o.mode != trackOptIn:
+			o.mode = trackOptOut
 		case option == "NOLOOP":
-			t.noLoop = true
+			o.noLoop = true
 		case option == "PREFIX" && i+1 < len(args):
 			i++
-			t.prefixes = append(t.prefixes, bytes.Clone(args[i]))
+			o.prefixes = append(o.prefixes, string(args[i]))
 		case option == "REDIRECT" && i+1 < len(args):
-			return nil, false, errRedirect
+			return o, errRedirect
 		default:
-			return nil, false, command.ErrSyntax
+			return o, command.ErrSyntax
 		}
 	}
 	switch {
-	case t.prefixes != nil && !broadcast:
-		return nil, false, command.Error("ERR PREFIX option requires BCAST mode to be enabled")
-	case broadcast && t.mode != trackAll:
-		return nil, false, command.Error("ERR OPTIN and OPTOUT are not compatible with BCAST")
-	case broadcast && t.prefixes == nil:
-		t.prefixes = [][]byte{{}}
+	case o.prefixes != nil && !o.broadcast:
+		return o, command.Error("ERR PREFIX option requires BCAST mode to be enabled")
+	case o.broadcast && o.mode != trackAll:
+		return o, command.Error("ERR OPTIN and OPTOUT are not compatible with BCAST")
+	case o.broadcast && o.prefixes == nil:
+		o.prefixes = []string{""}
 	}
-	return t, broadcast, nil
+	return o, nil
 }
 
 // replyCaching implements CLIENT CACHING.
@@ -191,9 +292,9 @@ func redirectID(s *session) int64 {
 }
 
 func replyTrackingInfo(s *session, _ *call) error {
-	flags, prefixes := []string{"off"}, [][]byte(nil)
+	flags, prefixes := []string{"off"}, []string(nil)
 	if t := s.tracker; t != nil {
-		flags, prefixes = t.flags(), t.prefixes
+		flags, prefixes = t.flags(), s.subscriber.Prefixes()
 	}
 	s.out.Map(3)
 	s.out.Text("flags")
@@ -203,9 +304,7 @@ func replyTrackingInfo(s *session, _ *call) error {
 	s.out.Int(redirectID(s))
 	s.out.Text("prefixes")
 	s.out.Array(len(prefixes))
-	for _, prefix := range prefixes {
-		s.out.Bulk(prefix)
-	}
+	command.WriteTexts(&s.out, prefixes...)
 	return nil
 }
 
@@ -216,7 +315,7 @@ func (t *tracker) flags() []string {
 		name string
 		set  bool
 	}{
-		{"bcast", t.prefixes != nil}, {"optin", t.mode == trackOptIn}, {"optout", t.mode == trackOptOut},
+		{"bcast", t.broadcast}, {"optin", t.mode == trackOptIn}, {"optout", t.mode == trackOptOut},
 		{"caching-yes", t.next == cachingYes}, {"caching-no", t.next == cachingNo}, {"noloop", t.noLoop},
 	} {
 		if flag.set {

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"dht/events"
+	"dht/nodes/nodetest"
 )
 
 const invalidated = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$2\r\n%s\r\n"
@@ -77,6 +80,110 @@ func TestTracking_Broadcast(t *testing.T) {
 	for _, key := range []string{"l1", "l2"} {
 		if got, want := reader.reply(), fmt.Sprintf(invalidated, key); got != want {
 			t.Errorf("it reads %q, want %q", got, want)
+		}
+	}
+}
+
+// unheard returns a tracking client of nodes whose changes never reach the hub, so that the only
+// invalidations are those that a session sends for its own writes.
+func unheard(t *testing.T, options string) *rawClient {
+	s := talking(t, 1, func(c *nodetest.Cluster) { c.Notify = func(events.Event) {} })
+	v := connect(t, s.addr("mac"))
+	v.ask("HELLO 3")
+	v.want("CLIENT TRACKING ON "+options, "+OK\r\n")
+	return v
+}
+
+// transcript sends a pipeline and returns all that arrives, with "!KEY" for an invalidation and "." for a reply.
+func (v *rawClient) transcript(commands ...string) string {
+	v.Helper()
+	v.send(strings.Join(commands, "\r\n") + "\r\nECHO end\r\n")
+	var words []string
+	for reply := v.reply(); reply != "$3\r\nend\r\n"; reply = v.reply() {
+		if strings.HasPrefix(reply, ">2\r\n$10\r\ninvalidate") {
+			words = append(words, "!"+strings.Join(bulks(reply)[1:], ","))
+		} else {
+			words = append(words, ".")
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func TestTracking_OwnWriteInvalidatesBeforeItsReply(t *testing.T) {
+	t.Parallel()
+	const (
+		set     = `EVAL "redis.call('set', KEYS[1], 1)" 1 l1`
+		get     = `EVAL "return redis.call('get', KEYS[1])" 1 l1`
+		getSet  = `EVAL "redis.call('get', KEYS[1]) redis.call('set', KEYS[1], 1)" 1 l1`
+		nothing = `EVAL "return 1" 1 l1`
+	)
+	for _, tt := range []struct{ options, commands, want string }{
+		{"", "GET l1;SET l1 a", ". !l1 ."},
+		{"", "GET l1|SET l1 a|GET l1|DEL l1", ". !l1 . . !l1 ."},
+		{"", "GET l1;SET l2 a", ". ."},
+		{"", "SET l1 a;GET l1;SET l1 b NX;DEL l2;PERSIST l1", ". . . . ."},
+		{"", "SET l1 1;GET l1;EXPIRE l1 100", ". . !l1 ."},
+		{"", "GET l1;SETRANGE l1 0 a", ". !l1 ."},
+		{"", "MGET l1 m1;MSET l1 a l2 b m1 c", ". !l1 !m1 ."},
+		{"", "SET l1 a;MGET l1 l2;RENAME l1 l2", ". . !l1 !l2 ."},
+		{"", "SET l1 a;MGET l1 m1;COPY l1 m1", ". . !m1 ."},
+		{"", "GET l1;MULTI|INCR l1|INCR l1|EXEC", ". . . . !l1 ."},
+		{"", "MULTI|GET l1|INCR l1|EXEC", ". . . . !l1"}, // the reply has the old value
+		{"", "MULTI|GET l1|DISCARD;SET l1 a", ". . . ."},
+		{"", "WATCH l1;SET l1 a", ". ."},
+		{"", "GET l1;" + set, ". !l1 ."},
+		{"", get + ";SET l1 a", ". !l1 ."},
+		{"", getSet, ". !l1"},
+		{"", set + ";" + nothing + ";SET l1 a", ". . ."},
+		{"", "GET l1;" + nothing + ";SET l1 a", ". . !l1 ."},
+		{"", "MULTI|" + get + "|EXEC;SET l1 a", ". . . !l1 ."},
+		{"OPTIN", get + ";SET l1 a;CLIENT CACHING YES|CLIENT ID|" + get + ";SET l1 b", ". . . . . !l1 ."},
+		{"BCAST PREFIX l", "SET l1 a;SET m1 a;" + set, "!l1 . . !l1 ."},
+		{"NOLOOP", "GET l1;SET l1 a;" + getSet, ". . ."},
+	} {
+		t.Run(tt.options+" "+tt.commands, func(t *testing.T) {
+			v, parts := unheard(t, tt.options), []string{}
+			for pipeline := range strings.SplitSeq(tt.commands, ";") {
+				parts = append(parts, v.transcript(strings.Split(pipeline, "|")...))
+			}
+			if got := strings.Join(parts, " "); got != tt.want {
+				t.Errorf("received %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
+// The change can reach the hub before the write has its reply. That invalidation is queued behind the reply.
+func TestTracking_OwnWriteOvertakenByItsChange(t *testing.T) {
+	t.Parallel()
+	v := connect(t, talking(t, 1).addr("linux"))
+	v.ask("HELLO 3")
+	v.want("CLIENT TRACKING ON", "+OK\r\n")
+	for i := range 10 {
+		key := fmt.Sprint("l", i)
+		v.transcript("GET " + key)
+		if before, _, _ := strings.Cut(v.transcript("SET "+key+" a"), "."); !strings.Contains(before, "!"+key) {
+			t.Fatalf("%s is not invalidated before the reply: %q", key, before)
+		}
+	}
+}
+
+func TestTracking_KeepsReads(t *testing.T) {
+	t.Parallel()
+	const on = "CLIENT TRACKING ON"
+	for _, commands := range [][]string{
+		{on, "GET l1", on},
+		{on + " BCAST PREFIX l", on + " BCAST PREFIX m"},
+		{on, `EVAL "return redis.call('get', KEYS[1])" 1 l1`},
+		{on, `EVAL_RO "return redis.call('get', KEYS[1])" 1 l1`},
+	} {
+		s := talking(t, 1)
+		reader := connect(t, s.addr("mac"))
+		reader.ask("HELLO 3")
+		reader.transcript(commands...)
+		connect(t, s.addr("linux")).want("SET l1 a", "+OK\r\n")
+		if got, want := reader.reply(), fmt.Sprintf(invalidated, "l1"); got != want {
+			t.Errorf("after %q it reads %q, want %q", commands, got, want)
 		}
 	}
 }

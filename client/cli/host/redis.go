@@ -1,6 +1,8 @@
 package host
 
 import (
+	"slices"
+
 	"dht/configs"
 	"dht/events"
 	"dht/nodes/bus"
@@ -15,8 +17,17 @@ func (n *Node) redisOptions() redis.Options {
 	}
 	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
+		channels.Up = n.othersUp
 		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
 		o.Channels = channels
 	}
 	return o
+}
+
+// othersUp returns the names of the other nodes that are up.
+func (n *Node) othersUp() []string {
+	members, now := n.node.Members(), n.node.Clock.Now()
+	return slices.DeleteFunc(members.View().Names(), func(name string) bool {
+		return name == n.self.Name || !members.Up(name, now)
+	})
 }

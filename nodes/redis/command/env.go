@@ -55,6 +55,11 @@ type Env struct {
 	Node    *nodes.Node   // for its clocks
 	Txns    *txn.Manager  // to find out which keys can change together
 	Timeout time.Duration // for retrying a compare-and-swap
+
+	// OnWrite, if set, is called with each key that a command has changed or may have changed, before its reply is
+	// written. In a transaction it is called in every attempt.
+	OnWrite func(key []byte)
+	writes  map[int][2][]byte // for OnWrite: the keys of the writes whose outcome is pending, by request number
 }
 
 // View returns the keyspace if it is a transaction, and otherwise nil.
@@ -66,6 +71,16 @@ func (env *Env) View() *txn.View {
 // Submit submits a request at the client's consistency level.
 func (env *Env) Submit(op events.Op, r events.Request) {
 	r.Level = env.Level
+	switch {
+	case env.OnWrite == nil:
+	case !op.Writes():
+		delete(env.writes, env.Keyspace.Len())
+	case env.writes == nil:
+		env.writes = map[int][2][]byte{}
+		fallthrough
+	default:
+		env.writes[env.Keyspace.Len()] = [2][]byte{r.Key, r.Other}
+	}
 	env.Keyspace.Submit(op, r)
 }
 
@@ -75,7 +90,20 @@ func (env *Env) Outcome(i int) (events.Answer, error) {
 	if errors.Is(err, events.ErrNotNumber) {
 		err = Error("ERR " + strings.TrimPrefix(a.Error, events.ErrNotNumber.Error()+": "))
 	}
+	if env.OnWrite != nil {
+		env.reportWrite(i, err != nil || a.Status != events.StatusUnchanged && a.Status != events.StatusAbsent)
+	}
 	return a, err
+}
+
+// reportWrite calls OnWrite if request i is a write and has changed its keys.
+func (env *Env) reportWrite(i int, changed bool) {
+	for _, key := range env.writes[i] {
+		if changed && len(key) > 0 {
+			env.OnWrite(key)
+		}
+	}
+	delete(env.writes, i)
 }
 
 // expiryNow returns the time on the expiry clock, which is fixed within a transaction.

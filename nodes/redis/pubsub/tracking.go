@@ -9,26 +9,58 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// tracker is a subscriber that caches values.
+// tracker is a subscriber that caches values. [tracking.mu] guards its fields.
 type tracker struct {
 	push     func([]byte)
-	prefixes [][]byte // BCAST prefixes; nil: only keys that the client has read are tracked
+	prefixes []string // sorted; all keys with these prefixes are tracked
+
+	// The invalidations since [Subscriber.Flushing]. The client has not received them, so it still has the values.
+	unsent    map[string]bool
+	unsentAll bool
 }
 
-// Track starts sending invalidations: for all keys with one of the prefixes, or if prefixes is nil, for the keys passed
-// to [Subscriber.Read]. The hub must have a bus.
-func (sub *Subscriber) Track(prefixes [][]byte) error {
-	sub.Untrack()
-	h, tr := sub.hub, &tracker{push: sub.push, prefixes: prefixes}
+func (tr *tracker) hasPrefixOf(key []byte) bool {
+	return slices.ContainsFunc(tr.prefixes, func(prefix string) bool { return bytes.HasPrefix(key, []byte(prefix)) })
+}
+
+func prefixesSize(prefixes []string) (size int64) {
+	for _, prefix := range prefixes {
+		size += subscriptionSize(prefix)
+	}
+	return size
+}
+
+// Track starts sending invalidations, for all keys with one of the prefixes and for the keys passed to
+// [Subscriber.Read]. A repeated call adds its prefixes and keeps what is tracked. The hub must have a bus.
+func (sub *Subscriber) Track(prefixes []string) error {
+	h, before := sub.hub, sub.Prefixes()
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(before, prefixes))))
+	added := prefixesSize(all) - prefixesSize(before)
 	h.changeMu.Lock()
 	defer h.changeMu.Unlock()
-	h.tracking.add(tr) // before the first change can arrive
-	if err := h.changes.acquire(func() (func(), error) { return h.bus.Watch(h.notify) }); err != nil {
-		h.tracking.remove(tr)
-		return err
+	if h.size.Load()+added > maxSubscriptionBytes {
+		return errSubscriptions
 	}
-	sub.tracker = tr
+	if sub.tracker == nil {
+		if err := h.changes.acquire(func() (func(), error) { return h.bus.Watch(h.notify) }); err != nil {
+			return err
+		}
+		sub.tracker = &tracker{push: sub.push}
+		h.tracking.add(sub.tracker)
+	}
+	h.size.Add(added)
+	h.tracking.mu.Lock()
+	defer h.tracking.mu.Unlock()
+	sub.tracker.prefixes = all
 	return nil
+}
+
+// Prefixes returns the tracked prefixes, sorted.
+func (sub *Subscriber) Prefixes() []string {
+	if sub.tracker == nil {
+		return nil
+	}
+	return sub.tracker.prefixes
 }
 
 // Untrack stops the invalidations.
@@ -40,12 +72,43 @@ func (sub *Subscriber) Untrack() {
 	h.changeMu.Lock()
 	defer h.changeMu.Unlock()
 	h.tracking.remove(sub.tracker)
+	h.size.Add(-prefixesSize(sub.tracker.prefixes))
 	h.changes.release()
 	sub.tracker = nil
 }
 
 // Read records that a tracking subscriber is about to read key. The next change of key is sent to it.
 func (sub *Subscriber) Read(key []byte) { sub.hub.tracking.recordRead(sub.tracker, key) }
+
+// Forget undoes [Subscriber.Read].
+func (sub *Subscriber) Forget(key []byte) {
+	t := &sub.hub.tracking
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	readers := slices.DeleteFunc(t.readers[string(key)], func(tr *tracker) bool { return tr == sub.tracker })
+	if len(readers) > 0 {
+		t.readers[string(key)] = readers
+	} else {
+		delete(t.readers, string(key))
+	}
+}
+
+// Caches reports whether key may be in the cache of a tracking subscriber.
+func (sub *Subscriber) Caches(key []byte) bool {
+	t, tr := &sub.hub.tracking, sub.tracker
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return tr.unsentAll || tr.unsent[string(key)] || tr.hasPrefixOf(key) || slices.Contains(t.readers[string(key)], tr)
+}
+
+// Flushing reports that all messages pushed so far will reach the client before any further reply.
+func (sub *Subscriber) Flushing() {
+	if tr := sub.tracker; tr != nil {
+		sub.hub.tracking.mu.Lock()
+		defer sub.hub.tracking.mu.Unlock()
+		tr.unsent, tr.unsentAll = nil, false
+	}
+}
 
 // tracking records which clients have read which keys. It is safe for concurrent use.
 type tracking struct {
@@ -112,7 +175,7 @@ func (t *tracking) handleEvent(e events.Event) {
 	t.invalidate(t.readers[string(e.Key)], e.Key)
 	delete(t.readers, string(e.Key))
 	for tr := range t.trackers {
-		if slices.ContainsFunc(tr.prefixes, func(prefix []byte) bool { return bytes.HasPrefix(e.Key, prefix) }) {
+		if tr.hasPrefixOf(e.Key) {
 			tr.invalidate(e.Key)
 		}
 	}
@@ -128,8 +191,24 @@ func (t *tracking) invalidate(readers []*tracker, key []byte) {
 }
 
 // invalidate sends an invalidation for key, or for all keys if key is nil.
-func (t *tracker) invalidate(key []byte) {
-	w := resp.Writer{Proto: 3}
+func (tr *tracker) invalidate(key []byte) {
+	switch {
+	case key == nil || len(tr.unsent) == maxUnsent:
+		tr.unsentAll = true
+	case tr.unsent == nil:
+		tr.unsent = map[string]bool{string(key): true}
+	default:
+		tr.unsent[string(key)] = true
+	}
+	tr.push(AppendInvalidation(nil, key))
+}
+
+// maxUnsent limits [tracker.unsent]. Beyond it, every key counts as cached.
+const maxUnsent = 64
+
+// AppendInvalidation appends the RESP3 message that invalidates key, or all keys if key is nil.
+func AppendInvalidation(dst, key []byte) []byte {
+	w := resp.Writer{Buf: dst, Proto: 3}
 	w.Push(2)
 	w.Text("invalidate")
 	if key == nil {
@@ -138,5 +217,5 @@ func (t *tracker) invalidate(key []byte) {
 		w.Array(1)
 		w.Bulk(key)
 	}
-	t.push(w.Buf)
+	return w.Buf
 }
