@@ -19,6 +19,7 @@ import (
 	"dht/client/cli/internal/benchcmd"
 	"dht/client/cli/internal/clustercmd"
 	"dht/client/cli/internal/keycmd"
+	"dht/client/cli/internal/lockcmd"
 	"dht/client/cli/internal/nodecmd"
 	"dht/client/cli/internal/upcmd"
 	"dht/client/cli/term"
@@ -120,7 +121,7 @@ func newRoot(a *app.App, groups []group) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(versionCommand(a), benchcmd.Child(a))
+	root.AddCommand(versionCommand(a), benchcmd.Child(a), lockcmd.Guard(a))
 	initHelp(root)
 	acceptDays(root)
 	return root
@@ -153,7 +154,7 @@ type group struct {
 func commandGroups(a *app.App) []group {
 	return []group{
 		{cobra.Group{ID: "keys", Title: "Keys:"}, true, []*cobra.Command{
-			keycmd.Put(a), keycmd.Get(a), keycmd.Delete(a), keycmd.Keys(a), keycmd.Explain(a),
+			keycmd.Put(a), keycmd.Get(a), keycmd.Incr(a), keycmd.Delete(a), keycmd.Keys(a), keycmd.Explain(a),
 			keycmd.Dump(a), keycmd.Load(a), keycmd.Scatter(a),
 		}},
 		{cobra.Group{ID: "cluster", Title: "Cluster:"}, true, []*cobra.Command{
@@ -161,6 +162,7 @@ func commandGroups(a *app.App) []group {
 			clustercmd.Apply(a), clustercmd.Drain(a), clustercmd.Replace(a), clustercmd.ConfirmLoss(a),
 			benchcmd.Bench(a),
 		}},
+		{cobra.Group{ID: "scripts", Title: "Scripts:"}, false, []*cobra.Command{lockcmd.Lock(a)}},
 		{cobra.Group{ID: "run", Title: "Running nodes:"}, false, []*cobra.Command{
 			keycmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),
 			nodecmd.Fsck(a), nodecmd.Journal(a),

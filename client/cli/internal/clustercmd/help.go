@@ -59,9 +59,21 @@ PREFIX, or of any key if PREFIX is omitted. If changes may have been missed, a
 line says so.
 
 With --values, each put includes the value that it wrote, if that is at most 64
-KiB. The command needs the bus, so it does not work with --tcp.`
+KiB. The command needs the bus, so it does not work with --tcp.
+
+With --exec, CMD runs in the system shell for each change, one at a time and in
+order. Its stdin is the value of a put, of any size. Its environment has:
+
+  DHT_EVENT     put, delete or expire; or lost, without a key, if changes may
+                have been missed
+  DHT_KEY       the key, unless it contains a NUL byte or is not UTF-8
+  DHT_KEY64     the key in base64
+  DHT_VERSION   the version
+
+If CMD fails, the watch stops with its exit status.`
 
 const watchExample = `  dht watch user/
+  dht watch config/ --exec 'systemctl reload app'
   dht watch user/ --values
   dht watch config/ --json | jq -r --unbuffered .key`
 

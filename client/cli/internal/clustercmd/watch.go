@@ -3,6 +3,8 @@ package clustercmd
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,12 +13,14 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/client/monitor"
+	"dht/events"
 )
 
 // Watch returns the watch command.
 func Watch(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var values bool
+	var command string
 	cmd := &cobra.Command{
 		Use:     "watch [PREFIX]",
 		Short:   "Print changes to keys as they happen",
@@ -28,21 +32,29 @@ func Watch(a *app.App) *cobra.Command {
 			if len(args) == 1 {
 				o.Prefix = []byte(args[0])
 			}
-			if values {
+			switch {
+			case command != "" && a.Session != nil:
+				return fmt.Errorf("%w--exec is not available in the shell: run it in another terminal", app.ErrUsage)
+			case command != "" && strings.TrimSpace(command) == "":
+				return fmt.Errorf("%w--exec needs a command", app.ErrUsage)
+			case command != "":
+				o.Values = events.MaxValue
+			case values:
 				o.Values = maxWatchedValue
 			}
-			return limit.run(cmd, func(ctx context.Context) error { return runWatch(ctx, a, o) })
+			return limit.run(cmd, func(ctx context.Context) error { return runWatch(ctx, a, o, command) })
 		},
 	}
 	limit.register(cmd)
 	cmd.Flags().BoolVar(&values, "values", false, "include the value of each put")
+	cmd.Flags().StringVar(&command, "exec", "", "run the shell command `CMD` for each change instead of printing it")
 	return cmd
 }
 
 // maxWatchedValue is the size limit for values that --values shows.
 const maxWatchedValue = 64 << 10
 
-func runWatch(ctx context.Context, a *app.App, o client.WatchOptions) error {
+func runWatch(ctx context.Context, a *app.App, o client.WatchOptions, command string) error {
 	_, options, err := busOptions(a, "watch", "")
 	if err != nil {
 		return err
@@ -56,55 +68,47 @@ func runWatch(ctx context.Context, a *app.App, o client.WatchOptions) error {
 	if err != nil {
 		return err
 	}
-	var losses lossReporter
-	show := func(l monitor.Line) error { return showLine(a, l) }
+	var out watchOutput = changePrinter{app: a}
+	if command != "" {
+		out = handler{app: a, client: c, command: command}
+	}
+	var dropped int64
 	for change, err := range changes {
-		var lost *client.LostError
-		switch {
-		case errors.As(err, &lost):
-			err = losses.add(lost, show)
-		case err != nil:
-		case a.JSON:
-			err = a.PrintJSON(change.Report())
-		default:
-			err = showLine(a, monitor.Line{Time: change.ID.Time(), Event: change.Type, Node: change.Node, Key: change.Key,
-				Bytes: change.Bytes, Detail: term.Legible(change.Value)})
+		if lost, ok := errors.AsType[*client.LostError](err); ok {
+			dropped += lost.Events
+			err = out.lost(ctx, lost)
+		} else if err == nil {
+			err = out.change(ctx, change)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if err := losses.flush(show); err != nil {
-		return err
-	}
-	noteDropped(a, losses.total)
+	noteDropped(a, dropped)
 	return nil
 }
 
-// lossReporter reports dropped events at most once a second. A slow watcher drops some with every change that it
-// receives.
-type lossReporter struct {
-	total   int64
-	pending monitor.Line // losses not reported yet
-	shown   time.Time
+// watchOutput receives what a watch yields.
+type watchOutput interface {
+	change(context.Context, client.Change) error
+	lost(context.Context, *client.LostError) error
 }
 
-func (l *lossReporter) add(lost *client.LostError, show func(monitor.Line) error) error {
-	l.total += lost.Events
-	l.pending.Lost += lost.Events
-	l.pending.Detail = lost.Why
-	if time.Since(l.shown) < time.Second {
-		return nil
+// changePrinter prints a line for each change and loss.
+type changePrinter struct{ app *app.App }
+
+func (p changePrinter) change(_ context.Context, c client.Change) error {
+	if p.app.JSON {
+		return p.app.PrintJSON(c.Report())
 	}
-	return l.flush(show)
+	return showLine(p.app, monitor.Line{Time: c.ID.Time(), Event: c.Type, Node: c.Node, Key: c.Key, Bytes: c.Bytes,
+		Detail: term.Legible(c.Value)})
 }
 
-func (l *lossReporter) flush(show func(monitor.Line) error) error {
-	if l.pending.Detail == "" {
-		return nil
+func (p changePrinter) lost(_ context.Context, lost *client.LostError) error {
+	line := monitor.Line{Time: time.Now(), Lost: lost.Events, Detail: lost.Why}
+	if lost.Events == 0 && !p.app.JSON {
+		line.Detail = lost.Error()
 	}
-	line := l.pending
-	l.pending, l.shown = monitor.Line{}, time.Now()
-	line.Time = l.shown
-	return show(line)
+	return showLine(p.app, line)
 }

@@ -1,7 +1,11 @@
 package keycmd
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"fmt"
+	"strconv"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -24,22 +28,107 @@ type getJSON struct {
 
 // Get returns the get command.
 func Get(a *app.App) *cobra.Command {
-	return &cobra.Command{
-		Use:               "get KEY",
-		SuggestFor:        []string{"cat", "read"},
-		Short:             "Print the value of a key",
-		Long:              getHelp,
-		Example:           getExample,
-		Args:              cobra.ExactArgs(1),
+	var prefix string
+	cmd := &cobra.Command{
+		Use:        "get KEY | --prefix TEXT",
+		SuggestFor: []string{"cat", "read"},
+		Short:      "Print the value of a key",
+		Long:       getHelp,
+		Example:    getExample,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("prefix") {
+				return cobra.NoArgs(cmd, args)
+			}
+			return cobra.ExactArgs(1)(cmd, args)
+		},
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
-		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
+			a.Bulk = len(args) == 0
+			c, err := a.Client(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if len(args) == 0 {
+				return getPrefix(cmd.Context(), a, c, prefix)
+			}
 			result, err := c.Get(cmd.Context(), []byte(args[0]))
 			if err != nil {
 				return err
 			}
 			return printValue(a, result)
-		}),
+		},
 	}
+	cmd.Flags().StringVar(&prefix, "prefix", "", "print every key that begins with `TEXT`, with its value")
+	_ = cmd.RegisterFlagCompletionFunc("prefix", a.CompleteKey)
+	return cmd
+}
+
+// Limits on the values that get --prefix reads at a time.
+const (
+	maxBatchKeys  = 256
+	maxBatchBytes = 4 << 20
+)
+
+// getPrefix prints the keys with a prefix and their values, in order. If some are unavailable, it prints the rest and
+// then returns an error.
+func getPrefix(ctx context.Context, a *app.App, c *client.Client, prefix string) error {
+	var batch [][]byte
+	var batchBytes int64
+	var unlisted, unread error
+	printed := false
+	flush := func() error {
+		for i, r := range c.GetMany(ctx, batch) {
+			switch {
+			case errors.Is(r.Err, events.ErrNotFound): // deleted since it was listed
+			case r.Err == nil:
+				if err := printPair(a, r.Result); err != nil {
+					return err
+				}
+				printed = true
+			case unread == nil:
+				unread = fmt.Errorf("get %s: %w", term.Legible(batch[i]), r.Err)
+			}
+		}
+		batch, batchBytes = nil, 0
+		return nil
+	}
+	for k, err := range c.List(ctx, []byte(prefix)) {
+		if errors.Is(err, events.ErrRefused) { // every other node would refuse too
+			return err
+		}
+		if err != nil {
+			unlisted = errors.Join(unlisted, err)
+			continue
+		}
+		batch, batchBytes = append(batch, k.Key), batchBytes+k.Bytes
+		if len(batch) == maxBatchKeys || batchBytes >= maxBatchBytes {
+			if err := flush(); err != nil {
+				return err
+			}
+		}
+	}
+	err := errors.Join(flush(), unlisted)
+	if err = errors.Join(err, unread); err == nil && !printed {
+		noteNoKeys(ctx, a, c, keyFilter{prefix: prefix}, false)
+	}
+	return app.OneLine(err)
+}
+
+func printPair(a *app.App, r client.Result) error {
+	if a.JSON {
+		return printValue(a, r)
+	}
+	_, err := fmt.Fprintf(a.Out, "%s\t%s\n", field(r.Key), field(r.Value))
+	return err
+}
+
+// field formats b for a tab-separated line. The result begins with a double quote only if it is quoted.
+func field(b []byte) string {
+	if bytes.HasPrefix(b, []byte(`"`)) {
+		return strconv.Quote(string(b))
+	}
+	return term.Legible(b)
 }
 
 func printValue(a *app.App, r client.Result) error {

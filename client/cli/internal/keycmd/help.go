@@ -12,11 +12,16 @@ A key is 1 to 1024 bytes long, and a value at most 1,040,384 bytes (about
 1 MB). The command returns once the value is on disk, and names the nodes that
 have it so far.
 
+With --if-absent or --if-version, the check and the write are atomic. If the
+condition does not hold, nothing changes and the exit status is 4. The output
+of get --json and put --json includes the version.
+
 Durations take a unit from ms to d (days) and w (weeks), as in 90s or 1d12h.`
 
 const putExample = `  dht put greeting hello
   dht put config/app < app.json
   dht put session abc --ttl 10m
+  dht put leader linux --if-absent
   dht put temperature -- -5`
 
 const getHelp = `Print the value of a key.
@@ -27,11 +32,30 @@ output includes the version, the expiry time and the node; a value that is not
 UTF-8 is in the field value64, as base64.
 
 The exit status is 3 if the key does not exist, and 5 if its owners are
-unavailable.`
+unavailable.
+
+With --prefix, each line has a key, a tab and the value, in the order of the
+keys. A key or value that has unprintable characters, or begins with a double
+quote, is quoted as in Go; use --json to process such values. The lines are not
+a snapshot of one moment. If some keys are unavailable, the command prints the
+others and the exit status is 5. It is 0 if no key matches.`
 
 const getExample = `  dht get greeting
   dht get config/app > app.json
-  dht get session --json`
+  dht get session --json
+  dht get --prefix config/`
+
+const incrHelp = `Add to a counter atomically, and print the result.
+
+The value is a signed 64-bit decimal integer. A missing key counts as 0, and an
+existing key keeps its expiry time. The exit status is 1 if the value is not an
+integer or the sum would overflow. With --json the output is like that of get.
+
+After the error "outcome unknown" the addition may have been applied, so
+repeating the command may count twice.`
+
+const incrExample = `  dht incr visits
+  dht incr stock --by -5`
 
 const deleteHelp = `Delete the given keys, or all keys that begin with a prefix.
 

@@ -15,7 +15,7 @@ import (
 
 // Put returns the put command.
 func Put(a *app.App) *cobra.Command {
-	var ttl time.Duration
+	var flags putFlags
 	cmd := &cobra.Command{
 		Use:               "put KEY [VALUE]",
 		SuggestFor:        []string{"set", "store"},
@@ -25,12 +25,9 @@ func Put(a *app.App) *cobra.Command {
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var opts []client.Option
-			if cmd.Flags().Changed("ttl") {
-				if ttl <= 0 {
-					return fmt.Errorf("%w--ttl %v: the TTL must be positive", app.ErrUsage, ttl)
-				}
-				opts = append(opts, client.TTL(ttl))
+			opts, err := flags.options(cmd)
+			if err != nil {
+				return err
 			}
 			value, err := readValue(cmd.Context(), a, args[1:])
 			if err != nil {
@@ -39,8 +36,40 @@ func Put(a *app.App) *cobra.Command {
 			return put(a, cmd, args[0], value, opts)
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 0, "expire the value after this time, such as 10s, 5m, 24h or 7d")
+	cmd.Flags().DurationVar(&flags.ttl, "ttl", 0, "expire the value after this time, such as 10s, 5m, 24h or 7d")
+	cmd.Flags().BoolVar(&flags.ifAbsent, "if-absent", false, "store only if the key does not exist")
+	cmd.Flags().StringVar(&flags.ifVersion, "if-version", "", "store only if the current value has this `VERSION`")
 	return cmd
+}
+
+type putFlags struct {
+	ttl       time.Duration
+	ifAbsent  bool
+	ifVersion string
+}
+
+// options validates the flags and converts them to request options.
+func (f putFlags) options(cmd *cobra.Command) (opts []client.Option, _ error) {
+	if cmd.Flags().Changed("ttl") {
+		if f.ttl <= 0 {
+			return nil, fmt.Errorf("%w--ttl %v: the TTL must be positive", app.ErrUsage, f.ttl)
+		}
+		opts = append(opts, client.TTL(f.ttl))
+	}
+	switch {
+	case f.ifAbsent && f.ifVersion != "":
+		return nil, fmt.Errorf("%w--if-absent and --if-version cannot be used together", app.ErrUsage)
+	case f.ifAbsent:
+		opts = append(opts, client.IfAbsent())
+	case f.ifVersion != "":
+		version, err := events.ParseVersion([]byte(f.ifVersion))
+		if err != nil {
+			return nil, fmt.Errorf("%w--if-version %s: use the version that dht get KEY --json prints", app.ErrUsage,
+				f.ifVersion)
+		}
+		opts = append(opts, client.IfVersion(version))
+	}
+	return opts, nil
 }
 
 func put(a *app.App, cmd *cobra.Command, key string, value []byte, opts []client.Option) error {

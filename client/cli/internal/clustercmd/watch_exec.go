@@ -1,0 +1,96 @@
+package clustercmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/proc"
+	"dht/client/cli/term"
+	"dht/events"
+)
+
+// handlerGrace is how long a handler may take to exit after SIGTERM.
+const handlerGrace = 5 * time.Second
+
+// handler runs the command of --exec.
+type handler struct {
+	app     *app.App
+	client  *client.Client
+	command string
+}
+
+// change runs the command for a change or a marker.
+func (h handler) change(ctx context.Context, c client.Change) error {
+	if c.Type == events.EventPut && c.Value == nil { // empty input would look like an empty value
+		r, err := h.client.Get(ctx, c.Key)
+		if errors.Is(err, events.ErrNotFound) { // its delete follows
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("read the value of %s: %w", term.Legible(c.Key), err)
+		}
+		c.Value, c.Version = r.Value, r.Version
+	}
+	return h.run(ctx, c)
+}
+
+func (h handler) lost(ctx context.Context, lost *client.LostError) error {
+	h.app.Notef("%s", term.Visible(lost.Error()))
+	return h.run(ctx, client.Change{Type: events.EventLost})
+}
+
+func (h handler) run(ctx context.Context, c client.Change) error {
+	cmd := proc.Command(ctx, h.command)
+	cmd.Env = handlerEnv(c)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(c.Value), h.app.Out.Output(), h.app.Err.Output()
+	cmd.WaitDelay = handlerGrace
+	err := cmd.Run()
+	if ctx.Err() != nil {
+		proc.KillGroup(cmd)
+		return ctx.Err()
+	}
+	exit, failed := errors.AsType[*exec.ExitError](err)
+	switch {
+	case failed:
+		status := exit.ExitCode()
+		if wait, ok := exit.Sys().(syscall.WaitStatus); ok && wait.Signaled() {
+			status = 128 + int(wait.Signal())
+		}
+		return fmt.Errorf("the command failed for %s: %w", strings.TrimSpace(string(c.Type)+" "+term.Legible(c.Key)),
+			app.ExitError(status))
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: a background process has kept stdin open
+		return fmt.Errorf("run the command: %w", err)
+	}
+	return nil
+}
+
+// handlerEnv returns the environment of the command. It never inherits the variables that describe a change.
+func handlerEnv(c client.Change) []string {
+	env := slices.DeleteFunc(os.Environ(), func(entry string) bool {
+		name, _, _ := strings.Cut(entry, "=")
+		return name == "DHT_KEY" || name == "DHT_KEY64" || name == "DHT_VERSION"
+	})
+	env = append(env, "DHT_EVENT="+string(c.Type))
+	if len(c.Key) == 0 {
+		return env
+	}
+	if utf8.Valid(c.Key) && !bytes.Contains(c.Key, []byte{0}) {
+		env = append(env, "DHT_KEY="+string(c.Key))
+	}
+	if !c.Version.IsZero() {
+		env = append(env, "DHT_VERSION="+c.Version.String())
+	}
+	return append(env, "DHT_KEY64="+base64.StdEncoding.EncodeToString(c.Key))
+}

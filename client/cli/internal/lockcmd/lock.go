@@ -1,0 +1,147 @@
+// Package lockcmd implements dht lock, which runs a command while it holds a key.
+//
+// The lock is a key with a TTL and a value that is unique to its holder. The command must be dead before the key can
+// expire, so all deadlines count from before the last acknowledged write was sent, on a clock that includes sleep.
+// Because the holder may itself be killed or stopped, a second process, the guard, enforces the same deadlines.
+package lockcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+)
+
+const (
+	defaultTTL = 15 * time.Second
+	minTTL     = time.Second
+	forever    = time.Duration(1<<63 - 1)
+)
+
+// Lock returns the lock command.
+func Lock(a *app.App) *cobra.Command {
+	var ttl, wait time.Duration
+	cmd := &cobra.Command{
+		Use:                   "lock KEY [flags] -- COMMAND [ARG…]",
+		DisableFlagsInUseLine: true,
+		SuggestFor:            []string{"flock", "mutex"},
+		Short:                 "Run a command while holding a lock",
+		Long:                  lockHelp,
+		Example:               lockExample,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
+				return errors.New("a key, then -- and a command")
+			}
+			return nil
+		},
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) (
+			[]cobra.Completion, cobra.ShellCompDirective) {
+			if len(args) > 0 {
+				return nil, cobra.ShellCompDirectiveDefault
+			}
+			return a.CompleteKey(cmd, args, prefix)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case ttl < minTTL:
+				return fmt.Errorf("%w--ttl %v: must be at least %v", app.ErrUsage, ttl, minTTL)
+			case wait < 0:
+				return fmt.Errorf("%w--wait %v: must not be negative", app.ErrUsage, wait)
+			case !cmd.Flags().Changed("wait"):
+				wait = forever
+			}
+			return runLocked(cmd.Context(), a, []byte(args[0]), ttl, wait, args[1:])
+		},
+	}
+	cmd.Flags().DurationVar(&ttl, "ttl", defaultTTL, "how long the lock outlasts a holder that has failed")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "give up if the lock is not free within this time; 0 does not wait")
+	return cmd
+}
+
+func runLocked(ctx context.Context, a *app.App, key []byte, ttl, wait time.Duration, argv []string) error {
+	if _, err := exec.LookPath(argv[0]); err != nil { // fail before waiting for the lock
+		return startError{argv[0], err}
+	}
+	c, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	l := newLease(c, key, ttl)
+	defer func() {
+		if err := l.release(context.WithoutCancel(ctx)); err != nil {
+			a.Notef("the lock may be held until it expires, within %v: %s", ttl, term.Visible(app.UserMessage(err)))
+		}
+	}()
+	err = l.acquire(ctx, wait, func(reason error) { a.Notef("waiting: %s", term.Visible(app.UserMessage(reason))) })
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out.Output(), a.Err.Output()
+	cmd.Env = append(os.Environ(), "DHT_LOCK_KEY="+string(key), "DHT_LOCK_TOKEN="+l.version.String())
+	status, err := supervise(ctx, l, cmd)
+	if err == nil && status != 0 {
+		return app.Reported(app.ExitError(status))
+	}
+	return err
+}
+
+// startError reports that the command could not be started. Its exit status is the one that a shell would return.
+type startError struct {
+	name string
+	err  error
+}
+
+func (e startError) notFound() bool {
+	return errors.Is(e.err, exec.ErrNotFound) || errors.Is(e.err, fs.ErrNotExist)
+}
+
+func (e startError) Error() string {
+	if e.notFound() {
+		return e.name + ": command not found"
+	}
+	cause := e.err
+	for errors.Unwrap(cause) != nil { // the wrappers repeat the name
+		cause = errors.Unwrap(cause)
+	}
+	return fmt.Sprintf("cannot run %s: %v", e.name, cause)
+}
+
+func (e startError) Unwrap() []error {
+	if e.notFound() {
+		return []error{app.ErrUsage, app.ExitError(127)}
+	}
+	return []error{app.ErrUsage, app.ExitError(126)}
+}
+
+const lockHelp = `Run a command while holding a lock, so that only one runs at a time.
+
+The lock is the key KEY, with a TTL and a value that names its holder. dht lock
+waits until the key does not exist, creates it, renews it while COMMAND runs,
+and then deletes it. Waiters are not served in order.
+
+COMMAND runs without a shell, in its own process group, and receives stdin,
+stdout, stderr and signals. Processes that it leaves in that group are stopped
+before the lock is released. Its environment has the key in DHT_LOCK_KEY, and
+in DHT_LOCK_TOKEN a fencing token that sorts after those of earlier holders.
+
+If the lock cannot be renewed, the process group gets SIGTERM after 70% of the
+TTL and SIGKILL after 90%. It is also stopped in time if dht lock itself is
+killed or suspended.
+
+The exit status is that of COMMAND, or else 4 if the lock is held by another
+process or was taken away, 5 if the cluster is unavailable, and 126 or 127 if
+COMMAND cannot be run.`
+
+const lockExample = `  dht lock locks/backup -- ./backup.sh
+  dht lock locks/report --wait 0 -- make report
+  dht lock locks/deploy --wait 5m --ttl 1m -- sh -c 'git pull && make install'`

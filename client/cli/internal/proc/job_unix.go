@@ -1,0 +1,149 @@
+//go:build unix
+
+package proc
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Group is a process group, identified by the process ID of its leader.
+type Group int
+
+// Signal sends sig to every process of the group.
+func (g Group) Signal(sig os.Signal) {
+	if sig, ok := sig.(syscall.Signal); ok && g > 1 { // kill(2) gives 0 and -1 other meanings
+		_ = syscall.Kill(-int(g), sig)
+	}
+}
+
+// Terminate asks the processes to exit, including those that are stopped.
+func (g Group) Terminate() {
+	g.Signal(syscall.SIGTERM)
+	g.Signal(syscall.SIGCONT)
+}
+
+// Kill kills the processes.
+func (g Group) Kill() { g.Signal(syscall.SIGKILL) }
+
+// Empty reports whether all processes have exited.
+func (g Group) Empty() bool { return errors.Is(syscall.Kill(-int(g), 0), syscall.ESRCH) }
+
+// Detach makes cmd start in its own session, where signals for this process's group or terminal do not reach it.
+func Detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} }
+
+// NotifyForwarded relays to c the signals that a wrapper passes on to its job. It also catches SIGTSTP: see [Job].
+func NotifyForwarded(c chan<- os.Signal) {
+	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1,
+		syscall.SIGUSR2, syscall.SIGWINCH} {
+		if !signal.Ignored(sig) { // under nohup, the job must inherit that
+			signal.Notify(c, sig)
+		}
+	}
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTSTP)
+}
+
+// Job is a command that runs in its own process group.
+//
+// It gets the terminal only when it first tries to use it. Until then Ctrl-C reaches the calling script too, and a
+// pager in the same pipeline can read the keyboard. A job cannot be suspended with Ctrl-Z.
+type Job struct {
+	Group
+	// Exited receives the exit status of the command, or 128 plus the number of the signal that killed it.
+	Exited <-chan int
+
+	cmd     *exec.Cmd
+	tty     *os.File // the controlling terminal, or nil
+	closed  chan struct{}
+	running sync.WaitGroup
+}
+
+// StartJob starts cmd. The caller must close the job. A process can run only one job in its life, because later ones
+// would inherit an ignored SIGTTOU.
+func StartJob(cmd *exec.Cmd) (*Job, error) {
+	cmd.SysProcAttr = newProcessGroup()
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	exited := make(chan int, 1)
+	j := &Job{Group: Group(cmd.Process.Pid), Exited: exited, cmd: cmd, closed: make(chan struct{})}
+	blocked := make(chan struct{}, 1)
+	if tty, err := os.Open("/dev/tty"); err == nil {
+		j.tty = tty
+		signal.Ignore(syscall.SIGTTOU) // or taking the terminal back would stop this process
+		j.running.Go(func() { j.lendTerminal(blocked) })
+	}
+	j.running.Go(func() { exited <- j.wait(blocked) })
+	return j, nil
+}
+
+// wait returns the exit status of the command. It notifies blocked when the command stops for lack of the terminal.
+func (j *Job) wait(blocked chan<- struct{}) int {
+	for {
+		var status syscall.WaitStatus
+		_, err := syscall.Wait4(int(j.Group), &status, syscall.WUNTRACED, nil)
+		switch {
+		case errors.Is(err, syscall.EINTR):
+		case err != nil:
+			return 1
+		case status.Exited():
+			return status.ExitStatus()
+		case status.Signaled():
+			return 128 + int(status.Signal())
+		case status.StopSignal() == syscall.SIGTSTP:
+			j.Signal(syscall.SIGCONT)
+		case status.StopSignal() == syscall.SIGTTIN, status.StopSignal() == syscall.SIGTTOU:
+			select {
+			case blocked <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// foregroundPoll is how often a background process checks whether the shell has moved it to the foreground.
+const foregroundPoll = 100 * time.Millisecond
+
+// lendTerminal moves the job to the foreground whenever it is blocked and this process has the terminal.
+func (j *Job) lendTerminal(blocked <-chan struct{}) {
+	var retry <-chan time.Time
+	for {
+		select {
+		case <-blocked:
+		case <-retry:
+		case <-j.closed:
+			return
+		}
+		if retry = nil; j.moveTerminal(syscall.Getpgrp(), int(j.Group)) {
+			j.Signal(syscall.SIGCONT)
+		} else {
+			retry = time.After(foregroundPoll)
+		}
+	}
+}
+
+// moveTerminal gives the terminal to the group to if the group from has it, and reports whether to has it now.
+func (j *Job) moveTerminal(from, to int) bool {
+	fd := int(j.tty.Fd())
+	owner, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
+	return err == nil && (owner == to || owner == from && unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, to) == nil)
+}
+
+// Close kills what is left of the job, waits for the command, and takes the terminal back.
+func (j *Job) Close() {
+	j.Kill()
+	close(j.closed)
+	j.running.Wait()
+	_ = j.cmd.Wait() // the process is already reaped; this releases the command's other resources
+	if j.tty != nil {
+		j.moveTerminal(int(j.Group), syscall.Getpgrp())
+		_ = j.tty.Close()
+	}
+}

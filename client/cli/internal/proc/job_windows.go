@@ -1,0 +1,84 @@
+package proc
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/windows"
+)
+
+// Group is the handle of a job object. It is valid only in the process that created it.
+type Group int
+
+// Signal does nothing on Windows, where every program on a console is notified of Ctrl+C.
+func (Group) Signal(os.Signal) {}
+
+// Terminate is like Kill, because Windows has no SIGTERM.
+func (g Group) Terminate() { g.Kill() }
+
+// Kill kills the processes.
+func (g Group) Kill() { _ = windows.TerminateJobObject(windows.Handle(g), 1) }
+
+// Empty returns true. It is meant for waiting after Terminate, which leaves nothing to wait for.
+func (Group) Empty() bool { return true }
+
+// Detach does nothing on Windows.
+func Detach(*exec.Cmd) {}
+
+// NotifyForwarded relays to c the signals that would otherwise end a wrapper before its job.
+func NotifyForwarded(c chan<- os.Signal) { signal.Notify(c, os.Interrupt, syscall.SIGTERM) }
+
+// Job is a command that runs in its own job object. The system kills it when this process exits.
+type Job struct {
+	Group
+	// Exited receives the exit status of the command.
+	Exited <-chan int
+
+	running sync.WaitGroup
+}
+
+// StartJob starts cmd. The caller must close the job.
+func StartJob(cmd *exec.Cmd) (*Job, error) {
+	if err := KillChildrenOnExit(); err != nil {
+		return nil, err
+	}
+	handle, err := windows.CreateJobObject(nil, nil)
+	if err != nil {
+		return nil, fmt.Errorf("create a job object: %w", err)
+	}
+	exited := make(chan int, 1)
+	j := &Job{Group: Group(handle), Exited: exited}
+	if err := cmd.Start(); err != nil {
+		j.Close()
+		return nil, err
+	}
+	var assignErr error
+	err = cmd.Process.WithHandle(func(process uintptr) {
+		assignErr = windows.AssignProcessToJobObject(handle, windows.Handle(process))
+		if state, _ := windows.WaitForSingleObject(windows.Handle(process), 0); state == windows.WAIT_OBJECT_0 {
+			assignErr = nil // it has already exited
+		}
+	})
+	j.running.Go(func() {
+		_ = cmd.Wait()
+		exited <- cmd.ProcessState.ExitCode()
+	})
+	if err = errors.Join(err, assignErr); err != nil {
+		_ = cmd.Process.Kill()
+		j.Close()
+		return nil, fmt.Errorf("assign the command to a job object: %w", err)
+	}
+	return j, nil
+}
+
+// Close kills what is left of the job, and waits for the command.
+func (j *Job) Close() {
+	j.Kill()
+	j.running.Wait()
+	_ = windows.CloseHandle(windows.Handle(j.Group))
+}
