@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"sync"
 	"time"
 
 	"dht/client"
@@ -16,56 +15,105 @@ import (
 	"dht/events"
 )
 
-// longestValue is how long a value may be that comes with its change.
-const longestValue = 64 << 10
+const (
+	// longestValue is the size limit for a value that is sent with its change.
+	longestValue = 64 << 10
+	// maxCurrentStreams limits the streams with the parameter current. Each has its own buffer of changes, and keeps
+	// the version of every key.
+	maxCurrentStreams = 16
+	// currentQueue is the number of events that such a stream may write with one flush.
+	currentQueue = 16
+)
 
-// changes are those of keys, with their values, where a stream is asked for them; else nil.
-func (s *site) changes(ctx context.Context, r *http.Request,
-	values url.Values) (iter.Seq2[client.Change, error], error) {
-	if !values.Has("values") {
-		if values.Has("prefix") {
-			return nil, fmt.Errorf("%w: prefix requires values=BYTES", events.ErrBadRequest)
-		}
+// watchOptions returns the watch that a request for a stream selects, or nil if it selects none.
+func (s *site) watchOptions(r *http.Request, values url.Values) (o *client.WatchOptions, err error) {
+	if !values.Has("values") && !values.Has("prefix") && !values.Has("current") {
 		return nil, nil
 	}
-	most, err := strconv.Atoi(values.Get("values"))
-	if err != nil || most < 1 || most > longestValue {
-		return nil, fmt.Errorf("%w: values %q: use a size in bytes from 1 to %d", events.ErrBadRequest,
-			values.Get("values"), longestValue)
+	o = &client.WatchOptions{}
+	if text := values.Get("values"); values.Has("values") {
+		if o.Values, err = strconv.Atoi(text); err != nil || o.Values < 1 || o.Values > longestValue {
+			return nil, fmt.Errorf("%w: values %q: use a size in bytes from 1 to %d", events.ErrBadRequest, text,
+				longestValue)
+		}
+	}
+	o.Current = values.Has("current")
+	if text := values.Get("current"); text != "" {
+		if o.Current, err = strconv.ParseBool(text); err != nil {
+			return nil, fmt.Errorf("%w: current %q: use true or false", events.ErrBadRequest, text)
+		}
 	}
 	if s.Watch == nil {
 		return nil, fmt.Errorf("%w: watching changes needs the bus, and this node runs without one", events.ErrRefused)
 	}
-	prefix, err := userOf(r).MayList([]byte(values.Get("prefix"))) // who may do that may read them, too
+	o.Prefix, err = userOf(r).MayList([]byte(values.Get("prefix"))) // a user who may list keys may read them too
+	return o, err
+}
+
+// watch starts passing changes to a viewer. resumed says that the viewer has reconnected. The caller must call stop.
+func (s *site) watch(ctx context.Context, v *viewer, o client.WatchOptions, resumed bool) (stop func(), _ error) {
+	release := func() {}
+	if o.Current {
+		select {
+		case s.current <- struct{}{}:
+			release = func() { <-s.current }
+		default:
+			return nil, fmt.Errorf("%w: the limit of %d event streams with current is reached", events.ErrBusy,
+				maxCurrentStreams)
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	changes, err := s.Client.WatchWith(ctx, o)
 	if err != nil {
+		cancel()
+		release()
 		return nil, err
 	}
-	return s.Client.WatchWith(ctx, client.WatchOptions{Prefix: prefix, Values: most})
-}
-
-// pass gives a viewer changes as they come, until their context ends; stop waits for that. Of one that comes back
-// nobody knows what it has missed.
-func (h *hub) pass(v *viewer, changes iter.Seq2[client.Change, error], back bool) (stop func()) {
-	if back {
-		h.give(v, frame("lost", monitor.Line{Time: time.Now(), Lost: 1,
-			Detail: "changes made while the stream was disconnected are not replayed: read the keys again"}))
-	}
-	var passing sync.WaitGroup
-	passing.Go(func() {
-		for change, err := range changes {
-			var lost *client.LostError
-			switch {
-			case errors.As(err, &lost):
-				h.give(v, frame("lost", monitor.Line{Time: time.Now(), Lost: max(1, lost.Events), Detail: lost.Why}))
-			case err == nil:
-				h.give(v, frame("change", change.Report()))
+	send, advice := func(text []byte) { s.hub.give(v, text) }, "read the keys again"
+	if o.Current { // never drop: the watch falls behind instead, and catches up later
+		advice, send = "the current values follow, and replace all earlier ones", func(text []byte) {
+			select {
+			case v.changes <- text:
+			case <-ctx.Done():
 			}
 		}
-	})
-	return passing.Wait
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if resumed {
+			send(lostFrame(1, "changes made while the stream was disconnected are not replayed: "+advice))
+		}
+		if err := forward(changes, send); err != nil {
+			v.failed <- err
+		}
+	}()
+	return func() { cancel(); <-done; release() }, nil
 }
 
-// give has text wait for one viewer, unless there is no room.
+// forward sends an event for everything that a watch yields, and returns the error that ends it.
+func forward(changes iter.Seq2[client.Change, error], send func(text []byte)) error {
+	for change, err := range changes {
+		var lost *client.LostError
+		switch {
+		case errors.As(err, &lost):
+			send(lostFrame(max(1, lost.Events), lost.Why))
+		case err != nil:
+			return err
+		case change.Type == events.EventCurrent, change.Type == events.EventBehind:
+			send(frame(string(change.Type), change.Report()))
+		default:
+			send(frame("change", change.Report()))
+		}
+	}
+	return nil
+}
+
+func lostFrame(count int64, why string) []byte {
+	return frame("lost", monitor.Line{Time: time.Now(), Lost: count, Detail: why})
+}
+
+// give queues text for one viewer, or counts it as lost if the queue is full.
 func (h *hub) give(v *viewer, text []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -159,7 +159,7 @@ func TestEvents_Values(t *testing.T) {
 			t.Errorf("the change is %s, want %s", got, want)
 		}
 	}
-	for _, query := range []string{"values=0", "values=many", "values=1000000", "prefix=lamp"} {
+	for _, query := range []string{"values=0", "values=many", "values=1000000", "current=maybe"} {
 		if g := p.ask("GET", "/v1/events?"+query, nil); g.status != http.StatusBadRequest {
 			t.Errorf("%s: %d %s", query, g.status, g.body)
 		}

@@ -15,13 +15,14 @@ import (
 // site is what there is to see once the node is up.
 type site struct {
 	Backend
-	users  *access.Users // nil: there are none
-	scheme string        // of this page, and those of the other nodes
-	mux    *http.ServeMux
-	hub    *hub
-	bodies share // of values on their way in
-	work   share // of requests to the API, each of which may hold a value
-	broker chan struct{}
+	users   *access.Users // nil: there are none
+	scheme  string        // of this page, and those of the other nodes
+	mux     *http.ServeMux
+	hub     *hub
+	bodies  share // of values on their way in
+	work    share // of requests to the API, each of which may hold a value
+	broker  chan struct{}
+	current chan struct{} // one token for each event stream with the parameter current
 }
 
 // maxOfBroker is how many requests may be under way to the embedded NATS server.
@@ -30,7 +31,7 @@ const maxOfBroker = 4
 func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	s := &site{Backend: b, users: o.Users, scheme: o.scheme(), mux: http.NewServeMux(),
 		bodies: newShare(forBodies, "uploads", conns.relieve), work: newShare(forWork, "requests", conns.relieve),
-		broker: make(chan struct{}, maxOfBroker)}
+		broker: make(chan struct{}, maxOfBroker), current: make(chan struct{}, maxCurrentStreams)}
 	s.hub = &hub{look: s.look, watch: b.Watch, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	if err := mountAssets(s.mux); err != nil {
 		return nil, fmt.Errorf("mount the web UI: %w", err)

@@ -2,7 +2,6 @@ package web
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dht/client/monitor"
 	"dht/events"
 	"dht/nodes/access"
 )
@@ -30,10 +28,14 @@ type viewer struct {
 	lost   atomic.Int64 // lines
 	from   uint64       // number of the last line before it came
 	missed [][]byte     // lines that it has not seen before it came again
+
+	changes chan []byte // events of a watch with current, which are never dropped
+	failed  chan error  // why the watch has ended
 }
 
 func newViewer(user *access.User) *viewer {
-	return &viewer{user: user, status: make(chan []byte, 1), lines: make(chan []byte, queue)}
+	return &viewer{user: user, status: make(chan []byte, 1), lines: make(chan []byte, queue),
+		changes: make(chan []byte, currentQueue), failed: make(chan error, 1)}
 }
 
 func (v *viewer) full() bool { return len(v.lines) == cap(v.lines) }
@@ -62,9 +64,11 @@ func (v *viewer) write(w io.Writer, text []byte, taken func(line []byte)) error 
 			_, err = w.Write(line)
 		}
 	}
+	for n := len(v.changes); n > 0 && err == nil; n-- {
+		_, err = w.Write(<-v.changes)
+	}
 	if lost := v.lost.Swap(0); lost > 0 && err == nil {
-		_, err = w.Write(frame("lost", monitor.Line{Time: time.Now(), Lost: lost,
-			Detail: "too many events to show"}))
+		_, err = w.Write(lostFrame(lost, "too many events to show"))
 	}
 	return err
 }
@@ -81,7 +85,7 @@ func frame(event string, v any) []byte {
 // events streams to one viewer until it leaves, stops reading, or the server
 // closes.
 func (s *site) events(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "after", "values", "prefix")
+	values, err := query(r, "after", "values", "prefix", "current")
 	if err != nil {
 		fail(w, err)
 		return
@@ -91,15 +95,9 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {          // its response would never end
 		return
 	}
-	ctx, stop := context.WithCancel(r.Context())
-	defer stop()
-	changes, err := s.changes(ctx, r, values)
-	if errors.Is(err, events.ErrRefused) {
-		forbid(w, err)
-		return
-	}
+	o, err := s.watchOptions(r, values)
 	if err != nil {
-		fail(w, err)
+		refuseStream(w, err)
 		return
 	}
 	v, err := s.hub.join(userOf(r))
@@ -110,26 +108,35 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 	defer s.hub.leave(v)
 	last := cmp.Or(r.Header.Get("Last-Event-ID"), values.Get("after"))
 	s.hub.catchUp(v, last)
-	if changes != nil {
-		defer s.hub.pass(v, changes, last != "")()
+	if o != nil {
+		stop, err := s.watch(r.Context(), v, *o, last != "")
+		if err != nil {
+			refuseStream(w, err)
+			return
+		}
 		defer stop()
 	}
 	s.stream(w, r, v)
 }
 
-// stream writes what a viewer is to see.
-func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
-	var changed <-chan struct{}
-	if s.users != nil {
-		if changed = s.users.Changed(); !s.users.IsCurrent(v.user) { // the user was removed meanwhile
-			return
-		}
+func refuseStream(w http.ResponseWriter, err error) {
+	if errors.Is(err, events.ErrRefused) {
+		forbid(w, err)
+	} else {
+		fail(w, err)
 	}
+}
+
+var errUserChanged = fmt.Errorf("%w: the user has been changed or removed: log in again", events.ErrRefused)
+
+// stream writes a viewer's events. If the watch fails or the user is changed, the last event is an error.
+func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Time{}) // the request is read, and the stream may last
 	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
-	for text := []byte("retry: 1000\n\n"); ; {
+	changed, err := s.checkUser(v.user)
+	for text := []byte("retry: 1000\n\n"); err == nil; {
 		_ = control.SetWriteDeadline(time.Now().Add(takeFor))
 		if v.write(w, text, s.hub.taken) != nil || control.Flush() != nil {
 			return
@@ -138,14 +145,30 @@ func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
 		case text = <-v.status:
 		case text = <-v.lines:
 			s.hub.taken(text)
+		case text = <-v.changes:
 		case <-beat.C:
 			text = []byte(": still here\n\n")
+		case <-changed:
+			text = nil
+			changed, err = s.checkUser(v.user)
+		case err = <-v.failed:
 		case <-s.hub.done:
 			return
-		case <-changed:
-			return // a browser connects again by itself, if it still may
 		case <-r.Context().Done():
 			return
 		}
 	}
+	_ = control.SetWriteDeadline(time.Now().Add(takeFor))
+	_, _ = w.Write(frame("error", Failure{err.Error(), events.CodeOf(err)}))
+}
+
+// checkUser returns an error if user is no longer valid, or else a channel that is closed when that may have changed.
+func (s *site) checkUser(user *access.User) (changed <-chan struct{}, _ error) {
+	if s.users == nil {
+		return nil, nil
+	}
+	if changed = s.users.Changed(); !s.users.IsCurrent(user) {
+		return nil, errUserChanged
+	}
+	return changed, nil
 }

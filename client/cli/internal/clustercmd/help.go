@@ -58,14 +58,18 @@ There is one line for each put, delete and expiry of a key that begins with
 PREFIX, or of any key if PREFIX is omitted. If changes may have been missed, a
 line says so.
 
+With --current, the command first prints a put for each existing key, and then
+a line "current". If it may have missed changes, it prints "behind", then the
+differences, including deletes, and then "current" again.
+
 With --values, each put includes the value that it wrote, if that is at most 64
 KiB. The command needs the bus, so it does not work with --tcp.
 
 With --exec, CMD runs in the system shell for each change, one at a time and in
 order. Its stdin is the value of a put, of any size. Its environment has:
 
-  DHT_EVENT     put, delete or expire; or lost, without a key, if changes may
-                have been missed
+  DHT_EVENT     put, delete or expire. Without a key: current, behind, or
+                lost if changes may have been missed
   DHT_KEY       the key, unless it contains a NUL byte or is not UTF-8
   DHT_KEY64     the key in base64
   DHT_VERSION   the version
@@ -73,7 +77,8 @@ order. Its stdin is the value of a put, of any size. Its environment has:
 If CMD fails, the watch stops with its exit status.`
 
 const watchExample = `  dht watch user/
-  dht watch config/ --exec 'systemctl reload app'
+  dht watch config/ --current --values
+  dht watch config/ --current --exec ./on-change.sh
   dht watch user/ --values
   dht watch config/ --json | jq -r --unbuffered .key`
 

@@ -19,16 +19,17 @@ import (
 // Watch returns the watch command.
 func Watch(a *app.App) *cobra.Command {
 	var limit timeLimit
-	var values bool
+	var values, current bool
 	var command string
 	cmd := &cobra.Command{
-		Use:     "watch [PREFIX]",
-		Short:   "Print changes to keys as they happen",
-		Long:    watchHelp,
-		Example: watchExample,
-		Args:    cobra.MaximumNArgs(1),
+		Use:               "watch [PREFIX]",
+		Short:             "Print changes to keys as they happen",
+		Long:              watchHelp,
+		Example:           watchExample,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var o client.WatchOptions
+			o := client.WatchOptions{Current: current}
 			if len(args) == 1 {
 				o.Prefix = []byte(args[0])
 			}
@@ -47,6 +48,7 @@ func Watch(a *app.App) *cobra.Command {
 	}
 	limit.register(cmd)
 	cmd.Flags().BoolVar(&values, "values", false, "include the value of each put")
+	cmd.Flags().BoolVar(&current, "current", false, "begin with the existing keys, and catch up after missed changes")
 	cmd.Flags().StringVar(&command, "exec", "", "run the shell command `CMD` for each change instead of printing it")
 	return cmd
 }
@@ -100,6 +102,14 @@ type changePrinter struct{ app *app.App }
 func (p changePrinter) change(_ context.Context, c client.Change) error {
 	if p.app.JSON {
 		return p.app.PrintJSON(c.Report())
+	}
+	if out := p.app.Out; c.Type == events.EventCurrent || c.Type == events.EventBehind {
+		marker := out.Good(string(c.Type))
+		if c.Type == events.EventBehind {
+			marker = out.Warn(string(c.Type) + " " + c.Why)
+		}
+		_, err := fmt.Fprintln(out, out.Dim(c.ID.Time().Local().Format(timeColumn)), marker)
+		return err
 	}
 	return showLine(p.app, monitor.Line{Time: c.ID.Time(), Event: c.Type, Node: c.Node, Key: c.Key, Bytes: c.Bytes,
 		Detail: term.Legible(c.Value)})

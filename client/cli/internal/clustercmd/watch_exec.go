@@ -43,6 +43,9 @@ func (h handler) change(ctx context.Context, c client.Change) error {
 		}
 		c.Value, c.Version = r.Value, r.Version
 	}
+	if c.Type == events.EventBehind {
+		h.app.Notef("behind: %s", term.Visible(c.Why))
+	}
 	return h.run(ctx, c)
 }
 
@@ -52,7 +55,7 @@ func (h handler) lost(ctx context.Context, lost *client.LostError) error {
 }
 
 func (h handler) run(ctx context.Context, c client.Change) error {
-	cmd := proc.Command(ctx, h.command)
+	cmd := proc.Shell(ctx, h.command)
 	cmd.Env = handlerEnv(c)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(c.Value), h.app.Out.Output(), h.app.Err.Output()
 	cmd.WaitDelay = handlerGrace

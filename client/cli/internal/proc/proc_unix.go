@@ -10,12 +10,17 @@ import (
 	"syscall"
 )
 
-// Command returns a command that the system shell runs in its own process group, so that Ctrl-C reaches only the
-// parent. When ctx is done the group gets SIGTERM. Use [KillGroup] for whatever survives that.
+// Command is like [Shell], but a command without shell syntax replaces the shell, and must be a program.
 func Command(ctx context.Context, command string) *exec.Cmd {
 	if simpleCommand.MatchString(command) {
-		command = "exec " + command // replace the shell
+		command = "exec " + command
 	}
+	return Shell(ctx, command)
+}
+
+// Shell returns a command that the system shell runs in its own process group, so that Ctrl-C reaches only the
+// parent. When ctx is done the group gets SIGTERM. Use [KillGroup] for whatever survives that.
+func Shell(ctx context.Context, command string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", command)
 	cmd.SysProcAttr = newProcessGroup()
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }

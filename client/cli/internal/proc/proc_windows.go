@@ -12,15 +12,24 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Command returns a command that the system shell runs. When ctx is done, it gets its WaitDelay to exit by itself:
-// Windows has no SIGTERM, but every program on a console is notified of Ctrl+C and of the console closing.
+// Command is like [Shell], but runs a dht command without shell syntax directly.
 func Command(ctx context.Context, command string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "cmd", "/c", command)
-	if words := strings.Fields(command); words[0] == "dht" && simpleCommand.MatchString(command) { // bypass the shell
+	if words := strings.Fields(command); words[0] == "dht" && simpleCommand.MatchString(command) {
 		if self, err := os.Executable(); err == nil {
-			cmd = exec.CommandContext(ctx, self, words[1:]...)
+			cmd := exec.CommandContext(ctx, self, words[1:]...)
+			cmd.Cancel = func() error { return nil }
+			return cmd
 		}
 	}
+	return Shell(ctx, command)
+}
+
+// Shell returns a command that the system shell runs. When ctx is done, it gets its WaitDelay to exit by itself:
+// Windows has no SIGTERM, but every program on a console is notified of Ctrl+C and of the console closing.
+func Shell(ctx context.Context, command string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "cmd")
+	// cmd does not understand the backslashes with which package exec would escape quotes.
+	cmd.SysProcAttr = &windows.SysProcAttr{CmdLine: `cmd /s /c "` + command + `"`}
 	cmd.Cancel = func() error { return nil }
 	return cmd
 }
