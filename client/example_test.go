@@ -79,7 +79,7 @@ func ExampleClient_Watch() {
 	for change, err := range changes {
 		var lost *client.LostError
 		switch {
-		case errors.As(err, &lost): // and it goes on
+		case errors.As(err, &lost):
 			fmt.Println(lost)
 		case err != nil:
 			log.Fatal(err)
@@ -164,4 +164,30 @@ func ExampleClient_GetMany() {
 	// red #f00 false
 	// green  true
 	// blue #00f false
+}
+
+// A service keeps its configuration under a prefix, and applies it again whenever it changes.
+func ExampleClient_Mirror() {
+	c, err := client.Connect(client.Options{Servers: []string{os.Getenv("NATS_URL")}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx := context.Background()
+	if _, err := c.Put(ctx, []byte("config/greeting"), []byte("hello")); err != nil {
+		log.Fatal(err)
+	}
+
+	config, err := c.Mirror(ctx, []byte("config/"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	for current := range config.Updates(ctx) {
+		greeting, _ := config.Get([]byte("config/greeting"))
+		fmt.Printf("greeting %s, current: %v\n", greeting, current)
+		if current {
+			break // a service would go on
+		}
+	}
+	// Output: greeting hello, current: true
 }

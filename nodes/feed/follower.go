@@ -177,7 +177,11 @@ func (f *Follower) SetMap(m *placement.Map, now time.Duration) {
 			f.nodes[name] = &node{resumed: never, probed: never}
 		}
 		n := f.nodes[name]
-		if f.started && !n.member && (!n.intact || n.firstEpoch >= m.Epoch()) { // it may have voted before its stream began
+		switch {
+		case !f.started || n.member:
+		case n.intact && n.firstEpoch < m.Epoch(): // its stream began before it owned any key
+			n.hadGap, n.resumed = false, never
+		default:
 			n.hadGap, n.resumed = true, now
 		}
 		n.member = true

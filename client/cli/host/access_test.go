@@ -267,22 +267,14 @@ func TestAccess_PlainPage(t *testing.T) {
 func TestAccess_WatchValues(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
-	connect := func(who string) *client.Client {
-		c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: who, Password: "secret"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
-	if _, err := connect("monitor").WatchWith(t.Context(), client.WatchOptions{Values: 10}); !errors.Is(err, events.ErrRefused) {
+	if _, err := l.connect(t, "monitor").WatchWith(t.Context(), client.WatchOptions{Values: 10}); !errors.Is(err, events.ErrRefused) {
 		t.Errorf("a monitor, which may see no value: %v", err)
 	}
-	changes, err := connect("alice").WatchWith(t.Context(), client.WatchOptions{Values: 10})
+	changes, err := l.connect(t, "alice").WatchWith(t.Context(), client.WatchOptions{Values: 10})
 	if err != nil {
 		t.Fatal(err)
 	}
-	writer := connect("writer")
+	writer := l.connect(t, "writer")
 	for _, key := range []string{"bob/x", "alice/x", "alice/x"} {
 		if _, err := writer.Put(t.Context(), []byte(key), []byte("of "+key)); err != nil {
 			t.Fatal(err)

@@ -167,7 +167,7 @@ func peersOf(servers []string) map[string]bool {
 func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range before {
 		if !now[peer] {
-			n.log.Warn("the route to a peer is down", "peer", peer)
+			n.log.Warn("the route to a peer is lost", "peer", peer)
 			if n.pool == nil || !n.pool.Beat(peer) { // TCP shows at once whether the peer is alive
 				// Not Gone: a gone node still gets requests, because TCP refuses them at once. On the bus they would
 				// time out.

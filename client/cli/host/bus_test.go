@@ -63,7 +63,7 @@ func TestNode_RouteIsLost(t *testing.T) {
 		Logger: slog.New(slog.NewTextHandler(writer(func(line []byte) {
 			if bytes.Contains(line, []byte("the route to a peer is up")) {
 				meet()
-			} else if bytes.Contains(line, []byte("the route to a peer is down")) {
+			} else if bytes.Contains(line, []byte("the route to a peer is lost")) {
 				lose()
 			}
 		}), nil))})

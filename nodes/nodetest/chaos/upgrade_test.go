@@ -35,6 +35,7 @@ func TestRollingUpgrade(t *testing.T) {
 			testRollingUpgrade(t, old)
 			if strings.HasPrefix(commit, "6bc8116") {
 				t.Run("hash tags", func(t *testing.T) { t.Parallel(); testHashTags(t, old) })
+				t.Run("mirrors", func(t *testing.T) { t.Parallel(); testMirrorsDuringUpgrade(t, old) })
 			}
 		})
 	}

@@ -1,0 +1,95 @@
+package host_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"dht/client"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/access"
+)
+
+// TestAccess_WatchEndsWithTheRight changes a user while it watches. The watch must end with a refusal, and deliver
+// nothing that was written afterwards.
+func TestAccess_WatchEndsWithTheRight(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	for what, change := range map[string]func(*access.Account){
+		"removed":      func(a *access.Account) { a.Name = "somebody-else" },
+		"new password": func(a *access.Account) { _, a.Hash, _ = access.NewPassword() },
+		"no values":    func(a *access.Account) { a.Role = access.Monitor },
+		"other keys":   func(a *access.Account) { a.Keys = []string{"other/"} },
+	} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			l := newSecured(t)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			changes, err := l.connect(t, "reader").WatchWith(ctx, client.WatchOptions{Prefix: []byte("k"), Values: 10})
+			if err != nil {
+				t.Fatal(err)
+			}
+			users, err := configs.LoadUsers(l.config.UsersFile())
+			if err != nil {
+				t.Fatal(err)
+			}
+			change(&users[slices.IndexFunc(users, func(a access.Account) bool { return a.Name == "reader" })])
+			if err := configs.SaveUsers(l.config.UsersFile(), users); err != nil {
+				t.Fatal(err)
+			}
+			l.Reload()
+			if _, err := l.connect(t, "writer").Put(ctx, []byte("k"), []byte("secret")); err != nil {
+				t.Fatal(err)
+			}
+			var last error
+			for change, err := range changes {
+				if last = err; change.Value != nil {
+					t.Errorf("it still gets %q", change.Value)
+				}
+			}
+			if !errors.Is(last, events.ErrRefused) {
+				t.Errorf("the watch ends with %v", last)
+			}
+		})
+	}
+}
+
+// A monitor may not list keys, so it subscribes in another way. A limited user gets only its own keys.
+func TestAccess_WatchByRole(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	writer := l.connect(t, "writer")
+	for who, want := range map[string]string{"monitor": "bob/k", "alice": "alice/k"} {
+		changes, err := l.connect(t, who).Watch(t.Context(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range []string{"bob/k", "alice/k"} {
+			if _, err := writer.Put(t.Context(), []byte(key), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for change, err := range changes {
+			if err != nil || string(change.Key) != want {
+				t.Errorf("the first change for %s is %q, %v", who, change.Key, err)
+			}
+			break
+		}
+	}
+}
+
+func (l secured) connect(t *testing.T, who string) *client.Client {
+	t.Helper()
+	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: who, Password: "secret"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}

@@ -1,0 +1,256 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+// current starts a watch that begins with the current values. until returns what it yields before a marker, sorted.
+func (c *cluster) current(cl *client.Client, prefix string) (until func(marker events.EventType) []string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	c.t.Cleanup(cancel)
+	changes, err := cl.WatchWith(ctx, client.WatchOptions{Prefix: []byte(prefix), Values: 10, Current: true})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	next, stop := iter.Pull2(changes)
+	c.t.Cleanup(stop)
+	return func(marker events.EventType) (got []string) {
+		c.t.Helper()
+		for {
+			change, err, ok := next()
+			if !ok || err != nil {
+				c.t.Fatalf("the watch ends with %v after %q, before %s", err, got, marker)
+			}
+			if change.Type == marker {
+				slices.Sort(got)
+				return got
+			}
+			got = append(got, fmt.Sprintf("%s %s=%s", change.Type, change.Key, change.Value))
+		}
+	}
+}
+
+func wantChanges(t *testing.T, got []string, want ...string) {
+	t.Helper()
+	if slices.Sort(want); !slices.Equal(got, want) {
+		t.Errorf("the watch yields %q, want %q", got, want)
+	}
+}
+
+func (c *cluster) delete(cl *client.Client, key string) {
+	c.t.Helper()
+	if _, err := cl.Delete(c.t.Context(), []byte(key)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// A node is down for a while, and comes back with an older data directory.
+func TestCurrent_YieldsOnlyTheDifferences(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	law := events.Cluster{Name: "three", Epoch: 1, Copies: 1,
+		Nodes: []events.Member{{Name: "linux", Rule: `prefix "k/l"`}, {Name: "mac", Rule: "otherwise"}}}
+	c := newClusterOn(t, law, standalone(t).URL())
+	cl := c.client()
+	for _, key := range []string{"k/l1", "k/l2", "k/l3", "k/m", "other"} {
+		c.put(cl, key, "old")
+	}
+	c.close("linux")
+	data, backup := filepath.Join(c.folder, "linux"), filepath.Join(t.TempDir(), "backup")
+	if err := os.CopyFS(backup, os.DirFS(data)); err != nil {
+		t.Fatal(err)
+	}
+	c.start("linux")
+	c.eachUp(cl)
+	c.put(cl, "k/l1", "new")
+	c.delete(cl, "k/l2")
+	c.put(cl, "k/l4", "longer than ten")
+
+	until := c.current(cl, "k/")
+	wantChanges(t, until(events.EventCurrent), "put k/l1=new", "put k/l3=old", "put k/l4=", "put k/m=old")
+	c.close("linux")
+	wantChanges(t, until(events.EventBehind))
+	c.delete(cl, "k/m")
+	wantChanges(t, until(events.EventDelete)) // it has not taken the keys of linux for deleted
+	if err := errors.Join(os.RemoveAll(data), os.Rename(backup, data)); err != nil {
+		t.Fatal(err)
+	}
+	c.start("linux")
+	wantChanges(t, until(events.EventCurrent), "put k/l1=old", "put k/l2=old", "delete k/l4=")
+}
+
+func TestCurrent_AQuorumIsEnough(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterOn(t, example(1, 3), standalone(t).URL())
+	cl := c.client()
+	c.put(cl, "a", "1")
+	early := c.current(cl, "")
+	wantChanges(t, early(events.EventCurrent), "put a=1")
+	c.close("mac")
+	c.allHoldForDown("mac")
+	late := c.current(cl, "")
+	wantChanges(t, late(events.EventCurrent), "put a=1")
+	c.put(cl, "b", "2")
+	c.start("mac")
+	c.until(func() bool { return c.up["mac"].Info().Keys == 2 }, "mac does not catch up")
+	c.delete(cl, "a")
+	wantChanges(t, early(events.EventDelete), "put b=2")
+	wantChanges(t, late(events.EventDelete), "put b=2")
+}
+
+func TestCurrent_SlowReaderCatchesUp(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	c := newCluster(t, one())
+	cl := c.client()
+	until := c.current(cl, "k")
+	wantChanges(t, until(events.EventCurrent))
+	const keys = 40_000
+	c.putMany(cl, "k", keys)
+	got := append(until(events.EventBehind), until(events.EventCurrent)...)
+	distinct := slices.Compact(slices.Sorted(slices.Values(got)))
+	if len(got) != keys || len(distinct) != keys {
+		t.Errorf("%d changes, %d of them distinct, want %d", len(got), len(distinct), keys)
+	}
+}
+
+func TestWatch_ExpiredWhileTheOwnerWasDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterOn(t, one(), standalone(t).URL())
+	cl := c.client()
+	next, stop := c.watch(cl, "")
+	defer stop()
+	c.put(cl, "k", "v", client.TTL(time.Minute))
+	c.close("linux")
+	c.later.Store(int64(time.Hour))
+	c.start("linux")
+	var got []events.EventType
+	for len(got) < 2 {
+		if change, err := next(); err == nil {
+			got = append(got, change.Type)
+		}
+	}
+	if !slices.Equal(got, []events.EventType{events.EventPut, events.EventExpire}) {
+		t.Errorf("the watch yields %q", got)
+	}
+}
+
+func TestMirror_SeesItsOwnWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		c := newClusterOver(t, example(1, copies))
+		cl, ctx, key := c.client(), t.Context(), []byte("m/k")
+		c.eachUp(cl)
+		m, err := cl.Mirror(ctx, []byte("m/"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := func(err error, value string, present bool) {
+			t.Helper()
+			if got, ok := m.Get(key); err != nil || string(got) != value || ok != present {
+				t.Fatalf("copies = %v: the mirror has %q, %v after %v; want %q, %v", copies, got, ok, err, value, present)
+			}
+		}
+		broadcast := cl.Share(client.Options{Route: client.RouteBroadcast})
+		for i := range needs.Many(100) {
+			_, err := cl.Put(ctx, key, fmt.Append(nil, i))
+			want(err, fmt.Sprint(i), true)
+			_, _, err = cl.Add(ctx, key, 1)
+			want(err, fmt.Sprint(i+1), true)
+			if _, err = cl.Create(ctx, key, []byte("refused")); errors.Is(err, events.ErrRefused) {
+				err = nil
+			}
+			want(err, fmt.Sprint(i+1), true)
+			_, err = broadcast.Delete(ctx, key)
+			want(err, "", false)
+			want(cl.PutMany(ctx, []client.Item{{Key: key}})[0].Err, "", true)
+			want(cl.DeleteMany(ctx, [][]byte{key})[0].Err, "", false)
+		}
+		c.stop()
+	}
+}
+
+func TestMirror_FollowsOthers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterOn(t, one(), standalone(t).URL())
+	cl, other := c.client(), c.client()
+	c.put(other, "m/b", "1")
+	c.put(other, "n", "1")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	m, err := cl.Mirror(ctx, []byte("m/"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	await := func(current bool, contents string) {
+		t.Helper()
+		for isCurrent := range m.Updates(ctx) {
+			text := ""
+			for key, value := range m.All() {
+				text += fmt.Sprintf("%s=%s ", key, value)
+			}
+			if isCurrent == current && text == contents {
+				return
+			}
+		}
+		t.Fatalf("the mirror never has %q with current = %v: %v", contents, current, m.Err())
+	}
+	await(true, "m/b=1 ")
+	c.put(other, "m/a", "2")
+	await(true, "m/a=2 m/b=1 ")
+	c.put(other, "m/b", "3", client.TTL(time.Millisecond))
+	await(true, "m/a=2 ")
+	c.close("linux")
+	await(false, "m/a=2 ")
+	if _, err := cl.Share(client.Options{}).Mirror(ctx, nil); !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("a mirror of keys that are offline: %v", err)
+	}
+	c.start("linux")
+	await(true, "m/a=2 ")
+	cl.Close()
+	for range m.Updates(ctx) {
+	}
+	if _, ok := m.Get([]byte("m/a")); !ok || m.Current() || !errors.Is(m.Err(), events.ErrUnreachable) {
+		t.Errorf("after Close it has the key: %v, is current: %v, and its error is %v", ok, m.Current(), m.Err())
+	}
+}
+
+func TestMirror_GetDoesNotAllocate(t *testing.T) {
+	c := newCluster(t, one())
+	cl, key := c.client(), []byte("a key that is longer than what fits into a small buffer")
+	c.put(cl, string(key), "v")
+	m, err := cl.Mirror(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if allocs := testing.AllocsPerRun(100_000, func() { m.Get(key) }); allocs > 0 {
+		t.Errorf("Get allocates %v times", allocs)
+	}
+}
