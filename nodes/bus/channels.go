@@ -3,30 +3,30 @@ package bus
 import (
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes"
 )
 
-// Channels relays Redis pub/sub messages between this node, the other nodes and NATS clients. It opens a separate
-// connection on first use, so that it does not receive its own messages.
+// Channels relays Redis pub/sub messages between this node, the other nodes and NATS clients, and follows the change
+// feed for the Redis server. It opens a separate connection on first use, so that it does not receive its own messages.
 type Channels struct {
-	// Up returns the names of the other nodes that are up. It may be nil, and must be set before the first use.
-	Up func() []string
+	// Node is the local node. It must be set before the first use; without it, Listen does not wait for other nodes,
+	// and Watch must not be called.
+	Node *nodes.Node
+	// Do is [coordinator.Coordinator.Do]. Watch needs it.
+	Do func(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error))
 
 	subjects events.Subjects
 	options  nats.Options
 
-	mu       sync.Mutex // guards the fields below
-	conn     *nats.Conn // nil until first used
-	closed   bool
-	watchers map[int]func(events.Event) // the callbacks passed to Watch
-	lastID   int                        // the latest key in watchers
+	mu     sync.Mutex // guards the fields below
+	conn   *nats.Conn // nil until first used
+	closed bool
 }
 
 // NewChannels returns channels that connect with the same options as conn.
@@ -34,24 +34,9 @@ func NewChannels(conn *nats.Conn, subjects events.Subjects) *Channels {
 	o := conn.Opts
 	o.Name += ", channels"
 	o.NoEcho = true
-	c := &Channels{subjects: subjects, options: o, watchers: map[int]func(events.Event){}}
-	c.options.ReconnectedCB = func(*nats.Conn) { c.notifyLost() }
-	c.options.AsyncErrorCB = func(_ *nats.Conn, sub *nats.Subscription, _ error) {
-		if sub != nil { // a slow consumer dropped messages
-			c.notifyLost()
-		}
-	}
-	return c
-}
-
-// notifyLost tells all watchers that changes may have been lost.
-func (c *Channels) notifyLost() {
-	c.mu.Lock()
-	all := slices.Collect(maps.Values(c.watchers))
-	c.mu.Unlock()
-	for _, handle := range all {
-		handle(events.Event{Type: events.EventLost})
-	}
+	// The callbacks are about conn. The feed detects its own losses, and messages are delivered at most once.
+	o.ReconnectedCB, o.AsyncErrorCB = nil, func(*nats.Conn, *nats.Subscription, error) {}
+	return &Channels{subjects: subjects, options: o}
 }
 
 // maxSubject is far below the length at which a NATS server closes the connection.
@@ -79,11 +64,25 @@ func (c *Channels) Publish(channel, message []byte) error {
 // Listen calls handle with each message that others publish on any channel, until stop is called. It returns when the
 // NATS servers of the nodes that are up have the subscription.
 func (c *Channels) Listen(handle func(channel, message []byte)) (stop func(), err error) {
-	stop, err = c.subscribe(func(m *nats.Msg) { handle(c.subjects.ChannelOf(m.Subject), m.Data) }, c.subjects.Channels())
-	if err == nil {
-		c.awaitNodes()
+	conn, err := c.connection()
+	if err != nil {
+		return nil, err
 	}
-	return stop, err
+	sub, err := conn.Subscribe(c.subjects.Channels(), func(m *nats.Msg) {
+		handle(c.subjects.ChannelOf(m.Subject), m.Data)
+	})
+	if err != nil {
+		return nil, unreachable(err)
+	}
+	stop = func() { _ = sub.Unsubscribe() } // fails only if the subscription has already ended
+	if err := conn.FlushTimeout(2 * time.Second); err != nil {
+		stop()
+		return nil, unreachable(err)
+	}
+	if c.Node != nil {
+		c.awaitNodes(conn)
+	}
+	return stop, nil
 }
 
 // confirmSubscriptionTimeout limits the wait for a node that counts as up, but does not respond.
@@ -92,13 +91,12 @@ const confirmSubscriptionTimeout = time.Second
 // awaitNodes makes a round trip to each node that is up. A NATS server forwards a subscription before it reads the
 // connection's next message, and over the same route or leaf link. A node's response therefore proves that its server,
 // and each one on the way, has all earlier subscriptions of the connection.
-func (c *Channels) awaitNodes() {
-	conn, err := c.connection()
-	if err != nil || c.Up == nil {
-		return
-	}
+func (c *Channels) awaitNodes(conn *nats.Conn) {
 	var requests sync.WaitGroup
-	for _, name := range c.Up() {
+	for _, name := range c.Node.Members().View().Names() {
+		if name == c.Node.Name || !c.isUp(name) {
+			continue
+		}
 		requests.Go(func() {
 			// An unreachable node must not prevent subscriptions, so errors are ignored.
 			_, _ = conn.Request(c.subjects.Node(name, events.OpInfo), []byte("{}"), confirmSubscriptionTimeout)
@@ -107,66 +105,7 @@ func (c *Channels) awaitNodes() {
 	requests.Wait()
 }
 
-// Watch calls handle with each change of a key, until stop is called. A key with several copies causes one event per
-// copy. An event of type [events.EventLost] reports that events may be missing.
-func (c *Channels) Watch(handle func(events.Event)) (stop func(), err error) {
-	forget := c.addWatcher(handle)
-	end, err := c.subscribe(func(m *nats.Msg) {
-		if e, err := events.DecodeEvent(m.Data); err == nil {
-			handle(e)
-		}
-	}, c.subjects.Event("*", events.EventPut), c.subjects.Event("*", events.EventDelete),
-		c.subjects.Event("*", events.EventExpire))
-	if err != nil {
-		forget()
-		return nil, err
-	}
-	return func() {
-		forget()
-		end()
-	}, nil
-}
-
-// addWatcher registers handle for [Channels.notifyLost].
-func (c *Channels) addWatcher(handle func(events.Event)) (forget func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.lastID++
-	number := c.lastID
-	c.watchers[number] = handle
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.watchers, number)
-	}
-}
-
-// subscribe returns once the server has registered the subscriptions.
-func (c *Channels) subscribe(handle nats.MsgHandler, subjects ...string) (stop func(), err error) {
-	conn, err := c.connection()
-	if err != nil {
-		return nil, err
-	}
-	var subs []*nats.Subscription
-	stop = func() {
-		for _, sub := range subs {
-			_ = sub.Unsubscribe() // fails only if the subscription has already ended
-		}
-	}
-	for _, subject := range subjects {
-		sub, err := conn.Subscribe(subject, handle)
-		if err != nil {
-			stop()
-			return nil, unreachable(err)
-		}
-		subs = append(subs, sub)
-	}
-	if err := conn.FlushTimeout(2 * time.Second); err != nil {
-		stop()
-		return nil, unreachable(err)
-	}
-	return stop, nil
-}
+func (c *Channels) isUp(name string) bool { return c.Node.Members().Up(name, c.Node.Clock.Now()) }
 
 func unreachable(err error) error {
 	if err == nil {

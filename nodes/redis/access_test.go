@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/feed"
 	"dht/nodes/nodetest"
 	"dht/nodes/redis/redistest"
 )
@@ -22,7 +22,7 @@ func withAlice(t *testing.T) (login func(user string) *rawClient) {
 	alice := access.User{Name: "alice", Role: access.Writer, Keys: []string{"a/alice/", "_"}}
 	users := access.NewUsers(append(logins(string(hash), access.Admin), access.Account{User: alice, Hash: string(hash)}))
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
+	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}
 	s := serveEach(t, c, redistest.Options{Timeout: 20 * time.Second}, func(o *redistest.Options) {
 		if o.Channels, o.Users = (&wireEnd{bus}), nil; o.Proposer.Node.Name == "linux" {
 			o.Users = users

@@ -97,6 +97,9 @@ func replyPublish(s *session, c *call) error {
 func replySubscribe(s *session, c *call) error {
 	patterns := c.cmd.name[0] == 'P'
 	for _, name := range c.Args[1:] {
+		if !patterns && string(name) == pubsub.BehindChannel { // it names no keys
+			continue
+		}
 		if err := s.user.MayUse(events.OpGet, pubsub.Scope(name, patterns)); err != nil {
 			return noPermission(err)
 		}

@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/feed"
 	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
@@ -16,9 +18,12 @@ import (
 
 // wire brings messages from each of several nodes to the others. Safe for concurrent use.
 type wire struct {
+	copies events.Copies
+
 	mu    sync.Mutex // guards what follows
 	ears  map[*wireEnd]func(channel, message []byte)
-	watch map[*wireEnd]func(events.Event)
+	votes int
+	watch map[*wireEnd]*feed.Follower
 }
 
 // wireEnd is that of one node.
@@ -46,10 +51,10 @@ func (w *wireEnd) Listen(hear func(channel, message []byte)) (stop func(), err e
 	}, nil
 }
 
-func (w *wireEnd) Watch(hear func(events.Event)) (stop func(), err error) {
+func (w *wireEnd) Watch(h feed.Handler) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.watch[w] = hear
+	w.watch[w] = feed.NewFollower(h)
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -57,21 +62,25 @@ func (w *wireEnd) Watch(hear func(events.Event)) (stop func(), err error) {
 	}, nil
 }
 
-// notify takes the events of all nodes.
+// notify passes the events of all nodes to the followers, as votes.
 func (w *wire) notify(e events.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, hear := range w.watch {
-		hear(e)
+	w.votes++
+	voter := fmt.Sprint(w.votes) // these events name no node, and each owner sends one per change
+	vote := feed.Vote{Change: feed.Change{Type: e.Type, Key: bytes.Clone(e.Key), Version: e.Version, Node: voter},
+		Owners: int(w.copies)}
+	for _, f := range w.watch {
+		f.Receive(&feed.Message{Votes: []feed.Vote{vote}}, 0, 0)
 	}
 }
 
 // talking are three nodes whose clients can send each other messages.
 func talking(t *testing.T, copies events.Copies, adjust ...func(*nodetest.Cluster)) *servers {
 	t.Helper()
-	w := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]func(events.Event){}}
+	w := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
-	c.Notify = w.notify
+	w.copies, c.Notify = copies, w.notify
 	for _, f := range adjust {
 		f(c)
 	}

@@ -1,7 +1,7 @@
 package host
 
 import (
-	"slices"
+	"time"
 
 	"dht/configs"
 	"dht/events"
@@ -17,17 +17,12 @@ func (n *Node) redisOptions() redis.Options {
 	}
 	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
-		channels.Up = n.othersUp
+		channels.Node = n.node
+		channels.Do = func(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
+			n.bus.Coordinator.Do(op, r, within, reply) // n.bus is opened after the Redis server
+		}
 		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
 		o.Channels = channels
 	}
 	return o
-}
-
-// othersUp returns the names of the other nodes that are up.
-func (n *Node) othersUp() []string {
-	members, now := n.node.Members(), n.node.Clock.Now()
-	return slices.DeleteFunc(members.View().Names(), func(name string) bool {
-		return name == n.self.Name || !members.Up(name, now)
-	})
 }

@@ -120,11 +120,11 @@ func TestSubscribe_ConfirmedByAllNodes(t *testing.T) {
 	for i := range needs.Many(300) {
 		for to, subscriber := range subscribers {
 			for from, publisher := range publishers {
-				subscriber.do([]string{"SUBSCRIBE news", "PSUBSCRIBE n*"}[i%2])
-				text := fmt.Sprint(from, "-to-", to, "-", i)
-				publisher.do("PUBLISH news " + text)
-				if got := subscriber.read(); !strings.HasSuffix(got, text) {
-					t.Fatalf("received %q, want %s", got, text)
+				channel := fmt.Sprint(from, "-to-", to, "-", i)
+				subscriber.do([]string{"SUBSCRIBE ", "PSUBSCRIBE "}[i%2] + channel)
+				publisher.do("PUBLISH " + channel + " hello")
+				if got := subscriber.read(); !strings.HasSuffix(got, channel+" hello") {
+					t.Fatalf("received %q on %s", got, channel)
 				}
 				subscriber.do([]string{"UNSUBSCRIBE", "PUNSUBSCRIBE"}[i%2])
 			}
@@ -151,4 +151,133 @@ func awaitRoutes(t *testing.T, nodes map[string]*host.Node) {
 			}
 		}
 	}
+}
+
+// atOneAndThreeCopies runs test on a cluster with each number of copies.
+func atOneAndThreeCopies(t *testing.T, test func(t *testing.T, c *configs.Config, nodes map[string]*host.Node)) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		t.Run(fmt.Sprint("copies=", copies), func(t *testing.T) {
+			c, nodes := redisCluster(t, copies)
+			awaitRoutes(t, nodes)
+			test(t, c, nodes)
+		})
+	}
+}
+
+// want reads the next messages.
+func (c *redisClient) want(messages ...string) {
+	c.t.Helper()
+	for _, want := range messages {
+		if got := c.read(); got != want {
+			c.t.Fatalf("received %q, want %q", got, want)
+		}
+	}
+}
+
+// Writes of one key may be combined into one notification, but the last one is always that of the last write.
+func TestKeyspaceNotifications_InOrder(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
+		subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["android"])
+		subscriber.do("PSUBSCRIBE __keyspace@0__:l*")
+		keys := needs.Many(300)
+		for i := range keys {
+			key := fmt.Sprint("l", i)
+			writer.do("SET "+key+" 1", "DEL "+key, "SET "+key+" 2")
+		}
+		writer.do("SET last 1")
+		last := map[string]string{}
+		for last["__keyspace@0__:last"] == "" {
+			words := strings.Fields(subscriber.read())
+			last[words[2]] = words[3]
+		}
+		for i := range keys {
+			if event := last[fmt.Sprint("__keyspace@0__:l", i)]; event != "set" {
+				t.Errorf("the last event of l%d is %q, want set", i, event)
+			}
+		}
+	})
+}
+
+func TestKeyspaceNotifications_Expiry(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
+		subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["android"])
+		subscriber.do("SUBSCRIBE __keyspace@0__:l1")
+		const prefix = "message __keyspace@0__:l1 "
+		for _, step := range []struct{ commands, event string }{
+			{"SET l1 a", "set"},
+			{"EXPIRE l1 100", "expire"},
+			{"PERSIST l1", "persist"},
+			{"PERSIST l1;SET l1 a EX 100", "set"},
+			{"GETEX l1 PERSIST", "persist"},
+			{"MULTI;EXPIRE l1 100;EXEC", "set"}, // a transaction writes whole values
+			{`EVAL "redis.call('persist', KEYS[1])" 1 l1`, "set"},
+			{"SET l1 a EX 100", "set"},
+			{"EXPIRE l1 -1", "del"},
+		} {
+			writer.do(strings.Split(step.commands, ";")...)
+			if got := subscriber.read(); got != prefix+step.event {
+				t.Errorf("after %s it receives %q, want %s", step.commands, got, step.event)
+			}
+		}
+		for _, reads := range []bool{false, true, true, true} {
+			writer.do("SET l1 a PX 200")
+			for reads && writer.do("GET l1") != "nil" { // a read meets the expired key
+				<-time.After(time.Millisecond)
+			}
+			subscriber.want(prefix+"set", prefix+"expired")
+		}
+		// The owners expire this key after l1, so a repeated event would come first.
+		subscriber.do("SUBSCRIBE __keyspace@0__:l2")
+		writer.do("GET l1", "SET l2 a PX 1500")
+		subscriber.want("message __keyspace@0__:l2 set", "message __keyspace@0__:l2 expired")
+	})
+}
+
+// A cache learns of every change while an owner is stopped and restarted: by a flush at one copy, where the feed is
+// incomplete, and by an invalidation at three.
+func TestTracking_OwnerRestarts(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, c *configs.Config, nodes map[string]*host.Node) {
+		cache, subscriber := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["mac"])
+		subscriber.do("SUBSCRIBE __dht__:behind")
+		cache.do("CLIENT TRACKING ON", "GET l1")
+		hosttest.Close(t, nodes["linux"])
+		if c.Copies == 1 {
+			cache.want("invalidate nil", "invalidate nil") // repeated while the owner is down
+			if got := subscriber.read(); !strings.Contains(got, "linux") {
+				t.Errorf("a subscriber receives %q, want a reason that names linux", got)
+			}
+		}
+		nodes["linux"] = start(t, c, c.Nodes[0])
+		awaitRoutes(t, nodes)
+		writer := dialRedis(t, nodes["linux"])
+		if c.Copies == 3 {
+			writer.do("SET l1 a")
+			cache.want("invalidate l1")
+			return
+		}
+		for i := 0; ; i++ { // flushes end when the feed is complete again
+			key := fmt.Sprint("l", i)
+			for reply := cache.do("GET " + key); reply != "nil"; {
+				reply = cache.read()
+			}
+			writer.do("SET " + key + " a")
+			if cache.read() == "invalidate "+key {
+				return
+			}
+		}
+	})
+}
+
+func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
+		for i, write := range []string{"SET %s 2", "INCR %s", "DEL %s", "EXPIRE %s 100", "GETDEL %s", "SETBIT %s 9 1",
+			`EVAL "return redis.call('del', KEYS[1])" 1 %s`} {
+			cache, key := dialRedis(t, nodes["mac"]), fmt.Sprint("l", i)
+			cache.do("SET "+key+" 1", "CLIENT TRACKING ON", "GET "+key)
+			if got := cache.do(fmt.Sprintf(write, key)); got != "invalidate "+key {
+				t.Errorf("after %s it first receives %q", write, got)
+			}
+		}
+	})
 }

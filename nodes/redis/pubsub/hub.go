@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"dht/events"
+	"dht/nodes/feed"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/glob"
 )
@@ -19,15 +19,14 @@ type Bus interface {
 	Publish(channel, message []byte) error
 	// Listen calls handle for each message from another node, until stop is called.
 	Listen(handle func(channel, message []byte)) (stop func(), err error)
-	// Watch calls handle for each key change, possibly once per copy, until stop is called. An event of type
-	// [events.EventLost] means that changes may have been missed.
-	Watch(handle func(events.Event)) (stop func(), err error)
+	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every few
+	// seconds, possibly on another goroutine.
+	Watch(h feed.Handler) (stop func(), err error)
 }
 
 // Hub holds the subscriptions of all clients of a node. It is safe for concurrent use.
 type Hub struct {
 	bus         Bus // nil without a bus
-	seen        seenChanges
 	tracking    tracking
 	notifyFlags atomic.Pointer[string] // notify-keyspace-events; nil if never set
 
@@ -139,7 +138,7 @@ func (h *Hub) listen(notified bool) error {
 	if !notified {
 		return nil
 	}
-	err := h.changes.acquire(func() (func(), error) { return h.bus.Watch(h.notify) })
+	err := h.changes.acquire(h.watch)
 	if err != nil {
 		h.messages.release()
 	}

@@ -4,45 +4,16 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
-	"sync"
 
 	"dht/events"
+	"dht/nodes/feed"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/glob"
 )
 
-// seenChanges deduplicates recent changes, because every owner of a key reports the same change.
-type seenChanges struct {
-	mu    sync.Mutex // guards the fields below
-	known map[change]bool
-	order []change // oldest first
-}
-
-type change struct {
-	kind    events.EventType
-	version events.Version
-}
-
-const maxSeen = 16_384
-
-func (s *seenChanges) isNew(e events.Event) bool {
-	c := change{e.Type, e.Version}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.known[c] {
-		return false
-	}
-	if s.known == nil {
-		s.known = map[change]bool{}
-	}
-	if len(s.order) == maxSeen {
-		delete(s.known, s.order[0])
-		s.order = s.order[1:]
-	}
-	s.known[c] = true
-	s.order = append(s.order, c)
-	return true
-}
+// BehindChannel is the channel on which a node reports that it may have missed keyspace notifications. The message is
+// the reason. Patterns do not match it.
+const BehindChannel = "__dht__:behind"
 
 // Channel names of keyspace notifications. Each change is published on two channels.
 const (
@@ -60,9 +31,19 @@ const (
 	allEventClasses = "g$lshzxetd" // abbreviated as A
 )
 
-// notifications maps an event type to its Redis event name and class flag.
-var notifications = map[events.EventType]struct{ word, flag string }{
-	events.EventPut: {"set", "$"}, events.EventDelete: {"del", "g"}, events.EventExpire: {"expired", "x"},
+// eventOf returns the Redis event name of a change, and its class flag.
+func eventOf(c *feed.Change) (name, class string) {
+	switch {
+	case c.Type == events.EventDelete:
+		return "del", "g"
+	case c.Type == events.EventExpire:
+		return "expired", "x"
+	case !c.Touch:
+		return "set", "$"
+	case c.Expires != 0:
+		return "expire", "g"
+	}
+	return "persist", "g"
 }
 
 // Scope returns the key or key prefix that a user needs access to for a channel or pattern. That is the name itself,
@@ -109,29 +90,43 @@ func (h *Hub) NotifyFlags() string {
 // wantsNotifications reports whether a subscription receives keyspace notifications. A catch-all pattern does only
 // after notify-keyspace-events has been set, because its client would not expect them otherwise.
 func (h *Hub) wantsNotifications(name string, pattern bool) bool {
-	return strings.HasPrefix(name, notifyPrefix) ||
+	return strings.HasPrefix(name, notifyPrefix) || !pattern && name == BehindChannel ||
 		pattern && h.notifyFlags.Load() != nil && strings.HasPrefix(notifyPrefix, string(glob.Prefix([]byte(name))))
 }
 
+// watch starts following the change feed. Readers are invalidated by every vote, because a read at level one may see a
+// write that no quorum has.
+func (h *Hub) watch() (stop func(), err error) {
+	return h.bus.Watch(feed.Handler{Change: h.notify, Vote: h.tracking.invalidateReaders, Behind: h.reportLoss})
+}
+
+// reportLoss flushes all caches, and notifies the subscribers of [BehindChannel].
+func (h *Hub) reportLoss(loss feed.Loss) {
+	h.tracking.flush()
+	h.each([]byte(BehindChannel), func(sub *Subscriber, pattern []byte, _ bool) {
+		if pattern == nil {
+			sub.send(nil, []byte(BehindChannel), []byte(loss.Why))
+		}
+	})
+}
+
 // notify sends the invalidations and keyspace notifications for a change.
-func (h *Hub) notify(e events.Event) {
-	h.tracking.handleEvent(e)
-	if e.Type == events.EventLost || !h.seen.isNew(e) {
-		return
-	}
+func (h *Hub) notify(c feed.Change) {
+	h.tracking.invalidateReaders(c.Key)
+	h.tracking.broadcast(c.Key)
 	flags := allNotifyFlags
 	if configured := h.notifyFlags.Load(); configured != nil {
 		flags = *configured
 	}
-	kind := notifications[e.Type]
-	if !strings.Contains(flags, kind.flag) {
+	event, class := eventOf(&c)
+	if !strings.Contains(flags, class) {
 		return
 	}
 	if strings.Contains(flags, "K") {
-		h.sendNotification(append([]byte(notifyPrefix+keyChannel), e.Key...), []byte(kind.word))
+		h.sendNotification(append([]byte(notifyPrefix+keyChannel), c.Key...), []byte(event))
 	}
 	if strings.Contains(flags, "E") {
-		h.sendNotification([]byte(notifyPrefix+eventChannel+kind.word), e.Key)
+		h.sendNotification([]byte(notifyPrefix+eventChannel+event), c.Key)
 	}
 }
 

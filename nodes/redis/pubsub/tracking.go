@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"dht/events"
 	"dht/nodes/tcp/resp"
 )
 
@@ -42,7 +41,7 @@ func (sub *Subscriber) Track(prefixes []string) error {
 		return errSubscriptions
 	}
 	if sub.tracker == nil {
-		if err := h.changes.acquire(func() (func(), error) { return h.bus.Watch(h.notify) }); err != nil {
+		if err := h.changes.acquire(h.watch); err != nil {
 			return err
 		}
 		sub.tracker = &tracker{push: sub.push}
@@ -158,27 +157,33 @@ func (t *tracking) recordRead(tr *tracker, key []byte) {
 	t.readers[string(key)] = append(readers, tr)
 }
 
-// handleEvent sends the invalidations for a change. It does not deduplicate events: the copies of a key change one
-// after another, and a client may have read an old copy in between.
-func (t *tracking) handleEvent(e events.Event) {
+// invalidateReaders invalidates key for the clients that have read it since its last invalidation.
+func (t *tracking) invalidateReaders(key []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e.Type == events.EventLost || e.Lost > 0 { // any key may have changed
-		for tr := range t.trackers {
-			tr.invalidate(nil)
-		}
-		clear(t.readers)
-	}
-	if len(e.Key) == 0 {
-		return
-	}
-	t.invalidate(t.readers[string(e.Key)], e.Key)
-	delete(t.readers, string(e.Key))
+	t.invalidate(t.readers[string(key)], key)
+	delete(t.readers, string(key))
+}
+
+// broadcast invalidates key for the clients that track one of its prefixes.
+func (t *tracking) broadcast(key []byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for tr := range t.trackers {
-		if tr.hasPrefixOf(e.Key) {
-			tr.invalidate(e.Key)
+		if tr.hasPrefixOf(key) {
+			tr.invalidate(key)
 		}
 	}
+}
+
+// flush invalidates all keys for all clients.
+func (t *tracking) flush() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for tr := range t.trackers {
+		tr.invalidate(nil)
+	}
+	clear(t.readers)
 }
 
 // invalidate notifies the readers that are still registered. mu must be held.
