@@ -8,14 +8,9 @@ import (
 
 // assignIDs gives an ID to each request that has none. Events use the ID to correlate a request across nodes, and
 // coordinators use it to deduplicate. With one copy and no observer it skips that cost, and the owner deduplicates by
-// the returned name of the message. The name is empty if any request came with its own ID.
+// the returned name of the message.
 func (s *Server) assignIDs(reqs []events.Request, reply string) (name string) {
 	name = senderTokens(reply)
-	for i := range reqs {
-		if len(reqs[i].ID) > 0 {
-			name = ""
-		}
-	}
 	if !s.publisher.watch.on.Load() && s.node.Map().Copies() < 2 {
 		return name
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"strconv"
 	"sync"
@@ -42,6 +43,71 @@ type outcome struct {
 	template events.Answer
 	done     bool
 	waiting  []func([]events.Answer)
+	sum      uint64 // see [delivery]; 0 after a handover
+	overtook bool   // a resend was executed, and its original may still arrive
+}
+
+// delivery describes one arrival of a message of writes.
+//
+// An ID that the sender has chosen identifies a write. A reply subject does not, because a program may use the same one
+// for all its requests. A write without an ID is therefore a duplicate only if it has the same content as the last one
+// with that reply subject, and there is evidence that the sender did not mean to write twice.
+type delivery struct {
+	again bool   // it is marked as a resend
+	sum   uint64 // hash of the content; 0 if the sender has given an ID
+	// unique is set if it names a map, as the client library and the nodes do. They never reuse a reply subject.
+	unique bool
+}
+
+// repeats reports whether d is the write that known holds the outcome of.
+func (d delivery) repeats(known *outcome) bool {
+	if d.sum == 0 || known.sum == 0 {
+		return d.sum == 0 || d.again || d.unique
+	}
+	return d.sum == known.sum && (d.again || d.unique || known.overtook)
+}
+
+// source identifies a message by its reply subject. The zero value stands for a message without one.
+type source struct {
+	name string
+	id   []byte // the ID that the front end gives to requests that have none
+}
+
+func sourceOf(message string, reqs []events.Request) source {
+	if !haveIDs(reqs) {
+		return source{name: message}
+	}
+	return source{message, events.ReplyID(message)}
+}
+
+// names reports whether only the reply subject identifies reqs.
+func (s source) names(reqs []events.Request) bool {
+	for i := range reqs {
+		if id := reqs[i].ID; len(id) > 0 && !bytes.Equal(id, s.id) {
+			return false
+		}
+	}
+	return s.name != ""
+}
+
+// deliveryOf describes the arrival of reqs. The hash leaves out the fields that a resend changes.
+func (s source) deliveryOf(op events.Op, reqs []events.Request) delivery {
+	d := delivery{again: reqs[0].Sent != 0, unique: reqs[0].Map != events.MapID{}}
+	if !s.names(reqs) {
+		return d
+	}
+	type content struct {
+		previous, key, value, other, op, update, condition uint64
+		before                                             events.Version
+		expires                                            int64
+	}
+	for i := range reqs {
+		r := &reqs[i]
+		d.sum = 1 | maphash.Comparable(hashSeed, content{d.sum, maphash.Bytes(hashSeed, r.Key),
+			maphash.Bytes(hashSeed, r.Value), maphash.Bytes(hashSeed, r.Other), maphash.String(hashSeed, string(op)),
+			maphash.String(hashSeed, string(r.Update)), maphash.String(hashSeed, string(r.If)), r.Before, r.Expires})
+	}
+	return d
 }
 
 // brief is the compact form of a typical answer.
@@ -68,10 +134,16 @@ func newDedupCache(o ProposerOptions) *dedupCache {
 }
 
 // begin reports whether a message of n writes is to be executed. If so, the caller passes the answers to the returned
-// function. Otherwise reply receives the answers to the original. again reports that the message was sent before.
-func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Answer)) (func([]events.Answer), bool) {
+// function. Otherwise reply receives the answers to the original.
+func (o *dedupCache) begin(id string, n int, d delivery, reply func([]events.Answer)) (func([]events.Answer), bool) {
 	o.mu.Lock()
 	known := o.find(id)
+	again, replaced := d.again, known != nil && !d.repeats(known) // another write has used the reply subject
+	if replaced {
+		known = nil
+	} else if known != nil && !again {
+		known.overtook = false
+	}
 	switch {
 	case known != nil && known.done:
 		o.mu.Unlock()
@@ -81,14 +153,14 @@ func (o *dedupCache) begin(id string, n int, again bool, reply func([]events.Ans
 		known.waiting = append(known.waiting, reply)
 		o.mu.Unlock()
 		return nil, false
-	case again && o.now().Before(o.incompleteUntil):
+	case again && (replaced || o.now().Before(o.incompleteUntil)):
 		o.mu.Unlock()
 		err := fmt.Errorf("%w: the request was sent before, and the outcome of that attempt is unknown", events.ErrUnknown)
 		reply(slices.Repeat([]events.Answer{o.refuse(err)}, n))
 		return nil, false
 	}
 	defer o.mu.Unlock()
-	begun := &outcome{}
+	begun := &outcome{sum: d.sum, overtook: again}
 	o.add(id, begun)
 	return func(answers []events.Answer) { o.complete(begun, answers, reply) }, true
 }
@@ -184,10 +256,10 @@ func (n *outcome) list() []events.Answer {
 
 // doOnce passes a message that needs no coordinator to do, and deduplicates its writes. These are identified by their
 // IDs, or all together by the name of the message; see [Proposer.DoInParts]. Writes with neither are never resent.
-func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, reply func([]events.Answer),
+func (c *Proposer) doOnce(op events.Op, reqs []events.Request, from source, reply func([]events.Answer),
 	do func(events.Op, []events.Request, func([]events.Answer))) {
-	id, alike := message, true
-	if op.Writes() && message == "" {
+	id, alike := from.name, true
+	if op.Writes() && !from.names(reqs) {
 		id, alike = nameOf(reqs)
 	}
 	switch {
@@ -197,11 +269,15 @@ func (c *Proposer) doOnce(op events.Op, reqs []events.Request, message string, r
 	case !alike: // they may be resent separately
 		all := &collector{reply: reply, answers: make([]events.Answer, len(reqs)), missing: len(reqs)}
 		for i := range reqs {
-			c.doOnce(op, reqs[i:i+1], "", func(answers []events.Answer) { all.add(i, answers[0]) }, do)
+			single := from
+			if from.name != "" {
+				single.name += " " + strconv.Itoa(i)
+			}
+			c.doOnce(op, reqs[i:i+1], single, func(answers []events.Answer) { all.add(i, answers[0]) }, do)
 		}
 		return
 	}
-	if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {
+	if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {
 		do(op, reqs, reply)
 	}
 }

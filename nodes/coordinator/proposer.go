@@ -79,10 +79,12 @@ func (c *Proposer) Do(op events.Op, reqs []events.Request, reply func([]events.A
 }
 
 // DoInParts is like Do, but calls part with the answers so far if some take long. The missing ones have the status
-// "left" there. message identifies a message whose requests have no IDs, and must be the same when it is sent again.
+// "left" there. message is the end of the reply subject. It identifies the resends of requests that have no ID, or the
+// one that [events.ReplyID] derives from it.
 func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
-	if !c.coordinate(op, reqs, part, reply) {
-		c.doOnce(op, reqs, message, reply, c.Node.Do)
+	from := sourceOf(message, reqs)
+	if !c.coordinate(op, reqs, from, part, reply) {
+		c.doOnce(op, reqs, from, reply, c.Node.Do)
 	}
 }
 
@@ -90,9 +92,9 @@ func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string
 // large enough.
 func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, buf []events.Answer, reply func([]events.Answer)) {
 	switch {
-	case c.coordinate(op, reqs, nil, reply):
+	case c.coordinate(op, reqs, source{}, nil, reply):
 	case haveIDs(reqs):
-		c.doOnce(op, reqs, "", reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
+		c.doOnce(op, reqs, source{}, reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
 			c.Node.DoUnbounded(op, reqs, nil, reply)
 		})
 	default:
@@ -114,7 +116,8 @@ func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request
 
 // coordinate handles a message if the local node coordinates any of its requests, and reports whether it did. After a
 // change to one copy that applies only to a resent write, which may have been started before.
-func (c *Proposer) coordinate(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) bool {
+func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source,
+	part, reply func([]events.Answer)) bool {
 	m := c.Node.Map()
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
 		!slices.ContainsFunc(reqs, func(r events.Request) bool { return c.coordinates(m, op, &r) }) {
@@ -127,34 +130,38 @@ func (c *Proposer) coordinate(op events.Op, reqs []events.Request, part, reply f
 		c.Node.RecordAnswers(op, reqs, answers, begun)
 		reply(answers)
 	}
-	c.router.cork.during(func() { c.runEntries(m, op, reqs, 0, all) })
+	c.router.cork.during(func() { c.runEntries(m, op, reqs, from, 0, all) })
 	return true
 }
 
-// runEntries starts the requests from index from on. Those after a rename wait for it, so that they see its effect.
-func (c *Proposer) runEntries(m *placement.Map, op events.Op, reqs []events.Request, from int, all *collector) {
-	for i := from; i < len(reqs); i++ {
+// runEntries starts the requests from index first on. Those after a rename wait for it, so that they see its effect.
+func (c *Proposer) runEntries(m *placement.Map, op events.Op, reqs []events.Request, from source, first int,
+	all *collector) {
+	for i := first; i < len(reqs); i++ {
 		switch r := &reqs[i]; {
 		case !c.coordinates(m, op, r):
 			c.Node.Do(op, reqs[i:i+1], func(answers []events.Answer) { all.add(i, answers[0]) })
 		case r.Update == events.UpdateRename:
-			c.write(m, op, r, i, func(a events.Answer) {
-				c.runEntries(m, op, reqs, i+1, all)
+			c.write(m, op, reqs, from, i, func(a events.Answer) {
+				c.runEntries(m, op, reqs, from, i+1, all)
 				all.add(i, a)
 			})
 			return
 		default:
-			c.write(m, op, r, i, func(a events.Answer) { all.add(i, a) })
+			c.write(m, op, reqs, from, i, func(a events.Answer) { all.add(i, a) })
 		}
 	}
 }
 
 // write coordinates request i of a message. A duplicate gets the first answer. That check comes before all others,
 // because refusing a late duplicate would say nothing about the original.
-func (c *Proposer) write(m *placement.Map, op events.Op, r *events.Request, i int, reply func(events.Answer)) {
+func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, from source, i int,
+	reply func(events.Answer)) {
+	r := &reqs[i]
 	if op.Writes() && len(r.ID) > 0 {
 		first := reply
-		end, run := c.dedup.begin(nameAt(r, i), 1, r.Sent != 0, func(answers []events.Answer) { first(answers[0]) })
+		end, run := c.dedup.begin(nameAt(r, i), 1, from.deliveryOf(op, reqs[i:i+1]),
+			func(answers []events.Answer) { first(answers[0]) })
 		if !run {
 			return
 		}

@@ -122,7 +122,7 @@ var ages = []variant{
 // single are rules for keys that have one copy.
 var single = []variant{
 	{"an owner knows no write again", "nodes/coordinator/dedup.go",
-		"if reply, run := c.dedup.begin(id, len(reqs), reqs[0].Sent != 0, reply); run {", "if true {", "222"},
+		"if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {", "if true {", "222"},
 }
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
