@@ -58,7 +58,10 @@ func TestManual_Layout(t *testing.T) {
 // TestManual_GoSnippets checks that each line of Go in the manual is in an example, and therefore compiles.
 // TestManual_OtherModule builds the complete program.
 func TestManual_GoSnippets(t *testing.T) {
-	examples, found := contents(t, repository(t, "client/example_test.go")), 0
+	examples, found := "", 0
+	for _, dir := range []string{"client", "client/embedded", "client/dhttest"} {
+		examples += contents(t, repository(t, dir+"/example_test.go"))
+	}
 	for _, page := range pages(t) {
 		for _, block := range blocks(t, repository(t, page), "go") {
 			if strings.HasPrefix(block, "package main") {
