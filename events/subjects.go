@@ -47,6 +47,13 @@ func (s Subjects) UserOf(subject string) string {
 // Broadcast is where op is asked of every node: "dht.put".
 func (s Subjects) Broadcast(op Op) string { return s.own + "." + string(op) }
 
+// Any is the subject on which one node of a queue group completes op, and sends one reply: "dht.any.put". op is one of
+// [AnyOps].
+func (s Subjects) Any(op Op) string { return s.own + ".any." + string(op) }
+
+// AnyOps returns the operations that have a subject [Subjects.Any].
+func AnyOps() []Op { return []Op{OpPut, OpGet, OpDelete, OpUpdate} }
+
 // Node is where op is asked of one node: "dht.node.linux.put".
 func (s Subjects) Node(name string, op Op) string {
 	return s.own + ".node." + name + "." + string(op)

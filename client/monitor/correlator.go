@@ -89,7 +89,10 @@ func (c *Correlator) request(s Sight) {
 		return
 	}
 	e.line, e.asked, e.until, e.trusted = line, true, s.Time.Add(patience), c.publishers.trusted(s.Time)
-	if s.Node != "" {
+	switch {
+	case s.Any: // no node in particular is silent
+		e.expected, e.anyOwner = []string{}, true
+	case s.Node != "":
 		e.expected, e.anyOwner = []string{s.Node}, s.Outcome
 	}
 	c.finishIfComplete(e, s.Time)
@@ -199,6 +202,10 @@ func (c *Correlator) pending(id identity, waits func(*entry) bool) (oldest *entr
 func (c *Correlator) finishIfComplete(e *entry, now time.Time) {
 	expected := c.expected(e)
 	if !e.asked || len(expected) == 0 || len(e.answers) == 0 {
+		return
+	}
+	if e.anyOwner && e.id.op == events.OpGet && len(e.answers) < c.publishers.quorum {
+		e.until = now.Add(overtaking) // other owners were probably read too
 		return
 	}
 	for _, name := range expected {

@@ -28,6 +28,7 @@ type Sight struct {
 	Bytes   int64 // of the value
 	Expires int64
 	Outcome bool  // the node finishes it, maybe by asking others: the answer may be any owner's, and has no id
+	Any     bool  // it went to the queue group, so which node has taken it is unknown; implies Outcome
 	Fault   error // why it cannot be read
 }
 
@@ -42,6 +43,11 @@ func NewReader(s events.Subjects) Reader { return Reader{s} }
 func (r Reader) Read(subject, reply string, data []byte, at time.Time) []Sight {
 	if node, op, ok := r.subjects.Op(subject); ok {
 		return readRequest(Sight{Time: at, Subject: subject, ID: events.ReplyID(reply), Op: op, Node: node}, data)
+	}
+	for _, op := range events.AnyOps() {
+		if subject == r.subjects.Any(op) {
+			return readRequest(Sight{Time: at, Subject: subject, Op: op, Any: true}, data)
+		}
 	}
 	e, err := events.DecodeEvent(data)
 	if err != nil || e.Type == "" || subject != r.subjects.Event(e.Node, e.Type) {
@@ -67,7 +73,7 @@ func readRequest(s Sight, data []byte) (list []Sight) {
 		if s.ID = byReply; len(r.ID) > 0 {
 			s.ID = bytes.Clone(r.ID)
 		}
-		if s.Outcome = r.Outcome; s.Outcome {
+		if s.Outcome = r.Outcome || s.Any; s.Outcome {
 			s.ID = nil
 		}
 		s.Key, s.Version, s.Bytes, s.Expires = bytes.Clone(r.Key), r.Version, int64(len(r.Value)), r.Expires

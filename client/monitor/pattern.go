@@ -62,6 +62,9 @@ func (f Filter) Subjects() (list []string) {
 		for _, op := range events.Ops() {
 			list = append(list, f.subjects.Broadcast(op), f.subjects.Node("*", op))
 		}
+		for _, op := range events.AnyOps() {
+			list = append(list, f.subjects.Any(op))
+		}
 	}
 	for _, t := range events.EventTypes() {
 		if t != events.EventPut && t != events.EventDelete {
@@ -89,7 +92,7 @@ func (f Filter) requests() bool {
 func (f Filter) requestsTo(node string) bool {
 	return slices.ContainsFunc(events.Ops(), func(op events.Op) bool {
 		return f.overlaps(f.subjects.Broadcast(op)) || f.overlaps(f.subjects.Node(node, op))
-	})
+	}) || slices.ContainsFunc(events.AnyOps(), func(op events.Op) bool { return f.overlaps(f.subjects.Any(op)) })
 }
 
 // answers reports whether answers must be published.

@@ -22,6 +22,7 @@ const (
 // map that they hold.
 type publishers struct {
 	members []string                // of the map, in its order; nil: not known
+	quorum  int                     // owners that a get reads by default
 	maps    map[string]events.MapID // that a node holds
 	seen    map[string]time.Time
 	since   time.Time // when the first one was leased
@@ -45,7 +46,7 @@ func (p *publishers) leased(i events.Info, at time.Time) {
 	if p.members != nil && p.isRare(i.Map) {
 		return
 	}
-	p.members = p.members[:0:0]
+	p.members, p.quorum = p.members[:0:0], int(i.Cluster.Copies)/2+1
 	for _, m := range i.Cluster.Nodes {
 		p.members = append(p.members, m.Name)
 	}

@@ -32,6 +32,11 @@ func (u *User) Subjects(s events.Subjects) (publish, subscribe []string) {
 			publish = append(publish, s.Broadcast(op))
 		}
 	}
+	for _, op := range events.AnyOps() {
+		if u.May(op) == nil {
+			publish = append(publish, s.Any(op))
+		}
+	}
 	if u.Role == Monitor || u.Role == Admin {
 		publish = append(publish, "$SRV.>")
 	}

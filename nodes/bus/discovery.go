@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -92,6 +93,12 @@ func (s *Server) serviceInfo(identity micro.ServiceIdentity, info events.Info) a
 			Subject:  s.Subjects.Broadcast(op),
 			Metadata: map[string]string{"to this node alone": s.Subjects.Node(info.Node, op)}})
 	}
+	if s.servesAny() {
+		for _, op := range events.AnyOps() {
+			answer.Endpoints = append(answer.Endpoints,
+				micro.EndpointInfo{Name: anyEndpoint(op), Subject: s.Subjects.Any(op), QueueGroup: queueName})
+		}
+	}
 	return answer
 }
 
@@ -128,7 +135,60 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 		e.Data, _ = json.Marshal(data) // cannot fail
 		answer.Endpoints = append(answer.Endpoints, e)
 	}
+	if s.servesAny() {
+		for _, op := range events.AnyOps() {
+			answer.Endpoints = append(answer.Endpoints, s.queue.stats.endpoint(op, s.Subjects.Any(op)))
+		}
+	}
 	return answer
+}
+
+func anyEndpoint(op events.Op) string { return "any-" + string(op) }
+
+// anyStats counts the messages that this node has taken from the queue group. It is safe for concurrent use.
+type anyStats struct {
+	mu   sync.Mutex // guards byOp
+	byOp map[events.Op]anyCounts
+}
+
+type anyCounts struct {
+	messages, failures int
+	lastCode           events.Code // not the message, which may contain a key
+	took               time.Duration
+	answers            map[events.Status]int64
+}
+
+// record counts one message. failure is empty if all its entries have succeeded.
+func (a *anyStats) record(op events.Op, answers []events.Answer, failure events.Code, took time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.byOp == nil {
+		a.byOp = map[events.Op]anyCounts{}
+	}
+	c := a.byOp[op]
+	if c.answers == nil {
+		c.answers = map[events.Status]int64{}
+	}
+	c.messages++
+	c.took += took
+	if failure != "" {
+		c.failures++
+		c.lastCode = failure
+	}
+	for i := range answers {
+		c.answers[answers[i].Status]++
+	}
+	a.byOp[op] = c
+}
+
+func (a *anyStats) endpoint(op events.Op, subject string) *micro.EndpointStats {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.byOp[op]
+	data, _ := json.Marshal(map[string]any{"answers": c.answers}) // cannot fail
+	return &micro.EndpointStats{Name: anyEndpoint(op), Subject: subject, QueueGroup: queueName, Data: data,
+		NumRequests: c.messages, NumErrors: c.failures, LastError: string(c.lastCode),
+		ProcessingTime: c.took, AverageProcessingTime: c.took / time.Duration(max(1, c.messages))}
 }
 
 func isFailure(s events.Status) bool {

@@ -35,6 +35,9 @@ func (n *Node) Filled(ctx context.Context) error {
 			return fmt.Errorf("copy records from the other nodes: %w", err)
 		}
 	}
+	if n.bus != nil {
+		n.bus.UpdateQueueGroup() // the caller may send a request at once
+	}
 	return nil
 }
 

@@ -1,0 +1,86 @@
+// Starts three nodes in FOLDER, which holds the binary, runs the manual's example, and then uses its function.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import net from 'node:net'
+import { createInterface } from 'node:readline'
+import { ServiceError } from 'nats'
+
+const folder = process.argv[2]
+const rules = { linux: 'otherwise', mac: 'otherwise', android: 'prefix "phone/"' }
+const nodes = {}
+
+// freeAddresses holds all ports until it has found them all, so that they differ.
+async function freeAddresses(n) {
+  const servers = Array.from({ length: n }, () => net.createServer().listen(0, '127.0.0.1'))
+  await Promise.all(servers.map(server => once(server, 'listening')))
+  const addresses = servers.map(server => `127.0.0.1:${server.address().port}`)
+  await Promise.all(servers.map(server => once(server.close(), 'close')))
+  return addresses
+}
+
+function startNode(name) {
+  nodes[name] = spawn(`${folder}/dht`, ['-c', `${folder}/three.toml`, 'node', name], { stdio: ['ignore', 'ignore', 'pipe'] })
+  let log = ''
+  return new Promise((resolve, reject) => {
+    createInterface(nodes[name].stderr).on('line', line => /\bready\b/.test(line) ? resolve() : log += `${line}\n`)
+    nodes[name].on('close', () => reject(new Error(`${name} has exited:\n${log}`)))
+  })
+}
+
+async function start() {
+  const addresses = await freeAddresses(9)
+  process.env.NATS_URL = addresses[0]
+  const tables = Object.entries(rules).map(([name, rule]) => `[[node]]\nname = "${name}"\nrule = '${rule}'\ndata = "${name}"\n`
+    + ['bus', 'route', 'tcp'].map(key => `${key} = "${addresses.shift()}"\n`).join(''))
+  writeFileSync(`${folder}/three.toml`, `name = "three"\n${tables.join('')}`)
+  await Promise.all(Object.keys(rules).map(startNode))
+}
+
+// runExample runs the manual's JavaScript, and returns its connection and its function.
+async function runExample() {
+  const manual = readFileSync('../../docs/guides/nats-clients.md', 'utf8')
+  const code = manual.match(/```js\n(.*?)```/s)[1].replace("'nats'", `'${import.meta.resolve('nats')}'`)
+  writeFileSync(`${folder}/example.mjs`, `${code}export { nc, dht }\n`)
+  const printed = [], log = console.log
+  console.log = text => printed.push(text)
+  const example = await import(`${folder}/example.mjs`)
+  console.log = log
+  assert.deepEqual(printed, ['stored', 'hello'])
+  return example
+}
+
+async function check({ nc, dht }) {
+  await Promise.all(Array.from({ length: 100 }, async (_, i) => {
+    const key = `key ${i}`, value = `two\nlines, ü ${i}`
+    assert.equal((await dht('put', { key, value })).status, 'stored')
+    assert.equal((await dht('get', { key })).value, value)
+    assert.equal((await dht('update', { key, update: 'set', if: 'absent', value })).status, 'unchanged')
+    assert.equal((await dht('delete', { key })).status, 'deleted')
+    assert.equal((await dht('get', { key })).status, 'absent')
+  }))
+  assert.equal((await dht('update', { key: 'visits', update: 'add', value: '2' })).value, '2')
+  await assert.rejects(dht('put', { value: 'no key' }), /bad request/)
+
+  let instances = 0, puts = 0
+  for await (const stats of await nc.services.client().stats('dht')) {
+    instances++
+    puts += stats.endpoints.find(endpoint => endpoint.subject === 'dht.any.put').num_requests
+  }
+  assert.deepEqual({ instances, puts }, { instances: 3, puts: 102 })
+
+  nodes.android.kill()
+  await once(nodes.android, 'exit')
+  const reply = await nc.request('dht.any.get', '{"key":"phone/x"}', { timeout: 5000 })
+  assert.equal(ServiceError.toServiceError(reply).code, 503)
+  assert.equal((await dht('get', { key: 'greeting' })).value, 'hello')
+  await nc.close()
+}
+
+process.on('exit', () => Object.values(nodes).forEach(node => node.kill('SIGKILL')))
+process.on('SIGTERM', () => process.exit(1))
+await start()
+await check(await runExample())
+console.log('ok')
+process.exit()

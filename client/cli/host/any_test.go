@@ -1,0 +1,289 @@
+package host_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/micro"
+
+	"dht/client"
+	"dht/client/dhttest"
+	"dht/client/monitor"
+	"dht/configs"
+	"dht/events"
+)
+
+// plainClient is a program that knows only NATS, and uses one inbox for all replies.
+type plainClient struct {
+	t     *testing.T
+	conn  *nats.Conn
+	inbox *nats.Subscription
+}
+
+func newPlainClient(t *testing.T, o client.Options) plainClient {
+	t.Helper()
+	conn, err := client.Dial(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	inbox, err := conn.SubscribeSync(conn.NewInbox())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return plainClient{t, conn, inbox}
+}
+
+func plainClientOf(t *testing.T, n *dhttest.Node) plainClient {
+	return newPlainClient(t, client.Options{Servers: []string{n.NATS}})
+}
+
+// want sends a request, and compares the next reply: the error header's code, then each entry's status or code, and
+// value. A second reply to one request would be taken for that to the next.
+func (p plainClient) want(subject, message, want string) {
+	p.t.Helper()
+	if got := p.request(subject, message); got != want {
+		p.t.Errorf("%s %.80s: got %.200q, want %q", subject, message, got, want)
+	}
+}
+
+func (p plainClient) request(subject, message string) string {
+	p.t.Helper()
+	if err := p.conn.PublishRequest(subject, p.inbox.Subject, []byte(message)); err != nil {
+		p.t.Fatal(err)
+	}
+	m, err := p.inbox.NextMsg(20 * time.Second)
+	if err != nil {
+		return err.Error()
+	}
+	answers, err := events.DecodeAnswers(m.Data)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	words := m.Header.Values(micro.ErrorCodeHeader)
+	if (len(words) > 0) != (m.Header.Get(micro.ErrorHeader) != "") {
+		p.t.Errorf("only one of the two error headers: %v", m.Header)
+	}
+	for _, a := range answers {
+		if a.Code != "" {
+			a.Status = events.Status(a.Code)
+		}
+		words = append(words, strings.TrimSpace(string(a.Status)+" "+string(a.Value)))
+	}
+	return strings.Join(words, ", ")
+}
+
+// atOneCopyAndThree runs test on clusters in which n2 is the first owner of the keys that begin with "2".
+func atOneCopyAndThree(t *testing.T, test func(*testing.T, *dhttest.Cluster)) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	for _, copies := range []int{1, 3} {
+		t.Run(fmt.Sprint(copies), func(t *testing.T) {
+			test(t, dhttest.NewCluster(t, 3, dhttest.Copies(copies),
+				func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` }))
+		})
+	}
+}
+
+func TestAny_OneReplyWithTheOutcome(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		for _, n := range cluster.Nodes {
+			p := plainClientOf(t, n)
+			p.want("dht.any.get", `{"key":"2"}`, "absent")
+			p.want("dht.any.put", `{"key":"2","value":"a","quiet":true}`, "stored")
+			p.want("dht.any.put", `{"key":"2","value":"4"}`, "stored")
+			p.want("dht.any.update", `{"key":"2","update":"add","value":"1"}`, "stored 5")
+			p.want("dht.any.update", `{"key":"2","update":"add","value":"1"}`, "stored 6")
+			p.want("dht.any.update", `{"key":"2","update":"set","if":"absent","value":"x"}`, "unchanged")
+			p.want("dht.any.put", `{"key":"a","value":"x"}`+"\n"+`{"key":"b","value":"y"}`, "stored, stored")
+			p.want("dht.any.get", `{"key":"a","size":0}`+"\n"+`{"key":"2","size":0}`+"\n"+`{"key":"c"}`,
+				"found x, found 6, absent")
+			p.want("dht.any.update", `{"key":"2","update":"add","value":"1"}`+"\n"+`{"key":"a","update":"add","value":"1"}`,
+				"409, stored 7, not-number")
+			p.want("dht.any.put", "no\r\nJSON", "400, bad-request")
+			p.want("dht.any.get", "", "400, bad-request")
+			p.want("dht.any.delete", `{"key":"2"}`, "deleted")
+			if m, err := p.inbox.NextMsg(50 * time.Millisecond); err == nil {
+				t.Errorf("a second reply: %s", m.Data)
+			}
+		}
+	})
+}
+
+func TestAny_LargeValues(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		p, value := plainClientOf(t, cluster.Nodes[0]), strings.Repeat("v", events.MaxValue)
+		p.want("dht.any.put", `{"key":"2"}`+"\n"+value, "stored")
+		if got := p.request("dht.any.get", `{"key":"2"}`); got != "found "+value {
+			t.Errorf("get: %.80s", got)
+		}
+		n := int(p.conn.MaxPayload())/len(value) + 1
+		p.want("dht.any.get", strings.Repeat(`{"key":"2","size":0}`+"\n", n), "413"+strings.Repeat(", too-large", n))
+	})
+}
+
+func TestAny_OwnerOfflineIsAFailure(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` })
+	p := plainClientOf(t, cluster.Nodes[0])
+	cluster.Nodes[1].Stop()
+	p.want("dht.any.get", `{"key":"2"}`, "503, owner-offline")
+	p.want("dht.any.put", `{"key":"1","value":"x"}`+"\n"+`{"key":"2","value":"x"}`, "503, stored, owner-offline")
+}
+
+func TestAny_RolesAndPrefixes(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	if err := l.Filled(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	as := func(user string) plainClient {
+		return newPlainClient(t, client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
+	}
+	as("writer").want("dht.any.put", `{"key":"k","value":"v"}`, "stored")
+	alice := as("alice")
+	alice.want("dht.user.alice.any.put", `{"key":"alice/k","value":"a"}`, "stored")
+	alice.want("dht.user.alice.any.get", `{"key":"alice/k"}`, "found a")
+	alice.want("dht.user.alice.any.get", `{"key":"alice/k","size":0}`+"\n"+`{"key":"k"}`, "409, refused")
+	alice.want("dht.user.alice.any.update", `{"key":"alice/k","update":"rename","other":"k"}`, "409, refused")
+	for user, subjects := range map[string][]string{
+		"alice":   {"dht.any.get", "dht.any.put", "dht.user.writer.any.put"},
+		"reader":  {"dht.any.put", "dht.any.delete", "dht.any.update", "dht.user.alice.any.put"},
+		"monitor": {"dht.any.get"},
+	} {
+		for _, subject := range subjects {
+			p := as(user)
+			err := errors.Join(p.conn.Publish(subject, []byte(`{"key":"k"}`)), p.conn.Flush(), p.conn.LastError())
+			if !errors.Is(err, nats.ErrPermissionViolation) {
+				t.Errorf("%s publishes to %s: %v", user, subject, err)
+			}
+		}
+	}
+	as("reader").want("dht.any.get", `{"key":"k"}`, "found v")
+}
+
+func TestAny_IsAMicroEndpoint(t *testing.T) {
+	t.Parallel()
+	p := plainClientOf(t, dhttest.NewCluster(t, 1).Nodes[0])
+	p.want("dht.any.put", `{"key":"k","value":"v"}`, "stored")
+	p.want("dht.any.put", `{"key":""}`, "400, bad-request")
+	var info micro.Info
+	var stats micro.Stats
+	for subject, into := range map[string]any{"$SRV.INFO.dht": &info, "$SRV.STATS.dht": &stats} {
+		m, err := p.conn.Request(subject, nil, 20*time.Second)
+		if err != nil || json.Unmarshal(m.Data, into) != nil {
+			t.Fatalf("%s: %v, %v", subject, m, err)
+		}
+	}
+	for _, op := range events.AnyOps() {
+		if !slices.ContainsFunc(info.Endpoints, func(e micro.EndpointInfo) bool {
+			return e.Subject == "dht.any."+string(op) && e.QueueGroup == "dht"
+		}) {
+			t.Errorf("no endpoint for %s in %+v", op, info.Endpoints)
+		}
+	}
+	if !slices.ContainsFunc(stats.Endpoints, func(e *micro.EndpointStats) bool {
+		return e.Name == "any-put" && e.NumRequests == 2 && e.NumErrors == 1 && e.LastError == "bad-request"
+	}) {
+		t.Errorf("the statistics do not count the puts")
+	}
+}
+
+// watchLines runs a monitor, and returns once every node publishes its answers.
+func watchLines(t *testing.T, p plainClient, pattern string) <-chan monitor.Line {
+	t.Helper()
+	filter, err := monitor.NewFilter(events.NewSubjects(""), pattern)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leases, err := p.conn.SubscribeSync("dht.watch")
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := make(chan monitor.Line, 1000)
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	t.Cleanup(func() { cancel(); wg.Wait() })
+	wg.Go(func() { _ = monitor.Watch(ctx, p.conn, filter, 0, func(l monitor.Line) error { lines <- l; return nil }) })
+	for range 2 { // the nodes have had the first one for a while by then
+		if _, err := leases.NextMsg(20 * time.Second); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return lines
+}
+
+func TestAny_MonitorShowsEachRequestOnce(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		lines := watchLines(t, plainClientOf(t, cluster.Nodes[2]), "")
+		p := plainClientOf(t, cluster.Nodes[0])
+		for _, step := range [][4]string{
+			{"dht.any.put", `{"key":"2","value":"v"}`, "stored", "stored"},
+			{"dht.any.get", `{"key":"2"}`, "found v", "found"},
+			{"dht.any.delete", `{"key":"2"}`, "deleted", "deleted"},
+		} {
+			p.want(step[0], step[1], step[2])
+			l := <-lines
+			for l.Op == "" {
+				l = <-lines
+			}
+			isSilent := func(a monitor.Answer) bool { return a.Status == events.StatusSilent }
+			isOutcome := func(a monitor.Answer) bool { return string(a.Status) == step[3] }
+			if l.Subject != step[0] || string(l.Key) != "2" || slices.ContainsFunc(l.Answers, isSilent) ||
+				!slices.ContainsFunc(l.Answers, isOutcome) {
+				t.Errorf("%s is shown as %+v", step[0], l)
+			}
+		}
+	})
+}
+
+// TestBus_OneInboxForManyWrites sends writes without an ID that share a reply subject.
+func TestBus_OneInboxForManyWrites(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		p := plainClientOf(t, cluster.Nodes[0])
+		m, err := cluster.Client().Map(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, watched := range []bool{false, true} { // while they are watched, nodes give requests an ID
+			if watched {
+				if _, err := p.conn.Request("dht.node.n2.watch", nil, 20*time.Second); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, value := range []string{"7", "b", "7", "0"} {
+				p.want("dht.put", `{"key":"2","quiet":true,"value":"`+value+`"}`, "stored")
+				p.want("dht.any.get", `{"key":"2"}`, "found "+value)
+			}
+			add := func(value, fields, want string) {
+				t.Helper()
+				p.want("dht.update", `{"key":"2","quiet":true,"update":"add","value":"`+value+`"`+fields+`}`, want)
+			}
+			add("1", "", "stored 1")
+			add("1", "", "stored 2")
+			add("1", `,"sent":1`, "stored 2")
+			// The original of this resend may have come before the last write.
+			p.want("dht.node.n2.update", `{"key":"2","update":"add","value":"5","sent":1}`, "unknown")
+			named := fmt.Sprintf(`,"map":"%s"`, m.ID())
+			add("2", named, "stored 4")
+			add("2", named, "stored 4") // a library's message, delivered twice
+			add("3", named, "stored 7")
+			id := fmt.Sprintf(`,"id":"%v"`, watched)
+			add("1", id, "stored 8")
+			add("1", id, "stored 8")
+		}
+	})
+}

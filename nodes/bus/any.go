@@ -1,0 +1,200 @@
+package bus
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/micro"
+
+	"dht/events"
+)
+
+const (
+	// queueName is the queue group on the subjects of [events.Subjects.Any].
+	queueName = "dht"
+	// maxErrorHeader limits the text in a reply's error header, and headerSpace is enough for all its headers.
+	maxErrorHeader = 256
+	headerSpace    = maxErrorHeader + 128
+)
+
+// queueGroup is a node's membership of the queue group, in which one node completes a request and sends one reply. NATS
+// gives a request to no second member, so a node is a member only while it can serve.
+type queueGroup struct {
+	inFlight atomic.Int64 // entries without an outcome
+	stats    anyStats
+
+	mu     sync.Mutex           // guards the fields below
+	subs   []*nats.Subscription // empty unless the node is a member
+	closed bool
+}
+
+// servesAny reports whether this node ever joins the queue group. A leaf does not, because it may be asleep.
+func (s *Server) servesAny() bool { return s.Coordinator != nil && !s.isLeaf() }
+
+// runQueueGroup keeps the membership up to date until ctx is done. It checks often while the node starts, and then at
+// each heartbeat.
+func (s *Server) runQueueGroup(ctx context.Context) {
+	for pause := 5 * time.Millisecond; s.servesAny(); pause = min(2*pause, events.BeatEvery) {
+		s.UpdateQueueGroup()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(min(pause, s.node.UntilHeartbeat())):
+		}
+	}
+}
+
+// UpdateQueueGroup joins or leaves the queue group now, according to the node's state. A subscription that the NATS
+// server denies is not an error: the other subjects still work.
+func (s *Server) UpdateQueueGroup() {
+	q := &s.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed || !s.servesAny() || !s.conn.IsConnected() { // a reconnect restores the subscriptions
+		return
+	}
+	switch able := s.canServeAny(); {
+	case able && len(q.subs) == 0:
+		if err := s.joinQueueGroup(); err != nil {
+			s.logError("join the queue group", err)
+			s.drainQueueGroup()
+		}
+	case !able:
+		s.drainQueueGroup()
+	}
+}
+
+// canServeAny reports whether the node is ready. With a read-only disk it still serves reads, and forwards writes.
+// It stays during a change of the map, which affects all nodes at once, and which its coordinator waits for.
+func (s *Server) canServeAny() bool {
+	health, ready := s.node.Health(), s.node.Ready()
+	return (health == nil || errors.Is(health, events.ErrReadOnly)) &&
+		(ready == nil || errors.Is(ready, events.ErrStaleMap)) && !s.InDoubt()
+}
+
+// joinQueueGroup subscribes. The caller holds the group's mutex.
+func (s *Server) joinQueueGroup() error {
+	for _, op := range events.AnyOps() {
+		subjects := []string{s.Subjects.Any(op)}
+		if s.Users != nil {
+			subjects = append(subjects, s.Subjects.Of("*").Any(op))
+		}
+		for _, subject := range subjects {
+			sub, err := s.conn.QueueSubscribe(subject, queueName, func(m *nats.Msg) { s.handleAny(op, m) })
+			if err != nil {
+				return fmt.Errorf("subscribe to %s: %w", subject, err)
+			}
+			s.queue.subs = append(s.queue.subs, sub)
+		}
+	}
+	_ = s.conn.FlushTimeout(time.Second) // a slow server gets the subscriptions later
+	return nil
+}
+
+// leaveQueueGroup leaves the group for good.
+func (s *Server) leaveQueueGroup() {
+	s.queue.mu.Lock()
+	defer s.queue.mu.Unlock()
+	s.queue.closed = true
+	s.drainQueueGroup()
+}
+
+// drainQueueGroup unsubscribes, and waits until the delivered requests have been handled. The caller holds the group's
+// mutex.
+func (s *Server) drainQueueGroup() {
+	s.drain(s.queue.subs)
+	s.queue.subs = nil
+}
+
+// handleAny completes the requests in m, and sends exactly one reply.
+func (s *Server) handleAny(op events.Op, m *nats.Msg) {
+	if !s.mayAnswer(m.Reply) {
+		return
+	}
+	begun := time.Now()
+	reqs, err := s.admitAny(op, m)
+	if err != nil {
+		s.respondAny(op, m, []events.Answer{s.node.Refuse(err)}, begun)
+		return
+	}
+	s.writes.Add(1)
+	s.queue.inFlight.Add(int64(len(reqs)))
+	s.Coordinator.DoAll(op, reqs, nil, func(answers []events.Answer) {
+		s.enqueue(func() {
+			defer s.writes.Done()
+			s.queue.inFlight.Add(-int64(len(reqs)))
+			s.observeOffline(op, reqs, answers, begun)
+			s.respondAny(op, m, answers, begun)
+		})
+	})
+}
+
+// admitAny decodes and checks the requests in m, and prepares them for the coordinator.
+func (s *Server) admitAny(op events.Op, m *nats.Msg) ([]events.Request, error) {
+	reqs, err := events.DecodeRequestsOf(op, m.Data)
+	if err != nil {
+		return nil, err
+	}
+	_, err = s.authorize(op, reqs, m.Subject)
+	if err := cmp.Or(checkOldValues(reqs), err); err != nil {
+		return nil, err
+	}
+	if n := s.queue.inFlight.Load(); n >= outboxSize {
+		return nil, fmt.Errorf("%w: %s has %d requests in flight: try again", events.ErrBusy, s.node.Name, n)
+	}
+	for i := range reqs {
+		reqs[i].Room, reqs[i].Quiet, reqs[i].ID = int32(min(s.conn.MaxPayload(), math.MaxInt32)), false, nil
+	}
+	if s.OnRequest != nil {
+		s.OnRequest(op, reqs)
+	}
+	return reqs, nil
+}
+
+// observeOffline shows monitors the requests that failed because their only owner is down, and so has not answered.
+func (s *Server) observeOffline(op events.Op, reqs []events.Request, answers []events.Answer, begun time.Time) {
+	for i := range answers {
+		if answers[i].Code == events.ErrOwnerOffline && s.node.Map().Copies() == 1 {
+			s.publisher.Observe(op, reqs[i:i+1], answers[i:i+1], time.Since(begun))
+		}
+	}
+}
+
+// respondAny sends answers in one reply. If any has failed, the headers of a NATS service error describe the first.
+func (s *Server) respondAny(op events.Op, m *nats.Msg, answers []events.Answer, begun time.Time) {
+	for i := range answers {
+		if a := &answers[i]; op == events.OpGet && a.Status == events.StatusDeleted { // tombstones are internal
+			*a = events.Answer{Node: a.Node, Status: events.StatusAbsent, Map: a.Map}
+		}
+	}
+	reply, limit := nats.Msg{Data: events.AppendAnswers(nil, answers...)}, int(s.conn.MaxPayload())
+	if len(reply.Data) > limit || len(reply.Data) > limit-headerSpace && slices.ContainsFunc(answers, isRefusal) {
+		reply.Data = s.encodeWithin(reply.Data[:0], answers, limit-headerSpace)
+		answers, _ = events.DecodeAnswers(reply.Data) // it was just encoded
+	}
+	var failure events.Code
+	if i := slices.IndexFunc(answers, isRefusal); i >= 0 {
+		failure = answers[i].Code
+		reply.Header = nats.Header{micro.ErrorHeader: {headerText(cmp.Or(answers[i].Error, failure.Error()))},
+			micro.ErrorCodeHeader: {strconv.Itoa(failure.HTTPStatus())}}
+	}
+	s.queue.stats.record(op, answers, failure, time.Since(begun))
+	s.logError("answer", m.RespondMsg(&reply))
+}
+
+// headerText returns text as one short line.
+func headerText(text string) string {
+	text = strings.ToValidUTF8(text[:min(len(text), maxErrorHeader)], "")
+	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
+}

@@ -1,0 +1,119 @@
+package bus_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/bus"
+	"dht/nodes/coordinator"
+	"dht/nodes/store/storetest"
+)
+
+// serveAlone serves the only node of a cluster, with a coordinator.
+func serveAlone(t *testing.T, conn *nats.Conn, o nodes.Options) (*bus.Server, *nodes.Node) {
+	t.Helper()
+	memory := storetest.NewMemory(time.Now)
+	t.Cleanup(func() { memory.Close() })
+	o.Map, o.Name, o.Store, o.Clock = onlyLinux(t), "linux", memory, events.NewClock(time.Now)
+	node, err := nodes.New(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := serverOf(conn, node, bus.NewPublisher("one", "linux", o.Clock), func(o *bus.Options) {
+		o.Coordinator = coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Proposer: o.Proposer})
+	})
+	t.Cleanup(func() { s.Close() })
+	begin(t, s)
+	s.UpdateQueueGroup()
+	return s, node
+}
+
+// isMember reports whether a request finds a responder. It fails the test if one takes it and does not reply.
+func isMember(t *testing.T, conn *nats.Conn) bool {
+	t.Helper()
+	_, err := conn.Request("dht.any.get", []byte(`{"key":"k"}`), 20*time.Second)
+	if err != nil && !errors.Is(err, nats.ErrNoResponders) {
+		t.Fatal(err)
+	}
+	return err == nil
+}
+
+func TestQueueGroup_FollowsReadiness(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	b := openBroker(t)
+	var health atomic.Pointer[error]
+	health.Store(new(error(events.ErrUnreachable)))
+	s, node := serveAlone(t, connect(t, b), nodes.Options{Health: func() error { return *health.Load() }})
+	conn := connect(t, b)
+	if isMember(t, conn) {
+		t.Error("a node that is not ready takes requests")
+	}
+	health.Store(new(error(events.ErrReadOnly)))
+	until(t, "a read-only node does not join", func() bool { return isMember(t, conn) })
+	node.FenceDuplicate(events.ErrNameTaken)
+	if s.UpdateQueueGroup(); isMember(t, conn) {
+		t.Error("a fenced node takes requests")
+	}
+}
+
+func TestQueueGroup_NotForALeaf(t *testing.T) {
+	t.Parallel()
+	b := openBroker(t)
+	serveAlone(t, connect(t, b), nodes.Options{BeatInterval: events.LeafInterval})
+	if isMember(t, connect(t, b)) {
+		t.Error("a leaf takes requests")
+	}
+}
+
+func TestQueueGroup_CloseAnswersWhatItTook(t *testing.T) {
+	t.Parallel()
+	b := openBroker(t)
+	s, _ := serveAlone(t, connect(t, b), nodes.Options{})
+	conn := connect(t, b)
+	var started, done sync.WaitGroup
+	for i := range 8 {
+		started.Add(1)
+		done.Go(func() {
+			start := sync.OnceFunc(started.Done)
+			defer start()
+			for ; ; start() {
+				m, err := conn.Request("dht.any.put", fmt.Appendf(nil, `{"key":"%d"}`, i), 20*time.Second)
+				if errors.Is(err, nats.ErrNoResponders) {
+					return
+				} else if err != nil || !strings.Contains(string(m.Data), `"stored"`) {
+					t.Errorf("got %v, %v", m, err)
+					return
+				}
+			}
+		})
+	}
+	started.Wait()
+	s.Close()
+	done.Wait()
+}
+
+func TestQueueGroup_DeniedDoesNotStopANode(t *testing.T) {
+	t.Parallel()
+	outside, _ := guarded(t, &server.Permissions{Publish: all(), Subscribe: without("dht.any.>")})
+	s, _ := serveAlone(t, login(t, outside), nodes.Options{})
+	conn := login(t, outside)
+	if got := batchInterval(t, conn, "dht.put", `{"key":"k"}`, 1)["linux"]; got.Status != "stored" || s.Ready() != nil {
+		t.Errorf("got %+v; ready: %v", got, s.Ready())
+	}
+	if isMember(t, conn) {
+		t.Error("the subscription was not denied")
+	}
+}
