@@ -54,7 +54,7 @@ type Options struct {
 }
 
 // Server serves one node's requests on the bus. It maintains these invariants:
-//   - It subscribes without a queue group, so every node receives every broadcast.
+//   - Every node receives every broadcast. Only the subjects of [queueGroup] are shared among the nodes.
 //   - It serves no request until it has probed for a process with the same name or a conflicting map.
 //   - It never replies to a subject on which the reply would be taken for a request.
 //   - Replies to writes go through the outbox, so the store's goroutine does not wait for the network.
@@ -79,6 +79,7 @@ type Server struct {
 	toProbe  chan string     // nodes whose info the handshake should request
 	required map[string]bool // subscriptions that the node needs in order to serve
 	denied   atomic.Pointer[denial]
+	queue    queueGroup
 
 	badReplies atomic.Int64 // requests refused for their reply subject since the last warning
 	logLimiter rate.Sometimes
@@ -121,6 +122,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	}
 	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	s.background.Go(func() { h.run(ctx) })
+	s.background.Go(func() { s.runQueueGroup(ctx) })
 	s.ready.Store(true)
 	s.publisher.Notify(events.Event{Type: events.EventUp})
 	return nil
@@ -363,10 +365,11 @@ func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		if s.ready.Load() {
 			s.stop()
+			s.leaveQueueGroup()
 			s.publisher.Notify(events.Event{Type: events.EventDrain})
 			<-time.After(shutdownGrace)
 		}
-		s.drain()
+		s.drain(s.subs)
 		s.writes.Wait()
 		if s.ready.Load() {
 			s.publisher.Notify(events.Event{Type: events.EventDown})
@@ -386,9 +389,9 @@ func (s *Server) Close() error {
 
 // drain waits until every delivered request has been handled. Draining the whole connection would lose their replies.
 // While disconnected it only unsubscribes, because draining would wait for a server.
-func (s *Server) drain() {
+func (s *Server) drain(subs []*nats.Subscription) {
 	var handled sync.WaitGroup
-	for _, sub := range s.subs {
+	for _, sub := range subs {
 		if !s.conn.IsConnected() {
 			s.logError("unsubscribe", sub.Unsubscribe())
 			continue
