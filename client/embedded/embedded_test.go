@@ -75,7 +75,9 @@ func TestStart_KeepsDataAcrossRestarts(t *testing.T) {
 				n := start(t, embedded.Options{Config: c})
 				wantCount(t, n.Client(), run+1)
 				stop(t, n)
-				if _, err := n.Client().Get(t.Context(), []byte("count")); err == nil {
+				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				_, err := n.Client().Get(ctx, []byte("count"))
+				if cancel(); err == nil {
 					t.Error("the client works after Close")
 				}
 			}

@@ -19,6 +19,8 @@ const (
 	maxOpen = 16_384
 )
 
+//lint:file-ignore SA1019 A monitor shows the nodes' raw events, so it needs client.Once to drop those of further owners.
+
 // Correlator makes lines of sights: a request and its answers have the same id.
 // Answers without one are to requests that came over TCP.
 // It has no clock: sights and ticks bring the time, which never goes backwards.
@@ -68,7 +70,7 @@ func (c *Correlator) unpublished(e events.Event) {
 }
 
 func (c *Correlator) request(s Sight) {
-	if !c.filter.shows(s.Subject, s.Op) {
+	if !c.filter.shows(s.Subject, s.Op) || s.Feed && s.Op != events.OpKeys {
 		return
 	}
 	line := Line{Time: s.Time, Subject: s.Subject, Op: s.Op, Node: s.Node, Key: s.Key,
@@ -89,6 +91,7 @@ func (c *Correlator) request(s Sight) {
 		return
 	}
 	e.line, e.asked, e.until, e.trusted = line, true, s.Time.Add(patience), c.publishers.trusted(s.Time)
+	e.hidden = s.Feed // older nodes answer it like a listing, and the entry absorbs those answers
 	switch {
 	case s.Any: // no node in particular is silent
 		e.expected, e.anyOwner = []string{}, true
@@ -232,6 +235,7 @@ func (c *Correlator) finish(e *entry, silence bool) {
 	e.done = true
 	c.forget(e)
 	switch {
+	case e.hidden:
 	case !e.asked:
 		c.finishUnasked(e)
 	case !slices.ContainsFunc(e.cut, func(name string) bool { return !e.hasAnswer(name) }):

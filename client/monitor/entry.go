@@ -26,6 +26,7 @@ type entry struct {
 	stored   []string  // owners, as the coordinator of a write said
 	last     time.Time // when the last answer was seen
 	asked    bool      // the request was seen
+	hidden   bool      // it is never shown
 	trusted  bool      // missing answers mean silence
 	cut      []string  // nodes that have not published all their answers while this one's was missing
 	expected []string  // who is to answer; nil: every node of the map

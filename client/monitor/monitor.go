@@ -29,6 +29,7 @@ type Sight struct {
 	Expires int64
 	Outcome bool  // the node finishes it, maybe by asking others: the answer may be any owner's, and has no id
 	Any     bool  // it went to the queue group, so which node has taken it is unknown; implies Outcome
+	Feed    bool  // it subscribes to the change feed, and is not shown
 	Fault   error // why it cannot be read
 }
 
@@ -60,10 +61,11 @@ func readRequest(s Sight, data []byte) (list []Sight) {
 	if s.Op == events.OpInfo && bytes.Contains(data, []byte(`"x-from"`)) {
 		return nil // nodes ask each other all the time who they are
 	}
+	reqs, err := events.DecodeRequests(data)
+	s.Feed = err == nil && reqs[0].Feed > 0
 	if s.Op == events.OpInfo || s.Op == events.OpWatch {
 		return []Sight{s}
 	}
-	reqs, err := events.DecodeRequests(data)
 	if err != nil {
 		s.Fault = err
 		return []Sight{s}

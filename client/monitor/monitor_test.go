@@ -71,3 +71,32 @@ func TestReader_Read(t *testing.T) {
 		}
 	}
 }
+
+func TestCorrelator_HidesFeedSubscriptions(t *testing.T) {
+	subjects, now := events.NewSubjects(""), time.Now()
+	for _, pattern := range []string{"", "dht.watch"} {
+		filter, err := monitor.NewFilter(subjects, pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var lines []monitor.Line
+		c := monitor.NewCorrelator(filter, func(l monitor.Line) { lines = append(lines, l) })
+		c.Leased(events.Info{Node: "old", Cluster: events.Cluster{Nodes: []events.Member{{Name: "old"}}}}, now.Add(-time.Second))
+		send := func(subject, reply string, r events.Request) {
+			for _, s := range monitor.NewReader(subjects).Read(subject, reply, events.AppendRequests(nil, r), now) {
+				c.Add(s)
+			}
+		}
+		for _, subject := range []string{"dht.keys", "dht.node.old.keys", "dht.watch"} {
+			send(subject, "_INBOX."+subject, events.Request{Feed: 5})
+		}
+		c.Add(monitor.Sight{Time: now, Event: events.Event{Type: events.EventAnswer, Node: "old", Op: events.OpKeys,
+			Request: events.ReplyID("_INBOX.dht.keys")}})
+		send("dht.keys", "_INBOX.a.1", events.Request{Prefix: []byte("shown")})
+		send("dht.watch", "_INBOX.a.2", events.Request{})
+		c.Close(now)
+		if len(lines) != 1 {
+			t.Errorf("%q shows %+v, want only the ordinary request", pattern, lines)
+		}
+	}
+}
