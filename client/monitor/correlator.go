@@ -19,7 +19,7 @@ const (
 	maxOpen = 16_384
 )
 
-//lint:file-ignore SA1019 A monitor shows the nodes' raw events, so it needs client.Once to drop those of further owners.
+//lint:file-ignore SA1019 A monitor shows raw events, and needs client.Once to drop those of further owners.
 
 // Correlator makes lines of sights: a request and its answers have the same id.
 // Answers without one are to requests that came over TCP.

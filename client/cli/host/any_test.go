@@ -139,8 +139,12 @@ func TestAny_OwnerOfflineIsAFailure(t *testing.T) {
 	t.Parallel()
 	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` })
 	p := plainClientOf(t, cluster.Nodes[0])
+	lines := watchLines(t, p, "dht.any.get")
 	cluster.Nodes[1].Stop()
 	p.want("dht.any.get", `{"key":"2"}`, "503, owner-offline")
+	if l := <-lines; len(l.Answers) != 1 || !strings.Contains(l.Answers[0].Detail, "offline") {
+		t.Errorf("a monitor shows %+v", l)
+	}
 	p.want("dht.any.put", `{"key":"1","value":"x"}`+"\n"+`{"key":"2","value":"x"}`, "503, stored, owner-offline")
 }
 
