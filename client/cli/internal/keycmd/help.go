@@ -45,7 +45,9 @@ const getExample = `  dht get greeting
   dht get session --json
   dht get --prefix config/`
 
-const incrHelp = `Add to a counter atomically, and print the result.
+const incrHelp = `Add STEP, or 1, to a counter atomically, and print the result.
+
+Write -- before a negative STEP.
 
 The value is a signed 64-bit decimal integer. A missing key counts as 0, and an
 existing key keeps its expiry time. The exit status is 1 if the value is not an
@@ -55,7 +57,8 @@ After the error "outcome unknown" the addition may have been applied, so
 repeating the command may count twice.`
 
 const incrExample = `  dht incr visits
-  dht incr stock --by -5`
+  dht incr stock 100
+  dht incr stock -- -5`
 
 const deleteHelp = `Delete the given keys, or all keys that begin with a prefix.
 
