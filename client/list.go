@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -123,32 +124,49 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 // hold is verified with a get. If that fails the key is listed, although it may have been deleted.
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
-		l, err := c.newLister(ctx)
-		for listing, more := (Listing{Prefix: prefix, Limit: listPageSize}), err == nil; more; {
-			var keys []placement.Listed
-			keys, more = l.page(ctx, listing)
-			if more {
-				listing.After = keys[len(keys)-1].Key
-			}
+		errs := c.listPages(ctx, prefix, false, func(l *lister, keys []placement.Listed) bool {
 			for _, k := range l.dropDeleted(ctx, keys) {
 				if !yield(l.key(k), nil) {
-					return
+					return false
 				}
 			}
-			if err = contextErr(ctx); err != nil {
-				break
-			}
-		}
-		if err != nil {
-			yield(Key{}, err)
-			return
-		}
-		for _, fault := range l.missing() {
-			if !yield(Key{}, fault.Err) {
+			return true
+		})
+		for _, err := range errs {
+			if !yield(Key{}, err) {
 				return
 			}
 		}
 	}
+}
+
+// listPages calls each with the pages of a listing until it returns false. Otherwise it returns why the listing is
+// incomplete, if it is.
+func (c *Client) listPages(ctx context.Context, prefix []byte, inline bool,
+	each func(*lister, []placement.Listed) bool) []error {
+	l, err := c.newLister(ctx)
+	if err == nil {
+		l.inline = inline
+	}
+	listing := Listing{Prefix: prefix, Limit: listPageSize}
+	for more := err == nil; more && err == nil; err = contextErr(ctx) {
+		var keys []placement.Listed
+		keys, more = l.page(ctx, listing)
+		if more {
+			listing.After = keys[len(keys)-1].Key
+		}
+		if !each(l, keys) {
+			return nil
+		}
+	}
+	if err != nil {
+		return []error{err}
+	}
+	var errs []error
+	for _, fault := range l.missing() {
+		errs = append(errs, fault.Err)
+	}
+	return errs
 }
 
 // listPageSize is the number of keys requested from each node at a time.
@@ -215,6 +233,16 @@ func (l *lister) key(k placement.Listed) Key {
 		nodes[i] = l.names[n]
 	}
 	return Key{KeyInfo: k.KeyInfo, Node: nodes[0], Nodes: nodes}
+}
+
+// value returns the value of a key of the latest page, or nil if its node has not included it.
+func (l *lister) value(k *placement.Listed) []byte {
+	page := l.pages[k.Nodes[0]]
+	i := sort.Search(len(page), func(i int) bool { return bytes.Compare(page[i].Key, k.Key) >= 0 })
+	if i < len(page) && page[i].Version == k.Version && int64(len(page[i].Value)) == k.Bytes {
+		return page[i].Value
+	}
+	return nil
 }
 
 // Listing selects the keys of a [Page].
@@ -321,6 +349,9 @@ type lister struct {
 	spare  int      // how many nodes may fail without keys going missing
 	moving bool     // keys are moving between nodes
 	stale  bool     // some node holds a newer map
+
+	inline bool                    // request short values too
+	pages  map[int][]events.Answer // the latest page of each node
 }
 
 func (c *Client) newLister(ctx context.Context) (*lister, error) {
@@ -331,7 +362,8 @@ func (c *Client) newLister(ctx context.Context) (*lister, error) {
 	if err != nil {
 		return nil, withContextErr(caller, err)
 	}
-	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies())}, nil
+	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies()),
+		pages: map[int][]events.Answer{}}, nil
 }
 
 // page returns one page of the keys of all nodes, and whether more follow.
@@ -340,6 +372,7 @@ func (l *lister) page(ctx context.Context, listing Listing) ([]placement.Listed,
 	if l.stale {
 		l.client.invalidateMap(l.m)
 		if next, err := l.client.newLister(ctx); err == nil {
+			next.inline = l.inline
 			*l = *next
 			list = l.fetchAll(ctx, listing)
 		}
@@ -377,7 +410,7 @@ func (l *lister) failed(node string) bool {
 // fetchFrom requests a page from the nodes with index from and above. Once enough have answered, the rest get only a
 // grace period.
 func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listing, listing Listing) {
-	r := events.Request{Prefix: listing.Prefix, After: listing.After, Limit: listing.Limit}
+	r := events.Request{Prefix: listing.Prefix, After: listing.After, Limit: listing.Limit, Inline: l.inline}
 	pages := make([]nodePage, len(l.names))
 	within, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -424,6 +457,7 @@ func (l *lister) addPage(node int, p *nodePage, list *placement.Listing) {
 		keys[i] = infoOfKey(&p.keys[i])
 	}
 	list.Add(node, keys, p.last.More)
+	l.pages[node] = p.keys
 	l.stale = l.stale || p.last.Map.Epoch > l.m.Epoch()
 	l.moving = l.moving || len(p.last.AlsoAsk) > 0
 	for _, name := range p.last.AlsoAsk {

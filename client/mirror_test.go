@@ -5,11 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"dht/client"
 	"dht/events"
@@ -252,5 +257,74 @@ func TestMirror_GetDoesNotAllocate(t *testing.T) {
 	}
 	if allocs := testing.AllocsPerRun(100_000, func() { m.Get(key) }); allocs > 0 {
 		t.Errorf("Get allocates %v times", allocs)
+	}
+}
+
+// After a loss, a mirror fetches only the values that have changed.
+func TestMirror_CatchesUpOnTheDifferences(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	bus := standalone(t)
+	c := newClusterOn(t, one(), bus.URL())
+	writer := c.client()
+	c.putMany(writer, "k", needs.Many(100_000))
+	dialer := &cuttingDialer{}
+	m, err := c.client(func(o *client.Options) { o.NATS = []nats.Option{nats.SetCustomDialer(dialer)} }).
+		Mirror(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	gets := func() (n int64) {
+		for _, count := range c.up["linux"].Info().Load.Requests[events.OpGet] {
+			n += int64(count)
+		}
+		return n
+	}
+	before := gets()
+	dialer.cut.Store(true)
+	dialer.closeAll()
+	for i := range 100 {
+		c.put(writer, fmt.Sprintf("k%06d", i*7), "changed")
+	}
+	dialer.cut.Store(false)
+	changed := func() (n int) {
+		for _, value := range m.All() {
+			if string(value) == "changed" {
+				n++
+			}
+		}
+		return n
+	}
+	c.until(func() bool { return m.Current() && changed() == 100 }, "the mirror does not catch up")
+	if fetched := gets() - before; fetched != 100 {
+		t.Errorf("it has fetched %d values, want 100", fetched)
+	}
+}
+
+// cuttingDialer refuses to connect while cut is set.
+type cuttingDialer struct {
+	cut   atomic.Bool
+	mu    sync.Mutex
+	conns []net.Conn
+}
+
+func (d *cuttingDialer) Dial(network, address string) (net.Conn, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.cut.Load() {
+		return nil, net.ErrClosed
+	}
+	conn, err := net.Dial(network, address)
+	if err == nil {
+		d.conns = append(d.conns, conn)
+	}
+	return conn, err
+}
+
+func (d *cuttingDialer) closeAll() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, conn := range d.conns {
+		_ = conn.Close()
 	}
 }

@@ -1,12 +1,10 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -259,143 +257,4 @@ func (v *view) finishWork(compared bool, err error) (retry bool) {
 		v.announce(current)
 	}
 	return false
-}
-
-// A batch of keys to fetch has at most so many keys, and about so many bytes of values.
-const (
-	fetchKeys  = 1024
-	fetchBytes = 8 << 20
-)
-
-// compare lists the keys, and fetches those whose versions differ. It goes on after an error, to deliver what it can,
-// but only a complete listing shows which keys may be gone.
-func (v *view) compare(ctx context.Context) error {
-	batches := make(chan []events.KeyInfo, 2)
-	var listErr, fetchErr error
-	var listing sync.WaitGroup
-	listing.Go(func() {
-		defer close(batches)
-		listErr = v.listDifferences(ctx, func(batch []events.KeyInfo) { batches <- batch })
-	})
-	for batch := range batches {
-		if err := v.fetch(ctx, batch, true); fetchErr == nil {
-			fetchErr = err
-		}
-	}
-	listing.Wait()
-	if listErr != nil {
-		return listErr
-	}
-	return errors.Join(fetchErr, v.fetch(ctx, v.unconfirmed(), true))
-}
-
-func (v *view) listDifferences(ctx context.Context, send func([]events.KeyInfo)) (failure error) {
-	var batch []events.KeyInfo
-	for k, err := range v.client.List(ctx, v.o.Prefix) {
-		switch {
-		case err != nil:
-			failure = err
-		case !v.confirm(k.Key, k.Version):
-			batch = append(batch, k.KeyInfo)
-		}
-		if len(batch) == fetchKeys {
-			send(batch)
-			batch = nil
-		}
-	}
-	send(batch)
-	return failure
-}
-
-// confirm reports whether the view has this version of a key, or has since received a newer one.
-func (v *view) confirm(key []byte, version events.Version) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	e, known := v.entries[string(key)]
-	if known && e.version == version && !e.deleted {
-		e.round = v.round
-		v.entries[string(key)] = e
-	}
-	return known && e.round == v.round && !e.isNewer(version, false)
-}
-
-// unconfirmed returns the keys that the view has and the listing lacked.
-func (v *view) unconfirmed() (keys []events.KeyInfo) {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	for key, e := range v.entries {
-		if !e.deleted && e.round != v.round {
-			keys = append(keys, events.KeyInfo{Key: []byte(key), Bytes: int64(len(e.value))})
-		}
-	}
-	slices.SortFunc(keys, func(a, b events.KeyInfo) int { return bytes.Compare(a.Key, b.Key) })
-	return keys
-}
-
-// fetch reads keys at level quorum and applies the results. overrule is set during a comparison.
-func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) (failure error) {
-	for len(keys) > 0 && ctx.Err() == nil {
-		var reqs []events.Request
-		for size := int64(0); len(keys) > 0 && len(reqs) < fetchKeys && size < fetchBytes; keys = keys[1:] {
-			head := v.o.Values == 0 || keys[0].Bytes > int64(v.o.Values)
-			reqs = append(reqs, events.Request{Key: keys[0].Key, Head: head})
-			if !head {
-				size += keys[0].Bytes
-			}
-		}
-		for i, r := range v.client.doMany(ctx, events.OpGet, reqs, []Option{Level(events.LevelQuorum)}) {
-			if r.Err != nil && !errors.Is(r.Err, events.ErrNotFound) {
-				failure = r.Err
-				continue
-			}
-			for c := v.changeFrom(&reqs[i], &r); !v.apply(c, overrule); {
-				select {
-				case <-v.queue.drained:
-				case <-ctx.Done():
-					return ctx.Err()
-				}
-			}
-		}
-	}
-	return errors.Join(failure, ctx.Err())
-}
-
-// changeFrom describes the result of a read as a change.
-func (v *view) changeFrom(req *events.Request, r *Each) Change {
-	c := Change{Type: events.EventDelete, Key: req.Key, Node: r.Node, Version: r.Version}
-	if v.queue != nil {
-		c.ID = v.client.clock.Next()
-	}
-	if r.Err != nil {
-		return c
-	}
-	c.Type, c.Expires, c.Bytes = events.EventPut, r.Expires, max(r.size, int64(len(r.Value)))
-	if !req.Head && len(r.Value) <= v.o.Values {
-		c.Value = r.Value
-		if c.Value == nil {
-			c.Value = []byte{}
-		}
-	}
-	return c
-}
-
-// apply stores the result of a read, unless the view knows better. It returns false if the queue is full.
-func (v *view) apply(c Change, overrule bool) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	e, known := v.entries[string(c.Key)]
-	deleted := c.Type != events.EventPut
-	switch {
-	case known && e.version == c.Version && e.deleted == deleted:
-		e.round = v.round
-		v.entries[string(c.Key)] = e
-		return true
-	case !e.isNewer(c.Version, deleted) && (!overrule || e.round == v.round):
-		return true
-	case lacksValue(&c, v.o.Values): // it has shrunk since it was listed
-		v.missing[string(c.Key)] = true
-		signal(v.work)
-		return true
-	}
-	return v.set(c)
 }

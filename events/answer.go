@@ -131,7 +131,8 @@ func ListedSize(key []byte) int {
 
 // DecodeAnswers reads a whole message. Every failure is [ErrBadRequest].
 func DecodeAnswers(msg []byte) (answers []Answer, err error) {
-	answers = make([]Answer, 0, min(1+bytes.Count(msg, []byte("\n")), MaxEntries))
+	const fullListing = 1001 // a page of keys, and its last entry
+	answers = make([]Answer, 0, min(1+bytes.Count(msg, []byte("\n")), fullListing))
 	var a Answer // of whose node the next one mostly is, too
 	for len(msg) > 0 {
 		if msg, err = NextAnswer(msg, &a); err != nil {

@@ -52,12 +52,13 @@ const (
 	fieldSince
 	fieldFeed
 	fieldCause
+	fieldInline
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
 	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
-	"x-since", "x-feed", "x-cause"}
+	"x-since", "x-feed", "x-cause", "x-inline"}
 
 // fields is a set of them.
 type fields uint64
@@ -148,6 +149,8 @@ func votingField(name []byte) field {
 		return fieldFeed
 	case "x-cause":
 		return fieldCause
+	case "x-inline":
+		return fieldInline
 	}
 	return fieldUnknown
 }
@@ -172,7 +175,7 @@ func taken(op Op, u Update) fields {
 		return writes | 1<<fieldVersion
 	case OpKeys:
 		return always | 1<<fieldPrefix | 1<<fieldAfter | 1<<fieldLimit | 1<<fieldScan | 1<<fieldHead | 1<<fieldValues |
-			1<<fieldFeed
+			1<<fieldFeed | 1<<fieldInline
 	case OpWatch:
 		return always | 1<<fieldLimit | 1<<fieldPrefix | 1<<fieldFeed
 	case OpInfo:
@@ -349,6 +352,8 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.Raw, err = s.Boolean()
 	case fieldAlsoAsked:
 		r.AlsoAsked, err = s.Boolean()
+	case fieldInline:
+		r.Inline, err = s.Boolean()
 	case fieldFeed:
 		r.Feed, err = s.small()
 	case fieldCause:

@@ -12,7 +12,7 @@ import (
 //	put     Key, Value, Version, Expires, Level
 //	get     Key, Level, Head; Limit of a message's first entry
 //	delete  Key, Version, Level
-//	keys    Prefix, After or Scan, Limit, Head, Values, Feed
+//	keys    Prefix, After or Scan, Limit, Head, Values, Feed, Inline
 //	update  Key, Value, Expires, and what [Update] says
 //	watch   Limit; Prefix and Feed
 //	prepare Key, Version, Head, Limit
@@ -78,6 +78,9 @@ type Request struct {
 	// Feed turns a keys or watch request into a subscription to the changes of the keys with Prefix, for so many
 	// seconds. Nodes of earlier versions ignore it.
 	Feed uint8
+
+	// Inline asks keys to include values of up to [MaxInline] bytes. Nodes of earlier versions ignore it.
+	Inline bool
 
 	// Repair says that the node asks itself, to have what it should. It never travels.
 	Repair bool
@@ -168,6 +171,7 @@ func (r *Request) AppendTo(dst []byte, last bool) []byte {
 	if r.Update != "" || r.If != "" || r.Keep || r.Old || r.AlsoAsked || len(r.Other) > 0 {
 		r.appendUpdate(&h)
 	}
+	h.flag("x-inline", r.Inline)
 	h.flag("x-intents", r.Raw)
 	h.flag("x-outcome", r.Outcome)
 	return h.end(r.Value, last)
@@ -183,6 +187,9 @@ func (r *Request) appendUpdate(h *head) {
 	h.bytes("other", r.Other)
 	h.flag("settled", r.AlsoAsked)
 }
+
+// MaxInline is the size of the largest value that a listing includes; see [Request.Inline].
+const MaxInline = 1 << 10
 
 // MaxEntries is how many entries a message may have: their answers must fit one
 // message too, and a message must not cost much more memory than it has bytes.

@@ -248,7 +248,7 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if err != nil {
 		last = n.Refuse(fmt.Errorf("list keys: %w", err))
 	}
-	fit := fitting(keys, cmp.Or(int(r.Room), defaultListBytes)-len(events.AppendAnswers(nil, last)))
+	fit := fitting(keys, r.Inline, cmp.Or(int(r.Room), defaultListBytes)-len(events.AppendAnswers(nil, last)))
 	for fit < len(keys) && fit > 0 && r.Scan > 0 && events.ScanPlace(keys[fit].Key) == events.ScanPlace(keys[fit-1].Key) {
 		fit-- // keys of one place stay together
 	}
@@ -262,8 +262,25 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 		}
 		answers = append(answers, events.Answer{Key: k.Key, Version: k.Version, Expires: k.Expires, Bytes: k.Bytes})
 	}
+	if r.Inline {
+		n.addValues(answers)
+	}
 	last.More = more || fit < len(keys)
 	return append(answers, last)
+}
+
+// addValues adds the short values to a listing, unless they have changed meanwhile.
+func (n *snapshot) addValues(listed []events.Answer) {
+	keys := make([][]byte, len(listed))
+	for i := range listed {
+		keys[i] = listed[i].Key
+	}
+	isShort := func(_, size int) bool { return size <= events.MaxInline }
+	n.Store.GetAll(keys, isShort, func(i int, r events.Record, err error) {
+		if a := &listed[i]; err == nil && r.Writing() == a.Version && int64(len(r.Value)) == a.Bytes {
+			a.Value = r.Value
+		}
+	})
 }
 
 // listPage returns a page of live keys in the order that r asks for.
@@ -289,9 +306,12 @@ func (n *snapshot) countKeys(r *events.Request) events.Answer {
 }
 
 // fitting returns how many keys fit into space bytes when encoded.
-func fitting(keys []events.KeyInfo, space int) int {
+func fitting(keys []events.KeyInfo, inline bool, space int) int {
 	for i, k := range keys {
 		space -= events.ListedSize(k.Key)
+		if inline && k.Bytes <= events.MaxInline {
+			space -= len(`,"size":1024`) + int(k.Bytes)
+		}
 		if space < 0 {
 			return i
 		}

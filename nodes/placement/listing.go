@@ -34,6 +34,7 @@ func NewListing(m *Map) *Listing { return &Listing{m: m} }
 
 // Add takes keys that a node has, in byte order; more says that others are behind them. A node may be asked twice.
 func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
+	l.heard = slices.Grow(l.heard, len(keys))
 	for _, k := range keys {
 		l.heard = append(l.heard, copied{k, node})
 	}
@@ -47,7 +48,7 @@ func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
 
 // Keys are those up to where the first node ends that has more: behind it that node's keys are not known.
 func (l *Listing) Keys() (keys []Listed, more bool) {
-	slices.SortStableFunc(l.heard, func(a, b copied) int { return bytes.Compare(a.Key, b.Key) })
+	slices.SortFunc(l.heard, func(a, b copied) int { return bytes.Compare(a.Key, b.Key) })
 	rest := l.heard
 	if more = len(l.ends) > 0; more {
 		end := slices.MinFunc(l.ends, bytes.Compare)
@@ -55,6 +56,7 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 			rest = rest[:i]
 		}
 	}
+	keys = slices.Grow(keys, len(rest)/max(1, int(l.m.copies)))
 	for len(rest) > 0 {
 		n := 1
 		for n < len(rest) && bytes.Equal(rest[n].Key, rest[0].Key) {

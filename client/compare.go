@@ -1,0 +1,176 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// A batch of keys to fetch has at most so many keys, and about so many bytes of values.
+const (
+	fetchKeys  = 1024
+	fetchBytes = 8 << 20
+)
+
+// differences are the keys of one page whose versions differ from the view's.
+type differences struct {
+	known   []Change         // the listing says all that is needed
+	unknown []events.KeyInfo // they must be read
+}
+
+// compare lists the keys, and fetches those whose versions differ. It goes on after an error, to deliver what it can,
+// but only a complete listing shows which keys may be gone.
+func (v *view) compare(ctx context.Context) error {
+	v.mu.RLock()
+	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed
+	v.mu.RUnlock()
+	pages := make(chan differences, 2)
+	var listErrs []error
+	var listing sync.WaitGroup
+	listing.Go(func() {
+		defer close(pages)
+		listErrs = v.client.listPages(ctx, v.o.Prefix, inline, func(l *lister, keys []placement.Listed) bool {
+			pages <- v.differences(l, keys)
+			return true
+		})
+	})
+	var failure error
+	for page := range pages {
+		failure = cmp.Or(failure, v.applyAll(ctx, page.known, true), v.fetch(ctx, page.unknown, true))
+	}
+	listing.Wait()
+	if len(listErrs) > 0 {
+		return listErrs[0]
+	}
+	return cmp.Or(failure, v.fetch(ctx, v.unconfirmed(), true))
+}
+
+func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
+	id := v.client.clock.Next()
+	for i := range keys {
+		k := &keys[i]
+		if v.confirm(k.Key, k.Version) {
+			continue
+		}
+		c := Change{ID: id, Type: events.EventPut, Key: k.Key, Node: l.names[k.Nodes[0]], Version: k.Version,
+			Bytes: k.Bytes, Expires: k.Expires}
+		if l.inline && k.Bytes <= int64(v.o.Values) {
+			c.Value = l.value(k)
+		}
+		if !k.Agreed || l.moving || k.Bytes == 0 || lacksValue(&c, v.o.Values) { // a locked key is listed as empty
+			d.unknown = append(d.unknown, k.KeyInfo)
+			continue
+		}
+		if d.known == nil {
+			d.known = make([]Change, 0, len(keys)-i)
+		}
+		d.known = append(d.known, c)
+	}
+	return d
+}
+
+// confirm reports whether the view has this version of a key, or has since received a newer one.
+func (v *view) confirm(key []byte, version events.Version) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	e, known := v.entries[string(key)]
+	if known && e.version == version && !e.deleted {
+		e.round = v.round
+		v.entries[string(key)] = e
+	}
+	return known && e.round == v.round && !e.isNewer(version, false)
+}
+
+// unconfirmed returns the keys that the view has and the listing lacked.
+func (v *view) unconfirmed() (keys []events.KeyInfo) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	for key, e := range v.entries {
+		if !e.deleted && e.round != v.round {
+			keys = append(keys, events.KeyInfo{Key: []byte(key), Bytes: int64(len(e.value))})
+		}
+	}
+	slices.SortFunc(keys, func(a, b events.KeyInfo) int { return bytes.Compare(a.Key, b.Key) })
+	return keys
+}
+
+// fetch reads keys at level quorum and applies the results. overrule is set during a comparison.
+func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) (failure error) {
+	for len(keys) > 0 && ctx.Err() == nil {
+		var reqs []events.Request
+		for size := int64(0); len(keys) > 0 && len(reqs) < fetchKeys && size < fetchBytes; keys = keys[1:] {
+			head := v.o.Values == 0 || keys[0].Bytes > int64(v.o.Values)
+			reqs = append(reqs, events.Request{Key: keys[0].Key, Head: head})
+			if !head {
+				size += keys[0].Bytes
+			}
+		}
+		var changes []Change
+		for i, r := range v.client.doMany(ctx, events.OpGet, reqs, []Option{Level(events.LevelQuorum)}) {
+			if r.Err == nil || errors.Is(r.Err, events.ErrNotFound) {
+				changes = append(changes, v.changeFrom(&reqs[i], &r))
+			} else {
+				failure = r.Err
+			}
+		}
+		failure = cmp.Or(v.applyAll(ctx, changes, overrule), failure)
+	}
+	return cmp.Or(failure, ctx.Err())
+}
+
+// applyAll applies the results of reads, and waits for the watcher whenever its queue is full.
+func (v *view) applyAll(ctx context.Context, changes []Change, overrule bool) error {
+	for _, c := range changes {
+		for !v.apply(c, overrule) {
+			select {
+			case <-v.queue.drained:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	}
+	return nil
+}
+
+// changeFrom describes the result of a read as a change.
+func (v *view) changeFrom(req *events.Request, r *Each) Change {
+	c := Change{ID: v.client.clock.Next(), Type: events.EventDelete, Key: req.Key, Node: r.Node, Version: r.Version}
+	if r.Err != nil {
+		return c
+	}
+	c.Type, c.Expires, c.Bytes = events.EventPut, r.Expires, max(r.size, int64(len(r.Value)))
+	if !req.Head && len(r.Value) <= v.o.Values {
+		c.Value = r.Value
+		if c.Value == nil {
+			c.Value = []byte{}
+		}
+	}
+	return c
+}
+
+// apply stores the result of a read, unless the view knows better. It returns false if the queue is full.
+func (v *view) apply(c Change, overrule bool) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	e, known := v.entries[string(c.Key)]
+	deleted := c.Type != events.EventPut
+	switch {
+	case known && e.version == c.Version && e.deleted == deleted:
+		e.round = v.round
+		v.entries[string(c.Key)] = e
+		return true
+	case !e.isNewer(c.Version, deleted) && (!overrule || e.round == v.round):
+		return true
+	case lacksValue(&c, v.o.Values): // it has shrunk since it was listed
+		v.missing[string(c.Key)] = true
+		signal(v.work)
+		return true
+	}
+	return v.set(c)
+}
