@@ -78,7 +78,7 @@ func (c *Channels) readStates(ctx context.Context, keys [][]byte) (states []feed
 			}
 			r := events.Request{Key: key, Head: true, Level: events.LevelQuorum}
 			c.Do(events.OpGet, r, 0, func(a events.Answer, err error) {
-				results[i] <- feed.State{Version: a.Version, Live: err == nil && a.Status == events.StatusFound, Err: err}
+				results[i] <- feed.State{Version: a.Version, Live: a.Status == events.StatusFound, Err: err}
 			})
 		}
 		for _, result := range results {

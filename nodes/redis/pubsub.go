@@ -80,7 +80,8 @@ var errNoBus = command.Error("ERR pub/sub needs the NATS bus, and this node runs
 func replyPublish(s *session, c *call) error {
 	channel, text := c.Args[1], c.Args[2]
 	if view := s.env.View(); view != nil {
-		send := func() { _, _ = s.server.hub.Publish(channel, text) } // the transaction has committed, so nothing can fail it
+		// The transaction has committed, so nothing can fail it.
+		send := func() { _, _ = s.server.hub.Publish(channel, text) }
 		if err := view.OnCommit(txn.Hook{Size: len(channel) + len(text) + 128, Run: send}); err != nil {
 			return err
 		}

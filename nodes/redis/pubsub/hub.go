@@ -19,8 +19,8 @@ type Bus interface {
 	Publish(channel, message []byte) error
 	// Listen calls handle for each message from another node, until stop is called.
 	Listen(handle func(channel, message []byte)) (stop func(), err error)
-	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every few
-	// seconds, possibly on another goroutine.
+	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every
+	// few seconds, possibly on another goroutine.
 	Watch(h feed.Handler) (stop func(), err error)
 }
 
