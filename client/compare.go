@@ -55,7 +55,9 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 	id := v.client.clock.Next()
 	for i := range keys {
 		k := &keys[i]
-		if v.confirm(k.Key, k.Version) {
+		// A listing has no tombstones, so a copy that too few owners have may be of a deleted key.
+		certain := k.Agreed && !l.moving
+		if certain && v.confirm(k.Key, k.Version) {
 			continue
 		}
 		c := Change{ID: id, Type: events.EventPut, Key: k.Key, Node: l.names[k.Nodes[0]], Version: k.Version,
@@ -63,7 +65,7 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 		if l.inline && k.Bytes <= int64(v.o.Values) {
 			c.Value = l.value(k)
 		}
-		if !k.Agreed || l.moving || k.Bytes == 0 || lacksValue(&c, v.o.Values) { // a locked key is listed as empty
+		if !certain || k.Bytes == 0 || lacksValue(&c, v.o.Values) { // a locked key is listed as empty
 			d.unknown = append(d.unknown, k.KeyInfo)
 			continue
 		}

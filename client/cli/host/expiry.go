@@ -36,6 +36,7 @@ func (x *expiries) add(e events.Event, begun time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {
+	case e.Expires == nodes.Erased: // repair has moved a tombstone here
 	case x.node == nil, e.Expires < begun.UnixMilli() && e.Expires <= x.announced:
 	case e.Expires >= begun.UnixMilli() || x.released:
 		x.node.Expired(e)
