@@ -2,9 +2,11 @@ package host_test
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"dht/client"
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
@@ -20,7 +23,8 @@ import (
 )
 
 // redisCluster starts the routed nodes linux, mac and android, each with a Redis port and its own NATS server.
-func redisCluster(t *testing.T, copies events.Copies, adjust ...func(*configs.Config)) (*configs.Config, map[string]*host.Node) {
+func redisCluster(t *testing.T, copies events.Copies,
+	adjust ...func(*configs.Config)) (*configs.Config, map[string]*host.Node) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts three nodes")
@@ -242,6 +246,7 @@ func TestTracking_OwnerRestarts(t *testing.T) {
 		subscriber.do("SUBSCRIBE __dht__:behind")
 		cache.do("CLIENT TRACKING ON", "GET l1")
 		hosttest.Close(t, nodes["linux"])
+		dialRedis(t, nodes["android"]).do("SUBSCRIBE news") // a node that is down does not prevent it
 		if c.Copies == 1 {
 			cache.want("invalidate nil", "invalidate nil") // repeated while the owner is down
 			if got := subscriber.read(); !strings.Contains(got, "linux") {
@@ -280,4 +285,58 @@ func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
 			}
 		}
 	})
+}
+
+// New rules move copies to other owners. That changes no key.
+func TestKeyspaceNotifications_NoneForMoves(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		t.Run(fmt.Sprint("copies=", copies), func(t *testing.T) {
+			_, nodes := redisCluster(t, copies, func(c *configs.Config) {
+				c.Nodes = slices.Insert(c.Nodes, 2, configs.Node{Name: "nas", Rule: `prefix "n"`, Bus: "127.0.0.1:0",
+					Route: needs.Addr(t), TCP: needs.Addr(t), Data: t.TempDir()})
+			})
+			awaitRoutes(t, nodes)
+			subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["android"])
+			subscriber.do("PSUBSCRIBE __keyspace@0__:*")
+			for i := range 30 {
+				for _, write := range []string{"SET l%d a", "SET m%d a", "DEL m%d"} {
+					writer.do(fmt.Sprintf(write, i))
+					subscriber.read()
+				}
+			}
+			applyRules(t, nodes["linux"], "md5 % 7 == 0", "sha1 % 5 == 0", "sha256 % 2 == 0", "otherwise")
+			writer.do("SET end a")
+			subscriber.want("pmessage __keyspace@0__:* __keyspace@0__:end set")
+		})
+	}
+}
+
+// applyRules gives the nodes new rules, and waits until all keys have moved.
+func applyRules(t *testing.T, n *host.Node, rules ...string) {
+	t.Helper()
+	c, err := client.Connect(client.Options{Servers: []string{n.NATSAddr()}, Timeout: 20 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	m, err := c.Map(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next := m.Cluster()
+	next.Epoch, next.Nodes = next.Epoch+1, slices.Clone(next.Nodes)
+	for i, rule := range rules {
+		next.Nodes[i].Rule = rule
+	}
+	for err = c.Apply(ctx, next); err == nil; <-time.After(50 * time.Millisecond) {
+		var moving client.Moving
+		if moving, err = c.Moving(ctx); err == nil && moving.Map.Epoch == next.Epoch && len(moving.Left) == 0 {
+			return
+		}
+	}
+	t.Fatal(err)
 }
