@@ -328,3 +328,27 @@ func (d *cuttingDialer) closeAll() {
 		_ = conn.Close()
 	}
 }
+
+// The new owner of a key deletes it before the value has moved there.
+func TestWatch_DeleteOfAKeyThatIsYetToMove(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	law := events.Cluster{Name: "three", Epoch: 1, Copies: 1,
+		Nodes: []events.Member{{Name: "linux", Rule: `prefix "k"`}, {Name: "mac", Rule: "otherwise"}}}
+	c := newClusterOn(t, law, standalone(t).URL())
+	cl := c.client()
+	const keys = 5000
+	c.putMany(cl, "k", keys)
+	next, stop := c.watch(c.client(), "k")
+	defer stop()
+	law.Epoch, law.Nodes = 2, []events.Member{{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}
+	if err := cl.Apply(t.Context(), law); err != nil {
+		t.Fatal(err)
+	}
+	last := fmt.Sprintf("k%06d", keys-1) // keys move in order
+	c.until(func() bool { _, err := cl.Delete(t.Context(), []byte(last)); return err == nil }, "the key is not deleted")
+	c.put(cl, "k end", "v")
+	if change, err := next(); err != nil || change.Type != events.EventDelete || string(change.Key) != last {
+		t.Errorf("the first change is %s %s, %v", change.Type, change.Key, err)
+	}
+}

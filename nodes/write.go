@@ -127,8 +127,8 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 		}
 		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.findForDelete(a, r.Key, &current))
 		a.Version, a.Status = version, status
-		if status == events.StatusAbsent {
-			return next, len(a.AlsoAsk) > 0
+		if status == events.StatusAbsent && len(a.AlsoAsk) == 0 { // otherwise it may delete a value that is yet to move here
+			return next, false
 		}
 		b.written = append(b.written, written{Record: next, request: r.ID})
 		return next, true
