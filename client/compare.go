@@ -57,7 +57,7 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 		k := &keys[i]
 		// A listing has no tombstones, so a copy that too few owners have may be of a deleted key.
 		certain := k.Agreed && !l.moving
-		if certain && v.confirm(k.Key, k.Version) {
+		if certain && !l.inline && v.confirm(k.Key, k.Version) {
 			continue
 		}
 		c := Change{ID: id, Type: events.EventPut, Key: k.Key, Node: l.names[k.Nodes[0]], Version: k.Version,

@@ -78,7 +78,13 @@ func BenchmarkWatch_MirrorGet(b *testing.B) {
 }
 
 func BenchmarkWatch_Latency(b *testing.B) {
-	ctx, cluster := b.Context(), dhttest.NewCluster(b, 3)
+	for _, nodes := range []int{1, 3} {
+		b.Run(fmt.Sprint("nodes=", nodes), func(b *testing.B) { benchmarkLatency(b, nodes) })
+	}
+}
+
+func benchmarkLatency(b *testing.B, nodes int) {
+	ctx, cluster := b.Context(), dhttest.NewCluster(b, nodes)
 	js, bucket := newBucket(b, true)
 	writer := cluster.Client()
 	next, stop := iter.Pull2(must(cluster.Client().WatchWith(ctx, client.WatchOptions{Values: 100})))
