@@ -221,7 +221,9 @@ func watchLines(t *testing.T, p plainClient, pattern string) <-chan monitor.Line
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	wg.Go(func() { _ = monitor.Watch(ctx, p.conn, filter, 0, func(l monitor.Line) error { lines <- l; return nil }) })
+	wg.Go(func() {
+		_ = monitor.Watch(ctx, p.conn, filter, 0, func(l monitor.Line) error { lines <- l; return nil })
+	})
 	for range 2 { // the nodes have had the first one for a while by then
 		if _, err := leases.NextMsg(20 * time.Second); err != nil {
 			t.Fatal(err)
