@@ -154,6 +154,25 @@ func contents(t *testing.T, dir string) string {
 	return all.String()
 }
 
+// copyRunning copies the directory of an open journal as a kill would leave it. A merge may replace files meanwhile, so
+// it copies until two copies in a row are equal.
+func copyRunning(t *testing.T, to, from string) {
+	t.Helper()
+	var err error
+	for previous, deadline := "", time.Now().Add(time.Minute); time.Now().Before(deadline); {
+		must(os.RemoveAll(to))
+		if err = os.CopyFS(to, os.DirFS(from)); err != nil {
+			continue
+		}
+		copied := contents(t, to)
+		if copied == previous {
+			return
+		}
+		previous = copied
+	}
+	t.Fatalf("%s keeps changing: %v", from, err)
+}
+
 // TestFormat_BackAndForth checks that earlier releases open this version's directories, as after a downgrade.
 func TestFormat_BackAndForth(t *testing.T) {
 	needs.Speed(t)
@@ -182,9 +201,7 @@ func testBackAndForth(t *testing.T, released string) {
 		t.Fatal(err)
 	}
 	killed := filepath.Join(t.TempDir(), "killed")
-	if err := os.CopyFS(killed, os.DirFS(running)); err != nil {
-		t.Fatal(err)
-	}
+	copyRunning(t, killed, running)
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -64,7 +64,7 @@ func TestOpen_ReadOnly(t *testing.T) {
 		h.Put(fmt.Sprint("k", i%20), string(make([]byte, i)))
 	}
 	last := h.Put("k", "v")
-	must(os.CopyFS(killed, os.DirFS(dir)))
+	copyRunning(t, killed, dir)
 	must(os.Remove(killed + "/lock")) // as in a copy
 	must(j.Close())
 	before := contents(t, killed)
