@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -76,12 +77,29 @@ func (a *Authority) Issue(node string, hosts []string) (made bool, err error) {
 	if a.isGood(node, hosts, now) {
 		return false, nil
 	}
+	_, err = a.make(nodeTemplate(node, hosts, now), node+".pem", node+".key")
+	return true, wrapped("create the certificate of node "+node, err)
+}
+
+// Sign returns a certificate in PEM for a node that keeps its private key to itself. It writes no file.
+func (a *Authority) Sign(node string, hosts []string, pub crypto.PublicKey) ([]byte, error) {
+	return a.signAt(time.Now(), node, hosts, pub)
+}
+
+func (a *Authority) signAt(now time.Time, node string, hosts []string, pub crypto.PublicKey) ([]byte, error) {
+	der, err := x509.CreateCertificate(rand.Reader, nodeTemplate(node, hosts, now), a.pair.Leaf, pub, a.pair.PrivateKey)
+	if err != nil {
+		return nil, fmt.Errorf("sign the certificate of node %s: %w", node, err)
+	}
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), nil
+}
+
+func nodeTemplate(node string, hosts []string, now time.Time) *x509.Certificate {
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: node}, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		NotBefore:   now.Add(-clocksDiffer), NotAfter: now.Add(nodeLasts)}
 	template.DNSNames, template.IPAddresses = namesOf(hosts)
-	_, err = a.make(template, node+".pem", node+".key")
-	return true, wrapped("create the certificate of node "+node, err)
+	return template
 }
 
 // namesOf are the hosts of a node with those that every node has.
