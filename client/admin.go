@@ -236,6 +236,25 @@ func (c *Client) ConfirmLoss(ctx context.Context, node string) error {
 	return nil
 }
 
+// Manage sends a management verb to a node and returns the result; see [events.EncodeVerb]. It requires an admin. The
+// verbs serve the dht command, and may change between releases. Nodes of v0.2.0 and older return
+// [events.ErrBadRequest].
+func (c *Client) Manage(ctx context.Context, node, verb string, body []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
+	request := events.AppendRequests(nil, events.Request{Value: events.EncodeVerb(verb, body)})
+	switch answer, answered, err := c.applyAt(ctx, node, request); {
+	case err != nil:
+		return nil, err
+	case !answered:
+		return nil, fmt.Errorf("%w from %s", events.ErrUnreachable, node)
+	case answer.Code != "":
+		return nil, quorum.Refusal(answer)
+	default:
+		return answer.Value, nil
+	}
+}
+
 // Moving is the progress of the latest change of the cluster map.
 type Moving struct {
 	Map  events.MapID

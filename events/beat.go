@@ -53,6 +53,8 @@ type Beat struct {
 	Unavailable bool `json:"unavailable,omitempty"`
 
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]
+
+	Settings string `json:"settings,omitempty"` // a digest of its replicated settings
 }
 
 // Message is the beat as it travels.

@@ -47,6 +47,9 @@ type Info struct {
 	Stream    *Stream   `json:"stream,omitempty"` // nil: its journal is in a folder
 	// CertificateEnds is when others do not take the node's certificate any more; zero: it has none.
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"`
+
+	Settings string `json:"settings,omitempty"` // a digest of its replicated settings; empty in v0.2.0 and older
+	Users    string `json:"users,omitempty"`    // a digest of the users that it admits
 }
 
 // ChangeOver reports whether the node knows that nobody holds a record by an earlier map. Before

@@ -28,7 +28,7 @@ func (n *Node) Heartbeat() events.Beat {
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,
-		Time: now.UnixMilli(), Date: n.reportedExpiryTime()}
+		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Settings: digest(n.Settings)}
 }
 
 // HandleHeartbeat processes a heartbeat. It reports whether the sender's [events.Info] should be requested; see
@@ -37,5 +37,16 @@ func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (probe bool)
 	now := n.Clock.Now()
 	probe = n.members.Beat(b, path, now)
 	n.handlePeerDate(b.Date, now)
+	if n.PeerSettings != nil && b.Settings != "" {
+		n.PeerSettings(b.Node, b.Settings)
+	}
 	return probe
+}
+
+// digest returns the result of an optional digest function.
+func digest(f func() string) string {
+	if f == nil {
+		return ""
+	}
+	return f()
 }

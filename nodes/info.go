@@ -60,6 +60,8 @@ func (n *snapshot) Info() events.Info {
 		Down:         n.members.Down(n.Clock.Now()),
 		Addresses:    n.Addresses,
 		Stream:       n.streamStatus(),
+		Settings:     digest(n.Settings),
+		Users:        digest(n.Users),
 
 		CertificateEnds: n.CertificateExpiry(),
 	}

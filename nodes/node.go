@@ -109,6 +109,12 @@ type Options struct {
 	// Stream returns the state of the JetStream stream that holds the journal. It is nil if the journal is in a
 	// directory. With a stream, a lease decides which process is the node.
 	Stream func() *events.Stream
+	// Settings, if set, returns the digest of the node's settings, which heartbeats carry.
+	Settings func() string
+	// PeerSettings, if set, receives the digest in each heartbeat of another node. It must not block.
+	PeerSettings func(node, digest string)
+	// Users, if set, returns a digest of the users, for [events.Info].
+	Users func() string
 	// CertificateExpiry, if set, is reported in [events.Info].
 	CertificateExpiry func() time.Time
 	Addresses         events.Addresses    // where other nodes reach this one

@@ -62,6 +62,8 @@ type Users struct {
 	secret  [32]byte  // of this process, see digest
 	hashing fairMutex // held while a hash is computed, which takes 50 ms of a processor
 
+	admitting chan struct{} // nil, or closed when logins are admitted; see [Users.Hold]
+
 	mu       sync.Mutex // guards what follows
 	accounts map[string]*Account
 	decoy    string                // the slowest hash: who is refused waits as long, whether there is such a user or not
@@ -78,6 +80,40 @@ func NewUsers(list []Account) *Users {
 	_, _ = rand.Read(u.secret[:]) // it never fails
 	u.Replace(list)
 	return u
+}
+
+// Hold makes logins wait until [Users.Admit], because the accounts may be out of date. It must be called before u is
+// shared.
+func (u *Users) Hold() { u.admitting = make(chan struct{}) }
+
+// Admit ends [Users.Hold]. It must be called once.
+func (u *Users) Admit() { close(u.admitting) }
+
+// Held reports whether logins have to wait.
+func (u *Users) Held() bool {
+	select {
+	case <-u.admitting:
+		return false
+	default:
+		return u.admitting != nil
+	}
+}
+
+// holdWithin is how long a login waits for [Users.Admit].
+const holdWithin = 5 * time.Second
+
+func (u *Users) awaitAdmission(ctx context.Context) error {
+	if !u.Held() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, holdWithin)
+	defer cancel()
+	select {
+	case <-u.admitting:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: the node has just started, and is fetching the current users", events.ErrBusy)
+	}
 }
 
 // Replace changes the accounts to those of list. It returns the names and keys of those that were removed or changed.
@@ -125,6 +161,9 @@ const hashWithin = 5 * time.Second
 // Authenticate returns the user with that name and password, or [events.ErrRefused]; or [events.ErrBusy] while too many
 // try from address, the client's host:port. A password that was right once takes no time again.
 func (u *Users) Authenticate(ctx context.Context, address, name, password string) (*User, error) {
+	if err := u.awaitAdmission(ctx); err != nil {
+		return nil, err
+	}
 	digest := u.digest(name, password)
 	u.mu.Lock()
 	account, hash, decoy := u.accounts[name], u.decoy, u.decoy
@@ -171,6 +210,9 @@ func (u *Users) digest(name, password string) [32]byte {
 // ByNkey returns the user with that public NATS key, or [events.ErrRefused]. The caller has made sure that the client
 // has the private half.
 func (u *Users) ByNkey(nkey string) (*User, error) {
+	if err := u.awaitAdmission(context.Background()); err != nil {
+		return nil, err
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, account := range u.accounts {

@@ -10,7 +10,9 @@ import (
 func (s *Server) handleApply(m *nats.Msg) {
 	s.background.Go(func() {
 		answer := s.Proposer.Apply(m.Data)
-		s.publishHeartbeat(false) // announce the new map immediately
+		if answer.Status != events.StatusFound { // not the result of a management verb
+			s.publishHeartbeat(false) // announce the new map immediately
+		}
 		s.respond(m, []events.Answer{answer})
 	})
 }

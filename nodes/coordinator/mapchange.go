@@ -26,6 +26,13 @@ func (c *Proposer) Apply(message []byte) events.Answer {
 	if err != nil {
 		return c.Node.Refuse(err)
 	}
+	if verb, body, ok := events.DecodeVerb(reqs[0].Value); ok && c.Manage != nil {
+		result, err := c.Manage(verb, body)
+		if err != nil {
+			return c.Node.Refuse(err)
+		}
+		return events.Answer{Node: c.Node.Name, Status: events.StatusFound, Value: result}
+	}
 	decided := reqs[0].Map
 	switch value := reqs[0].Value; {
 	case len(value) == 0 && decided != (events.MapID{}):

@@ -24,6 +24,8 @@ type ProposerOptions struct {
 	// Missed, if set, is called with a key when an owner has not accepted a write and so may lack the newest record. It
 	// must not block.
 	Missed func(key []byte)
+	// Manage, if set, executes the management verbs of [Proposer.Apply]; see [events.EncodeVerb].
+	Manage func(verb string, body []byte) ([]byte, error)
 
 	Timeout time.Duration // of a write; 0 means 2 s
 	// After schedules f like [time.AfterFunc], which is the default.

@@ -4,6 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"os"
+	"reflect"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +24,7 @@ type security struct {
 	certs        *certs.Files  // nil: no TLS
 	users        *access.Users // nil: no authentication
 	usersModTime atomic.Int64  // of the users file when it was last read, in Unix nanoseconds
+	importing    sync.Mutex    // orders the imports of the users file
 }
 
 func (n *Node) openSecurity() (err error) {
@@ -30,12 +34,16 @@ func (n *Node) openSecurity() (err error) {
 		}
 	}
 	if file := n.config.UsersFile(); file != "" {
-		n.usersModTime.Store(modTime(file)) // before reading, so that a concurrent change is not missed
+		n.usersModTime.Store(modTime(file))
 		accounts, err := configs.LoadUsers(file)
 		if err != nil {
 			return err
 		}
-		n.users = access.NewUsers(accounts)
+		if n.settings.Snapshot().Imported == nil { // catchUp imports changes, once it knows which are stale
+			n.settings.ImportUsers(accounts)
+		}
+		n.users = access.NewUsers(n.settings.Users())
+		n.users.Hold() // until catchUp
 	}
 	return nil
 }
@@ -51,7 +59,7 @@ func modTime(file string) int64 {
 
 // pollUsersEvery is how often the users file is checked for changes. The check is delayed to the next heartbeat, when
 // the machine is awake anyway.
-const pollUsersEvery = 4 * events.BeatEvery
+const pollUsersEvery = 2 * events.BeatEvery
 
 // watchUsers reloads the users file whenever it changes.
 func (n *Node) watchUsers(ctx context.Context) {
@@ -81,19 +89,54 @@ func (n *Node) Reload() {
 	}
 }
 
-// reloadUsers reads the users file, and disconnects users that were removed or changed.
+// reloadUsers imports the users file, and logs the outcome.
 func (n *Node) reloadUsers() {
-	n.usersModTime.Store(modTime(n.config.UsersFile()))
+	before := n.settings.Users()
+	if !n.importUsers() {
+		return
+	}
+	after := n.settings.Users()
+	changed := slices.DeleteFunc(before, func(old access.Account) bool {
+		return slices.ContainsFunc(after, func(a access.Account) bool { return reflect.DeepEqual(a, old) })
+	})
+	n.log.Info("reloaded the users file", "users", len(after), "changed or removed", len(changed))
+}
+
+// importUsers puts the changes in the users file into effect, and reports whether it could read the file.
+func (n *Node) importUsers() bool {
+	n.importing.Lock()
+	defer n.importing.Unlock()
+	n.usersModTime.Store(modTime(n.config.UsersFile())) // before reading, so that a concurrent change is not missed
 	accounts, err := configs.LoadUsers(n.config.UsersFile())
 	if err != nil {
 		n.log.Warn("cannot reload the users; keeping the current ones", "err", err)
+		return false
+	}
+	for _, name := range n.settings.ImportUsers(accounts) {
+		n.log.Warn("ignoring a user in the users file, whose credentials were removed or replaced earlier",
+			"user", name, "to set new ones", "dht users add "+name)
+	}
+	_ = n.settleSettings() // watchSettings reports and retries a failure to save
+	return true
+}
+
+// applyUsers admits the users in the settings, and disconnects those that were removed or changed.
+func (n *Node) applyUsers() {
+	if n.users == nil {
 		return
 	}
-	changed := n.users.Replace(accounts)
-	if n.broker != nil {
+	changed := n.users.Replace(n.settings.Users())
+	if n.broker != nil && len(changed) > 0 {
 		n.broker.Disconnect(func(user string) bool { return changed[user] })
 	}
-	n.log.Info("reloaded the users file", "users", len(accounts), "changed or removed", len(changed))
+}
+
+// usersDigest returns a digest of the users, or "" if the node requires no login.
+func (n *Node) usersDigest() string {
+	if n.users == nil {
+		return ""
+	}
+	return n.settings.UsersDigest()
 }
 
 // authenticate returns the permissions of a client of the embedded NATS server.

@@ -5,7 +5,22 @@ import (
 	"strings"
 
 	"dht/events"
+	"dht/nodes/settings"
 )
+
+// recallAddresses lays the members and addresses that the node remembers over the cluster file.
+func (n *Node) recallAddresses() {
+	n.dialable = n.replication.saved.Dialable(n.config)
+}
+
+// publishAddresses records in the settings where others reach this node.
+func (n *Node) publishAddresses(a events.Addresses) {
+	unsent := n.settings.Edits()
+	_ = n.settings.Set(settings.NodePrefix+n.self.Name, settings.Node{Advertise: n.self.Advertise, Leaf: n.self.Leaf,
+		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: n.self.Reached().Hub, HTTP: a.HTTP})
+	// Heartbeats spread this edit. Sending it to all peers would cost n² messages when n nodes start.
+	n.replication.sentEdits = n.settings.Edits() - unsent
+}
 
 // addresses returns the addresses that the node advertises. listener is the TCP listener, or nil.
 func (n *Node) addresses(listener net.Listener) (a events.Addresses) {

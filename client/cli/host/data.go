@@ -21,6 +21,12 @@ func (n *Node) checkDataReturned() error {
 	return ErrDataReturned
 }
 
+// directoryInPlace reports whether the data directory is still the one that the node has opened.
+func (n *Node) directoryInPlace() bool {
+	now, err := os.Stat(n.config.DataFolder(n.self))
+	return err == nil && os.SameFile(now, n.directory)
+}
+
 // watchData logs when the node's data is missing or stale, and fails the node when a missing data directory returns.
 func (n *Node) watchData(ctx context.Context) {
 	for wasMissing, warned := false, false; ; {

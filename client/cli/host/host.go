@@ -29,6 +29,7 @@ import (
 	"dht/nodes/placement"
 	"dht/nodes/redis"
 	"dht/nodes/repair"
+	"dht/nodes/settings"
 	"dht/nodes/store"
 	"dht/nodes/tcp"
 )
@@ -65,27 +66,31 @@ type Node struct {
 	self   configs.Node
 	log    *slog.Logger
 	security
-	parts      []part
-	broker     *broker.Broker // nil with external NATS servers
-	conn       *nats.Conn     // nil without a bus
-	peers      *bus.Peers     // nil without a bus
-	bus        *bus.Server    // nil without a bus
-	pool       *tcp.Pool      // nil without a tcp address
-	redis      *redis.Server  // nil without a tcp address
-	web        *web.Server    // nil without an http address
-	store      *store.Journal
-	directory  os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
-	stream     func() *events.Stream // nil unless the journal is in a stream
-	inDoubt    func() bool           // likewise; reports whether another process may have taken over
-	node       *nodes.Node
-	expiries   expiries
-	repair     *repair.Repair
-	proposer   *coordinator.Proposer
-	openedAt   time.Time      // when the node began to contact its peers
-	initialMap *placement.Map // the map at that time
-	failed     chan error
-	stop       context.CancelFunc // stops the watchers
-	watchers   sync.WaitGroup
+	settings    *settings.Store
+	replication replication
+	verbs       map[string]verbHandler
+	dialable    *configs.Config // config with the members and addresses that the node remembered when it started
+	parts       []part
+	broker      *broker.Broker // nil with external NATS servers
+	conn        *nats.Conn     // nil without a bus
+	peers       *bus.Peers     // nil without a bus
+	bus         *bus.Server    // nil without a bus
+	pool        *tcp.Pool      // nil without a tcp address
+	redis       *redis.Server  // nil without a tcp address
+	web         *web.Server    // nil without an http address
+	store       *store.Journal
+	directory   os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
+	stream      func() *events.Stream // nil unless the journal is in a stream
+	inDoubt     func() bool           // likewise; reports whether another process may have taken over
+	node        *nodes.Node
+	expiries    expiries
+	repair      *repair.Repair
+	proposer    *coordinator.Proposer
+	openedAt    time.Time      // when the node began to contact its peers
+	initialMap  *placement.Map // the map at that time
+	failed      chan error
+	stop        context.CancelFunc // stops the watchers
+	watchers    sync.WaitGroup
 }
 
 // part is a running component of a node.
@@ -106,12 +111,17 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1)}
+	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1),
+		verbs: map[string]verbHandler{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.closeParts())
 		}
 	}()
+	if err := n.loadSettings(); err != nil {
+		return nil, err
+	}
+	n.recallAddresses()
 	if err := n.openSecurity(); err != nil {
 		return nil, err
 	}
@@ -252,7 +262,7 @@ func (n *Node) watch() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	for _, watcher := range []func(context.Context){
-		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers,
+		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
 		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue,
 	} {
 		n.watchers.Go(func() { watcher(ctx) })

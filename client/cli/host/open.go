@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +35,8 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
 		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
-		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self)}
+		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
+		Settings: n.settings.Digest, PeerSettings: n.notePeerSettings, Users: n.usersDigest}
 	if n.certs != nil {
 		o.CertificateExpiry = n.certs.Ends
 	}
@@ -73,6 +75,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
+	n.publishAddresses(o.Addresses)
 	n.expiries.attach(n.node)
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
@@ -87,7 +90,7 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 	}
 	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
-		Missed: n.repair.Disagree})
+		Missed: n.repair.Disagree, Manage: n.serveVerb})
 	n.resumeWrites()
 	c := n.newCoordinator()
 	if listener != nil {
@@ -227,9 +230,9 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		Listen:    self.Bus,
 		Advertise: self.Advertise,
 		Route:     self.Route,
-		Routes:    routeAddrs(n.config, self),
+		Routes:    routeAddrs(n.dialable, self),
 		Hub:       self.Hub,
-		Hubs:      hubAddrs(n.config, self),
+		Hubs:      hubAddrs(n.dialable, self),
 		PollEvery: beatInterval(self).Duration(),
 		Logger:    n.log,
 	}
@@ -283,8 +286,8 @@ func (n *Node) listen() (net.Listener, error) {
 
 func (n *Node) poolOptions() tcp.Options {
 	o := tcp.Options{Peers: map[string]string{}, Meet: n.o.NoBus, Logger: n.log}
-	for _, other := range n.config.Nodes {
-		o.Peers[other.Name] = other.Reached().TCP
+	for _, other := range n.dialable.Nodes {
+		o.Peers[other.Name] = cmp.Or(o.Peers[other.Name], other.Reached().TCP)
 	}
 	if n.certs != nil {
 		o.Dial = n.certs.Client()

@@ -1,0 +1,256 @@
+package host
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/configs/remembered"
+	"dht/events"
+	"dht/nodes/settings"
+)
+
+// replication is the state with which a node saves its settings and keeps them equal to those of its peers.
+//
+// A node sends its own edits to all peers at once. Whatever that misses is found by the digest in heartbeats, and
+// repaired by an exchange with one such peer at a time.
+type replication struct {
+	caughtUp   atomic.Bool
+	sentEdits  int           // the store's edits that were sent to the peers
+	mismatches chan struct{} // signals that differing is not empty
+
+	mu        sync.Mutex      // guards differing
+	differing map[string]bool // peers whose latest heartbeat had another digest
+
+	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
+	saved  remembered.State // what the file holds
+	own    string           // see [remembered.State.OwnAddress]
+}
+
+// spreadTimeout is how long a node waits for its peers before it answers a change. It is shorter than the time for
+// which a request is forwarded.
+const spreadTimeout = 1500 * time.Millisecond
+
+// loadSettings reads the settings from the data directory. A node with a journal in a stream has none, and starts with
+// empty settings.
+func (n *Node) loadSettings() (err error) {
+	r := &n.replication
+	r.mismatches, r.differing = make(chan struct{}, 1), map[string]bool{}
+	if !n.config.InStream(n.self) {
+		if r.saved, err = remembered.Load(n.config.DataFolder(n.self)); err != nil {
+			return err
+		}
+	}
+	if n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now); err != nil {
+		return err
+	}
+	n.handleVerb(settings.VerbRead, func([]byte) ([]byte, error) { return json.Marshal(n.settings.Snapshot()) })
+	n.handleVerb(settings.VerbChange, n.handleChange)
+	n.handleVerb(settings.VerbExchange, n.handleExchange)
+	return nil
+}
+
+// settleSettings puts the settings into effect, and saves them if they have changed. They take effect even if they
+// cannot be saved.
+func (n *Node) settleSettings() error {
+	r := &n.replication
+	r.saveMu.Lock()
+	defer r.saveMu.Unlock()
+	n.applyUsers()
+	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
+		Members: n.node.Members().View().Names(), OwnAddress: r.own}
+	if n.stream != nil || reflect.DeepEqual(state, r.saved) || !n.directoryInPlace() {
+		return nil
+	}
+	if err := state.Save(n.config.DataFolder(n.self)); err != nil {
+		return err
+	}
+	r.saved = state
+	return nil
+}
+
+// watchSettings settles the settings after each change, and sends the node's own edits to its peers.
+func (n *Node) watchSettings(ctx context.Context) {
+	for failing := false; ; {
+		changed, mapChanged := n.settings.Changed(), n.node.MapChanged()
+		err := n.settleSettings()
+		if err != nil && !failing {
+			n.log.Warn("the settings are in effect, but would be lost in a restart", "err", err)
+		}
+		var retry <-chan time.Time
+		if failing = err != nil; failing {
+			retry = time.After(events.LeafInterval.Duration())
+		}
+		if edits := n.settings.Edits(); edits != n.replication.sentEdits {
+			n.replication.sentEdits = edits
+			n.spreadSettings(ctx)
+		}
+		select {
+		case <-changed:
+		case <-mapChanged:
+		case <-retry:
+		case <-ctx.Done():
+			_ = n.settleSettings() // the last change may be unsaved; the peers have it, too
+			return
+		}
+	}
+}
+
+// notePeerSettings is called with the digest in each heartbeat of a peer.
+func (n *Node) notePeerSettings(peer, digest string) {
+	if digest == n.settings.Digest() || !slices.Contains(n.peerNames(), peer) {
+		return
+	}
+	r := &n.replication
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.differing[peer] = true
+	select {
+	case r.mismatches <- struct{}{}:
+	default:
+	}
+}
+
+// takeDiffering returns a random one of the peers whose settings differ, if any, and forgets them all.
+func (r *replication) takeDiffering() (peers []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for peer := range r.differing {
+		peers = []string{peer}
+	}
+	clear(r.differing)
+	return peers
+}
+
+// syncSettings catches up with the peers, then exchanges settings with those that differ, twice a second at most.
+func (n *Node) syncSettings(ctx context.Context) {
+	n.catchUp(ctx)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.replication.mismatches:
+		}
+		if sleep(ctx, events.BeatEvery/10) != nil { // the other heartbeats of this second arrive meanwhile
+			return
+		}
+		n.exchangeWith(ctx, n.replication.takeDiffering(), nil)
+		if sleep(ctx, events.BeatEvery*4/10) != nil {
+			return
+		}
+	}
+}
+
+// catchUp learns what has changed while the node was off, in the cluster and in the users file, and then admits logins.
+func (n *Node) catchUp(ctx context.Context) {
+	defer n.replication.caughtUp.Store(true)
+	if n.users == nil {
+		return
+	}
+	n.fetchSettings(ctx)
+	n.importUsers()
+	n.users.Admit()
+}
+
+// fetchSettings returns once the node has the settings of a peer that has caught up, or of all that it can reach.
+func (n *Node) fetchSettings(ctx context.Context) {
+	ctx, done := context.WithCancel(ctx)
+	defer done()
+	for remaining := n.peerNames(); ; {
+		met := n.checkPeersMet() == nil
+		down := n.node.Members().Down(n.node.Clock.Now())
+		up := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return slices.Contains(down, name) })
+		reached := n.exchangeWith(ctx, up, done)
+		remaining = slices.DeleteFunc(remaining, func(name string) bool { return slices.Contains(reached, name) })
+		if met || len(remaining) == 0 || sleep(ctx, 20*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
+// peerNames returns the other members, including those that are leaving.
+func (n *Node) peerNames() []string {
+	return slices.DeleteFunc(slices.Clone(n.node.Members().View().Names()),
+		func(name string) bool { return name == n.self.Name })
+}
+
+// spreadSettings exchanges settings with all peers, and returns those that it did not reach in time.
+func (n *Node) spreadSettings(ctx context.Context) (missed []string) {
+	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
+	defer cancel()
+	reached := n.exchangeWith(ctx, n.peerNames(), nil)
+	return slices.DeleteFunc(n.peerNames(), func(name string) bool { return slices.Contains(reached, name) })
+}
+
+// exchangeWith exchanges settings with peers concurrently, and returns those with which it succeeded. If onCaughtUp is
+// not nil, it is called after each exchange with a peer that has caught up itself.
+func (n *Node) exchangeWith(ctx context.Context, peers []string, onCaughtUp func()) (reached []string) {
+	body, _ := json.Marshal(n.settings.Entries()) // the values are valid JSON
+	errs := make([]error, len(peers))
+	var wg sync.WaitGroup
+	for i, peer := range peers {
+		wg.Go(func() {
+			var answer settings.Exchanged
+			if answer, errs[i] = n.exchange(ctx, peer, body); errs[i] == nil && answer.CaughtUp && onCaughtUp != nil {
+				onCaughtUp()
+			}
+		})
+	}
+	wg.Wait()
+	for i, err := range errs {
+		if err != nil {
+			n.log.Debug("cannot exchange settings", "peer", peers[i], "err", err)
+			continue
+		}
+		reached = append(reached, peers[i])
+	}
+	return reached
+}
+
+func (n *Node) exchange(ctx context.Context, peer string, body []byte) (answer settings.Exchanged, err error) {
+	text, err := n.sendVerb(ctx, peer, settings.VerbExchange, body)
+	if err != nil {
+		return answer, err
+	}
+	if err := json.Unmarshal(text, &answer); err != nil {
+		return answer, fmt.Errorf("decode the settings of %s: %w", peer, err)
+	}
+	if err := n.settings.Merge(answer.Newer); err != nil {
+		return answer, err
+	}
+	_ = n.settleSettings() // watchSettings reports and retries a failure to save
+	return answer, nil
+}
+
+// merge merges the entries in the body of a verb, and returns them.
+func (n *Node) merge(body []byte) (entries settings.Entries, err error) {
+	if err := json.Unmarshal(body, &entries); err != nil {
+		return nil, fmt.Errorf("%w: decode settings: %v", events.ErrBadRequest, err)
+	}
+	if err := n.settings.Merge(entries); err != nil {
+		return nil, err
+	}
+	_ = n.settleSettings() // watchSettings reports and retries a failure to save
+	return entries, nil
+}
+
+func (n *Node) handleExchange(body []byte) ([]byte, error) {
+	caughtUp := n.replication.caughtUp.Load()
+	theirs, err := n.merge(body)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(settings.Exchanged{Newer: n.settings.Newer(theirs), CaughtUp: caughtUp})
+}
+
+func (n *Node) handleChange(body []byte) ([]byte, error) {
+	if _, err := n.merge(body); err != nil {
+		return nil, err
+	}
+	return json.Marshal(settings.Spread{Missed: n.spreadSettings(context.Background())})
+}

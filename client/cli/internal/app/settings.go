@@ -1,0 +1,81 @@
+package app
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/settings"
+)
+
+// ErrNoSettings means that no node that is up supports settings.
+var ErrNoSettings = fmt.Errorf("%w: the running nodes are v0.2.0 or older: upgrade them first", events.ErrRefused)
+
+// ReadSettings returns a copy of the settings of a node that is up.
+func ReadSettings(ctx context.Context, c *client.Client) (*settings.Store, error) {
+	store, _, err := readSettings(ctx, c)
+	return store, err
+}
+
+// readSettings also returns the node that has answered.
+func readSettings(ctx context.Context, c *client.Client) (_ *settings.Store, node string, err error) {
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return nil, "", err
+	}
+	err = ErrNoSettings
+	for _, n := range nodes {
+		if !n.Up || n.Info.Settings == "" {
+			continue
+		}
+		var text []byte
+		if text, err = c.Manage(ctx, n.Name, settings.VerbRead, nil); errors.Is(err, events.ErrUnreachable) {
+			continue
+		} else if err != nil {
+			break
+		}
+		var snapshot settings.Snapshot
+		if err := json.Unmarshal(text, &snapshot); err != nil {
+			return nil, "", fmt.Errorf("decode the settings of %s: %w", n.Name, err)
+		}
+		store, err := settings.Restore(snapshot, time.Now)
+		return store, n.Name, err
+	}
+	return nil, "", err
+}
+
+// ChangeSettings calls change with a copy of the cluster's settings, and sends what it has changed to the nodes.
+func ChangeSettings(ctx context.Context, c *client.Client, change func(*settings.Store) error) error {
+	_, err := SpreadSettings(ctx, c, change)
+	return err
+}
+
+// SpreadSettings is like [ChangeSettings], and returns the nodes that have not confirmed the change. They get it when
+// they are next in contact with another node.
+func SpreadSettings(ctx context.Context, c *client.Client, change func(*settings.Store) error) ([]string, error) {
+	store, node, err := readSettings(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	before := store.Entries()
+	if err := change(store); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(store.Newer(before))
+	if err != nil {
+		return nil, fmt.Errorf("encode the settings: %w", err)
+	}
+	text, err := c.Manage(ctx, node, settings.VerbChange, body)
+	if err != nil {
+		return nil, err
+	}
+	var spread settings.Spread
+	if err := json.Unmarshal(text, &spread); err != nil {
+		return nil, fmt.Errorf("decode the answer of %s: %w", node, err)
+	}
+	return spread.Missed, nil
+}

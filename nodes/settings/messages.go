@@ -1,0 +1,22 @@
+package settings
+
+// Management verbs about settings; see [events.EncodeVerb].
+const (
+	// VerbRead has no body. The answer is a [Snapshot].
+	VerbRead = "read-settings"
+	// VerbChange has [Entries] as its body. The node merges them, and passes them on before it answers with [Spread].
+	VerbChange = "change-settings"
+	// VerbExchange has all [Entries] of the sender as its body. The node merges them, and answers with [Exchanged].
+	VerbExchange = "exchange-settings"
+)
+
+// Spread is the answer to [VerbChange].
+type Spread struct {
+	Missed []string `json:"missed,omitempty"` // the nodes that have not confirmed the change
+}
+
+// Exchanged is the answer to [VerbExchange].
+type Exchanged struct {
+	Newer    Entries `json:"newer,omitempty"`     // what the sender lacks
+	CaughtUp bool    `json:"caught_up,omitempty"` // the node has caught up with its peers since it started
+}

@@ -1,0 +1,215 @@
+// Package settings holds what every node of a cluster should know besides the cluster map: users, addresses and the
+// like.
+//
+// Settings are a small map from names to JSON values. Each name has a version, and the newest version wins, so any node
+// can change a setting without a majority. A deleted name keeps a tombstone. Two stores are equal once each has merged
+// the other, in whatever order. The package does no I/O; package host saves and exchanges stores.
+package settings
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/events"
+)
+
+// Entry is the latest value of one name.
+type Entry struct {
+	// Version is the time of the change in Unix milliseconds, or one more than the previous version if that is later.
+	Version int64           `json:"version"`
+	Value   json.RawMessage `json:"value,omitempty"` // nil: deleted
+}
+
+// compare orders the entries of one name. Within a version a tombstone wins, and otherwise the greater value.
+func (e Entry) compare(other Entry) int {
+	switch {
+	case e.Version != other.Version:
+		return cmp.Compare(e.Version, other.Version)
+	case e.Value == nil || other.Value == nil:
+		return cmp.Compare(len(other.Value), len(e.Value))
+	}
+	return bytes.Compare(e.Value, other.Value)
+}
+
+// Entries are the settings that nodes exchange, by name.
+type Entries map[string]Entry
+
+// Store is one copy of the settings. It is safe for concurrent use.
+type Store struct {
+	now func() time.Time
+
+	mu       sync.Mutex // guards what follows
+	entries  Entries
+	imported map[string]User // the users file when it was last read; nil if it never was
+	digest   string          // of entries; "" if it must be computed
+	edits    int
+	changed  chan struct{}
+}
+
+// New returns an empty store that takes versions from the clock now.
+func New(now func() time.Time) *Store {
+	return &Store{now: now, entries: Entries{}, changed: make(chan struct{})}
+}
+
+// Get decodes the value of name into v, and reports whether there is one that v can hold.
+func (s *Store) Get(name string, v any) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.get(name, v)
+}
+
+func (s *Store) get(name string, v any) bool { return json.Unmarshal(s.entries[name].Value, v) == nil }
+
+// Set stores v under name. Setting the current value again is no change.
+func (s *Store) Set(name string, v any) error {
+	value, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("encode setting %s: %w", name, err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.put(name, value)
+	return nil
+}
+
+// Delete leaves a tombstone under name.
+func (s *Store) Delete(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.put(name, nil)
+}
+
+func (s *Store) put(name string, value json.RawMessage) {
+	old, exists := s.entries[name]
+	if exists && bytes.Equal(old.Value, value) {
+		return
+	}
+	s.entries[name] = Entry{Version: max(s.now().UnixMilli(), old.Version+1), Value: value}
+	s.edits++
+	s.notify()
+}
+
+func (s *Store) notify() {
+	s.digest = ""
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// Names returns the names that begin with prefix and have a value, in order and with the prefix.
+func (s *Store) Names(prefix string) (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, e := range s.entries {
+		if strings.HasPrefix(name, prefix) && e.Value != nil {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Changed returns a channel that is closed at the next change.
+func (s *Store) Changed() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.changed
+}
+
+// Edits counts the changes that originated in this store, as opposed to merged ones.
+func (s *Store) Edits() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.edits
+}
+
+// Entries returns a copy of all entries, including tombstones.
+func (s *Store) Entries() Entries {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.entries)
+}
+
+// Newer returns the entries that a store with the given ones lacks.
+func (s *Store) Newer(than Entries) Entries {
+	newer := s.Entries()
+	maps.DeleteFunc(newer, func(name string, e Entry) bool {
+		other, exists := than[name]
+		return exists && e.compare(other) <= 0
+	})
+	return newer
+}
+
+// Merge adopts those entries that are newer than the store's own. It returns [events.ErrBadRequest] and changes nothing
+// if a value is not JSON.
+func (s *Store) Merge(entries Entries) error {
+	entries = maps.Clone(entries)
+	for name, e := range entries {
+		if e.Value == nil {
+			continue
+		}
+		value, err := json.Marshal(e.Value) // equal values must have equal bytes, however they were formatted
+		if err != nil {
+			return fmt.Errorf("%w: setting %s: %v", events.ErrBadRequest, name, err)
+		}
+		entries[name] = Entry{e.Version, value}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, e := range entries {
+		if old, exists := s.entries[name]; !exists || e.compare(old) > 0 {
+			s.entries[name] = e
+			s.notify()
+		}
+	}
+	return nil
+}
+
+// Digest returns a short hash of the entries. Stores with the same digest need no exchange.
+func (s *Store) Digest() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.digest == "" {
+		s.digest = digestOf(s.entries)
+	}
+	return s.digest
+}
+
+func digestOf(v any) string {
+	sum := sha256.Sum256(encode(v))
+	return hex.EncodeToString(sum[:8])
+}
+
+// encode is json.Marshal for this package's types, for which it cannot fail.
+func encode(v any) json.RawMessage {
+	text, _ := json.Marshal(v)
+	return text
+}
+
+// Snapshot is the whole state of a store, as it is saved and as commands read it.
+type Snapshot struct {
+	Entries  Entries         `json:"entries"`
+	Imported map[string]User `json:"imported_users"` // see [Store.ImportUsers]; nil if no file was ever read
+}
+
+// Snapshot returns the store's state.
+func (s *Store) Snapshot() Snapshot {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Snapshot{maps.Clone(s.entries), maps.Clone(s.imported)}
+}
+
+// Restore returns a store with the state of snapshot.
+func Restore(snapshot Snapshot, now func() time.Time) (*Store, error) {
+	s := New(now)
+	s.imported = maps.Clone(snapshot.Imported)
+	return s, s.Merge(snapshot.Entries)
+}

@@ -1,0 +1,146 @@
+package settings
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"dht/nodes/access"
+)
+
+const (
+	userPrefix = "user/" // followed by the name; the value is a User
+	// retiredPrefix is followed by the digest of credentials that are no longer valid; the value is a retirement.
+	// Versions alone would not do: a stale file that is read late would get the newest version.
+	retiredPrefix = "retired/"
+)
+
+// User is an account without its name.
+type User struct {
+	Role access.Role `json:"role"`
+	Keys []string    `json:"keys,omitempty"`
+	Hash string      `json:"password,omitempty"`
+	Nkey string      `json:"nkey,omitempty"`
+}
+
+func userOf(a access.Account) User { return User{a.Role, a.Keys, a.Hash, a.Nkey} }
+
+// retirement is why credentials are no longer valid.
+type retirement string
+
+const (
+	replaced retirement = "replaced"
+	removed  retirement = "removed"
+)
+
+func retiredName(name string, u User) string {
+	return retiredPrefix + digestOf([]string{name, u.Hash, u.Nkey})
+}
+
+// retired returns why the credentials of u are no longer valid, or "" if they are.
+func (s *Store) retired(name string, u User) (why retirement) {
+	s.get(retiredName(name, u), &why)
+	return why
+}
+
+// user returns the user called name: the entry if there is one, and otherwise the user in the imported file.
+func (s *Store) user(name string) (u User, ok bool) {
+	if _, exists := s.entries[userPrefix+name]; exists {
+		ok = s.get(userPrefix+name, &u)
+	} else {
+		u, ok = s.imported[name]
+	}
+	return u, ok && s.retired(name, u) == ""
+}
+
+// Users returns the accounts that may log in, by name.
+func (s *Store) Users() (list []access.Account) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	names := slices.Collect(maps.Keys(s.imported))
+	for name := range s.entries {
+		if name, isUser := strings.CutPrefix(name, userPrefix); isUser {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if u, ok := s.user(name); ok && slices.Contains(access.Roles(), u.Role) {
+			list = append(list,
+				access.Account{User: access.User{Name: name, Role: u.Role, Keys: u.Keys}, Hash: u.Hash, Nkey: u.Nkey})
+		}
+	}
+	return list
+}
+
+// UsersDigest returns a short hash of [Store.Users].
+func (s *Store) UsersDigest() string { return digestOf(s.Users()) }
+
+// SetUser adds or changes a user. The user's previous credentials are retired.
+func (s *Store) SetUser(a access.Account) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.setUser(a.Name, userOf(a))
+}
+
+func (s *Store) setUser(name string, u User) {
+	if old, ok := s.user(name); ok && retiredName(name, old) != retiredName(name, u) {
+		s.put(retiredName(name, old), encode(replaced))
+	}
+	if s.retired(name, u) != "" { // a NATS key that is admitted again
+		s.put(retiredName(name, u), nil)
+	}
+	s.put(userPrefix+name, encode(u))
+}
+
+// RemoveUser removes a user, and reports whether this store had one by that name. It leaves a tombstone in either case,
+// because another node's file may have the user.
+func (s *Store) RemoveUser(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.removeUser(name)
+}
+
+func (s *Store) removeUser(name string) bool {
+	old, ok := s.user(name)
+	if ok {
+		s.put(retiredName(name, old), encode(removed))
+	}
+	s.put(userPrefix+name, nil)
+	return ok
+}
+
+// ImportUsers applies the contents of the node's users file. What differs from the previous import becomes a change,
+// which spreads. The first import spreads nothing, because the file may be stale: its users count on this node only,
+// and only while there is no entry for them.
+//
+// It returns the names of changed users that it ignored because their credentials are retired.
+func (s *Store) ImportUsers(list []access.Account) (stale []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	file := map[string]User{}
+	for _, a := range list {
+		u := userOf(a)
+		file[a.Name] = u
+		switch {
+		case s.imported == nil || reflect.DeepEqual(s.imported[a.Name], u):
+		case s.retired(a.Name, u) != "":
+			stale = append(stale, a.Name)
+		default:
+			s.setUser(a.Name, u)
+		}
+	}
+	for name, u := range s.imported {
+		// If that removal is known already, the user may have been added again since.
+		if _, kept := file[name]; !kept && s.retired(name, u) != removed {
+			s.removeUser(name)
+			s.put(retiredName(name, u), encode(removed))
+		}
+	}
+	if !reflect.DeepEqual(s.imported, file) {
+		s.imported = file
+		s.notify()
+	}
+	return stale
+}
