@@ -68,6 +68,18 @@ func (u user) check() error {
 	return nil
 }
 
+// CheckUser returns [events.ErrConfig] if a users file could not hold the account.
+func CheckUser(a access.Account) error {
+	if err := userOf(a).check(); err != nil {
+		return fmt.Errorf("%w: user %q %w", events.ErrConfig, a.Name, err)
+	}
+	return nil
+}
+
+func userOf(a access.Account) user {
+	return user{Name: a.Name, Role: string(a.Role), Keys: a.Keys, Password: a.Hash, Nkey: a.Nkey}
+}
+
 // RoleNames are all roles, in words.
 func RoleNames() string {
 	var names []string
@@ -82,11 +94,10 @@ func RoleNames() string {
 func SaveUsers(path string, list []access.Account) error {
 	var f userFile
 	for _, l := range list {
-		u := user{Name: l.Name, Role: string(l.Role), Keys: l.Keys, Password: l.Hash, Nkey: l.Nkey}
-		if err := u.check(); err != nil { // by one of them nobody could read the others
-			return fmt.Errorf("%w: user %q %w", events.ErrConfig, l.Name, err)
+		if err := CheckUser(l); err != nil { // one invalid user would make the whole file unreadable
+			return err
 		}
-		f.Users = append(f.Users, u)
+		f.Users = append(f.Users, userOf(l))
 	}
 	text, err := toml.Marshal(f)
 	if err == nil {

@@ -58,7 +58,7 @@ func (n *snapshot) Info() events.Info {
 		Links:        n.Links(),
 		Repair:       n.repairStatus(),
 		Down:         n.members.Down(n.Clock.Now()),
-		Addresses:    n.Addresses,
+		Addresses:    *cmp.Or(n.newAddresses.Load(), &n.Addresses),
 		Stream:       n.streamStatus(),
 		Settings:     digest(n.Settings),
 		Users:        digest(n.Users),
@@ -66,6 +66,9 @@ func (n *snapshot) Info() events.Info {
 		CertificateEnds: n.CertificateExpiry(),
 	}
 }
+
+// SetAddresses replaces [Options.Addresses], after the machine's address has changed.
+func (n *Node) SetAddresses(a events.Addresses) { n.newAddresses.Store(&a) }
 
 func (n *Node) streamStatus() *events.Stream {
 	if n.Stream == nil {

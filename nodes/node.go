@@ -140,6 +140,7 @@ type Node struct {
 	Options             // Map is cleared; use the method
 	id                  events.Version
 	started             time.Time
+	newAddresses        atomic.Pointer[events.Addresses] // nil unless they have changed
 	current             atomic.Pointer[snapshot]
 	writeMap            atomic.Pointer[placement.Map] // the only map under which writes are decided
 	adopted             bool                          // it has adopted a map from the cluster

@@ -109,7 +109,7 @@ var allowed = map[string][]string{
 	"dht/client/cli/internal/nodecmd": {"dht/broker", "dht/client", "dht/client/cli/doctor", "dht/client/cli/host",
 		"dht/client/cli/internal/app", "dht/client/cli/term", "dht/configs", "dht/configs/setup", "dht/events",
 		"dht/events/textfile", "dht/nodes/access", "dht/nodes/members", "dht/nodes/placement", "dht/nodes/store",
-		"dht/nodes/store/stream"},
+		"dht/nodes/store/stream", "dht/nodes/settings"},
 	"dht/client/cli/internal/proc": {},
 	"dht/client/cli/internal/upcmd": {"dht/client", "dht/client/cli/internal/app", "dht/client/cli/internal/proc",
 		"dht/client/cli/shell", "dht/client/cli/term", "dht/configs", "dht/events", "dht/events/textfile"},

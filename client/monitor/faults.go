@@ -46,7 +46,13 @@ func Faults(cards []Card) (list []string) {
 		}
 	}
 	list = append(list, unlike(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
+	list = append(list, UserFaults(cards)...)
 	return append(list, unlike(cards, "a different build", release)...)
+}
+
+// UserFaults names the nodes that admit other users than most nodes.
+func UserFaults(cards []Card) []string {
+	return unlike(cards, "different users", func(c Card) string { return c.Users })
 }
 
 // EndsSoon is how long before its end a certificate is spoken of.

@@ -29,6 +29,8 @@ type Card struct {
 	Links     []events.Link  `json:"links,omitempty"`
 	Stream    *events.Stream `json:"stream,omitempty"` // nil: its journal is in a folder
 
+	Users string `json:"users,omitempty"` // a digest of the users that it admits
+
 	ServesNothing bool   `json:"serves_nothing,omitempty"` // it is up, but counts as down; Unready says why
 	Warning       string `json:"warning,omitempty"`        // about its data, though it serves
 
@@ -118,6 +120,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Keys, c.Misplaced, c.Bytes = now.Keys, now.Misplaced, now.Bytes
 	c.Unready, c.OS, c.Build, c.UptimeMS, c.Map, c.Links, c.Stream, c.CertificateEnds =
 		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream, now.CertificateEnds
+	c.Users = now.Users
 	c.ClockOffMS, c.ServesNothing, c.Warning = now.ClockOffMS, now.Filling, now.Warning
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
 	since := now.UptimeMS

@@ -131,16 +131,27 @@ func AddUser(c *configs.Config, login access.Account) error {
 	if err != nil {
 		return err
 	}
-	at := slices.IndexFunc(list, func(l access.Account) bool { return l.Name == login.Name })
-	if at < 0 {
-		at, list = len(list), append(list, access.Account{User: access.User{Role: access.Reader}})
+	login = WithDefaults(login, list)
+	if at := slices.IndexFunc(list, func(l access.Account) bool { return l.Name == login.Name }); at >= 0 {
+		list[at] = login
+	} else {
+		list = append(list, login)
 	}
-	if login.Role == "" && login.Keys == nil {
-		login.Keys = list[at].Keys
-	}
-	login.Role = cmp.Or(login.Role, list[at].Role)
-	list[at] = login
 	return configs.SaveUsers(c.UsersFile(), list)
+}
+
+// WithDefaults completes an account without a role. An existing user keeps its role, and its key prefixes unless the
+// account has some. A new user is a reader.
+func WithDefaults(account access.Account, existing []access.Account) access.Account {
+	old := access.User{Role: access.Reader}
+	if at := slices.IndexFunc(existing, func(a access.Account) bool { return a.Name == account.Name }); at >= 0 {
+		old = existing[at].User
+	}
+	if account.Role == "" && account.Keys == nil {
+		account.Keys = old.Keys
+	}
+	account.Role = cmp.Or(account.Role, old.Role)
+	return account
 }
 
 // ChangeLogin writes a user's new password into the file login, if that is his: commands go on with it.

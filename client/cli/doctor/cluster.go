@@ -1,8 +1,10 @@
 package doctor
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -23,13 +25,8 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 	case silence != nil:
 		return []Finding{{check, Bad, silence.Error(), ""}}
 	}
-	var newest events.MapID
-	for _, n := range status {
-		if n.Up && n.Info.Map.Epoch >= newest.Epoch {
-			newest = n.Info.Map
-		}
-	}
-	up := 0
+	newest, remembered := newestMap(status)
+	up, state := 0, "match the file"
 	for _, n := range status {
 		if n.Up {
 			up++
@@ -50,11 +47,56 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 	if waiting := placeless(here, status); len(waiting) > 0 {
 		list = append(list, Finding{check, Warn, "the cluster map does not yet include " + strings.Join(waiting, " and "),
 			"start it, and then: dht apply " + c.File})
+	} else if differences := inForce(c, newest); len(differences) > 0 && remembered && c.Epoch < newest.Epoch {
+		state = fmt.Sprintf("remember the changes up to epoch %d, which the file lacks", newest.Epoch)
 	} else {
-		list = append(list, inForce(c, newest)...)
+		list = append(list, differences...)
 	}
-	if list == nil {
-		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up and match the file", up, len(status)), ""}}
+	if list = append(list, differentUsers(status)...); list == nil {
+		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up and %s", up, len(status), state), ""}}
+	}
+	return list
+}
+
+// newestMap returns the newest map among the nodes that are up, and whether they all remember members and addresses.
+func newestMap(status []client.NodeStatus) (newest events.MapID, remembered bool) {
+	for _, n := range status {
+		if n.Up && n.Info.Map.Epoch >= newest.Epoch {
+			newest = n.Info.Map
+		}
+	}
+	return newest, !slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Up && n.Info.Settings == "" })
+}
+
+// differentUsers reports the nodes that admit other users than most nodes.
+func differentUsers(status []client.NodeStatus) (list []Finding) {
+	var cards []monitor.Card
+	for _, n := range status {
+		cards = append(cards, monitor.Card{Name: n.Name, Up: n.Up, Users: n.Info.Users})
+	}
+	for _, fault := range monitor.UserFaults(cards) {
+		list = append(list, Finding{"cluster", Warn, strings.TrimSuffix(fault, "."),
+			"compare the machines' users files, then run dht users add or remove for each user that differs"})
+	}
+	return list
+}
+
+// currentNodes returns the nodes of c as the running cluster knows them: without those that have left, and at the host
+// to which they have moved.
+func currentNodes(c *configs.Config, status []client.NodeStatus) (list []configs.Node) {
+	newest, _ := newestMap(status)
+	for _, n := range c.Nodes {
+		i := slices.IndexFunc(status, func(s client.NodeStatus) bool { return s.Name == n.Name })
+		if i < 0 && newest.Epoch > c.Epoch {
+			continue
+		}
+		if i >= 0 && n.Advertise != "" {
+			at := status[i].Info.Addresses
+			if host, _, err := net.SplitHostPort(cmp.Or(at.Route, at.TCP)); err == nil {
+				n.Advertise = host
+			}
+		}
+		list = append(list, n)
 	}
 	return list
 }

@@ -159,7 +159,7 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 		return slices.ContainsFunc(m.Nodes, func(here configs.Node) bool { return here.Name == n.Name })
 	}
 	onlyLeaves := len(m.Nodes) > 0 && !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf })
-	for _, n := range m.Config.Nodes {
+	for _, n := range currentNodes(m.Config, m.Status) {
 		for _, a := range n.Reached().Listens() {
 			if onlyLeaves && a.Key != "hub" { // which is all that a leaf needs, and may be all that a router lets through
 				continue

@@ -4,29 +4,28 @@ import (
 	"net"
 	"strings"
 
+	"dht/configs"
 	"dht/events"
 	"dht/nodes/settings"
 )
 
 // recallAddresses lays the members and addresses that the node remembers over the cluster file.
 func (n *Node) recallAddresses() {
+	n.followAddress()
 	n.dialable = n.replication.saved.Dialable(n.config)
 }
 
 // publishAddresses records in the settings where others reach this node.
-func (n *Node) publishAddresses(a events.Addresses) {
-	unsent := n.settings.Edits()
-	_ = n.settings.Set(settings.NodePrefix+n.self.Name, settings.Node{Advertise: n.self.Advertise, Leaf: n.self.Leaf,
-		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: n.self.Reached().Hub, HTTP: a.HTTP})
-	// Heartbeats spread this edit. Sending it to all peers would cost n² messages when n nodes start.
-	n.replication.sentEdits = n.settings.Edits() - unsent
+func (n *Node) publishAddresses(self configs.Node, a events.Addresses) {
+	_ = n.settings.Set(settings.NodePrefix+self.Name, settings.Node{Advertise: self.Advertise, Leaf: self.Leaf,
+		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: self.Reached().Hub, HTTP: a.HTTP}) // strings always encode
 }
 
-// addresses returns the addresses that the node advertises. listener is the TCP listener, or nil.
-func (n *Node) addresses(listener net.Listener) (a events.Addresses) {
-	at := n.self.Reached()
-	if listener != nil {
-		a.TCP = advertisedAddr(at.TCP, listener.Addr().String())
+// addresses returns the addresses that the node advertises as self. listening is its TCP address, or nil.
+func (n *Node) addresses(self configs.Node, listening net.Addr) (a events.Addresses) {
+	at := self.Reached()
+	if listening != nil {
+		a.TCP = advertisedAddr(at.TCP, listening.String())
 	}
 	if n.broker != nil {
 		a.Bus = advertisedAddr(at.Bus, n.broker.URL())

@@ -71,11 +71,16 @@ func (n *Node) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(listener)
+	var listening net.Addr
+	if listener != nil {
+		listening = listener.Addr()
+	}
+	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
-	n.publishAddresses(o.Addresses)
+	n.publishAddresses(n.self, o.Addresses)
+	n.replication.sentEdits = n.settings.Edits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)

@@ -6,6 +6,7 @@ import (
 
 	"dht/client/cli/doctor"
 	"dht/configs"
+	"dht/configs/remembered"
 )
 
 // ExampleConfig is the value of -c or DHT_CONFIG that selects the built-in cluster file, even if another would be
@@ -50,6 +51,11 @@ func (g *Flags) loadClientConfig() (*configs.Config, error) {
 		return configs.LoadExample()
 	}
 	return g.LoadConfig()
+}
+
+// dialable returns c with the members and addresses that a node on this machine remembers.
+func dialable(c *configs.Config) *configs.Config {
+	return remembered.Local(c).Dialable(c)
 }
 
 // LocalNodes returns the nodes of c that belong on this machine.

@@ -40,7 +40,7 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 		return client.ConnectTCP(ctx, g.TCP, o)
 	}
 	if len(o.Servers) == 0 { // a cluster without a bus
-		return connectAny(ctx, c, o)
+		return connectAny(ctx, dialable(c), o)
 	}
 	conn, err := client.Connect(o)
 	return conn, g.adviseUnreachable(err)
@@ -61,7 +61,7 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 	if optionsErr != nil {
 		return nil, optionsErr
 	}
-	if conn, tcpErr := connectAny(ctx, c, o); tcpErr == nil {
+	if conn, tcpErr := connectAny(ctx, dialable(c), o); tcpErr == nil {
 		return conn, nil
 	}
 	return nil, err
@@ -110,7 +110,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 		servers = []string{url}
 	}
 	if len(servers) == 0 {
-		servers = c.Servers()
+		servers = dialable(c).Servers()
 	}
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.Timeout,
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}

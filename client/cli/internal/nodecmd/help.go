@@ -112,8 +112,9 @@ const doctorExample = `  dht doctor
 
 const usersHelp = `Add, list and remove the users of a cluster.
 
-These commands work on the users file that the cluster file names. After a
-change, copy that file to each machine. Nodes reload it within seconds.`
+These commands tell the running nodes, which requires an admin's login, and
+edit the users file that the cluster file names. If no node answers, they use
+the file alone: the node that reads it passes the change on to the others.`
 
 const usersExample = `  dht users add alice --role writer
   dht users list`
@@ -124,16 +125,15 @@ const usersListExample = `  dht -c home/cluster.toml users list`
 
 const usersRemoveHelp = `Remove a user.
 
-The change takes effect on a node within seconds after the users file on its
-machine is updated.`
+Running nodes close the user's connections at once. A node that is off learns
+of the change before it accepts a login, if it can reach another node.`
 
 const usersRemoveExample = `  dht -c home/cluster.toml users remove alice`
 
 const usersAddHelp = `Add a user, or reset the password of an existing one.
 
 The new password is printed once. An existing user keeps its role unless you
-pass --role, and its key prefixes unless you pass --role or --keys. Nodes
-reload the users file within seconds after it changes on their machine.
+pass --role, and its key prefixes unless you pass --role or --keys.
 
   reader    get, list and watch keys
   writer    also put and delete keys

@@ -10,8 +10,6 @@ import (
 
 	"dht/client/cli/internal/app"
 	"dht/configs"
-	"dht/configs/setup"
-	"dht/events"
 	"dht/events/textfile"
 	"dht/nodes/access"
 )
@@ -32,15 +30,20 @@ func Users(a *app.App) *cobra.Command {
 		Long:    usersListHelp,
 		Example: usersListExample,
 		Args:    cobra.NoArgs,
-		RunE:    func(*cobra.Command, []string) error { return listUsers(a) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return listUsers(cmd.Context(), a) },
 	}, &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
 		Long:    usersRemoveHelp,
 		Example: usersRemoveExample,
 		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			return updateFiles(a, func(c *configs.Config) error { return setup.RemoveUser(c, args[0]) })
+		RunE: func(cmd *cobra.Command, args []string) error {
+			editor, err := editUsers(cmd.Context(), a)
+			if err != nil {
+				return err
+			}
+			defer editor.close()
+			return editor.remove(cmd.Context(), args[0])
 		},
 	})
 	return cmd
@@ -61,14 +64,15 @@ func addUserCommand(a *app.App) *cobra.Command {
 			if account.Nkey == "" {
 				password, account.Hash, err = newPassword(cmd.Context(), a, ownPassword)
 			}
-			if err == nil {
-				err = updateFiles(a, func(c *configs.Config) error {
-					if err := setup.AddUser(c, account); err != nil || password == "" {
-						return err
-					}
-					return setup.ChangeLogin(c, account.Name, password)
-				})
+			if err != nil {
+				return err
 			}
+			editor, err := editUsers(cmd.Context(), a)
+			if err != nil {
+				return err
+			}
+			defer editor.close()
+			err = editor.add(cmd.Context(), account, password)
 			if err == nil && password != "" && !ownPassword {
 				fmt.Fprintln(a.Out, password)
 			}
@@ -116,15 +120,13 @@ type userJSON struct {
 	Keys []string    `json:"keys,omitempty"`
 }
 
-func listUsers(a *app.App) error {
-	c, err := a.LoadConfig()
+func listUsers(ctx context.Context, a *app.App) error {
+	editor, err := editUsers(ctx, a)
 	if err != nil {
 		return err
 	}
-	if c.Users == "" {
-		return fmt.Errorf("%w: %s has no users setting, so access is unrestricted", events.ErrConfig, c.File)
-	}
-	list, err := configs.LoadUsers(c.UsersFile())
+	defer editor.close()
+	list, err := editor.list()
 	if err != nil {
 		return err
 	}

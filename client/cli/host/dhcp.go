@@ -1,0 +1,86 @@
+package host
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"strings"
+
+	"dht/configs"
+	"dht/events"
+)
+
+// localPrefixes returns this machine's addresses with their networks. It returns none where the system does not tell,
+// as on Android.
+func localPrefixes() (list []netip.Prefix) {
+	addrs, _ := net.InterfaceAddrs()
+	for _, addr := range addrs {
+		if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
+			list = append(list, prefix)
+		}
+	}
+	return list
+}
+
+// currentAddress returns the address to advertise in place of configured, given the machine's addresses: configured if
+// the machine has it, or else the machine's first address in the same network. It returns "" if there is neither.
+func currentAddress(configured string, local []netip.Prefix) (current string) {
+	addr, err := netip.ParseAddr(configured)
+	if err != nil || addr.IsLoopback() {
+		return ""
+	}
+	for _, prefix := range local {
+		switch {
+		case prefix.Addr() == addr:
+			return configured
+		case current == "" && prefix.Contains(addr):
+			current = prefix.Addr().String()
+		}
+	}
+	return current
+}
+
+// movedTo returns self with host in place of its advertised address.
+func movedTo(self configs.Node, host string) configs.Node {
+	for _, addr := range []*string{&self.TCP, &self.Bus, &self.Route, &self.Hub, &self.HTTP} {
+		*addr = strings.Replace(*addr, net.JoinHostPort(self.Advertise, ""), net.JoinHostPort(host, ""), 1)
+	}
+	self.Advertise = host
+	return self
+}
+
+const newAddress = "this machine has a new address, which the node advertises"
+
+// followAddress makes the node advertise the machine's new address if DHCP has replaced the configured one. It does so
+// only if the machine has had the configured address, which may otherwise be that of a router or a container's host.
+func (n *Node) followAddress() {
+	configured, r := n.o.Node.Advertise, &n.replication
+	switch current := currentAddress(configured, localPrefixes()); {
+	case configured == "" || current != configured && r.saved.OwnAddress != configured:
+	case current == configured || current == "":
+		r.own = configured
+	default:
+		r.own, n.self = configured, movedTo(n.self, current)
+		n.log.Info(newAddress, "was", configured, "now", current)
+	}
+}
+
+// watchAddress advertises the machine's new address when it changes. The node continues to serve if it listens on all
+// addresses.
+func (n *Node) watchAddress(ctx context.Context) {
+	if n.replication.own == "" {
+		return
+	}
+	const every = 4 * events.BeatEvery // and then the next heartbeat, when the machine is awake anyway
+	for self := n.self; sleep(ctx, every+n.node.BeatInterval.UntilBeat(n.o.Now().Add(every))) == nil; {
+		current := currentAddress(n.o.Node.Advertise, localPrefixes())
+		if current == "" || current == self.Advertise {
+			continue
+		}
+		n.log.Info(newAddress, "was", self.Advertise, "now", current)
+		self = movedTo(self, current)
+		addresses := n.addresses(self, n.TCPAddr())
+		n.node.SetAddresses(addresses)
+		n.publishAddresses(self, addresses)
+	}
+}

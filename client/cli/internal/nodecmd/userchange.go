@@ -1,0 +1,153 @@
+package nodecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/settings"
+)
+
+// userEditor changes users in the users file, and on the running nodes if it can reach them. Either is enough.
+type userEditor struct {
+	*app.App
+	config  *configs.Config
+	cluster *client.Client   // nil if offline is set
+	users   []access.Account // as the running nodes know them
+	offline error            // why the running nodes cannot be used
+}
+
+// editUsers connects to the cluster if possible. The caller must close the editor.
+func editUsers(ctx context.Context, a *app.App) (_ *userEditor, err error) {
+	e := &userEditor{App: a}
+	if e.config, err = a.LoadConfig(); err != nil {
+		return nil, err
+	}
+	if e.config.Users == "" {
+		e.offline = events.ErrUnreachable
+		return e, nil
+	}
+	if e.cluster, e.offline = a.ClientWithFallback(ctx); e.offline != nil {
+		e.cluster = nil
+		return e, nil
+	}
+	store, err := app.ReadSettings(ctx, e.cluster)
+	if err != nil {
+		e.close()
+		e.cluster, e.offline = nil, err
+		return e, nil
+	}
+	e.users = store.Users()
+	return e, nil
+}
+
+func (e *userEditor) close() {
+	if e.cluster != nil {
+		_ = e.cluster.Close()
+	}
+}
+
+// add adds or changes a user. password is empty for a user with a NATS key.
+func (e *userEditor) add(ctx context.Context, account access.Account, password string) error {
+	if e.cluster != nil {
+		account = setup.WithDefaults(account, e.users)
+		if err := configs.CheckUser(account); err != nil {
+			return err
+		}
+	}
+	return e.change(ctx, func(s *settings.Store) { s.SetUser(account) }, func(c *configs.Config) error {
+		if err := setup.AddUser(c, account); err != nil || password == "" {
+			return err
+		}
+		return setup.ChangeLogin(c, account.Name, password)
+	})
+}
+
+// remove removes a user. A user that is known neither here nor to the node that answered is an error, but is removed
+// all the same: another node's file may have it.
+func (e *userEditor) remove(ctx context.Context, name string) error {
+	found := slices.ContainsFunc(e.users, func(a access.Account) bool { return a.Name == name })
+	err := e.change(ctx, func(s *settings.Store) { s.RemoveUser(name) }, func(c *configs.Config) error {
+		err := setup.RemoveUser(c, name)
+		if e.cluster != nil && errors.Is(err, events.ErrNotFound) {
+			return nil
+		}
+		found = found || err == nil
+		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case !found:
+		return fmt.Errorf("%w: the cluster has no user %q", events.ErrNotFound, name)
+	case errors.Is(e.offline, events.ErrUnreachable):
+		e.Notef("no node answers: %s can log in until a node that reads %s is running", name, e.config.UsersFile())
+	}
+	return nil
+}
+
+// change edits the files, and applies the same change to the running nodes.
+func (e *userEditor) change(ctx context.Context, apply func(*settings.Store), edit func(*configs.Config) error) error {
+	if e.cluster == nil {
+		err := updateFiles(e.App, edit)
+		if err == nil && !errors.Is(e.offline, events.ErrUnreachable) {
+			e.Notef("changed only %s, because the nodes were not told: %s",
+				e.config.UsersFile(), app.UserMessage(e.offline))
+		}
+		return err
+	}
+	fileErr := edit(e.config)
+	if fileErr == nil && setup.HasHosts(e.config) {
+		_, fileErr = setup.Distribute(e.config)
+	}
+	missed, err := e.spread(ctx, apply)
+	switch {
+	case err != nil && fileErr != nil:
+		return errors.Join(err, fileErr)
+	case err != nil:
+		e.Notef("changed %s, but the nodes have not confirmed it: %s", e.config.UsersFile(), app.UserMessage(err))
+	case fileErr != nil:
+		e.Notef("the nodes have the change, but the files here do not: %s", app.UserMessage(fileErr))
+	}
+	if len(missed) > 0 {
+		e.Notef("not confirmed by %s: a node gets the change when it is back; one of v0.2.0 or older needs a copy of %s",
+			strings.Join(missed, ", "), e.config.UsersFile())
+	}
+	return nil
+}
+
+// spread applies a change to the running nodes, and returns those that have not confirmed it. A change to the
+// command's own login closes its connection before the answer, so spread tries once more with the new login.
+func (e *userEditor) spread(ctx context.Context, apply func(*settings.Store)) (missed []string, err error) {
+	change := func(s *settings.Store) error { apply(s); return nil }
+	first, cancel := context.WithTimeout(ctx, 2*e.Timeout)
+	defer cancel()
+	if missed, err = app.SpreadSettings(first, e.cluster, change); err == nil {
+		return missed, nil
+	}
+	again, connectErr := e.Connect(ctx)
+	if connectErr != nil {
+		return nil, err
+	}
+	defer again.Close()
+	return app.SpreadSettings(ctx, again, change)
+}
+
+// list returns the users of the running nodes, or else those in the file.
+func (e *userEditor) list() ([]access.Account, error) {
+	switch {
+	case e.config.Users == "":
+		return nil, fmt.Errorf("%w: %s has no users setting, so access is unrestricted", events.ErrConfig, e.config.File)
+	case e.cluster != nil:
+		return e.users, nil
+	}
+	return configs.LoadUsers(e.config.UsersFile())
+}

@@ -1,0 +1,50 @@
+package remembered_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/configs"
+	"dht/configs/remembered"
+	"dht/events"
+	"dht/nodes/settings"
+)
+
+func TestDialable(t *testing.T) {
+	store := settings.New(time.Now)
+	for name, host := range map[string]string{"a": "10.0.0.1", "moved": "10.0.0.9", "left": "10.0.0.3", "new": "10.0.0.4"} {
+		if err := store.Set(settings.NodePrefix+name, settings.Node{Advertise: host, Bus: host + ":4222"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	if err := (remembered.State{Snapshot: store.Snapshot(), Epoch: 3, Members: []string{"a", "moved", "new"}}).Save(dir); err != nil {
+		t.Fatal(err)
+	}
+	c := &configs.Config{Nodes: []configs.Node{
+		{Name: "a", Advertise: "10.0.0.1", Bus: "0.0.0.0:4222", Data: dir},
+		{Name: "moved", Advertise: "10.0.0.2", Bus: "0.0.0.0:4222", Data: t.TempDir()},
+		{Name: "left", Advertise: "10.0.0.3", Bus: "0.0.0.0:4222", Data: t.TempDir()},
+	}}
+	for epoch, want := range map[uint64]string{1: "1 2 9 4", 4: "1 2 3 9 4"} { // a newer file may add "left" again
+		c.Epoch = epoch
+		servers := strings.Join(remembered.Local(c).Dialable(c).Servers(), " ")
+		if got := strings.NewReplacer("nats://10.0.0.", "", ":4222", "").Replace(servers); got != want {
+			t.Errorf("a file of epoch %d: servers = %s, want hosts %s", epoch, servers, want)
+		}
+	}
+}
+
+func TestLoad_Damaged(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, remembered.FileName), []byte(`{"entries":`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := remembered.Load(dir); !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "delete it") {
+		t.Errorf("Load: %v", err)
+	}
+}
