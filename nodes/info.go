@@ -58,7 +58,7 @@ func (n *snapshot) Info() events.Info {
 		Links:        n.Links(),
 		Repair:       n.repairStatus(),
 		Down:         n.members.Down(n.Clock.Now()),
-		Addresses:    *cmp.Or(n.newAddresses.Load(), &n.Addresses),
+		Addresses:    n.CurrentAddresses(),
 		Stream:       n.streamStatus(),
 		Settings:     digest(n.Settings),
 		Users:        digest(n.Users),
@@ -69,6 +69,11 @@ func (n *snapshot) Info() events.Info {
 
 // SetAddresses replaces [Options.Addresses], after the machine's address has changed.
 func (n *Node) SetAddresses(a events.Addresses) { n.newAddresses.Store(&a) }
+
+// CurrentAddresses returns where other nodes reach this one.
+func (n *Node) CurrentAddresses() events.Addresses {
+	return *cmp.Or(n.newAddresses.Load(), &n.Addresses)
+}
 
 func (n *Node) streamStatus() *events.Stream {
 	if n.Stream == nil {

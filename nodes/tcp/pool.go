@@ -118,7 +118,7 @@ func (pl *Pool) Broadcast(op events.Op, message []byte) (replies <-chan []byte, 
 func (pl *Pool) Hello(to, asked string) mux.Hello {
 	m := pl.node.Map()
 	return mux.Hello{Cluster: m.Name(), Node: pl.node.Name, To: to, Map: m.ID(), Run: pl.runID, Asked: asked,
-		Addr: pl.node.Addresses.TCP}
+		Addr: pl.node.CurrentAddresses().TCP}
 }
 
 // Info returns the encoded description of this node, as it is served over TCP.
