@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"time"
 
 	"dht/events"
 	"dht/nodes/placement"
@@ -44,6 +45,9 @@ func (c *Config) check() error {
 		return inKey("redis_view",
 			fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView))
 	}
+	if c.HealAfter != 0 && c.HealAfter < minHealAfter {
+		return errHealAfter(c.HealAfter.String())
+	}
 	if err := c.checkPaths(); err != nil {
 		return err
 	}
@@ -54,6 +58,14 @@ func (c *Config) check() error {
 		return err
 	}
 	return c.checkAddresses()
+}
+
+// minHealAfter is how long it takes to notice that a node is down.
+const minHealAfter = 3 * time.Second
+
+func errHealAfter(text string) error {
+	return inKey("heal_after", fmt.Errorf("%w: heal_after = %q: write a duration of at least %v, such as \"24h\"",
+		events.ErrConfig, text, minHealAfter))
 }
 
 // wrongInMap returns the setting for which [placement.Parse] has refused the map.

@@ -10,6 +10,7 @@ import (
 	_ "embed"
 	"fmt"
 	"strings"
+	"time"
 
 	"dht/events"
 	"dht/nodes/placement"
@@ -44,6 +45,8 @@ type Config struct {
 	// RedisView is whose keys KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB mean: those of the cluster, or with [NodeView]
 	// of the node that is asked.
 	RedisView string
+	// HealAfter is how long a node may be down before the cluster removes it; 0 is for ever.
+	HealAfter time.Duration
 	Nodes     []Node
 
 	nameLine, epochLine int // in File
@@ -82,6 +85,7 @@ type file struct {
 	Users    string            `toml:"users,omitempty"`
 	Hosts    []string          `toml:"http_hosts,omitempty"`
 	View     string            `toml:"redis_view,omitempty"`
+	Heal     string            `toml:"heal_after,omitempty"`
 	Nodes    []Node            `toml:"node"`
 }
 
@@ -115,6 +119,11 @@ func Parse(name string, saved []byte) (*Config, error) {
 	}
 	if c.Memory, err = parseMemory(f.Memory); err != nil {
 		return nil, located(name, text, inKey("memory", err))
+	}
+	if f.Heal != "" {
+		if c.HealAfter, err = time.ParseDuration(f.Heal); err != nil {
+			return nil, located(name, text, errHealAfter(f.Heal))
+		}
 	}
 	if err := c.check(); err != nil {
 		return nil, located(name, text, err)

@@ -114,6 +114,9 @@ func (c *Config) Text() ([]byte, error) {
 	if c.Memory > 0 {
 		f.Memory = strconv.FormatInt(c.Memory, 10) + "B"
 	}
+	if c.HealAfter > 0 {
+		f.Heal = c.HealAfter.String()
+	}
 	return toml.Marshal(f)
 }
 

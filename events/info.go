@@ -45,6 +45,8 @@ type Info struct {
 	Addresses Addresses `json:"addresses,omitzero"`
 	Repair    Repair    `json:"repair,omitzero"`
 	Stream    *Stream   `json:"stream,omitempty"` // nil: its journal is in a folder
+	Disk      Disk      `json:"disk,omitzero"`
+	Healing   Healing   `json:"healing,omitzero"`
 	// CertificateEnds is when others do not take the node's certificate any more; zero: it has none.
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"`
 

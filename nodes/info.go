@@ -25,7 +25,7 @@ func (n *snapshot) unready() string {
 
 func (n *snapshot) Info() events.Info {
 	stats := n.Store.Stats()
-	return events.Info{
+	info := events.Info{
 		Node:         n.Name,
 		ID:           n.id,
 		Intents:      true,
@@ -65,6 +65,10 @@ func (n *snapshot) Info() events.Info {
 
 		CertificateEnds: n.CertificateExpiry(),
 	}
+	if n.Describe != nil {
+		n.Describe(&info)
+	}
+	return info
 }
 
 // SetAddresses replaces [Options.Addresses], after the machine's address has changed.

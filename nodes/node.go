@@ -104,6 +104,8 @@ type Options struct {
 	Observe func(op events.Op, reqs []events.Request, answers []events.Answer, took time.Duration)
 	// Health, if set, returns why the node cannot serve or can only read, for [events.Info].
 	Health func() error
+	// Describe, if set, adds to [events.Info] what only the host knows.
+	Describe func(*events.Info)
 	// Links, if set, lists the connections to other nodes, for [events.Info].
 	Links func() []events.Link
 	// Stream returns the state of the JetStream stream that holds the journal. It is nil if the journal is in a

@@ -12,6 +12,8 @@ export async function copies(browser, binary, folder) {
   try {
     const screen = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 } })
     await screen.shows('#facts', '3 copies of each key')
+    await screen.shows('#details thead', 'Free')
+    await screen.shows('#details td:nth-child(8)', /^[\d.,]+\s[kMGT]i?B$/)
     await screen.ask('put', KEY, 'before')
     await screen.shows('#outcome', /greeting is stored on .* and /)
     await screen.shows('#tail li', /put *greeting.*android *stored/)

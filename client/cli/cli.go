@@ -160,6 +160,7 @@ func commandGroups(a *app.App) []group {
 		{cobra.Group{ID: "cluster", Title: "Cluster:"}, true, []*cobra.Command{
 			clustercmd.Status(a), clustercmd.Top(a), clustercmd.Monitor(a), clustercmd.Watch(a), clustercmd.Rules(a),
 			clustercmd.Apply(a), clustercmd.Drain(a), clustercmd.Replace(a), clustercmd.ConfirmLoss(a),
+			clustercmd.Balance(a), clustercmd.Acknowledge(a),
 			benchcmd.Bench(a),
 		}},
 		{cobra.Group{ID: "scripts", Title: "Scripts:"}, false, []*cobra.Command{lockcmd.Lock(a)}},

@@ -32,6 +32,7 @@ func Faults(cards []Card) (list []string) {
 		}
 	}
 	list = append(append(list, endings(cards, time.Now())...), wrongClocks(cards)...)
+	list = slices.Concat(list, healings(cards), lowDisks(cards))
 	list = append(list, brokenLinks(cards, down)...)
 	list = append(list, streamFaults(cards)...)
 	for _, c := range cards {

@@ -37,6 +37,9 @@ type Card struct {
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // zero: it has none
 	ClockOffMS      int64     `json:"clock_off_ms,omitempty"`    // how far its clock is ahead of the other nodes'
 
+	Disk    events.Disk    `json:"disk,omitzero"`
+	Healing events.Healing `json:"healing,omitzero"` // with only the [Unacknowledged] removals
+
 	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since its start
 
 	// Since the snapshot before; since the node's start in the first one. A request counts
@@ -123,6 +126,8 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Users = now.Users
 	c.ClockOffMS, c.ServesNothing, c.Warning = now.ClockOffMS, now.Filling, now.Warning
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
+	c.Disk, c.Healing = now.Disk, now.Healing
+	c.Healing.Removals = Unacknowledged(now)
 	since := now.UptimeMS
 	if now.ID == before.ID { // the same run of the process
 		since -= before.UptimeMS

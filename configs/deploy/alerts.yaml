@@ -33,6 +33,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes: its disk is full"
           description: Free space on the disk of its data directory. The node then resumes writing automatically.
+      - alert: DhtDiskLow
+        expr: dht_disk_free_bytes < 5e9 and dht_disk_free_bytes < dht_disk_size_bytes / 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize }}B of disk space left"
+          description: Free some space, add a node, or run `dht balance`. A node with a full disk refuses writes.
+      - alert: DhtHealed
+        expr: max by (job) (dht_unacknowledged_removals) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has removed a node that stayed down
+          description: "`dht status` names it. Repair or replace the machine, then run `dht acknowledge NODE`."
       - alert: DhtNotReady
         expr: dht_ready{reason!="readonly"} == 0
         for: 10m

@@ -11,6 +11,11 @@ tests:
       - {series: 'dht_start_time_seconds{job="dht", instance="north"}', values: "100x120"}
       - {series: 'dht_ready{job="dht", instance="north", reason=""}', values: "1x120"}
       - {series: 'dht_damaged_places{job="dht", instance="north"}', values: "0x120"}
+      - {series: 'dht_disk_free_bytes{job="dht", instance="north"}', values: "900000000x120"}
+      - {series: 'dht_disk_size_bytes{job="dht", instance="north"}', values: "2000000000x120"}
+      - {series: 'dht_disk_free_bytes{job="dht", instance="east"}', values: "90000000000x120"}
+      - {series: 'dht_disk_size_bytes{job="dht", instance="east"}', values: "2000000000000x120"}
+      - {series: 'dht_unacknowledged_removals{job="dht", instance="north"}', values: "1x50 0x70"}
       - {series: 'dht_certificate_end_seconds{job="dht", instance="north"}', values: "100000000000x120"}
       - {series: 'dht_certificate_end_seconds{job="dht", instance="east"}', values: "2600000x120"} # in 30.1 days
       - {series: 'dht_clock_off_seconds{job="dht", instance="north"}', values: "0.2x50 7200x2 -0.2x66"} # set right soon
@@ -36,6 +41,10 @@ tests:
       - {series: 'dht_ready{job="dht", instance="north", reason="readonly"}', values: "0x120"}
       - {series: 'dht_ready{job="dht", instance="east", reason="busy"}', values: "0x120"}
       - {series: 'dht_damaged_places{job="dht", instance="north"}', values: "1x120"}
+      - {series: 'dht_disk_free_bytes{job="dht", instance="north"}', values: "900000000x120"}
+      - {series: 'dht_disk_size_bytes{job="dht", instance="north"}', values: "20000000000x120"}
+      - {series: 'dht_unacknowledged_removals{job="dht", instance="north"}', values: "1x120"}
+      - {series: 'dht_unacknowledged_removals{job="dht", instance="east"}', values: "1x120"}
       - {series: 'dht_certificate_end_seconds{job="dht", instance="north"}', values: "2500000x120"} # in 29 days
       - {series: 'dht_clock_off_seconds{job="dht", instance="north"}', values: "7200x120"}
       - {series: 'dht_clock_off_seconds{job="dht", instance="east"}', values: "-3x120"}
@@ -57,6 +66,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="DhtRestarts"}', value: 1}
           - {labels: '{alertname="DhtReadOnly"}', value: 1}
+          - {labels: '{alertname="DhtDiskLow"}', value: 1}
+          - {labels: '{alertname="DhtHealed"}', value: 1}
           - {labels: '{alertname="DhtNotReady"}', value: 1}
           - {labels: '{alertname="DhtDamaged"}', value: 2}
           - {labels: '{alertname="DhtCertificateEnds"}', value: 1}

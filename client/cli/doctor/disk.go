@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/configs"
+	storedisk "dht/nodes/store/disk"
 )
 
 // disk is what was measured where a node keeps its keys.
@@ -70,7 +71,8 @@ func measure(folder string) (d disk, err error) {
 	}
 	slices.Sort(took)
 	d.synced = took[len(took)/2]
-	d.free, d.remote, d.known = space(folder)
+	u := storedisk.Measure(folder)
+	d.free, d.remote, d.known = uint64(u.Free), u.Remote, u.Size > 0
 	return d, nil
 }
 

@@ -26,6 +26,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
+	"dht/nodes/heal"
 	"dht/nodes/placement"
 	"dht/nodes/redis"
 	"dht/nodes/repair"
@@ -85,6 +86,7 @@ type Node struct {
 	node        *nodes.Node
 	expiries    expiries
 	repair      *repair.Repair
+	healer      *heal.Healer
 	proposer    *coordinator.Proposer
 	openedAt    time.Time      // when the node began to contact its peers
 	initialMap  *placement.Map // the map at that time
@@ -264,7 +266,7 @@ func (n *Node) watch() {
 	for _, watcher := range []func(context.Context){
 		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
 		n.watchAddress,
-		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue,
+		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run,
 	} {
 		n.watchers.Go(func() { watcher(ctx) })
 	}

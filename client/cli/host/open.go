@@ -75,6 +75,7 @@ func (n *Node) open(ctx context.Context) error {
 	if listener != nil {
 		listening = listener.Addr()
 	}
+	o.Describe = n.describeCapacity
 	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
 	if n.node, err = nodes.New(o); err != nil {
 		return err
@@ -82,6 +83,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.publishAddresses(n.self, o.Addresses)
 	n.replication.sentEdits = n.settings.Edits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)
+	n.openHealer()
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
 	return nil

@@ -64,6 +64,9 @@ func columns(cards []monitor.Card) []column {
 		{title: "DATA", rank: extra + 2, width: 7, cell: data},
 		{title: "UP FOR", rank: extra, cell: upFor},
 	}
+	if slices.ContainsFunc(cards, func(c monitor.Card) bool { return c.Disk.Size > 0 }) {
+		list = slices.Insert(list, len(list)-1, column{title: "FREE", rank: extra + 3, width: 7, cell: free})
+	}
 	if slices.ContainsFunc(cards, func(c monitor.Card) bool { return c.Repair.Left > 0 }) {
 		list = append(list, column{title: "REPAIR", rank: 1, cell: repair, paint: paintRepair})
 	}
@@ -75,6 +78,13 @@ func state(c monitor.Card) string {
 		return "up"
 	}
 	return "down"
+}
+
+func free(c monitor.Card) string {
+	if c.Disk.Size == 0 {
+		return "–"
+	}
+	return humanize.Bytes(uint64(c.Disk.Free))
 }
 
 func share(c monitor.Card) string {

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"dht/client/monitor"
 	"dht/events"
 )
 
@@ -33,7 +34,11 @@ var (
 	descRepaired   = describe("repaired_records_total", "Records copied to an owner that lacked them.")
 	descCopied     = describe("repaired_bytes_total", "Bytes of keys and values copied by repair.")
 	descBytes      = describe("store_bytes", "Bytes of keys and values stored on this node.")
-	descPeers      = describe("peers",
+	descFree       = describe("disk_free_bytes", "Free space on the disk of the data directory; absent if unknown.")
+	descSize       = describe("disk_size_bytes", "Size of the disk of the data directory; absent if unknown.")
+	descHealed     = describe("unacknowledged_removals",
+		"Nodes that the cluster removed by itself, until dht acknowledge.")
+	descPeers = describe("peers",
 		"Connections to other nodes and to NATS servers, by path and state.", "path", "state")
 	descReady = describe("ready",
 		"1 if the node is ready for requests; otherwise 0, with the error code as the reason.", "reason")
@@ -72,7 +77,7 @@ func newRegistry(node Backend) (*prometheus.Registry, error) {
 // Describe names every metric.
 func (m metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descRequests, descDuration, descKeys, descMisplaced,
-		descUnrepaired, descRepaired, descCopied, descBytes, descPeers,
+		descUnrepaired, descRepaired, descCopied, descBytes, descFree, descSize, descHealed, descPeers,
 		descReady, descDamage, descEnd, descClock, descMap, descRule, descBuild, descStart} {
 		out <- d
 	}
@@ -90,6 +95,11 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(descRepaired, prometheus.CounterValue, float64(info.Repair.Done))
 	out <- prometheus.MustNewConstMetric(descCopied, prometheus.CounterValue, float64(info.Repair.Bytes))
 	gauge(descBytes, float64(info.Bytes))
+	if info.Disk.Size > 0 {
+		gauge(descFree, float64(info.Disk.Free))
+		gauge(descSize, float64(info.Disk.Size))
+	}
+	gauge(descHealed, float64(len(monitor.Unacknowledged(info))))
 	gauge(descStart, float64(info.Started.UnixMilli())/1000)
 	if err := m.node.Ready(); err == nil {
 		gauge(descReady, 1, "")

@@ -44,6 +44,7 @@ func TestMetrics_Reference(t *testing.T) {
 	var info events.Info // with a sample of every metric that can have none
 	info.Links = []events.Link{{Path: events.PathRoute, State: events.LinkUp}}
 	info.Requests = map[events.Op]map[events.Status]int64{events.OpGet: {events.StatusFound: 1}}
+	info.Disk = events.Disk{Free: 1, Size: 2}
 	info.Took = map[events.Op]events.Histogram{events.OpGet: {}}
 	node := Backend{Info: func() events.Info { return info }, Ready: func() error { return nil }}
 	rows := metricRows(t, node)

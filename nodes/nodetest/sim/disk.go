@@ -22,11 +22,13 @@ type disk struct {
 	origin   events.Origin
 	maps     []events.Cluster
 	next     events.Record
+	removals map[string]events.Removal
 	file     events.Cluster // which its machine was started with
 }
 
 func newDisk(filled bool, file events.Cluster) *disk {
-	d := &disk{records: map[string]events.Record{}, filled: filled, file: file}
+	d := &disk{records: map[string]events.Record{}, filled: filled, file: file,
+		removals: map[string]events.Removal{}}
 	if file.Epoch == 1 {
 		d.maps = []events.Cluster{file}
 	}

@@ -9,6 +9,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/coordinator"
+	"dht/nodes/heal"
 	"dht/nodes/members"
 )
 
@@ -39,6 +40,9 @@ type life struct {
 	deaf      bool // it is about to end
 	heardDate bool // of another node's expiry clock
 	repairs   *routine
+	healer    *heal.Healer // nil unless the weather has healing
+	heals     *routine
+	witness   witness
 	gateway   *gateway // for clients that ask this node alone
 }
 
@@ -57,7 +61,7 @@ func (m *machine) start() {
 	m.life = l
 	law, earlier := m.disk.laws()
 	node, err := nodes.New(nodes.Options{Map: law, Earlier: earlier, Name: m.name, Store: l.store, Clock: l.clock,
-		Calendar: l.calendar})
+		Calendar: l.calendar, Describe: l.describe})
 	if err != nil {
 		panic(err) // the map is wrong
 	}
@@ -75,8 +79,13 @@ func (m *machine) start() {
 		l.resumes = m.now + wait
 		l.after(wait, func() {
 			l.serves = true
-			l.beat()
+			if l.beat(); m.life != l {
+				return
+			}
 			l.repairs.resume()
+			if m.weather.healAfter > 0 {
+				l.startHealer()
+			}
 		})
 	})
 	m.log(m.name, "starts")
@@ -84,12 +93,18 @@ func (m *machine) start() {
 
 // beat says each second that the node is up, to itself, too. Its store merges as often.
 func (l *life) beat() {
+	if l.setAsideIfRemoved() {
+		return
+	}
 	l.store.merge()
-	b := l.node.Heartbeat()
+	b, removals := l.node.Heartbeat(), l.machine.disk.listRemovals()
 	for _, m := range l.machine.machines {
 		hear := func() {
 			if other := m.life; other != nil {
-				other.do(func() { other.hearBeat(b, l.machine) })
+				other.do(func() {
+					m.disk.saveRemovals(removals...)
+					other.hearBeat(b, l.machine)
+				})
 			}
 		}
 		if m == l.machine {
@@ -104,6 +119,7 @@ func (l *life) beat() {
 // hearBeat takes another node's beat, and asks it about itself where something is new, and now
 // and then all the same: it may be of no map that this one knows.
 func (l *life) hearBeat(b events.Beat, from *machine) {
+	l.witness.hear(from.name, l.machine.now)
 	isNew := l.node.HandleHeartbeat(b, events.PathNATS) || l.machine.chance(0.1)
 	if !isNew || from == l.machine {
 		return
@@ -187,6 +203,9 @@ func (m *machine) lose() {
 
 func (m *machine) end() {
 	m.life.repairs.stop()
+	if m.life.heals != nil {
+		m.life.heals.stop()
+	}
 	m.life.gateway.stop()
 	m.life = nil
 }

@@ -30,6 +30,9 @@ type Simulation struct {
 
 	fewestNodes int // in any map so far
 
+	removed int      // nodes, by healing
+	wronged []string // see [Result]
+
 	forgotten int // tombstones
 	lents     []*lent
 	again     []string      // of them, that were seen after they had ended
@@ -63,6 +66,9 @@ type Result struct {
 	Unclean []string    // nodes that may still hold what others need
 
 	Reordered []string // keys for which a pipeline returned a newer version before an older one
+
+	Removed int      // nodes, by healing
+	Wronged []string // removals without a majority, and removed nodes that have not rejoined
 
 	Apiece    bool // owners decided each for itself, and did not always all answer: see [Outdated]
 	Forgotten int  // tombstones that nodes have dropped

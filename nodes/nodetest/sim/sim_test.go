@@ -79,6 +79,21 @@ func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 // TestSimulation_Transactions is the same where clients also change several keys in one step.
 func TestSimulation_Transactions(t *testing.T) { simulate(t, sim.RunTransactions) }
 
+// TestSimulation_Healing is the same where nodes that stay down or are partitioned are removed, and rejoin.
+func TestSimulation_Healing(t *testing.T) {
+	var runs, removed atomic.Int64
+	simulate(t, func(seed uint64, trace io.Writer) sim.Result {
+		r := sim.RunHealing(seed, trace)
+		runs.Add(1)
+		removed.Add(int64(r.Removed))
+		return r
+	})
+	t.Logf("%d nodes were removed", removed.Load())
+	if runs.Load() >= 100 && removed.Load() < runs.Load()/10 {
+		t.Errorf("only %d nodes were removed in %d runs", removed.Load(), runs.Load())
+	}
+}
+
 func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	if seed := number(t, "DHT_SEED", 0); seed > 0 {
 		result := run(seed, os.Stdout)
@@ -132,6 +147,9 @@ func faultOf(r sim.Result, why io.Writer) string {
 		}
 	} else if verdict := sim.Judge(r.History, why); verdict != porcupine.Ok {
 		return "its history is " + string(verdict)
+	}
+	if len(r.Wronged) > 0 {
+		return r.Wronged[0]
 	}
 	if len(r.Reordered) > 0 {
 		return fmt.Sprintf("pipelined gets went back in time: %v", r.Reordered)

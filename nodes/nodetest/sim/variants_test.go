@@ -156,12 +156,21 @@ var batches = []variant{
 		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "121"},
 }
 
+// healing are rules for removing a node that stays down.
+var healing = []variant{
+	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "1"},
+	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
+		"case !isMajority(nodes-len(silent), nodes):", "case false:", "1"},
+	{"a node rejoins before its removal is complete", "nodes/heal/rejoin.go", " || s.settled() != nil", "", "1"},
+}
+
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
-		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches}
+		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
+		"_Healing": healing}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	var all []variant
 	for _, name := range simulations {

@@ -43,6 +43,8 @@ type weather struct {
 	alone   time.Duration // so long one client at a time writes a key, and then nobody; 0: all do
 	mild    bool          // nothing goes wrong, but that the cluster map changes
 
+	healAfter time.Duration // 0: nodes run no healer
+
 	transactions float64 // of the requests
 	batches      float64 // of the requests, which are pipelines of gets
 
@@ -185,12 +187,18 @@ func (s *Simulation) cut() {
 		for _, to := range parties {
 			if l := (link{from, to}); from != to && !s.network.cuts[l] && s.chance(share) {
 				links = append(links, l)
-				s.network.cuts[l] = true
 			}
 		}
 	}
+	s.cutLinks(links, s.about(s.weather.apart))
+}
+
+func (s *Simulation) cutLinks(links []link, d time.Duration) {
+	for _, l := range links {
+		s.network.cuts[l] = true
+	}
 	s.log("network", "%v are cut", links)
-	s.after(s.about(s.weather.apart), func() {
+	s.after(d, func() {
 		s.log("network", "%v work again", links)
 		s.calmFrom = s.now + settles
 		for _, l := range links {

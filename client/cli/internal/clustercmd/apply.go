@@ -92,7 +92,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	case err != nil:
 		return err
 	case after == nil && o.dryRun:
-		return previewChange(ctx, a, c, nodes, before, before)
+		return previewChange(ctx, a, c, o, nodes, before, before)
 	case after == nil:
 		a.Notef("The cluster already has these settings, at epoch %d.", before.Epoch())
 		return watchChange(ctx, a, c)
@@ -105,13 +105,13 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	if after, err = markLost(nodes, before, after, o.loseKeys); err != nil {
 		return err
 	}
-	if err := previewChange(ctx, a, c, nodes, before, after); err != nil {
+	if err := previewChange(ctx, a, c, o, nodes, before, after); err != nil {
 		return err
 	}
 	if err := confirmUndo(ctx, a, o, before, after); err != nil || o.dryRun {
 		return err
 	}
-	return commitChange(ctx, a, c, before, after, o.yes)
+	return commitChange(ctx, a, c, nodes, before, after, o.yes)
 }
 
 // confirmUndo lists the newer changes that an outdated file would revert, and asks for confirmation.
@@ -156,11 +156,16 @@ func describeChange(c events.MapChange, m *placement.Map) string {
 	return "copies became " + m.Copies().String()
 }
 
-// previewChange shows what a change would move, based on what the nodes store now.
-func previewChange(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus,
+// previewChange shows what a change would move, based on what the nodes store now. If that will not fit, it asks
+// for confirmation.
+func previewChange(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
 	before, after *placement.Map) error {
 	change := placement.Compare(before, after)
-	return showChange(a, before, after, change, measureUsage(ctx, c, nodes, before, &change))
+	now := measureUsage(ctx, c, nodes, before, &change)
+	if err := showChange(a, before, after, change, now); err != nil {
+		return err
+	}
+	return confirmSpace(ctx, a, o, now.shortages(change))
 }
 
 // planChange returns the status of the nodes, the current map and its successor. after is nil if nothing would change.
@@ -201,7 +206,8 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 func isChanging(n client.NodeStatus) bool { return n.Up && !(n.Info.Clean && n.Info.ChangeOver()) }
 
 // commitChange asks for confirmation unless sure is set, applies the new map, and waits for the keys to move.
-func commitChange(ctx context.Context, a *app.App, c *client.Client, before, after *placement.Map, sure bool) error {
+func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus,
+	before, after *placement.Map, sure bool) error {
 	if !sure {
 		sure, err := a.Confirm(ctx, "change the cluster? [y/N] ")
 		if err != nil {
@@ -213,6 +219,9 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, before, aft
 	}
 	if err := c.Apply(ctx, after.Cluster()); err != nil {
 		return err
+	}
+	if err := overruleHealing(ctx, c, nodes, after); err != nil {
+		a.Notef("The removed node may rejoin by itself (%v): run dht acknowledge NODE --no-rejoin.", err)
 	}
 	a.Notef("The cluster is now at epoch %d. Keys are moving while it serves.", after.Epoch())
 	if err := watchChange(ctx, a, c); err != nil {

@@ -117,6 +117,8 @@ cluster's, the file may be outdated: the command lists the newer changes that
 it would undo, and asks about them separately. To start from the current
 settings, run dht rules --live.
 
+If the keys will not fit on a node's disk, the command warns and asks again.
+
 A change waits for the previous one to finish, unless you pass --now. Of two
 simultaneous changes, one is refused. Ctrl-C stops the display, not the change;
 run the same command again to see the progress.
@@ -161,3 +163,26 @@ node then reports its former keys as not found, and accepts writes.`
 
 const confirmLossExample = `  dht confirm-loss mac
   dht load monday.jsonl`
+
+const balanceHelp = `Propose weights that match each node's disk space, and show what would move.
+
+A node's capacity is its free space plus what its keys use. The command looks
+for the weights, up to 20, under which the most data fits before a node is
+full. It proposes them if they gain at least a tenth. It changes only the
+weights of "otherwise" rules, and those nodes must be up.
+
+Nothing changes unless you pass --apply.`
+
+const balanceExample = `  dht balance
+  dht balance --apply`
+
+const acknowledgeHelp = `Clear the notice that the cluster removed a node that stayed down.
+
+With heal_after in the cluster file, the cluster removes such a node by itself.
+dht status, the web UI and an alert show that until you acknowledge it.
+
+If the machine returns, it rejoins with its old rule, also after you have
+acknowledged the removal. --no-rejoin prevents that.`
+
+const acknowledgeExample = `  dht acknowledge pi
+  dht acknowledge pi --no-rejoin`

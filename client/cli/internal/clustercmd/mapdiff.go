@@ -20,6 +20,7 @@ type changeJSON struct {
 	Nodes    []nodeChangeJSON `json:"nodes"`
 	Moves    []moveJSON       `json:"moves"`
 	Stranded []string         `json:"stranded,omitempty"` // removed nodes that may hold the only copy
+	NoSpace  []shortage       `json:"no_space,omitempty"`
 }
 
 type mapJSON struct {
@@ -84,7 +85,7 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 	out := changeJSON{
 		Before: mapJSON{before.Name(), before.Epoch(), before.Copies(), before.HashTags()},
 		After:  mapJSON{after.Name(), after.Epoch(), after.Copies(), after.HashTags()},
-		Exact:  c.Exact, Moves: []moveJSON{}}
+		Exact:  c.Exact, Moves: []moveJSON{}, NoSpace: now.shortages(c)}
 	kept := func(n *placement.NodeShare) *shareJSON {
 		if n == nil {
 			return nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"dht/client"
@@ -141,6 +142,9 @@ func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
 	if over > 0 {
 		since = fmt.Sprintf("over %v", over)
 	}
+	if free := freeSpace(cards); free != "" {
+		fmt.Fprintln(a.Out, a.Out.Dim("Free disk space: "+free+"."))
+	}
 	fmt.Fprintln(a.Out, a.Out.Dim("Shares in parentheses are those expected from the rules."))
 	fmt.Fprintln(a.Out, a.Out.Dim("Rates and latencies "+since+"."))
 	for _, card := range cards {
@@ -152,4 +156,15 @@ func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
 		fmt.Fprintln(a.Out, a.Out.Bad(fault))
 	}
 	return nil
+}
+
+// freeSpace lists the free space of the nodes that report it.
+func freeSpace(cards []monitor.Card) string {
+	var list []string
+	for _, c := range cards {
+		if c.Disk.Size > 0 {
+			list = append(list, c.Name+" "+humanize.FtoaWithDigits(float64(c.Disk.Free)/1e9, 2)+" GB")
+		}
+	}
+	return strings.Join(list, ", ")
 }

@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/events"
 	"dht/nodes/placement"
 )
 
@@ -19,6 +20,7 @@ type usage struct {
 	nodes      map[string]*amount        // by name; omits nodes that are down
 	pinned     map[string]amount         // the part that is placed by a prefix rule or hash tag
 	moves      map[placement.Move]amount // moves of pinned keys; nil if counting failed
+	disks      map[string]events.Disk    // by name, also of joining nodes
 	incomplete bool                      // some keys may be only on nodes that are down
 }
 
@@ -31,10 +33,12 @@ type amount struct {
 // counted, because their number cannot be derived from the rules.
 func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStatus, before *placement.Map,
 	change *placement.Change) *usage {
-	u := &usage{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{}}
+	u := &usage{nodes: map[string]*amount{}, pinned: map[string]amount{}, moves: map[placement.Move]amount{},
+		disks: map[string]events.Disk{}}
 	for _, n := range nodes {
 		if n.Up {
 			u.nodes[n.Name] = &amount{n.Info.Keys, n.Info.Bytes}
+			u.disks[n.Name] = n.Info.Disk
 		}
 	}
 	isDown := func(name string) bool { return u.nodes[name] == nil }
@@ -42,6 +46,11 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 	u.incomplete = len(down) >= max(1, int(before.Copies()))
 	if len(change.Moves) == 0 {
 		return u
+	}
+	for _, n := range change.Nodes {
+		if n.Before == nil {
+			u.disks[n.Name] = joiningDisk(ctx, c, n.Name)
+		}
 	}
 	prefixes := change.Prefixes
 	if change.Tagged { // a tag can be anywhere in a key

@@ -114,7 +114,9 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 		switch {
 		case errors.Is(err, host.ErrDataReturned):
 			continue
-		case !errors.As(err, &obsolete) || setAside:
+		case !errors.As(err, &obsolete):
+			return err
+		case setAside && !(obsolete.GivenUp && len(obsolete.Maps) > 0): // a newer map may remove the node again
 			return err
 		}
 		kept, failed := host.SetAside(opts.Config, opts.Node)

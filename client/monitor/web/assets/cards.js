@@ -66,6 +66,7 @@ const figures = {
   p50: n => (n.p50_us > 0 ? micros(n.p50_us) : NONE),
   p99: n => (n.p99_us > 0 ? micros(n.p99_us) : NONE),
   Stored: n => bytes(n.bytes),
+  Free: n => (n.disk ? bytes(n.disk.free) : NONE),
   Uptime: n => span(n.uptime_ms ?? 0),
   OS: n => system(n.os ?? NONE),
   Links: linksNote,

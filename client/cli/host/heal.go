@@ -1,0 +1,83 @@
+package host
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/heal"
+	"dht/nodes/settings"
+	"dht/nodes/store/disk"
+)
+
+const healTimeout = 5 * time.Second // for each request of the healer
+
+// openHealer prepares the node's part in healing. It also runs without heal_after, to rejoin and to report.
+func (n *Node) openHealer() {
+	n.healer = heal.New(heal.Options{Node: n.node, After: n.config.HealAfter, Listens: n.listens,
+		Ask: n.requestInfo, Propose: n.proposeMap, Log: n.log,
+		Removals: func() []events.Removal { return heal.Removals(n.settings) },
+		Save:     func(r events.Removal) error { return heal.SaveRemoval(n.settings, r) },
+		Wait:     func(ctx context.Context) error { return sleep(ctx, n.node.UntilHeartbeat()) }})
+	n.handleVerb(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
+}
+
+// describeCapacity adds the free space and the state of healing to the node's info.
+func (n *Node) describeCapacity(info *events.Info) {
+	if n.stream == nil {
+		u := disk.Measure(n.config.DataFolder(n.self))
+		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
+	}
+	if n.healer != nil {
+		info.Healing = n.healer.Report()
+	}
+}
+
+// listens reports whether a node is known not to be a leaf, from what it has published or else from the cluster file.
+func (n *Node) listens(name string) bool {
+	var published settings.Node
+	if n.settings.Get(settings.NodePrefix+name, &published) {
+		return !published.Leaf
+	}
+	configured, err := n.config.Node(name)
+	return err == nil && !configured.Leaf
+}
+
+func (n *Node) requestInfo(ctx context.Context, name string) (events.Info, error) {
+	if name == n.self.Name {
+		return n.node.Info(), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, healTimeout)
+	defer cancel()
+	reply, err := n.sendVerb(ctx, name, heal.VerbInfo, nil)
+	if err != nil {
+		return events.Info{}, err
+	}
+	return events.DecodeInfo(reply)
+}
+
+// proposeMap has a member, possibly this node, put next to the vote.
+func (n *Node) proposeMap(ctx context.Context, member string, next events.Cluster) error {
+	value, err := json.Marshal(next)
+	if err != nil {
+		return fmt.Errorf("encode the cluster map: %w", err)
+	}
+	reqs := []events.Request{{Value: value}}
+	var answers []events.Answer
+	if member == n.self.Name {
+		answers = append(answers, n.proposer.Apply(events.AppendRequests(nil, reqs...)))
+	} else {
+		ctx, cancel := context.WithTimeout(ctx, healTimeout)
+		defer cancel()
+		if answers, err = n.request(ctx, member, events.OpApply, reqs); err != nil {
+			return err
+		}
+	}
+	if answers[0].Code != "" {
+		return quorum.Refusal(answers[0])
+	}
+	return nil
+}

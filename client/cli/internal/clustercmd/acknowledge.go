@@ -1,0 +1,81 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/nodes/heal"
+	"dht/nodes/placement"
+	"dht/nodes/settings"
+)
+
+// Acknowledge returns the acknowledge command.
+func Acknowledge(a *app.App) *cobra.Command {
+	var noRejoin bool
+	cmd := &cobra.Command{
+		Use:        "acknowledge NODE",
+		SuggestFor: []string{"ack", "heal"},
+		Short:      "Clear the notice that the cluster removed a node",
+		Long:       acknowledgeHelp,
+		Example:    acknowledgeExample,
+		Args:       cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.ClientWithFallback(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			r, err := acknowledge(cmd.Context(), c, args[0], noRejoin)
+			switch {
+			case err != nil:
+				return err
+			case r.Closed:
+				a.Notef("Acknowledged the removal of %s.", r.Node)
+			default:
+				a.Notef("Acknowledged the removal of %s. It rejoins if it returns; --no-rejoin prevents that.", r.Node)
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&noRejoin, "no-rejoin", false, "do not let the node rejoin by itself")
+	return cmd
+}
+
+// acknowledge marks the record of a node's removal, and returns it.
+func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bool) (r events.Removal, err error) {
+	m, err := c.Map(ctx)
+	if err != nil {
+		return r, err
+	}
+	err = app.ChangeSettings(ctx, c, func(s *settings.Store) error {
+		list := heal.Removals(s)
+		i := slices.IndexFunc(list, func(r events.Removal) bool { return r.Node == node && r.Done(m.Cluster()) })
+		if i < 0 {
+			return fmt.Errorf("%w: the cluster has not removed a node %q by itself", events.ErrRefused, node)
+		}
+		r = list[i]
+		r.Acknowledged, r.Closed = true, r.Closed || noRejoin || m.Index(node) >= 0
+		return heal.SaveRemoval(s, r)
+	})
+	return r, err
+}
+
+// overruleHealing closes the records of nodes that healing was about to remove when the operator did so. Otherwise
+// the new map would confirm those records, and the nodes would rejoin.
+func overruleHealing(ctx context.Context, c *client.Client, nodes []client.NodeStatus, after *placement.Map) error {
+	for _, n := range nodes {
+		for _, r := range n.Info.Healing.Removals {
+			if r.Epoch == after.Epoch() && r.Done(after.Cluster()) {
+				_, err := acknowledge(ctx, c, r.Node, true)
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/nodes/heal"
+	"dht/nodes/placement"
+	"dht/nodes/store/disk"
+)
+
+// shortage is a node that lacks the space for the keys that a change gives it.
+type shortage struct {
+	Node  string `json:"node"`
+	Needs int64  `json:"needs"` // bytes, estimated
+	Free  int64  `json:"free"`
+}
+
+// shortages lists the nodes on which a change will not fit. Keys that leave a node free no space in time, because they
+// are deleted last.
+func (u *usage) shortages(c placement.Change) (list []shortage) {
+	arriving := map[string]amount{}
+	for i, size := range u.moveSizes(c) {
+		if size != nil {
+			arriving[c.Moves[i].To] = arriving[c.Moves[i].To].plus(*size)
+		}
+	}
+	for _, n := range c.Nodes {
+		if gets := arriving[n.Name]; gets.Keys > 0 {
+			d, needs := u.disks[n.Name], disk.Needed(gets.Keys, gets.Bytes)+disk.Reserve
+			if d.Size > 0 && d.Free < needs {
+				list = append(list, shortage{n.Name, needs, d.Free})
+			}
+		}
+	}
+	return list
+}
+
+// joiningDisk returns the disk of a node that is not in the map yet; zero if it does not answer at once.
+func joiningDisk(ctx context.Context, c *client.Client, name string) events.Disk {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	reply, err := c.Manage(ctx, name, heal.VerbInfo, nil)
+	if err != nil {
+		return events.Disk{}
+	}
+	info, _ := events.DecodeInfo(reply)
+	return info.Disk
+}
+
+// confirmSpace warns of a change that will not fit, and asks for confirmation.
+func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []shortage) error {
+	for _, s := range list {
+		fmt.Fprintf(a.Err, "%s: it needs about %s, and has %s free.\n", a.Err.Warn("The keys will not fit on "+s.Node),
+			humanize.Bytes(uint64(s.Needs)), humanize.Bytes(uint64(s.Free)))
+	}
+	if len(list) == 0 || o.yes || o.dryRun {
+		return nil
+	}
+	if sure, err := a.Confirm(ctx, "move them anyway? [y/N] "); err != nil || !sure {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; free some space, or run dht balance", events.ErrRefused))
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package monitor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/events"
+)
+
+// Unacknowledged returns the removals by healing that have taken place, and that nobody has acknowledged.
+func Unacknowledged(info events.Info) []events.Removal {
+	return slices.DeleteFunc(slices.Clone(info.Healing.Removals), func(r events.Removal) bool {
+		return r.Acknowledged || !r.Done(info.Cluster)
+	})
+}
+
+// healings says which nodes the cluster is going to remove, which it cannot remove, and which it has removed.
+func healings(cards []Card) (list []string) {
+	var reported []string
+	for _, c := range cards {
+		if text := prospect(cards, c.Name); text != "" {
+			list = append(list, text)
+		}
+		for _, r := range c.Healing.Removals {
+			if !slices.Contains(reported, r.Node) {
+				reported = append(reported, r.Node)
+				list = append(list, removal(cards, r))
+			}
+		}
+	}
+	return list
+}
+
+// prospect says what healing will do about a node; nothing if no node with heal_after misses it.
+func prospect(cards []Card, name string) string {
+	var blocked string
+	var longest events.Healing
+	for _, c := range cards {
+		if c.Healing.DownMS[name] > longest.DownMS[name] {
+			longest = c.Healing
+		}
+		blocked = cmp.Or(blocked, c.Healing.Blocked[name])
+	}
+	switch {
+	case blocked != "":
+		return fmt.Sprintf("The cluster does not remove %s by itself: %s.", name, blocked)
+	case longest.DownMS[name] > 0:
+		return fmt.Sprintf("The cluster will remove %s once it has been down for %s; %s so far.",
+			name, brief(longest.AfterMS), brief(longest.DownMS[name]))
+	}
+	return ""
+}
+
+func removal(cards []Card, r events.Removal) string {
+	since := ""
+	if slices.ContainsFunc(cards, func(c Card) bool { return c.Name == r.Node }) {
+		since = " It has rejoined since."
+	}
+	return fmt.Sprintf("The cluster removed %s on %s, because it stayed down.%s Clear this with dht acknowledge %s.",
+		r.Node, r.Time.UTC().Format("2006-01-02 at 15:04 UTC"), since, r.Node)
+}
+
+// brief formats milliseconds as a duration such as 24h or 3m12s.
+func brief(ms int64) string {
+	text := (time.Duration(ms/1000) * time.Second).String()
+	if strings.HasSuffix(text, "m0s") {
+		text = strings.TrimSuffix(text, "0s")
+	}
+	return strings.Replace(text, "h0m", "h", 1)
+}
+
+// lowSpace is the free space below which a disk that is nine tenths full is reported, as by the alert DhtDiskLow.
+const lowSpace = 5e9
+
+func lowDisks(cards []Card) (list []string) {
+	for _, c := range cards {
+		if d := c.Disk; d.Free < d.Size/10 && d.Free < lowSpace {
+			list = append(list, fmt.Sprintf("%s has only %s of disk space left: free some, or run dht balance.",
+				c.Name, humanize.Bytes(uint64(d.Free))))
+		}
+	}
+	return list
+}

@@ -1,0 +1,135 @@
+package heal
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/placement"
+	"dht/nodes/store/disk"
+)
+
+// minCopies is the least number of copies at which every acknowledged write is on another node too.
+const minCopies = 3
+
+// without returns the successor of m that gives the named node up, or why m does not allow that.
+func without(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
+	remaining := slices.DeleteFunc(m.Names(nil), func(n string) bool { return n == name || !listens(n) })
+	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })
+	switch {
+	case m.Index(name) < 0:
+		return nil, errors.New("it is not a member")
+	case m.Copies() < minCopies:
+		return nil, fmt.Errorf("healing needs at least %d copies, and copies = %s", minCopies, m.Copies())
+	case !listens(name):
+		return nil, errors.New("it is a leaf, or has no known address")
+	case len(remaining) < int(m.Copies()):
+		return nil, fmt.Errorf("copies = %s needs as many listening nodes, and %d would remain",
+			m.Copies(), len(remaining))
+	case otherDown >= 0:
+		return nil, errAlsoDown(remaining[otherDown])
+	}
+	c, at := m.Cluster(), m.Index(name)
+	c.Epoch++
+	c.Nodes = slices.Delete(c.Nodes, at, at+1)
+	c.Lost = map[string]uint64{}
+	maps.Copy(c.Lost, m.Cluster().Lost)
+	c.Lost[name] = c.Epoch
+	next, err := placement.New(c)
+	if err != nil {
+		return nil, errors.New("the rules of the other nodes do not cover every key")
+	}
+	return next, nil
+}
+
+func errAlsoDown(name string) error {
+	return fmt.Errorf("%s is down too, and the two may have the only copies of some writes", name)
+}
+
+func isOverdue(h events.Healing, name string) bool {
+	return h.AfterMS > 0 && h.DownMS[name] >= h.AfterMS
+}
+
+// survey holds the answers of the nodes of a map.
+type survey struct {
+	m      *placement.Map
+	infos  []events.Info
+	older  []string // nodes of a release without healing
+	absent []string // nodes that did not answer
+}
+
+// allows returns nil if the named node may be removed by the map next, and otherwise the reason.
+func (s survey) allows(next *placement.Map, name string, listens func(string) bool) error {
+	if len(s.older) > 0 {
+		return fmt.Errorf("%s runs an older release, which reports neither downtime nor free space", s.older[0])
+	}
+	if agree := s.count(func(i *events.Info) bool { return isOverdue(i.Healing, name) }); !isMajority(agree, s.m.Len()) {
+		return fmt.Errorf("only %d of %d nodes have heal_after set and have seen it down for that long",
+			agree, s.m.Len())
+	}
+	if i := slices.IndexFunc(s.absent, listens); i >= 0 {
+		return errAlsoDown(s.absent[i])
+	}
+	if err := s.settled(); err != nil {
+		return err
+	}
+	return s.fits(next, name)
+}
+
+// settled returns nil if every node that has answered uses the map, and has all its records.
+func (s survey) settled() error {
+	for _, i := range s.infos {
+		switch {
+		case i.Map != s.m.ID() || !i.ChangeOver():
+			return fmt.Errorf("%s has not finished the last change of the map", i.Node)
+		case i.Filling:
+			return fmt.Errorf("%s does not have its data", i.Node)
+		}
+	}
+	return nil
+}
+
+// fits returns nil if every node that has answered has space for the copies that it gets from the named node.
+func (s survey) fits(next *placement.Map, name string) error {
+	before, after := s.m.Shares().Nodes, next.Shares().Nodes
+	var stored, shares float64
+	for _, i := range s.infos {
+		share, _ := before[s.m.Index(i.Node)].Share.Float64()
+		stored, shares = stored+float64(disk.Needed(i.Keys, i.Bytes)), shares+share
+	}
+	for _, i := range s.infos {
+		had, _ := before[s.m.Index(i.Node)].Share.Float64()
+		gets, _ := after[next.Index(i.Node)].Share.Float64()
+		need := stored / float64(s.m.Copies()-1) // all keys: shares say nothing about those of a prefix
+		if !before[s.m.Index(name)].Prefix && shares > 0 {
+			if gets <= had {
+				continue
+			}
+			need = (gets - had) * stored / shares
+		}
+		switch need += disk.Reserve; {
+		case i.Disk.Size == 0:
+			return fmt.Errorf("%s does not report its free space", i.Node)
+		case float64(i.Disk.Free) < need:
+			return fmt.Errorf("%s would need about %.0f MB, and has %d MB free", i.Node, need/1e6, i.Disk.Free/1e6)
+		}
+	}
+	return nil
+}
+
+func (s survey) count(is func(*events.Info) bool) (n int) {
+	for i := range s.infos {
+		if is(&s.infos[i]) {
+			n++
+		}
+	}
+	return n
+}
+
+// majorityHas reports whether a majority of the nodes has a matching record.
+func (s survey) majorityHas(matches func(events.Removal) bool) bool {
+	has := func(i *events.Info) bool { return slices.ContainsFunc(i.Healing.Removals, matches) }
+	return isMajority(s.count(has), s.m.Len())
+}

@@ -1,0 +1,34 @@
+package heal
+
+import "time"
+
+// downtime counts for how long other nodes have been silent, on a clock that runs only while a majority is heard.
+//
+// Time is counted in steps. A step ends once a majority has been heard since it began. A step that takes too long
+// counts for nothing: this node was asleep, paused or cut off, and could not have heard a node that was up.
+type downtime struct {
+	since  time.Time // when the current step began
+	counts map[string]time.Duration
+}
+
+// advance takes the nodes that have been silent during the current step, out of a map of so many nodes.
+func (d *downtime) advance(now time.Time, silent []string, nodes int, maxStep time.Duration) {
+	step := now.Sub(d.since)
+	switch {
+	case step > maxStep:
+		step = 0
+	case !isMajority(nodes-len(silent), nodes):
+		return
+	}
+	counts := make(map[string]time.Duration, len(silent))
+	for _, name := range silent {
+		if before, known := d.counts[name]; known {
+			counts[name] = before + step
+		} else {
+			counts[name] = 0 // it may have joined during this step
+		}
+	}
+	d.since, d.counts = now, counts
+}
+
+func isMajority(some, all int) bool { return some > all/2 }

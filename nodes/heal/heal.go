@@ -1,0 +1,181 @@
+// Package heal removes a node that stays down, so that repair restores its copies on the other nodes, and lets that
+// node rejoin when it returns. It has no clock, socket or file of its own.
+//
+// A removal has three steps, and may be interrupted after each:
+//
+//  1. Every node counts for how long it has not heard the others, and reports that in its info.
+//  2. A node whose count has reached heal_after collects the others' infos. If a majority agrees and the removal is
+//     safe, it saves an [events.Removal], which spreads with the cluster's settings.
+//  3. Once a majority has that record, a node checks everything again and proposes the map.
+//
+// The record comes first so that no removal goes unreported. It has no effect until the map confirms it.
+package heal
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/presence"
+	"dht/nodes"
+	"dht/nodes/placement"
+)
+
+// VerbInfo is the management verb that returns a node's info. Releases without healing refuse it.
+const VerbInfo = "info"
+
+// Options configure a [Healer].
+type Options struct {
+	Node  *nodes.Node
+	After time.Duration // heal_after; with 0 the node agrees to no removal, but still rejoins after its own
+	// Listens reports whether a node is known not to be a leaf.
+	Listens func(name string) bool
+	// Ask requests the info of a node, possibly this one. An older release fails with [events.ErrBadRequest].
+	Ask func(ctx context.Context, name string) (events.Info, error)
+	// Propose has a member, possibly this node, put a map to the vote.
+	Propose func(ctx context.Context, member string, next events.Cluster) error
+	// Removals returns the saved records, one per node. Save replaces one, and sends it to the other nodes.
+	Removals func() []events.Removal
+	Save     func(events.Removal) error
+	// Wait returns at the node's next heartbeat, or with an error when the healer is to stop.
+	Wait func(ctx context.Context) error
+	Log  *slog.Logger
+}
+
+// Healer is one node's part in healing.
+type Healer struct {
+	Options
+	checked time.Time    // when the other nodes were last asked, or would have been
+	subject events.MapID // the map at that time
+	down    []string     // the nodes that were down at that time
+
+	mu       sync.Mutex // guards what follows
+	downtime downtime
+	blocked  map[string]string
+}
+
+// New returns a healer that has seen no node down yet. Counts do not survive a restart, which can only delay a removal.
+func New(o Options) *Healer {
+	return &Healer{Options: o, downtime: downtime{since: o.Node.Clock.Now()}}
+}
+
+// Report returns the node's counts and records. It is safe for concurrent use.
+func (h *Healer) Report() events.Healing {
+	r := events.Healing{AfterMS: h.After.Milliseconds()}
+	r.Removals = slices.DeleteFunc(h.Removals(), func(r events.Removal) bool { return r.Acknowledged && r.Closed })
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	// A node that was heard since the last count is not down any more.
+	for _, name := range h.Node.Members().Silent("", h.downtime.since) {
+		if d := h.downtime.counts[name]; d >= min(h.After, presence.UpFor(0)) && d > 0 {
+			if r.DownMS == nil {
+				r.DownMS = map[string]int64{}
+			}
+			r.DownMS[name] = d.Milliseconds()
+		}
+	}
+	r.Blocked = maps.Clone(h.blocked)
+	maps.DeleteFunc(r.Blocked, func(name, _ string) bool { return r.DownMS[name] == 0 })
+	return r
+}
+
+// Run heals until Wait fails.
+func (h *Healer) Run(ctx context.Context) {
+	for h.Wait(ctx) == nil {
+		m := h.Node.Map()
+		if m.Index(h.Node.Name) < 0 {
+			h.rejoin(ctx, m)
+			continue
+		}
+		h.closeRemovals(m)
+		if h.After > 0 {
+			h.count(m)
+			h.check(ctx, m)
+		}
+	}
+}
+
+// count advances the downtime of the nodes that are not heard.
+func (h *Healer) count(m *placement.Map) {
+	interval := events.BeatInterval(0)
+	if slices.ContainsFunc(m.Names(nil), func(name string) bool { return !h.Listens(name) }) {
+		interval = events.LeafInterval // the majority may depend on a leaf's heartbeat
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := h.Node.Clock.Now()
+	h.downtime.advance(now, h.Node.Members().Silent("", h.downtime.since), m.Len(), presence.UpFor(interval))
+}
+
+// maxPause is the longest time between two attempts to remove a node or to rejoin.
+const maxPause = time.Minute
+
+// check removes one of the nodes that are down if it can, and otherwise notes why not.
+func (h *Healer) check(ctx context.Context, m *placement.Map) {
+	own, now := h.Report(), h.Node.Clock.Now()
+	down := slices.Sorted(maps.Keys(own.DownMS))
+	if !h.Listens(h.Node.Name) ||
+		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After/10, maxPause) {
+		return
+	}
+	h.checked, h.subject, h.down = now, m.ID(), down
+	blocked := map[string]string{}
+	for _, name := range down {
+		next, err := without(m, name, down, h.Listens)
+		if err == nil && isOverdue(own, name) {
+			err = h.remove(ctx, m, next, name)
+		}
+		if err != nil {
+			blocked[name] = err.Error()
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.blocked = blocked
+}
+
+// remove takes the next step towards the map next, which lacks the named node.
+func (h *Healer) remove(ctx context.Context, m, next *placement.Map, name string) error {
+	s := h.survey(ctx, m, name)
+	if err := s.allows(next, name, h.Listens); err != nil {
+		return err
+	}
+	isThis := func(r events.Removal) bool { return r.Node == name && r.Epoch == next.Epoch() }
+	if !slices.ContainsFunc(h.Removals(), isThis) {
+		at := m.Index(name)
+		return h.Save(events.Removal{Node: name, Rule: m.NodeRule(at).String(), Position: at, Epoch: next.Epoch(),
+			Time: h.Node.Clock.Now().UTC()})
+	}
+	if !s.majorityHas(isThis) {
+		return errors.New("the record of the removal has yet to reach a majority of the nodes")
+	}
+	if err := h.Propose(ctx, h.Node.Name, next.Cluster()); err != nil {
+		return err
+	}
+	h.Log.Warn("removed a node that stayed down: restoring its copies", "removed", name, "epoch", next.Epoch())
+	return nil
+}
+
+// survey asks all nodes of m but one for their info.
+func (h *Healer) survey(ctx context.Context, m *placement.Map, except string) survey {
+	s := survey{m: m}
+	for _, name := range m.Names(nil) {
+		if name == except {
+			continue
+		}
+		switch info, err := h.Ask(ctx, name); {
+		case err == nil:
+			s.infos = append(s.infos, info)
+		case errors.Is(err, events.ErrBadRequest):
+			s.older = append(s.older, name)
+		default:
+			s.absent = append(s.absent, name)
+		}
+	}
+	return s
+}

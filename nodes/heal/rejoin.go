@@ -1,0 +1,71 @@
+package heal
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// rejoin asks for this node's old rule and position, if the cluster has removed it by healing.
+func (h *Healer) rejoin(ctx context.Context, m *placement.Map) {
+	const minPause = 2 * time.Second
+	name, now := h.Node.Name, h.Node.Clock.Now()
+	if !m.GaveUp(name) || !h.Node.Clean() { // it must hold no records
+		return
+	}
+	// Ask less often the longer the node has waited: a drained one waits for ever.
+	if waited := time.Duration(h.Node.Info().UptimeMS) * time.Millisecond; m.ID() == h.subject &&
+		now.Sub(h.checked) < min(max(minPause, waited/10), maxPause) {
+		return
+	}
+	h.checked, h.subject = now, m.ID()
+	s := h.survey(ctx, m, name)
+	next, ok := s.with(name)
+	if !ok {
+		return
+	}
+	if err := h.Propose(ctx, s.infos[0].Node, next); err != nil {
+		h.Log.Warn("cannot rejoin the cluster yet", "err", err)
+		return
+	}
+	h.Log.Info("rejoined the cluster, which had removed this node while it was down", "epoch", next.Epoch)
+}
+
+// with returns the successor of the map in which the named node is a member again, if it may rejoin now.
+func (s survey) with(name string) (next events.Cluster, ok bool) {
+	next = s.m.Cluster()
+	var removal events.Removal
+	isOpen := func(r events.Removal) bool {
+		if r.Node != name || !r.Done(next) || r.Closed {
+			return false
+		}
+		removal = r
+		return true
+	}
+	// The record may not be closed yet if the node was drained right after it had rejoined.
+	rejoined := slices.ContainsFunc(next.Changes, func(c events.MapChange) bool {
+		return c.Kind == events.NodeJoined && c.Node == name && c.Epoch > s.m.Lost(name)
+	})
+	// The removal must be complete. As a member, the empty node would count as an earlier owner that has handed over
+	// its records.
+	if rejoined || !s.majorityHas(isOpen) || s.settled() != nil {
+		return next, false
+	}
+	next.Epoch++
+	at := min(max(removal.Position, 0), len(next.Nodes))
+	next.Nodes = slices.Insert(next.Nodes, at, events.Member{Name: name, Rule: removal.Rule})
+	return next, true
+}
+
+// closeRemovals marks the records of nodes that are members again, so that they stay out if they are drained later.
+func (h *Healer) closeRemovals(m *placement.Map) {
+	for _, r := range h.Removals() {
+		if !r.Closed && m.Index(r.Node) >= 0 && r.Done(m.Cluster()) {
+			r.Closed = true
+			_ = h.Save(r) // tried again at the next heartbeat
+		}
+	}
+}
