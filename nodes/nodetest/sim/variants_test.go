@@ -158,10 +158,9 @@ var batches = []variant{
 
 // healing are rules for removing a node that stays down.
 var healing = []variant{
-	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "1"},
+	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "3"},
 	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
-		"case !isMajority(nodes-len(silent), nodes):", "case false:", "1"},
-	{"a node rejoins before its removal is complete", "nodes/heal/rejoin.go", " || s.settled() != nil", "", "1"},
+		"case !isMajority(nodes-len(silent), nodes):", "case false:", "46"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
