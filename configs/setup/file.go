@@ -11,6 +11,19 @@ import (
 // Host is a machine on which a node is to run. One without an address only dials out: a phone.
 type Host struct{ Node, Address string }
 
+// binding returns the host that the node listens on, and the one that it advertises, if any.
+func (h Host) binding() (listen, advertise string) {
+	switch ip := net.ParseIP(h.Address); {
+	case h.Address == "":
+		return "127.0.0.1", ""
+	case configs.Loopback(net.JoinHostPort(h.Address, "1")):
+		return h.Address, ""
+	case ip != nil && ip.To4() == nil:
+		return "::", h.Address
+	}
+	return "0.0.0.0", h.Address
+}
+
 const head = `# The cluster %[1]s. Every machine has the same file. After a change, check it with
 # "dht rules FILE", then send it to the running nodes with "dht apply FILE".
 
@@ -63,17 +76,10 @@ func nodesText(there []configs.Node, hosts []Host) []byte {
 	}
 	for i, h := range hosts {
 		fmt.Fprintf(&text, node, h.Node)
-		listen, machine := "0.0.0.0", h.Address
-		switch ip := net.ParseIP(h.Address); {
-		case h.Address == "":
-			listen = "127.0.0.1"
+		listen, machine := h.binding()
+		if h.Address == "" {
 			text.WriteString("leaf      = true             # it only dials out\n")
-		case configs.Loopback(net.JoinHostPort(h.Address, "1")):
-			listen, machine = h.Address, "" // whatever its name
-		default:
-			if ip != nil && ip.To4() == nil {
-				listen = "::"
-			}
+		} else if machine != "" {
 			fmt.Fprintf(&text, address, "advertise", h.Address)
 		}
 		for _, p := range ports() {

@@ -1,5 +1,5 @@
 // Package setup writes the files of a cluster that spans several machines. It implements dht init, dht certs and dht
-// users.
+// users, and the files of dht invite and dht join.
 //
 // The files are in one directory, which the operator keeps:
 //
@@ -88,6 +88,11 @@ func Add(c *configs.Config, hosts []Host) (*configs.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, h := range hosts {
+		if err := forgetInvited(c, h.Node); err != nil {
+			return nil, err
+		}
+	}
 	if _, err := Certify(grown); err != nil {
 		return nil, err
 	}
@@ -113,6 +118,9 @@ func Certify(c *configs.Config) (made []string, err error) {
 		return nil, err
 	}
 	for _, n := range c.Nodes {
+		if isInvited(c, n.Name) {
+			continue
+		}
 		anew, err := authority.Issue(n.Name, append(n.Hosts(), shared...))
 		if err != nil {
 			return made, err
@@ -199,6 +207,9 @@ func RemoveUser(c *configs.Config, name string) error {
 // Distribute writes the folder of each node's machine anew, and reports whether any of them has changed.
 func Distribute(c *configs.Config) (changed bool, err error) {
 	for _, n := range c.Nodes {
+		if isInvited(c, n.Name) {
+			continue
+		}
 		anew, err := distribute(c, n.Name)
 		if err != nil {
 			return changed, fmt.Errorf("write the directory for %s: %w", n.Name, err)

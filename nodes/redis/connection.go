@@ -134,7 +134,7 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 		s.preAuthCount++
 		if s.preAuthCount > preAuthCommands {
 			s.quit = true
-		} else if c != nil && c.preAuth {
+		} else if c != nil && (c.preAuth || isJoin(c, args)) {
 			return nil
 		}
 		return errNoAuth

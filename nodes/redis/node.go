@@ -22,12 +22,16 @@ func nodeCommands() []handler {
 			"Set the connection's level or view, or send a request to a node."}}
 }
 
-// beginNode dispatches the forms of DHT: OP [MESSAGE], NODE NAME OP [MESSAGE], LEVEL, VIEW, HELLO, BEAT, and PEER OP
-// MESSAGE, which only other nodes may send.
+// beginNode dispatches the forms of DHT: OP [MESSAGE], NODE NAME OP [MESSAGE], LEVEL, VIEW, HELLO, BEAT, JOIN, and
+// PEER OP MESSAGE, which only other nodes may send.
 func beginNode(s *session, c *call) error {
 	args := c.Args[1:]
 	if resp.Is(args[0], "HELLO") {
 		return beginHello(s, c, args[1:])
+	}
+	if isJoin(c.cmd, c.Args) {
+		c.Flags = flagJoin
+		return nil
 	}
 	if resp.Is(args[0], "LEVEL") {
 		return beginLevel(s, c, args[1:])
@@ -97,6 +101,7 @@ const (
 	flagHello             // this node's hello or heartbeat
 	flagLevel             // OK, for LEVEL and VIEW
 	flagApply             // the outcome of proposing a cluster map
+	flagJoin              // the reply of [Options.Join]
 )
 
 // beginLevel sets the consistency level of the connection.
@@ -226,6 +231,8 @@ func replyNode(s *session, c *call) error {
 	case flagLevel:
 		s.out.Simple("OK")
 		return nil
+	case flagJoin:
+		return replyJoin(s, c)
 	case flagHello:
 		s.out.Bulk(c.Args[0])
 		return nil

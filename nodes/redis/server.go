@@ -31,6 +31,8 @@ type Options struct {
 
 	TLS   *tls.Config   // for inbound connections; nodes present their certificate; nil: plain TCP
 	Users *access.Users // nil: every client may do everything
+	// Join answers DHT JOIN, which clients may send before they log in. If it is nil, the command is refused.
+	Join func(ctx context.Context, from string, message []byte) ([]byte, error)
 
 	MaxConns      int           // concurrent connections; 0: 10,000
 	ClientTimeout time.Duration // how long a client may take to send one command, or to read its replies

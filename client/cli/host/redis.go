@@ -11,7 +11,7 @@ import (
 
 func (n *Node) redisOptions() redis.Options {
 	o := redis.Options{AllowFlush: n.o.AllowFlush, Logger: n.log, OwnView: n.config.RedisView == configs.NodeView,
-		Users: n.users}
+		Users: n.users, Join: n.openRelay()}
 	if n.certs != nil {
 		o.TLS = n.certs.Server()
 	}

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,6 +23,7 @@ import (
 type machine struct {
 	*hosts.Host
 	folder string
+	env    []string // in addition to its home directory
 }
 
 // TestManual_Machines follows docs/guides/machines.md with machines that have nothing but dht: what it says brings up a
@@ -29,24 +31,8 @@ type machine struct {
 func TestManual_Machines(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
-	text, err := os.ReadFile("../../../docs/guides/machines.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines := regexp.MustCompile(`(?m)^(\w+)\$ (.+)$`).FindAllStringSubmatch(string(text), -1)
-	if len(lines) != 13 {
-		t.Fatalf("%d commands with a machine's name in front", len(lines))
-	}
-	network := openNetwork(t, false)
-	root, machines := t.TempDir(), map[string]machine{}
-	for _, name := range []string{"linux", "mac", "pi", "nas", "phone"} {
-		host, err := network.Add()
-		m := machine{host, filepath.Join(root, name)}
-		if err = errors.Join(err, os.MkdirAll(m.folder, 0o700)); err != nil {
-			t.Fatal(err)
-		}
-		machines[name] = m
-	}
+	lines := manualCommands(t, "Add machines with files", 13)
+	root, machines := addMachines(t, "linux", "mac", "pi", "nas", "phone")
 	copying := fakeCopy(t, root, machines)
 	addresses := strings.NewReplacer("10.0.0.5", machines["linux"].Addr().String(),
 		"10.0.0.6", machines["mac"].Addr().String(), "10.0.0.7", machines["pi"].Addr().String(),
@@ -63,6 +49,44 @@ func TestManual_Machines(t *testing.T) {
 	if said := machines["linux"].awaitReady(t, copying); strings.Count(said, `"up":true`) != len(machines) {
 		t.Errorf("in the end not all are up:\n%s", said)
 	}
+}
+
+// manualCommands returns the lines "MACHINE$ COMMAND" of one section of the guide, as submatches.
+func manualCommands(t *testing.T, section string, want int) [][]string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/guides/machines.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, text, _ := strings.Cut(string(page), "\n## "+section+"\n")
+	text, _, _ = strings.Cut(text, "\n## ")
+	lines := regexp.MustCompile(`(?m)^(\w+)\$ (.+)$`).FindAllStringSubmatch(text, -1)
+	if len(lines) != want {
+		t.Fatalf("%d commands with a machine's name in front", len(lines))
+	}
+	return lines
+}
+
+// addMachines makes a network with one machine per name, whose home directories are in root.
+func addMachines(t *testing.T, names ...string) (root string, machines map[string]machine) {
+	t.Helper()
+	network := openNetwork(t, false)
+	root, machines = t.TempDir(), map[string]machine{}
+	for _, name := range names {
+		host, err := network.Add()
+		m := machine{Host: host, folder: filepath.Join(root, name)}
+		if err = errors.Join(err, os.MkdirAll(m.folder, 0o700)); err != nil {
+			t.Fatal(err)
+		}
+		machines[name] = m
+	}
+	return root, machines
+}
+
+// environ returns the environment of the machine's commands.
+func (m machine) environ() []string {
+	return slices.Concat(os.Environ(), []string{"HOME=" + m.folder, "XDG_DATA_HOME=" + m.folder,
+		"XDG_CONFIG_HOME=" + filepath.Join(m.folder, ".config")}, m.env)
 }
 
 func isNode(command string) bool { return strings.Contains(command, " node ") }
@@ -89,7 +113,7 @@ func (m machine) run(t *testing.T, command, path string) (said string) {
 	}
 	var out, faults bytes.Buffer
 	cmd.Dir, cmd.Stdout, cmd.Stderr = m.folder, &out, &faults
-	cmd.Env = append(os.Environ(), "HOME="+m.folder, "XDG_DATA_HOME="+m.folder, "PATH="+path+":"+os.Getenv("PATH"))
+	cmd.Env = append(m.environ(), "PATH="+path+":"+os.Getenv("PATH"))
 	if !isNode(command) {
 		if err := m.Do(cmd.Run); err != nil {
 			t.Fatalf("%s: %v\n%s%s", command, err, out.String(), faults.String())

@@ -14,4 +14,6 @@ type Link struct {
 	Loss  float64       // share of the packets that the host sends or is sent; at 1 it is cut off
 	// Side is that of a partition: hosts on different sides do not reach each other. Those on side 0 reach all.
 	Side int
+	// DialsOnly drops TCP connections to the host, as a firewall or NAT does. Its own connections work.
+	DialsOnly bool
 }

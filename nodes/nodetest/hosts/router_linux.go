@@ -70,7 +70,7 @@ func (n *Network) deliver(from *Host, bytes []byte, draw *rand.Rand) {
 	}
 	a, b := from.link.Load(), to.link.Load()
 	apart := a.Side != b.Side && a.Side != 0 && b.Side != 0
-	if apart || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
+	if apart || b.DialsOnly && opensConnection(bytes) || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
 		return
 	}
 	_, _ = to.device.Write(bytes) // who does not take it now has lost it
@@ -85,4 +85,14 @@ func destination(bytes []byte) (addr netip.Addr) {
 		addr, _ = netip.AddrFromSlice(bytes[24:40])
 	}
 	return addr
+}
+
+// opensConnection reports whether an IP packet is a TCP SYN without ACK.
+func opensConnection(packet []byte) bool {
+	const tcp, flagsAt, syn, ack = 6, 13, 0x02, 0x10
+	protocol, header := packet[9], int(packet[0]&0x0f)*4
+	if packet[0]>>4 == 6 {
+		protocol, header = packet[6], 40
+	}
+	return protocol == tcp && len(packet) > header+flagsAt && packet[header+flagsAt]&(syn|ack) == syn
 }

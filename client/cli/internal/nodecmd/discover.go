@@ -54,7 +54,8 @@ func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) 
 // credentialsRequiredError explains how to join a cluster that requires certificates or a login.
 func credentialsRequiredError(server string) error {
 	return fmt.Errorf("%w: %s requires a login or a certificate: on the machine with the cluster's files, "+
-		"run dht init CLUSTER NODE=HOST to create this node's files; for external NATS servers, set NATS_CA",
+		"run dht invite NODE, or dht init CLUSTER NODE=HOST to create this node's files; "+
+		"for external NATS servers, set NATS_CA",
 		events.ErrConfig, client.Addresses(server))
 }
 

@@ -2,7 +2,8 @@ package nodecmd
 
 // Help texts. They are also the source of the manual pages and of docs/reference/commands.md.
 
-const nodeHelp = `Run one node of the cluster file, until interrupted.
+const nodeHelp = `Run one node of the cluster file, until interrupted. NAME may be omitted if
+only one node belongs on this machine.
 
 The node embeds a NATS server that connects to those of the other nodes, unless
 the file names external servers.
@@ -18,6 +19,21 @@ be fixed before a restart can succeed.`
 const nodeExample = `  dht node linux
   dht -c home.toml node phone
   dht node pi --join 192.168.1.5:4222`
+
+const joinHelp = `Join a cluster with the token that dht invite has printed.
+
+The command makes a private key, gets a certificate, a login and the settings,
+and saves them in dht in your configuration directory. It then runs the node
+until interrupted, as dht node does. The node takes its share of the keys. Start
+it again with dht node, or with the same dht join command.
+
+A token of dht invite --user sets up a client only, and the command exits.
+
+An interrupted join can be repeated. Without TOKEN, or with -, the token is read
+from stdin, where other users of the machine cannot see it.`
+
+const joinExample = `  dht join TOKEN
+  dht join < token.txt`
 
 const brokerHelp = `Run a standalone NATS server, until interrupted.
 
@@ -58,11 +74,15 @@ Before you start the node, change its journal setting in the cluster file.`
 const journalCopyExample = `  dht -c office.toml journal copy linux --to jetstream
   dht -c office.toml journal copy linux --to folder`
 
-const initHelp = `Create the files for a cluster of several machines.
+const initHelp = `Create a cluster of this machine, or the files for one of several machines.
+
+Without nodes, the cluster consists of this machine, under its host name and at
+its network address. Start it with dht node, and add others with dht invite.
 
 The command writes a cluster file, certificates, a user named admin with a
 random password, and one directory for each node, ready to be copied to its
-machine. It then prints the next steps and the URL of the web UI.
+machine. It then prints the next steps, the URL of the web UI, and which
+failures the number of copies survives.
 
 HOST is the name or IP address at which the other nodes reach that machine. A
 NODE without =HOST is a leaf: it only makes outgoing connections, which suits a
@@ -74,7 +94,8 @@ configuration directory becomes a link to the new one, so that commands need no
 
 If the cluster's files already exist, the nodes are added to them.`
 
-const initExample = `  dht init home linux=10.0.0.5 mac=mac.local phone
+const initExample = `  dht init home
+  dht init home linux=10.0.0.5 mac=mac.local phone
   scp -r home/hosts/linux 10.0.0.5:dht
   dht init home nas=10.0.0.7    # add a node later`
 

@@ -2,6 +2,7 @@ package nodecmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"dht/client/cli/doctor"
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/configs/setup"
@@ -21,12 +23,12 @@ func Init(a *app.App) *cobra.Command {
 	var copies int
 	var dir string
 	cmd := &cobra.Command{
-		Use:     "init CLUSTER NODE=HOST…",
-		Short:   "Create the files for a multi-machine cluster",
+		Use:     "init CLUSTER [NODE=HOST…]",
+		Short:   "Create a cluster of this machine, or of several",
 		Long:    initHelp,
 		Example: initExample,
-		Args:    cobra.MinimumNArgs(2),
-		RunE: func(_ *cobra.Command, args []string) error {
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
 			var hosts []setup.Host
 			for _, arg := range args[1:] {
 				name, host, _ := strings.Cut(arg, "=")
@@ -36,7 +38,7 @@ func Init(a *app.App) *cobra.Command {
 				hosts = append(hosts, setup.Host{Node: name, Address: host})
 			}
 			name := strings.TrimRight(args[0], `/\`) // Tab completion appends a separator
-			return initCluster(a, name, cmp.Or(dir, name), copies, hosts)
+			return initCluster(cmd.Context(), a, name, cmp.Or(dir, name), copies, hosts)
 		},
 	}
 	cmd.Flags().IntVar(&copies, "copies", 0, "number of copies of each key (default 3, or the number of nodes if lower)")
@@ -47,26 +49,84 @@ func Init(a *app.App) *cobra.Command {
 
 func hasAddress(h setup.Host) bool { return h.Address != "" }
 
-func initCluster(a *app.App, name, dir string, copies int, hosts []setup.Host) error {
+func initCluster(ctx context.Context, a *app.App, name, dir string, copies int, hosts []setup.Host) error {
 	if _, err := os.Stat(setup.File(dir)); err == nil {
 		if copies != 0 {
 			return fmt.Errorf("%w--copies applies only to a new cluster: edit %s and run dht apply", app.ErrUsage,
 				setup.File(dir))
 		}
+		if len(hosts) == 0 {
+			return fmt.Errorf("%w%s exists already: to add a machine, run dht invite NAME", app.ErrUsage, setup.File(dir))
+		}
 		return addNodes(a, setup.File(dir), name, hosts)
+	}
+	if len(hosts) == 0 {
+		this, err := setup.ThisMachine()
+		if err != nil {
+			return err
+		}
+		hosts = []setup.Host{this}
 	}
 	if !slices.ContainsFunc(hosts, hasAddress) {
 		return fmt.Errorf("%wat least one node needs an address, as in %s=10.0.0.5: leaves connect to it",
 			app.ErrUsage, hosts[0].Node)
 	}
+	var names []string
+	for _, h := range hosts {
+		names = append(names, h.Node)
+	}
 	if copies == 0 {
-		copies = min(len(hosts), defaultCopies)
+		var err error
+		if copies, err = chooseCopies(ctx, a, names); err != nil {
+			return err
+		}
 	}
 	c, err := setup.Create(dir, setup.ClusterFile(name, copies, hosts))
 	if err != nil {
 		return err
 	}
-	return printNextSteps(a, c, c.Nodes, "")
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	if len(hosts) == 1 && doctor.Local(ctx, hosts[0].Address) {
+		printFirstSteps(a, c, hosts[0])
+	} else if err := printNextSteps(a, c, c.Nodes, ""); err != nil {
+		return err
+	}
+	if survival := setup.Survival(copies, names); copies == 2 {
+		a.Notef("%s %s", a.Err.Warn("Warning:"), survival)
+	} else {
+		a.Notef("%s", survival)
+	}
+	return nil
+}
+
+// chooseCopies returns the default number of copies. For two nodes neither choice is good, so it asks at a terminal.
+func chooseCopies(ctx context.Context, a *app.App, nodes []string) (int, error) {
+	if len(nodes) != 2 || !a.CanPrompt() {
+		return min(len(nodes), defaultCopies), nil
+	}
+	a.Notef("%s\n%s", setup.Survival(2, nodes), setup.Survival(1, nodes))
+	one, err := a.Confirm(ctx, "keep one copy instead of two? [y/N] ")
+	if one {
+		return 1, err
+	}
+	return 2, err
+}
+
+// printFirstSteps prints how to start and grow a cluster that consists of this machine.
+func printFirstSteps(a *app.App, c *configs.Config, this setup.Host) {
+	if a.Quiet {
+		return
+	}
+	linkUserConfig(a, c.File)
+	dht := "dht"
+	if abs, err := filepath.Abs(c.File); err != nil || configs.Find(configs.UserFile()) != configs.Find(abs) {
+		dht += " -c " + c.File
+	}
+	fmt.Fprintf(a.Out, "Wrote cluster %s to the directory %s. Its one node is %s, at %s.\n\n",
+		c.Name, filepath.Dir(c.File), this.Node, this.Address)
+	fmt.Fprintf(a.Out, "Start it:       %[1]s node\nAdd a machine:  %[1]s invite NAME\n", dht)
+	printWebUI(a, c)
 }
 
 // addNodes adds nodes to the files of an existing cluster.

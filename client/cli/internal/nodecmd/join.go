@@ -19,12 +19,13 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/placement"
 	"dht/nodes/store"
 )
 
-// joiner implements dht node --join, which adds a machine without a cluster file to a running cluster.
+// joiner adds a node that is in no cluster file to a running cluster, for dht node --join and dht join.
 type joiner struct {
 	server string // a NATS server of the cluster; empty without --join
 	rule   string
@@ -33,6 +34,7 @@ type joiner struct {
 	timeout   time.Duration // per request
 	log       *slog.Logger
 	rejoining bool // the node has joined before and saved a cluster file
+	invited   bool // the node joins by token
 }
 
 func (j *joiner) register(cmd *cobra.Command) {
@@ -189,15 +191,12 @@ const (
 
 // join adds the node to the cluster map unless it is a member, and saves a cluster file for later starts.
 func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) error {
-	servers := opts.Config.NATS
-	if own := r.NATSAddr(); own != "" {
-		servers = []string{own}
-	}
-	c, err := client.Connect(client.Options{Servers: servers, NATS: app.Credentials(), Prefix: opts.Config.Prefix,
-		Cluster: opts.Config.Name, Timeout: j.timeout})
+	own, err := r.Connect(ctx) // only nodes and admins may change the map
 	if err != nil {
 		return err
 	}
+	defer own.Close()
+	c := own.Share(client.Options{Timeout: j.timeout})
 	defer c.Close()
 	requested, err := j.awaitMembership(ctx, c, r, opts.Node)
 	if err != nil || ctx.Err() != nil {
@@ -218,7 +217,7 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.
 	n configs.Node) (requested bool, err error) {
 	for ; !isMember(r.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
-		if err := requestMembership(ctx, c, n); errors.Is(err, events.ErrConfig) {
+		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
 			return requested, err
 		} else if err != nil && ctx.Err() == nil {
 			j.log.Warn("could not join the cluster yet; retrying", "err", err)
@@ -240,18 +239,16 @@ func isMember(m events.Cluster, node string) bool {
 }
 
 // requestMembership proposes a map that includes n, unless the current one does.
-func requestMembership(ctx context.Context, c *client.Client, n configs.Node) error {
+func requestMembership(ctx context.Context, c *client.Client, cluster string, n configs.Node) error {
 	m, err := c.Map(ctx)
+	if err == nil && m.Name() != cluster {
+		err = fmt.Errorf("%w: the nodes belong to %q, not %q", events.ErrWrongCluster, m.Name(), cluster)
+	}
 	if err != nil || m.Index(n.Name) >= 0 {
 		return err
 	}
-	next, at := m.Cluster(), m.Len()
-	if rule, _ := placement.ParseRule(n.Rule); !rule.IsOtherwise() {
-		at = 0 // go first, or earlier rules would claim its keys
-	}
-	next.Epoch++
-	next.Nodes = slices.Insert(next.Nodes, at, events.Member{Name: n.Name, Rule: n.Rule})
-	if _, err := placement.New(next); err != nil {
+	next, err := setup.MapWith(m, n.Name, n.Rule)
+	if err != nil {
 		return err
 	}
 	return c.Apply(ctx, next)

@@ -25,13 +25,18 @@ func Node(a *app.App) *cobra.Command {
 	var join joiner
 	var data string
 	cmd := &cobra.Command{
-		Use:               "node NAME",
+		Use:               "node [NAME]",
 		Short:             "Run one node, or join a running cluster",
 		Long:              nodeHelp,
 		Example:           nodeExample,
-		Args:              cobra.ExactArgs(1),
+		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if len(args) == 0 {
+				if args, err = localNodeName(cmd.Context(), a, join); err != nil {
+					return app.MarkPermanent(err)
+				}
+			}
 			defer func() { err = app.MarkPermanent(adviseBusyPort(err, args[0])) }()
 			if err := join.check(cmd); err != nil {
 				return err
@@ -77,6 +82,20 @@ func Node(a *app.App) *cobra.Command {
 	join.register(cmd)
 	logs.Register(cmd)
 	return cmd
+}
+
+// localNodeName returns the name of the one node that belongs on this machine, as the arguments of dht node.
+func localNodeName(ctx context.Context, a *app.App, join joiner) ([]string, error) {
+	if join.server == "" {
+		c, err := a.LoadConfig()
+		if err != nil {
+			return nil, err
+		}
+		if local := a.LocalNodes(ctx, c); len(local) == 1 {
+			return []string{local[0].Name}, nil
+		}
+	}
+	return nil, fmt.Errorf("%wmissing NAME: name the node to run", app.ErrUsage)
 }
 
 // wsaEADDRINUSE is what Windows returns instead of EADDRINUSE. No Unix error has this number.
@@ -142,7 +161,7 @@ func runNodeOnce(ctx context.Context, opts host.Options, join joiner, reload <-c
 		return err
 	}
 	switch {
-	case join.server != "":
+	case join.server != "" || join.invited:
 		if err := join.join(ctx, r, opts); err != nil {
 			return errors.Join(err, r.Close())
 		}

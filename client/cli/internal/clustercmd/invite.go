@@ -1,0 +1,293 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/invite"
+	"dht/nodes/placement"
+)
+
+const inviteHelp = `Add a machine to the cluster, as a node or as a client.
+
+Run this where dht init created the cluster, while its nodes are running. It
+prints one line, dht join TOKEN, to run on the new machine. It then waits for
+that machine, and shows the keys moving to it.
+
+The token is for this name only and works once. It expires after an hour, or
+when this command ends. Anybody who has it can join: pass it on like a password.
+
+A machine that the other nodes cannot dial becomes a leaf. A node's machine also
+gets the login machine-NAME, a writer, for the commands that are run there. With
+--user, the machine runs no node and gets only a login.
+
+The new node is added to your cluster file, if that is writable. Once three
+machines listen, the command offers to keep three copies of each key.`
+
+const inviteExample = `  dht invite pi
+  dht invite nas --copies 3
+  dht invite phone --rule 'prefix "phone/"'
+  dht invite --user alice --role reader`
+
+// inviteOptions holds the flags of dht invite.
+type inviteOptions struct {
+	rule   string
+	copies int // 0: unchanged, unless the user accepts the offer
+	user   string
+	role   string
+}
+
+// Invite returns the invite command.
+func Invite(a *app.App) *cobra.Command {
+	var o inviteOptions
+	cmd := &cobra.Command{
+		Use:               "invite [NAME]",
+		Short:             "Add a machine to the cluster with a token",
+		Long:              inviteHelp,
+		Example:           inviteExample,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			kind, name, err := o.check(cmd, args)
+			if err != nil {
+				return err
+			}
+			ctx, stop := app.WithInterrupt(cmd.Context())
+			defer stop()
+			i, err := newInviter(ctx, a, o, kind, name)
+			if err != nil {
+				return err
+			}
+			defer i.client.Close()
+			return i.run(ctx)
+		},
+	}
+	cmd.Flags().StringVar(&o.rule, "rule", "otherwise", "the node's placement `RULE`")
+	cmd.Flags().IntVar(&o.copies, "copies", 0, "keep `N` copies of each key once the node has joined")
+	cmd.Flags().StringVar(&o.user, "user", "", "set up a client with the login `NAME` instead of a node")
+	cmd.Flags().StringVar(&o.role, "role", "", "the login's `ROLE` (default writer, or reader with --user)")
+	return cmd
+}
+
+// check validates the command line, and returns whom it invites.
+func (o *inviteOptions) check(cmd *cobra.Command, args []string) (kind invite.Kind, name string, err error) {
+	given := cmd.Flags().Changed
+	switch {
+	case (o.user == "") == (len(args) == 0):
+		return 0, "", fmt.Errorf("%wname either a node, as in dht invite pi, or a user with --user", app.ErrUsage)
+	case o.user != "" && (given("rule") || given("copies")):
+		return 0, "", fmt.Errorf("%w--rule and --copies are for a node, and --user sets up a client", app.ErrUsage)
+	case given("copies") && o.copies < 1:
+		return 0, "", fmt.Errorf("%w--copies must be at least 1", app.ErrUsage)
+	case o.role != "" && !slices.Contains(access.Roles(), access.Role(o.role)):
+		return 0, "", fmt.Errorf("%w--role %s: use %s", app.ErrUsage, o.role, configs.RoleNames())
+	case o.user != "":
+		o.role = cmp.Or(o.role, string(access.Reader))
+		return invite.ForUser, o.user, placement.CheckName("user", o.user)
+	case args[0] == "ca":
+		return 0, "", fmt.Errorf("%wthe name ca belongs to the certificate authority: choose another", app.ErrUsage)
+	}
+	if _, err := placement.ParseRule(o.rule); err != nil {
+		return 0, "", fmt.Errorf("--rule: %w", err)
+	}
+	o.role = cmp.Or(o.role, string(access.Writer))
+	return invite.ForNode, args[0], placement.CheckName("node", args[0])
+}
+
+// newInviter checks that the cluster can take the newcomer, and makes its token. The caller closes the client.
+func newInviter(ctx context.Context, a *app.App, o inviteOptions, kind invite.Kind, name string) (*inviter, error) {
+	c, err := a.LoadConfig()
+	switch {
+	case err != nil:
+		return nil, err
+	case a.IsExample():
+		return nil, fmt.Errorf("%w: no cluster file: create a cluster with dht init home, or pass -c", events.ErrConfig)
+	case !c.Secured():
+		return nil, fmt.Errorf("%w: %s has no tls and users: create a cluster with dht init, or use dht node --join",
+			events.ErrConfig, c.File)
+	case len(c.NATS) > 0:
+		return nil, fmt.Errorf("%w: the external NATS servers of %s have their own logins: add the machine with dht init",
+			events.ErrConfig, c.File)
+	}
+	ca, err := setup.ReadCA(c)
+	if err != nil {
+		return nil, err
+	}
+	i := &inviter{a: a, o: o, config: c, ca: invite.OnlyCertificates(ca), done: make(chan struct{}, 1)}
+	if i.token, err = invite.NewToken(kind, name, i.ca); err != nil {
+		return nil, err
+	}
+	if i.client, err = a.Client(ctx); errors.Is(err, events.ErrUnreachable) {
+		return nil, app.WithAdvice(app.WithoutAdvice(err), "start the node first, in another terminal: "+
+			a.CommandLine("dht node"))
+	} else if err != nil {
+		return nil, err
+	}
+	if err := i.checkName(ctx); err != nil {
+		i.client.Close()
+		return nil, err
+	}
+	return i, nil
+}
+
+// checkName refuses a name that is taken, and a map that would be invalid.
+func (i *inviter) checkName(ctx context.Context) error {
+	if err := placement.CheckName("login", i.token.Login()); err != nil {
+		return err
+	}
+	if i.token.Kind == invite.ForUser {
+		store, err := app.ReadSettings(ctx, i.client)
+		if err == nil && slices.ContainsFunc(store.Users(), func(u access.Account) bool { return u.Name == i.token.Name }) {
+			err = fmt.Errorf("%w: there is a user %s already: choose another name, or run dht users remove %[2]s",
+				events.ErrNameTaken, i.token.Name)
+		}
+		return err
+	}
+	m, err := i.client.Map(ctx)
+	switch {
+	case err != nil:
+		return err
+	case m.Index(i.token.Name) >= 0:
+		return fmt.Errorf("%w: %s has a node %s already: choose another name, or run dht drain %[3]s",
+			events.ErrNameTaken, m.Name(), i.token.Name)
+	case i.o.copies > m.Len()+1:
+		return fmt.Errorf("%w--copies %d: there will be only %d nodes", app.ErrUsage, i.o.copies, m.Len()+1)
+	}
+	_, err = setup.MapWith(m, i.token.Name, i.o.rule)
+	return err
+}
+
+// run prints the token, waits for the newcomer, and completes its join.
+func (i *inviter) run(ctx context.Context) error {
+	closeRelays, err := i.openRelays(ctx)
+	if err != nil {
+		return err
+	}
+	if i.a.JSON {
+		err = i.a.PrintJSON(map[string]string{"token": i.token.Encode()})
+	} else {
+		i.a.Notef("Run this on the new machine. It works once, within an hour, while this command is waiting:")
+		_, err = fmt.Fprintln(i.a.Out, "dht join "+i.token.Encode())
+	}
+	var m *placement.Map
+	if err == nil {
+		m, err = i.await(ctx)
+	}
+	closeRelays()
+	switch {
+	case err != nil && i.holder != nil:
+		return app.WithAdvice(err, i.token.Name+" has its credentials, and can still finish with the same dht join command")
+	case err != nil:
+		return fmt.Errorf("%w: nobody joined, and the token is no longer valid", err)
+	case i.token.Kind == invite.ForUser:
+		i.a.Notef("%s is set up as %s.", i.token.Name, access.Role(i.o.role).WithArticle())
+		return nil
+	}
+	return i.finish(ctx, m)
+}
+
+// await waits until the client is set up, or returns the first map that includes the node.
+func (i *inviter) await(ctx context.Context) (*placement.Map, error) {
+	for !i.expired() {
+		select {
+		case <-i.done:
+			return nil, nil
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(pollInterval):
+		}
+		if i.token.Kind != invite.ForNode || !i.isUsed() {
+			continue
+		}
+		if _, m, err := i.status(ctx); err == nil && m.Index(i.token.Name) >= 0 {
+			return m, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: an hour has passed", events.ErrLate)
+}
+
+// status returns the state of the nodes, and the newest map.
+func (i *inviter) status(ctx context.Context) ([]client.NodeStatus, *placement.Map, error) {
+	nodes, err := i.client.Status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := i.client.Map(ctx)
+	return nodes, m, err
+}
+
+// finish records the new member of m, shows the keys moving, and gives advice about the grown cluster.
+func (i *inviter) finish(ctx context.Context, m *placement.Map) error {
+	i.a.Notef("%s has joined, at epoch %d. Keys are moving while the cluster serves.", i.node.Name, m.Epoch())
+	i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, m))
+	if err := watchChange(ctx, i.a, i.client); err != nil {
+		return err
+	}
+	listening := 0
+	for _, n := range append(i.members, i.node) {
+		if !n.Leaf {
+			listening++
+		}
+	}
+	if 2*listening <= m.Len() {
+		i.a.Notef("%s Changes of the cluster need a majority of its %d nodes, so they now need a leaf to be awake.",
+			i.a.Err.Warn("Warning:"), m.Len())
+	}
+	copies, err := i.chooseCopies(ctx, m, listening)
+	if err != nil || copies == 0 {
+		return err
+	}
+	err = changeMap(ctx, i.a, changeOptions{yes: true}, func(before *placement.Map) (events.Cluster, error) {
+		wanted := before.Cluster()
+		wanted.Copies = events.Copies(copies)
+		return wanted, nil
+	})
+	if _, m, statusErr := i.status(context.WithoutCancel(ctx)); statusErr == nil && int(m.Copies()) == copies {
+		i.noteRecorded(setup.RecordCopies(i.config.File, m))
+		i.a.Notef("%s", setup.Survival(copies, m.Names(nil)))
+	}
+	return err
+}
+
+// offeredCopies is the smallest number of copies that keeps every key available while a machine is down.
+const offeredCopies = 3
+
+// chooseCopies returns the number of copies to change to, or 0.
+func (i *inviter) chooseCopies(ctx context.Context, m *placement.Map, listening int) (int, error) {
+	if i.o.copies != 0 || m.Copies() == events.EveryMatch || m.Copies() >= offeredCopies {
+		return i.o.copies, nil
+	}
+	i.a.Notef("%s", setup.Survival(int(m.Copies()), m.Names(nil)))
+	switch {
+	case listening < offeredCopies || i.node.Leaf:
+		return 0, nil
+	case !i.a.CanPrompt():
+		i.a.Notef("There are now enough machines for three copies: write copies = 3 in %s, and run dht apply %[1]s.",
+			i.config.File)
+		return 0, nil
+	}
+	if yes, err := i.a.Confirm(ctx, "keep three copies, so that any one machine may be down? [y/N] "); !yes {
+		return 0, err
+	}
+	return offeredCopies, nil
+}
+
+// noteRecorded reports a failure to update the cluster file, which may be read-only.
+func (i *inviter) noteRecorded(err error) {
+	if err != nil {
+		i.a.Notef("%s %s was not updated: %s. Before you apply it, compare it with dht rules --live.",
+			i.a.Err.Warn("Warning:"), i.config.File, app.UserMessage(err))
+	}
+}

@@ -1,0 +1,265 @@
+package clustercmd
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/invite"
+	"dht/nodes/placement"
+	"dht/nodes/settings"
+)
+
+const (
+	tokenLifetime     = time.Hour
+	maxRelays         = 3 // each makes the token longer
+	relayPollInterval = 250 * time.Millisecond
+)
+
+// inviter answers the requests that are made with one token.
+type inviter struct {
+	a       *app.App
+	o       inviteOptions
+	config  *configs.Config
+	client  *client.Client
+	ca      []byte
+	token   invite.Token
+	created time.Time
+	done    chan struct{} // receives when a client has saved its grant
+
+	mu          sync.Mutex      // serializes requests, and guards what follows until the relays are closed
+	holder      *invite.Request // the request that used the token; nil while it is unused
+	node        configs.Node    // as last granted
+	certificate []byte
+	members     []configs.Node // the other nodes at that time
+}
+
+// expired consults both clocks: the monotonic one may stop while the machine sleeps, and the wall clock can be set.
+func (i *inviter) expired() bool {
+	return time.Since(i.created) > tokenLifetime || time.Since(i.created.Round(0)) > tokenLifetime
+}
+
+func (i *inviter) isUsed() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.holder != nil
+}
+
+// openRelays opens the invitation at a few nodes, adds their addresses to the token, and serves requests until stop is
+// called.
+func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
+	nodes, err := i.client.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if up := len(app.NodeAddresses(nodes)); i.token.Kind == invite.ForNode && 2*up <= len(nodes) {
+		i.a.Notef("%s Only %d of %d nodes are up. The join will wait for a majority.", i.a.Err.Warn("Warning:"), up,
+			len(nodes))
+	}
+	var relays []string
+	failure := fmt.Errorf("%w: no running node has a tcp address that another machine could dial", events.ErrConfig)
+	for _, n := range nodes {
+		if !n.Up || n.Info.Addresses.TCP == "" || len(relays) == maxRelays {
+			continue
+		}
+		if _, err := i.poll(ctx, n.Name, invite.Poll{}); errors.Is(err, events.ErrBadRequest) {
+			failure = fmt.Errorf("%w: %s runs a release without dht invite: upgrade it", events.ErrRefused, n.Name)
+		} else if err != nil {
+			failure = err
+		} else {
+			relays, i.token.Addrs = append(relays, n.Name), append(i.token.Addrs, n.Info.Addresses.TCP)
+		}
+	}
+	if len(relays) == 0 {
+		return nil, failure
+	}
+	i.created = time.Now()
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	for _, name := range relays {
+		wg.Go(func() { i.serve(ctx, name) })
+	}
+	return func() { cancel(); wg.Wait() }, nil
+}
+
+func (i *inviter) poll(ctx context.Context, node string, p invite.Poll) (pending []invite.Pending, err error) {
+	p.ID = i.token.ID()
+	err = i.manage(ctx, node, invite.PollVerb, p, &pending)
+	return pending, err
+}
+
+func (i *inviter) manage(ctx context.Context, node, verb string, request, result any) error {
+	body, err := json.Marshal(request)
+	if err == nil {
+		body, err = i.client.Manage(ctx, node, verb, body)
+	}
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, result)
+}
+
+// serve answers the requests that one node relays until ctx is done, then closes the invitation there.
+func (i *inviter) serve(ctx context.Context, node string) {
+	var replies []invite.Reply
+	for ctx.Err() == nil {
+		pending, err := i.poll(ctx, node, invite.Poll{Replies: replies})
+		if err == nil { // otherwise the node may be restarting: deliver the replies next time
+			replies = nil
+		}
+		for _, p := range pending {
+			replies = append(replies, i.token.Answer(p, func(r invite.Request) (invite.Grant, error) {
+				return i.grant(ctx, r, p.From)
+			}))
+		}
+		if len(pending) == 0 {
+			select {
+			case <-time.After(relayPollInterval):
+			case <-ctx.Done():
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), i.a.Timeout)
+	defer cancel()
+	_, _ = i.poll(ctx, node, invite.Poll{Replies: replies, Close: true}) // if this fails, the node times it out
+}
+
+// grant answers an authenticated request from the IP address from. Only the first machine may repeat its request.
+func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g invite.Grant, err error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	switch {
+	case i.expired():
+		return g, fmt.Errorf("%w: the token has expired: run dht invite again", events.ErrRefused)
+	case i.holder != nil && (i.holder.Hash != r.Hash || !bytes.Equal(i.holder.Key, r.Key)):
+		i.a.Notef("%s Refused a second machine with this token, at %s.", i.a.Err.Warn("Warning:"), from)
+		return g, fmt.Errorf("%w: another machine has used the token: run dht invite again", events.ErrRefused)
+	case !access.IsHash(r.Hash):
+		return g, fmt.Errorf("%w: the request has no password hash", events.ErrRefused)
+	case r.Done && i.holder != nil:
+		select {
+		case i.done <- struct{}{}:
+		default:
+		}
+		return g, nil
+	}
+	if g, err = i.prepareGrant(ctx, r, from); err == nil {
+		i.holder = &r // from here on, a failure may leave the login behind
+		err = app.ChangeSettings(ctx, i.client, func(s *settings.Store) error {
+			s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.o.role)}, Hash: r.Hash})
+			return nil
+		})
+	}
+	if err != nil {
+		i.a.Notef("Could not answer the machine at %s, which may try again: %s", from, app.UserMessage(err))
+	}
+	g.Time = time.Now()
+	return g, err
+}
+
+// prepareGrant builds the grant without changing the cluster.
+func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from string) (g invite.Grant, err error) {
+	if i.holder == nil { // another invitation may have taken the name
+		if err := i.checkName(ctx); err != nil {
+			return g, err
+		}
+	}
+	nodes, m, err := i.status(ctx)
+	if err != nil {
+		return g, err
+	}
+	store, err := app.ReadSettings(ctx, i.client)
+	if err != nil {
+		return g, err
+	}
+	file := currentConfig(i.config, m, store)
+	if i.token.Kind == invite.ForNode {
+		if g, err = i.admit(ctx, r, from, nodes, m); err != nil {
+			return g, err
+		}
+		g.Users = store.Users()
+		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
+	}
+	g.CA = i.ca
+	g.Cluster, err = setup.ForNewcomer(*file)
+	return g, err
+}
+
+// currentConfig returns c with the members of m, at the addresses that they have published.
+func currentConfig(c *configs.Config, m *placement.Map, store *settings.Store) *configs.Config {
+	c = c.Under(m.Cluster(), nil)
+	for k := range c.Nodes {
+		var at settings.Node
+		if n := &c.Nodes[k]; store.Get(settings.NodePrefix+n.Name, &at) {
+			n.Advertise, n.Leaf = at.Advertise, at.Leaf
+			n.TCP, n.Bus, n.Route, n.Hub, n.HTTP = at.TCP, at.Bus, at.Route, at.Hub, at.HTTP
+		}
+	}
+	return c
+}
+
+// admit decides how the new node is reached, and signs its key.
+func (i *inviter) admit(ctx context.Context, r invite.Request, from string, nodes []client.NodeStatus,
+	m *placement.Map) (g invite.Grant, err error) {
+	key, err := x509.ParsePKIXPublicKey(r.Key)
+	if err != nil || net.ParseIP(from) == nil {
+		return g, fmt.Errorf("%w: the request has no public key or address", events.ErrRefused)
+	}
+	for _, n := range nodes {
+		if n.Info.Map == m.ID() && n.Info.Earlier != nil {
+			g.Maps = append([]events.Cluster{m.Cluster()}, n.Info.Earlier...)
+		}
+	}
+	if g.Maps == nil {
+		return g, fmt.Errorf("%w: the nodes have not all adopted the newest cluster map: wait until all are up",
+			events.ErrBusy)
+	}
+	i.node = setup.NewNode(setup.Host{Node: i.token.Name}, i.o.rule, r.Offset)
+	for _, host := range slices.Compact([]string{r.Host, from}) { // they differ behind NAT, which may forward the ports
+		n := setup.NewNode(setup.Host{Node: i.token.Name, Address: host}, i.o.rule, r.Offset)
+		if net.ParseIP(host) != nil && i.canDial(ctx, nodes, n, r.Nonce) {
+			i.node = n
+			break
+		}
+	}
+	if i.certificate, err = setup.Sign(i.config, i.node, key); err != nil {
+		return g, err
+	}
+	if i.node.Leaf {
+		i.a.Notef("%s is joining from %s. Not all nodes can dial it there, so it becomes a leaf.", i.node.Name, from)
+	} else {
+		i.a.Notef("%s is joining at %s.", i.node.Name, i.node.Reached().TCP)
+	}
+	g.Certificate = i.certificate
+	return g, nil
+}
+
+// canDial reports whether the running nodes reach the ports of n that they need. Nodes that do not reply are ignored,
+// but one must.
+func (i *inviter) canDial(ctx context.Context, nodes []client.NodeStatus, n configs.Node, nonce string) bool {
+	probe := invite.Probe{Addrs: []string{n.Reached().TCP, n.Reached().Route}, Nonce: nonce}
+	reached, failed := make([]bool, len(nodes)), make([]bool, len(nodes))
+	var wg sync.WaitGroup
+	for k, other := range nodes {
+		if other.Up && other.Info.Addresses.TCP != "" {
+			wg.Go(func() {
+				failed[k] = i.manage(ctx, other.Name, invite.ProbeVerb, probe, &reached[k]) == nil && !reached[k]
+			})
+		}
+	}
+	wg.Wait()
+	return slices.Contains(reached, true) && !slices.Contains(failed, true)
+}

@@ -1,0 +1,204 @@
+package nodecmd
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"dht/client/cli/host"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/invite"
+	"dht/nodes/placement"
+)
+
+// enrollment is the progress of dht join with one token. It is saved before the request, so that a repeated join
+// presents the same key, and again with the grant, so that a repeated join no longer needs the inviter.
+type enrollment struct {
+	Hash      string        `json:"hash"`
+	Password  string        `json:"password,omitempty"` // until it is in the login file
+	Key       []byte        `json:"key,omitempty"`      // in PEM format, until it is in its own file
+	PublicKey []byte        `json:"public_key,omitempty"`
+	Grant     *invite.Grant `json:"grant,omitempty"`
+
+	token invite.Token
+	dir   string // of the cluster file
+}
+
+// enroll gets a grant for the token and saves the credentials, unless an earlier run has done so.
+func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollment, error) {
+	e := &enrollment{token: token}
+	e.chooseDir()
+	saved, err := os.ReadFile(e.file())
+	isNew := errors.Is(err, fs.ErrNotExist)
+	if isNew {
+		err = e.generate()
+	} else if err == nil {
+		err = json.Unmarshal(saved, e)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("prepare %s: %w", e.file(), err)
+	}
+	if e.Grant != nil {
+		return e, nil
+	}
+	var grant invite.Grant
+	mayBeGranted := !isNew
+	err = e.eachNode(ctx, func(conn *invite.Conn) (err error) {
+		grant, err = e.request(ctx, conn)
+		mayBeGranted = mayBeGranted || !errors.Is(err, events.ErrRefused)
+		return err
+	})
+	if err != nil {
+		if !mayBeGranted && os.Remove(e.file()) == nil {
+			_ = os.Remove(e.dir) // only if it is empty
+		}
+		return nil, err
+	}
+	if offset := time.Since(grant.Time); offset.Abs() > maxClockOffset {
+		log.Warn("this machine's clock differs from the cluster's: set it", "by", offset.Round(time.Second).String())
+	}
+	return e, e.accept(grant, log)
+}
+
+func (e *enrollment) file() string { return filepath.Join(e.dir, "join-"+e.token.ID()+".json") }
+
+// chooseDir selects the directory of the default cluster file, unless that has the files of another cluster or login.
+func (e *enrollment) chooseDir() {
+	e.dir = filepath.Dir(configs.UserFile())
+	ca, user, used := setup.Identity(e.dir)
+	if _, err := os.Stat(e.file()); err != nil && used && (e.token.FindCA(ca) == nil || user != e.token.Login()) {
+		e.dir = filepath.Join(e.dir, e.token.Name+"-"+e.token.ID()[:6])
+	}
+}
+
+// generate makes the password, and the key of a node.
+func (e *enrollment) generate() (err error) {
+	if e.Password, e.Hash, err = access.NewPassword(); err != nil || e.token.Kind != invite.ForNode {
+		return err
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return err
+	}
+	if e.PublicKey, err = x509.MarshalPKIXPublicKey(key.Public()); err != nil {
+		return err
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	e.Key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	return err
+}
+
+func (e *enrollment) save() error {
+	text, err := json.Marshal(e)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(e.dir, 0o700); err != nil {
+		return fmt.Errorf("create the configuration directory: %w", err)
+	}
+	return configs.WriteFile(e.file(), text)
+}
+
+// request asks for the grant. Meanwhile a node's ports answer probes, by which the cluster tests if it can dial back.
+func (e *enrollment) request(ctx context.Context, conn *invite.Conn) (invite.Grant, error) {
+	if err := e.save(); err != nil {
+		return invite.Grant{}, err
+	}
+	r := invite.Request{Hash: e.Hash}
+	if e.token.Kind == invite.ForNode {
+		r.Key, r.Host, r.Nonce = e.PublicKey, conn.LocalHost(), rand.Text()
+		stop, err := serveProbes(&r)
+		if err != nil {
+			return invite.Grant{}, err
+		}
+		defer stop()
+	}
+	return conn.Request(ctx, r)
+}
+
+// serveProbes listens on the first set of ports that are all free, and sets r.Offset.
+func serveProbes(r *invite.Request) (stop func(), err error) {
+	for r.Offset = 0; r.Offset < maxPortAttempts; r.Offset++ {
+		var addrs []string
+		for _, l := range setup.NewNode(setup.Host{Address: r.Host}, "", r.Offset).Listens() {
+			addrs = append(addrs, l.Addr)
+		}
+		if stop, err = invite.ServeProbes(addrs, r.Nonce); err == nil {
+			return stop, nil
+		}
+	}
+	return nil, fmt.Errorf("find free ports on %s: %w", r.Host, err)
+}
+
+// accept saves the credentials and the grant, in place of those from an earlier token.
+func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
+	c := setup.Credentials{CA: g.CA, User: e.token.Login(), Password: e.Password}
+	if e.token.Kind == invite.ForNode {
+		c.Node, c.Certificate, c.Key, c.Users = e.token.Name, g.Certificate, e.Key, g.Users
+		if err := e.checkData(g, log); err != nil {
+			return err
+		}
+	}
+	earlier, _ := filepath.Glob(filepath.Join(e.dir, "join-*.json"))
+	for _, path := range append(earlier, setup.File(e.dir)) {
+		if path == e.file() {
+			continue
+		}
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := c.Save(e.dir); err != nil {
+		return err
+	}
+	e.Grant, e.Password, e.Key, g.Users = &g, "", nil, nil
+	return e.save()
+}
+
+// checkData refuses a data directory with keys from an earlier membership, or sets it aside if they were declared lost.
+func (e *enrollment) checkData(g invite.Grant, log *slog.Logger) error {
+	r, self, err := e.cluster(&g)
+	if err != nil {
+		return err
+	}
+	givenUp, err := r.checkJoin(self.Name, r.file.DataFolder(self))
+	if err != nil || !givenUp {
+		return err
+	}
+	aside, err := host.SetAside(r.file, self)
+	if err == nil {
+		log.Warn(startsAsNew, "old data kept as", aside)
+	}
+	return err
+}
+
+// cluster returns the cluster as it was when g was granted, and the new node.
+func (e *enrollment) cluster(g *invite.Grant) (r discoveredCluster, self configs.Node, err error) {
+	file, err := configs.Parse(setup.File(e.dir), g.Cluster)
+	if err != nil {
+		return r, self, err
+	}
+	if self, err = file.Node(e.token.Name); err != nil {
+		return r, self, err
+	}
+	if len(g.Maps) == 0 {
+		return r, self, fmt.Errorf("%w: dht invite sent no cluster map", events.ErrBadRequest)
+	}
+	r.file, r.maps = file.Under(g.Maps[0], nil), g.Maps
+	r.m, err = placement.Parse(g.Maps[0])
+	return r, self, err
+}

@@ -1,0 +1,165 @@
+package nodecmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/host"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/events/textfile"
+	"dht/nodes/invite"
+	"dht/nodes/store"
+)
+
+// Join returns the join command.
+func Join(a *app.App) *cobra.Command {
+	var logs app.LogFlags
+	cmd := &cobra.Command{
+		Use:               "join [TOKEN]",
+		Short:             "Join a cluster with a token of dht invite",
+		Long:              joinHelp,
+		Example:           joinExample,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			log, err := logs.Logger(a)
+			if err != nil {
+				return err
+			}
+			token, err := readToken(cmd.Context(), a, args)
+			if err != nil {
+				return err
+			}
+			e, err := enroll(cmd.Context(), token, log)
+			if err != nil {
+				return err
+			}
+			if file := setup.File(e.dir); file != configs.UserFile() {
+				a.Notef("You have a default cluster file already. For this cluster, pass -c %s.", file)
+			}
+			if token.Kind == invite.ForUser {
+				return finishClient(cmd.Context(), a, e)
+			}
+			err = runInvited(cmd.Context(), a, e, host.Options{Build: app.BuildVersion(), Logger: log})
+			return app.MarkPermanent(adviseBusyPort(err, token.Name))
+		},
+	}
+	logs.Register(cmd)
+	return cmd
+}
+
+// maxTokenInput bounds what is read from stdin.
+const maxTokenInput = 8 << 10
+
+// readToken parses the argument, or else stdin. It stops reading at the line that completes the token.
+func readToken(ctx context.Context, a *app.App, args []string) (token invite.Token, err error) {
+	if len(args) == 1 && args[0] != "-" {
+		return invite.ParseToken(args[0])
+	}
+	in, err := textfile.NewReader(a.Stdin(ctx, "the token"), "") // PowerShell prepends a byte order mark
+	if err != nil {
+		return token, err
+	}
+	text, lines := "", bufio.NewScanner(io.LimitReader(in, maxTokenInput))
+	for lines.Scan() {
+		text += lines.Text()
+		if token, err := invite.ParseToken(text); err == nil {
+			return token, nil
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return token, fmt.Errorf("read the token from stdin: %w", err)
+	}
+	return invite.ParseToken(text)
+}
+
+// finishClient writes the cluster file of a machine without a node, and lets the invitation end.
+func finishClient(ctx context.Context, a *app.App, e *enrollment) error {
+	c, err := configs.Parse(setup.File(e.dir), e.Grant.Cluster)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(c.File); err != nil {
+		if err := c.Save(); err != nil {
+			return err
+		}
+	}
+	_ = e.eachNode(ctx, func(conn *invite.Conn) error { // the invitation may have ended already
+		_, err := conn.Request(ctx, invite.Request{Hash: e.Hash, Done: true})
+		return err
+	})
+	a.Notef("This machine is now a client of %s, as the user %s. Try dht status.", c.Name, e.token.Name)
+	return nil
+}
+
+// runInvited runs the node. It has a cluster file only once it is a member; until then it starts from its grant.
+func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options) (err error) {
+	join := joiner{timeout: a.Timeout, log: opts.Logger}
+	if _, err = os.Stat(setup.File(e.dir)); err == nil {
+		a.SetConfig(setup.File(e.dir))
+		if opts.Config, err = a.LoadConfig(); err == nil {
+			opts.Node, err = opts.Config.Node(e.token.Name)
+		}
+	} else {
+		join.invited = true
+		err = e.prepare(&opts)
+	}
+	if err != nil {
+		return err
+	}
+	reload := make(chan struct{}, 1)
+	ctx, stop := handleHangup(ctx, a, opts.Logger, reload)
+	defer stop()
+	return runNode(ctx, opts, join, reload)
+}
+
+// prepare fills in opts for a node that starts as a non-member.
+func (e *enrollment) prepare(opts *host.Options) error {
+	r, self, err := e.cluster(e.Grant)
+	if err != nil {
+		return err
+	}
+	opts.Config, opts.Node = r.file, self
+	report, err := store.Check(r.file.DataFolder(self), store.Options{})
+	if err != nil || report.Owner.Map.Epoch <= r.m.Epoch() { // an interrupted join may have adopted a newer map
+		opts.Maps = r.maps
+	}
+	return nil
+}
+
+// maxClockOffset is the difference from the inviter's clock above which dht join warns.
+const maxClockOffset = time.Minute
+
+// eachNode calls f with a connection to each node of the token, until it succeeds. It prefers an error that a node has
+// sent to one about an unreachable node.
+func (e *enrollment) eachNode(ctx context.Context, f func(*invite.Conn) error) (failure error) {
+	for _, addr := range e.token.Addrs {
+		conn, err := invite.Dial(ctx, e.token, addr)
+		if err == nil {
+			err = f(conn)
+			conn.Close()
+		}
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return fmt.Errorf("%w: run the same command to continue", events.ErrInterrupted)
+		case failure == nil || conn != nil:
+			failure = err
+		}
+	}
+	if errors.Is(failure, events.ErrUnreachable) {
+		return app.WithAdvice(failure, "check that this machine can reach that port, then run the same command again")
+	}
+	return failure
+}

@@ -1,0 +1,228 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/placement"
+)
+
+const (
+	caFile    = "ca.pem"
+	caKeyFile = "ca.key"
+)
+
+// NewNode returns the node for h, as dht init would write it, with its ports raised by offset.
+func NewNode(h Host, rule string, offset int) configs.Node {
+	n := configs.Node{Name: h.Node, Rule: rule, Leaf: h.Address == ""}
+	var listen string
+	listen, n.Advertise = h.binding()
+	addrs := map[string]*string{"tcp": &n.TCP, "bus": &n.Bus, "route": &n.Route, "hub": &n.Hub, "http": &n.HTTP}
+	for _, p := range ports() {
+		if p.leaf || !n.Leaf {
+			*addrs[p.key] = net.JoinHostPort(listen, strconv.Itoa(p.first+offset))
+		}
+	}
+	return n
+}
+
+// MapWith returns the successor of m that includes a new node.
+func MapWith(m *placement.Map, node, rule string) (events.Cluster, error) {
+	next, at := m.Cluster(), m.Len()
+	if parsed, err := placement.ParseRule(rule); err == nil && !parsed.IsOtherwise() {
+		at = 0 // go first, or earlier rules would claim its keys
+	}
+	next.Epoch++
+	next.Nodes = slices.Insert(next.Nodes, at, events.Member{Name: node, Rule: rule})
+	_, err := placement.New(next)
+	return next, err
+}
+
+// ReadCA returns the certificate of the cluster's CA. It fails unless the CA's key is here too.
+func ReadCA(c *configs.Config) ([]byte, error) {
+	key := filepath.Join(c.TLSFolder(), caKeyFile)
+	if _, err := os.Stat(key); err != nil {
+		return nil, fmt.Errorf("%w: %w: run this on the machine where dht init created the cluster",
+			events.ErrConfig, configs.InWords(key, err))
+	}
+	return configs.ReadFile(filepath.Join(c.TLSFolder(), caFile))
+}
+
+// Sign returns a certificate for the public key of n, whose private key is on its own machine.
+func Sign(c *configs.Config, n configs.Node, key any) ([]byte, error) {
+	authority, err := certs.OpenAuthority(c.TLSFolder(), c.Name)
+	if err != nil {
+		return nil, err
+	}
+	shared, err := sharedNames(c)
+	if err != nil {
+		return nil, err
+	}
+	return authority.Sign(n.Name, append(n.Hosts(), shared...), key)
+}
+
+// invitedFile marks, in the TLS directory, a node that has joined by token. It holds the node's first certificate.
+func invitedFile(c *configs.Config, node string) string {
+	return filepath.Join(c.TLSFolder(), node+".invited")
+}
+
+// isInvited reports whether a node has made its own key. Such a node needs no certificate or directory from here.
+func isInvited(c *configs.Config, node string) bool {
+	_, err := os.Stat(invitedFile(c, node))
+	return err == nil
+}
+
+// forgetInvited undoes the mark, for a name that is now set up with files.
+func forgetInvited(c *configs.Config, node string) error {
+	if err := os.Remove(invitedFile(c, node)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// Record adds a node that has joined by token to the cluster file at path, so that applying the file does not remove
+// it. It preserves comments. live is the map that includes the node.
+func Record(path string, n configs.Node, certificate []byte, live *placement.Map) error {
+	return edit(path, live, func(c *configs.Config, text string) (string, error) {
+		if err := configs.WriteFile(invitedFile(c, n.Name), certificate); err != nil {
+			return "", err
+		}
+		tables := regexp.MustCompile(`(?m)^[ \t]*\[\[node\]\].*\n(?:[ \t]*(?:[^\[\s].*)?(?:\r?\n|\z))*`)
+		at := tables.FindAllStringIndex(text, -1)
+		if len(at) != len(c.Nodes) {
+			return "", errors.New("its nodes are not written as [[node]] tables")
+		}
+		if i := slices.IndexFunc(c.Nodes, func(old configs.Node) bool { return old.Name == n.Name }); i >= 0 {
+			text = text[:at[i][0]] + text[at[i][1]:]
+		}
+		if live.Index(n.Name) == 0 {
+			return text[:at[0][0]] + nodeTable(n) + "\n" + text[at[0][0]:], nil
+		}
+		return strings.TrimRight(text, "\r\n") + "\n\n" + nodeTable(n), nil
+	})
+}
+
+// RecordCopies writes the number of copies of the live map to the cluster file at path.
+func RecordCopies(path string, live *placement.Map) error {
+	return edit(path, live, func(_ *configs.Config, text string) (string, error) {
+		return setNumber(text, "copies", uint64(live.Copies())), nil
+	})
+}
+
+// edit changes the text of a cluster file. If the file then describes the live map, it gets that map's epoch. Otherwise
+// it keeps its own, by which dht apply knows which changes the file would undo.
+func edit(path string, live *placement.Map, change func(*configs.Config, string) (string, error)) error {
+	c, err := configs.Load(path)
+	if err != nil {
+		return err
+	}
+	old, err := configs.ReadText(path)
+	if err != nil {
+		return err
+	}
+	text, err := change(c, string(old))
+	if err != nil {
+		return err
+	}
+	current := setNumber(text, "epoch", live.Epoch())
+	if c, err = configs.Parse(path, []byte(current)); err != nil {
+		return err
+	}
+	if m, err := c.Map(); err == nil && m.ID() == live.ID() {
+		text = current
+	}
+	return configs.WriteFile(configs.Find(path), []byte(text))
+}
+
+// setNumber sets a top-level key of a cluster file.
+func setNumber(text, key string, value uint64) string {
+	at := regexp.MustCompile(`(?m)^[ \t]*` + key + `[ \t]*=[ \t]*([^\s#]+)`).FindStringSubmatchIndex(text)
+	if at == nil {
+		return fmt.Sprintf("%s = %d\n%s", key, value, text)
+	}
+	return text[:at[2]] + strconv.FormatUint(value, 10) + text[at[3]:]
+}
+
+func nodeTable(n configs.Node) string {
+	text := "[[node]]\n" + fmt.Sprintf(address, "name", n.Name) + fmt.Sprintf(address, "rule", n.Rule)
+	if n.Leaf {
+		text += "leaf      = true\n"
+	}
+	if n.Advertise != "" {
+		text += fmt.Sprintf(address, "advertise", n.Advertise)
+	}
+	for _, l := range n.Listens() {
+		text += fmt.Sprintf(address, l.Key, l.Addr)
+	}
+	return text
+}
+
+// ForNewcomer returns the text of c without the paths of this machine.
+func ForNewcomer(c configs.Config) ([]byte, error) {
+	c.TLS, c.Users, c.Nodes = tlsFolder, usersFile, slices.Clone(c.Nodes)
+	for i := range c.Nodes {
+		c.Nodes[i].Data = ""
+	}
+	if err := c.Validate(); err != nil {
+		return nil, err
+	}
+	return c.Text()
+}
+
+// Credentials are the files of a machine that joins by token, other than its cluster file.
+type Credentials struct {
+	CA             []byte
+	User, Password string
+
+	Node             string // empty for a client
+	Certificate, Key []byte
+	Users            []access.Account
+}
+
+// Save writes the files into dir, where the cluster file of [ForNewcomer] expects them.
+func (c Credentials) Save(dir string) error {
+	if err := os.MkdirAll(filepath.Join(dir, tlsFolder), 0o700); err != nil {
+		return fmt.Errorf("create the certificate directory: %w", err)
+	}
+	files := map[string][]byte{
+		filepath.Join(tlsFolder, caFile): c.CA,
+		"login":                          []byte(c.User + " " + c.Password + "\n"),
+	}
+	if c.Node != "" {
+		files[filepath.Join(tlsFolder, c.Node+".key")] = c.Key
+		files[filepath.Join(tlsFolder, c.Node+".pem")] = c.Certificate
+	}
+	for name, text := range files {
+		if err := configs.WriteFile(filepath.Join(dir, name), text); err != nil {
+			return err
+		}
+	}
+	if _, err := os.Stat(filepath.Join(dir, usersFile)); err == nil {
+		return nil // a node would spread the differences as changes
+	}
+	return configs.SaveUsers(filepath.Join(dir, usersFile), c.Users)
+}
+
+// Identity returns the CA's certificate and the login name in dir. used is false if dir has no files of any cluster.
+func Identity(dir string) (ca []byte, user string, used bool) {
+	for _, name := range []string{clusterFile, usersFile, tlsFolder, "login"} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			used = true
+		}
+	}
+	ca, _ = configs.ReadFile(filepath.Join(dir, tlsFolder, caFile))
+	user, _, _ = configs.LoadLogin(filepath.Join(dir, "login"))
+	return ca, user, used
+}

@@ -1,0 +1,62 @@
+package setup_test
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/nodes/placement"
+)
+
+func TestRecord(t *testing.T) {
+	for name, test := range map[string]struct {
+		node, rule string
+		missed     bool // the cluster has a node that the file lacks
+		wantEpoch  uint64
+	}{
+		"last":             {"pi", "otherwise", false, 2},
+		"first":            {"pi", `prefix "pi/"`, false, 2},
+		"in place of one":  {"mac", "otherwise", false, 2},
+		"in a stale file ": {"pi", "otherwise", true, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, err := setup.Create(t.TempDir(), setup.ClusterFile("home", 1,
+				[]setup.Host{{Node: "linux", Address: "192.0.2.1"}, {Node: "mac", Address: "192.0.2.2"}}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			before := c.Cluster()
+			if test.missed {
+				before.Nodes[1].Name = "nas"
+			} else if test.node == "mac" {
+				before.Nodes = before.Nodes[:1]
+			}
+			m, _ := placement.New(before)
+			after, _ := setup.MapWith(m, test.node, test.rule)
+			live, _ := placement.New(after)
+			want := setup.NewNode(setup.Host{Node: test.node, Address: "192.0.2.3"}, test.rule, 0)
+			if err := setup.Record(c.File, want, []byte("certificate"), live); err != nil {
+				t.Fatal(err)
+			}
+			if c, err = configs.Load(c.File); err != nil {
+				t.Fatal(err)
+			}
+			text, _ := os.ReadFile(c.File)
+			if got := c.Nodes[live.Index(test.node)]; !reflect.DeepEqual(got, want) || c.Epoch != test.wantEpoch ||
+				!strings.Contains(string(text), "# how many nodes store each key") {
+				t.Errorf("the file is now:\n%s", text)
+			}
+			made, err := setup.Certify(c)
+			if err == nil {
+				_, err = setup.Distribute(c)
+			}
+			if _, missing := os.Stat(filepath.Join(c.TLSFolder(), "pi.key")); err != nil || len(made) > 0 || missing == nil {
+				t.Errorf("made certificates for %v: %v", made, err)
+			}
+		})
+	}
+}

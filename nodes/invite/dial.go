@@ -1,0 +1,115 @@
+package invite
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"dht/events"
+	"dht/nodes/tcp/resp"
+)
+
+const (
+	dialTimeout = 8 * time.Second // includes the handshake and the verification
+	maxReceived = 1 << 20         // bytes per connection
+)
+
+// Conn is the newcomer's connection to a relaying node.
+type Conn struct {
+	token Token
+	addr  string
+	conn  net.Conn
+	in    io.Reader
+}
+
+// Dial connects to the node at addr, and verifies that its certificate is from the token's CA.
+func Dial(ctx context.Context, t Token, addr string) (*Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	// The CA is not known yet. The node sends it, and verify checks it before anything else is sent.
+	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, addr, err)
+	}
+	c := &Conn{token: t, addr: addr, conn: conn, in: io.LimitReader(conn, maxReceived)}
+	reply, err := c.send(ctx)
+	if err == nil && !t.verify(reply.Text, conn.(*tls.Conn).ConnectionState().PeerCertificates[0]) {
+		err = fmt.Errorf("%w: %s is not a node of the cluster that made the token; nothing was sent to it",
+			events.ErrWrongCluster, addr)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// verify reports whether caPEM has the token's CA, and that has signed the node's certificate. It ignores the local
+// clock, which may be wrong on a new machine.
+func (t Token) verify(caPEM []byte, node *x509.Certificate) bool {
+	ca := t.FindCA(caPEM)
+	return ca != nil && node.CheckSignatureFrom(ca) == nil
+}
+
+// send sends DHT JOIN with args.
+func (c *Conn) send(ctx context.Context, args ...[]byte) (resp.Reply, error) {
+	defer context.AfterFunc(ctx, func() { _ = c.conn.SetDeadline(time.Unix(1, 0)) })()
+	reply, err := resp.Once(struct {
+		io.Reader
+		io.Writer
+	}{c.in, c.conn}, append([][]byte{[]byte("DHT"), []byte("JOIN")}, args...)...)
+	if err != nil {
+		return reply, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, c.addr, err)
+	}
+	return reply, nil
+}
+
+// LocalHost returns this machine's IP address on the way to the node.
+func (c *Conn) LocalHost() string {
+	host, _, _ := net.SplitHostPort(c.conn.LocalAddr().String())
+	return host
+}
+
+// Request sends r to the inviter. If the error is [events.ErrRefused], nothing was granted.
+func (c *Conn) Request(ctx context.Context, r Request) (g Grant, err error) {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout+dialTimeout)
+	defer cancel()
+	message, err := c.token.seal(requestPurpose, r)
+	if err != nil {
+		return g, err
+	}
+	reply, err := c.send(ctx, message)
+	switch {
+	case err != nil:
+		return g, err
+	case reply.Kind == '-':
+		return g, errorOf(strings.TrimPrefix(string(reply.Text), "ERR "))
+	}
+	if err := c.token.open(replyPurpose(message), reply.Text, &g); err != nil {
+		return Grant{}, fmt.Errorf("read the reply from %s: %w", c.addr, err)
+	}
+	if g.Error != "" {
+		return Grant{}, errorOf(g.Error)
+	}
+	return g, nil
+}
+
+// errorOf restores the code of an error that was sent as text.
+func errorOf(text string) error {
+	for _, code := range []events.Code{events.ErrRefused, events.ErrBusy, events.ErrUnreachable} {
+		if rest, ok := strings.CutPrefix(text, code.Error()); ok {
+			return fmt.Errorf("%w%s", code, rest)
+		}
+	}
+	return errors.New(text)
+}
+
+// Close closes the connection.
+func (c *Conn) Close() error { return c.conn.Close() }

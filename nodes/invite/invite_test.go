@@ -1,0 +1,199 @@
+package invite
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+
+	"dht/configs/certs"
+	"dht/events"
+	"dht/nodes/tcp/resp"
+)
+
+func newToken(t *testing.T, caPEM []byte) Token {
+	t.Helper()
+	token, err := NewToken(ForNode, "pi", caPEM)
+	if err != nil {
+		t.Fatal(err)
+	}
+	token.Addrs = []string{"192.0.2.1:7401", "[fd00::5]:7401"}
+	return token
+}
+
+// newCluster returns the CA of a new cluster, and the TLS configuration of a node.
+func newCluster(t *testing.T) (caPEM []byte, node *tls.Config) {
+	t.Helper()
+	dir := t.TempDir()
+	authority, err := certs.OpenAuthority(dir, "home")
+	if err == nil {
+		_, err = authority.Issue("linux", nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := certs.Open(dir, "linux")
+	if err == nil {
+		caPEM, err = os.ReadFile(filepath.Join(dir, "ca.pem"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return caPEM, files.Server()
+}
+
+func TestToken_DetectsDamage(t *testing.T) {
+	ca, _ := newCluster(t)
+	token := newToken(t, ca)
+	text := token.Encode()
+	for _, pasted := range []string{text, "dht join " + text[:30] + "\r\n " + text[30:] + "\n", strings.ToUpper(text)} {
+		if got, err := ParseToken(pasted); err != nil || !reflect.DeepEqual(got, token) {
+			t.Errorf("ParseToken(%q) = %v, %v", pasted, got, err)
+		}
+	}
+	for i := range len(text) - 1 {
+		for _, damaged := range []string{text[:i], text[:i] + string(text[i]^1) + text[i+1:]} {
+			if _, err := ParseToken(damaged); !errors.Is(err, events.ErrUsage) {
+				t.Errorf("ParseToken(%q) = %v", damaged, err)
+			}
+		}
+	}
+}
+
+// An impostor can send the right CA, which is public, but has no certificate from it.
+func TestDial_VerifiesTheCA(t *testing.T) {
+	ca, node := newCluster(t)
+	otherCA, otherNode := newCluster(t)
+	for name, c := range map[string]struct {
+		ca   []byte
+		node *tls.Config
+		want error
+	}{
+		"the cluster":     {ca, node, nil},
+		"another cluster": {otherCA, otherNode, events.ErrWrongCluster},
+		"an impostor":     {append(otherCA, ca...), otherNode, events.ErrWrongCluster},
+	} {
+		l, err := tls.Listen("tcp", "127.0.0.1:0", c.node)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var wg sync.WaitGroup
+		var received []byte
+		wg.Go(func() {
+			if conn, err := l.Accept(); err == nil {
+				defer conn.Close()
+				var w resp.Writer
+				w.Bulk(c.ca)
+				_, _ = conn.Write(w.Buf)
+				received, _ = io.ReadAll(conn)
+			}
+		})
+		conn, err := Dial(t.Context(), newToken(t, ca), l.Addr().String())
+		if err == nil {
+			conn.Close()
+		}
+		l.Close()
+		wg.Wait()
+		if !errors.Is(err, c.want) || string(received) != "*2\r\n$3\r\nDHT\r\n$4\r\nJOIN\r\n" {
+			t.Errorf("%s: got %v, want %v; it received %q", name, err, c.want, received)
+		}
+	}
+}
+
+func poll(t *testing.T, r *Relay, p Poll) (pending []Pending) {
+	t.Helper()
+	body, _ := json.Marshal(p)
+	body, err := r.Poll(body)
+	if err = errors.Join(err, json.Unmarshal(body, &pending)); err != nil {
+		t.Fatal(err)
+	}
+	return pending
+}
+
+// A relay knows the token's ID, but cannot change a request or reuse a reply.
+func TestRelay_CannotUseTheToken(t *testing.T) {
+	ca, _ := newCluster(t)
+	token, relay, granted := newToken(t, ca), new(Relay), 0
+	poll(t, relay, Poll{ID: token.ID()})
+	forward := func(message []byte) (reply []byte, err error) {
+		var wg sync.WaitGroup
+		wg.Go(func() { reply, err = relay.Forward(t.Context(), "192.0.2.7:1", message) })
+		var pending []Pending
+		for ; len(pending) == 0; runtime.Gosched() {
+			pending = poll(t, relay, Poll{ID: token.ID()})
+		}
+		answer := token.Answer(pending[0], func(Request) (Grant, error) { granted++; return Grant{CA: ca}, nil })
+		poll(t, relay, Poll{ID: token.ID(), Replies: []Reply{answer, answer}})
+		wg.Wait()
+		return reply, err
+	}
+	request, _ := token.seal(requestPurpose, Request{Key: []byte("own")})
+	reply, err := forward(request)
+	var g Grant
+	if err != nil || token.open(replyPurpose(request), reply, &g) != nil || string(g.CA) != string(ca) {
+		t.Fatalf("the reply is %s, %v", reply, err)
+	}
+	var e envelope
+	_ = json.Unmarshal(request, &e)
+	e.Body, _ = json.Marshal(Request{Key: []byte("other")})
+	forged, _ := json.Marshal(e)
+	if _, err := forward(forged); !errors.Is(err, events.ErrRefused) || granted != 1 {
+		t.Errorf("a changed request: %v, with %d grants", err, granted)
+	}
+	if token.open(replyPurpose(forged), reply, &g) == nil {
+		t.Error("a reply is valid for another request")
+	}
+	poll(t, relay, Poll{ID: token.ID(), Close: true})
+	if _, err := relay.Forward(t.Context(), "192.0.2.7:1", request); !errors.Is(err, errNoInvitation) {
+		t.Errorf("after the end of the invitation: %v", err)
+	}
+}
+
+func TestRelay_LimitsAttempts(t *testing.T) {
+	var relay Relay
+	attempt := func(from string, want error) {
+		t.Helper()
+		if _, err := relay.Forward(t.Context(), from, []byte(`{"id":"guess"}`)); !errors.Is(err, want) {
+			t.Errorf("from %s: got %v, want %v", from, err, want)
+		}
+	}
+	for i := range maxAttempts {
+		attempt(fmt.Sprintf("192.0.2.7:%d", i+1), events.ErrRefused)
+		attempt(fmt.Sprintf("[fd00::%d]:1", i+1), events.ErrRefused)
+	}
+	attempt("192.0.2.7:99", events.ErrBusy)
+	attempt("[fd00::99]:1", events.ErrBusy)
+	attempt("192.0.2.8:1", events.ErrRefused)
+	relay.windowStart = relay.windowStart.Add(-2 * attemptWindow)
+	attempt("192.0.2.7:99", events.ErrRefused)
+}
+
+// Another machine may have the newcomer's private address.
+func TestProbe_NeedsTheNonce(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.Close()
+	addrs, nonce := []string{l.Addr().String()}, strings.Repeat("a", minNonce)
+	stop, err := ServeProbes(addrs, nonce)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+	for nonce, want := range map[string]string{nonce: "true", strings.ToUpper(nonce): "false"} {
+		body, _ := json.Marshal(Probe{Addrs: addrs, Nonce: nonce})
+		if got, err := HandleProbe(body); err != nil || string(got) != want {
+			t.Errorf("nonce %s: got %s, %v", nonce, got, err)
+		}
+	}
+}

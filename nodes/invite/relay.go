@@ -1,0 +1,184 @@
+package invite
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+)
+
+// The management verbs that an inviter sends to nodes.
+const (
+	PollVerb  = "invite"       // the body is a [Poll], the result a list of [Pending]
+	ProbeVerb = "invite-probe" // the body is a [Probe], the result a boolean
+)
+
+// Poll opens or extends an invitation at a node, and delivers replies.
+type Poll struct {
+	ID      string  `json:"id"`
+	Replies []Reply `json:"replies,omitempty"`
+	Close   bool    `json:"close,omitempty"`
+}
+
+// Pending is a request that waits for the inviter.
+type Pending struct {
+	Seq     uint64 `json:"seq"`
+	From    string `json:"from"` // the newcomer's IP address as the node sees it
+	Message []byte `json:"message"`
+}
+
+// Reply answers the [Pending] with the same Seq.
+type Reply struct {
+	Seq     uint64 `json:"seq"`
+	Message []byte `json:"message,omitempty"` // empty if the sender does not have the token
+}
+
+const (
+	lease          = 15 * time.Second // how long an invitation stays open without a poll
+	replyTimeout   = 20 * time.Second
+	maxInvitations = 64
+	maxPending     = 4       // per invitation
+	maxRequest     = 4 << 10 // bytes
+
+	// Each source may make maxAttempts attempts per attemptWindow.
+	maxAttempts   = 10
+	attemptWindow = time.Minute
+	maxSources    = 4096
+)
+
+var errNoInvitation = fmt.Errorf("%w: the token was used or has expired, or its dht invite has ended: "+
+	"run dht invite again", events.ErrRefused)
+
+// Relay passes requests from newcomers to inviters. It holds no secret. The zero value is ready, and safe for
+// concurrent use.
+type Relay struct {
+	mu          sync.Mutex // guards what follows
+	invitations map[string]*invitation
+	seq         uint64
+	attempts    map[netip.Prefix]int // since windowStart
+	windowStart time.Time
+}
+
+type invitation struct {
+	polled  time.Time
+	waiting map[uint64]waiter
+}
+
+type waiter struct {
+	Pending
+	reply chan []byte // has room for the one reply
+}
+
+// Poll handles [PollVerb]. It returns a request again until that is answered, so a lost result does no harm.
+func (r *Relay) Poll(body []byte) ([]byte, error) {
+	var p Poll
+	if err := json.Unmarshal(body, &p); err != nil {
+		return nil, fmt.Errorf("%w: %v", events.ErrBadRequest, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.invitations, func(id string, i *invitation) bool {
+		return id != p.ID && time.Since(i.polled) > lease
+	})
+	i := r.invitations[p.ID]
+	if i == nil {
+		if len(r.invitations) >= maxInvitations {
+			return nil, fmt.Errorf("%w: %d invitations are open already", events.ErrBusy, maxInvitations)
+		}
+		if r.invitations == nil {
+			r.invitations = map[string]*invitation{}
+		}
+		i = &invitation{waiting: map[uint64]waiter{}}
+		r.invitations[p.ID] = i
+	}
+	i.polled = time.Now()
+	for _, reply := range p.Replies {
+		i.deliver(reply)
+	}
+	pending := []Pending{}
+	for _, seq := range slices.Sorted(maps.Keys(i.waiting)) {
+		if p.Close {
+			i.deliver(Reply{Seq: seq})
+		} else {
+			pending = append(pending, i.waiting[seq].Pending)
+		}
+	}
+	if p.Close {
+		delete(r.invitations, p.ID)
+	}
+	return json.Marshal(pending)
+}
+
+func (i *invitation) deliver(reply Reply) {
+	if w, ok := i.waiting[reply.Seq]; ok {
+		w.reply <- reply.Message
+		delete(i.waiting, reply.Seq)
+	}
+}
+
+// Forward passes the message of an unauthenticated client at the address from to its inviter, and returns the reply.
+func (r *Relay) Forward(ctx context.Context, from string, message []byte) ([]byte, error) {
+	i, w, err := r.enqueue(from, message)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	select {
+	case reply := <-w.reply:
+		if len(reply) == 0 {
+			return nil, errNoInvitation
+		}
+		return reply, nil
+	case <-ctx.Done():
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(i.waiting, w.Seq)
+		return nil, fmt.Errorf("%w from dht invite: check that it still runs, and try again", events.ErrUnreachable)
+	}
+}
+
+func (r *Relay) enqueue(from string, message []byte) (*invitation, waiter, error) {
+	at, _ := netip.ParseAddrPort(from) // all unparsable addresses count as one source
+	source := at.Addr().Unmap()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.allow(source) {
+		return nil, waiter{}, fmt.Errorf("%w: too many attempts to join: wait a minute", events.ErrBusy)
+	}
+	var e envelope
+	if len(message) > maxRequest || json.Unmarshal(message, &e) != nil {
+		return nil, waiter{}, fmt.Errorf("%w: this is not a request of dht join", events.ErrBadRequest)
+	}
+	i := r.invitations[e.ID]
+	switch {
+	case i == nil || time.Since(i.polled) > lease:
+		return nil, waiter{}, errNoInvitation
+	case len(i.waiting) >= maxPending:
+		return nil, waiter{}, fmt.Errorf("%w: other requests with this token are waiting: try again", events.ErrBusy)
+	}
+	r.seq++
+	w := waiter{Pending{Seq: r.seq, From: source.String(), Message: slices.Clone(message)}, make(chan []byte, 1)}
+	i.waiting[w.Seq] = w
+	return i, w, nil
+}
+
+// allow counts an attempt, and reports whether it is within the limit. mu must be held.
+func (r *Relay) allow(source netip.Addr) bool {
+	if r.attempts == nil || time.Since(r.windowStart) > attemptWindow {
+		r.attempts, r.windowStart = map[netip.Prefix]int{}, time.Now()
+	}
+	network, _ := source.Prefix(min(source.BitLen(), 64)) // one machine may have a whole IPv6 network
+	n := r.attempts[network]
+	if n >= maxAttempts || n == 0 && len(r.attempts) >= maxSources {
+		return false
+	}
+	r.attempts[network]++
+	return true
+}

@@ -1,0 +1,286 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"dht/configs"
+	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
+)
+
+// process is a command that runs on a machine until it exits or the test ends.
+type process struct {
+	t      *testing.T
+	cmd    *exec.Cmd
+	exited chan struct{}
+
+	mu  sync.Mutex
+	out bytes.Buffer // stdout and stderr
+}
+
+func (p *process) Write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.out.Write(b)
+}
+
+func (p *process) output() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.out.String()
+}
+
+func (m machine) start(t *testing.T, command string) *process {
+	t.Helper()
+	p := &process{t: t, cmd: exec.Command("sh", "-c", "exec "+command), exited: make(chan struct{})}
+	p.cmd.Dir, p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = m.folder, m.environ(), p, p
+	if err := m.Do(p.cmd.Start); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		_ = p.cmd.Wait() // see ProcessState
+		close(p.exited)
+	}()
+	t.Cleanup(func() {
+		p.stop()
+		if t.Failed() {
+			t.Logf("%s$ %.40s\n%s", filepath.Base(m.folder), command, p.output())
+		}
+	})
+	return p
+}
+
+func (p *process) stop() {
+	_ = p.cmd.Process.Signal(syscall.SIGTERM)
+	<-p.exited
+}
+
+// await waits until the output matches pattern, and returns the match.
+func (p *process) await(pattern string) (match string) {
+	p.t.Helper()
+	eventually(p.t, startsWithin, func(context.Context) (exited bool) {
+		select {
+		case <-p.exited:
+			exited = true
+		default:
+		}
+		match = regexp.MustCompile(pattern).FindString(p.output())
+		return match != "" || exited
+	})
+	if match == "" {
+		p.t.Fatalf("%.60s did not print %q", p.cmd.Args[2], pattern)
+	}
+	return match
+}
+
+// wait waits until the process exits, and checks whether it has succeeded.
+func (p *process) wait(succeeds bool) *process {
+	p.t.Helper()
+	select {
+	case <-p.exited:
+	case <-time.After(startsWithin):
+		p.t.Fatalf("%.60s did not exit", p.cmd.Args[2])
+	}
+	if p.cmd.ProcessState.Success() != succeeds {
+		p.t.Fatalf("%.60s: %v", p.cmd.Args[2], p.cmd.ProcessState)
+	}
+	return p
+}
+
+const (
+	tokenPattern = `dht1[a-z2-7]+\n`
+	readyPattern = `"msg":"ready"`
+)
+
+func (p *process) token() string {
+	p.t.Helper()
+	return strings.TrimSpace(p.await(tokenPattern))
+}
+
+// found starts a cluster that consists of m.
+func (m machine) found(t *testing.T) {
+	t.Helper()
+	m.start(t, "dht init home").wait(true).await("With one copy")
+	m.start(t, "dht invite early").wait(false).await("start the node first")
+	m.start(t, "dht node").await(readyPattern)
+}
+
+// files returns the contents of all files in the machine's home directory, by relative path.
+func (m machine) files(t *testing.T) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	err := fs.WalkDir(os.DirFS(m.folder), ".", func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() {
+			text, _ := os.ReadFile(filepath.Join(m.folder, path)) // a running node may have renamed it
+			files[path] = string(text)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// TestManual_Tokens follows the guide: three machines, a phone and a client form a cluster by tokens alone.
+func TestManual_Tokens(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	lines := manualCommands(t, "Add machines with tokens", 13)
+	_, machines := addMachines(t, "linux", "mac", "pi", "phone", "laptop")
+	machines["phone"].Set(hosts.Link{DialsOnly: true})
+	var invite *process
+	nodes := map[string]*process{}
+	for _, line := range lines {
+		switch m, command := machines[line[1]], line[2]; {
+		case command == "dht node":
+			m.start(t, command).await(readyPattern)
+		case strings.HasPrefix(command, "dht invite"):
+			invite = m.start(t, command)
+		case command == "dht join TOKEN":
+			nodes[line[1]] = m.start(t, "dht join "+invite.token())
+			if isLeaf := strings.Contains(invite.wait(true).output(), "becomes a leaf"); isLeaf != (line[1] == "phone") {
+				t.Fatalf("%s is a leaf: %v", line[1], isLeaf)
+			}
+		case strings.Contains(command, " get "):
+			m.start(t, command).wait(true).await("^hello$")
+		default:
+			m.start(t, command).wait(true)
+		}
+	}
+	nodes["laptop"].wait(true)
+	machines["laptop"].start(t, "dht put greeting bye").wait(false).await("put requires a writer")
+	for _, name := range []string{"pi", "phone"} {
+		nodes[name].await(readyPattern)
+		nodes[name].stop()
+		machines[name].start(t, "dht node "+name).await(readyPattern)
+	}
+	for name, m := range machines {
+		m.start(t, "dht get greeting").wait(true).await("^hello$")
+		if status := m.start(t, "dht status --json").wait(true).output(); strings.Count(status, `"up":true`) != 4 {
+			t.Errorf("%s does not see four nodes:\n%s", name, status)
+		}
+	}
+	for _, name := range []string{"linux", "pi", "phone"} {
+		machines[name].start(t, "dht doctor").wait(true).await(`cluster +ok`)
+	}
+	machines["linux"].start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
+	nodes["mac"].stop()
+	machines["pi"].start(t, "dht get greeting").wait(true).await("^hello$")
+	checkSecretsStayed(t, machines)
+}
+
+// checkSecretsStayed checks that no private key or password is on more than one machine.
+func checkSecretsStayed(t *testing.T, machines map[string]machine) {
+	t.Helper()
+	secrets := map[string]string{} // the machine of each
+	for name, m := range machines {
+		for path, text := range m.files(t) {
+			if strings.HasSuffix(path, ".key") || filepath.Base(path) == "login" {
+				secrets[strings.Fields(strings.TrimPrefix(text, "-----BEGIN PRIVATE KEY-----"))[1]] = name
+			}
+		}
+	}
+	if want := 5 + 4 + 1; len(secrets) != want { // logins, nodes and the CA
+		t.Errorf("found %d different secrets, want %d", len(secrets), want)
+	}
+	for name, m := range machines {
+		for path, text := range m.files(t) {
+			for secret, owner := range secrets {
+				if owner != name && strings.Contains(text, secret) {
+					t.Errorf("%s on %s has a secret of %s", path, name, owner)
+				}
+			}
+		}
+	}
+}
+
+// TestJoin_SlowLinkAndWrongClock joins one machine at a round trip of 400 ms, and one whose clock is two hours ahead.
+func TestJoin_SlowLinkAndWrongClock(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	program := buildClock(t)
+	root, machines := addMachines(t, "linux", "far", "pi")
+	linux, far, pi := machines["linux"], machines["far"], machines["pi"]
+	linux.found(t)
+	const keys = 6
+	for k := range keys {
+		linux.start(t, fmt.Sprintf("dht put key-%d value", k)).wait(true)
+	}
+	setClock(t, filepath.Join(root, "clock"), 2*time.Hour)
+	pi.env = []string{clockFile + "=" + filepath.Join(root, "clock")}
+	invite := linux.start(t, "dht invite pi")
+	pi.start(t, program+" join "+invite.token()).await("clock differs")
+	invite.wait(true).await("pi is joining at")
+
+	far.Set(hosts.Link{Delay: 400 * time.Millisecond})
+	invite = linux.start(t, "dht invite far")
+	far.start(t, "dht join "+invite.token())
+	invite.wait(true).await("(?s)far is joining at.*enough machines for three copies")
+	for k := range keys {
+		linux.start(t, fmt.Sprintf("dht get key-%d", k)).wait(true).await("^value$")
+	}
+	far.start(t, "dht get key-0").wait(true).await("^value$")
+	pi.start(t, program+" get key-0").wait(true).await("^value$")
+}
+
+// TestJoin_TokenWorksOnce checks that bad tokens change nothing, and that only the first machine can repeat a join.
+func TestJoin_TokenWorksOnce(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "phone", "other")
+	linux, phone, other := machines["linux"], machines["phone"], machines["other"]
+	phone.Set(hosts.Link{DialsOnly: true})
+	linux.found(t)
+	invite := linux.start(t, "dht invite phone")
+	ended := invite.token()
+	invite.stop()
+	other.start(t, "dht join "+ended).wait(false).await("its dht invite has ended")
+
+	invite = linux.start(t, `dht invite phone --rule 'prefix "phone/"'`)
+	token := invite.token()
+	other.start(t, "dht join "+token[:len(token)-5]).wait(false).await("cut off")
+
+	// The phone gets its grant and cannot save it.
+	obstacle := filepath.Join(phone.folder, ".config", "dht", "login.new")
+	if err := os.MkdirAll(obstacle, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	phone.start(t, "dht join "+token).wait(false).await("login.new")
+	other.start(t, "dht join "+token).wait(false).await("another machine has used the token")
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	node := phone.start(t, "dht join <<EOF\n"+token+"\nEOF")
+	invite.wait(true).await("need a leaf to be awake")
+	node.await(readyPattern)
+	other.start(t, "dht join "+token).wait(false).await("the token was used")
+	if files := other.files(t); len(files) > 0 {
+		t.Errorf("refused tokens left %d files", len(files))
+	}
+
+	node.stop()
+	phone.start(t, "dht join "+token).await(readyPattern)
+	phone.start(t, "dht put phone/battery 80").wait(true)
+	linux.start(t, "dht invite phone").wait(false).await("has a node phone already")
+	phone.start(t, "dht invite other").wait(false).await("where dht init created the cluster")
+	c, err := configs.Load(filepath.Join(linux.folder, "home", "cluster.toml"))
+	if err != nil || c.Epoch != 2 || c.Nodes[0].Name != "phone" || !c.Nodes[0].Leaf {
+		t.Errorf("the inviter's cluster file is %+v, %v", c, err)
+	}
+	linux.start(t, "dht certs").wait(true)
+}
