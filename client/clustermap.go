@@ -338,6 +338,8 @@ func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Durati
 		err := c.discoverOnce(ctx, d, pause, enough)
 		d.round++
 		clear(d.answered)
+		// A nearby node that has yet to join answers long before distant members do.
+		foreign := d.round > foreignRounds && !errors.Is(d.rejection, events.ErrUnreachable)
 		switch {
 		case c.ctx.Err() != nil:
 			return fmt.Errorf("%w from any node: %w", events.ErrUnreachable, errClosed)
@@ -345,7 +347,7 @@ func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Durati
 			return contextErr(caller)
 		case len(d.infos) > 0 && (enough() || ctx.Err() != nil):
 			return nil
-		case len(d.infos) == 0 && d.rejection != nil && (d.round > foreignRounds || ctx.Err() != nil):
+		case len(d.infos) == 0 && d.rejection != nil && (foreign || ctx.Err() != nil):
 			return d.rejection
 		case errors.Is(err, events.ErrRefused), ctx.Err() != nil && err != nil:
 			return err

@@ -102,9 +102,12 @@ func finishClient(ctx context.Context, a *app.App, e *enrollment) error {
 	return nil
 }
 
+// minJoinTimeout leaves a request several round trips on a slow link.
+const minJoinTimeout = 5 * time.Second
+
 // runInvited runs the node. It has a cluster file only once it is a member; until then it starts from its grant.
 func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options) (err error) {
-	join := joiner{timeout: a.Timeout, log: opts.Logger}
+	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger}
 	if _, err = os.Stat(setup.File(e.dir)); err == nil {
 		a.SetConfig(setup.File(e.dir))
 		if opts.Config, err = a.LoadConfig(); err == nil {
