@@ -37,7 +37,7 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	if c.Kind() == server.LEAF {
 		// The handshake has asked for a certificate that only nodes have.
 		state := c.GetTLSConnectionState()
-		return state != nil && len(state.VerifiedChains) > 0
+		return state != nil && len(state.PeerCertificates) > 0
 	}
 	said := c.GetOpts()
 	if said.Token != "" {

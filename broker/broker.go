@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -186,7 +187,13 @@ func (l *logger) Noticef(format string, v ...any) {
 }
 func (l *logger) Debugf(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l *logger) Tracef(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
-func (l *logger) Warnf(format string, v ...any)  { l.log.Warn(fmt.Sprintf(format, v...)) }
+
+// Warnf drops the warning about InsecureSkipVerify, because [Options.Nodes] verifies in a callback.
+func (l *logger) Warnf(format string, v ...any) {
+	if !strings.HasPrefix(format, "TLS certificate chain and hostname of solicited") {
+		l.log.Warn(fmt.Sprintf(format, v...))
+	}
+}
 
 // Errorf is debug here: every try to reach a peer that is not up is an error to
 // the server, and an ordinary thing to a cluster of phones and laptops.

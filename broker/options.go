@@ -29,7 +29,7 @@ type Options struct {
 	Logger    *slog.Logger
 
 	TLS   *tls.Config // for clients; nil: in plain
-	Nodes *tls.Config // for both ends of routes, and of what leads to leaves; nil: in plain
+	Nodes *tls.Config // for both ends of routes and leaf connections; must verify the peer; nil: in plain
 	// Authenticate returns what a client may do, or why it may not connect. nil: everybody may do everything.
 	Authenticate func(Credentials) (Permissions, error)
 }

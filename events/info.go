@@ -49,6 +49,8 @@ type Info struct {
 	Healing   Healing   `json:"healing,omitzero"`
 	// CertificateEnds is when others do not take the node's certificate any more; zero: it has none.
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"`
+	// CAKey is [CAKeyPresent] or [CAKeyAbsent]. It is empty without TLS, and for nodes of v0.2.0 and older.
+	CAKey string `json:"ca_key,omitempty"`
 
 	Settings string `json:"settings,omitempty"` // a digest of its replicated settings; empty in v0.2.0 and older
 	Users    string `json:"users,omitempty"`    // a digest of the users that it admits
@@ -234,3 +236,9 @@ func DecodeInfo(b []byte) (i Info, err error) {
 	}
 	return i, nil
 }
+
+// The values of [Info.CAKey].
+const (
+	CAKeyPresent = "present" // the node has the key of the certificate authority, and renews certificates
+	CAKeyAbsent  = "absent"
+)

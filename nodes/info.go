@@ -63,7 +63,7 @@ func (n *snapshot) Info() events.Info {
 		Settings:     digest(n.Settings),
 		Users:        digest(n.Users),
 
-		CertificateEnds: n.CertificateExpiry(),
+		CertificateEnds: n.CertificateExpiry(), CAKey: n.CAKey(),
 	}
 	if n.Describe != nil {
 		n.Describe(&info)

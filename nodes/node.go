@@ -119,6 +119,7 @@ type Options struct {
 	Users func() string
 	// CertificateExpiry, if set, is reported in [events.Info].
 	CertificateExpiry func() time.Time
+	CAKey             func() string       // likewise
 	Addresses         events.Addresses    // where other nodes reach this one
 	BeatInterval      events.BeatInterval // between heartbeats
 }
@@ -181,6 +182,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Health == nil {
 		o.Health = func() error { return nil }
+	}
+	if o.CAKey == nil {
+		o.CAKey = func() string { return "" }
 	}
 	if o.CertificateExpiry == nil {
 		o.CertificateExpiry = func() time.Time { return time.Time{} }

@@ -170,7 +170,7 @@ func commandGroups(a *app.App) []group {
 		}},
 		{cobra.Group{ID: "machines", Title: "Setup:"}, false, []*cobra.Command{
 			nodecmd.Init(a), clustercmd.Invite(a), nodecmd.Join(a),
-			nodecmd.Doctor(a), nodecmd.Certs(a), nodecmd.Users(a),
+			nodecmd.Doctor(a), nodecmd.Certs(a), nodecmd.Revoke(a), nodecmd.Users(a),
 		}},
 	}
 }

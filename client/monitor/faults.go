@@ -75,6 +75,26 @@ func endings(cards []Card, now time.Time) (list []string) {
 	return list
 }
 
+// RenewalWarning returns a warning if no running node has the CA key, and otherwise "". It is not among the [Faults],
+// because an operator may keep that key offline on purpose.
+func RenewalWarning(cards []Card) string {
+	var first time.Time
+	for _, c := range cards {
+		switch {
+		case !c.Up || c.CAKey == "":
+		case c.CAKey == events.CAKeyPresent:
+			return ""
+		case first.IsZero() || c.CertificateEnds.Before(first):
+			first = c.CertificateEnds
+		}
+	}
+	if first.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("No running node has the CA key, so certificates do not renew themselves. "+
+		"The first expires on %s: run dht certs in the four months before.", first.Format(time.DateOnly))
+}
+
 // absence says what it means that nodes are down.
 func absence(cards []Card, down []string) string {
 	is, its := "is", "its"

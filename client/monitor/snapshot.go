@@ -35,6 +35,7 @@ type Card struct {
 	Warning       string `json:"warning,omitempty"`        // about its data, though it serves
 
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // zero: it has none
+	CAKey           string    `json:"ca_key,omitempty"`          // see [events.Info]
 	ClockOffMS      int64     `json:"clock_off_ms,omitempty"`    // how far its clock is ahead of the other nodes'
 
 	Disk    events.Disk    `json:"disk,omitzero"`
@@ -125,6 +126,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream, now.CertificateEnds
 	c.Users = now.Users
 	c.ClockOffMS, c.ServesNothing, c.Warning = now.ClockOffMS, now.Filling, now.Warning
+	c.CAKey = now.CAKey
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
 	c.Disk, c.Healing = now.Disk, now.Healing
 	c.Healing.Removals = Unacknowledged(now)

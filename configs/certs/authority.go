@@ -35,30 +35,40 @@ var errNoKey = errors.New("ca.key is on the machine where the cluster's certific
 
 // Authority signs the certificates of a cluster's nodes.
 type Authority struct {
+	Now func() time.Time // the clock for new certificates
+
 	folder string
 	pair   tls.Certificate
 }
 
 // OpenAuthority returns the authority in folder, or makes one for cluster where there is none.
 func OpenAuthority(folder, cluster string) (*Authority, error) {
-	a := &Authority{folder: folder}
-	var err error
-	a.pair, err = tls.LoadX509KeyPair(a.path(authorityFile), a.path(authorityKey))
+	a, err := LoadAuthority(folder)
 	if !errors.Is(err, fs.ErrNotExist) {
-		return a, wrapped("read the cluster's CA", err)
+		return a, err
 	}
+	a = &Authority{Now: time.Now, folder: folder}
 	if _, err := os.Stat(a.path(authorityFile)); err == nil {
 		return nil, fmt.Errorf("sign certificates in %s: %w", folder, errNoKey)
 	}
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
-	now := time.Now()
+	now := a.Now()
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "dht " + cluster}, IsCA: true, MaxPathLenZero: true,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		NotBefore: now.Add(-clocksDiffer), NotAfter: now.Add(authorityLasts)}
 	a.pair, err = a.make(template, authorityFile, authorityKey)
 	return a, wrapped("create the cluster's CA", err)
+}
+
+// LoadAuthority returns the CA in folder. The error matches [fs.ErrNotExist] if its key is not there.
+func LoadAuthority(folder string) (*Authority, error) {
+	pair, err := tls.LoadX509KeyPair(filepath.Join(folder, authorityFile), filepath.Join(folder, authorityKey))
+	if err != nil {
+		return nil, fmt.Errorf("read the cluster's CA: %w", err)
+	}
+	return &Authority{Now: time.Now, folder: folder, pair: pair}, nil
 }
 
 func wrapped(what string, err error) error {
@@ -68,12 +78,12 @@ func wrapped(what string, err error) error {
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-func (a *Authority) path(name string) string { return (&Files{folder: a.folder}).path(name) }
+func (a *Authority) path(name string) string { return filepath.Join(a.folder, name) }
 
 // Issue writes a certificate for node, which is reached at hosts, names or addresses, unless there is one that is
 // good for a while. Who dials a node by dht needs no such host, other programs do.
 func (a *Authority) Issue(node string, hosts []string) (made bool, err error) {
-	now := time.Now()
+	now := a.Now()
 	if a.isGood(node, hosts, now) {
 		return false, nil
 	}
@@ -83,7 +93,7 @@ func (a *Authority) Issue(node string, hosts []string) (made bool, err error) {
 
 // Sign returns a certificate in PEM for a node that keeps its private key to itself. It writes no file.
 func (a *Authority) Sign(node string, hosts []string, pub crypto.PublicKey) ([]byte, error) {
-	return a.signAt(time.Now(), node, hosts, pub)
+	return a.signAt(a.Now(), node, hosts, pub)
 }
 
 func (a *Authority) signAt(now time.Time, node string, hosts []string, pub crypto.PublicKey) ([]byte, error) {
@@ -106,7 +116,9 @@ func nodeTemplate(node string, hosts []string, now time.Time) *x509.Certificate 
 func namesOf(hosts []string) (names []string, addresses []net.IP) {
 	for _, host := range append([]string{anyNode, "localhost", "127.0.0.1", "::1"}, hosts...) {
 		if ip := net.ParseIP(host); ip != nil {
-			addresses = append(addresses, ip)
+			if !slices.ContainsFunc(addresses, ip.Equal) {
+				addresses = append(addresses, ip)
+			}
 		} else if !slices.Contains(names, host) {
 			names = append(names, host)
 		}
@@ -120,7 +132,12 @@ func (a *Authority) isGood(node string, hosts []string, now time.Time) bool {
 	if err != nil || pair.Leaf.CheckSignatureFrom(a.pair.Leaf) != nil || now.Add(renewBefore).After(pair.Leaf.NotAfter) {
 		return false
 	}
-	return !slices.ContainsFunc(hosts, func(host string) bool { return pair.Leaf.VerifyHostname(host) != nil })
+	return covers(pair.Leaf, hosts)
+}
+
+// covers reports whether c lists all of hosts.
+func covers(c *x509.Certificate, hosts []string) bool {
+	return !slices.ContainsFunc(hosts, func(host string) bool { return c.VerifyHostname(host) != nil })
 }
 
 // make signs template for a new key, by itself if this is the authority's own, and writes both.

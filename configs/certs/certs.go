@@ -3,7 +3,8 @@
 // One directory holds ca.pem, and NAME.pem and NAME.key for each node. The CA's key, ca.key, stays on the machine where
 // certificates are created: it can sign a certificate for any node. Nodes verify each other by name, not by address, so
 // an address may change. A certificate also lists host names and addresses, for other programs such as curl. Only TLS
-// 1.3 is used. See docs/guides/security.md.
+// 1.3 is used. A renewal keeps the node's key, and a revocation denies that key.
+// See docs/guides/security.md.
 //
 // The package imports only the standard library, and opens no connection.
 package certs
@@ -22,139 +23,213 @@ import (
 const (
 	authorityFile = "ca.pem"
 	authorityKey  = "ca.key"
+	renewedFile   = "certificate.pem" // in the data directory
+	timeFile      = "time"            // likewise
 	// anyNode is a name in every certificate: whoever dials a node asks for it, wherever the node is.
 	anyNode = "node.dht.internal"
 )
 
-// Files are the certificates in a folder, as one node, or a client, uses them. Safe for concurrent use.
+// Options configure [OpenWith].
+type Options struct {
+	Dir  string // the certificate directory
+	Node string // empty for a client, which has no certificate
+	// Data is the node's data directory. It holds the stored time, and the renewed certificate if Dir is read-only.
+	Data string
+	Now  func() time.Time // the machine's clock; nil: time.Now
+}
+
+// Files are the certificates in a directory, as one node or a client uses them. It is safe for concurrent use.
 type Files struct {
-	folder, node string
-	authority    *x509.CertPool
-	ends         time.Time // that of the authority, or of the first one that does where there are several
+	folder, node, data string
+	wall               func() time.Time
+	authority          *x509.CertPool
+	starts, ends       time.Time // of the CA; the earliest if there are several
+	reloaded, newKey   chan struct{}
 
 	mu      sync.Mutex // guards what follows
 	pair    *tls.Certificate
-	written time.Time // when the files of pair were
+	written time.Time // modification time of the certificate file when it was read
 	looked  time.Time
+	stored  time.Time         // see [Files.Now]
+	seen    map[string]string // node names by key ID
+	revoked map[string]bool   // by key ID
 }
 
-// lookEvery is how often it is looked, at most, whether there is a newer certificate.
+// lookEvery is the minimum interval between checks for a newer certificate file.
 const lookEvery = time.Second
 
-// Open reads the authority in folder, and the certificate of node. An empty node is a client, which has none.
-func Open(folder, node string) (*Files, error) {
-	f := &Files{folder: folder, node: node, authority: x509.NewCertPool()}
-	text, err := os.ReadFile(filepath.Join(folder, authorityFile))
+// Open reads the CA in folder, and the certificate of node. An empty node is a client, which has none.
+func Open(folder, node string) (*Files, error) { return OpenWith(Options{Dir: folder, Node: node}) }
+
+// OpenWith is like [Open], with further options. It accepts an expired certificate, so that the node can renew it.
+func OpenWith(o Options) (*Files, error) {
+	f := &Files{folder: o.Dir, node: o.Node, data: o.Data, wall: o.Now, authority: x509.NewCertPool(),
+		reloaded: make(chan struct{}, 1), newKey: make(chan struct{}, 1),
+		seen: map[string]string{}, revoked: map[string]bool{}}
+	if f.wall == nil {
+		f.wall = time.Now
+	}
+	text, err := os.ReadFile(f.path(authorityFile))
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's CA: %w", err)
 	}
 	if !f.authority.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(authorityFile))
 	}
-	f.ends = endOf(text)
-	if node == "" {
+	f.starts, f.ends = validity(text)
+	f.LoadTime(o.Data)
+	if o.Node == "" {
 		return f, nil
 	}
-	if err := f.read(time.Now()); err != nil {
+	if err := f.read(); err != nil {
 		return nil, err
 	}
 	return f, nil
 }
 
-// endOf is when the first of the certificates in text ends.
-func endOf(text []byte) (end time.Time) {
+// validity returns the earliest start and the earliest expiry of the certificates in text.
+func validity(text []byte) (start, end time.Time) {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		c, err := x509.ParseCertificate(block.Bytes)
-		if err == nil && (end.IsZero() || c.NotAfter.Before(end)) {
+		if err != nil {
+			continue
+		}
+		if start.IsZero() || c.NotBefore.Before(start) {
+			start = c.NotBefore
+		}
+		if end.IsZero() || c.NotAfter.Before(end) {
 			end = c.NotAfter
 		}
 	}
-	return end
+	return start, end
 }
 
-// Ends is when others do not take the node's certificate any more, unless a newer one is written before.
+// Ends returns the time at which the node's certificate expires, or the CA's if that is earlier.
 func (f *Files) Ends() time.Time {
-	pair, err := f.certificate()
-	if err == nil && pair != nil && pair.Leaf.NotAfter.Before(f.ends) {
+	if pair := f.certificate(); pair != nil && pair.Leaf.NotAfter.Before(f.ends) {
 		return pair.Leaf.NotAfter
 	}
 	return f.ends
 }
 
+// Certificate returns the certificate that the node presents. It must not be called for a client.
+func (f *Files) Certificate() *x509.Certificate { return f.certificate().Leaf }
+
 func (f *Files) path(name string) string { return filepath.Join(f.folder, name) }
 
-// read takes the node's certificate from its files, if they are others than before. mu must be held, but by Open.
-func (f *Files) read(now time.Time) error {
-	f.looked = now
-	certificate, key := f.path(f.node+".pem"), f.path(f.node+".key")
-	info, err := os.Stat(certificate)
+// read loads the node's certificate if its file has changed. mu must be held.
+func (f *Files) read() error {
+	f.looked = time.Now()
+	path := f.path(f.node + ".pem")
+	info, err := os.Stat(path)
 	if err == nil && f.pair != nil && info.ModTime().Equal(f.written) {
 		return nil
 	}
-	var pair tls.Certificate
+	var pair *tls.Certificate
 	if err == nil {
-		pair, err = tls.LoadX509KeyPair(certificate, key)
-	}
-	if err == nil {
-		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: f.authority, DNSName: anyNode, CurrentTime: now,
-			KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
-	}
-	if err == nil && pair.Leaf.Subject.CommonName != f.node {
-		err = fmt.Errorf("%s is the certificate of %q", certificate, pair.Leaf.Subject.CommonName)
+		pair, err = f.load(path)
 	}
 	if err != nil {
 		return fmt.Errorf("read the certificate of node %s: %w", f.node, err)
 	}
-	f.pair, f.written = &pair, info.ModTime()
+	if f.data != "" {
+		renewed, err := f.load(filepath.Join(f.data, renewedFile))
+		if err == nil && !renewed.Leaf.NotAfter.Before(pair.Leaf.NotAfter) {
+			pair = renewed
+		}
+	}
+	f.pair, f.written = pair, info.ModTime()
 	return nil
 }
 
-// certificate is the node's newest one. What cannot be read is passed over: it may be half written.
-func (f *Files) certificate() (*tls.Certificate, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if now := time.Now(); now.Sub(f.looked) > lookEvery {
-		_ = f.read(now)
+// load reads a certificate for the node's private key. It may have expired.
+func (f *Files) load(path string) (*tls.Certificate, error) {
+	pair, err := tls.LoadX509KeyPair(path, f.path(f.node+".key"))
+	if err != nil {
+		return nil, err
 	}
-	return f.pair, nil
+	if _, err := f.verifyChain(pair.Certificate, time.Time{}); err != nil {
+		return nil, err
+	}
+	if name := pair.Leaf.Subject.CommonName; name != f.node {
+		return nil, fmt.Errorf("%s is the certificate of %q", path, name)
+	}
+	return &pair, nil
 }
 
-// Reload reads the node's certificate anew, now.
-func (f *Files) Reload() error {
+// certificate returns the node's newest certificate, or nil for a client.
+func (f *Files) certificate() *tls.Certificate {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.read(time.Now())
+	if f.node != "" && time.Since(f.looked) > lookEvery {
+		_ = f.read() // the file may be half written
+	}
+	return f.pair
 }
 
-// Server is for a listener on which anybody may ask for a user's password. Nodes show their certificate.
+// Reload rereads the node's certificate now.
+func (f *Files) Reload() error {
+	defer signal(f.reloaded)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.read()
+}
+
+// Reloaded holds a token after a [Files.Reload].
+func (f *Files) Reloaded() <-chan struct{} { return f.reloaded }
+
+// HasAuthorityKey reports whether the CA's key is in the directory.
+func (f *Files) HasAuthorityKey() bool {
+	_, err := os.Stat(f.path(authorityKey))
+	return err == nil
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Server is for a listener on which users log in with a password, and nodes with their certificate.
 func (f *Files) Server() *tls.Config {
 	c := f.config()
-	c.ClientAuth = tls.VerifyClientCertIfGiven
+	c.ClientAuth = tls.RequestClientCert
+	c.VerifyConnection = func(state tls.ConnectionState) error {
+		if !state.DidResume { // a resumed session skips VerifyPeerCertificate
+			return nil
+		}
+		var chain [][]byte
+		for _, c := range state.PeerCertificates {
+			chain = append(chain, c.Raw)
+		}
+		return f.verifyPeer(chain, nil)
+	}
 	return c
 }
 
-// Site is for a listener that browsers ask: they would ask their user for a certificate.
-func (f *Files) Site() *tls.Config {
-	c := f.config()
-	c.ClientAuth = tls.NoClientCert
-	return c
-}
+// Site is for a listener that browsers use. It requests no certificate, because they would prompt for one.
+func (f *Files) Site() *tls.Config { return f.config() }
 
 // Nodes is for both ends of a connection that only nodes may have.
 func (f *Files) Nodes() *tls.Config {
 	c := f.config()
-	c.ClientAuth = tls.RequireAndVerifyClientCert
+	c.ClientAuth = tls.RequireAnyClientCert
+	c.SessionTicketsDisabled = true // a resumed session skips VerifyPeerCertificate
 	return c
 }
 
-// Client is for whoever dials a node: it shows a certificate if it has one.
+// Client is for connections to a node. It presents a certificate if it has one.
 func (f *Files) Client() *tls.Config { return f.config() }
 
+// config replaces the verification of crypto/tls with [Files.verifyPeer], so VerifiedChains is always empty. The
+// standard verification rejects a certificate that was issued after the time of a clock that is behind.
 func (f *Files) config() *tls.Config {
-	c := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: anyNode, RootCAs: f.authority, ClientCAs: f.authority}
+	c := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: anyNode, RootCAs: f.authority, ClientCAs: f.authority,
+		Time: f.Now, InsecureSkipVerify: true, VerifyPeerCertificate: f.verifyPeer}
 	if f.node != "" {
-		c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return f.certificate() }
-		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return f.certificate() }
+		c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return f.certificate(), nil }
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return f.certificate(), nil }
 	}
 	return c
 }

@@ -72,8 +72,8 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
-            Run `dht certs` on the machine where the cluster was created, and copy the new files to the nodes, which
-            reload them automatically. Once the certificate has expired, the node is unreachable.
+            It has not renewed itself. Start the node that has the CA key, or run `dht certs` where that key is. Once
+            the certificate has expired, the node is unreachable.
       - alert: DhtClockOff
         expr: dht_clock_off_seconds > 1 or dht_clock_off_seconds < -1
         for: 5m

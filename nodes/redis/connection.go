@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -24,6 +25,8 @@ type authentication struct {
 	usersChanged  <-chan struct{} // closed when user may have been removed; nil if it cannot be
 	preAuthCount  int             // commands received while unauthenticated
 	authDeadline  time.Time       // the client must authenticate by then
+
+	certificate atomic.Pointer[x509.Certificate] // of a node; read by other goroutines
 }
 
 const (
@@ -70,9 +73,30 @@ func (s *session) handshakeTLS() error {
 	}
 	if err == nil {
 		s.wire.handshakeLeft = -1
-		s.user = access.ByCertificate(s.tls.ConnectionState())
+		state := s.tls.ConnectionState()
+		if s.user = access.ByCertificate(state); s.user != nil {
+			s.certificate.Store(state.PeerCertificates[0])
+			if verify := s.server.TLS.VerifyPeerCertificate; verify != nil {
+				return verify(rawChain(state), nil) // again: a Disconnect during the handshake has missed this session
+			}
+		}
 	}
 	return err
+}
+
+func rawChain(state tls.ConnectionState) (chain [][]byte) {
+	for _, c := range state.PeerCertificates {
+		chain = append(chain, c.Raw)
+	}
+	return chain
+}
+
+// service returns the entry of [Options.Services] that the client has requested, or nil.
+func (s *session) service() func(net.Conn) {
+	if s.tls == nil {
+		return nil
+	}
+	return s.server.Services[s.tls.ConnectionState().ServerName]
 }
 
 // setUser marks the session as authenticated as user.

@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"log/slog"
 	"net"
@@ -33,6 +34,9 @@ type Options struct {
 	Users *access.Users // nil: every client may do everything
 	// Join answers DHT JOIN, which clients may send before they log in. If it is nil, the command is refused.
 	Join func(ctx context.Context, from string, message []byte) ([]byte, error)
+	// Services take the TLS connections that request their server name (SNI), without a login. A service must be done
+	// within a third of ClientTimeout. The server closes the connection afterwards.
+	Services map[string]func(net.Conn)
 
 	MaxConns      int           // concurrent connections; 0: 10,000
 	ClientTimeout time.Duration // how long a client may take to send one command, or to read its replies
@@ -170,6 +174,10 @@ func (s *Server) start(conn net.Conn) {
 		if err := session.identify(); err != nil {
 			s.Logger.Debug("rejected a connection", "client", conn.RemoteAddr(), "err", err)
 			session.close()
+		} else if service := session.service(); service != nil {
+			_ = session.conn.SetReadDeadline(session.authDeadline)
+			service(session.tls)
+			session.close()
 		} else {
 			session.serve()
 		}
@@ -177,6 +185,17 @@ func (s *Server) start(conn net.Conn) {
 		defer s.mu.Unlock()
 		delete(s.sessions, session)
 	})
+}
+
+// Disconnect closes the connections of nodes whose certificate is denied.
+func (s *Server) Disconnect(denied func(*x509.Certificate) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for session := range s.sessions {
+		if c := session.certificate.Load(); c != nil && denied(c) {
+			_ = session.conn.Close()
+		}
+	}
 }
 
 // reject sends an error reply and closes conn. With TLS it sends nothing, to avoid waiting for a handshake.

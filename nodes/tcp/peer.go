@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -43,10 +45,18 @@ type peer struct {
 
 	buffers sync.Pool // of *[]byte, for encoding requests
 
+	certified atomic.Pointer[certifiedConn] // the last connection that completed a TLS handshake
+
 	mu       sync.Mutex // guards what follows
 	conn     *mux.Conn  // nil while disconnected
 	lastAddr string     // address of the last successful dial
 	lastErr  string     // why the last dial failed; empty if it succeeded or there was none
+}
+
+// certifiedConn is the connection below TLS, with the certificate of its other end.
+type certifiedConn struct {
+	net.Conn
+	certificate *x509.Certificate
 }
 
 func newPeer(pl *Pool, name string) *peer {
@@ -319,6 +329,7 @@ func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	if node := access.ByCertificate(tlsConn.ConnectionState()); node == nil || node.Name != p.name {
 		return nil, fmt.Errorf("%w: its certificate is not that of %s", events.ErrConfig, p.name)
 	}
+	p.certified.Store(&certifiedConn{conn, tlsConn.ConnectionState().PeerCertificates[0]})
 	return tlsConn, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"log/slog"
 	"net"
@@ -88,6 +89,17 @@ func (pl *Pool) Cancel() { pl.cancel() }
 func (pl *Pool) Close() {
 	pl.cancel()
 	pl.wg.Wait()
+}
+
+// Disconnect closes the connections to nodes whose certificate is denied.
+func (pl *Pool) Disconnect(denied func(*x509.Certificate) bool) {
+	pl.peersMu.Lock()
+	defer pl.peersMu.Unlock()
+	for _, p := range pl.peers {
+		if conn := p.certified.Load(); conn != nil && denied(conn.certificate) {
+			_ = conn.Close()
+		}
+	}
 }
 
 // Peer returns the node called name, which must not be this one.

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"dht/configs"
+	"dht/configs/certs"
 )
 
 // renewBefore is how long before its end a certificate is worth a word.
@@ -53,9 +55,20 @@ func (m *Machine) certificates() (list []Finding) {
 		if info, err := os.Stat(key); err == nil && runtime.GOOS != "windows" { // which has no such bits
 			p.mode = info.Mode()
 		}
-		list = append(list, certified(ca, p, time.Now()))
+		now := time.Now()
+		if files, err := certs.OpenWith(certs.Options{Dir: folder, Node: n.Name, Data: m.Config.DataFolder(n)}); err == nil {
+			now = files.Now() // as the node verifies
+			if c := files.Certificate(); !bytes.Contains(p.cert, encoded(c)) {
+				p.cert = encoded(c) // renewed into the data directory
+			}
+		}
+		list = append(list, certified(ca, p, now))
 	}
 	return list
+}
+
+func encoded(c *x509.Certificate) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
 }
 
 // certified says how good the certificate of a node is at a time.

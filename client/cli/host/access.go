@@ -29,7 +29,7 @@ type security struct {
 
 func (n *Node) openSecurity() (err error) {
 	if dir := n.config.TLSFolder(); dir != "" {
-		if n.certs, err = certs.Open(dir, n.self.Name); err != nil {
+		if err = n.openCertificates(dir); err != nil {
 			return err
 		}
 	}

@@ -9,17 +9,21 @@ import (
 	"dht/events"
 )
 
-// checkCertificate returns an error if the node's certificate has expired, which makes the node unreachable.
+// checkCertificate returns an error if the node's certificate has expired or was revoked, which makes the node
+// unreachable.
 func (n *Node) checkCertificate() error {
 	if n.certs == nil {
 		return nil
+	}
+	if n.certs.Revoked(n.certs.Certificate()) {
+		return fmt.Errorf("%w: the key of %s was revoked: invite this machine again", events.ErrUnreachable, n.self.Name)
 	}
 	end := n.certs.Ends()
 	if n.o.Now().Before(end) {
 		return nil
 	}
-	return fmt.Errorf("%w: the certificate of %s expired on %s: renew it with dht certs", events.ErrUnreachable,
-		n.self.Name, end.Format(time.DateOnly))
+	return fmt.Errorf("%w: the certificate of %s expired on %s: start the node with the CA key, or run dht certs",
+		events.ErrUnreachable, n.self.Name, end.Format(time.DateOnly))
 }
 
 // watchCertificate logs a daily warning when the node's certificate is about to expire.

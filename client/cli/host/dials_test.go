@@ -14,7 +14,7 @@ import (
 // TestDials: of two nodes that dial each other at the same time one refuses, always the same.
 func TestDials(t *testing.T) {
 	certified := func(name string) tls.ConnectionState {
-		return tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: name}}}}}
+		return tls.ConnectionState{PeerCertificates: []*x509.Certificate{{Subject: pkix.Name{CommonName: name}}}}
 	}
 	for _, test := range []struct {
 		self, other string

@@ -265,7 +265,7 @@ func (n *Node) watch() {
 	n.stop = stop
 	for _, watcher := range []func(context.Context){
 		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
-		n.watchAddress,
+		n.watchAddress, n.watchRenewal, n.watchRevocations,
 		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run,
 	} {
 		n.watchers.Go(func() { watcher(ctx) })

@@ -38,7 +38,7 @@ func (n *Node) open(ctx context.Context) error {
 		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
 		Settings: n.settings.Digest, PeerSettings: n.notePeerSettings, Users: n.usersDigest}
 	if n.certs != nil {
-		o.CertificateExpiry = n.certs.Ends
+		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.caKey
 	}
 	var publisher *bus.Publisher
 	if !n.o.NoBus {

@@ -1,9 +1,11 @@
 package host
 
 import (
+	"net"
 	"time"
 
 	"dht/configs"
+	"dht/configs/certs"
 	"dht/events"
 	"dht/nodes/bus"
 	"dht/nodes/redis"
@@ -14,6 +16,7 @@ func (n *Node) redisOptions() redis.Options {
 		Users: n.users, Join: n.openRelay()}
 	if n.certs != nil {
 		o.TLS = n.certs.Server()
+		o.Services = map[string]func(net.Conn){certs.RenewalService: n.serveRenewal}
 	}
 	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))

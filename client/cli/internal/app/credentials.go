@@ -25,7 +25,13 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 		if err != nil {
 			return fmt.Errorf("%w: %w", events.ErrConfig, err)
 		}
+		for _, n := range c.Nodes {
+			files.LoadTime(c.DataFolder(n))
+		}
 		o.TLS = files.Client()
+		if os.Getenv("NATS_CA") != "" { // the NATS library replaces RootCAs, which only the standard verification uses
+			o.TLS.InsecureSkipVerify, o.TLS.VerifyPeerCertificate = false, nil
+		}
 	}
 	if c.Users == "" { // only external NATS servers can require a login
 		return nil

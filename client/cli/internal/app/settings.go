@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"dht/client"
@@ -22,14 +23,14 @@ func ReadSettings(ctx context.Context, c *client.Client) (*settings.Store, error
 }
 
 // readSettings also returns the node that has answered.
-func readSettings(ctx context.Context, c *client.Client) (_ *settings.Store, node string, err error) {
+func readSettings(ctx context.Context, c *client.Client, avoid ...string) (_ *settings.Store, node string, err error) {
 	nodes, err := c.Status(ctx)
 	if err != nil {
 		return nil, "", err
 	}
 	err = ErrNoSettings
 	for _, n := range nodes {
-		if !n.Up || n.Info.Settings == "" {
+		if !n.Up || n.Info.Settings == "" || slices.Contains(avoid, n.Name) {
 			continue
 		}
 		var text []byte
@@ -55,9 +56,10 @@ func ChangeSettings(ctx context.Context, c *client.Client, change func(*settings
 }
 
 // SpreadSettings is like [ChangeSettings], and returns the nodes that have not confirmed the change. They get it when
-// they are next in contact with another node.
-func SpreadSettings(ctx context.Context, c *client.Client, change func(*settings.Store) error) ([]string, error) {
-	store, node, err := readSettings(ctx, c)
+// they are next in contact with another node. It does not rely on the nodes in avoid to spread it.
+func SpreadSettings(ctx context.Context, c *client.Client, change func(*settings.Store) error,
+	avoid ...string) ([]string, error) {
+	store, node, err := readSettings(ctx, c, avoid...)
 	if err != nil {
 		return nil, err
 	}

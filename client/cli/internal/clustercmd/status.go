@@ -152,6 +152,9 @@ func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
 			fmt.Fprintln(a.Out, a.Out.Dim(card.Name+" "+journal+"."))
 		}
 	}
+	if warning := monitor.RenewalWarning(cards); warning != "" {
+		fmt.Fprintln(a.Out, warning)
+	}
 	for _, fault := range monitor.Faults(cards) {
 		fmt.Fprintln(a.Out, a.Out.Bad(fault))
 	}

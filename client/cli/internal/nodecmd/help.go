@@ -101,11 +101,15 @@ const initExample = `  dht init home
 
 const certsHelp = `Create and renew the certificates of the nodes.
 
-Each node of the cluster file gets a new certificate if it has none, or if its
-certificate expires within 60 days. The files are written to the directory that
-the tls setting names. The first run also creates the certificate authority
-(CA). A node loads a new certificate without a restart, once the files are on
-its machine.
+Run it where the key of the certificate authority (CA) is. If a node runs there,
+certificates renew themselves, and you need this command only to add a name.
+
+Each running node gets a new certificate over the network if its own lacks a
+name or is in the last third of its life. Its private key stays on its machine.
+
+The command also writes files to the directory that the tls setting names, for
+each node of the cluster file that has none there, or one that expires within 60
+days. The first run creates the CA. A node loads copied files without a restart.
 
 A certificate is valid for the addresses of its node. --name adds a name that
 all nodes share, such as that of a load balancer or a Kubernetes Service. It is

@@ -1,0 +1,125 @@
+package nodecmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/configs/remembered"
+	"dht/events"
+	"dht/nodes/settings"
+)
+
+const revokeHelp = `Deny the key of a machine that was lost or stolen.
+
+Every running node closes its connections with that machine and refuses new
+ones. A node that is off learns of it from its peers when it starts. The login
+that dht join gave the machine is removed. This cannot be undone, but the name
+can be invited again with a new key.
+
+The node stays in the cluster map, and counts as down until you replace or
+remove it. Draining or replacing a node does not revoke its key.`
+
+const revokeExample = `  dht revoke laptop`
+
+// Revoke returns the revoke command.
+func Revoke(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "revoke NAME",
+		Short:   "Deny the key of a lost or stolen machine",
+		Long:    revokeHelp,
+		Example: revokeExample,
+		Args:    cobra.ExactArgs(1),
+		RunE:    func(cmd *cobra.Command, args []string) error { return revoke(cmd.Context(), a, args[0]) },
+	}
+}
+
+func revoke(ctx context.Context, a *app.App, name string) error {
+	config, err := a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	if config.TLS == "" {
+		return fmt.Errorf("%w: cluster %s does not use TLS, so its nodes have no keys", events.ErrConfig, config.Name)
+	}
+	c, err := connectAvoiding(ctx, a, config, name)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	keys := certs.IssuedKeys(config.TLSFolder(), name) // the machine may never have connected
+	hadLogin := false
+	change := func(store *settings.Store) error {
+		if keys = append(keys, store.Keys(name)...); len(keys) == 0 {
+			return fmt.Errorf("%w: no key of a node %q is known: dht status lists the nodes", events.ErrNotFound, name)
+		}
+		hadLogin = store.RemoveUser("machine-" + name)
+		for _, id := range keys {
+			if err := store.RevokeKey(name, id); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	missed, err := app.SpreadSettings(ctx, c, change, name)
+	if err != nil {
+		return err
+	}
+	reportRevocation(a, name, nodes, missed, hadLogin)
+	return nil
+}
+
+// connectAvoiding prefers the NATS servers of other nodes, because that of the named one is about to be cut off.
+func connectAvoiding(ctx context.Context, a *app.App, config *configs.Config, name string) (*client.Client, error) {
+	named := remembered.Local(config).Dialable(config)
+	named.Nodes = slices.DeleteFunc(named.Nodes, func(n configs.Node) bool { return n.Name != name })
+	o, err := a.ClientOptions(config)
+	o.Servers = slices.DeleteFunc(slices.Clone(o.Servers), func(url string) bool {
+		return slices.Contains(named.Servers(), url)
+	})
+	if err == nil && a.TCP == "" && len(o.Servers) > 0 {
+		if c, err := client.Connect(o); err == nil {
+			return c, nil
+		}
+	}
+	return a.ClientWithFallback(ctx)
+}
+
+// reportRevocation says where the revocation is not in effect, and what is left to do.
+func reportRevocation(a *app.App, name string, nodes []client.NodeStatus, missed []string, hadLogin bool) {
+	a.Notef("Revoked the key of %s.", name)
+	var older, later []string
+	for _, n := range nodes {
+		switch {
+		case n.Name == name:
+			a.Notef("It is still in the cluster map: replace or remove it.")
+			if n.Info.CAKey == events.CAKeyPresent {
+				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA.")
+			}
+		case n.Up && n.Info.CAKey == "":
+			older = append(older, n.Name)
+		case slices.Contains(missed, n.Name):
+			later = append(later, n.Name)
+		}
+	}
+	if len(later) > 0 {
+		a.Notef("Not confirmed by %s: a node learns of it when it next reaches a peer.", strings.Join(later, ", "))
+	}
+	if len(older) > 0 {
+		a.Notef("Still accepted by %s: upgrade nodes of v0.2.0 and older.", strings.Join(older, ", "))
+	}
+	if !hadLogin {
+		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
+	}
+}

@@ -1,0 +1,80 @@
+package certs
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// Now returns the time at which certificates are verified: the latest of the machine's clock, the start of the CA and
+// of the node's own certificate, and the stored time.
+func (f *Files) Now() time.Time { return later(f.wall(), f.floor()) }
+
+// Clock returns the time of the machine's clock, or zero if that clock is known to be behind.
+func (f *Files) Clock() time.Time {
+	if now := f.wall(); !now.Before(f.floor()) {
+		return now
+	}
+	return time.Time{}
+}
+
+// floor returns a time that has certainly passed.
+func (f *Files) floor() time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	floor := later(f.starts, f.stored)
+	if f.pair != nil {
+		floor = later(floor, f.pair.Leaf.NotBefore)
+	}
+	return floor
+}
+
+func later(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return b
+	}
+	return a
+}
+
+// LoadTime makes [Files.Now] no earlier than the time stored in a node's data directory, if there is one.
+func (f *Files) LoadTime(data string) {
+	if data == "" {
+		return
+	}
+	text, _ := os.ReadFile(filepath.Join(data, timeFile))
+	if stored, err := time.Parse(time.RFC3339, strings.TrimSpace(string(text))); err == nil {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.stored = later(f.stored, stored)
+	}
+}
+
+// StoreTime saves [Files.Now] in the data directory. It skips a time at which the node's certificate has expired, which
+// may come from a clock that is far ahead.
+func (f *Files) StoreTime() error {
+	if now := f.Now(); now.Before(f.Ends()) {
+		return f.store(now)
+	}
+	return nil
+}
+
+// ConfirmTime takes the [Files.Clock] of another node. If the machine's clock agrees with it, a later stored time came
+// from a clock that was ahead, and is replaced.
+func (f *Files) ConfirmTime(other time.Time) error {
+	if now := f.wall(); f.Clock().IsZero() && now.Sub(other).Abs() < clocksDiffer {
+		return f.store(now)
+	}
+	return nil
+}
+
+func (f *Files) store(now time.Time) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.stored = now.Truncate(time.Second)
+	if f.data == "" {
+		return nil
+	}
+	text := now.UTC().Format(time.RFC3339) + "\n"
+	return wrapped("store the time", replace(filepath.Join(f.data, timeFile), []byte(text), 0o600))
+}

@@ -1,0 +1,186 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/ecdsa"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+const (
+	// RenewalService is the TLS server name under which a node's TCP port takes renewal requests.
+	RenewalService = "renew.dht.internal"
+	// maxAddresses bounds the IP addresses that a node may request, and those that it keeps from earlier certificates.
+	maxAddresses = 32
+)
+
+// Renewal is a verified request for a new certificate.
+type Renewal struct {
+	Certificate *x509.Certificate // the current one, which may have expired
+	addresses   []net.IP
+	clock       time.Time
+}
+
+// renewalBody is what a node signs to request a certificate.
+type renewalBody struct {
+	Certificate []byte    `json:"certificate"`
+	Addresses   []net.IP  `json:"addresses"`
+	Clock       time.Time `json:"clock,omitzero"`
+}
+
+type signedRenewal struct {
+	Body      []byte `json:"body"`
+	Signature []byte `json:"signature"`
+}
+
+// digest has a prefix, so that the signature is valid for nothing else.
+func (s signedRenewal) digest() []byte {
+	sum := sha256.Sum256(append([]byte(RenewalService+"\x00"), s.Body...))
+	return sum[:]
+}
+
+// RenewAt returns the time at which two thirds of the life of c have passed.
+func RenewAt(c *x509.Certificate) time.Time { return c.NotAfter.Add(-c.NotAfter.Sub(c.NotBefore) / 3) }
+
+// NeedsRenewal reports whether the node's certificate is due, or lacks an IP address among hosts.
+func (f *Files) NeedsRenewal(hosts []string) bool {
+	c := f.Certificate()
+	return !f.Now().Before(RenewAt(c)) || !covers(c, addressStrings(addressesIn(hosts)))
+}
+
+func addressesIn(hosts []string) (list []net.IP) {
+	for _, host := range hosts {
+		if ip := net.ParseIP(host); ip != nil && len(list) < maxAddresses {
+			list = append(list, ip)
+		}
+	}
+	return list
+}
+
+func addressStrings(addresses []net.IP) (list []string) {
+	for _, ip := range addresses[:min(len(addresses), maxAddresses)] {
+		if ip != nil {
+			list = append(list, ip.String())
+		}
+	}
+	return list
+}
+
+// RequestRenewal returns a request that is signed with the node's key, and holds no secret. It asks for the IP
+// addresses among hosts. A node cannot choose its host names, because browsers trust the CA for every site.
+func (f *Files) RequestRenewal(hosts []string) (_ []byte, err error) {
+	pair := f.certificate()
+	key, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
+	if !ok {
+		return nil, fmt.Errorf("the key of node %s was not created by dht: renew its certificate yourself", f.node)
+	}
+	var s signedRenewal
+	if s.Body, err = json.Marshal(renewalBody{pair.Leaf.Raw, addressesIn(hosts), f.Clock()}); err != nil {
+		return nil, err
+	}
+	if s.Signature, err = ecdsa.SignASN1(rand.Reader, key, s.digest()); err != nil {
+		return nil, err
+	}
+	return json.Marshal(s)
+}
+
+// VerifyRenewal checks that a request was signed with the key of a certificate of this CA, and that the key is not
+// revoked. The caller checks that the node is a member.
+func (f *Files) VerifyRenewal(request []byte) (*Renewal, error) {
+	var s signedRenewal
+	var body renewalBody
+	err := json.Unmarshal(request, &s)
+	if err == nil {
+		err = json.Unmarshal(s.Body, &body)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("decode the renewal request: %w", err)
+	}
+	c, err := f.verifyChain([][]byte{body.Certificate}, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	if key, ok := c.PublicKey.(*ecdsa.PublicKey); !ok || !ecdsa.VerifyASN1(key, s.digest(), s.Signature) {
+		return nil, errors.New("the renewal request is not signed with the key of its certificate")
+	}
+	return &Renewal{c, body.Addresses, body.Clock}, f.admit(c)
+}
+
+// Renew returns a new certificate in PEM for the same key, or nil if the current one is not due and lacks no host.
+// It keeps the current hosts, and adds hosts and the requested addresses.
+//
+// clock is the signer's [Files.Clock]. The certificate is dated by the earlier of both machines' clocks, so that one
+// that is ahead cannot date it in the future. It never expires before the current one.
+func (a *Authority) Renew(r *Renewal, hosts []string, clock time.Time) ([]byte, error) {
+	if clock.IsZero() || !r.clock.IsZero() && r.clock.Before(clock) {
+		clock = r.clock
+	}
+	old := r.Certificate
+	now := later(clock, old.NotBefore.Add(clocksDiffer))
+	hosts = slices.Concat(hosts, addressStrings(r.addresses))
+	if now.Before(RenewAt(old)) && covers(old, hosts) {
+		return nil, nil
+	}
+	switch end := a.pair.Leaf.NotAfter; {
+	case now.After(end):
+		return nil, fmt.Errorf("the CA expired on %s: create a new one", end.Format(time.DateOnly))
+	case now.Add(nodeLasts).Before(old.NotAfter):
+		return nil, fmt.Errorf("a new certificate for %s would expire before its current one", old.Subject.CommonName)
+	}
+	hosts = slices.Concat(hosts, old.DNSNames, addressStrings(old.IPAddresses))
+	return a.signAt(now, old.Subject.CommonName, hosts, old.PublicKey)
+}
+
+// Install makes a renewed certificate the node's own. It saves it in the certificate directory or, failing that, in
+// the data directory. If neither is writable, saved is false and the certificate lasts until the process exits.
+func (f *Files) Install(text []byte) (saved bool, err error) {
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return false, errors.New("the renewed certificate is not in PEM")
+	}
+	c, err := f.verifyChain([][]byte{block.Bytes}, time.Time{})
+	if err != nil {
+		return false, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch old := f.pair.Leaf; {
+	case c.Subject.CommonName != f.node || !bytes.Equal(c.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo):
+		return false, fmt.Errorf("the renewed certificate is not for the key of %s", f.node)
+	case c.NotAfter.Before(old.NotAfter):
+		return false, fmt.Errorf("the renewed certificate of %s expires before the current one", f.node)
+	}
+	f.pair = &tls.Certificate{Certificate: [][]byte{c.Raw}, PrivateKey: f.pair.PrivateKey, Leaf: c}
+	path, fallback := f.path(f.node+".pem"), filepath.Join(f.data, renewedFile)
+	if replace(path, text, 0o644) != nil {
+		return f.data != "" && replace(fallback, text, 0o644) == nil, nil
+	}
+	if f.data != "" {
+		_ = os.Remove(fallback) // usually absent
+	}
+	return true, nil
+}
+
+// RenewalClient is for connections to [RenewalService]. It presents no certificate, because an expired one fails every
+// handshake. It accepts an expired one, so that a node can learn that its own clock is wrong.
+func (f *Files) RenewalClient() *tls.Config {
+	return &tls.Config{MinVersion: tls.VersionTLS13, ServerName: RenewalService, InsecureSkipVerify: true,
+		VerifyPeerCertificate: func(chain [][]byte, _ [][]*x509.Certificate) error {
+			c, err := f.verifyChain(chain, time.Time{})
+			if err != nil {
+				return err
+			}
+			return f.admit(c)
+		}}
+}

@@ -1,0 +1,115 @@
+package certs
+
+import (
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// ErrRevoked reports a certificate whose key was revoked.
+var ErrRevoked = errors.New("the key was revoked")
+
+// KeyID identifies the public key of c, which renewals keep. It is the SHA-256 hash of the key in hexadecimal.
+func KeyID(c *x509.Certificate) string {
+	sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
+	return hex.EncodeToString(sum[:])
+}
+
+// IssuedKeys returns the [KeyID] of each certificate for node that is in folder.
+func IssuedKeys(folder, node string) (ids []string) {
+	for _, suffix := range []string{".pem", ".invited"} {
+		text, _ := os.ReadFile(filepath.Join(folder, node+suffix))
+		if block, _ := pem.Decode(text); block != nil {
+			if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.Subject.CommonName == node {
+				ids = append(ids, KeyID(c))
+			}
+		}
+	}
+	return ids
+}
+
+// verifyPeer accepts the certificate of a node unless it has expired or was revoked. The chain is empty only for a
+// client of [Files.Server] or [Files.Site]: crypto/tls requires one of everybody else.
+func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
+	if len(chain) == 0 {
+		return nil
+	}
+	c, err := f.verifyChain(chain, f.Now())
+	if err != nil {
+		return err
+	}
+	return f.admit(c)
+}
+
+// verifyChain checks that the CA has signed a node's certificate, and that it has not expired at now. A start after now
+// is accepted: the CA does not sign in advance, so it only shows that the local clock is behind.
+func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
+	o := x509.VerifyOptions{Roots: f.authority, Intermediates: x509.NewCertPool(), DNSName: anyNode,
+		CurrentTime: later(now, f.starts)}
+	chain := make([]*x509.Certificate, len(raw))
+	for i, der := range raw {
+		c, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, err
+		}
+		if chain[i] = c; i > 0 {
+			o.Intermediates.AddCert(c)
+		}
+		o.CurrentTime = later(o.CurrentTime, c.NotBefore)
+	}
+	if _, err := chain[0].Verify(o); err != nil {
+		return nil, &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+	}
+	return chain[0], nil
+}
+
+// admit records the key of a verified certificate, unless it is revoked.
+func (f *Files) admit(c *x509.Certificate) error {
+	id, name := KeyID(c), c.Subject.CommonName
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.revoked[id] {
+		return fmt.Errorf("certificate of %s: %w", name, ErrRevoked)
+	}
+	if _, known := f.seen[id]; !known {
+		f.seen[id] = name
+		signal(f.newKey)
+	}
+	return nil
+}
+
+// Seen returns the names of the nodes whose certificates were accepted, by [KeyID]. It omits revoked keys.
+func (f *Files) Seen() map[string]string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.seen)
+}
+
+// NewKey holds a token when [Files.Seen] has grown.
+func (f *Files) NewKey() <-chan struct{} { return f.newKey }
+
+// Revoke denies the key with a [KeyID] in all later handshakes and renewals. It reports whether the key was accepted
+// before, so that connections may be open.
+func (f *Files) Revoke(id string) (wasSeen bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, wasSeen = f.seen[id]
+	delete(f.seen, id)
+	f.revoked[id] = true
+	return wasSeen
+}
+
+// Revoked reports whether the key of c is revoked.
+func (f *Files) Revoked(c *x509.Certificate) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.revoked[KeyID(c)]
+}

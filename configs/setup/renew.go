@@ -1,0 +1,15 @@
+package setup
+
+import "dht/configs"
+
+// CertifiedHosts returns the hosts that the certificate of a node must list: those that all nodes share, and its own if
+// it is in the cluster file.
+func CertifiedHosts(c *configs.Config, node string) ([]string, error) {
+	hosts, err := sharedNames(c)
+	for _, n := range c.Nodes {
+		if n.Name == node {
+			hosts = append(n.Hosts(), hosts...)
+		}
+	}
+	return hosts, err
+}

@@ -1,0 +1,37 @@
+package settings
+
+import "strings"
+
+// Verbs with which dht certs renews the certificate of a running node.
+const (
+	VerbRequestRenewal     = "request-renewal"     // returns a request that is signed with the node's key
+	VerbInstallCertificate = "install-certificate" // takes a certificate in PEM
+)
+
+const (
+	keyPrefix     = "key/"     // key/NODE/ID: a node has presented this public key
+	revokedPrefix = "revoked/" // revoked/ID: the name of the node whose key is denied
+)
+
+// AddKey records the ID of a public key that a node has presented, unless it is known.
+func (s *Store) AddKey(node, id string) {
+	if name := keyPrefix + node + "/" + id; !s.Get(name, new(bool)) {
+		_ = s.Set(name, true) // a bool always encodes
+	}
+}
+
+// Keys returns the IDs of all public keys that a node has presented.
+func (s *Store) Keys(node string) []string { return s.suffixes(keyPrefix + node + "/") }
+
+// RevokeKey denies a public key of a node.
+func (s *Store) RevokeKey(node, id string) error { return s.Set(revokedPrefix+id, node) }
+
+// RevokedKeys returns the IDs of the denied keys.
+func (s *Store) RevokedKeys() []string { return s.suffixes(revokedPrefix) }
+
+func (s *Store) suffixes(prefix string) (list []string) {
+	for _, name := range s.Names(prefix) {
+		list = append(list, strings.TrimPrefix(name, prefix))
+	}
+	return list
+}
