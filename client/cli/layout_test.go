@@ -118,7 +118,7 @@ var allowed = map[string][]string{
 		"dht/client/cli/term", "dht/events", "dht/events/uptime"},
 	"dht/client/cli/internal/nodecmd": {"dht/broker", "dht/client", "dht/client/cli/doctor", "dht/client/cli/host",
 		"dht/client/cli/internal/app", "dht/client/cli/term", "dht/configs", "dht/configs/setup", "dht/events",
-		"dht/configs/certs",
+		"dht/configs/certs", "dht/configs/remembered",
 		"dht/events/textfile", "dht/nodes/access", "dht/nodes/members", "dht/nodes/placement", "dht/nodes/store",
 		"dht/nodes/store/stream", "dht/nodes/settings",
 		"dht/nodes/invite"},

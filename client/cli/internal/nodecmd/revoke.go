@@ -62,7 +62,7 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 	hadLogin := false
 	change := func(store *settings.Store) error {
 		if keys = append(keys, store.Keys(name)...); len(keys) == 0 {
-			return fmt.Errorf("%w: no key of a node %q is known: dht status lists the nodes", events.ErrNotFound, name)
+			return fmt.Errorf("%wno key of a node %q is known: dht status lists the nodes", app.ErrUsage, name)
 		}
 		hadLogin = store.RemoveUser("machine-" + name)
 		for _, id := range keys {
