@@ -14,6 +14,7 @@ import (
 	"dht/configs/certs"
 	"dht/configs/remembered"
 	"dht/events"
+	"dht/nodes/invite"
 	"dht/nodes/settings"
 )
 
@@ -64,7 +65,7 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 		if keys = append(keys, store.Keys(name)...); len(keys) == 0 {
 			return fmt.Errorf("%wno key of a node %q is known: dht status lists the nodes", app.ErrUsage, name)
 		}
-		hadLogin = store.RemoveUser("machine-" + name)
+		hadLogin = store.RemoveUser(invite.Token{Name: name}.Login())
 		for _, id := range keys {
 			if err := store.RevokeKey(name, id); err != nil {
 				return err
