@@ -188,3 +188,23 @@ func TestTerminal_ApplyAsks(t *testing.T) {
 		t.Errorf("in force is %s", got)
 	}
 }
+
+// For two machines neither number of copies is a safe default.
+func TestTerminal_InitAsks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	for answer, want := range map[string]string{"\r": "copies = 2", "y\r": "copies = 1"} {
+		dir := t.TempDir()
+		s := c.at("XDG_CONFIG_HOME="+t.TempDir(), "init", "home", "linux=192.0.2.1", "phone", "--folder", dir)
+		s.expect("every key is unavailable while")
+		s.expect("keep one copy instead of two? [y/N]")
+		s.types(answer)
+		s.ends(0)
+		if text, err := os.ReadFile(filepath.Join(dir, "cluster.toml")); !strings.Contains(string(text), want) {
+			t.Errorf("after the answer %q the file lacks %q: %v", answer, want, err)
+		}
+	}
+}

@@ -209,7 +209,7 @@ func checkSecretsStayed(t *testing.T, machines map[string]machine) {
 	}
 }
 
-// TestJoin_SlowLinkAndWrongClock joins one machine at a round trip of 400 ms, and one whose clock is two hours ahead.
+// TestJoin_SlowLinkAndWrongClock joins one machine at a round trip of 400 ms, and one whose clock says 1970.
 func TestJoin_SlowLinkAndWrongClock(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -221,7 +221,7 @@ func TestJoin_SlowLinkAndWrongClock(t *testing.T) {
 	for k := range keys {
 		linux.start(t, fmt.Sprintf("dht put key-%d value", k)).wait(true)
 	}
-	setClock(t, filepath.Join(root, "clock"), 2*time.Hour)
+	setClock(t, filepath.Join(root, "clock"), time.Until(time.Unix(3600, 0)))
 	pi.env = []string{clockFile + "=" + filepath.Join(root, "clock")}
 	invite := linux.start(t, "dht invite pi")
 	pi.start(t, program+" join "+invite.token()).await("clock differs")
@@ -283,4 +283,5 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 		t.Errorf("the inviter's cluster file is %+v, %v", c, err)
 	}
 	linux.start(t, "dht certs").wait(true)
+	phone.start(t, "dht users list").wait(true).await("machine-phone +writer")
 }

@@ -160,6 +160,9 @@ func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g i
 		i.holder = &r // from here on, a failure may leave the login behind
 		err = app.ChangeSettings(ctx, i.client, func(s *settings.Store) error {
 			s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.o.role)}, Hash: r.Hash})
+			if i.token.Kind == invite.ForNode {
+				g.Users = s.Users()
+			}
 			return nil
 		})
 	}
@@ -190,7 +193,6 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 		if g, err = i.admit(ctx, r, from, nodes, m); err != nil {
 			return g, err
 		}
-		g.Users = store.Users()
 		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
 	}
 	g.CA = i.ca
