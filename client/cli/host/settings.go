@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"sync"
@@ -41,8 +42,9 @@ const spreadTimeout = 1500 * time.Millisecond
 func (n *Node) loadSettings() (err error) {
 	r := &n.replication
 	r.mismatches, r.differing = make(chan struct{}, 1), map[string]bool{}
-	if !n.config.InStream(n.self) {
-		if r.saved, err = remembered.Load(n.config.DataFolder(n.self)); err != nil {
+	dir := n.config.DataFolder(n.self)
+	if _, err := os.ReadDir(dir); err == nil && !n.config.InStream(n.self) { // the store reports a bad directory
+		if r.saved, err = remembered.Load(dir); err != nil {
 			return err
 		}
 	}

@@ -148,6 +148,8 @@ func (e *userEditor) list() ([]access.Account, error) {
 		return nil, fmt.Errorf("%w: %s has no users setting, so access is unrestricted", events.ErrConfig, e.config.File)
 	case e.cluster != nil:
 		return e.users, nil
+	case !errors.Is(e.offline, events.ErrUnreachable):
+		e.Notef("listing only %s, which may be out of date: %s", e.config.UsersFile(), app.UserMessage(e.offline))
 	}
 	return configs.LoadUsers(e.config.UsersFile())
 }
