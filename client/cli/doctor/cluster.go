@@ -81,8 +81,8 @@ func differentUsers(status []client.NodeStatus) (list []Finding) {
 	return list
 }
 
-// currentNodes returns the nodes of c as the running cluster knows them: without those that have left, and at the host
-// to which they have moved.
+// currentNodes returns the nodes of c as the running cluster knows them: with those that have joined, without those
+// that have left, and at the host to which they have moved.
 func currentNodes(c *configs.Config, status []client.NodeStatus) (list []configs.Node) {
 	newest, _ := newestMap(status)
 	for _, n := range c.Nodes {
@@ -97,6 +97,12 @@ func currentNodes(c *configs.Config, status []client.NodeStatus) (list []configs
 			}
 		}
 		list = append(list, n)
+	}
+	for _, s := range status {
+		if _, err := c.Node(s.Name); err != nil {
+			at := s.Info.Addresses
+			list = append(list, configs.Node{Name: s.Name, TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP})
+		}
 	}
 	return list
 }
