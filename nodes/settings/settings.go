@@ -81,13 +81,7 @@ func (s *Store) Set(name string, v any) error {
 	return nil
 }
 
-// Delete leaves a tombstone under name.
-func (s *Store) Delete(name string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.put(name, nil)
-}
-
+// put stores value under name, or a tombstone if value is nil. mu must be held.
 func (s *Store) put(name string, value json.RawMessage) {
 	old, exists := s.entries[name]
 	if exists && bytes.Equal(old.Value, value) {

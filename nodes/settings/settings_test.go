@@ -50,10 +50,11 @@ func TestStore_Converges(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		stores := []*settings.Store{storeAt(0), storeAt(1e9), storeAt(1e9), storeAt(4e9)}
 		for range 40 {
-			s, name := stores[r.IntN(len(stores))], fmt.Sprint(r.IntN(3))
+			s, user := stores[r.IntN(len(stores))], fmt.Sprint(r.IntN(3))
+			name := "user/" + user
 			switch r.IntN(3) {
 			case 0:
-				s.Delete(name)
+				s.RemoveUser(user)
 			case 1:
 				want, got := r.IntN(3), -1
 				if err := s.Set(name, want); err != nil || !s.Get(name, &got) || got != want {
