@@ -184,7 +184,11 @@ func (c *cluster) init() {
 	if _, said, err := c.dht(args...); err != nil {
 		c.t.Fatal(err, said)
 	}
-	var err error
+	key := filepath.Join("tls", "ca.key") // the first node renews the certificates
+	err := os.Link(filepath.Join(folder, key), filepath.Join(filepath.Dir(c.files[0]), key))
+	if err != nil {
+		c.t.Fatal(err)
+	}
 	if c.credentials, err = credentialsOf(folder); err != nil {
 		c.t.Fatal(err)
 	}
