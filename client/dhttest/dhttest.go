@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -74,8 +75,40 @@ func NewCluster(tb testing.TB, size int, opts ...Option) *Cluster {
 			tb.Errorf("dhttest: %v", err)
 		}
 	})
-	c.check(c.each((*Node).start))
+	c.check(c.startAll())
 	return c
+}
+
+// startAll starts the nodes, which wait for each other. Each begins once the previous one listens: two NATS servers
+// that dial each other at the same time drop both routes, and retry only after a second.
+func (c *Cluster) startAll() error {
+	errs := make([]error, len(c.Nodes))
+	var wg sync.WaitGroup
+	for i, n := range c.Nodes {
+		returned := make(chan struct{})
+		wg.Go(func() {
+			defer close(returned)
+			errs[i] = n.start()
+		})
+		awaitListener(n.Redis, returned)
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// awaitListener returns when addr accepts connections or done is closed, and after a second at the latest.
+func awaitListener(addr string, done <-chan struct{}) {
+	for deadline := time.Now().Add(time.Second); time.Now().Before(deadline); {
+		select {
+		case <-done:
+			return
+		case <-time.After(10 * time.Millisecond):
+		}
+		if conn, err := net.Dial("tcp", addr); err == nil {
+			_ = conn.Close()
+			return
+		}
+	}
 }
 
 // each calls f for all nodes concurrently.
