@@ -81,7 +81,10 @@ func (m *Message) Encode() []byte {
 
 // Decode parses the result of [Message.Encode]. The values alias data. Every failure is [events.ErrBadRequest].
 func Decode(data []byte) (m Message, err error) {
-	head, values, _ := bytes.Cut(data, []byte("\n"))
+	head, values, found := bytes.Cut(data, []byte("\n"))
+	if !found {
+		values = []byte{} // an empty value that was sent is not nil
+	}
 	if err := json.Unmarshal(head, &m); err != nil {
 		return Message{}, fmt.Errorf("%w: decode feed message: %v", events.ErrBadRequest, err)
 	}

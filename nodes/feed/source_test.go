@@ -133,6 +133,7 @@ func FuzzDecode(f *testing.F) {
 	v.ID, v.Sent, v.Value, v.Bytes = version(1), true, []byte("a\nb"), 3
 	f.Add((&feed.Message{Node: "a", Stream: version(1), Votes: []feed.Vote{v, v}}).Encode())
 	f.Add([]byte(`{"node":"a","status":"found"}`))
+	f.Add([]byte(`{"node":"a","stream":"00000000-0000-7000-8000-000000000001","votes":[{"value":true}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m, err := feed.Decode(data)
 		if err != nil {
