@@ -37,6 +37,7 @@ type Table struct {
 	self     Self
 	view     atomic.Pointer[View]
 	presence *presence.Nodes // of the others
+	links    sync.Map        // of *link.Estimate, by name
 
 	mu       sync.Mutex // guards what follows
 	next     View       // the view that is published when a change is complete
@@ -124,6 +125,7 @@ func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 	for name := range t.members {
 		if !slices.Contains(names, name) {
 			delete(t.members, name)
+			t.links.Delete(name)
 		}
 	}
 	t.publish()
