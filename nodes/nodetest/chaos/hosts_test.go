@@ -44,6 +44,17 @@ func TestHosts(t *testing.T) {
 
 	c.machines[3].Set(hosts.Link{Delay: 100 * time.Millisecond})
 	c.useAll("slow")
+	c.machines[3].Set(hosts.Link{Up: 8_000_000, Down: 8_000_000})
+	const size = 100_000
+	cost := c.traffic(3, func() {
+		c.each(1, func(key []byte, _ int) error {
+			_, err := c.clientTCP(3).Put(t.Context(), key, make([]byte, size))
+			return err
+		})
+	})
+	if cost.Received < size {
+		t.Errorf("a put of %d bytes through a narrow link is counted as %+v", size, cost)
+	}
 	c.machines[3].Set(hosts.Link{})
 
 	old := c.move(2)
@@ -167,6 +178,13 @@ func openNetwork(t *testing.T, ipv6 bool) *hosts.Network {
 		}
 	})
 	return network
+}
+
+// traffic returns what crosses the link of node i while f runs.
+func (c *cluster) traffic(i int, f func()) hosts.Traffic {
+	before := c.machines[i].Traffic()
+	f()
+	return c.machines[i].Traffic().Since(before)
 }
 
 // hostPorts are those of every node on a host of its own.

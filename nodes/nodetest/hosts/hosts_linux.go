@@ -35,6 +35,8 @@ type Host struct {
 	namespace int // a file
 	device    device
 	link      atomic.Pointer[Link]
+	up, down  pipe
+	traffic   counters
 	moving    sync.Mutex // held while the host gets another address
 	addr      netip.Addr // guarded by network.mu
 }
@@ -91,6 +93,7 @@ func (n *Network) Add() (*Host, error) {
 // add makes a host of the namespace that enter enters.
 func (n *Network) add(enter func() error) (*Host, error) {
 	h := &Host{network: n}
+	h.up.queue, h.down.queue = make(chan packet, maxQueued), make(chan packet, maxQueued)
 	h.Set(Link{})
 	err := onThread(func() (err error) {
 		if err := enter(); err != nil {

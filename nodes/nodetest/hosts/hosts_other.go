@@ -28,6 +28,9 @@ func (*Host) Addr() netip.Addr { return netip.Addr{} }
 // Set changes nothing.
 func (*Host) Set(Link) {}
 
+// Traffic is always zero.
+func (*Host) Traffic() Traffic { return Traffic{} }
+
 // Move goes nowhere.
 func (*Host) Move() error { return errors.ErrUnsupported }
 

@@ -4,8 +4,10 @@ package hosts_test
 
 import (
 	"errors"
+	"io"
 	"net"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
@@ -137,6 +139,82 @@ func TestNetwork_Partition(t *testing.T) {
 	}
 	if came := echoes(t, here, h.Addr(), 1, usual); came != 1 {
 		t.Error("this machine does not reach it")
+	}
+}
+
+func TestHost_Bandwidth(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	const size, count, bits = 1000, 100, 800_000 // the burst is a second's worth, of which a quarter fits the queue
+	for _, link := range []hosts.Link{{Up: bits}, {Down: bits}} {
+		_, h, conn := open(t, false)
+		h.Set(link)
+		begun, echoed := time.Now(), 0
+		for range count {
+			const headers = 28
+			if _, err := conn.WriteToUDPAddrPort(make([]byte, size-headers), netip.AddrPortFrom(h.Addr(), 7)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for within := usual; ; echoed++ {
+			if echoed >= count/4 {
+				within = 100 * time.Millisecond
+			}
+			_ = conn.SetReadDeadline(time.Now().Add(within))
+			if _, err := conn.Read(make([]byte, size)); err != nil {
+				break
+			}
+			if took := time.Since(begun); float64(8*size*(echoed+1)) > bits*took.Seconds() {
+				t.Fatalf("%+v: %d packets passed in %v", link, echoed+1, took)
+			}
+		}
+		if echoed < count/4 || echoed == count {
+			t.Errorf("%+v: %d of %d packets passed", link, echoed, count)
+		}
+		got := h.Traffic()
+		if least := int64(echoed * size); min(got.Sent, got.Received) < least || max(got.Sent, got.Received) > count*size {
+			t.Errorf("%+v: counted %+v for %d packets of %d bytes", link, got, echoed, size)
+		}
+	}
+}
+
+func TestHost_RoundTrips(t *testing.T) {
+	n, server, _ := open(t, false)
+	far, err := n.Add()
+	if err != nil {
+		t.Fatal(err)
+	}
+	far.Set(hosts.Link{Delay: 20 * time.Millisecond})
+	var listener net.Listener
+	if err := server.Do(func() (err error) { listener, err = net.Listen("tcp", ":7"); return err }); err != nil {
+		t.Fatal(err)
+	}
+	var wait sync.WaitGroup
+	defer wait.Wait()
+	defer listener.Close()
+	wait.Go(func() {
+		if conn, err := listener.Accept(); err == nil {
+			_, _ = io.Copy(conn, conn)
+			conn.Close()
+		}
+	})
+	before := far.Traffic()
+	err = far.Do(func() error {
+		conn, err := net.Dial("tcp", netip.AddrPortFrom(server.Addr(), 7).String())
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		for i := 0; i < 3 && err == nil; i++ {
+			if _, err = conn.Write([]byte{1}); err == nil {
+				_, err = conn.Read(make([]byte, 1))
+			}
+		}
+		return err
+	})
+	if got := far.Traffic().Since(before); err != nil || got.RoundTrips != 4 {
+		t.Errorf("a handshake and three requests: %+v, %v", got, err)
 	}
 }
 

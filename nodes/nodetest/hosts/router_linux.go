@@ -5,49 +5,79 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
 	largest = 64 << 10 // bytes of a packet
-	// maxQueued packets of a host are on their way, as in a router's buffer: the next ones are lost.
+	// maxQueued packets may be in transit in one direction of a link. Further ones are dropped.
 	maxQueued = 16 << 10
+	// maxBacklog is how long a packet may wait for a link with limited bandwidth.
+	maxBacklog = 250 * time.Millisecond
+
+	protocolTCP      = 6
+	flagSYN, flagACK = 0x02, 0x10
 )
 
-// packet is on its way.
+// packet is an IP packet in transit.
 type packet struct {
 	bytes []byte
 	due   time.Time
+	trip  int64 // the round trip that the packet begins or completes for the link's host; 0 if none
 }
 
-// route passes on what a host sends, in that order, until its device is closed.
-func (n *Network) route(from *Host, draw *rand.Rand) {
-	queue := make(chan packet, maxQueued)
-	var wait sync.WaitGroup
-	defer wait.Wait()
-	defer close(queue)
-	wait.Go(func() {
-		for p := range queue {
-			if n.until(p.due) {
-				n.deliver(from, p.bytes, draw)
-			}
-		}
-	})
-	room := make([]byte, largest)
+// pipe is one direction of a link.
+type pipe struct {
+	queue chan packet
+	mu    sync.Mutex
+	free  time.Time // when the queued packets will have been transmitted
+}
+
+// counters hold the [Traffic] of a host.
+type counters struct {
+	sent, received   atomic.Int64
+	begun, completed atomic.Int64 // the last round trip whose request has arrived, and whose reply has
+}
+
+// push queues a packet, or drops it if the pipe is full.
+func (p *pipe) push(next packet, bitsPerSecond int, delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if bitsPerSecond == 0 || p.free.Before(now) {
+		p.free = now
+	}
+	if p.free.Sub(now) > maxBacklog {
+		return
+	}
+	if bitsPerSecond > 0 {
+		p.free = p.free.Add(time.Duration(8*len(next.bytes)) * time.Second / time.Duration(bitsPerSecond))
+	}
+	next.due = p.free.Add(delay)
+	select {
+	case p.queue <- next:
+	default:
+	}
+}
+
+// drain passes each packet to f when it is due, until done is closed.
+func (p *pipe) drain(done <-chan struct{}, f func(packet)) {
 	for {
-		size, err := from.device.Read(room)
-		if err != nil {
-			return
-		}
 		select {
-		case queue <- packet{slices.Clone(room[:size]), time.Now().Add(from.link.Load().Delay)}:
-		default:
+		case next := <-p.queue:
+			if !sleepUntil(next.due, done) {
+				return
+			}
+			f(next)
+		case <-done:
+			return
 		}
 	}
 }
 
-// until waits, and reports whether the network still goes on.
-func (n *Network) until(due time.Time) bool {
+// sleepUntil returns false if done is closed first.
+func sleepUntil(due time.Time, done <-chan struct{}) bool {
 	left := time.Until(due)
 	if left <= 0 {
 		return true
@@ -55,28 +85,78 @@ func (n *Network) until(due time.Time) bool {
 	select {
 	case <-time.After(left):
 		return true
-	case <-n.done:
+	case <-done:
 		return false
 	}
 }
 
-// deliver hands a packet to the host that has its destination address, if any, and if the links let it pass.
-func (n *Network) deliver(from *Host, bytes []byte, draw *rand.Rand) {
+// route carries the packets of a host, in order, until the network is closed.
+func (n *Network) route(h *Host, draw *rand.Rand) {
+	var wait sync.WaitGroup
+	defer wait.Wait()
+	wait.Go(func() { h.up.drain(n.done, func(p packet) { n.forward(h, p, draw) }) })
+	wait.Go(func() { h.down.drain(n.done, h.receive) })
+	buffer := make([]byte, largest)
+	for {
+		size, err := h.device.Read(buffer)
+		if err != nil {
+			return
+		}
+		p, link := packet{bytes: slices.Clone(buffer[:size])}, h.link.Load()
+		if !destination(p.bytes).IsMulticast() { // the kernel looks for IPv6 routers
+			h.traffic.sent.Add(int64(size))
+		}
+		if carriesData(p.bytes) {
+			p.trip = h.traffic.completed.Load() + 1
+		}
+		h.up.push(p, link.Up, link.Delay)
+	}
+}
+
+// forward passes a packet to the host that has its destination address, if there is one and the links allow it.
+func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 	n.mu.RLock()
-	to := n.at[destination(bytes)]
+	to := n.at[destination(p.bytes)]
 	n.mu.RUnlock()
 	if to == nil {
 		return
 	}
 	a, b := from.link.Load(), to.link.Load()
 	apart := a.Side != b.Side && a.Side != 0 && b.Side != 0
-	if apart || b.DialsOnly && opensConnection(bytes) || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
+	if apart || b.DialsOnly && opensConnection(p.bytes) || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
 		return
 	}
-	_, _ = to.device.Write(bytes) // who does not take it now has lost it
+	if p.trip > 0 {
+		raiseTo(&from.traffic.begun, p.trip)
+		p.trip = to.traffic.begun.Load()
+	}
+	if b.Down > 0 {
+		to.down.push(p, b.Down, 0)
+	} else {
+		to.receive(p)
+	}
 }
 
-// destination is that of an IP packet.
+// receive hands a packet to the host's kernel.
+func (h *Host) receive(p packet) {
+	h.traffic.received.Add(int64(len(p.bytes)))
+	raiseTo(&h.traffic.completed, p.trip)
+	_, _ = h.device.Write(p.bytes) // a failed write is a lost packet
+}
+
+// Traffic returns the totals since the host was added.
+func (h *Host) Traffic() Traffic {
+	return Traffic{h.traffic.sent.Load(), h.traffic.received.Load(), h.traffic.completed.Load()}
+}
+
+// raiseTo sets counter to value if that is higher.
+func raiseTo(counter *atomic.Int64, value int64) {
+	for old := counter.Load(); old < value && !counter.CompareAndSwap(old, value); {
+		old = counter.Load()
+	}
+}
+
+// destination returns the destination address of an IP packet.
 func destination(bytes []byte) (addr netip.Addr) {
 	switch {
 	case len(bytes) >= 20 && bytes[0]>>4 == 4:
@@ -87,12 +167,30 @@ func destination(bytes []byte) (addr netip.Addr) {
 	return addr
 }
 
+// segment returns the flags and the payload size of an IP packet that holds a TCP segment.
+func segment(packet []byte) (flags byte, payload int, ok bool) {
+	const minHeader, offsetAt, flagsAt = 20, 12, 13
+	if len(packet) < 2*minHeader {
+		return 0, 0, false
+	}
+	protocol, start := packet[9], int(packet[0]&0x0f)*4
+	if packet[0]>>4 == 6 {
+		protocol, start = packet[6], 40
+	}
+	if protocol != protocolTCP || len(packet) < start+minHeader {
+		return 0, 0, false
+	}
+	return packet[start+flagsAt], len(packet) - start - int(packet[start+offsetAt]>>4)*4, true
+}
+
 // opensConnection reports whether an IP packet is a TCP SYN without ACK.
 func opensConnection(packet []byte) bool {
-	const tcp, flagsAt, syn, ack = 6, 13, 0x02, 0x10
-	protocol, header := packet[9], int(packet[0]&0x0f)*4
-	if packet[0]>>4 == 6 {
-		protocol, header = packet[6], 40
-	}
-	return protocol == tcp && len(packet) > header+flagsAt && packet[header+flagsAt]&(syn|ack) == syn
+	flags, _, ok := segment(packet)
+	return ok && flags&(flagSYN|flagACK) == flagSYN
+}
+
+// carriesData reports whether an IP packet is a TCP segment with data or SYN.
+func carriesData(packet []byte) bool {
+	flags, payload, ok := segment(packet)
+	return ok && (payload > 0 || flags&flagSYN != 0)
 }
