@@ -32,6 +32,7 @@ type Broker struct {
 	auth     *authenticator // nil: everybody may do everything
 	watcher  *watcher       // nil before the server is ready
 	resting  atomic.Bool    // a leaf does not look for a hub
+	dials    int            // how many other servers it dials at its start
 	close    sync.Once
 }
 
@@ -60,12 +61,12 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	log := newLogger(o.Logger)
 	s.SetLoggerV2(log, false, false, false)
 	s.Start()
-	b := &Broker{server: s, log: log, auth: auth, settings: settings{opts: opts}}
+	b := &Broker{server: s, log: log, auth: auth, settings: settings{opts: opts}, dials: o.dials(opts)}
 	if err := b.ready(ctx); err != nil {
 		b.Close()
 		return nil, fmt.Errorf("start nats server %s: %w", o.Name, err)
 	}
-	b.watcher = watch(b, o.PollEvery)
+	b.watcher = watch(b, o.PollEvery, o.Alive)
 	return b, nil
 }
 
@@ -110,6 +111,11 @@ func (b *Broker) News() <-chan struct{} { return b.log.news }
 func (b *Broker) Refused(route string) bool {
 	_, refused := b.log.refused.Load(route)
 	return refused
+}
+
+// Connecting reports whether the server has joined no other one yet, while some first attempt has not failed either.
+func (b *Broker) Connecting() bool {
+	return b.server.NumRemotes()+b.server.NumLeafNodes() == 0 && int(b.log.errors.Load()) < b.dials
 }
 
 // Interest reports whether anybody listens to a subject, here or at a joined
@@ -168,7 +174,8 @@ type logger struct {
 	log     *slog.Logger
 	fatal   chan error
 	news    chan struct{}
-	refused sync.Map // addresses where nobody listened
+	refused sync.Map     // addresses where nobody listened
+	errors  atomic.Int64 // the server logs the first failed attempt for each address as one
 }
 
 var _ server.Logger = (*logger)(nil)
@@ -202,6 +209,7 @@ func (l *logger) Errorf(format string, v ...any) {
 	for _, arg := range v {
 		l.noteRefusal(arg)
 	}
+	l.errors.Add(1)
 	l.hint()
 }
 

@@ -98,15 +98,16 @@ type watcher struct {
 	logging rate.Sometimes
 	cutOff  int // clients since the last warning
 
-	heard    map[uint64]heard // by route
-	listened time.Time        // when that was
-	hasty    bool             // whether routes are given up soon
+	alive    func(server string) bool // see [Options.Alive]
+	heard    map[uint64]heard         // by route
+	listened time.Time                // when that was
+	hasty    bool                     // whether routes are given up soon
 }
 
-func watch(b *Broker, pollEvery time.Duration) *watcher {
+func watch(b *Broker, pollEvery time.Duration, alive func(string) bool) *watcher {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &watcher{broker: b, log: b.log.log, pollEvery: cmp.Or(pollEvery, time.Second), collected: make(chan struct{}, 1),
-		logging: rate.Sometimes{Interval: time.Minute}, stop: stop}
+		logging: rate.Sometimes{Interval: time.Minute}, stop: stop, alive: alive}
 	w.hearCollections(ctx)
 	w.wait.Go(func() { w.run(ctx) })
 	return w

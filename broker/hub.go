@@ -29,3 +29,13 @@ func (b *Broker) Rejoin() {
 		_ = b.server.DisconnectClientByID(hub.ID) // else it has gone by itself
 	}
 }
+
+// SentToHub returns the bytes of messages that a leaf has sent or queued on its current connection to a hub.
+func (b *Broker) SentToHub() (bytes int64) {
+	if leaves, err := b.server.Leafz(nil); err == nil { // only options can be wrong
+		for _, hub := range leaves.Leafs {
+			bytes += hub.OutBytes
+		}
+	}
+	return bytes
+}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -60,7 +61,13 @@ func (w *watcher) listen(now time.Time) {
 		return
 	}
 	var silent bool
-	if w.heard, silent = hear(w.heard, list.Routes); silent == w.hasty {
+	w.heard, silent = hear(w.heard, list.Routes)
+	if silent && w.alive != nil {
+		silent = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
+			return w.heard[r.Rid].silent >= silentLooks && !w.alive(r.RemoteName)
+		})
+	}
+	if silent == w.hasty {
 		return
 	}
 	pings := patientPings

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -32,6 +33,9 @@ type Options struct {
 	Nodes *tls.Config // for both ends of routes and leaf connections; must verify the peer; nil: in plain
 	// Authenticate returns what a client may do, or why it may not connect. nil: everybody may do everything.
 	Authenticate func(Credentials) (Permissions, error)
+	// Alive reports whether a server whose route has fallen silent is known to be running, so that the route is probably
+	// busy with a long message. It is then kept for 30 s instead of 6 s. nil: never.
+	Alive func(server string) bool
 }
 
 // Storage is where JetStream keeps its files.
@@ -45,9 +49,10 @@ const (
 	routePing    = 3 * time.Second
 	routeRetries = 1 << 30 // for ever: otherwise a healed partition stays cut
 	// slowWrites is how long what waits for somebody may take to leave, where a write that has begun cannot be done in
-	// parts: over TLS one that was cut off ends the connection. 64 MB want 2 MB/s. Joined servers have it in plain,
-	// too: a phone's radio may stand still for a while.
+	// parts: over TLS one that was cut off ends the connection. 64 MB want 2 MB/s.
 	slowWrites = 30 * time.Second
+	// serverWrites is the same between servers. It lets three values of 1 MB pass a link of 500 kbit/s.
+	serverWrites = time.Minute
 	// Clients that are idle must not take the process's last files, which the journal
 	// and whoever asks for its health want, too.
 	maxClients   = 64 << 10
@@ -55,6 +60,8 @@ const (
 	filesShare   = 8 // one in so many of the process's files may be a client's
 	// leafDials is how soon a leaf dials another hub when its own is gone.
 	leafDials = 250 * time.Millisecond
+	// leafDialTimeout allows for a radio that has to wake up, or for a lost first packet.
+	leafDialTimeout = 2 * time.Second
 )
 
 // clientsOf is how many clients there may be in a process of so many files.
@@ -78,6 +85,7 @@ func (o Options) server() (*server.Options, error) {
 		SyncAlways:    o.Storage.Sync,
 		TLSConfig:     o.TLS,
 		TLSTimeout:    clientTLSWithin,
+		AuthTimeout:   clientTLSWithin + 2, // counts from the same moment
 	}
 	var err error
 	if opts.Host, opts.Port, err = splitAddr(cmp.Or(o.Listen, "127.0.0.1:0")); err != nil {
@@ -101,8 +109,8 @@ const (
 	// usual two.
 	tlsWithin = 10
 	// clientTLSWithin is the same for clients. It is shorter: whoever has not authenticated takes a connection from
-	// others.
-	clientTLSWithin = 4
+	// others. At 400 ms it allows for two lost packets in a row.
+	clientTLSWithin = 5
 )
 
 // advertised is what others dial instead of the address of a listener; empty where that itself is right.
@@ -111,6 +119,15 @@ func (o Options) advertised(host string, port int) string {
 		return ""
 	}
 	return net.JoinHostPort(o.Advertise, strconv.Itoa(port))
+}
+
+// dials returns how many other servers the server dials at once when it starts.
+func (o Options) dials(opts *server.Options) int {
+	if o.Cluster == "" {
+		return min(len(o.Hubs), 1)
+	}
+	isOwn := func(route string) bool { return route == o.Route || route == opts.Cluster.Advertise }
+	return len(slices.DeleteFunc(slices.Clone(o.Routes), isOwn))
 }
 
 // setRoutes joins other servers. One that listens for no routes does not join others either.
@@ -122,7 +139,7 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 		PoolSize:       -1, // one connection: of three only one would carry anything, and that may come last
 		PingInterval:   routePing,
 		MaxPingsOut:    patientPings,
-		WriteDeadline:  slowWrites,
+		WriteDeadline:  serverWrites,
 		TLSConfig:      o.Nodes,
 		TLSTimeout:     tlsWithin,
 	}
@@ -142,11 +159,11 @@ const noPage = "https://no-page.invalid"
 
 // setLeaves lets leaves join, or makes the server one.
 func (o Options) setLeaves(opts *server.Options) (err error) {
-	opts.LeafNode.WriteDeadline = slowWrites
+	opts.LeafNode.WriteDeadline, opts.LeafNode.AuthTimeout = serverWrites, tlsWithin+1
 	if len(o.Hubs) > 0 {
 		opts.LeafNode.ReconnectInterval = leafDials
 		opts.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: o.hubs(), TLS: o.Nodes != nil, TLSConfig: o.Nodes,
-			TLSTimeout: tlsWithin}}
+			TLSTimeout: tlsWithin, DialTimeout: leafDialTimeout, FirstInfoTimeout: tlsWithin * time.Second}}
 	}
 	if o.Hub == "" {
 		return nil

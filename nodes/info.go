@@ -23,52 +23,49 @@ func (n *snapshot) unready() string {
 	return ""
 }
 
+// Info describes the node in full.
 func (n *snapshot) Info() events.Info {
-	stats := n.Store.Stats()
-	info := events.Info{
+	info, stats, now := n.briefInfo(), n.Store.Stats(), n.Clock.Now()
+	info.Rule, info.Cluster = n.rule(), n.Map.Cluster()
+	info.Keys, info.Bytes, info.Misplaced = stats.Keys, stats.Bytes, max(0, n.misplaced-int(n.dropped.Load()))
+	info.Remembers, info.Origins, info.Down = n.members.Remembered(), n.members.Origins(), n.members.Down(now)
+	info.ClockOffMS = n.members.ClockOff(now).Milliseconds()
+	info.Unready, info.Warning = n.unready(), n.Warning()
+	info.Build, info.OS = n.Build, runtime.GOOS
+	info.Load, info.Links, info.Repair, info.Stream = n.meter.load(), n.Links(), n.repairStatus(), n.streamStatus()
+	info.Users, info.CertificateEnds = digest(n.Users), n.CertificateExpiry()
+	if n.Describe != nil {
+		n.Describe(&info)
+	}
+	return info
+}
+
+// briefInfo returns what other nodes need to know. Its size does not depend on the number of nodes, except during a
+// change of the map.
+func (n *snapshot) briefInfo() events.Info {
+	now := n.Clock.Now()
+	return events.Info{
 		Node:         n.Name,
 		ID:           n.id,
 		Intents:      true,
 		HashTags:     true,
-		Rule:         n.rule(),
 		Map:          n.Map.ID(),
-		Cluster:      n.Map.Cluster(),
+		Cluster:      events.Cluster{Name: n.Map.Name(), Epoch: n.Map.Epoch(), Copies: n.Map.Copies()},
 		Earlier:      n.members.View().EarlierClusters(),
-		Keys:         stats.Keys,
-		Misplaced:    max(0, n.misplaced-int(n.dropped.Load())),
 		Clean:        n.clean,
 		Filling:      n.abstention() != nil,
 		Unavailable:  n.unavailable() != nil,
 		Origin:       n.Store.Origin().ID,
 		BeatInterval: n.BeatInterval,
 		Newest:       n.Store.Newest(),
-		Remembers:    n.members.Remembered(),
-		Origins:      n.members.Origins(),
-		Bytes:        stats.Bytes,
 		Started:      n.started.UTC(),
-		UptimeMS:     n.Clock.Now().Sub(n.started).Milliseconds(),
-		Time:         n.Clock.Now().UnixMilli(),
+		UptimeMS:     now.Sub(n.started).Milliseconds(),
+		Time:         now.UnixMilli(),
 		Date:         n.reportedExpiryTime(),
-		ClockOffMS:   n.members.ClockOff(n.Clock.Now()).Milliseconds(),
-		Unready:      n.unready(),
-		Warning:      n.Warning(),
-		Build:        n.Build,
-		OS:           runtime.GOOS,
-		Load:         n.meter.load(),
-		Links:        n.Links(),
-		Repair:       n.repairStatus(),
-		Down:         n.members.Down(n.Clock.Now()),
 		Addresses:    n.CurrentAddresses(),
-		Stream:       n.streamStatus(),
 		Settings:     digest(n.Settings),
-		Users:        digest(n.Users),
-
-		CertificateEnds: n.CertificateExpiry(), CAKey: n.CAKey(),
+		CAKey:        n.CAKey(),
 	}
-	if n.Describe != nil {
-		n.Describe(&info)
-	}
-	return info
 }
 
 // SetAddresses replaces [Options.Addresses], after the machine's address has changed.

@@ -44,8 +44,12 @@ func (n *Node) AdoptMap(m *placement.Map, earlier []*placement.Map) error {
 // AdoptMapAsNonMember lets an empty node use the map of a running cluster that it has yet to join, because its own
 // cluster file is ahead of the cluster. It reports whether the node now uses the map of info.
 func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
+	isSelf := func(m events.Member) bool { return m.Name == n.Name }
+	if slices.ContainsFunc(info.Cluster.Nodes, isSelf) || !n.Store.Newest().IsZero() {
+		return false
+	}
 	m, earlier, err := mapsOf(info)
-	if err != nil || m.Name() != n.Map().Name() || m.Index(n.Name) >= 0 || !n.Store.Newest().IsZero() {
+	if err != nil || m.Name() != n.Map().Name() {
 		return false
 	}
 	n.mapMu.Lock()

@@ -1,6 +1,7 @@
 // Package presence tracks which nodes are up, as seen by one node or client.
 //
 // A node counts as up for 3 s after its last message, or for three heartbeat intervals if that is longer, up to 30 s.
+// A distant node gets 20 round trips, because TCP needs several to recover from lost packets.
 // It counts as down at once if it announces its shutdown, refuses a connection, or times out and has sent nothing
 // since.
 //
@@ -48,6 +49,7 @@ type Nodes struct {
 type present struct {
 	name         string
 	upFor        int64          // after it was heard
+	minUpFor     time.Duration  // what its distance requires
 	until        atomic.Int64   // when it is down unless it is heard
 	refusesUntil atomic.Int64   // asking it costs no time until then, though it is down: see [Nodes.Refuses]
 	heard        int64          // when it was last; negative before
@@ -156,8 +158,20 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 		case at < n.going:
 			return
 		}
-		n.heard, n.upFor = at, int64(max(p.upFor, UpFor(interval)))
+		n.heard, n.upFor = at, int64(max(p.upFor, UpFor(interval), n.minUpFor))
 		n.until.Store(at + n.upFor)
+	}
+}
+
+// silentTrips is for how many round trips a node may be silent.
+const silentTrips = 20
+
+// SetDistance records the round trip to a node. It applies from the node's next message.
+func (p *Nodes) SetDistance(name string, roundTrip time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n := p.find(name); n != nil {
+		n.minUpFor = min(silentTrips*roundTrip, UpFor(events.LeafInterval))
 	}
 }
 

@@ -1,13 +1,15 @@
 package bus
 
 import (
+	"time"
+
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
 )
 
 // isLeaf reports whether this node's heartbeat interval is so long that the heartbeats of other nodes would keep it
-// awake. A leaf does not subscribe to them, and polls the other nodes instead.
+// awake. A leaf does not subscribe to them, and has the other nodes reply to its own instead.
 func (s *Server) isLeaf() bool { return s.node.BeatInterval.Duration() > events.BeatEvery }
 
 // heartbeatSubject returns the subject of the heartbeats that this node subscribes to, which always include its own.
@@ -34,7 +36,19 @@ func (s *Server) publishHeartbeat(going bool) {
 // nothing from the silence of others.
 func (s *Server) handleHeartbeat(m *nats.Msg) {
 	b, err := events.DecodeBeat(m.Data)
-	if err == nil && m.Subject == s.Subjects.Beat(b.Node) && s.node.HandleHeartbeat(b, events.PathNATS) {
+	if err != nil || m.Subject != s.Subjects.Beat(b.Node) {
+		return
+	}
+	if m.Reply != "" && !s.isLeaf() {
+		s.logError("answer heartbeat", m.Respond(s.node.Heartbeat().Message()))
+	}
+	s.receiveHeartbeat(b)
+}
+
+// receiveHeartbeat records a heartbeat, and queries its sender if there is something to learn.
+func (s *Server) receiveHeartbeat(b events.Beat) {
+	changed := s.node.HandleHeartbeat(b, events.PathNATS)
+	if (changed || s.node.Members().NeedsQuery(b, time.Now())) && isName(b.Node) {
 		s.scheduleProbe(b.Node)
 	}
 }
@@ -42,7 +56,7 @@ func (s *Server) handleHeartbeat(m *nats.Msg) {
 // Probe schedules a request for the named node's info. If that node answers, it counts as up.
 func (s *Server) Probe(name string) { s.scheduleProbe(name) }
 
-// scheduleProbe queues a probe without blocking. If the queue is full, the next periodic poll covers the node.
+// scheduleProbe queues a probe without blocking. If the queue is full, the node's next heartbeat repeats it.
 func (s *Server) scheduleProbe(name string) {
 	select {
 	case s.toProbe <- name:

@@ -45,6 +45,9 @@ type Options struct {
 	// Absent reports whether another node is certainly not on the bus, because nothing listens at its route address.
 	// It is nil if the node does not run the NATS server, and so cannot tell.
 	Absent func(node string) bool
+	// Connecting reports whether the node's NATS server is still establishing its first connection to another. Nil means
+	// never.
+	Connecting func() bool
 	// InDoubt reports whether another process may have taken over this node's name. Both would receive the same
 	// requests, so this one must not report that a request was not executed. Nil means never.
 	InDoubt func() bool
@@ -97,7 +100,7 @@ func New(conn *nats.Conn, node *nodes.Node, publisher *Publisher, o Options) *Se
 	}
 	return &Server{Options: o, conn: conn, node: node, runID: node.Info().ID, publisher: publisher,
 		required: map[string]bool{}, outbox: make(chan func(), outboxSize), done: make(chan struct{}),
-		failed: make(chan error, 1), toProbe: make(chan string, maxPending),
+		failed: make(chan error, 1), toProbe: make(chan string, maxBacklog),
 		logLimiter: rate.Sometimes{Interval: time.Minute}}
 }
 
@@ -222,8 +225,9 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		s.publisher.startWatch(reqs[0].Limit)
 		fallthrough
 	case events.OpInfo:
-		s.recordSender(m.Data)
-		s.respondInfo(m, user)
+		query := nodes.ParseInfoQuery(m.Data)
+		s.recordSender(query, m.Subject)
+		s.respondInfo(m, query, user)
 		return
 	}
 	if s.InDoubt() {
@@ -357,8 +361,12 @@ func (s *Server) runOutbox() {
 func (s *Server) Failed() <-chan error { return s.failed }
 
 // shutdownGrace is how long a node keeps serving after it has announced its shutdown. Clients that have not seen the
-// announcement still name it as coordinator, and the outcome of their writes would be unknown.
-const shutdownGrace = 50 * time.Millisecond
+// announcement still name it as coordinator, and the outcome of their writes would be unknown. The round trip to the
+// most distant node is added, up to maxShutdownTrip.
+const (
+	shutdownGrace   = 50 * time.Millisecond
+	maxShutdownTrip = time.Second
+)
 
 // Close announces the shutdown and answers the requests in flight. It is idempotent. The store must still be open.
 func (s *Server) Close() error {
@@ -367,7 +375,8 @@ func (s *Server) Close() error {
 			s.stop()
 			s.leaveQueueGroup()
 			s.publisher.Notify(events.Event{Type: events.EventDrain})
-			<-time.After(shutdownGrace)
+			trip := s.node.Members().Farthest(s.node.Clock.Now()).Distance()
+			<-time.After(shutdownGrace + min(trip, maxShutdownTrip))
 		}
 		s.drain(s.subs)
 		s.writes.Wait()
@@ -379,7 +388,7 @@ func (s *Server) Close() error {
 		s.background.Wait()
 		for _, conn := range []*nats.Conn{s.conn, s.publisher.conn} {
 			if conn != nil && conn.IsConnected() {
-				s.logError("flush", conn.FlushTimeout(time.Second))
+				s.logError("flush", conn.FlushTimeout(s.timeout(time.Second)))
 			}
 		}
 		s.publisher.close()

@@ -75,7 +75,7 @@ func (c *Channels) Listen(handle func(channel, message []byte)) (stop func(), er
 		return nil, unreachable(err)
 	}
 	stop = func() { _ = sub.Unsubscribe() } // fails only if the subscription has already ended
-	if err := conn.FlushTimeout(2 * time.Second); err != nil {
+	if err := conn.FlushTimeout(c.timeout()); err != nil {
 		stop()
 		return nil, unreachable(err)
 	}
@@ -85,7 +85,16 @@ func (c *Channels) Listen(handle func(channel, message []byte)) (stop func(), er
 	return stop, nil
 }
 
-// confirmSubscriptionTimeout limits the wait for a node that counts as up, but does not respond.
+// timeout returns how long to wait for the NATS server, or for all nodes.
+func (c *Channels) timeout() time.Duration {
+	const base = 2 * time.Second
+	if c.Node == nil {
+		return base
+	}
+	return c.Node.Members().Farthest(c.Node.Clock.Now()).Timeout(base)
+}
+
+// confirmSubscriptionTimeout limits the wait for a near node that counts as up, but does not respond.
 const confirmSubscriptionTimeout = time.Second
 
 // awaitNodes makes a round trip to each node that is up. A NATS server forwards a subscription before it reads the
@@ -93,13 +102,15 @@ const confirmSubscriptionTimeout = time.Second
 // and each one on the way, has all earlier subscriptions of the connection.
 func (c *Channels) awaitNodes(conn *nats.Conn) {
 	var requests sync.WaitGroup
+	query := c.Node.NewInfoQuery().Message()
 	for _, name := range c.Node.Members().View().Names() {
 		if name == c.Node.Name || !c.isUp(name) {
 			continue
 		}
 		requests.Go(func() {
 			// An unreachable node must not prevent subscriptions, so errors are ignored.
-			_, _ = conn.Request(c.subjects.Node(name, events.OpInfo), []byte("{}"), confirmSubscriptionTimeout)
+			_, _ = conn.Request(c.subjects.Node(name, events.OpInfo), query,
+				c.Node.Members().Link(name).Timeout(confirmSubscriptionTimeout))
 		})
 	}
 	requests.Wait()

@@ -24,7 +24,8 @@ func (c *Channels) Watch(h feed.Handler) (stop func(), err error) {
 		return nil, err
 	}
 	o := natsfeed.Options{Handler: h, Conn: conn, Subjects: c.subjects, Up: c.isUp, Read: c.readStates,
-		Map: func(context.Context, uint64) (*placement.Map, error) { return c.Node.Map(), nil }}
+		Timeout: c.timeout(),
+		Map:     func(context.Context, uint64) (*placement.Map, error) { return c.Node.Map(), nil }}
 	sub, err := natsfeed.Subscribe(context.Background(), o)
 	if err != nil {
 		return nil, err

@@ -2,10 +2,8 @@ package bus
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
@@ -13,22 +11,28 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/members"
 )
 
 const (
-	confirmTimeout       = time.Second            // for a node to confirm a reported conflict
-	answerTimeout        = 5 * time.Second        // for the answers to a broadcast query
-	minBroadcastInterval = time.Second            // between broadcasts that events trigger
-	minQueryInterval     = 100 * time.Millisecond // between queries to the same node
-	maxPending           = 16                     // open queries to single nodes
+	// The next three are minimums, which grow with the round trip.
+	confirmTimeout   = time.Second            // how long a starting node waits for a conflict to be confirmed
+	answerTimeout    = 5 * time.Second        // how long a query stays open
+	minQueryInterval = 100 * time.Millisecond // between queries to the same node
+
+	minBroadcastInterval = time.Second // between broadcasts that events trigger
+	maxStrangerQueries   = 16          // open queries to names that are not in the map
+	maxBacklog           = 2048        // answers, and nodes to query; one of each from every node must fit
 	// newcomerPeriod is how long after its start a node yields to a conflicting process. After that it stays.
 	newcomerPeriod = 10 * time.Second
 )
 
-// handshake continually queries the other nodes on the bus for their info. It detects a duplicate name or a
-// conflicting map, and learns which nodes no longer hold keys under an earlier map. The results are kept in
-// [members.Table].
+// handshake queries the other nodes on the bus for their info. It detects a duplicate name or a conflicting map, and
+// learns which nodes no longer hold keys under an earlier map. The results are kept in [members.Table].
+//
+// A starting node queries all others. After that, a node is queried when its heartbeat shows a change, so a restart
+// costs each of the others one query. Nodes with the same map answer briefly; see [nodes.InfoQuery].
 //
 // Any client can publish to an inbox. An answer therefore counts only while its query is open, and a conflict only if
 // the node concerned confirms it in reply to a query addressed to it.
@@ -42,24 +46,20 @@ type handshake struct {
 	lastBroadcast time.Time
 	open          map[string]query // by reply subject
 	claimTimer    *time.Timer      // fires when a claim is due for acceptClaims
+	poller
 }
 
-// query is a request for info that may still be answered.
+// query is a request that may still be answered.
 type query struct {
+	nodes.InfoQuery
 	to             string // the addressed node; empty for a broadcast
+	stranger       bool   // that node is not in the map
+	heartbeat      bool   // it is a leaf's heartbeat, and the answers are heartbeats
 	sent, deadline time.Time
 }
 
-// querySender identifies the node that sent a query. Two processes with the same name use it to verify each other, and
-// a leaf, which receives no heartbeats, learns of a newer map from it.
-type querySender struct {
-	From string         `json:"x-from"`
-	Run  events.Version `json:"x-run"`
-	Map  events.MapID   `json:"x-map"`
-}
-
 func (s *Server) newHandshake() (*handshake, error) {
-	h := &handshake{server: s, members: s.node.Members(), answers: make(chan *nats.Msg, 256),
+	h := &handshake{server: s, members: s.node.Members(), answers: make(chan *nats.Msg, maxBacklog),
 		open: map[string]query{}}
 	h.claimTimer = time.NewTimer(members.ClaimFor)
 	h.inbox = events.NewInbox(s.conn.Opts.InboxPrefix) + "."
@@ -72,39 +72,50 @@ func (s *Server) newHandshake() (*handshake, error) {
 
 func (h *handshake) close() {
 	h.claimTimer.Stop()
+	h.followLeaves(nil)
 	_ = h.sub.Unsubscribe()
 }
 
 // queryAll broadcasts a query.
 func (h *handshake) queryAll() {
 	h.lastBroadcast = time.Now()
-	h.send(h.server.Subjects.Broadcast(events.OpInfo), query{"", h.lastBroadcast, h.lastBroadcast.Add(answerTimeout)})
+	h.send(h.server.Subjects.Broadcast(events.OpInfo), query{}, h.server.timeout(answerTimeout))
 }
 
-// queryNode queries one node, unless it has just been queried or too many queries are open.
-func (h *handshake) queryNode(name string, timeout time.Duration) {
-	now, pending := time.Now(), 0
+// queryNode queries one node, unless an answer to the last query may still be on its way, or too many queries to
+// strangers are open.
+func (h *handshake) queryNode(name string) {
+	link, now, strangers := h.members.Link(name), time.Now(), 0
 	for _, q := range h.open {
-		if q.to == name && now.Sub(q.sent) < minQueryInterval {
+		if q.to == name && now.Sub(q.sent) < max(minQueryInterval, 2*link.Distance()) {
 			return
 		}
-		if q.to != "" && now.Before(q.deadline) {
-			pending++
+		if q.stranger && now.Sub(q.sent) < confirmTimeout {
+			strangers++
 		}
 	}
-	if pending < maxPending {
-		h.send(h.server.Subjects.Node(name, events.OpInfo), query{name, now, now.Add(timeout)})
+	stranger := name != h.server.node.Name && !h.members.Knows(name)
+	if !stranger || strangers < maxStrangerQueries {
+		h.send(h.server.Subjects.Node(name, events.OpInfo), query{to: name, stranger: stranger},
+			link.Timeout(answerTimeout))
 	}
 }
 
-func (h *handshake) send(subject string, q query) {
+func (h *handshake) send(subject string, q query, timeout time.Duration) {
+	s := h.server
+	q.InfoQuery = s.node.NewInfoQuery()
+	s.logError("discover other nodes", s.conn.PublishRequest(subject, h.openQuery(q, timeout), q.Message()))
+}
+
+// openQuery registers q as sent now, and returns its reply subject.
+func (h *handshake) openQuery(q query, timeout time.Duration) string {
+	q.sent = time.Now()
+	q.deadline = q.sent.Add(timeout)
 	h.expire(q.sent)
 	h.queries++
 	inbox := h.inbox + strconv.FormatUint(h.queries, 36)
 	h.open[inbox] = q
-	s := h.server
-	text, _ := json.Marshal(querySender{From: s.node.Name, Run: s.runID, Map: s.node.Map().ID()}) // cannot fail
-	s.logError("discover other nodes", s.conn.PublishRequest(subject, inbox, text))
+	return inbox
 }
 
 // expire closes the queries whose deadline has passed.
@@ -116,10 +127,10 @@ func (h *handshake) expire(now time.Time) {
 	}
 }
 
-// awaitsConfirmation reports whether a query to a single node is still open.
-func (h *handshake) awaitsConfirmation(now time.Time) bool {
+// awaitsConfirmation reports whether a node has been queried recently enough for a starting node to wait for it.
+func (h *handshake) awaitsConfirmation(now time.Time, within time.Duration) bool {
 	for _, q := range h.open {
-		if q.to != "" && now.Before(q.deadline) {
+		if q.to != "" && now.Sub(q.sent) < within {
 			return true
 		}
 	}
@@ -130,28 +141,37 @@ func (h *handshake) awaitsConfirmation(now time.Time) bool {
 // concerned, and is returned when that node confirms it. Invalid and unsolicited answers are ignored.
 func (h *handshake) checkAnswer(msg *nats.Msg) (info events.Info, conflict error) {
 	q, asked := h.open[msg.Subject]
-	if !asked || time.Now().After(q.deadline) || len(msg.Data) == 0 { // empty: no responders
+	now := time.Now()
+	if !asked || now.After(q.deadline) || len(msg.Data) == 0 { // empty: no responders
 		return events.Info{}, nil
 	}
-	info, err := events.DecodeInfo(msg.Data)
+	if q.heartbeat {
+		h.handleHeartbeatReply(msg.Data, q.sent, now)
+		return events.Info{}, nil
+	}
+	info, err := q.DecodeReply(msg.Data)
 	if err != nil {
 		h.server.logError("read info", err)
 		return events.Info{}, nil
 	}
 	conflict = h.members.Conflict(info)
+	link := h.members.Link(info.Node)
+	if due := q.sent.Add(2 * link.Distance()); due.After(now) && conflict != nil {
+		now = due // a forged claim may arrive long before the distant node's own answer
+	}
 	switch {
 	case conflict == nil:
 		if q.to == info.Node {
-			h.scheduleClaims(h.members.Deny(msg.Subject, time.Now())) // a conflicting answer to this query is forged
+			h.scheduleClaims(h.members.Deny(msg.Subject, now)) // a conflicting answer to this query is forged
 			h.members.Locate(info)
 		}
-		h.members.RoundTrip(info.Node, time.Since(q.sent))
+		link.Observe(q.sent, now)
 		return info, h.server.node.HandlePeerInfo(info, events.PathNATS)
 	case q.to == info.Node:
-		h.scheduleClaims(h.members.Claim(msg.Subject, info, time.Now()))
+		h.scheduleClaims(h.members.Claim(msg.Subject, info, now))
 		return info, conflict
 	case q.to == "" && isName(info.Node):
-		h.queryNode(info.Node, confirmTimeout)
+		h.queryNode(info.Node)
 	}
 	return events.Info{}, nil
 }
@@ -175,10 +195,10 @@ func (h *handshake) acceptClaims() {
 // isName reports whether name can be part of a subject.
 func isName(name string) bool {
 	const letters = "abcdefghijklmnopqrstuvwxyz0123456789-"
-	return len(name) <= 63 && strings.Trim(name, letters) == ""
+	return name != "" && len(name) <= 63 && strings.Trim(name, letters) == ""
 }
 
-// run sends heartbeats, and polls the other nodes at growing intervals, until ctx is done.
+// run sends heartbeats and queries until ctx is done.
 func (h *handshake) run(ctx context.Context) {
 	s, tries := h.server, 1
 	defer h.close()
@@ -199,18 +219,18 @@ func (h *handshake) run(ctx context.Context) {
 			tries++
 			timer.Reset(h.poll(tries))
 		case <-heartbeat.C:
-			s.publishHeartbeat(false)
+			h.sendHeartbeat()
 			heartbeat.Reset(s.node.UntilHeartbeat())
 		case <-changed: // announce the new map immediately
 			changed = s.node.MapChanged()
 			s.publishHeartbeat(false)
 			heartbeat.Reset(s.node.UntilHeartbeat())
 			for _, name := range h.members.Unaware() {
-				h.queryNode(name, confirmTimeout)
+				h.queryNode(name)
 			}
 		case <-connected:
 			s.publishHeartbeat(false)
-			h.queryNode(s.node.Name, answerTimeout) // the answer proves that the subscriptions work
+			h.queryNode(s.node.Name) // the answer proves that the subscriptions work
 			signal(s.publisher.reprobe)
 		case <-s.publisher.reprobe:
 			tries = 0
@@ -218,7 +238,7 @@ func (h *handshake) run(ctx context.Context) {
 		case <-h.claimTimer.C:
 			h.acceptClaims()
 		case name := <-s.toProbe:
-			h.queryNode(name, confirmTimeout)
+			h.queryNode(name)
 		case msg := <-h.answers:
 			if err := h.handleAnswer(msg); err != nil {
 				s.fail(err)
@@ -226,29 +246,6 @@ func (h *handshake) run(ctx context.Context) {
 			}
 		}
 	}
-}
-
-// poll queries all nodes and retries denied permissions. It returns the interval until the next poll.
-func (h *handshake) poll(tries int) time.Duration {
-	h.queryAll()
-	h.server.reconnectIfDenied()
-	return h.pollInterval(tries)
-}
-
-// pollInterval returns the pause after the given number of polls. A leaf has no other way to learn which nodes are up,
-// so it polls at each of its heartbeats. Long intervals of other nodes end within a second after a leaf's heartbeat,
-// while it is awake anyway, with jitter so that the nodes do not all poll at once.
-func (h *handshake) pollInterval(tries int) time.Duration {
-	now, pause := h.server.node.Clock.Now(), members.Backoff(tries)
-	pause -= rand.N(pause / 8)
-	switch {
-	case h.server.isLeaf():
-		return min(pause, h.server.node.UntilHeartbeat())
-	case pause < events.LeafInterval.Duration():
-		return pause
-	}
-	pause /= 2
-	return pause + events.LeafInterval.UntilBeat(now.Add(pause)) + rand.N(events.BeatEvery)
 }
 
 // handleAnswer handles an answer while the node serves. An error means that the node must leave the bus.
@@ -293,19 +290,23 @@ func (h *handshake) reportConflict(other events.Info, conflict error) {
 	h.server.publisher.Notify(events.Event{Type: events.EventMapMismatch, Detail: conflict.Error()})
 }
 
-// recordSender notes which process sent a query, if the query says so. A process that is new on the bus is queried in
-// return. So is, every time, one with this node's name or with a newer map.
-func (s *Server) recordSender(message []byte) {
-	var a querySender
-	if len(message) < len(`{"x-run":""}`) || json.Unmarshal(message, &a) != nil || a.Run == s.runID || a.Run.IsZero() {
+// recordSender notes which process has sent a query, if any. One with this node's name or with a newer map is queried
+// in return. So is a newcomer by a leaf, which would not receive its heartbeat.
+func (s *Server) recordSender(q nodes.InfoQuery, subject string) {
+	if q.Run == s.runID || q.Run.IsZero() {
 		return
 	}
-	if s.node.Members().NoteAsker(a.Run, time.Now()) {
-		s.ProbeAll()
+	table := s.node.Members()
+	table.NoteAsker(q.Run, time.Now())
+	isNew := s.isLeaf() && subject == s.Subjects.Broadcast(events.OpInfo) && !table.HasMet(q.From, q.Run)
+	if isName(q.From) && (isNew || q.From == s.node.Name || q.Map.Epoch > s.node.Map().Epoch()) {
+		s.scheduleProbe(q.From)
 	}
-	if a.From == s.node.Name || a.Map.Epoch > s.node.Map().Epoch() && isName(a.From) {
-		s.scheduleProbe(a.From)
-	}
+}
+
+// timeout returns base, or more if the most distant node needs it.
+func (s *Server) timeout(base time.Duration) time.Duration {
+	return s.node.Members().Farthest(s.node.Clock.Now()).Timeout(base)
 }
 
 func (s *Server) fail(err error) {

@@ -25,7 +25,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	defer cancel()
 	retry := time.NewTicker(interval)
 	defer retry.Stop()
-	h.queryNode(s.node.Name, timeout)
+	h.queryNode(s.node.Name)
 	for {
 		select {
 		case msg := <-h.answers:
@@ -36,7 +36,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 			if err := s.lastPermissionError(); err != nil {
 				return err
 			}
-			h.queryNode(s.node.Name, timeout)
+			h.queryNode(s.node.Name)
 		case <-ctx.Done():
 			return fmt.Errorf("%w: node %s does not receive its own request on the bus (%s)",
 				events.ErrUnreachable, s.node.Name, s.Subjects.Node(s.node.Name, events.OpInfo))

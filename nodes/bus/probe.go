@@ -16,6 +16,7 @@ const (
 	probeTimeout    = 250 * time.Millisecond
 	firstProbeDelay = 5 * time.Millisecond  // after the first query; each later pause doubles
 	duplicateGrace  = 80 * time.Millisecond // for a duplicate of this node to answer after all other nodes
+	maxConnectWait  = 5 * time.Second       // for the first connection of the node's NATS server
 )
 
 // probe is the state of the check for conflicts that precedes serving.
@@ -31,12 +32,15 @@ type probe struct {
 func (h *handshake) probe(ctx context.Context) error {
 	p := probe{handshake: h, since: h.server.node.Clock.Now()}
 	p.hasPeers = len(p.unanswered()) > 0
-	begun, pause := time.Now(), firstProbeDelay
-	retry, timer := time.NewTimer(0), time.NewTimer(probeTimeout)
+	// No link has been measured yet. Connecting takes at least as many round trips as a query and its confirmation.
+	slowness := h.awaitConnection(ctx)
+	begun, pause := time.Now(), firstProbeDelay+slowness/8
+	timeout, confirmWithin := probeTimeout+slowness, confirmTimeout+slowness
+	retry, timer := time.NewTimer(0), time.NewTimer(timeout)
 	defer retry.Stop()
 	defer timer.Stop()
 	complete, done := false, false
-	for !done || h.awaitsConfirmation(time.Now()) && time.Since(begun) < probeTimeout+confirmTimeout {
+	for !done || h.awaitsConfirmation(time.Now(), confirmWithin) && time.Since(begun) < timeout+confirmWithin {
 		select {
 		case msg := <-h.answers:
 			if err := p.handleAnswer(msg); err != nil {
@@ -53,10 +57,23 @@ func (h *handshake) probe(ctx context.Context) error {
 		}
 		if !complete && p.allAnswered() {
 			complete, done = true, !p.maybeTaken
-			timer.Reset(duplicateGrace)
+			timer.Reset(duplicateGrace + slowness/4)
 		}
 	}
 	return nil
+}
+
+// awaitConnection waits while the node's NATS server is connecting to its first peer. It returns how long that took, or
+// 0 if it timed out.
+func (h *handshake) awaitConnection(ctx context.Context) time.Duration {
+	begun, tick := time.Now(), time.NewTicker(firstProbeDelay)
+	defer tick.Stop()
+	for h.server.Connecting != nil && h.server.Connecting() && ctx.Err() == nil {
+		if now := <-tick.C; now.Sub(begun) > maxConnectWait {
+			return 0
+		}
+	}
+	return time.Since(begun)
 }
 
 // handleAnswer handles an answer during the probe. An error means that the node cannot join this bus.

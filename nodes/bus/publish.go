@@ -21,7 +21,7 @@ func (p *Publisher) Notify(e events.Event) {
 	}
 }
 
-// ProbeAll schedules a query to all nodes. Call it when a link has been restored, or another map has been seen.
+// ProbeAll schedules a query to all nodes. Call it when this node's only link to the bus has been restored.
 func (s *Server) ProbeAll() { signal(s.publisher.reprobe) }
 
 // Observe publishes answers while an observer has requested them, up to the requested rate, and costs nothing

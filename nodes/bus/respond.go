@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/access"
 )
 
@@ -98,8 +99,8 @@ func tooLarge(size int64, entries, limit int) error {
 }
 
 // respondInfo replies with the part of the node's info that user may see. user is nil on the common subjects.
-func (s *Server) respondInfo(m *nats.Msg, user *access.User) {
-	info := s.node.Info()
+func (s *Server) respondInfo(m *nats.Msg, query nodes.InfoQuery, user *access.User) {
+	info := s.node.InfoFor(query)
 	info.Outcomes = s.Coordinator != nil
 	message, err := events.EncodeInfo(info)
 	if err == nil {

@@ -43,6 +43,9 @@ const (
 	// mapWithin is how long the follower may know of a newer map without having it.
 	mapWithin = 2500 * time.Millisecond
 
+	// maxLag limits how long a node's distance delays a probe, whose answer must arrive before the silence is over.
+	maxLag = time.Second
+
 	probeInterval = 500 * time.Millisecond
 	maxNodes      = 4096
 	never         = time.Duration(math.MinInt64 / 2)
@@ -78,6 +81,8 @@ type node struct {
 	asOf       time.Duration // the stream is complete up to this time
 	resumed    time.Duration // when its last gap ended
 	probed     time.Duration
+	// lag is the smallest age that a message has had on arrival since the stream last became intact: a round trip.
+	lag time.Duration
 }
 
 func (n *node) deadline() time.Duration {
@@ -214,11 +219,13 @@ func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
 	switch {
 	case m.Code != "":
 	case !n.intact && now < n.deadline():
+		n.lag = maxLag
 		f.resume(m, n, now)
 	case n.intact && why != "":
 		n.firstEpoch = m.Epoch
 		f.gap(n, from, now, missed, why)
 	}
+	n.lag = min(n.lag, now-n.asOf)
 	for i := range m.Votes {
 		f.vote(n, &m.Votes[i], now)
 	}
@@ -333,8 +340,8 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 		if now >= n.deadline() {
 			f.interrupt(name, now, "cannot reach "+name)
 		}
-		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4
-		if (late || !n.intact) && now-n.probed >= probeInterval {
+		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4+n.lag
+		if (late || !n.intact) && now-n.probed >= probeInterval+n.lag {
 			n.probed, probe = now, append(probe, name)
 		}
 	}

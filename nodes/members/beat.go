@@ -47,6 +47,9 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		return false
 	}
 	m.heard[path] = now
+	if path == events.PathNATS {
+		m.lastBeat = now
+	}
 	m.clock.set(b.Time, now)
 	if b.Run == m.run {
 		m.date.hear(b.Run, b.Date, now)

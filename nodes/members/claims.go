@@ -17,6 +17,8 @@ const (
 	// ClaimFor is how long a claim may be denied.
 	ClaimFor  = 200 * time.Millisecond
 	maxClaims = 16
+	// maxDenials allows for an ordinary answer from every node at once.
+	maxDenials = 4096
 )
 
 // Claim takes such an answer to a question that only this node was asked. It reports
@@ -40,11 +42,24 @@ func (t *Table) Deny(question string, now time.Time) (first bool) {
 }
 
 func (t *Table) claim(question string, info events.Info, now time.Time) (first bool) {
-	if _, claimed := t.claims[question]; claimed || len(t.claims) >= maxClaims {
+	if _, claimed := t.claims[question]; claimed || len(t.claims) >= maxClaims+maxDenials {
+		return false
+	}
+	if info.Node != "" && t.undenied() >= maxClaims {
 		return false
 	}
 	t.claims[question] = claim{info, now}
 	return true
+}
+
+// undenied counts the claims that stand. The mutex is held.
+func (t *Table) undenied() (n int) {
+	for _, c := range t.claims {
+		if c.info.Node != "" {
+			n++
+		}
+	}
+	return n
 }
 
 // Undenied returns what nobody has denied in time, each once. waiting reports whether

@@ -64,7 +64,7 @@ func (c *expiryClock) atLeast(now time.Time) time.Time {
 type PeerClocks struct {
 	Wall time.Time
 	Date time.Time // its expiry clock; zero if that has not begun
-	// Delay is by how much the times may be too early: the last round trip to the node.
+	// Delay is by how much the times may be too early: the round trip to the node.
 	Delay time.Duration
 	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
 	// far ahead now, this node has probably been paused.
@@ -79,7 +79,7 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 		if !m.clock.counts(now) {
 			continue
 		}
-		c := PeerClocks{Wall: m.clock.said.Add(now.Sub(m.clock.at)), Delay: m.roundTrip}
+		c := PeerClocks{Wall: m.clock.said.Add(now.Sub(m.clock.at)), Delay: t.measured(name).RoundTrip()}
 		if m.date.counts(now) {
 			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= inStep {
 				m.date.agreed = m.date.at
@@ -90,15 +90,6 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 		all = append(all, c)
 	}
 	return all
-}
-
-// RoundTrip records how long a node took to answer.
-func (t *Table) RoundTrip(name string, took time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.knows(name) {
-		t.member(name).roundTrip = took
-	}
 }
 
 // ClockOff is how far this machine's wall clock is ahead of the others', see [Middle]; zero where none was heard. It

@@ -119,3 +119,17 @@ func (t *Table) Origins() map[string]events.Version {
 	}
 	return all
 }
+
+// HoldingOf returns the entries of [Table.Remembered] and [Table.Origins] for one node.
+func (t *Table) HoldingOf(name string) (newest, origins map[string]events.Version) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h, known := t.holdings[name]
+	if known {
+		newest = map[string]events.Version{name: h.newest}
+	}
+	if h.hasOrigin {
+		origins = map[string]events.Version{name: h.origin}
+	}
+	return newest, origins
+}

@@ -10,27 +10,28 @@ const (
 	lately   = time.Minute
 	maxNamed = 64 // what is named in anger must not fill the memory
 	maxRuns  = 256
-	// Who has asked is remembered of a large cluster, too: each one that is forgotten
-	// is new when it asks again, and all nodes then ask for each other.
+	// maxAskers exceeds the size of any cluster.
 	maxAskers = 16_384
 )
 
-// recent remembers what was met lately, of so many things at most: when there are
-// more it forgets them all.
+// recent remembers what was seen within a period. When it is full, it forgets everything.
 type recent[K comparable] struct {
-	most int
-	met  map[K]time.Time
+	limit  int
+	period time.Duration
+	met    map[K]time.Time
 }
 
-func newRecent[K comparable](most int) recent[K] { return recent[K]{most, map[K]time.Time{}} }
+func newRecent[K comparable](limit int, period time.Duration) recent[K] {
+	return recent[K]{limit, period, map[K]time.Time{}}
+}
 
 func (r *recent[K]) has(k K, now time.Time) bool {
 	last, known := r.met[k]
-	return known && now.Sub(last) < lately
+	return known && now.Sub(last) < r.period
 }
 
 func (r *recent[K]) note(k K, now time.Time) {
-	if _, known := r.met[k]; !known && len(r.met) >= r.most {
+	if _, known := r.met[k]; !known && len(r.met) >= r.limit {
 		clear(r.met)
 	}
 	r.met[k] = now

@@ -39,15 +39,16 @@ type Table struct {
 	presence *presence.Nodes // of the others
 	links    sync.Map        // of *link.Estimate, by name
 
-	mu       sync.Mutex // guards what follows
-	next     View       // the view that is published when a change is complete
-	members  map[string]*member
-	holdings map[string]holding     // of the nodes that have reported records
-	doubter  events.Version         // the run that named a newer map; zero: none, or several did
-	named    recent[events.MapID]   // other maps that were reported
-	asked    recent[events.Version] // runs that have asked who is there
-	reported recent[events.Version] // runs that were reported to be in conflict
-	claims   map[string]claim       // by the question that they answer
+	mu        sync.Mutex // guards what follows
+	next      View       // the view that is published when a change is complete
+	members   map[string]*member
+	holdings  map[string]holding     // of the nodes that have reported records
+	doubter   events.Version         // the run that named a newer map; zero: none, or several did
+	named     recent[events.MapID]   // other maps that were reported
+	asked     recent[events.Version] // runs that have asked who is there
+	reported  recent[events.Version] // runs that were reported to be in conflict
+	strangers recent[stranger]       // nodes outside the map that were queried
+	claims    map[string]claim       // by the question that they answer
 }
 
 // member is the last word of one other node of the map.
@@ -64,7 +65,8 @@ type member struct {
 	addresses    events.Addresses
 	clock        reading // its wall clock
 	date         expiryClock
-	roundTrip    time.Duration
+	hasCAKey     bool
+	lastBeat     time.Time // when its last heartbeat arrived on the bus
 }
 
 // View is what requests need to know of the other nodes. It never changes.
@@ -91,8 +93,8 @@ type View struct {
 func New(self Self, m *placement.Map, earlier []*placement.Map) *Table {
 	t := &Table{self: self, presence: presence.New(self.Started, presence.UpFor(self.BeatInterval)),
 		members: map[string]*member{}, holdings: map[string]holding{}, claims: map[string]claim{},
-		named: newRecent[events.MapID](maxNamed), asked: newRecent[events.Version](maxAskers),
-		reported: newRecent[events.Version](maxRuns)}
+		named: newRecent[events.MapID](maxNamed, lately), asked: newRecent[events.Version](maxAskers, lately),
+		reported: newRecent[events.Version](maxRuns, lately), strangers: newRecent[stranger](maxRuns, strangerInterval)}
 	t.next.self = self.Name
 	for name, newest := range self.Remembered {
 		origin, known := self.Origins[name]
@@ -177,7 +179,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.clock.set(info.Time, now)
 	m.date.hear(info.ID, info.Date, now)
 	t.hearHolding(info.Node, info.Newest, info.Origin, info.Filling)
-	m.noIntents, m.hashTags = !info.Intents, info.HashTags
+	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
 	t.hearState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
 		Unavailable: info.Unavailable}, now)
@@ -191,6 +193,7 @@ func (t *Table) hearState(m *member, b events.Beat, now time.Time) {
 	case b.Unavailable:
 		t.presence.Unanswered(b.Node, now, now)
 	case !b.Filling:
+		t.presence.SetDistance(b.Node, t.measured(b.Node).Distance())
 		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // only the node's answer says which run it is
 	}
 }

@@ -160,7 +160,7 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 		c.Flags = flagWhole
 		s.batch.Refuse(op, err)
 	case op == events.OpInfo:
-		c.Flags = flagInfo
+		c.Flags, c.forwarded = flagInfo, &forwarded{message: bytes.Clone(text)}
 	case op.Lists():
 		c.Flags = flagWhole
 		s.batch.SubmitLocal(op, reqs)
@@ -237,7 +237,7 @@ func replyNode(s *session, c *call) error {
 		s.out.Bulk(c.Args[0])
 		return nil
 	case flagInfo:
-		message, err := s.server.pool.Info()
+		message, err := s.server.pool.Info(c.forwarded.message)
 		if err == nil {
 			s.out.Bulk(s.user.Redact(events.OpInfo, message))
 		}

@@ -13,10 +13,17 @@ const (
 	revokedPrefix = "revoked/" // revoked/ID: the name of the node whose key is denied
 )
 
-// AddKey records the ID of a public key that a node has presented, unless it is known.
-func (s *Store) AddKey(node, id string) {
-	if name := keyPrefix + node + "/" + id; !s.Get(name, new(bool)) {
-		_ = s.Set(name, true) // a bool always encodes
+// AddKey records the ID of a public key that a node has presented, unless it is known. Every node that sees the key
+// makes the same entry, so it counts as an edit, which is sent to all nodes, only if they may not all see it.
+func (s *Store) AddKey(node, id string, seenByAll bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if name := keyPrefix + node + "/" + id; !s.get(name, new(bool)) {
+		s.entries[name] = Entry{Version: s.entries[name].Version + 1, Value: encode(true)}
+		if !seenByAll {
+			s.edited[name] = s.entries[name]
+		}
+		s.notify()
 	}
 }
 

@@ -8,6 +8,8 @@ const (
 	VerbChange = "change-settings"
 	// VerbExchange has all [Entries] of the sender as its body. The node merges them, and answers with [Exchanged].
 	VerbExchange = "exchange-settings"
+	// VerbOffer has some [Entries] as its body, or none. The node merges them, and answers with [Offered].
+	VerbOffer = "offer-settings"
 )
 
 // Spread is the answer to [VerbChange].
@@ -19,4 +21,10 @@ type Spread struct {
 type Exchanged struct {
 	Newer    Entries `json:"newer,omitempty"`     // what the sender lacks
 	CaughtUp bool    `json:"caught_up,omitempty"` // the node has caught up with its peers since it started
+}
+
+// Offered is the answer to [VerbOffer].
+type Offered struct {
+	Digest   string `json:"digest"`              // of the node's settings, after the merge
+	CaughtUp bool   `json:"caught_up,omitempty"` // as in [Exchanged]
 }

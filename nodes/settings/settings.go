@@ -51,13 +51,13 @@ type Store struct {
 	entries  Entries
 	imported map[string]User // the users file when it was last read; nil if it never was
 	digest   string          // of entries; "" if it must be computed
-	edits    int
+	edited   Entries         // changes that originated here, until they are taken
 	changed  chan struct{}
 }
 
 // New returns an empty store that takes versions from the clock now.
 func New(now func() time.Time) *Store {
-	return &Store{now: now, entries: Entries{}, changed: make(chan struct{})}
+	return &Store{now: now, entries: Entries{}, edited: Entries{}, changed: make(chan struct{})}
 }
 
 // Get decodes the value of name into v, and reports whether there is one that v can hold.
@@ -88,7 +88,7 @@ func (s *Store) put(name string, value json.RawMessage) {
 		return
 	}
 	s.entries[name] = Entry{Version: max(s.now().UnixMilli(), old.Version+1), Value: value}
-	s.edits++
+	s.edited[name] = s.entries[name]
 	s.notify()
 }
 
@@ -118,11 +118,13 @@ func (s *Store) Changed() <-chan struct{} {
 	return s.changed
 }
 
-// Edits counts the changes that originated in this store, as opposed to merged ones.
-func (s *Store) Edits() int {
+// TakeEdits returns the changes that have originated in this store since the last call, as opposed to merged ones.
+func (s *Store) TakeEdits() Entries {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.edits
+	edited := s.edited
+	s.edited = Entries{}
+	return edited
 }
 
 // Entries returns a copy of all entries, including tombstones.

@@ -143,11 +143,16 @@ func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte))
 	if !p.link.exchanging.CompareAndSwap(false, true) {
 		return
 	}
+	sentAt, connected := time.Now(), p.link.state() == events.LinkUp
 	p.send(op, message, 0, func(text []byte, err error) {
 		p.link.exchanging.Store(false)
-		if err == nil {
-			handle(text)
+		if err != nil {
+			return
 		}
+		if connected { // otherwise the time includes the dial
+			p.pool.node.Members().Link(p.name).Observe(sentAt, time.Now())
+		}
+		handle(text)
 	})
 }
 
@@ -161,10 +166,9 @@ func (pl *Pool) HandleHeartbeat(message []byte) {
 		return
 	}
 	if p := pl.peer(b.Node); p.hasAddress() {
-		sentAt := time.Now()
-		p.exchange(events.OpInfo, nil, func(reply []byte) {
-			if info, err := events.DecodeInfo(reply); err == nil {
-				pl.node.Members().RoundTrip(info.Node, time.Since(sentAt))
+		query := pl.node.NewInfoQuery()
+		p.exchange(events.OpInfo, query.Message(), func(reply []byte) {
+			if info, err := query.DecodeReply(reply); err == nil {
 				_ = pl.handleInfo(info) // a conflict is reported through Failed
 			}
 		})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
 	"dht/nodes/tcp/mux"
@@ -336,11 +337,12 @@ func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 // handshake verifies the peer's identity and negotiates numbered requests. Each request checks for itself that both
 // nodes use the same map.
 func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
-	reply, err := resp.Once(conn, []byte("DHT"), []byte(events.OpInfo))
+	query := p.pool.node.NewInfoQuery()
+	reply, err := resp.Once(conn, []byte("DHT"), []byte(events.OpInfo), query.Message())
 	if err != nil {
 		return false, err
 	}
-	if err := p.verifyInfo(reply); err != nil {
+	if err := p.verifyInfo(query, reply); err != nil {
 		return false, err
 	}
 	hello := p.pool.Hello(p.name, "")
@@ -350,11 +352,11 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 }
 
 // verifyInfo checks that reply describes the expected node, and records the description.
-func (p *peer) verifyInfo(reply resp.Reply) error {
+func (p *peer) verifyInfo(query nodes.InfoQuery, reply resp.Reply) error {
 	if reply.Kind != '$' {
 		return fmt.Errorf("unexpected reply %q", reply.Text)
 	}
-	info, err := events.DecodeInfo(reply.Text)
+	info, err := query.DecodeReply(reply.Text)
 	if err != nil {
 		return err
 	}

@@ -133,9 +133,9 @@ func (pl *Pool) Hello(to, asked string) mux.Hello {
 		Addr: pl.node.CurrentAddresses().TCP}
 }
 
-// Info returns the encoded description of this node, as it is served over TCP.
-func (pl *Pool) Info() ([]byte, error) {
-	info := pl.node.Info()
+// Info returns the encoded answer to a request for this node's info, as it is served over TCP.
+func (pl *Pool) Info(request []byte) ([]byte, error) {
+	info := pl.node.InfoFor(nodes.ParseInfoQuery(request))
 	info.Outcomes = true
 	return events.EncodeInfo(info)
 }
@@ -146,6 +146,7 @@ func (pl *Pool) Failed() <-chan error { return pl.failed }
 
 // handleInfo passes a peer's description to the node, and reports a fatal conflict to [Pool.Failed].
 func (pl *Pool) handleInfo(info events.Info) error {
+	pl.node.AdoptMapAsNonMember(info) // on a slow link, TCP reaches the cluster before the bus does
 	err := pl.node.HandlePeerInfo(info, events.PathTCP)
 	if err != nil {
 		select {

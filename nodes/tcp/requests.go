@@ -214,7 +214,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 			r.reply(number, user.Redact(op, text))
 		})
 	case q.Op == events.OpInfo:
-		text, err := pool.Info()
+		text, err := pool.Info(message)
 		if err != nil {
 			return err
 		}

@@ -4,14 +4,19 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"net"
 	"time"
 
 	"dht/events"
 	"dht/nodes/access"
 )
 
-// duplicateCheckTimeout limits how long an unresponsive address delays the start.
-const duplicateCheckTimeout = time.Second
+const (
+	// duplicateDialTimeout limits how long an unresponsive address delays the start.
+	duplicateDialTimeout = time.Second
+	// The TLS handshake gets that, and a multiple of the round trip that the dial has taken.
+	duplicateHandshakeTrips = 10
+)
 
 // checkDuplicate returns [events.ErrNameTaken] if another process serves this node at its configured address. It must
 // run before this process listens. The bus does not detect duplicates that run on different machines.
@@ -20,15 +25,19 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	if n.certs == nil || n.o.TCP != nil || addr == "" || n.config.InStream(n.self) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, duplicateCheckTimeout)
-	defer cancel()
-	dialer := tls.Dialer{Config: n.certs.Client()}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	dialer, begun := net.Dialer{Timeout: duplicateDialTimeout}, time.Now()
+	plain, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil { // the normal case
 		return nil
 	}
+	conn := tls.Client(plain, n.certs.Client())
 	defer func() { _ = conn.Close() }()
-	remote := access.ByCertificate(conn.(*tls.Conn).ConnectionState())
+	ctx, cancel := context.WithTimeout(ctx, duplicateDialTimeout+duplicateHandshakeTrips*time.Since(begun))
+	defer cancel()
+	if conn.HandshakeContext(ctx) != nil {
+		return nil
+	}
+	remote := access.ByCertificate(conn.ConnectionState())
 	if remote == nil || remote.Name != n.self.Name {
 		return nil
 	}

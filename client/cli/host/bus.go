@@ -17,6 +17,8 @@ import (
 const (
 	minReconnectDelay = 250 * time.Millisecond
 	maxReconnectDelay = 5 * time.Second
+	// connectTimeout allows for the four round trips of a handshake with TLS at 400 ms, and for a lost packet.
+	connectTimeout = 5 * time.Second
 )
 
 // connectErrors deduplicates the log messages about rejected NATS connections.
@@ -85,6 +87,7 @@ func (n *Node) natsOptions(last *connectErrors) []nats.Option {
 		nats.RetryOnFailedConnect(true), // start order does not matter: the servers may come later
 		nats.ReconnectBufSize(-1),       // a late reply is worse than none
 		nats.MaxReconnects(-1),
+		nats.Timeout(connectTimeout),
 		nats.IgnoreAuthErrorAbort(), // a password may be fixed while the node runs
 		nats.CustomReconnectDelay(func(tries int) time.Duration {
 			if err := last.unlogged(tries); err != nil {
@@ -179,8 +182,12 @@ func (n *Node) logRoutes(before, now map[string]bool) {
 	for peer := range now {
 		if !before[peer] {
 			n.log.Info("the route to a peer is up", "peer", peer)
+			if !n.self.Leaf {
+				n.bus.Probe(peer)
+				continue
+			}
 			n.bus.SendHeartbeat() // the next regular heartbeat may be far off
-			n.bus.ProbeAll()
+			n.bus.ProbeAll()      // the hub leads to all nodes
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"dht/nodes/store/disk"
 )
 
-const healTimeout = 5 * time.Second // for each request of the healer
+const healTimeout = 5 * time.Second // for each request of the healer, on a fast link
 
 // openHealer prepares the node's part in healing. It also runs without heal_after, to rejoin and to report.
 func (n *Node) openHealer() {
@@ -50,7 +50,7 @@ func (n *Node) requestInfo(ctx context.Context, name string) (events.Info, error
 	if name == n.self.Name {
 		return n.node.Info(), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, healTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.timeout(name, healTimeout))
 	defer cancel()
 	reply, err := n.sendVerb(ctx, name, heal.VerbInfo, nil)
 	if err != nil {
@@ -70,7 +70,7 @@ func (n *Node) proposeMap(ctx context.Context, member string, next events.Cluste
 	if member == n.self.Name {
 		answers = append(answers, n.proposer.Apply(events.AppendRequests(nil, reqs...)))
 	} else {
-		ctx, cancel := context.WithTimeout(ctx, healTimeout)
+		ctx, cancel := context.WithTimeout(ctx, n.node.Members().Farthest(n.node.Clock.Now()).Timeout(healTimeout))
 		defer cancel()
 		if answers, err = n.request(ctx, member, events.OpApply, reqs); err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -84,11 +85,13 @@ type Node struct {
 	stream      func() *events.Stream // nil unless the journal is in a stream
 	inDoubt     func() bool           // likewise; reports whether another process may have taken over
 	node        *nodes.Node
+	opened      atomic.Pointer[nodes.Node] // node, for the parts that start before it
 	expiries    expiries
 	repair      *repair.Repair
 	healer      *heal.Healer
 	proposer    *coordinator.Proposer
 	openedAt    time.Time      // when the node began to contact its peers
+	hasMet      atomic.Bool    // it waits for no peer any more
 	initialMap  *placement.Map // the map at that time
 	failed      chan error
 	stop        context.CancelFunc // stops the watchers

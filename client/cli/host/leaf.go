@@ -2,11 +2,14 @@ package host
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/link"
 )
 
 // hubAddrs returns the addresses through which a leaf can connect to the cluster.
@@ -38,37 +41,92 @@ func natsClusterName(c *configs.Config, self configs.Node) string {
 	return "dht-" + c.Name
 }
 
-// leafReplyTimeout is how long a leaf waits for replies. Its radio may have to wake up first.
-const leafReplyTimeout = 3 * time.Second
+const (
+	// leafReplyTimeout is how long a leaf on a fast link waits for replies. Its radio may have to wake up first.
+	leafReplyTimeout = 3 * time.Second
+	// verbHeard has a leaf's name as its body. It fails unless that leaf's latest heartbeat has arrived on the bus.
+	verbHeard = "heard"
+)
 
 // watchHub keeps a leaf connected to a hub. If no node replies to a heartbeat, the connection is dead, as after a phone
-// has changed networks, and the leaf redials. While no hub is reachable, it dials only briefly at each heartbeat.
+// has changed networks, and the leaf redials, unless the connection is busy with a long message. While no hub is
+// reachable, it dials only briefly at each heartbeat.
 func (n *Node) watchHub(ctx context.Context) {
 	if n.broker == nil || !n.self.Leaf {
 		return
 	}
+	var hub string                                // the last one that it was connected to
+	lastReply, sentBefore := time.Now(), int64(0) // when a heartbeat was last answered, and the bytes sent before it
 	for alone := false; sleep(ctx, n.node.UntilHeartbeat()) == nil; {
 		n.setDialing(true)
-		if sleep(ctx, leafReplyTimeout) != nil {
+		begun, sent := n.node.Clock.Now(), n.broker.SentToHub()
+		heard := n.awaitReplies(ctx, hub, begun)
+		if ctx.Err() != nil {
 			return
 		}
-		wasAlone := alone
-		alone = len(n.broker.Joined()) == 0
-		switch {
+		wasAlone, joined := alone, n.broker.Joined()
+		if alone = len(joined) == 0; !alone {
+			hub = nodeOf(joined[0])
+		}
+		switch silence := time.Since(lastReply); {
 		case alone:
 			n.setDialing(!wasAlone) // it may just have lost its hub
-		case n.isolated():
+			sent = 0
+		case !n.isolated(begun):
+		case heard && silence < link.MaxWait, silence < n.uploadTime(n.broker.SentToHub()-sentBefore):
+			continue
+		default:
 			n.log.Warn("no node answers through the hub: reconnecting")
 			n.broker.Rejoin()
+			sent = 0
 		}
+		lastReply, sentBefore = time.Now(), sent
 	}
 }
 
-// isolated reports whether no other node has replied since the last heartbeat.
-func (n *Node) isolated() bool {
-	since := n.node.Clock.Now().Add(-2 * leafReplyTimeout)
-	silent, others := n.node.Members().Silent(events.PathNATS, since), n.node.Map().Names(nil)
-	others = slices.DeleteFunc(others, func(name string) bool { return name == n.self.Name })
+// awaitReplies waits for the replies to the heartbeat that was sent at the given time. If there is none at half time,
+// it sends heartbeats over TCP, and reports whether the hub says there that the heartbeat has arrived. The replies are
+// then queued behind a long message.
+func (n *Node) awaitReplies(ctx context.Context, hub string, sent time.Time) (heard bool) {
+	const trips = 10 // a new TCP connection with TLS and its first request take half as many
+	timeout := min(leafReplyTimeout+trips*n.node.Members().Link(hub).Distance(), n.node.BeatInterval.Duration()*4/5)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if sleep(ctx, timeout/2) == nil && n.pool != nil && hub != "" && n.isolated(sent) && len(n.broker.Joined()) > 0 {
+		n.probePeers()
+		_, err := n.sendVerb(ctx, hub, verbHeard, []byte(n.self.Name))
+		heard = err == nil
+	}
+	<-ctx.Done()
+	return heard
+}
+
+func (n *Node) handleHeard(body []byte) ([]byte, error) {
+	table, leaf := n.node.Members(), string(body)
+	since := n.node.Clock.Now().Add(-events.LeafInterval.Duration())
+	if !table.Knows(leaf) || slices.Contains(table.WithoutHeartbeat(since), leaf) {
+		return nil, fmt.Errorf("%w: %s has no recent heartbeat of %.64q", events.ErrUnreachable, n.self.Name, leaf)
+	}
+	return nil, nil
+}
+
+// uploadTime returns for how long the replies to heartbeats may be held up by the bytes that the leaf has sent on the
+// bus, and by those in flight over TCP.
+func (n *Node) uploadTime(sentOnBus int64) time.Duration {
+	bytes := int(min(max(sentOnBus, 0), math.MaxInt32/2))
+	for _, name := range n.peerNames() {
+		bytes += n.node.Members().Link(name).InFlight()
+	}
+	if bytes < link.LongMessage {
+		return 0
+	}
+	return n.node.BeatInterval.Duration() + link.TransferTime(bytes)
+}
+
+// isolated reports whether no other node has replied to the heartbeat that was sent at about the given time.
+func (n *Node) isolated(sent time.Time) bool {
+	silent := n.node.Members().Silent(events.PathNATS, sent.Add(-leafReplyTimeout))
+	others := slices.DeleteFunc(n.node.Map().Names(nil), func(name string) bool { return name == n.self.Name })
 	return len(others) > 0 && len(silent) == len(others)
 }
 

@@ -3,6 +3,7 @@ package host
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -67,4 +68,20 @@ func externalLink(connected bool, url string, servers []string) events.Link {
 		return events.Link{To: url, Path: events.PathNATS, State: events.LinkUp}
 	}
 	return events.Link{To: client.Addresses(strings.Join(servers, ",")), Path: events.PathNATS, State: events.LinkDown}
+}
+
+// answersOverTCP reports whether the node of a NATS server has been heard over TCP just now. The pool sends heartbeats
+// to a node that is silent on the bus.
+func (n *Node) answersOverTCP(server string) bool {
+	node, name := n.opened.Load(), nodeOf(server)
+	if node == nil || node.Map().Index(name) < 0 || name == n.self.Name {
+		return false
+	}
+	since := node.Clock.Now().Add(-3*events.BeatEvery - node.Members().Link(name).HedgeDelay())
+	return !slices.Contains(node.Members().Silent(events.PathTCP, since), name)
+}
+
+// timeout returns how long to wait for a peer. It is base on a fast link.
+func (n *Node) timeout(peer string, base time.Duration) time.Duration {
+	return n.node.Members().Link(peer).Timeout(base)
 }

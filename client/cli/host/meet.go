@@ -14,7 +14,7 @@ const (
 	// refillLogDelay is how long Filled waits for a refill before it logs the reason.
 	refillLogDelay = 3 * time.Second
 	// meetTimeout is how long a starting node waits for unresponsive peers. It does not wait for peers that are known
-	// to be down.
+	// to be down, and longer for distant ones.
 	meetTimeout = 10 * time.Second
 )
 
@@ -69,11 +69,16 @@ func (n *Node) checkPeersMet() error {
 	if n.bus == nil {
 		path = events.PathTCP
 	}
-	if now.Sub(n.openedAt) > meetTimeout {
+	waited := now.Sub(n.openedAt)
+	if n.hasMet.Load() {
 		return nil
 	}
-	hasJoined := func(name string) bool { return n.initialMap.Index(name) < 0 }
-	unmet := slices.DeleteFunc(n.node.Members().Unmet(path, now), hasJoined)
+	unmet := slices.DeleteFunc(n.node.Members().Unmet(path, now), func(name string) bool {
+		return n.initialMap.Index(name) < 0 || waited > n.timeout(name, meetTimeout)
+	})
+	if len(unmet) == 0 && waited > meetTimeout {
+		n.hasMet.Store(true)
+	}
 	if len(unmet) == 0 {
 		return nil
 	}

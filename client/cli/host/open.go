@@ -81,9 +81,11 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.publishAddresses(n.self, o.Addresses)
-	n.replication.sentEdits = n.settings.Edits() // heartbeats spread this; n starting nodes would send n² messages
+	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)
+	n.opened.Store(n.node)
 	n.openHealer()
+	n.handleVerb(verbHeard, n.handleHeard)
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
 	return nil
@@ -241,6 +243,7 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		Hub:       self.Hub,
 		Hubs:      hubAddrs(n.dialable, self),
 		PollEvery: beatInterval(self).Duration(),
+		Alive:     n.answersOverTCP,
 		Logger:    n.log,
 	}
 	n.secureBroker(&o)
@@ -330,7 +333,7 @@ func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
 	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.proposer,
 		Coordinator: c, InDoubt: n.inDoubt, Users: n.users}
 	if n.broker != nil {
-		o.Interest = n.broker.Interest
+		o.Interest, o.Connecting = n.broker.Interest, n.broker.Connecting
 	}
 	if n.broker != nil && !n.self.Leaf { // a leaf connects to only one other server
 		o.Absent = n.routeRefused

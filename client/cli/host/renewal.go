@@ -22,7 +22,7 @@ import (
 
 const (
 	verbRenew      = "renew"
-	renewalTimeout = 5 * time.Second
+	renewalTimeout = 5 * time.Second // on a fast link
 	maxRenewalSize = 32 << 10
 	// A node also sends a request when it sees no need, because its clock may be wrong or a shared name may be new.
 	firstRoutineRenewal = time.Minute
@@ -129,7 +129,7 @@ func (n *Node) renewalBackoff(last time.Duration) time.Duration {
 	return min(max(2*last, time.Second), limit)
 }
 
-// renew sends a renewal request to all peers, and installs the certificate that it gets. The node with the CA key does
+// renew sends a renewal request to its peers, and installs the certificate that it gets. The node with the CA key does
 // so too, to learn whether its clock is ahead, and then signs its own.
 func (n *Node) renew(ctx context.Context) error {
 	request, err := n.certs.RequestRenewal(n.ownHosts())
@@ -156,44 +156,59 @@ func (n *Node) renew(ctx context.Context) error {
 	return err
 }
 
-// requestRenewals sends a request to all peers at once, and yields the replies as they arrive.
+// requestRenewals sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
+// had enough, to all others. It yields the replies as they arrive. A node whose clock is behind asks all at once.
 func (n *Node) requestRenewals(ctx context.Context, request []byte) func(func(renewalReply) bool) {
+	table := n.node.Members()
+	signers := slices.DeleteFunc(table.Signers(), func(name string) bool {
+		return !table.Up(name, n.node.Clock.Now()) || !n.listens(name) || n.certs.Clock().IsZero()
+	})
+	signers = signers[:min(len(signers), 1)]
+	others := slices.DeleteFunc(n.peerNames(), func(name string) bool { return slices.Contains(signers, name) })
 	return func(yield func(renewalReply) bool) {
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		peers := n.peerNames()
-		replies := make(chan *renewalReply, len(peers))
-		for _, peer := range peers {
-			wg.Go(func() { replies <- n.requestRenewal(ctx, peer, request) })
-		}
-		for range peers {
-			if reply := <-replies; reply != nil && !yield(*reply) {
-				return
-			}
+		if n.requestRenewalsOf(ctx, signers, request, yield) {
+			n.requestRenewalsOf(ctx, others, request, yield)
 		}
 	}
 }
 
-// requestRenewal returns the reply of a peer, or nil. It tries the renewal service, which an expired certificate can
-// use, and then a verb, which also reaches a leaf.
+// requestRenewalsOf sends a request to peers concurrently. It reports whether yield wants more replies.
+func (n *Node) requestRenewalsOf(ctx context.Context, peers []string, request []byte,
+	yield func(renewalReply) bool) bool {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replies := make(chan *renewalReply, len(peers))
+	for _, peer := range peers {
+		wg.Go(func() { replies <- n.requestRenewal(ctx, peer, request) })
+	}
+	for range peers {
+		if reply := <-replies; reply != nil && !yield(*reply) {
+			return false
+		}
+	}
+	return true
+}
+
+// requestRenewal returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
+// leaf, and then the renewal service, which an expired certificate can use.
 func (n *Node) requestRenewal(ctx context.Context, peer string, request []byte) *renewalReply {
 	var reply renewalReply
-	for _, addr := range n.tcpAddrs(peer) {
-		if n.callRenewalService(ctx, addr, request, &reply) == nil {
+	timeout := n.timeout(peer, renewalTimeout)
+	if n.checkCertificate() == nil {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		if text, err := n.sendVerb(ctx, peer, verbRenew, request); err == nil && json.Unmarshal(text, &reply) == nil {
 			return &reply
 		}
 	}
-	if n.checkCertificate() != nil {
-		return nil
+	for _, addr := range n.tcpAddrs(peer) {
+		if n.callRenewalService(ctx, addr, timeout, request, &reply) == nil {
+			return &reply
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
-	defer cancel()
-	if text, err := n.sendVerb(ctx, peer, verbRenew, request); err != nil || json.Unmarshal(text, &reply) != nil {
-		return nil
-	}
-	return &reply
+	return nil
 }
 
 // tcpAddrs returns the TCP addresses at which a peer may be.
@@ -209,8 +224,9 @@ func (n *Node) tcpAddrs(peer string) []string {
 	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == "" })
 }
 
-func (n *Node) callRenewalService(ctx context.Context, addr string, request []byte, reply *renewalReply) error {
-	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
+func (n *Node) callRenewalService(ctx context.Context, addr string, timeout time.Duration, request []byte,
+	reply *renewalReply) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: n.certs.RenewalClient()}
 	conn, err := dialer.DialContext(ctx, "tcp", addr)

@@ -27,7 +27,7 @@ func (n *Node) watchRevocations(ctx context.Context) {
 			n.disconnectRevoked()
 		}
 		for id, name := range n.certs.Seen() {
-			n.settings.AddKey(name, id)
+			n.settings.AddKey(name, id, n.listens(name))
 		}
 		select {
 		case <-ctx.Done():

@@ -18,11 +18,10 @@ import (
 
 // replication is the state with which a node saves its settings and keeps them equal to those of its peers.
 //
-// A node sends its own edits to all peers at once. Whatever that misses is found by the digest in heartbeats, and
-// repaired by an exchange with one such peer at a time.
+// A node offers its own edits to all peers at once. Whatever that misses is found by the digest in heartbeats, and
+// repaired by an exchange of all entries with one such peer at a time.
 type replication struct {
 	caughtUp   atomic.Bool
-	sentEdits  int           // the store's edits that were sent to the peers
 	mismatches chan struct{} // signals that differing is not empty
 
 	mu        sync.Mutex      // guards differing
@@ -33,9 +32,13 @@ type replication struct {
 	own    string           // see [remembered.State.OwnAddress]
 }
 
-// spreadTimeout is how long a node waits for its peers before it answers a change. It is shorter than the time for
-// which a request is forwarded.
-const spreadTimeout = 1500 * time.Millisecond
+const (
+	// spreadTimeout is how long a node waits for its peers before it answers a change. It does not follow their links,
+	// because the caller may be near and impatient. A peer that misses it still gets the change.
+	spreadTimeout = 1500 * time.Millisecond
+	// maxExchanges limits the concurrent exchanges of all entries. One usually makes the others unnecessary.
+	maxExchanges = 3
+)
 
 // loadSettings reads the settings from the data directory. A node with a journal in a stream has none, and starts with
 // empty settings.
@@ -54,6 +57,7 @@ func (n *Node) loadSettings() (err error) {
 	n.handleVerb(settings.VerbRead, func([]byte) ([]byte, error) { return json.Marshal(n.settings.Snapshot()) })
 	n.handleVerb(settings.VerbChange, n.handleChange)
 	n.handleVerb(settings.VerbExchange, n.handleExchange)
+	n.handleVerb(settings.VerbOffer, n.handleOffer)
 	return nil
 }
 
@@ -88,9 +92,8 @@ func (n *Node) watchSettings(ctx context.Context) {
 		if failing = err != nil; failing {
 			retry = time.After(events.LeafInterval.Duration())
 		}
-		if edits := n.settings.Edits(); edits != n.replication.sentEdits {
-			n.replication.sentEdits = edits
-			n.spreadSettings(ctx)
+		if edits := n.settings.TakeEdits(); len(edits) > 0 {
+			n.spreadSettings(ctx, edits)
 		}
 		select {
 		case <-changed:
@@ -181,27 +184,45 @@ func (n *Node) peerNames() []string {
 		func(name string) bool { return name == n.self.Name })
 }
 
-// spreadSettings exchanges settings with all peers, and returns those that it did not reach in time.
-func (n *Node) spreadSettings(ctx context.Context) (missed []string) {
+// spreadSettings offers entries to all peers, and returns those that it did not reach in time.
+func (n *Node) spreadSettings(ctx context.Context, entries settings.Entries) (missed []string) {
 	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
 	defer cancel()
-	reached := n.exchangeWith(ctx, n.peerNames(), nil)
+	reached := n.forPeers(n.peerNames(), func(peer string) error {
+		_, err := n.offer(ctx, peer, entries)
+		return err
+	})
 	return slices.DeleteFunc(n.peerNames(), func(name string) bool { return slices.Contains(reached, name) })
 }
 
-// exchangeWith exchanges settings with peers concurrently, and returns those with which it succeeded. If onCaughtUp is
-// not nil, it is called after each exchange with a peer that has caught up itself.
+// exchangeWith compares digests with peers concurrently, and exchanges all entries with those that differ. It returns
+// the peers with which it succeeded. If onCaughtUp is not nil, it is called for each one that has caught up itself.
 func (n *Node) exchangeWith(ctx context.Context, peers []string, onCaughtUp func()) (reached []string) {
-	body, _ := json.Marshal(n.settings.Entries()) // the values are valid JSON
+	slots := make(chan struct{}, maxExchanges)
+	return n.forPeers(peers, func(peer string) error {
+		answer, err := n.offer(ctx, peer, nil)
+		if err != nil {
+			return err
+		}
+		slots <- struct{}{}
+		defer func() { <-slots }()
+		if answer.Digest != n.settings.Digest() {
+			answer.CaughtUp, err = n.exchange(ctx, peer)
+		}
+		_ = n.settleSettings() // watchSettings reports and retries a failure to save
+		if err == nil && answer.CaughtUp && onCaughtUp != nil {
+			onCaughtUp()
+		}
+		return err
+	})
+}
+
+// forPeers calls send for each peer concurrently, and returns those for which it succeeded.
+func (n *Node) forPeers(peers []string, send func(peer string) error) (reached []string) {
 	errs := make([]error, len(peers))
 	var wg sync.WaitGroup
 	for i, peer := range peers {
-		wg.Go(func() {
-			var answer settings.Exchanged
-			if answer, errs[i] = n.exchange(ctx, peer, body); errs[i] == nil && answer.CaughtUp && onCaughtUp != nil {
-				onCaughtUp()
-			}
-		})
+		wg.Go(func() { errs[i] = send(peer) })
 	}
 	wg.Wait()
 	for i, err := range errs {
@@ -214,19 +235,35 @@ func (n *Node) exchangeWith(ctx context.Context, peers []string, onCaughtUp func
 	return reached
 }
 
-func (n *Node) exchange(ctx context.Context, peer string, body []byte) (answer settings.Exchanged, err error) {
-	text, err := n.sendVerb(ctx, peer, settings.VerbExchange, body)
+// offer sends entries to a peer.
+func (n *Node) offer(ctx context.Context, peer string, entries settings.Entries) (answer settings.Offered, err error) {
+	err = n.sendEntries(ctx, peer, settings.VerbOffer, entries, &answer)
+	return answer, err
+}
+
+// exchange makes the settings of this node and a peer equal. It reports whether the peer has caught up itself.
+func (n *Node) exchange(ctx context.Context, peer string) (caughtUp bool, err error) {
+	var answer settings.Exchanged
+	if err := n.sendEntries(ctx, peer, settings.VerbExchange, n.settings.Entries(), &answer); err != nil {
+		return false, err
+	}
+	return answer.CaughtUp, n.settings.Merge(answer.Newer)
+}
+
+// sendEntries sends a verb whose body is entries, and decodes its result into answer.
+func (n *Node) sendEntries(ctx context.Context, peer, verb string, entries settings.Entries, answer any) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	body, _ := json.Marshal(entries) // the values are valid JSON
+	text, err := n.sendVerb(ctx, peer, verb, body)
 	if err != nil {
-		return answer, err
+		return err
 	}
-	if err := json.Unmarshal(text, &answer); err != nil {
-		return answer, fmt.Errorf("decode the settings of %s: %w", peer, err)
+	if err := json.Unmarshal(text, answer); err != nil {
+		return fmt.Errorf("decode the settings of %s: %w", peer, err)
 	}
-	if err := n.settings.Merge(answer.Newer); err != nil {
-		return answer, err
-	}
-	_ = n.settleSettings() // watchSettings reports and retries a failure to save
-	return answer, nil
+	return nil
 }
 
 // merge merges the entries in the body of a verb, and returns them.
@@ -250,9 +287,18 @@ func (n *Node) handleExchange(body []byte) ([]byte, error) {
 	return json.Marshal(settings.Exchanged{Newer: n.settings.Newer(theirs), CaughtUp: caughtUp})
 }
 
-func (n *Node) handleChange(body []byte) ([]byte, error) {
+func (n *Node) handleOffer(body []byte) ([]byte, error) {
+	caughtUp := n.replication.caughtUp.Load()
 	if _, err := n.merge(body); err != nil {
 		return nil, err
 	}
-	return json.Marshal(settings.Spread{Missed: n.spreadSettings(context.Background())})
+	return json.Marshal(settings.Offered{Digest: n.settings.Digest(), CaughtUp: caughtUp})
+}
+
+func (n *Node) handleChange(body []byte) ([]byte, error) {
+	entries, err := n.merge(body)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(settings.Spread{Missed: n.spreadSettings(context.Background(), entries)})
 }

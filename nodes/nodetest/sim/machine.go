@@ -137,7 +137,7 @@ func (l *life) identify(from *machine) {
 				network.carry(from.name, l.machine.name, func() {
 					l.do(func() {
 						var err error
-						l.node.Members().RoundTrip(info.Node, l.clock.Now().Sub(asked))
+						l.node.Members().Link(info.Node).Observe(asked, l.clock.Now())
 						l.heardDate = l.heardDate || info.Date != 0
 						l.begins(func() { err = l.node.HandlePeerInfo(info, events.PathNATS) })
 						l.note(err)

@@ -1,0 +1,122 @@
+package bus
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/nodes/members"
+)
+
+const (
+	// broadcastPolls is how many polls go to all nodes after the start, or after [Server.ProbeAll].
+	broadcastPolls = 3
+	// pollFanout is how many nodes each later poll queries, in turn. That keeps the links measured, and spreads what
+	// heartbeats do not carry, such as the end of a map change.
+	pollFanout = 4
+	// Only one in leafPollRatio of those polls involves leaves, unless the map is changing.
+	leafPollRatio = 64
+)
+
+// poller is the state of the handshake's periodic queries.
+type poller struct {
+	polls  int                           // that were not broadcasts
+	next   int                           // position of the next node to query
+	leaves map[string]*nats.Subscription // a leaf's subscriptions to the heartbeats of the other leaves
+}
+
+// poll queries other nodes and retries denied permissions. It returns the interval until the next poll.
+func (h *handshake) poll(tries int) time.Duration {
+	if tries <= broadcastPolls {
+		h.queryAll()
+	} else {
+		h.querySome()
+	}
+	h.server.reconnectIfDenied()
+	return h.pollInterval(tries)
+}
+
+// querySome queries the next few members that are up.
+func (h *handshake) querySome() {
+	s, view, leaves := h.server, h.members.View(), h.members.Leaves()
+	h.polls++
+	withLeaves := h.polls%leafPollRatio == 0 || view.Newer != nil || len(view.Earlier) > 0
+	names := slices.DeleteFunc(view.Names(), func(name string) bool {
+		return name == s.node.Name || !h.members.Up(name, s.node.Clock.Now()) ||
+			!withLeaves && (s.isLeaf() || slices.Contains(leaves, name))
+	})
+	if h.polls == 1 {
+		h.next = rand.N(len(names) + 1) // or all nodes would query the same ones
+	}
+	for range min(len(names), pollFanout) {
+		h.queryNode(names[h.next%len(names)])
+		h.next++
+	}
+}
+
+// pollInterval returns the pause after the given number of polls. A leaf polls while it is awake for a heartbeat. Long
+// intervals of other nodes end within a second after that, with jitter so that the nodes do not all poll at once.
+func (h *handshake) pollInterval(tries int) time.Duration {
+	now, pause := h.server.node.Clock.Now(), members.Backoff(tries)
+	pause -= rand.N(pause / 8)
+	switch {
+	case h.server.isLeaf():
+		return min(pause, h.server.node.UntilHeartbeat())
+	case pause < events.LeafInterval.Duration():
+		return pause
+	}
+	pause /= 2
+	return pause + events.LeafInterval.UntilBeat(now.Add(pause)) + rand.N(events.BeatEvery)
+}
+
+// sendHeartbeat publishes the periodic heartbeat. A leaf's has a reply subject, to which the nodes that are not leaves
+// send their own. The leaf queries those that did not last time: releases up to 0.2.0 do not reply.
+func (h *handshake) sendHeartbeat() {
+	s := h.server
+	if !s.isLeaf() {
+		s.publishHeartbeat(false)
+		return
+	}
+	if !s.conn.IsConnected() {
+		return
+	}
+	h.followLeaves(h.members.Leaves())
+	interval := s.node.BeatInterval.Duration()
+	inbox := h.openQuery(query{heartbeat: true}, s.timeout(interval))
+	s.logError("publish heartbeat",
+		s.conn.PublishRequest(s.Subjects.Beat(s.node.Name), inbox, s.node.Heartbeat().Message()))
+	for _, name := range h.members.WithoutHeartbeat(s.node.Clock.Now().Add(-3 * interval / 2)) {
+		h.queryNode(name)
+	}
+}
+
+// handleHeartbeatReply handles another node's reply to the heartbeat that this leaf sent at the given time.
+func (h *handshake) handleHeartbeatReply(message []byte, sent, now time.Time) {
+	if b, err := events.DecodeBeat(message); err == nil {
+		h.members.Link(b.Node).Observe(sent, now)
+		h.server.receiveHeartbeat(b)
+	}
+}
+
+// followLeaves subscribes to the heartbeats of exactly the given leaves.
+func (h *handshake) followLeaves(names []string) {
+	s, subs := h.server, map[string]*nats.Subscription{}
+	for _, name := range names {
+		sub, err := h.leaves[name], error(nil)
+		if sub == nil {
+			sub, err = s.conn.Subscribe(s.Subjects.Beat(name), s.handleHeartbeat)
+		}
+		if s.logError("subscribe to heartbeats", err); err == nil {
+			subs[name] = sub
+		}
+	}
+	for name, sub := range h.leaves {
+		if subs[name] == nil {
+			_ = sub.Unsubscribe() // fails only if the connection is closed
+		}
+	}
+	h.leaves = subs
+}

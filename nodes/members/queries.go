@@ -1,0 +1,91 @@
+package members
+
+import (
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
+
+// strangerInterval is how often a node outside the map is queried while it uses another map. It is well below doubtFor.
+const strangerInterval = 5 * time.Second
+
+// stranger identifies a process outside the map, and the map that it uses.
+type stranger struct {
+	run  events.Version
+	held events.MapID
+}
+
+// NeedsQuery reports whether to query the sender of a heartbeat on the bus for which [Table.Beat] has found no change.
+// That is a member which has never answered there, or, now and then, a node outside the map that may be in conflict
+// with this one.
+func (t *Table) NeedsQuery(b events.Beat, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case b.Going, b.Node == t.self.Name:
+		return false
+	case t.knows(b.Node):
+		return !t.member(b.Node).answered[events.PathNATS]
+	case b.Map == t.next.Map.ID() && b.Run != t.doubter: // it waits to join, or has left
+		return false
+	}
+	return t.strangers.first(stranger{b.Run, b.Map}, now)
+}
+
+// Knows reports whether name is another node of a map that is still in use.
+func (t *Table) Knows(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.knows(name)
+}
+
+// HasMet reports whether the given run of a member has answered a query on the bus.
+func (t *Table) HasMet(name string, run events.Version) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.members[name]
+	return m != nil && m.run == run && m.answered[events.PathNATS]
+}
+
+// Leaves returns the other members that are known to be leaves.
+func (t *Table) Leaves() []string {
+	return t.filter(func(m *member) bool { return m != nil && m.beatInterval.Duration() > events.BeatEvery })
+}
+
+// Signers returns the other members that have reported to hold the CA key.
+func (t *Table) Signers() []string {
+	return t.filter(func(m *member) bool { return m != nil && m.hasCAKey })
+}
+
+// WithoutHeartbeat returns the other members from which no heartbeat has arrived on the bus since the given time.
+func (t *Table) WithoutHeartbeat(since time.Time) []string {
+	return t.filter(func(m *member) bool { return m == nil || m.lastBeat.Before(since) })
+}
+
+// filter returns the other members that keep accepts. Its argument is nil for a member that was never heard.
+func (t *Table) filter(keep func(*member) bool) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.DeleteFunc(t.next.others(), func(name string) bool { return !keep(t.members[name]) })
+}
+
+// Farthest returns the link to the most distant member that is up. It sets the timeout of work that involves them all.
+func (t *Table) Farthest(now time.Time) *link.Estimate {
+	farthest := &link.Estimate{}
+	for _, name := range t.View().others() {
+		if e := t.measured(name); e.Distance() > farthest.Distance() && t.Up(name, now) {
+			farthest = e
+		}
+	}
+	return farthest
+}
+
+// measured is [Table.Link] for reading only. It does not take the mutex.
+func (t *Table) measured(name string) *link.Estimate {
+	if e, ok := t.links.Load(name); ok {
+		return e.(*link.Estimate)
+	}
+	return &link.Estimate{}
+}
