@@ -52,6 +52,10 @@ type Beat struct {
 	// Unavailable is set with Filling when the node will serve nothing until an operator acts.
 	Unavailable bool `json:"unavailable,omitempty"`
 
+	// Remote says that the node is far from a majority, so that other owners should coordinate writes. A leaf is always
+	// remote, and its heartbeats omit the field.
+	Remote bool `json:"remote,omitempty"`
+
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]
 
 	Settings string `json:"settings,omitempty"` // a digest of its replicated settings

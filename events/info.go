@@ -20,6 +20,7 @@ type Info struct {
 	Clean        bool         `json:"settled"`           // no record held, a tombstone neither, belongs to another node
 	Filling      bool         `json:"filling,omitempty"` // see [Beat], as for what follows
 	Unavailable  bool         `json:"unavailable,omitempty"`
+	Remote       bool         `json:"remote,omitempty"` // see [Beat.Remote]; also set for a leaf
 	Origin       Version      `json:"origin,omitzero"`
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"`
 	Newest       Version      `json:"newest,omitzero"` // of all records it holds

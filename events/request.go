@@ -88,6 +88,9 @@ type Request struct {
 	// Alone says that no other owner is asked for the same get. It never travels.
 	Alone bool
 
+	// Unordered says that the writes of this message may overtake earlier ones to the same node. It never travels.
+	Unordered bool
+
 	// Room is how many bytes the answer may have, heads included, by what carries
 	// it; 0 leaves that to the node. It never travels.
 	Room int32

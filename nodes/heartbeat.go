@@ -28,7 +28,8 @@ func (n *Node) Heartbeat() events.Beat {
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,
-		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Settings: digest(n.Settings)}
+		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Settings: digest(n.Settings),
+		Remote: n.members.UpdateRemote() && n.BeatInterval.Duration() == events.BeatEvery}
 }
 
 // HandleHeartbeat processes a heartbeat. It reports whether the sender's [events.Info] should be requested; see

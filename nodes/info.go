@@ -53,6 +53,7 @@ func (n *snapshot) briefInfo() events.Info {
 		Cluster:      events.Cluster{Name: n.Map.Name(), Epoch: n.Map.Epoch(), Copies: n.Map.Copies()},
 		Earlier:      n.members.View().EarlierClusters(),
 		Clean:        n.clean,
+		Remote:       n.members.IsRemote(),
 		Filling:      n.abstention() != nil,
 		Unavailable:  n.unavailable() != nil,
 		Origin:       n.Store.Origin().ID,

@@ -50,7 +50,7 @@ var allowed = map[string][]string{
 		"dht/nodes/bus/inbox", "dht/nodes/feed", "dht/nodes/feed/natsfeed", "dht/nodes/members", "dht/nodes/placement"},
 	"dht/nodes/heal": {"dht/nodes/settings",
 		"dht/events", "dht/events/presence", "dht/nodes", "dht/nodes/placement", "dht/nodes/store/disk"},
-	"dht/nodes/bus/inbox": {"dht/events"},
+	"dht/nodes/bus/inbox": {"dht/events", "dht/events/link"},
 	"dht/nodes/repair": {"dht/events/link",
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
 	"dht/nodes/coordinator": {"dht/events/link",

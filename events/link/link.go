@@ -5,6 +5,7 @@
 package link
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,8 +17,10 @@ const MaxWait = time.Minute
 // LongMessage is the size from which a message takes noticeable time on a slow link.
 const LongMessage = 32 << 10
 
+// MinHedgeDelay is the hedge delay of a fast link.
+const MinHedgeDelay = 50 * time.Millisecond
+
 const (
-	minHedgeDelay = 50 * time.Millisecond
 	// timeoutTrips allows for a segment that TCP has to retransmit three times, with backoff.
 	timeoutTrips = 20
 	// slowestRate is the lowest bandwidth that is allowed for, in bytes a second. The largest value then takes just
@@ -26,29 +29,24 @@ const (
 	// nearby is the difference in distance below which it does not matter which peer is used.
 	nearby = 20 * time.Millisecond
 
-	// A window of samples lasts for at least windowSamples and windowTime, so that a busy peer does not seem distant.
-	windowSamples = 3
-	windowTime    = 500 * time.Millisecond
+	// The distance is taken from the last periods in which there were samples, so that one pause does not change it.
+	periods    = 5
+	periodTime = 100 * time.Millisecond
 )
 
 // Estimate describes the link to one peer. The zero value is a link that has not been measured and counts as fast. It
 // is safe for concurrent use, and reading takes no lock.
 type Estimate struct {
 	smoothed, variation atomic.Int64 // of the round trip in nanoseconds, as in RFC 6298
-	distance            atomic.Int64 // the shortest round trip of the current and the previous window
+	distance            atomic.Int64 // the shortest round trip of the last periods
+	steady              atomic.Int64 // the last distance on which those periods agreed
 	inFlight            atomic.Int64 // bytes
 
 	mu       sync.Mutex // guards what follows
-	measured bool
-	lastLate time.Time // when the last answer arrived that exceeded the hedge delay
-	window   window
-}
-
-// window is a series of consecutive samples.
-type window struct {
-	start    time.Time
 	samples  int
-	shortest time.Duration
+	lastLate time.Time       // when the last answer arrived that exceeded the hedge delay
+	shortest []time.Duration // round trip of each period, oldest first
+	period   time.Time       // when the last period began
 }
 
 // Observe records an exchange that the peer answers at once.
@@ -59,9 +57,9 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	took := max(answered.Sub(sent), 0)
-	e.updateDistance(took, answered)
-	if !e.measured {
-		e.measured = true
+	e.updateDistance(took, sent, answered)
+	e.samples++
+	if e.samples == 1 || e.samples <= 3 && took < e.RoundTrip() { // the first may have met a pause
 		e.smoothed.Store(int64(took))
 		return
 	}
@@ -76,21 +74,26 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 	e.smoothed.Store(int64(smoothed + (took-smoothed)/8))
 }
 
-// updateDistance adds a sample to the current window. The caller holds mu.
-func (e *Estimate) updateDistance(took time.Duration, now time.Time) {
-	w := &e.window
+// updateDistance adds a sample to the current period, or begins the next. The caller holds mu.
+func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) {
+	last := len(e.shortest) - 1
 	switch {
-	case w.samples == 0:
-		*w = window{start: now, shortest: took}
-		e.distance.Store(int64(took))
-	case w.samples >= windowSamples && now.Sub(w.start) >= windowTime:
-		e.distance.Store(int64(w.shortest))
-		*w = window{start: now, shortest: took}
+	case last < 0 || !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
+		e.shortest, e.period = append(e.shortest[max(0, last+2-periods):], took), answered
+	case took < e.shortest[last]:
+		e.shortest[last] = took
+	default:
+		return
 	}
-	w.samples++
-	w.shortest = min(w.shortest, took)
-	if took < e.Distance() {
-		e.distance.Store(int64(took))
+	distance, agree := slices.Min(e.shortest), 0
+	for _, d := range e.shortest {
+		if d <= distance+distance/8 {
+			agree++
+		}
+	}
+	e.distance.Store(int64(distance))
+	if agree >= periods-1 || distance < e.SteadyDistance() {
+		e.steady.Store(int64(distance))
 	}
 }
 
@@ -101,6 +104,10 @@ func (e *Estimate) RoundTrip() time.Duration { return time.Duration(e.smoothed.L
 // from far ones; see [IsFar].
 func (e *Estimate) Distance() time.Duration { return time.Duration(e.distance.Load()) }
 
+// SteadyDistance is like Distance, but grows only when the round trips are nearly equal. Those of a long path are, and
+// those of an overloaded machine are not. It is for decisions on which nodes should agree.
+func (e *Estimate) SteadyDistance() time.Duration { return time.Duration(e.steady.Load()) }
+
 // AddInFlight counts the bytes of a message when it is sent, and subtracts them when it is answered or abandoned.
 func (e *Estimate) AddInFlight(bytes int) { e.inFlight.Add(int64(bytes)) }
 
@@ -109,7 +116,7 @@ func (e *Estimate) InFlight() int { return int(e.inFlight.Load()) }
 
 // HedgeDelay returns how long to wait for an immediate answer before trying another peer as well.
 func (e *Estimate) HedgeDelay() time.Duration {
-	return max(minHedgeDelay, 2*e.RoundTrip()+4*time.Duration(e.variation.Load()))
+	return max(MinHedgeDelay, 2*e.RoundTrip()+4*time.Duration(e.variation.Load()))
 }
 
 // Timeout returns how long the peer may stay silent before a request counts as lost. It is base on a fast link.

@@ -63,6 +63,32 @@ func TestEstimate_PauseCountsOnce(t *testing.T) {
 	}
 }
 
+func TestEstimate_SteadyDistance(t *testing.T) {
+	var busy, far path
+	for _, took := range []time.Duration{30, 90, 45, 200, 31, 60, 120, 25, 70, 150, 55, 40, 300, 80, 35} {
+		busy.exchange(1, took*ms)
+		far.exchange(1, (150+took/30)*ms)
+		if d := busy.SteadyDistance(); d != 0 {
+			t.Fatalf("an overloaded peer is %s away", d)
+		}
+	}
+	if d := far.SteadyDistance(); d != 151*ms {
+		t.Errorf("a far peer is %s away, want 151ms", d)
+	}
+	if far.exchange(1, ms); far.SteadyDistance() != ms {
+		t.Errorf("a peer that has come near is %s away", far.SteadyDistance())
+	}
+}
+
+func TestEstimate_FirstSampleIsAPause(t *testing.T) {
+	var p path
+	p.exchange(1, 3*time.Second)
+	p.exchange(1, ms)
+	if hedge := p.HedgeDelay(); hedge != link.MinHedgeDelay {
+		t.Errorf("hedge delay %s", hedge)
+	}
+}
+
 func TestTransferTime(t *testing.T) {
 	for bytes, want := range map[int]time.Duration{100: 0, 32 << 10: 2 * time.Second, 1 << 20: 52 * time.Second,
 		64 << 20: link.MaxWait} {

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/bus/inbox"
 	"dht/nodes/coordinator"
 )
@@ -19,6 +21,11 @@ type Peers struct {
 	// OnTimeout is called when a node has not answered in time, with the time of the request. It must not block, and
 	// must be set before the first request.
 	OnTimeout func(node string, asked time.Time)
+	// Links supplies the measurements that timeouts follow. It must be set before the first request. By default all
+	// links count as fast.
+	Links Links
+
+	longInFlight atomic.Int64 // bytes of the long requests and announced replies, which share one connection
 
 	conn     *nats.Conn
 	subjects events.Subjects
@@ -27,8 +34,22 @@ type Peers struct {
 	inbox    *inbox.Inbox
 }
 
-// NewPeers returns peers whose requests time out after timeout, or after 2 s if that is zero. The caller closes conn
-// after closing the peers.
+// Links is what a node knows about its peers; see [members.Table].
+type Links interface {
+	Link(name string) *link.Estimate
+	Up(name string, now time.Time) bool
+	Timeout(base time.Duration, now time.Time) time.Duration
+}
+
+// fastLinks assumes that all peers are near and up.
+type fastLinks struct{ estimate link.Estimate }
+
+func (l *fastLinks) Link(string) *link.Estimate                          { return &l.estimate }
+func (*fastLinks) Up(string, time.Time) bool                             { return true }
+func (*fastLinks) Timeout(base time.Duration, _ time.Time) time.Duration { return base }
+
+// NewPeers returns peers whose requests time out after timeout on a fast link, or after 2 s if that is zero. The caller
+// closes conn after closing the peers.
 func NewPeers(conn *nats.Conn, subjects events.Subjects, clock *events.Clock, timeout time.Duration) (*Peers, error) {
 	if timeout <= 0 {
 		timeout = 2 * time.Second
@@ -37,8 +58,8 @@ func NewPeers(conn *nats.Conn, subjects events.Subjects, clock *events.Clock, ti
 	if err != nil {
 		return nil, err
 	}
-	return &Peers{OnTimeout: func(string, time.Time) {}, conn: conn, subjects: subjects, clock: clock,
-		timeout: timeout, inbox: replies}, nil
+	return &Peers{OnTimeout: func(string, time.Time) {}, Links: &fastLinks{}, conn: conn, subjects: subjects,
+		clock: clock, timeout: timeout, inbox: replies}, nil
 }
 
 // Peer returns the peer with the given name.
@@ -63,13 +84,17 @@ type Peer struct {
 
 // message is one message to a peer, with as many requests as fit.
 type message struct {
-	peer    *Peer
-	op      events.Op
-	text    []byte
-	n       int // number of requests; 0 for a forwarded message, whose reply is not parsed
-	timeout time.Duration
-	raw     bool // see [events.Request.Raw]
-	done    func(reply, error)
+	peer *Peer
+	op   events.Op
+	text []byte
+	n    int // number of requests; 0 for a forwarded message, whose reply is not parsed
+	wait coordinator.Wait
+	raw  bool // see [events.Request.Raw]
+	done func(reply, error)
+
+	sent    time.Time // in real time, like the timers
+	long    int       // bytes that it has added to those in flight
+	delayed bool      // long messages were in flight at its last timeout
 }
 
 // reply is a peer's reply: parsed answers, or the raw text for a forwarded message.
@@ -80,15 +105,12 @@ type reply struct {
 
 // Send implements [coordinator.Peer]. It splits requests that do not fit in one message.
 func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	for i := range reqs {
-		reqs[i].Left = p.peers.timeout.Milliseconds()
-	}
 	limit := int(p.peers.conn.MaxPayload())
 	parts := split(reqs, limit)
 	all := join(len(parts), done)
 	for i, part := range parts {
-		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part), timeout: p.peers.timeout,
-			raw: part[0].Raw, done: func(r reply, err error) { all(i, r.answers, err) }}
+		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part),
+			wait: coordinator.WaitFor(part), raw: part[0].Raw, done: func(r reply, err error) { all(i, r.answers, err) }}
 		if len(m.text) > limit {
 			all(i, []events.Answer{p.tooLarge(len(m.text), limit)}, nil)
 			continue
@@ -105,7 +127,7 @@ func (p *Peer) Forward(op events.Op, text []byte, within time.Duration, done fun
 		done(events.AppendAnswers(nil, p.tooLarge(len(text), limit)), nil)
 		return
 	}
-	p.enqueue(&message{peer: p, op: op, text: text, timeout: max(within, p.peers.timeout),
+	p.enqueue(&message{peer: p, op: op, text: text, wait: coordinator.Wait{Longest: within},
 		done: func(r reply, err error) { done(r.text, err) }})
 }
 
@@ -165,9 +187,12 @@ func join(parts int, done func([]events.Answer, error)) func(i int, answers []ev
 	}
 }
 
-// ordered reports whether m is ordered with respect to writes of other operations. A message with an extended timeout
-// is not, so that it blocks no others. Nor is a raw one, which may resolve an intent that the others are waiting for.
-func (m *message) ordered() bool { return m.op.Writes() && !m.raw && m.timeout <= m.peer.peers.timeout }
+// ordered reports whether m is ordered with respect to writes of other operations. A forwarded message with an
+// extended timeout is not, so that it blocks no others. Nor is a raw one, which may resolve an intent that the others
+// are waiting for.
+func (m *message) ordered() bool {
+	return m.op.Writes() && !m.raw && (m.n > 0 || m.wait.Longest <= m.peer.peers.timeout)
+}
 
 // enqueue sends m, or queues it behind writes of another operation.
 func (p *Peer) enqueue(m *message) {
@@ -227,8 +252,13 @@ func (p *Peers) publish(m *message) {
 	}
 	var got reply
 	sentAt := p.clock.Now()
-	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.timeout,
-		Take: func(text []byte) (ok bool) { got, ok = m.parseReply(text); return ok },
+	m.sent = time.Now()
+	if len(m.text) >= link.LongMessage {
+		m.addLong(len(m.text))
+	}
+	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.timeout(), Extend: m.extension,
+		OnNotice: m.addLong,
+		Take:     func(text []byte) (ok bool) { got, ok = m.parseReply(text); return ok },
 		Done: func(err error) {
 			if err == nil {
 				m.finish(got, nil)
@@ -246,6 +276,43 @@ func (p *Peers) publish(m *message) {
 	} else if err := call.Send(m.text); err != nil {
 		call.End(err)
 	}
+}
+
+// timeout returns how long to wait for the reply to m if no long message is in flight.
+func (m *message) timeout() time.Duration {
+	p := m.peer.peers
+	switch {
+	case m.wait.HasDeadlines:
+		return m.wait.Longest
+	case m.wait.Coordinated: // the local node's links stand in for the coordinator's
+		return max(m.wait.Longest, p.Links.Timeout(p.timeout, p.clock.Now()))
+	}
+	return max(m.wait.Longest, p.Links.Link(m.peer.name).Timeout(p.timeout))
+}
+
+// extension returns how much longer to wait after a timeout. A peer that is up gets the time that the long messages in
+// flight may take, and a whole timeout after them.
+func (m *message) extension() time.Duration {
+	p := m.peer.peers
+	waited, transfer := time.Since(m.sent), link.TransferTime(int(p.longInFlight.Load()))
+	switch {
+	case m.wait.HasDeadlines || waited >= link.MaxWait || !p.Links.Up(m.peer.name, p.clock.Now()):
+		return 0
+	case transfer > 0 && waited < m.timeout()+transfer:
+		m.delayed = true
+		return p.timeout / 2
+	case transfer == 0 && m.delayed:
+		m.delayed = false
+		return m.timeout()
+	}
+	return m.timeout() - waited // the link may have turned out slower
+}
+
+// addLong counts bytes as in flight until m has finished.
+func (m *message) addLong(bytes int) {
+	m.long += bytes
+	m.peer.peers.longInFlight.Add(int64(bytes))
+	m.peer.peers.Links.Link(m.peer.name).AddInFlight(bytes)
 }
 
 // parseReply accepts a reply only if it names the peer and has the expected shape, because any subscriber can reply.
@@ -275,6 +342,9 @@ func authorOf(text []byte) string {
 
 // finish is called once for each message passed to publish.
 func (m *message) finish(r reply, err error) {
+	if m.long > 0 {
+		m.addLong(-m.long)
+	}
 	m.done(r, err)
 	if m.ordered() {
 		m.peer.writeDone(err)

@@ -11,6 +11,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/access"
+	"dht/nodes/bus/inbox"
 )
 
 // respond sends answers if m has a reply subject. Values that do not fit in the reply are refused entry by entry, and
@@ -26,6 +27,9 @@ func (s *Server) respond(m *nats.Msg, answers []events.Answer) {
 	message := events.AppendAnswers((*buf)[:0], answers...)
 	if limit := int(s.conn.MaxPayload()); len(message) > limit || slices.ContainsFunc(answers, valueOmitted) {
 		message = s.encodeWithin(message[:0], answers, limit)
+	}
+	if notice := inbox.Notice(m.Reply, len(message)); notice != nil {
+		s.logError("answer", m.Respond(notice))
 	}
 	s.logError("answer", m.Respond(message)) // which copies it
 	*buf = message

@@ -328,8 +328,10 @@ func (g *group) complete(answers []events.Answer, err error) {
 
 // Wait sends the open groups and waits until each is answered, or abandoned in favor of another owner.
 func (b *Batch) Wait() {
+	first := b.outstanding.Load() == 1 // then each group is the batch's only message to its node
 	for _, g := range b.open {
 		if g != nil {
+			g.reqs[0].Unordered = first
 			b.send(g)
 		}
 	}
@@ -510,23 +512,4 @@ func (b *Batch) isResponsive(n *node) bool {
 	})
 	b.coord.Await(answered, 0)
 	return err == nil
-}
-
-// coordinators returns the owners of a key in the order in which they are tried as its coordinator.
-func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
-	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
-}
-
-// preferred moves the owners that are up for requests of kind k to the front, keeping their order.
-func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
-	up, now := 0, c.Node.Clock.Now()
-	for i, owner := range owners {
-		if !c.Proposer.isUp(m.NodeName(owner), k, now) {
-			continue
-		}
-		copy(owners[up+1:i+1], owners[up:i])
-		owners[up] = owner
-		up++
-	}
-	return owners
 }

@@ -18,14 +18,42 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes"
 )
 
 // Peer is a connection to another node. It is safe for concurrent use.
 type Peer interface {
 	// Send sends reqs and calls done once, with an answer to each request or a *[NoAnswer]. done may be called before
-	// Send returns, and must not block. Send sets the requests' timeouts and does not retain reqs.
+	// Send returns, and must not block. Send waits as [WaitFor] says, and does not retain reqs.
 	Send(op events.Op, reqs []events.Request, done func([]events.Answer, error))
+}
+
+// Reliable is implemented by a [Peer] that may know that it reports every lost message, as a TCP connection does.
+type Reliable interface{ Reliable() bool }
+
+// Wait says how long a message of requests is awaited. A request with [events.Request.Left] has a deadline. Any other
+// has the default timeout, which follows the link.
+type Wait struct {
+	Longest      time.Duration // of the deadlines; 0 if there is none
+	HasDeadlines bool          // every request has one
+	Coordinated  bool          // the receiver coordinates a request, so the time depends on its links too
+}
+
+// WaitFor returns how long reqs are awaited.
+func WaitFor(reqs []events.Request) Wait {
+	w := Wait{HasDeadlines: true}
+	for i := range reqs {
+		r := &reqs[i]
+		w.Longest = max(w.Longest, timeLeft(r))
+		w.HasDeadlines, w.Coordinated = w.HasDeadlines && r.Left > 0, w.Coordinated || r.To != ""
+	}
+	return w
+}
+
+// timeLeft returns the time until the deadline of r, or 0 if it has none.
+func timeLeft(r *events.Request) time.Duration {
+	return time.Duration(min(max(r.Left, 0), link.MaxWait.Milliseconds())) * time.Millisecond
 }
 
 // NoAnswer is the error for a request that a node did not answer.
@@ -45,7 +73,7 @@ type Options struct {
 	Peer     func(name string) Peer // returns another node of the current or an earlier map
 	Proposer *Proposer              // the node's proposer; nil creates one
 	Patience time.Duration          // how long a batch waits for memory that others hold
-	Timeout  time.Duration          // how long a request is retried while maps differ; 0 means 2 s
+	Timeout  time.Duration          // of a request on a fast network; 0 means 2 s
 	// Await blocks until event is ready or, unless atMost is 0, until atMost has passed. The default uses real time,
 	// and ends a timed wait when Context is done. Simulations replace it.
 	Await func(event <-chan struct{}, atMost time.Duration)
@@ -78,6 +106,11 @@ func New(o Options) *Coordinator {
 		o.Await = o.await
 	}
 	return &Coordinator{Options: o, budget: newBudget()}
+}
+
+// DefaultTimeout returns how long a request without a deadline is retried. It follows the slowest link.
+func (c *Coordinator) DefaultTimeout() time.Duration {
+	return c.Node.Members().Timeout(c.Timeout, c.Node.Clock.Now())
 }
 
 func (o Options) await(event <-chan struct{}, atMost time.Duration) {

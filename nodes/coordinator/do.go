@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/events/quorum"
 	"dht/nodes/placement"
 )
@@ -19,9 +20,9 @@ import (
 // current record, Node is the node that decided, and Owners are the nodes that have stored a write. An error wraps an
 // [events.Code]: [events.ErrUnknown] if a write may have been applied, any other if it was not.
 //
-// within is how long the sender waits; 0 means the default. The slices of r must not change until the reply. The caller
-// limits how many requests it has in flight, because each answer may hold [events.MaxValue] bytes. r needs no ID: Do
-// executes it at most once.
+// within is how long the sender waits; 0 means as long as there is progress. The slices of r must not change until the
+// reply. The caller limits how many requests it has in flight, because each answer may hold [events.MaxValue] bytes. r
+// needs no ID: Do executes it at most once.
 func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
 	if err := ValidateRequest(&r); err != nil {
 		reply(c.Node.Refuse(err), err)
@@ -34,16 +35,13 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 
 func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Duration,
 	reply func(events.Answer, error)) *pending {
-	r.Left = min(within, maxTimeout).Milliseconds()
+	now, within := c.Node.Clock.Now(), min(within, link.MaxWait)
+	r.Left = within.Milliseconds()
 	if within <= 0 {
-		within = c.Timeout
+		within = c.Node.Members().Timeout(c.Timeout, now)
 	}
-	within = min(within, maxTimeout)
-	return &pending{coord: c, op: op, request: r, deadline: c.Node.Clock.Now().Add(within), reply: reply}
+	return &pending{coord: c, op: op, request: r, deadline: now.Add(within), reply: reply}
 }
-
-// maxTimeout limits how long a sender may wait.
-const maxTimeout = time.Minute
 
 // pending is a request that has no outcome yet.
 type pending struct {
@@ -139,13 +137,20 @@ func (p *pending) coordinate(i int) {
 func (p *pending) send(name string, op events.Op, r *events.Request, handle func(nodeAnswer)) {
 	c := p.coord
 	done := func(a events.Answer, err error) { handle(nodeAnswer{name, a, err}) }
+	left := r.Left
+	if left > 0 {
+		left = max(1, p.deadline.Sub(c.Node.Clock.Now()).Milliseconds())
+	}
 	switch {
 	case name == c.Node.Name:
-		c.Proposer.Do(op, []events.Request{*r}, func(answers []events.Answer) { done(answers[0], nil) })
+		reqs := []events.Request{*r}
+		reqs[0].Left = left
+		c.Proposer.Do(op, reqs, func(answers []events.Answer) { done(answers[0], nil) })
 	case c.isDown(name):
 		done(events.Answer{}, &NoAnswer{Cause: errDown})
 	default:
 		e := &entry{op: op, request: *r, done: done, canFailOver: (r.To != "" || p.need > 0) && !p.waitAll}
+		e.request.Left = left
 		if p.need == 0 && len(p.owners) > 1 {
 			e.onLate = func() { p.skipLate(name) }
 		}
@@ -420,7 +425,7 @@ func (c *Coordinator) Coalesce(begin func()) { c.Proposer.router.cork.during(beg
 // DoOne is like [Coordinator.Do] for a request as a client has sent it. An error is returned as the local node's
 // refusal.
 func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.Answer)) {
-	within := time.Duration(r.Left) * time.Millisecond
+	within := timeLeft(&r)
 	within -= min(within/10, replyMargin) // leave time for the reply to reach the sender
 	r.Outcome, r.To, r.Left = false, "", 0
 	r.ID, r.Sent = nil, 0 // the ID names the message, not this request

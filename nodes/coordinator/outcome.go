@@ -255,7 +255,7 @@ func (b *Batch) waitBeforeRetry(i int) bool {
 	}
 	clock := b.coord.Node.Clock
 	if b.mapRetries == 0 {
-		b.mapRetryUntil = clock.Now().Add(b.coord.Timeout)
+		b.mapRetryUntil = clock.Now().Add(b.coord.DefaultTimeout())
 	}
 	b.coord.Await(changed, min(minMapRetry<<min(b.mapRetries, 8), maxMapRetry))
 	b.mapRetries++

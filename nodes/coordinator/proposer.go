@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes"
 	"dht/nodes/placement"
 )
@@ -27,7 +28,7 @@ type ProposerOptions struct {
 	// Manage, if set, executes the management verbs of [Proposer.Apply]; see [events.EncodeVerb].
 	Manage func(verb string, body []byte) ([]byte, error)
 
-	Timeout time.Duration // of a write; 0 means 2 s
+	Timeout time.Duration // of a write without a deadline, on a fast network; 0 means 2 s
 	// After schedules f like [time.AfterFunc], which is the default.
 	After func(d time.Duration, f func()) (stop func() bool)
 	// Random returns a number in [0, n), for the backoff between competing proposers. The default is math/rand/v2.
@@ -121,11 +122,15 @@ func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request
 func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source,
 	part, reply func([]events.Answer)) bool {
 	m := c.Node.Map()
+	if op == events.OpAccept {
+		c.router.remeasure(c.Node.Clock.Now())
+	}
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
 		!slices.ContainsFunc(reqs, func(r events.Request) bool { return c.coordinates(m, op, &r) }) {
 		return false
 	}
 	begun := c.Node.Clock.Now()
+	c.router.remeasure(begun)
 	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, after: c.After,
 		placeholder: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: m.ID()}}
 	all.reply = func(answers []events.Answer) {
@@ -173,7 +178,8 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 		reply(c.Node.Refuse(err))
 		return
 	}
-	q := &request{op: op, r: *r, reply: reply, deadline: c.deadline(r)}
+	q := &request{op: op, r: *r, reply: reply}
+	q.deadline, q.limit = c.deadline(r)
 	// The sender reuses its buffers after the reply, when a slow owner may not have been sent the request yet.
 	q.r.Key, q.r.Value, q.r.Other = bytes.Clone(r.Key), bytes.Clone(r.Value), bytes.Clone(r.Other)
 	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
@@ -187,14 +193,14 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 // replyMargin is the time that is left for the reply to reach the sender, or a tenth of its timeout if that is less.
 const replyMargin = 100 * time.Millisecond
 
-// deadline returns the time by which r must have an outcome.
-func (c *Proposer) deadline(r *events.Request) time.Time {
-	now, within := c.Node.Clock.Now(), c.Timeout-min(c.Timeout/10, replyMargin)
-	if r.Left != 0 {
-		left := time.Duration(min(r.Left, within.Milliseconds()+replyMargin.Milliseconds())) * time.Millisecond
-		within = min(within, left-min(left/10, replyMargin))
+// deadline returns the time by which r must have an outcome, and the limit to which a slow transfer may extend that.
+func (c *Proposer) deadline(r *events.Request) (deadline, limit time.Time) {
+	now := c.Node.Clock.Now()
+	end := func(d time.Duration) time.Time { return now.Add(d - min(d/10, replyMargin)) }
+	if r.Left > 0 {
+		return end(timeLeft(r)), end(timeLeft(r))
 	}
-	return now.Add(within)
+	return end(c.Node.Members().Timeout(c.Timeout, now)), end(max(c.Timeout, link.MaxWait))
 }
 
 // enqueue adds a request to its key's register.
@@ -321,7 +327,18 @@ type request struct {
 	op       events.Op
 	r        events.Request
 	deadline time.Time
+	limit    time.Time // of the deadline
 	reply    func(events.Answer)
+}
+
+// extend moves the deadline to t, as far as the limit allows.
+func (q *request) extend(t time.Time) {
+	if t.After(q.limit) {
+		t = q.limit
+	}
+	if t.After(q.deadline) {
+		q.deadline = t
+	}
 }
 
 func (q *request) reads() bool {
@@ -428,7 +445,8 @@ type blocker struct {
 const (
 	// pollBlocked is how often blocked requests check whether another coordinator has removed the intent.
 	pollBlocked = 50 * time.Millisecond
-	// resolveAfter is how long a transaction may block others. The rest of their timeout is left for resolving it.
+	// resolveAfter is how long a transaction may block others on a fast network. The other half of their timeout is
+	// left for resolving it.
 	resolveAfter = time.Second
 )
 
@@ -463,7 +481,7 @@ func (g *register) pause(v events.Version, now time.Time) {
 	if b.version != v {
 		b.version, b.since = v, now
 	}
-	if now.Sub(b.since) >= resolveAfter {
+	if now.Sub(b.since) >= g.proposer.Node.Members().Timeout(2*resolveAfter, now)/2 {
 		b.since = now
 		g.proposer.After(0, func() { g.proposer.Resolve(g.key) })
 	}

@@ -36,7 +36,7 @@ func checkRename(m *placement.Map, r *events.Request) error {
 
 // runLocally queues a request at the local proposer.
 func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Answer)) {
-	n.proposer.enqueue(&request{op: op, r: r, deadline: n.q.deadline, reply: then})
+	n.proposer.enqueue(&request{op: op, r: r, deadline: n.q.deadline, limit: n.q.limit, reply: then})
 }
 
 // read reads the old key.

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -11,18 +10,22 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes"
+	"dht/nodes/members"
 )
 
 // router holds a send queue and a health estimate for each node. It is safe for concurrent use.
 type router struct {
-	self  string
-	clock *events.Clock
-	start time.Time
-	peer  func(name string) Peer
-	after func(d time.Duration, f func()) (stop func() bool)
-	known func() []string // returns the names of all members
-	cork  cork
+	self    string
+	clock   *events.Clock
+	start   time.Time
+	peer    func(name string) Peer
+	after   func(d time.Duration, f func()) (stop func() bool)
+	members *members.Table
+	cork    cork
+
+	nextRemeasure atomic.Int64 // nanoseconds since start
 
 	mu    sync.Mutex                       // serializes changes of nodes
 	nodes atomic.Pointer[map[string]*node] // copied on write
@@ -30,7 +33,7 @@ type router struct {
 
 func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
 	r := &router{self: o.Node.Name, clock: o.Node.Clock, start: o.Node.Clock.Now(), peer: peer, after: o.After,
-		known: func() []string { return o.Node.Members().View().Names() }}
+		members: o.Node.Members()}
 	r.nodes.Store(&map[string]*node{})
 	return r
 }
@@ -47,7 +50,7 @@ func (r *router) node(name string) *node {
 func (r *router) add(name string) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	nodes, known := maps.Clone(*r.nodes.Load()), r.known()
+	nodes, known := maps.Clone(*r.nodes.Load()), r.members.View().Names()
 	if n := nodes[name]; n != nil {
 		return n
 	}
@@ -91,10 +94,8 @@ type node struct {
 	queues [kinds]queue
 	writes *semaphore.Weighted // limits the writes that all batches have waiting there
 
-	health         atomic.Int32 // a peerHealth
-	lastAnswer     atomic.Int64 // nanoseconds since router.start
-	lastLateAnswer atomic.Int64 // likewise, of the last answer that exceeded the hedge delay
-	roundTrip      atomic.Int64 // moving average of quick requests, in nanoseconds
+	health     atomic.Int32 // a peerHealth
+	lastAnswer atomic.Int64 // nanoseconds since router.start
 
 	mu        sync.Mutex    // guards what follows
 	probes    []func(error) // callbacks that wait for the result of a probe
@@ -104,45 +105,57 @@ type node struct {
 // send queues one request for the node.
 func (n *node) send(e *entry) { n.queues[kindOf(e.op, &e.request)].send(e) }
 
-const (
-	minHedgeDelay = 50 * time.Millisecond
-	maxHedgeDelay = time.Second
-	// everyMatchHedgeDelay is longer because at every-match a get may miss the newest value without that owner's
-	// answer.
-	everyMatchHedgeDelay = 250 * time.Millisecond
-)
+// everyMatchHedgeDelay is the least time to wait for an owner at every-match, where a get may miss the newest value
+// without its answer.
+const everyMatchHedgeDelay = 250 * time.Millisecond
 
-// hedgeDelay returns how long to wait for the node before trying others. It grows with the usual round trip.
-func (n *node) hedgeDelay() time.Duration {
-	return min(max(minHedgeDelay, 4*time.Duration(n.roundTrip.Load())), maxHedgeDelay)
-}
+// link returns the measurements of the link to the node.
+func (n *node) link() *link.Estimate { return n.router.members.Link(n.name) }
+
+// hedgeDelay returns how long to wait for the node before trying others.
+func (n *node) hedgeDelay() time.Duration { return n.link().HedgeDelay() }
 
 // recordAnswer notes that a message was answered or has failed. Either way the node may be tried again.
 func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 	n.health.Store(int32(healthy))
-	if err == nil {
+	if err == nil && n.name != n.router.self {
 		now := n.router.clock.Now()
 		n.lastAnswer.Store(int64(now.Sub(n.router.start)))
-		if k.isQuick() {
-			n.measure(sent.Sub(n.router.start), now.Sub(n.router.start))
+		// Until the link is measured, a prompt write will do. Otherwise the first sample could be a pause.
+		if l := n.link(); k.isQuick() || l.RoundTrip() == 0 && now.Sub(sent) < l.HedgeDelay() {
+			l.Observe(sent, now)
 		}
 	}
 	n.finishProbe(err)
 }
 
-// measure adds a round trip to the moving average. A pause of the node counts once and is capped, or everybody would
-// wait longer at its next pause. A link that stays slow is learned within a few round trips.
-func (n *node) measure(sent, answered time.Duration) {
-	if int64(sent) < n.lastLateAnswer.Load() {
+// remeasure pings the far nodes now and then. They get few quick requests, so nothing else would show that one has
+// come nearer. Only writes trigger it, so an idle node sends nothing.
+func (r *router) remeasure(now time.Time) {
+	const interval = 5 * time.Second
+	due, at := r.nextRemeasure.Load(), now.Sub(r.start)
+	if int64(at) < due || r.members.AllNear(now) || !r.nextRemeasure.CompareAndSwap(due, int64(at+interval)) {
 		return
 	}
-	took := answered - sent
-	if delay := n.hedgeDelay(); took > delay {
-		n.lastLateAnswer.Store(int64(answered))
-		took = min(took, 2*delay)
+	for _, name := range r.members.View().Names() {
+		if name != r.self && r.members.Up(name, now) && link.IsFar(r.members.Link(name).Distance(), 0) {
+			r.node(name).ping()
+		}
 	}
-	usually := n.roundTrip.Load()
-	n.roundTrip.Store(usually + (int64(took)-usually)/8)
+}
+
+// isTransferring reports whether long messages are on their way to or from the node.
+func (n *node) isTransferring() bool { return n.link().InFlight() > 0 }
+
+// mayHaveLost reports whether an unanswered request of kind k may never arrive, so that it is worth sending again.
+func (n *node) mayHaveLost(k kind) bool {
+	if p, ok := n.peer.(Reliable); ok && p.Reliable() || n.name == n.router.self || n.isTransferring() {
+		return false
+	}
+	q := &n.queues[k]
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.waiting) == 0 // otherwise the request may not have left yet, and a copy would wait behind it
 }
 
 // markUnresponsive lowers the node's health to at most the given level, and fails over the requests that can. Only an
@@ -202,324 +215,4 @@ func (n *node) finishProbe(err error) {
 // ping sends a request that a node answers at once.
 func (n *node) ping() {
 	n.send(&entry{op: events.OpGet, request: nodes.Ping(), done: func(events.Answer, error) {}})
-}
-
-// queue sends requests of one kind to one node, in order. A request is sent at once if few messages are in flight, and
-// otherwise joins the next message. It is safe for concurrent use.
-type queue struct {
-	node *node
-	kind kind
-
-	mu       sync.Mutex // guards what follows
-	sending  bool       // a goroutine is in flush
-	inFlight []*message
-	waiting  []*entry
-	bytes    int // of the waiting entries
-}
-
-// kind separates requests that must not wait for each other.
-type kind int
-
-const (
-	kindGet         kind = iota // answered from the node's store
-	kindCoordinated             // a get that the node coordinates
-	kindWrite                   // executed in order
-	kindRaw                     // about an intent that other requests may be waiting for
-	kindPrepare
-	kindAccept
-	kinds
-)
-
-func kindOf(op events.Op, r *events.Request) kind {
-	switch {
-	case op == events.OpPrepare:
-		return kindPrepare
-	case op == events.OpAccept:
-		return kindAccept
-	case r.Raw && r.To != "":
-		return kindRaw
-	case op.Writes():
-		return kindWrite
-	case r.To != "":
-		return kindCoordinated
-	}
-	return kindGet
-}
-
-// isQuick reports whether a healthy node answers such requests at once.
-func (k kind) isQuick() bool { return k == kindGet || k == kindPrepare }
-
-// message is a group of entries in flight.
-type message struct{ entries []*entry }
-
-// entry is one request and its callback.
-type entry struct {
-	op      events.Op
-	request events.Request
-	done    func(events.Answer, error)
-	// canFailOver reports that another node can serve the request. done is then called as soon as this node is slow,
-	// unless the request is a write that was sent.
-	canFailOver bool
-	onLate      func() // called if the node is slow, while the answer is still awaited; may be nil
-	alone       bool   // must not share a message
-	delivered   bool   // done was called; guarded by the queue's mutex
-}
-
-// size estimates the bytes of the request and its answer.
-func (e *entry) size() int {
-	size := len(e.request.Key) + len(e.request.Value) + entryOverhead
-	if e.request.Update == events.UpdateRead {
-		size += e.request.Limit
-	}
-	return size
-}
-
-const (
-	maxInFlight     = 2      // messages per queue
-	maxSlowInFlight = 32     // for kinds that take long, since a message waits for its slowest entry
-	maxWaiting      = 16_384 // entries per queue
-	maxWaitingBytes = 64 << 20
-	entryOverhead   = 128 // approximate bytes besides key and value
-)
-
-// send queues e. Its done is called once, possibly before send returns.
-func (q *queue) send(e *entry) {
-	q.mu.Lock()
-	if e.canFailOver && peerHealth(q.node.health.Load()).failsOver(q.kind) {
-		q.mu.Unlock()
-		e.done(events.Answer{}, &NoAnswer{Cause: errUnresponsive})
-		return
-	}
-	if e.onLate != nil && peerHealth(q.node.health.Load()) != healthy {
-		q.reportLate(e, 0)
-	}
-	if len(q.waiting) >= maxWaiting || q.bytes+e.size() > maxWaitingBytes {
-		q.mu.Unlock()
-		e.done(events.Answer{}, &NoAnswer{Cause: fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)})
-		return
-	}
-	q.waiting = append(q.waiting, e)
-	q.bytes += e.size()
-	isHeld := q.node.router.cork.holds(q)
-	q.mu.Unlock()
-	if !isHeld {
-		q.flush()
-	}
-}
-
-// flush sends messages until the queue is empty or enough are in flight.
-func (q *queue) flush() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.sending {
-		return
-	}
-	q.sending = true
-	for m := q.next(); m != nil; m = q.next() {
-		q.mu.Unlock()
-		q.transmit(m)
-		q.mu.Lock()
-	}
-	q.sending = false
-}
-
-// next removes the entries of the next message from the queue. It returns nil if there are none or too many messages
-// are in flight. The caller holds mu.
-func (q *queue) next() *message {
-	limit := maxInFlight
-	if q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw {
-		limit = maxSlowInFlight
-	}
-	if len(q.inFlight) >= limit || len(q.waiting) == 0 {
-		return nil
-	}
-	first, n, bytes, values := q.waiting[0], 0, 0, 0
-	for ; n < len(q.waiting) && n < maxGroup; n++ {
-		e := q.waiting[n]
-		if e.request.Old {
-			values++
-		}
-		joins := e.op == first.op && !e.alone && !first.alone && bytes+e.size() <= maxGroupBytes && values <= MaxValues
-		if n > 0 && !joins {
-			break
-		}
-		bytes += e.size()
-	}
-	m := &message{entries: q.waiting[:n:n]}
-	q.waiting = q.waiting[n:]
-	if len(q.waiting) == 0 {
-		q.waiting = nil
-	}
-	q.bytes -= bytes
-	q.inFlight = append(q.inFlight, m)
-	return m
-}
-
-// transmit sends a message. The requests that its answers cause share the next messages.
-func (q *queue) transmit(m *message) {
-	reqs := make([]events.Request, len(m.entries))
-	for i, e := range m.entries {
-		reqs[i] = e.request
-	}
-	if q.kind == kindGet && len(reqs) > 1 { // omitted values are fetched separately
-		reqs[0].Limit = budgetUnit
-	}
-	n, sent := q.node, q.node.router.clock.Now()
-	stop := q.startTimer(m, sent, 1)
-	n.peer.Send(m.entries[0].op, reqs, func(answers []events.Answer, err error) {
-		stop()
-		wanted := q.finish(m)
-		n.recordAnswer(q.kind, sent, err)
-		n.router.cork.during(func() { m.deliver(wanted, answers, err) })
-		q.flush()
-	})
-}
-
-// finish removes a message from those in flight, and reports which entries still await an answer.
-func (q *queue) finish(m *message) (wanted []bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.inFlight = slices.DeleteFunc(q.inFlight, func(other *message) bool { return other == m })
-	wanted = make([]bool, len(m.entries))
-	for i, e := range m.entries {
-		wanted[i], e.delivered = !e.delivered, true
-	}
-	return wanted
-}
-
-// deliver passes the answers to the entries that await them.
-func (m *message) deliver(wanted []bool, answers []events.Answer, err error) {
-	for i, e := range m.entries {
-		switch {
-		case !wanted[i]:
-		case err != nil:
-			e.done(events.Answer{}, err)
-		default:
-			e.done(answers[i], nil)
-		}
-	}
-}
-
-// startTimer lowers the node's health if m is not answered within the hedge delay. times counts the delays that have
-// begun.
-func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() bool) {
-	n := q.node
-	if n.name == n.router.self {
-		return func() bool { return true }
-	}
-	delay := n.hedgeDelay()
-	return n.router.after(delay, func() {
-		q.mu.Lock()
-		isUnder := slices.Contains(q.inFlight, m)
-		q.mu.Unlock()
-		now := n.router.clock.Now()
-		switch {
-		case !isUnder:
-		case now.Sub(since) > 3*delay/2: // this process was stalled, and the answer may be waiting
-			q.startTimer(m, now, times)
-		case !q.kind.isQuick(): // a write waits for a disk, so check the node with a ping
-			n.ping()
-		case times == 1:
-			n.markUnresponsive(slow)
-			q.startTimer(m, now, 2)
-		default:
-			n.markUnresponsive(unresponsive)
-		}
-	})
-}
-
-// reportLate calls e.onLate, unless e is answered first. A prepare is reported at once, since any other owner can
-// promise instead. An every-match get waits longer, because it may miss the newest value.
-func (q *queue) reportLate(e *entry, waited time.Duration) {
-	after := everyMatchHedgeDelay - waited
-	if q.kind == kindPrepare {
-		after = 0
-	}
-	q.node.router.after(after, func() {
-		q.mu.Lock()
-		given := e.delivered
-		q.mu.Unlock()
-		if !given {
-			e.onLate()
-		}
-	})
-}
-
-// failOver fails the entries that can go to another node. A write that was sent is never among them.
-func (q *queue) failOver(s peerHealth) {
-	if !s.failsOver(q.kind) {
-		return
-	}
-	q.mu.Lock()
-	var sent, unsent, kept, late []*entry
-	for _, m := range q.inFlight {
-		for _, e := range m.entries {
-			if e.onLate != nil {
-				late = append(late, e)
-			}
-			if !e.op.Writes() && e.canFailOver && !e.delivered {
-				e.delivered = true
-				sent = append(sent, e)
-			}
-		}
-	}
-	for _, e := range q.waiting {
-		if e.onLate != nil {
-			late = append(late, e)
-		}
-		if e.canFailOver {
-			q.bytes -= e.size()
-			unsent = append(unsent, e)
-		} else {
-			kept = append(kept, e)
-		}
-	}
-	q.waiting = kept
-	q.mu.Unlock()
-	for _, e := range late {
-		q.reportLate(e, minHedgeDelay)
-	}
-	for _, e := range sent {
-		e.done(events.Answer{}, &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive})
-	}
-	for _, e := range unsent {
-		e.done(events.Answer{}, &NoAnswer{Cause: errUnresponsive})
-	}
-}
-
-// cork delays sending while several requests are being made, so that they share messages. It is safe for concurrent
-// use, and the zero value is ready.
-type cork struct {
-	mu     sync.Mutex // guards what follows
-	held   int        // number of calls of during
-	queues []*queue   // to be flushed
-}
-
-// during calls f, and sends the requests that it has made when it returns.
-func (c *cork) during(f func()) {
-	c.mu.Lock()
-	c.held++
-	c.mu.Unlock()
-	f()
-	c.mu.Lock()
-	c.held--
-	queues := c.queues
-	c.queues = nil
-	c.mu.Unlock()
-	for _, q := range queues {
-		q.flush()
-	}
-}
-
-// holds reports whether q is corked, and if so arranges to flush it. The caller holds q.mu.
-func (c *cork) holds(q *queue) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.held == 0 {
-		return false
-	}
-	if last := len(c.queues) - 1; last < 0 || c.queues[last] != q {
-		c.queues = append(c.queues, q)
-	}
-	return true
 }

@@ -1,12 +1,21 @@
 package members
 
-import "dht/events/link"
+import (
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
 
 // Link returns the estimate of the link to a node. It is the only one that this process keeps for that node, and stays
 // valid while the node is a member.
 func (t *Table) Link(name string) *link.Estimate {
 	if e, ok := t.links.Load(name); ok {
 		return e.(*link.Estimate)
+	}
+	if name == t.self.Name {
+		return &link.Estimate{}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -15,4 +24,72 @@ func (t *Table) Link(name string) *link.Estimate {
 	}
 	e, _ := t.links.LoadOrStore(name, &link.Estimate{})
 	return e.(*link.Estimate)
+}
+
+// linkSummary describes the worst links to the nodes that were up at some time.
+type linkSummary struct {
+	at                time.Time
+	timeout, distance time.Duration
+}
+
+// summarizeLinks returns a recent summary. It is cheap enough for every request.
+func (t *Table) summarizeLinks(now time.Time) *linkSummary {
+	const validFor = 100 * time.Millisecond
+	if s := t.summary.Load(); s != nil && now.Sub(s.at).Abs() <= validFor {
+		return s
+	}
+	s := &linkSummary{at: now}
+	t.links.Range(func(name, e any) bool {
+		if e := e.(*link.Estimate); t.Up(name.(string), now) {
+			s.timeout, s.distance = max(s.timeout, e.Timeout(0)), max(s.distance, e.Distance())
+		}
+		return true
+	})
+	t.summary.Store(s)
+	return s
+}
+
+// Timeout returns the timeout for work that may involve any node that is up. It is base if all links are fast.
+func (t *Table) Timeout(base time.Duration, now time.Time) time.Duration {
+	return max(base, t.summarizeLinks(now).timeout)
+}
+
+// AllNear reports whether no node that is up is far from this one.
+func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
+
+// IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, or so many nodes
+// are far from it that the rest is no majority.
+func (t *Table) IsRemote() bool {
+	m, far := t.View().Map, 0
+	t.links.Range(func(name, e any) bool {
+		if link.IsFar(e.(*link.Estimate).SteadyDistance(), 0) && m.Index(name.(string)) >= 0 {
+			far++
+		}
+		return true
+	})
+	return t.self.BeatInterval.Duration() > events.BeatEvery || m.Len()-far <= m.Len()/2
+}
+
+// setRemote records what a node has reported as its [Table.IsRemote]. The caller holds mu.
+func (t *Table) setRemote(name string, remote bool) {
+	if slices.Contains(t.next.Remote, name) == remote {
+		return
+	}
+	others := slices.DeleteFunc(slices.Clone(t.next.Remote), func(other string) bool {
+		return other == name || other != t.self.Name && !t.knows(other)
+	})
+	if remote {
+		others = append(others, name)
+	}
+	t.next.Remote = others
+	t.publish()
+}
+
+// UpdateRemote returns [Table.IsRemote] for a heartbeat, and adopts it as the other nodes will.
+func (t *Table) UpdateRemote() bool {
+	remote := t.IsRemote()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setRemote(t.self.Name, remote)
+	return remote
 }

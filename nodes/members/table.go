@@ -38,6 +38,7 @@ type Table struct {
 	view     atomic.Pointer[View]
 	presence *presence.Nodes // of the others
 	links    sync.Map        // of *link.Estimate, by name
+	summary  atomic.Pointer[linkSummary]
 
 	mu        sync.Mutex // guards what follows
 	next      View       // the view that is published when a change is complete
@@ -82,6 +83,8 @@ type View struct {
 	Behind []string
 	clean  bool // and this node holds no such records
 	self   string
+	// Remote are the nodes, this one included, that have reported being far from a majority; see [Table.IsRemote].
+	Remote []string
 	// WithoutIntents says that some node has said to be of a version that would take an intent for a value.
 	WithoutIntents bool
 	// Newer is the map in force instead of this node's; nil as long as none is.
@@ -182,13 +185,14 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
 	t.hearState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
-		Unavailable: info.Unavailable}, now)
+		Unavailable: info.Unavailable, Remote: info.Remote}, now)
 	t.publish()
 }
 
 // hearState counts a node as up unless it says that it serves nothing. The mutex is held.
 func (t *Table) hearState(m *member, b events.Beat, now time.Time) {
 	m.filling = b.Filling && !b.Unavailable
+	t.setRemote(b.Node, b.Remote || b.BeatInterval.Duration() > events.BeatEvery) // a leaf need not say so
 	switch {
 	case b.Unavailable:
 		t.presence.Unanswered(b.Node, now, now)

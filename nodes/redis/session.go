@@ -90,7 +90,7 @@ func newSession(s *Server, conn net.Conn, id int64) *session {
 	session.in = resp.NewReader(session.newInput(), userLimits())
 	session.batch = s.coordinator.NewBatch(session.replyToEarlier, session.abort)
 	session.env = command.Env{Keyspace: session.batch, Out: &session.out, Host: commandHost{session}, Node: s.node,
-		Txns: s.txns, Timeout: s.timeout}
+		Txns: s.txns, Timeout: s.coordinator.DefaultTimeout}
 	session.outbox.init(session)
 	session.in.Grow = session.reserveInput
 	session.in.Rest() // hold no buffer until data arrives

@@ -8,24 +8,24 @@ import (
 	"dht/events"
 )
 
-// link tracks whether a peer is reachable, judging by the connection attempts so far.
-type link struct {
+// connStatus tracks whether a peer is reachable, judging by the connection attempts so far.
+type connStatus struct {
 	conns      atomic.Int32 // established connections
 	failed     atomic.Bool  // the last connection broke, or could not be established
 	exchanging atomic.Bool  // a heartbeat or info request is in flight
 }
 
-func (l *link) connected() {
+func (l *connStatus) connected() {
 	l.conns.Add(1)
 	l.failed.Store(false)
 }
 
-func (l *link) disconnected() {
+func (l *connStatus) disconnected() {
 	l.conns.Add(-1)
 	l.failed.Store(true)
 }
 
-func (l *link) state() events.LinkState {
+func (l *connStatus) state() events.LinkState {
 	switch {
 	case l.conns.Load() > 0:
 		return events.LinkUp
@@ -101,7 +101,7 @@ func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 	silent, lost := members.Silent("", now.Add(-maxSilence)), []*peer(nil)
 	for _, name := range pl.Others() {
 		switch p := pl.peer(name); {
-		case p.link.state() == events.LinkDown:
+		case p.status.state() == events.LinkDown:
 			lost = append(lost, p)
 		case slices.Contains(silent, name):
 			pl.Beat(name)
@@ -140,12 +140,12 @@ func (p *peer) sendHeartbeat() {
 // exchange sends a request to the peer and passes a successful reply to handle. It does nothing if another exchange is
 // in flight.
 func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte)) {
-	if !p.link.exchanging.CompareAndSwap(false, true) {
+	if !p.status.exchanging.CompareAndSwap(false, true) {
 		return
 	}
-	sentAt, connected := time.Now(), p.link.state() == events.LinkUp
-	p.send(op, message, 0, func(text []byte, err error) {
-		p.link.exchanging.Store(false)
+	sentAt, connected := time.Now(), p.status.state() == events.LinkUp
+	p.send(op, message, func(text []byte, err error) {
+		p.status.exchanging.Store(false)
 		if err != nil {
 			return
 		}
@@ -177,7 +177,7 @@ func (pl *Pool) HandleHeartbeat(message []byte) {
 
 // linkStatus describes the link for monitoring.
 func (p *peer) linkStatus() events.Link {
-	l := events.Link{To: p.name, Path: events.PathTCP, State: p.link.state()}
+	l := events.Link{To: p.name, Path: events.PathTCP, State: p.status.state()}
 	if l.State == events.LinkDown {
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
@@ -30,8 +31,8 @@ var (
 // Peer is another node, to which this one sends requests on behalf of its clients. It is safe for concurrent use.
 type Peer interface {
 	coordinator.Peer
-	// Forward sends an encoded message and returns the reply undecoded. The timeout is within or the default, whichever
-	// is longer. done is called once, possibly before Forward returns, with the reply or a *[coordinator.NoAnswer]; it
+	// Forward sends an encoded message and returns the reply undecoded. It waits for within or the default timeout,
+	// whichever is longer. done is called once, possibly before Forward returns, with the reply or a *[coordinator.NoAnswer]; it
 	// must not block. The caller must not modify message until then.
 	Forward(op events.Op, message []byte, within time.Duration, done func(reply []byte, err error))
 }
@@ -42,16 +43,23 @@ type peer struct {
 	name     string
 	addr     string // from the cluster file; may be empty
 	fallback Peer   // may be nil
-	link     link
+	status   connStatus
 
 	buffers sync.Pool // of *[]byte, for encoding requests
 
-	certified atomic.Pointer[certifiedConn] // the last connection that completed a TLS handshake
+	// Requests use the main lane. While a long message occupies that, short ones whose order does not matter use the
+	// express lane.
+	main, express lane
 
-	mu       sync.Mutex // guards what follows
-	conn     *mux.Conn  // nil while disconnected
+	mu       sync.Mutex // guards what follows, and the connections of the lanes
 	lastAddr string     // address of the last successful dial
 	lastErr  string     // why the last dial failed; empty if it succeeded or there was none
+}
+
+// lane is a connection to a peer that is dialed on demand.
+type lane struct {
+	conn      atomic.Pointer[mux.Conn]      // nil while disconnected
+	certified atomic.Pointer[certifiedConn] // the last connection that completed a TLS handshake
 }
 
 // certifiedConn is the connection below TLS, with the certificate of its other end.
@@ -80,15 +88,20 @@ type replyFunc func(text []byte, err error)
 // Receive implements [mux.Receiver].
 func (r replyFunc) Receive(text []byte, err error) { r(text, err) }
 
-// send sends a request to the peer. A timeout of 0 means the default. done is called once, possibly before send
+// send sends a request that may overtake others, with the default timeout. done is called once, possibly before send
 // returns, with the reply or a *[mux.Error]; it must not block or retain the reply. send does not retain message.
-func (p *peer) send(op events.Op, message []byte, timeout time.Duration, done replyFunc) {
-	if timeout <= 0 {
-		timeout = p.pool.Timeout
+func (p *peer) send(op events.Op, message []byte, done replyFunc) {
+	p.sendRequest(mux.Request{Op: op, Message: message, Timeout: p.pool.Timeout}, false, done)
+}
+
+// sendRequest is like send. An ordered request arrives after the ordered requests before it.
+func (p *peer) sendRequest(r mux.Request, ordered bool, done replyFunc) {
+	l := &p.main
+	if conn := l.conn.Load(); !ordered && len(r.Message) < link.LongMessage && conn != nil && conn.Congested() {
+		l = &p.express
 	}
-	r := mux.Request{Op: op, Message: message, Until: time.Now().Add(timeout)}
 	for retry := true; ; retry = false { // retry once if the connection has just broken
-		conn, err := p.connection()
+		conn, err := p.connection(l)
 		if err == nil {
 			_, err = conn.Send(r, done)
 		}
@@ -99,7 +112,7 @@ func (p *peer) send(op events.Op, message []byte, timeout time.Duration, done re
 			done(nil, notSentError(err))
 			return
 		}
-		p.clearConn(conn)
+		l.conn.CompareAndSwap(conn, nil)
 	}
 }
 
@@ -111,22 +124,21 @@ func notSentError(err error) error {
 	return &mux.Error{Cause: err}
 }
 
-// Send implements [coordinator.Peer]. It waits for the longest timeout in reqs; those without one get the default.
+// Send implements [coordinator.Peer].
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	if p.fallback != nil && !p.hasAddress() {
 		p.fallback.Send(op, reqs, done)
 		return
 	}
-	timeout := time.Duration(0)
-	for i := range reqs {
-		if reqs[i].Left <= 0 {
-			reqs[i].Left = p.pool.Timeout.Milliseconds()
-		}
-		timeout = max(timeout, time.Duration(reqs[i].Left)*time.Millisecond)
-	}
 	n, buf := len(reqs), p.buffers.Get().(*[]byte)
 	*buf = events.AppendRequests((*buf)[:0], reqs...)
-	p.send(op, *buf, timeout, func(text []byte, err error) {
+	r := mux.Request{Op: op, Message: *buf}
+	if w := coordinator.WaitFor(reqs); w.HasDeadlines {
+		r.Until = time.Now().Add(w.Longest)
+	} else {
+		r.Timeout, r.Patient = max(w.Longest, p.pool.Timeout), w.Coordinated
+	}
+	p.sendRequest(r, op.Writes() && !reqs[0].Unordered, func(text []byte, err error) {
 		if err != nil {
 			done(nil, toNoAnswer(err))
 			return
@@ -144,9 +156,15 @@ func (p *peer) Forward(op events.Op, message []byte, timeout time.Duration, done
 		p.fallback.Forward(op, message, timeout, done)
 		return
 	}
-	timeout = max(timeout, p.pool.Timeout)
-	p.send(op, message, timeout, func(text []byte, err error) { done(bytes.Clone(text), toNoAnswer(err)) })
+	r := mux.Request{Op: op, Message: message, Timeout: max(timeout, p.pool.Timeout)}
+	p.sendRequest(r, true, func(text []byte, err error) { done(bytes.Clone(text), toNoAnswer(err)) })
 }
+
+// Reliable implements [coordinator.Reliable].
+func (p *peer) Reliable() bool { return p.fallback == nil || p.hasAddress() }
+
+// estimate returns the measurements of the link to the peer.
+func (p *peer) estimate() *link.Estimate { return p.pool.node.Members().Link(p.name) }
 
 // toNoAnswer converts a *[mux.Error] to a *[coordinator.NoAnswer].
 func toNoAnswer(err error) error {
@@ -156,34 +174,55 @@ func toNoAnswer(err error) error {
 	return err
 }
 
-// connection returns the connection to the peer, and starts to dial if there is none. Requests queue up meanwhile.
-func (p *peer) connection() (*mux.Conn, error) {
-	hasAddress := p.hasAddress()
+// connection returns the connection of a lane, and starts to dial if there is none. Requests queue up meanwhile.
+func (p *peer) connection(l *lane) (*mux.Conn, error) {
+	if conn := l.conn.Load(); conn != nil {
+		return conn, nil
+	}
+	hasAddress, estimate := p.hasAddress(), p.estimate()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case p.conn != nil:
-		return p.conn, nil
+	switch conn := l.conn.Load(); {
+	case conn != nil:
+		return conn, nil
 	case !hasAddress:
 		return nil, errors.New("the cluster file gives it no tcp address")
 	case p.pool.ctx.Err() != nil:
 		return nil, errClosing
 	}
 	conn := mux.New()
-	p.conn = conn
-	p.pool.wg.Go(func() { p.run(conn) })
+	conn.Link = estimate
+	l.conn.Store(conn)
+	p.pool.wg.Go(func() {
+		if err := p.run(l, conn); l == &p.express && (errors.Is(err, mux.ErrOverdue) || isTimeout(err)) {
+			p.failIfDown(&p.main)
+		}
+	})
 	return conn, nil
 }
 
-// run dials the peer and serves conn until it fails or the pool is canceled.
-func (p *peer) run(conn *mux.Conn) {
+// failIfDown ends the connection of a lane if nothing arrives from the peer, not even heartbeats. Long messages would
+// otherwise be awaited for much longer.
+func (p *peer) failIfDown(l *lane) {
+	up := p.pool.node.Members().Up(p.name, p.pool.node.Clock.Now())
+	if conn := l.conn.Load(); conn != nil && !up && time.Since(conn.Heard()) >= p.pool.Timeout {
+		conn.Fail(mux.ErrOverdue)
+	}
+}
+
+func isTimeout(err error) bool {
+	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// run dials the peer and serves conn until it fails or the pool is canceled. It returns the cause.
+func (p *peer) run(l *lane, conn *mux.Conn) error {
 	defer context.AfterFunc(p.pool.ctx, func() { conn.Fail(errClosing) })()
-	defer p.clearConn(conn)
+	defer l.conn.CompareAndSwap(conn, nil)
 	clock := p.pool.node.Clock
 	start := clock.Now()
-	wire, ordered, err := p.connect()
-	for errors.Is(err, os.ErrDeadlineExceeded) && conn.Waits() { // a request has a longer timeout than the dial
-		wire, ordered, err = p.connect()
+	wire, ordered, err := p.connect(l)
+	for isTimeout(err) && conn.Waits() && !conn.Congested() { // a request has a longer timeout than the dial
+		wire, ordered, err = p.connect(l)
 	}
 	if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
 		p.recordDialResult(err)
@@ -192,44 +231,37 @@ func (p *peer) run(conn *mux.Conn) {
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			p.pool.node.Members().Gone(p.name, start, clock.Now())
 		}
-		p.link.failed.Store(true)
+		p.status.failed.Store(true)
 		conn.Fail(err)
-		return
+		return err
 	}
-	p.link.connected()
-	_ = conn.Run(wire, ordered)
-	p.link.disconnected()
+	p.status.connected()
+	err = conn.Run(wire, ordered)
+	p.status.disconnected()
 	select {
 	case p.pool.connLost <- struct{}{}:
 	default:
 	}
+	return err
 }
 
-// disconnect fails the current connection, if any.
+// disconnect fails the current connections, if any.
 func (p *peer) disconnect(cause error) {
-	p.mu.Lock()
-	conn := p.conn
-	p.mu.Unlock()
-	if conn != nil {
-		conn.Fail(cause)
+	for _, l := range p.lanes() {
+		if conn := l.conn.Load(); conn != nil {
+			conn.Fail(cause)
+		}
 	}
 }
 
-// clearConn drops a failed connection, so that the next request dials again.
-func (p *peer) clearConn(conn *mux.Conn) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.conn == conn {
-		p.conn = nil
-	}
-}
+func (p *peer) lanes() [2]*lane { return [2]*lane{&p.main, &p.express} }
 
 // mayBeStarting reports whether err is a refusal of the very first dial. That is not worth a warning, because the nodes
 // of a cluster are often started together.
 func (p *peer) mayBeStarting(err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return errors.Is(err, syscall.ECONNREFUSED) && p.lastAddr == "" && !p.link.failed.Load()
+	return errors.Is(err, syscall.ECONNREFUSED) && p.lastAddr == "" && !p.status.failed.Load()
 }
 
 // recordDialResult stores the result of a dial, and logs it if it differs from the previous one.
@@ -255,15 +287,10 @@ func (p *peer) recordDialResult(err error) {
 
 // connect tries the peer's addresses in order. They share the timeout, so that an unresponsive address leaves time for
 // the others.
-func (p *peer) connect() (conn net.Conn, ordered bool, err error) {
-	ctx, cancel := context.WithTimeout(p.pool.ctx, p.pool.Timeout)
-	defer cancel()
+func (p *peer) connect(l *lane) (conn net.Conn, ordered bool, err error) {
 	addrs := p.addresses()
-	deadline, _ := ctx.Deadline()
-	for i, addr := range addrs {
-		dialCtx, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(len(addrs)-i))
-		conn, ordered, dialErr := p.dial(dialCtx, addr)
-		cancel()
+	for _, addr := range addrs {
+		conn, ordered, dialErr := p.dial(l, addr, p.pool.Timeout/time.Duration(len(addrs)))
 		switch {
 		case dialErr == nil:
 			p.mu.Lock()
@@ -296,15 +323,22 @@ func (p *peer) addresses() (list []string) {
 	return list
 }
 
-// dial connects to addr and verifies that the peer is there. ordered reports that the peer runs an older version, which
-// does not number requests and replies in order.
-func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool, err error) {
-	var dialer net.Dialer
-	plain, err := dialer.DialContext(ctx, "tcp", addr)
+// dial connects to addr and verifies that the peer is there. Connecting and the handshakes each get timeout on a fast
+// link; connecting also measures the link. ordered reports that the peer runs an older version, which does not number
+// requests and replies in order.
+func (p *peer) dial(l *lane, addr string, timeout time.Duration) (_ net.Conn, ordered bool, err error) {
+	estimate, clock := p.estimate(), p.pool.node.Clock
+	dialer, start := net.Dialer{Timeout: estimate.Timeout(timeout)}, clock.Now()
+	plain, err := dialer.DialContext(p.pool.ctx, "tcp", addr)
 	if err != nil {
 		return nil, false, err
 	}
-	conn, err := p.startTLS(ctx, withKeepAlive(plain))
+	var path link.Estimate // as it is now, which may be congested
+	path.Observe(start, clock.Now())
+	estimate.Observe(start, clock.Now())
+	ctx, cancel := context.WithTimeout(p.pool.ctx, path.Timeout(estimate.Timeout(timeout)))
+	defer cancel()
+	conn, err := p.startTLS(ctx, l, withKeepAlive(plain))
 	if err != nil {
 		_ = plain.Close()
 		return nil, false, fmt.Errorf("TLS handshake with %s: %w", addr, err)
@@ -319,7 +353,7 @@ func (p *peer) dial(ctx context.Context, addr string) (_ net.Conn, ordered bool,
 
 // startTLS performs the TLS handshake and verifies that the certificate is the peer's. It returns conn itself if the
 // cluster does not use TLS.
-func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
+func (p *peer) startTLS(ctx context.Context, l *lane, conn net.Conn) (net.Conn, error) {
 	if p.pool.Dial == nil {
 		return conn, nil
 	}
@@ -330,7 +364,7 @@ func (p *peer) startTLS(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	if node := access.ByCertificate(tlsConn.ConnectionState()); node == nil || node.Name != p.name {
 		return nil, fmt.Errorf("%w: its certificate is not that of %s", events.ErrConfig, p.name)
 	}
-	p.certified.Store(&certifiedConn{conn, tlsConn.ConnectionState().PeerCertificates[0]})
+	l.certified.Store(&certifiedConn{conn, tlsConn.ConnectionState().PeerCertificates[0]})
 	return tlsConn, nil
 }
 

@@ -32,7 +32,7 @@ type Options struct {
 	FallbackPeer func(name string) Peer
 
 	Dial    *tls.Config   // nil: plain TCP
-	Timeout time.Duration // how long a peer may take to reply; 0: 2 s
+	Timeout time.Duration // how long a peer on a fast link may take to reply; 0: 2 s
 	// Meet connects to all peers at once and exchanges heartbeats with them continually, for a node without a bus.
 	Meet   bool
 	Logger *slog.Logger // nil: discard
@@ -41,7 +41,8 @@ type Options struct {
 // Pool holds a node's outbound connections to the other nodes. It is safe for concurrent use.
 //
 // Invariants:
-//   - There is at most one connection to each peer. It is dialed on first use, and again after a failure.
+//   - Each peer has one connection, and a second one for short requests while a long message occupies the first. They
+//     are dialed on first use, and again after a failure.
 //   - No request is sent before the handshake has shown that the other end is the intended node of this cluster.
 //   - Every request completes exactly once, with a reply or with an error that says whether it may have been sent.
 type Pool struct {
@@ -96,8 +97,10 @@ func (pl *Pool) Disconnect(denied func(*x509.Certificate) bool) {
 	pl.peersMu.Lock()
 	defer pl.peersMu.Unlock()
 	for _, p := range pl.peers {
-		if conn := p.certified.Load(); conn != nil && denied(conn.certificate) {
-			_ = conn.Close()
+		for _, l := range p.lanes() {
+			if conn := l.certified.Load(); conn != nil && denied(conn.certificate) {
+				_ = conn.Close()
+			}
 		}
 	}
 }
@@ -121,7 +124,7 @@ func (pl *Pool) Broadcast(op events.Op, message []byte) (replies <-chan []byte, 
 	}
 	texts := make(chan []byte, len(targets))
 	for _, p := range targets {
-		p.send(op, message, 0, func(text []byte, _ error) { texts <- bytes.Clone(text) })
+		p.send(op, message, func(text []byte, _ error) { texts <- bytes.Clone(text) })
 	}
 	return texts, len(targets)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
 	"dht/nodes/tcp/mux"
@@ -316,10 +317,8 @@ func (r *Requests) write(release bool) {
 	r.writing = !release
 }
 
-const (
-	maxTimeLeft = time.Minute            // the longest timeout that a sender may request
-	maxMargin   = 100 * time.Millisecond // by which a node gives up before the sender, so that the sender learns why
-)
+// maxMargin is by how much a node gives up before the sender, so that the sender learns why.
+const maxMargin = 100 * time.Millisecond
 
 // TimeLeft returns slightly less than the timeout in a message, or 0 if it has none.
 func TimeLeft(message []byte) time.Duration {
@@ -327,6 +326,6 @@ func TimeLeft(message []byte) time.Duration {
 	if _, err := events.NextRequest(message, &r); err != nil || r.Left == 0 {
 		return 0
 	}
-	left := time.Duration(min(r.Left, maxTimeLeft.Milliseconds())) * time.Millisecond
+	left := time.Duration(min(r.Left, link.MaxWait.Milliseconds())) * time.Millisecond
 	return left - min(left/10, maxMargin)
 }

@@ -122,7 +122,7 @@ func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
 		}
 		transient := errors.Is(err, coordinator.ErrConflict) || errors.Is(err, coordinator.ErrAborted) ||
 			errors.Is(err, errNoMemory)
-		if !transient || m.node.Clock.Now().Sub(start) > c.Timeout {
+		if !transient || m.node.Clock.Now().Sub(start) > c.DefaultTimeout() {
 			return err
 		}
 		c.Await(nil, time.Duration(1+c.Proposer.Random(int64(maxBackoff))))

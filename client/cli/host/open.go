@@ -80,6 +80,9 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
+	if n.peers != nil {
+		n.peers.Links = n.node.Members()
+	}
 	n.publishAddresses(n.self, o.Addresses)
 	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)

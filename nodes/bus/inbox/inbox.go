@@ -6,6 +6,7 @@
 package inbox
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/link"
 )
 
 // Why a call ends without its reply.
@@ -37,7 +39,7 @@ type Inbox struct {
 	pending map[uint64]*Call // nil when the inbox is closed
 }
 
-// Request says where to ask, and who gets the replies. Neither function may block.
+// Request says where to ask, and who gets the replies. None of the functions may block, and they do not run concurrently.
 type Request struct {
 	Subject string
 	Timeout time.Duration // 0: the caller ends the call
@@ -45,6 +47,23 @@ type Request struct {
 	Take func(reply []byte) (enough bool)
 	// Done is called once, after the last Take: with nil if that had enough.
 	Done func(error)
+	// Extend, if set, is called when the timeout has passed, and returns how much longer to wait.
+	Extend func() time.Duration
+	// OnNotice, if set, makes the responder announce a long reply, and receives its size; see [Notice].
+	OnNotice func(bytes int)
+}
+
+// noticeMark begins a notice, and the last token of a reply subject that accepts one.
+const noticeMark = "+"
+
+// Notice returns the message that announces a long reply, or nil if the requester does not expect one. NATS delivers a
+// message only when it is complete, so without a notice a slow transfer looks like silence.
+func Notice(replySubject string, bytes int) []byte {
+	token := replySubject[strings.LastIndexByte(replySubject, '.')+1:]
+	if bytes < link.LongMessage || !strings.HasPrefix(token, noticeMark) {
+		return nil
+	}
+	return strconv.AppendInt([]byte(noticeMark), int64(bytes), 10)
 }
 
 // Call is a pending request.
@@ -83,9 +102,25 @@ func (in *Inbox) Open(r Request) (*Call, error) {
 	in.last++
 	c.number, in.pending[in.last] = in.last, c
 	if r.Timeout > 0 {
-		c.timer = time.AfterFunc(r.Timeout, func() { c.End(ErrOverdue) })
+		c.timer = time.AfterFunc(r.Timeout, c.expire)
 	}
 	return c, nil
+}
+
+// expire ends the call, unless it is extended.
+func (c *Call) expire() {
+	c.mu.Lock()
+	more := time.Duration(0)
+	if c.Extend != nil && !c.over {
+		more = c.Extend()
+	}
+	if more > 0 {
+		c.timer.Reset(more)
+	}
+	c.mu.Unlock()
+	if more <= 0 {
+		c.End(ErrOverdue)
+	}
 }
 
 // Pending lists the calls that have not ended.
@@ -112,7 +147,7 @@ func (in *Inbox) Close() error {
 }
 
 func (in *Inbox) receive(m *nats.Msg) {
-	number, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, in.prefix), 36, 64)
+	number, err := strconv.ParseUint(strings.TrimPrefix(strings.TrimPrefix(m.Subject, in.prefix), noticeMark), 36, 64)
 	if err != nil {
 		return
 	}
@@ -123,7 +158,7 @@ func (in *Inbox) receive(m *nats.Msg) {
 		return
 	}
 	c.mu.Lock()
-	enough := !c.over && c.Take(m.Data)
+	enough := !c.over && !c.takeNotice(m.Data) && c.Take(m.Data)
 	c.over = c.over || enough
 	c.mu.Unlock()
 	if enough {
@@ -131,9 +166,24 @@ func (in *Inbox) receive(m *nats.Msg) {
 	}
 }
 
+// takeNotice handles data and reports true if it is a notice. The caller holds mu.
+func (c *Call) takeNotice(data []byte) bool {
+	if c.OnNotice == nil || !bytes.HasPrefix(data, []byte(noticeMark)) {
+		return false
+	}
+	if size, err := strconv.ParseUint(string(data[len(noticeMark):]), 10, 30); err == nil {
+		c.OnNotice(int(size))
+	}
+	return true
+}
+
 // Send publishes the request, for the first time or again. After an error this message was not sent.
 func (c *Call) Send(message []byte) error {
-	return c.inbox.conn.PublishRequest(c.Subject, c.inbox.prefix+strconv.FormatUint(c.number, 36), message)
+	mark := ""
+	if c.OnNotice != nil {
+		mark = noticeMark
+	}
+	return c.inbox.conn.PublishRequest(c.Subject, c.inbox.prefix+mark+strconv.FormatUint(c.number, 36), message)
 }
 
 // End ends the call with err, unless it is over. Take is not called after End has returned.

@@ -82,15 +82,24 @@ type peer struct {
 	to   *machine
 }
 
-// patience is how long a node waits for another one's answer, as package bus does.
+// patience is how long a node waits for an answer on a fast link.
 const patience = 2 * time.Second
+
+// timeout returns how long a node waits for the answer to reqs, as package bus does.
+func (p peer) timeout(reqs []events.Request) time.Duration {
+	switch w, members := coordinator.WaitFor(reqs), p.life.node.Members(); {
+	case w.HasDeadlines:
+		return w.Longest
+	case w.Coordinated:
+		return members.Timeout(patience, p.life.clock.Now())
+	default:
+		return members.Link(p.to.name).Timeout(patience)
+	}
+}
 
 // Send implements [coordinator.Peer].
 func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	from := p.life.machine
-	for i := range reqs {
-		reqs[i].Left = patience.Milliseconds()
-	}
 	waits := true
 	end := func(answers []events.Answer, err error) {
 		if waits {
@@ -98,7 +107,7 @@ func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answe
 			done(answers, err)
 		}
 	}
-	stop := p.life.after(patience, func() {
+	stop := p.life.after(p.timeout(reqs), func() {
 		end(nil, &coordinator.NoAnswer{Sent: true, Overdue: true, Cause: errors.New("no answer in time")})
 	})
 	from.network.ask(from.name, p.to, op, events.AppendRequests(nil, reqs...), func(message []byte) {

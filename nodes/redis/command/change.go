@@ -17,7 +17,7 @@ import (
 func (env *Env) compareAndSwap(key []byte, modify func(current []byte) (next []byte, err error)) error {
 	defer env.Keyspace.Reset()
 	const maxBackoff = time.Millisecond
-	for start := time.Now(); time.Since(start) < env.Timeout; {
+	for start := time.Now(); time.Since(start) < env.Timeout(); {
 		env.Keyspace.Reset()
 		current, err := env.readCurrent(key)
 		if err != nil {

@@ -52,9 +52,9 @@ type Env struct {
 	Host     Host
 	Level    events.Level // of all requests; empty: the default
 
-	Node    *nodes.Node   // for its clocks
-	Txns    *txn.Manager  // to find out which keys can change together
-	Timeout time.Duration // for retrying a compare-and-swap
+	Node    *nodes.Node          // for its clocks
+	Txns    *txn.Manager         // to find out which keys can change together
+	Timeout func() time.Duration // for retrying a compare-and-swap
 
 	// OnWrite, if set, is called with each key that a command has changed or may have changed, before its reply is
 	// written. In a transaction it is called in every attempt.

@@ -24,9 +24,11 @@ import (
 	"runtime"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/tcp/resp"
 )
 
@@ -70,13 +72,17 @@ const (
 	smallWrite  = 4 << 10   // a lone request up to this size is written by who sends it
 	keptBuffer  = 256 << 10 // the largest buffer that is kept for the next read or write
 	writeWithin = 5 * time.Second
-	idleFor     = time.Minute            // after which a connection is dropped
-	silentFor   = 250 * time.Millisecond // that nothing has come where a connection leads nowhere
+	idleFor     = time.Minute // after which a connection is dropped
 )
 
 // Conn is one connection to a node. Requests may be sent before it runs; once it has failed it is of no more
 // use. Safe for concurrent use.
 type Conn struct {
+	// Link is the estimate that timeouts follow, and that counts long requests. It may be replaced before the first use.
+	Link *link.Estimate
+
+	sending, receiving atomic.Bool // a long message
+
 	wake chan struct{} // holds a token while the writer has something to do
 	gone chan struct{} // closed when the connection has failed
 
@@ -95,29 +101,32 @@ type Conn struct {
 	out     []byte      // not yet written
 	spare   []byte      // for out, when that is being written
 	writing bool
-	heard   time.Time // when something came last
-	err     error     // why it failed
+	pinging bool           // a ping for patient requests is in flight
+	long    map[uint64]int // sizes of the long requests without a reply
+	err     error          // why it failed
+	activity
 }
 
 // New returns a connection that queues until it runs.
 func New() *Conn {
-	return &Conn{wake: make(chan struct{}, 1), gone: make(chan struct{}),
-		pending: map[uint64]waiting{}, heard: time.Now()}
-}
-
-// waiting is one request without a reply.
-type waiting struct {
-	to    Receiver
-	sent  time.Time // zero where the next is
-	until time.Time // when it is given up; zero: whoever waits does that
+	return &Conn{Link: &link.Estimate{}, wake: make(chan struct{}, 1), gone: make(chan struct{}),
+		pending: map[uint64]waiting{}, long: map[uint64]int{}, activity: activity{heard: time.Now()}}
 }
 
 // Request is what a node is asked.
 type Request struct {
 	Op      events.Op
 	Message []byte
-	Node    string    // that is to answer; empty: the one at the other end, which else hands it on
-	Until   time.Time // when it is given up; zero: whoever waits does that, see [Conn.Forget]
+	Node    string // that is to answer; empty: the one at the other end, which else hands it on
+
+	// Until is a deadline. If it and Timeout are zero, the caller ends the request; see [Conn.Forget].
+	Until time.Time
+	// Timeout is how long to wait without progress on a fast link. It grows with the round trip and with long requests
+	// in flight, up to [link.MaxWait].
+	Timeout time.Duration
+	// Patient says that the node limits the time of the request itself. Timeout then counts only while the node does
+	// not answer pings.
+	Patient bool
 }
 
 // Send asks; r.Message is not used after it has returned. An error is a [*Error], and then nothing was sent and to is
@@ -138,12 +147,14 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	c.last++
 	c.open++
 	number = c.last
-	w := waiting{to: to, until: r.Until}
-	if !w.until.IsZero() {
-		w.sent = time.Now()
-		c.sweepBy(w.until)
+	w := newWaiting(&r, to)
+	if !w.sent.IsZero() {
+		c.sweepBy(w.sent.Add(w.timeout / 2))
 	}
 	c.pending[number] = w
+	if len(r.Message) >= link.LongMessage {
+		c.beginTransfer(number, len(r.Message))
+	}
 	if c.conn == nil {
 		r.Message = bytes.Clone(r.Message)
 		c.early = append(c.early, r)
@@ -219,6 +230,7 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 			c.encode(uint64(i+1), &c.early[i])
 		} else { // it was given up, and must not be done any more
 			c.open--
+			c.endTransfer(uint64(i + 1))
 		}
 	}
 	c.early = nil
@@ -255,7 +267,7 @@ func (c *Conn) write() {
 	c.out, c.spare, c.writing = c.spare[:0], nil, true
 	c.handed = c.last
 	c.mu.Unlock()
-	_ = c.conn.SetWriteDeadline(time.Now().Add(writeWithin))
+	_ = c.conn.SetWriteDeadline(time.Now().Add(c.Link.Timeout(writeWithin) + link.TransferTime(len(out))))
 	_, err := c.conn.Write(out)
 	if err != nil {
 		c.Fail(err)
@@ -282,6 +294,7 @@ func (c *Conn) read(conn net.Conn) error {
 			}
 		}
 		in.Release()
+		c.receiving.Store(in.Buffered() >= link.LongMessage/4)
 		if err := c.fill(in, conn); err != nil {
 			return err
 		}
@@ -353,6 +366,7 @@ func (c *Conn) hand(number uint64, reply []byte, refused error) error {
 	w := c.pending[number]
 	delete(c.pending, number)
 	c.open--
+	c.endTransfer(number)
 	c.mu.Unlock()
 	if w.to != nil {
 		w.to.Receive(reply, refused)
@@ -373,6 +387,9 @@ func (c *Conn) Fail(err error) {
 	c.err = err
 	all, handed := c.pending, c.handed
 	c.pending, c.out = nil, nil
+	for number := range c.long {
+		c.endTransfer(number)
+	}
 	if c.conn != nil {
 		_ = c.conn.Close()
 	}

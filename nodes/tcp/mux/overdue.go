@@ -1,74 +1,199 @@
 package mux
 
-import "time"
+import (
+	"time"
 
-// sweepBy has what is overdue given up at that time. mu must be held.
-func (c *Conn) sweepBy(until time.Time) {
-	switch {
-	case !c.sweepAt.IsZero() && !until.Before(c.sweepAt):
-		return
-	case c.sweeper == nil:
-		c.sweeper = time.AfterFunc(time.Until(until), c.sweep)
-	default:
-		c.sweeper.Reset(time.Until(until))
-	}
-	c.sweepAt = until
-}
-
-const (
-	// stalled is how long a node that is sending may pause: what waits behind large replies is not overdue while
-	// bytes come.
-	stalled = time.Second
-	// maxLate is by how much a reply may be late all the same.
-	maxLate = 30 * time.Second
+	"dht/events/link"
 )
 
-// end is when w is given up, where bytes came last at heard.
-func (w *waiting) end(heard time.Time) time.Time {
-	late := heard.Add(stalled)
-	switch {
-	case !heard.After(w.sent), late.Before(w.until):
-		return w.until
-	case late.Sub(w.until) > maxLate:
-		return w.until.Add(maxLate)
-	}
-	return late
+const (
+	// stalled is how long a node may pause while it sends: a request behind long replies is not overdue while bytes
+	// arrive.
+	stalled = time.Second
+	// maxLate limits by how much that extends a timeout.
+	maxLate = 30 * time.Second
+	// minSilence is how long nothing must have arrived before an overdue request also ends the connection.
+	minSilence = 250 * time.Millisecond
+)
+
+// waiting is a request without a reply.
+type waiting struct {
+	to      Receiver
+	sent    time.Time     // zero if the request does not time out here
+	timeout time.Duration // from sent
+	mode    waitMode
 }
 
-// sweep gives up what is overdue. Where nothing at all has come for a while since it was sent the connection leads
-// nowhere, and ends.
+// waitMode says what extends the timeout of a request; see [Request].
+type waitMode uint8
+
+const (
+	untilDeadline waitMode = iota // only replies that are arriving
+	whileProgress                 // also a slow link, and long requests in flight
+	whileAlive                    // also any sign of life
+)
+
+func newWaiting(r *Request, to Receiver) waiting {
+	switch {
+	case r.Timeout > 0 && r.Patient:
+		return waiting{to, time.Now(), r.Timeout, whileAlive}
+	case r.Timeout > 0:
+		return waiting{to, time.Now(), r.Timeout, whileProgress}
+	case !r.Until.IsZero():
+		now := time.Now()
+		return waiting{to, now, r.Until.Sub(now), untilDeadline}
+	}
+	return waiting{to: to}
+}
+
+// activity is what a connection knows about its progress.
+type activity struct {
+	heard       time.Time // when bytes last arrived
+	transferred time.Time // by when the long requests in flight should have arrived; zero if there are none
+}
+
+// schedule returns when w is overdue, and when the node should be pinged on its behalf, which may be never (zero).
+func (w *waiting) schedule(a activity, e *link.Estimate) (overdue, ping time.Time) {
+	if w.mode == untilDeadline {
+		return w.extend(w.sent.Add(w.timeout), a.heard, stalled), time.Time{}
+	}
+	timeout, limit := e.Timeout(w.timeout), w.sent.Add(max(link.MaxWait, w.timeout))
+	since := later(w.sent, a.transferred)
+	if w.mode == whileProgress {
+		return earlier(w.extend(since.Add(timeout), a.heard, timeout/2), limit), time.Time{}
+	}
+	since = later(since, a.heard)
+	return earlier(since.Add(timeout), limit), since.Add(timeout / 2)
+}
+
+// extend moves the end of a timeout to pause after the last bytes that have arrived.
+func (w *waiting) extend(end, heard time.Time, pause time.Duration) time.Time {
+	if !heard.After(w.sent) {
+		return end
+	}
+	return earlier(later(end, heard.Add(pause)), end.Add(maxLate))
+}
+
+func later(t, u time.Time) time.Time {
+	if t.After(u) {
+		return t
+	}
+	return u
+}
+
+func earlier(t, u time.Time) time.Time {
+	if t.Before(u) {
+		return t
+	}
+	return u
+}
+
+// sweepBy makes sure that sweep runs no later than at t. The caller holds mu.
+func (c *Conn) sweepBy(t time.Time) {
+	switch {
+	case !c.sweepAt.IsZero() && !t.Before(c.sweepAt):
+		return
+	case c.sweeper == nil:
+		c.sweeper = time.AfterFunc(time.Until(t), c.sweep)
+	default:
+		c.sweeper.Reset(time.Until(t))
+	}
+	c.sweepAt = t
+}
+
+// sweep fails the overdue requests, and pings the node for the patient ones. It ends a connection that has been silent
+// for the whole timeout of a request.
 func (c *Conn) sweep() {
-	var overdue []Receiver
-	var unsent []Receiver
-	next, now, silent := time.Time{}, time.Now(), false
 	c.mu.Lock()
-	for number, w := range c.pending {
-		switch end := w.end(c.heard); {
-		case w.until.IsZero():
-		case end.After(now):
-			if next.IsZero() || end.Before(next) {
-				next = end
-			}
-		default:
-			if delete(c.pending, number); c.conn == nil {
-				unsent = append(unsent, w.to)
-				continue
-			}
-			overdue = append(overdue, w.to)
-			silent = silent || !c.heard.After(w.sent) && now.Sub(w.sent) > silentFor
-		}
-	}
-	if c.sweepAt = (time.Time{}); !next.IsZero() && c.err == nil {
-		c.sweepBy(next)
-	}
+	overdue, silent, ping := c.removeOverdue(time.Now())
+	sent := c.conn != nil
 	c.mu.Unlock()
-	if silent { // first, so that whoever asks again at once gets a new connection
+	if silent { // first, so that a caller that retries at once gets a new connection
 		c.Fail(ErrOverdue)
 	}
-	for _, to := range unsent {
-		to.Receive(nil, &Error{Cause: ErrOverdue})
-	}
 	for _, to := range overdue {
-		to.Receive(nil, &Error{Sent: true, Cause: ErrOverdue})
+		to.Receive(nil, &Error{Sent: sent, Cause: ErrOverdue})
+	}
+	if ping {
+		_, _ = c.Send(Request{Op: OpPing}, pong{c}) // if it fails, the requests time out
 	}
 }
+
+// removeOverdue removes the overdue requests and schedules the next sweep. The caller holds mu.
+func (c *Conn) removeOverdue(now time.Time) (overdue []Receiver, silent, ping bool) {
+	c.sweepAt = time.Time{}
+	next := now.Add(link.MaxWait)
+	for number, w := range c.pending {
+		if w.sent.IsZero() {
+			continue
+		}
+		end, pingAt := w.schedule(c.activity, c.Link)
+		switch {
+		case !end.After(now):
+			delete(c.pending, number)
+			overdue, silent = append(overdue, w.to), silent || c.isSilent(&w, now)
+		case pingAt.After(now):
+			next = earlier(next, earlier(pingAt, end))
+		case !pingAt.IsZero():
+			ping, next = true, earlier(next, earlier(now.Add(w.timeout/2), end))
+		default:
+			next = earlier(next, end)
+		}
+		if !c.transferred.IsZero() { // that allowance ends when the transfer does
+			next = earlier(next, now.Add(stalled))
+		}
+	}
+	if len(c.pending) > 0 && c.err == nil {
+		c.sweepBy(next)
+	}
+	ping = ping && !c.pinging && c.conn != nil && !c.ordered
+	c.pinging = c.pinging || ping
+	return overdue, silent, ping
+}
+
+// isSilent reports whether the overdue request w shows that the connection is dead. The caller holds mu.
+func (c *Conn) isSilent(w *waiting, now time.Time) bool {
+	quiet := now.Sub(later(c.heard, w.sent))
+	shortDeadline := w.mode == untilDeadline && quiet <= max(minSilence, 4*c.Link.RoundTrip())
+	if c.conn == nil || now.Before(c.transferred) || shortDeadline {
+		return false
+	}
+	return !c.heard.After(w.sent) || w.mode == whileAlive && quiet >= w.timeout
+}
+
+// pong receives the reply to a ping of the connection itself.
+type pong struct{ c *Conn }
+
+// Receive implements [Receiver].
+func (p pong) Receive([]byte, error) {
+	p.c.mu.Lock()
+	defer p.c.mu.Unlock()
+	p.c.pinging = false
+}
+
+// beginTransfer notes a long request. The caller holds mu.
+func (c *Conn) beginTransfer(number uint64, size int) {
+	now := time.Now()
+	c.long[number] = size
+	c.transferred = earlier(later(now, c.transferred).Add(link.TransferTime(size)), now.Add(link.MaxWait))
+	c.Link.AddInFlight(size)
+	c.sending.Store(true)
+}
+
+// endTransfer notes the reply to a request, if that was long. The caller holds mu.
+func (c *Conn) endTransfer(number uint64) {
+	size, isLong := c.long[number]
+	if !isLong {
+		return
+	}
+	delete(c.long, number)
+	c.Link.AddInFlight(-size)
+	if len(c.long) == 0 {
+		c.transferred = time.Time{}
+		c.sending.Store(false)
+	}
+}
+
+// Congested reports whether a long request is unanswered or a long reply is arriving. On a slow link a further request
+// would have to wait for it.
+func (c *Conn) Congested() bool { return c.sending.Load() || c.receiving.Load() }

@@ -90,6 +90,9 @@ func (r *Reader) Rest() {
 // Partial reports whether a command has arrived in part.
 func (r *Reader) Partial() bool { return r.end > r.start }
 
+// Buffered returns the number of bytes that were read and belong to no complete command yet.
+func (r *Reader) Buffered() int { return r.end - r.start }
+
 // Room is how many bytes the buffer holds, and how many more it could.
 func (r *Reader) Room() (used, free int) { return r.end, len(r.buf) - r.end }
 

@@ -1,0 +1,116 @@
+package coordinator
+
+import (
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/events/quorum"
+	"dht/nodes/placement"
+)
+
+// coordinators returns the owners of a key in the order in which they are tried as its coordinator.
+func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
+	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
+}
+
+// preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come
+// first. On a fast network they keep the order of the map.
+func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
+	up, now, members := 0, c.Node.Clock.Now(), c.Node.Members()
+	for i, owner := range owners {
+		if !c.Proposer.isUp(m.NodeName(owner), k, now) {
+			continue
+		}
+		copy(owners[up+1:i+1], owners[up:i])
+		owners[up] = owner
+		up++
+	}
+	remote := members.View().Remote
+	if members.AllNear(now) && (k == kindGet || len(remote) == 0) {
+		return owners
+	}
+	candidates := make([]candidate, up)
+	for i, owner := range owners[:up] {
+		name := m.NodeName(owner)
+		candidates[i] = candidate{index: owner, remote: slices.Contains(remote, name)}
+		if l := c.Proposer.link(name); k == kindGet {
+			candidates[i].distance = l.Distance()
+		} else {
+			candidates[i].distance = l.SteadyDistance()
+		}
+	}
+	if k == kindGet {
+		sortByDistance(candidates)
+	} else {
+		sortForCoordination(candidates, quorum.Needed(events.LevelQuorum, len(owners)))
+	}
+	for i := range candidates {
+		owners[i] = candidates[i].index
+	}
+	return owners
+}
+
+// link returns the measurements of the link to a node. The local node has none, and so counts as nearest.
+func (c *Proposer) link(name string) *link.Estimate { return c.Node.Members().Link(name) }
+
+// candidate is an owner that is up.
+type candidate struct {
+	index    int // in the caller's list of nodes
+	distance time.Duration
+	remote   bool // it reports that it is far from a majority
+}
+
+// sortByDistance moves each candidate ahead of those that are clearly farther away. Small differences change nothing,
+// so that the load stays spread over the owners.
+func sortByDistance(list []candidate) {
+	for i := range list {
+		for j := i; j > 0 && link.IsFar(list[j-1].distance, list[j].distance); j-- {
+			list[j-1], list[j] = list[j], list[j-1]
+		}
+	}
+}
+
+// sortForCoordination sorts candidates by how well they would coordinate a write that needs so many of them.
+//
+// Proposers of one key slow each other down, so all nodes should choose the same. The order of the map therefore
+// decides, with two exceptions. An owner is passed over if a quorum is clearly nearer. And a remote owner comes after
+// the others, which lets the far node itself reach the same choice as the near ones.
+func sortForCoordination(list []candidate, need int) {
+	if len(list) < need {
+		return
+	}
+	distances := make([]time.Duration, len(list))
+	for i := range list {
+		distances[i] = list[i].distance
+	}
+	slices.Sort(distances)
+	rank := func(c candidate) int {
+		switch {
+		case link.IsFar(c.distance, distances[need-1]):
+			return 2
+		case c.remote:
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(list, func(a, b candidate) int { return rank(a) - rank(b) })
+}
+
+// nearestFirst returns the named nodes in the order of [sortByDistance].
+func (c *Proposer) nearestFirst(names []string, now time.Time) []string {
+	if c.Node.Members().AllNear(now) {
+		return names
+	}
+	candidates := make([]candidate, len(names))
+	for i, name := range names {
+		candidates[i] = candidate{index: i, distance: c.link(name).Distance()}
+	}
+	sortByDistance(candidates)
+	sorted := make([]string, len(names))
+	for i := range candidates {
+		sorted[i] = names[candidates[i].index]
+	}
+	return sorted
+}

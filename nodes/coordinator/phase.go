@@ -1,0 +1,245 @@
+package coordinator
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/events/quorum"
+)
+
+// phaseMessage is the request of one phase, and the owners to send it to.
+type phaseMessage struct {
+	proposal  *proposal
+	nodes     []string
+	op        events.Op
+	r         events.Request
+	phase     quorum.Phase
+	ballot    events.Version
+	needValue bool // no owner may omit the value
+}
+
+const (
+	minResendDelay  = 250 * time.Millisecond // a message may have been lost
+	maxSends        = 3                      // of a phase, before another round may start
+	maxFailedRounds = 3                      // while too few owners seem to be up
+	minBackoff      = 4 * time.Millisecond   // after a round lost to another proposer
+	maxBackoff      = 80 * time.Millisecond
+
+	longValue = 4 << 10 // other owners omit longer values, since the local node usually has them
+)
+
+// send starts a phase, and repeats it for the owners whose message may have been lost.
+func (r *proposal) send(op events.Op, q events.Request) {
+	q.Key, q.Map = r.register.key, r.m.ID()
+	r.message = phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
+		needValue: r.needValue}
+	r.sends, r.sentTo = 0, r.sentTo[:0]
+	r.resend()
+}
+
+func (r *proposal) resend() {
+	if r.sends > 0 && r.isTransferring() {
+		r.extend()
+	}
+	short := !r.quorumIsUp()
+	switch {
+	case r.sends > 0 && short && !r.write.Attempted():
+		r.fail(r.timeoutError())
+		return
+	case r.sends >= maxSends && (short || r.isStuck()):
+		r.retry()
+		return
+	}
+	r.sends++
+	a := r.message
+	a.nodes = r.write.Missing()
+	if r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
+		a.nodes = r.minimalQuorum(a.nodes)
+	}
+	wait := r.hedgeDelay(a.nodes) // that is all that owners get which seem to be down
+	if !short {
+		c := r.register.proposer // wake in time to extend the deadline
+		wait = max(minResendDelay, min(2*wait, c.Node.Members().Timeout(c.Timeout, c.Node.Clock.Now())/2))
+	}
+	a.nodes = slices.DeleteFunc(a.nodes, r.isInFlight)
+	r.sentTo = append(r.sentTo, a.nodes...)
+	if a.op == events.OpAccept {
+		r.mayStore += len(a.nodes)
+	}
+	r.unsent = &a
+	r.after(wait, r.resend)
+}
+
+// hedgeDelay returns the longest hedge delay of the named nodes.
+func (r *proposal) hedgeDelay(names []string) (longest time.Duration) {
+	c := r.register.proposer
+	for _, name := range names {
+		if name != c.Node.Name {
+			longest = max(longest, c.router.node(name).hedgeDelay())
+		}
+	}
+	return max(longest, link.MinHedgeDelay)
+}
+
+// isInFlight reports whether the message of this phase is still on its way to an owner that has not answered.
+func (r *proposal) isInFlight(name string) bool {
+	return slices.Contains(r.sentTo, name) &&
+		!r.register.proposer.router.node(name).mayHaveLost(kindOf(r.message.op, &r.message.r))
+}
+
+// isTransferring reports whether the phase is waiting for an owner that is up and whose link carries long messages.
+func (r *proposal) isTransferring() bool {
+	c := r.register.proposer
+	return r.write.Verdict() == quorum.Open && slices.ContainsFunc(r.write.Missing(), func(name string) bool {
+		return name != c.Node.Name && c.router.node(name).isTransferring() && c.Node.Members().Up(name, c.Node.Clock.Now())
+	})
+}
+
+// isStuck reports whether a new round could do better than the current one. Owners that are merely slow would miss each
+// new round too, so the current one continues.
+func (r *proposal) isStuck() bool {
+	return r.write.Refused() && !r.isTransferring() || r.m.ID() != r.register.proposer.Node.Map().ID()
+}
+
+// isUp reports whether a node seems to be up and responsive to requests of kind k.
+func (c *Proposer) isUp(name string, k kind, now time.Time) bool {
+	return name == c.Node.Name || c.Node.Members().Up(name, now) && !c.router.health(name).failsOver(k)
+}
+
+// quorumIsUp reports whether a quorum seems to be up. That may be wrong, so owners that seem down are still sent the
+// request, with a short timeout.
+func (r *proposal) quorumIsUp() bool {
+	c := r.register.proposer
+	now, n := c.Node.Clock.Now(), 0
+	for _, name := range r.owners {
+		if name == c.Node.Name || c.Node.Members().Up(name, now) {
+			n++
+		}
+	}
+	return n >= r.need
+}
+
+// minimalQuorum returns the nearest owners that are up and form a quorum, or all of nodes if there are too few.
+func (r *proposal) minimalQuorum(nodes []string) []string {
+	c := r.register.proposer
+	now, left := c.Node.Clock.Now(), r.need
+	var asked []string
+	for _, name := range c.nearestFirst(nodes, now) {
+		switch {
+		case name == c.Node.Name:
+			left--
+		case left == 0 || !c.isUp(name, kindPrepare, now):
+			continue
+		default:
+			left--
+		}
+		asked = append(asked, name)
+	}
+	if left > 0 {
+		return nodes
+	}
+	return asked
+}
+
+// extend restarts the default timeout of the proposal, and of the requests that wait for it.
+func (r *proposal) extend() {
+	deadline, _ := r.register.proposer.deadline(&events.Request{})
+	for _, q := range slices.Concat(r.requests, r.register.waiting) {
+		q.extend(deadline)
+	}
+	r.deadline = lastDeadline(r.requests)
+}
+
+// after replaces the proposal's timer with one that calls then after d. If the deadline comes first, the proposal fails
+// instead.
+func (r *proposal) after(d time.Duration, then func()) {
+	if left := r.deadline.Sub(r.register.proposer.Node.Clock.Now()); d >= left {
+		d, then = max(left, 0), func() { r.fail(r.timeoutError()) }
+	}
+	r.stop()
+	r.timerID++
+	turn, g := r.timerID, r.register
+	r.stop = g.proposer.After(d, func() {
+		g.mu.Lock()
+		if g.current == r && r.timerID == turn && !r.done {
+			then()
+		}
+		g.unlockAndRun()
+	})
+}
+
+// takeUnsent returns and clears the message that is waiting to be sent. r may be nil.
+func (r *proposal) takeUnsent() *phaseMessage {
+	if r == nil {
+		return nil
+	}
+	a := r.unsent
+	r.unsent = nil
+	return a
+}
+
+func (a *phaseMessage) send() {
+	if a == nil {
+		return
+	}
+	c := a.proposal.register.proposer
+	for _, node := range a.nodes {
+		q := a.r
+		if !a.needValue && node != c.Node.Name {
+			q.Head = q.Head || a.op == events.OpGet
+			if a.op == events.OpPrepare {
+				q.Limit = longValue
+			}
+		}
+		c.send(node, &entry{op: a.op, request: q, onLate: a.hedge, done: func(answer events.Answer, err error) {
+			if err != nil {
+				answer = events.Answer{Status: events.StatusSilent}
+			}
+			answer.Node = node
+			if a.op == events.OpAccept && answer.Status != events.StatusStored && !isMapKey(a.r.Key) {
+				c.Missed(a.r.Key)
+			}
+			a.proposal.handleAnswer(a, &answer)
+		}})
+	}
+}
+
+// hedge sends a prepare to the remaining owners if one of the minimal quorum is slow.
+func (a *phaseMessage) hedge() {
+	r, g := a.proposal, a.proposal.register
+	g.mu.Lock()
+	isPresent := g.current == r && !r.done && r.sends == 1 && a.phase == quorum.Preparing && a.ballot == r.write.Ballot()
+	isLeftOut := func(name string) bool { return !slices.Contains(a.nodes, name) }
+	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) {
+		r.resend()
+	}
+	g.unlockAndRun()
+}
+
+// handleAnswer processes an owner's answer to a phase.
+func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
+	g := r.register
+	g.mu.Lock()
+	if g.current == r && !r.done {
+		before := r.verdict()
+		r.write.Add(to.phase, to.ballot, a)
+		readOnly := to.op == events.OpAccept && a.Status == events.StatusReadOnly
+		if readOnly {
+			r.mayStore--
+		}
+		switch verdict := r.verdict(); {
+		case readOnly && r.mayStore == 0:
+			r.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
+		case isMapKey(g.key) && a.Status == events.StatusStaleMap:
+			r.fail(fmt.Errorf("%w: %s already uses another map", events.ErrStaleMap, a.Node))
+		case verdict != before:
+			r.advance(verdict)
+		case verdict == quorum.Open && r.sends == 1 && to.phase == quorum.Preparing && r.write.Refused():
+			r.resend() // the other owners' promises are needed after all
+		}
+	}
+	g.unlockAndRun()
+}

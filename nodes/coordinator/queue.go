@@ -1,0 +1,339 @@
+package coordinator
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
+
+// queue sends requests of one kind to one node, in order. A request is sent at once if few messages are in flight, and
+// otherwise joins the next message. It is safe for concurrent use.
+type queue struct {
+	node *node
+	kind kind
+
+	mu       sync.Mutex // guards what follows
+	sending  bool       // a goroutine is in flush
+	inFlight []*message
+	waiting  []*entry
+	bytes    int // of the waiting entries
+}
+
+// kind separates requests that must not wait for each other.
+type kind int
+
+const (
+	kindGet         kind = iota // answered from the node's store
+	kindCoordinated             // a get that the node coordinates
+	kindWrite                   // executed in order
+	kindRaw                     // about an intent that other requests may be waiting for
+	kindPrepare
+	kindAccept
+	kindLongAccept // has a long value
+	kinds
+)
+
+func kindOf(op events.Op, r *events.Request) kind {
+	switch {
+	case op == events.OpPrepare:
+		return kindPrepare
+	case op == events.OpAccept && len(r.Value) >= link.LongMessage:
+		return kindLongAccept
+	case op == events.OpAccept:
+		return kindAccept
+	case r.Raw && r.To != "":
+		return kindRaw
+	case op.Writes():
+		return kindWrite
+	case r.To != "":
+		return kindCoordinated
+	}
+	return kindGet
+}
+
+// isQuick reports whether a healthy node answers such requests at once.
+func (k kind) isQuick() bool { return k == kindGet || k == kindPrepare }
+
+// message is a group of entries in flight.
+type message struct{ entries []*entry }
+
+// entry is one request and its callback.
+type entry struct {
+	op      events.Op
+	request events.Request
+	done    func(events.Answer, error)
+	// canFailOver reports that another node can serve the request. done is then called as soon as this node is slow,
+	// unless the request is a write that was sent.
+	canFailOver bool
+	onLate      func() // called if the node is slow, while the answer is still awaited; may be nil
+	alone       bool   // must not share a message
+	delivered   bool   // done was called; guarded by the queue's mutex
+}
+
+// size estimates the bytes of the request and its answer.
+func (e *entry) size() int {
+	size := len(e.request.Key) + len(e.request.Value) + entryOverhead
+	if e.request.Update == events.UpdateRead {
+		size += e.request.Limit
+	}
+	return size
+}
+
+const (
+	maxInFlight     = 2      // messages per queue
+	maxSlowInFlight = 32     // for a far node, and for kinds whose messages wait for their slowest entry
+	maxWaiting      = 16_384 // entries per queue
+	maxWaitingBytes = 64 << 20
+	entryOverhead   = 128 // approximate bytes besides key and value
+)
+
+// send queues e. Its done is called once, possibly before send returns.
+func (q *queue) send(e *entry) {
+	q.mu.Lock()
+	if e.canFailOver && peerHealth(q.node.health.Load()).failsOver(q.kind) {
+		q.mu.Unlock()
+		e.done(events.Answer{}, &NoAnswer{Cause: errUnresponsive})
+		return
+	}
+	if e.onLate != nil && peerHealth(q.node.health.Load()) != healthy {
+		q.reportLate(e, 0)
+	}
+	if len(q.waiting) >= maxWaiting || q.bytes+e.size() > maxWaitingBytes {
+		q.mu.Unlock()
+		e.done(events.Answer{}, &NoAnswer{Cause: fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)})
+		return
+	}
+	q.waiting = append(q.waiting, e)
+	q.bytes += e.size()
+	isHeld := q.node.router.cork.holds(q)
+	q.mu.Unlock()
+	if !isHeld {
+		q.flush()
+	}
+}
+
+// flush sends messages until the queue is empty or enough are in flight.
+func (q *queue) flush() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.sending {
+		return
+	}
+	q.sending = true
+	for m := q.next(); m != nil; m = q.next() {
+		q.mu.Unlock()
+		q.transmit(m)
+		q.mu.Lock()
+	}
+	q.sending = false
+}
+
+// next removes the entries of the next message from the queue. It returns nil if there are none or too many messages
+// are in flight. The caller holds mu.
+func (q *queue) next() *message {
+	if len(q.waiting) == 0 || len(q.inFlight) >= maxInFlight && len(q.inFlight) >= q.window() {
+		return nil
+	}
+	first, n, bytes, values := q.waiting[0], 0, 0, 0
+	for ; n < len(q.waiting) && n < maxGroup; n++ {
+		e := q.waiting[n]
+		if e.request.Old {
+			values++
+		}
+		joins := e.op == first.op && !e.alone && !first.alone && bytes+e.size() <= maxGroupBytes && values <= MaxValues
+		if n > 0 && !joins {
+			break
+		}
+		bytes += e.size()
+	}
+	m := &message{entries: q.waiting[:n:n]}
+	q.waiting = q.waiting[n:]
+	if len(q.waiting) == 0 {
+		q.waiting = nil
+	}
+	q.bytes -= bytes
+	q.inFlight = append(q.inFlight, m)
+	return m
+}
+
+// window returns how many messages may be in flight.
+func (q *queue) window() int {
+	isSlow := q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw
+	if isSlow || q.kind != kindLongAccept && link.IsFar(q.node.link().Distance(), 0) {
+		return maxSlowInFlight
+	}
+	return maxInFlight
+}
+
+// transmit sends a message. The requests that its answers cause share the next messages.
+func (q *queue) transmit(m *message) {
+	reqs := make([]events.Request, len(m.entries))
+	for i, e := range m.entries {
+		reqs[i] = e.request
+	}
+	if q.kind == kindGet && len(reqs) > 1 { // omitted values are fetched separately
+		reqs[0].Limit = budgetUnit
+	}
+	n, sent := q.node, q.node.router.clock.Now()
+	stop := q.startTimer(m, sent, 1)
+	n.peer.Send(m.entries[0].op, reqs, func(answers []events.Answer, err error) {
+		stop()
+		wanted := q.finish(m)
+		n.recordAnswer(q.kind, sent, err)
+		n.router.cork.during(func() { m.deliver(wanted, answers, err) })
+		q.flush()
+	})
+}
+
+// finish removes a message from those in flight, and reports which entries still await an answer.
+func (q *queue) finish(m *message) (wanted []bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.inFlight = slices.DeleteFunc(q.inFlight, func(other *message) bool { return other == m })
+	wanted = make([]bool, len(m.entries))
+	for i, e := range m.entries {
+		wanted[i], e.delivered = !e.delivered, true
+	}
+	return wanted
+}
+
+// deliver passes the answers to the entries that await them.
+func (m *message) deliver(wanted []bool, answers []events.Answer, err error) {
+	for i, e := range m.entries {
+		switch {
+		case !wanted[i]:
+		case err != nil:
+			e.done(events.Answer{}, err)
+		default:
+			e.done(answers[i], nil)
+		}
+	}
+}
+
+// startTimer lowers the node's health if m is not answered within the hedge delay. times counts the delays that have
+// begun.
+func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() bool) {
+	n := q.node
+	if n.name == n.router.self {
+		return func() bool { return true }
+	}
+	delay := n.hedgeDelay()
+	return n.router.after(delay, func() {
+		q.mu.Lock()
+		isUnder := slices.Contains(q.inFlight, m)
+		q.mu.Unlock()
+		now := n.router.clock.Now()
+		switch {
+		case !isUnder:
+		case now.Sub(since) > 3*delay/2: // this process was stalled, and the answer may be waiting
+			q.startTimer(m, now, times)
+		case !q.kind.isQuick(): // a write waits for a disk, so check the node with a ping
+			n.ping()
+		case times == 1:
+			n.markUnresponsive(slow)
+			q.startTimer(m, now, 2)
+		default:
+			n.markUnresponsive(unresponsive)
+		}
+	})
+}
+
+// reportLate calls e.onLate, unless e is answered first. A prepare is reported at once, since any other owner can
+// promise instead. An every-match get waits longer, because it may miss the newest value.
+func (q *queue) reportLate(e *entry, waited time.Duration) {
+	after := max(everyMatchHedgeDelay, q.node.hedgeDelay()) - waited
+	if q.kind == kindPrepare {
+		after = 0
+	}
+	q.node.router.after(after, func() {
+		q.mu.Lock()
+		given := e.delivered
+		q.mu.Unlock()
+		if !given {
+			e.onLate()
+		}
+	})
+}
+
+// failOver fails the entries that can go to another node. A write that was sent is never among them.
+func (q *queue) failOver(s peerHealth) {
+	if !s.failsOver(q.kind) {
+		return
+	}
+	q.mu.Lock()
+	var sent, unsent, kept, late []*entry
+	for _, m := range q.inFlight {
+		for _, e := range m.entries {
+			if e.onLate != nil {
+				late = append(late, e)
+			}
+			if !e.op.Writes() && e.canFailOver && !e.delivered {
+				e.delivered = true
+				sent = append(sent, e)
+			}
+		}
+	}
+	for _, e := range q.waiting {
+		if e.onLate != nil {
+			late = append(late, e)
+		}
+		if e.canFailOver {
+			q.bytes -= e.size()
+			unsent = append(unsent, e)
+		} else {
+			kept = append(kept, e)
+		}
+	}
+	q.waiting = kept
+	q.mu.Unlock()
+	for _, e := range late {
+		q.reportLate(e, q.node.hedgeDelay())
+	}
+	for _, e := range sent {
+		e.done(events.Answer{}, &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive})
+	}
+	for _, e := range unsent {
+		e.done(events.Answer{}, &NoAnswer{Cause: errUnresponsive})
+	}
+}
+
+// cork delays sending while several requests are being made, so that they share messages. It is safe for concurrent
+// use, and the zero value is ready.
+type cork struct {
+	mu     sync.Mutex // guards what follows
+	held   int        // number of calls of during
+	queues []*queue   // to be flushed
+}
+
+// during calls f, and sends the requests that it has made when it returns.
+func (c *cork) during(f func()) {
+	c.mu.Lock()
+	c.held++
+	c.mu.Unlock()
+	f()
+	c.mu.Lock()
+	c.held--
+	queues := c.queues
+	c.queues = nil
+	c.mu.Unlock()
+	for _, q := range queues {
+		q.flush()
+	}
+}
+
+// holds reports whether q is corked, and if so arranges to flush it. The caller holds q.mu.
+func (c *cork) holds(q *queue) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.held == 0 {
+		return false
+	}
+	if last := len(c.queues) - 1; last < 0 || c.queues[last] != q {
+		c.queues = append(c.queues, q)
+	}
+	return true
+}
