@@ -17,6 +17,7 @@ import (
 	"dht/nodes/feed"
 	"dht/nodes/members"
 	"dht/nodes/placement"
+	"dht/nodes/reconcile"
 )
 
 // Store keeps a node's records and metadata durably. Every implementation passes the suite in package storetest.
@@ -102,6 +103,9 @@ type Options struct {
 	Feed *feed.Source
 	// Observe, if set, receives all answers before the reply, except those to a [Ping]. The rules for Notify apply.
 	Observe func(op events.Op, reqs []events.Request, answers []events.Answer, took time.Duration)
+	// Background, if set, runs a long task off the caller's goroutine, so that the requests behind it need not wait. It
+	// returns false if too many are running. The default runs the task at once.
+	Background func(task func()) bool
 	// Health, if set, returns why the node cannot serve or can only read, for [events.Info].
 	Health func() error
 	// Describe, if set, adds to [events.Info] what only the host knows.
@@ -170,7 +174,7 @@ type Node struct {
 	provisional         atomic.Bool                    // the expiry clock is an estimate; see StartExpiryClock
 	dateOffset          atomic.Int64                   // see jumped
 	lastExpired         time.Time                      // the latest expiry that the previous process may have reported
-	repair              struct{ left, done, bytes atomic.Int64 }
+	repair              repairState
 }
 
 func (o *Options) setDefaults() {
@@ -179,6 +183,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Observe == nil {
 		o.Observe = func(events.Op, []events.Request, []events.Answer, time.Duration) {}
+	}
+	if o.Background == nil {
+		o.Background = func(task func()) bool { task(); return true }
 	}
 	if o.Health == nil {
 		o.Health = func() error { return nil }
@@ -265,6 +272,10 @@ func (n *snapshot) do(op events.Op, reqs []events.Request, buf []events.Answer, 
 		n.write(op, reqs, buf, begun, bound, reply)
 		return
 	}
+	if op == events.OpDigest && len(reqs) == 1 && reconcile.IsRequest(reqs[0].Value) {
+		n.serveExchange(&reqs[0], reply)
+		return
+	}
 	answers := n.read(op, reqs, buf, begun)
 	n.observe(op, reqs, answers, begun)
 	if op == events.OpGet && n.reportsExpiry(answers) {
@@ -292,6 +303,7 @@ func (n *Node) observe(op events.Op, reqs []events.Request, answers []events.Ans
 		}
 		n.countSecondaryGets(reqs, answers, now)
 	}
+	n.noteClient(op, reqs, now)
 	n.meter.count(op, answers, took)
 	n.Observe(op, reqs, answers, took)
 }

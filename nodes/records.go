@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"dht/events"
 	"dht/nodes/placement"
@@ -22,7 +23,12 @@ const scanPage = 1024
 // whether others follow.
 func (n *Node) Walk(after, upTo []byte, limit int, owned func(owners []int) bool,
 	each func(*events.Record) bool) (last []byte, more bool, err error) {
-	wanted := keysOf(n.Map(), owned)
+	return n.walkKeys(after, upTo, limit, keysOf(n.Map(), owned), each)
+}
+
+// walkKeys is like Walk for the keys that satisfy wanted.
+func (n *Node) walkKeys(after, upTo []byte, limit int, wanted func(key []byte) bool,
+	each func(*events.Record) bool) (last []byte, more bool, err error) {
 	for last = after; limit > 0; {
 		records, left, err := n.Store.Scan(last, min(limit, scanPage))
 		if err != nil && events.CodeOf(err) != events.ErrCorrupt {
@@ -62,8 +68,8 @@ func OwnedByBoth(a, b int) func(owners []int) bool {
 	return func(owners []int) bool { return slices.Contains(owners, a) && slices.Contains(owners, b) }
 }
 
-// Digest returns a 16-byte hash of the records that this node shares with node with, so that nodes which agree need not
-// list them. It leaves out tombstones up to gone, which either node may have purged. The other parameters and results
+// Digest returns a 16-byte hash of the records that this node shares with node with, as release 0.2.0 compares
+// them. It leaves out tombstones up to gone, which either node may have purged. The other parameters and results
 // are those of [Node.Walk].
 func (n *Node) Digest(with int, after, upTo []byte, limit int, gone events.Version) (
 	sum, last []byte, more bool, err error) {
@@ -105,6 +111,13 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 		}
 	}
 	return nil
+}
+
+// repairState is the progress of the node's repair.
+type repairState struct {
+	left, done, bytes atomic.Int64                 // see [events.Repair]
+	caughtUp          atomic.Pointer[events.MapID] // see [Node.SetCaughtUp]; nil if no repair runs
+	busyUntil         atomic.Int64                 // see [Node.ServesClients]; in nanoseconds since the start
 }
 
 // AddRepairBacklog adds to the number of records that await repair, for [events.Info]. found may be negative.

@@ -1,20 +1,24 @@
 package repair
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/reconcile"
 )
 
-// maxApart bounds the keys that are noted one by one. Where there are more, everything is
-// compared.
-const maxApart = 4096
+const (
+	maxApart    = 4096 // keys in each of the sets that are repaired key by key
+	settleBatch = 64   // keys in one message to a coordinator
+)
 
-// Disagree notes that the owners of a key may hold different records: one has not stored
-// what it was asked to. Soon after all of them are up they hold the same.
+// Disagree notes that the owners of a key may hold different records, because one has not acknowledged a write. It does
+// not block.
 func (r *Repair) Disagree(key []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -23,49 +27,161 @@ func (r *Repair) Disagree(key []byte) {
 	}
 }
 
-// noted takes the keys of which owners may disagree.
-func (r *Repair) noted() (keys map[string]struct{}) {
+// noted takes the keys that were passed to Disagree. Where an owner is down, or there were too many, it schedules a
+// comparison instead, which finds them for less.
+func (r *Repair) noted() (keys []string, all bool) {
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.overflow {
+	apart, overflow := r.apart, r.overflow
+	r.apart, r.overflow = map[string]struct{}{}, false
+	r.mu.Unlock()
+	anyDown := false
+	keys = slices.DeleteFunc(slices.Collect(maps.Keys(apart)), func(key string) (down bool) {
+		for _, o := range r.otherOwners([]byte(key), nil) {
+			if !r.isUp(o) {
+				o.due, down, anyDown = true, true, true
+			}
+		}
+		return down
+	})
+	if overflow && !anyDown {
 		for _, o := range r.nodes {
-			o.compared = time.Time{}
+			o.due = true
 		}
 	}
-	keys = r.apart
-	r.apart, r.overflow = map[string]struct{}{}, false
-	return keys
+	return keys, !overflow && !anyDown
 }
 
-// agree has keys of which owners may disagree read from all of them, by their coordinator:
-// it brings the newest record to those that lack it, whatever they have promised. It
-// reports whether none is left.
+// agree repairs single keys, and reports whether none is left.
 func (r *Repair) agree(ctx context.Context) (all bool) {
-	m, now := r.by, r.Node.Clock.Now()
-	gets := map[string][]events.Request{} // by the coordinator
-	all = true
-	again := func(key []byte) {
+	keys, all := r.noted()
+	var recent []string
+	waiting := r.delayed
+	r.delayed = map[string]reconcile.Delay{}
+	for _, key := range slices.Sorted(maps.Keys(waiting)) {
+		if waiting[key] == reconcile.DelayRecent {
+			recent = append(recent, key)
+		} else {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	for _, key := range r.align(ctx, slices.Compact(keys), reconcile.DelayInFlight) {
 		all = false
 		r.Disagree(key)
 	}
-	for _, key := range slices.Sorted(maps.Keys(r.noted())) {
-		owners := m.Names(m.Owners([]byte(key), nil))
-		if slices.ContainsFunc(owners, func(name string) bool { return !r.Node.Members().Up(name, now) }) {
-			again([]byte(key))
+	for _, key := range r.align(ctx, recent, reconcile.DelayRecent) {
+		r.delayed[string(key)] = reconcile.DelayRecent
+	}
+	r.settle(ctx)
+	return all && len(r.delayed)+len(r.refused) == 0
+}
+
+// align compares the versions of keys with their other owners, and copies the newer records. It returns the keys that
+// need another round.
+func (r *Repair) align(ctx context.Context, keys []string, delay reconcile.Delay) (again [][]byte) {
+	byOwner, self := map[*other][][]byte{}, r.by.Index(r.Node.Name)
+	for _, key := range keys {
+		key := []byte(key)
+		if r.by.Ordinal(self, key) == 0 { // the map has changed, so the key moves with all others
 			continue
 		}
-		get := events.Request{Key: []byte(key), To: owners[0], Level: events.LevelAll, Head: true}
-		gets[owners[0]] = append(gets[owners[0]], get)
+		for _, o := range r.otherOwners(key, nil) {
+			byOwner[o] = append(byOwner[o], key)
+		}
 	}
-	for _, name := range m.Names(nil) {
-		for some := range slices.Chunk(gets[name], together) {
-			answers, err := r.ask(ctx, name, events.OpGet, some...)
-			for i := range some {
-				if err != nil || answers[i].Code != "" {
-					again(some[i].Key)
-				}
+	if len(byOwner) == 0 {
+		return nil
+	}
+	for _, o := range r.nearestFirst() {
+		left := byOwner[o]
+		if len(left) == 0 {
+			continue
+		}
+		r.try(o, func() error {
+			fetched, err := r.alignWith(ctx, o, left, r.delay(delay))
+			if err == nil {
+				left = fetched // the owners before o lack these
+			}
+			return err
+		})
+		again = append(again, left...)
+	}
+	return again
+}
+
+// alignWith makes this node and o hold the same of keys, and returns those of which o had a newer record.
+func (r *Repair) alignWith(ctx context.Context, o *other, keys [][]byte, delay reconcile.Delay) ([][]byte, error) {
+	theirs, err := r.heads(ctx, o, keys)
+	if err != nil {
+		return nil, err
+	}
+	behind, now := make([]bool, len(keys)), r.Node.ExpiryNow()
+	r.Node.Store.GetAll(keys, noValues, func(i int, mine events.Record, _ error) {
+		behind[i] = mine.Version.Compare(theirs[i].Version) > 0 && (theirs[i].Known() || !mine.Gone(o.gone, now))
+	})
+	var missing [][]byte
+	for i, key := range keys {
+		if behind[i] {
+			missing = append(missing, key)
+		}
+	}
+	if _, err := r.copy(ctx, transfer{r.self, o, delay}, missing); err != nil {
+		return nil, err
+	}
+	newer := keysOf(r.newer(o, theirs))
+	done, err := r.copy(ctx, transfer{o, r.self, delay}, newer)
+	if done.stored == 0 {
+		newer = nil
+	}
+	return newer, err
+}
+
+// settleLater notes a key for settle. It settles the keys at once if there are many.
+func (r *Repair) settleLater(ctx context.Context, key []byte) error {
+	if len(r.refused) >= maxApart && !r.Node.Refilling() {
+		if r.settle(ctx); len(r.refused) >= maxApart {
+			return fmt.Errorf("%w: %d records wait until all their owners are up", events.ErrBusy, len(r.refused))
+		}
+	}
+	r.refused[string(key)] = struct{}{}
+	return nil
+}
+
+// settle has each refused key read from all its owners. The coordinator of that read writes the newest record back
+// under a new ballot, whatever the owners have promised.
+func (r *Repair) settle(ctx context.Context) {
+	if len(r.refused) == 0 || !r.mayAttempt(&r.settling) {
+		return
+	}
+	gets := map[string][]events.Request{} // by coordinator
+	for _, key := range slices.Sorted(maps.Keys(r.refused)) {
+		key := []byte(key)
+		if !slices.ContainsFunc(r.otherOwners(key, nil), func(o *other) bool { return !r.isUp(o) }) {
+			first := r.by.NodeName(r.by.Owners(key, nil)[0])
+			gets[first] = append(gets[first], events.Request{Key: key, To: first, Level: events.LevelAll, Head: true})
+		}
+	}
+	r.attempt(&r.settling, func() (err error) {
+		for _, name := range r.by.Names(nil) {
+			err = cmp.Or(err, r.settleAt(ctx, name, gets[name]))
+		}
+		return err
+	})
+}
+
+func (r *Repair) settleAt(ctx context.Context, coordinator string, gets []events.Request) (failed error) {
+	for some := range slices.Chunk(gets, settleBatch) {
+		answers, err := r.ask(ctx, coordinator, events.OpGet, some...)
+		if err != nil {
+			return err
+		}
+		for i := range answers {
+			if answers[i].Code == "" {
+				delete(r.refused, string(some[i].Key))
+			} else if failed == nil {
+				failed = fmt.Errorf("read %q from all its owners: %w", some[i].Key, quorum.Refusal(answers[i]))
 			}
 		}
 	}
-	return all
+	return failed
 }

@@ -1,164 +1,263 @@
 package repair
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"fmt"
-	"maps"
-	"slices"
+	"errors"
 	"time"
 
 	"dht/events"
-	"dht/events/quorum"
 	"dht/nodes"
+	"dht/nodes/reconcile"
 )
+
+// direction says which way a comparison copies records.
+type direction int
 
 const (
-	page = 512 // records whose digests are compared at a time
-	part = 64  // where those of a page differ
-	// breath is left to others after each page.
-	breath = 2 * time.Millisecond
+	bothWays  direction = iota
+	fetchOnly           // only to this node
+	fetchAll            // the same, without pauses for other work, and including what the other node holds as no owner
 )
 
-// compare makes this node and another hold the same of what both own. Where it was
-// interrupted before it goes on.
-func (r *Repair) compare(ctx context.Context, with string) error {
-	o := r.nodes[with]
-	if o.begun.IsZero() {
-		o.begun = r.Node.Clock.Now()
-	}
-	if err := r.compareRange(ctx, with, o.reached, nil, page); err != nil {
-		return err
-	}
-	o.compared, o.begun, o.reached = o.begun, time.Time{}, nil
-	return nil
+// walkStep is how many of this node's records are scanned between two rests.
+const walkStep = 16 << 10
+
+// pass is one comparison of all records with another node, in key order. It can be interrupted and resumed.
+type pass struct {
+	with      *other
+	direction direction
+	since     events.Version // records up to this version have probably been copied before
+	begun     time.Time
+	reached   []byte // the keys up to this one are done
+	unsent    bool   // the other node may lack records that were not sent
+	scan      int    // records per page, where many differ; 0 is as many as the other node scans in one request
+	cells     int    // size of the next page's first sketch
 }
 
-// compareRange compares the keys behind after, up to upTo, so many at a time.
-func (r *Repair) compareRange(ctx context.Context, with string, after, upTo []byte, size int) error {
-	index, o := r.by.Index(with), r.nodes[with]
-	for more := true; more; {
-		var sum, last []byte
-		var err error
-		o.forgotten(r.Node.PurgedUpTo())
-		if sum, last, more, err = r.Node.Digest(index, after, upTo, size, o.gone); err != nil {
-			return err
-		}
-		end := upTo
-		if more {
-			end = last
-		}
-		a, err := r.ask(ctx, with, events.OpDigest,
-			events.Request{To: r.Node.Name, After: after, UpTo: end, Value: sum, Version: o.gone})
-		if err != nil {
-			return err
-		}
-		o.forgotten(a[0].Version)
-		r.hearClock(o, a[0].Before)
-		switch {
-		case a[0].Status == events.StatusUnchanged:
-		case size == part:
-			err = r.reconcile(ctx, with, after, end)
-		default:
-			err = r.compareRange(ctx, with, after, end, part)
-		}
-		if err != nil {
-			return err
-		}
-		if after = last; size == page {
-			o.reached = last
-			err = r.wait(ctx, breath)
-		}
-		if err != nil {
-			return err
-		}
+// compare makes this node and o hold the same of what both own. It resumes an interrupted comparison.
+func (r *Repair) compare(ctx context.Context, o *other, d direction) error {
+	if o.pass == nil {
+		o.pass, o.due = &pass{with: o, since: o.since(), begun: r.Node.Clock.Now()}, false
+	}
+	p := o.pass
+	p.direction = d
+	if err := r.run(ctx, p); err != nil {
+		return err
+	}
+	if o.pass, o.due = nil, o.due || p.unsent; !p.unsent {
+		o.compared = p.begun
 	}
 	return nil
 }
 
-// reconcile lists what both nodes hold of a range, and copies what is newer. A tombstone that
-// one of them may have forgotten is not brought back where it hides nothing.
-func (r *Repair) reconcile(ctx context.Context, with string, after, upTo []byte) error {
-	m, now, gone := r.by, r.Node.ExpiryNow(), r.nodes[with].gone
-	mine := map[string]events.Record{}
-	both := nodes.OwnedByBoth(m.Index(with), m.Index(r.Node.Name))
-	_, _, err := r.Node.Walk(after, upTo, 1<<30, both, func(record *events.Record) bool {
-		mine[string(record.Key)] = *record
-		return true
-	})
-	if err != nil {
-		return err
-	}
-	var missing [][]byte // there
-	_, err = r.list(ctx, with, after, upTo, events.Version{}, func(theirs []events.Answer) error {
-		var newer [][]byte
-		for i := range theirs {
-			a, here := &theirs[i], mine[string(theirs[i].Key)]
-			there := a.Record()
-			delete(mine, string(a.Key))
-			switch order := there.Version.Compare(here.Version); {
-			case order < 0:
-				missing = append(missing, a.Key)
-			case order > 0 && (here.Known() || !there.Gone(gone, now)):
-				newer = append(newer, a.Key)
-			}
-		}
-		return r.copy(ctx, with, r.Node.Name, newer)
-	})
-	if err != nil {
-		return err
-	}
-	for _, key := range slices.Sorted(maps.Keys(mine)) {
-		if here := mine[key]; !here.Gone(gone, now) {
-			missing = append(missing, []byte(key))
-		}
-	}
-	return r.copy(ctx, r.Node.Name, with, missing)
-}
-
-// take copies what another node holds for this one and is newer than floor. It returns
-// the node's last answer.
+// take copies what another node holds for this one. Records up to floor may be left out. It returns the trailer of a
+// listing that the node has made afterwards.
 func (r *Repair) take(ctx context.Context, from string, floor events.Version) (last events.Answer, err error) {
-	return r.list(ctx, from, nil, nil, floor, func(theirs []events.Answer) error {
-		return r.copy(ctx, from, r.Node.Name, r.older(theirs))
-	})
-}
-
-// older are the keys of which this node holds an older record, or none.
-func (r *Repair) older(theirs []events.Answer) (keys [][]byte) {
-	all := make([][]byte, len(theirs))
-	for i := range theirs {
-		all[i] = theirs[i].Key
-	}
-	none := func(int, int) bool { return false }
-	r.Node.Store.GetAll(all, none, func(i int, mine events.Record, err error) {
-		if err != nil || theirs[i].Version.Compare(mine.Version) > 0 {
-			keys = append(keys, all[i])
+	p := &pass{with: r.nodes[from], direction: fetchAll, since: floor}
+	for err = errPaused; errors.Is(err, errPaused) || errors.Is(err, errDeclined); {
+		if err = r.run(ctx, p); errors.Is(err, errDeclined) {
+			err = cmp.Or(r.wait(ctx, firstPoll), err)
 		}
-	})
-	return keys
+	}
+	if err == nil {
+		_, last, err = r.listLegacy(ctx, p.with, &reconcile.Request{UpTo: []byte{0}})
+	}
+	return last, err
 }
 
-// list calls each with the heads of what a node holds in a range, of keys that this one
-// owns, and newer than floor.
-func (r *Repair) list(ctx context.Context, node string, after, upTo []byte, floor events.Version,
-	each func([]events.Answer) error) (last events.Answer, err error) {
+// run continues a pass, page by page.
+func (r *Repair) run(ctx context.Context, p *pass) error {
 	for {
-		answers, err := r.ask(ctx, node, events.OpRecords,
-			events.Request{To: r.Node.Name, After: after, UpTo: upTo, Version: floor})
-		if err != nil {
-			return last, err
+		end, err := r.comparePage(ctx, p)
+		switch {
+		case errors.Is(err, errLegacy) && p.direction == bothWays:
+			return r.compareLegacy(ctx, p, p.reached, nil, legacyPage)
+		case errors.Is(err, errLegacy):
+			p.unsent = true
+			return r.reconcile(ctx, p, reconcile.Request{After: p.reached, Since: p.since})
+		case err != nil || end == nil:
+			return err
 		}
-		last = answers[len(answers)-1]
-		if last.Code != "" {
-			return last, fmt.Errorf("list the records of %s: %w", node, quorum.Refusal(last))
+		if err := r.advance(p, end); err != nil {
+			return err
 		}
-		if err := each(answers[:len(answers)-1]); err != nil {
-			return last, err
-		}
-		if !last.More || bytes.Equal(after, last.Key) {
-			return last, nil
-		}
-		after = last.Key
 	}
+}
+
+// advance notes that the keys up to end are done. It returns errPaused if other work should have its turn.
+func (r *Repair) advance(p *pass, end []byte) error {
+	if p.reached = end; p.direction != fetchAll && r.Node.Clock.Now().After(r.turnEnds) {
+		return errPaused
+	}
+	return nil
+}
+
+// comparePage reconciles the next page, and returns its last key, or nil for the last page.
+//
+// If the summaries differ, it asks for larger sketches until one yields the keys that differ, or until listing the page
+// is cheaper. If a sketch would not fit into a message, it shortens the page instead.
+func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err error) {
+	o := p.with
+	q := reconcile.Request{After: p.reached, Misplaced: p.direction == fetchAll, IfFree: p.direction == bothWays,
+		Since: p.since, Scan: cmp.Or(p.scan, r.Page), Cells: p.cells}
+	for {
+		reply, mine, err := r.summarize(ctx, o, q)
+		if err != nil {
+			return nil, err
+		}
+		theirs := &reply.Summary
+		page := reconcile.Request{After: q.After, UpTo: reply.End, Misplaced: q.Misplaced}
+		if p.scan, p.cells = 0, 0; mine.Equal(theirs) {
+			return reply.End, nil
+		}
+		if page.Places, _ = mine.Sketch.Diff(theirs.Sketch); len(page.Places) > 0 {
+			if p.scan, p.cells = q.Scan, min(q.Cells, reconcile.CellsFor(4*len(page.Places))); p.cells < q.Cells {
+				p.scan = 0
+			}
+			return reply.End, r.reconcile(ctx, p, page)
+		}
+		cells := max(reconcile.CellsFor(differences(mine, theirs)), 4*len(theirs.Sketch))
+		if cells >= theirs.Count && (r.Page == 0 || q.Cells > 0 || min(mine.Count, theirs.Count) == 0) {
+			page.Values = mine.Count*8 <= theirs.Count // nearly all of them are needed
+			return reply.End, r.reconcile(ctx, p, page)
+		}
+		limit := max(r.batch(o)/reconcile.CellSize, reconcile.CellsFor(0))
+		if len(theirs.Sketch) < len(reconcile.NewSketch(q.Cells)) { // the path has carried no more
+			limit = min(limit, len(theirs.Sketch))
+		}
+		if q.Cells = min(cells, limit); cells > limit {
+			q.Scan = max(1, int(int64(reply.Scanned)*int64(limit)/int64(cells)))
+		}
+	}
+}
+
+// differences estimates in how many records two sets differ, at least.
+func differences(a, b *reconcile.Summary) int {
+	recent, older := a.Recent-b.Recent, (a.Count-a.Recent)-(b.Count-b.Recent)
+	return max(recent, -recent) + max(older, -older)
+}
+
+// summarize returns the summary of the page that o makes for q, and that of this node's records in the same range. The
+// reply's End is nil for the last page.
+func (r *Repair) summarize(ctx context.Context, o *other, q reconcile.Request) (
+	reply *reconcile.Reply, mine *reconcile.Summary, err error) {
+	o.forgotten(r.Node.PurgedUpTo())
+	q.Kind = reconcile.Summarize
+	if reply, err = r.exchange(ctx, o, r.Node.Name, &q); err != nil {
+		return nil, nil, err
+	}
+	mine = &reconcile.Summary{Sketch: reconcile.NewSketch(len(reply.Summary.Sketch))}
+	err = r.walkShared(ctx, o, q.After, reply.End, r.Node.Summarizer(mine, &q, o.gone), nil)
+	return reply, mine, err
+}
+
+// walkShared calls each with this node's records in (after, upTo] that o owns too. After every few thousand, and at the
+// end, it calls flush unless that is nil.
+func (r *Repair) walkShared(ctx context.Context, o *other, after, upTo []byte, each func(*events.Record) bool,
+	flush func() error) (err error) {
+	both := nodes.OwnedByBoth(r.by.Index(o.name), r.by.Index(r.Node.Name))
+	for more := true; more && err == nil; {
+		after, more, err = r.Node.Walk(after, upTo, walkStep, both, each)
+		if err == nil && flush != nil {
+			err = flush()
+		}
+		if err == nil && more {
+			err = r.rest(ctx)
+		}
+	}
+	return err
+}
+
+// reconcile lists the records that q selects on the other node, and copies the newer ones.
+func (r *Repair) reconcile(ctx context.Context, p *pass, q reconcile.Request) error {
+	o := p.with
+	for q.Kind = reconcile.List; ; {
+		q.Bytes, q.Delay = r.batch(o), r.delay(reconcile.DelayRecent)
+		reply, err := r.exchange(ctx, o, r.Node.Name, &q)
+		if errors.Is(err, errLegacy) {
+			q.Values = false
+			reply, _, err = r.listLegacy(ctx, o, &q)
+		}
+		if err != nil {
+			return err
+		}
+		listed := q
+		if reply.More {
+			listed.UpTo = reply.End
+		}
+		if newer := r.newer(o, reply.Entries); q.Values {
+			err = r.deliver(ctx, transfer{o, r.self, q.Delay}, newer)
+		} else {
+			_, err = r.copy(ctx, transfer{o, r.self, q.Delay}, keysOf(newer))
+		}
+		if err == nil {
+			err = r.sendMissing(ctx, p, &listed, reply.Entries)
+		}
+		if err != nil || !reply.More {
+			return err
+		}
+		q.After = reply.End
+		if err := r.advance(p, reply.End); err != nil {
+			return err
+		}
+	}
+}
+
+// newer returns those of o's entries that this node needs. A tombstone that either node may have purged is needed
+// only if it hides something.
+func (r *Repair) newer(o *other, theirs []reconcile.Entry) (newer []reconcile.Entry) {
+	now, needed := r.Node.ExpiryNow(), make([]bool, len(theirs))
+	r.Node.Store.GetAll(keysOf(theirs), noValues, func(i int, mine events.Record, err error) {
+		e := &theirs[i]
+		needed[i] = e.Known() &&
+			(err != nil || e.Version.Compare(mine.Version) > 0 && (mine.Known() || !e.Gone(o.gone, now)))
+	})
+	for i := range theirs {
+		if needed[i] {
+			newer = append(newer, theirs[i])
+		}
+	}
+	return newer
+}
+
+// sendMissing copies the records that q selects here, and of which the other node has listed nothing as new.
+func (r *Repair) sendMissing(ctx context.Context, p *pass, q *reconcile.Request, listed []reconcile.Entry) error {
+	if p.direction == fetchAll || p.direction == fetchOnly && p.unsent {
+		return nil
+	}
+	o, now := p.with, r.Node.ExpiryNow()
+	theirs := make(map[string]*reconcile.Entry, len(listed))
+	for i := range listed {
+		theirs[string(listed[i].Key)] = &listed[i]
+	}
+	var missing [][]byte
+	return r.walkShared(ctx, o, q.After, q.UpTo, func(mine *events.Record) bool {
+		if !q.Selects(mine.Key) {
+			return true
+		}
+		e := theirs[string(mine.Key)]
+		if e == nil && !mine.Gone(o.gone, now) || e != nil && e.Version.Compare(mine.Version) < 0 {
+			missing = append(missing, mine.Key)
+		}
+		return true
+	}, func() (err error) {
+		if p.direction == bothWays {
+			_, err = r.copy(ctx, transfer{r.self, o, r.delay(reconcile.DelayRecent)}, missing)
+		} else if len(missing) > 0 {
+			p.unsent = true
+		}
+		missing = nil
+		return err
+	})
+}
+
+func noValues(int, int) bool { return false }
+
+func keysOf(entries []reconcile.Entry) [][]byte {
+	keys := make([][]byte, len(entries))
+	for i := range entries {
+		keys[i] = entries[i].Key
+	}
+	return keys
 }

@@ -4,141 +4,193 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"dht/events"
 	"dht/events/quorum"
+	"dht/nodes/reconcile"
 )
 
-const (
-	together = 32       // records that are copied with one message
-	rate     = 32 << 20 // bytes a second that are copied
-	restEach = 1 << 20  // bytes after which that is kept to
+// transfer describes a copy between this node and another.
+type transfer struct {
+	from, to *other
+	delay    reconcile.Delay
+}
 
-	restShare    = 8 // times as long as it has worked the repair rests: several nodes may share a machine
-	shortestRest = time.Millisecond
-	longestRest  = 50 * time.Millisecond // on a slow machine keys still come home soon
-)
+// outcome counts what has become of some records.
+type outcome struct {
+	stored  int
+	bytes   int64 // of their keys and values
+	delayed int
+	failed  int // skipped, or refused by the owner
+}
 
-// copy brings records from one node to another. What an owner has promised somebody not
-// to take its coordinator brings there, see agree.
-func (r *Repair) copy(ctx context.Context, from, to string, keys [][]byte) error {
+func (o *outcome) add(other outcome) {
+	o.stored += other.stored
+	o.bytes += other.bytes
+	o.delayed += other.delayed
+	o.failed += other.failed
+}
+
+// delay returns the policy for long values: wanted, unless something waits for the copies.
+func (r *Repair) delay(wanted reconcile.Delay) reconcile.Delay {
+	if r.Node.Refilling() || !r.Node.Members().View().Over() || len(r.delayed) >= maxApart {
+		return reconcile.DelayNone
+	}
+	return wanted
+}
+
+// copy copies the records of keys, in batches.
+func (r *Repair) copy(ctx context.Context, t transfer, keys [][]byte) (total outcome, err error) {
 	r.found(len(keys))
-	r.copied = copied{}
-	left := len(keys)
 	defer func() {
-		r.Node.AddRepairBacklog(-left) // what could not be copied is found again
-		if r.copied.records > 0 {
-			r.Node.Notify(events.Event{Type: events.EventRepair, Bytes: r.copied.bytes,
-				Detail: fmt.Sprintf("%d records copied from %s to %s", r.copied.records, from, to)})
-		}
+		r.Node.AddRepairBacklog(-len(keys)) // what was not copied is found again
+		r.announce(t, total)
 	}()
-	for some := range slices.Chunk(keys, together) {
-		before := r.copied.bytes
-		if err := r.copySome(ctx, from, to, some); err != nil {
-			return err
-		}
-		left -= len(some)
-		r.Node.RecordRepaired(len(some), r.copied.bytes-before)
+	remote := t.from
+	if remote == r.self {
+		remote = t.to
 	}
-	return nil
+	for window := 256; len(keys) > 0; { // ask for few more keys than fit into the reply
+		q := reconcile.Request{Values: true, Delay: t.delay, Bytes: r.batch(remote)}
+		entries, err := r.read(ctx, t.from, t.to, q, keys[:min(window, len(keys))])
+		if err != nil {
+			return total, err
+		}
+		done, err := r.transferBatch(ctx, t, entries)
+		if total.add(done); err != nil {
+			return total, err
+		}
+		if keys = keys[len(entries):]; len(entries) == window {
+			window *= 4
+		} else {
+			window = len(entries) + len(entries)/8 + 1
+		}
+	}
+	return total, nil
 }
 
-// copySome copies as many records as one message asks for.
-func (r *Repair) copySome(ctx context.Context, from, to string, some [][]byte) error {
-	gets := make([]events.Request, len(some))
-	for i, key := range some {
-		gets[i].Key = key
+// deliver is like copy for records that have been read already.
+func (r *Repair) deliver(ctx context.Context, t transfer, entries []reconcile.Entry) error {
+	r.found(len(entries))
+	done, err := r.transferBatch(ctx, t, entries)
+	if r.announce(t, done); err != nil {
+		r.Node.AddRepairBacklog(-len(entries))
 	}
-	answers, err := r.ask(ctx, from, events.OpGet, gets...)
-	if err != nil {
-		return err
+	return err
+}
+
+func (r *Repair) announce(t transfer, done outcome) {
+	if done.stored > 0 {
+		r.Node.Notify(events.Event{Type: events.EventRepair, Bytes: done.bytes,
+			Detail: fmt.Sprintf("%d records copied from %s to %s", done.stored, t.from.name, t.to.name)})
 	}
-	var records []events.Request
-	for i := range answers {
-		a := &answers[i]
-		if err := failure(a); err != nil {
-			return err
-		}
-		if a.Code == events.ErrTooLarge && len(some) > 1 { // there was no room beside the others
-			if err := r.copySome(ctx, from, to, some[i:i+1]); err != nil {
-				return err
+}
+
+// transferBatch stores the entries of one reply, and fetches those singly that were too long for it. Unless it fails,
+// it takes them off the backlog.
+func (r *Repair) transferBatch(ctx context.Context, t transfer, entries []reconcile.Entry) (total outcome, err error) {
+	records := make([]reconcile.Entry, 0, len(entries))
+	for i := range entries {
+		switch e := &entries[i]; {
+		case e.State == reconcile.Long:
+			done, err := r.transferLong(ctx, t, e.Key)
+			if total.add(done); err != nil {
+				return total, err
 			}
-		}
-		if a.Status == events.StatusFound || a.Status == events.StatusDeleted {
-			records = append(records, recordOf(some[i], a))
-			r.moved += len(a.Value) + len(some[i])
+		case r.isReadable(t, e, &total):
+			records = append(records, *e)
 		}
 	}
-	return r.store(ctx, to, records)
+	done, err := r.store(ctx, t.to, records)
+	if total.add(done); err != nil {
+		return total, err
+	}
+	r.Node.AddRepairBacklog(-total.delayed)
+	r.Node.RecordRepaired(len(entries)-total.delayed, total.bytes)
+	return total, nil
 }
 
-// store asks an owner to accept records, and keeps to the rate.
-func (r *Repair) store(ctx context.Context, to string, records []events.Request) error {
-	if len(records) == 0 {
-		return nil
+// transferLong copies one record of any size.
+func (r *Repair) transferLong(ctx context.Context, t transfer, key []byte) (done outcome, err error) {
+	q := reconcile.Request{Values: true, Delay: t.delay, Bytes: events.MaxValue}
+	entries, err := r.read(ctx, t.from, t.to, q, [][]byte{key})
+	if err != nil || !r.isReadable(t, &entries[0], &done) {
+		return done, err
 	}
-	op := events.OpAccept
-	if r.by.Copies() < 2 { // there is nobody to accept from
-		op = events.OpUpdate
+	return r.store(ctx, t.to, entries)
+}
+
+// isReadable reports whether e has a record to store. Otherwise it notes why not.
+func (r *Repair) isReadable(t transfer, e *reconcile.Entry, o *outcome) bool {
+	switch e.State {
+	case reconcile.OK:
+		return e.Known()
+	case reconcile.Delayed:
+		r.delayed[string(e.Key)] = t.delay
+		o.delayed++
+	default:
+		o.failed++
 	}
-	for i := range records {
-		if op == events.OpAccept {
-			records[i].Cause = events.CauseCopy
-			continue
+	return false
+}
+
+// store writes records to an owner.
+func (r *Repair) store(ctx context.Context, to *other, records []reconcile.Entry) (done outcome, err error) {
+	for len(records) > 0 {
+		states, err := r.write(ctx, to, records)
+		if err != nil {
+			return done, err
 		}
-		records[i].Update = events.UpdateInstall
-		if records[i].Deleted {
-			records[i].Deleted, records[i].Expires = false, 1 // an expired record is a tombstone of its version
-		}
-	}
-	answers, err := r.ask(ctx, to, op, records...)
-	if err != nil {
-		return err
-	}
-	for i := range answers {
-		if err := failure(&answers[i]); err != nil {
-			return err
-		}
-		switch answers[i].Status {
-		case events.StatusStored:
-			r.copied.records++
-			r.copied.bytes += int64(len(records[i].Key) + len(records[i].Value))
-		case events.StatusSuperseded:
-			done, err := r.heal(ctx, to, records[i].Key)
-			if err == nil && !done && records[i].Deleted {
-				done, err = r.hidesNothing(ctx, to, records[i].Key)
+		moved := 0
+		for i := range states {
+			size := len(records[i].Key) + len(records[i].Value)
+			switch moved += size; states[i].State {
+			case reconcile.OK:
+				done.add(outcome{stored: 1, bytes: int64(size)})
+			case reconcile.Unchanged:
+			case reconcile.Superseded:
+				err = r.handleRefusal(ctx, to, &records[i].Record, &done)
+			default:
+				done.failed++
 			}
 			if err != nil {
-				return err
-			}
-			if !done {
-				r.Disagree(records[i].Key)
+				return done, err
 			}
 		}
+		if err := r.limitRate(ctx, moved); err != nil {
+			return done, err
+		}
+		records = records[len(states):]
 	}
-	if r.moved < restEach {
-		return nil
-	}
-	rest := time.Duration(r.moved) * time.Second / rate
-	r.moved = 0
-	return r.wait(ctx, rest)
+	return done, nil
 }
 
-// heal replaces a record of this node that damage on its disk hides by the newest that any
-// other owner has, and reports whether that was it. It wants them all: what was stored here
-// may be known to only one more.
-func (r *Repair) heal(ctx context.Context, at string, key []byte) (hidden bool, err error) {
-	if _, err := r.Node.Store.Get(key); at != r.Node.Name || !errors.Is(err, events.ErrCorrupt) {
+// handleRefusal deals with a record that an owner has not accepted. If that is because of a promise, only a coordinator
+// can bring it there.
+func (r *Repair) handleRefusal(ctx context.Context, to *other, record *events.Record, o *outcome) error {
+	done, err := r.heal(ctx, to, record.Key)
+	if err == nil && !done && record.Deleted {
+		done, err = r.hidesNothing(ctx, to, record.Key)
+	}
+	if err != nil || done {
+		return err
+	}
+	o.failed++
+	return r.settleLater(ctx, record.Key)
+}
+
+// heal replaces a record of this node that damage hides by the newest one of the other owners, and reports whether the
+// record was hidden. All of them must answer, because only one may know what was stored here.
+func (r *Repair) heal(ctx context.Context, at *other, key []byte) (hidden bool, err error) {
+	if at != r.self {
 		return false, nil
 	}
-	m, newest := r.by, events.Answer{}
-	for _, owner := range m.Names(m.Owners(key, nil)) {
-		if owner == r.Node.Name {
-			continue
-		}
-		answers, err := r.ask(ctx, owner, events.OpGet, events.Request{Key: key})
+	if _, err := r.Node.Store.Get(key); !errors.Is(err, events.ErrCorrupt) {
+		return false, nil
+	}
+	var newest events.Answer
+	for _, owner := range r.otherOwners(key, nil) {
+		answers, err := r.ask(ctx, owner.name, events.OpGet, events.Request{Key: key})
 		if err != nil {
 			return true, err
 		}
@@ -151,78 +203,18 @@ func (r *Repair) heal(ctx context.Context, at string, key []byte) (hidden bool, 
 	if newest.Version.IsZero() {
 		return true, nil
 	}
-	healed := recordOf(key, &newest)
-	healed.AlsoAsked = true
-	_, err = r.ask(ctx, r.Node.Name, events.OpAccept, healed)
+	op, healed := reconcile.Writes([]reconcile.Entry{reconcile.EntryOf(key, &newest)}, r.by.Copies())
+	healed[0].AlsoAsked = true
+	_, err = r.ask(ctx, r.Node.Name, op, healed...)
 	return true, err
 }
 
-// hidesNothing reports whether an owner that takes no tombstone holds nothing of the key: it has
-// forgotten it, and takes nothing as old as that any more.
-func (r *Repair) hidesNothing(ctx context.Context, at string, key []byte) (bool, error) {
-	answers, err := r.ask(ctx, at, events.OpGet, events.Request{Key: key, Head: true})
+// hidesNothing reports whether an owner that refuses a tombstone holds nothing of its key. It has then purged the
+// tombstone, and accepts nothing as old.
+func (r *Repair) hidesNothing(ctx context.Context, at *other, key []byte) (bool, error) {
+	answers, err := r.ask(ctx, at.name, events.OpGet, events.Request{Key: key, Head: true})
 	if err != nil {
 		return false, err
 	}
 	return answers[0].Status == events.StatusAbsent && answers[0].Version.IsZero(), nil
-}
-
-// recordOf asks an owner to accept what another one has answered.
-func recordOf(key []byte, a *events.Answer) events.Request {
-	r := a.Record()
-	return events.Request{Key: key, Value: r.Value, Version: r.Version, Written: r.Written, Expires: r.Expires,
-		Deleted: r.Deleted}
-}
-
-// ask asks a node that goes by the same map, and makes a refusal of the whole an error.
-func (r *Repair) ask(ctx context.Context, node string, op events.Op, reqs ...events.Request) ([]events.Answer, error) {
-	for i := range reqs {
-		reqs[i].Map, reqs[i].Repair = r.by.ID(), node == r.Node.Name
-		reqs[i].Raw = op == events.OpGet || op == events.OpUpdate // intents are copied as they are
-	}
-	answers, err := r.Ask(ctx, node, op, reqs)
-	if err == nil {
-		err = refusal(answers)
-	}
-	if err == nil {
-		err = r.rest(ctx)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("ask %s for %s: %w", node, op, err)
-	}
-	return answers, nil
-}
-
-// rest leaves room for clients after some work, which takes the longer the more they ask.
-func (r *Repair) rest(ctx context.Context) error {
-	worked := r.Node.Clock.Now().Sub(r.rested)
-	if r.hurry || worked < shortestRest {
-		return nil
-	}
-	return r.wait(ctx, min(restShare*worked, longestRest))
-}
-
-func (r *Repair) wait(ctx context.Context, d time.Duration) error {
-	err := r.Wait(ctx, d)
-	r.rested = r.Node.Clock.Now()
-	return err
-}
-
-// refusal is why a node has done nothing of what it was asked.
-func refusal(answers []events.Answer) error {
-	for i := range answers {
-		if failure(&answers[i]) == nil {
-			return nil
-		}
-	}
-	return failure(&answers[0])
-}
-
-// failure is why a node has not done one thing, but for what another time would not change:
-// that is left out.
-func failure(a *events.Answer) error {
-	if a.Code == "" || a.Code == events.ErrCorrupt || a.Code == events.ErrTooLarge {
-		return nil
-	}
-	return quorum.Refusal(*a)
 }

@@ -2,32 +2,57 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"dht/events"
-	"dht/nodes/placement"
+	"dht/nodes/reconcile"
 )
 
 // untilRead is how long whoever has begun to read may still ask this node for a record that
 // its owners did not have then: longer than any request takes.
 const untilRead = 5 * time.Second
 
-// bringHome copies what is recorded here of other nodes' keys to their owners. Only when
-// nobody can ask for it here any more is it dropped.
+// sweepPage is how many records are handed over at a time.
+const sweepPage = reconcile.MaxEntries
+
+// handover is the progress of copying a set of this node's records to their owners. The set does not grow under one
+// map, so each owner is served once, and one that fails does not hold up the others.
+type handover struct {
+	offered  map[*other]bool // owners that were sent all the records that they lacked
+	doubtful map[*other]bool // those of them that have not stored every one
+	swept    bool            // every owner that is not in offered has records in the set
+	progress bool            // offered has grown since records were last dropped
+}
+
+func newHandover() handover { return handover{offered: map[*other]bool{}, doubtful: map[*other]bool{}} }
+
+// bringHome copies the records of other nodes' keys to their owners, and drops them once no read can need them here.
 func (r *Repair) bringHome(ctx context.Context) error {
 	if r.Node.MisplacedRecords() == 0 {
 		return nil
 	}
-	if err := r.sweep(ctx, r.belongsElsewhere, false); err != nil {
+	h := &r.moving
+	if err := r.sweep(ctx, h, r.belongsElsewhere); err != nil || !h.progress {
 		return err
 	}
+	for _, o := range r.nodes {
+		if !h.offered[o] && r.isUp(o) && o.retries.failures == 0 { // it will be ready soon
+			return nil
+		}
+	}
+	r.settle(ctx)
 	if err := r.wait(ctx, untilRead); err != nil {
 		return err
 	}
-	if err := r.sweep(ctx, r.belongsElsewhere, true); err != nil {
+	if err := r.dropOffered(ctx, h); err != nil {
 		return err
+	}
+	if h.progress = false; len(h.offered) == len(r.nodes) { // start over if anything is left
+		*h = newHandover()
 	}
 	if err := r.survey(ctx); err != nil {
 		return fmt.Errorf("check for misplaced keys: %w", err)
@@ -35,112 +60,168 @@ func (r *Repair) bringHome(ctx context.Context) error {
 	return nil
 }
 
-// share brings what this node owns together with others to them, where each owner answers for
-// itself. After a change of the map one may be new, or hold what was replaced before: until it has
-// the newest, this node is not clean, and so is asked as well.
+// share copies the records that this node owns together with others, at copies = every-match. After a change of the map
+// an owner may be new, or hold a record that was replaced. Until it has the newest, this node is not clean, and so is
+// asked as well.
 func (r *Repair) share(ctx context.Context) error {
-	if r.shares == r.by || r.Node.Clean() {
+	if r.Node.Clean() || r.sharing.swept && !r.sharing.progress && len(r.sharing.offered) == len(r.nodes) {
 		return nil
 	}
 	self := r.by.Index(r.Node.Name)
 	shared := func(owners []int) bool { return len(owners) > 1 && slices.Contains(owners, self) }
-	if err := r.sweep(ctx, shared, false); err != nil {
+	if err := r.sweep(ctx, &r.sharing, shared); err != nil || len(r.sharing.offered) < len(r.nodes) {
 		return err
 	}
-	r.shares = r.by
-	return r.repaired(ctx)
+	err := r.repaired(ctx)
+	r.sharing.progress = err != nil
+	return err
 }
 
 func (r *Repair) belongsElsewhere(owners []int) bool {
 	return !slices.Contains(owners, r.by.Index(r.Node.Name))
 }
 
-// sweep goes through some records, and brings them to their owners, or drops what these have.
-// What one of them lacks stays: it has promised not to take it, and the owners have yet to agree.
-func (r *Repair) sweep(ctx context.Context, which func(owners []int) bool, drop bool) error {
-	m := r.by
-	ahead := 0 // records that are sure to be copied: of several copies the owners may have some
-	if !drop && m.Copies() == 1 {
-		ahead = r.Node.MisplacedRecords()
-	}
-	r.Node.AddRepairBacklog(ahead)
-	defer func() { r.Node.AddRepairBacklog(-ahead) }()
+// eachPage calls do with pages of the records whose owners satisfy which, until it returns false.
+func (r *Repair) eachPage(ctx context.Context, which func(owners []int) bool,
+	do func(records []events.Record, byOwner map[*other][]events.Record) (goOn bool, err error)) (err error) {
 	for after, more := []byte(nil), true; more; {
 		var records []events.Record
-		var err error
-		after, more, err = r.Node.Walk(after, nil, page, which, func(record *events.Record) bool {
-			records = append(records, *record)
+		byOwner, owners := map[*other][]events.Record{}, []*other(nil)
+		after, more, err = r.Node.Walk(after, nil, 4*walkStep, which, func(record *events.Record) bool {
+			if len(records) == sweepPage || r.Page > 0 && len(records) == r.Page {
+				return false
+			}
+			records, owners = append(records, *record), r.otherOwners(record.Key, owners[:0])
+			for _, o := range owners {
+				byOwner[o] = append(byOwner[o], *record)
+			}
 			return true
 		})
 		if err != nil {
 			return err
 		}
-		homes := map[string][]events.Record{}
-		for _, record := range records {
-			for _, owner := range m.Names(m.Owners(record.Key, nil)) {
-				homes[owner] = append(homes[owner], record)
-			}
-		}
-		lacking := map[string]bool{} // by some owner
-		for _, owner := range m.Names(nil) {
-			missing, err := r.missing(ctx, owner, homes[owner], drop)
-			reached := min(ahead, len(homes[owner]))
-			ahead -= reached
-			r.Node.AddRepairBacklog(-reached) // copy counts what is missing
-			if err == nil && !drop {
-				err = r.copy(ctx, r.Node.Name, owner, missing)
-			}
-			if err != nil {
-				return err
-			}
-			for _, key := range missing {
-				lacking[string(key)] = true
-			}
-		}
-		if drop {
-			err = r.drop(m, records, lacking)
-		}
-		if err != nil {
+		if goOn, err := do(records, byOwner); err != nil || !goOn {
 			return err
 		}
-		if err := r.wait(ctx, breath); err != nil {
+		if err := r.rest(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// drop forgets records but for those that some owner lacks.
-func (r *Repair) drop(m *placement.Map, records []events.Record, lacking map[string]bool) error {
-	for key := range lacking {
-		r.Disagree([]byte(key))
+// sweep copies the records whose owners satisfy which to those owners that h lacks.
+func (r *Repair) sweep(ctx context.Context, h *handover, which func(owners []int) bool) error {
+	active, probed := map[*other]bool{}, map[*other]bool{}
+	for _, o := range r.nodes {
+		if !h.offered[o] && (!h.swept || r.isReady(o)) {
+			active[o] = true
+			delete(h.doubtful, o)
+		}
 	}
-	isLacking := func(record events.Record) bool { return lacking[string(record.Key)] }
-	return r.Node.Drop(m, slices.DeleteFunc(records, isLacking))
-}
-
-// missing are the keys of which an owner has neither these records nor newer ones. When they are
-// about to be dropped it may have forgotten tombstones again, see hidesNothing.
-func (r *Repair) missing(ctx context.Context, owner string, records []events.Record, drop bool) (
-	keys [][]byte, err error) {
-	for some := range slices.Chunk(records, events.MaxEntries) {
-		heads := make([]events.Request, len(some))
-		for i := range some {
-			heads[i] = events.Request{Key: some[i].Key, Head: true}
-		}
-		answers, err := r.ask(ctx, owner, events.OpGet, heads...)
-		if err != nil {
-			return nil, err
-		}
-		for i := range answers {
-			under := answers[i].Under()
-			forgotten := drop && some[i].Deleted && under.IsZero()
-			// Here it has ended, and somebody may have heard so.
-			lives := under == some[i].Version && answers[i].Status == events.StatusFound && some[i].HasEnded(r.Node.ExpiryNow())
-			if lives || under.Compare(some[i].Version) < 0 && !forgotten {
-				keys = append(keys, some[i].Key)
+	if len(active) == 0 {
+		return nil
+	}
+	ahead := 0 // records that are sure to be copied; with several copies the owners may have some
+	if r.by.Copies() == 1 {
+		ahead = r.Node.MisplacedRecords()
+	}
+	r.Node.AddRepairBacklog(ahead)
+	defer func() { r.Node.AddRepairBacklog(-ahead) }()
+	err := r.eachPage(ctx, which, func(_ []events.Record, byOwner map[*other][]events.Record) (bool, error) {
+		for _, o := range r.nearestFirst() {
+			records := byOwner[o]
+			if len(records) == 0 || !active[o] {
+				continue
+			}
+			ok := r.try(o, func() error {
+				keys, err := r.missing(ctx, o, records, !probed[o], false)
+				if probed[o] = true; err != nil {
+					return err
+				}
+				reached := min(ahead, len(records))
+				ahead -= reached
+				r.Node.AddRepairBacklog(-reached) // copy counts what is missing
+				done, err := r.copy(ctx, transfer{from: r.self, to: o}, keys)
+				h.doubtful[o] = h.doubtful[o] || done.failed > 0
+				return err
+			})
+			if !ok {
+				delete(active, o)
 			}
 		}
+		return len(active) > 0, nil
+	})
+	if err == nil {
+		maps.Copy(h.offered, active)
+		h.swept, h.progress = true, h.progress || len(active) > 0
 	}
-	return keys, nil
+	return err
+}
+
+// dropOffered drops the misplaced records that all their owners have. It checks again only what is in doubt. An owner
+// that lacks a record is served again by the next sweep.
+func (r *Repair) dropOffered(ctx context.Context, h *handover) error {
+	behind := map[*other]bool{}
+	defer func() { maps.DeleteFunc(h.offered, func(o *other, _ bool) bool { return behind[o] }) }()
+	drop := func(records []events.Record, byOwner map[*other][]events.Record) (bool, error) {
+		kept := map[string]bool{}
+		for _, o := range r.nearestFirst() {
+			for _, key := range r.unconfirmed(ctx, h, o, byOwner[o]) {
+				kept[string(key)], behind[o] = true, true
+			}
+		}
+		isKept := func(record events.Record) bool { return kept[string(record.Key)] }
+		return true, r.Node.Drop(r.by, slices.DeleteFunc(records, isKept))
+	}
+	return r.eachPage(ctx, r.belongsElsewhere, drop)
+}
+
+// unconfirmed returns the keys of those records that o may lack.
+func (r *Repair) unconfirmed(ctx context.Context, h *handover, o *other, records []events.Record) (keys [][]byte) {
+	if h.offered[o] && !h.doubtful[o] { // only an expiry can have happened since
+		now := r.Node.ExpiryNow()
+		records = slices.DeleteFunc(records, func(record events.Record) bool { return !record.HasEnded(now) })
+	}
+	check := func() (err error) {
+		keys, err = r.missing(ctx, o, records, false, true)
+		return err
+	}
+	if len(records) == 0 || h.offered[o] && r.try(o, check) {
+		return keys
+	}
+	return recordKeys(records)
+}
+
+// missing returns the keys of which o has neither these records nor newer ones. With probe set, it first checks with a
+// short request that o is not catching up. When the records are about to be dropped, o may have purged tombstones
+// again; see hidesNothing.
+func (r *Repair) missing(ctx context.Context, o *other, records []events.Record, probe, drop bool) (
+	keys [][]byte, err error) {
+	if probe {
+		_, err := r.exchange(ctx, o, r.Node.Name, &reconcile.Request{Kind: reconcile.Get, IfFree: true})
+		if err != nil && !errors.Is(err, errLegacy) {
+			return nil, err
+		}
+	}
+	heads, err := r.heads(ctx, o, recordKeys(records))
+	now := r.Node.ExpiryNow()
+	for i := range heads {
+		mine, theirs := &records[i], &heads[i]
+		purged := drop && mine.Deleted && !theirs.Known() && theirs.State == reconcile.OK
+		// A client may have been told here that the value has expired.
+		outlives := theirs.Version == mine.Version && !theirs.Deleted && mine.HasEnded(now)
+		if outlives || theirs.Version.Compare(mine.Version) < 0 && !purged {
+			keys = append(keys, mine.Key)
+		}
+	}
+	return keys, err
+}
+
+func recordKeys(records []events.Record) [][]byte {
+	keys := make([][]byte, len(records))
+	for i := range records {
+		keys[i] = records[i].Key
+	}
+	return keys
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"dht/events"
+	"dht/nodes/reconcile"
 )
 
 // anew are nodes that began with an empty folder when this one did: that they lack a record does not mean that it
@@ -22,9 +23,10 @@ func (r *Repair) bringBack(ctx context.Context, others anew) error {
 	if r.Older == nil || r.by.Copies() < 2 {
 		return nil
 	}
-	var some []events.Request
+	const together = 32 // each may have a long value
+	var some []reconcile.Entry
 	flush := func() error {
-		err := r.store(ctx, r.Node.Name, some)
+		_, err := r.store(ctx, r.self, some)
 		some = nil
 		return err
 	}
@@ -35,8 +37,7 @@ func (r *Repair) bringBack(ctx context.Context, others anew) error {
 		if known || !slices.Contains(owners, r.Node.Name) || err != nil || record.Version.Compare(mine.Version) <= 0 {
 			return err
 		}
-		some = append(some, events.Request{Key: record.Key, Value: record.Value, Version: record.Version,
-			Written: record.Written, Expires: record.Expires, Deleted: record.Deleted})
+		some = append(some, reconcile.Entry{Record: record})
 		if len(some) < together {
 			return nil
 		}

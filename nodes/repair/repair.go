@@ -1,15 +1,16 @@
 // Package repair copies every record to its owners, and drops it from other nodes.
 //
-// One loop walks a node's records page by page, in key order. For each other node it compares digests of the keys that
-// both own, lists only the ranges that differ, and copies the newer records in both directions. After an absence it
-// first fetches what was written meanwhile. A record is copied unchanged, including its version, and the owner treats
-// it like an accept from a coordinator, so repair needs no Paxos promise and breaks none.
+// One loop does all the work, with one request in flight. For each other node it compares summaries of the records that
+// both own, finds the keys that differ (see package reconcile), and copies the newer records in both directions. After
+// a start, an absence or a change of the map it first fetches what it lacks, and the other nodes hold back meanwhile. A
+// record is copied unchanged, including its version, and the owner treats it like an accept from a coordinator, so
+// repair needs no Paxos promise and breaks none.
 //
 // A tombstone is dropped when all owners hold it or something newer, and nothing older is in flight. Age alone never
 // makes that safe.
 //
-// The package has no sockets or clock and stores nothing: the caller supplies the means to send requests and to wait.
-// See docs/design/repair.md.
+// The package has no sockets, goroutines or clock, and stores nothing: the caller supplies the means to send requests
+// and to wait. See docs/design/repair.md.
 package repair
 
 import (
@@ -23,98 +24,133 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/placement"
+	"dht/nodes/reconcile"
 )
 
-// Options make a repair. All but Every and Older are needed.
+// Options configure a [Repair]. Node, Ask, Wait, Resolve and Failed are required.
 type Options struct {
 	Node *nodes.Node
-	// Ask asks a node, maybe this one, and waits for the answers.
+	// Ask sends requests to a node, possibly this one, and waits for the answers.
 	Ask func(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error)
-	// Wait returns after d, or before with the reason why ctx has ended.
+	// Wait returns after d, or earlier with the cause if ctx is done.
 	Wait func(ctx context.Context, d time.Duration) error
 
-	// Resolve gets keys that have held an intent for too long. It must not block.
+	// Resolve receives the keys that have held an intent for too long. It must not block.
 	Resolve func(keys ...[]byte)
 
-	// Failed gets what went wrong; it is tried again.
+	// Failed receives errors. The work is retried, and of a series of failures with one node only one is reported.
 	Failed func(error)
+	// Recovered, if set, is called when such a series has ended. what is the subject of the error, such as
+	// "repair with mac".
+	Recovered func(what string)
 
-	Every time.Duration // between two comparisons of everything; 0: 15 minutes
+	// Every is the time between two comparisons with one node. The default is 15 minutes, or 2 minutes for each other
+	// node if that is longer.
+	Every time.Duration
 
-	// Older calls each with all records of the node's folder before this one, an older copy that was set aside; nil:
-	// there is none.
+	// Older, if set, calls each with the records of an outdated data directory that the node has set aside.
 	Older func(each func(events.Record) error) error
+
+	// Page and Batch, if set, fix the records that one request scans and the bytes that it copies, and Page enables
+	// sketches for any number of records. With small values a few keys exercise every path.
+	Page, Batch int
 }
 
-// Repair keeps one node's copies as they should be. It is for one goroutine, but for
-// Disagree.
+// Repair maintains the copies of one node. Only [Repair.Disagree] is safe for concurrent use.
 type Repair struct {
 	Options
-	by     *placement.Map    // what is being done is by this cluster map, and refused by others
-	nodes  map[string]*other // of that map
-	shares *placement.Map    // by which every other owner has what is recorded here
+	by     *placement.Map    // the map of all requests; nodes with another one refuse them
+	nodes  map[string]*other // the other nodes of that map
+	self   *other            // this node as the source or target of a copy
 	passed *events.Past      // by the clocks of all nodes
 	held   known             // what was recorded anywhere is recorded here, or something newer
 	shared known             // and at all its owners
-	copied copied            // from one node to another, so far
-	moved  int               // bytes, since the last rest
-	rested time.Time         // when it last began to work again
-	hurry  bool              // without a rest, as some records have fewer copies than they should
 
-	expected int // records that were counted, and have yet to be copied, see [Repair.expect]
+	sharing, moving handover // see share and bringHome
+
+	refused  map[string]struct{}        // keys whose record an owner has not accepted; see settle
+	settling retries                    // of settle
+	delayed  map[string]reconcile.Delay // keys whose long value may be in flight
+	expected int                        // records in the backlog that have not been found yet; see expect
+
+	pace     pace
+	hurry    bool      // do not rest, because some records have too few copies
+	periodic time.Time // when the last periodic comparison began
+	turnEnds time.Time // when a long comparison pauses for the other work
+	wakeAt   time.Time // when the next round is due, if that is before the next heartbeat
 
 	mu       sync.Mutex          // guards what follows
-	apart    map[string]struct{} // keys of which owners may hold different records
+	apart    map[string]struct{} // see Disagree
 	overflow bool                // there were more
 }
 
-type copied struct {
-	records int
-	bytes   int64 // of their keys and values
-}
-
-// other is another node, and how far this one is with it.
+// other is the state of the repair with another node.
 type other struct {
-	missed   bool           // what it has stored since may be missing here
-	since    events.Version // what was stored then is newer
-	clock    events.Version // how far it has come for good, as it said last
-	compared time.Time      // when the last comparison of everything has begun that is through
-	begun    time.Time      // when the present one has; zero: there is none
-	reached  []byte         // the last key that was compared in it
-	gone     events.Version // up to where the two may have forgotten tombstones
+	name     string
+	missed   bool           // it may have stored records that this node lacks
+	seen     time.Time      // when this node last had its records, roughly; zero if never
+	clock    events.Version // its last reported [nodes.Node.ClockWatermark]
+	compared time.Time      // when the last complete comparison began
+	due      bool           // another comparison is needed now
+	pass     *pass          // the comparison in progress, or nil
+	gone     events.Version // either node may have purged tombstones up to this version
+	legacy   bool           // it runs release 0.2.0 or earlier; checked again in each round
+	batch    batchSize
+	retries  retries
 }
 
 const (
-	// slack is how much older than the last contact something may be that was missed: a
-	// write takes so long.
+	// slack is how much older than the last contact a missed write may be.
 	slack = 10 * time.Second
+
+	defaultEvery = 15 * time.Minute
+	everyPerNode = 2 * time.Minute // a comparison scans all keys, so this bounds the cost in a large cluster
+	// overslept is how much too long a wait must take for the process to count as having been paused.
+	overslept = 3 * time.Second
 )
 
-// New returns a repair that first takes what the others have stored since the newest
-// record of this node.
+// New returns a repair that first fetches what the other nodes have stored since this node's newest record.
 func New(o Options) *Repair {
-	if o.Every <= 0 {
-		o.Every = 15 * time.Minute
+	if o.Recovered == nil {
+		o.Recovered = func(string) {}
 	}
-	r := &Repair{Options: o, apart: map[string]struct{}{}, rested: o.Node.Clock.Now()}
+	r := &Repair{Options: o, self: &other{name: o.Node.Name}, apart: map[string]struct{}{},
+		refused: map[string]struct{}{}, delayed: map[string]reconcile.Delay{},
+		settling: retries{what: "repair through coordinators"}, pace: pace{rested: o.Node.Clock.Now()}}
 	r.goBy(o.Node.Map())
-	for _, other := range r.nodes { // a comparison of everything follows
-		other.missed, other.since = true, events.LastAt(o.Node.Store.Newest().Time().Add(-slack))
+	if newest := o.Node.Store.Newest(); !newest.IsZero() {
+		for _, other := range r.nodes {
+			other.seen = newest.Time()
+		}
 	}
+	o.Node.SetCaughtUp(events.MapID{})
 	return r
 }
 
-// goBy begins anew by a cluster map: who holds what by it is not known.
+// goBy starts over with a map, under which it is unknown which node holds what.
 func (r *Repair) goBy(m *placement.Map) {
+	before := r.nodes
 	r.by, r.nodes, r.held, r.shared = m, map[string]*other{}, known{}, known{}
-	r.passed = events.NewPast(2 * (r.Every + slack))
+	r.sharing, r.moving = newHandover(), newHandover()
+	r.passed = events.NewPast(2 * (r.every() + slack))
 	for _, name := range r.others() {
-		r.nodes[name] = &other{}
+		o := &other{name: name, missed: true, retries: retries{what: "repair with " + name}}
+		if earlier := before[name]; earlier != nil {
+			o.batch, o.retries.reported = earlier.batch, earlier.retries.reported
+		}
+		r.nodes[name] = o
 	}
 }
 
-// follow goes by the map that is in force now, and ends the change to it when no node holds a
-// record by an earlier one any more.
+// every returns the time between two comparisons with one node.
+func (r *Repair) every() time.Duration {
+	if r.Every > 0 {
+		return r.Every
+	}
+	return max(defaultEvery, time.Duration(r.by.Len()-1)*everyPerNode)
+}
+
+// follow adopts the node's current map, and ends the change to it once no node holds records under an earlier one.
 func (r *Repair) follow(ctx context.Context) error {
 	m := r.Node.Map()
 	if m != r.by {
@@ -129,33 +165,43 @@ func (r *Repair) follow(ctx context.Context) error {
 	return r.Node.FinishMapChange()
 }
 
-// survey looks what belongs elsewhere.
+// survey counts the records that belong elsewhere.
 func (r *Repair) survey(ctx context.Context) error {
 	return r.Node.CountMisplaced(func() error { return r.rest(ctx) })
 }
 
-// repaired notes that the owners have everything that is recorded here.
+// repaired notes that the owners have all of this node's records.
 func (r *Repair) repaired(ctx context.Context) error {
 	r.Node.MarkRepaired(r.by.ID())
 	return r.survey(ctx)
 }
 
-// Run repairs until ctx ends, and returns why. It looks at each beat whether there is something
-// to do.
+// Run repairs until ctx is done, and returns the cause. It looks for work at each heartbeat.
 func (r *Repair) Run(ctx context.Context) error {
 	if err := r.Refill(ctx); err != nil {
 		return err
 	}
 	for {
 		r.Round(ctx)
-		if err := r.wait(ctx, r.Node.UntilHeartbeat()); err != nil {
+		d := r.Node.UntilHeartbeat()
+		if !r.wakeAt.IsZero() {
+			d = min(d, max(0, r.wakeAt.Sub(r.Node.Clock.Now())))
+		}
+		before := r.Node.ExpiryNow() // that clock counts sleep
+		if err := r.wait(ctx, d); err != nil {
 			return err
+		}
+		if r.Node.ExpiryNow().Sub(before) > d+overslept {
+			for _, o := range r.nodes {
+				o.miss()
+			}
 		}
 	}
 }
 
-// Round does once what there is to do. What fails is tried in the next one.
+// Round does the work that is due. What fails is retried in a later round.
 func (r *Repair) Round(ctx context.Context) {
+	r.wakeAt, r.pace.peerBusy, r.pace.rested = time.Time{}, false, r.Node.Clock.Now()
 	if err := r.follow(ctx); err != nil {
 		r.note(err)
 		return
@@ -167,79 +213,78 @@ func (r *Repair) Round(ctx context.Context) {
 	case r.by.Copies() == events.EveryMatch:
 		r.note(r.share(ctx))
 	case r.by.Copies() < 2:
-	case left: // it owns nothing, but may have what the owners do not take from it
+	case left: // it owns nothing, but the owners may refuse some of its records
 		r.agree(ctx)
 	default:
-		whole := true
-		r.expectMissed(ctx)
-		for _, name := range r.others() {
-			whole = r.with(ctx, name) && whole
-		}
-		r.expectNothing()
-		whole = r.agree(ctx) && whole
-		if whole && !r.Node.Clean() {
-			r.note(r.repaired(ctx))
-		}
-		if whole {
-			r.forget()
-		}
+		r.replicate(ctx)
 	}
 	r.note(r.bringHome(ctx))
-}
-
-// expectMissed counts what this node has missed of those that are up.
-func (r *Repair) expectMissed(ctx context.Context) {
-	now, since := r.Node.Clock.Now(), map[string]events.Version{}
 	for _, name := range r.others() {
-		if o := r.nodes[name]; o.missed && r.Node.Members().Up(name, now) {
-			since[name] = o.since
-		}
+		o := r.nodes[name]
+		o.legacy = false
+		r.endRound(&o.retries, r.isUp(o))
 	}
-	r.hurry = r.Node.Members().View().Over() // else the owners by the map before have all copies
-	for _, name := range r.expect(ctx, since) {
-		r.nodes[name].missed = false
-	}
-	r.hurry, r.rested = false, r.Node.Clock.Now()
+	r.endRound(&r.settling, true)
 }
 
-// with makes this node and another hold the same, as far as that is due. It reports
-// whether they did once.
-func (r *Repair) with(ctx context.Context, name string) bool {
-	now, o := r.Node.Clock.Now(), r.nodes[name]
-	if !r.Node.Members().Up(name, now) {
-		if !o.missed {
-			o.missed, o.since = true, r.passed.At(now.Add(-slack))
-		}
+// replicate makes this node and the other owners of its keys hold the same.
+func (r *Repair) replicate(ctx context.Context) {
+	r.catchUp(ctx)
+	whole := true
+	for _, name := range r.others() {
+		whole = r.with(ctx, r.nodes[name]) && whole
+	}
+	whole = r.agree(ctx) && whole
+	if whole && !r.Node.Clean() {
+		r.note(r.repaired(ctx))
+	}
+	if whole {
+		r.forget()
+	}
+}
+
+// with compares this node with another if that is due, and reports whether the two are known to have held the same.
+// Both of them compare, because each must know that the other holds the tombstones that it purges.
+func (r *Repair) with(ctx context.Context, o *other) bool {
+	if o.missed || !r.isUp(o) {
 		return false
 	}
-	if o.missed {
-		r.hurry = r.Node.Members().View().Over() // else the owners by the map before have all copies
-		_, err := r.take(ctx, name, o.since)
-		r.hurry, r.rested = false, r.Node.Clock.Now()
-		if err != nil {
-			r.note(err)
-			return false
-		}
-		o.missed = false
+	now, spacing := r.Node.Clock.Now(), r.every()/time.Duration(2*len(r.nodes))
+	if !o.needsComparison() && now.Sub(o.compared) > r.every() && now.Sub(r.periodic) >= spacing {
+		o.due, r.periodic = true, now
 	}
-	// Both of two nodes compare: each has to know that the other one holds what it may forget.
-	if now.Sub(o.compared) > r.Every {
-		if err := r.compare(ctx, name); err != nil {
-			r.note(err)
-			return false
-		}
+	if o.needsComparison() {
+		r.try(o, func() error { return r.compare(ctx, o, bothWays) })
 	}
-	return true
+	return !o.needsComparison()
 }
 
-// note passes on what went wrong, unless the repair has ended.
+func (o *other) needsComparison() bool { return o.due || o.pass != nil || o.compared.IsZero() }
+
+// miss notes that the node is out of contact. A comparison in progress would not see what it stores meanwhile.
+func (o *other) miss() { o.missed, o.pass = true, nil }
+
+func (r *Repair) isUp(o *other) bool { return r.Node.Members().Up(o.name, r.Node.Clock.Now()) }
+
+// note reports an error, unless the repair is stopping.
 func (r *Repair) note(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		r.Failed(err)
 	}
 }
 
-// others are the other nodes of the map.
+// others returns the names of the other nodes of the map.
 func (r *Repair) others() []string {
 	return slices.DeleteFunc(r.by.Names(nil), func(name string) bool { return name == r.Node.Name })
+}
+
+// otherOwners returns the owners of key, except this node.
+func (r *Repair) otherOwners(key []byte, buf []*other) []*other {
+	var indices [8]int
+	for _, index := range r.by.Owners(key, indices[:0]) {
+		if o := r.nodes[r.by.NodeName(index)]; o != nil {
+			buf = append(buf, o)
+		}
+	}
+	return buf
 }

@@ -301,15 +301,15 @@ func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 	if n := j.nodes[from].MisplacedRecords(); n < 10 {
 		t.Fatalf("only %d records of %s belong elsewhere", n, from)
 	}
+	j.vote(lacks, events.OpPrepare, events.Request{Key: []byte(key), Version: events.LastAt(time.Now().Add(time.Second))})
 	r := repair.New(repair.Options{Node: j.nodes[from],
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-			answers, err := j.ask(from, to, op, reqs)
-			for i := range answers {
-				if to == lacks && op == events.OpGet && i < len(reqs) && string(reqs[i].Key) == key {
-					answers[i] = events.Answer{Node: to, Status: events.StatusAbsent}
+			for i := range reqs { // no coordinator brings it there either
+				if op == events.OpGet && string(reqs[i].Key) == key {
+					reqs[i].Key, reqs[i].To = []byte("another"), ""
 				}
 			}
-			return answers, err
+			return j.ask(from, to, op, reqs)
 		},
 		Failed: func(err error) { t.Errorf("repair of %s: %v", from, err) },
 		Wait:   func(context.Context, time.Duration) error { return nil }})
@@ -341,18 +341,18 @@ func moved(t *testing.T, before, after *placement.Map) (key, from, to string) {
 	return "", "", ""
 }
 
-// Clients come first: a repair rests eight times as long as it works, unless records have
-// fewer copies than they should.
+// While clients are active on either node, a repair rests eight times as long as it works, unless records have too few
+// copies.
 func TestRepair_RestsForClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const work = 5 * time.Millisecond
 		j := openJournals(t, nodetest.Three(1, 3))
 		j.fill(100)
 		var done []string
-		r := repair.New(repair.Options{Node: j.nodes["linux"], Every: time.Hour,
+		r := repair.New(repair.Options{Node: j.nodes["linux"], Every: time.Nanosecond,
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 				time.Sleep(work) // of the bubble's clock
-				done = append(done, string(op))
+				done = append(done, to)
 				return j.ask("linux", to, op, reqs)
 			},
 			Failed: func(err error) { t.Error(err) },
@@ -362,9 +362,25 @@ func TestRepair_RestsForClients(t *testing.T) {
 				}
 				return nil
 			}})
-		r.Round(t.Context())
-		if got, want := strings.Join(done, " "), "records records digest 40ms digest 40ms"; got != want {
-			t.Errorf("it did %q, want %q", got, want)
+		for _, round := range []struct{ busy, want string }{
+			{"linux", "mac android mac 40ms android 40ms"}, // it catches up first
+			{"", "mac android"},
+			{"linux", "mac 40ms android 40ms"},
+			{"mac", "mac 40ms android"},
+		} {
+			time.Sleep(1100 * time.Millisecond)
+			for _, n := range j.nodes {
+				for _, other := range j.nodes {
+					n.HandleHeartbeat(other.Heartbeat(), events.PathNATS)
+				}
+			}
+			if done = nil; round.busy != "" {
+				j.get(round.busy, "k")
+			}
+			r.Round(t.Context())
+			if got := strings.Join(done, " "); got != round.want {
+				t.Errorf("with clients at %q it did %q, want %q", round.busy, got, round.want)
+			}
 		}
 	})
 }

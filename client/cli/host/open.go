@@ -20,7 +20,6 @@ import (
 	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/redis"
-	"dht/nodes/repair"
 	"dht/nodes/store"
 	"dht/nodes/store/stream"
 	"dht/nodes/tcp"
@@ -75,7 +74,7 @@ func (n *Node) open(ctx context.Context) error {
 	if listener != nil {
 		listening = listener.Addr()
 	}
-	o.Describe = n.describeCapacity
+	o.Describe, o.Background = n.describeCapacity, n.openScans()
 	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
 	if n.node, err = nodes.New(o); err != nil {
 		return err
@@ -96,8 +95,7 @@ func (n *Node) open(ctx context.Context) error {
 
 // openServers builds the coordinator and the front ends that share it. listener is nil if the node has no TCP port.
 func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
-	n.repair = repair.New(repair.Options{Node: n.node, Ask: n.request, Wait: n.waitForMap, Failed: n.logRepairError,
-		Older: n.scanSetAside, Resolve: func(keys ...[]byte) { n.proposer.Resolve(keys...) }})
+	n.repair = n.newRepair()
 	if listener != nil {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 	}

@@ -3,9 +3,13 @@ package host
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"dht/events"
+	"dht/nodes/repair"
 )
 
 // startRepair runs the refill and the repair of copies in the background, until the node is closed.
@@ -29,10 +33,55 @@ func (n *Node) startRepair(ctx context.Context) {
 	}})
 }
 
-func (n *Node) logRepairError(err error) {
-	if !errors.Is(err, events.ErrBusy) && !errors.Is(err, events.ErrStaleMap) { // both are transient
-		n.log.Warn("repair failed", "err", err)
+// newRepair returns the node's repair, which logs its failures.
+func (n *Node) newRepair() *repair.Repair {
+	last := "" // an error of the node itself recurs in every round
+	failed := func(err error) {
+		var stalled *repair.StalledError
+		switch {
+		case errors.As(err, &stalled):
+			n.log.Warn(stalled.What+" cannot finish, so some records may have too few copies; "+
+				"it keeps trying, at most a minute apart", "err", stalled.Cause)
+		case errors.Is(err, events.ErrBusy), errors.Is(err, events.ErrStaleMap): // both are transient
+		case err.Error() != last:
+			last = err.Error()
+			n.log.Warn("repair failed", "err", err)
+		}
 	}
+	return repair.New(repair.Options{Node: n.node, Ask: n.request, Wait: n.waitForMap, Older: n.scanSetAside,
+		Resolve: func(keys ...[]byte) { n.proposer.Resolve(keys...) },
+		Failed:  failed, Recovered: func(what string) { n.log.Info(what + " works again") }})
+}
+
+// maxScans limits the scans that run at a time for the repair of other nodes.
+const maxScans = 8
+
+// scans runs the tasks of [nodes.Options.Background].
+type scans struct {
+	mu      sync.Mutex // guards closed, and orders it with new tasks
+	closed  bool
+	running errgroup.Group
+}
+
+// openScans returns the function for [nodes.Options.Background]. Closing the node waits for its tasks.
+func (n *Node) openScans() func(task func()) bool {
+	s := &scans{}
+	s.running.SetLimit(maxScans)
+	n.parts = append(n.parts, part{"scans", s.close})
+	return s.start
+}
+
+func (s *scans) start(task func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.closed && s.running.TryGo(func() error { task(); return nil })
+}
+
+func (s *scans) close() error {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	return s.running.Wait()
 }
 
 // request sends reqs to a node, possibly this one, and waits for the answers.

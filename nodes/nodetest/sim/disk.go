@@ -244,9 +244,12 @@ func (s *store) GetAll(keys [][]byte, take func(i, size int) bool, each func(i i
 	}
 }
 
-func (s *store) Scan(after []byte, _ int) (records []events.Record, more bool, err error) {
+func (s *store) Scan(after []byte, limit int) (records []events.Record, more bool, err error) {
 	for _, key := range slices.Sorted(maps.Keys(s.records)) {
 		if key > string(after) {
+			if len(records) == limit {
+				return records, true, nil
+			}
 			r := s.records[key]
 			r.Value = nil
 			records = append(records, r)

@@ -7,6 +7,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/coordinator"
+	"dht/nodes/reconcile"
 	"dht/nodes/repair"
 )
 
@@ -57,7 +58,11 @@ func (r *routine) await(plan func(then func())) error {
 // newRepair returns what keeps a life's records as they should be, as the host of a real
 // node runs it.
 func (l *life) newRepair() *repair.Repair {
+	legacy := l.machine.chance(0.15) // to this life, the other nodes seem to run release 0.2.0
 	ask := func(_ context.Context, to string, op events.Op, reqs []events.Request) (answers []events.Answer, err error) {
+		if legacy && to != l.machine.name && op == events.OpDigest && reconcile.IsRequest(reqs[0].Value) {
+			reqs[0].Value = []byte("another digest")
+		}
 		ended := l.repairs.await(func(then func()) {
 			l.peer(to).Send(op, reqs, func(a []events.Answer, e error) {
 				answers, err = a, e
@@ -76,6 +81,7 @@ func (l *life) newRepair() *repair.Repair {
 	every := l.machine.weather.compare
 	every += l.machine.upTo(every) // so that nodes do not keep in step
 	return repair.New(repair.Options{Node: l.node, Ask: ask, Wait: wait, Failed: failed, Every: every,
+		Page: pick(l.machine.Simulation, 0, 1, 2, 100), Batch: pick(l.machine.Simulation, 0, 1, 64),
 		Resolve: func(keys ...[]byte) { l.after(0, func() { l.rounds.Resolve(keys...) }) }})
 }
 

@@ -1,0 +1,170 @@
+package reconcile
+
+import (
+	"slices"
+
+	"dht/events"
+)
+
+// Kind is what a [Request] asks for.
+type Kind uint8
+
+// The kinds of request.
+const (
+	Summarize Kind = iota + 1 // return the summary of a range
+	List                      // return the records of a range
+	Get                       // return the records of the keys in Entries, in that order and without the keys
+	Put                       // store Entries, and return the state of each
+)
+
+// Delay says which long values a node holds back, because a coordinator may still be delivering them.
+type Delay uint8
+
+// The policies for long values.
+const (
+	DelayNone     Delay = iota
+	DelayInFlight       // recent ones, while the node has a long message in flight to the receiver
+	DelayRecent         // also those that another node may not have had the time to deliver
+)
+
+// MaxEntries is the largest number of entries in a request or reply.
+const MaxEntries = 4096
+
+// Request is a request of one node's repair to another node.
+type Request struct {
+	Kind   Kind
+	IfFree bool  // decline the request while catching up
+	Values bool  // List, Get: include the values
+	Delay  Delay // List, Get
+	Bytes  int   // List, Get: limit of the reply, which has one entry in any case
+
+	// Summarize and List select the records in (After, UpTo] that both nodes own. A nil UpTo means no upper bound.
+	After, UpTo []byte
+	Misplaced   bool     // also select the records that only the requester owns
+	Places      []uint32 // List: select only keys at these sorted positions, if there are any
+	Scan        int      // stop after scanning so many records; 0 leaves that to the node
+
+	Cells int // Summarize: size of the sketch
+	// [Summary.Recent] counts the records that are newer than Since, unless one of the nodes with the indices in
+	// Counted owns them.
+	Since   events.Version
+	Counted []uint32
+
+	Entries []Entry
+}
+
+// Selects reports whether Places selects key.
+func (r *Request) Selects(key []byte) bool {
+	if len(r.Places) == 0 {
+		return true
+	}
+	_, found := slices.BinarySearch(r.Places, events.ScanPlace(key))
+	return found
+}
+
+// IsCounted reports whether Counted has one of a key's owners.
+func (r *Request) IsCounted(owners []int) bool {
+	return slices.ContainsFunc(owners, func(owner int) bool { return slices.Contains(r.Counted, uint32(owner)) })
+}
+
+// Reply answers a [Request].
+type Reply struct {
+	Declined bool // nothing was done: try again later
+	Busy     bool // the node is serving clients
+
+	// More reports that Summarize or List has stopped before UpTo, after the key End.
+	More    bool
+	End     []byte
+	Scanned int // records that Summarize has looked at
+
+	Summary Summary
+	Entries []Entry // those of Get may be fewer than were requested
+}
+
+// Entry is a record, or what became of one. Its version is zero if the key is absent.
+type Entry struct {
+	events.Record
+	State State
+}
+
+// State is the outcome of reading or storing one record.
+type State uint8
+
+// The states of an entry.
+const (
+	OK         State = iota // it was read, or stored
+	Unchanged               // it was not stored, because the node has the same or a newer record
+	Superseded              // it was not stored, because the node has accepted or promised a newer ballot
+	Skipped                 // it is damaged, or too large for the link
+	Delayed                 // see [Delay]
+	Long                    // its value alone exceeds [Request.Bytes]
+)
+
+// Size is about how many bytes a record with such a key and value takes in a message.
+func Size(key, value int) int { return key + value + len(events.Version{}) + 6 }
+
+// Fit returns how many entries go into a message of so many bytes. That is at least one, if there are any.
+func Fit(entries []Entry, bytes int) int {
+	for i := range entries {
+		if bytes -= Size(len(entries[i].Key), len(entries[i].Value)); i == MaxEntries || i > 0 && bytes < 0 {
+			return i
+		}
+	}
+	return len(entries)
+}
+
+// EntryOf returns the entry for an owner's answer to a get.
+func EntryOf(key []byte, a *events.Answer) Entry {
+	e := Entry{Record: events.Record{Key: key}}
+	switch {
+	case a.Code != "":
+		e.State = Skipped
+	case a.Status == events.StatusFound, a.Status == events.StatusDeleted:
+		e.Record = a.Record()
+		e.Key = key
+	}
+	return e
+}
+
+// StateOf returns the state for an owner's answer to one of the requests from [Writes].
+func StateOf(a *events.Answer) State {
+	switch {
+	case a.Code != "":
+		return Skipped
+	case a.Status == events.StatusStored:
+		return OK
+	case a.Status == events.StatusSuperseded:
+		return Superseded
+	case a.Status == events.StatusNotStored:
+		return Skipped
+	}
+	return Unchanged
+}
+
+// Writes returns the requests that store entries at an owner with their versions: accepts, or installs where keys have
+// no coordinator.
+func Writes(entries []Entry, copies events.Copies) (events.Op, []events.Request) {
+	reqs := make([]events.Request, len(entries))
+	for i := range entries {
+		e, r := &entries[i], &reqs[i]
+		r.Key, r.Value, r.Version, r.Written, r.Expires = e.Key, e.Value, e.Version, e.Written, e.Expires
+		if copies > 1 {
+			r.Deleted, r.Cause = e.Deleted, events.CauseCopy
+			continue
+		}
+		r.Update, r.Raw = events.UpdateInstall, true
+		if e.Deleted {
+			r.Expires = 1 // an expired record is a tombstone of its version
+		}
+	}
+	if copies > 1 {
+		return events.OpAccept, reqs
+	}
+	return events.OpUpdate, reqs
+}
+
+// Fails reports whether an answer is a refusal that a later attempt may not get. The other refusals concern one record
+// for good, which is then skipped.
+func Fails(a events.Answer) bool {
+	return a.Code != "" && a.Code != events.ErrCorrupt && a.Code != events.ErrTooLarge
+}

@@ -1,0 +1,151 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/nodes/reconcile"
+)
+
+// catchUp fetches what this node lacks from the nodes that it has been out of contact with, the nearest first. The
+// others do not send it records meanwhile, so each record travels once.
+func (r *Repair) catchUp(ctx context.Context) {
+	now, since, isolated := r.Node.Clock.Now(), map[string]events.Version{}, true
+	var missed []*other
+	for _, o := range r.nearestFirst() {
+		switch {
+		case !r.isUp(o):
+			o.miss()
+			continue
+		case !o.missed:
+			o.seen = now
+		case r.isReady(o):
+			if missed = append(missed, o); o.pass == nil {
+				since[o.name] = o.since()
+			}
+		}
+		isolated = false
+	}
+	if isolated || len(missed) > 0 {
+		r.Node.SetCaughtUp(events.MapID{})
+	}
+	r.hurry = r.Node.Members().View().Over() // otherwise the earlier owners still have all copies
+	estimates, paused := r.expect(ctx, since), false
+	for _, o := range missed {
+		o.missed = !r.try(o, func() error {
+			err := r.fetch(ctx, o, estimates, now)
+			paused = paused || errors.Is(err, errPaused)
+			return err
+		})
+	}
+	r.hurry, r.pace.rested = false, r.Node.Clock.Now()
+	if !paused {
+		r.expectNothing()
+	}
+	if !paused && !isolated {
+		r.Node.SetCaughtUp(r.by.ID())
+	}
+}
+
+// fetch copies from o what the estimates, which were begun at that time, have shown to be missing.
+func (r *Repair) fetch(ctx context.Context, o *other, estimates map[string]estimate, begun time.Time) error {
+	switch e, estimated := estimates[o.name]; {
+	case !estimated, e.err == nil && e.behind:
+		return r.compare(ctx, o, fetchOnly)
+	case e.equal:
+		o.compared, o.due = begun, false
+	case e.err == nil: // o is probably the one that is behind, so the comparison can wait until it has caught up
+		o.due = true
+	default:
+		return e.err
+	}
+	return nil
+}
+
+// since returns a version up to which this node probably has o's records.
+func (o *other) since() events.Version {
+	if o.seen.IsZero() {
+		return events.Version{}
+	}
+	return events.LastAt(o.seen.Add(-slack))
+}
+
+// nearestFirst returns the other nodes in the order of the map, but those on a slow link last.
+func (r *Repair) nearestFirst() (nodes []*other) {
+	const step = 20 * time.Millisecond // smaller differences do not matter
+	rank := map[*other]time.Duration{}
+	for _, name := range r.others() {
+		o := r.nodes[name]
+		nodes, rank[o] = append(nodes, o), r.Node.Members().Link(name).Distance()/step
+	}
+	slices.SortStableFunc(nodes, func(a, b *other) int { return cmp.Compare(rank[a], rank[b]) })
+	return nodes
+}
+
+// estimate is what the summaries of another node show.
+type estimate struct {
+	equal   bool // both nodes hold the same
+	behind  bool // this node lacks records
+	lacking int  // how many at least, without those that were counted for an earlier node
+	err     error
+}
+
+// expect adds to the backlog what this node lacks of what some others hold, before any of it is copied: people read
+// the figure to know whether another node may be stopped. It counts each record once. since holds for each node the
+// version up to which its records are probably here. What cannot be counted shows when it is copied.
+func (r *Repair) expect(ctx context.Context, since map[string]events.Version) map[string]estimate {
+	if len(since) == 0 {
+		return nil
+	}
+	estimates, q := map[string]estimate{}, reconcile.Request{Misplaced: r.Node.Refilling(), Scan: r.Page}
+	for _, o := range r.nearestFirst() {
+		var asked bool
+		if q.Since, asked = since[o.name]; !asked {
+			continue
+		}
+		e := r.count(ctx, o, q)
+		if estimates[o.name] = e; e.lacking > 0 {
+			q.Counted = append(q.Counted, uint32(r.by.Index(o.name)))
+			r.expected += e.lacking
+			r.Node.AddRepairBacklog(e.lacking)
+		}
+	}
+	return estimates
+}
+
+// count compares the numbers of records on both nodes.
+func (r *Repair) count(ctx context.Context, o *other, q reconcile.Request) estimate {
+	e := estimate{equal: true}
+	for more := true; more; {
+		reply, mine, err := r.summarize(ctx, o, q)
+		switch {
+		case errors.Is(err, errLegacy):
+			return r.countLegacy(ctx, o, q)
+		case err != nil:
+			return estimate{err: err}
+		}
+		theirs := &reply.Summary
+		e.equal = e.equal && mine.Equal(theirs)
+		e.behind = e.behind || theirs.Count > mine.Count || theirs.Recent > mine.Recent
+		e.lacking += max(0, theirs.Recent-mine.Recent)
+		q.After, more = reply.End, reply.More
+	}
+	return e
+}
+
+// found adds records that are about to be copied to the backlog, unless they were expected.
+func (r *Repair) found(records int) {
+	known := min(r.expected, records)
+	r.expected -= known
+	r.Node.AddRepairBacklog(records - known)
+}
+
+// expectNothing removes the records from the backlog that were not found: others have copied or replaced them.
+func (r *Repair) expectNothing() {
+	r.Node.AddRepairBacklog(-r.expected)
+	r.expected = 0
+}

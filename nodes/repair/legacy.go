@@ -1,0 +1,122 @@
+package repair
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/reconcile"
+)
+
+// This file works with nodes of release 0.2.0 and earlier, which do not know the requests of package reconcile.
+
+const (
+	legacyPage   = 512 // records per digest
+	legacyPart   = 64  // where the digests of a page differ
+	legacyValues = 32  // per message
+)
+
+// compareLegacy compares the digests of the keys in (after, upTo], size records at a time, and reconciles the ranges
+// that differ.
+func (r *Repair) compareLegacy(ctx context.Context, p *pass, after, upTo []byte, size int) error {
+	o := p.with
+	for {
+		o.forgotten(r.Node.PurgedUpTo())
+		sum, end, more, err := r.Node.Digest(r.by.Index(o.name), after, upTo, size, o.gone)
+		if err != nil {
+			return err
+		}
+		if !more {
+			end = upTo
+		}
+		a, err := r.ask(ctx, o.name, events.OpDigest,
+			events.Request{To: r.Node.Name, After: after, UpTo: end, Value: sum, Version: o.gone})
+		if err != nil {
+			return err
+		}
+		o.forgotten(a[0].Version)
+		r.hearClock(o, a[0].Before)
+		switch {
+		case a[0].Status == events.StatusUnchanged:
+		case size == legacyPart:
+			err = r.reconcile(ctx, p, reconcile.Request{After: after, UpTo: end})
+		default:
+			err = r.compareLegacy(ctx, p, after, end, legacyPart)
+		}
+		if err != nil || !more {
+			return err
+		}
+		after = end
+		if err := r.advance(p, end); err != nil {
+			return err
+		}
+	}
+}
+
+// listLegacy returns the next records in the range of q that o holds for this node and that are newer than q.Since,
+// without their values. last is the trailer of the listing.
+func (r *Repair) listLegacy(ctx context.Context, o *other, q *reconcile.Request) (
+	reply *reconcile.Reply, last events.Answer, err error) {
+	answers, err := r.ask(ctx, o.name, events.OpRecords,
+		events.Request{To: r.Node.Name, After: q.After, UpTo: q.UpTo, Version: q.Since, Left: r.timeout(o, 0)})
+	if err != nil {
+		return nil, last, err
+	}
+	if last = answers[len(answers)-1]; last.Code != "" {
+		return nil, last, fmt.Errorf("list the records of %s: %w", o.name, quorum.Refusal(last))
+	}
+	reply = &reconcile.Reply{End: last.Key, More: last.More && !bytes.Equal(q.After, last.Key)}
+	for i := range answers[:len(answers)-1] {
+		reply.Entries = append(reply.Entries, reconcile.EntryOf(answers[i].Key, &answers[i]))
+	}
+	return reply, last, nil
+}
+
+// countLegacy is like count, from a listing.
+func (r *Repair) countLegacy(ctx context.Context, o *other, q reconcile.Request) (e estimate) {
+	if q.Since.IsZero() && !q.Misplaced { // a comparison costs less than listing everything
+		return e
+	}
+	for more := true; more; {
+		reply, _, err := r.listLegacy(ctx, o, &q)
+		if err != nil {
+			return estimate{err: err}
+		}
+		for _, entry := range r.newer(o, reply.Entries) {
+			if e.behind = true; !q.IsCounted(r.by.Owners(entry.Key, nil)) {
+				e.lacking++
+			}
+		}
+		q.After, more = reply.End, reply.More
+	}
+	return e
+}
+
+// readLegacy is like read, with one get for each key.
+func (r *Repair) readLegacy(ctx context.Context, from *other, q *reconcile.Request) ([]reconcile.Entry, error) {
+	gets := make([]events.Request, min(len(q.Entries), events.MaxEntries))
+	if q.Values {
+		gets = gets[:min(len(gets), legacyValues)]
+		gets[0].Limit = maxBusyBatch
+	}
+	if q.Bytes > maxBatch {
+		gets[0].Limit = 0
+	}
+	for i := range gets {
+		gets[i].Key, gets[i].Head, gets[i].Left = q.Entries[i].Key, !q.Values, r.timeout(from, q.Bytes)
+	}
+	answers, err := r.ask(ctx, from.name, events.OpGet, gets...)
+	if err != nil {
+		return nil, err
+	}
+	entries := make([]reconcile.Entry, len(answers))
+	for i := range answers {
+		entries[i] = reconcile.EntryOf(gets[i].Key, &answers[i])
+		if answers[i].Code == events.ErrTooLarge && gets[0].Limit > 0 {
+			entries[i].State = reconcile.Long
+		}
+	}
+	return entries, firstFailure(answers)
+}

@@ -1,0 +1,91 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"time"
+)
+
+const (
+	rate     = 32 << 20 // bytes that are copied per second, at most
+	restEach = 1 << 20  // bytes after which the rate is enforced
+
+	restShare    = 8 // times as long as it has worked, the repair rests: several nodes may share a machine
+	shortestRest = time.Millisecond
+	longestRest  = 50 * time.Millisecond // so that repair also ends on a slow machine
+
+	minBatch, firstBatch, maxBatch = 8 << 10, 32 << 10, 512 << 10 // bytes
+	maxBusyBatch                   = 64 << 10                     // clients' writes wait while a batch is stored
+
+	// A batch may occupy the link for so long, or for two round trips. Requests of clients queue behind it.
+	idleBatchTime = 400 * time.Millisecond
+	busyBatchTime = 100 * time.Millisecond
+)
+
+// pace is what decides when the repair rests.
+type pace struct {
+	moved    int       // bytes since the rate was last enforced
+	rested   time.Time // when the last rest ended
+	peerBusy bool      // the node that has replied last serves clients, or is too old to say
+}
+
+// clientsActive reports whether clients are using this node, or the one that it works with.
+func (r *Repair) clientsActive() bool { return r.pace.peerBusy || r.Node.ServesClients() }
+
+// rest leaves the processor and the link to clients after some work.
+func (r *Repair) rest(ctx context.Context) error {
+	worked := r.Node.Clock.Now().Sub(r.pace.rested)
+	if r.hurry || worked < shortestRest || !r.clientsActive() {
+		return context.Cause(ctx)
+	}
+	return r.wait(ctx, min(restShare*worked, longestRest))
+}
+
+// limitRate waits if the bytes that were just copied exceed the rate.
+func (r *Repair) limitRate(ctx context.Context, bytes int) error {
+	if r.pace.moved += bytes; r.pace.moved < restEach {
+		return nil
+	}
+	rest := time.Duration(r.pace.moved) * time.Second / rate
+	r.pace.moved = 0
+	return r.wait(ctx, rest)
+}
+
+func (r *Repair) wait(ctx context.Context, d time.Duration) error {
+	err := r.Wait(ctx, d)
+	r.pace.rested = r.Node.Clock.Now()
+	return err
+}
+
+// batchSize is the size of the messages to and from one node. With one message in flight, it is the window.
+type batchSize struct {
+	bytes int // 0 until it is measured
+	limit int // of the path, such as the payload limit of a NATS server; 0 if none was met
+}
+
+// batch returns how many bytes the next message to or from o may have.
+func (r *Repair) batch(o *other) int {
+	if r.Batch > 0 {
+		return r.Batch
+	}
+	bytes := min(cmp.Or(o.batch.bytes, firstBatch), cmp.Or(o.batch.limit, maxBatch))
+	if r.clientsActive() && !r.hurry {
+		return min(bytes, maxBusyBatch)
+	}
+	return bytes
+}
+
+// measure adapts the batch size to the time that an exchange of so many bytes has taken.
+func (r *Repair) measure(o *other, bytes int, took time.Duration) {
+	distance, target := r.Node.Members().Link(o.name).Distance(), idleBatchTime
+	if r.clientsActive() {
+		target = busyBatchTime
+	}
+	target = max(target, 2*distance)
+	switch size, took := cmp.Or(o.batch.bytes, firstBatch), took-distance; {
+	case took > target && bytes >= minBatch:
+		o.batch.bytes = max(minBatch, min(size, int(int64(bytes)*int64(target)/int64(took))))
+	case took < target/2 && bytes >= size/2:
+		o.batch.bytes = min(2*size, maxBatch)
+	}
+}

@@ -1,0 +1,183 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/events/quorum"
+	"dht/nodes/reconcile"
+)
+
+// errLegacy reports that a node does not know the requests of package reconcile.
+var errLegacy = errors.New("it runs an older release")
+
+// replyTimeout is the time for a node to scan records and return a batch, on a fast link.
+const replyTimeout = 5 * time.Second
+
+// ask sends requests to a node under the repair's map. It returns an error if the node has refused all of them.
+func (r *Repair) ask(ctx context.Context, node string, op events.Op, reqs ...events.Request) ([]events.Answer, error) {
+	answers, err := r.send(ctx, node, op, reqs)
+	if err != nil {
+		return nil, err
+	}
+	return answers, r.rest(ctx)
+}
+
+// send is like ask, without the rest.
+func (r *Repair) send(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+	for i := range reqs {
+		reqs[i].Map, reqs[i].Repair = r.by.ID(), node == r.Node.Name
+		reqs[i].Raw = op == events.OpGet || op == events.OpUpdate // intents are copied as they are
+	}
+	answers, err := r.Ask(ctx, node, op, reqs)
+	if err == nil && !slices.ContainsFunc(answers, func(a events.Answer) bool { return !reconcile.Fails(a) }) {
+		err = quorum.Refusal(answers[0])
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s request to %s: %w", op, node, err)
+	}
+	return answers, nil
+}
+
+// firstFailure returns the first refusal that a later attempt may not get.
+func firstFailure(answers []events.Answer) error {
+	if i := slices.IndexFunc(answers, reconcile.Fails); i >= 0 {
+		return quorum.Refusal(answers[i])
+	}
+	return nil
+}
+
+// timeout returns the Left of a request whose reply has up to so many bytes. The default timeout knows only the size of
+// the request.
+func (r *Repair) timeout(o *other, replyBytes int) int64 {
+	d := r.Node.Members().Link(o.name).Timeout(replyTimeout)
+	if replyBytes > maxBatch { // unlike a batch, it is not sized to the link
+		d = min(d+link.TransferTime(replyBytes), link.MaxWait)
+	}
+	return d.Milliseconds()
+}
+
+// exchange sends q to o, for records that are meant for the node called receiver.
+func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *reconcile.Request) (*reconcile.Reply, error) {
+	if o.legacy {
+		return nil, errLegacy
+	}
+	// An older node takes the value for a digest, which differs. The range keeps it from scanning its records first.
+	outer := events.Request{To: receiver, UpTo: []byte{0}, Version: o.gone, Value: q.Encode()}
+	if q.Kind != reconcile.Put {
+		outer.Left = r.timeout(o, q.Bytes)
+	}
+	begun := r.Node.Clock.Now()
+	answers, err := r.send(ctx, o.name, events.OpDigest, []events.Request{outer})
+	if err != nil {
+		if q.Kind != reconcile.Summarize && events.CodeOf(err) != events.ErrStaleMap {
+			o.batch.bytes = minBatch // the link may have become slower
+		}
+		return nil, err
+	}
+	a := &answers[0]
+	switch {
+	case a.Code == events.ErrTooLarge && len(q.Entries) != 1 && len(outer.Value) > minBatch/4:
+		o.batch.limit = len(outer.Value) / 2
+		return nil, errPaused
+	case a.Code != "":
+		return nil, fmt.Errorf("request to %s: %w", o.name, a.Err())
+	case len(a.Value) == 0:
+		o.legacy, r.pace.peerBusy = true, true
+		return nil, errLegacy
+	}
+	reply, err := reconcile.DecodeReply(a.Value)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("reply of %s: %w", o.name, err)
+	case reply.Declined:
+		return nil, fmt.Errorf("request to %s: %w", o.name, errDeclined)
+	case q.Kind == reconcile.Summarize:
+		o.forgotten(a.Version)
+		r.hearClock(o, a.Before)
+	case len(q.Places) == 0: // otherwise most of the time is spent on scanning
+		r.measure(o, len(outer.Value)+len(a.Value), r.Node.Clock.Now().Sub(begun))
+	}
+	if o != r.self {
+		r.pace.peerBusy = reply.Busy
+	}
+	return reply, r.rest(ctx)
+}
+
+// read returns the records that from holds of the first keys, as many as fit into q.Bytes but at least one.
+func (r *Repair) read(ctx context.Context, from, receiver *other, q reconcile.Request, keys [][]byte) (
+	[]reconcile.Entry, error) {
+	q.Kind, q.Entries = reconcile.Get, make([]reconcile.Entry, min(len(keys), reconcile.MaxEntries))
+	for i := range q.Entries {
+		q.Entries[i].Key = keys[i]
+	}
+	q.Entries = q.Entries[:reconcile.Fit(q.Entries, q.Bytes)]
+	reply, err := r.exchange(ctx, from, receiver.name, &q)
+	switch {
+	case errors.Is(err, errLegacy):
+		return r.readLegacy(ctx, from, &q)
+	case err != nil:
+		return nil, err
+	case len(reply.Entries) == 0 || len(reply.Entries) > len(q.Entries):
+		return nil, errEntries(from, len(reply.Entries), len(q.Entries))
+	}
+	for i := range reply.Entries {
+		reply.Entries[i].Key = keys[i]
+	}
+	return reply.Entries, nil
+}
+
+// heads returns the records that o holds of keys, without their values. o declines while it is catching up.
+func (r *Repair) heads(ctx context.Context, o *other, keys [][]byte) (heads []reconcile.Entry, err error) {
+	for len(heads) < len(keys) {
+		some, err := r.read(ctx, o, r.self, reconcile.Request{IfFree: true, Bytes: r.batch(o)}, keys[len(heads):])
+		if err != nil {
+			return nil, err
+		}
+		heads = append(heads, some...)
+	}
+	return heads, nil
+}
+
+// write stores the first entries at an owner, as many as fit into a message, and returns the state of each.
+func (r *Repair) write(ctx context.Context, to *other, entries []reconcile.Entry) ([]reconcile.Entry, error) {
+	if to == r.self {
+		return r.writePlain(ctx, to, entries[:reconcile.Fit(entries, maxBatch)])
+	}
+	entries = entries[:reconcile.Fit(entries, r.batch(to))]
+	reply, err := r.exchange(ctx, to, to.name, &reconcile.Request{Kind: reconcile.Put, Entries: entries})
+	switch {
+	case errors.Is(err, errLegacy):
+		return r.writePlain(ctx, to, entries[:min(len(entries), events.MaxEntries)])
+	case errors.Is(err, events.ErrTooLarge) && len(entries) == 1:
+		return []reconcile.Entry{{State: reconcile.Skipped}}, nil
+	case err != nil:
+		return nil, err
+	case len(reply.Entries) != len(entries):
+		return nil, errEntries(to, len(reply.Entries), len(entries))
+	}
+	return reply.Entries, nil
+}
+
+// writePlain is like write, with one request for each entry.
+func (r *Repair) writePlain(ctx context.Context, to *other, entries []reconcile.Entry) ([]reconcile.Entry, error) {
+	op, reqs := reconcile.Writes(entries, r.by.Copies())
+	answers, err := r.ask(ctx, to.name, op, reqs...)
+	if err != nil {
+		return nil, err
+	}
+	states := make([]reconcile.Entry, len(answers))
+	for i := range answers {
+		states[i].State = reconcile.StateOf(&answers[i])
+	}
+	return states, firstFailure(answers)
+}
+
+func errEntries(o *other, got, want int) error {
+	return fmt.Errorf("%w: %s has returned %d entries for %d keys", events.ErrInternal, o.name, got, want)
+}

@@ -1,0 +1,113 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"dht/events"
+)
+
+// These errors interrupt work that has not failed.
+var (
+	errDeclined = errors.New("it is catching up, or comparing with too many others")
+	errPaused   = errors.New("to be continued in the next round")
+)
+
+const (
+	firstRetry = 500 * time.Millisecond // after a failure; it doubles with each further one
+	lastRetry  = time.Minute
+	// A node that has declined is asked again after an eighth of the time for which it has done so.
+	firstPoll, lastPoll = 100 * time.Millisecond, 10 * time.Second
+	// quietFailures is how often a node may be busy before that is reported.
+	quietFailures = 6
+	// turn is how long one comparison may hold up the other work.
+	turn = 10 * time.Second
+)
+
+// retries schedules the attempts at some work, such as that with one node.
+type retries struct {
+	what       string // for messages
+	failures   int    // rounds in a row in which it has failed
+	reported   bool
+	declined   time.Time // since when it is declined; zero if it is not
+	next       time.Time // of the next attempt
+	unfinished bool      // an attempt of this round was interrupted or left out
+}
+
+// try runs work with another node, unless that is down or was tried too recently. It reports whether the work is done.
+func (r *Repair) try(o *other, work func() error) bool {
+	return r.isUp(o) && r.attempt(&o.retries, work)
+}
+
+// isReady reports whether try would run work with o.
+func (r *Repair) isReady(o *other) bool { return r.isUp(o) && r.mayAttempt(&o.retries) }
+
+func (r *Repair) mayAttempt(s *retries) bool {
+	if !r.Node.Clock.Now().Before(s.next) {
+		return true
+	}
+	if s.unfinished = true; !s.declined.IsZero() {
+		r.wakeBy(s.next)
+	}
+	return false
+}
+
+// attempt runs work if s allows it, and schedules the next attempt unless it succeeds.
+func (r *Repair) attempt(s *retries, work func() error) bool {
+	if !r.mayAttempt(s) {
+		return false
+	}
+	r.turnEnds = r.Node.Clock.Now().Add(turn)
+	err := work()
+	if err == nil {
+		return true
+	}
+	now := r.Node.Clock.Now()
+	switch s.unfinished = true; {
+	case errors.Is(err, context.Canceled):
+	case errors.Is(err, errPaused):
+		r.wakeBy(now)
+	case errors.Is(err, errDeclined), errors.Is(err, events.ErrStaleMap):
+		if s.declined.IsZero() {
+			s.declined = now
+		}
+		s.next = now.Add(min(max(firstPoll, now.Sub(s.declined)/8), lastPoll, r.every()))
+		r.wakeBy(s.next)
+	default:
+		s.next, s.declined = now.Add(min(firstRetry<<min(s.failures, 10), lastRetry, r.every())), time.Time{}
+		if s.failures++; !s.reported && (s.failures > quietFailures || !errors.Is(err, events.ErrBusy)) {
+			s.reported = true
+			r.Failed(&StalledError{s.what, err})
+		}
+	}
+	return false
+}
+
+// endRound ends a series of failures if all the work of this round is done. One success is not enough: small requests
+// may pass where long ones do not.
+func (r *Repair) endRound(s *retries, up bool) {
+	if up && !s.unfinished && !r.Node.Clock.Now().Before(s.next) {
+		if s.reported {
+			r.Recovered(s.what)
+		}
+		*s = retries{what: s.what}
+	}
+	s.unfinished = false
+}
+
+func (r *Repair) wakeBy(t time.Time) {
+	if r.wakeAt.IsZero() || t.Before(r.wakeAt) {
+		r.wakeAt = t
+	}
+}
+
+// StalledError reports the start of a series of failures. [Options.Recovered] reports its end.
+type StalledError struct {
+	What  string // such as "repair with mac"
+	Cause error
+}
+
+func (e *StalledError) Error() string { return fmt.Sprintf("%s cannot finish: %v", e.What, e.Cause) }
+func (e *StalledError) Unwrap() error { return e.Cause }
