@@ -20,22 +20,33 @@ func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, 
 	return keys, more, err
 }
 
-// ListByHash returns the live keys that begin with prefix in the order of [events.ScanPlace], from there on: at least
-// limit of them, as far as there are as many, for keys of one place stay together. more says whether others follow.
-// As with [Journal.List], damage may hide some. A key that is there all the time is found whatever else changes.
+// ListByHash returns the live keys that begin with prefix, in the order of [events.ScanPlace] and starting at from. It
+// exceeds limit only to keep the keys of one place together. more reports whether others may follow. As with
+// [Journal.List], damage may hide some. A key that exists throughout is found, whatever else changes.
 func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	j.expire()
-	for part := index.PartOf(from); part < index.Parts && len(keys) <= limit; part++ {
-		_, err = j.walkSome(nil, func([]byte) index.Page {
-			keys = j.index.InPart(part, keys, prefix, from, j.certain)
-			return index.Page{}
-		})
-		if err != nil && events.CodeOf(err) != events.ErrCorrupt {
-			return nil, false, err
+	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Visible: j.certain}
+	if len(prefix) > 0 && j.isRare(&page) {
+		_, err = j.walk(nil, func(after []byte) index.Page { return page.StepByKey(j.index, after) })
+	} else {
+		for goOn := true; goOn; {
+			goOn = false // in case the journal is closed
+			_, err = j.walkSome(nil, func([]byte) index.Page { goOn = page.Step(j.index); return index.Page{} })
 		}
 	}
-	keys, more = events.CutScan(keys, limit)
+	if err != nil && events.CodeOf(err) != events.ErrCorrupt {
+		return nil, false, err
+	}
+	keys, more = page.Keys()
 	return keys, more, err
+}
+
+// isRare reports whether few keys have the prefix of page.
+func (j *Journal) isRare(page *index.HashPage) bool {
+	j.sort()
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	return !j.closed && page.IsRare(j.index)
 }
 
 // Scan returns everything that is recorded, in byte order of the keys, behind after,

@@ -100,3 +100,21 @@ func resident(b *testing.B) int {
 	}
 	return n << 10
 }
+
+// BenchmarkListByHash is the store's part of one call of SCAN with the default count.
+func BenchmarkListByHash(b *testing.B) {
+	for _, keys := range []int{50_000, million} {
+		b.Run(strconv.Itoa(keys), func(b *testing.B) {
+			j := open(b, b.TempDir(), store.Options{})
+			fillKeys(b, j, keys)
+			for from := uint32(1); b.Loop(); {
+				page, more, err := j.ListByHash(nil, from, 10)
+				if from = 1; err != nil {
+					b.Fatal(err)
+				} else if more {
+					from = events.ScanPlace(page[len(page)-1].Key) + 1
+				}
+			}
+		})
+	}
+}

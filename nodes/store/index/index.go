@@ -293,7 +293,7 @@ func (x *Index) add(key []byte, hash uint64) (Ref, error) {
 	e := x.entry(r)
 	clear(e[:entryHead])
 	e.setKey(key)
-	x.table.add(hash, r)
+	x.table.add(&x.arena, hash, r)
 	x.known++
 	if x.bulk {
 		return r, nil

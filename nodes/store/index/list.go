@@ -2,7 +2,6 @@ package index
 
 import (
 	"bytes"
-	"slices"
 
 	"dht/events"
 	"dht/nodes/store/segment"
@@ -70,27 +69,6 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 		return !more
 	})
 	return keys, Page{at, more}
-}
-
-// Parts is how many parts the table has: [events.ScanPlace] says in which one a key is, by its first bits.
-const Parts = 1 << tableBits
-
-// PartOf is the part of the keys at a place.
-func PartOf(place uint32) int { return int(place >> (32 - tableBits)) }
-
-// InPart appends the live keys of one part that begin with prefix, from a place on, if visible, in the order of
-// their places.
-func (x *Index) InPart(part int, keys []events.KeyInfo, prefix []byte, from uint32,
-	visible func(segment.Place) bool) []events.KeyInfo {
-	begun := len(keys)
-	x.table.parts[part].each(func(r Ref) {
-		e := x.entry(r)
-		if e.has(flagListed) && bytes.HasPrefix(e.key(), prefix) && events.ScanPlace(e.key()) >= from && visible(e.place()) {
-			keys = append(keys, x.info(r, e))
-		}
-	})
-	slices.SortFunc(keys[begun:], events.KeyInfo.CompareScan)
-	return keys
 }
 
 // Scan appends everything that is sorted in, behind after, if visible, until there

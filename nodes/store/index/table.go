@@ -8,34 +8,41 @@ import (
 	"dht/events"
 )
 
-// table finds entries by key: open addressing with linear probing, in many
-// small parts so that growing one never takes long. In which part a key is says its
-// [events.ScanPlace], so that a scan goes part by part; where in it, a hash that nobody can foresee.
+// table finds entries by key: open addressing with linear probing, in many small parts so that growing one never takes
+// long.
+//
+// A key's [events.ScanPlace] selects its part and its home slot, so the slots are almost in the order of a scan, and a
+// page of a scan reads only its own. But anybody can compute that hash, and choose keys that collide. A part whose
+// probes get long therefore switches to a secret hash, at the price that a page has to read all of it.
 type table struct {
 	seed  maphash.Seed
 	parts [1 << tableBits]part
 }
 
 const (
-	tableBits = 10 // of the hash say in which part a key is: the first of its place in a scan
+	tableBits = 10                       // the first bits of a place select the part
+	tagBits   = 16                       // the next ones are kept in the slot
+	tagShift  = 32 - tableBits - tagBits // the rest
 	slotSize  = 6
+	// maxProbe is the longest probe in an ordered part. With random keys, one in 10¹³ is longer.
+	maxProbe = 2048
 )
 
-// part is a piece of the table. A slot holds the entry's ref, then 16 bits of the
-// key's hash; 0 is free. These say where to begin looking, in proportion to the
-// number of slots, which may be any.
+// part is a piece of the table. A slot holds the entry's ref, then a tag of 16 bits from the key's hash; 0 is free. The
+// tag selects the home slot, in proportion to the number of slots, which may be any.
 type part struct {
-	slots []byte // and two bytes more, for a slot is read with what follows it
-	size  int
-	count int
+	slots    []byte // and two bytes more, because a slot is read with what follows it
+	size     int
+	count    int
+	shuffled bool // the tags are from the secret hash
 }
 
-// slot is what one holds.
+// slot is the content of one slot.
 type slot uint64
 
-func slotOf(hash uint64, r Ref) slot { return slot(uint16(hash))<<32 | slot(r) }
-func (s slot) ref() Ref              { return Ref(s) }
-func (s slot) hash() uint16          { return uint16(s >> 32) }
+func slotOf(tag uint16, r Ref) slot { return slot(tag)<<32 | slot(r) }
+func (s slot) ref() Ref             { return Ref(s) }
+func (s slot) tag() uint16          { return uint16(s >> 32) }
 
 func (p *part) at(i int) slot {
 	return slot(binary.LittleEndian.Uint64(p.slots[i*slotSize:]) & (1<<48 - 1))
@@ -46,21 +53,30 @@ func (p *part) set(i int, s slot) {
 	binary.LittleEndian.PutUint16(p.slots[i*slotSize+4:], uint16(s>>32))
 }
 
+// hash returns the key's place, followed by 32 bits of the secret hash.
 func (t *table) hash(key []byte) uint64 {
-	return uint64(events.ScanPlace(key))>>(32-tableBits)<<(64-tableBits) | maphash.Bytes(t.seed, key)>>tableBits
+	return uint64(events.ScanPlace(key))<<32 | maphash.Bytes(t.seed, key)>>32
+}
+
+func (p *part) tag(hash uint64) uint16 {
+	if p.shuffled {
+		return uint16(hash)
+	}
+	return uint16(hash >> (32 + tagShift))
 }
 
 func (t *table) part(hash uint64) *part { return &t.parts[hash>>(64-tableBits)] }
 
-// find returns the entry for which same is true.
+// find returns the entry of key, or 0.
 func (t *table) find(a *arena, key []byte, hash uint64) Ref {
 	p := t.part(hash)
 	if p.size == 0 {
 		return 0
 	}
-	for i := p.home(uint16(hash)); ; i = p.next(i) {
+	tag := p.tag(hash)
+	for i := p.home(tag); ; i = p.next(i) {
 		s := p.at(i)
-		if s == 0 || s.hash() == uint16(hash) && string(entry(a.at(s.ref())).key()) == string(key) {
+		if s == 0 || s.tag() == tag && string(entry(a.at(s.ref())).key()) == string(key) {
 			return s.ref()
 		}
 	}
@@ -75,11 +91,11 @@ const Together = 256
 func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
 	for i, hash := range hashes {
 		if p := t.part(hash); p.size > 0 {
-			refs[i] = p.at(p.home(uint16(hash))).ref()
+			refs[i] = p.at(p.home(p.tag(hash))).ref()
 		}
 	}
 	for i, hash := range hashes {
-		refs[i] = t.part(hash).likely(uint16(hash))
+		refs[i] = t.part(hash).likely(hash)
 	}
 	for _, r := range refs[:len(hashes)] {
 		if r != 0 {
@@ -90,38 +106,80 @@ func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
 	return sum
 }
 
-func (p *part) likely(hash uint16) Ref {
+func (p *part) likely(hash uint64) Ref {
 	if p.size == 0 {
 		return 0
 	}
-	for i := p.home(hash); ; i = p.next(i) {
-		if s := p.at(i); s == 0 || s.hash() == hash {
+	tag := p.tag(hash)
+	for i := p.home(tag); ; i = p.next(i) {
+		if s := p.at(i); s == 0 || s.tag() == tag {
 			return s.ref()
 		}
 	}
 }
 
 // add inserts an entry whose key is not there yet.
-func (t *table) add(hash uint64, r Ref) {
+func (t *table) add(a *arena, hash uint64, r Ref) {
 	p := t.part(hash)
 	if p.count >= p.size*5/6 {
-		p.grow()
+		// Keys that arrive in the order of a scan collide only until the rest of the part has arrived.
+		if p.grow(); p.shuffled {
+			t.retag(a, p, false)
+		}
 	}
-	p.put(slotOf(hash, r))
 	p.count++
+	if p.put(slotOf(p.tag(hash), r)) > maxProbe && !p.shuffled {
+		t.retag(a, p, true)
+	}
+}
+
+// retag rebuilds a part with the other kind of tags. It gives up, and changes nothing, if the part cannot be ordered.
+func (t *table) retag(a *arena, p *part, shuffled bool) {
+	fresh := part{slots: make([]byte, len(p.slots)), size: p.size, count: p.count, shuffled: shuffled}
+	for i := range p.size {
+		if r := p.at(i).ref(); r != 0 {
+			tag := fresh.tag(t.hash(entry(a.at(r)).key()))
+			if fresh.put(slotOf(tag, r)) > maxProbe/2 && !shuffled {
+				return
+			}
+		}
+	}
+	*p = fresh
+}
+
+// window calls f with entries in no order: all whose places are in [from, last], and possibly others of that part. It
+// chooses last so that there are about n of them.
+func (t *table) window(from uint32, n int, f func(Ref)) (last uint32) {
+	const partMask, lastTag = 1<<(32-tableBits) - 1, 1<<tagBits - 1
+	p := &t.parts[from>>(32-tableBits)]
+	if p.shuffled || p.count <= n {
+		p.each(f)
+		return from | partMask
+	}
+	low := uint16(from >> tagShift)
+	high := uint16(min(int(low)+n<<tagBits/p.count, lastTag))
+	// An entry is in its home slot or after it, with no free slot in between.
+	i, homes := p.home(low), p.home(high)-p.home(low)
+	for probed := 0; probed < p.size && (probed < homes || p.at(i) != 0); probed++ {
+		if s := p.at(i); s != 0 && s.tag() >= low && s.tag() <= high {
+			f(s.ref())
+		}
+		i = p.next(i)
+	}
+	return from&^partMask | uint32(high)<<tagShift | (1<<tagShift - 1)
 }
 
 // remove takes out an entry that is there.
 func (t *table) remove(hash uint64, r Ref) {
 	p := t.part(hash)
-	i := p.home(uint16(hash))
+	i := p.home(p.tag(hash))
 	for p.at(i).ref() != r {
 		i = p.next(i)
 	}
 	p.count--
 	// Move up what would no longer be found behind the gap.
 	for j := p.next(i); p.at(j) != 0; j = p.next(j) {
-		if home := p.home(p.at(j).hash()); p.distance(home, j) >= p.distance(i, j) {
+		if home := p.home(p.at(j).tag()); p.distance(home, j) >= p.distance(i, j) {
 			p.set(i, p.at(j))
 			i = j
 		}
@@ -144,7 +202,7 @@ func (p *part) each(f func(Ref)) {
 	}
 }
 
-func (p *part) home(hash uint16) int { return int(uint64(hash) * uint64(p.size) >> 16) }
+func (p *part) home(tag uint16) int { return int(uint64(tag) * uint64(p.size) >> tagBits) }
 
 func (p *part) next(i int) int {
 	if i++; i < p.size {
@@ -161,12 +219,14 @@ func (p *part) distance(i, j int) int {
 	return j - i + p.size
 }
 
-func (p *part) put(s slot) {
-	i := p.home(s.hash())
-	for p.at(i) != 0 {
+// put fills the first free slot from the home of s on, and returns how many it has passed.
+func (p *part) put(s slot) (probed int) {
+	i := p.home(s.tag())
+	for ; p.at(i) != 0; probed++ {
 		i = p.next(i)
 	}
 	p.set(i, s)
+	return probed
 }
 
 // grow makes room for a quarter more, and for as many as the memory that Go gives for that has.

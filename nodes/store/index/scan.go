@@ -1,0 +1,115 @@
+package index
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/store/segment"
+)
+
+// HashPage collects one page of the live keys with a prefix, in the order of [events.ScanPlace]. It works in short
+// steps, between which the index may change.
+//
+// It usually reads the table from the first place on, which costs the same however many keys there are. If few keys
+// have the prefix, it is cheaper to read all of those in key order, and to keep the first.
+type HashPage struct {
+	Prefix  []byte
+	From    uint32 // the first place
+	Limit   int
+	Visible func(segment.Place) bool
+
+	Examined int // entries so far
+
+	keys  []placed
+	upTo  uint32 // if it is not 0, later keys are not needed
+	width int    // entries in the next window of the table
+}
+
+type placed struct {
+	place uint32
+	events.KeyInfo
+}
+
+// IsRare reports whether so few keys have the prefix that [HashPage.StepByKey] is cheaper than [HashPage.Step]. It
+// needs the new keys sorted in.
+func (h *HashPage) IsRare(x *Index) bool {
+	first := x.order.seek(&x.arena, h.Prefix).run
+	// Sorted by key, those with the prefix are adjacent.
+	runs, _ := slices.BinarySearchFunc(x.order.runs[min(first+1, len(x.order.runs)):], 0, func(run []Ref, _ int) int {
+		if bytes.HasPrefix(x.entry(run[0]).key(), h.Prefix) {
+			return -1
+		}
+		return 1
+	})
+	matches := int64(runs) * maxRun * 3 / 4
+	return matches*matches < int64(x.known)*int64(h.Limit) // Step examines known/matches entries for each key
+}
+
+// StepByKey examines some of the keys with the prefix that follow after.
+func (h *HashPage) StepByKey(x *Index, after []byte) Page {
+	start := h.Prefix
+	if len(after) > 0 {
+		start = behind(after)
+	}
+	return Page{At: x.walk(start, func(r Ref, e entry) bool {
+		if !bytes.HasPrefix(e.key(), h.Prefix) {
+			return false
+		}
+		if h.examine(x, r, cmp.Or(h.upTo, math.MaxUint32)); len(h.keys) > 2*h.Limit+16 {
+			h.sort()
+			h.upTo = h.keys[h.Limit].place
+			h.keys = slices.DeleteFunc(h.keys, func(k placed) bool { return k.place > h.upTo })
+		}
+		return true
+	})}
+}
+
+// Step examines the next window of the table, and reports whether the page needs another.
+func (h *HashPage) Step(x *Index) (more bool) {
+	var buf [64]Ref
+	refs := buf[:0]
+	h.width = min(max(2*h.width, h.Limit+h.Limit/4+4), walkStep)
+	last := x.table.window(h.From, h.width, func(r Ref) { refs = append(refs, r) })
+	x.arena.fetch(refs)
+	for _, r := range refs {
+		h.examine(x, r, last)
+	}
+	h.From = last + 1
+	return last < math.MaxUint32 && len(h.keys) <= h.Limit
+}
+
+// examine adds an entry if it belongs to the page, and its place is at most last.
+func (h *HashPage) examine(x *Index, r Ref, last uint32) {
+	h.Examined++
+	e := x.entry(r)
+	if !e.has(flagListed) || !bytes.HasPrefix(e.key(), h.Prefix) {
+		return
+	}
+	if place := events.ScanPlace(e.key()); place >= h.From && place <= last && h.Visible(e.place()) {
+		h.keys = append(h.keys, placed{place, x.info(r, e)})
+	}
+}
+
+func (h *HashPage) sort() {
+	slices.SortFunc(h.keys, func(a, b placed) int {
+		if a.place != b.place {
+			return cmp.Compare(a.place, b.place)
+		}
+		return bytes.Compare(a.Key, b.Key)
+	})
+}
+
+// Keys returns the page, which has more than Limit keys only to keep those of one place together. more reports whether
+// others may follow.
+func (h *HashPage) Keys() (keys []events.KeyInfo, more bool) {
+	h.sort()
+	keys = make([]events.KeyInfo, len(h.keys))
+	for i := range h.keys {
+		keys[i] = h.keys[i].KeyInfo
+	}
+	keys, more = events.CutScan(keys, h.Limit)
+	return keys, more || len(keys) > h.Limit // the keys after that place have not been examined
+}

@@ -1,0 +1,122 @@
+package index
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/store/segment"
+)
+
+func indexOf(t *testing.T, keys [][]byte) *Index {
+	x := New(0, 0)
+	t.Cleanup(func() { _ = x.Close() })
+	x.Loaded()
+	for _, key := range keys {
+		r := events.Record{Key: key, Version: events.Version{1}}
+		if err := x.Set(&r, x.Hash(key), 0, segment.Place{File: 1, Size: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	x.Sort(len(keys))
+	return x
+}
+
+// scanAll lists the keys with prefix page by page. It checks that they are the wanted ones, in order, and returns the
+// average number of entries that a page has examined.
+func scanAll(t *testing.T, x *Index, prefix string, limit, want int) (examined int) {
+	t.Helper()
+	var all []events.KeyInfo
+	pages := 0
+	for from, more := uint32(1), true; more; pages++ {
+		h := HashPage{Prefix: []byte(prefix), From: from, Limit: limit, Visible: func(segment.Place) bool { return true }}
+		if prefix != "" && h.IsRare(x) {
+			for p := h.StepByKey(x, nil); p.At != nil; p = h.StepByKey(x, p.At) {
+			}
+		} else {
+			for h.Step(x) {
+			}
+		}
+		var keys []events.KeyInfo
+		keys, more = h.Keys()
+		if all, examined = append(all, keys...), examined+h.Examined; more {
+			from = events.ScanPlace(keys[len(keys)-1].Key) + 1
+		}
+	}
+	isOrdered := slices.IsSortedFunc(all, func(a, b events.KeyInfo) int { return 2*a.CompareScan(b) - 1 })
+	if len(all) != want || !isOrdered {
+		t.Errorf("prefix %q: got %d keys, want %d; each once and in order: %t", prefix, len(all), want, isOrdered)
+	}
+	return examined / pages
+}
+
+func TestHashPage_CostDependsOnTheLimit(t *testing.T) {
+	for _, n := range []int{0, 7, 5000, needs.Many(300_000)} {
+		var keys [][]byte
+		for i := range n {
+			keys = append(keys, fmt.Appendf(nil, "%c:%d", "ab"[i%2], i))
+		}
+		for i := range 50 {
+			keys = append(keys, fmt.Appendf(nil, "rare:%d", i))
+		}
+		x := indexOf(t, keys)
+		for _, c := range []struct {
+			prefix                   string
+			limit, want, maxExamined int
+		}{
+			{"", 10, n + 50, 30}, {"", 1000, n + 50, 2000}, {"b:", 10, n / 2, 60},
+			{"rare:", 10, 50, 50}, {"rare:", 1, 50, 50}, {"none", 10, 0, 0},
+		} {
+			if got := scanAll(t, x, c.prefix, c.limit, c.want); got > c.maxExamined {
+				t.Errorf("%d keys: a page of %d with prefix %q examines %d entries, want at most %d",
+					n, c.limit, c.prefix, got, c.maxExamined)
+			}
+		}
+	}
+}
+
+// Keys that crowd into one end of a part do not make probes long, and are still scanned. The part is ordered again once
+// the keys are spread evenly, as when they arrive in the order of a scan.
+func TestTable_CollidingKeys(t *testing.T) {
+	needs.Speed(t)
+	const n = 6 * maxProbe
+	var keys [][]byte
+	for key := []byte("key-0000"); len(keys) < n; {
+		for i := len(key) - 1; ; i-- { // count in base 256
+			if key[i]++; key[i] != 0 {
+				break
+			}
+		}
+		if events.ScanPlace(key) <= math.MaxUint32>>tableBits {
+			keys = append(keys, slices.Clone(key))
+		}
+	}
+	slices.SortFunc(keys, func(a, b []byte) int { return events.KeyInfo{Key: a}.CompareScan(events.KeyInfo{Key: b}) })
+	for _, some := range [][][]byte{keys[:n*2/3], keys} {
+		x := indexOf(t, some)
+		p := &x.table.parts[0]
+		if len(some) == n {
+			x.table.retag(&x.arena, p, false) // as the next growth does
+		}
+		if p.shuffled != (len(some) < n) {
+			t.Errorf("with %d of %d keys the part is shuffled: %t", len(some), n, p.shuffled)
+		}
+		for i := range p.size {
+			if s := p.at(i); s != 0 && p.distance(p.home(s.tag()), i) > maxProbe {
+				t.Fatalf("with %d keys a probe passes %d slots", len(some), p.distance(p.home(s.tag()), i))
+			}
+		}
+		scanAll(t, x, "", 100, len(some))
+		for _, key := range some {
+			if x.Remove(key, x.Hash(key)); x.Find(key, x.Hash(key)) != 0 {
+				t.Fatalf("%q is still there", key)
+			}
+		}
+		if p.count != 0 {
+			t.Errorf("%d keys were not found", p.count)
+		}
+	}
+}
