@@ -249,8 +249,9 @@ func (r *Repair) with(ctx context.Context, o *other) bool {
 	if o.missed || !r.isUp(o) {
 		return false
 	}
-	now, spacing := r.Node.Clock.Now(), r.every()/time.Duration(2*len(r.nodes))
-	if !o.needsComparison() && now.Sub(o.compared) > r.every() && now.Sub(r.periodic) >= spacing {
+	now := r.Node.Clock.Now()
+	spaced := r.Every > 0 || now.Sub(r.periodic) >= everyPerNode/2 // so that they do not all happen at once
+	if !o.needsComparison() && now.Sub(o.compared) > r.every() && spaced {
 		o.due, r.periodic = true, now
 	}
 	if o.needsComparison() {

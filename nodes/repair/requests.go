@@ -67,6 +67,9 @@ func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *rec
 	if o.legacy {
 		return nil, errLegacy
 	}
+	if r.by.Index(receiver) < 0 { // this node has left, and an older one would refuse its name
+		receiver = o.name
+	}
 	// An older node takes the value for a digest, which differs. The range keeps it from scanning its records first.
 	outer := events.Request{To: receiver, UpTo: []byte{0}, Version: o.gone, Value: q.Encode()}
 	if q.Kind != reconcile.Put {
