@@ -20,8 +20,12 @@ const (
 	fetchAll            // the same, without pauses for other work, and including what the other node holds as no owner
 )
 
-// walkStep is how many of this node's records are scanned between two rests.
-const walkStep = 16 << 10
+const (
+	walkStep = 16 << 10 // records of this node that are scanned between two rests
+	// listedPerCell is how many records may be listed to save one cell of a sketch. That takes more bytes, but fewer
+	// round trips and scans.
+	listedPerCell = 3
+)
 
 // pass is one comparison of all records with another node, in key order. It can be interrupted and resumed.
 type pass struct {
@@ -118,7 +122,7 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 			return reply.End, r.reconcile(ctx, p, page)
 		}
 		cells := max(reconcile.CellsFor(differences(mine, theirs)), 4*len(theirs.Sketch))
-		if cells >= theirs.Count && (r.Page == 0 || q.Cells > 0 || min(mine.Count, theirs.Count) == 0) {
+		if cells*listedPerCell >= theirs.Count && (r.Page == 0 || q.Cells > 0 || min(mine.Count, theirs.Count) == 0) {
 			page.Values = mine.Count*8 <= theirs.Count // nearly all of them are needed
 			return reply.End, r.reconcile(ctx, p, page)
 		}

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,8 +51,9 @@ func (r *Repair) copy(ctx context.Context, t transfer, keys [][]byte) (total out
 	if remote == r.self {
 		remote = t.to
 	}
-	for window := 256; len(keys) > 0; { // ask for few more keys than fit into the reply
+	for len(keys) > 0 {
 		q := reconcile.Request{Values: true, Delay: t.delay, Bytes: r.batch(remote)}
+		window := 16 + q.Bytes/cmp.Or(remote.batch.perRecord, 128) // few more keys than fit into the reply
 		entries, err := r.read(ctx, t.from, t.to, q, keys[:min(window, len(keys))])
 		if err != nil {
 			return total, err
@@ -60,11 +62,7 @@ func (r *Repair) copy(ctx context.Context, t transfer, keys [][]byte) (total out
 		if total.add(done); err != nil {
 			return total, err
 		}
-		if keys = keys[len(entries):]; len(entries) == window {
-			window *= 4
-		} else {
-			window = len(entries) + len(entries)/8 + 1
-		}
+		keys, remote.batch.perRecord = keys[len(entries):], reconcile.Size(int(done.bytes)/len(entries), 0)
 	}
 	return total, nil
 }

@@ -14,7 +14,7 @@ const (
 	shortestRest = time.Millisecond
 	longestRest  = 50 * time.Millisecond // so that repair also ends on a slow machine
 
-	minBatch, firstBatch, maxBatch = 8 << 10, 32 << 10, 512 << 10 // bytes
+	minBatch, firstBatch, maxBatch = 8 << 10, 64 << 10, 512 << 10 // bytes
 	maxBusyBatch                   = 64 << 10                     // clients' writes wait while a batch is stored
 
 	// A batch may occupy the link for so long, or for two round trips. Requests of clients queue behind it.
@@ -61,6 +61,8 @@ func (r *Repair) wait(ctx context.Context, d time.Duration) error {
 type batchSize struct {
 	bytes int // 0 until it is measured
 	limit int // of the path, such as the payload limit of a NATS server; 0 if none was met
+
+	perRecord int // average bytes of the records in the last batch
 }
 
 // batch returns how many bytes the next message to or from o may have.
