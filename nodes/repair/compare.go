@@ -178,6 +178,9 @@ func (r *Repair) reconcile(ctx context.Context, p *pass, q reconcile.Request) er
 	o := p.with
 	for q.Kind = reconcile.List; ; {
 		q.Bytes, q.Delay = r.batch(o), r.delay(reconcile.DelayRecent)
+		if p.direction == fetchOnly && len(r.delayed) == 0 { // after an absence most deliveries have failed
+			q.Delay = r.delay(reconcile.DelayInFlight)
+		}
 		reply, err := r.exchange(ctx, o, r.Node.Name, &q)
 		if errors.Is(err, errLegacy) {
 			q.Values = false

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/events/quorum"
 	"dht/nodes/reconcile"
 )
@@ -124,7 +125,12 @@ func (r *Repair) isReadable(t transfer, e *reconcile.Entry, o *outcome) bool {
 	case reconcile.OK:
 		return e.Known()
 	case reconcile.Delayed:
-		r.delayed[string(e.Key)] = t.delay
+		// Only the node that is delivering it retries right afterwards, so that it is not sent several times.
+		if t.from == r.self && r.Node.Members().Link(t.to.name).InFlight() >= link.LongMessage {
+			r.delayed[string(e.Key)] = reconcile.DelayInFlight
+		} else if _, known := r.delayed[string(e.Key)]; !known {
+			r.delayed[string(e.Key)] = reconcile.DelayRecent
+		}
 		o.delayed++
 	default:
 		o.failed++

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -59,8 +60,8 @@ func (r *Repair) compareLegacy(ctx context.Context, p *pass, after, upTo []byte,
 // without their values. last is the trailer of the listing.
 func (r *Repair) listLegacy(ctx context.Context, o *other, q *reconcile.Request) (
 	reply *reconcile.Reply, last events.Answer, err error) {
-	answers, err := r.ask(ctx, o.name, events.OpRecords,
-		events.Request{To: r.Node.Name, After: q.After, UpTo: q.UpTo, Version: q.Since, Left: r.timeout(o, 0)})
+	answers, err := r.ask(ctx, o.name, events.OpRecords, events.Request{To: r.Node.Name, After: q.After, UpTo: q.UpTo,
+		Version: q.Since, Left: r.timeout(o, maxBusyBatch)})
 	if err != nil {
 		return nil, last, err
 	}
@@ -104,8 +105,9 @@ func (r *Repair) readLegacy(ctx context.Context, from *other, q *reconcile.Reque
 	if q.Bytes > maxBatch {
 		gets[0].Limit = 0
 	}
+	left := r.timeout(from, cmp.Or(gets[0].Limit, q.Bytes))
 	for i := range gets {
-		gets[i].Key, gets[i].Head, gets[i].Left = q.Entries[i].Key, !q.Values, r.timeout(from, q.Bytes)
+		gets[i].Key, gets[i].Head, gets[i].Left = q.Entries[i].Key, !q.Values, left
 	}
 	answers, err := r.ask(ctx, from.name, events.OpGet, gets...)
 	if err != nil {

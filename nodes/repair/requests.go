@@ -16,8 +16,8 @@ import (
 // errLegacy reports that a node does not know the requests of package reconcile.
 var errLegacy = errors.New("it runs an older release")
 
-// replyTimeout is the time for a node to scan records and return a batch, on a fast link.
-const replyTimeout = 5 * time.Second
+// scanTimeout is the time for a node to scan a page of records, on a fast link.
+const scanTimeout = 5 * time.Second
 
 // ask sends requests to a node under the repair's map. It returns an error if the node has refused all of them.
 func (r *Repair) ask(ctx context.Context, node string, op events.Op, reqs ...events.Request) ([]events.Answer, error) {
@@ -52,14 +52,12 @@ func firstFailure(answers []events.Answer) error {
 	return nil
 }
 
-// timeout returns the Left of a request whose reply has up to so many bytes. The default timeout knows only the size of
-// the request.
+// timeout returns the Left of a request for which the default timeout may be too short: the node has to sort its new
+// keys first, or is too old to announce a long reply.
 func (r *Repair) timeout(o *other, replyBytes int) int64 {
-	d := r.Node.Members().Link(o.name).Timeout(replyTimeout)
-	if replyBytes > maxBatch { // unlike a batch, it is not sized to the link
-		d = min(d+link.TransferTime(replyBytes), link.MaxWait)
-	}
-	return d.Milliseconds()
+	estimate := r.Node.Members().Link(o.name)
+	d := estimate.Timeout(scanTimeout) + link.TransferTime(estimate.InFlight()+replyBytes)
+	return min(d, link.MaxWait).Milliseconds()
 }
 
 // exchange sends q to o, for records that are meant for the node called receiver.
@@ -72,8 +70,8 @@ func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *rec
 	}
 	// An older node takes the value for a digest, which differs. The range keeps it from scanning its records first.
 	outer := events.Request{To: receiver, UpTo: []byte{0}, Version: o.gone, Value: q.Encode()}
-	if q.Kind != reconcile.Put {
-		outer.Left = r.timeout(o, q.Bytes)
+	if q.Kind == reconcile.Summarize {
+		outer.Left = r.timeout(o, q.Cells*reconcile.CellSize)
 	}
 	begun := r.Node.Clock.Now()
 	answers, err := r.send(ctx, o.name, events.OpDigest, []events.Request{outer})

@@ -36,6 +36,12 @@ func TestRollingUpgrade(t *testing.T) {
 			if strings.HasPrefix(commit, "6bc8116") {
 				t.Run("hash tags", func(t *testing.T) { t.Parallel(); testHashTags(t, old) })
 				t.Run("mirrors", func(t *testing.T) { t.Parallel(); testMirrorsDuringUpgrade(t, old) })
+				for _, copies := range []int{1, 3} {
+					t.Run(fmt.Sprint("moves of ", copies), func(t *testing.T) {
+						t.Parallel()
+						testMovesDuringUpgrade(t, old, copies)
+					})
+				}
 			}
 		})
 	}
@@ -138,4 +144,30 @@ func testHashTags(t *testing.T, old string) {
 	if out, _ := runOld("node", name(0)); !bytes.Contains(out, []byte("format 2")) {
 		t.Errorf("an older node does not refuse the data directory: %s", out)
 	}
+}
+
+// testMovesDuringUpgrade moves keys between nodes of both versions: one node of each joins, and one of each leaves.
+func testMovesDuringUpgrade(t *testing.T, old string, copies int) {
+	const count = 600
+	c := newClusterOf(t, old, copies, alike[:3], slices.Concat([]string{"", ""}, alike[2:]))
+	c.program = "dht"
+	for _, i := range []int{0, 3} {
+		c.end(i, syscall.SIGTERM)
+		c.start(i)
+		c.awaitReady(i)
+	}
+	cl := c.client(2)
+	value := func(i int) []byte { return bytes.Repeat(text(int64(i)), 1+50_000*(i/(count-5))) } // the last are long
+	c.each(count, func(key []byte, i int) error { _, err := cl.Put(t.Context(), key, value(i)); return err })
+	if _, said, err := c.dht("apply", "--yes", c.file(2, 2)); err != nil {
+		t.Fatal(err, said)
+	}
+	c.awaitAlike(time.Minute)
+	c.each(count, func(key []byte, i int) error {
+		r, err := cl.Get(t.Context(), key)
+		if err == nil && !bytes.Equal(r.Value, value(i)) {
+			t.Errorf("%s has %d bytes, want %d", key, len(r.Value), len(value(i)))
+		}
+		return err
+	})
 }

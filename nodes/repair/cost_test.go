@@ -1,0 +1,203 @@
+package repair_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/nodetest/needs"
+)
+
+const (
+	share      = "otherwise"
+	recordSize = 16 + 100
+)
+
+// inBubble runs a test of costs in virtual time.
+func inBubble(t *testing.T, name string, test func(t *testing.T)) {
+	t.Run(name, func(t *testing.T) {
+		needs.Speed(t)
+		t.Parallel()
+		synctest.Test(t, test)
+	})
+}
+
+func three(t *testing.T, keys int) *journals {
+	j := openJournals(t, clusterOf(1, 3, share, share, share))
+	j.write(0, keys, 100, "")
+	return j
+}
+
+func TestRepair_CostOfAJoin(t *testing.T) {
+	t.Parallel()
+	const unused = `prefix "nothing"`
+	for _, c := range []struct {
+		name      string
+		copies    events.Copies
+		before    []string
+		after     []string
+		path      path
+		perByte   float64 // on the wire, for each byte that moves
+		perRecord float64 // requests
+	}{
+		{"three copies", 3, []string{share, share, share, unused}, []string{share, share, share, share}, path{}, 3, 0.02},
+		{"one copy", 1, []string{share, share, share, unused}, []string{share, share, share, share}, path{}, 2, 0.02},
+		{"every match", events.EveryMatch, []string{"md5 % 2 == 0", "md5 % 2 == 1", unused},
+			[]string{"md5 % 2 == 0", "md5 % 2 == 1", "sha1 % 2 == 0"}, path{}, 2, 0.02},
+		{"small payload limit", 3, []string{share, share, share, unused}, []string{share, share, share, share},
+			path{payload: 16 << 10}, 3.5, 0.06},
+		{"to an older node", 1, []string{share, share, share, unused}, []string{share, share, share, share},
+			path{legacy: []string{"d"}}, 6, 0.03},
+		{"from older nodes", 3, []string{share, share, share, unused}, []string{share, share, share, share},
+			path{legacy: []string{"a", "b", "c"}}, 10, 0.06},
+	} {
+		inBubble(t, c.name, func(t *testing.T) {
+			const keys = 8000
+			j := openJournals(t, clusterOf(1, c.copies, c.before...))
+			j.write(0, keys, 100, "")
+			cluster := run(t, j, c.path)
+			cluster.adopt(clusterOf(2, c.copies, c.after...))
+			time.Sleep(2 * time.Minute)
+			cluster.wantAlike(keys)
+			spent, log := cluster.measure()
+			moved := float64(j.stores[j.law.NodeName(len(c.after)-1)].Stats().Keys)
+			perByte, perRecord := float64(spent.bytes)/moved/recordSize, float64(spent.requests)/moved
+			t.Logf("%.0f records: %.2f bytes per byte, %.4f requests per record", moved, perByte, perRecord)
+			if moved < keys/5 || perByte > c.perByte || perRecord > c.perRecord || len(log) > 0 {
+				t.Errorf("want at most %v bytes per byte and %v requests per record, and no log: %q",
+					c.perByte, c.perRecord, log)
+			}
+		})
+	}
+}
+
+// The keys that a node has missed lie scattered among many that were written just before it left.
+func TestRepair_CostOfCatchingUp(t *testing.T) {
+	t.Parallel()
+	keys := needs.Many(40_000)
+	missed := keys / 20
+	for name, first := range map[string]int{"new keys": keys, "overwritten keys": 0} {
+		inBubble(t, name, func(t *testing.T) {
+			c := run(t, three(t, 0), path{})
+			c.write(0, keys, 100, "")
+			c.set(func(p *path) { p.cut = "c" })
+			time.Sleep(time.Second)
+			c.write(first, first+missed, 100, "c")
+			for i := range missed { // as the coordinators do
+				c.repairs[string(rune('a'+i%2))].Disagree(keyAt(first + i))
+			}
+			time.Sleep(time.Minute)
+			c.measure()
+			c.set(func(p *path) { p.cut = "" })
+			time.Sleep(time.Minute)
+			c.wantAlike(max(keys, first+missed))
+			spent, _ := c.measure()
+			t.Logf("%d bytes in %d requests for %d bytes", spent.bytes, spent.requests, missed*recordSize)
+			if spent.bytes > 4*missed*recordSize {
+				t.Errorf("want at most four times the bytes that were missed")
+			}
+		})
+	}
+}
+
+func TestRepair_CostOfEqualStores(t *testing.T) {
+	t.Parallel()
+	for name, keys := range map[string]int{"empty": 0, "full": needs.Many(40_000)} {
+		inBubble(t, name, func(t *testing.T) {
+			c := run(t, three(t, keys), path{})
+			time.Sleep(17 * time.Minute)
+			if spent, _ := c.measure(); spent.requests != 6 || spent.bytes > 6*400 {
+				t.Errorf("six comparisons take %d requests and %d bytes", spent.requests, spent.bytes)
+			}
+		})
+	}
+}
+
+// A link that loses long messages is tried ever more rarely, and logged once. The other node is not held up.
+func TestRepair_BacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := run(t, three(t, 0), path{})
+		c.set(func(p *path) { p.lose = func(_, to string, bytes int) bool { return to == "c" && bytes > 10_000 } })
+		write := func(i, size int) {
+			c.vote("a", events.OpAccept,
+				events.Request{Key: keyAt(i), Value: make([]byte, size), Version: c.nodes["a"].Clock.Next()})
+			c.repairs["a"].Disagree(keyAt(i))
+		}
+		write(0, 100_000)
+		time.Sleep(5 * time.Minute)
+		write(1, 1)
+		time.Sleep(2 * time.Second)
+		if a := c.get("b", string(keyAt(1))); a.Status != events.StatusFound {
+			t.Errorf("b has not got a record while c fails: %s", a.Status)
+		}
+		spent, log := c.measure()
+		if n := len(spent.lost); n < 5 || n > 12 || spent.lost[n-1].Sub(spent.lost[n-2]) < time.Minute {
+			t.Errorf("attempts at %v", spent.lost)
+		}
+		if len(log) != 1 || !strings.HasPrefix(log[0], "a: repair with c cannot finish: ") {
+			t.Errorf("logged %q", log)
+		}
+		c.set(func(p *path) { p.lose = nil })
+		time.Sleep(2 * time.Minute)
+		c.wantAlike(2)
+		if _, log := c.measure(); len(log) != 1 || log[0] != "a: repair with c has recovered" {
+			t.Errorf("logged %q", log)
+		}
+	})
+}
+
+// A long value is not sent while its coordinator is delivering it, neither by that node nor by another.
+func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1_000_000
+		c := run(t, three(t, 0), path{})
+		c.set(func(p *path) { p.cut = "c" }) // so that all nodes compare afterwards
+		time.Sleep(10 * time.Second)
+		c.set(func(p *path) { p.cut = "" })
+		c.write(0, 1, size, "c")
+		delivery := c.nodes["a"].Members().Link("c")
+		delivery.AddInFlight(size)
+		c.repairs["a"].Disagree(keyAt(0))
+		time.Sleep(link.TransferTime(size) / 2)
+		if spent, _ := c.measure(); spent.longest >= size {
+			t.Errorf("the value is sent while it is in flight")
+		}
+		delivery.AddInFlight(-size) // it has failed
+		time.Sleep(3 * time.Second)
+		if a := c.get("c", string(keyAt(0))); len(a.Value) != size {
+			t.Errorf("the coordinator has not sent it again: %s", a.Status)
+		}
+		time.Sleep(2 * time.Minute)
+		if spent, _ := c.measure(); spent.bytes > size+size/10 {
+			t.Errorf("%d bytes were sent for a value of %d", spent.bytes, size)
+		}
+	})
+}
+
+// On a slow link a batch takes a fraction of a second, so that clients' requests do not wait long behind it.
+func TestRepair_SizesBatchesToTheLink(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ rate, least, most int }{
+		"1 Mbit per second": {125_000, 16_000, 64_000}, "unlimited": {0, 200_000, 600_000},
+	} {
+		inBubble(t, name, func(t *testing.T) {
+			const keys = 12_000
+			cluster := run(t, three(t, 0), path{rate: c.rate})
+			for half := range 2 { // the first batch is sent before anything is measured
+				cluster.set(func(p *path) { p.cut = "c" })
+				time.Sleep(10 * time.Second)
+				cluster.write(half*keys/2, (half+1)*keys/2, 100, "c")
+				cluster.measure()
+				cluster.set(func(p *path) { p.cut = "" })
+				time.Sleep(time.Minute)
+			}
+			cluster.wantAlike(keys)
+			if spent, _ := cluster.measure(); spent.longest < c.least || spent.longest > c.most {
+				t.Errorf("the longest message has %d bytes, want %d to %d", spent.longest, c.least, c.most)
+			}
+		})
+	}
+}
