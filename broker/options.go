@@ -83,9 +83,11 @@ func (o Options) server() (*server.Options, error) {
 		JetStream:     o.Storage.Folder != "",
 		StoreDir:      o.Storage.Folder,
 		SyncAlways:    o.Storage.Sync,
-		TLSConfig:     o.TLS,
-		TLSTimeout:    clientTLSWithin,
-		AuthTimeout:   clientTLSWithin + 2, // counts from the same moment
+		// With a system account, every server sends every other the statistics of all its routes, every 10 s.
+		NoSystemAccount: o.Storage.Folder == "",
+		TLSConfig:       o.TLS,
+		TLSTimeout:      clientTLSWithin,
+		AuthTimeout:     clientTLSWithin + 2, // counts from the same moment
 	}
 	var err error
 	if opts.Host, opts.Port, err = splitAddr(cmp.Or(o.Listen, "127.0.0.1:0")); err != nil {
