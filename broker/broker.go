@@ -33,6 +33,7 @@ type Broker struct {
 	watcher  *watcher       // nil before the server is ready
 	resting  atomic.Bool    // a leaf does not look for a hub
 	dials    int            // how many other servers it dials at its start
+	redials  atomic.Int64   // calls of Redial
 	close    sync.Once
 }
 

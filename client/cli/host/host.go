@@ -267,7 +267,7 @@ func (n *Node) watch() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	for _, watcher := range []func(context.Context){
-		n.watchRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
+		n.watchRoutes, n.redialRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
 		n.watchAddress, n.watchRenewal, n.watchRevocations,
 		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run,
 	} {

@@ -70,10 +70,10 @@ func externalLink(connected bool, url string, servers []string) events.Link {
 	return events.Link{To: client.Addresses(strings.Join(servers, ",")), Path: events.PathNATS, State: events.LinkDown}
 }
 
-// answersOverTCP reports whether the node of a NATS server has been heard over TCP just now. The pool sends heartbeats
+// answersOverTCP reports whether a peer has been heard over TCP just now. The pool sends heartbeats
 // to a node that is silent on the bus.
-func (n *Node) answersOverTCP(server string) bool {
-	node, name := n.opened.Load(), nodeOf(server)
+func (n *Node) answersOverTCP(name string) bool {
+	node := n.opened.Load()
 	if node == nil || node.Map().Index(name) < 0 || name == n.self.Name {
 		return false
 	}

@@ -244,7 +244,7 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		Hub:       self.Hub,
 		Hubs:      hubAddrs(n.dialable, self),
 		PollEvery: beatInterval(self).Duration(),
-		Alive:     n.answersOverTCP,
+		Alive:     func(server string) bool { return n.answersOverTCP(nodeOf(server)) },
 		Logger:    n.log,
 	}
 	n.secureBroker(&o)
