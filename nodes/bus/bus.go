@@ -375,7 +375,7 @@ func (s *Server) Close() error {
 			s.stop()
 			s.leaveQueueGroup()
 			s.publisher.Notify(events.Event{Type: events.EventDrain})
-			trip := s.node.Members().Farthest(s.node.Clock.Now()).Distance()
+			trip := s.node.Members().MaxDistance(s.node.Clock.Now())
 			<-time.After(shutdownGrace + min(trip, maxShutdownTrip))
 		}
 		s.drain(s.subs)

@@ -91,7 +91,7 @@ func (c *Channels) timeout() time.Duration {
 	if c.Node == nil {
 		return base
 	}
-	return c.Node.Members().Farthest(c.Node.Clock.Now()).Timeout(base)
+	return c.Node.Members().Timeout(base, c.Node.Clock.Now())
 }
 
 // confirmSubscriptionTimeout limits the wait for a near node that counts as up, but does not respond.

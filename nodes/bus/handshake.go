@@ -306,7 +306,7 @@ func (s *Server) recordSender(q nodes.InfoQuery, subject string) {
 
 // timeout returns base, or more if the most distant node needs it.
 func (s *Server) timeout(base time.Duration) time.Duration {
-	return s.node.Members().Farthest(s.node.Clock.Now()).Timeout(base)
+	return s.node.Members().Timeout(base, s.node.Clock.Now())
 }
 
 func (s *Server) fail(err error) {

@@ -54,6 +54,9 @@ func (t *Table) Timeout(base time.Duration, now time.Time) time.Duration {
 	return max(base, t.summarizeLinks(now).timeout)
 }
 
+// MaxDistance returns the distance of the farthest node that is up.
+func (t *Table) MaxDistance(now time.Time) time.Duration { return t.summarizeLinks(now).distance }
+
 // AllNear reports whether no node that is up is far from this one.
 func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
 

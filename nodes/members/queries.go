@@ -71,17 +71,6 @@ func (t *Table) filter(keep func(*member) bool) []string {
 	return slices.DeleteFunc(t.next.others(), func(name string) bool { return !keep(t.members[name]) })
 }
 
-// Farthest returns the link to the most distant member that is up. It sets the timeout of work that involves them all.
-func (t *Table) Farthest(now time.Time) *link.Estimate {
-	farthest := &link.Estimate{}
-	for _, name := range t.View().others() {
-		if e := t.measured(name); e.Distance() > farthest.Distance() && t.Up(name, now) {
-			farthest = e
-		}
-	}
-	return farthest
-}
-
 // measured is [Table.Link] for reading only. It does not take the mutex.
 func (t *Table) measured(name string) *link.Estimate {
 	if e, ok := t.links.Load(name); ok {

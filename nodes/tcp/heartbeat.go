@@ -25,6 +25,9 @@ func (l *connStatus) disconnected() {
 	l.failed.Store(true)
 }
 
+// released records the end of a connection that was not needed any more.
+func (l *connStatus) released() { l.conns.Add(-1) }
+
 func (l *connStatus) state() events.LinkState {
 	switch {
 	case l.conns.Load() > 0:

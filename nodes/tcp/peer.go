@@ -237,6 +237,10 @@ func (p *peer) run(l *lane, conn *mux.Conn) error {
 	}
 	p.status.connected()
 	err = conn.Run(wire, ordered)
+	if errors.Is(err, mux.ErrIdle) && p.pool.node.BeatInterval.Duration() > events.BeatEvery {
+		p.status.released() // a leaf redials only on demand: a handshake costs as much as a minute of heartbeats
+		return err
+	}
 	p.status.disconnected()
 	select {
 	case p.pool.connLost <- struct{}{}:

@@ -70,7 +70,7 @@ func (n *Node) proposeMap(ctx context.Context, member string, next events.Cluste
 	if member == n.self.Name {
 		answers = append(answers, n.proposer.Apply(events.AppendRequests(nil, reqs...)))
 	} else {
-		ctx, cancel := context.WithTimeout(ctx, n.node.Members().Farthest(n.node.Clock.Now()).Timeout(healTimeout))
+		ctx, cancel := context.WithTimeout(ctx, n.node.Members().Timeout(healTimeout, n.node.Clock.Now()))
 		defer cancel()
 		if answers, err = n.request(ctx, member, events.OpApply, reqs); err != nil {
 			return err

@@ -56,12 +56,14 @@ type Refusal struct{ Text string }
 
 func (e *Refusal) Error() string { return fmt.Sprintf("unexpected reply %q", e.Text) }
 
+// ErrIdle ends a connection that has not been used for a while.
+var ErrIdle = errors.New("the connection was idle")
+
 // ErrOverdue is the cause when a reply did not come in time.
 var ErrOverdue = errors.New("no answer in time")
 
 var (
 	errBusy  = fmt.Errorf("%w: too many requests are under way on one connection", events.ErrBusy)
-	errIdle  = errors.New("the connection was idle")
 	errEnded = errors.New("the connection was closed")
 	errReply = fmt.Errorf("%w: a reply without a number", events.ErrBadRequest)
 )
@@ -316,7 +318,7 @@ func (c *Conn) fill(in *resp.Reader, conn net.Conn) error {
 		c.before = c.last
 		c.mu.Unlock()
 		if unused {
-			return errIdle
+			return ErrIdle
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(idleFor))
 	}
