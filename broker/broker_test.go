@@ -3,6 +3,7 @@ package broker_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -137,5 +138,48 @@ func TestRoutes_ToItself(t *testing.T) {
 	}
 	if got := append(a.Joined(), b.Joined()...); !slices.Equal(got, []string{"b", "a"}) {
 		t.Errorf("joined are %v", got)
+	}
+}
+
+// TestBroker_Connecting: a server is connecting while a peer has accepted its connection and has not joined yet.
+func TestBroker_Connecting(t *testing.T) {
+	t.Parallel()
+	slow, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer slow.Close()
+	own, absent := needs.Addr(t), needs.Addr(t)
+	a := open(t, broker.Options{Name: "a", Cluster: "c", Route: own, Routes: []string{own, absent}})
+	until(t, "its only attempt has failed", func() bool { return !a.Connecting() })
+	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{absent, slow.Addr().String()}})
+	until(t, "one attempt has failed", func() bool { return b.Refused(absent) })
+	if !b.Connecting() {
+		t.Error("it is not connecting")
+	}
+	open(t, broker.Options{Name: "c", Cluster: "c", Routes: []string{b.RouteAddr().String()}})
+	until(t, "another server has joined", func() bool { return !b.Connecting() })
+}
+
+// TestBroker_Redial: the server dials at once, although it has no attempt of its own due.
+func TestBroker_Redial(t *testing.T) {
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	addr := silent.Addr().String()
+	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{addr}})
+	for range 3 {
+		_ = silent.(*net.TCPListener).SetDeadline(time.Now().Add(20 * time.Second)) // it gives up a silent route later
+		conn, err := silent.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		if err := b.Redial(addr); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

@@ -95,10 +95,16 @@ func (h *handshake) sendHeartbeat() {
 
 // handleHeartbeatReply handles another node's reply to the heartbeat that this leaf sent at the given time.
 func (h *handshake) handleHeartbeatReply(message []byte, sent, now time.Time) {
-	if b, err := events.DecodeBeat(message); err == nil {
-		h.members.Link(b.Node).Observe(sent, now)
-		h.server.receiveHeartbeat(b)
+	b, err := events.DecodeBeat(message)
+	if err != nil {
+		return
 	}
+	link := h.members.Link(b.Node)
+	if now.Sub(sent) > events.BeatEvery+link.HedgeDelay() {
+		b.Time = 0 // it was queued behind a long message, and would make the sender's clock seem slow
+	}
+	link.Observe(sent, now)
+	h.server.receiveHeartbeat(b)
 }
 
 // followLeaves subscribes to the heartbeats of exactly the given leaves.

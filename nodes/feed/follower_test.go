@@ -321,3 +321,23 @@ func TestLearner_ReportsWhatItMustForget(t *testing.T) {
 	}
 	w.want("lost 0")
 }
+
+// TestFollower_DistantNodeIsNotProbed: markers that take 400 ms are not late, but missing ones are.
+func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
+	const trip, tick = 400 * time.Millisecond, 100 * time.Millisecond
+	f := feed.NewFollower(feed.Handler{Behind: func(l feed.Loss) { t.Errorf("a loss: %+v", l) }})
+	f.SetMap(mapOf(t, 1, 1, "a"), 0)
+	now := time.Second
+	for ; now <= 10*time.Second; now += tick {
+		if now%time.Second == 0 {
+			f.Receive(&feed.Message{Node: "a", Stream: version(1), Epoch: 1}, now-trip, now)
+			f.Start()
+		}
+		if probe := f.Tick(now); len(probe) > 0 {
+			t.Fatalf("a probe at %v", now)
+		}
+	}
+	if probe := f.Tick(now + 3*time.Second/2); len(probe) != 1 {
+		t.Errorf("after a missing marker it probes %v", probe)
+	}
+}

@@ -190,3 +190,17 @@ func TestImportUsers_FirstImportStaysLocal(t *testing.T) {
 		t.Errorf("after the removal, stale has %q", got)
 	}
 }
+
+// TestStore_KeysNeedNoMessages: nodes that see the same key at different times agree without an exchange.
+func TestStore_KeysNeedNoMessages(t *testing.T) {
+	a, b := settings.New(time.Now), settings.New(func() time.Time { return time.Unix(1, 0) })
+	a.AddKey("mac", "1234", true)
+	b.AddKey("mac", "1234", true)
+	if edits := a.TakeEdits(); a.Digest() != b.Digest() || len(edits) > 0 {
+		t.Errorf("the stores have %v and %v, and the edits are %v", a.Entries(), b.Entries(), edits)
+	}
+	a.AddKey("phone", "5678", false)
+	if first, second := a.TakeEdits(), a.TakeEdits(); len(first) != 1 || len(second) > 0 {
+		t.Errorf("the edits are %v, and then %v", first, second)
+	}
+}

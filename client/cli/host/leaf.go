@@ -2,14 +2,17 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"dht/configs"
 	"dht/events"
 	"dht/events/link"
+	"dht/nodes/coordinator"
 )
 
 // hubAddrs returns the addresses through which a leaf can connect to the cluster.
@@ -56,7 +59,8 @@ func (n *Node) watchHub(ctx context.Context) {
 		return
 	}
 	var hub string                                // the last one that it was connected to
-	lastReply, sentBefore := time.Now(), int64(0) // when a heartbeat was last answered, and the bytes sent before it
+	checked := n.node.Clock.Now()
+	lastReply, sentBefore := checked, int64(0) // about when a node was last heard; the bytes that have certainly left
 	for alone := false; sleep(ctx, n.node.UntilHeartbeat()) == nil; {
 		n.setDialing(true)
 		begun, sent := n.node.Clock.Now(), n.broker.SentToHub()
@@ -68,37 +72,67 @@ func (n *Node) watchHub(ctx context.Context) {
 		if alone = len(joined) == 0; !alone {
 			hub = nodeOf(joined[0])
 		}
-		switch silence := time.Since(lastReply); {
+		if alone || !n.isolated(checked) {
+			lastReply = begun
+		}
+		checked = n.node.Clock.Now()
+		switch silence := checked.Sub(lastReply); {
 		case alone:
 			n.setDialing(!wasAlone) // it may just have lost its hub
-			sent = 0
+			sentBefore = 0
 		case !n.isolated(begun):
+			sentBefore = sent
 		case heard && silence < link.MaxWait, silence < n.uploadTime(n.broker.SentToHub()-sentBefore):
-			continue
 		default:
 			n.log.Warn("no node answers through the hub: reconnecting")
 			n.broker.Rejoin()
-			sent = 0
+			sentBefore = 0
 		}
-		lastReply, sentBefore = time.Now(), sent
 	}
 }
 
 // awaitReplies waits for the replies to the heartbeat that was sent at the given time. If there is none at half time,
-// it sends heartbeats over TCP, and reports whether the hub says there that the heartbeat has arrived. The replies are
-// then queued behind a long message.
+// it turns to TCP, and reports whether the heartbeat has arrived. The replies are then queued behind a long message.
 func (n *Node) awaitReplies(ctx context.Context, hub string, sent time.Time) (heard bool) {
-	const trips = 10 // a new TCP connection with TLS and its first request take half as many
-	timeout := min(leafReplyTimeout+trips*n.node.Members().Link(hub).Distance(), n.node.BeatInterval.Duration()*4/5)
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	const trips = 10
+	limit := n.node.BeatInterval.Duration() * 9 / 10
+	timeout := min(leafReplyTimeout+trips*n.node.Members().Link(hub).Distance(), limit)
+	waiting, stop := context.WithTimeout(ctx, timeout)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if sleep(ctx, timeout/2) == nil && n.pool != nil && hub != "" && n.isolated(sent) && len(n.broker.Joined()) > 0 {
-		n.probePeers()
-		_, err := n.sendVerb(ctx, hub, verbHeard, []byte(n.self.Name))
-		heard = err == nil
+	if sleep(ctx, timeout/2) == nil && n.pool != nil && n.isolated(sent) && len(n.broker.Joined()) > 0 {
+		heard = n.askIfHeard(ctx, sent)
 	}
-	<-ctx.Done()
+	<-waiting.Done()
 	return heard
+}
+
+// askIfHeard sends heartbeats over TCP, and asks a few nodes whether the one on the bus has arrived. It returns the
+// first answer. The long message slows TCP down too, so it repeats requests that fail, until ctx is done.
+func (n *Node) askIfHeard(ctx context.Context, sent time.Time) bool {
+	const maxAsked = 3
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers, asked := make(chan bool, maxAsked), 0
+	for _, name := range n.peerNames() {
+		if !n.pool.Beat(name) || asked == maxAsked || !n.node.Members().Up(name, sent) {
+			continue
+		}
+		asked++
+		asking.Go(func() {
+			for {
+				_, err := n.sendVerb(ctx, name, verbHeard, []byte(n.self.Name))
+				if !errors.As(err, new(*coordinator.NoAnswer)) || sleep(ctx, events.BeatEvery/2) != nil {
+					answers <- err == nil
+					return
+				}
+			}
+		})
+	}
+	return asked > 0 && <-answers
 }
 
 func (n *Node) handleHeard(body []byte) ([]byte, error) {
@@ -123,9 +157,9 @@ func (n *Node) uploadTime(sentOnBus int64) time.Duration {
 	return n.node.BeatInterval.Duration() + link.TransferTime(bytes)
 }
 
-// isolated reports whether no other node has replied to the heartbeat that was sent at about the given time.
-func (n *Node) isolated(sent time.Time) bool {
-	silent := n.node.Members().Silent(events.PathNATS, sent.Add(-leafReplyTimeout))
+// isolated reports whether no other node has been heard on the bus since shortly before the given time.
+func (n *Node) isolated(since time.Time) bool {
+	silent := n.node.Members().Silent(events.PathNATS, since.Add(-events.BeatEvery))
 	others := slices.DeleteFunc(n.node.Map().Names(nil), func(name string) bool { return name == n.self.Name })
 	return len(others) > 0 && len(silent) == len(others)
 }

@@ -1,0 +1,56 @@
+package members_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/members"
+)
+
+func TestTable_NeedsQuery(t *testing.T) {
+	table := table(t, cluster(1))
+	own, other := table.View().Map.ID(), events.MapID{Epoch: 2, Hash: 1}
+	want := func(what string, want bool, name string, held events.MapID, ms int) {
+		t.Helper()
+		if got := table.NeedsQuery(events.Beat{Node: name, Run: first, Map: held}, after(ms)); got != want {
+			t.Errorf("%s: %v, want %v", what, got, want)
+		}
+	}
+	table.Hear(info(t, "mac", cluster(1), true), events.PathTCP, noon)
+	want("a member that has answered only over TCP", true, "mac", own, 0)
+	table.Hear(info(t, "mac", cluster(1), true), events.PathNATS, noon)
+	want("a member that has answered on the bus", false, "mac", own, 0)
+	want("a node that waits to join", false, "stranger", own, 0)
+	want("a stranger with another map", true, "stranger", other, 0)
+	want("its next heartbeat", false, "stranger", other, 1000)
+	want("a later one", true, "stranger", other, 5000)
+}
+
+// TestTable_DistantNodeStaysUpLonger: TCP needs several round trips to recover from lost packets.
+func TestTable_DistantNodeStaysUpLonger(t *testing.T) {
+	for trip, upFor := range map[int]int{1: 3000, 150: 3000, 400: 8000, 5000: 30_000} {
+		table := table(t, cluster(1))
+		table.Link("mac").Observe(after(-trip), noon)
+		beats(0, "mac", first).say(table, noon)
+		for ms := 1000; ms <= upFor; ms += 1000 {
+			table.Beat(events.Beat{Node: "linux"}, events.PathNATS, after(ms))
+			if got := table.Up("mac", after(ms)); got != (ms < upFor) {
+				t.Errorf("at a round trip of %d ms, after %d ms of silence: up is %v", trip, ms, got)
+			}
+		}
+	}
+}
+
+// TestTable_ClaimBesideManyAnswers: the ordinary answers of a large cluster displace no claim.
+func TestTable_ClaimBesideManyAnswers(t *testing.T) {
+	table := table(t, cluster(1))
+	for i := range 1000 {
+		table.Deny(fmt.Sprint(i), noon)
+	}
+	table.Claim("q", info(t, "mac", cluster(2), true), noon)
+	if got, _ := table.Undenied(noon.Add(members.ClaimFor + time.Millisecond)); len(got) != 1 {
+		t.Errorf("%d claims stand, want 1", len(got))
+	}
+}
