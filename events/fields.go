@@ -190,7 +190,7 @@ func taken(op Op, u Update) fields {
 		return always | 1<<fieldKey | 1<<fieldVersion | 1<<fieldValue | 1<<fieldExpires | 1<<fieldDeleted |
 			1<<fieldNext | 1<<fieldWritten | 1<<fieldRaw | 1<<fieldCause
 	case OpRecords:
-		return ranged | 1<<fieldVersion
+		return ranged | 1<<fieldVersion | 1<<fieldSince
 	case OpDigest:
 		return ranged | 1<<fieldValue | 1<<fieldVersion
 	}

@@ -17,7 +17,7 @@ import (
 //	watch   Limit; Prefix and Feed
 //	prepare Key, Version, Head, Limit
 //	accept  Key, Value, Version, Written, Expires, Deleted, Next, Cause
-//	records After, UpTo, Version; To is the node that asks
+//	records After, UpTo, Version, Since; To is the node that asks
 //	digest  After, UpTo, Value, Version; To is the node that asks
 //
 // and Map, Left, ID, Sent and Brief for each. A field that the operation does
@@ -52,9 +52,11 @@ type Request struct {
 	Update Update    // update: what becomes of the record
 	If     Condition // update: only if this holds of it
 	Before Version   // update: of what must stand, for [IfVersion]
-	Since  Version   // update: [IfAbsent] also fails on a newer tombstone. Earlier versions ignore it
-	Next   Version   // accept: the coordinator's next stamp, to be promised as well; zero: none
-	Other  []byte    // update: rename's other key
+	// Since makes [IfAbsent] also fail on a newer tombstone. With records, the node is to reject ballots up to it, and
+	// confirms that with [Answer.Next]. Earlier versions ignore it.
+	Since Version
+	Next  Version // accept: the coordinator's next stamp, to be promised as well; zero: none
+	Other []byte  // update: rename's other key
 
 	// The flags and small numbers stand together: a connection copies each request
 	// a few times, and four bytes here and there made it a tenth longer.

@@ -25,6 +25,7 @@ func (n *Node) Heartbeat() events.Beat {
 	s, now := n.current.Load(), n.Clock.Now()
 	n.syncClock(now)
 	n.savePeers(now)
+	n.purgeIfClean()
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,

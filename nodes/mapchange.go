@@ -71,7 +71,7 @@ func (n *Node) installMap(m *placement.Map, earlier []*placement.Map) error {
 		n.writeMap.Store(before)
 		return fmt.Errorf("adopt map %s: %w", m.ID(), err)
 	}
-	n.Store.Forget(events.Version{}) // other nodes may now hold older records of deleted keys
+	n.suspendPurge()
 	n.barrier()
 	n.fastHeartbeatsUntil.Store(int64(n.Clock.Now().Sub(n.started) + fastHeartbeatsFor))
 	over := n.current.Load().superseded

@@ -3,7 +3,6 @@ package nodes
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -59,7 +58,6 @@ func (n *Node) HandlePeerInfo(info events.Info, path events.LinkPath) error {
 	n.handlePeerDate(info.Date, now)
 	n.learnEarlierMaps(info)
 	n.checkStore(&info)
-	n.purgeIfClean()
 	return nil
 }
 
@@ -165,12 +163,4 @@ func (n *snapshot) absenceError(v *members.View, now time.Time) error {
 	}
 	return fmt.Errorf("%w: a newer map may give the key to another node, and %s still uses %s",
 		events.ErrStaleMap, n.Name, n.Map.ID())
-}
-
-// purgeIfClean allows all tombstones to be purged once no map change is in progress. Until then they hide older records
-// on other nodes. With several copies, package repair decides this instead.
-func (n *Node) purgeIfClean() {
-	if s := n.current.Load(); !s.replicated() && n.members.View().Over() {
-		n.Store.Forget(events.LastAt(time.UnixMilli(math.MaxInt64)))
-	}
 }

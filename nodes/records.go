@@ -197,6 +197,7 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 	if at := n.refilled.Load(); at != nil {
 		last.Version = *at
 	}
+	last.Next = !r.Since.IsZero() && n.fenceForPeer(r.Since)
 	if last.Code == "" && n.promises.isEmpty() {
 		last.Status = events.StatusAbsent
 	}

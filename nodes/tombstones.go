@@ -1,10 +1,53 @@
 package nodes
 
-import "dht/events"
+import (
+	"math"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
+
+// purgeDelay postpones the purge of tombstones after a map change, where keys have one copy.
+type purgeDelay struct {
+	mu       sync.Mutex // guards what follows, and orders the calls of [Store.Forget]
+	changing bool       // a change was in progress when the node last looked
+	until    time.Time  // the end of the delay
+	over     bool       // the store has been told to purge
+}
+
+// suspendPurge keeps all tombstones, because other nodes may hold older records of deleted keys.
+func (n *Node) suspendPurge() {
+	d := &n.purgeDelay
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.changing, d.over = true, false
+	n.Store.Forget(events.Version{})
+}
+
+// purgeIfClean allows all tombstones to be purged once a map change is over and no moved record can still be in flight.
+// With several copies, package repair decides this instead.
+func (n *Node) purgeIfClean() {
+	d := &n.purgeDelay
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	s, now := n.current.Load(), n.Clock.Now()
+	switch {
+	case s.replicated() || d.over:
+	case s.Map != n.writeMap.Load() || !n.members.View().Over():
+		d.changing = true
+	case d.changing:
+		d.changing, d.until = false, now.Add(link.MaxWait)
+	case !now.Before(d.until):
+		d.over = true
+		n.Store.Forget(events.LastAt(time.UnixMilli(math.MaxInt64)))
+	}
+}
 
 // PurgeTombstones allows tombstones up to v to be purged, where keys have several copies. The caller knows that every
-// owner holds them or something newer, and that nothing older is in flight. The node rejects ballots up to v from then
-// on, so that a deleted value cannot return.
+// owner holds them or something newer. The node rejects ballots up to v from then on, so that a deleted value cannot
+// return.
 func (n *Node) PurgeTombstones(v events.Version) {
 	n.promises.reserveUpTo(v, func(err error) {
 		if err != nil {

@@ -26,6 +26,8 @@ const (
 	// slowestRate is the lowest bandwidth that is allowed for, in bytes a second. The largest value then takes just
 	// under MaxWait.
 	slowestRate = 20 << 10
+	// maxFirstSample limits what a single exchange can make of the round trip.
+	maxFirstSample = time.Second
 	// nearby is the difference in distance below which it does not matter which peer is used.
 	nearby = 20 * time.Millisecond
 
@@ -58,12 +60,15 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 	defer e.mu.Unlock()
 	took := max(answered.Sub(sent), 0)
 	e.updateDistance(took, sent, answered)
-	e.samples++
-	if e.samples == 1 || e.samples <= 3 && took < e.RoundTrip() { // the first may have met a pause
-		e.smoothed.Store(int64(took))
+	if sent.Before(e.lastLate) {
 		return
 	}
-	if sent.Before(e.lastLate) {
+	e.samples++
+	if e.samples == 1 || e.samples <= 3 && took < e.RoundTrip() { // the first may have met a pause
+		if took > MinHedgeDelay {
+			e.lastLate = answered
+		}
+		e.smoothed.Store(int64(min(took, maxFirstSample)))
 		return
 	}
 	if delay := e.HedgeDelay(); took > delay {

@@ -82,7 +82,10 @@ func TestEstimate_SteadyDistance(t *testing.T) {
 
 func TestEstimate_FirstSampleIsAPause(t *testing.T) {
 	var p path
-	p.exchange(1, 3*time.Second)
+	for range 20 {
+		p.Observe(p.now, p.now.Add(20*time.Second))
+	}
+	p.now = p.now.Add(20 * time.Second)
 	p.exchange(1, ms)
 	if hedge := p.HedgeDelay(); hedge != link.MinHedgeDelay {
 		t.Errorf("hedge delay %s", hedge)

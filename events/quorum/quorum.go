@@ -45,6 +45,9 @@ type Question struct {
 	Coordinators []string
 
 	Broadcast bool // every node hears what is asked, not only those whose answers are wanted
+
+	// Late reports [IsLate] for the time since the first request was sent. It may be nil if the caller gives up sooner.
+	Late func() bool
 }
 
 // Outcome is what the answers amount to.
@@ -186,6 +189,9 @@ func (t *Tally) judge() Outcome {
 	}
 	if a := t.newerMap(); a != nil {
 		return refused(a)
+	}
+	if t.mayHaveMissed() {
+		return Outcome{Err: errLate}
 	}
 	if t.q.Need > 0 {
 		return t.judgeAgreed()

@@ -86,7 +86,8 @@ type group struct {
 	answers   []events.Answer
 	answerBuf []events.Answer // buffer for the local node's answers
 	err       error           // why there are no answers; usually a *[NoAnswer]
-	sent      time.Time       // when it was sent to another node
+	sent      time.Time       // of a local group, only during a map change
+	remote    bool            // it was sent to another node
 	required  bool            // no other node can answer some of its requests
 	closed    atomic.Bool     // answered or abandoned
 	answered  atomic.Bool     // answers and err may be read
@@ -285,6 +286,9 @@ func (b *Batch) send(g *group) {
 	case g.op.Writes() && !b.acquireWrites(g):
 		g.onReply(nil, &NoAnswer{Cause: errClosing})
 	case g.index == b.roster.self:
+		if b.changing {
+			g.sent = b.coord.Node.Clock.Now()
+		}
 		g.answerBuf = slices.Grow(g.answerBuf, len(g.reqs))
 		b.coord.Proposer.DoUnbounded(g.op, g.reqs, g.answerBuf, g.onLocal)
 	case b.timedOut(g):
@@ -294,7 +298,7 @@ func (b *Batch) send(g *group) {
 	case g.await != nil:
 		g.await(g.onAwait)
 	default:
-		g.sent = b.coord.Node.Clock.Now()
+		g.sent, g.remote = b.coord.Node.Clock.Now(), true
 		g.node.peer.Send(g.op, g.reqs, g.onReply)
 	}
 }
@@ -305,7 +309,7 @@ func (g *group) completeAwait(err error) { g.complete(nil, err) }
 
 // complete records the node's answers or failure, unless the group was abandoned.
 func (g *group) complete(answers []events.Answer, err error) {
-	if g.op == events.OpGet && !g.sent.IsZero() {
+	if g.op == events.OpGet && g.remote {
 		g.node.recordAnswer(kindGet, g.sent, err)
 	}
 	if !g.closed.CompareAndSwap(false, true) {

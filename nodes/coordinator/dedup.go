@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 )
 
 // dedupCache keeps the answers to recent writes by ID, so that a resent write gets its first answer instead of running
@@ -120,6 +121,8 @@ type brief struct {
 const (
 	// dedupWindow is longer than any client keeps resending a write.
 	dedupWindow = 10 * time.Second
+	// dedupLifetime is how long outcomes are kept if memory allows, because a resend may be delayed on its way.
+	dedupLifetime = dedupWindow + link.MaxWait
 	// maxGenerationBytes limits the size of one generation.
 	maxGenerationBytes = 32 << 20
 	outcomeBytes       = 200 // per outcome
@@ -180,7 +183,7 @@ func (o *dedupCache) add(id string, n *outcome) {
 	o.young.bytes += len(id) + outcomeBytes
 	if !o.timerSet {
 		o.timerSet = true
-		o.after(dedupWindow, o.expire)
+		o.after(dedupLifetime, o.expire)
 	}
 }
 
@@ -190,7 +193,7 @@ func (o *dedupCache) expire() {
 	defer o.mu.Unlock()
 	o.rotate()
 	if len(o.old.byID) > 0 {
-		o.after(dedupWindow, o.expire)
+		o.after(dedupLifetime, o.expire)
 	} else {
 		o.timerSet = false
 	}

@@ -40,7 +40,7 @@ func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Dur
 	if within <= 0 {
 		within = c.Node.Members().Timeout(c.Timeout, now)
 	}
-	return &pending{coord: c, op: op, request: r, deadline: now.Add(within), reply: reply}
+	return &pending{coord: c, op: op, request: r, begun: now, deadline: now.Add(within), reply: reply}
 }
 
 // pending is a request that has no outcome yet.
@@ -48,6 +48,7 @@ type pending struct {
 	coord    *Coordinator
 	op       events.Op
 	request  events.Request
+	begun    time.Time // when the first round was sent, or earlier
 	deadline time.Time // for retries
 	noRetry  bool      // the batch that it came from does the retries
 	reply    func(events.Answer, error)
@@ -258,7 +259,7 @@ func (p *pending) agreed() (first *events.Answer) {
 func (p *pending) decide() {
 	c := p.coord
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,
-		Need: p.need}
+		Need: p.need, Late: func() bool { return quorum.IsLate(p.begun, c.Node.Clock.Now()) }}
 	switch {
 	case p.need > 0:
 		q.Coordinators = c.coordinators(p.m, p.request.Key)
@@ -345,6 +346,7 @@ func (p *pending) complete(o quorum.Outcome) {
 // retry restarts a request that was refused for its map, without effect. It reports false if time has run out.
 func (p *pending) retry() bool {
 	c := p.coord
+	p.begun = c.Node.Clock.Now()
 	if p.m.ID() != c.Node.Map().ID() {
 		p.start()
 		return true

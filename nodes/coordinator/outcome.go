@@ -127,6 +127,9 @@ func (b *Batch) escalate(q *batchItem, reply func(events.Answer, error)) {
 	asked := b.slots[q.first : q.first+q.n]
 	for _, at := range asked {
 		p.owners = append(p.owners, at.group.node.name)
+		if sent := at.group.sent; !sent.IsZero() && sent.Before(p.begun) {
+			p.begun = sent
+		}
 	}
 	if q.need > 0 {
 		for _, name := range b.coord.coordinators(p.m, q.req.Key) {
@@ -389,7 +392,7 @@ type nodeTimeout struct {
 
 // canFailOver reports whether g is an unanswered get that other owners can serve.
 func (g *group) canFailOver() bool {
-	return g.op == events.OpGet && !g.sent.IsZero() && !g.required && !g.closed.Load()
+	return g.op == events.OpGet && g.remote && !g.required && !g.closed.Load()
 }
 
 // hedgeDelay returns how long to wait before trying other owners, or 0 if no group can fail over.

@@ -23,6 +23,7 @@ type proposal struct {
 	need     int  // size of the quorum
 	requests []*request
 	deadline time.Time
+	readAt   time.Time // when the plain read began
 	write    *quorum.Write
 
 	current   attempt   // the record to be accepted
@@ -107,6 +108,7 @@ func (r *proposal) useCurrentMap() {
 
 // read fetches the record without a ballot, which suffices if the owners agree.
 func (r *proposal) read() {
+	r.readAt = r.register.proposer.Node.Clock.Now()
 	r.write.Read()
 	r.send(events.OpGet, events.Request{Raw: true})
 }
@@ -252,7 +254,8 @@ func (r *proposal) needsTime() bool {
 // been acknowledged or read before.
 func (r *proposal) afterRead() {
 	base, _ := r.write.Base()
-	if r.isExpired(&base) {
+	// A promise keeps records from moving past the read.
+	if r.isExpired(&base) || r.moved && quorum.IsLate(r.readAt, r.register.proposer.Node.Clock.Now()) {
 		r.prepare()
 		return
 	}

@@ -6,47 +6,49 @@ import (
 	"dht/events"
 )
 
-// known is what this node knows of all records up to a version, since a moment.
-type known struct {
-	upTo  events.Version
-	since time.Time
+// purge is the progress toward purging the tombstones up to a version.
+type purge struct {
+	upTo   events.Version
+	fenced bool      // the node accepts nothing up to that version any more
+	since  time.Time // when that took effect
 }
 
-// forget lets tombstones go that all owners hold, or something newer in their place. While one
-// does not, they keep the older record that it holds from coming back.
+// forget purges the tombstones that every owner holds, or has replaced by something newer. Until then they keep an
+// older record from coming back. It is called when nothing is left to copy.
 //
-// What all clocks had passed a while before the first of this node's present comparisons with each other one began
-// was stamped by then, and stored: this node holds that, or something newer. When it has compared everything once
-// more, all hold it. Then what is under way with something older has to be over. It is for when nothing is left to
-// be brought to anybody.
+// The node first fences a version, so that it gains no further tombstone up to it. A comparison with every other node
+// that begins afterwards brings them all those that it has. An older record that is still in flight is then rejected
+// everywhere: by a tombstone, or by the fence that has preceded its purge.
 func (r *Repair) forget() {
-	now := r.Node.Clock.Now()
 	if !r.Node.Clean() || len(r.Node.Members().View().Unclean) > 0 {
-		return // there may be older records elsewhere than at owners
+		return // other nodes than the owners may hold older records
 	}
-	if !r.shared.upTo.IsZero() {
-		if now.Sub(r.shared.since) > untilOver {
-			r.Node.PurgeTombstones(r.shared.upTo)
-			r.shared = known{}
-		}
-		return
-	}
+	now, p := r.Node.Clock.Now(), &r.purge
 	first := now
 	for _, o := range r.nodes {
 		if o.compared.Before(first) {
 			first = o.compared
 		}
 	}
-	if first.After(r.held.since) {
-		r.shared, r.held = known{r.held.upTo, now}, known{r.passed.At(first.Add(-slack)), first}
+	if p.fenced && first.After(p.since) {
+		r.Node.PurgeTombstones(p.upTo)
+		*p = purge{}
+	}
+	if p.upTo.IsZero() {
+		// Any version would be safe. The comparisons have fetched the records up to this one, so the fence will not
+		// be in the way of copies, and no current ballot is that old.
+		p.upTo = r.passed.At(first.Add(-slack))
+	}
+	if !p.fenced && !p.upTo.IsZero() && r.Node.Fence(p.upTo) {
+		p.fenced, p.since = true, now
 	}
 }
 
-// forgotten notes that one of the two nodes may have forgotten tombstones up to v.
+// forgotten notes that one of the two nodes may have purged tombstones up to v.
 func (o *other) forgotten(v events.Version) { o.gone = later(o.gone, v) }
 
-// hearClock takes how far another node's clock has come for good. One of an earlier version does not say it: then
-// nothing is forgotten.
+// hearClock records another node's clock watermark. A node of an earlier release reports none, and then nothing is
+// purged.
 func (r *Repair) hearClock(o *other, v events.Version) {
 	o.clock = v
 	all := r.Node.ClockWatermark()

@@ -9,8 +9,7 @@ import (
 	"dht/nodes/repair"
 )
 
-// A tombstone stays as long as one owner lacks it, and then for long enough that nothing
-// older can be on its way; when it goes nothing older is taken any more.
+// A tombstone stays as long as one owner lacks it. Once it is purged, nothing older is accepted.
 func TestRepair_ForgetsTombstones(t *testing.T) {
 	n := newNetwork(t, nil)
 	linux, key := n.Nodes["linux"], []byte("l1")
@@ -46,5 +45,30 @@ func TestRepair_ForgetsTombstones(t *testing.T) {
 	}
 	if promised := linux.Promised([]byte("l3")); promised.Compare(deleted) < 0 {
 		t.Errorf("promised for every key is only %s", promised)
+	}
+}
+
+// A tombstone that arrives during the last comparison before a purge may stay unknown to another owner. The node must
+// therefore have stopped accepting those versions before that comparison begins.
+func TestRepair_FencesBeforeItPurges(t *testing.T) {
+	n := newNetwork(t, nil)
+	linux, purges := n.Nodes["linux"], 0
+	r := repair.New(repair.Options{Node: linux, Ask: n.ask, Every: time.Nanosecond, Failed: func(error) {},
+		Wait: func(context.Context, time.Duration) error { return nil }})
+	for range 30 {
+		n.Advance(5 * time.Second)
+		for name, node := range n.Nodes { // advance the durable reservations
+			n.one(t, name, events.OpPrepare, events.Request{Key: []byte("l2"), Version: node.Clock.Next()})
+		}
+		fence, before := linux.Promised([]byte("l1")), linux.PurgedUpTo()
+		r.Round(t.Context())
+		if purged := linux.PurgedUpTo(); purged != before {
+			if purges++; purged.Compare(fence) > 0 {
+				t.Fatalf("purged up to %s, but accepted anything above %s during the comparison", purged, fence)
+			}
+		}
+	}
+	if purges == 0 {
+		t.Error("nothing was purged")
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/quorum"
 	"dht/nodes/reconcile"
 )
 
-// untilRead is how long whoever has begun to read may still ask this node for a record that
-// its owners did not have then: longer than any request takes.
-const untilRead = 5 * time.Second
+// untilRead is how long a record is kept after it was copied to its owners, for the reads that missed it there.
+const untilRead = quorum.MaxMovingRead + time.Second
 
 // sweepPage is how many records are handed over at a time.
 const sweepPage = reconcile.MaxEntries

@@ -9,34 +9,38 @@ import (
 	"dht/events"
 )
 
-// Refill takes everything that the others hold for this node, where its folder is new. One
-// that is only missing for a while may have what all the others lack: it wants them all.
+// Refill copies the node's records from the others, if its data directory is new. It needs them all, because one that
+// is down may hold what the rest lacks.
 //
-// As soon as any of them has ever promised anything, this node may have lost a disk. Then
-// what was asked of its earlier life has to be over first.
+// If any node has ever promised a ballot, this one may have lost a disk, and with it votes that are still being
+// counted. It then fences those rounds, and copies what they have stored meanwhile.
 func (r *Repair) Refill(ctx context.Context) error {
 	r.hurry = true
 	defer func() { r.hurry = false }()
-	waited, others := false, anew{}
-	for r.Node.Refilling() {
+	fenced, others := false, anew{}
+	for pause := minRefillPause; r.Node.Refilling(); {
 		promised, err := events.Version{}, r.follow(ctx)
-		if err == nil && r.by.Index(r.Node.Name) >= 0 { // else nobody holds anything for it
+		if err == nil && r.by.Index(r.Node.Name) >= 0 { // otherwise no node holds anything for it
 			promised, err = r.takeAll(ctx, others)
 		}
-		switch {
-		case err != nil:
-			r.Failed(err)
-			err = r.wait(ctx, retry)
-		case !promised.IsZero() && !waited:
-			waited = true
-			err = r.wait(ctx, untilOver)
-		default:
-			if err := r.bringBack(ctx, others); err != nil {
-				r.Failed(fmt.Errorf("recover records from the older data directory: %w", err))
+		if err == nil && !promised.IsZero() && !fenced {
+			err = r.fenceOthers(ctx, promised)
+			if fenced = err == nil; fenced {
+				continue
 			}
-			err = r.Node.FinishRefill(promised)
 		}
 		if err != nil {
+			r.Failed(err)
+			if err := r.wait(ctx, pause); err != nil {
+				return err
+			}
+			pause = min(pause+pause/4, maxRefillPause)
+			continue
+		}
+		if err := r.bringBack(ctx, others); err != nil {
+			r.Failed(fmt.Errorf("recover records from the older data directory: %w", err))
+		}
+		if err := r.Node.FinishRefill(promised); err != nil {
 			return err
 		}
 	}
@@ -44,11 +48,40 @@ func (r *Repair) Refill(ctx context.Context) error {
 }
 
 const (
-	retry = 100 * time.Millisecond
-	// untilOver is longer than any message to a node is under way, and any write waits for
-	// its answer.
-	untilOver = 5 * time.Second
+	minRefillPause = 100 * time.Millisecond
+	maxRefillPause = time.Second
+	// unfencedWait is the time to wait for a node of release 0.2.0, which has no fences. It outlasts that release's
+	// requests.
+	unfencedWait = 5 * time.Second
 )
+
+// fenceOthers makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
+// disk then gains no more votes.
+func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
+	open, begun := r.others(), r.Node.Clock.Now()
+	for {
+		var unconfirmed []string
+		for _, name := range open {
+			// The range is almost empty: only the last answer matters.
+			answers, err := r.ask(ctx, name, events.OpRecords, events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v})
+			if err != nil {
+				return err
+			}
+			if !answers[len(answers)-1].Next {
+				unconfirmed = append(unconfirmed, name)
+			}
+		}
+		if open = unconfirmed; len(open) == 0 {
+			return nil
+		}
+		if r.Node.Clock.Now().Sub(begun) > unfencedWait {
+			return nil
+		}
+		if err := r.wait(ctx, minRefillPause); err != nil {
+			return err
+		}
+	}
+}
 
 // takeAll takes what the others hold. It returns up to where this node may have promised something in an
 // earlier life: how far the others' clocks are, for they have asked for it; zero where there was none: nobody

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/events"
@@ -46,8 +47,8 @@ func (j *journals) refill(name string) (waits []time.Duration) {
 	return waits
 }
 
-// A node that has lost its disk lets what was asked of its earlier life be over, however
-// young the cluster is; then it holds what it held, and has promised what it may have promised.
+// A node that has lost its disk ends the rounds in which it may have voted, however young the cluster is. Then it holds
+// what it held, and has promised what it may have promised.
 func TestRefill_LostDisk(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
@@ -59,8 +60,12 @@ func TestRefill_LostDisk(t *testing.T) {
 	late := events.NewClock(time.Now).Next()
 	j.vote("linux", events.OpPrepare, events.Request{Key: []byte("k"), Version: late})
 	j.lose("mac")
-	if waits := j.refill("mac"); !slices.Contains(waits, 5*time.Second) {
-		t.Errorf("waits only for %v", waits)
+	j.refill("mac")
+	for _, name := range []string{"linux", "android"} { // together with mac's lost vote, one would be a quorum
+		answers, _ := j.ask(name, name, events.OpAccept, []events.Request{{Key: []byte("k"), Version: late}})
+		if answers[0].Status != events.StatusSuperseded {
+			t.Errorf("%s answers a delayed accept with %s", name, answers[0].Status)
+		}
 	}
 	for i := range 300 {
 		if key := fmt.Sprintf("key%013d", i); j.get("mac", key).Status != events.StatusFound {
@@ -76,6 +81,27 @@ func TestRefill_LostDisk(t *testing.T) {
 		}
 		j.open("mac")
 	}
+}
+
+// Nodes of release 0.2.0 ignore the fence, so a node that has lost its disk waits until their requests have timed out.
+func TestRefill_BesideNodesWithoutFences(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := openJournals(t, nodetest.Three(1, 3))
+		j.fill(1)
+		j.vote("linux", events.OpPrepare, events.Request{Key: []byte("k"), Version: events.NewClock(time.Now).Next()})
+		j.lose("mac")
+		r := repair.New(repair.Options{Node: j.nodes["mac"], Failed: func(err error) { t.Error(err) },
+			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+				reqs[0].Since = events.Version{}
+				return j.ask("mac", to, op, reqs)
+			},
+			Wait: func(_ context.Context, d time.Duration) error { time.Sleep(d); return nil }}) // in virtual time
+		begun := time.Now()
+		if err := r.Refill(t.Context()); err != nil || time.Since(begun) < 5*time.Second {
+			t.Errorf("the refill ended after %s: %v", time.Since(begun), err)
+		}
+	})
 }
 
 // A node that stops while it is being refilled takes the older half afterwards: as it is, and

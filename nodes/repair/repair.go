@@ -6,8 +6,8 @@
 // record is copied unchanged, including its version, and the owner treats it like an accept from a coordinator, so
 // repair needs no Paxos promise and breaks none.
 //
-// A tombstone is dropped when all owners hold it or something newer, and nothing older is in flight. Age alone never
-// makes that safe.
+// A tombstone is dropped when all owners hold it or something newer, and anything older would be rejected. Age alone
+// never makes that safe.
 //
 // The package has no sockets, goroutines or clock, and stores nothing: the caller supplies the means to send requests
 // and to wait. See docs/design/repair.md.
@@ -63,8 +63,7 @@ type Repair struct {
 	nodes  map[string]*other // the other nodes of that map
 	self   *other            // this node as the source or target of a copy
 	passed *events.Past      // by the clocks of all nodes
-	held   known             // what was recorded anywhere is recorded here, or something newer
-	shared known             // and at all its owners
+	purge  purge
 
 	sharing, moving handover // see share and bringHome
 
@@ -100,7 +99,7 @@ type other struct {
 }
 
 const (
-	// slack is how much older than the last contact a missed write may be.
+	// slack is how much older than the last contact a missed write usually is. Safety does not depend on it.
 	slack = 10 * time.Second
 
 	defaultEvery = 15 * time.Minute
@@ -130,7 +129,7 @@ func New(o Options) *Repair {
 // goBy starts over with a map, under which it is unknown which node holds what.
 func (r *Repair) goBy(m *placement.Map) {
 	before := r.nodes
-	r.by, r.nodes, r.held, r.shared = m, map[string]*other{}, known{}, known{}
+	r.by, r.nodes, r.purge = m, map[string]*other{}, purge{}
 	r.sharing, r.moving = newHandover(), newHandover()
 	r.passed = events.NewPast(2 * (r.every() + slack))
 	for _, name := range r.others() {

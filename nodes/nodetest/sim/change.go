@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"dht/events"
 	"dht/nodes/placement"
@@ -48,6 +49,9 @@ func (s *Simulation) change() {
 	s.noteWrongClocks()
 	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.law.ID(), c.Copies, c.Nodes)
 	s.machines[i].life.note(s.machines[i].life.node.AdoptMap(s.law, []*placement.Map{}))
+	if s.weather.stall > 0 {
+		s.after(s.upTo(time.Second), s.readAcrossStalls)
+	}
 	last := c.Nodes[len(c.Nodes)-1].Name
 	if !slices.ContainsFunc(s.machines, func(m *machine) bool { return m.name == last }) {
 		s.join(c)

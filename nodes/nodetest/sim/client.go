@@ -160,7 +160,7 @@ func (c *client) do(o Operation, then func()) {
 	}
 	op, r := c.request(&o)
 	sent := int64(1) // before: when does not matter
-	if r.Left = timeout.Milliseconds(); c.earlier {
+	if r.Left = c.weather.timeout().Milliseconds(); c.earlier {
 		r.Left, sent = 0, c.watch.time().UnixMilli()
 	}
 	o.Call = c.steps
@@ -181,10 +181,10 @@ func (c *client) do(o Operation, then func()) {
 		return
 	}
 	if c.by.Copies() < 2 {
-		(&call{client: c, operation: &o, op: op, r: r, until: c.now + timeout, end: end}).begin()
+		(&call{client: c, operation: &o, op: op, r: r, until: c.now + c.weather.timeout(), end: end}).begin()
 		return
 	}
-	c.after(timeout, func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
+	c.after(c.weather.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
 	if o.Kind == Get && !c.chance(0.2) {
 		c.read(r, end)
 		return
@@ -276,7 +276,7 @@ func (c *client) note(o *Operation, a *events.Answer) {
 	if o.Unknown {
 		c.lost++
 		i := len(c.history) - 1
-		c.after(settled, func() { c.history[i].Settled = c.steps })
+		c.after(settled+3*c.weather.stall, func() { c.history[i].Settled = c.steps })
 	}
 	switch a.Status {
 	case events.StatusStored:

@@ -67,7 +67,7 @@ type store struct {
 }
 
 func newStore(d *disk, l *life) *store {
-	return &store{disk: d, life: l, past: events.NewPast(keepDeleted)}
+	return &store{disk: d, life: l, past: events.NewPast(l.machine.weather.keepDeleted())}
 }
 
 // request is what one call wants to have written.
@@ -300,7 +300,7 @@ func (s *store) Forget(v events.Version) {
 // merge drops what may go by now.
 func (s *store) merge() {
 	now, upTo := s.life.clock.Now(), s.forgets
-	if oldest := s.past.At(now.Add(-keepDeleted)); oldest.Compare(upTo) < 0 {
+	if oldest := s.past.At(now.Add(-s.life.machine.weather.keepDeleted())); oldest.Compare(upTo) < 0 {
 		upTo = oldest
 	}
 	s.past.Note(now, s.newest)

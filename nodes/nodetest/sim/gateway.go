@@ -134,7 +134,7 @@ func (c *client) enter(op events.Op, r events.Request, end func(*events.Answer))
 	if l == nil || l.deaf || c.now < l.resumes {
 		return false
 	}
-	c.after(timeout, func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
+	c.after(c.weather.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
 	asked := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)

@@ -12,6 +12,7 @@ import (
 // after the other, and no time passes but between two of them.
 type loop struct {
 	*rand.Rand // everything that is left to chance
+	seed       uint64
 	now        time.Duration
 	steps      int64 // how much has happened
 	queue      queue
@@ -27,7 +28,7 @@ type event struct {
 }
 
 func newLoop(seed uint64, trace io.Writer) *loop {
-	return &loop{Rand: rand.New(rand.NewPCG(seed, 0)), trace: trace}
+	return &loop{Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed, trace: trace}
 }
 
 // after plans something; stop reports whether it had not happened yet.

@@ -23,7 +23,7 @@ type network struct {
 // link is the way from one party to another.
 type link struct{ from, to string }
 
-// latest bounds how late a message comes.
+// latest bounds how late a message comes, unless it stalls.
 const latest = 3 * time.Second
 
 // carry brings something from one party to another, if all goes well.
@@ -41,7 +41,10 @@ func (n *network) carry(from, to string, bring func()) {
 		if n.chance(w.twice) {
 			copies++
 		}
-		late = min(late, latest)
+		late = min(late+n.distance(from)+n.distance(to), latest)
+		if w.stall > 0 && n.chance(w.late/2) {
+			late = n.upTo(w.stall)
+		}
 		if l := (link{from, to}); from[0] == 'c' {
 			late = max(late, n.last[l]-n.now)
 			n.last[l] = n.now + late
@@ -90,6 +93,8 @@ func (p peer) timeout(reqs []events.Request) time.Duration {
 	switch w, members := coordinator.WaitFor(reqs), p.life.node.Members(); {
 	case w.HasDeadlines:
 		return w.Longest
+	case p.life.machine.weather.stall > 0: // as behind a long message
+		return p.life.machine.weather.stall
 	case w.Coordinated:
 		return members.Timeout(patience, p.life.clock.Now())
 	default:

@@ -27,7 +27,7 @@ func (c *call) begin() {
 		c.r.Version = c.clock.Next()
 	}
 	c.ask(quorum.Begin(quorum.Question{Op: c.op, Nodes: c.by.Names(nil), Owners: c.by.Names(c.by.Owners(c.r.Key, nil)),
-		Map: c.by.ID(), Broadcast: true}, c.r))
+		Map: c.by.ID(), Broadcast: true, Late: c.isLate()}, c.r))
 }
 
 // ask brings the operation to its end. What is not answered is sent again, where twice is as good as once.
@@ -41,7 +41,7 @@ func (c *call) ask(o *quorum.Operation) {
 		}
 	})
 	if op != events.OpUpdate {
-		c.after(left/2, func() { c.again = again() && op.Writes() || c.again })
+		c.after(min(left, timeout)/2, func() { c.again = again() && op.Writes() || c.again })
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 func (c *client) read(r events.Request, end func(*events.Answer)) {
 	owners := c.by.Names(c.by.Owners(r.Key, nil))
 	c.ask(quorum.Begin(quorum.Question{Op: events.OpGet, Nodes: c.by.Names(nil), Owners: owners, Map: c.by.ID(),
-		Need: quorum.Needed(r.Level, len(owners)), Coordinators: c.coordinators(r.Key), Broadcast: true}, r), end)
+		Need: quorum.Needed(r.Level, len(owners)), Coordinators: c.coordinators(r.Key), Broadcast: true,
+		Late: c.isLate()}, r), end)
 }
 
 // patienceShare of its timeout is what a client waits for owners that do not agree.
@@ -21,7 +22,7 @@ const patienceShare = 4
 
 // ask brings an operation to its end.
 func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
-	c.gather(o, timeout/patienceShare, (*quorum.Tally).Certain, func() {
+	c.gather(o, c.weather.timeout()/patienceShare, (*quorum.Tally).Certain, func() {
 		if o.Next() {
 			c.ask(o, end)
 		} else {

@@ -20,13 +20,14 @@ import (
 // Simulation is one run.
 type Simulation struct {
 	*loop
-	weather  weather
-	law      *placement.Map // the newest
-	machines []*machine
-	network  *network
-	clients  []*client
-	history  []Operation
-	writing  map[string]bool // keys that some client writes
+	weather   weather
+	law       *placement.Map // the newest
+	machines  []*machine
+	network   *network
+	clients   []*client
+	history   []Operation
+	distances map[string]time.Duration // of the parties so far; nil if all links are equal
+	writing   map[string]bool          // keys that some client writes
 
 	fewestNodes int // in any map so far
 
@@ -124,6 +125,7 @@ func RunEveryMatch(seed uint64, trace io.Writer) Result {
 
 func (s *Simulation) live() Result {
 	s.writing, s.fewestNodes = map[string]bool{}, s.weather.nodes
+	s.distances = map[string]time.Duration{}
 	s.weather.hadLate = s.weather.late > 0
 	s.log("weather", "%+v", s.weather)
 	s.network = &network{Simulation: s, cuts: map[link]bool{}, last: map[link]time.Duration{}}
@@ -145,11 +147,12 @@ func (s *Simulation) live() Result {
 	if !s.chance(s.weather.transactions) { // intents must go though nobody meets them
 		s.look()
 	}
-	s.run(longest + quiet)
+	end := longest + quiet + 4*s.weather.stall
+	s.run(end)
 	left, intents := s.tombstones(), s.intents()
 	s.look()
 	s.lookAtLent()
-	s.run(longest + quiet + afterwards)
+	s.run(end + afterwards + s.weather.stall)
 	s.law = s.inForce()
 	unclean := s.unclean()
 	for _, m := range s.machines {
@@ -164,7 +167,7 @@ func (s *Simulation) live() Result {
 // it; all go by one map; no link loses anything, or is so slow that a node is taken for silent.
 func (s *Simulation) isWell() bool {
 	w := &s.weather
-	if w.loss+w.late+w.wrong+w.transactions > 0 || w.delay > 2*time.Millisecond ||
+	if w.loss+w.late+w.wrong+w.transactions > 0 || w.delay > 2*time.Millisecond || w.stall > 0 || s.hasFarParties() ||
 		len(s.network.cuts) > 0 || s.now < s.calmFrom {
 		return false
 	}

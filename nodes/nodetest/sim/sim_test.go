@@ -73,6 +73,9 @@ func TestSimulation_Sleep(t *testing.T) { simulate(t, sim.RunSleep) }
 // TestSimulation_Batches is the same where clients also send pipelines of gets.
 func TestSimulation_Batches(t *testing.T) { simulate(t, sim.RunBatches) }
 
+// TestSimulation_Stalls is the same where messages are delayed by up to a minute.
+func TestSimulation_Stalls(t *testing.T) { simulate(t, sim.RunStalls) }
+
 // TestSimulation_OldFolder is the same where nothing goes wrong, but that a folder is put back from an older copy.
 func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 

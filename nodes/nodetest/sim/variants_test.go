@@ -59,8 +59,8 @@ var variants = []variant{
 		"s.after(took, func() { s.synced(requests) })",
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
-		"waited, others := false, anew{}",
-		"waited, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "49"},
+		"fenced, others := false, anew{}",
+		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "49"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
@@ -114,9 +114,9 @@ var sleeping = []variant{
 // ages are rules for what "a while ago" means then.
 var ages = []variant{
 	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
-		"known{r.passed.At(first.Add(-slack)), first}", "known{events.LastAt(first.Add(-slack)), first}", "7"},
+		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "7"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
-		"oldest := s.past.At(now.Add(-keepDeleted))", "oldest := events.LastAt(now.Add(-keepDeleted))", "7"},
+		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "7"},
 }
 
 // single are rules for keys that have one copy.
@@ -156,6 +156,11 @@ var batches = []variant{
 		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "121"},
 }
 
+// stalls are rules for messages that are delayed by up to a minute.
+var stalls = []variant{
+	{"a slow read of a moving key counts", "events/quorum/quorum.go", "if t.mayHaveMissed() {", "if false {", "17"},
+}
+
 // healing are rules for removing a node that stays down.
 var healing = []variant{
 	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "3"},
@@ -169,7 +174,7 @@ func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
-		"_Healing": healing}
+		"_Healing": healing, "_Stalls": stalls}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	var all []variant
 	for _, name := range simulations {

@@ -1,0 +1,73 @@
+package sim
+
+import (
+	"hash/fnv"
+	"io"
+	"math/rand/v2"
+	"time"
+
+	netlink "dht/events/link"
+	"dht/events/quorum"
+)
+
+// distance returns the delay that a party's own link adds to each of its messages. In half of the runs some parties are
+// far from the rest. It draws from a generator of its own, so that it is the same for the whole run.
+func (s *Simulation) distance(party string) time.Duration {
+	if !s.hasFarParties() {
+		return 0
+	}
+	d, ok := s.distances[party]
+	if !ok {
+		name := fnv.New64()
+		_, _ = name.Write([]byte(party))
+		choices := []time.Duration{0, 0, 0, 0, 5 * time.Millisecond, 20 * time.Millisecond, 75 * time.Millisecond, farthest}
+		d = choices[rand.New(rand.NewPCG(s.seed, name.Sum64())).IntN(len(choices))]
+		s.distances[party] = d
+	}
+	return d
+}
+
+const farthest = 200 * time.Millisecond
+
+func (s *Simulation) hasFarParties() bool { return s.distances != nil && s.seed%2 == 1 }
+
+// RunStalls is like [Run], but some messages are delayed by up to a minute, and nodes and clients wait that long for
+// answers. Keys move, disks are lost and tombstones are purged meanwhile.
+func RunStalls(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.weather = s.forecast()
+	w := &s.weather
+	if s.chance(0.4) {
+		s.oneCopy(w)
+	}
+	w.stall, w.late, w.loss, w.lent, w.entered = netlink.MaxWait, pick(s, 0.01, 0.03, 0.1), 0, 0, 0.5
+	w.twice = 0 // a node that clients ask alone does what it hears
+	w.clients, w.keys, w.requests, w.unknown, w.within = 8, 3, 10, 1, longest/3
+	w.think = w.within / 10
+	return s.live()
+}
+
+// readAcrossStalls stalls the links from each client to some nodes, and lets the client read a key by the newest map.
+func (s *Simulation) readAcrossStalls() {
+	for _, c := range s.clients {
+		for _, m := range s.machines {
+			if l := (link{c.name, m.name}); s.chance(0.3) {
+				s.network.last[l] = max(s.network.last[l], s.now+s.upTo(s.weather.stall))
+			}
+		}
+		c.by = s.inForce()
+		c.do(Operation{Client: c.number, Key: c.key(), Kind: Get}, func() {})
+	}
+}
+
+// timeout returns how long a client waits for a request.
+func (w *weather) timeout() time.Duration { return max(timeout, w.stall) }
+
+// isLate returns the function for [quorum.Question.Late], for a read that begins now.
+func (s *Simulation) isLate() func() bool {
+	begun := s.now
+	return func() bool { return s.now-begun > quorum.MaxMovingRead }
+}
+
+// keepDeleted returns the least age of a tombstone that a store drops.
+func (w *weather) keepDeleted() time.Duration { return max(keepDeleted, w.stall) }
