@@ -20,6 +20,7 @@ type promises struct {
 	reserved  events.Version            // the durable reservation
 	reserving events.Version            // the reservation that is being written, or zero
 	waiting   []reservationWaiter
+	sinceMap  *mapPromises // nil unless this process has adopted a map
 }
 
 // reservationWaiter is a callback that waits for the reservation to reach a version.
@@ -68,6 +69,7 @@ func (p *promises) promise(key []byte, v events.Version) {
 	p.newest = later(p.newest, v)
 	if len(p.keys) >= maxPromises {
 		p.floor = p.newest
+		p.sinceMap.absorb(p.keys)
 		clear(p.keys)
 	}
 	if v.Compare(p.floor) > 0 {
@@ -80,6 +82,9 @@ func (p *promises) raise(v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.floor, p.newest = later(p.floor, v), later(p.newest, v)
+	if p.sinceMap != nil {
+		p.sinceMap.floor = later(p.sinceMap.floor, v)
+	}
 }
 
 // reservation returns the durable reservation.

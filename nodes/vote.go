@@ -122,6 +122,9 @@ func (b *batch) accept(a *events.Answer, r *events.Request, current *events.Reco
 		return events.Record{}, false
 	}
 	promised := n.promises.of(r.Key)
+	if r.Version.Compare(promised) < 0 && n.isMovingIn(r) {
+		promised = n.promises.ofNewKey(r.Key)
+	}
 	again := r.Version == current.Version && !current.Corrupt
 	newest := later(promised, current.Version)
 	if current.Corrupt && r.Repair && r.AlsoAsked { // no other owner has anything newer than the damaged record

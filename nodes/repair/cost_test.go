@@ -59,6 +59,12 @@ func TestRepair_CostOfAJoin(t *testing.T) {
 			j := openJournals(t, clusterOf(1, c.copies, c.before...))
 			j.write(0, keys, 100, "")
 			cluster := run(t, j, c.path)
+			if c.copies > 1 {
+				for _, n := range j.nodes { // as in any cluster that has run for a while
+					n.PurgeTombstones(n.Clock.Next())
+				}
+				synctest.Wait()
+			}
 			cluster.adopt(clusterOf(2, c.copies, c.after...))
 			time.Sleep(2 * time.Minute)
 			cluster.wantAlike(keys)
