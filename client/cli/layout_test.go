@@ -55,7 +55,7 @@ var allowed = map[string][]string{
 	"dht/nodes/bus/inbox": {"dht/events", "dht/events/link"},
 	"dht/nodes/repair": {"dht/events/link", "dht/nodes/reconcile",
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
-	"dht/nodes/coordinator": {"dht/events/link",
+	"dht/nodes/coordinator": {"dht/events/link", "dht/nodes/members",
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
 	"dht/nodes/redis": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator",
 		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/redis/command", "dht/nodes/redis/lua", "dht/nodes/tcp",

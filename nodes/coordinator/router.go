@@ -129,18 +129,23 @@ func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 	n.finishProbe(err)
 }
 
-// remeasure pings the far nodes now and then. They get few quick requests, so nothing else would show that one has
-// come nearer. Only writes trigger it, so an idle node sends nothing.
+// remeasure pings the far nodes now and then, and more often until their distance is steady. They get few quick
+// requests, so nothing else would measure them. Only writes trigger it, so an idle node sends nothing.
 func (r *router) remeasure(now time.Time) {
-	const interval = 5 * time.Second
+	const unsteadyInterval, steadyInterval = 200 * time.Millisecond, 5 * time.Second
 	due, at := r.nextRemeasure.Load(), now.Sub(r.start)
-	if int64(at) < due || r.members.AllNear(now) || !r.nextRemeasure.CompareAndSwap(due, int64(at+interval)) {
+	if int64(at) < due || r.members.AllNear(now) || !r.nextRemeasure.CompareAndSwap(due, int64(at+steadyInterval)) {
 		return
 	}
 	for _, name := range r.members.View().Names() {
-		if name != r.self && r.members.Up(name, now) && link.IsFar(r.members.Link(name).Distance(), 0) {
-			r.node(name).ping()
+		l := r.members.Link(name)
+		if !link.IsFar(l.Distance(), 0) || !r.members.Up(name, now) {
+			continue
 		}
+		if link.IsFar(l.Distance(), l.SteadyDistance()) {
+			r.nextRemeasure.Store(int64(at + unsteadyInterval))
+		}
+		r.node(name).ping()
 	}
 }
 

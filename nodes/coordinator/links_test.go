@@ -1,0 +1,215 @@
+package coordinator_test
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/coordinator"
+	"dht/nodes/nodetest"
+)
+
+// wan is a cluster of three copies in virtual time, in which android is behind a slow link.
+type wan struct {
+	engines
+	roundTrip time.Duration
+	rate      int // bytes a second
+	reliable  bool
+
+	mu   sync.Mutex
+	sent []wanRequest
+}
+
+// wanRequest is a request that one node has sent to another.
+type wanRequest struct {
+	from, to string
+	op       events.Op
+	events.Request
+}
+
+func newWAN(t *testing.T, roundTrip time.Duration, rate int, reliable bool) *wan {
+	w := &wan{roundTrip: roundTrip, rate: rate, reliable: reliable}
+	w.Cluster, w.byName = nodetest.NewCluster(t, nodetest.Three(1, 3)), map[string]*coordinator.Coordinator{}
+	w.Patience = 2 * time.Second
+	for from, node := range w.Nodes {
+		peer := func(to string) coordinator.Peer { return wanPeer{w, from, to} }
+		w.byName[from] = coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Peer: peer,
+			Proposer: w.Rounds(from, peer)})
+	}
+	heartbeats := time.NewTicker(events.BeatEvery)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for {
+			select {
+			case <-heartbeats.C:
+				w.exchangeHeartbeats()
+			case <-t.Context().Done():
+				return
+			}
+		}
+	})
+	t.Cleanup(running.Wait)
+	return w
+}
+
+func (w *wan) exchangeHeartbeats() {
+	for _, from := range w.Nodes {
+		b := from.Heartbeat()
+		for _, to := range w.Nodes {
+			to.HandleHeartbeat(b, events.PathNATS)
+		}
+	}
+}
+
+// take returns the requests that were sent since the last call, and that match.
+func (w *wan) take(match func(wanRequest) bool) []wanRequest {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	sent := w.sent
+	w.sent = nil
+	return slices.DeleteFunc(sent, func(r wanRequest) bool { return !match(r) })
+}
+
+type wanPeer struct {
+	*wan
+	from, to string
+}
+
+func (p wanPeer) Reliable() bool { return p.reliable }
+
+func (p wanPeer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+	reqs, size := slices.Clone(reqs), 0
+	p.mu.Lock()
+	for _, r := range reqs {
+		p.sent, size = append(p.sent, wanRequest{p.from, p.to, op, r}), size+len(r.Value)
+	}
+	delay, estimate := time.Millisecond, p.Nodes[p.from].Members().Link(p.to)
+	if p.from == "android" || p.to == "android" {
+		delay = p.roundTrip + time.Duration(size)*time.Second/time.Duration(cmp.Or(p.rate, 1e9))
+	}
+	p.mu.Unlock()
+	if size < link.LongMessage {
+		size = 0
+	}
+	estimate.AddInFlight(size)
+	time.AfterFunc(delay, func() {
+		p.byName[p.to].Proposer.Do(op, reqs, func(answers []events.Answer) {
+			estimate.AddInFlight(-size)
+			done(answers, nil)
+		})
+	})
+}
+
+// warmUp writes keys of android through linux, until the nodes have measured their links.
+func (w *wan) warmUp(t *testing.T) {
+	for i := range 20 {
+		w.want(t, "linux", events.OpPut, put(fmt.Sprint("a", i), "v"), "stored")
+		time.Sleep(200 * time.Millisecond)
+	}
+	w.take(func(wanRequest) bool { return false })
+}
+
+// Two near nodes are a quorum, so their clients never wait for the third, whichever node is the first owner.
+func TestLinks_NearDoesNotWaitForFar(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, 150*time.Millisecond, 0, true)
+		w.warmUp(t)
+		for _, key := range []string{"a", "l", "m"} {
+			begun := time.Now()
+			w.want(t, "linux", events.OpPut, put(key, "v"), "stored")
+			w.want(t, "linux", events.OpGet, put(key, ""), "found v")
+			if took := time.Since(begun); took >= w.roundTrip {
+				t.Errorf("a put and a get of %s took %s", key, took)
+			}
+		}
+	})
+}
+
+// All nodes choose the same coordinator for a key of the far node, and return to the order of the map when that has
+// come near.
+func TestLinks_NodesAgreeOnTheCoordinator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, 150*time.Millisecond, 0, true)
+		coordinators := func() []string {
+			w.warmUp(t)
+			for _, at := range []string{"linux", "mac", "android"} {
+				w.want(t, at, events.OpPut, put("a-hot", at), "stored")
+			}
+			var names []string
+			for _, r := range w.take(func(r wanRequest) bool { return r.op == events.OpAccept }) {
+				names = append(names, r.from)
+			}
+			return slices.Compact(names)
+		}
+		if got := coordinators(); len(got) != 1 || got[0] == "android" {
+			t.Errorf("while android is far, the key is coordinated by %v", got)
+		}
+		w.mu.Lock()
+		w.roundTrip = time.Millisecond
+		w.mu.Unlock()
+		time.Sleep(10 * time.Second)
+		if got := coordinators(); !slices.Equal(got, []string{"android"}) {
+			t.Errorf("once android is near, the key is coordinated by %v", got)
+		}
+	})
+}
+
+// A value that takes ten times the default timeout is stored, and crosses the link once for each other owner.
+func TestLinks_LongValueIsSentOnce(t *testing.T) {
+	for _, reliable := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWAN(t, 40*time.Millisecond, 50_000, reliable)
+			w.want(t, "android", events.OpPut, put("a", strings.Repeat("x", 1_000_000)), "stored")
+			time.Sleep(time.Minute)
+			if sent := w.take(func(r wanRequest) bool { return len(r.Value) > 0 }); len(sent) != 2 {
+				t.Errorf("reliable %t: the value was sent %d times", reliable, len(sent))
+			}
+		})
+	}
+}
+
+// An explicit timeout is a deadline: a long one is used up, and a short one is not extended for a slow transfer.
+func TestLinks_Deadlines(t *testing.T) {
+	for _, tt := range []struct {
+		roundTrip, within time.Duration
+		size              int
+		stored            bool
+	}{
+		{4 * time.Second, 20 * time.Second, 1, true},
+		{40 * time.Millisecond, 3 * time.Second, 1_000_000, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWAN(t, tt.roundTrip, 50_000, true)
+			begun, outcome := time.Now(), make(chan error, 1)
+			w.byName["android"].Do(events.OpPut, put("a", strings.Repeat("x", tt.size)), tt.within,
+				func(_ events.Answer, err error) { outcome <- err })
+			if err := <-outcome; (err == nil) != tt.stored || time.Since(begun) > tt.within {
+				t.Errorf("%+v: %v after %s", tt, err, time.Since(begun))
+			}
+		})
+	}
+}
+
+// A resend that a slow link has delayed by a minute still gets the first answer.
+func TestLinks_LateResendIsRecognized(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		time.Sleep(time.Minute) // a node that has just started refuses resends
+		add := events.Request{Key: []byte("l"), Value: []byte("1"), Update: events.UpdateAdd, ID: []byte("id")}
+		for add.Sent = 0; add.Sent < 2; add.Sent++ {
+			answered := make(chan []events.Answer, 1)
+			w.byName["linux"].Proposer.Do(events.OpUpdate, []events.Request{add}, func(a []events.Answer) { answered <- a })
+			if a := (<-answered)[0]; string(a.Value) != "1" {
+				t.Errorf("attempt %d: %s %s %s", add.Sent+1, a.Status, a.Value, a.Error)
+			}
+			time.Sleep(link.MaxWait)
+		}
+	})
+}

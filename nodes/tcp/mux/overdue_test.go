@@ -1,0 +1,88 @@
+package mux_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/tcp/mux"
+)
+
+const timeout = 2 * time.Second
+
+// wantOverdue checks that a request times out so long after begun.
+func wantOverdue(t *testing.T, to receiver, begun time.Time, least, most time.Duration) {
+	t.Helper()
+	got := <-to
+	if took := time.Since(begun); !errors.Is(got.err, mux.ErrOverdue) || took < least || took > most {
+		t.Errorf("%v after %s, want a timeout after %s to %s", got.err, took, least, most)
+	}
+}
+
+func TestConn_TimeoutFollowsTheLink(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		begun := time.Now()
+		_, to := send(t, c, mux.Request{Op: events.OpGet, Timeout: timeout})
+		c.Link.Observe(begun.Add(-400*time.Millisecond), begun)
+		wantOverdue(t, to, begun, 8*time.Second, 8*time.Second)
+	})
+}
+
+// A long request extends its own timeout and those of the requests beside it, but only until it is answered.
+func TestConn_LongRequest(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+		begun := time.Now()
+		_, short := send(t, c, mux.Request{Op: events.OpGet, Timeout: timeout})
+		number, long := send(t, c, mux.Request{Op: events.OpPut, Message: make([]byte, 1_000_000), Timeout: timeout})
+		time.Sleep(30 * time.Second)
+		if !c.Congested() || c.Link.InFlight() != 1_000_000 {
+			t.Errorf("congested %t, %d bytes in flight", c.Congested(), c.Link.InFlight())
+		}
+		n.reply(t, number, "stored")
+		if got := <-long; got.err != nil || c.Congested() || c.Link.InFlight() != 0 {
+			t.Errorf("%v; congested %t, %d bytes in flight", got.err, c.Congested(), c.Link.InFlight())
+		}
+		wantOverdue(t, short, begun, 30*time.Second, 30*time.Second+timeout)
+	})
+}
+
+func TestConn_LongReplyCongests(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+		number, to := send(t, c, mux.Request{Op: events.OpGet, Timeout: timeout})
+		<-n.asked
+		reply := mux.AppendReply(nil, number, make([]byte, 100_000))
+		for i, part := range [][]byte{reply[:50_000], reply[50_000:]} {
+			if _, err := n.Write(part); err != nil {
+				t.Fatal(err)
+			}
+			if synctest.Wait(); c.Congested() != (i == 0) {
+				t.Errorf("after part %d: congested %t", i, c.Congested())
+			}
+		}
+		if got := <-to; got.err != nil {
+			t.Error(got.err)
+		}
+	})
+}
+
+// A patient request is awaited while the node answers pings, up to the limit.
+func TestConn_Patient(t *testing.T) {
+	for pongs, want := range map[int]time.Duration{0: timeout, 10: 10*timeout/2 + timeout, 59: link.MaxWait} {
+		connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+			begun := time.Now()
+			number, to := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout, Patient: true})
+			<-n.asked
+			for range pongs {
+				if r := <-n.asked; r.Op != mux.OpPing {
+					t.Fatalf("the node gets %s", r.Op)
+				}
+				number++
+				n.reply(t, number, "")
+			}
+			wantOverdue(t, to, begun, want, want)
+		})
+	}
+}
