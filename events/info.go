@@ -43,6 +43,7 @@ type Info struct {
 	Load
 	Links     []Link    `json:"links,omitempty"`
 	Down      []string  `json:"down,omitempty"` // nodes of the map that it does not hear, in map order
+	Far       []FarNode `json:"far,omitempty"`  // so that a new client knows which nodes not to wait for
 	Addresses Addresses `json:"addresses,omitzero"`
 	Repair    Repair    `json:"repair,omitzero"`
 	Stream    *Stream   `json:"stream,omitempty"` // nil: its journal is in a folder
@@ -55,6 +56,13 @@ type Info struct {
 
 	Settings string `json:"settings,omitempty"` // a digest of its replicated settings; empty in v0.2.0 and older
 	Users    string `json:"users,omitempty"`    // a digest of the users that it admits
+}
+
+// FarNode is a node that is far from the reporting one, or remote.
+type FarNode struct {
+	Node       string `json:"node"`
+	DistanceMS int64  `json:"distance_ms,omitempty"` // the round trip; 0 if the node is near
+	Remote     bool   `json:"remote,omitempty"`      // see [Beat.Remote]
 }
 
 // ChangeOver reports whether the node knows that nobody holds a record by an earlier map. Before

@@ -29,7 +29,7 @@ func (n *snapshot) Info() events.Info {
 	info.Rule, info.Cluster = n.rule(), n.Map.Cluster()
 	info.Keys, info.Bytes, info.Misplaced = stats.Keys, stats.Bytes, max(0, n.misplaced-int(n.dropped.Load()))
 	info.Remembers, info.Origins, info.Down = n.members.Remembered(), n.members.Origins(), n.members.Down(now)
-	info.ClockOffMS = n.members.ClockOff(now).Milliseconds()
+	info.ClockOffMS, info.Far = n.members.ClockOff(now).Milliseconds(), n.members.Far()
 	info.Unready, info.Warning = n.unready(), n.Warning()
 	info.Build, info.OS = n.Build, runtime.GOOS
 	info.Load, info.Links, info.Repair, info.Stream = n.meter.load(), n.Links(), n.repairStatus(), n.streamStatus()
