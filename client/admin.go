@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"dht/events"
@@ -27,9 +29,9 @@ type NodeStatus struct {
 	Asked, Heard time.Time
 }
 
-// Status returns the state of every node in the cluster map. A node is down if it does not answer in time. Status does
-// not wait long for a node that all others consider down or have lost their routes to. If no node answers, it returns
-// [events.ErrUnreachable].
+// Status returns the state of every node in the cluster map. A node is down if it does not answer within the timeout or
+// by the deadline of ctx. Status does not wait long for a node that all others consider down or have lost their routes
+// to. If no node answers, it returns [events.ErrUnreachable].
 func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
 	m, _ := c.cachedMap()
 	overBus := busOf(c.transport) != nil
@@ -125,7 +127,7 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	}
 	names := m.Names(nil)
 	for _, node := range c.upFirst(names) {
-		ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+		ctx, cancel := context.WithTimeout(ctx, c.applyTimeout())
 		answer, answered, err := c.applyAt(ctx, node, events.AppendRequests(nil, events.Request{Value: value}))
 		cancel()
 		switch {
@@ -142,8 +144,8 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 		events.ErrUnknown)
 }
 
-// applyTimeout is longer than the nodes take to decide.
-const applyTimeout = 5 * time.Second
+// applyTimeout returns a time that is longer than the nodes take to decide.
+func (c *Client) applyTimeout() time.Duration { return 5*time.Second + c.links.clusterTimeout(0) }
 
 func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
 	answer events.Answer, answered bool, err error) {
@@ -192,24 +194,24 @@ func (c *Client) checkHashTags(ctx context.Context, m *placement.Map, next event
 	return nil
 }
 
-// fetchInfo returns a node's info, or nil if the node does not respond within the client's timeout.
-func (c *Client) fetchInfo(ctx context.Context, node string) (got *events.Info) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+// fetchInfo returns a node's info, or nil if the node does not respond within the client's timeout. It repeats the
+// request, because the node may be starting.
+func (c *Client) fetchInfo(ctx context.Context, node string) *events.Info {
+	ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node))
 	defer cancel()
-	for pause := firstRetryDelay; got == nil && ctx.Err() == nil; pause *= 2 {
-		once, stop := context.WithTimeout(ctx, pause)
-		_, _ = c.transport.Ask(once, node, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
-			if info, err := events.DecodeInfo(reply); err == nil && info.Node == node {
-				got = &info
+	var got atomic.Pointer[events.Info]
+	var calls sync.WaitGroup
+	for pause := c.links.hedgeDelay(node); ctx.Err() == nil; pause *= 2 {
+		calls.Go(func() {
+			if info, _ := c.requestInfo(ctx, node); info != nil {
+				got.Store(info)
+				cancel()
 			}
-			return got != nil
 		})
-		if got == nil {
-			<-once.Done()
-		}
-		stop()
+		sleep(ctx, pause)
 	}
-	return got
+	calls.Wait()
+	return got.Load()
 }
 
 // ConfirmLoss tells a node whose data is missing that the data is permanently lost, so that it serves again from its
@@ -222,7 +224,7 @@ func (c *Client) ConfirmLoss(ctx context.Context, node string) error {
 	if m.Index(node) < 0 {
 		return fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, node)
 	}
-	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.applyTimeout())
 	defer cancel()
 	request := events.AppendRequests(nil, events.Request{Value: []byte(events.ConfirmLoss)})
 	switch answer, answered, err := c.applyAt(ctx, node, request); {
@@ -240,7 +242,7 @@ func (c *Client) ConfirmLoss(ctx context.Context, node string) error {
 // verbs serve the dht command, and may change between releases. Nodes of v0.2.0 and older return
 // [events.ErrBadRequest].
 func (c *Client) Manage(ctx context.Context, node, verb string, body []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.applyTimeout())
 	defer cancel()
 	request := events.AppendRequests(nil, events.Request{Value: events.EncodeVerb(verb, body)})
 	switch answer, answered, err := c.applyAt(ctx, node, request); {
@@ -421,15 +423,16 @@ func explanation(m *placement.Map, r Result, err error) Explanation {
 
 // inspect reads key from every node once, without repairing it.
 func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Result, error) {
-	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
+	caller, o := ctx, &options{allAnswers: true}
+	o.deadline, _ = c.deadline(ctx)
+	ctx, o.wait = c.startWait(ctx, o.deadline, c.patient)
+	defer o.wait.stop()
 	owners := m.Names(m.Owners(key, nil))
 	tally := quorum.New(quorum.Question{Op: events.OpGet, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: true,
 		Need: quorum.Needed(events.LevelQuorum, len(owners))})
 	r := events.Request{Key: key, Map: m.ID()}
-	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r}, tally, &options{allAnswers: true})
-	_, err := c.sendBroadcast(ctx, q)
+	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r, Nodes: owners}, tally, o)
+	_, err := c.sendBroadcast(ctx, q, o)
 	outcome := tally.Outcome()
 	if err == nil {
 		err = outcome.Err

@@ -17,7 +17,23 @@ import (
 // doBroadcast executes a request by sending it to every node. If owners decide independently, one may have applied an
 // earlier attempt even though the last attempt failed. The outcome is then unknown.
 func (c *Client) doBroadcast(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
+	if err := events.CheckKey(r.Key); err != nil {
+		return Result{Key: r.Key, Status: events.StatusError}, err
+	}
+	if op == events.OpGet && !o.allAnswers && !r.Head {
+		r.Limit = maxBroadcastValue
+	}
+	if op == events.OpGet {
+		o.early = c.sendEarly(ctx, r, o)
+		defer o.early.close()
+	}
+	if c.mapFor(ctx, o) == nil {
+		return Result{Key: r.Key, Status: events.StatusError}, withContextErr(ctx, o.mapErr)
+	}
 	result, err := c.retryBroadcast(ctx, op, r, o)
+	if errors.Is(err, errLongValue) {
+		return c.getLongValue(ctx, r, o)
+	}
 	if o.partial && err != nil && !errors.Is(err, events.ErrUnknown) {
 		err = fmt.Errorf("%w: some owners may have applied the write, but not all: %w", events.ErrUnknown, err)
 	}
@@ -29,16 +45,13 @@ const maxBroadcastAttempts = 4
 
 // retryBroadcast broadcasts a request until a retry would not change the outcome. A node that rejects the request
 // because of the clock, the map or a newer version has applied nothing, and its answer tells how to correct the
-// request. Conflicts with other writers of the key are retried until the deadline.
+// request. Conflicts with other writers of the key are retried until the timeout.
 func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Request, o *options) (Result, error) {
 	result := Result{Key: r.Key, Status: events.StatusError}
-	if err := events.CheckKey(r.Key); err != nil {
-		return result, err
-	}
 	caller := ctx
 	op = o.conditional(op, &r)
-	ctx, cancel := withDeadline(ctx, o.deadline)
-	defer cancel()
+	ctx, o.wait = c.startWait(ctx, o.deadline, c.patient)
+	defer o.wait.stop()
 	var stale error // the last refusal by a node that has not adopted the map yet
 	for left, refused := maxBroadcastAttempts, (events.MapID{}); ; {
 		m, err := c.currentMap(ctx)
@@ -74,8 +87,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused:
 			stale = outcome.Err
 			left++ // retry until the deadline
-			waitForMapAdoption(ctx)
-			if ctx.Err() != nil {
+			if !sleep(ctx, mapAdoptionPause) {
 				return result, withContextErr(caller, outcome.Err)
 			}
 		case errors.Is(outcome.Err, events.ErrStaleMap):
@@ -84,13 +96,8 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 	}
 }
 
-// waitForMapAdoption pauses for a node that has not yet adopted the current map, which usually takes under a second.
-func waitForMapAdoption(ctx context.Context) {
-	select {
-	case <-time.After(100 * time.Millisecond):
-	case <-ctx.Done():
-	}
-}
+// mapAdoptionPause is the wait for a node that has not yet adopted the current map, which usually takes under a second.
+const mapAdoptionPause = 100 * time.Millisecond
 
 // broadcastOnce makes one attempt. It broadcasts each message of the operation and waits until its outcome is decided.
 // sent is the number of times that the last message was sent.
@@ -98,7 +105,7 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	o *options) (_ quorum.Outcome, sent int) {
 	owners := m.Names(m.Owners(r.Key, nil))
 	if op.Writes() && !slices.ContainsFunc(owners, c.isUp) {
-		if outcome := c.probeOwners(ctx, m, r.Key); outcome.Err != nil {
+		if outcome := c.probeOwners(ctx, m, r.Key, o); outcome.Err != nil {
 			return outcome, 0
 		}
 		o.ownersProbed = true
@@ -106,7 +113,14 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	operation := c.newOperation(ctx, m, op, r, owners, o)
 	for step, more := 0, true; more; step++ {
 		var err error
-		sent, err = c.sendBroadcast(ctx, c.newBroadcast(operation.Ask(), operation.Tally(), o))
+		b := c.newBroadcast(operation.Ask(), operation.Tally(), o)
+		if !o.allAnswers && c.links.uneven.Load() {
+			b.near = c.quorumOf(m, owners)
+		}
+		sent, err = c.sendBroadcast(ctx, b, o)
+		if b.longValueAt != "" {
+			o.longValueAt, err = b.longValueAt, errLongValue
+		}
 		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // an earlier message may have been applied
 			return quorum.Outcome{Status: events.StatusError, Err: err}, sent
 		}
@@ -129,14 +143,14 @@ func (c *Client) newOperation(ctx context.Context, m *placement.Map, op events.O
 	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers,
 		Broadcast: true}
 	if m.Copies() > 1 {
-		question = c.replicatedQuestion(ctx, question, &r)
+		question = c.replicatedQuestion(ctx, m, question, &r)
 	}
 	return quorum.Begin(question, r)
 }
 
 // sendBroadcast sends b to every node and collects answers until b needs no more. It returns the number of times that
 // the message was sent.
-func (c *Client) sendBroadcast(ctx context.Context, b *broadcast) (sent int, err error) {
+func (c *Client) sendBroadcast(ctx context.Context, b *broadcast, o *options) (sent int, err error) {
 	defer b.stopTimer()
 	text := events.AppendRequests(nil, *b.ask.Request)
 	m := idempotentMessage(b.ask.Op, text)
@@ -152,17 +166,25 @@ func (c *Client) sendBroadcast(ctx context.Context, b *broadcast) (sent int, err
 	m.Reached = b.recordReachability
 	ctx, b.stop = context.WithCancel(ctx)
 	defer b.stop()
-	return c.transport.Ask(ctx, "", m, b.handleReply)
+	e := exchange{b.ask.Nodes, len(text)}
+	if early := o.early; early != nil {
+		o.early = nil // it stands for the first message only
+		o.wait.expect(e)
+		if early.collect(ctx, b.handleReply) {
+			return 1, nil
+		}
+	}
+	return o.wait.ask(ctx, "", m, e, b.handleReply)
 }
 
 // newBroadcast prepares the next message of an operation.
 func (c *Client) newBroadcast(ask *quorum.Ask, tally *quorum.Tally, o *options) *broadcast {
-	b := &broadcast{client: c, ask: *ask, allAnswers: o.allAnswers, tally: tally}
+	b := &broadcast{client: c, ask: *ask, allAnswers: o.allAnswers, tally: tally, begun: time.Now()}
 	if !o.ownersProbed {
 		b.down = c.downNodes()
 	}
 	if ask.Op.Writes() {
-		b.begun, b.firstSent = time.Now(), cmp.Or(o.clock, c.clock).Now().UnixMilli()
+		b.firstSent = cmp.Or(o.clock, c.clock).Now().UnixMilli()
 	}
 	return b
 }
@@ -175,11 +197,13 @@ type broadcast struct {
 	begun      time.Time
 	allAnswers bool // see [AllAnswers]
 
-	tally     *quorum.Tally
-	stop      func()      // stops collecting answers
-	down      []string    // nodes believed down when the message was sent
-	grace     *time.Timer // limits the wait for the remaining nodes; nil until started
-	sawAbsent bool        // a node reported that it has no value
+	tally       *quorum.Tally
+	stop        func()      // stops collecting answers
+	down        []string    // nodes believed down when the message was sent
+	near        []string    // the nearest owners that suffice; nil if no node is far, or all answers are wanted
+	longValueAt string      // a node whose value exceeds [maxBroadcastValue]
+	grace       *time.Timer // limits the wait for the remaining nodes; nil until started
+	sawAbsent   bool        // a node reported that it has no value
 }
 
 // encodeResend returns the message to send when answers are missing. It marks a write as a resend, so that the nodes
@@ -187,6 +211,9 @@ type broadcast struct {
 // apply it twice, so the broadcast is stopped instead.
 func (b *broadcast) encodeResend() []byte {
 	r := *b.ask.Request
+	if r.Left > 0 {
+		r.Left = max(1, r.Left-time.Since(b.begun).Milliseconds())
+	}
 	if b.firstSent != 0 {
 		now := time.Now()
 		if hasSlept(now.Round(0).Sub(b.begun.Round(0)), now.Sub(b.begun)) {
@@ -211,8 +238,12 @@ func (b *broadcast) handleReply(reply []byte) (enough bool) {
 
 // add records an answer, and reports whether no more are needed. Concluding that a key is absent takes every node that
 // is up, because one may hold a newer map with other owners. A node believed down is awaited only briefly, and only if
-// the outcome depends on it: a write may have reached it anyway.
+// the outcome depends on it: a write may have reached it anyway. A far node is not awaited if the near owners suffice.
 func (b *broadcast) add(a events.Answer) (enough bool) {
+	if a.Code == events.ErrTooLarge && b.ask.Op == events.OpGet && b.ask.Request.Limit > 0 {
+		b.longValueAt = a.Node
+		return true
+	}
 	b.tally.Add(a)
 	b.sawAbsent = b.sawAbsent || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted
 	certain := b.tally.Certain()
@@ -223,13 +254,16 @@ func (b *broadcast) add(a events.Answer) (enough bool) {
 		return true
 	}
 	silent := b.tally.Silent()
-	switch others := slices.ContainsFunc(silent, b.wasUp); {
-	case certain && !others:
+	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
+	allFar := !slices.ContainsFunc(awaited, func(node string) bool { return !b.client.isBeyond(node, b.near) })
+	switch others := len(awaited) > 0; {
+	case allFar && (certain || others && b.tally.Coordinated()):
 		return true
-	case !others && !b.ask.Op.Writes():
-		b.giveUpAfter(downNodeTimeout)
+	case !others && !b.ask.Op.Writes(),
+		certain && !b.allAnswers && b.tally.Coordinated() && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
+		b.giveUpAfter(b.client.links.hedgeDelay(silent...))
 	case !others, certain, b.tally.Coordinated():
-		b.giveUpAfter(b.client.timeout / graceDivisor)
+		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
 	}
 	return false
 }
@@ -254,8 +288,6 @@ type unreachedError struct{ error }
 func (e *unreachedError) Unwrap() error { return e.error }
 
 func (b *broadcast) isAbsent() bool { return errors.Is(b.tally.Outcome().Err, events.ErrNotFound) }
-
-func (b *broadcast) wasUp(node string) bool { return !slices.Contains(b.down, node) }
 
 func (b *broadcast) giveUpAfter(d time.Duration) {
 	if b.grace == nil {
@@ -288,8 +320,9 @@ func Level(l events.Level) Option { return func(o *options) { o.level = l } }
 
 // replicatedQuestion adapts q to keys with several copies. A write names a coordinator, whose answer is the outcome. A
 // get needs matching answers from enough owners.
-func (c *Client) replicatedQuestion(ctx context.Context, q quorum.Question, r *events.Request) quorum.Question {
-	up := c.upFirst(q.Owners)
+func (c *Client) replicatedQuestion(ctx context.Context, m *placement.Map, q quorum.Question,
+	r *events.Request) quorum.Question {
+	up := c.rankOwners(m, q.Owners, true)
 	if q.Op.Writes() {
 		first := max(0, slices.IndexFunc(up, func(name string) bool { return c.confirmUp(ctx, name) }))
 		r.To, r.Quiet = up[first], !q.All && busOf(c.transport) != nil // over TCP each message has one reply
@@ -301,7 +334,7 @@ func (c *Client) replicatedQuestion(ctx context.Context, q quorum.Question, r *e
 	return q
 }
 
-// upFirst returns owners in the order in which to try them as coordinator, with those that are up first.
+// upFirst returns owners with those that are up first, and otherwise in the same order.
 func (c *Client) upFirst(owners []string) []string {
 	up := make([]string, 0, 2*len(owners))
 	for _, name := range owners {

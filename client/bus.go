@@ -24,9 +24,11 @@ type busTransport struct {
 	owned        bool // Close closes conn
 	subjects     events.Subjects
 	inbox        *inbox.Inbox
+	server       *serverPinger
 	closed       chan struct{}
 	closeOnce    sync.Once
 	userSubjects atomic.Bool   // the user has its own subjects, see [events.Subjects.Of]
+	answeredOn   atomic.Bool   // the value of userSubjects with which info was last answered
 	checkedAt    atomic.Uint64 // the reconnect count when userSubjects was last checked
 
 	mu          sync.Mutex         // guards the fields below
@@ -50,7 +52,7 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 		return nil, err
 	}
 	t := &busTransport{conn: conn, owned: owned, subjects: subjects, inbox: replies, closed: make(chan struct{}),
-		reconnected: make(chan struct{})}
+		reconnected: make(chan struct{}), server: newServerPinger(conn)}
 	before := conn.ErrorHandler()
 	conn.SetErrorHandler(func(conn *nats.Conn, sub *nats.Subscription, err error) {
 		t.onError(err)
@@ -100,9 +102,10 @@ var errNoResponders = fmt.Errorf("%w: no responders", events.ErrRefused)
 
 // openCall registers a call and returns a channel that delivers its result. Only a trial ends on a server's "no
 // responders" notice. Other calls cannot rely on it, because one passive subscriber to dht.> suppresses it.
-func (t *busTransport) openCall(subject string, take func([]byte) bool, trial bool) (*inbox.Call, <-chan error, error) {
+func (t *busTransport) openCall(subject string, take func([]byte) bool, onNotice func(int), trial bool) (
+	*inbox.Call, <-chan error, error) {
 	done, refusal := make(chan error, 1), error(nil)
-	call, err := t.inbox.Open(inbox.Request{Subject: subject,
+	call, err := t.inbox.Open(inbox.Request{Subject: subject, OnNotice: onNotice,
 		Take: func(reply []byte) bool {
 			if len(reply) > 0 {
 				return take(reply)
@@ -141,7 +144,13 @@ func (t *busTransport) activeSubjects() events.Subjects {
 // ones. Every user may request info on the right set, so when that is refused the client tries the other set.
 func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	own := t.userSubjects.Load()
-	sent, err = t.request(ctx, to, m, take, false)
+	takeOn := func(own bool) func([]byte) bool {
+		if m.Op != events.OpInfo {
+			return take
+		}
+		return func(reply []byte) bool { t.confirmSubjects(own); return take(reply) }
+	}
+	sent, err = t.request(ctx, to, m, takeOn(own), false)
 	switch {
 	case !errors.Is(err, events.ErrRefused) || t.conn.Opts.User == "":
 		return sent, err
@@ -153,16 +162,22 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 		return sent, err
 	}
 	t.userSubjects.Store(!own)
-	var answered atomic.Bool
-	again, refused := t.request(ctx, to, m, func(reply []byte) bool { answered.Store(true); return take(reply) }, true)
-	if !answered.Load() { // no answer proves nothing: a refusal may still be on its way
-		t.userSubjects.Store(own)
-	}
+	again, refused := t.request(ctx, to, m, takeOn(!own), true)
+	t.userSubjects.Store(t.answeredOn.Load()) // no answer proves nothing: a refusal may still be on its way
 	if refused == nil {
 		return again, nil
 	}
 	return sent, err
 }
+
+// confirmSubjects records on which set of subjects a request for info has been answered.
+func (t *busTransport) confirmSubjects(own bool) {
+	t.answeredOn.Store(own)
+	t.userSubjects.Store(own)
+}
+
+// maxResendDelay is how long after its first transmission a write may be resent. Nodes do not remember it for longer.
+const maxResendDelay = 10 * time.Second
 
 func (t *busTransport) request(ctx context.Context, to string, m Message, take func([]byte) bool, trial bool) (
 	sent int, err error) {
@@ -170,15 +185,25 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 	if to != "" {
 		subject = t.activeSubjects().Node(to, m.Op)
 	}
-	call, done, err := t.openCall(subject, take, trial)
+	var onNotice func(int)
+	var announced atomic.Bool
+	if notify := m.onNotice; notify != nil {
+		onNotice = func(bytes int) { announced.Store(true); notify(bytes) }
+	}
+	call, done, err := t.openCall(subject, take, onNotice, trial)
 	if err != nil {
 		return 0, err
 	}
 	defer call.End(nil)
-	again := time.NewTimer(halfRemaining(ctx))
-	defer again.Stop()
-	for {
-		text, reconnected := m.next(sent), t.nextReconnect()
+	return t.transmit(ctx, call, done, m, &announced)
+}
+
+// transmit sends m until a server accepts it, and resends it if it was lost: after a reconnect, and once if replies are
+// missing although nothing is in flight any more. announced is set when a long reply is on its way.
+func (t *busTransport) transmit(ctx context.Context, call *inbox.Call, done <-chan error, m Message,
+	announced *atomic.Bool) (sent int, err error) {
+	for first := time.Now(); ; {
+		text, next := m.next(sent), resend{reconnected: t.nextReconnect(), announced: announced}
 		switch expired := ctx.Err() != nil; {
 		case expired && sent == 0: // the caller has given up
 			m.unsent(sent)
@@ -186,38 +211,74 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 		case expired:
 			return sent, nil
 		}
-		err := call.Send(text)
-		if err != nil {
-			m.unsent(sent)
-		}
+		sendErr := call.Send(text)
 		switch {
-		case errors.Is(err, nats.ErrMaxPayload):
+		case errors.Is(sendErr, nats.ErrMaxPayload):
+			m.unsent(sent)
 			return sent, fmt.Errorf("%w: the message has %d bytes, the NATS limit is %d",
 				events.ErrTooLarge, len(text), t.conn.MaxPayload())
-		case err != nil:
-			again.Reset(resendDelay)
+		case sendErr != nil:
+			m.unsent(sent)
+			next.after, next.unsent = resendDelay, true
+		case m.Again == nil:
+			sent, next = sent+1, resend{}
 		default:
-			sent++
-			if m.Again == nil {
-				again.Stop()
-				reconnected = nil
+			if sent++; sent == 1 {
+				next.after = cmp.Or(m.resendAfter, halfRemaining(ctx))
 			}
 		}
+		again, err := t.awaitReplies(ctx, done, next)
+		if again && sent > 0 && m.Op.Writes() && time.Since(first) > maxResendDelay {
+			again, err = t.awaitReplies(ctx, done, resend{})
+		}
+		switch {
+		case again && sent == 0:
+			first = time.Now()
+		case again:
+		case sent == 0 && (err == nil || errors.Is(err, inbox.ErrClosed)):
+			return 0, noServerError(cmp.Or(err, sendErr))
+		case errors.Is(err, inbox.ErrClosed):
+			return sent, nil
+		default:
+			return sent, err
+		}
+	}
+}
+
+// resend says when a message should be sent again. The zero value means never.
+type resend struct {
+	reconnected <-chan struct{}
+	after       time.Duration
+	announced   *atomic.Bool
+	unsent      bool // the message is certainly not in flight
+}
+
+// awaitReplies waits until a call is done, ctx is done, or its message should be sent again.
+func (t *busTransport) awaitReplies(ctx context.Context, done <-chan error, r resend) (again bool, err error) {
+	var due <-chan time.Time
+	var drained <-chan struct{}
+	if r.after > 0 {
+		due = time.After(r.after)
+	}
+	for {
 		select {
-		case err = <-done:
-			if !errors.Is(err, inbox.ErrClosed) {
-				return sent, err
-			}
-		case <-again.C:
-			continue
-		case <-reconnected:
-			continue
+		case err := <-done:
+			return false, err
 		case <-ctx.Done():
+			return false, nil
+		case <-r.reconnected:
+			return true, nil
+		case <-due:
+			if r.unsent {
+				return true, nil
+			}
+			drained = t.server.ping()
+		case <-drained:
+			if !r.announced.Load() && time.Since(t.server.congestedAt()) > r.after {
+				return true, nil
+			}
+			due, drained = time.After(r.after), nil // it was in flight until now, or its reply is
 		}
-		if sent == 0 {
-			return 0, noServerError(err)
-		}
-		return sent, nil
 	}
 }
 
@@ -236,6 +297,7 @@ func (t *busTransport) MaxMessage() int { return int(t.conn.MaxPayload()) }
 func (t *busTransport) Close() (err error) {
 	t.closeOnce.Do(func() {
 		close(t.closed)
+		defer t.server.close()
 		err = t.inbox.Close()
 		if t.owned {
 			t.conn.Close()
@@ -327,7 +389,7 @@ func (t *busTransport) onError(err error) {
 	}
 }
 
-// flushTimeout is how long the NATS server may take to report a permission violation.
+// flushTimeout is how long the NATS server may take to report a permission violation, on a fast link.
 const flushTimeout = 2 * time.Second
 
 // Subscribed waits until the NATS server has processed everything sent on conn. It returns [events.ErrRefused] if the
@@ -336,7 +398,7 @@ func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error 
 	if !conn.IsConnected() {
 		return nil
 	}
-	flushCtx, cancel := context.WithTimeout(ctx, flushTimeout)
+	flushCtx, cancel := context.WithTimeout(ctx, serverLinkOf(conn).estimate.Timeout(flushTimeout))
 	defer cancel()
 	if err := conn.FlushWithContext(flushCtx); err != nil {
 		return err

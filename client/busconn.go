@@ -1,7 +1,7 @@
 package client
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/tcp/mux"
 )
 
@@ -38,6 +39,7 @@ type busRequest struct {
 	number uint64
 	entry  []byte
 	to     mux.Receiver
+	until  time.Time // its deadline; zero for the default timeout
 	sent   bool
 }
 
@@ -59,7 +61,7 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 		b.queues[r.Op] = q
 	}
 	b.lastNumber++
-	one := &busRequest{number: b.lastNumber, entry: slices.Clone(r.Message), to: to}
+	one := &busRequest{number: b.lastNumber, entry: slices.Clone(r.Message), to: to, until: r.Until}
 	b.pending[one.number] = one
 	q.waiting = append(q.waiting, one)
 	if !q.inFlight || b.client.unshared {
@@ -95,7 +97,7 @@ func (b *busConn) flush(q *busQueue) {
 		runtime.Gosched() // let the callers that were just answered join this batch
 		resume := sync.OnceFunc(func() { b.resume(q) })
 		defer resume()
-		defer time.AfterFunc(hedgeDelay, resume).Stop() // an unresponsive node must not block the queue
+		defer time.AfterFunc(link.MinHedgeDelay, resume).Stop() // an unresponsive node must not block the queue
 		b.exchange(q, b.nextBatch(q), resume)
 	})
 }
@@ -144,25 +146,40 @@ type busMessage struct {
 	cancel   func()
 }
 
-var errNoAnswer = errors.New("no answer in time")
+// deadlineOf returns how long to wait for the answers to requests, and whether they all have the default timeout.
+func deadlineOf(requests []*busRequest) (deadline time.Time, patient bool) {
+	now, patient := time.Now(), true
+	for _, r := range requests {
+		deadline, patient = later(deadline, cmp.Or(r.until, now.Add(DefaultTimeout))), patient && r.until.IsZero()
+	}
+	if patient {
+		return now.Add(link.MaxWait), true
+	}
+	return deadline, false
+}
 
 // exchange sends one message and distributes its replies. There may be several, because a node answers each request as
 // soon as it is decided. replied is called after each reply.
 func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) {
-	ctx, cancel := context.WithTimeout(b.client.ctx, b.client.timeout)
-	defer cancel()
-	m := &busMessage{conn: b, queue: q, requests: requests, cancel: cancel}
+	deadline, patient := deadlineOf(requests)
+	ctx, w := b.client.startWait(b.client.ctx, deadline, patient)
+	defer w.stop()
+	m := &busMessage{conn: b, queue: q, requests: requests, cancel: w.cancel}
+	e := exchange{nodes: []string{b.node}}
+	for _, r := range requests {
+		e.bytes += len(r.entry)
+	}
 	out := Message{Op: q.op, Text: m.encode, Unsent: m.unsent}
 	if !q.op.Writes() { // a read can be resent, for example after a reconnect
 		out.Again = m.encode
 	}
-	sent, err := b.client.transport.Ask(ctx, b.node, out, func(reply []byte) (enough bool) {
+	sent, err := w.ask(ctx, b.node, out, e, func(reply []byte) (enough bool) {
 		defer replied()
 		return m.handleReply(reply)
 	})
 	switch {
 	case err == nil:
-		err = errNoAnswer
+		err = mux.ErrOverdue
 	case errors.Is(err, events.ErrRefused): // the NATS server rejected it, so no node received it
 		sent = 0
 	}

@@ -6,9 +6,17 @@
 // # Routing
 //
 // The cluster map lists the nodes and their rules. The rules select the owners of each key, which are the nodes that
-// store it. A client fetches the map from the nodes, and normally sends a request to the key's first owner that is up.
-// That node completes the request, with the other owners if the key has several copies. Alternatively the client
-// broadcasts the request and derives the outcome from the answers of all nodes. See [Route].
+// store it. A client fetches the map from the nodes, and normally sends a request to one owner that is up: a read to
+// the nearest, and a write to the one that coordinates the key. That node completes the request, with the other owners
+// if the key has several copies. Alternatively the client broadcasts the request and derives the outcome from the
+// answers of all nodes. See [Route].
+//
+// # Timeouts
+//
+// By default a request fails when it makes no progress: after [DefaultTimeout] on a fast link, and after about twenty
+// round trips on a slow one. It goes on while data is in transit or the node is working on it, for a minute at most.
+// [Options.Timeout] replaces that by a fixed deadline. A context's deadline applies in either case. Nodes learn the
+// deadline, and give the request up by then.
 //
 // # Errors
 //
@@ -37,11 +45,12 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/events/presence"
 	"dht/nodes/placement"
 )
 
-// DefaultTimeout is the time limit of a request unless [Options.Timeout] sets another.
+// DefaultTimeout is how long a request may go without progress on a fast link, unless [Options.Timeout] is set.
 const DefaultTimeout = 2 * time.Second
 
 // Options configure a [Client]. The zero value connects to a local NATS server without TLS or a login.
@@ -55,7 +64,7 @@ type Options struct {
 	Prefix   string            // first token of every subject; empty means "dht"
 	Cluster  string            // if set, nodes of a cluster with another name are rejected
 	Met      func(name string) // if set, called once with the cluster's name, before the first request
-	Timeout  time.Duration     // time limit of each request; 0 means [DefaultTimeout]
+	Timeout  time.Duration     // deadline of each request; 0 adapts to the links, see [DefaultTimeout]
 	Level    events.Level      // default consistency level, see [Level]; empty means [events.LevelQuorum]
 	Now      func() time.Time  // the client's clock; nil means [time.Now]
 
@@ -80,7 +89,9 @@ type Client struct {
 	transport    Transport
 	clock        *events.Clock
 	presence     *presence.Nodes // which nodes are up
+	links        *links
 	timeout      time.Duration
+	patient      bool // the timeout is the default one, which measures lack of progress
 	level        events.Level
 	cluster      string // required cluster name; empty accepts any
 	onCluster    func(name string)
@@ -132,6 +143,7 @@ func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
 		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.links, c.patient = newLinks(t), o.Timeout <= 0
 	c.pendingPool.New, c.mirrors = c.makePending, &mirrors{}
 	c.route, c.noHeartbeats, c.unshared = o.Route, o.NoBeats, o.Unshared
 	if o.Route != RouteBroadcast {
@@ -176,7 +188,7 @@ func (c *Client) Close() error {
 func (c *Client) Share(o Options) *Client {
 	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster,
 		Met: c.onCluster, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
-	shared.clock, shared.presence, shared.mirrors = c.clock, c.presence, c.mirrors
+	shared.clock, shared.presence, shared.mirrors, shared.links = c.clock, c.presence, c.mirrors, c.links
 	if shared.router != nil && c.router != nil { // share the TCP connections too
 		shared.router = c.router
 	}
@@ -198,7 +210,12 @@ type options struct {
 	clock        *events.Clock // clock for this request's timestamps; nil means the client's
 	partial      bool          // an owner may have applied an earlier attempt
 	ownersProbed bool          // owners believed down answered a probe, so they get the full timeout
-	deadline     time.Time
+	deadline     time.Time     // the request ends then at the latest
+	explicit     bool          // the caller has set the deadline
+	mapErr       error         // why the map could not be fetched for this request
+	wait         *wait         // of the current broadcast
+	early        *earlyGet     // a broadcast that was sent before the map was known
+	longValueAt  string        // the first node to report that the value is too long for a broadcast
 
 	level     events.Level
 	condition events.Condition
@@ -228,13 +245,17 @@ func (c *Client) optionsOf(opts []Option) options {
 	return o
 }
 
-// deadline returns the deadline of a request that starts now.
-func (c *Client) deadline(ctx context.Context) time.Time {
-	until := time.Now().Add(c.timeout)
-	if caller, ok := ctx.Deadline(); ok && caller.Before(until) {
-		return caller
+// deadline returns when a request that starts now ends at the latest, and whether the caller has set that time.
+func (c *Client) deadline(ctx context.Context) (_ time.Time, explicit bool) {
+	limit := c.timeout
+	if c.patient {
+		limit = link.MaxWait
 	}
-	return until
+	until := time.Now().Add(limit)
+	if caller, ok := ctx.Deadline(); ok && caller.Before(until) {
+		return caller, true
+	}
+	return until, !c.patient
 }
 
 // withDeadline returns a context that expires just after deadline. If the caller's deadline is the same, it fires
@@ -245,8 +266,7 @@ func withDeadline(ctx context.Context, deadline time.Time) (context.Context, con
 
 // fillRequest sets the fields of r that the library controls.
 func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
-	r.Map, r.Level = m.ID(), o.level
-	r.Left = max(1, o.deadline.Sub(now).Milliseconds())
+	r.Map, r.Level, r.Left = m.ID(), o.level, c.timeLeft(o, len(r.Value), now)
 	if op != events.OpPut && op != events.OpUpdate { // nothing else expires
 		return
 	}
@@ -256,10 +276,26 @@ func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, 
 	}
 }
 
+// timeLeft returns [events.Request.Left] for a request with a value of the given size. It is 0, which selects the
+// node's default timeout, if that ends before the deadline: a generous context must not make a node wait for a dead
+// owner.
+func (c *Client) timeLeft(o *options, size int, now time.Time) int64 {
+	if !o.explicit {
+		return 0
+	}
+	left := o.deadline.Sub(now)
+	if c.patient && left > c.links.clusterTimeout(DefaultTimeout)+link.TransferTime(size) {
+		return 0
+	}
+	left -= min(c.links.server.Distance(), left/2) // the node counts from the arrival, and its answer must travel back
+	return max(1, left.Milliseconds())
+}
+
 // Route selects how requests reach the nodes.
 type Route string
 
-// The values of [Options.Route]. Only broadcasts reach every subscriber of the cluster's request subjects.
+// The values of [Options.Route]. Only broadcasts reach every subscriber of the cluster's request subjects. A broadcast
+// get of a value above 64 KB learns only its size, and then fetches it from one owner.
 const (
 	RouteAuto      Route = ""          // to one node, over TCP if it is reachable and otherwise over the bus
 	RouteBroadcast Route = "broadcast" // to every node, each of which applies the rules

@@ -115,29 +115,32 @@ func (c *Client) cachedMap() (m *placement.Map, stale bool) {
 }
 
 // fetchMap accepts the map of the first two nodes that agree. If a node is known to hold another map, it waits for all
-// nodes that are up. A single message never decides.
+// near nodes. A single message never decides.
 func (c *Client) fetchMap() (*placement.Map, error) {
 	timeout := c.timeout
 	_, stale := c.cachedMap()
 	if stale {
 		timeout /= 4
 	}
+	if m := c.adoptGreeting(stale); m != nil {
+		return m, nil
+	}
 	d := c.newDiscovery()
 	enough := func() bool {
 		if stale {
-			return len(d.infos) >= len(d.newest().Cluster.Nodes)
+			return d.hasNearNodes()
 		}
 		return d.round > 0 || d.agreed()
 	}
-	until := time.Now().Add(timeout)
-	for left := timeout; ; left = time.Until(until) {
+	start := time.Now()
+	for left := timeout; ; {
 		if err := c.discover(c.ctx, d, left, enough); err != nil {
 			return nil, err
 		}
 		if m, err := c.adoptMap(c.ctx, d); m != nil || err != nil {
 			return m, err
 		}
-		if time.Until(until) <= 0 {
+		if left = d.timeLimit(timeout) - time.Since(start); left <= 0 {
 			return nil, fmt.Errorf("%w: no node confirmed the cluster map that it had announced", events.ErrUnreachable)
 		}
 	}
@@ -157,37 +160,55 @@ func (c *Client) adoptMap(ctx context.Context, d *discovery) (*placement.Map, er
 				continue
 			}
 		}
-		c.syncClock(d)
-		c.syncExpiryClock(d)
-		m := d.maps[info.Map]
-		c.trackLiveness(m, d.infos)
-		c.setMap(m)
-		return m, nil
+		return c.setMap(d, info.Map), nil
 	}
 	return nil, nil
 }
 
-// setMap makes m the current map.
-func (c *Client) setMap(m *placement.Map) {
+// adoptGreeting adopts the map that a far entry node has just reported on this client's own connection. It returns nil
+// if there is none, or if a node is known to hold another map.
+func (c *Client) adoptGreeting(stale bool) *placement.Map {
+	t, overTCP := c.transport.(*tcpTransport)
+	if !overTCP || stale {
+		return nil
+	}
+	d := c.newDiscovery()
+	if g := t.takeGreeting(); g != nil {
+		d.handleReply(g.text, g.sent, map[string]bool{})
+	}
+	if len(d.infos) == 0 {
+		return nil
+	}
+	return c.setMap(d, d.infos[0].Map)
+}
+
+// setMap makes a map of d the current one, and returns it.
+func (c *Client) setMap(d *discovery, id events.MapID) *placement.Map {
+	m := d.maps[id]
+	c.syncClock(d)
+	c.syncExpiryClock(d)
+	c.trackLiveness(m, d.infos)
 	if c.onCluster != nil {
 		c.onCluster(m.Name())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.m, c.stale = m, false
+	return m
 }
 
 // confirmMap addresses a node by name, and reports whether it holds the map that was reported for it.
 func (c *Client) confirmMap(ctx context.Context, d *discovery, named events.Info) (confirmed bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout/4)
+	ctx, cancel := context.WithTimeout(ctx, max(c.timeoutFor(named.Node)/4, c.links.hedgeDelay(named.Node)))
 	defer cancel()
+	sent := time.Now()
 	_, err = c.transport.Ask(ctx, named.Node, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
 		info, m, err := parseInfo(reply)
 		if err != nil || info.Node != named.Node {
 			return false
 		}
 		confirmed = info.Map == named.Map
-		d.record(info, m)
+		d.record(info, m, sent)
 		return true
 	})
 	return confirmed, err
@@ -232,147 +253,6 @@ func (c *Client) expiryNow(ctx context.Context) time.Time {
 	return c.expiryClock.Now()
 }
 
-// discovery collects the infos that nodes report about themselves.
-type discovery struct {
-	client     *Client
-	round      int // completed rounds of broadcasts
-	roundStart time.Time
-	infos      []events.Info
-	roundTrips map[string][2]time.Time // per node, the local times of the request and of the answer
-	maps       map[events.MapID]*placement.Map
-	offsets    []time.Duration // per answer, the node's clock minus the client's
-	answered   map[string]bool // nodes that answered in this round
-	rejection  error           // why the last invalid info was rejected
-
-	discredited map[claim]bool
-}
-
-// claim is a report that a node holds a map.
-type claim struct {
-	node string
-	id   events.MapID
-}
-
-func (c *Client) newDiscovery() *discovery {
-	return &discovery{client: c, maps: map[events.MapID]*placement.Map{}, answered: map[string]bool{},
-		roundTrips: map[string][2]time.Time{}, discredited: map[claim]bool{}}
-}
-
-// handleReply records the info in reply, if it is valid.
-func (d *discovery) handleReply(reply []byte) {
-	info, m, err := parseInfo(reply)
-	wanted := d.client.cluster
-	switch {
-	case err != nil && info.Node == "": // not from a node
-	case err != nil:
-		d.rejection = err
-	case wanted != "" && info.Cluster.Name != wanted:
-		d.rejection = fmt.Errorf("%w: the nodes that answer belong to cluster %q, not %q",
-			events.ErrWrongCluster, info.Cluster.Name, wanted)
-	case !d.answered[info.Node] && !d.discredited[claim{info.Node, info.Map}]: // a node's first answer counts
-		d.record(info, m)
-	}
-}
-
-func (d *discovery) record(info events.Info, m *placement.Map) {
-	d.answered[info.Node] = true
-	d.roundTrips[info.Node] = [2]time.Time{d.roundStart, time.Now()}
-	d.maps[info.Map] = m
-	d.offsets = append(d.offsets, time.UnixMilli(info.Time).Sub(d.client.clock.Now()))
-	for i := range d.infos {
-		if d.infos[i].Node == info.Node {
-			d.infos[i] = info
-			return
-		}
-	}
-	d.infos = append(d.infos, info)
-}
-
-// discredit discards an info that its node did not confirm, and ignores the same claim from now on.
-func (d *discovery) discredit(info events.Info) {
-	d.discredited[claim{info.Node, info.Map}] = true
-	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == info.Node && i.Map == info.Map })
-}
-
-// agreed reports whether all answers name the same map, and at least two nodes answered if the cluster has two.
-func (d *discovery) agreed() bool {
-	return len(d.maps) == 1 && len(d.infos) >= min(2, len(d.infos[0].Cluster.Nodes))
-}
-
-func (d *discovery) votes(id events.MapID) (n int) {
-	for i := range d.infos {
-		if d.infos[i].Map == id {
-			n++
-		}
-	}
-	return n
-}
-
-// newest returns the info with the newest map.
-func (d *discovery) newest() events.Info { return d.candidates()[0] }
-
-// candidates returns the infos sorted by map: the newest first, and then the one that more nodes hold.
-func (d *discovery) candidates() []events.Info {
-	list := slices.Clone(d.infos)
-	slices.SortStableFunc(list, func(a, b events.Info) int {
-		return cmp.Or(cmp.Compare(b.Map.Epoch, a.Map.Epoch), cmp.Compare(d.votes(b.Map), d.votes(a.Map)),
-			cmp.Compare(a.Map.Hash, b.Map.Hash))
-	})
-	return list
-}
-
-// firstRetryDelay is the initial pause before an unanswered request for info is repeated. A subscription takes a
-// moment to propagate to other servers.
-const firstRetryDelay = 50 * time.Millisecond
-
-// foreignRounds is the number of rounds to wait for the right cluster when only nodes of another one answer.
-const foreignRounds = 2
-
-// discover broadcasts requests for info until enough returns true or the time is up. It returns
-// [events.ErrUnreachable] if no node answers, and [events.ErrWrongCluster] if only nodes of another cluster do.
-func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Duration, enough func() bool) error {
-	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for pause := firstRetryDelay; ; pause *= 2 {
-		err := c.discoverOnce(ctx, d, pause, enough)
-		d.round++
-		clear(d.answered)
-		// A nearby node that has yet to join answers long before distant members do.
-		foreign := d.round > foreignRounds && !errors.Is(d.rejection, events.ErrUnreachable)
-		switch {
-		case c.ctx.Err() != nil:
-			return fmt.Errorf("%w from any node: %w", events.ErrUnreachable, errClosed)
-		case caller.Err() != nil:
-			return contextErr(caller)
-		case len(d.infos) > 0 && (enough() || ctx.Err() != nil):
-			return nil
-		case len(d.infos) == 0 && d.rejection != nil && (foreign || ctx.Err() != nil):
-			return d.rejection
-		case errors.Is(err, events.ErrRefused), ctx.Err() != nil && err != nil:
-			return err
-		case ctx.Err() != nil:
-			return fmt.Errorf("%w from any node within %v%s: %w",
-				events.ErrUnreachable, timeout, c.subjectHint(), clusterDownError{})
-		}
-	}
-}
-
-// discoverOnce runs one round. If too few nodes answer it waits for the whole pause, because others may be starting.
-func (c *Client) discoverOnce(ctx context.Context, d *discovery, pause time.Duration, enough func() bool) error {
-	ctx, stop := context.WithTimeout(ctx, pause)
-	defer stop()
-	d.roundStart = time.Now()
-	_, err := c.transport.Ask(ctx, "", idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
-		d.handleReply(reply)
-		return len(d.infos) > 0 && enough()
-	})
-	if !errors.Is(err, events.ErrRefused) && (len(d.infos) == 0 || !enough()) {
-		<-ctx.Done()
-	}
-	return err
-}
-
 // subjectHint names the client's subjects for an error message, unless they are the default ones.
 func (c *Client) subjectHint() string {
 	bus := busOf(c.transport)
@@ -383,11 +263,8 @@ func (c *Client) subjectHint() string {
 }
 
 // A client learns which nodes are up from their infos when it fetches the map, and then from their heartbeats if it is
-// on the bus. That knowledge may be wrong. A node believed down still receives reads, with a shorter timeout, and
-// receives a write once a read has shown that it is up.
-
-// downNodeTimeout is how long to wait for a node that is believed down, once all others have answered.
-const downNodeTimeout = 50 * time.Millisecond
+// on the bus. That knowledge may be wrong. A node believed down still receives reads, with the hedge delay as timeout,
+// and receives a write once a read has shown that it is up.
 
 // livenessTTL returns how long a node counts as up after it has responded over t. There are no heartbeats over TCP.
 func livenessTTL(t Transport) time.Duration {
@@ -414,16 +291,11 @@ func (c *Client) confirmUp(ctx context.Context, name string) bool {
 	if !c.isUp(name) || c.noHeartbeats || c.presence.WasHeard(name) {
 		return c.isUp(name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*hedgeDelay)
+	ctx, cancel := context.WithTimeout(ctx, 2*c.links.hedgeDelay(name))
 	defer cancel()
-	_, _ = c.transport.Ask(ctx, name, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
-		info, err := events.DecodeInfo(reply)
-		if err != nil || info.Node != name {
-			return false
-		}
-		c.handleInfo(&info, time.Now())
-		return true
-	})
+	if info, _ := c.requestInfo(ctx, name); info != nil {
+		c.handleInfo(info, time.Now())
+	}
 	return c.presence.WasHeard(name)
 }
 
@@ -442,6 +314,7 @@ func (c *Client) suspect(nodes []string, answers []events.Answer) {
 func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 	now := time.Now()
 	c.presence.SetNames(m.Names(nil))
+	c.links.keep(m)
 	for i := range infos {
 		c.handleInfo(&infos[i], now)
 	}
@@ -463,6 +336,7 @@ func (c *Client) handleInfo(info *events.Info, now time.Time) {
 		c.presence.Gone(info.Node, now, now)
 		return
 	}
+	c.presence.SetDistance(info.Node, c.links.of(info.Node).Distance())
 	c.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
 }
 
@@ -471,6 +345,7 @@ func (c *Client) handleHeartbeat(b events.Beat) {
 	case b.Going:
 		c.presence.Going(b.Node, b.Run, time.Now())
 	case !b.Filling: // a node that is still filling its store cannot serve
+		c.presence.SetDistance(b.Node, c.links.observeHeartbeat(&b))
 		c.presence.Heard(b.Node, b.Run, b.BeatInterval, time.Now())
 	}
 }
@@ -484,8 +359,8 @@ func reportedDown(infos []events.Info, name string) bool {
 
 // probeOwners reads a key whose owners are believed down, before it is written. The outcome has an error if they
 // really are down.
-func (c *Client) probeOwners(ctx context.Context, m *placement.Map, key []byte) quorum.Outcome {
-	o, _ := c.broadcastOnce(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{})
+func (c *Client) probeOwners(ctx context.Context, m *placement.Map, key []byte, write *options) quorum.Outcome {
+	o, _ := c.broadcastOnce(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{wait: write.wait})
 	if !errors.Is(o.Err, events.ErrOwnerOffline) {
 		return quorum.Outcome{}
 	}

@@ -35,7 +35,8 @@ func (v *view) compare(ctx context.Context) error {
 	var listing sync.WaitGroup
 	listing.Go(func() {
 		defer close(pages)
-		listErrs = v.client.listPages(ctx, v.o.Prefix, inline, func(l *lister, keys []placement.Listed) bool {
+		configure := func(l *lister) { l.inline = inline; l.skipFarNodes() }
+		listErrs = v.client.listPages(ctx, v.o.Prefix, configure, func(l *lister, keys []placement.Listed) bool {
 			pages <- v.differences(l, keys)
 			return true
 		})

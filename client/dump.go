@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"iter"
 	"slices"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -86,6 +84,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 				return
 			}
 			d.skipRecheck = l.m.Copies() > 1 // dumpPage fetches only keys on which enough owners agree
+			l.skipFarNodes()
 			d.dumpCluster(l, prefix)
 			return
 		}
@@ -220,12 +219,22 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	tooFew := l.missing() != nil
 	var agreed []placement.Listed
+	var disputed [][]byte
+	size := int64(0)
 	for _, k := range keys {
 		if k.Agreed || tooFew {
 			agreed = append(agreed, k)
-		} else if !d.getAndYield(k.Key) {
-			return false
+			continue
 		}
+		if disputed, size = append(disputed, k.Key), size+k.Bytes; size > maxDumpBytes {
+			if !d.getAndYield(disputed...) {
+				return false
+			}
+			disputed, size = nil, 0
+		}
+	}
+	if !d.getAndYield(disputed...) {
+		return false
 	}
 	slices.SortStableFunc(agreed, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
 	for _, k := range agreed {
@@ -236,171 +245,16 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	return d.flush()
 }
 
-// getAndYield yields the result of a regular get, unless the key does not exist.
-func (d *dumper) getAndYield(key []byte) bool {
-	r, err := d.client.Get(d.ctx, key)
-	switch {
-	case errors.Is(err, events.ErrNotFound):
-		return true
-	case err != nil:
-		return d.yield(Item{}, err)
-	}
-	return d.yield(Item{Key: key, Value: r.Value, Version: r.Version, Expires: r.Expires, Node: r.Node}, nil)
-}
-
-const (
-	maxLoadWorkers = 64            // concurrent calls of PutMany
-	maxLoadItems   = 4 * batchSize // items in flight or queued; few enough to be stored well within a timeout
-	maxLoadBytes   = 2 << 20       // size of those items
-)
-
-// Load is like [Client.LoadItems], but returns only the number of items stored.
-func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done func()) (put int, err error) {
-	loaded, err := c.LoadItems(ctx, items, done)
-	return loaded.Keys + loaded.Again, err
-}
-
-// Loaded counts the outcomes of [Client.LoadItems].
-type Loaded struct {
-	Keys  int // distinct keys stored
-	Again int // items that replaced an earlier item with the same key
-	Ended int // items skipped because they had already expired
-}
-
-// LoadItems stores items as new writes, many at a time. Items with the same key are stored in order, and expired items
-// are skipped. It calls done, which must not be nil, after each stored item and never concurrently.
-//
-// LoadItems stops at the first error or when ctx is done, after waiting for the puts in flight. Items already stored
-// remain. The error states how many more may or may not have been stored.
-func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
-	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(),
-		stored: map[uint64]struct{}{}}
-	var err error
-	l.changed.L = &l.mu
-	for item, readErr := range items {
-		err = readErr
-		if err != nil {
-			break
+// getAndYield yields the results of regular gets, except for keys that do not exist.
+func (d *dumper) getAndYield(keys ...[]byte) bool {
+	for i, r := range d.client.GetMany(d.ctx, keys) {
+		item := Item{}
+		if r.Err == nil {
+			item = Item{Key: keys[i], Value: r.Value, Version: r.Version, Expires: r.Expires, Node: r.Node}
 		}
-		if item.ttl > 0 {
-			item.Expires = c.expiryNow(ctx).Add(item.ttl).UnixMilli()
-		}
-		if item.Expires != 0 && item.Expires <= c.expiryNow(ctx).UnixMilli() {
-			l.expired++
-		} else if !l.add(ctx, item) {
-			break
-		}
-	}
-	l.workers.Wait()
-	switch {
-	case ctx.Err() != nil:
-		err = contextErr(ctx)
-	case l.failed != nil:
-		err = l.failed
-	}
-	if err != nil && l.unknown > 0 {
-		err = fmt.Errorf("%w; %d more may or may not have been stored", err, l.unknown)
-	}
-	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired}, err
-}
-
-// loader stores items as soon as it can. Items that arrive while all workers are busy form the next batch.
-type loader struct {
-	client  *Client
-	done    func()
-	workers sync.WaitGroup
-	seed    maphash.Seed
-	expired int
-
-	mu      sync.Mutex          // guards the fields below, and is held while done runs
-	changed sync.Cond           // signaled when items are dequeued or stored
-	pending map[string]struct{} // keys queued or in flight
-	bytes   int                 // size of those keys and their values
-	waiting []Item
-	working int
-	put     int
-	stored  map[uint64]struct{} // hashes of the stored keys
-	unknown int                 // number of puts with an unknown outcome
-	failed  error
-}
-
-// add queues an item, after waiting for any earlier item with the same key and for space in the queue. It reports
-// whether the load continues.
-func (l *loader) add(ctx context.Context, item Item) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for {
-		_, isBusy := l.pending[string(item.Key)]
-		isFull := len(l.waiting) == batchSize || len(l.pending) >= maxLoadItems || l.bytes > maxLoadBytes
-		if l.failed != nil || ctx.Err() != nil {
+		if !errors.Is(r.Err, events.ErrNotFound) && !d.yield(item, r.Err) {
 			return false
 		}
-		if !isBusy && !isFull {
-			break
-		}
-		l.changed.Wait()
-	}
-	l.pending[string(item.Key)] = struct{}{}
-	l.waiting = append(l.waiting, item)
-	l.bytes += len(item.Key) + len(item.Value)
-	if l.working < maxLoadWorkers {
-		l.working++
-		l.workers.Go(func() { l.work(ctx) })
 	}
 	return true
-}
-
-// work stores batches until the queue is empty.
-func (l *loader) work(ctx context.Context) {
-	for items := l.next(ctx, nil); len(items) > 0; items = l.next(ctx, items) {
-		results := l.client.PutMany(ctx, items)
-		l.mu.Lock()
-		for i := range results {
-			l.record(ctx, &items[i], results[i].Err)
-		}
-		l.mu.Unlock()
-		l.changed.Broadcast()
-	}
-}
-
-// next dequeues all waiting items, unless the load has ended. It reuses the memory of last.
-func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.failed == nil && ctx.Err() == nil {
-		items = l.waiting
-	}
-	l.waiting = last[:0]
-	if len(items) == 0 {
-		l.working--
-	}
-	l.changed.Broadcast()
-	return items
-}
-
-// record counts the outcome of one put. l.mu must be held.
-func (l *loader) record(ctx context.Context, item *Item, err error) {
-	delete(l.pending, string(item.Key))
-	l.bytes -= len(item.Key) + len(item.Value)
-	if err == nil {
-		l.put++
-		l.stored[maphash.Bytes(l.seed, item.Key)] = struct{}{}
-		l.done()
-		return
-	}
-	if l.failed == nil {
-		l.failed = fmt.Errorf("put %q: %w", item.Key, err)
-	}
-	if mayBePut(ctx, err) {
-		l.unknown++
-	}
-}
-
-// mayBePut reports whether a failed put may have been applied anyway.
-func mayBePut(ctx context.Context, err error) bool {
-	switch events.CodeOf(err) {
-	case events.ErrUnknown, events.ErrInternal:
-		return true
-	}
-	return ctx.Err() != nil
 }

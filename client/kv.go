@@ -42,7 +42,8 @@ func (c *Client) Delete(ctx context.Context, key []byte, opts ...Option) (Result
 
 // do executes a request through a single node if possible, and by broadcast otherwise.
 func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *options) (result Result, err error) {
-	o.deadline, err = c.deadline(ctx), errNoDirectRoute
+	o.deadline, o.explicit = c.deadline(ctx)
+	err = errNoDirectRoute
 	if q := c.startDirect(ctx, op, r, o); q != nil {
 		result, err = q.finish(ctx, o)
 	}
@@ -55,17 +56,12 @@ func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *opti
 
 // startDirect sends r to one node, which will complete it. If that is not possible, it sends nothing and returns nil.
 func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request, o *options) *pending {
-	if c.router == nil || o.allAnswers || ctx.Err() != nil || events.CheckKey(r.Key) != nil {
+	if c.router == nil || o.allAnswers || o.mapErr != nil || ctx.Err() != nil || events.CheckKey(r.Key) != nil {
 		return nil
 	}
-	m, _ := c.cachedMap()
+	m := c.mapFor(ctx, o)
 	if m == nil {
-		ctx, cancel := withDeadline(ctx, o.deadline)
-		defer cancel()
-		var err error
-		if m, err = c.currentMap(ctx); err != nil {
-			return nil // the broadcast path reports the error
-		}
+		return nil // the broadcast path reports the error
 	}
 	op = o.conditional(op, &r)
 	now := time.Now()
@@ -78,6 +74,17 @@ func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request
 		return nil
 	}
 	return q
+}
+
+// mapFor returns the map for a request. If that fails, it returns nil and sets o.mapErr.
+func (c *Client) mapFor(ctx context.Context, o *options) *placement.Map {
+	m, _ := c.cachedMap()
+	if m == nil && o.mapErr == nil {
+		ctx, cancel := withDeadline(ctx, o.deadline)
+		defer cancel()
+		m, o.mapErr = c.currentMap(ctx)
+	}
+	return m
 }
 
 // finish waits for the outcome and frees q. It returns [errNoDirectRoute] if the request must be broadcast instead.
@@ -293,13 +300,14 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Request, results []Each, o options) {
 	var others sync.WaitGroup
 	defer others.Wait()
-	o.deadline = c.deadline(ctx)
+	o.deadline, o.explicit = c.deadline(ctx)
 	sent := make([]*pending, len(reqs))
 	each := make([]options, len(reqs))
 	for i := range reqs {
 		each[i] = o
 		each[i].expires = cmp.Or(o.expires, reqs[i].Expires)
 		sent[i] = c.startDirect(ctx, op, reqs[i], &each[i])
+		o.mapErr = each[i].mapErr // one attempt to fetch it is enough
 		if sent[i] == nil {
 			others.Go(func() { results[i].Result, results[i].Err = c.do(ctx, op, reqs[i], &each[i]) })
 		}

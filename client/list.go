@@ -46,13 +46,10 @@ func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2
 
 // nodeNames returns node if it is in the map, or all nodes if node is empty.
 func (c *Client) nodeNames(ctx context.Context, node string) ([]string, error) {
-	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
-	m, err := c.currentMap(ctx)
+	m, err := c.Map(ctx)
 	switch {
 	case err != nil:
-		return nil, withContextErr(caller, err)
+		return nil, err
 	case node == "":
 		return m.Names(nil), nil
 	case m.Index(node) < 0:
@@ -98,15 +95,16 @@ func (c *Client) fetchPage(ctx context.Context, node string,
 // requestNode sends one message to a node, and waits for a reply that take accepts.
 func (c *Client) requestNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
 	reqs ...events.Request) error {
-	caller, within := ctx, c.timeout
+	caller := ctx
+	deadline, _ := c.deadline(ctx)
 	if !c.isUp(node) {
-		within = min(within, downNodeTimeout)
+		deadline = earlier(deadline, time.Now().Add(c.links.hedgeDelay(node)))
 	}
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	answered := false
-	m := idempotentMessage(op, events.AppendRequests(nil, reqs...))
-	_, err := c.transport.Ask(ctx, node, m, func(reply []byte) bool {
+	ctx, w := c.startWait(ctx, deadline, c.patient)
+	defer w.stop()
+	answered, text := false, events.AppendRequests(nil, reqs...)
+	e := exchange{[]string{node}, len(text)}
+	_, err := w.ask(ctx, node, idempotentMessage(op, text), e, func(reply []byte) bool {
 		answered = take(reply)
 		return answered
 	})
@@ -124,7 +122,7 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 // hold is verified with a get. If that fails the key is listed, although it may have been deleted.
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
-		errs := c.listPages(ctx, prefix, false, func(l *lister, keys []placement.Listed) bool {
+		errs := c.listPages(ctx, prefix, nil, func(l *lister, keys []placement.Listed) bool {
 			for _, k := range l.dropDeleted(ctx, keys) {
 				if !yield(l.key(k), nil) {
 					return false
@@ -141,12 +139,12 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 }
 
 // listPages calls each with the pages of a listing until it returns false. Otherwise it returns why the listing is
-// incomplete, if it is.
-func (c *Client) listPages(ctx context.Context, prefix []byte, inline bool,
+// incomplete, if it is. configure may be nil.
+func (c *Client) listPages(ctx context.Context, prefix []byte, configure func(*lister),
 	each func(*lister, []placement.Listed) bool) []error {
 	l, err := c.newLister(ctx)
-	if err == nil {
-		l.inline = inline
+	if err == nil && configure != nil {
+		configure(l)
 	}
 	listing := Listing{Prefix: prefix, Limit: listPageSize}
 	for more := err == nil; more && err == nil; err = contextErr(ctx) {
@@ -348,6 +346,7 @@ type lister struct {
 	faults []Fault  // at most one per node
 	spare  int      // how many nodes may fail without keys going missing
 	moving bool     // keys are moving between nodes
+	far    []string // nodes that are not queried while all others answer
 	stale  bool     // some node holds a newer map
 
 	inline bool                    // request short values too
@@ -355,20 +354,32 @@ type lister struct {
 }
 
 func (c *Client) newLister(ctx context.Context) (*lister, error) {
-	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
-	m, err := c.currentMap(ctx)
+	m, err := c.Map(ctx)
 	if err != nil {
-		return nil, withContextErr(caller, err)
+		return nil, err
 	}
 	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies()),
 		pages: map[int][]events.Answer{}}, nil
 }
 
+// skipFarNodes leaves out the far nodes that the listing can do without. They are then missing among a key's holders.
+func (l *lister) skipFarNodes() {
+	up := l.client.nearest(l.names)
+	needed := min(len(up), len(l.names)-l.spare)
+	for _, node := range up[max(needed, 0):] {
+		if l.client.isBeyond(node, up[:max(needed, 0)]) {
+			l.far = append(l.far, node)
+		}
+	}
+}
+
 // page returns one page of the keys of all nodes, and whether more follow.
 func (l *lister) page(ctx context.Context, listing Listing) ([]placement.Listed, bool) {
 	list := l.fetchAll(ctx, listing)
+	if len(l.far) > 0 && (len(l.faults) > 0 || l.moving) {
+		l.far = nil
+		list = l.fetchAll(ctx, listing)
+	}
 	if l.stale {
 		l.client.invalidateMap(l.m)
 		if next, err := l.client.newLister(ctx); err == nil {
@@ -396,15 +407,16 @@ func (l *lister) fetchAll(ctx context.Context, listing Listing) *placement.Listi
 		l.fetchFrom(ctx, 0, list, listing)
 	}
 	for i, name := range l.names {
-		if l.failed(name) {
+		if l.skips(name) {
 			list.Miss(i)
 		}
 	}
 	return list
 }
 
-func (l *lister) failed(node string) bool {
-	return slices.ContainsFunc(l.faults, func(f Fault) bool { return f.Node == node })
+// skips reports whether a node is not queried, because it is far or has failed.
+func (l *lister) skips(node string) bool {
+	return slices.Contains(l.far, node) || slices.ContainsFunc(l.faults, func(f Fault) bool { return f.Node == node })
 }
 
 // fetchFrom requests a page from the nodes with index from and above. Once enough have answered, the rest get only a
@@ -417,14 +429,14 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 	var wait sync.WaitGroup
 	var answered atomic.Int32
 	for i := from; i < len(pages); i++ {
-		if l.failed(l.names[i]) {
+		if l.skips(l.names[i]) {
 			continue
 		}
 		wait.Go(func() {
 			p := &pages[i]
 			p.keys, p.last, p.err = l.client.fetchPage(within, l.names[i], r)
 			if p.err == nil && int(answered.Add(1)) == len(pages)-l.spare {
-				time.AfterFunc(l.client.timeout/graceDivisor, cancel)
+				time.AfterFunc(l.client.timeoutFor(l.names...)/graceDivisor, cancel)
 			}
 		})
 	}

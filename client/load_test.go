@@ -7,6 +7,7 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,11 +18,14 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
+const crowdSize = 40
+
 // crowd is a transport with one node, linux, that answers puts when so many have
 // come, refuses the key "bad", and says nothing about "silent".
 type crowd struct {
 	scripted
 	together sync.WaitGroup
+	asked    atomic.Int32
 	mu       sync.Mutex
 	stored   int
 }
@@ -30,7 +34,9 @@ func (s *crowd) Ask(ctx context.Context, to string, m client.Message, take func(
 	if m.Op == events.OpInfo {
 		return s.scripted.Ask(ctx, to, m, take)
 	}
-	s.together.Done()
+	if s.asked.Add(1) <= crowdSize { // later ones are retries
+		s.together.Done()
+	}
 	s.together.Wait()
 	reqs, err := events.DecodeRequests(m.Text())
 	if err != nil {
@@ -54,7 +60,11 @@ func (s *crowd) Ask(ctx context.Context, to string, m client.Message, take func(
 // TestClient_LoadCountsWhatIsIn fails one of many puts that are under way at
 // once: the others go in, and are counted.
 func TestClient_LoadCountsWhatIsIn(t *testing.T) {
-	const atOnce = 40
+	synctest.Test(t, loadCountsWhatIsIn)
+}
+
+func loadCountsWhatIsIn(t *testing.T) {
+	const atOnce = crowdSize
 	for names, want := range map[string]string{"bad": "readonly", "bad silent": "; 1 more may or may not have been stored", "silent": "; 1 more may or may not have been stored"} {
 		s := &crowd{}
 		s.together.Add(atOnce)

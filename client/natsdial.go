@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -19,9 +20,9 @@ import (
 	"dht/nodes/access"
 )
 
-// Dial connects to the NATS servers in o with the settings that [Connect] uses. It returns [events.ErrUsage] for an
-// invalid address, [events.ErrRefused] if the login is rejected, and [events.ErrUnreachable] otherwise. The caller
-// closes the connection.
+// Dial connects to the nearest of the NATS servers in o, with the settings that [Connect] uses. It returns
+// [events.ErrUsage] for an invalid address, [events.ErrRefused] if the login is rejected, and [events.ErrUnreachable]
+// otherwise. The caller closes the connection.
 func Dial(o Options) (*nats.Conn, error) {
 	servers := strings.Join(o.Servers, ",")
 	if servers == "" {
@@ -44,8 +45,8 @@ func Dial(o Options) (*nats.Conn, error) {
 		nats.IgnoreAuthErrorAbort(),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // the default handler prints
 	}, o.natsOptions()...)
-	conn, err := nats.Connect(servers, options...)
-	if err != nil && !isAuthError(err) {
+	conn, reached, err := connectNearest(strings.Split(servers, ","), options, cmp.Or(o.Timeout, DefaultTimeout))
+	if reached && err != nil && !isAuthError(err) {
 		err = cmp.Or(findAuthError(strings.Split(servers, ","), options), err)
 	}
 	return conn, dialError(servers, err)
@@ -132,7 +133,7 @@ func isAuthError(err error) bool {
 }
 
 // findAuthError tries each server and returns an authentication error if there is one. Given several servers, nats.go
-// tries them in random order and returns the last error, so a wrong password could look like a server that is down.
+// tries them in turn and returns the last error, so a wrong password could look like a server that is down.
 func findAuthError(servers []string, options []nats.Option) error {
 	if len(servers) == 1 {
 		return nil
@@ -166,39 +167,67 @@ func withoutURL(err error) error {
 
 // Pings returns a NATS option that pings the server at the interval every, and treats the connection as lost after
 // silent intervals without any traffic. By default nats.go waits for the replies to its pings instead, which on a slow
-// link are queued behind all other data. The option replaces the connection's dialer.
+// link are queued behind all other data. The option replaces the connection's dialer, and lengthens
+// the timeout of the handshake on a slow link.
 func Pings(every time.Duration, silent int) nats.Option {
 	return func(o *nats.Options) error {
 		o.PingInterval, o.MaxPingsOut = every, math.MaxInt
-		o.CustomDialer = &idleDialer{options: o, maxIdle: silent}
+		o.CustomDialer = &idleDialer{serverLink: serverLink{created: time.Now()}, options: o, maxIdle: silent}
 		return nil
 	}
 }
 
-// idleDialer opens connections that time out when they are idle.
+// idleDialer opens connections that time out when they are idle, and measures the link to the server.
 type idleDialer struct {
-	options *nats.Options // read at dial time, when all options have been applied
-	maxIdle int           // idle intervals before the timeout
+	serverLink
+	options *nats.Options            // read at dial time, when all options have been applied
+	maxIdle int                      // idle intervals before the timeout
+	ready   atomic.Pointer[idleConn] // already connected to the server that is dialed next
 }
 
 var _ nats.CustomDialer = (*idleDialer)(nil)
 
 // Dial implements [nats.CustomDialer].
-func (d *idleDialer) Dial(network, address string) (net.Conn, error) {
-	conn, err := net.DialTimeout(network, address, d.options.Timeout)
+func (d *idleDialer) Dial(_, address string) (net.Conn, error) {
+	if conn := d.ready.Swap(nil); conn != nil {
+		return conn, nil
+	}
+	conn, roundTrip, err := dialTCP(context.Background(), address, d.estimate.Timeout(d.options.Timeout))
 	if err != nil {
 		return nil, err
 	}
-	w := &idleConn{Conn: conn}
+	d.observe(roundTrip)
+	return d.watch(conn, nil), nil
+}
+
+// watch wraps a connection from which the bytes in unread have been read.
+func (d *idleDialer) watch(conn net.Conn, unread []byte) *idleConn {
+	w := &idleConn{Conn: conn, server: &d.serverLink, unread: unread}
 	w.checkIdle(d.options.PingInterval, d.maxIdle, d.maxIdle)
-	return w, nil
+	return w
 }
 
 // idleConn is a connection that tracks whether it makes progress.
 type idleConn struct {
 	net.Conn
+	server *serverLink
+	unread []byte
 	active atomic.Bool // since the last check
 	closed atomic.Bool
+}
+
+// SetDeadline lengthens the deadline to the timeout of the link. nats.go calls it only to limit the handshake, which
+// takes several round trips.
+func (c *idleConn) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = time.Now().Add(c.server.estimate.Timeout(time.Until(t)))
+	}
+	return c.Conn.SetDeadline(t)
+}
+
+func (c *idleConn) markActive() {
+	c.active.Store(true)
+	c.server.active.Store(int64(time.Since(c.server.created)))
 }
 
 // checkIdle checks for progress periodically until the connection is closed. After silent consecutive checks without
@@ -221,9 +250,14 @@ func (c *idleConn) checkIdle(every time.Duration, silent, left int) {
 }
 
 func (c *idleConn) Read(b []byte) (int, error) {
+	if len(c.unread) > 0 {
+		n := copy(b, c.unread)
+		c.unread = c.unread[n:]
+		return n, nil
+	}
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.active.Store(true)
+		c.markActive()
 	}
 	return n, err
 }
@@ -239,7 +273,7 @@ func (c *idleConn) Write(b []byte) (written int, err error) {
 		n, err = c.Conn.Write(b[written:min(len(b), written+atOnce)])
 		written += n
 		if time.Since(begun) > blockedWrite {
-			c.active.Store(true)
+			c.markActive()
 		}
 	}
 	return written, err

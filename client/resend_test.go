@@ -202,9 +202,13 @@ func TestClient_CoordinatorIsAskedAgain(t *testing.T) {
 	}
 	cl := c.client(func(o *client.Options) { o.Timeout, o.Route = time.Second, client.RouteBroadcast })
 	key := []byte(c.keyOf("mac", 1))
-	if _, _, err := cl.Add(t.Context(), key, 1); err != nil {
-		t.Fatal(err)
-	}
+	c.until(func() bool { // on a busy machine a new client may pass over mac
+		_, r, err := cl.Add(t.Context(), key, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r.Node == "mac"
+	}, "mac does not coordinate its key")
 	c.silence(observer, "mac", func() error {
 		_, _, err := cl.Add(t.Context(), key, 1)
 		return err

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/events/quorum"
 	"dht/nodes/placement"
 )
@@ -162,13 +162,13 @@ func (c *Client) locate(ctx context.Context, m *placement.Map, keys [][]byte) ma
 // locateOnNode queries node i of m. Until the timeout it retries the keys that the node owns but lacks, because a put
 // is acknowledged before its last copy arrives.
 func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys [][]byte, status []events.Status) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(m.NodeName(i)))
 	defer cancel()
 	open := make([]int, len(keys))
 	for k := range open {
 		open[k] = k
 	}
-	for pause := firstRetryDelay; ; pause *= 2 {
+	for pause := link.MinHedgeDelay; ; pause *= 2 {
 		for some := range slices.Chunk(open, events.MaxEntries) {
 			if !c.locateBatch(ctx, m.NodeName(i), keys, some, status) {
 				return
@@ -180,9 +180,7 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 		if len(open) == 0 {
 			return
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !sleep(ctx, pause) {
 			return
 		}
 	}

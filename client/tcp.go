@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -13,23 +12,29 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/tcp/mux"
 	"dht/nodes/tcp/resp"
 )
 
-// tcpTransport is the [Transport] over one TCP connection to one node, the entry node. That node answers for itself
+// tcpTransport is the [Transport] over TCP to one node, the entry node. That node answers for itself
 // and forwards messages for other nodes, by one hop.
 type tcpTransport struct {
 	addr       string
 	cluster    string // required cluster name; empty accepts any
 	timeout    time.Duration
+	patient    bool // the timeout is the default one
+	estimate   link.Estimate
 	dialer     nodeDialer
 	ctx        context.Context // canceled by Close
 	cancel     context.CancelFunc
 	background sync.WaitGroup // goroutines that serve connections
 
-	mu   sync.Mutex // guards conn
-	conn *entryConn // nil if not connected
+	mu       sync.Mutex // guards the fields below
+	conn     *entryConn // nil if not connected
+	second   *entryConn // see [prefersSecond]; nil if not connected
+	greeting *greeting  // of the latest handshake; nil once used
+	noSecond time.Time  // until when not to dial it, after a failure
 }
 
 var _ Transport = (*tcpTransport)(nil)
@@ -60,15 +65,12 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout,
 		dialer: nodeDialer{tls: o.TLS, user: o.User, password: o.Password}}
 	if t.timeout <= 0 {
-		t.timeout = DefaultTimeout
+		t.timeout, t.patient = DefaultTimeout, true
 	}
 	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
-	defer cancel()
 	if _, err := t.awaitConnection(ctx); err != nil {
 		_ = t.Close()
-		return nil, withContextErr(caller, err)
+		return nil, withContextErr(ctx, err)
 	}
 	return New(t, o), nil
 }
@@ -89,8 +91,12 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 		return 0, errNotSentInTime
 	}
 	replies := make(chan nodeReply, len(names))
-	for _, name := range names {
-		t.send(conn, mux.Request{Op: m.Op, Message: text, Node: name, Until: time.Now().Add(t.timeout + replyGrace)}, replies)
+	r := mux.Request{Op: m.Op, Message: text, Until: time.Now().Add(t.timeout + replyGrace)}
+	if t.patient {
+		r.Until, r.Timeout, r.Patient = time.Time{}, t.timeout+replyGrace, true
+	}
+	for _, r.Node = range names {
+		t.send(r, replies)
 	}
 	unsent := 0
 	for range names {
@@ -122,17 +128,17 @@ const replyGrace = 500 * time.Millisecond
 
 // send sends r and delivers the result to replies. If the connection fails first, as it does when the entry node has
 // restarted unnoticed, a read or an unsent write is retried once on a new connection.
-func (t *tcpTransport) send(conn *entryConn, r mux.Request, replies chan<- nodeReply) {
+func (t *tcpTransport) send(r mux.Request, replies chan<- nodeReply) {
 	try := func(conn *entryConn, take func(nodeReply)) {
 		_, err := conn.Send(r, receiverFunc(func(text []byte, err error) { take(parseNodeReply(r.Node, text, err)) }))
 		if err != nil {
 			take(nodeReply{node: r.Node, err: err})
 		}
 	}
-	try(conn, func(first nodeReply) {
+	try(t.connection(len(r.Message)), func(first nodeReply) {
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
-			try(t.connection(), func(second nodeReply) { replies <- second })
+			try(t.connection(len(r.Message)), func(second nodeReply) { replies <- second })
 			return
 		}
 		replies <- first
@@ -196,22 +202,31 @@ func (r nodeReply) isUnsent() bool {
 	return errors.As(r.err, &failed) && !failed.Sent
 }
 
-// connection returns the connection to the entry node, and starts dialing if there is none. Requests sent in the
-// meantime are queued.
-func (t *tcpTransport) connection() *entryConn {
+// connection returns the connection to the entry node for a request of the given size, and starts dialing if there is
+// none. Requests sent in the meantime are queued.
+func (t *tcpTransport) connection(size int) *entryConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.conn != nil {
-		return t.conn
+	slot := &t.conn
+	var second *mux.Conn
+	if t.second != nil {
+		second = t.second.Conn
+	}
+	if t.conn != nil && prefersSecond(t.conn.Conn, second, size) && time.Now().After(t.noSecond) {
+		slot = &t.second
+	}
+	if *slot != nil {
+		return *slot
 	}
 	conn := &entryConn{Conn: mux.New(), ready: make(chan struct{})}
+	conn.Link = &t.estimate
 	if t.ctx.Err() != nil {
 		conn.err = errClosed
 		close(conn.ready)
 		conn.Fail(errClosed)
 		return conn
 	}
-	t.conn = conn
+	*slot = conn
 	t.background.Go(func() { t.run(conn) })
 	return conn
 }
@@ -224,8 +239,8 @@ func (t *tcpTransport) run(conn *entryConn) {
 		wire, ordered, err = t.dial(conn)
 	}
 	if err != nil {
-		t.forget(conn)
 		conn.err = err
+		t.forget(conn)
 		close(conn.ready)
 		conn.Fail(err)
 		return
@@ -238,18 +253,35 @@ func (t *tcpTransport) run(conn *entryConn) {
 func (t *tcpTransport) forget(conn *entryConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.conn == conn {
+	switch conn {
+	case t.conn:
 		t.conn = nil
+	case t.second:
+		if t.second = nil; conn.err != nil {
+			t.noSecond = time.Now().Add(maxBackoff)
+		}
 	}
+}
+
+// congestedAt returns when bytes last arrived on a connection that is transferring a long message.
+func (t *tcpTransport) congestedAt() (at time.Time) {
+	t.mu.Lock()
+	conns := []*entryConn{t.conn, t.second}
+	t.mu.Unlock()
+	for _, conn := range conns {
+		if conn != nil && conn.Congested() {
+			at = later(at, conn.Heard())
+		}
+	}
+	return at
 }
 
 // dial connects to the entry node and records the names of the nodes in conn. ordered reports that the node is of a
 // release without numbered requests.
 func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err error) {
-	ctx, cancel := context.WithTimeout(t.ctx, t.timeout)
-	defer cancel()
 	var info events.Info
-	wire, ordered, err := t.dialer.dial(ctx, t.addr, func(wire net.Conn) (_ mux.Hello, err error) {
+	to := nodeAddress{t.addr, &t.estimate, t.timeout}
+	wire, ordered, err := t.dialer.dial(t.ctx, to, func(wire net.Conn) (_ mux.Hello, err error) {
 		info, err = t.fetchInfo(wire)
 		return mux.Hello{Cluster: info.Cluster.Name, To: info.Node, Map: info.Map, Numbered: true}, err
 	})
@@ -265,6 +297,7 @@ func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err erro
 
 // fetchInfo requests the entry node's info, and checks its cluster name.
 func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
+	sent := time.Now()
 	reply, err := resp.Once(wire, []byte("DHT"), []byte(events.OpInfo))
 	switch {
 	case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
@@ -283,7 +316,30 @@ func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 		return info, fmt.Errorf("%w: the node at %s belongs to cluster %q, not %q",
 			events.ErrWrongCluster, t.addr, name, t.cluster)
 	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.greeting = &greeting{reply.Text, sent}
 	return info, nil
+}
+
+// greeting is the info that the entry node has returned during a handshake.
+type greeting struct {
+	text []byte
+	sent time.Time // the request
+}
+
+// takeGreeting returns the info of the latest handshake, if that was a moment ago and the node is so far away that
+// another round trip matters. Otherwise it returns nil.
+func (t *tcpTransport) takeGreeting() *greeting {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	g := t.greeting
+	t.greeting = nil
+	if host, _, _ := net.SplitHostPort(t.addr); g == nil || isLoopback(host) || !link.IsFar(t.estimate.Distance(), 0) ||
+		time.Since(g.sent) > 2*t.estimate.HedgeDelay() {
+		return nil
+	}
+	return g
 }
 
 // unreachable wraps a failure to connect in [events.ErrUnreachable], unless it has a more specific code.
@@ -296,7 +352,7 @@ func (t *tcpTransport) unreachable(err error) error {
 
 // awaitConnection returns the connection to the entry node once its handshake is complete.
 func (t *tcpTransport) awaitConnection(ctx context.Context) (*entryConn, error) {
-	conn := t.connection()
+	conn := t.connection(0)
 	select {
 	case <-conn.ready:
 		return conn, conn.err
@@ -315,88 +371,4 @@ func (t *tcpTransport) Close() error {
 	t.mu.Unlock()
 	t.background.Wait()
 	return nil
-}
-
-// nodeDialer holds the settings for TCP connections to nodes.
-type nodeDialer struct {
-	tls      *tls.Config // nil means no TLS
-	user     string      // empty means no login
-	password string
-	// remoteServer is set if the NATS server is on another machine. A loopback address that a node advertises then
-	// leads to some other process, which must not receive the password.
-	remoteServer bool
-}
-
-var errNoAddress = errors.New("the node advertises no address that this machine can reach")
-
-// dialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
-func (d *nodeDialer) dialNode(ctx context.Context, addr string, hello mux.Hello) (net.Conn, error) {
-	if host, _, err := net.SplitHostPort(addr); err != nil || d.remoteServer && isLoopback(host) {
-		return nil, errNoAddress
-	}
-	conn, ordered, err := d.dial(ctx, addr, func(net.Conn) (mux.Hello, error) { return hello, nil })
-	if ordered {
-		_ = conn.Close()
-		return nil, fmt.Errorf("%w: the node does not support numbered requests", events.ErrBadRequest)
-	}
-	return conn, err
-}
-
-func isLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
-// dial connects to the node at addr, logs in if there is a user, and exchanges hellos. newHello returns the hello to
-// send, and may query the node first. ordered reports that the node is of a release without numbered requests.
-func (d *nodeDialer) dial(ctx context.Context, addr string, newHello func(net.Conn) (mux.Hello, error)) (
-	conn net.Conn, ordered bool, err error) {
-	plain, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, false, err
-	}
-	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
-	conn = plain
-	if d.tls != nil {
-		encrypted := tls.Client(plain, withServerName(d.tls, addr))
-		conn, err = encrypted, encrypted.HandshakeContext(ctx)
-	}
-	if err == nil && d.user != "" {
-		err = authenticate(conn, d.user, d.password)
-	}
-	var hello, answer mux.Hello
-	if err == nil {
-		hello, err = newHello(conn)
-	}
-	if err == nil {
-		answer, err = hello.Greet(conn)
-	}
-	if err == nil {
-		err = conn.SetDeadline(time.Time{})
-	}
-	if err != nil {
-		_ = conn.Close()
-		return nil, false, err
-	}
-	return conn, !answer.Numbered, nil
-}
-
-// withServerName returns config with the host of addr as its ServerName, unless it already has one.
-func withServerName(config *tls.Config, addr string) *tls.Config {
-	if config.ServerName == "" {
-		config = config.Clone()
-		config.ServerName, _, _ = net.SplitHostPort(addr)
-	}
-	return config
-}
-
-func authenticate(conn net.Conn, user, password string) error {
-	reply, err := resp.Once(conn, []byte("AUTH"), []byte(user), []byte(password))
-	switch {
-	case err != nil || reply.Kind != '-':
-		return err
-	case bytes.HasPrefix(reply.Text, []byte(events.ErrBusy.RESPWord())):
-		return fmt.Errorf("%w: too many clients are logging in to the node", events.ErrBusy)
-	}
-	return fmt.Errorf("%w: the node rejected the login of %s", events.ErrRefused, user)
 }

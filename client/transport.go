@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"time"
 
 	"dht/events"
 )
@@ -36,6 +37,9 @@ type Message struct {
 	// answered, and with [events.ErrOwnerOffline] if it certainly did not execute the request. It is called under the
 	// same rules as the take function of [Transport.Ask].
 	Reached func(node string, why error)
+
+	resendAfter time.Duration   // how long replies may take; 0 means half the time until the deadline
+	onNotice    func(bytes int) // if not nil, is told of a long reply in transit; called under the same rules as take
 }
 
 // next returns the bytes to send, given the number of earlier sends.

@@ -156,8 +156,12 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	if err := bus.mayWatch(ctx); err != nil {
 		return nil, err
 	}
+	timeout := c.timeout
+	if c.patient {
+		timeout = c.links.clusterTimeout(timeout)
+	}
 	sub, err := natsfeed.Subscribe(ctx, natsfeed.Options{Handler: h, Conn: bus.conn, Subjects: bus.activeSubjects(),
-		Prefix: o.Prefix, Values: o.Values, Timeout: c.timeout, Map: c.mapOfEpoch, Up: c.isUp, Read: c.readStates})
+		Prefix: o.Prefix, Values: o.Values, Timeout: timeout, Map: c.mapOfEpoch, Up: c.isUp, Read: c.readStates})
 	if err != nil {
 		return nil, cmp.Or(contextErr(ctx), err)
 	}

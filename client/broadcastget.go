@@ -1,0 +1,106 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
+
+// maxBroadcastValue is the longest value that owners return to a broadcast get. They refuse a longer one, so that
+// only one of them has to send it.
+const maxBroadcastValue = 2 * link.LongMessage
+
+var errLongValue = errors.New("the value is too long for a broadcast")
+
+// getLongValue completes a broadcast get whose value exceeds [maxBroadcastValue]. With several copies it fetches the
+// value from the owner that answered first. Otherwise, or if that fails, it broadcasts again without the limit.
+func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options) (Result, error) {
+	r.Limit = 0
+	node := o.longValueAt
+	m, _ := c.cachedMap()
+	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !c.links.completesRequests(node) {
+		return c.retryBroadcast(ctx, events.OpGet, r, o)
+	}
+	direct := r
+	c.fillRequest(m, events.OpGet, &direct, o, time.Now())
+	direct.Outcome = true
+	limited, cancel := withDeadline(ctx, o.deadline)
+	defer cancel()
+	var a events.Answer
+	err := c.requestNode(limited, node, events.OpGet, func(reply []byte) (ok bool) {
+		a, ok = parseAnswer(reply, events.OpGet)
+		return ok
+	}, direct)
+	if err != nil || a.Code != "" || a.Status == events.StatusNotStored {
+		return c.retryBroadcast(ctx, events.OpGet, r, o)
+	}
+	return c.directResult(events.OpGet, &a, r.Key, m, o)
+}
+
+// earlyGet is a broadcast get that is sent together with the first request for the map, which saves a round trip. Its
+// answers name their maps, and are kept until the client can judge them.
+type earlyGet struct {
+	replies chan []byte
+	done    chan struct{} // closed when the call has ended
+	cancel  context.CancelFunc
+}
+
+// maxEarlyReplies limits the replies that are kept. Further ones are dropped.
+const maxEarlyReplies = 1024
+
+// sendEarly broadcasts a get if the client has no map and its server is far away. Otherwise it returns nil.
+func (c *Client) sendEarly(ctx context.Context, r events.Request, o *options) *earlyGet {
+	bus := busOf(c.transport)
+	if m, stale := c.cachedMap(); m != nil || stale || o.mapErr != nil || bus == nil ||
+		!link.IsFar(c.links.server.Distance(), 0) {
+		return nil
+	}
+	if host, _, _ := net.SplitHostPort(bus.conn.ConnectedAddr()); isLoopback(host) { // it is merely busy
+		return nil
+	}
+	r.Level, r.Left = o.level, c.timeLeft(o, 0, time.Now())
+	m := idempotentMessage(events.OpGet, events.AppendRequests(nil, r))
+	m.resendAfter = c.timeoutFor() / 2
+	e := &earlyGet{replies: make(chan []byte, maxEarlyReplies), done: make(chan struct{})}
+	ctx, e.cancel = context.WithCancel(ctx)
+	go func() {
+		defer close(e.done)
+		_, _ = bus.Ask(ctx, "", m, func(reply []byte) bool { // after an error the get is sent normally
+			select {
+			case e.replies <- bytes.Clone(reply):
+			default:
+			}
+			return false
+		})
+	}()
+	return e
+}
+
+// collect passes the replies to take until that has enough or ctx is done. It returns false if the call has failed.
+func (e *earlyGet) collect(ctx context.Context, take func([]byte) bool) bool {
+	for {
+		select {
+		case reply := <-e.replies:
+			if take(reply) {
+				return true
+			}
+		case <-ctx.Done():
+			return true
+		case <-e.done:
+			return ctx.Err() != nil
+		}
+	}
+}
+
+// close ends the call. e may be nil.
+func (e *earlyGet) close() {
+	if e != nil {
+		e.cancel()
+		<-e.done
+	}
+}

@@ -1,0 +1,243 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/placement"
+)
+
+// discovery collects the infos that nodes report about themselves.
+type discovery struct {
+	client     *Client
+	round      int // completed rounds of broadcasts
+	infos      []events.Info
+	roundTrips map[string][2]time.Time // per node, the local times of the request and of the answer
+	maps       map[events.MapID]*placement.Map
+	offsets    []time.Duration // per answer, the node's clock minus the client's
+	rejection  error           // why the last invalid info was rejected
+
+	discredited map[claim]bool
+}
+
+// claim is a report that a node holds a map.
+type claim struct {
+	node string
+	id   events.MapID
+}
+
+func (c *Client) newDiscovery() *discovery {
+	return &discovery{client: c, maps: map[events.MapID]*placement.Map{},
+		roundTrips: map[string][2]time.Time{}, discredited: map[claim]bool{}}
+}
+
+// handleReply records the info in reply, if it is valid. answered holds the nodes that have replied to the same
+// request.
+func (d *discovery) handleReply(reply []byte, sent time.Time, answered map[string]bool) {
+	info, m, err := parseInfo(reply)
+	wanted := d.client.cluster
+	switch {
+	case err != nil && info.Node == "": // not from a node
+	case err != nil:
+		d.rejection = err
+	case wanted != "" && info.Cluster.Name != wanted:
+		d.rejection = fmt.Errorf("%w: the nodes that answer belong to cluster %q, not %q",
+			events.ErrWrongCluster, info.Cluster.Name, wanted)
+	case !answered[info.Node] && !d.discredited[claim{info.Node, info.Map}]: // a node's first answer counts
+		answered[info.Node] = true
+		d.record(info, m, sent)
+	}
+}
+
+func (d *discovery) record(info events.Info, m *placement.Map, sent time.Time) {
+	now := time.Now()
+	d.client.links.observeInfo(&info, sent)
+	d.roundTrips[info.Node] = [2]time.Time{sent, now}
+	d.maps[info.Map] = m
+	offset := time.UnixMilli(info.Time).Sub(d.client.clock.Now())
+	if offset < 0 { // the node read its clock at some point during the round trip
+		offset = min(0, offset+now.Sub(sent))
+	}
+	d.offsets = append(d.offsets, offset)
+	for i := range d.infos {
+		if d.infos[i].Node == info.Node {
+			d.infos[i] = info
+			return
+		}
+	}
+	d.infos = append(d.infos, info)
+}
+
+// discredit discards an info that its node did not confirm, and ignores the same claim from now on.
+func (d *discovery) discredit(info events.Info) {
+	d.discredited[claim{info.Node, info.Map}] = true
+	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == info.Node && i.Map == info.Map })
+}
+
+// agreed reports whether all answers name the same map, and at least two nodes answered if the cluster has two.
+func (d *discovery) agreed() bool {
+	return len(d.maps) == 1 && len(d.infos) >= min(2, len(d.infos[0].Cluster.Nodes))
+}
+
+func (d *discovery) votes(id events.MapID) (n int) {
+	for i := range d.infos {
+		if d.infos[i].Map == id {
+			n++
+		}
+	}
+	return n
+}
+
+// newest returns the info with the newest map.
+func (d *discovery) newest() events.Info { return d.candidates()[0] }
+
+// candidates returns the infos sorted by map: the newest first, and then the one that more nodes hold.
+func (d *discovery) candidates() []events.Info {
+	list := slices.Clone(d.infos)
+	slices.SortStableFunc(list, func(a, b events.Info) int {
+		return cmp.Or(cmp.Compare(b.Map.Epoch, a.Map.Epoch), cmp.Compare(d.votes(b.Map), d.votes(a.Map)),
+			cmp.Compare(a.Map.Hash, b.Map.Hash))
+	})
+	return list
+}
+
+// missing returns the nodes of the newest map that have not answered, and that the others do not consider down.
+func (d *discovery) missing() (names []string) {
+	if len(d.infos) == 0 {
+		return nil
+	}
+	for _, name := range involvedNodes(d.newest()) {
+		if infoOf(d.infos, name) == nil && !reportedDown(d.infos, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// hasNearNodes reports whether all nodes of the newest map have answered, except for a far minority.
+func (d *discovery) hasNearNodes() bool {
+	nodes := d.newest().Cluster.Nodes
+	var heard []string
+	for i := range d.infos {
+		heard = append(heard, d.infos[i].Node)
+	}
+	awaited := func(n events.Member) bool {
+		return !slices.Contains(heard, n.Name) && !d.client.isBeyond(n.Name, heard)
+	}
+	return len(heard) >= len(nodes) || len(heard) > len(nodes)/2 && !slices.ContainsFunc(nodes, awaited)
+}
+
+// shouldRepeat reports whether a request that was sent so long ago should have been answered by a missing node.
+func (d *discovery) shouldRepeat(age time.Duration) bool {
+	missing := d.missing()
+	return len(missing) == 0 || slices.ContainsFunc(missing, func(node string) bool {
+		return age >= d.client.links.hedgeDelay(node)
+	})
+}
+
+// timeLimit returns how long the discovery may take, given the time for fast links.
+func (d *discovery) timeLimit(base time.Duration) time.Duration {
+	if !d.client.patient {
+		return base
+	}
+	return d.client.links.timeout(base, d.missing()...)
+}
+
+// foreignRounds is the number of rounds to wait for the right cluster when only nodes of another one answer. A nearby
+// node that has yet to join answers long before distant members do.
+const foreignRounds = 3
+
+// discover broadcasts requests for info until enough returns true or the time is up. It returns
+// [events.ErrUnreachable] if no node answers, and [events.ErrWrongCluster] if only nodes of another cluster do.
+func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Duration, enough func() bool) error {
+	r := &infoRounds{discovery: d, enough: enough}
+	limit := r.run(ctx, timeout)
+	refused := errors.Is(r.err, events.ErrRefused)
+	switch {
+	case c.ctx.Err() != nil:
+		return fmt.Errorf("%w from any node: %w", events.ErrUnreachable, errClosed)
+	case len(d.infos) > 0 && !errors.Is(ctx.Err(), context.Canceled) && (enough() || !refused):
+		return nil
+	case ctx.Err() != nil:
+		return contextErr(ctx)
+	case d.rejection != nil && !refused:
+		return d.rejection
+	case r.err != nil:
+		return r.err
+	}
+	return fmt.Errorf("%w from any node within %v%s: %w",
+		events.ErrUnreachable, limit.Round(time.Millisecond), c.subjectHint(), clusterDownError{})
+}
+
+// infoRounds runs the broadcasts of one call of discover. They are repeated, because nodes may be starting and a
+// subscription takes a moment to reach other servers. All stay open until the end, so a late answer still counts.
+type infoRounds struct {
+	*discovery
+	enough func() bool
+	cancel context.CancelFunc
+	calls  sync.WaitGroup
+
+	mu   sync.Mutex // guards the discovery and the fields below
+	sent time.Time  // of the latest broadcast
+	err  error      // of the latest broadcast, or a refusal of any
+}
+
+// run returns when the discovery is over. The result is its time limit.
+func (r *infoRounds) run(ctx context.Context, base time.Duration) (limit time.Duration) {
+	ctx, r.cancel = context.WithTimeout(ctx, max(base, link.MaxWait))
+	defer r.calls.Wait()
+	defer r.cancel()
+	defer context.AfterFunc(r.client.ctx, r.cancel)()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	start, limit := time.Now(), r.timeLimit(base)
+	for pause := r.client.links.hedgeDelay(); ; pause *= 2 {
+		if now := time.Now(); r.shouldRepeat(now.Sub(r.sent)) {
+			r.sent = now
+			r.calls.Go(func() { r.broadcast(ctx, now) })
+		}
+		r.mu.Unlock()
+		active := sleep(ctx, min(pause, limit-time.Since(start)))
+		r.mu.Lock()
+		r.round++
+		limit = r.timeLimit(base)
+		foreign := len(r.infos) == 0 && r.rejection != nil && r.round > foreignRounds &&
+			!errors.Is(r.rejection, events.ErrUnreachable)
+		if !active || foreign || time.Since(start) >= limit || len(r.infos) > 0 && r.enough() {
+			r.cancel()
+			return limit
+		}
+	}
+}
+
+// broadcast sends one request for info, and records the answers until ctx is done.
+func (r *infoRounds) broadcast(ctx context.Context, sent time.Time) {
+	answered := map[string]bool{}
+	_, err := r.client.transport.Ask(ctx, "", infoRequest(nil), func(reply []byte) bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if ctx.Err() == nil {
+			r.handleReply(reply, sent, answered)
+		}
+		if len(r.infos) > 0 && r.enough() {
+			r.cancel()
+		}
+		return ctx.Err() != nil
+	})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case errors.Is(err, events.ErrRefused):
+		r.err = err
+		r.cancel()
+	case sent.Equal(r.sent) && !errors.Is(r.err, events.ErrRefused):
+		r.err = err
+	}
+}

@@ -1,0 +1,253 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"iter"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
+
+const (
+	maxLoadWorkers = 64            // concurrent calls of PutMany
+	maxLoadItems   = 4 * batchSize // items in flight or queued; few enough to be stored well within a timeout
+	maxLoadBytes   = 2 << 20       // size of those items
+
+	// The window limits the bytes in flight to what the link carries well within a timeout.
+	minLoadWindow = link.LongMessage
+	itemOverhead  = 128 // the rest of a request
+
+	maxLoadAttempts = 6 // for one item
+)
+
+// Load is like [Client.LoadItems], but returns only the number of items stored.
+func (c *Client) Load(ctx context.Context, items iter.Seq2[Item, error], done func()) (put int, err error) {
+	loaded, err := c.LoadItems(ctx, items, done)
+	return loaded.Keys + loaded.Again, err
+}
+
+// Loaded counts the outcomes of [Client.LoadItems].
+type Loaded struct {
+	Keys  int // distinct keys stored
+	Again int // items that replaced an earlier item with the same key
+	Ended int // items skipped because they had already expired
+}
+
+// LoadItems stores items as new writes, many at a time. Items with the same key are stored in order, and expired items
+// are skipped. It calls done, which must not be nil, after each stored item and never concurrently.
+//
+// A put that fails for a transient reason, or whose outcome is unknown, is repeated up to five times. LoadItems stops
+// at any other error or when ctx is done, after waiting for the puts in flight. Items already stored remain. The error
+// states how many more may or may not have been stored.
+func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
+	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(),
+		stored: map[uint64]struct{}{}, uncertain: map[uint64]time.Time{}, window: minLoadWindow}
+	var err error
+	l.changed.L = &l.mu
+	for item, readErr := range items {
+		err = readErr
+		if err != nil {
+			break
+		}
+		if item.ttl > 0 {
+			item.Expires = c.expiryNow(ctx).Add(item.ttl).UnixMilli()
+		}
+		if item.Expires != 0 && item.Expires <= c.expiryNow(ctx).UnixMilli() {
+			l.expired++
+		} else if !l.add(ctx, item) {
+			break
+		}
+	}
+	l.workers.Wait()
+	switch {
+	case ctx.Err() != nil:
+		err = contextErr(ctx)
+	case l.failed != nil:
+		err = l.failed
+	}
+	if err != nil && l.unknown > 0 {
+		err = fmt.Errorf("%w; %d more may or may not have been stored", err, l.unknown)
+	}
+	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired}, err
+}
+
+// loader stores items as soon as it can. Items that arrive while all workers are busy form the next batch.
+type loader struct {
+	client  *Client
+	done    func()
+	workers sync.WaitGroup
+	seed    maphash.Seed
+	expired int
+
+	mu      sync.Mutex          // guards the fields below, and is held while done runs
+	changed sync.Cond           // signaled when items are dequeued or stored
+	pending map[string]struct{} // keys queued or in flight
+	bytes   int                 // size of their requests
+	window  int                 // limit for bytes
+	shrunk  time.Time           // when window was last reduced
+	waiting []Item
+	working int
+	put     int
+	stored  map[uint64]struct{} // hashes of the stored keys
+	unknown int                 // number of puts with an unknown outcome
+	failed  error
+	// uncertain holds, by the hash of the key, until when an attempt with an unknown outcome may still take effect.
+	uncertain map[uint64]time.Time
+}
+
+func (i *Item) requestSize() int { return len(i.Key) + len(i.Value) + itemOverhead }
+
+// add queues an item, after waiting for any earlier item with the same key and for space in the queue. It reports
+// whether the load continues.
+func (l *loader) add(ctx context.Context, item Item) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for {
+		_, isBusy := l.pending[string(item.Key)]
+		isFull := len(l.waiting) == batchSize || len(l.pending) >= maxLoadItems || l.bytes > l.window
+		if l.failed != nil || ctx.Err() != nil {
+			return false
+		}
+		if !isBusy && !isFull {
+			break
+		}
+		l.changed.Wait()
+	}
+	if !l.outlastAttempts(ctx, item.Key) {
+		return false
+	}
+	l.pending[string(item.Key)] = struct{}{}
+	l.waiting = append(l.waiting, item)
+	l.bytes += item.requestSize()
+	if l.working < maxLoadWorkers {
+		l.working++
+		l.workers.Go(func() { l.work(ctx) })
+	}
+	return true
+}
+
+// outlastAttempts waits until no abandoned put of key can take effect any more, because it would undo a later item with
+// the same key. It reports whether ctx is still active. l.mu must be held, and is released meanwhile.
+func (l *loader) outlastAttempts(ctx context.Context, key []byte) bool {
+	if len(l.uncertain) == 0 {
+		return true
+	}
+	left := time.Until(l.uncertain[maphash.Bytes(l.seed, key)])
+	if left <= 0 {
+		return true
+	}
+	l.mu.Unlock()
+	defer l.mu.Lock()
+	return sleep(ctx, left)
+}
+
+// work stores batches until the queue is empty.
+func (l *loader) work(ctx context.Context) {
+	for items := l.next(ctx, nil); len(items) > 0; items = l.next(ctx, items) {
+		l.store(ctx, items)
+	}
+}
+
+// store puts items, and repeats those that fail for a transient reason.
+func (l *loader) store(ctx context.Context, items []Item) {
+	c := l.client
+	pause := max(link.MinHedgeDelay, c.links.clusterTimeout(0)/16)
+	for attempt := 1; len(items) > 0; attempt, pause = attempt+1, min(2*pause, c.links.clusterTimeout(DefaultTimeout)) {
+		start := time.Now()
+		results := c.PutMany(ctx, items)
+		var again []Item
+		size := 0
+		l.mu.Lock()
+		for i := range results {
+			item, err := &items[i], results[i].Err
+			size += item.requestSize()
+			if err != nil && mayBePut(ctx, err) {
+				l.uncertain[maphash.Bytes(l.seed, item.Key)] = start.Add(link.MaxWait)
+			}
+			if err != nil && attempt < maxLoadAttempts && l.failed == nil && ctx.Err() == nil && c.isTransient(err) {
+				again = append(again, *item)
+			} else {
+				l.record(item, err)
+			}
+		}
+		l.resize(size, start, len(again) > 0)
+		l.mu.Unlock()
+		l.changed.Broadcast()
+		if items = again; len(items) > 0 {
+			sleep(ctx, pause) // if ctx is done, the next attempt fails without being sent
+		}
+	}
+}
+
+// resize adapts the window after a batch of size bytes that was sent at start. It grows while batches complete
+// promptly, and halves when one fails or comes close to the timeout. l.mu must be held.
+func (l *loader) resize(size int, start time.Time, failed bool) {
+	timeout := l.client.timeout
+	if l.client.patient {
+		timeout = l.client.links.clusterTimeout(timeout)
+	}
+	switch took := time.Since(start); {
+	case !failed && took < timeout/4:
+		l.window = min(l.window+size, maxLoadBytes)
+	case (failed || took > timeout/2) && start.After(l.shrunk): // once for all batches that were in flight
+		l.window, l.shrunk = max(l.window/2, minLoadWindow), time.Now()
+	}
+}
+
+// isTransient reports whether a put that failed with err may succeed if it is repeated soon.
+func (c *Client) isTransient(err error) bool {
+	switch events.CodeOf(err) {
+	case events.ErrUnknown, events.ErrOwnerOffline, events.ErrBusy, events.ErrLate, events.ErrStaleMap:
+		return true
+	case events.ErrUnreachable: // unless the cluster has never answered
+		m, stale := c.cachedMap()
+		return (m != nil || stale) && c.ctx.Err() == nil
+	}
+	return false
+}
+
+// next dequeues all waiting items, unless the load has ended. It reuses the memory of last.
+func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.failed == nil && ctx.Err() == nil {
+		items = l.waiting
+	}
+	l.waiting = last[:0]
+	if len(items) == 0 {
+		l.working--
+	}
+	l.changed.Broadcast()
+	return items
+}
+
+// record counts the outcome of one put. l.mu must be held.
+func (l *loader) record(item *Item, err error) {
+	delete(l.pending, string(item.Key))
+	l.bytes -= item.requestSize()
+	if err == nil {
+		l.put++
+		l.stored[maphash.Bytes(l.seed, item.Key)] = struct{}{}
+		l.done()
+		return
+	}
+	if l.failed == nil {
+		l.failed = fmt.Errorf("put %q: %w", item.Key, err)
+	}
+	if _, ok := l.uncertain[maphash.Bytes(l.seed, item.Key)]; ok {
+		l.unknown++
+	}
+}
+
+// mayBePut reports whether a failed put may have been applied anyway.
+func mayBePut(ctx context.Context, err error) bool {
+	switch events.CodeOf(err) {
+	case events.ErrUnknown, events.ErrInternal:
+		return true
+	}
+	return ctx.Err() != nil
+}

@@ -1,0 +1,259 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events/link"
+)
+
+// connectNearest is like [nats.Connect], but begins with the server that responds first. timeout limits the wait for a
+// TCP connection. reached is false if no server has responded. Options that select the server or the dialer are obeyed.
+func connectNearest(servers []string, options []nats.Option, timeout time.Duration) (
+	_ *nats.Conn, reached bool, err error) {
+	o := nats.GetDefaultOptions()
+	for _, server := range servers {
+		o.Servers = append(o.Servers, strings.TrimSuffix(strings.TrimSpace(server), "/"))
+	}
+	for _, apply := range options {
+		if apply == nil {
+			continue
+		}
+		if err := apply(&o); err != nil {
+			return nil, false, err
+		}
+	}
+	d, ours := o.CustomDialer.(*idleDialer)
+	if ours && !o.NoRandomize && o.InProcessServer == nil && !o.RetryOnFailedConnect {
+		orderServers(o.Servers)
+		first, err := d.race(o.Servers, max(timeout, o.Timeout))
+		if err != nil {
+			return nil, false, err
+		}
+		o.Servers[0], o.Servers[first.index], o.NoRandomize = o.Servers[first.index], o.Servers[0], true
+		d.ready.Store(d.watch(first.conn, first.greeting))
+		defer func() {
+			if unused := d.ready.Swap(nil); unused != nil {
+				_ = unused.Close()
+			}
+		}()
+	}
+	conn, err := o.Connect()
+	return conn, true, err
+}
+
+// orderServers shuffles servers, so that clients spread over those that are equally near, and moves the ones on this
+// machine to the front.
+func orderServers(servers []string) {
+	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
+	own, _ := net.InterfaceAddrs() // Android does not allow it; the race then decides alone
+	rank := func(server string) int {
+		addr, _ := serverAddress(server)
+		host, _, _ := net.SplitHostPort(addr)
+		if isLoopback(host) || slices.ContainsFunc(own, func(a net.Addr) bool {
+			network, ok := a.(*net.IPNet)
+			return ok && network.IP.Equal(net.ParseIP(host))
+		}) {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(servers, func(a, b string) int { return rank(a) - rank(b) })
+}
+
+// serverAddress returns the host and port of a server's URL, and whether the server speaks first.
+func serverAddress(server string) (addr string, greets bool) {
+	if !strings.Contains(server, "://") {
+		server = "nats://" + server
+	}
+	u, err := url.Parse(server)
+	if err != nil {
+		return "", false
+	}
+	webPort := map[string]string{"ws": "80", "wss": "443"}[u.Scheme]
+	return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), webPort, "4222")), webPort == ""
+}
+
+// headStart is how long a server has to respond before the next one is dialed too. A near server usually wins alone.
+const headStart = 10 * time.Millisecond
+
+// dialed is the result of dialing one server.
+type dialed struct {
+	index     int
+	conn      net.Conn
+	greeting  []byte // what was read from conn
+	roundTrip time.Duration
+	err       error
+}
+
+// race dials servers in order, without waiting for slow ones, and returns the first that responds.
+func (d *idleDialer) race(servers []string, timeout time.Duration) (winner dialed, err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	results := make(chan dialed, len(servers))
+	for next, running := 0, 0; running > 0 || winner.conn == nil && next < len(servers); {
+		var due <-chan time.Time
+		if index := next; winner.conn == nil && index < len(servers) {
+			go func() { results <- d.reach(ctx, index, servers[index], timeout) }()
+			next, running, due = next+1, running+1, time.After(headStart)
+		}
+		select {
+		case <-due:
+		case r := <-results:
+			running--
+			switch {
+			case r.err != nil && strings.Contains(r.err.Error(), "connection refused"):
+				err = nats.ErrNoServers // as nats.go reports it
+			case r.err != nil:
+				err = cmp.Or(err, r.err)
+			case winner.conn == nil:
+				winner = r
+				cancel()
+			default:
+				_ = r.conn.Close()
+			}
+		}
+	}
+	if winner.conn == nil {
+		return winner, err
+	}
+	d.observe(winner.roundTrip)
+	return winner, nil
+}
+
+// reach dials a server and waits for the first byte of its greeting. A frozen server accepts connections too, and so
+// does the near end of a tunnel.
+func (d *idleDialer) reach(ctx context.Context, index int, server string, timeout time.Duration) dialed {
+	r := dialed{index: index}
+	addr, greets := serverAddress(server)
+	r.conn, r.roundTrip, r.err = dialTCP(ctx, addr, timeout)
+	if r.err != nil || !greets || d.options.TLSHandshakeFirst {
+		return r
+	}
+	var path link.Estimate
+	connected := time.Now()
+	path.Observe(connected.Add(-r.roundTrip), connected)
+	_ = r.conn.SetReadDeadline(connected.Add(path.Timeout(d.options.Timeout)))
+	defer context.AfterFunc(ctx, func() { _ = r.conn.Close() })()
+	r.greeting = make([]byte, 1)
+	if _, r.err = io.ReadFull(r.conn, r.greeting); r.err != nil {
+		_ = r.conn.Close()
+	}
+	r.roundTrip = (r.roundTrip + time.Since(connected)) / 2
+	return r
+}
+
+// dialTCP connects to addr, and returns how long that took without resolving the name.
+func dialTCP(ctx context.Context, addr string, timeout time.Duration) (net.Conn, time.Duration, error) {
+	var resolving atomic.Int64
+	start := time.Now()
+	dialer := net.Dialer{Timeout: timeout, Control: func(string, string, syscall.RawConn) error {
+		resolving.Store(int64(time.Since(start)))
+		return nil
+	}}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	return conn, time.Since(start) - time.Duration(resolving.Load()), err
+}
+
+// serverLink is the state of the path to the NATS server, across reconnects.
+type serverLink struct {
+	estimate link.Estimate
+	created  time.Time
+	active   atomic.Int64 // when bytes last moved, in nanoseconds since created; known only with [Pings]
+}
+
+// serverLinkOf returns the state that the dialer of conn keeps, or else a new one.
+func serverLinkOf(conn *nats.Conn) *serverLink {
+	if d, ours := conn.Opts.CustomDialer.(*idleDialer); ours {
+		return &d.serverLink
+	}
+	return &serverLink{}
+}
+
+// observe records a round trip that has just ended.
+func (s *serverLink) observe(roundTrip time.Duration) {
+	now := time.Now()
+	s.estimate.Observe(now.Add(-roundTrip), now)
+}
+
+// serverPinger finds out whether the connection to the NATS server has a backlog. A ping queues behind everything that
+// was sent before it, in both directions, so nothing older is in flight once it is answered.
+type serverPinger struct {
+	*serverLink
+	conn       *nats.Conn
+	ctx        context.Context // canceled by close
+	cancel     context.CancelFunc
+	background sync.WaitGroup
+
+	mu        sync.Mutex    // guards the fields below
+	answered  chan struct{} // closed when the current ping ends; nil if there is none
+	sent      time.Time     // of the current ping
+	congested time.Time     // when the last slow ping was answered
+}
+
+func newServerPinger(conn *nats.Conn) *serverPinger {
+	p := &serverPinger{serverLink: serverLinkOf(conn), conn: conn}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	return p
+}
+
+// ping sends a ping unless one is in flight, and returns a channel that is closed when it is answered or has failed.
+// The channel is nil after close.
+func (p *serverPinger) ping() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.answered != nil || p.ctx.Err() != nil {
+		return p.answered
+	}
+	p.answered, p.sent = make(chan struct{}), time.Now()
+	p.background.Go(func() {
+		ctx, cancel := context.WithTimeout(p.ctx, link.MaxWait)
+		defer cancel()
+		ok := p.conn.IsConnected() && p.conn.FlushWithContext(ctx) == nil
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if ok && p.isLate() {
+			p.congested = time.Now()
+		} else if ok {
+			p.observe(time.Since(p.sent))
+		}
+		close(p.answered)
+		p.answered = nil
+	})
+	return p.answered
+}
+
+// isLate reports whether the current ping is waiting behind other data. p.mu must be held.
+func (p *serverPinger) isLate() bool {
+	return time.Since(p.sent) > p.estimate.Timeout(DefaultTimeout)/8
+}
+
+// congestedAt returns the last time at which bytes moved while a ping was late.
+func (p *serverPinger) congestedAt() time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	active := p.created.Add(time.Duration(p.active.Load()))
+	if p.answered != nil && p.isLate() && active.After(p.sent) {
+		return active
+	}
+	return p.congested
+}
+
+func (p *serverPinger) close() {
+	p.mu.Lock()
+	p.cancel()
+	p.mu.Unlock()
+	p.background.Wait()
+}

@@ -1,0 +1,149 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/tcp/mux"
+	"dht/nodes/tcp/resp"
+)
+
+// nodeDialer holds the settings for TCP connections to nodes.
+type nodeDialer struct {
+	tls      *tls.Config // nil means no TLS
+	user     string      // empty means no login
+	password string
+	// remoteServer is set if the NATS server is on another machine. A loopback address that a node advertises then
+	// leads to some other process, which must not receive the password.
+	remoteServer bool
+}
+
+// nodeAddress says where to dial a node, and how long that may take.
+type nodeAddress struct {
+	addr     string
+	estimate *link.Estimate
+	timeout  time.Duration // on a fast link
+}
+
+var errNoAddress = errors.New("the node advertises no address that this machine can reach")
+
+// dialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
+func (d *nodeDialer) dialNode(ctx context.Context, to nodeAddress, hello mux.Hello) (net.Conn, error) {
+	if host, _, err := net.SplitHostPort(to.addr); err != nil || d.remoteServer && isLoopback(host) {
+		return nil, errNoAddress
+	}
+	conn, ordered, err := d.dial(ctx, to, func(net.Conn) (mux.Hello, error) { return hello, nil })
+	if ordered {
+		_ = conn.Close()
+		return nil, fmt.Errorf("%w: the node does not support numbered requests", events.ErrBadRequest)
+	}
+	return conn, err
+}
+
+func isLoopback(host string) bool {
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip != nil && ip.IsLoopback()
+}
+
+// dial connects to a node, logs in if there is a user, and exchanges hellos. newHello returns the hello to
+// send, and may query the node first. ordered reports that the node is of a release without numbered requests.
+func (d *nodeDialer) dial(ctx context.Context, to nodeAddress, newHello func(net.Conn) (mux.Hello, error)) (
+	conn net.Conn, ordered bool, err error) {
+	plain, roundTrip, err := dialTCP(ctx, to.addr, to.estimate.Timeout(to.timeout))
+	if err != nil {
+		return nil, false, err
+	}
+	now := time.Now()
+	to.estimate.Observe(now.Add(-roundTrip), now)
+	_ = plain.SetDeadline(now.Add(to.estimate.Timeout(to.timeout)))
+	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
+	conn = plain
+	if d.tls != nil {
+		encrypted := tls.Client(plain, withServerName(d.tls, to.addr))
+		conn, err = encrypted, encrypted.HandshakeContext(ctx)
+	}
+	var hello, answer mux.Hello
+	login := &loginConn{Conn: conn, user: d.user, password: d.password}
+	if err == nil {
+		hello, err = newHello(login)
+	}
+	if err == nil {
+		answer, err = hello.Greet(login)
+	}
+	err = cmp.Or(login.rejection, err)
+	if err == nil {
+		err = conn.SetDeadline(time.Time{})
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, false, err
+	}
+	return conn, !answer.Numbered, nil
+}
+
+// withServerName returns config with the host of addr as its ServerName, unless it already has one.
+func withServerName(config *tls.Config, addr string) *tls.Config {
+	if config.ServerName == "" {
+		config = config.Clone()
+		config.ServerName, _, _ = net.SplitHostPort(addr)
+	}
+	return config
+}
+
+// loginConn sends AUTH together with the first command and removes its reply, which saves a round trip.
+type loginConn struct {
+	net.Conn
+	user, password string // no user means no login
+	sent, answered bool
+	rejection      error
+}
+
+func (c *loginConn) Write(command []byte) (int, error) {
+	if c.user == "" || c.sent {
+		return c.Conn.Write(command)
+	}
+	c.sent = true
+	var w resp.Writer
+	w.Command([]byte("AUTH"), []byte(c.user), []byte(c.password))
+	if _, err := c.Conn.Write(append(w.Buf, command...)); err != nil {
+		return 0, err
+	}
+	return len(command), nil
+}
+
+func (c *loginConn) Read(b []byte) (int, error) {
+	if c.sent && !c.answered {
+		c.answered = true
+		if err := c.readLoginReply(); err != nil {
+			return 0, err
+		}
+	}
+	return c.Conn.Read(b)
+}
+
+// readLoginReply reads one line, and nothing beyond it.
+func (c *loginConn) readLoginReply() error {
+	const maxLine = 1024
+	var line []byte
+	for next := []byte{0}; next[0] != '\n' && len(line) < maxLine; line = append(line, next[0]) {
+		if _, err := io.ReadFull(c.Conn, next); err != nil {
+			return err
+		}
+	}
+	switch {
+	case bytes.HasPrefix(line, []byte("-"+events.ErrBusy.RESPWord())):
+		c.rejection = fmt.Errorf("%w: too many clients are logging in to the node", events.ErrBusy)
+	case line[0] == '-':
+		c.rejection = fmt.Errorf("%w: the node rejected the login of %s", events.ErrRefused, c.user)
+	}
+	return c.rejection
+}

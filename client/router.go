@@ -1,0 +1,347 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/tcp/mux"
+)
+
+// nodeConn carries requests to one node. It is a TCP connection ([mux.Conn]) or a [busConn].
+type nodeConn interface {
+	Send(r mux.Request, to mux.Receiver) (number uint64, err error)
+	Forget(number uint64) (waits bool)
+}
+
+// router picks the node that completes a request, and maintains the connections to the nodes. Any node can complete
+// any request, but the owner that [Client.rankOwners] prefers is fastest. Requests use the bus until a TCP connection
+// is established, so none waits for a dial.
+type router struct {
+	client *Client
+	dialer nodeDialer
+	direct bool          // dial the nodes; otherwise use only the bus
+	entry  *tcpTransport // the only reachable node, see [ConnectTCP]; nil if there is a bus
+
+	mu      sync.Mutex // guards the fields below
+	routes  map[string]*nodeRoute
+	pinging map[*mux.Conn]string // connections with an unanswered ping, and their nodes
+}
+
+// nodeRoute is the router's state for one node.
+type nodeRoute struct {
+	node        string
+	conn        *mux.Conn // nil if not connected
+	second      *mux.Conn // see [prefersSecond]; nil if not connected or dialing
+	noSecond    time.Time // until when not to dial it, after a failure
+	bus         *busConn
+	known       bool      // outcomes and addr are valid
+	outcomes    bool      // the node completes requests; older releases do not
+	addr        string    // its TCP address
+	connecting  bool      // connect is running
+	lastAttempt time.Time // when connect last returned; zero if it never has
+	backoff     time.Duration
+}
+
+const (
+	minBackoff = 250 * time.Millisecond // between attempts to connect to a node
+	maxBackoff = time.Minute
+)
+
+func newRouter(c *Client) *router {
+	r := &router{client: c, routes: map[string]*nodeRoute{}, pinging: map[*mux.Conn]string{}}
+	r.entry, _ = c.transport.(*tcpTransport)
+	return r
+}
+
+// enableTCP makes the router dial nodes with d. It must be called before the first request.
+func (r *router) enableTCP(d nodeDialer) { r.dialer, r.direct = d, true }
+
+// pick returns the node and the connection for the next attempt of q. Among the nodes that are up it prefers those with
+// a TCP connection unless they are far, and then the key's owners by rank. It returns a nil connection if no node is
+// left.
+func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
+	if r.entry != nil {
+		return r.pickEntry(q)
+	}
+	var buf [8]int
+	c, m := r.client, q.m
+	owners := m.Owners(q.key, buf[:0])
+	var best []string
+	if c.links.uneven.Load() {
+		ranked := c.rankOwners(m, m.Names(owners), q.op.Writes())
+		for i, name := range ranked {
+			owners[i] = m.Index(name)
+		}
+		best = ranked[:min(1, len(ranked))]
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, overTCP := range []bool{true, false} {
+		for i := range len(owners) + m.Len() {
+			number := i - len(owners)
+			if number < 0 {
+				number = owners[i]
+			}
+			name := m.NodeName(number)
+			if !c.presence.Up(name, now) || slices.Contains(q.tried, name) {
+				continue
+			}
+			to := r.route(name)
+			if overTCP && to.conn != nil && !c.isBeyond(name, best) {
+				return name, r.connectionFor(to, len(q.entry), now)
+			}
+			if !overTCP && to.outcomes {
+				return name, to.bus
+			}
+		}
+	}
+	return "", nil
+}
+
+// prefersSecond reports whether a request of the given size should use the second connection to a node, which may be
+// nil. That one carries long requests, and short ones while a long reply occupies the first.
+func prefersSecond(first, second *mux.Conn, size int) bool {
+	return size >= link.LongMessage || first.Congested() && (second == nil || !second.Congested())
+}
+
+// connectionFor returns the TCP connection to a connected node for a request of the given size. It dials the second one
+// when that is first needed. r.mu must be held.
+func (r *router) connectionFor(to *nodeRoute, size int, now time.Time) *mux.Conn {
+	if !prefersSecond(to.conn, to.second, size) || now.Before(to.noSecond) {
+		return to.conn
+	}
+	if to.second == nil {
+		second := r.newConn(to.node)
+		if !r.client.spawn(func() { r.serveSecond(to, second) }) {
+			return to.conn
+		}
+		to.second = second
+	}
+	return to.second
+}
+
+// serveSecond dials a node and serves its second connection until that ends. Requests queue on conn in the meantime.
+func (r *router) serveSecond(to *nodeRoute, conn *mux.Conn) {
+	wire, err := r.dial(to)
+	if err == nil {
+		_ = r.run(conn, wire)
+	}
+	r.mu.Lock()
+	to.second = nil
+	if err != nil {
+		to.noSecond = time.Now().Add(maxBackoff)
+	}
+	r.mu.Unlock()
+	if err != nil {
+		conn.Fail(err)
+	}
+}
+
+func (r *router) newConn(node string) *mux.Conn {
+	conn := mux.New()
+	conn.Link = r.client.links.of(node)
+	return conn
+}
+
+// route returns the state for node, and starts connecting in the background if needed. r.mu must be held.
+func (r *router) route(node string) *nodeRoute {
+	to := r.routes[node]
+	if to == nil {
+		to = &nodeRoute{node: node, bus: newBusConn(r.client, node), backoff: minBackoff}
+		r.routes[node] = to
+	}
+	if to.conn == nil && !to.connecting && (r.direct || !to.known) &&
+		(to.lastAttempt.IsZero() || time.Since(to.lastAttempt) > to.backoff) {
+		to.connecting = true
+		r.client.spawn(func() { r.connect(to) })
+	}
+	return to
+}
+
+// pickEntry is pick for [ConnectTCP]. It allows a second attempt, because the entry node may have restarted.
+func (r *router) pickEntry(q *pending) (node string, by nodeConn) {
+	conn := r.entry.connection(len(q.entry))
+	select {
+	case <-conn.ready:
+		if conn.err != nil || !conn.outcomes {
+			return "", nil
+		}
+	default:
+	}
+	if len(q.tried) > 1 {
+		return "", nil
+	}
+	return r.entry.addr, conn
+}
+
+// update records what the nodes report about themselves.
+func (r *router) update(infos []events.Info) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i := range infos {
+		r.route(infos[i].Node).update(&infos[i])
+	}
+}
+
+func (to *nodeRoute) update(info *events.Info) {
+	to.known, to.outcomes, to.addr = true, info.Outcomes, info.Addresses.TCP
+}
+
+// connect fetches a node's info, dials the node and serves the connection until it ends.
+func (r *router) connect(to *nodeRoute) {
+	err := r.fetchInfo(to)
+	if err == nil && r.direct {
+		err = r.serve(to, r.newConn(to.node))
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	to.conn, to.connecting, to.lastAttempt = nil, false, time.Now()
+	to.backoff = min(2*to.backoff, maxBackoff)
+	if err == nil {
+		to.backoff = minBackoff
+	}
+	to.known = to.known && err == nil // its address may have changed
+}
+
+// fetchInfo requests the info of a node, unless it is already known.
+func (r *router) fetchInfo(to *nodeRoute) error {
+	r.mu.Lock()
+	known := to.known
+	r.mu.Unlock()
+	if known {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(r.client.ctx, r.client.timeoutFor(to.node))
+	defer cancel()
+	info, err := r.client.requestInfo(ctx, to.node)
+	if info != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		to.update(info)
+	}
+	return err
+}
+
+// serve dials a node and serves the connection until it ends. It returns an error only if it could not connect.
+func (r *router) serve(to *nodeRoute, conn *mux.Conn) error {
+	wire, err := r.dial(to)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	to.conn = conn
+	r.mu.Unlock()
+	err = r.run(conn, wire)
+	r.mu.Lock()
+	second := to.second
+	to.conn = nil
+	r.mu.Unlock()
+	// A long request has a long timeout, which it need not wait for if the node has stopped responding on all paths.
+	if second != nil && errors.Is(err, mux.ErrOverdue) &&
+		time.Since(r.client.links.heard([]string{to.node})) > events.BeatEvery*3/2 {
+		second.Fail(err)
+	}
+	return nil
+}
+
+func (r *router) dial(to *nodeRoute) (net.Conn, error) {
+	r.mu.Lock()
+	addr := to.addr
+	r.mu.Unlock()
+	c := r.client
+	m, err := c.currentMap(c.ctx)
+	if err != nil {
+		return nil, err
+	}
+	hello := mux.Hello{Cluster: m.Name(), To: to.node, Map: m.ID(), Numbered: true}
+	return r.dialer.dialNode(c.ctx, nodeAddress{addr, c.links.of(to.node), c.timeout}, hello)
+}
+
+func (r *router) run(conn *mux.Conn, wire net.Conn) error {
+	defer context.AfterFunc(r.client.ctx, func() { conn.Fail(errClosed) })()
+	return conn.Run(wire, false)
+}
+
+// pingSlowNode checks whether the node of a slow attempt is alive, and whether its link has become slower.
+func (r *router) pingSlowNode(t *attempt) {
+	switch conn := t.conn.(type) {
+	case *entryConn:
+		if !conn.Heard().After(t.sent) {
+			r.ping(t.node, conn.Conn)
+		}
+	case *mux.Conn:
+		if conn.Heard().After(t.sent) { // it answers other requests
+			r.client.remeasure(t.node, DefaultTimeout/8)
+		} else if !r.pingOverTCP(t.node) {
+			r.ping(t.node, conn)
+		}
+	default: // on the bus, heartbeats show that it is alive
+		r.client.remeasure(t.node, DefaultTimeout/4)
+	}
+}
+
+// pingOverTCP pings a node on its first connection. It returns false if there is none.
+func (r *router) pingOverTCP(node string) bool {
+	var conn *mux.Conn
+	r.mu.Lock()
+	if to := r.routes[node]; to != nil {
+		conn = to.conn
+	}
+	r.mu.Unlock()
+	if conn != nil {
+		r.ping(node, conn)
+	}
+	return conn != nil
+}
+
+// ping sends a ping unless one is in flight. If the node is late, requests avoid it until it responds again. A ping
+// that times out closes the connection, because the node may have restarted at another address.
+func (r *router) ping(node string, conn *mux.Conn) {
+	r.mu.Lock()
+	_, inFlight := r.pinging[conn]
+	r.pinging[conn] = node
+	r.mu.Unlock()
+	if inFlight {
+		return
+	}
+	c, sent, congested := r.client, time.Now(), conn.Congested()
+	late := time.AfterFunc(conn.Link.HedgeDelay(), func() {
+		if !conn.Heard().After(sent) && conn.Link.InFlight() == 0 {
+			c.presence.Unanswered(node, sent, time.Now())
+		}
+	})
+	finish := func(_ []byte, err error) {
+		late.Stop()
+		switch {
+		case err != nil, congested: // behind a long message it does not measure the link
+		case r.entry != nil:
+			conn.Link.Observe(sent, time.Now())
+		default:
+			c.links.observe(node, sent)
+		}
+		if err == nil {
+			c.presence.Heard(node, events.Version{}, 0, time.Now())
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.pinging, conn)
+	}
+	ping := mux.Request{Op: mux.OpPing, Timeout: max(c.timeout, DefaultTimeout)}
+	if _, err := conn.Send(ping, receiverFunc(finish)); err != nil {
+		finish(nil, err)
+	}
+}
+
+// isPinging reports whether a ping to node is outstanding.
+func (r *router) isPinging(node string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(slices.Collect(maps.Values(r.pinging)), node)
+}

@@ -1,0 +1,347 @@
+package client_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/broker/network"
+	"dht/client"
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/placement"
+)
+
+const farTrip = 400 * time.Millisecond
+
+// distant is a bus in virtual time to three nodes at different distances. No key exists, and every write succeeds.
+type distant struct {
+	m *placement.Map
+
+	mu       sync.Mutex // guards the fields below
+	trips    map[string]time.Duration
+	remote   string                            // the node that reports being remote
+	old      bool                              // the nodes report neither that nor far nodes
+	frozen   string                            // the node that answers nothing
+	work     time.Duration                     // until a node answers a request for a key
+	refuse   func(*events.Request) events.Code // may be nil
+	infos    int                               // broadcast requests for info
+	requests []delivered
+}
+
+// delivered is a request for a key, and the node that was to complete it.
+type delivered struct {
+	events.Request
+	node string
+	at   time.Time
+}
+
+// onDistant runs check in virtual time. first is the first owner of the key "k".
+func onDistant(t *testing.T, copies events.Copies, check func(t *testing.T, bus *distant, first string)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		m, err := placement.New(example(1, copies))
+		if err != nil {
+			t.Fatal(err)
+		}
+		bus := &distant{m: m, trips: map[string]time.Duration{}}
+		for _, name := range m.Names(nil) {
+			bus.trips[name] = time.Millisecond
+		}
+		check(t, bus, m.NodeName(m.Owners([]byte("k"), nil)[0]))
+	})
+}
+
+func (d *distant) MaxMessage() int { return 1 << 20 }
+func (d *distant) Close() error    { return nil }
+
+func (d *distant) set(change func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change()
+}
+
+func (d *distant) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+	start := time.Now()
+	for _, r := range d.replies(to, m.Op, m.Text()) {
+		select {
+		case <-time.After(r.after - time.Since(start)):
+		case <-ctx.Done():
+			return 1, nil
+		}
+		if take(r.text) {
+			return 1, nil
+		}
+	}
+	<-ctx.Done()
+	return 1, nil
+}
+
+type delayedReply struct {
+	text  []byte
+	after time.Duration
+}
+
+// replies records a message, and returns the replies to it in the order of their arrival.
+func (d *distant) replies(to string, op events.Op, text []byte) (list []delayedReply) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var reqs []events.Request
+	if op != events.OpInfo {
+		reqs, _ = events.DecodeRequestsOf(op, text)
+	} else if to == "" {
+		d.infos++
+	}
+	for _, r := range reqs {
+		to = cmp.Or(to, r.To)
+		d.requests = append(d.requests, delivered{r, to, time.Now()})
+	}
+	for _, name := range d.m.Names(nil) {
+		switch {
+		case name == d.frozen || to != "" && to != name:
+		case op == events.OpInfo:
+			list = append(list, delayedReply{d.info(name), d.trips[name]})
+		default:
+			list = append(list, delayedReply{d.answers(name, op, reqs), d.trips[name] + d.work})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b delayedReply) int { return cmp.Compare(a.after, b.after) })
+	return list
+}
+
+func (d *distant) info(name string) []byte {
+	info := events.Info{Node: name, Map: d.m.ID(), Cluster: d.m.Cluster(), Time: time.Now().UnixMilli(), Outcomes: true,
+		Remote: name == d.remote && !d.old}
+	for other, trip := range d.trips {
+		if distance := (trip - d.trips[name]).Abs(); !d.old && (distance > 0 || other == d.remote) && other != name {
+			info.Far = append(info.Far, events.FarNode{Node: other, DistanceMS: distance.Milliseconds(),
+				Remote: other == d.remote})
+		}
+	}
+	text, _ := events.EncodeInfo(info)
+	return text
+}
+
+func (d *distant) answers(name string, op events.Op, reqs []events.Request) (text []byte) {
+	list := make([]events.Answer, len(reqs))
+	for i := range reqs {
+		a := events.Answer{Node: name, Status: events.StatusAbsent, Map: d.m.ID(), Owner: 1}
+		switch {
+		case d.refuse != nil && d.refuse(&reqs[i]) != "":
+			a.Status, a.Code = events.StatusError, d.refuse(&reqs[i])
+		case !reqs[i].Outcome && d.m.Ordinal(d.m.Index(name), reqs[i].Key) == 0:
+			a.Status, a.Owner = events.StatusNotStored, 0
+		case op.Writes():
+			a.Status = events.StatusStored
+		}
+		list[i] = a
+	}
+	return events.AppendAnswers(nil, list...)
+}
+
+var routes = []client.Route{client.RouteBroadcast, client.RouteAddressed}
+
+// connectTo returns a client that has heard from every node.
+func connectTo(t *testing.T, bus *distant, o client.Options) *client.Client {
+	t.Helper()
+	cl := opened(t, bus, o)
+	if _, err := cl.Status(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return cl
+}
+
+func TestTimeout_DefaultMeasuresProgressAndExplicitIsDeadline(t *testing.T) {
+	const s = time.Second
+	for name, tt := range map[string]struct {
+		trip, work       time.Duration // of the owner
+		frozen           bool
+		size             int
+		option, deadline time.Duration
+		fails            time.Duration // after how long; 0 means that it succeeds
+		left             time.Duration
+	}{
+		"frozen":                   {frozen: true, fails: 2 * s},
+		"frozen, generous context": {frozen: true, deadline: 30 * s, fails: 2 * s},
+		"frozen and far":           {trip: farTrip, frozen: true, fails: 20 * farTrip},
+		"working":                  {work: 3 * s},
+		"lost":                     {work: time.Hour, fails: 4 * s},
+		"far and retransmitting":   {trip: farTrip, work: 6 * s},
+		"long value":               {size: 500_000, work: 20 * s},
+		"option":                   {trip: farTrip, work: 3 * s, option: 2 * s, fails: 2 * s, left: 2 * s},
+		"long option":              {work: 9 * s, option: 10 * s, left: 10 * s},
+		"context":                  {trip: farTrip, work: 6 * s, deadline: 3 * s, fails: 3 * s, left: 3 * s},
+	} {
+		for _, route := range routes {
+			onDistant(t, 1, func(t *testing.T, bus *distant, owner string) {
+				bus.trips[owner] = max(tt.trip, time.Millisecond)
+				cl := connectTo(t, bus, client.Options{Timeout: tt.option, Route: route, NoBeats: true})
+				bus.set(func() { bus.work, bus.frozen = tt.work, map[bool]string{true: owner}[tt.frozen] })
+				ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(tt.deadline, time.Hour))
+				defer cancel()
+				start := time.Now()
+				_, err := cl.Put(ctx, []byte("k"), make([]byte, tt.size))
+				took := time.Since(start).Round(100 * time.Millisecond)
+				failed := errors.Is(err, events.ErrUnknown) && took == tt.fails
+				if tt.fails == 0 && err != nil || tt.fails > 0 && !failed {
+					t.Errorf("%s, %s: %v after %v, want failure after %v", name, route, err, took, tt.fails)
+				}
+				if len(bus.requests) != 1 || bus.requests[0].Left != tt.left.Milliseconds() {
+					t.Errorf("%s, %s: %d requests, the first with %d ms left", name, route, len(bus.requests),
+						bus.requests[0].Left)
+				}
+			})
+		}
+	}
+}
+
+// timePutAndGet puts and gets the key "k", and returns how long that took.
+func timePutAndGet(t *testing.T, cl *client.Client) time.Duration {
+	t.Helper()
+	start := time.Now()
+	if _, err := cl.Put(t.Context(), []byte("k"), nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := cl.Get(t.Context(), []byte("k")); !errors.Is(err, events.ErrNotFound) {
+		t.Fatal(err)
+	}
+	return time.Since(start)
+}
+
+func TestClient_NewClientDoesNotWaitForFarNode(t *testing.T) {
+	for _, route := range routes {
+		onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
+			bus.trips[first] = farTrip // and it does not report being remote
+			if took := timePutAndGet(t, opened(t, bus, client.Options{Route: route})); took > 5*time.Millisecond {
+				t.Errorf("%s: discovery, a put and a get took %v", route, took)
+			}
+		})
+	}
+}
+
+// Without any report from the nodes, a client finds out that an owner has moved away, and that it has come back.
+func TestClient_MeasuresOwners(t *testing.T) {
+	onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
+		bus.old = true
+		cl := connectTo(t, bus, client.Options{NoBeats: true})
+		for _, trip := range []time.Duration{farTrip, time.Millisecond} {
+			bus.set(func() { bus.trips[first] = trip })
+			for range 30 {
+				timePutAndGet(t, cl)
+				time.Sleep(300 * time.Millisecond) // of virtual time
+			}
+			bus.set(func() { bus.requests = nil })
+			took := timePutAndGet(t, cl)
+			if took > 5*time.Millisecond || (bus.requests[0].node == first) == (trip == farTrip) {
+				t.Errorf("%s is %v away: %s got the put, and both took %v", first, trip, bus.requests[0].node, took)
+			}
+		}
+	})
+}
+
+// Beside a remote node, a client reads there and writes where the other nodes coordinate. Neither is sent twice.
+func TestClient_BesideRemoteNode(t *testing.T) {
+	onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
+		owners := bus.m.Names(bus.m.Owners([]byte("k"), nil))
+		bus.remote, bus.trips[owners[1]], bus.trips[owners[2]], bus.work = first, farTrip, farTrip, farTrip
+		timePutAndGet(t, connectTo(t, bus, client.Options{}))
+		var got []string
+		for _, r := range bus.requests {
+			got = append(got, r.node)
+		}
+		if want := []string{owners[1], first}; !slices.Equal(got, want) {
+			t.Errorf("requests went to %v, want %v", got, want)
+		}
+	})
+}
+
+func TestStatus_AsksFarNodeOnce(t *testing.T) {
+	onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
+		bus.trips[first] = 3 * time.Second
+		cl := opened(t, bus, client.Options{})
+		list, err := cl.Status(t.Context())
+		if err != nil || bus.infos != 1 || slices.ContainsFunc(list, func(n client.NodeStatus) bool { return !n.Up }) {
+			t.Errorf("%d broadcasts: %+v, %v", bus.infos, list, err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		list, err = cl.Status(ctx)
+		if err != nil || len(list) != 3 ||
+			slices.ContainsFunc(list, func(n client.NodeStatus) bool { return n.Up == (n.Name == first) }) {
+			t.Errorf("with a deadline, only %s should be down: %+v, %v", first, list, err)
+		}
+	})
+}
+
+// A load repeats puts that fail for a transient reason. A later item waits until no abandoned put can undo it.
+func TestLoad_RepeatsTransientFailures(t *testing.T) {
+	onDistant(t, 3, func(t *testing.T, bus *distant, _ string) {
+		recovered := time.Now().Add(500 * time.Millisecond)
+		bus.refuse = func(r *events.Request) events.Code {
+			if time.Now().Before(recovered) {
+				return map[string]events.Code{"unknown": events.ErrUnknown, "busy": events.ErrBusy}[string(r.Key)]
+			}
+			return ""
+		}
+		keys := []string{"unknown", "busy", "fine", "busy", "unknown"}
+		cl := opened(t, bus, client.Options{})
+		loaded, err := cl.LoadItems(t.Context(), func(yield func(client.Item, error) bool) {
+			for i, key := range keys {
+				yield(client.Item{Key: []byte(key), Value: fmt.Append(nil, i)}, nil)
+			}
+		}, func() {})
+		if err != nil || loaded != (client.Loaded{Keys: 3, Again: 2}) {
+			t.Fatalf("%+v, %v", loaded, err)
+		}
+		for _, r := range bus.requests {
+			if waited := r.at.Sub(recovered) > link.MaxWait/2; waited != (string(r.Value) == "4") {
+				t.Errorf("item %s was sent %v after the recovery", r.Value, r.at.Sub(recovered))
+			}
+		}
+	})
+}
+
+// Short requests pass a long reply, which itself outlasts the default timeout.
+func TestTCP_LongValueDoesNotDelayShortRequests(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	narrow := network.Open(t, newOverTCP(t, example(1, 1)).peers["linux"], 300_000)
+	cl, err := client.ConnectTCP(t.Context(), narrow.Addr(), client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	long, short := []byte("long"), []byte("short")
+	if _, err := cl.Put(t.Context(), long, make([]byte, 900_000)); err != nil { // only replies are slowed down
+		t.Fatal(err)
+	}
+	var sent, passed atomic.Int32
+	var others sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	others.Go(func() {
+		for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
+			others.Go(func() {
+				started := sent.Add(1)
+				if _, err := cl.Get(ctx, short); errors.Is(err, events.ErrNotFound) && sent.Load() < started+5 {
+					passed.Add(1) // it was answered before many more were sent
+				}
+			})
+		}
+	})
+	_, err = cl.Get(t.Context(), long)
+	meanwhile := passed.Load()
+	cancel()
+	others.Wait()
+	if err != nil || meanwhile < 8 {
+		t.Errorf("%v; %d short requests ended meanwhile", err, meanwhile)
+	}
+}

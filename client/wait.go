@@ -1,0 +1,169 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+)
+
+// wait ends a request that goes through the [Transport].
+//
+// An explicit timeout is a deadline. The default timeout measures lack of progress: it follows the links to the awaited
+// nodes, and does not run while a long message is in transit or while the connection to the server has a backlog. A
+// node that shows signs of life gets up to twice the cluster's timeout, because it limits the time of a request itself.
+// If it has not answered by then, the request or the answer was lost.
+type wait struct {
+	client *Client
+	cancel context.CancelFunc
+	end    time.Time // at the latest
+
+	mu       sync.Mutex  // guards the fields below
+	timer    *time.Timer // nil for an explicit timeout
+	progress time.Time   // the timeout counts from here
+	current  exchange
+	sent     time.Time // when current began
+}
+
+// exchange describes a message whose answer is awaited.
+type exchange struct {
+	nodes []string
+	bytes int // of the request
+}
+
+// startWait returns a context that is done when a request should be given up, at deadline at the latest. If patient is
+// false, that is the only limit. The caller must stop the wait.
+func (c *Client) startWait(ctx context.Context, deadline time.Time, patient bool) (context.Context, *wait) {
+	w := &wait{client: c, end: deadline, progress: time.Now()}
+	ctx, w.cancel = withDeadline(ctx, deadline)
+	if patient {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.timer = time.AfterFunc(DefaultTimeout/2, w.check)
+	}
+	return ctx, w
+}
+
+func (w *wait) stop() {
+	w.cancel()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.timer != nil {
+		w.timer.Stop()
+		w.timer = nil
+	}
+}
+
+// maxAnnounced limits the size of the long replies that one call allows for.
+const maxAnnounced = 2 * events.MaxValue
+
+// ask is [Transport.Ask] for a message that the wait keeps track of. ctx must derive from the wait's.
+func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
+	links := w.client.links
+	if e.bytes >= link.LongMessage {
+		links.server.AddInFlight(e.bytes)
+		defer links.server.AddInFlight(-e.bytes)
+	}
+	if !m.Op.Writes() {
+		announced := 0
+		m.onNotice = func(bytes int) {
+			bytes = min(bytes, maxAnnounced-announced)
+			announced += bytes
+			links.addInFlight(e.nodes, bytes)
+		}
+		defer func() { links.addInFlight(e.nodes, -announced) }()
+	}
+	patient := w.expect(e)
+	m.resendAfter = max(time.Until(w.end)/2, 2*links.hedgeDelay(e.nodes...))
+	if patient {
+		m.resendAfter = min(m.resendAfter, links.timeout(DefaultTimeout, e.nodes...)/2)
+	}
+	m.resendAfter += link.TransferTime(links.server.InFlight() + links.inFlight(e.nodes))
+	return w.client.transport.Ask(ctx, to, m, take)
+}
+
+// expect records that e is awaited from now on, and reports whether the default timeout applies.
+func (w *wait) expect(e exchange) (patient bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.current, w.sent = e, time.Now()
+	return w.timer != nil
+}
+
+// check gives the request up if it is overdue. Otherwise it probes the links, and schedules the next check.
+func (w *wait) check() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.timer == nil {
+		return
+	}
+	left := time.Until(w.overdueAt(time.Now()))
+	if left <= 0 {
+		w.cancel()
+		return
+	}
+	if bus := busOf(w.client.transport); bus != nil {
+		bus.server.ping()
+	}
+	for _, node := range w.current.nodes {
+		w.client.remeasure(node, DefaultTimeout/4)
+	}
+	w.timer.Reset(min(left, DefaultTimeout/2))
+}
+
+// overdueAt returns when the request is overdue unless there is more progress. w.mu must be held.
+func (w *wait) overdueAt(now time.Time) time.Time {
+	c, nodes := w.client, w.current.nodes
+	transfer := link.TransferTime(c.links.inFlight(nodes))
+	// Heartbeats travel in the other direction, so a long request does not delay them.
+	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
+		transfer += link.TransferTime(c.links.server.InFlight())
+	}
+	if now.Before(w.sent.Add(transfer)) {
+		w.progress = now
+	}
+	w.progress = later(w.progress, congestedAt(c.transport))
+	timeout := c.links.timeout(DefaultTimeout, nodes...)
+	end := w.progress.Add(timeout)
+	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 { // retries are no progress
+		return end
+	}
+	lost := w.progress.Add(2 * c.links.clusterTimeout(DefaultTimeout))
+	return later(end, earlier(c.links.heard(nodes).Add(timeout), lost))
+}
+
+// congestedAt returns the last time at which the connection to the server was known to be working off a backlog.
+func congestedAt(t Transport) time.Time {
+	switch t := t.(type) {
+	case *busTransport:
+		return t.server.congestedAt()
+	case *tcpTransport:
+		return t.congestedAt()
+	case sharedTransport:
+		return congestedAt(t.Transport)
+	}
+	return time.Time{}
+}
+
+// timeoutFor returns the time limit for a request that nodes answer at once. An explicit timeout does not depend on the
+// links.
+func (c *Client) timeoutFor(nodes ...string) time.Duration {
+	if !c.patient {
+		return c.timeout
+	}
+	return c.links.timeout(c.timeout, nodes...)
+}
+
+// sleep pauses for d, and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
