@@ -68,6 +68,12 @@ func (d *distant) set(change func()) {
 	change()
 }
 
+// take returns the requests since the last call.
+func (d *distant) take() (list []delivered) {
+	d.set(func() { list, d.requests = d.requests, nil })
+	return list
+}
+
 func (d *distant) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
 	start := time.Now()
 	for _, r := range d.replies(to, m.Op, m.Text()) {
@@ -193,9 +199,8 @@ func TestTimeout_DefaultMeasuresProgressAndExplicitIsDeadline(t *testing.T) {
 				if tt.fails == 0 && err != nil || tt.fails > 0 && !failed {
 					t.Errorf("%s, %s: %v after %v, want failure after %v", name, route, err, took, tt.fails)
 				}
-				if len(bus.requests) != 1 || bus.requests[0].Left != tt.left.Milliseconds() {
-					t.Errorf("%s, %s: %d requests, the first with %d ms left", name, route, len(bus.requests),
-						bus.requests[0].Left)
+				if got := bus.take(); len(got) != 1 || got[0].Left != tt.left.Milliseconds() {
+					t.Errorf("%s, %s: %d requests, the first with %d ms left", name, route, len(got), got[0].Left)
 				}
 			})
 		}
@@ -237,10 +242,10 @@ func TestClient_MeasuresOwners(t *testing.T) {
 				timePutAndGet(t, cl)
 				time.Sleep(300 * time.Millisecond) // of virtual time
 			}
-			bus.set(func() { bus.requests = nil })
-			took := timePutAndGet(t, cl)
-			if took > 5*time.Millisecond || (bus.requests[0].node == first) == (trip == farTrip) {
-				t.Errorf("%s is %v away: %s got the put, and both took %v", first, trip, bus.requests[0].node, took)
+			bus.take()
+			took, coordinator := timePutAndGet(t, cl), bus.take()[0].node
+			if took > 5*time.Millisecond || (coordinator == first) == (trip == farTrip) {
+				t.Errorf("%s is %v away: %s got the put, and both took %v", first, trip, coordinator, took)
 			}
 		}
 	})
@@ -253,7 +258,7 @@ func TestClient_BesideRemoteNode(t *testing.T) {
 		bus.remote, bus.trips[owners[1]], bus.trips[owners[2]], bus.work = first, farTrip, farTrip, farTrip
 		timePutAndGet(t, connectTo(t, bus, client.Options{}))
 		var got []string
-		for _, r := range bus.requests {
+		for _, r := range bus.take() {
 			got = append(got, r.node)
 		}
 		if want := []string{owners[1], first}; !slices.Equal(got, want) {
@@ -300,7 +305,7 @@ func TestLoad_RepeatsTransientFailures(t *testing.T) {
 		if err != nil || loaded != (client.Loaded{Keys: 3, Again: 2}) {
 			t.Fatalf("%+v, %v", loaded, err)
 		}
-		for _, r := range bus.requests {
+		for _, r := range bus.take() {
 			if waited := r.at.Sub(recovered) > link.MaxWait/2; waited != (string(r.Value) == "4") {
 				t.Errorf("item %s was sent %v after the recovery", r.Value, r.at.Sub(recovered))
 			}

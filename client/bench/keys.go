@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dht/client"
+	"dht/events"
 )
 
 // Op is what a load does.
@@ -76,7 +77,7 @@ func NewKeys(count, size int) *Keys {
 const (
 	// atOnce is how many keys are put or deleted at the same time, where that is not measured.
 	atOnce = 64
-	// maxTries is how often a key is tried then that takes too long: a disk that gets long values has to catch up.
+	// maxTries limits the attempts for such a key. A disk may have to catch up with long values, or a link may be slow.
 	maxTries = 10
 )
 
@@ -100,13 +101,19 @@ func (k *Keys) each(ctx context.Context, done func(), do func(ctx context.Contex
 		group.Go(func() error {
 			defer done()
 			err := do(inner, key)
-			for try := 1; try < maxTries && errors.Is(err, context.DeadlineExceeded) && inner.Err() == nil; try++ {
+			for try := 1; try < maxTries && isTimeout(err) && inner.Err() == nil; try++ {
 				err = do(inner, key)
 			}
 			return err
 		})
 	}
 	return group.Wait()
+}
+
+// isTimeout reports whether a request was not answered in time. Nobody else writes these keys, so it can be repeated.
+func isTimeout(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, events.ErrUnknown) ||
+		errors.Is(err, events.ErrLate)
 }
 
 // Do does op once, with any of the keys. It is for [Load.Run].

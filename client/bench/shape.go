@@ -55,7 +55,11 @@ func (b *Bus) listen(ctx context.Context, op Op, key []byte, do func() error) (s
 		err = b.Conn.PublishRequest(subject, inbox, s.ask)
 	}
 	for end := time.Now().Add(answersWithin); err == nil && (s.reply == nil || s.refusal == nil); {
-		m, late := answers.NextMsg(time.Until(end))
+		wait := time.Until(end)
+		if s.reply == nil { // the owner may be far away
+			wait += b.Timeout
+		}
+		m, late := answers.NextMsg(wait)
 		if late != nil {
 			break
 		}

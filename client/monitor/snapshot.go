@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"slices"
 	"time"
 
 	"dht/client"
@@ -37,6 +38,8 @@ type Card struct {
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // zero: it has none
 	CAKey           string    `json:"ca_key,omitempty"`          // see [events.Info]
 	ClockOffMS      int64     `json:"clock_off_ms,omitempty"`    // how far its clock is ahead of the other nodes'
+
+	DistanceMS int64 `json:"distance_ms,omitempty"` // its round trip to a majority of the nodes; 0 if they are near
 
 	Disk    events.Disk    `json:"disk,omitzero"`
 	Healing events.Healing `json:"healing,omitzero"` // with only the [Unacknowledged] removals
@@ -126,7 +129,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream, now.CertificateEnds
 	c.Users = now.Users
 	c.ClockOffMS, c.ServesNothing, c.Warning = now.ClockOffMS, now.Filling, now.Warning
-	c.CAKey = now.CAKey
+	c.CAKey, c.DistanceMS = now.CAKey, distanceToMajority(&now)
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
 	c.Disk, c.Healing = now.Disk, now.Healing
 	c.Healing.Removals = Unacknowledged(now)
@@ -151,6 +154,16 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	}
 	c.P50US, c.P99US = micros(took.Quantile(0.5)), micros(took.Quantile(0.99))
 	return took
+}
+
+// distanceToMajority returns the round trip in milliseconds within which a node reaches a majority, itself included.
+func distanceToMajority(info *events.Info) int64 {
+	distances := make([]int64, max(len(info.Cluster.Nodes), len(info.Far), 1))
+	for i, far := range info.Far {
+		distances[i] = far.DistanceMS
+	}
+	slices.Sort(distances)
+	return distances[len(distances)/2]
 }
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

@@ -46,9 +46,6 @@ func (s *Status) forUser(user *access.User) *Status {
 	return &redacted
 }
 
-// lookFor is how long nodes have to answer, less than from one look to the next.
-const lookFor = 800 * time.Millisecond
-
 // status looks once: its rates are those since each node's start.
 func (s *site) status(w http.ResponseWriter, r *http.Request) {
 	if _, err := query(r); err != nil {
@@ -80,8 +77,6 @@ func (s *site) look(ctx context.Context, before seen) (Status, seen) {
 	if s.Watch == nil {
 		status.Tail = "the live tail comes over the bus, and this node runs without one"
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookFor)
-	defer cancel()
 	nodes, err := s.Client.Status(ctx)
 	for _, n := range nodes {
 		if at := n.Info.Addresses.HTTP; at != "" { // it may be newer than what the cluster file says

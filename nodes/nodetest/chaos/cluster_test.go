@@ -47,6 +47,7 @@ type cluster struct {
 	clocks      bool // each node has one of its own
 	// machines are the hosts on which the nodes run; nil: all are here, and links lead from each to the others.
 	machines [nodes]*hosts.Host
+	network  *hosts.Network
 }
 
 // alike is the rule of every node where a test wants no other ones.

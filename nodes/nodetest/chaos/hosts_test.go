@@ -150,7 +150,7 @@ func (c *cluster) spoil(i int) fault {
 func newHosts(t *testing.T, ipv6 bool) *cluster {
 	t.Helper()
 	network, err := openNetwork(t, ipv6), error(nil)
-	c := &cluster{t: t, program: "dht", folder: t.TempDir()}
+	c := &cluster{t: t, program: "dht", folder: t.TempDir(), network: network}
 	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.folder, "data")}
 	t.Cleanup(c.endAll)
 	for i := range c.machines {

@@ -109,7 +109,8 @@ func keyCompletions(ctx context.Context, c *client.Client, node, prefix string) 
 // completionClient is like [Flags.Client], with a short timeout and no messages.
 func (a *App) completionClient(ctx context.Context) (*client.Client, error) {
 	flags := a.Flags
-	flags.Timeout, flags.OnClusterName = completionTimeout, nil
+	flags.setTimeout(completionTimeout)
+	flags.OnClusterName = nil
 	return flags.Client(ctx)
 }
 

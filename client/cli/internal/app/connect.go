@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"slices"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"dht/client"
+	"dht/client/cli/doctor"
 	"dht/configs"
 	"dht/events"
 )
@@ -20,7 +22,7 @@ import (
 // session's connection if possible. The caller must close the client.
 func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
 	if g.Session.matches(g) {
-		return g.Session.share(ctx, client.Options{Timeout: g.Timeout, Level: events.Level(g.level),
+		return g.Session.share(ctx, client.Options{Timeout: g.RequestTimeout(), Level: events.Level(g.level),
 			Route: g.requestRoute(), Unshared: g.Unshared})
 	}
 	return g.Connect(ctx)
@@ -84,14 +86,52 @@ func (g *Flags) WithClient(
 	}
 }
 
-// connectAny connects to the first node of c that responds over TCP.
+// headStart is how long a node has to accept a connection before the next one is tried too.
+const headStart = 100 * time.Millisecond
+
+// connectAny connects to the first node of c that responds over TCP. It begins with those on this machine.
 func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn *client.Client, err error) {
+	var local, others []string
 	for _, n := range c.Nodes {
-		if conn, err = client.ConnectTCP(ctx, n.Reached().TCP, o); err == nil || errors.Is(err, events.ErrWrongCluster) {
-			return conn, err
+		addr := n.Reached().TCP
+		if host, _, _ := net.SplitHostPort(addr); net.ParseIP(host) != nil && doctor.Local(ctx, host) {
+			local = append(local, addr)
+		} else {
+			others = append(others, addr)
 		}
 	}
-	return nil, err
+	type attempt struct {
+		conn *client.Client
+		err  error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results, decided := make(chan attempt), false
+	for addrs, running := append(local, others...), 0; running > 0 || !decided && len(addrs) > 0; {
+		var due <-chan time.Time
+		if !decided && len(addrs) > 0 {
+			go func(addr string) {
+				conn, err := client.ConnectTCP(ctx, addr, o)
+				results <- attempt{conn, err}
+			}(addrs[0])
+			addrs, running, due = addrs[1:], running+1, time.After(headStart)
+		}
+		select {
+		case <-due:
+		case r := <-results:
+			running--
+			switch {
+			case !decided:
+				conn, err, decided = r.conn, r.err, r.err == nil || errors.Is(r.err, events.ErrWrongCluster)
+			case r.err == nil:
+				_ = r.conn.Close()
+			}
+			if decided {
+				cancel()
+			}
+		}
+	}
+	return conn, err
 }
 
 // requestRoute returns how requests are routed. Single requests are broadcast, so that the user can see each node's
@@ -112,7 +152,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	if len(servers) == 0 {
 		servers = dialable(c).Servers()
 	}
-	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.Timeout,
+	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
 	if err := setCredentials(c, &o); err != nil {
 		return o, err

@@ -23,7 +23,8 @@ type Flags struct {
 	TCP           string
 	JSON          bool
 	Quiet         bool
-	Timeout       time.Duration
+	Timeout       time.Duration // for steps other than requests it applies even if it was not given
+	timeoutGiven  bool
 	level         string
 	DNS           string
 	Bulk          bool                 // the command sends many requests
@@ -48,7 +49,7 @@ func (g *Flags) Register(f *pflag.FlagSet) {
 	f.StringVar(&g.TCP, "tcp", g.TCP, "connect to the node at `ADDR` over TCP instead of the bus")
 	f.BoolVar(&g.JSON, "json", g.JSON, "print results and errors as JSON")
 	f.BoolVarP(&g.Quiet, "quiet", "q", g.Quiet, "print only data and errors")
-	f.DurationVar(&g.Timeout, "timeout", g.Timeout, "time limit for each request")
+	f.Var(timeoutFlag{g}, "timeout", "deadline for each request; if not given, it grows on slow links")
 	f.StringVar(&g.DNS, "dns", g.DNS,
 		"resolve host names with the DNS server at `ADDR` ("+DNSVariable+")")
 	f.StringVar(&g.level, "level", g.level,
@@ -61,6 +62,30 @@ type configFlag struct{ g *Flags }
 func (f configFlag) Set(file string) error { f.g.SetConfig(file); return nil }
 func (f configFlag) String() string        { return f.g.ConfigFile }
 func (f configFlag) Type() string          { return "string" }
+
+// timeoutFlag is --timeout. A value that is given is a deadline, even if it equals the default.
+type timeoutFlag struct{ g *Flags }
+
+func (f timeoutFlag) Set(text string) error {
+	d, err := time.ParseDuration(text)
+	if err == nil {
+		f.g.setTimeout(d)
+	}
+	return err
+}
+
+func (f timeoutFlag) String() string { return f.g.Timeout.String() }
+func (f timeoutFlag) Type() string   { return "duration" }
+
+func (g *Flags) setTimeout(d time.Duration) { g.Timeout, g.timeoutGiven = d, true }
+
+// RequestTimeout returns the value for [client.Options.Timeout]. It is 0 unless --timeout was given.
+func (g *Flags) RequestTimeout() time.Duration {
+	if !g.timeoutGiven {
+		return 0
+	}
+	return g.Timeout
+}
 
 // serverList is a repeatable flag that takes comma-separated addresses. It accepts any text, because pflag's errors
 // quote the value, which may contain a password.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -45,7 +44,7 @@ func (u *usage) shortages(c placement.Change) (list []shortage) {
 
 // joiningDisk returns the disk of a node that is not in the map yet; zero if it does not answer at once.
 func joiningDisk(ctx context.Context, c *client.Client, name string) events.Disk {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, client.DefaultTimeout)
 	defer cancel()
 	reply, err := c.Manage(ctx, name, heal.VerbInfo, nil)
 	if err != nil {

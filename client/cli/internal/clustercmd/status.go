@@ -36,14 +36,16 @@ func Status(a *app.App) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			cards, err := sampleStatus(cmd.Context(), c, over)
+			nodes, cards, err := sampleStatus(cmd.Context(), c, over)
 			if err != nil {
 				return err
 			}
 			if err := showStatus(a, cards, over); err != nil {
 				return err
 			}
-			showLeaving(cmd.Context(), a, c, cards)
+			if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
+				showLeaving(cmd.Context(), a, c, cards)
+			}
 			return availabilityError(cards)
 		},
 	}
@@ -108,19 +110,20 @@ func availabilityError(cards []monitor.Card) error {
 
 // sampleStatus returns the status of the nodes. If over is not zero, it samples twice to measure rates over that
 // period.
-func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) ([]monitor.Card, error) {
+func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) (
+	[]client.NodeStatus, []monitor.Card, error) {
 	list, err := c.Status(ctx)
 	first := monitor.Snapshot{}.Next(list)
 	if err != nil || over == 0 {
-		return first.Cards, err
+		return list, first.Cards, err
 	}
 	select {
 	case <-time.After(over):
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return nil, nil, context.Cause(ctx)
 	}
 	list, err = c.Status(ctx)
-	return first.Next(list).Cards, err
+	return list, first.Next(list).Cards, err
 }
 
 func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {

@@ -58,7 +58,6 @@ const maxFPS = 20
 func runTop(ctx context.Context, a *app.App, keyboard *os.File, every time.Duration) error {
 	polling, stop := context.WithCancel(ctx)
 	o := &poller{Flags: a.Flags}
-	o.Timeout = min(a.Timeout, max(every, time.Second/2)) // a slower node is shown as down
 	defer o.close()
 	defer stop()
 	_, err := tea.NewProgram(top.New(func() top.Look { return o.poll(polling) }, every),

@@ -130,7 +130,9 @@ under the value of its FIELD. Column names are not case-sensitive.
 If a key occurs more than once, the last value wins. Keys that have already
 expired are skipped. An error stops the load and names its line; the keys
 before it stay stored. Use --dry-run, which needs no cluster, to find such
-errors first.`
+errors first.
+
+A put that times out or finds too few owners is repeated up to five times.`
 
 const loadExample = `  dht load backup.jsonl
   dht load backup.jsonl --prefix user/ --dry-run

@@ -72,7 +72,12 @@ func (f putFlags) options(cmd *cobra.Command) (opts []client.Option, _ error) {
 	return opts, nil
 }
 
+// maxBroadcastValue is the longest value that is sent to every node. A longer one goes only to its coordinator, unless
+// the output lists every node's answer.
+const maxBroadcastValue = 64 << 10
+
 func put(a *app.App, cmd *cobra.Command, key string, value []byte, opts []client.Option) error {
+	a.Bulk = len(value) > maxBroadcastValue && !a.JSON
 	c, err := a.Client(cmd.Context())
 	if err != nil {
 		return err

@@ -44,6 +44,9 @@ func (w userError) Error() string { return app.UserMessage(w.error) }
 
 func (w userError) Unwrap() error { return w.error }
 
+// dialRoundTrips is how many round trips a node that is up has to accept a connection.
+const dialRoundTrips = 20
+
 // runChecks runs the checks for the node named in args, or else for this machine's nodes. If the cluster file is
 // unreadable, it runs only the system checks.
 func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding, error) {
@@ -70,6 +73,11 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 	}
 	if m.Status, err = a.NodeStatus(ctx); err != nil {
 		m.Silence = userError{app.WithoutAdvice(err)}
+	}
+	for _, n := range m.Status { // on a slow link a dial may need several attempts
+		if n.Up && a.RequestTimeout() == 0 {
+			m.Within = max(m.Within, dialRoundTrips*n.Heard.Sub(n.Asked))
+		}
 	}
 	return m.Examine(ctx), nil
 }

@@ -3,6 +3,8 @@
 import { el, setText } from './dom.js'
 import { NONE, bytes, micros, number, percent, plural, rate, ruleInWords, span, system, timeOfDay } from './words.js'
 
+const FAR_MS = 50 // a shorter round trip is not worth showing
+
 // cards draws into list; browse is called with the name of a node whose keys are
 // asked for, announce with a sentence when a node goes or comes.
 export function cards(list, { browse, announce }) {
@@ -44,7 +46,8 @@ function card({ name }, browse) {
     if (!node.up && before?.keys !== undefined) node = { ...node, keys: before.keys }
     before = node
     root.dataset.state = state.dataset.state = !node.up ? 'down' : node.unready ? 'unready' : 'up'
-    setText(word, node.up ? (node.unready ? 'not ready' : 'up') : since ? `down since ${timeOfDay(since)}` : 'down')
+    const up = node.distance_ms >= FAR_MS ? `up, ${number(node.distance_ms)} ms away` : 'up'
+    setText(word, node.up ? (node.unready ? 'not ready' : up) : since ? `down since ${timeOfDay(since)}` : 'down')
     setText(aloud, ruleInWords(node.rule))
     aloud.title = node.rule
     setText(keys, node.up || since ? number(node.keys) : NONE)
