@@ -429,7 +429,7 @@ func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Res
 	defer o.wait.stop()
 	owners := m.Names(m.Owners(key, nil))
 	tally := quorum.New(quorum.Question{Op: events.OpGet, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: true,
-		Need: quorum.Needed(events.LevelQuorum, len(owners))})
+		Need: quorum.Needed(events.LevelQuorum, len(owners)), Late: lateAfter(time.Now())})
 	r := events.Request{Key: key, Map: m.ID()}
 	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r, Nodes: owners}, tally, o)
 	_, err := c.sendBroadcast(ctx, q, o)

@@ -136,16 +136,25 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 // newOperation fills in r and starts the quorum operation for it.
 func (c *Client) newOperation(ctx context.Context, m *placement.Map, op events.Op, r events.Request, owners []string,
 	o *options) *quorum.Operation {
-	c.fillRequest(m, op, &r, o, time.Now())
+	begun := time.Now()
+	c.fillRequest(m, op, &r, o, begun)
+	if o.early != nil {
+		begun = o.early.sent
+	}
 	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // owners of older releases require a version
 		r.Version = cmp.Or(o.clock, c.clock).Next()
 	}
 	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers,
-		Broadcast: true}
+		Broadcast: true, Late: lateAfter(begun)}
 	if m.Copies() > 1 {
 		question = c.replicatedQuestion(ctx, m, question, &r)
 	}
 	return quorum.Begin(question, r)
+}
+
+// lateAfter returns [quorum.Question.Late] for a request that was first sent at begun.
+func lateAfter(begun time.Time) func() bool {
+	return func() bool { return quorum.IsLate(begun, time.Now()) }
 }
 
 // sendBroadcast sends b to every node and collects answers until b needs no more. It returns the number of times that

@@ -45,6 +45,7 @@ func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options)
 // earlyGet is a broadcast get that is sent together with the first request for the map, which saves a round trip. Its
 // answers name their maps, and are kept until the client can judge them.
 type earlyGet struct {
+	sent    time.Time
 	replies chan []byte
 	done    chan struct{} // closed when the call has ended
 	cancel  context.CancelFunc
@@ -66,7 +67,7 @@ func (c *Client) sendEarly(ctx context.Context, r events.Request, o *options) *e
 	r.Level, r.Left = o.level, c.timeLeft(o, 0, time.Now())
 	m := idempotentMessage(events.OpGet, events.AppendRequests(nil, r))
 	m.resendAfter = c.timeoutFor() / 2
-	e := &earlyGet{replies: make(chan []byte, maxEarlyReplies), done: make(chan struct{})}
+	e := &earlyGet{sent: time.Now(), replies: make(chan []byte, maxEarlyReplies), done: make(chan struct{})}
 	ctx, e.cancel = context.WithCancel(ctx)
 	go func() {
 		defer close(e.done)

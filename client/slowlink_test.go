@@ -16,6 +16,7 @@ import (
 	"dht/client"
 	"dht/events"
 	"dht/events/link"
+	"dht/events/quorum"
 	"dht/nodes/placement"
 )
 
@@ -32,6 +33,7 @@ type distant struct {
 	frozen   string                            // the node that answers nothing
 	work     time.Duration                     // until a node answers a request for a key
 	refuse   func(*events.Request) events.Code // may be nil
+	alsoAsk  []string                          // the earlier owners that an owner names
 	infos    int                               // broadcast requests for info
 	requests []delivered
 }
@@ -146,6 +148,8 @@ func (d *distant) answers(name string, op events.Op, reqs []events.Request) (tex
 			a.Status, a.Owner = events.StatusNotStored, 0
 		case op.Writes():
 			a.Status = events.StatusStored
+		default:
+			a.AlsoAsk = d.alsoAsk
 		}
 		list[i] = a
 	}
@@ -263,6 +267,21 @@ func TestClient_BesideRemoteNode(t *testing.T) {
 		}
 		if want := []string{owners[1], first}; !slices.Equal(got, want) {
 			t.Errorf("requests went to %v, want %v", got, want)
+		}
+	})
+}
+
+// A key may have moved between the answers of its new and its old owner, so a slow broadcast get is repeated.
+func TestClient_SlowReadOfMovingKeyIsRepeated(t *testing.T) {
+	onDistant(t, 1, func(t *testing.T, bus *distant, owner string) {
+		earlier := bus.m.NodeName((bus.m.Index(owner) + 1) % 3)
+		bus.trips[owner] = farTrip
+		cl := connectTo(t, bus, client.Options{Route: client.RouteBroadcast})
+		bus.set(func() { bus.alsoAsk, bus.work = []string{earlier}, quorum.MaxMovingRead })
+		time.AfterFunc(time.Second, func() { bus.set(func() { bus.work = 0 }) })
+		_, err := cl.Get(t.Context(), []byte("k"))
+		if got := bus.take(); !errors.Is(err, events.ErrNotFound) || len(got) != 2 {
+			t.Errorf("%v after %d requests, want 2", err, len(got))
 		}
 	})
 }
