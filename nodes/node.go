@@ -266,7 +266,7 @@ func (n *snapshot) do(op events.Op, reqs []events.Request, buf []events.Answer, 
 	reply func([]events.Answer)) {
 	begun := n.Clock.Now()
 	if op == events.OpPrepare || op == events.OpAccept {
-		n.vote(op, reqs, begun, reply)
+		n.vote(op, reqs, buf, begun, reply)
 		return
 	}
 	if op.Writes() {

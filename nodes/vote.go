@@ -9,9 +9,10 @@ import (
 )
 
 // vote handles the prepares and accepts of a proposer. The reply waits until everything that it reveals is durable.
-func (n *snapshot) vote(op events.Op, reqs []events.Request, begun time.Time, reply func([]events.Answer)) {
+func (n *snapshot) vote(op events.Op, reqs []events.Request, buf []events.Answer, begun time.Time,
+	reply func([]events.Answer)) {
 	b := n.newBatch(op, reqs, begun, reply)
-	b.answers = make([]events.Answer, len(reqs))
+	b.answers = answersIn(buf, len(reqs))
 	if len(reqs) == 1 && len(reqs[0].Key) == 0 {
 		b.voteOnMap(&reqs[0])
 		return

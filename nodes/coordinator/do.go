@@ -137,35 +137,35 @@ func (p *pending) coordinate(i int) {
 // send sends r to a node, or fails at once if the node is down.
 func (p *pending) send(name string, op events.Op, r *events.Request, handle func(nodeAnswer)) {
 	c := p.coord
-	done := func(a events.Answer, err error) { handle(nodeAnswer{name, a, err}) }
-	left := r.Left
-	if left > 0 {
-		left = max(1, p.deadline.Sub(c.Node.Clock.Now()).Milliseconds())
+	if name != c.Node.Name && c.isDown(name) {
+		handle(nodeAnswer{node: name, err: &NoAnswer{Cause: errDown}})
+		return
 	}
-	switch {
-	case name == c.Node.Name:
-		reqs := []events.Request{*r}
-		reqs[0].Left = left
-		c.Proposer.Do(op, reqs, func(answers []events.Answer) { done(answers[0], nil) })
-	case c.isDown(name):
-		done(events.Answer{}, &NoAnswer{Cause: errDown})
-	default:
-		e := &entry{op: op, request: *r, done: done, canFailOver: (r.To != "" || p.need > 0) && !p.waitAll}
-		e.request.Left = left
-		if p.need == 0 && len(p.owners) > 1 {
-			e.onLate = func() { p.skipLate(name) }
-		}
-		if op == events.OpGet {
-			e.done = func(a events.Answer, err error) {
-				if err == nil && isValueOmitted(&a) { // it shared its message with others
-					c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: done, alone: true})
-					return
-				}
-				done(a, err)
-			}
-		}
-		c.Proposer.router.node(name).send(e)
+	reqs := []events.Request{*r}
+	if r.Left > 0 {
+		reqs[0].Left = max(1, p.deadline.Sub(c.Node.Clock.Now()).Milliseconds())
 	}
+	if name == c.Node.Name {
+		c.Proposer.Do(op, reqs, func(answers []events.Answer) { handle(nodeAnswer{name, answers[0], nil}) })
+		return
+	}
+	e := &entry{op: op, request: &reqs[0], canFailOver: (r.To != "" || p.need > 0) && !p.waitAll}
+	if p.need == 0 && len(p.owners) > 1 {
+		e.onLate = func() { p.skipLate(name) }
+	}
+	refetched := false
+	e.done = func(_ string, a *events.Answer, err error) {
+		switch {
+		case err != nil:
+			handle(nodeAnswer{node: name, err: err})
+		case op == events.OpGet && isValueOmitted(a) && !refetched: // it shared its message with others
+			refetched = true
+			c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: e.done, alone: true})
+		default:
+			handle(nodeAnswer{name, *a, nil})
+		}
+	}
+	c.Proposer.router.node(name).send(e)
 }
 
 // handleAnswer records an answer of the first round. If a quorum is needed, the next owner replaces one that has
@@ -360,8 +360,8 @@ func (p *pending) retry() bool {
 	return true
 }
 
-// localRequest is a request whose only owner is the local node. That node's answer is usually the outcome. Instances
-// are pooled.
+// localRequest is a request that the local node decides, as its only owner or as the coordinator of a write. That
+// node's answer is usually the outcome. Instances are pooled.
 type localRequest struct {
 	coord     *Coordinator
 	op        events.Op
@@ -372,12 +372,20 @@ type localRequest struct {
 	onAnswer  func([]events.Answer)
 }
 
-// doLocally executes r and reports true if the local node is the only owner of its key.
+// doLocally executes r and reports true if the local node decides it.
 func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Duration,
 	reply func(events.Answer, error)) bool {
 	var buf [8]int
 	m := c.Node.Map()
-	if m.Copies() != 1 || m.NodeName(m.Owners(r.Key, buf[:0])[0]) != c.Node.Name {
+	replicated := m.Copies() > 1
+	if m.Copies() == events.EveryMatch || replicated && op == events.OpGet {
+		return false
+	}
+	owners := m.Owners(r.Key, buf[:0])
+	if replicated {
+		owners = c.preferred(m, owners, kindWrite)
+	}
+	if m.NodeName(owners[0]) != c.Node.Name {
 		return false
 	}
 	h, _ := c.spare.Get().(*localRequest)
@@ -386,7 +394,10 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 		h.onAnswer = h.complete
 	}
 	h.op, h.within, h.reply, h.request[0] = op, within, reply, *r
-	h.request[0].Map, h.request[0].To, h.request[0].Owner = m.ID(), "", 1
+	q := &h.request[0]
+	if q.Map, q.To, q.Owner = m.ID(), "", 1; replicated {
+		q.To, q.Owner, q.Left = c.Node.Name, 0, min(within, link.MaxWait).Milliseconds()
+	}
 	c.Proposer.DoUnbounded(op, h.request[:], h.answerBuf[:], h.onAnswer)
 	return true
 }
@@ -411,8 +422,7 @@ func (h *localRequest) complete(answers []events.Answer) {
 // receives those that are ready, unless it is nil.
 func (c *Coordinator) DoAll(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) {
 	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, reply: reply,
-		after:       c.Proposer.After,
-		placeholder: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: c.Node.Map().ID()}}
+		proposer: c.Proposer, mapID: c.Node.Map().ID()}
 	c.Coalesce(func() {
 		for i := range reqs {
 			c.DoOne(op, reqs[i], func(a events.Answer) { all.add(i, a) })
@@ -441,10 +451,10 @@ func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.An
 
 // collector gathers the answers to the requests of one message. It is safe for concurrent use.
 type collector struct {
-	reply       func([]events.Answer)
-	part        func([]events.Answer) // receives partial results; may be nil
-	placeholder events.Answer         // fills the gaps in a partial result
-	after       func(d time.Duration, f func()) (stop func() bool)
+	reply    func([]events.Answer)
+	part     func([]events.Answer) // receives partial results; may be nil
+	proposer *Proposer             // needed for partial results
+	mapID    events.MapID          // likewise
 
 	mu        sync.Mutex // guards what follows
 	answers   []events.Answer
@@ -465,7 +475,7 @@ func (g *collector) add(i int, a events.Answer) {
 	case whole && g.stop != nil:
 		g.stop()
 	case !whole && g.part != nil && !g.unflushed:
-		g.unflushed, g.stop = true, g.after(partAfter, g.flush)
+		g.unflushed, g.stop = true, g.proposer.After(partAfter, g.flush)
 	}
 	g.mu.Unlock()
 	if whole {
@@ -484,7 +494,8 @@ func (g *collector) flush() {
 	answers := slices.Clone(g.answers)
 	for i := range answers {
 		if answers[i].Status == "" {
-			answers[i] = g.placeholder
+			self := g.proposer.Node.Name
+			answers[i] = events.Answer{Node: self, Status: events.StatusLeft, To: self, Map: g.mapID}
 		}
 	}
 	g.part(answers)

@@ -10,15 +10,20 @@ import (
 	"dht/events/quorum"
 )
 
-// phaseMessage is the request of one phase, and the owners to send it to.
+// phaseMessage is the request of one phase. It is immutable.
 type phaseMessage struct {
 	proposal  *proposal
-	nodes     []string
 	op        events.Op
 	r         events.Request
 	phase     quorum.Phase
 	ballot    events.Version
 	needValue bool // no owner may omit the value
+}
+
+// transmission is a message, and the owners to send it to.
+type transmission struct {
+	message *phaseMessage
+	nodes   []string
 }
 
 const (
@@ -34,7 +39,7 @@ const (
 // send starts a phase, and repeats it for the owners whose message may have been lost.
 func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key, q.Map = r.register.key, r.m.ID()
-	r.message = phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
+	r.message = &phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
 		needValue: r.needValue}
 	r.sends, r.sentTo = 0, r.sentTo[:0]
 	r.resend()
@@ -54,23 +59,22 @@ func (r *proposal) resend() {
 		return
 	}
 	r.sends++
-	a := r.message
-	a.nodes = r.write.Missing()
+	a, nodes := r.message, r.write.Missing()
 	if r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
-		a.nodes = r.minimalQuorum(a.nodes)
+		nodes = r.minimalQuorum(nodes)
 	}
-	wait := r.hedgeDelay(a.nodes) // that is all that owners get which seem to be down
+	wait := r.hedgeDelay(nodes) // that is all that owners get which seem to be down
 	if !short {
 		c := r.register.proposer // wake in time to extend the deadline
 		wait = max(minResendDelay, min(2*wait, c.Node.Members().Timeout(c.Timeout, c.Node.Clock.Now())/2))
 	}
-	a.nodes = slices.DeleteFunc(a.nodes, r.isInFlight)
-	r.sentTo = append(r.sentTo, a.nodes...)
+	nodes = slices.DeleteFunc(nodes, r.isInFlight)
+	r.sentTo = append(r.sentTo, nodes...)
 	if a.op == events.OpAccept {
-		r.mayStore += len(a.nodes)
+		r.mayStore += len(nodes)
 	}
-	r.unsent = &a
-	r.after(wait, r.resend)
+	r.unsent = transmission{a, nodes}
+	r.after(wait, (*proposal).resend)
 }
 
 // hedgeDelay returns the longest hedge delay of the named nodes.
@@ -153,66 +157,85 @@ func (r *proposal) extend() {
 	r.deadline = lastDeadline(r.requests)
 }
 
-// after replaces the proposal's timer with one that calls then after d. If the deadline comes first, the proposal fails
-// instead.
-func (r *proposal) after(d time.Duration, then func()) {
-	if left := r.deadline.Sub(r.register.proposer.Node.Clock.Now()); d >= left {
-		d, then = max(left, 0), func() { r.fail(r.timeoutError()) }
+// after makes then the proposal's next timed step, to be called after d. If the deadline comes first, the proposal
+// fails instead. A running timer is kept unless it would fire too late, so that most proposals start only one.
+func (r *proposal) after(d time.Duration, then func(*proposal)) {
+	now := r.register.proposer.Node.Clock.Now()
+	if left := r.deadline.Sub(now); d >= left {
+		d, then = max(left, 0), (*proposal).timeOut
 	}
-	r.stop()
+	r.step, r.stepAt = then, now.Add(d)
+	if r.stop == nil || r.stepAt.Before(r.timerAt) {
+		r.startTimer(d)
+	}
+}
+
+func (r *proposal) timeOut() { r.fail(r.timeoutError()) }
+
+// startTimer replaces the timer with one that fires when the next step is due, after d.
+func (r *proposal) startTimer(d time.Duration) {
+	r.stopTimer()
 	r.timerID++
-	turn, g := r.timerID, r.register
-	r.stop = g.proposer.After(d, func() {
+	id, g := r.timerID, r.register
+	r.timerAt, r.stop = r.stepAt, g.proposer.After(d, func() {
 		g.mu.Lock()
-		if g.current == r && r.timerID == turn && !r.done {
-			then()
+		switch {
+		case g.current != r || r.timerID != id || r.done:
+		case r.stepAt.After(r.timerAt):
+			r.startTimer(r.stepAt.Sub(r.timerAt))
+		default:
+			r.stop = nil
+			r.step(r)
 		}
 		g.unlockAndRun()
 	})
 }
 
-// takeUnsent returns and clears the message that is waiting to be sent. r may be nil.
-func (r *proposal) takeUnsent() *phaseMessage {
-	if r == nil {
-		return nil
+func (r *proposal) stopTimer() {
+	if r.stop != nil {
+		r.stop()
 	}
-	a := r.unsent
-	r.unsent = nil
-	return a
 }
 
-func (a *phaseMessage) send() {
-	if a == nil {
+// takeUnsent returns and clears the transmission that is waiting. r may be nil.
+func (r *proposal) takeUnsent() (t transmission) {
+	if r != nil {
+		t, r.unsent = r.unsent, transmission{}
+	}
+	return t
+}
+
+func (t transmission) send() {
+	if len(t.nodes) == 0 {
 		return
 	}
-	c := a.proposal.register.proposer
-	for _, node := range a.nodes {
-		q := a.r
-		if !a.needValue && node != c.Node.Name {
-			q.Head = q.Head || a.op == events.OpGet
-			if a.op == events.OpPrepare {
-				q.Limit = longValue
-			}
-		}
-		c.send(node, &entry{op: a.op, request: q, onLate: a.hedge, done: func(answer events.Answer, err error) {
-			if err != nil {
-				answer = events.Answer{Status: events.StatusSilent}
-			}
-			answer.Node = node
-			if a.op == events.OpAccept && answer.Status != events.StatusStored && !isMapKey(a.r.Key) {
-				c.Missed(a.r.Key)
-			}
-			a.proposal.handleAnswer(a, &answer)
-		}})
+	a, entries := t.message, make([]entry, len(t.nodes))
+	c, done, onLate := a.proposal.register.proposer, a.receive, a.hedge
+	for i, node := range t.nodes {
+		entries[i] = entry{op: a.op, request: &a.r, omitValue: !a.needValue && node != c.Node.Name, done: done,
+			onLate: onLate}
+		c.send(node, &entries[i])
 	}
+}
+
+// receive handles an owner's answer, or its failure to answer.
+func (a *phaseMessage) receive(node string, answer *events.Answer, err error) {
+	if err != nil {
+		answer = &events.Answer{Status: events.StatusSilent}
+	}
+	answer.Node = node
+	if a.op == events.OpAccept && answer.Status != events.StatusStored && !isMapKey(a.r.Key) {
+		a.proposal.register.proposer.Missed(a.r.Key)
+	}
+	a.proposal.handleAnswer(a, answer)
 }
 
 // hedge sends a prepare to the remaining owners if one of the minimal quorum is slow.
 func (a *phaseMessage) hedge() {
 	r, g := a.proposal, a.proposal.register
 	g.mu.Lock()
-	isPresent := g.current == r && !r.done && r.sends == 1 && a.phase == quorum.Preparing && a.ballot == r.write.Ballot()
-	isLeftOut := func(name string) bool { return !slices.Contains(a.nodes, name) }
+	isPresent := g.current == r && !r.done && r.sends == 1 && a.phase == quorum.Preparing && a == r.message
+	isLeftOut := func(name string) bool { return !slices.Contains(r.sentTo, name) }
 	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) {
 		r.resend()
 	}

@@ -24,7 +24,7 @@ type proposal struct {
 	requests []*request
 	deadline time.Time
 	readAt   time.Time // when the plain read began
-	write    *quorum.Write
+	write    quorum.Write
 
 	current   attempt   // the record to be accepted
 	attempts  []attempt // records sent in earlier accept phases, which may have been chosen
@@ -32,13 +32,17 @@ type proposal struct {
 	mayStore  int  // accepts that were sent, less those refused as read-only
 	needValue bool // every owner must return the value
 
-	unsent       *phaseMessage // sent when the mutex is released
-	message      phaseMessage  // of the current phase
+	unsent       transmission  // sent when the mutex is released
+	message      *phaseMessage // of the current phase
 	sends        int           // of that message
 	sentTo       []string      // the owners that have been sent it
 	failedRounds int
-	timerID      int // identifies the current timer
-	stop         func() bool
+
+	step    func(*proposal) // runs at stepAt, unless it is replaced
+	stepAt  time.Time
+	timerAt time.Time   // when the current timer fires
+	timerID int         // identifies it
+	stop    func() bool // stops it; nil if none runs
 
 	succeeded bool // a quorum holds the current record
 	done      bool
@@ -55,8 +59,7 @@ type attempt struct {
 // newProposal starts a proposal for requests of one consistency level.
 func newProposal(g *register, requests []*request) *proposal {
 	c := g.proposer
-	r := &proposal{register: g, requests: requests, deadline: lastDeadline(requests), write: &quorum.Write{},
-		stop: func() bool { return false }}
+	r := &proposal{register: g, requests: requests, deadline: lastDeadline(requests)}
 	r.useCurrentMap()
 	last := g.prepared
 	g.prepared = preparedBallot{}
@@ -315,7 +318,7 @@ func (r *proposal) retry() {
 		r.fail(r.timeoutError())
 		return
 	}
-	r.after(pause, r.prepare)
+	r.after(pause, (*proposal).prepare)
 }
 
 // quorumDistance returns the round trip to the nearest quorum, which is the least that a competing phase takes.
@@ -376,15 +379,14 @@ func (r *proposal) succeed() {
 
 // replicate sends a write at level one to the other owners, without waiting for them.
 func (r *proposal) replicate() {
-	a, self := r.message, r.register.proposer.Node.Name
+	a, self := *r.message, r.register.proposer.Node.Name
 	a.r.Next = events.Version{}
-	a.nodes = slices.DeleteFunc(slices.Clone(r.owners), func(name string) bool { return name == self })
-	r.unsent = &a
+	r.unsent = transmission{&a, slices.DeleteFunc(slices.Clone(r.owners), func(name string) bool { return name == self })}
 }
 
 func (r *proposal) complete() {
-	r.stop()
-	r.done, r.unsent = true, nil
+	r.stopTimer()
+	r.done, r.unsent = true, transmission{}
 	c := r.register.proposer
 	for i := range r.current.answers {
 		a := &r.current.answers[i]

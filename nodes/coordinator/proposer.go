@@ -86,7 +86,7 @@ func (c *Proposer) Do(op events.Op, reqs []events.Request, reply func([]events.A
 // one that [events.ReplyID] derives from it.
 func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
 	from := sourceOf(message, reqs)
-	if !c.coordinate(op, reqs, from, part, reply) {
+	if !c.coordinate(op, reqs, from, nil, part, reply) {
 		c.doOnce(op, reqs, from, reply, c.Node.Do)
 	}
 }
@@ -95,7 +95,7 @@ func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string
 // large enough.
 func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, buf []events.Answer, reply func([]events.Answer)) {
 	switch {
-	case c.coordinate(op, reqs, source{}, nil, reply):
+	case c.coordinate(op, reqs, source{}, buf, nil, reply):
 	case haveIDs(reqs):
 		c.doOnce(op, reqs, source{}, reply, func(op events.Op, reqs []events.Request, reply func([]events.Answer)) {
 			c.Node.DoUnbounded(op, reqs, nil, reply)
@@ -117,27 +117,40 @@ func (c *Proposer) coordinates(m *placement.Map, op events.Op, r *events.Request
 	return m.NodeName(m.Owners(r.Key, buf[:0])[0]) == c.Node.Name
 }
 
+func (c *Proposer) coordinatesAny(m *placement.Map, op events.Op, reqs []events.Request) bool {
+	for i := range reqs {
+		if c.coordinates(m, op, &reqs[i]) {
+			return true
+		}
+	}
+	return false
+}
+
 // coordinate handles a message if the local node coordinates any of its requests, and reports whether it did. After a
 // change to one copy that applies only to a resent write, which may have been started before.
-func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source,
+func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source, buf []events.Answer,
 	part, reply func([]events.Answer)) bool {
 	m := c.Node.Map()
 	if op == events.OpAccept {
 		c.router.remeasure(c.Node.Clock.Now())
 	}
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
-		!slices.ContainsFunc(reqs, func(r events.Request) bool { return c.coordinates(m, op, &r) }) {
+		!c.coordinatesAny(m, op, reqs) {
 		return false
 	}
 	begun := c.Node.Clock.Now()
 	c.router.remeasure(begun)
-	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, after: c.After,
-		placeholder: events.Answer{Node: c.Node.Name, Status: events.StatusLeft, To: c.Node.Name, Map: m.ID()}}
+	all := &collector{answers: slices.Grow(buf[:0], len(reqs))[:len(reqs)], missing: len(reqs), part: part, proposer: c,
+		mapID: m.ID()}
 	all.reply = func(answers []events.Answer) {
 		c.Node.RecordAnswers(op, reqs, answers, begun)
 		reply(answers)
 	}
-	c.router.cork.during(func() { c.runEntries(m, op, reqs, from, 0, all) })
+	if len(reqs) == 1 { // the end of a cork of its own would flush that of the caller
+		c.runEntries(m, op, reqs, from, 0, all)
+	} else {
+		c.router.cork.during(func() { c.runEntries(m, op, reqs, from, 0, all) })
+	}
 	return true
 }
 
@@ -283,12 +296,12 @@ func (c *Proposer) send(node string, e *entry) {
 		return
 	}
 	// A map vote cannot share a message.
-	c.peer(node).Send(e.op, []events.Request{e.request}, func(answers []events.Answer, err error) {
+	c.peer(node).Send(e.op, e.appendRequest(nil), func(answers []events.Answer, err error) {
 		if err != nil {
-			e.done(events.Answer{}, err)
+			e.done(node, nil, err)
 			return
 		}
-		e.done(answers[0], nil)
+		e.done(node, &answers[0], nil)
 	})
 }
 

@@ -61,17 +61,38 @@ func (k kind) isQuick() bool { return k == kindGet || k == kindPrepare }
 // message is a group of entries in flight.
 type message struct{ entries []*entry }
 
+// buffers hold the requests of a message, and the local node's answers to them. Instances are pooled.
+type buffers struct {
+	reqs    []events.Request
+	answers []events.Answer
+}
+
 // entry is one request and its callback.
 type entry struct {
 	op      events.Op
-	request events.Request
-	done    func(events.Answer, error)
+	request *events.Request // may be shared with other entries
+	// done receives the node's answer, which is valid only during the call, or nil and an error.
+	done func(node string, a *events.Answer, err error)
+	// omitValue says that the local node usually has the value, so that the answer may leave it out.
+	omitValue bool
 	// canFailOver reports that another node can serve the request. done is then called as soon as this node is slow,
 	// unless the request is a write that was sent.
 	canFailOver bool
 	onLate      func() // called if the node is slow, while the answer is still awaited; may be nil
 	alone       bool   // must not share a message
 	delivered   bool   // done was called; guarded by the queue's mutex
+}
+
+// appendRequest appends the request as it is sent.
+func (e *entry) appendRequest(reqs []events.Request) []events.Request {
+	reqs = append(reqs, *e.request)
+	switch r := &reqs[len(reqs)-1]; {
+	case e.omitValue && e.op == events.OpGet:
+		r.Head = true
+	case e.omitValue && e.op == events.OpPrepare:
+		r.Limit = longValue
+	}
+	return reqs
 }
 
 // size estimates the bytes of the request and its answer.
@@ -96,7 +117,7 @@ func (q *queue) send(e *entry) {
 	q.mu.Lock()
 	if e.canFailOver && peerHealth(q.node.health.Load()).failsOver(q.kind) {
 		q.mu.Unlock()
-		e.done(events.Answer{}, &NoAnswer{Cause: errUnresponsive})
+		e.done(q.node.name, nil, &NoAnswer{Cause: errUnresponsive})
 		return
 	}
 	if e.onLate != nil && peerHealth(q.node.health.Load()) != healthy {
@@ -104,7 +125,7 @@ func (q *queue) send(e *entry) {
 	}
 	if len(q.waiting) >= maxWaiting || q.bytes+e.size() > maxWaitingBytes {
 		q.mu.Unlock()
-		e.done(events.Answer{}, &NoAnswer{Cause: fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)})
+		e.done(q.node.name, nil, &NoAnswer{Cause: fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)})
 		return
 	}
 	q.waiting = append(q.waiting, e)
@@ -169,47 +190,62 @@ func (q *queue) window() int {
 	return maxInFlight
 }
 
-// transmit sends a message. The requests that its answers cause share the next messages.
+// transmit sends a message.
 func (q *queue) transmit(m *message) {
-	reqs := make([]events.Request, len(m.entries))
-	for i, e := range m.entries {
-		reqs[i] = e.request
+	n, op := q.node, m.entries[0].op
+	b, _ := n.router.buffers.Get().(*buffers)
+	if b == nil {
+		b = &buffers{}
 	}
-	if q.kind == kindGet && len(reqs) > 1 { // omitted values are fetched separately
-		reqs[0].Limit = budgetUnit
+	for _, e := range m.entries {
+		b.reqs = e.appendRequest(b.reqs)
 	}
-	n, sent := q.node, q.node.router.clock.Now()
+	if q.kind == kindGet && len(b.reqs) > 1 { // omitted values are fetched separately
+		b.reqs[0].Limit = budgetUnit
+	}
+	sent := n.router.clock.Now()
 	stop := q.startTimer(m, sent, 1)
-	n.peer.Send(m.entries[0].op, reqs, func(answers []events.Answer, err error) {
+	done := func(answers []events.Answer, err error) {
 		stop()
-		wanted := q.finish(m)
+		q.finish(m)
 		n.recordAnswer(q.kind, sent, err)
-		n.router.cork.during(func() { m.deliver(wanted, answers, err) })
+		n.router.cork.during(func() { q.deliver(m, answers, err) })
+		clear(b.reqs)
+		clear(b.answers)
+		b.reqs, b.answers = b.reqs[:0], b.answers[:0]
+		n.router.buffers.Put(b)
 		q.flush()
-	})
+	}
+	if local, ok := n.peer.(self); ok && op.Peer() {
+		b.answers = slices.Grow(b.answers, len(b.reqs))[:len(b.reqs)]
+		local.node.DoUnbounded(op, b.reqs, b.answers, func(answers []events.Answer) { done(answers, nil) })
+		return
+	}
+	n.peer.Send(op, b.reqs, done)
 }
 
-// finish removes a message from those in flight, and reports which entries still await an answer.
-func (q *queue) finish(m *message) (wanted []bool) {
+// finish removes a message from those in flight, and clears the entries that await no answer any more.
+func (q *queue) finish(m *message) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.inFlight = slices.DeleteFunc(q.inFlight, func(other *message) bool { return other == m })
-	wanted = make([]bool, len(m.entries))
 	for i, e := range m.entries {
-		wanted[i], e.delivered = !e.delivered, true
+		if e.delivered {
+			m.entries[i] = nil
+		}
+		e.delivered = true
 	}
-	return wanted
 }
 
-// deliver passes the answers to the entries that await them.
-func (m *message) deliver(wanted []bool, answers []events.Answer, err error) {
+// deliver passes the answers to the entries of a finished message.
+func (q *queue) deliver(m *message, answers []events.Answer, err error) {
 	for i, e := range m.entries {
 		switch {
-		case !wanted[i]:
+		case e == nil:
 		case err != nil:
-			e.done(events.Answer{}, err)
+			e.done(q.node.name, nil, err)
 		default:
-			e.done(answers[i], nil)
+			e.done(q.node.name, &answers[i], nil)
 		}
 	}
 }
@@ -294,10 +330,10 @@ func (q *queue) failOver(s peerHealth) {
 		q.reportLate(e, q.node.hedgeDelay())
 	}
 	for _, e := range sent {
-		e.done(events.Answer{}, &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive})
+		e.done(q.node.name, nil, &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive})
 	}
 	for _, e := range unsent {
-		e.done(events.Answer{}, &NoAnswer{Cause: errUnresponsive})
+		e.done(q.node.name, nil, &NoAnswer{Cause: errUnresponsive})
 	}
 }
 

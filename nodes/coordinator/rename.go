@@ -66,11 +66,12 @@ func (n *rename) write(base events.Answer) {
 		return
 	}
 	put.To, put.Map = to, n.m.ID()
-	n.proposer.send(to, &entry{op: events.OpPut, request: put, done: func(a events.Answer, err error) {
+	n.proposer.send(to, &entry{op: events.OpPut, request: &put, done: func(_ string, a *events.Answer, err error) {
 		if err != nil {
-			a = n.proposer.Node.Refuse(NoAnswerError(to, events.OpPut, err))
+			n.remove(n.proposer.Node.Refuse(NoAnswerError(to, events.OpPut, err)))
+			return
 		}
-		n.remove(a)
+		n.remove(*a)
 	}})
 }
 

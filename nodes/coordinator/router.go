@@ -25,6 +25,7 @@ type router struct {
 	members *members.Table
 	cork    cork
 
+	buffers       sync.Pool    // of *buffers
 	nextRemeasure atomic.Int64 // nanoseconds since start
 
 	mu    sync.Mutex                       // serializes changes of nodes
@@ -103,7 +104,7 @@ type node struct {
 }
 
 // send queues one request for the node.
-func (n *node) send(e *entry) { n.queues[kindOf(e.op, &e.request)].send(e) }
+func (n *node) send(e *entry) { n.queues[kindOf(e.op, e.request)].send(e) }
 
 // everyMatchHedgeDelay is the least time to wait for an owner at every-match, where a get may miss the newest value
 // without its answer.
@@ -219,5 +220,6 @@ func (n *node) finishProbe(err error) {
 
 // ping sends a request that a node answers at once.
 func (n *node) ping() {
-	n.send(&entry{op: events.OpGet, request: nodes.Ping(), done: func(events.Answer, error) {}})
+	ping := nodes.Ping()
+	n.send(&entry{op: events.OpGet, request: &ping, done: func(string, *events.Answer, error) {}})
 }
