@@ -56,6 +56,7 @@ type pending struct {
 	m          *placement.Map
 	owners     []string // of the key; at several copies in the order in which they are tried
 	need       int      // answers that must agree; 0 means that all count
+	redirected bool     // it was sent to a second coordinator
 	mapRetries int      // after refusals for a stale map
 
 	mu        sync.Mutex        // guards what follows
@@ -315,6 +316,11 @@ func (p *pending) advance() {
 // complete replies with the outcome, unless the request can be retried.
 func (p *pending) complete(o quorum.Outcome) {
 	if !p.noRetry && isRefusal(o.Err) && p.retry() {
+		return
+	}
+	if !p.noRetry && p.request.Left == 0 && !p.redirected && p.coord.hasBetterCoordinator(&p.request, o.Err) {
+		p.redirected = true
+		p.start()
 		return
 	}
 	if errors.Is(o.Err, errUnresponsive) && errors.Is(o.Err, events.ErrOwnerOffline) && !p.waitAll {

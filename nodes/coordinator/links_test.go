@@ -161,6 +161,35 @@ func TestLinks_NodesAgreeOnTheCoordinator(t *testing.T) {
 	})
 }
 
+// Until it has measured its links, the far node coordinates its keys itself, and loses every round of a hot key to the
+// near nodes. Its write must then go to their coordinator.
+func TestLinks_FarWriteOfAHotKey(t *testing.T) {
+	for _, batched := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWAN(t, 400*time.Millisecond, 0, true)
+			var near sync.WaitGroup
+			near.Go(func() {
+				for range 1000 {
+					hot := events.Request{Key: []byte("a"), Value: []byte("near"), To: "linux"}
+					w.byName["linux"].Proposer.Do(events.OpPut, []events.Request{hot}, func([]events.Answer) {})
+					time.Sleep(20 * time.Millisecond)
+				}
+			})
+			defer near.Wait()
+			if !batched {
+				w.want(t, "android", events.OpPut, put("a", "far"), "stored")
+				return
+			}
+			b := w.byName["android"].NewBatch(func() {}, func() {})
+			b.Submit(events.OpPut, put("a", "far"))
+			b.Wait()
+			if _, err := b.Outcome(0); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // A value that takes ten times the default timeout is stored, and crosses the link once for each other owner.
 func TestLinks_LongValueIsSentOnce(t *testing.T) {
 	for _, reliable := range []bool{true, false} {

@@ -134,9 +134,7 @@ func (c *Proposer) decideMap(m, next *placement.Map) (*placement.Map, error) {
 	done := make(chan events.Answer, 1)
 	r := events.Request{Update: events.UpdateSet, If: events.IfAbsent, Old: true, Value: value, Map: m.ID(),
 		Level: events.LevelQuorum}
-	q := &request{op: events.OpUpdate, r: r, reply: func(a events.Answer) { done <- a }}
-	q.deadline, q.limit = c.deadline(&r)
-	c.enqueue(q)
+	c.enqueue(c.newRequest(events.OpUpdate, &r, func(a events.Answer) { done <- a }))
 	a := <-done
 	switch {
 	case a.Code != "":

@@ -22,7 +22,7 @@ func (b *Batch) Outcome(i int) (events.Answer, error) {
 	}
 	late := q.late || b.firstOutcome(q) == nil
 	a, err := b.outcomeByAnyMap(i)
-	if err != nil && b.resolveLeftoverIntent(i, err) {
+	if err != nil && (b.resolveLeftoverIntent(i, err) || b.canChangeCoordinator(i, err)) {
 		a, err = b.resubmit(i)
 	}
 	if err != nil || !b.items[i].isGet() {
@@ -351,6 +351,13 @@ func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
 	rawKeys{b.coord, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
 	b.coord.Await(resolved, 0)
 	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
+}
+
+// canChangeCoordinator reports whether item i should go to another coordinator, and can without being reordered.
+func (b *Batch) canChangeCoordinator(i int, err error) bool {
+	q := &b.items[i]
+	return q.owned && len(q.req.Other) == 0 && b.coord.hasBetterCoordinator(&q.req, err) &&
+		!b.followedBy(i, func(*batchItem) bool { return true })
 }
 
 // wasLocked reports whether every node refused an item because of an intent.

@@ -15,6 +15,14 @@ func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
 }
 
+// hasBetterCoordinator reports whether r has failed without effect at a coordinator that has turned out to be remote.
+// Such a node loses every round to a nearer proposer.
+func (c *Coordinator) hasBetterCoordinator(r *events.Request, err error) bool {
+	view := c.Node.Members().View()
+	return events.CodeOf(err) == events.ErrOwnerOffline && slices.Contains(view.Remote, r.To) && r.Map == view.Map.ID() &&
+		!slices.Contains(view.Remote, c.coordinators(view.Map, r.Key)[0])
+}
+
 // preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come
 // first. On a fast network they keep the order of the map.
 func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {

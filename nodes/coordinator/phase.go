@@ -46,7 +46,7 @@ func (r *proposal) send(op events.Op, q events.Request) {
 }
 
 func (r *proposal) resend() {
-	if r.sends > 0 && r.isTransferring() {
+	if r.sends > 0 {
 		r.extend()
 	}
 	short := !r.quorumIsUp()
@@ -66,7 +66,7 @@ func (r *proposal) resend() {
 	wait := r.hedgeDelay(nodes) // that is all that owners get which seem to be down
 	if !short {
 		c := r.register.proposer // wake in time to extend the deadline
-		wait = max(minResendDelay, min(2*wait, c.Node.Members().Timeout(c.Timeout, c.Node.Clock.Now())/2))
+		wait = max(minResendDelay, min(2*wait, c.defaultTimeout(c.Node.Clock.Now())/2))
 	}
 	nodes = slices.DeleteFunc(nodes, r.isInFlight)
 	r.sentTo = append(r.sentTo, nodes...)
@@ -148,11 +148,17 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 	return asked
 }
 
-// extend restarts the default timeout of the proposal, and of the requests that wait for it.
+// extend adapts the default timeouts of the proposal's requests, and of those that wait for it. The link may have turned
+// out slower than it seemed, and a transfer counts as progress.
 func (r *proposal) extend() {
-	deadline, _ := r.register.proposer.deadline(&events.Request{})
+	c, transferring := r.register.proposer, r.isTransferring()
+	now := c.Node.Clock.Now()
+	timeout := c.defaultTimeout(now)
 	for _, q := range slices.Concat(r.requests, r.register.waiting) {
-		q.extend(deadline)
+		if transferring {
+			q.progress = now
+		}
+		q.extend(endOf(q.progress, timeout))
 	}
 	r.deadline = lastDeadline(r.requests)
 }

@@ -313,6 +313,7 @@ func (r *proposal) retry() {
 	pause := min(minBackoff<<min(r.failedRounds, 8), maxBackoff) + time.Duration(min(r.failedRounds, 2))*r.quorumDistance()
 	pause = pause/2 + time.Duration(c.Random(int64(pause/2)))
 	r.failedRounds++
+	r.extend()
 	hopeless := r.failedRounds > maxFailedRounds && !r.write.Attempted() && !r.quorumIsUp()
 	if hopeless || !c.Node.Clock.Now().Add(pause).Before(r.deadline) {
 		r.fail(r.timeoutError())

@@ -191,8 +191,7 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 		reply(c.Node.Refuse(err))
 		return
 	}
-	q := &request{op: op, r: *r, reply: reply}
-	q.deadline, q.limit = c.deadline(r)
+	q := c.newRequest(op, r, reply)
 	// The sender reuses its buffers after the reply, when a slow owner may not have been sent the request yet.
 	q.r.Key, q.r.Value, q.r.Other = bytes.Clone(r.Key), bytes.Clone(r.Value), bytes.Clone(r.Other)
 	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
@@ -206,14 +205,24 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 // replyMargin is the time that is left for the reply to reach the sender, or a tenth of its timeout if that is less.
 const replyMargin = 100 * time.Millisecond
 
-// deadline returns the time by which r must have an outcome, and the limit to which a slow transfer may extend that.
-func (c *Proposer) deadline(r *events.Request) (deadline, limit time.Time) {
+// endOf returns the time by which a request must have an outcome, if its sender waits for timeout from begun on.
+func endOf(begun time.Time, timeout time.Duration) time.Time {
+	return begun.Add(timeout - min(timeout/10, replyMargin))
+}
+
+// defaultTimeout returns the timeout of a request without a deadline.
+func (c *Proposer) defaultTimeout(now time.Time) time.Duration {
+	return c.Node.Members().Timeout(c.Timeout, now)
+}
+
+// newRequest returns a request that has just arrived.
+func (c *Proposer) newRequest(op events.Op, r *events.Request, reply func(events.Answer)) *request {
 	now := c.Node.Clock.Now()
-	end := func(d time.Duration) time.Time { return now.Add(d - min(d/10, replyMargin)) }
-	if r.Left > 0 {
-		return end(timeLeft(r)), end(timeLeft(r))
+	timeout, limit := timeLeft(r), timeLeft(r)
+	if r.Left <= 0 {
+		timeout, limit = c.defaultTimeout(now), max(c.Timeout, link.MaxWait)
 	}
-	return end(c.Node.Members().Timeout(c.Timeout, now)), end(max(c.Timeout, link.MaxWait))
+	return &request{op: op, r: *r, reply: reply, progress: now, deadline: endOf(now, timeout), limit: endOf(now, limit)}
 }
 
 // enqueue adds a request to its key's register.
@@ -340,7 +349,8 @@ type request struct {
 	op       events.Op
 	r        events.Request
 	deadline time.Time
-	limit    time.Time // of the deadline
+	limit    time.Time // to which the deadline may be extended
+	progress time.Time // when it arrived, or was last waiting for a transfer
 	reply    func(events.Answer)
 }
 

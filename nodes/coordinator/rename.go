@@ -36,7 +36,9 @@ func checkRename(m *placement.Map, r *events.Request) error {
 
 // runLocally queues a request at the local proposer.
 func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Answer)) {
-	n.proposer.enqueue(&request{op: op, r: r, deadline: n.q.deadline, limit: n.q.limit, reply: then})
+	step := *n.q // with the same deadline
+	step.op, step.r, step.reply = op, r, then
+	n.proposer.enqueue(&step)
 }
 
 // read reads the old key.
