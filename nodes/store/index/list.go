@@ -75,11 +75,10 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 // are limit of them: tombstones and what has expired too, and no values.
 func (x *Index) Scan(records []events.Record, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.Record, Page) {
-	var keys []byte // one piece of memory for many
-	more := false
 	if records == nil {
-		records = make([]events.Record, 0, min(limit, walkStep, x.known))
+		records = make([]events.Record, 0, min(limit, 2*walkStep, x.known))
 	}
+	keys, more := make([]byte, 0, 24*min(limit-len(records), walkStep, x.known)), false // one allocation for many
 	at := x.walk(behind(after), func(r Ref, e entry) bool {
 		if !visible(e.place()) {
 			return true
