@@ -214,8 +214,8 @@ func (x *exchange) get(keys []reconcile.Entry, done func([]reconcile.Entry)) {
 	reqs, indices := make([]events.Request, 0, len(entries)), make([]int, 0, len(entries))
 	for i := range entries {
 		if entries[i].State == reconcile.OK {
-			reqs = append(reqs, events.Request{Key: entries[i].Key, Head: !x.q.Values, Raw: true, Cause: events.CauseCopy})
-			indices = append(indices, i)
+			get := events.Request{Key: entries[i].Key, Head: !x.q.Values, Raw: true, Cause: events.CauseCopy}
+			reqs, indices = append(reqs, get), append(indices, i)
 		}
 	}
 	x.execute(events.OpGet, reqs, func(answers []events.Answer) {

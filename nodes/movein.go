@@ -8,9 +8,9 @@ import (
 )
 
 // The floor of a node's promises rises at each start, purge and overflow, so it is above most records in the cluster.
-// But it stands only for promises about keys that the node owned at the time. For a key that it has just gained, the node
-// is like one that has just joined: only what it has promised under the current map counts. Otherwise it would reject
-// nearly every record that moves to it, and each would need a round of Paxos.
+// But it stands only for promises about keys that the node owned at the time. For a key that it has just gained, the
+// node is like one that has just joined: only what it has promised under the current map counts. Otherwise it would
+// reject nearly every record that moves to it, and each would need a round of Paxos.
 
 // mapPromises is what the floor stands for under the current map.
 type mapPromises struct {

@@ -93,8 +93,8 @@ func (s Sketch) toggle(record cell) (at [cellsPerRecord]int) {
 	return at
 }
 
-// Diff returns the sorted [events.ScanPlace] of each key in which two sketches differ. ok is false if they are too small
-// for that, or not of one size.
+// Diff returns the sorted [events.ScanPlace] of each key in which two sketches differ. ok is false if they are too
+// small for that, or not of one size.
 func (s Sketch) Diff(other Sketch) (places []uint32, ok bool) {
 	if len(s) != len(other) || len(s) == 0 {
 		return nil, false

@@ -34,6 +34,7 @@ func three(t *testing.T, keys int) *journals {
 func TestRepair_CostOfAJoin(t *testing.T) {
 	t.Parallel()
 	const unused = `prefix "nothing"`
+	before, after := []string{share, share, share, unused}, []string{share, share, share, share}
 	for _, c := range []struct {
 		name      string
 		copies    events.Copies
@@ -43,16 +44,13 @@ func TestRepair_CostOfAJoin(t *testing.T) {
 		perByte   float64 // on the wire, for each byte that moves
 		perRecord float64 // requests
 	}{
-		{"three copies", 3, []string{share, share, share, unused}, []string{share, share, share, share}, path{}, 3, 0.02},
-		{"one copy", 1, []string{share, share, share, unused}, []string{share, share, share, share}, path{}, 2, 0.02},
+		{"three copies", 3, before, after, path{}, 3, 0.02},
+		{"one copy", 1, before, after, path{}, 2, 0.02},
 		{"every match", events.EveryMatch, []string{"md5 % 2 == 0", "md5 % 2 == 1", unused},
 			[]string{"md5 % 2 == 0", "md5 % 2 == 1", "sha1 % 2 == 0"}, path{}, 2, 0.02},
-		{"small payload limit", 3, []string{share, share, share, unused}, []string{share, share, share, share},
-			path{payload: 16 << 10}, 3.5, 0.06},
-		{"to an older node", 1, []string{share, share, share, unused}, []string{share, share, share, share},
-			path{legacy: []string{"d"}}, 6, 0.03},
-		{"from older nodes", 3, []string{share, share, share, unused}, []string{share, share, share, share},
-			path{legacy: []string{"a", "b", "c"}}, 10, 0.06},
+		{"small payload limit", 3, before, after, path{payload: 16 << 10}, 3.5, 0.06},
+		{"to an older node", 1, before, after, path{legacy: []string{"d"}}, 6, 0.03},
+		{"from older nodes", 3, before, after, path{legacy: []string{"a", "b", "c"}}, 10, 0.06},
 	} {
 		inBubble(t, c.name, func(t *testing.T) {
 			const keys = 8000

@@ -301,7 +301,8 @@ func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 	if n := j.nodes[from].MisplacedRecords(); n < 10 {
 		t.Fatalf("only %d records of %s belong elsewhere", n, from)
 	}
-	j.vote(lacks, events.OpPrepare, events.Request{Key: []byte(key), Version: events.LastAt(time.Now().Add(time.Second))})
+	promised := events.LastAt(time.Now().Add(time.Second))
+	j.vote(lacks, events.OpPrepare, events.Request{Key: []byte(key), Version: promised})
 	r := repair.New(repair.Options{Node: j.nodes[from],
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 			for i := range reqs { // no coordinator brings it there either

@@ -61,7 +61,8 @@ func (r *Repair) timeout(o *other, replyBytes int) int64 {
 }
 
 // exchange sends q to o, for records that are meant for the node called receiver.
-func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *reconcile.Request) (*reconcile.Reply, error) {
+func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *reconcile.Request) (
+	*reconcile.Reply, error) {
 	if o.legacy {
 		return nil, errLegacy
 	}

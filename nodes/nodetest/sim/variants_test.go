@@ -63,6 +63,8 @@ var variants = []variant{
 		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "49"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
+	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
+		"\treturn found\n", "\treturn found && false\n", "63"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
 		"return r.settleLater(ctx, record.Key)", "return nil", "127"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
@@ -121,6 +123,8 @@ var ages = []variant{
 
 // single are rules for keys that have one copy.
 var single = []variant{
+	{"an old copy is dropped before its owner has it", "nodes/repair/home.go",
+		"if !ok {", "if !ok && false {", "43"},
 	{"an owner knows no write again", "nodes/coordinator/dedup.go",
 		"if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {", "if true {", "222"},
 }

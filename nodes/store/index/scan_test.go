@@ -32,7 +32,8 @@ func scanAll(t *testing.T, x *Index, prefix string, limit, want int) (examined i
 	var all []events.KeyInfo
 	pages := 0
 	for from, more := uint32(1), true; more; pages++ {
-		h := HashPage{Prefix: []byte(prefix), From: from, Limit: limit, Visible: func(segment.Place) bool { return true }}
+		h := HashPage{Prefix: []byte(prefix), From: from, Limit: limit}
+		h.Visible = func(segment.Place) bool { return true }
 		if prefix != "" && h.IsRare(x) {
 			for p := h.StepByKey(x, nil); p.At != nil; p = h.StepByKey(x, p.At) {
 			}
