@@ -5,8 +5,10 @@ package chaos_test
 import (
 	"bytes"
 	"crypto/rand"
+	"encoding/json"
 	"fmt"
 	"math"
+	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -24,14 +26,18 @@ func TestFarClient(t *testing.T) {
 	t.Parallel()
 	c := newHosts(t, false)
 	c.useAll("at first")
-	for name, test := range map[string]func(*testing.T, *cluster){
-		"round trips": farRoundTrips, "long value": farLongValue, "loss": farWithLoss} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(t, c)
-		})
-	}
+	t.Run("commands", func(t *testing.T) {
+		for name, test := range map[string]func(*testing.T, *cluster){
+			"round trips": farRoundTrips, "long value": farLongValue, "loss": farWithLoss} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				test(t, c)
+			})
+		}
+	})
+	c.machines[1].Set(hosts.Link{Delay: time.Second})
 	t.Run("nearest server", func(t *testing.T) { dialsNearServer(t, c) })
+	t.Run("web UI", func(t *testing.T) { showsNearNodesUp(t, c) })
 }
 
 // addClient adds a machine without a node.
@@ -110,8 +116,6 @@ func dialsNearServer(t *testing.T, c *cluster) {
 	for i := range 2 {
 		o.Servers = append(o.Servers, "nats://"+c.addr(bus, i, i))
 	}
-	c.machines[1].Set(hosts.Link{Delay: 300 * time.Millisecond})
-	defer c.machines[1].Set(hosts.Link{})
 	for range 8 {
 		conn, err := client.Dial(o)
 		if err != nil {
@@ -121,5 +125,31 @@ func dialsNearServer(t *testing.T, c *cluster) {
 			t.Errorf("connected to the far server at %s", addr)
 		}
 		conn.Close()
+	}
+}
+
+func showsNearNodesUp(t *testing.T, c *cluster) {
+	r, err := c.credentials.request(t.Context(), http.MethodGet, c.addr(page, 0, 0), "/v1/status", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer, err := (&http.Client{Transport: c.credentials.site.Transport}).Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	var status struct {
+		Nodes []struct {
+			Name string
+			Up   bool
+		}
+	}
+	if err := json.NewDecoder(answer.Body).Decode(&status); err != nil || len(status.Nodes) != nodes {
+		t.Fatalf("%+v, %v", status, err)
+	}
+	for _, n := range status.Nodes {
+		if !n.Up && n.Name != name(1) {
+			t.Errorf("%s is shown as down, though only %s is slow", n.Name, name(1))
+		}
 	}
 }
