@@ -223,6 +223,7 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	size := int64(0)
 	for _, k := range keys {
 		if k.Agreed || tooFew {
+			l.preferNearHolder(&k)
 			agreed = append(agreed, k)
 			continue
 		}

@@ -235,12 +235,30 @@ func (l *lister) key(k placement.Listed) Key {
 
 // value returns the value of a key of the latest page, or nil if its node has not included it.
 func (l *lister) value(k *placement.Listed) []byte {
-	page := l.pages[k.Nodes[0]]
-	i := sort.Search(len(page), func(i int) bool { return bytes.Compare(page[i].Key, k.Key) >= 0 })
-	if i < len(page) && page[i].Version == k.Version && int64(len(page[i].Value)) == k.Bytes {
-		return page[i].Value
+	if a := l.entry(k.Nodes[0], k); a != nil && int64(len(a.Value)) == k.Bytes {
+		return a.Value
 	}
 	return nil
+}
+
+// entry returns what a node has listed for k on the latest page, or nil if it lacks that version.
+func (l *lister) entry(node int, k *placement.Listed) *events.Answer {
+	page := l.pages[node]
+	i := sort.Search(len(page), func(i int) bool { return bytes.Compare(page[i].Key, k.Key) >= 0 })
+	if i < len(page) && bytes.Equal(page[i].Key, k.Key) && page[i].Version == k.Version {
+		return &page[i]
+	}
+	return nil
+}
+
+// preferNearHolder moves a near holder of the listed version to the front, if the first one is far beyond it.
+func (l *lister) preferNearHolder(k *placement.Listed) {
+	for i := 1; i < len(k.Nodes) && l.m.Copies() > 1 && !l.moving; i++ {
+		if other := k.Nodes[i]; l.client.isBeyond(l.names[k.Nodes[0]], l.names[other:other+1]) &&
+			l.entry(other, k) != nil {
+			k.Nodes[0], k.Nodes[i] = other, k.Nodes[0]
+		}
+	}
 }
 
 // Listing selects the keys of a [Page].
