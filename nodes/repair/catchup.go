@@ -30,7 +30,7 @@ func (r *Repair) catchUp(ctx context.Context) {
 		}
 		isolated = false
 	}
-	if isolated || len(missed) > 0 {
+	if r.absent = r.absent || isolated; isolated || len(missed) > 0 {
 		r.Node.SetCaughtUp(events.MapID{})
 	}
 	r.hurry = r.Node.Members().View().Over() // otherwise the earlier owners still have all copies
@@ -47,6 +47,7 @@ func (r *Repair) catchUp(ctx context.Context) {
 		r.expectNothing()
 	}
 	if !paused && !isolated {
+		r.absent = false
 		r.Node.SetCaughtUp(r.by.ID())
 	}
 }
@@ -54,7 +55,7 @@ func (r *Repair) catchUp(ctx context.Context) {
 // fetch copies from o what the estimates, which were begun at that time, have shown to be missing.
 func (r *Repair) fetch(ctx context.Context, o *other, estimates map[string]estimate, begun time.Time) error {
 	switch e, estimated := estimates[o.name]; {
-	case !estimated, e.err == nil && e.behind:
+	case !estimated, e.err == nil && (e.behind || r.absent && e.differs):
 		return r.compare(ctx, o, fetchOnly)
 	case e.equal:
 		o.compared, o.due = begun, false
@@ -89,6 +90,7 @@ func (r *Repair) nearestFirst() (nodes []*other) {
 // estimate is what the summaries of another node show.
 type estimate struct {
 	equal   bool // both nodes hold the same
+	differs bool // they do not; an older node sets neither
 	behind  bool // this node lacks records
 	lacking int  // how many at least, without those that were counted for an earlier node
 	err     error
@@ -129,7 +131,9 @@ func (r *Repair) count(ctx context.Context, o *other, q reconcile.Request) estim
 			return estimate{err: err}
 		}
 		theirs := &reply.Summary
-		e.equal = e.equal && mine.Equal(theirs)
+		if !mine.Equal(theirs) {
+			e.equal, e.differs = false, true
+		}
 		e.behind = e.behind || theirs.Count > mine.Count || theirs.Recent > mine.Recent
 		e.lacking += max(0, theirs.Recent-mine.Recent)
 		q.After, more = reply.End, reply.More

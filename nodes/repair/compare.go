@@ -22,8 +22,8 @@ const (
 
 const (
 	walkStep = 16 << 10 // records of this node that are scanned between two rests
-	// listedPerCell is how many records may be listed to save one cell of a sketch. That takes more bytes, but fewer
-	// round trips and scans.
+	// listedPerCell is how many records may be listed to save one cell that is certainly needed. That takes more
+	// bytes, but fewer round trips and scans.
 	listedPerCell = 3
 )
 
@@ -121,8 +121,10 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 			}
 			return reply.End, r.reconcile(ctx, p, page)
 		}
-		cells := max(reconcile.CellsFor(differences(mine, theirs)), 4*len(theirs.Sketch))
-		if cells*listedPerCell >= theirs.Count && (r.Page == 0 || q.Cells > 0 || min(mine.Count, theirs.Count) == 0) {
+		needed := reconcile.CellsFor(differences(mine, theirs))
+		cells := max(needed, 4*len(theirs.Sketch))
+		isDense := max(needed*listedPerCell, cells) >= theirs.Count
+		if isDense && (r.Page == 0 || q.Cells > 0 || min(mine.Count, theirs.Count) == 0) {
 			page.Values = mine.Count*8 <= theirs.Count // nearly all of them are needed
 			return reply.End, r.reconcile(ctx, p, page)
 		}

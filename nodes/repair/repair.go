@@ -73,6 +73,7 @@ type Repair struct {
 	expected int                        // records in the backlog that have not been found yet; see expect
 
 	pace     pace
+	absent   bool      // this node was off, asleep or cut off, so it is the one that lacks records
 	hurry    bool      // do not rest, because some records have too few copies
 	periodic time.Time // when the last periodic comparison began
 	turnEnds time.Time // when a long comparison pauses for the other work
@@ -118,6 +119,7 @@ func New(o Options) *Repair {
 		settling: retries{what: "repair through coordinators"}, pace: pace{rested: o.Node.Clock.Now()}}
 	r.goBy(o.Node.Map())
 	if newest := o.Node.Store.Newest(); !newest.IsZero() {
+		r.absent = true
 		for _, other := range r.nodes {
 			other.seen = newest.Time()
 		}
@@ -191,6 +193,7 @@ func (r *Repair) Run(ctx context.Context) error {
 			return err
 		}
 		if r.Node.ExpiryNow().Sub(before) > d+overslept {
+			r.absent = true
 			for _, o := range r.nodes {
 				o.miss()
 			}
