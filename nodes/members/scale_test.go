@@ -10,9 +10,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// BenchmarkScale says what it costs a node of n that all are up, and ask each other who
-// they are: the time that one beat and one answer take, their bytes, and what that comes
-// to for each node where each beats and asks as often as it does in the long run.
+// BenchmarkScale measures what one of n idle nodes spends on the others: the time and the bytes of one heartbeat, and
+// what those of all nodes add up to. It also measures a full info, which commands request from every node.
 //
 //	go test ./nodes/members -run '^$' -bench Scale
 func BenchmarkScale(b *testing.B) {
@@ -21,7 +20,8 @@ func BenchmarkScale(b *testing.B) {
 		b.Run(fmt.Sprintf("nodes=%d/beat", n), func(b *testing.B) {
 			var messages [][]byte
 			for _, info := range infos {
-				beat := events.Beat{Node: info.Node, Run: info.ID, Map: info.Map, Clean: true}
+				beat := events.Beat{Node: info.Node, Run: info.ID, Map: info.Map, Clean: true,
+					Time: noon.UnixMilli(), Date: noon.UnixMilli(), Newest: info.ID, Origin: info.ID, Settings: "0123456789abcdef"}
 				messages = append(messages, beat.Message())
 			}
 			for i := 0; b.Loop(); i++ {
@@ -45,7 +45,7 @@ func BenchmarkScale(b *testing.B) {
 				}
 				table.Hear(info, events.PathNATS, noon)
 			}
-			report(b, n, size, members.Backoff(100))
+			b.ReportMetric(float64(size), "B")
 		})
 	}
 }
@@ -64,9 +64,11 @@ func report(b *testing.B, n, size int, every time.Duration) {
 func crowd(b *testing.B, n int) (infos []events.Info, table *members.Table) {
 	c := events.Cluster{Name: "crowd", Epoch: 2, Copies: 3}
 	var links []events.Link
+	versions := map[string]events.Version{}
 	for i := range n {
 		name := fmt.Sprint("node", i)
 		c.Nodes = append(c.Nodes, events.Member{Name: name, Rule: "otherwise"})
+		versions[name] = version(noon)
 		links = append(links, events.Link{To: name, Path: events.PathRoute, State: events.LinkUp},
 			events.Link{To: name, Path: events.PathTCP, State: events.LinkUp})
 	}
@@ -78,7 +80,7 @@ func crowd(b *testing.B, n int) (infos []events.Info, table *members.Table) {
 	table = members.New(members.Self{Name: "asker", Run: version(noon), Started: noon}, m, nil)
 	for _, node := range c.Nodes {
 		info := events.Info{Node: node.Name, ID: version(noon), Rule: node.Rule, Map: m.ID(), Cluster: c,
-			Clean: true, Started: noon, Links: links}
+			Clean: true, Started: noon, Links: links, Remembers: versions, Origins: versions}
 		table.Hear(info, events.PathNATS, noon)
 		infos = append(infos, info)
 	}
