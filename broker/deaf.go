@@ -101,6 +101,7 @@ type watcher struct {
 	alive    func(server string) bool // see [Options.Alive]
 	heard    map[uint64]heard         // by route
 	listened time.Time                // when that was
+	large    bool                     // it has had more than maxHastyRoutes
 	hasty    bool                     // whether routes are given up soon
 }
 

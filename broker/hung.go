@@ -18,6 +18,9 @@ const (
 	// that goes the same way, over a slow link for long.
 	hastyPings   = 1
 	patientPings = 10
+	// With more routes than this the server stays patient. The setting applies to all routes, and each route that comes
+	// back is announced to all servers by all servers, so haste would keep an overloaded cluster from recovering.
+	maxHastyRoutes = 16
 )
 
 // heard is what has come from a joined server.
@@ -62,6 +65,8 @@ func (w *watcher) listen(now time.Time) {
 	}
 	var silent bool
 	w.heard, silent = hear(w.heard, list.Routes)
+	w.large = w.large || len(list.Routes) > maxHastyRoutes
+	silent = silent && !w.large
 	if silent && w.alive != nil {
 		silent = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
 			return w.heard[r.Rid].silent >= silentLooks && !w.alive(r.RemoteName)

@@ -175,7 +175,7 @@ func (s *Server) subscribe() error {
 	if err := s.listen(s.heartbeatSubject(), s.handleHeartbeat); err != nil {
 		return err
 	}
-	if err := s.conn.Flush(); err != nil {
+	if err := s.conn.Flush(); err != nil && s.conn.IsClosed() { // a reconnect repeats the subscriptions
 		return fmt.Errorf("subscribe node %s: %w", s.node.Name, err)
 	}
 	return s.lastPermissionError()

@@ -60,6 +60,10 @@ func (d *dialTracker) accept(from tls.ConnectionState) error {
 	return nil
 }
 
+// maxRedials is how many routes may be missing for a node to redial them. More suggest an overloaded machine, on which
+// the attempts that are under way should be left to finish.
+const maxRedials = 8
+
 // redialRoutes dials the NATS servers of peers that answer over TCP, but have no route. Their servers may be waiting
 // half a minute between attempts after a partition, or keep dialing each other at the same time. Only the node whose
 // name sorts first does so. Its attempt replaces the server's next one, which puts the two out of step.
@@ -88,7 +92,7 @@ func (n *Node) redialRoutes(ctx context.Context) {
 				due = append(due, other.Reached().Route)
 			}
 		}
-		if len(due) == 0 {
+		if len(due) == 0 || len(missing) > maxRedials {
 			continue
 		}
 		if err := n.broker.Redial(due...); err != nil {
