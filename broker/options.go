@@ -33,8 +33,8 @@ type Options struct {
 	Nodes *tls.Config // for both ends of routes and leaf connections; must verify the peer; nil: in plain
 	// Authenticate returns what a client may do, or why it may not connect. nil: everybody may do everything.
 	Authenticate func(Credentials) (Permissions, error)
-	// Alive reports whether a server whose route has fallen silent is known to be running, so that the route is probably
-	// busy with a long message. It is then kept for 30 s instead of 6 s. nil: never.
+	// Alive reports whether a server whose route has fallen silent is known to be running, so that the route is
+	// probably busy with a long message. It is then kept for 30 s instead of 6 s. nil: never.
 	Alive func(server string) bool
 }
 

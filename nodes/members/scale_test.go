@@ -21,7 +21,8 @@ func BenchmarkScale(b *testing.B) {
 			var messages [][]byte
 			for _, info := range infos {
 				beat := events.Beat{Node: info.Node, Run: info.ID, Map: info.Map, Clean: true,
-					Time: noon.UnixMilli(), Date: noon.UnixMilli(), Newest: info.ID, Origin: info.ID, Settings: "0123456789abcdef"}
+					Time: noon.UnixMilli(), Date: noon.UnixMilli(), Newest: info.ID, Origin: info.ID,
+					Settings: "0123456789abcdef"}
 				messages = append(messages, beat.Message())
 			}
 			for i := 0; b.Loop(); i++ {
