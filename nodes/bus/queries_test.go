@@ -135,3 +135,22 @@ func TestServer_LeafHearsEveryKindOfNode(t *testing.T) {
 		t.Error("the link is not measured")
 	}
 }
+
+// TestServer_HeartbeatReplyIsNoRequest: a node does not reply to a heartbeat on a subject of the cluster.
+func TestServer_HeartbeatReplyIsNoRequest(t *testing.T) {
+	t.Parallel()
+	b, m := one(t)
+	serve(t, b, m, "linux")
+	messages, conn := tap(t, b), connect(t, b)
+	beat := events.Beat{Node: "phone", Run: events.NewClock(time.Now).Next(), Map: m.ID()}
+	for _, reply := range []string{"dht.put", "_INBOX.phone"} {
+		if err := conn.PublishRequest("dht.beat.phone", reply, beat.Message()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for subject := ""; subject != "_INBOX.phone"; {
+		if subject = await(t, "the second reply", messages).Subject; subject == "dht.put" {
+			t.Fatal("the node has replied on dht.put")
+		}
+	}
+}
