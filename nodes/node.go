@@ -175,6 +175,7 @@ type Node struct {
 	dateOffset          atomic.Int64                   // see jumped
 	lastExpired         time.Time                      // the latest expiry that the previous process may have reported
 	repair              repairState
+	openVotes           openVotes
 	purgeDelay          purgeDelay
 }
 

@@ -34,10 +34,12 @@ func (n *snapshot) vote(op events.Op, reqs []events.Request, buf []events.Answer
 		return
 	}
 	n.promises.reserveUpTo(newest, func(err error) {
-		if err != nil {
+		if err != nil || op == events.OpPrepare && b.prepareAtOnce() {
 			b.finish(err)
 			return
 		}
+		b.voting = true
+		n.openVotes.begin(b.changes)
 		n.Store.Apply(b.changes, b.done)
 	})
 }

@@ -35,6 +35,7 @@ type batch struct {
 	reqs      []events.Request
 	start     time.Time
 	bounded   bool // counted in Node.inFlight
+	voting    bool // counted in Node.openVotes
 	sawExpiry bool // an answer depends on an expired value
 	answers   []events.Answer
 	changes   []events.Change
@@ -174,6 +175,9 @@ func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *eve
 func (b *batch) finish(err error) {
 	if b.bounded {
 		b.node.inFlight.Add(-int64(len(b.changes)))
+	}
+	if b.voting {
+		b.node.openVotes.end(b.changes)
 	}
 	if err != nil {
 		for _, i := range b.entries {

@@ -31,6 +31,7 @@ var variants = []variant{
 		"n.promises.promise(r.Key, r.Version)", "_ = promised", "50"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
 		"n.promises.promise(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.promise(r.Key, r.Next)\n}", "147"},
+	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "1"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "1"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
