@@ -144,6 +144,9 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 
 // faultOf says what is wrong with a run; nothing mostly.
 func faultOf(r sim.Result, why io.Writer) string {
+	if len(r.Blocked) > 0 { // first, because many unknown outcomes make a history slow to judge
+		return "a clock was in the way of " + r.Blocked[0]
+	}
 	if r.Apiece {
 		if old := sim.Outdated(r.History); len(old) > 0 {
 			return fmt.Sprintf("what was replaced is read: %v", old[0])
@@ -165,9 +168,6 @@ func faultOf(r sim.Result, why io.Writer) string {
 	}
 	if len(r.Late) > 0 {
 		return fmt.Sprintf("expired values were read: %v", r.Late)
-	}
-	if len(r.Blocked) > 0 {
-		return "a clock was in the way of " + r.Blocked[0]
 	}
 	if len(r.Apart) > 0 {
 		return fmt.Sprintf("owners hold different records of %v in the end", r.Apart)

@@ -91,7 +91,7 @@ var apiece = []variant{
 // clocks are rules for wall clocks that are wrong.
 var clocks = []variant{
 	{"a version far ahead of the wall clock is refused", "events/version.go",
-		"if v.tick() > lastTaken {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "9"},
+		"if v.tick() > lastTaken {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "20"},
 	{"a write is stamped by its sender", "nodes/write.go", "version, ok := b.stamp(i, &current)\n",
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "62"},
