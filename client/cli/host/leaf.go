@@ -58,7 +58,7 @@ func (n *Node) watchHub(ctx context.Context) {
 	if n.broker == nil || !n.self.Leaf {
 		return
 	}
-	var hub string                                // the last one that it was connected to
+	var hub string // the last one that it was connected to
 	checked := n.node.Clock.Now()
 	lastReply, sentBefore := checked, int64(0) // about when a node was last heard; the bytes that have certainly left
 	for alone := false; sleep(ctx, n.node.UntilHeartbeat()) == nil; {
