@@ -110,7 +110,8 @@ func (p *Peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	all := join(len(parts), done)
 	for i, part := range parts {
 		m := &message{peer: p, op: op, text: events.AppendRequests(nil, part...), n: len(part),
-			wait: coordinator.WaitFor(part), raw: part[0].Raw, done: func(r reply, err error) { all(i, r.answers, err) }}
+			wait: coordinator.WaitFor(part), raw: part[0].Raw,
+			done: func(r reply, err error) { all(i, r.answers, err) }}
 		if len(m.text) > limit {
 			all(i, []events.Answer{p.tooLarge(len(m.text), limit)}, nil)
 			continue

@@ -234,7 +234,8 @@ func TestLinks_LateResendIsRecognized(t *testing.T) {
 		add := events.Request{Key: []byte("l"), Value: []byte("1"), Update: events.UpdateAdd, ID: []byte("id")}
 		for add.Sent = 0; add.Sent < 2; add.Sent++ {
 			answered := make(chan []events.Answer, 1)
-			w.byName["linux"].Proposer.Do(events.OpUpdate, []events.Request{add}, func(a []events.Answer) { answered <- a })
+			reply := func(a []events.Answer) { answered <- a }
+			w.byName["linux"].Proposer.Do(events.OpUpdate, []events.Request{add}, reply)
 			if a := (<-answered)[0]; string(a.Value) != "1" {
 				t.Errorf("attempt %d: %s %s %s", add.Sent+1, a.Status, a.Value, a.Error)
 			}

@@ -19,8 +19,8 @@ func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 // Such a node loses every round to a nearer proposer.
 func (c *Coordinator) hasBetterCoordinator(r *events.Request, err error) bool {
 	view := c.Node.Members().View()
-	return events.CodeOf(err) == events.ErrOwnerOffline && slices.Contains(view.Remote, r.To) && r.Map == view.Map.ID() &&
-		!slices.Contains(view.Remote, c.coordinators(view.Map, r.Key)[0])
+	return events.CodeOf(err) == events.ErrOwnerOffline && slices.Contains(view.Remote, r.To) &&
+		r.Map == view.Map.ID() && !slices.Contains(view.Remote, c.coordinators(view.Map, r.Key)[0])
 }
 
 // preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come

@@ -98,7 +98,8 @@ func (r *proposal) isInFlight(name string) bool {
 func (r *proposal) isTransferring() bool {
 	c := r.register.proposer
 	return r.write.Verdict() == quorum.Open && slices.ContainsFunc(r.write.Missing(), func(name string) bool {
-		return name != c.Node.Name && c.router.node(name).isTransferring() && c.Node.Members().Up(name, c.Node.Clock.Now())
+		return name != c.Node.Name && c.router.node(name).isTransferring() &&
+			c.Node.Members().Up(name, c.Node.Clock.Now())
 	})
 }
 
@@ -148,8 +149,8 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 	return asked
 }
 
-// extend adapts the default timeouts of the proposal's requests, and of those that wait for it. The link may have turned
-// out slower than it seemed, and a transfer counts as progress.
+// extend adapts the default timeouts of the proposal's requests, and of those that wait for it. The link may have
+// turned out slower than it seemed, and a transfer counts as progress.
 func (r *proposal) extend() {
 	c, transferring := r.register.proposer, r.isTransferring()
 	now := c.Node.Clock.Now()

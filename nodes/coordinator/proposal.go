@@ -310,7 +310,8 @@ func (r *proposal) isExpired(newest *events.Record) bool {
 // retry starts another round after a random backoff, if there is time.
 func (r *proposal) retry() {
 	c := r.register.proposer
-	pause := min(minBackoff<<min(r.failedRounds, 8), maxBackoff) + time.Duration(min(r.failedRounds, 2))*r.quorumDistance()
+	pause := min(minBackoff<<min(r.failedRounds, 8), maxBackoff)
+	pause += time.Duration(min(r.failedRounds, 2)) * r.quorumDistance()
 	pause = pause/2 + time.Duration(c.Random(int64(pause/2)))
 	r.failedRounds++
 	r.extend()
@@ -382,7 +383,8 @@ func (r *proposal) succeed() {
 func (r *proposal) replicate() {
 	a, self := *r.message, r.register.proposer.Node.Name
 	a.r.Next = events.Version{}
-	r.unsent = transmission{&a, slices.DeleteFunc(slices.Clone(r.owners), func(name string) bool { return name == self })}
+	others := slices.DeleteFunc(slices.Clone(r.owners), func(name string) bool { return name == self })
+	r.unsent = transmission{&a, others}
 }
 
 func (r *proposal) complete() {

@@ -112,6 +112,8 @@ const (
 	entryOverhead   = 128 // approximate bytes besides key and value
 )
 
+var errQueueFull = fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)
+
 // send queues e. Its done is called once, possibly before send returns.
 func (q *queue) send(e *entry) {
 	q.mu.Lock()
@@ -125,7 +127,7 @@ func (q *queue) send(e *entry) {
 	}
 	if len(q.waiting) >= maxWaiting || q.bytes+e.size() > maxWaitingBytes {
 		q.mu.Unlock()
-		e.done(q.node.name, nil, &NoAnswer{Cause: fmt.Errorf("%w: too many requests are queued for it", events.ErrBusy)})
+		e.done(q.node.name, nil, &NoAnswer{Cause: errQueueFull})
 		return
 	}
 	q.waiting = append(q.waiting, e)

@@ -63,7 +63,8 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 		var unconfirmed []string
 		for _, name := range open {
 			// The range is almost empty: only the last answer matters.
-			answers, err := r.ask(ctx, name, events.OpRecords, events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v})
+			fence := events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v}
+			answers, err := r.ask(ctx, name, events.OpRecords, fence)
 			if err != nil {
 				return err
 			}

@@ -32,8 +32,8 @@ var (
 type Peer interface {
 	coordinator.Peer
 	// Forward sends an encoded message and returns the reply undecoded. It waits for within or the default timeout,
-	// whichever is longer. done is called once, possibly before Forward returns, with the reply or a *[coordinator.NoAnswer]; it
-	// must not block. The caller must not modify message until then.
+	// whichever is longer. done is called once, possibly before Forward returns, with the reply or a
+	// *[coordinator.NoAnswer]; it must not block. The caller must not modify message until then.
 	Forward(op events.Op, message []byte, within time.Duration, done func(reply []byte, err error))
 }
 

@@ -39,7 +39,7 @@ type Inbox struct {
 	pending map[uint64]*Call // nil when the inbox is closed
 }
 
-// Request says where to ask, and who gets the replies. None of the functions may block, and they do not run concurrently.
+// Request says where to ask, and who gets the replies. The functions must not block, and run one at a time.
 type Request struct {
 	Subject string
 	Timeout time.Duration // 0: the caller ends the call

@@ -23,7 +23,8 @@ func TestHosts_NarrowUplink(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "a", "b", "c")
 	a, c := machines["a"], machines["c"]
-	a.start(t, fmt.Sprintf("dht init home --copies 3 a=%s b=%s c=%s", a.Addr(), machines["b"].Addr(), c.Addr())).wait(true)
+	addresses := fmt.Sprintf("a=%s b=%s c=%s", a.Addr(), machines["b"].Addr(), c.Addr())
+	a.start(t, "dht init home --copies 3 "+addresses).wait(true)
 	var running []*process
 	for name, m := range machines {
 		file := filepath.Join(a.folder, "home", "hosts", name, "cluster.toml")

@@ -20,14 +20,12 @@ func (s *Simulation) distance(party string) time.Duration {
 	if !ok {
 		name := fnv.New64()
 		_, _ = name.Write([]byte(party))
-		choices := []time.Duration{0, 0, 0, 0, 5 * time.Millisecond, 20 * time.Millisecond, 75 * time.Millisecond, farthest}
-		d = choices[rand.New(rand.NewPCG(s.seed, name.Sum64())).IntN(len(choices))]
+		choices := []time.Duration{0, 0, 0, 0, 5, 20, 75, 200}
+		d = choices[rand.New(rand.NewPCG(s.seed, name.Sum64())).IntN(len(choices))] * time.Millisecond
 		s.distances[party] = d
 	}
 	return d
 }
-
-const farthest = 200 * time.Millisecond
 
 func (s *Simulation) hasFarParties() bool { return s.distances != nil && s.seed%2 == 1 }
 

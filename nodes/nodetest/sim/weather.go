@@ -17,7 +17,7 @@ type weather struct {
 	loss, twice, late float64       // of messages
 	hadLate           bool          // late was above 0 before the weather cleared
 	delay             time.Duration // of most of them
-	stall             time.Duration // for which late messages may be delayed, and requests are awaited; 0: the usual times
+	stall             time.Duration // longest delay of a late message, and wait for an answer; 0: as usual
 	sync              time.Duration // of a disk
 	skew              bool
 	steps             time.Duration // between two times that clocks are set; 0: nobody sets them

@@ -80,7 +80,7 @@ const (
 // Conn is one connection to a node. Requests may be sent before it runs; once it has failed it is of no more
 // use. Safe for concurrent use.
 type Conn struct {
-	// Link is the estimate that timeouts follow, and that counts long requests. It may be replaced before the first use.
+	// Link is the estimate that timeouts follow, and that counts long requests. It may be replaced before use.
 	Link *link.Estimate
 
 	sending, receiving atomic.Bool // a long message
