@@ -239,12 +239,24 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 // once.
 func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *placement.Map) error {
 	for _, name := range after.Names(nil) {
-		if before.Index(name) < 0 && !c.Answers(ctx, name) {
+		if before.Index(name) < 0 && !awaitNewNode(ctx, c, name) {
 			return fmt.Errorf("%w from %s, which would join: start it first; nothing was changed",
 				events.ErrUnreachable, name)
 		}
 	}
 	return nil
+}
+
+// awaitNewNode reports whether a joining node responds. It may have been started a moment ago, and looks for
+// conflicting processes for a few seconds before it answers.
+func awaitNewNode(ctx context.Context, c *client.Client, name string) bool {
+	const attempts = 4 // of one timeout each
+	for range attempts {
+		if c.Answers(ctx, name) {
+			return true
+		}
+	}
+	return false
 }
 
 // nextMap returns the wanted map with the epoch after that of before, or nil if the two are otherwise equal.
