@@ -171,6 +171,9 @@ func (r *Repair) dropOffered(ctx context.Context, h *handover) error {
 				kept[string(key)], behind[o] = true, true
 			}
 		}
+		if ctx.Err() != nil {
+			return false, context.Cause(ctx)
+		}
 		isKept := func(record events.Record) bool { return kept[string(record.Key)] }
 		return true, r.Node.Drop(r.by, slices.DeleteFunc(records, isKept))
 	}

@@ -203,7 +203,8 @@ func (c *cluster) awaitReady(i int) {
 		return ready || bytes.Contains(said, []byte("has left the cluster"))
 	})
 	if !ok {
-		c.t.Errorf("%s does not become ready: %s", name(i), said)
+		log, _ := os.ReadFile(filepath.Join(c.t.ArtifactDir(), name(i)+".log"))
+		c.t.Errorf("%s does not become ready: %s\nits log ends:\n%s", name(i), said, log[max(0, len(log)-2000):])
 	}
 }
 

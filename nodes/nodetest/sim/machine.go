@@ -27,23 +27,24 @@ type machine struct {
 
 // life is a node from its start to its end.
 type life struct {
-	machine   *machine
-	clock     *events.Clock
-	calendar  *events.Calendar
-	store     *store
-	rounds    *coordinator.Proposer
-	node      *nodes.Node
-	begun     time.Duration
-	resumes   time.Duration // until then it answers nothing
-	asleep    time.Duration // until then nothing happens in it
-	serves    bool
-	deaf      bool // it is about to end
-	heardDate bool // of another node's expiry clock
-	repairs   *routine
-	healer    *heal.Healer // nil unless the weather has healing
-	heals     *routine
-	witness   witness
-	gateway   *gateway // for clients that ask this node alone
+	machine      *machine
+	clock        *events.Clock
+	calendar     *events.Calendar
+	store        *store
+	rounds       *coordinator.Proposer
+	node         *nodes.Node
+	begun        time.Duration
+	resumes      time.Duration // until then it answers nothing
+	asleep       time.Duration // until then nothing happens in it
+	serves       bool
+	deaf         bool // it is about to end
+	heardDate    bool // of another node's expiry clock
+	repairs      *routine
+	cancelRepair context.CancelFunc
+	healer       *heal.Healer // nil unless the weather has healing
+	heals        *routine
+	witness      witness
+	gateway      *gateway // for clients that ask this node alone
 }
 
 // start begins a life over what is on the disk, unless there is one.
@@ -69,7 +70,8 @@ func (m *machine) start() {
 	l.resumes += probeFor
 	l.probe()
 	r := l.newRepair()
-	l.repairs = newRoutine(func() { _ = r.Run(context.Background()) })
+	ctx, cancel := context.WithCancel(context.Background())
+	l.repairs, l.cancelRepair = newRoutine(func() { _ = r.Run(ctx) }), cancel
 	l.rounds = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, After: l.after, Random: m.Int64N, Peer: l.peer,
 		Missed: r.Disagree})
 	l.gateway = newGateway(l)
@@ -202,6 +204,7 @@ func (m *machine) lose() {
 }
 
 func (m *machine) end() {
+	m.life.cancelRepair()
 	m.life.repairs.stop()
 	if m.life.heals != nil {
 		m.life.heals.stop()
