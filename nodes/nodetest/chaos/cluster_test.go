@@ -4,6 +4,7 @@ package chaos_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -37,6 +38,7 @@ const nodes = 5
 type cluster struct {
 	t           *testing.T
 	program     string // that nodes are started from
+	newcomers   string // replaces program once the first members run; empty: it stays
 	folder      string // of the cluster files and the data
 	first       int    // port
 	links       links
@@ -97,6 +99,7 @@ func (c *cluster) found(copies int, rules ...[]string) {
 		}
 	})
 	c.startAll(0, len(rules[0]))
+	c.program = cmp.Or(c.newcomers, c.program)
 	c.startAll(len(rules[0]), nodes) // who is new finds a cluster that runs
 }
 

@@ -146,16 +146,15 @@ func testHashTags(t *testing.T, old string) {
 	}
 }
 
-// testMovesDuringUpgrade moves keys between nodes of both versions: one node of each joins, and one of each leaves.
+// testMovesDuringUpgrade moves keys between nodes of both versions: one node of each leaves, two old ones stay, and a
+// new one joins. An old newcomer would, on a busy machine, start to serve before it has found the cluster.
 func testMovesDuringUpgrade(t *testing.T, old string, copies int) {
 	const count = 600
-	c := newClusterOf(t, old, copies, alike[:3], slices.Concat([]string{"", ""}, alike[2:]))
-	c.program = "dht"
-	for _, i := range []int{0, 3} {
-		c.end(i, syscall.SIGTERM)
-		c.start(i)
-		c.awaitReady(i)
-	}
+	c := &cluster{t: t, program: old, newcomers: "dht", folder: t.TempDir(), first: needs.Ports(t, ports)}
+	c.found(copies, alike[:4], slices.Concat([]string{"", ""}, alike[2:]))
+	c.end(0, syscall.SIGTERM)
+	c.start(0)
+	c.awaitReady(0)
 	cl := c.client(2)
 	value := func(i int) []byte { return bytes.Repeat(text(int64(i)), 1+50_000*(i/(count-5))) } // the last are long
 	c.each(count, func(key []byte, i int) error { _, err := cl.Put(t.Context(), key, value(i)); return err })
