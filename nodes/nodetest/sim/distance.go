@@ -58,6 +58,16 @@ func (s *Simulation) readAcrossStalls() {
 	}
 }
 
+// quietUntil returns the time by which repair must have finished. In some runs it copies one record per round trip, so
+// a far node needs longer.
+func (s *Simulation) quietUntil() time.Duration {
+	end := longest + quiet + 4*s.weather.stall
+	if s.hasFarParties() {
+		end += quiet / 2
+	}
+	return end
+}
+
 // timeout returns how long a client waits for a request.
 func (w *weather) timeout() time.Duration { return max(timeout, w.stall) }
 

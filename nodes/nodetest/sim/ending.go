@@ -34,7 +34,7 @@ func (s *Simulation) lend() {
 }
 
 func (s *Simulation) lookAt(l *lent) {
-	if s.now > longest+looked && s.now < longest+quiet || s.now > longest+quiet+afterwards/2 { // see tombstones
+	if end := s.quietUntil(); s.now > longest+looked && s.now < end || s.now > end+afterwards/2 { // see tombstones
 		return
 	}
 	pause := min(s.about(l.ttl/2), 5*time.Second)

@@ -147,7 +147,7 @@ func (s *Simulation) live() Result {
 	if !s.chance(s.weather.transactions) { // intents must go though nobody meets them
 		s.look()
 	}
-	end := longest + quiet + 4*s.weather.stall
+	end := s.quietUntil()
 	s.run(end)
 	left, intents := s.tombstones(), s.intents()
 	s.look()
