@@ -24,7 +24,7 @@ type dedupCache struct {
 	now    func() time.Time
 
 	mu              sync.Mutex // guards what follows
-	incompleteUntil time.Time  // until then a resent write may be missing from the cache
+	incompleteUntil time.Time  // until then a client may resend a write that is missing from the cache
 	young           generation
 	old             generation
 	timerSet        bool // a call of expire is scheduled
@@ -42,6 +42,7 @@ type outcome struct {
 	answers  []events.Answer
 	brief    []brief // replaces answers if that loses nothing
 	template events.Answer
+	begun    time.Time
 	done     bool
 	waiting  []func([]events.Answer)
 	sum      uint64 // see [delivery]; 0 after a handover
@@ -156,14 +157,14 @@ func (o *dedupCache) begin(id string, n int, d delivery, reply func([]events.Ans
 		known.waiting = append(known.waiting, reply)
 		o.mu.Unlock()
 		return nil, false
-	case again && (replaced || o.now().Before(o.incompleteUntil)):
+	case again && (replaced || o.now().Before(o.incompleteUntil.Add(link.MaxWait))): // it may have been delayed
 		o.mu.Unlock()
 		err := fmt.Errorf("%w: the request was sent before, and the outcome of that attempt is unknown", events.ErrUnknown)
 		reply(slices.Repeat([]events.Answer{o.refuse(err)}, n))
 		return nil, false
 	}
 	defer o.mu.Unlock()
-	begun := &outcome{sum: d.sum, overtook: again}
+	begun := &outcome{sum: d.sum, overtook: again, begun: o.now()}
 	o.add(id, begun)
 	return func(answers []events.Answer) { o.complete(begun, answers, reply) }, true
 }
@@ -328,7 +329,7 @@ type recentWrite struct {
 const maxHandoverBytes = 1 << 20
 
 // Handover encodes the outcomes of recent writes for [Proposer.Resume] after a restart. Call it when the node takes no
-// more requests. It returns nil unless it can include them all.
+// more requests. It returns nil unless it can include all that clients may still resend.
 func (c *Proposer) Handover() []byte {
 	o := c.dedup
 	o.mu.Lock()
@@ -336,11 +337,23 @@ func (c *Proposer) Handover() []byte {
 	if o.now().Before(o.incompleteUntil) {
 		return nil
 	}
+	if all := o.encodeSince(time.Time{}); all != nil {
+		return all
+	}
+	return o.encodeSince(o.now().Add(-2 * dedupWindow))
+}
+
+// encodeSince returns a handover of the writes that began after t, or nil if one is unfinished or they are too many.
+// The caller holds mu.
+func (o *dedupCache) encodeSince(t time.Time) []byte {
 	recent, size := []recentWrite{}, 0
 	for _, g := range []*generation{&o.old, &o.young} {
 		for id, outcome := range g.byID {
 			if !outcome.done {
 				return nil
+			}
+			if outcome.begun.Before(t) {
+				continue
 			}
 			w := recentWrite{[]byte(id), events.AppendAnswers(nil, outcome.list()...)}
 			size += len(w.ID) + len(w.Answers)
@@ -369,7 +382,7 @@ func (c *Proposer) Resume(handover []byte) {
 		if err != nil || len(answers) == 0 {
 			return
 		}
-		known := &outcome{done: true}
+		known := &outcome{done: true, begun: o.now()}
 		o.young.bytes += known.store(answers)
 		o.add(string(w.ID), known)
 	}

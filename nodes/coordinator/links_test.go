@@ -230,7 +230,7 @@ func TestLinks_Deadlines(t *testing.T) {
 func TestLinks_LateResendIsRecognized(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWAN(t, time.Millisecond, 0, true)
-		time.Sleep(time.Minute) // a node that has just started refuses resends
+		time.Sleep(2 * time.Minute) // a node that has just started refuses resends
 		add := events.Request{Key: []byte("l"), Value: []byte("1"), Update: events.UpdateAdd, ID: []byte("id")}
 		for add.Sent = 0; add.Sent < 2; add.Sent++ {
 			answered := make(chan []events.Answer, 1)
@@ -240,6 +240,20 @@ func TestLinks_LateResendIsRecognized(t *testing.T) {
 				t.Errorf("attempt %d: %s %s %s", add.Sent+1, a.Status, a.Value, a.Error)
 			}
 			time.Sleep(link.MaxWait)
+		}
+	})
+}
+
+// The original of a delayed resend may have been executed before a crash.
+func TestLinks_LateResendAfterACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		time.Sleep(link.MaxWait)
+		add := events.Request{Key: []byte("l"), Value: []byte("1"), Update: events.UpdateAdd, ID: []byte("id"), Sent: 1}
+		answered := make(chan []events.Answer, 1)
+		w.byName["linux"].Proposer.Do(events.OpUpdate, []events.Request{add}, func(a []events.Answer) { answered <- a })
+		if a := (<-answered)[0]; a.Code != events.ErrUnknown {
+			t.Errorf("%s %s, want an unknown outcome", a.Status, a.Value)
 		}
 	})
 }

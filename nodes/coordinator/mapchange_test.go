@@ -146,7 +146,7 @@ func TestRounds_SentAgainAtOneCopy(t *testing.T) {
 	if got := r.do(t, "linux", events.OpUpdate, add); got.Code != events.ErrUnknown {
 		t.Errorf("what an earlier life of the node may have heard of: %+v", got)
 	}
-	r.Advance(time.Minute)
+	r.Advance(2 * time.Minute)
 	if got := r.do(t, "linux", events.OpUpdate, add); got.Code != events.ErrStaleMap {
 		t.Errorf("what was never heard of: %+v", got)
 	}

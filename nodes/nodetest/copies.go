@@ -86,7 +86,7 @@ func notToBeAsked(p *probe) {
 
 // sentAgain: a write is done once, however often it comes, and answered alike.
 func sentAgain(p *probe) {
-	p.cluster.Advance(time.Minute) // else an earlier life of the node might have run it
+	p.cluster.Advance(2 * time.Minute) // else an earlier life of the node might have run it
 	r := add("l1", "r1")
 	first := p.update("linux", r, events.StatusStored, "")
 	r.Sent = p.cluster.Now().UnixMilli()
