@@ -75,7 +75,7 @@ var variants = []variant{
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
 		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "643"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "83"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "214"},
 }
 
 // apiece are rules for owners that decide each for itself.
@@ -109,7 +109,7 @@ var sleeping = []variant{
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
 		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "108"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
-		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "465"},
+		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "485"},
 	{"that a value has ended is not written", "events/answer.go",
 		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "44"},
 }
@@ -117,7 +117,7 @@ var sleeping = []variant{
 // ages are rules for what "a while ago" means then.
 var ages = []variant{
 	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
-		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "9"},
+		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "14"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
 		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "9"},
 }
