@@ -13,6 +13,16 @@ import (
 type settings struct {
 	mu   sync.Mutex // guards what follows
 	opts *server.Options
+	hubs []*server.RemoteLeafOpts // a private copy, because the server writes to those of opts while it connects
+}
+
+func cloneHubs(hubs []*server.RemoteLeafOpts) []*server.RemoteLeafOpts {
+	hubs = slices.Clone(hubs)
+	for i, hub := range hubs {
+		other := *hub
+		hubs[i] = &other
+	}
+	return hubs
 }
 
 // change has the server go by other options.
@@ -21,16 +31,13 @@ func (b *Broker) change(set func(*server.Options)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	opts := s.opts.Clone()
-	opts.LeafNode.Remotes = slices.Clone(opts.LeafNode.Remotes) // or the old ones change, too, and there is no difference
-	for i, hub := range opts.LeafNode.Remotes {
-		other := *hub
-		opts.LeafNode.Remotes[i] = &other
-	}
+	opts.LeafNode.Remotes = cloneHubs(s.hubs)
 	set(opts)
+	hubs := cloneHubs(opts.LeafNode.Remotes)
 	if err := b.server.ReloadOptions(opts); err != nil {
 		return fmt.Errorf("change the options of nats server %s: %w", opts.ServerName, err)
 	}
-	s.opts = opts
+	s.opts, s.hubs = opts, hubs
 	return nil
 }
 
