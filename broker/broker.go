@@ -27,7 +27,7 @@ import (
 // Broker is a running NATS server.
 type Broker struct {
 	server   *server.Server
-	settings settings
+	settings *settings // a pointer, so that Broker stays comparable
 	log      *logger
 	auth     *authenticator // nil: everybody may do everything
 	watcher  *watcher       // nil before the server is ready
@@ -63,7 +63,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	s.SetLoggerV2(log, false, false, false)
 	hubs := cloneHubs(opts.LeafNode.Remotes)
 	s.Start()
-	b := &Broker{server: s, log: log, auth: auth, settings: settings{opts: opts, hubs: hubs}, dials: o.dials(opts)}
+	b := &Broker{server: s, log: log, auth: auth, settings: &settings{opts: opts, hubs: hubs}, dials: o.dials(opts)}
 	if err := b.ready(ctx); err != nil {
 		b.Close()
 		return nil, fmt.Errorf("start nats server %s: %w", o.Name, err)

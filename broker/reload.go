@@ -27,7 +27,7 @@ func cloneHubs(hubs []*server.RemoteLeafOpts) []*server.RemoteLeafOpts {
 
 // change has the server go by other options.
 func (b *Broker) change(set func(*server.Options)) error {
-	s := &b.settings
+	s := b.settings
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	opts := s.opts.Clone()
