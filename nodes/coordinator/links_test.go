@@ -23,8 +23,9 @@ type wan struct {
 	rate      int // bytes a second
 	reliable  bool
 
-	mu   sync.Mutex
-	sent []wanRequest
+	mu     sync.Mutex
+	sent   []wanRequest
+	losing string // messages to this node are lost
 }
 
 // wanRequest is a request that one node has sent to another.
@@ -68,6 +69,12 @@ func (w *wan) exchangeHeartbeats() {
 	}
 }
 
+func (w *wan) loseMessagesTo(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.losing = name
+}
+
 // take returns the requests that were sent since the last call, and that match.
 func (w *wan) take(match func(wanRequest) bool) []wanRequest {
 	w.mu.Lock()
@@ -94,7 +101,11 @@ func (p wanPeer) Send(op events.Op, reqs []events.Request, done func([]events.An
 	if p.from == "android" || p.to == "android" {
 		delay = p.roundTrip + time.Duration(size)*time.Second/time.Duration(cmp.Or(p.rate, 1e9))
 	}
+	isLost := p.losing == p.to
 	p.mu.Unlock()
+	if isLost {
+		return
+	}
 	if size < link.LongMessage {
 		size = 0
 	}
@@ -128,6 +139,27 @@ func TestLinks_NearDoesNotWaitForFar(t *testing.T) {
 			if took := time.Since(begun); took >= w.roundTrip {
 				t.Errorf("a put and a get of %s took %s", key, took)
 			}
+		}
+	})
+}
+
+// Gets that a node has lost, as by a restart, do not hold up later ones once it responds again.
+func TestLinks_LostGetsDoNotBlockTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, 150*time.Millisecond, 0, false)
+		w.warmUp(t)
+		w.loseMessagesTo("mac")
+		for range 2 {
+			w.byName["linux"].Do(events.OpGet, put("m", ""), 0, func(events.Answer, error) {})
+		}
+		time.Sleep(time.Second)
+		w.loseMessagesTo("")
+		w.want(t, "linux", events.OpPut, put("l", "v"), "stored")
+		time.Sleep(time.Second)
+		begun := time.Now()
+		w.want(t, "linux", events.OpGet, put("l", ""), "found v")
+		if took := time.Since(begun); took >= w.roundTrip {
+			t.Errorf("a get took %s", took)
 		}
 	})
 }

@@ -59,7 +59,10 @@ func kindOf(op events.Op, r *events.Request) kind {
 func (k kind) isQuick() bool { return k == kindGet || k == kindPrepare }
 
 // message is a group of entries in flight.
-type message struct{ entries []*entry }
+type message struct {
+	entries []*entry
+	overdue bool // it is quick, and two hedge delays have passed; guarded by the queue's mutex
+}
 
 // buffers hold the requests of a message, and the local node's answers to them. Instances are pooled.
 type buffers struct {
@@ -183,13 +186,20 @@ func (q *queue) next() *message {
 	return m
 }
 
-// window returns how many messages may be in flight.
+// window returns how many messages may be in flight. The caller holds mu.
 func (q *queue) window() int {
 	isSlow := q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw
 	if isSlow || q.kind != kindLongAccept && link.IsFar(q.node.link().Distance(), 0) {
 		return maxSlowInFlight
 	}
-	return maxInFlight
+	window := maxInFlight
+	for _, m := range q.inFlight {
+		// If the node responds again, the message was probably lost, and would block the queue until it times out.
+		if m.overdue && peerHealth(q.node.health.Load()) == healthy {
+			window++
+		}
+	}
+	return min(window, maxSlowInFlight)
 }
 
 // transmit sends a message.
@@ -276,6 +286,9 @@ func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() 
 			q.startTimer(m, now, 2)
 		default:
 			n.markUnresponsive(unresponsive)
+			q.mu.Lock()
+			m.overdue = true
+			q.mu.Unlock()
 		}
 	})
 }
