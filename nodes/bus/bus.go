@@ -45,8 +45,8 @@ type Options struct {
 	// Absent reports whether another node is certainly not on the bus, because nothing listens at its route address.
 	// It is nil if the node does not run the NATS server, and so cannot tell.
 	Absent func(node string) bool
-	// Connecting reports whether the node's NATS server is still establishing its first connection to another. Nil
-	// means never.
+	// Connecting reports whether the node's NATS server is still establishing its first connection to another. It is
+	// nil if the node does not run the NATS server.
 	Connecting func() bool
 	// InDoubt reports whether another process may have taken over this node's name. Both would receive the same
 	// requests, so this one must not report that a request was not executed. Nil means never.

@@ -17,6 +17,7 @@ const (
 	firstProbeDelay = 5 * time.Millisecond  // after the first query; each later pause doubles
 	duplicateGrace  = 80 * time.Millisecond // for a duplicate of this node to answer after all other nodes
 	maxConnectWait  = 5 * time.Second       // for the first connection of the node's NATS server
+	connectTrips    = 3                     // round trips of a connection to a NATS server
 )
 
 // probe is the state of the check for conflicts that precedes serving.
@@ -32,8 +33,7 @@ type probe struct {
 func (h *handshake) probe(ctx context.Context) error {
 	p := probe{handshake: h, since: h.server.node.Clock.Now()}
 	p.hasPeers = len(p.unanswered()) > 0
-	// No link has been measured yet. Connecting takes at least as many round trips as a query and its confirmation.
-	slowness := h.awaitConnection(ctx)
+	slowness := h.connectTime(ctx)
 	begun, pause := time.Now(), firstProbeDelay+slowness/8
 	timeout, confirmWithin := probeTimeout+slowness, confirmTimeout+slowness
 	retry, timer := time.NewTimer(0), time.NewTimer(timeout)
@@ -63,12 +63,18 @@ func (h *handshake) probe(ctx context.Context) error {
 	return nil
 }
 
-// awaitConnection waits while the node's NATS server is connecting to its first peer. It returns how long that took, or
-// 0 if it timed out.
-func (h *handshake) awaitConnection(ctx context.Context) time.Duration {
+// connectTime returns how long it takes to join the bus, or 0 if that fails. No link has been measured yet, and joining
+// takes at least as many round trips as a query and its confirmation.
+//
+// If the node runs the NATS server, connectTime waits until that has connected to its first peer.
+func (h *handshake) connectTime(ctx context.Context) time.Duration {
+	if h.server.Connecting == nil {
+		roundTrip, _ := h.server.conn.RTT()
+		return min(connectTrips*roundTrip, maxConnectWait)
+	}
 	begun, tick := time.Now(), time.NewTicker(firstProbeDelay)
 	defer tick.Stop()
-	for h.server.Connecting != nil && h.server.Connecting() && ctx.Err() == nil {
+	for h.server.Connecting() && ctx.Err() == nil {
 		if now := <-tick.C; now.Sub(begun) > maxConnectWait {
 			return 0
 		}

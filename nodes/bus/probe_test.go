@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"errors"
+	"net"
 	"testing"
 	"time"
 
@@ -72,6 +73,41 @@ func TestServer_SecondIsKeptOutBesideOthers(t *testing.T) {
 	begin(t, elder, mac, android)
 	newcomer, _ := newServer(t, connect(t, b), m, "linux")
 	wantKeptOut(t, newcomer)
+}
+
+// slowConn delays what is written to it.
+type slowConn struct {
+	net.Conn
+	delay time.Duration
+}
+
+func (c slowConn) Write(b []byte) (int, error) {
+	time.Sleep(c.delay)
+	return c.Conn.Write(b)
+}
+
+// Dial implements [nats.CustomDialer].
+func (c slowConn) Dial(network, address string) (net.Conn, error) {
+	var err error
+	c.Conn, err = net.Dial(network, address)
+	return c, err
+}
+
+// A node that is far from its NATS server waits longer for conflicts before it serves.
+func TestServer_ProbesLongerOverASlowLink(t *testing.T) {
+	t.Parallel()
+	b, m := openBroker(t), mapOf(t, nodetest.Three(1, 1))
+	elder, _ := newServer(t, connect(t, b), m, "linux")
+	begin(t, elder)
+	far, err := nats.Connect(b.URL(), nats.SetCustomDialer(slowConn{delay: 400 * time.Millisecond}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(far.Close)
+	newcomer, _ := newServer(t, far, m, "linux")
+	if err := newcomer.Serve(t.Context()); !errors.Is(err, events.ErrNameTaken) {
+		t.Errorf("Serve of a second linux returned %v", err)
+	}
 }
 
 // wantKeptOut starts the second process of a name. On a busy machine the first one may answer after the second has
