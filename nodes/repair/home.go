@@ -211,7 +211,7 @@ func (r *Repair) missing(ctx context.Context, o *other, records []events.Record,
 	now := r.Node.ExpiryNow()
 	for i := range heads {
 		mine, theirs := &records[i], &heads[i]
-		purged := drop && mine.Deleted && !theirs.Known() && theirs.State == reconcile.OK
+		purged := drop && (mine.Deleted || mine.HasEnded(now)) && !theirs.Known() && theirs.State == reconcile.OK
 		// A client may have been told here that the value has expired.
 		outlives := theirs.Version == mine.Version && !theirs.Deleted && mine.HasEnded(now)
 		if outlives || theirs.Version.Compare(mine.Version) < 0 && !purged {

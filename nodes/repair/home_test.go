@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/placement"
 	"dht/nodes/repair"
 )
 
@@ -72,5 +73,28 @@ func TestRepair_EveryMatch(t *testing.T) {
 		if a := j.get(name, "a1"); a.Version != put[0].Version {
 			t.Errorf("%s has %+v", name, a)
 		}
+	}
+}
+
+// An owner that has purged the tombstone of a key rejects its expired value, which must be dropped all the same.
+func TestRepair_DropsAnExpiredValueThatIsRejected(t *testing.T) {
+	t.Parallel()
+	j := openJournals(t, nodetest.Three(1, 2))
+	swapped := nodetest.Three(2, 2)
+	swapped.Nodes[0].Rule, swapped.Nodes[2].Rule = swapped.Nodes[2].Rule, swapped.Nodes[0].Rule
+	after, err := placement.New(swapped)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, from, to := moved(t, j.law, after)
+	j.vote(from, events.OpAccept, events.Request{Key: []byte(key), Value: []byte("v"),
+		Version: events.NewClock(time.Now).Next(), Expires: time.Now().Add(-time.Hour).UnixMilli()})
+	j.change(swapped)
+	j.vote(to, events.OpPrepare, events.Request{Key: []byte(key), Version: events.LastAt(time.Now().Add(time.Second))})
+	for range 3 {
+		j.repair(from, 0).Round(t.Context())
+	}
+	if n := j.nodes[from].MisplacedRecords(); n != 0 {
+		t.Errorf("%s has %d misplaced records", from, n)
 	}
 }
