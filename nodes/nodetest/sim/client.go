@@ -124,11 +124,15 @@ func (c *client) kind() Kind {
 	return Release
 }
 
+func (c *client) nextID() []byte {
+	c.asked++
+	return fmt.Appendf(nil, "%s-%d", c.name, c.asked-1)
+}
+
 // request is what is sent for an operation, and under which name.
 func (c *client) request(o *Operation) (events.Op, events.Request) {
 	value := strconv.AppendInt(nil, o.Value, 10)
-	r := events.Request{Key: []byte(o.Key), Map: c.by.ID(), ID: fmt.Appendf(nil, "%s-%d", c.name, c.asked)}
-	c.asked++
+	r := events.Request{Key: []byte(o.Key), Map: c.by.ID(), ID: c.nextID()}
 	switch o.Kind {
 	case Put:
 		if r.Value = value; strings.HasPrefix(o.Key, lentKey) {

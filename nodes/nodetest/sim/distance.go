@@ -4,6 +4,7 @@ import (
 	"hash/fnv"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	netlink "dht/events/link"
@@ -25,6 +26,20 @@ func (s *Simulation) distance(party string) time.Duration {
 		s.distances[party] = d
 	}
 	return d
+}
+
+// connectTime returns how long the machine takes to connect to the nearest other one that is up: three round trips.
+func (m *machine) connectTime() time.Duration {
+	var roundTrips []time.Duration
+	for _, other := range m.machines {
+		if other != m && other.life != nil {
+			roundTrips = append(roundTrips, 2*(m.distance(m.name)+m.distance(other.name)))
+		}
+	}
+	if len(roundTrips) == 0 {
+		return 0
+	}
+	return 3 * slices.Min(roundTrips)
 }
 
 func (s *Simulation) hasFarParties() bool { return s.distances != nil && s.seed%2 == 1 }

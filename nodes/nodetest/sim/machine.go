@@ -67,7 +67,7 @@ func (m *machine) start() {
 		panic(err) // the map is wrong
 	}
 	l.node = node
-	l.resumes += probeFor
+	l.resumes += probeFor + m.connectTime()
 	l.probe()
 	r := l.newRepair()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -150,8 +150,7 @@ func (l *life) identify(from *machine) {
 	})
 }
 
-// probeFor is how long a node hears the others before it answers anything itself, as package
-// bus does.
+// probeFor is how long a node on a fast link queries the others before it serves, as in package bus.
 const probeFor = 250 * time.Millisecond
 
 func (l *life) probe() {

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"dht/events"
@@ -17,12 +18,16 @@ type call struct {
 	r         events.Request
 	until     time.Duration
 	end       func(*events.Answer)
+	attempts  int  // calls of begin
 	again     bool // it was sent twice
 	partly    bool // some owner may have done it, and another one has refused
 }
 
 // begin asks by the map that the client knows.
 func (c *call) begin() {
+	if c.attempts++; c.attempts > 1 && c.r.Map == c.by.ID() { // the old ID would get the old refusal
+		c.r.ID = c.nextID()
+	}
 	if c.r.Map = c.by.ID(); c.earlier && (c.op == events.OpPut || c.op == events.OpDelete) {
 		c.r.Version = c.clock.Next()
 	}
@@ -41,8 +46,29 @@ func (c *call) ask(o *quorum.Operation) {
 		}
 	})
 	if op != events.OpUpdate {
-		c.after(min(left, timeout)/2, func() { c.again = again() && op.Writes() || c.again })
+		begun := c.now
+		c.after(min(left, timeout)/2, func() {
+			if again() && op.Writes() {
+				c.again = true
+				c.allowRepetition(begun)
+			}
+		})
 	}
+}
+
+// allowRepetition accounts for a documented limit. A client of 0.1.0 does not mark a resend, so an owner that has
+// restarted since the first attempt executes it as a new write. The history gets that write, with an unknown outcome.
+func (c *call) allowRepetition(firstSent time.Duration) {
+	if !c.earlier {
+		return
+	}
+	resend, owners := *c.operation, c.by.Names(c.by.Owners(c.r.Key, nil))
+	c.after(max(latest, c.weather.stall), func() {
+		restarted := func(name string) bool { l := c.machine(name).life; return l == nil || l.begun > firstSent }
+		if slices.ContainsFunc(owners, restarted) {
+			c.note(&resend, &events.Answer{Status: events.StatusError, Code: events.ErrUnknown})
+		}
+	})
 }
 
 // isEnough reports whether no other answer is wanted. To a get that has found nothing all are: others may
