@@ -17,7 +17,8 @@ func ownersOf(m *placement.Map, key []byte) []string {
 	if isMapKey(key) {
 		return m.Names(nil)
 	}
-	return m.Names(m.Owners(key, nil))
+	var buf [8]int
+	return m.Names(m.Owners(key, buf[:0]))
 }
 
 // Apply handles an [events.OpApply] message and waits for the result. The node proposes one map at a time.

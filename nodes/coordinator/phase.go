@@ -217,7 +217,11 @@ func (t transmission) send() {
 		return
 	}
 	a, entries := t.message, make([]entry, len(t.nodes))
-	c, done, onLate := a.proposal.register.proposer, a.receive, a.hedge
+	c, done := a.proposal.register.proposer, a.receive
+	var onLate func()
+	if a.phase == quorum.Preparing { // the other phases go to all owners at once
+		onLate = a.hedge
+	}
 	for i, node := range t.nodes {
 		entries[i] = entry{op: a.op, request: &a.r, omitValue: !a.needValue && node != c.Node.Name, done: done,
 			onLate: onLate}
@@ -241,7 +245,7 @@ func (a *phaseMessage) receive(node string, answer *events.Answer, err error) {
 func (a *phaseMessage) hedge() {
 	r, g := a.proposal, a.proposal.register
 	g.mu.Lock()
-	isPresent := g.current == r && !r.done && r.sends == 1 && a.phase == quorum.Preparing && a == r.message
+	isPresent := g.current == r && !r.done && r.sends == 1 && a == r.message
 	isLeftOut := func(name string) bool { return !slices.Contains(r.sentTo, name) }
 	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) {
 		r.resend()

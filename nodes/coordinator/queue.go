@@ -383,7 +383,7 @@ func (c *cork) holds(q *queue) bool {
 	if c.held == 0 {
 		return false
 	}
-	if last := len(c.queues) - 1; last < 0 || c.queues[last] != q {
+	if !slices.Contains(c.queues, q) {
 		c.queues = append(c.queues, q)
 	}
 	return true
