@@ -32,13 +32,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
-		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
-		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
-		Settings: n.settings.Digest, PeerSettings: n.notePeerSettings, Users: n.usersDigest}
-	if n.certs != nil {
-		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.caKey
-	}
+	o := n.nodeOptions(m)
 	var publisher *bus.Publisher
 	if !n.o.NoBus {
 		publisher = bus.NewPublisher(m.Name(), n.self.Name, o.Clock)
@@ -91,6 +85,18 @@ func (n *Node) open(ctx context.Context) error {
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
 	return nil
+}
+
+// nodeOptions returns the options of the node that do not depend on its store or its listeners.
+func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
+	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
+		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
+		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
+		Settings: n.settings.Digest, PeerSettings: n.notePeerSettings, Users: n.usersDigest}
+	if n.certs != nil {
+		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.caKey
+	}
+	return o
 }
 
 // openServers builds the coordinator and the front ends that share it. listener is nil if the node has no TCP port.

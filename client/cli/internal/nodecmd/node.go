@@ -71,17 +71,21 @@ func Node(a *app.App) *cobra.Command {
 			return runNode(ctx, opts, join, reload)
 		},
 	}
+	registerHostFlags(cmd, &opts)
+	cmd.Flags().StringVar(&data, "data", "", "use `DIR` as the data directory")
+	_ = cmd.MarkFlagDirname("data")
+	join.register(cmd)
+	logs.Register(cmd)
+	return cmd
+}
+
+func registerHostFlags(cmd *cobra.Command, opts *host.Options) {
 	cmd.Flags().BoolVar(&opts.NoBus, "no-bus", false, "serve over TCP only, without NATS")
 	cmd.Flags().BoolVar(&opts.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
 	cmd.Flags().BoolVar(&opts.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",
 		"allow non-loopback addresses without TLS or users ("+app.InsecureVariable+")")
 	cmd.Flags().BoolVar(&opts.Standby, "standby", false,
 		"if another process is running this node, wait until it exits and take over")
-	cmd.Flags().StringVar(&data, "data", "", "use `DIR` as the data directory")
-	_ = cmd.MarkFlagDirname("data")
-	join.register(cmd)
-	logs.Register(cmd)
-	return cmd
 }
 
 // localNodeName returns the name of the one node that belongs on this machine, as the arguments of dht node.
