@@ -47,7 +47,7 @@ func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options)
 type earlyGet struct {
 	sent    time.Time
 	replies chan []byte
-	done    chan struct{} // closed when the call has ended
+	done    chan struct{} // closed when the call has returned
 	cancel  context.CancelFunc
 }
 

@@ -210,7 +210,7 @@ func (c *Client) isTransient(err error) bool {
 	return false
 }
 
-// next dequeues all waiting items, unless the load has ended. It reuses the memory of last.
+// next dequeues all waiting items, unless the load has stopped. It reuses the memory of last.
 func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

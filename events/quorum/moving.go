@@ -11,8 +11,8 @@ import (
 // MaxMovingRead limits a read that consults both the owners of a key and the nodes from which it is moving.
 //
 // A slower read could find nothing at the owners before the record arrives there, and nothing at the earlier owner
-// after that has dropped it. The earlier owner therefore keeps a copied record for longer than this, and whoever
-// receives the answers discards them after this time.
+// after that has dropped it. The earlier owner therefore keeps a copied record for longer than this, and the reader
+// discards the answers after this time.
 const MaxMovingRead = 4 * time.Second
 
 // IsLate reports whether a read has exceeded [MaxMovingRead]. It also looks at the wall clock, because the monotonic
