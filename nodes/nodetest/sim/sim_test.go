@@ -97,9 +97,6 @@ func TestSimulation_Healing(t *testing.T) {
 	}
 }
 
-// maxFaults is the number of failed seeds after which a simulation stops.
-const maxFaults = 5
-
 func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	if seed := number(t, "DHT_SEED", 0); seed > 0 {
 		result := run(seed, os.Stdout)
@@ -116,12 +113,12 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	var (
 		wait                                  sync.WaitGroup
 		next, known, unknown, forgotten, lent atomic.Uint64
-		faults                                atomic.Uint64
+		faulty                                atomic.Bool
 	)
 	next.Store(number(t, "DHT_FIRST", 1) - 1)
 	for range runtime.GOMAXPROCS(0) {
 		wait.Go(func() {
-			for seed := next.Add(1); seed <= seeds && faults.Load() < maxFaults; seed = next.Add(1) {
+			for seed := next.Add(1); seed <= seeds && !faulty.Load(); seed = next.Add(1) {
 				result := run(seed, nil)
 				forgotten.Add(uint64(result.Forgotten))
 				lent.Add(uint64(result.Lent))
@@ -133,7 +130,7 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 					}
 				}
 				if fault := faultOf(result, nil); fault != "" {
-					faults.Add(1)
+					faulty.Store(true)
 					t.Errorf("seed %d: %s. See what happened: DHT_SEED=%d go test ./nodes/nodetest/sim -run '^%s$' -v",
 						seed, fault, seed, t.Name())
 				}

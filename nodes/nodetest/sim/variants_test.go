@@ -28,32 +28,32 @@ var variants = []variant{
 	{"an owner stores less than it has promised", "nodes/vote.go",
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "12"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.promise(r.Key, r.Version)", "_ = promised", "573"},
-	{"another owner does not promise the next stamp", "nodes/vote.go", // only others say how long they wait
-		"n.promises.promise(r.Key, r.Next)", "if r.Left == 0 {\n n.promises.promise(r.Key, r.Next)\n}", "3754"},
+		"n.promises.promise(r.Key, r.Version)", "_ = promised", "600"},
+	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
+		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", "1101"},
 	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "206"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
-		"case len(w.attempts) == 0 ||", "case true ||", "20"},
+		"case len(w.attempts) == 0 ||", "case true ||", "21"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
-		"return w.newest, Overtaken", "return w.newest, Untouched", "129"},
+		"return w.newest, Overtaken", "return w.newest, Untouched", "29"},
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
-		"known := o.find(id)", `known := o.find("")`, "3"},
+		"known := o.find(id)", `known := o.find("")`, "20"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
 		"case again && ", "case false && ", "22"},
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "36"},
+			"if op.Writes() && len(r.ID) > 0 {", "107"},
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "3"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
 		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "9"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
-		"case r.blind() && !r.current.record.Deleted:", "case false:", "14"},
+		"case r.blind() && !r.current.record.Deleted:", "case false:", "18"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
-		"current.Writing() == r.Before", "current.Version == r.Before", "14"},
+		"current.Writing() == r.Before", "current.Version == r.Before", "17"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
 		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "8"},
 	{"a write is acknowledged before it is durable", "nodes/nodetest/sim/disk.go",
@@ -61,31 +61,31 @@ var variants = []variant{
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"fenced, others := false, anew{}",
-		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "10"},
+		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "19"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
 		"\treturn found\n", "\treturn found && false\n", "374"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"return r.settleLater(ctx, record.Key)", "return nil", "127"},
+		"return r.settleLater(ctx, record.Key)", "return nil", "17"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "11"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "256"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "404"},
+		"case v.Over():", "case true:", "69"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "643"},
+		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "513"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "214"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "1329"},
 }
 
 // apiece are rules for owners that decide each for itself.
 var apiece = []variant{
 	{"a new owner gets nothing from those before", "nodes/repair/home.go",
-		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "13"},
+		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "102"},
 	{"a write is undone where one owner refuses it", "events/quorum/quorum.go",
-		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "187"},
+		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "568"},
 	{"a delete hides nothing that another owner had", "events/quorum/operation.go",
-		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "11"},
+		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "2"},
 }
 
 // clocks are rules for wall clocks that are wrong.
@@ -96,7 +96,7 @@ var clocks = []variant{
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "62"},
 	{"time is measured by the wall clock", "events/version.go",
-		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "7"},
+		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "9"},
 	{"a time to live is a moment", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
 	{"values end by the wall clock", "events/calendar.go",
 		"return a.date.Add(elapsed + a.slew*elapsed/slewRate)", "return now.Round(0).Add(0 * elapsed)", "14"},
@@ -105,13 +105,13 @@ var clocks = []variant{
 // sleeping are rules for the expiry clock of a machine that sleeps, is paused or restarts.
 var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
-		"slept := max(a.slept, c.slept())", "slept := a.slept", "3"},
+		"slept := max(a.slept, c.slept())", "slept := a.slept", "12"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
 		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "108"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
-		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "485"},
+		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "274"},
 	{"that a value has ended is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "44"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "13"},
 }
 
 // ages are rules for what "a while ago" means then.
@@ -119,7 +119,7 @@ var ages = []variant{
 	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
 		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "14"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
-		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "9"},
+		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "15"},
 }
 
 // single are rules for keys that have one copy.
@@ -132,9 +132,9 @@ var single = []variant{
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
 var folders = []variant{
-	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "3"},
+	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "2"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "103"},
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "27"},
 }
 
 // transactions are rules by which several keys change in one step.
@@ -144,12 +144,12 @@ var transactions = []variant{
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
 		"forEach(len(changes), t.validate, done)", "done(nil)", "2"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "456"},
+		"if err != nil && committed {", "if false {", "119"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
-		"primary.replace(primary.store())", "primary.store()", "430"},
+		"primary.replace(primary.store())", "primary.store()", "512"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
-		"k.abort(primary, done)", "k.release(in, false, done)", "464"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "33"},
+		"k.abort(primary, done)", "k.release(in, false, done)", "512"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "2"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
@@ -158,19 +158,19 @@ var batches = []variant{
 		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "153"},
 	{"a transaction does not check the keys that it has read", "nodes/transaction.go",
 		"hold = hold && b.prepareUpdate(i, u, &current)",
-		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "389"},
+		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "890"},
 }
 
 // stalls are rules for messages that are delayed by up to a minute.
 var stalls = []variant{
-	{"a slow read of a moving key counts", "events/quorum/quorum.go", "if t.mayHaveMissed() {", "if false {", "17"},
+	{"a slow read of a moving key counts", "events/quorum/quorum.go", "if t.mayHaveMissed() {", "if false {", "20"},
 }
 
 // healing are rules for removing a node that stays down.
 var healing = []variant{
 	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "14"},
 	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
-		"case !isMajority(nodes-len(silent), nodes):", "case false:", "27"},
+		"case !isMajority(nodes-len(silent), nodes):", "case false:", "5"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
