@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"bytes"
 	"slices"
 	"time"
 
@@ -13,6 +14,26 @@ import (
 // coordinators returns the owners of a key in the order in which they are tried as its coordinator.
 func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
+}
+
+// FarCoordinator returns the node that decides the writes of the smallest key, if that of every key is far from the
+// local node and this one responds. Otherwise it returns "". It may block for a round trip.
+func (c *Coordinator) FarCoordinator(keys [][]byte) string {
+	m := c.Node.Map()
+	of := func(key []byte) string { return m.NodeName(c.preferred(m, m.Owners(key, nil), kindWrite)[0]) }
+	isNear := func(key []byte) bool { return !link.IsFar(c.Proposer.link(of(key)).SteadyDistance(), 0) }
+	if len(keys) == 0 || m.Copies() == events.EveryMatch || slices.ContainsFunc(keys, isNear) {
+		return ""
+	}
+	name, probed := of(slices.MinFunc(keys, bytes.Compare)), make(chan error, 1)
+	if name == c.Node.Name || c.isDown(name) {
+		return ""
+	}
+	c.Proposer.router.node(name).probe(func(err error) { probed <- err })
+	if <-probed != nil {
+		return ""
+	}
+	return name
 }
 
 // hasBetterCoordinator reports whether r has failed without effect at a coordinator that has turned out to be remote.

@@ -75,18 +75,20 @@ func (s commandHost) FlushIfFull() error {
 func (s commandHost) Disconnected() bool { return s.disconnected }
 
 // Atomically runs do in a transaction on keys, or in the current transaction if there is one.
-func (s commandHost) Atomically(keys [][]byte, do func() error) error {
+func (s commandHost) Atomically(c *command.Call, keys [][]byte, do func() error) error {
 	if s.env.View() != nil {
 		return do()
 	}
-	var t txn.Txn
-	t.Add(keys...)
-	reply, err := s.transact(&t, do)
-	s.invalidateWritten()
-	if err == nil {
-		s.out.Buf = append(s.out.Buf, reply...)
-	}
-	return err
+	return s.delegateOr(delegation{Commands: [][][]byte{c.Args}}, func() error {
+		var t txn.Txn
+		t.Add(keys...)
+		reply, err := s.transact(&t, do)
+		s.invalidateWritten()
+		if err == nil {
+			s.out.Buf = append(s.out.Buf, reply...)
+		}
+		return err
+	})
 }
 
 func (s commandHost) ReserveLarge() (release func(), ok bool) {
@@ -96,17 +98,29 @@ func (s commandHost) ReserveLarge() (release func(), ok bool) {
 
 // transact commits t with do as its body, and returns the replies of the last attempt.
 func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error) {
-	if !s.user.Owns(nil) {
-		t.Tenant = s.user.Name
-	}
+	t.Tenant = s.tenant()
 	t.Do = func(view *txn.View) (err error) {
 		s.env.Keyspace = view
 		reply, err = s.capture(s.out.Empty(), do)
 		s.env.Keyspace = s.batch
+		if s.delegation != nil && s.delegation.publishes {
+			return errNotDelegable
+		}
 		return err
 	}
 	err = s.server.txns.Run(s.batch, s.env.Level, t)
 	return reply, err
+}
+
+// tenant returns the name of the session's user if that is limited to some keys, and otherwise "".
+func (s *session) tenant() string {
+	switch {
+	case s.delegation != nil:
+		return s.delegation.Tenant
+	case s.user.Owns(nil):
+		return ""
+	}
+	return s.user.Name
 }
 
 // execute runs one command outside the pipeline, for EXEC or a script.

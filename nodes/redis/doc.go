@@ -25,7 +25,8 @@
 //
 // EXEC runs the queued commands on copies of the records and writes them back if no key has changed; otherwise it
 // retries. The commit is atomic for all keys with the same owners and, with several copies, for any 256 keys. Other
-// transactions are split into several commits. A script (see package lua) is always atomic.
+// transactions are split into several commits. A script (see package lua) is always atomic. A node that is far from
+// the coordinators of a transaction's keys has one of them execute it.
 //
 // # Forwarding
 //

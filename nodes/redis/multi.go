@@ -36,11 +36,7 @@ const (
 
 // queue adds a command to the open transaction.
 func (s *session) queue(cmd *handler, args [][]byte) error {
-	t := s.transaction
-	size := int64(0)
-	for _, arg := range args {
-		size += int64(len(arg)) + 64
-	}
+	t, size := s.transaction, queuedSize(args)
 	switch {
 	case !cmd.allowedInMulti():
 		t.aborted = true
@@ -58,6 +54,14 @@ func (s *session) queue(cmd *handler, args [][]byte) error {
 	}
 	t.calls, t.size = append(t.calls, newCall(cmd, kept, nil)), t.size+size
 	return nil
+}
+
+// queuedSize returns how much a command counts against [maxTransactionBytes].
+func queuedSize(args [][]byte) (size int64) {
+	for _, arg := range args {
+		size += int64(len(arg)) + 64
+	}
+	return size
 }
 
 // allowedInMulti reports whether the command may be queued in a transaction.
@@ -115,10 +119,15 @@ func replyExec(s *session, c *call) error {
 	if t.aborted {
 		return errExecAbort
 	}
+	d := delegation{Exec: true, Commands: make([][][]byte, len(t.calls))}
 	for i := range t.calls {
 		s.monitorCall(&t.calls[i])
+		d.Commands[i] = t.calls[i].Args
 	}
-	return executeAll(s, t.calls, watched)
+	if len(watched) > 0 {
+		return executeAll(s, t.calls, watched)
+	}
+	return s.delegateOr(d, func() error { return executeAll(s, t.calls, nil) })
 }
 
 func replyOK(s *session, _ *call) error {

@@ -326,6 +326,10 @@ func (s numberedConn) Close() { _ = s.conn.Close() }
 
 func (s numberedConn) Script(sha []byte) []byte { return s.server.scripts.handleScriptOp(sha) }
 
+func (s numberedConn) Execute(message []byte) ([]byte, error) {
+	return s.executeDelegation(message)
+}
+
 func (s numberedConn) User() (*access.User, bool) {
 	s.revalidate()
 	return s.user, s.authenticated.Load()

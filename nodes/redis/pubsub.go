@@ -66,6 +66,10 @@ func pubSubCommands() []handler {
 }
 
 func beginPublish(s *session, c *call) error {
+	if s.delegation != nil {
+		s.delegation.publishes = true
+		return errNotDelegable
+	}
 	if err := s.user.MayUse(events.OpPut, pubsub.Scope(c.Args[1], false)); err != nil {
 		return noPermission(err)
 	}

@@ -99,18 +99,23 @@ func clusterOf(tb testing.TB, copies events.Copies) *servers {
 	return serve(tb, c, redistest.Options{Timeout: 20 * time.Second, Meet: copies > 1})
 }
 
+func clientOfNewCluster(tb testing.TB, copies events.Copies) *rawClient {
+	tb.Helper()
+	return connect(tb, clusterOf(tb, copies).addr("linux"))
+}
+
 func TestServer_AnswersAsRedis(t *testing.T) {
 	t.Parallel()
-	answersAsRedis(t, "commands", "replies")
+	answersAsRedis(t, "commands", "replies", clientOfNewCluster)
 }
 
 func TestScripts_AnswerAsRedis(t *testing.T) {
 	t.Parallel()
-	answersAsRedis(t, "scripts", "scripts")
+	answersAsRedis(t, "scripts", "scripts", clientOfNewCluster)
 }
 
 // answersAsRedis sends the commands of a file, and compares what is answered with what Redis has answered.
-func answersAsRedis(t *testing.T, commands, replies string) {
+func answersAsRedis(t *testing.T, commands, replies string, start func(testing.TB, events.Copies) *rawClient) {
 	script, err := os.ReadFile("testdata/" + commands + ".txt")
 	if err != nil {
 		t.Fatal(err)
@@ -130,7 +135,7 @@ func answersAsRedis(t *testing.T, commands, replies string) {
 		}
 		lines := strings.Split(string(want), "\n")
 		for _, copies := range []events.Copies{1, 3} {
-			v := connect(t, clusterOf(t, copies).addr("linux"))
+			v := start(t, copies)
 			v.want("DHT LEVEL all", "+OK\r\n") // else the last owner to store a key may be linux, which lists its own
 			for i, got := range v.replay(proto, script) {
 				if got != lines[i] {

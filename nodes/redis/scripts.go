@@ -71,7 +71,7 @@ func replyEval(s *session, c *call) error {
 	if !s.server.txns.CanCommit(keys) {
 		return s.server.splitError(errCrossSlot)
 	}
-	return s.env.Host.Atomically(keys, func() error {
+	return s.env.Host.Atomically(&c.Call, keys, func() error {
 		r := lua.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
 		return runScript(s, code, &r)
 	})
@@ -138,11 +138,7 @@ func scriptOf(s *session, c *call) (*lua.Script, error) {
 }
 
 func replyScriptLoad(s *session, c *call) error {
-	loader := ""
-	if !s.user.Owns(nil) {
-		loader = s.user.Name
-	}
-	code, err := s.server.scripts.compile(c.Args[2], true, loader)
+	code, err := s.server.scripts.compile(c.Args[2], true, s.tenant())
 	if err == nil {
 		s.out.Text(code.SHA)
 	}

@@ -61,6 +61,7 @@ type session struct {
 	holdsHuge    bool // holds a slot of memoryLimits.huge
 
 	transaction     *transaction // nil outside MULTI
+	delegation      *delegation  // set if the session has no connection, and only executes this
 	watched         []txn.Watch
 	renewAt         time.Time // see [session.renewWatches]
 	rewind          rewind    // for a listing within a transaction
@@ -88,13 +89,17 @@ func newSession(s *Server, conn net.Conn, id int64) *session {
 	now := time.Now()
 	session := &session{server: s, conn: conn, id: id, client: client{since: now, active: now}, ownView: s.OwnView}
 	session.in = resp.NewReader(session.newInput(), userLimits())
-	session.batch = s.coordinator.NewBatch(session.replyToEarlier, session.abort)
-	session.env = command.Env{Keyspace: session.batch, Out: &session.out, Host: commandHost{session}, Node: s.node,
-		Txns: s.txns, Timeout: s.coordinator.DefaultTimeout}
+	session.initEnv()
 	session.outbox.init(session)
 	session.in.Grow = session.reserveInput
 	session.in.Rest() // hold no buffer until data arrives
 	return session
+}
+
+// initEnv connects the session's data commands to the cluster.
+func (s *session) initEnv() {
+	s.batch = s.server.coordinator.NewBatch(s.replyToEarlier, s.abort)
+	s.env = command.Env{Keyspace: s.batch, Out: &s.out, Host: commandHost{s}, Node: s.server.node, Txns: s.server.txns}
 }
 
 // serve runs until the client disconnects, violates the protocol or times out, or the server closes.

@@ -11,6 +11,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -111,6 +112,22 @@ func (pl *Pool) Peer(name string) coordinator.Peer { return pl.peer(name) }
 // Forward is [Peer.Forward] to the node called name.
 func (pl *Pool) Forward(name string, op events.Op, message []byte, within time.Duration, done func([]byte, error)) {
 	pl.peer(name).Forward(op, message, within, done)
+}
+
+// Execute sends [OpExecute] to the named node, and waits for the reply as long as the node responds. The message has
+// not been executed after an error, unless that is a *[mux.Error] with Sent set.
+func (pl *Pool) Execute(name string, message []byte) (reply []byte, err error) {
+	done := make(chan struct{})
+	r := mux.Request{Op: OpExecute, Message: message, Timeout: pl.Timeout, Patient: true}
+	pl.peer(name).sendRequest(r, false, func(text []byte, failed error) {
+		reply, err = bytes.Clone(text), failed
+		close(done)
+	})
+	<-done
+	if bytes.HasPrefix(reply, []byte("{")) { // an answer in JSON, also from a node of version 0.2.0
+		return nil, fmt.Errorf("%w: %s has not executed the transaction: %s", events.ErrRefused, name, reply)
+	}
+	return reply, err
 }
 
 // Broadcast sends a message to the other nodes that are up and have an address. Each of the n nodes delivers one

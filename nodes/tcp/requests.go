@@ -20,6 +20,9 @@ import (
 // OpScript requests the script with a given SHA-1 from a peer. With an empty message it flushes the peer's scripts.
 const OpScript events.Op = "script"
 
+// OpExecute asks a peer to execute a transaction of a Redis client. The reply is in the Redis protocol, or a refusal.
+const OpExecute events.Op = "execute"
+
 // Conn is an inbound connection, as its listener presents it to [Requests].
 type Conn interface {
 	// Write sends replies. It is never called concurrently.
@@ -30,6 +33,8 @@ type Conn interface {
 	User() (user *access.User, ok bool)
 	// Script answers [OpScript].
 	Script(sha []byte) []byte
+	// Execute answers [OpExecute]. It blocks, and is called concurrently. An error means that nothing was executed.
+	Execute(message []byte) ([]byte, error)
 	// Observe is called with each request before it is executed, for monitoring.
 	Observe(op events.Op, message []byte)
 }
@@ -177,6 +182,8 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 	case q.Op == OpScript && r.fromPeer:
 		r.reply(number, r.conn.Script(q.Message))
 		return nil
+	case q.Op == OpExecute && r.fromPeer:
+		return r.execute(number, bytes.Clone(q.Message), user)
 	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(r.fromPeer && q.Op.Peer()):
 		return fmt.Errorf("%w: no operation %q", events.ErrBadRequest, q.Op)
 	}
@@ -192,6 +199,22 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 		return err
 	}
 	return r.dispatch(p, q, user)
+}
+
+// execute serves [OpExecute] in the background. The sender has authorized its client, so it needs all rights.
+func (r *Requests) execute(number uint64, message []byte, sender *access.User) error {
+	if err := sender.Require(access.Node, string(OpExecute)); err != nil {
+		return err
+	}
+	r.writer.Go(func() {
+		reply, err := r.conn.Execute(message)
+		if err != nil {
+			r.replyAnswers(number, r.pool.node.Refuse(err))
+			return
+		}
+		r.reply(number, reply)
+	})
+	return nil
 }
 
 // dispatch executes an authorized request on this node, or forwards it to the node that it names.

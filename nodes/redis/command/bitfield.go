@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"dht/events"
+	"dht/nodes/tcp/resp"
 )
 
 // fieldOp is one subcommand of BITFIELD.
@@ -31,7 +32,7 @@ func replyBitField(env *Env, c *Call) error {
 			size = max(size, (op.offset+int64(op.encoding.bits)+7)/8)
 		}
 	}
-	modify := func(current []byte) (next []byte, err error) {
+	change := func(current []byte) (next []byte, err error) {
 		if next, err = padded(current, size); err != nil {
 			return nil, err
 		}
@@ -41,26 +42,28 @@ func replyBitField(env *Env, c *Call) error {
 		return next, nil
 	}
 	if size > 0 {
-		err = env.compareAndSwap(c.Args[1], modify)
-	} else {
-		defer env.Keyspace.Reset()
-		var a events.Answer
-		if a, err = env.do(events.OpGet, events.Request{Key: c.Args[1]}); err == nil {
-			_, err = modify(valueOrNil(a))
-		}
+		return env.modify(c, change, func() { writeFields(env.Out, results) })
 	}
-	if err != nil {
-		return err
+	defer env.Keyspace.Reset()
+	a, err := env.do(events.OpGet, events.Request{Key: c.Args[1]})
+	if err == nil {
+		_, err = change(valueOrNil(a))
 	}
-	env.Out.Array(len(results))
+	if err == nil {
+		writeFields(env.Out, results)
+	}
+	return err
+}
+
+func writeFields(out *resp.Writer, results []*int64) {
+	out.Array(len(results))
 	for _, result := range results {
 		if result == nil {
-			env.Out.Null()
+			out.Null()
 			continue
 		}
-		env.Out.Int(*result)
+		out.Int(*result)
 	}
-	return nil
 }
 
 // apply executes op on value and returns its result, or nil on overflow with OVERFLOW FAIL.

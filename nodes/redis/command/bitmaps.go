@@ -58,17 +58,13 @@ func replySetBit(env *Env, c *Call) error {
 		return errBit
 	}
 	old := int64(0)
-	err = env.compareAndSwap(c.Args[1], func(current []byte) (next []byte, err error) {
+	return env.modify(c, func(current []byte) (next []byte, err error) {
 		old = bitAt(current, offset)
 		if next, err = padded(current, offset>>3+1); err == nil {
 			setBit(next, offset, bit)
 		}
 		return next, err
-	})
-	if err == nil {
-		env.Out.Int(old)
-	}
-	return err
+	}, func() { env.Out.Int(old) })
 }
 
 // parseBitRange parses [start [end [BYTE|BIT]]] into an inclusive range of bit offsets. It is empty if from > to.

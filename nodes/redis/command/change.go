@@ -1,39 +1,31 @@
 package command
 
 import (
-	"fmt"
 	"math/big"
-	"math/rand/v2"
 	"strings"
-	"time"
 
 	"dht/events"
 	"dht/nodes/tcp/resp"
 	"dht/nodes/txn"
 )
 
-// compareAndSwap atomically replaces the value of key with the result of modify, retrying on conflict until
-// env.Timeout. The key keeps its expiry time. If modify returns nil, nothing is written.
-func (env *Env) compareAndSwap(key []byte, modify func(current []byte) (next []byte, err error)) error {
-	defer env.Keyspace.Reset()
-	const maxBackoff = time.Millisecond
-	for start := time.Now(); time.Since(start) < env.Timeout(); {
-		env.Keyspace.Reset()
-		current, err := env.readCurrent(key)
+// modify atomically replaces the value of the command's key with the result of change, and then calls reply. The key
+// keeps its expiry time. If change returns nil, nothing is written.
+func (env *Env) modify(c *Call, change func(current []byte) (next []byte, err error), reply func()) error {
+	return env.Host.Atomically(c, c.Args[1:2], func() error {
+		current, err := env.do(events.OpGet, events.Request{Key: c.Args[1]})
 		if err != nil {
 			return err
 		}
-		next, err := modify(current.Value)
-		if err != nil || next == nil {
-			return err
+		next, err := change(valueOrNil(current))
+		if err == nil && next != nil {
+			_, err = env.do(events.OpUpdate, events.Request{Key: c.Args[1], Value: next, Update: events.UpdateSet, Keep: true})
 		}
-		done, err := env.replaceIfUnchanged(key, next, &current, events.Request{Keep: true})
-		if err != nil || done {
-			return err
+		if err == nil {
+			reply()
 		}
-		time.Sleep(rand.N(maxBackoff)) // one contender wins each round
-	}
-	return fmt.Errorf("%w: too many concurrent writes to %q; nothing was done", events.ErrBusy, key)
+		return err
+	})
 }
 
 // readCurrent reads key from a majority of its owners. A compare-and-swap based on a stale value could never succeed.
@@ -45,17 +37,6 @@ func (env *Env) readCurrent(key []byte) (events.Answer, error) {
 		a.Value = nil
 	}
 	return a, err
-}
-
-// replaceIfUnchanged writes value, with the expiry settings of r, if the key still has the expected version or is still
-// absent. It reports whether it did.
-func (env *Env) replaceIfUnchanged(key, value []byte, expected *events.Answer, r events.Request) (bool, error) {
-	r.Key, r.Value, r.Update, r.If = key, value, events.UpdateSet, events.IfAbsent
-	if expected.Status == events.StatusFound {
-		r.If, r.Before = events.IfVersion, expected.Version
-	}
-	a, err := env.do(events.OpUpdate, r)
-	return a.Status == events.StatusStored, err
 }
 
 // padded returns a copy of value, padded with zeros to at least size bytes.
@@ -77,7 +58,7 @@ func replySetRange(env *Env, c *Call) error {
 		return Error("ERR offset is out of range")
 	}
 	part, size := c.Args[3], 0
-	err = env.compareAndSwap(c.Args[1], func(current []byte) (next []byte, err error) {
+	return env.modify(c, func(current []byte) (next []byte, err error) {
 		size = len(current)
 		if len(part) == 0 {
 			return nil, nil
@@ -88,11 +69,7 @@ func replySetRange(env *Env, c *Call) error {
 		copy(next[offset:], part)
 		size = len(next)
 		return next, nil
-	})
-	if err == nil {
-		env.Out.Int(int64(size))
-	}
-	return err
+	}, func() { env.Out.Int(int64(size)) })
 }
 
 func replyIncrByFloat(env *Env, c *Call) error {
@@ -101,14 +78,10 @@ func replyIncrByFloat(env *Env, c *Call) error {
 		return err
 	}
 	var sum []byte
-	err = env.compareAndSwap(c.Args[1], func(current []byte) (next []byte, err error) {
+	return env.modify(c, func(current []byte) (next []byte, err error) {
 		sum, err = addFloat(current, by)
 		return sum, err
-	})
-	if err == nil {
-		env.Out.Bulk(sum)
-	}
-	return err
+	}, func() { env.Out.Bulk(sum) })
 }
 
 func beginGetSubKey(env *Env, c *Call) error {

@@ -39,8 +39,9 @@ type Host interface {
 	// Disconnected reports whether the client is gone.
 	Disconnected() bool
 	// Atomically calls do, possibly several times, with the keyspace set to a transaction over keys. Only the replies
-	// of the attempt that commits are kept.
-	Atomically(keys [][]byte, do func() error) error
+	// of the attempt that commits are kept. do must be all of c, because the host may have another node execute c
+	// instead.
+	Atomically(c *Call, keys [][]byte, do func() error) error
 	// ReserveLarge waits for one of the few slots for a large allocation.
 	ReserveLarge() (release func(), ok bool)
 }
@@ -52,9 +53,8 @@ type Env struct {
 	Host     Host
 	Level    events.Level // of all requests; empty: the default
 
-	Node    *nodes.Node          // for its clocks
-	Txns    *txn.Manager         // to find out which keys can change together
-	Timeout func() time.Duration // for retrying a compare-and-swap
+	Node *nodes.Node  // for its clocks
+	Txns *txn.Manager // to find out which keys can change together
 
 	// OnWrite, if set, is called with each key that a command has changed or may have changed, before its reply is
 	// written. In a transaction it is called in every attempt.

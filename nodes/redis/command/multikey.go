@@ -20,7 +20,7 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 		if env.View() != nil || !env.Txns.CanCommit(keys) {
 			return reply(env, c)
 		}
-		err := env.Host.Atomically(keys, func() error { return reply(env, c) })
+		err := env.Host.Atomically(c, keys, func() error { return reply(env, c) })
 		if errors.Is(err, events.ErrTooLarge) {
 			return reply(env, c)
 		}

@@ -402,7 +402,7 @@ func (env *Env) OrderRename(from, to []byte) {
 
 func replyRename(env *Env, c *Call) error {
 	if c.Flags == flagTxn {
-		return env.Host.Atomically(c.Args[1:], func() error {
+		return env.Host.Atomically(c, c.Args[1:], func() error {
 			inner := Call{Command: c.Command, Args: c.Args}
 			if err := beginRename(env, &inner); err != nil {
 				return err

@@ -1,0 +1,133 @@
+package redis_test
+
+import (
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/feed"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/redistest"
+)
+
+// farConn is a client's connection to a node that takes all other nodes for far. It renews the measurements before each
+// command, because real requests correct them.
+type farConn struct {
+	net.Conn
+	node *nodes.Node
+	at   time.Time // of the last measurement
+}
+
+func (c *farConn) Write(b []byte) (int, error) {
+	c.measure()
+	return c.Conn.Write(b)
+}
+
+func (c *farConn) measure() {
+	const roundTrip = 200 * time.Millisecond
+	for _, name := range c.node.Map().Names(nil) {
+		for range 5 {
+			c.node.Members().Link(name).Observe(c.at, c.at.Add(roundTrip))
+			c.at = c.at.Add(roundTrip)
+		}
+	}
+}
+
+// connectFar connects to the node called name at addr, and makes the others seem far from it.
+func connectFar(tb testing.TB, c *nodetest.Cluster, name, addr string) *rawClient {
+	tb.Helper()
+	v := connect(tb, addr)
+	conn := &farConn{Conn: v.Conn, node: c.Nodes[name], at: c.Now().Add(time.Hour)}
+	conn.measure()
+	c.Advance(150 * time.Millisecond) // past the cached summary of the links, but not so far that peers are probed
+	v.Conn = conn
+	return v
+}
+
+func TestDelegate_AnswersAsRedis(t *testing.T) {
+	t.Parallel()
+	start := func(tb testing.TB, copies events.Copies) *rawClient {
+		s := clusterOf(tb, copies)
+		return connectFar(tb, s.cluster, "linux", s.addr("linux"))
+	}
+	answersAsRedis(t, "commands", "replies", start)
+	answersAsRedis(t, "scripts", "scripts", start)
+}
+
+func TestDelegate_WhereTransactionsRun(t *testing.T) {
+	t.Parallel()
+	const incr = `"return redis.call('incr', KEYS[1])"`
+	for _, c := range []struct {
+		name      string
+		commands  []string
+		want      string // reply to the last command
+		delegated bool
+	}{
+		{"script", []string{"EVAL " + incr + " 1 m"}, ":1\r\n", true},
+		{"loaded script", []string{"SCRIPT LOAD 'return 7'", "EVALSHA 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 1 m"},
+			":7\r\n", true},
+		{"read-modify-write", []string{"SETRANGE m 2 x"}, ":3\r\n", true},
+		{"error", []string{"INCRBYFLOAT m inf"}, "-ERR increment would produce NaN or Infinity\r\n", true},
+		{"two far owners", []string{"MULTI", "INCR x", "INCR m", "EXEC"}, "*2\r\n:1\r\n:1\r\n", true},
+		{"one local owner", []string{"MULTI", "INCR m", "INCR l", "EXEC"}, "*2\r\n:1\r\n:1\r\n", false},
+		{"watch", []string{"WATCH m", "MULTI", "INCR m", "EXEC"}, "*1\r\n:1\r\n", false},
+		{"listing", []string{"MULTI", "INCR m", "DBSIZE", "EXEC"}, "*2\r\n:1\r\n:1\r\n", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := cluster(t)
+			monitor, v := connect(t, s.addr("mac")), connectFar(t, s.cluster, "linux", s.addr("linux"))
+			monitor.want("MONITOR", "+OK\r\n")
+			last := len(c.commands) - 1
+			for _, command := range c.commands[:last] {
+				v.ask(command)
+			}
+			v.want(c.commands[last], c.want)
+			connect(t, s.addr("mac")).ask("ECHO end")
+			delegated := false
+			for line := monitor.reply(); !strings.Contains(line, `"ECHO"`); line = monitor.reply() {
+				delegated = delegated || !strings.Contains(line, `] "DHT" `)
+			}
+			if delegated != c.delegated {
+				t.Errorf("the owner has received the client's commands: %v, want %v", delegated, c.delegated)
+			}
+		})
+	}
+}
+
+// The other node starts the script, and discards its writes when it publishes.
+func TestDelegate_PublishesOnTheClientsNode(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}
+	s := serveEach(t, c, redistest.Options{Timeout: 20 * time.Second}, func(o *redistest.Options) {
+		o.Channels = &wireEnd{bus}
+	})
+	subscriber, v := connect(t, s.addr("linux")), connectFar(t, c, "linux", s.addr("linux"))
+	subscriber.ask("SUBSCRIBE news")
+	const script = `EVAL "return {redis.call('incr', KEYS[1]), redis.pcall('publish', 'news', 'x')}" 1 m`
+	v.want(script, "*2\r\n:1\r\n:1\r\n")
+	v.ask("MULTI")
+	v.ask(script)
+	v.want("EXEC", "*1\r\n*2\r\n:2\r\n:1\r\n")
+}
+
+func TestDelegate_LostReply(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	info, err := events.EncodeInfo(c.Nodes["linux"].Info())
+	if err != nil {
+		t.Fatal(err)
+	}
+	hangsUp := fakePeer(t, info, func(net.Conn, <-chan struct{}) {})
+	s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
+		redistest.Options{Peers: map[string]string{"linux": hangsUp}, Timeout: 20 * time.Second})
+	v := connectFar(t, c, "mac", s.Addr().String())
+	for _, c := range [][2]string{{"EVAL 'return 1' 1 l", "-UNKNOWN linux "}, {"EVAL_RO 'return 1' 1 l", "-OWNEROFFLINE "}} {
+		if got := v.ask(c[0]); !strings.HasPrefix(got, c[1]) {
+			t.Errorf("%s: %q, want %q", c[0], got, c[1])
+		}
+	}
+}
