@@ -318,9 +318,7 @@ func (p *pending) complete(o quorum.Outcome) {
 	if !p.noRetry && isRefusal(o.Err) && p.retry() {
 		return
 	}
-	if !p.noRetry && p.request.Left == 0 && !p.redirected && p.coord.hasBetterCoordinator(&p.request, o.Err) {
-		p.redirected = true
-		p.start()
+	if p.redirect(o.Err) {
 		return
 	}
 	if errors.Is(o.Err, errUnresponsive) && errors.Is(o.Err, events.ErrOwnerOffline) && !p.waitAll {
@@ -347,6 +345,22 @@ func (p *pending) complete(o quorum.Outcome) {
 		}
 	}
 	p.reply(a, err)
+}
+
+// redirect gives a request without a deadline to a second coordinator, if the first has failed because it is remote.
+// It reports whether it did. A batch redirects its writes itself, to keep their order.
+func (p *pending) redirect(err error) bool {
+	isGet, asked := p.need > 0, p.operation.Ask().Request
+	if p.redirected || p.request.Left > 0 || p.noRetry && !isGet || !p.coord.hasBetterCoordinator(asked, err) {
+		return false
+	}
+	p.redirected = true
+	if isGet {
+		p.decide()
+	} else {
+		p.start()
+	}
+	return true
 }
 
 // retry restarts a request that was refused for its map, without effect. It reports false if time has run out.

@@ -194,9 +194,12 @@ func TestLinks_NodesAgreeOnTheCoordinator(t *testing.T) {
 }
 
 // Until it has measured its links, the far node coordinates its keys itself, and loses every round of a hot key to the
-// near nodes. Its write must then go to their coordinator.
-func TestLinks_FarWriteOfAHotKey(t *testing.T) {
-	for _, batched := range []bool{false, true} {
+// near nodes. Its request must then go to their coordinator. That includes a get, since the owners disagree.
+func TestLinks_FarRequestForAHotKey(t *testing.T) {
+	for _, tt := range []struct {
+		op      events.Op
+		batched bool
+	}{{events.OpPut, false}, {events.OpPut, true}, {events.OpGet, false}, {events.OpGet, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWAN(t, 400*time.Millisecond, 0, true)
 			var near sync.WaitGroup
@@ -208,15 +211,23 @@ func TestLinks_FarWriteOfAHotKey(t *testing.T) {
 				}
 			})
 			defer near.Wait()
-			if !batched {
-				w.want(t, "android", events.OpPut, put("a", "far"), "stored")
-				return
+			time.Sleep(w.roundTrip)
+			for _, name := range []string{"linux", "mac"} { // as by a dial
+				w.Nodes["android"].Members().Link(name).Observe(w.Now().Add(-w.roundTrip), w.Now())
 			}
-			b := w.byName["android"].NewBatch(func() {}, func() {})
-			b.Submit(events.OpPut, put("a", "far"))
-			b.Wait()
-			if _, err := b.Outcome(0); err != nil {
-				t.Error(err)
+			r := events.Request{Key: []byte("a")}
+			outcome := make(chan error, 1)
+			if far := w.byName["android"]; tt.batched {
+				b := far.NewBatch(func() {}, func() {})
+				b.Submit(tt.op, r)
+				b.Wait()
+				_, err := b.Outcome(0)
+				outcome <- err
+			} else {
+				far.Do(tt.op, r, 0, func(_ events.Answer, err error) { outcome <- err })
+			}
+			if err := <-outcome; err != nil {
+				t.Errorf("%+v: %v", tt, err)
 			}
 		})
 	}
