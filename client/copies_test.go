@@ -132,7 +132,7 @@ func TestCopies_Survive(t *testing.T) {
 	}
 }
 
-// As long as a node with a new disk takes over what the others hold, these write its keys.
+// While a node with a new disk copies its records, the other owners serve its keys, also for its own clients.
 func TestCopies_WhileOneIsFilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -140,29 +140,52 @@ func TestCopies_WhileOneIsFilled(t *testing.T) {
 	t.Parallel()
 	law := example(1, 3)
 	law.Nodes = append(law.Nodes, events.Member{Name: "pi", Rule: `prefix "pi/"`})
-	c := newCluster(t, law)
-	c.kill("pi") // of which mac wants to know what it holds
+	t.Run("bus", func(t *testing.T) {
+		t.Parallel()
+		c := newCluster(t, law)
+		whileMacIsFilled(c, law, func() *client.Client { return c.client() })
+	})
+	t.Run("through mac", func(t *testing.T) {
+		t.Parallel()
+		c := newClusterOver(t, law)
+		whileMacIsFilled(c, law, func() *client.Client {
+			cl, err := client.ConnectTCP(t.Context(), c.tcp["mac"], client.Options{Timeout: 20 * time.Second})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { cl.Close() })
+			return cl
+		})
+	})
+}
+
+// whileMacIsFilled restarts mac with an empty disk, and writes and reads the keys of which it is the first owner.
+func whileMacIsFilled(c *cluster, law events.Cluster, connect func() *client.Client) {
+	c.kill("pi") // mac cannot finish without it
 	c.kill("mac")
 	if err := os.RemoveAll(filepath.Join(c.folder, "mac")); err != nil {
-		t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	c.start("mac")
-	cl := c.client()
+	cl := connect()
 	c.eachUp(cl)
 	m, err := placement.New(law)
 	if err != nil {
-		t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	put := 0
 	for i := range 100 {
 		key := fmt.Sprint("k", i)
 		if owners := m.Names(m.Owners([]byte(key), nil)); owners[0] == "mac" && !slices.Contains(owners, "pi") {
 			c.put(cl, key, "v")
+			if got := c.get(cl, key); got != "v" {
+				c.t.Errorf("get of %s: %q", key, got)
+			}
 			put++
 		}
 	}
 	if put == 0 || !c.up["mac"].Info().Filling {
-		t.Errorf("%d keys were put while mac took no part: nothing was shown", put)
+		c.t.Errorf("%d keys were put while mac took no part: nothing was shown", put)
 	}
 }
 

@@ -45,11 +45,11 @@ func (c *Coordinator) hasBetterCoordinator(r *events.Request, err error) bool {
 }
 
 // preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come
-// first. On a fast network they keep the order of the map.
+// first, which the local node is not while it refills. On a fast network they keep the order of the map.
 func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 	up, now, members := 0, c.Node.Clock.Now(), c.Node.Members()
 	for i, owner := range owners {
-		if !c.Proposer.isUp(m.NodeName(owner), k, now) {
+		if name := m.NodeName(owner); !c.Proposer.isUp(name, k, now) || name == c.Node.Name && c.Node.Refilling() {
 			continue
 		}
 		copy(owners[up+1:i+1], owners[up:i])
