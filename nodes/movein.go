@@ -3,6 +3,8 @@ package nodes
 import (
 	"slices"
 
+	"github.com/zeebo/xxh3"
+
 	"dht/events"
 	"dht/nodes/placement"
 )
@@ -22,12 +24,12 @@ type mapPromises struct {
 const absorbedBits = 1 << 20
 
 // absorb notes keys that are about to be forgotten. m may be nil.
-func (m *mapPromises) absorb(keys map[string]events.Version) {
+func (m *mapPromises) absorb(keys map[uint64]events.Version) {
 	if m == nil {
 		return
 	}
-	for key := range keys {
-		bit := events.ScanPlace([]byte(key)) % absorbedBits
+	for hash := range keys {
+		bit := hash % absorbedBits
 		m.absorbed[bit/8] |= 1 << (bit % 8)
 	}
 }
@@ -43,11 +45,12 @@ func (p *promises) beginMap() {
 func (p *promises) ofNewKey(key []byte) events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	floor, bit := p.floor, events.ScanPlace(key)%absorbedBits
+	hash := xxh3.Hash(key)
+	floor, bit := p.floor, hash%absorbedBits
 	if m := p.sinceMap; m != nil && m.absorbed[bit/8]&(1<<(bit%8)) == 0 {
 		floor = m.floor
 	}
-	return later(p.keys[string(key)], floor)
+	return later(p.keys[hash], floor)
 }
 
 // isMovingIn reports whether r copies a record whose key the node has not owned under any map that is still in use.

@@ -4,18 +4,21 @@ import (
 	"sync"
 	"time"
 
+	"github.com/zeebo/xxh3"
+
 	"dht/events"
 )
 
 // promises holds the acceptor's promises: for each key, the ballot below which it accepts nothing. They are kept in
 // memory. Only an upper bound, the reservation, is durable, and it is written a little ahead. After a crash the
-// reservation counts as promised for every key, and a proposer with a lower ballot retries with a higher one.
+// reservation counts as promised for every key, and a proposer with a lower ballot retries with a higher one. Promising
+// too much is always safe, so keys with the same hash share a promise.
 type promises struct {
 	store Store
 
 	mu        sync.Mutex                // guards what follows
 	floor     events.Version            // promised for every key
-	keys      map[string]events.Version // promises above the floor
+	keys      map[uint64]events.Version // promises above the floor, by the hash of their key
 	newest    events.Version            // of all promises
 	reserved  events.Version            // the durable reservation
 	reserving events.Version            // the reservation that is being written, or zero
@@ -35,6 +38,8 @@ const (
 	maxPromises = 65_536
 	// reserveAhead is how far the reservation is moved beyond the ballot that needs it.
 	reserveAhead = 500 * time.Millisecond
+	// renewWithin is how close a ballot must come to the reservation to move it. Each move holds up the store's writes.
+	renewWithin = reserveAhead / 10
 )
 
 func newPromises(s Store) *promises {
@@ -42,7 +47,7 @@ func newPromises(s Store) *promises {
 	if s.IsNew() { // it has promised nothing, and must accept old records while it refills
 		floor = events.Version{}
 	}
-	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[string]events.Version{}}
+	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[uint64]events.Version{}}
 }
 
 // Promised returns the ballot that the node has promised for key.
@@ -52,7 +57,7 @@ func (n *Node) Promised(key []byte) events.Version { return n.promises.of(key) }
 func (p *promises) of(key []byte) events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return later(p.keys[string(key)], p.floor)
+	return later(p.keys[xxh3.Hash(key)], p.floor)
 }
 
 // isEmpty reports whether nothing was ever promised.
@@ -72,8 +77,8 @@ func (p *promises) promise(key []byte, v events.Version) {
 		p.sinceMap.absorb(p.keys)
 		clear(p.keys)
 	}
-	if v.Compare(p.floor) > 0 {
-		p.keys[string(key)] = v
+	if hash := xxh3.Hash(key); v.Compare(later(p.keys[hash], p.floor)) > 0 {
+		p.keys[hash] = v
 	}
 }
 
@@ -101,7 +106,7 @@ func (p *promises) reserveUpTo(v events.Version, then func(error)) {
 	if !covered {
 		p.waiting = append(p.waiting, reservationWaiter{v, then})
 	}
-	move := p.reserving.IsZero() && v.Time().Add(reserveAhead/2).After(p.reserved.Time())
+	move := p.reserving.IsZero() && v.Time().Add(renewWithin).After(p.reserved.Time())
 	if move {
 		p.reserving = events.LastAt(v.Time().Add(reserveAhead))
 	}

@@ -79,7 +79,13 @@ type vote struct {
 // with the cluster map, between two rounds.
 func (w *Write) SetGroups(groups, before []Group) {
 	w.groups, w.before, w.votes = groups, before, nil
-	for _, g := range slices.Concat(groups, before) {
+	w.addVoters(groups)
+	w.addVoters(before)
+}
+
+func (w *Write) addVoters(groups []Group) {
+	for _, g := range groups {
+		w.votes = slices.Grow(w.votes, len(g.Nodes))
 		for _, node := range g.Nodes {
 			if w.vote(node) == nil {
 				w.votes = append(w.votes, vote{node: node})
@@ -138,7 +144,8 @@ func (w *Write) Heard() events.Version { return w.heard }
 func (w *Write) Attempted() bool { return len(w.attempts) > 0 }
 
 // Missing lists the nodes that have not answered in this phase.
-func (w *Write) Missing() (names []string) {
+func (w *Write) Missing() []string {
+	names := make([]string, 0, len(w.votes))
 	for i := range w.votes {
 		v := &w.votes[i]
 		if v.verdict == Open && (w.phase != Accepting || w.owns(v.node)) {

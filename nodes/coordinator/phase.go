@@ -3,6 +3,7 @@ package coordinator
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"dht/events"
@@ -131,7 +132,7 @@ func (r *proposal) quorumIsUp() bool {
 func (r *proposal) minimalQuorum(nodes []string) []string {
 	c := r.register.proposer
 	now, left := c.Node.Clock.Now(), r.need
-	var asked []string
+	asked := make([]string, 0, len(nodes))
 	for _, name := range c.nearestFirst(nodes, now) {
 		switch {
 		case name == c.Node.Name:
@@ -172,8 +173,45 @@ func (r *proposal) after(d time.Duration, then func(*proposal)) {
 		d, then = max(left, 0), (*proposal).timeOut
 	}
 	r.step, r.stepAt = then, now.Add(d)
-	if r.stop == nil || r.stepAt.Before(r.timerAt) {
+	switch {
+	case r.stop == nil && d >= minResendDelay:
+		r.timerAt, r.stop = r.stepAt, func() bool { return true }
+		r.register.proposer.startTimerLater(r)
+	case r.stop == nil || r.stepAt.Before(r.timerAt):
 		r.startTimer(d)
+	}
+}
+
+// untimed holds the proposals whose next step is so far off that they have no timer yet. Nearly all are done before
+// that, so they share one.
+type untimed struct {
+	mu        sync.Mutex
+	proposals []*proposal
+}
+
+// startTimerLater starts the timer of r within minResendDelay, unless r is done by then.
+func (c *Proposer) startTimerLater(r *proposal) {
+	u := &c.untimed
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.proposals = append(u.proposals, r); len(u.proposals) == 1 {
+		c.After(minResendDelay/8, c.startTimers)
+	}
+}
+
+// startTimers gives each untimed proposal that is still running its own timer.
+func (c *Proposer) startTimers() {
+	u := &c.untimed
+	u.mu.Lock()
+	proposals := u.proposals
+	u.proposals = nil
+	u.mu.Unlock()
+	for _, r := range proposals {
+		r.register.mu.Lock()
+		if !r.done {
+			r.startTimer(r.stepAt.Sub(c.Node.Clock.Now()))
+		}
+		r.register.mu.Unlock()
 	}
 }
 

@@ -50,6 +50,7 @@ type Proposer struct {
 	dedup    *dedupCache
 	applying atomic.Bool // a map change is being proposed
 	router   *router
+	untimed  untimed
 	engine   *Coordinator // resolves intents, whoever owns their keys
 
 	mu        sync.Mutex // guards what follows

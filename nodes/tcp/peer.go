@@ -132,7 +132,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	}
 	n, buf := len(reqs), p.buffers.Get().(*[]byte)
 	*buf = events.AppendRequests((*buf)[:0], reqs...)
-	r := mux.Request{Op: op, Message: *buf}
+	r := mux.Request{Op: op, Message: *buf, Batched: op == events.OpPrepare || op == events.OpAccept}
 	if w := coordinator.WaitFor(reqs); w.HasDeadlines {
 		r.Until = time.Now().Add(w.Longest)
 	} else {

@@ -8,7 +8,10 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-const longestOp = 16
+const (
+	longestOp     = 16
+	frameOverhead = 128 // approximate bytes of a request besides its message, with a TLS record
+)
 
 // append appends the request as it is sent; ordered says that the node knows no numbers.
 func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {

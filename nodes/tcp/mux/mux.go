@@ -71,7 +71,7 @@ var (
 const (
 	maxOpen     = 8192      // requests without a reply
 	maxQueued   = 64 << 20  // bytes that are not written yet
-	smallWrite  = 4 << 10   // a lone request up to this size is written by who sends it
+	smallWrite  = 16 << 10  // bytes that fit into the send buffer of any socket, even if the node has stopped reading
 	keptBuffer  = 256 << 10 // the largest buffer that is kept for the next read or write
 	writeWithin = 5 * time.Second
 	idleFor     = time.Minute // after which a connection is dropped
@@ -100,6 +100,7 @@ type Conn struct {
 	before  uint64      // the same, when it was looked whether anybody uses the connection
 	handed  uint64      // the last number whose request was handed to the connection
 	open    int         // requests without a reply, those included for which nobody waits any more
+	unacked int         // bytes of those requests, or more
 	out     []byte      // not yet written
 	spare   []byte      // for out, when that is being written
 	writing bool
@@ -129,6 +130,8 @@ type Request struct {
 	// Patient says that the node limits the time of the request itself. Timeout then counts only while the node does
 	// not answer pings.
 	Patient bool
+	// Batched says that the sender has already combined what it could, so the request need not wait for others.
+	Batched bool
 }
 
 // Send asks; r.Message is not used after it has returned. An error is a [*Error], and then nothing was sent and to is
@@ -145,11 +148,14 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		c.mu.Unlock()
 		return 0, &Error{Cause: err}
 	}
-	lone := c.open == 0 && !c.writing && len(c.out) == 0
-	c.last++
-	c.open++
-	number = c.last
+	immediate := (c.open == 0 || r.Batched) && !c.writing && len(c.out) == 0
 	w := newWaiting(&r, to)
+	w.size = len(r.Message) + frameOverhead
+	if c.open == 0 {
+		c.unacked = 0 // it may still count requests that were given up
+	}
+	c.last++
+	c.open, c.unacked, number = c.open+1, c.unacked+w.size, c.last
 	if !w.sent.IsZero() {
 		c.sweepBy(w.sent.Add(w.timeout / 2))
 	}
@@ -164,9 +170,7 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		return number, nil
 	}
 	c.encode(number, &r)
-	if lone && len(c.out) <= smallWrite {
-		// Everything was answered: the connection has room for a small request, and to write it here
-		// saves the time that another goroutine needs to begin.
+	if immediate && c.unacked <= smallWrite { // this cannot block, and saves waking the writer
 		c.write()
 	}
 	more := len(c.out) > 0 && !c.writing
@@ -367,7 +371,7 @@ func (c *Conn) hand(number uint64, reply []byte, refused error) error {
 	}
 	w := c.pending[number]
 	delete(c.pending, number)
-	c.open--
+	c.open, c.unacked = c.open-1, c.unacked-w.size
 	c.endTransfer(number)
 	c.mu.Unlock()
 	if w.to != nil {

@@ -22,6 +22,7 @@ type waiting struct {
 	sent    time.Time     // zero if the request does not time out here
 	timeout time.Duration // from sent
 	mode    waitMode
+	size    int // of the request
 }
 
 // waitMode says what extends the timeout of a request; see [Request].
@@ -36,12 +37,12 @@ const (
 func newWaiting(r *Request, to Receiver) waiting {
 	switch {
 	case r.Timeout > 0 && r.Patient:
-		return waiting{to, time.Now(), r.Timeout, whileAlive}
+		return waiting{to: to, sent: time.Now(), timeout: r.Timeout, mode: whileAlive}
 	case r.Timeout > 0:
-		return waiting{to, time.Now(), r.Timeout, whileProgress}
+		return waiting{to: to, sent: time.Now(), timeout: r.Timeout, mode: whileProgress}
 	case !r.Until.IsZero():
 		now := time.Now()
-		return waiting{to, now, r.Until.Sub(now), untilDeadline}
+		return waiting{to: to, sent: now, timeout: r.Until.Sub(now), mode: untilDeadline}
 	}
 	return waiting{to: to}
 }
