@@ -26,18 +26,18 @@ var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/proposal.go",
 		"if r.write.Agreed() {", "if true {", "12"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
-		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "12"},
+		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "29"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.promise(r.Key, r.Version)", "_ = promised", "600"},
+		"n.promises.promise(r.Key, r.Version)", "_ = promised", "71"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
 		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", "1101"},
-	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "206"},
+	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "1590"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
-		"case len(w.attempts) == 0 ||", "case true ||", "21"},
+		"case len(w.attempts) == 0 ||", "case true ||", "102"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
-		"return w.newest, Overtaken", "return w.newest, Untouched", "29"},
+		"return w.newest, Overtaken", "return w.newest, Untouched", "112"},
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
 		"known := o.find(id)", `known := o.find("")`, "20"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
@@ -45,15 +45,15 @@ var variants = []variant{
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "107"},
+			"if op.Writes() && len(r.ID) > 0 {", "118"},
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "3"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
-		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "9"},
+		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "12"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
-		"case r.blind() && !r.current.record.Deleted:", "case false:", "18"},
+		"case r.blind() && !r.current.record.Deleted:", "case false:", "29"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
-		"current.Writing() == r.Before", "current.Version == r.Before", "17"},
+		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
 		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "8"},
 	{"a write is acknowledged before it is durable", "nodes/nodetest/sim/disk.go",
@@ -61,21 +61,21 @@ var variants = []variant{
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"fenced, others := false, anew{}",
-		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "19"},
+		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "70"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
-		"\treturn found\n", "\treturn found && false\n", "374"},
+		"\treturn found\n", "\treturn found && false\n", "142"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"return r.settleLater(ctx, record.Key)", "return nil", "17"},
+		"return r.settleLater(ctx, record.Key)", "return nil", "31"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "256"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "224"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "69"},
+		"case v.Over():", "case true:", "167"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "513"},
+		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "32"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "1329"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "32"},
 }
 
 // apiece are rules for owners that decide each for itself.
@@ -85,7 +85,7 @@ var apiece = []variant{
 	{"a write is undone where one owner refuses it", "events/quorum/quorum.go",
 		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "568"},
 	{"a delete hides nothing that another owner had", "events/quorum/operation.go",
-		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "2"},
+		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "28"},
 }
 
 // clocks are rules for wall clocks that are wrong.
@@ -109,9 +109,9 @@ var sleeping = []variant{
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
 		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "108"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
-		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "274"},
+		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "518"},
 	{"that a value has ended is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "13"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "32"},
 }
 
 // ages are rules for what "a while ago" means then.
@@ -134,28 +134,28 @@ var single = []variant{
 var folders = []variant{
 	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "2"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "27"},
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "21"},
 }
 
 // transactions are rules by which several keys change in one step.
 var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
-		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "11"},
+		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "2"},
+		"forEach(len(changes), t.validate, done)", "done(nil)", "19"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
 		"if err != nil && committed {", "if false {", "119"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
-		"primary.replace(primary.store())", "primary.store()", "512"},
+		"primary.replace(primary.store())", "primary.store()", "26"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
 		"k.abort(primary, done)", "k.release(in, false, done)", "512"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "2"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "47"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
 var batches = []variant{
 	{"a later get of a pipeline returns an older value", "nodes/coordinator/outcome.go",
-		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "153"},
+		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "163"},
 	{"a transaction does not check the keys that it has read", "nodes/transaction.go",
 		"hold = hold && b.prepareUpdate(i, u, &current)",
 		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "890"},
@@ -170,7 +170,7 @@ var stalls = []variant{
 var healing = []variant{
 	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "14"},
 	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
-		"case !isMajority(nodes-len(silent), nodes):", "case false:", "5"},
+		"case !isMajority(nodes-len(silent), nodes):", "case false:", "11"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
