@@ -3,8 +3,6 @@ package nodes
 import (
 	"slices"
 
-	"github.com/zeebo/xxh3"
-
 	"dht/events"
 	"dht/nodes/placement"
 )
@@ -45,7 +43,7 @@ func (p *promises) beginMap() {
 func (p *promises) ofNewKey(key []byte) events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	hash := xxh3.Hash(key)
+	hash := promiseHash(key)
 	floor, bit := p.floor, hash%absorbedBits
 	if m := p.sinceMap; m != nil && m.absorbed[bit/8]&(1<<(bit%8)) == 0 {
 		floor = m.floor

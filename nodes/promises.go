@@ -1,10 +1,9 @@
 package nodes
 
 import (
+	"hash/fnv"
 	"sync"
 	"time"
-
-	"github.com/zeebo/xxh3"
 
 	"dht/events"
 )
@@ -50,6 +49,13 @@ func newPromises(s Store) *promises {
 	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[uint64]events.Version{}}
 }
 
+// promiseHash returns the index of key in promises.keys.
+func promiseHash(key []byte) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write(key)
+	return h.Sum64()
+}
+
 // Promised returns the ballot that the node has promised for key.
 func (n *Node) Promised(key []byte) events.Version { return n.promises.of(key) }
 
@@ -57,7 +63,7 @@ func (n *Node) Promised(key []byte) events.Version { return n.promises.of(key) }
 func (p *promises) of(key []byte) events.Version {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return later(p.keys[xxh3.Hash(key)], p.floor)
+	return later(p.keys[promiseHash(key)], p.floor)
 }
 
 // isEmpty reports whether nothing was ever promised.
@@ -77,7 +83,7 @@ func (p *promises) promise(key []byte, v events.Version) {
 		p.sinceMap.absorb(p.keys)
 		clear(p.keys)
 	}
-	if hash := xxh3.Hash(key); v.Compare(later(p.keys[hash], p.floor)) > 0 {
+	if hash := promiseHash(key); v.Compare(later(p.keys[hash], p.floor)) > 0 {
 		p.keys[hash] = v
 	}
 }
