@@ -31,7 +31,7 @@
 // wait. A failed sync is never retried: nothing more is written or acknowledged, and [Journal.Failed] tells the process
 // to exit.
 //
-// The lock and the active segment are checked by name before a batch, at most every 10 ms; the directory and the sealed
+// The lock and the active segment are checked by name before a batch, at most every 2 ms; the directory and the sealed
 // segments before a merge, and once a minute. If one was moved, removed, replaced or resized, writes stop. Reads
 // continue, because the process may hold the only remaining copy.
 //

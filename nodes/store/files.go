@@ -259,7 +259,7 @@ func (f *files) remember() {
 // lookEvery is how long the journal writes on before it looks again: what is
 // acknowledged in that time after a removal is as lost as what was a moment before it.
 // To look before each sync made a put by one writer cost half as much again.
-const lookEvery = 10 * time.Millisecond
+const lookEvery = 2 * time.Millisecond
 
 // look stops the journal when the lock and the active segment are not in the place
 // of the folder any more. The folder itself needs no look, for it has both.
