@@ -16,8 +16,8 @@ func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
 }
 
-// FarCoordinator returns the node that decides the writes of the smallest key, if that of every key is far from the
-// local node and this one responds. Otherwise it returns "". It may block for a round trip.
+// FarCoordinator returns the node that should run a transaction on keys: the coordinator of the smallest key. It
+// returns "" if any key has a near coordinator, or if that node does not respond. It may block for a round trip.
 func (c *Coordinator) FarCoordinator(keys [][]byte) string {
 	m := c.Node.Map()
 	of := func(key []byte) string { return m.NodeName(c.preferred(m, m.Owners(key, nil), kindWrite)[0]) }

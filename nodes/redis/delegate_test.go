@@ -125,9 +125,12 @@ func TestDelegate_LostReply(t *testing.T) {
 	s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
 		redistest.Options{Peers: map[string]string{"linux": hangsUp}, Timeout: 20 * time.Second})
 	v := connectFar(t, c, "mac", s.Addr().String())
-	for _, c := range [][2]string{{"EVAL 'return 1' 1 l", "-UNKNOWN linux "}, {"EVAL_RO 'return 1' 1 l", "-OWNEROFFLINE "}} {
-		if got := v.ask(c[0]); !strings.HasPrefix(got, c[1]) {
-			t.Errorf("%s: %q, want %q", c[0], got, c[1])
+	for _, tt := range []struct{ command, want string }{
+		{"EVAL 'return 1' 1 l", "-UNKNOWN linux "},
+		{"EVAL_RO 'return 1' 1 l", "-OWNEROFFLINE "},
+	} {
+		if got := v.ask(tt.command); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%s: %q, want %q", tt.command, got, tt.want)
 		}
 	}
 }
