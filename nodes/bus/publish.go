@@ -34,11 +34,20 @@ func (p *Publisher) Observe(op events.Op, reqs []events.Request, answers []event
 	if op == events.OpKeys {
 		answers = answers[len(answers)-1:]
 	}
-	admitted := p.watch.admit(len(answers), p.clock.Now())
-	for i := range answers[:admitted] {
+	shown := make([]int, 0, len(answers))
+	for i := range answers {
+		if op != events.OpGet || !isInternalGet(&reqs[i]) {
+			shown = append(shown, i)
+		}
+	}
+	for _, i := range shown[:p.watch.admit(len(shown), p.clock.Now())] {
 		p.Notify(answerEvent(op, &reqs[i], &answers[i], took))
 	}
 }
+
+// isInternalGet reports whether a get is a node's own, or the second round of a client's. One that has an ID was sent
+// on the bus, where an observer has seen it and awaits its answer.
+func isInternalGet(r *events.Request) bool { return (r.Raw || r.To != "") && len(r.ID) == 0 }
 
 // publishLoss reports the number of answers that were not published.
 func (p *Publisher) publishLoss(n int64) { p.Notify(events.Event{Type: events.EventLost, Lost: n}) }

@@ -125,3 +125,25 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 		t.Errorf("stored as %s, answered as %s", stored, answered)
 	}
 }
+
+// A get whose owners disagree goes to a coordinator, which reads them again. A monitor must show it only once.
+func TestServer_PublishesOnlyTheFirstRoundOfAGet(t *testing.T) {
+	t.Parallel()
+	b, m := one(t)
+	conn := connect(t, b)
+	server, node := newServer(t, connect(t, b), m, "linux")
+	begin(t, server)
+	heard := listen(t, conn)
+	batchInterval(t, conn, "dht.watch", "", 1)
+	node.Do(events.OpGet, []events.Request{
+		{Key: []byte("coordinated"), To: "linux"},
+		{Key: []byte("raw"), Raw: true},
+		{Key: []byte("first round")},
+		{Key: []byte("on the bus"), Raw: true, ID: []byte("1")},
+	}, func([]events.Answer) {})
+	for _, want := range []string{"first round", "on the bus"} {
+		if _, e := heard.next(); e.Type != events.EventAnswer || string(e.Key) != want {
+			t.Errorf("got event %s for key %q, want an answer for %q", e.Type, e.Key, want)
+		}
+	}
+}
