@@ -23,7 +23,7 @@ func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options)
 	r.Limit = 0
 	node := o.longValueAt
 	m, _ := c.cachedMap()
-	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !c.links.completesRequests(node) {
+	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !c.canComplete(ctx, node) {
 		return c.retryBroadcast(ctx, events.OpGet, r, o)
 	}
 	direct := r
@@ -40,6 +40,20 @@ func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options)
 		return c.retryBroadcast(ctx, events.OpGet, r, o)
 	}
 	return c.directResult(events.OpGet, &a, r.Key, m, o)
+}
+
+// canComplete reports whether a node that has just answered a broadcast supports [events.Request.Outcome]. A new client
+// has the infos of only two nodes, so it may have to request this one's.
+func (c *Client) canComplete(ctx context.Context, node string) bool {
+	if c.isUp(node) && c.links.completesRequests(node) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node)/2)
+	defer cancel()
+	if info, _ := c.requestInfo(ctx, node); info != nil {
+		c.handleInfo(info, time.Now())
+	}
+	return c.isUp(node) && c.links.completesRequests(node)
 }
 
 // earlyGet is a broadcast get that is sent together with the first request for the map, which saves a round trip. Its

@@ -14,6 +14,7 @@ import (
 
 	"dht/broker/network"
 	"dht/client"
+	"dht/client/dhttest"
 	"dht/events"
 	"dht/events/link"
 	"dht/events/quorum"
@@ -367,5 +368,36 @@ func TestTCP_LongValueDoesNotDelayShortRequests(t *testing.T) {
 	others.Wait()
 	if err != nil || meanwhile < 8 {
 		t.Errorf("%v; %d short requests ended meanwhile", err, meanwhile)
+	}
+}
+
+// A new client has the infos of only two nodes. Whichever owner answers its first get, only one sends the long value.
+func TestBroadcast_NewClientReceivesALongValueOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := dhttest.NewCluster(t, 5, dhttest.Copies(3))
+	key, value := []byte("long"), make([]byte, 200_000)
+	if _, err := c.Client().Put(t.Context(), key, value, client.Level(events.LevelAll)); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 40 {
+		conn, err := client.Dial(client.Options{Servers: []string{c.Nodes[i%len(c.Nodes)].NATS}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(conn.Close)
+		cl, err := client.Connect(client.Options{Conn: conn, Route: client.RouteBroadcast, Timeout: time.Minute})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := cl.Get(t.Context(), key)
+		if err := errors.Join(err, cl.Close()); err != nil || len(got.Value) != len(value) {
+			t.Fatalf("got %d bytes, %v", len(got.Value), err)
+		}
+		if received := conn.Stats().InBytes; received >= uint64(2*len(value)) {
+			t.Fatalf("client %d received %d bytes for a value of %d", i, received, len(value))
+		}
 	}
 }
