@@ -157,19 +157,23 @@ func lateAfter(begun time.Time) func() bool {
 	return func() bool { return quorum.IsLate(begun, time.Now()) }
 }
 
+// usualHead is enough for the fields of most requests, apart from the key and the value.
+const usualHead = 128
+
 // sendBroadcast sends b to every node and collects answers until b needs no more. It returns the number of times that
 // the message was sent.
 func (c *Client) sendBroadcast(ctx context.Context, b *broadcast, o *options) (sent int, err error) {
 	defer b.stopTimer()
-	text := events.AppendRequests(nil, *b.ask.Request)
+	r := b.ask.Request
+	text := r.AppendTo(make([]byte, 0, len(r.Key)+len(r.Value)+usualHead), true)
 	m := idempotentMessage(b.ask.Op, text)
 	if limit := c.transport.MaxMessage(); len(text) > limit {
 		const why = "%w: a value of %d bytes with a key of %d exceeds the NATS message limit of %d"
-		return 0, fmt.Errorf(why, events.ErrTooLarge, len(b.ask.Request.Value), len(b.ask.Request.Key), limit)
+		return 0, fmt.Errorf(why, events.ErrTooLarge, len(r.Value), len(r.Key), limit)
 	}
 	m.Again = nil
 	// A coordinator deduplicates requests. Without one, an update must not be resent, since it depends on the value.
-	if b.ask.Op != events.OpUpdate || b.ask.Request.To != "" {
+	if b.ask.Op != events.OpUpdate || r.To != "" {
 		m.Again = b.encodeResend
 	}
 	m.Reached = b.recordReachability

@@ -36,14 +36,17 @@ func (n *snapshot) list(op events.Op, r *events.Request) []events.Answer {
 	return n.keys(r)
 }
 
-// get answers gets from the store. It does not read values that would not fit into the reply.
+// get answers gets from the store. Of several values, it does not read those that would not fit into the reply.
 func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time) []events.Answer {
 	date := n.Calendar.At(now)
 	answers := answersIn(buf, len(reqs))
-	if limit := reqs[0].Limit; len(reqs) == 1 && !reqs[0].Head && (limit == 0 || limit >= events.MaxValue) {
-		if verdict, may := n.needsStoreLookup(&reqs[0], &answers[0], now); may {
-			record, err := n.Store.Get(reqs[0].Key)
-			answers[0] = n.answerRecord(&record, err, &reqs[0], verdict, now, date)
+	if r, a := &reqs[0], &answers[0]; len(reqs) == 1 && !r.Head {
+		if verdict, may := n.needsStoreLookup(r, a, now); may {
+			record, err := n.Store.Get(r.Key)
+			*a = n.answerRecord(&record, err, r, verdict, now, date)
+		}
+		if r.Limit > 0 && len(a.Value) > r.Limit {
+			n.omitValue(a, len(a.Value), r)
 		}
 		return answers
 	}
@@ -73,7 +76,7 @@ type lookup struct {
 	omitted bool // the value does not fit into the reply
 }
 
-// reading is the state of a message of several gets, or of a get with a size limit. Instances are pooled.
+// reading is the state of a message of several gets, or of a get without the value. Instances are pooled.
 type reading struct {
 	node      *snapshot
 	reqs      []events.Request
