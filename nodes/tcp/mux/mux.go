@@ -137,6 +137,8 @@ type Request struct {
 // Send asks; r.Message is not used after it has returned. An error is a [*Error], and then nothing was sent and to is
 // not called.
 func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
+	w := newWaiting(&r, to)
+	w.size = len(r.Message) + frameOverhead
 	c.mu.Lock()
 	switch {
 	case c.err != nil:
@@ -149,8 +151,6 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		return 0, &Error{Cause: err}
 	}
 	immediate := (c.open == 0 || r.Batched) && !c.writing && len(c.out) == 0
-	w := newWaiting(&r, to)
-	w.size = len(r.Message) + frameOverhead
 	if c.open == 0 {
 		c.unacked = 0 // it may still count requests that were given up
 	}
