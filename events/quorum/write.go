@@ -143,6 +143,9 @@ func (w *Write) Heard() events.Version { return w.heard }
 // Attempted reports whether the write may have taken effect somewhere.
 func (w *Write) Attempted() bool { return len(w.attempts) > 0 }
 
+// Withdraw forgets the attempts. The caller must know that no node has stored any of them, and that none will.
+func (w *Write) Withdraw() { w.attempts = nil }
+
 // Missing lists the nodes that have not answered in this phase.
 func (w *Write) Missing() []string {
 	names := make([]string, 0, len(w.votes))

@@ -29,7 +29,8 @@ type Peer interface {
 	Send(op events.Op, reqs []events.Request, done func([]events.Answer, error))
 }
 
-// Reliable is implemented by a [Peer] that may know that it reports every lost message, as a TCP connection does.
+// Reliable is implemented by a [Peer] that may know that it delivers a message at most once, and reports every loss,
+// as a TCP connection does.
 type Reliable interface{ Reliable() bool }
 
 // Wait says how long a message of requests is awaited. A request with [events.Request.Left] has a deadline. Any other

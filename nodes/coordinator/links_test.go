@@ -2,10 +2,12 @@ package coordinator_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -231,6 +233,48 @@ func TestLinks_FarRequestForAHotKey(t *testing.T) {
 			}
 		})
 	}
+}
+
+// When a link becomes slow, the near nodes take a hot key over while the far node still has writes of it in flight.
+// These must be executed exactly once, and not end as unknown.
+func TestLinks_HotKeyIsTakenOver(t *testing.T) {
+	for _, clients := range [][]string{{"linux"}, {"linux", "linux", "mac"}, {"linux", "linux", "android", "android"}} {
+		for _, near := range []time.Duration{0, time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWAN(t, time.Millisecond, 0, true)
+				time.AfterFunc(near, func() {
+					w.mu.Lock()
+					defer w.mu.Unlock()
+					w.roundTrip = 400 * time.Millisecond
+				})
+				var running sync.WaitGroup
+				var added atomic.Int64
+				for i, at := range slices.Repeat(clients, 2) {
+					running.Go(func() {
+						for end, n := time.Now().Add(20*time.Second), 0; time.Now().Before(end); n++ {
+							time.Sleep(time.Duration(20+17*i) * time.Millisecond)
+							add := events.Request{Key: []byte("a"), Value: []byte("1"), Update: events.UpdateAdd}
+							err := errors.Join(w.do(at, events.OpPut, put(fmt.Sprint("alm"[n%3:][:1], i, n), "v")),
+								w.do(at, events.OpUpdate, add))
+							if err != nil {
+								t.Errorf("clients at %v, near for %v: %v", clients, near, err)
+							}
+							added.Add(1)
+						}
+					})
+				}
+				running.Wait()
+				w.want(t, "linux", events.OpGet, put("a", ""), fmt.Sprint("found ", added.Load()))
+			})
+		}
+	}
+}
+
+// do executes a request through a node, and returns its error.
+func (w *wan) do(at string, op events.Op, r events.Request) error {
+	outcome := make(chan error, 1)
+	w.byName[at].Do(op, r, 0, func(_ events.Answer, err error) { outcome <- err })
+	return <-outcome
 }
 
 // A value that takes ten times the default timeout is stored, and crosses the link once for each other owner.

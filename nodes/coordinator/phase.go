@@ -19,6 +19,7 @@ type phaseMessage struct {
 	phase     quorum.Phase
 	ballot    events.Version
 	needValue bool // no owner may omit the value
+	localLast bool // the local node gets it only after another owner has stored it; see [proposal.isQuorumFar]
 }
 
 // transmission is a message, and the owners to send it to.
@@ -41,7 +42,7 @@ const (
 func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key, q.Map = r.register.key, r.m.ID()
 	r.message = &phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
-		needValue: r.needValue}
+		needValue: r.needValue, localLast: op == events.OpAccept && r.isQuorumFar()}
 	r.sends, r.sentTo = 0, r.sentTo[:0]
 	r.resend()
 }
@@ -69,13 +70,31 @@ func (r *proposal) resend() {
 		c := r.register.proposer // wake in time to extend the deadline
 		wait = max(minResendDelay, min(2*wait, c.defaultTimeout(c.Node.Clock.Now())/2))
 	}
-	nodes = slices.DeleteFunc(nodes, r.isInFlight)
+	r.transmit(slices.DeleteFunc(nodes, func(name string) bool {
+		return r.isInFlight(name) || a.localLast && name == r.register.proposer.Node.Name
+	}))
+	r.after(wait, (*proposal).resend)
+}
+
+// transmit sends the message of the current phase to nodes, once the mutex is released.
+func (r *proposal) transmit(nodes []string) {
 	r.sentTo = append(r.sentTo, nodes...)
-	if a.op == events.OpAccept {
+	if r.message.op == events.OpAccept {
 		r.mayStore += len(nodes)
 	}
-	r.unsent = transmission{a, nodes}
-	r.after(wait, (*proposal).resend)
+	r.unsent = transmission{r.message, nodes}
+}
+
+// isQuorumFar reports whether every quorum includes a far owner. A nearer proposer may then overtake an accept in
+// transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
+func (r *proposal) isQuorumFar() bool {
+	c, near := r.register.proposer, 1
+	for _, name := range r.owners {
+		if name != c.Node.Name && c.router.health(name) == healthy && !link.IsFar(c.link(name).RoundTrip(), 0) {
+			near++
+		}
+	}
+	return near < r.need
 }
 
 // hedgeDelay returns the longest hedge delay of the named nodes.
@@ -302,6 +321,9 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 		if readOnly {
 			r.mayStore--
 		}
+		if to.op == events.OpAccept && a.Status == events.StatusSuperseded {
+			r.countRejection(a.Node)
+		}
 		switch verdict := r.verdict(); {
 		case readOnly && r.mayStore == 0:
 			r.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
@@ -311,7 +333,23 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 			r.advance(verdict)
 		case verdict == quorum.Open && r.sends == 1 && to.phase == quorum.Preparing && r.write.Refused():
 			r.resend() // the other owners' promises are needed after all
+		case verdict == quorum.Open && to == r.message && to.localLast && a.Status == events.StatusStored:
+			if self := g.proposer.Node.Name; slices.Contains(r.owners, self) && !slices.Contains(r.sentTo, self) {
+				r.transmit([]string{self})
+			}
 		}
 	}
 	g.unlockAndRun()
+}
+
+// countRejection records that a node has rejected an accept. Once all are rejected, the requests have had no effect,
+// and may be evaluated again or go to another coordinator.
+func (r *proposal) countRejection(name string) {
+	if !r.register.proposer.router.node(name).isReliable() { // it may have stored a duplicate
+		return
+	}
+	if r.rejected++; r.rejected == r.mayStore {
+		r.write.Withdraw()
+		r.attempts = nil
+	}
 }

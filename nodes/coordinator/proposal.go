@@ -30,6 +30,7 @@ type proposal struct {
 	attempts  []attempt // records sent in earlier accept phases, which may have been chosen
 	next      events.Version
 	mayStore  int  // accepts that were sent, less those refused as read-only
+	rejected  int  // accepts that an owner has rejected for a higher ballot
 	needValue bool // every owner must return the value
 
 	unsent       transmission  // sent when the mutex is released

@@ -153,9 +153,15 @@ func (r *router) remeasure(now time.Time) {
 // isTransferring reports whether long messages are on their way to or from the node.
 func (n *node) isTransferring() bool { return n.link().InFlight() > 0 }
 
+// isReliable reports whether messages to the node are neither duplicated nor lost silently.
+func (n *node) isReliable() bool {
+	p, ok := n.peer.(Reliable)
+	return n.name == n.router.self || ok && p.Reliable()
+}
+
 // mayHaveLost reports whether an unanswered request of kind k may never arrive, so that it is worth sending again.
 func (n *node) mayHaveLost(k kind) bool {
-	if p, ok := n.peer.(Reliable); ok && p.Reliable() || n.name == n.router.self || n.isTransferring() {
+	if n.isReliable() || n.isTransferring() {
 		return false
 	}
 	q := &n.queues[k]

@@ -102,6 +102,12 @@ func (p peer) timeout(reqs []events.Request) time.Duration {
 	}
 }
 
+// Reliable implements [coordinator.Reliable]. A cut link is reported by a timeout, as over TCP.
+func (p peer) Reliable() bool {
+	w := &p.life.machine.weather
+	return w.twice == 0 && w.loss == 0
+}
+
 // Send implements [coordinator.Peer].
 func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	from := p.life.machine

@@ -26,7 +26,7 @@ var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/proposal.go",
 		"if r.write.Agreed() {", "if true {", "12"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
-		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "29"},
+		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "71"},
 	{"an owner promises nothing", "nodes/vote.go",
 		"n.promises.promise(r.Key, r.Version)", "_ = promised", "71"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
@@ -35,7 +35,9 @@ var variants = []variant{
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
-		"case len(w.attempts) == 0 ||", "case true ||", "102"},
+		"case len(w.attempts) == 0 ||", "case true ||", "112"},
+	{"one rejection withdraws an attempt", "nodes/coordinator/phase.go",
+		"r.rejected == r.mayStore {", "true {", "205"},
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
 		"return w.newest, Overtaken", "return w.newest, Untouched", "112"},
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
@@ -45,9 +47,9 @@ var variants = []variant{
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "118"},
+			"if op.Writes() && len(r.ID) > 0 {", "160"},
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
-		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "3"},
+		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "4"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
 		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "12"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
@@ -61,17 +63,17 @@ var variants = []variant{
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"fenced, others := false, anew{}",
-		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "70"},
+		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "43"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
 		"\treturn found\n", "\treturn found && false\n", "142"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
-		"return r.settleLater(ctx, record.Key)", "return nil", "31"},
+		"return r.settleLater(ctx, record.Key)", "return nil", "9"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "224"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "13"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "167"},
+		"case v.Over():", "case true:", "69"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
 		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "32"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
@@ -119,7 +121,7 @@ var ages = []variant{
 	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
 		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "14"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
-		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "15"},
+		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "9"},
 }
 
 // single are rules for keys that have one copy.
@@ -134,7 +136,7 @@ var single = []variant{
 var folders = []variant{
 	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "2"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "21"},
+		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "97"},
 }
 
 // transactions are rules by which several keys change in one step.
@@ -149,13 +151,13 @@ var transactions = []variant{
 		"primary.replace(primary.store())", "primary.store()", "26"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
 		"k.abort(primary, done)", "k.release(in, false, done)", "512"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "47"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "41"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
 var batches = []variant{
 	{"a later get of a pipeline returns an older value", "nodes/coordinator/outcome.go",
-		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "163"},
+		"return b.monotonic(i, a, late)", "return b.monotonic(i, a, late && false)", "474"},
 	{"a transaction does not check the keys that it has read", "nodes/transaction.go",
 		"hold = hold && b.prepareUpdate(i, u, &current)",
 		"hold = hold && (u.Update == events.UpdateRead || b.prepareUpdate(i, u, &current))", "890"},
