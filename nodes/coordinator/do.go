@@ -347,7 +347,7 @@ func (p *pending) complete(o quorum.Outcome) {
 	p.reply(a, err)
 }
 
-// redirect gives a request without a deadline to a second coordinator, if the first has failed because it is remote.
+// redirect gives a request without a deadline to a second coordinator, if the first has failed because it is far.
 // It reports whether it did. A batch redirects its writes itself, to keep their order.
 func (p *pending) redirect(err error) bool {
 	isGet, asked := p.need > 0, p.operation.Ask().Request

@@ -254,10 +254,11 @@ func TestLinks_HotKeyIsTakenOver(t *testing.T) {
 						for end, n := time.Now().Add(20*time.Second), 0; time.Now().Before(end); n++ {
 							time.Sleep(time.Duration(20+17*i) * time.Millisecond)
 							add := events.Request{Key: []byte("a"), Value: []byte("1"), Update: events.UpdateAdd}
+							begun := time.Now()
 							err := errors.Join(w.do(at, events.OpPut, put(fmt.Sprint("alm"[n%3:][:1], i, n), "v")),
 								w.do(at, events.OpUpdate, add))
-							if err != nil {
-								t.Errorf("clients at %v, near for %v: %v", clients, near, err)
+							if took := time.Since(begun); err != nil || took > 7*time.Second {
+								t.Errorf("clients at %v, near for %v: %v after %v", clients, near, err, took)
 							}
 							added.Add(1)
 						}

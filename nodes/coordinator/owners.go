@@ -36,12 +36,18 @@ func (c *Coordinator) FarCoordinator(keys [][]byte) string {
 	return name
 }
 
-// hasBetterCoordinator reports whether r has failed without effect at a coordinator that has turned out to be remote.
-// Such a node loses every round to a nearer proposer.
+// hasBetterCoordinator reports whether r has failed without effect at a coordinator that is passed over by now.
 func (c *Coordinator) hasBetterCoordinator(r *events.Request, err error) bool {
-	view := c.Node.Members().View()
-	return events.CodeOf(err) == events.ErrOwnerOffline && slices.Contains(view.Remote, r.To) &&
-		r.Map == view.Map.ID() && !slices.Contains(view.Remote, c.coordinators(view.Map, r.Key)[0])
+	m := c.Node.Map()
+	return events.CodeOf(err) == events.ErrOwnerOffline && r.To != "" && r.Map == m.ID() && c.isPassedOver(m, r.Key, r.To)
+}
+
+// isPassedOver reports whether an owner has turned out to be remote or far, unlike the key's preferred coordinator. It
+// would lose every round to that one.
+func (c *Coordinator) isPassedOver(m *placement.Map, key []byte, owner string) bool {
+	remote, best := c.Node.Members().View().Remote, c.coordinators(m, key)[0]
+	isFar := link.IsFar(c.Proposer.link(owner).SteadyDistance(), c.Proposer.link(best).SteadyDistance())
+	return (slices.Contains(remote, owner) || isFar) && !slices.Contains(remote, best)
 }
 
 // preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come

@@ -317,11 +317,20 @@ func (r *proposal) retry() {
 	r.failedRounds++
 	r.extend()
 	hopeless := r.failedRounds > maxFailedRounds && !r.write.Attempted() && !r.quorumIsUp()
-	if hopeless || !c.Node.Clock.Now().Add(pause).Before(r.deadline) {
+	if hopeless || r.shouldYield() || !c.Node.Clock.Now().Add(pause).Before(r.deadline) {
 		r.fail(r.timeoutError())
 		return
 	}
 	r.after(pause, (*proposal).prepare)
+}
+
+// shouldYield reports whether the proposal keeps losing over a slow link, and has had no effect. It then fails before
+// its timeout, so that the senders turn to the better coordinator. They do not for a request with a deadline.
+func (r *proposal) shouldYield() bool {
+	c, key := r.register.proposer, r.register.key
+	return r.failedRounds > 1 && r.write.Refused() && !r.write.Attempted() && r.isQuorumFar() && !isMapKey(key) &&
+		!slices.ContainsFunc(r.requests, func(q *request) bool { return q.r.Left > 0 }) &&
+		c.engine.isPassedOver(r.m, key, c.Node.Name)
 }
 
 // quorumDistance returns the round trip to the nearest quorum, which is the least that a competing phase takes.
