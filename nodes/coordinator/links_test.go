@@ -271,6 +271,23 @@ func TestLinks_HotKeyIsTakenOver(t *testing.T) {
 	}
 }
 
+// One late answer is enough for a proposer to prefer another owner, although the distance is still short.
+func TestLinks_PrepareAvoidsALateOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		w.warmUp(t)
+		w.Nodes["linux"].Members().Link("android").Observe(w.Now().Add(-400*time.Millisecond), w.Now())
+		answered := make(chan []events.Answer, 1)
+		w.byName["linux"].Proposer.Do(events.OpPut, []events.Request{{Key: []byte("a"), To: "linux"}},
+			func(a []events.Answer) { answered <- a })
+		status := (<-answered)[0].Status
+		prepares := w.take(func(r wanRequest) bool { return r.op == events.OpPrepare })
+		if status != events.StatusStored || len(prepares) != 1 || prepares[0].to != "mac" {
+			t.Errorf("%s after the prepares %+v, want one to mac", status, prepares)
+		}
+	})
+}
+
 // do executes a request through a node, and returns its error.
 func (w *wan) do(at string, op events.Op, r events.Request) error {
 	outcome := make(chan error, 1)

@@ -85,12 +85,12 @@ func (r *proposal) transmit(nodes []string) {
 	r.unsent = transmission{r.message, nodes}
 }
 
-// isQuorumFar reports whether every quorum includes a far owner. A nearer proposer may then overtake an accept in
+// isQuorumFar reports whether every quorum includes a far or slow owner. A nearer proposer may then overtake an accept in
 // transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
 func (r *proposal) isQuorumFar() bool {
 	c, near := r.register.proposer, 1
 	for _, name := range r.owners {
-		if name != c.Node.Name && c.router.health(name) == healthy && !link.IsFar(c.link(name).RoundTrip(), 0) {
+		if name != c.Node.Name && c.router.node(name).answersPromptly() {
 			near++
 		}
 	}
@@ -147,12 +147,20 @@ func (r *proposal) quorumIsUp() bool {
 	return n >= r.need
 }
 
-// minimalQuorum returns the nearest owners that are up and form a quorum, or all of nodes if there are too few.
+// minimalQuorum returns the nearest owners that are up and form a quorum, or all of nodes if there are too few. Those
+// that answer promptly come first, because a link that has just become slow still has a short distance.
 func (r *proposal) minimalQuorum(nodes []string) []string {
 	c := r.register.proposer
 	now, left := c.Node.Clock.Now(), r.need
-	asked := make([]string, 0, len(nodes))
-	for _, name := range c.nearestFirst(nodes, now) {
+	asked, ranked := make([]string, 0, len(nodes)), c.nearestFirst(nodes, now)
+	lateness := func(name string) int {
+		if c.router.node(name).answersPromptly() {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(ranked, func(a, b string) int { return lateness(a) - lateness(b) })
+	for _, name := range ranked {
 		switch {
 		case name == c.Node.Name:
 			left--

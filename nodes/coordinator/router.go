@@ -153,6 +153,16 @@ func (r *router) remeasure(now time.Time) {
 // isTransferring reports whether long messages are on their way to or from the node.
 func (n *node) isTransferring() bool { return n.link().InFlight() > 0 }
 
+// answersPromptly reports whether the node's latest answers were all quick. Unlike the distance, that changes with the
+// first late one.
+func (n *node) answersPromptly() bool {
+	if n.name == n.router.self {
+		return true
+	}
+	l := n.link()
+	return peerHealth(n.health.Load()) == healthy && l.HedgeDelay() == link.MinHedgeDelay && !link.IsFar(l.RoundTrip(), 0)
+}
+
 // isReliable reports whether messages to the node are neither duplicated nor lost silently.
 func (n *node) isReliable() bool {
 	p, ok := n.peer.(Reliable)
