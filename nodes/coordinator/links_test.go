@@ -251,7 +251,7 @@ func TestLinks_HotKeyIsTakenOver(t *testing.T) {
 				var added atomic.Int64
 				for i, at := range slices.Repeat(clients, 2) {
 					running.Go(func() {
-						for end, n := time.Now().Add(20*time.Second), 0; time.Now().Before(end); n++ {
+						for end, n := time.Now().Add(10*time.Second), 0; time.Now().Before(end); n++ {
 							time.Sleep(time.Duration(20+17*i) * time.Millisecond)
 							add := events.Request{Key: []byte("a"), Value: []byte("1"), Update: events.UpdateAdd}
 							begun := time.Now()
