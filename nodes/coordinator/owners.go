@@ -39,7 +39,8 @@ func (c *Coordinator) FarCoordinator(keys [][]byte) string {
 // hasBetterCoordinator reports whether r has failed without effect at a coordinator that is passed over by now.
 func (c *Coordinator) hasBetterCoordinator(r *events.Request, err error) bool {
 	m := c.Node.Map()
-	return events.CodeOf(err) == events.ErrOwnerOffline && r.To != "" && r.Map == m.ID() && c.isPassedOver(m, r.Key, r.To)
+	return events.CodeOf(err) == events.ErrOwnerOffline && r.To != "" && r.Map == m.ID() &&
+		c.isPassedOver(m, r.Key, r.To)
 }
 
 // isPassedOver reports whether an owner has turned out to be remote or far, unlike the key's preferred coordinator. It

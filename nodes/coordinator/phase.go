@@ -85,8 +85,8 @@ func (r *proposal) transmit(nodes []string) {
 	r.unsent = transmission{r.message, nodes}
 }
 
-// isQuorumFar reports whether every quorum includes a far or slow owner. A nearer proposer may then overtake an accept in
-// transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
+// isQuorumFar reports whether every quorum includes a far or slow owner. A nearer proposer may then overtake an accept
+// in transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
 func (r *proposal) isQuorumFar() bool {
 	c, near := r.register.proposer, 1
 	for _, name := range r.owners {

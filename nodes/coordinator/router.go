@@ -160,7 +160,8 @@ func (n *node) answersPromptly() bool {
 		return true
 	}
 	l := n.link()
-	return peerHealth(n.health.Load()) == healthy && l.HedgeDelay() == link.MinHedgeDelay && !link.IsFar(l.RoundTrip(), 0)
+	return peerHealth(n.health.Load()) == healthy && l.HedgeDelay() == link.MinHedgeDelay &&
+		!link.IsFar(l.RoundTrip(), 0)
 }
 
 // isReliable reports whether messages to the node are neither duplicated nor lost silently.
