@@ -84,7 +84,7 @@ type Request struct {
 	// Inline asks keys to include values of up to [MaxInline] bytes. Nodes of earlier versions ignore it.
 	Inline bool
 
-	// Repair says that the node asks itself, to have what it should. It never travels.
+	// Repair marks a request of the node's own repair, or a copy that it serves while it refills. It never travels.
 	Repair bool
 
 	// Alone says that no other owner is asked for the same get. It never travels.

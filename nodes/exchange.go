@@ -215,6 +215,7 @@ func (x *exchange) get(keys []reconcile.Entry, done func([]reconcile.Entry)) {
 	for i := range entries {
 		if entries[i].State == reconcile.OK {
 			get := events.Request{Key: entries[i].Key, Head: !x.q.Values, Raw: true, Cause: events.CauseCopy}
+			get.Repair = x.q.Values && x.Refilling() // or two nodes that refill could wait for each other's records
 			reqs, indices = append(reqs, get), append(indices, i)
 		}
 	}
@@ -292,7 +293,8 @@ func (x *exchange) execute(op events.Op, reqs []events.Request, done func([]even
 			x.fail(err)
 			return
 		}
-		reqs[i].Map, reqs[i].Left, reqs[i].Repair, reqs[i].Brief = x.outer.Map, x.outer.Left, x.outer.Repair, true
+		reqs[i].Map, reqs[i].Left, reqs[i].Brief = x.outer.Map, x.outer.Left, true
+		reqs[i].Repair = reqs[i].Repair || x.outer.Repair
 	}
 	x.do(op, reqs, nil, math.MaxInt64, func(answers []events.Answer) {
 		if i := slices.IndexFunc(answers, reconcile.Fails); i >= 0 {

@@ -104,6 +104,34 @@ func TestRefill_BesideNodesWithoutFences(t *testing.T) {
 	})
 }
 
+// Two nodes that refill at the same time may each hold a record that no other has any more. Both finish.
+func TestRefill_TwoNodesAtOnce(t *testing.T) {
+	t.Parallel()
+	j := openJournals(t, nodetest.Three(1, 3))
+	j.fill(1)
+	refilling := []string{"mac", "android"}
+	for _, name := range refilling {
+		j.lose(name)
+		j.vote(name, events.OpAccept, events.Request{Key: []byte(name), Value: []byte("v"),
+			Version: events.NewClock(time.Now).Next(), Repair: true})
+	}
+	for _, name := range refilling {
+		r := repair.New(repair.Options{Node: j.nodes[name], Failed: func(err error) { t.Fatal(err) },
+			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+				return j.ask(name, to, op, reqs)
+			},
+			Wait: func(context.Context, time.Duration) error { return nil }})
+		if err := r.Refill(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range refilling {
+			if a := j.get(name, key); string(a.Value) != "v" {
+				t.Errorf("%s at %s: %s %s", key, name, a.Status, a.Error)
+			}
+		}
+	}
+}
+
 // A node that stops while it is being refilled takes the older half afterwards: as it is, and
 // not in a write of its own when it takes part already.
 func TestRefill_Restart(t *testing.T) {
