@@ -83,6 +83,16 @@ func (s *Simulation) quietUntil() time.Duration {
 	return end
 }
 
+// pageSize draws how many records a repair compares per round trip. With far parties it grows with the keys that
+// expire, so that a comparison has about as many pages in every kind of run, and [Simulation.quietUntil] holds for all.
+func (s *Simulation) pageSize() int {
+	size := pick(s, 0, 1, 2, 100)
+	if s.hasFarParties() {
+		size *= 1 + s.weather.lent/10
+	}
+	return size
+}
+
 // timeout returns how long a client waits for a request.
 func (w *weather) timeout() time.Duration { return max(timeout, w.stall) }
 

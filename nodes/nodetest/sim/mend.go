@@ -81,7 +81,7 @@ func (l *life) newRepair() *repair.Repair {
 	every := l.machine.weather.compare
 	every += l.machine.upTo(every) // so that nodes do not keep in step
 	return repair.New(repair.Options{Node: l.node, Ask: ask, Wait: wait, Failed: failed, Every: every,
-		Page: pick(l.machine.Simulation, 0, 1, 2, 100), Batch: pick(l.machine.Simulation, 0, 1, 64),
+		Page: l.machine.pageSize(), Batch: pick(l.machine.Simulation, 0, 1, 64),
 		Resolve: func(keys ...[]byte) { l.after(0, func() { l.rounds.Resolve(keys...) }) }})
 }
 
