@@ -176,6 +176,7 @@ func (s *session) close() {
 	}
 	s.outbox.writer.Wait()
 	s.server.monitors.remove(s.monitor) // free the slot first: the client may reconnect immediately
+	s.unsubscribe()                     // likewise: it may count the subscribers
 	if s.tls != nil {
 		_ = s.tls.Close()
 		s.outbox.writer.Wait() // for the TLS close alert
@@ -183,7 +184,6 @@ func (s *session) close() {
 	_ = s.conn.Close()
 	s.unmonitor()
 	s.discardTransaction()
-	s.unsubscribe()
 	if s.subscriber != nil {
 		s.subscriber.close() // before untrack, because its goroutine reads the tracking state
 	}
