@@ -67,6 +67,11 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 			moved(conn)
 		}
 	})
+	// The server may have forbidden the inbox before the handler was set.
+	last := conn.LastError()
+	if v, _ := permissionError(last); v.Subject == replies.Subject() {
+		t.onError(last)
+	}
 	return t, nil
 }
 
