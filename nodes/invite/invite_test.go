@@ -153,6 +153,7 @@ func TestRelay_CannotUseTheToken(t *testing.T) {
 		t.Error("a reply is valid for another request")
 	}
 	poll(t, relay, Poll{ID: token.ID(), Close: true})
+	poll(t, relay, Poll{ID: token.ID()}) // an earlier one that the close has overtaken
 	if _, err := relay.Forward(t.Context(), "192.0.2.7:1", request); !errors.Is(err, errNoInvitation) {
 		t.Errorf("after the end of the invitation: %v", err)
 	}

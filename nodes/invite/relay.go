@@ -67,6 +67,7 @@ type Relay struct {
 
 type invitation struct {
 	polled  time.Time
+	closed  bool // it is kept for a lease, so that a poll that the close has overtaken does not open it again
 	waiting map[uint64]waiter
 }
 
@@ -88,7 +89,7 @@ func (r *Relay) Poll(body []byte) ([]byte, error) {
 	})
 	i := r.invitations[p.ID]
 	if i == nil {
-		if len(r.invitations) >= maxInvitations {
+		if r.countOpen() >= maxInvitations {
 			return nil, fmt.Errorf("%w: %d invitations are open already", events.ErrBusy, maxInvitations)
 		}
 		if r.invitations == nil {
@@ -109,10 +110,18 @@ func (r *Relay) Poll(body []byte) ([]byte, error) {
 			pending = append(pending, i.waiting[seq].Pending)
 		}
 	}
-	if p.Close {
-		delete(r.invitations, p.ID)
-	}
+	i.closed = i.closed || p.Close
 	return json.Marshal(pending)
+}
+
+// countOpen returns the number of invitations that are not closed. mu must be held.
+func (r *Relay) countOpen() (n int) {
+	for _, i := range r.invitations {
+		if !i.closed {
+			n++
+		}
+	}
+	return n
 }
 
 func (i *invitation) deliver(reply Reply) {
@@ -158,7 +167,7 @@ func (r *Relay) enqueue(from string, message []byte) (*invitation, waiter, error
 	}
 	i := r.invitations[e.ID]
 	switch {
-	case i == nil || time.Since(i.polled) > lease:
+	case i == nil || i.closed || time.Since(i.polled) > lease:
 		return nil, waiter{}, errNoInvitation
 	case len(i.waiting) >= maxPending:
 		return nil, waiter{}, fmt.Errorf("%w: other requests with this token are waiting: try again", events.ErrBusy)
