@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"dht/nodes/nodetest/needs"
 )
 
@@ -94,7 +96,32 @@ func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *n
 	for _, r := range rules {
 		waitFor(tb, n.addr(r.node))
 	}
+	for _, r := range rules {
+		waitForPeers(tb, n.addr(r.node))
+	}
 	return n
+}
+
+// waitForPeers returns when the node at addr considers all owners up. One that started late counts as down until it
+// has been heard from, and transactions that need it are refused.
+func waitForPeers(tb testing.TB, addr string) {
+	tb.Helper()
+	rdb := goredis.NewClient(&goredis.Options{Addr: addr, PoolSize: 1})
+	defer rdb.Close()
+	deadline := time.Now().Add(time.Minute)
+	for again := time.Tick(20 * time.Millisecond); ; <-again {
+		pipe := rdb.TxPipeline()
+		for _, r := range rules {
+			pipe.Exists(tb.Context(), r.node) // each node owns its name
+		}
+		_, err := pipe.Exec(tb.Context())
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			tb.Fatal(err)
+		}
+	}
 }
 
 // run starts a command; the returned function ends it, once.
