@@ -103,13 +103,15 @@ async function browseAll(screen) {
   await screen.page.fill('#browse-prefix', '')
   await screen.page.selectOption('#browse-node', '')
   await screen.page.click('#browse button')
-  const total = await (await screen.page.waitForFunction(() => { // the cards count a moment later
+  // The cards count a moment later. The rows are counted in the same call, because a reload may still replace them.
+  const { total, rows } = await (await screen.page.waitForFunction(() => {
     const counts = [...document.querySelectorAll('.keys-count')].map(card => Number(card.textContent))
     const total = counts.reduce((sum, n) => sum + n, 0)
     const sum = document.querySelector('#keys-sum').textContent
-    return sum.includes(`${total} of ${total} keys on all nodes`) && total
+    const rows = document.querySelectorAll('#browse-list .leaf').length
+    return total > 0 && sum === `showing ${total} of ${total} keys on all nodes` && { total, rows }
   })).jsonValue()
-  assert.equal(await screen.count('#browse-list .leaf'), total)
+  assert.equal(rows, total)
   await screen.shows('#browse-list li', /greeting.*on android/)
   await screen.shows('#browse-list li', /short.*expires/)
 }

@@ -41,6 +41,7 @@ export class Screen {
   // shows waits until an element with text is seen. If none is, the error says what the page shows in its place.
   async shows(selector, text) {
     try {
+      await this.page.locator('#outcome[aria-busy]').waitFor({ state: 'detached' }) // it shows the previous request
       await this.page.locator(selector).filter({ hasText: text, visible: true }).first().waitFor()
     } catch (cause) {
       const shown = await this.page.locator(`${selector}, #link, #faults`).allInnerTexts()
