@@ -36,6 +36,21 @@ func overwrite(t *testing.T, h *storetest.Harness, r *rand.Rand, n, times int, e
 	}
 }
 
+// writeUntilSize calls write until the disk holds at most size bytes. The writes seal segments, which starts merges.
+// They are paced, because on a busy machine they could outrun the merger.
+func writeUntilSize(t *testing.T, d *storetest.Disk, size int64, write func(i int)) {
+	t.Helper()
+	pace := time.NewTicker(time.Millisecond)
+	defer pace.Stop()
+	for i := 0; d.Size() > size; i++ {
+		if i > 10_000 {
+			t.Fatalf("%d bytes are left, want at most %d", d.Size(), size)
+		}
+		write(i)
+		<-pace.C
+	}
+}
+
 // TestMerge_DiskUse overwrites 20,000 keys for long: the folder stays below 2.5
 // times what the lines of the live records take, and a start reads little more
 // than those.
@@ -87,13 +102,10 @@ func TestMerge_TombstonesGo(t *testing.T) {
 	m.Put("last", "value")
 	m.Advance(2 * time.Minute)
 	m.journal.Forget(events.LastAt(m.Now()))
-	for i := 0; d.Size() > 4096; i++ { // merges go on beside
+	writeUntilSize(t, d, 4096, func(i int) {
 		m.Put("last", fmt.Sprint(i))
 		m.Advance(time.Minute)
-		if i > 100_000 {
-			t.Fatalf("%d bytes are left", d.Size())
-		}
-	}
+	})
 	m.WantUnknown("7")
 	if err := m.journal.Close(); err != nil {
 		t.Fatal(err)
@@ -119,14 +131,11 @@ func TestMerge_DroppedKeysGo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i := 0; d.Size() > 4096; i++ { // merges go on beside
+	writeUntilSize(t, d, 4096, func(int) {
 		if err := m.Apply(storetest.Write(events.Record{Key: []byte("last"), Version: m.Clock.Next()})); err != nil {
 			t.Fatal(err)
 		}
-		if i > 20_000 {
-			t.Fatalf("%d bytes are left", d.Size())
-		}
-	}
+	})
 }
 
 // TestMerge_KeepsTombstones restarts and merges without leave to forget: a
@@ -388,12 +397,7 @@ func comeAndGo(t *testing.T, stay, size int) {
 		t.Errorf("the folder takes up to %d bytes for %d that live", most, live)
 	}
 	t.Logf("at most %.2f times what lives", float64(most)/float64(live))
-	for i := 0; d.Size() > live*2+4<<20; i++ { // once few are written the merger keeps up
-		h.Put("stay:000000", "v")
-		if i > 10_000 {
-			t.Fatalf("%d bytes are left, of which %d live", d.Size(), live)
-		}
-	}
+	writeUntilSize(t, d, live*2+4<<20, func(int) { h.Put("stay:000000", "v") })
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -414,12 +418,7 @@ func TestMerge_ExpiredValuesGo(t *testing.T) {
 		m.PutUntil(fmt.Sprint(i), strings.Repeat("v", size), time.Minute)
 	}
 	m.Advance(time.Hour)
-	for i := 0; d.Size() > count*size/4; i++ { // merges go on beside
-		m.Put("last", fmt.Sprint(i))
-		if i > 100_000 {
-			t.Fatalf("%d bytes are left of %d", d.Size(), count*size)
-		}
-	}
+	writeUntilSize(t, d, count*size/4, func(i int) { m.Put("last", fmt.Sprint(i)) })
 	got, err := m.journal.Get([]byte("7"))
 	if err != nil || !got.Deleted {
 		t.Errorf("got %v, %v, want a tombstone", got, err)
