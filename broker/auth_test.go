@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nkeys"
 
 	"dht/broker"
@@ -22,6 +23,28 @@ func accounts(key string) func(broker.Credentials) (broker.Permissions, error) {
 			return broker.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}, nil
 		}
 		return broker.Permissions{}, errors.New("not let in")
+	}
+}
+
+func TestBroker_JetStreamWithUsers(t *testing.T) {
+	t.Parallel()
+	b := open(t, broker.Options{Name: "secured", Storage: broker.Storage{Folder: t.TempDir()},
+		Authenticate: accounts("no key")})
+	js, err := jetstream.New(connect(t, b, b.InProcess()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	stream := jetstream.StreamConfig{Name: "asked", Subjects: []string{"ask"}}
+	if _, err := js.CreateStream(t.Context(), stream); err != nil {
+		t.Fatal(err)
+	}
+	bob := connect(t, b, nats.UserInfo("bob", "secret"), nats.CustomInboxPrefix("_INBOX.bob"))
+	if ack, err := bob.Request("ask", nil, time.Minute); err != nil || !strings.Contains(string(ack.Data), `"seq":1`) {
+		t.Errorf("a user's message is acknowledged with %v, %v", ack, err)
+	}
+	if stranger, err := nats.Connect(b.URL()); !errors.Is(err, nats.ErrAuthorization) {
+		stranger.Close()
+		t.Errorf("connecting without a login: got %v, want %v", err, nats.ErrAuthorization)
 	}
 }
 

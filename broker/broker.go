@@ -61,10 +61,13 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	// Bind errors reach only Fatalf, whose default exits the process.
 	log := newLogger(o.Logger)
 	s.SetLoggerV2(log, false, false, false)
-	hubs := cloneHubs(opts.LeafNode.Remotes)
 	s.Start()
-	b := &Broker{server: s, log: log, auth: auth, settings: &settings{opts: opts, hubs: hubs}, dials: o.dials(opts)}
-	if err := b.ready(ctx); err != nil {
+	b := &Broker{server: s, log: log, auth: auth, settings: &settings{opts: opts}, dials: o.dials(opts)}
+	b.resting.Store(len(o.Hubs) > 0)
+	if err = b.ready(ctx); err == nil {
+		err = b.Dial(true)
+	}
+	if err != nil {
 		b.Close()
 		return nil, fmt.Errorf("start nats server %s: %w", o.Name, err)
 	}

@@ -1,6 +1,9 @@
 package broker_test
 
 import (
+	"errors"
+	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -146,6 +149,68 @@ func TestBroker_Dial(t *testing.T) {
 	}
 	if n, bobs := nc.Stats().Reconnects, bob.Stats().Reconnects; n+bobs > 0 {
 		t.Errorf("its client was sent away %d times, and bob %d times", n, bobs)
+	}
+}
+
+// The server writes to its options when a hub asks for TLS. The race detector reports it if Dial reads them then.
+func TestBroker_DialDuringAHandshake(t *testing.T) {
+	t.Parallel()
+	nodes := certificates(t)
+	hub, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hub.Close()
+	for range 20 {
+		leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{hub.Addr().String()}, Nodes: nodes.Nodes()})
+		conn, err := hub.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = io.WriteString(conn, `INFO {"tls_required":true}`+"\r\n")
+		if err := errors.Join(err, leaf.Dial(false), conn.Close()); err != nil {
+			t.Fatal(err)
+		}
+		leaf.Close()
+	}
+}
+
+// Open turns dialing on by a reload, which must work with all other options.
+func TestLeaf_JoinsWithOtherRoles(t *testing.T) {
+	t.Parallel()
+	nodes, addr := certificates(t), needs.Addr(t)
+	open(t, broker.Options{Name: "hub", Hub: addr, Nodes: nodes.Nodes()})
+	for _, o := range []broker.Options{
+		{Name: "listener", Listen: "127.0.0.1:0", Advertise: "leaf.example", TLS: nodes.Nodes(),
+			Authenticate: accounts("")},
+		{Name: "routed", Listen: "127.0.0.1:0", Cluster: "leaves"},
+		{Name: "tcp-hub", Hub: "127.0.0.1:0"},
+		{Name: "websocket-hub", Hub: "ws://127.0.0.1:0"},
+		{Name: "jetstream", Storage: broker.Storage{Folder: t.TempDir()}},
+		{Name: "jetstream-users", Storage: broker.Storage{Folder: t.TempDir()}, Authenticate: accounts("")},
+	} {
+		o.Hubs, o.Nodes = []string{addr}, nodes.Nodes()
+		leaf, err := broker.Open(t.Context(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		awaitJoined(leaf)
+		leaf.Close()
+	}
+}
+
+func TestBroker_DialWithoutAClientPort(t *testing.T) {
+	t.Parallel()
+	addr := needs.Addr(t)
+	open(t, broker.Options{Name: "hub", Hub: addr})
+	leaf, err := broker.Open(t.Context(), broker.Options{Name: "leaf", Hubs: []string{addr}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer leaf.Close()
+	awaitJoined(leaf)
+	if err := leaf.Dial(false); err != nil || len(leaf.Joined()) > 0 {
+		t.Errorf("Dial(false) = %v, and the leaf is joined to %q", err, leaf.Joined())
 	}
 }
 

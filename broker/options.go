@@ -164,8 +164,11 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 	opts.LeafNode.WriteDeadline, opts.LeafNode.AuthTimeout = serverWrites, tlsWithin+1
 	if len(o.Hubs) > 0 {
 		opts.LeafNode.ReconnectInterval = leafDials
+		// The server writes to these options during handshakes, and the first reload reads them without a lock. So
+		// dialing is off until that reload, by which Open turns it on.
 		opts.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: o.hubs(), TLS: o.Nodes != nil, TLSConfig: o.Nodes,
-			TLSTimeout: tlsWithin, DialTimeout: leafDialTimeout, FirstInfoTimeout: tlsWithin * time.Second}}
+			TLSTimeout: tlsWithin, DialTimeout: leafDialTimeout, FirstInfoTimeout: tlsWithin * time.Second,
+			Disabled: true}}
 	}
 	if o.Hub == "" {
 		return nil

@@ -13,7 +13,6 @@ import (
 type settings struct {
 	mu   sync.Mutex // guards what follows
 	opts *server.Options
-	hubs []*server.RemoteLeafOpts // a private copy, because the server writes to those of opts while it connects
 }
 
 func cloneHubs(hubs []*server.RemoteLeafOpts) []*server.RemoteLeafOpts {
@@ -31,19 +30,26 @@ func (b *Broker) change(set func(*server.Options)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	opts := s.opts.Clone()
-	opts.LeafNode.Remotes = cloneHubs(s.hubs)
+	opts.LeafNode.Remotes = cloneHubs(opts.LeafNode.Remotes) // Clone shares them
+	if opts.DontListen {
+		opts.Port = server.RANDOM_PORT // the server has set it to 0, which a reload takes for a change to 4222
+	}
 	set(opts)
-	hubs := cloneHubs(opts.LeafNode.Remotes)
 	if err := b.server.ReloadOptions(opts); err != nil {
 		return fmt.Errorf("change the options of nats server %s: %w", opts.ServerName, err)
 	}
-	s.opts, s.hubs = opts, hubs
+	s.opts = opts
 	return nil
 }
 
 // keepUsers lets users stay when options change. The server looks for them in its options, where none are: they would
 // be disconnected. It does not look where others vouch for users, who are named by their keys; nobody has this one.
+//
+// JetStream does not start with such a key, so there the users have to reconnect.
 func keepUsers(opts *server.Options) error {
+	if opts.JetStream {
+		return nil
+	}
 	pair, err := nkeys.CreateOperator()
 	if err != nil {
 		return fmt.Errorf("generate a key: %w", err)
