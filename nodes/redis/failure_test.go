@@ -39,6 +39,7 @@ func TestServer_OwnerOffline(t *testing.T) {
 	}
 	v.want("GET m1", "$1\r\nx\r\n")
 	serveAt(t, addr, c.Nodes["linux"], redistest.Options{})
+	v.ask("EXISTS l1")              // it may share the refusal of a heartbeat's dial that began before the restart
 	v.want("GET l1", "$1\r\nv\r\n") // before mac has heard of it
 }
 
