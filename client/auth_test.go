@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -19,6 +21,7 @@ func TestConnectTCP_Authentication(t *testing.T) {
 	for says, want := range map[string]error{
 		"-WRONGPASS invalid username-password pair": events.ErrRefused,
 		"-TRYAGAIN too many clients are logging in": events.ErrBusy,
+		"-TRYAGAIN the node has just started":       events.ErrBusy,
 	} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -44,6 +47,9 @@ func TestConnectTCP_Authentication(t *testing.T) {
 		}
 		if !errors.Is(err, want) {
 			t.Errorf("%s: %v", says, err)
+		}
+		if reason, busy := strings.CutPrefix(says, "-TRYAGAIN "); busy && !strings.Contains(fmt.Sprint(err), reason) {
+			t.Errorf("the error %q lacks the node's reason %q", err, reason)
 		}
 		l.Close()
 		<-ended

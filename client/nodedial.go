@@ -139,9 +139,9 @@ func (c *loginConn) readLoginReply() error {
 			return err
 		}
 	}
-	switch {
-	case bytes.HasPrefix(line, []byte("-"+events.ErrBusy.RESPWord())):
-		c.rejection = fmt.Errorf("%w: too many clients are logging in to the node", events.ErrBusy)
+	switch reason, busy := bytes.CutPrefix(line, []byte("-"+events.ErrBusy.RESPWord())); {
+	case busy:
+		c.rejection = fmt.Errorf("%w: the node cannot accept the login now: %q", events.ErrBusy, bytes.TrimSpace(reason))
 	case line[0] == '-':
 		c.rejection = fmt.Errorf("%w: the node rejected the login of %s", events.ErrRefused, c.user)
 	}

@@ -99,6 +99,9 @@ func (u *Users) Held() bool {
 	}
 }
 
+// ErrHeld is the error of a login that has waited too long for [Users.Admit].
+var ErrHeld = fmt.Errorf("%w: the node has just started, and is fetching the current users", events.ErrBusy)
+
 // holdWithin is how long a login waits for [Users.Admit].
 const holdWithin = 5 * time.Second
 
@@ -112,7 +115,7 @@ func (u *Users) awaitAdmission(ctx context.Context) error {
 	case <-u.admitting:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: the node has just started, and is fetching the current users", events.ErrBusy)
+		return ErrHeld
 	}
 }
 

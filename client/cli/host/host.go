@@ -25,6 +25,7 @@ import (
 	"dht/configs"
 	"dht/events"
 	"dht/nodes"
+	"dht/nodes/access"
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
 	"dht/nodes/heal"
@@ -175,7 +176,16 @@ func (o Options) check() error {
 // Ready returns nil if clients should send requests to this node, and otherwise the reason. A node that has left the
 // cluster is not ready: it still serves, but is about to be stopped. A node that waits to join is ready: it forwards
 // requests, and several such nodes can be started in sequence without waiting.
-func (n *Node) Ready() error { return cmp.Or(n.node.Ready(), n.partsReady(), n.checkMember()) }
+func (n *Node) Ready() error {
+	return cmp.Or(n.node.Ready(), n.partsReady(), n.checkMember(), n.checkLogins())
+}
+
+func (n *Node) checkLogins() error {
+	if n.users != nil && n.users.Held() {
+		return access.ErrHeld
+	}
+	return nil
+}
 
 func (n *Node) checkMember() error {
 	if m := n.node.Map(); m.Index(n.self.Name) < 0 && !n.store.Newest().IsZero() {

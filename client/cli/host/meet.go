@@ -23,7 +23,7 @@ const (
 // them for that. If the node fails meanwhile, Filled returns an error and leaves the reason to [Node.Failed].
 func (n *Node) Filled(ctx context.Context) error {
 	logged := false
-	for start := time.Now(); n.node.Refilling() || n.checkPeersMet() != nil || n.users != nil && n.users.Held(); {
+	for start := time.Now(); n.node.Refilling() || n.checkPeersMet() != nil || n.checkLogins() != nil; {
 		if len(n.failed) > 0 {
 			return fmt.Errorf("%w before it was ready", events.ErrStopped)
 		}

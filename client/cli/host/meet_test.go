@@ -2,6 +2,8 @@ package host_test
 
 import (
 	"errors"
+	"fmt"
+	"net"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/events"
+	"dht/nodes/access"
 )
 
 // TestReady_MeetsTheOthers: a node is ready when it has met the others that are up, and a write
@@ -73,4 +76,33 @@ func meetsTheOthers(t *testing.T, copies events.Copies) {
 	if _, err := c.Put(t.Context(), []byte("hello"), []byte("greeting")); err != nil { // linux owns it
 		t.Errorf("the first write: %v", err)
 	}
+}
+
+// A node that waits for the users of a hanging peer accepts no logins yet, and so is not ready.
+func TestReady_NotWhileLoginsAreHeld(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	ms := newMachines(t)
+	ms.stop("a", "b", "c", "phone")
+	hanging, err := net.Listen("tcp", ms.all["c"].self.TCP)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hanging.Close()
+	a := ms.all["a"]
+	ms.eventually(func() error { // on a busy machine the wait may be over before the check
+		ms.stop("a")
+		ms.start("a")
+		if conn, err := hanging.Accept(); err == nil {
+			defer conn.Close()
+		}
+		a.offset.Add(int64(2 * time.Minute)) // it has given up on meeting the others
+		if err := a.Ready(); !errors.Is(err, access.ErrHeld) {
+			return fmt.Errorf("Ready() = %v, want %v", err, access.ErrHeld)
+		}
+		return nil
+	})
+	ms.eventually(a.Ready)
 }
