@@ -39,8 +39,13 @@ func TestServer_OwnerOffline(t *testing.T) {
 	}
 	v.want("GET m1", "$1\r\nx\r\n")
 	serveAt(t, addr, c.Nodes["linux"], redistest.Options{})
-	v.ask("EXISTS l1")              // it may share the refusal of a heartbeat's dial that began before the restart
-	v.want("GET l1", "$1\r\nv\r\n") // before mac has heard of it
+	got := v.ask("GET l1") // before mac has heard of it
+	if strings.Contains(got, "dial tcp") && strings.Contains(got, "refused") {
+		got = v.ask("GET l1") // the first one shared a heartbeat's dial that began before the restart
+	}
+	if want := "$1\r\nv\r\n"; got != want {
+		t.Errorf("GET after the restart is answered %q, want %q", got, want)
+	}
 }
 
 // TestServer_LinksHeal takes an owner away and brings it back: the others find out
