@@ -170,7 +170,7 @@ func unlike(cards []Card, what string, of func(Card) string) (list []string) {
 var commit = regexp.MustCompile(`-([0-9a-f]{12})(?:\+|$)`)
 
 // releases maps commits to the numbers of the releases that report only their commit.
-var releases = map[string]string{"3f4739cd4cb0": "v0.1.0", "6bc81163d5de": "v0.2.0"}
+var releases = map[string]string{"3f4739cd4cb0": "v0.1.0", "6bc81163d5de": "v0.2.0", "0a1b54df7746": "v0.3.0"}
 
 // release identifies the source of a node's build, regardless of compiler and platform: by release number, commit or
 // version. It is empty if the build reports none.

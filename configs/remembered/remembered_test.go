@@ -48,3 +48,26 @@ func TestLoad_Damaged(t *testing.T) {
 		t.Errorf("Load: %v", err)
 	}
 }
+
+// TestLoad_ReleasedFormat reads the settings of a node of release 0.3.0, where alice was added and bob removed.
+func TestLoad_ReleasedFormat(t *testing.T) {
+	state, err := remembered.Load("../../nodes/store/testdata/cluster/0a1b54d")
+	if err != nil || state.Epoch != 5 || strings.Join(state.Members, " ") != "linux mac pi" {
+		t.Fatalf("Load returned %+v, %v", state, err)
+	}
+	store, err := settings.Restore(state.Snapshot, time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var users []string
+	for _, u := range store.Users() {
+		users = append(users, u.Name+":"+string(u.Role))
+	}
+	if got := strings.Join(users, " "); got != "admin:admin alice:reader machine-mac:writer machine-pi:writer" {
+		t.Errorf("the users are %s", got)
+	}
+	var mac settings.Node
+	if !store.Get(settings.NodePrefix+"mac", &mac) || mac.TCP != "127.0.0.1:7402" || len(store.Keys("mac")) != 1 {
+		t.Errorf("mac is at %+v, with the keys %v", mac, store.Keys("mac"))
+	}
+}

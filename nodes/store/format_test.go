@@ -68,10 +68,28 @@ func wantEarlier(t *testing.T, j *store.Journal) {
 	}
 }
 
-// TestFormat_ClusterNode opens the directory of a node of release 6bc8116 that was killed during a transaction.
+// TestFormat_ClusterNode opens the directories of killed nodes of each release.
 func TestFormat_ClusterNode(t *testing.T) {
+	t.Run("during a transaction", func(t *testing.T) {
+		testClusterNode(t, "6bc8116", false, map[string]func(events.Record) bool{
+			"\xff\xfe": func(r events.Record) bool { return string(r.Value) == "\x00\x01" },
+			"expired":  func(r events.Record) bool { return !r.Live(time.UnixMilli(1798287067749)) },
+			"from":     func(r events.Record) bool { return r.IsIntent() },
+			"to":       func(r events.Record) bool { return r.IsIntent() },
+		})
+	})
+	t.Run("joined by token", func(t *testing.T) {
+		testClusterNode(t, "0a1b54d", true, map[string]func(events.Record) bool{})
+	})
+}
+
+// testClusterNode checks the given records, and those that all the directories have.
+func testClusterNode(t *testing.T, release string, hashTags bool, records map[string]func(events.Record) bool) {
+	records["greeting"] = func(r events.Record) bool { return string(r.Value) == `hello "you"` && r.Expires == 0 }
+	records["until"] = func(r events.Record) bool { return string(r.Value) == "2100" && r.Expires == 4102444800000 }
+	records["gone"] = func(r events.Record) bool { return r.Deleted }
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "cluster", "6bc8116"))); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "cluster", release))); err != nil {
 		t.Fatal(err)
 	}
 	report, err := store.Check(dir, store.Options{})
@@ -80,20 +98,12 @@ func TestFormat_ClusterNode(t *testing.T) {
 	}
 	for range 2 { // the second time this version has written it
 		j := open(t, dir, store.Options{Owner: report.Owner})
-		for key, want := range map[string]func(r events.Record) bool{
-			"greeting": func(r events.Record) bool { return string(r.Value) == `hello "you"` && r.Expires == 0 },
-			"\xff\xfe": func(r events.Record) bool { return string(r.Value) == "\x00\x01" },
-			"until":    func(r events.Record) bool { return string(r.Value) == "2100" && r.Expires == 4102444800000 },
-			"expired":  func(r events.Record) bool { return !r.Live(time.UnixMilli(1798287067749)) },
-			"gone":     func(r events.Record) bool { return r.Deleted },
-			"from":     func(r events.Record) bool { return r.IsIntent() },
-			"to":       func(r events.Record) bool { return r.IsIntent() },
-		} {
+		for key, want := range records {
 			if r, err := j.Get([]byte(key)); err != nil || !r.Known() || !want(r) {
 				t.Errorf("%q is %+v, %v", key, r, err)
 			}
 		}
-		if maps := j.Maps(); len(maps) != 1 || maps[0].Copies != 3 || len(maps[0].Nodes) != 3 {
+		if maps := j.Maps(); len(maps) != 1 || maps[0].Copies != 3 || len(maps[0].Nodes) != 3 || maps[0].HashTags != hashTags {
 			t.Errorf("maps: %+v", maps)
 		}
 		if err := j.Close(); err != nil {
@@ -177,7 +187,7 @@ func copyRunning(t *testing.T, to, from string) {
 func TestFormat_BackAndForth(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	for _, release := range []string{"3f4739c", "6bc8116"} {
+	for _, release := range []string{"3f4739c", "6bc8116", "0a1b54d"} {
 		t.Run(release, func(t *testing.T) { testBackAndForth(t, release) })
 	}
 }

@@ -21,7 +21,11 @@ import (
 )
 
 // releases are the commits that clusters may still run. Their nodes must work with this version's. Add each release.
-var releases = []string{"3f4739cd4cb0b3d097ac59adb701f2d6dca5afd4", "6bc81163d5dee05dc98a5a8bd142a345d9edc881"}
+var releases = []string{
+	"3f4739cd4cb0b3d097ac59adb701f2d6dca5afd4", // 0.1.0
+	"6bc81163d5dee05dc98a5a8bd142a345d9edc881", // 0.2.0
+	"0a1b54df774661815dcade3642c39fb96da1cfc3", // 0.3.0
+}
 
 // TestRollingUpgrade replaces each released program by this one, on one node after the other in a random order, while
 // clients of both versions use them. Then two nodes go back to the released program, with the same folders.
@@ -33,15 +37,20 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Parallel()
 			old := build(t, commit)
 			testRollingUpgrade(t, old)
-			if strings.HasPrefix(commit, "6bc8116") {
+			switch commit[:7] {
+			case "3f4739c":
+				return
+			case "6bc8116":
 				t.Run("hash tags", func(t *testing.T) { t.Parallel(); testHashTags(t, old) })
-				t.Run("mirrors", func(t *testing.T) { t.Parallel(); testMirrorsDuringUpgrade(t, old) })
-				for _, copies := range []int{1, 3} {
-					t.Run(fmt.Sprint("moves of ", copies), func(t *testing.T) {
-						t.Parallel()
-						testMovesDuringUpgrade(t, old, copies)
-					})
-				}
+			default:
+				t.Run("joined machine", func(t *testing.T) { t.Parallel(); testJoinedMachine(t, old) })
+			}
+			t.Run("mirrors", func(t *testing.T) { t.Parallel(); testMirrorsDuringUpgrade(t, old) })
+			for _, copies := range []int{1, 3} {
+				t.Run(fmt.Sprint("moves of ", copies), func(t *testing.T) {
+					t.Parallel()
+					testMovesDuringUpgrade(t, old, copies)
+				})
 			}
 		})
 	}
@@ -169,4 +178,33 @@ func testMovesDuringUpgrade(t *testing.T, old string, copies int) {
 		}
 		return err
 	})
+}
+
+// testJoinedMachine sets up two machines with a released program. Their cluster files, certificates, logins, settings
+// and the saved grant must work after an upgrade, and again after a downgrade.
+func testJoinedMachine(t *testing.T, old string) {
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.start(t, old+" init home").wait(true)
+	founder := linux.start(t, old+" node")
+	founder.await(readyPattern)
+	invite := linux.start(t, old+` invite pi --rule 'prefix "pi/"'`)
+	joined := pi.start(t, old+" join "+invite.token())
+	invite.wait(true)
+	joined.await(readyPattern)
+	linux.start(t, old+" users add alice --role reader").wait(true)
+	pi.start(t, old+" put pi/step 0").wait(true)
+	for i, step := range [][2]string{{"dht", "join " + invite.token()}, {"dht", "node pi"}, {old, "node pi"}} {
+		program := step[0]
+		joined.stop()
+		joined = pi.start(t, program+" "+step[1])
+		joined.await(readyPattern)
+		founder.stop()
+		founder = linux.start(t, program+" node")
+		founder.await(readyPattern)
+		linux.awaitReady(t, os.Getenv("PATH"))
+		linux.start(t, program+" get pi/step").wait(true).await(fmt.Sprintf("^%d$", i))
+		pi.start(t, fmt.Sprint(program, " put pi/step ", i+1)).wait(true)
+		pi.start(t, program+" users list").wait(true).await("alice +reader")
+	}
 }

@@ -1,9 +1,15 @@
 package stream
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
+	"os"
 	"strings"
 	"testing"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"dht/events"
 )
@@ -28,5 +34,54 @@ func TestOpen_NewerFormat(t *testing.T) {
 	info, err := l.stream.Info(t.Context())
 	if err != nil || info.State.LastSeq != ack.Sequence {
 		t.Errorf("the stream ends in %d, %v, and ended in %d", info.State.LastSeq, err, ack.Sequence)
+	}
+}
+
+// TestOpen_ReleasedFormat opens a stream that release 0.3.0 has written.
+func TestOpen_ReleasedFormat(t *testing.T) {
+	o := options(t)
+	restoreStream(t, o.Conn, "testdata/0a1b54d.jsonl")
+	for range 2 { // the second time this version has written to it
+		j, h := open(t, o)
+		for key, want := range map[string]events.Record{
+			"greeting": {Value: []byte(`hello "you"`)},
+			"\xff\xfe": {Value: []byte{0, 1}},
+			"until":    {Value: []byte("2100"), Expires: 4102444800000},
+			"gone":     {Deleted: true},
+		} {
+			r, err := j.Get([]byte(key))
+			if err != nil || !bytes.Equal(r.Value, want.Value) || r.Expires != want.Expires || r.Deleted != want.Deleted {
+				t.Errorf("%q is %+v, %v", key, r, err)
+			}
+		}
+		h.WantUnknown("forgotten")
+		if err := j.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// restoreStream creates a stream from a file that holds its configuration and then its messages.
+func restoreStream(t *testing.T, conn *nats.Conn, file string) {
+	t.Helper()
+	check := func(_ any, err error) {
+		if err != nil {
+			t.Fatalf("restore %s: %v", file, err)
+		}
+	}
+	js, err := jetstream.New(conn)
+	check(js, err)
+	text, err := os.ReadFile(file)
+	lines := json.NewDecoder(bytes.NewReader(text))
+	var config jetstream.StreamConfig
+	check(nil, errors.Join(err, lines.Decode(&config)))
+	check(js.CreateStream(t.Context(), config))
+	for lines.More() {
+		var m struct {
+			Subject, Data string
+			Header        nats.Header
+		}
+		check(nil, lines.Decode(&m))
+		check(js.PublishMsg(t.Context(), &nats.Msg{Subject: m.Subject, Header: m.Header, Data: []byte(m.Data)}))
 	}
 }
