@@ -192,7 +192,9 @@ func testJoinedMachine(t *testing.T, old string) {
 	joined := pi.start(t, old+" join "+invite.token())
 	invite.wait(true)
 	joined.await(readyPattern)
-	linux.start(t, old+" users add alice --role reader").wait(true)
+	password := linux.start(t, old+" users add alice --role reader").wait(true).await(`[A-Z2-7]{20,}`)
+	alice := pi
+	alice.env = []string{"NATS_USER=alice", "NATS_PASSWORD=" + password}
 	pi.start(t, old+" put pi/step 0").wait(true)
 	for i, step := range [][2]string{{"dht", "join " + invite.token()}, {"dht", "node pi"}, {old, "node pi"}} {
 		program := step[0]
@@ -203,8 +205,8 @@ func testJoinedMachine(t *testing.T, old string) {
 		founder = linux.start(t, program+" node")
 		founder.await(readyPattern)
 		linux.awaitReady(t, os.Getenv("PATH"))
-		linux.start(t, program+" get pi/step").wait(true).await(fmt.Sprintf("^%d$", i))
+		alice.start(t, program+" get pi/step").wait(true).await(fmt.Sprintf("^%d$", i))
 		pi.start(t, fmt.Sprint(program, " put pi/step ", i+1)).wait(true)
-		pi.start(t, program+" users list").wait(true).await("alice +reader")
+		linux.start(t, program+" users list").wait(true).await("alice +reader")
 	}
 }
