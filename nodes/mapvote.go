@@ -55,7 +55,25 @@ func (n *snapshot) admitMapBallot(b *batch, r *events.Request) error {
 	if err := n.checkMap(b.op, r); err != nil {
 		return err
 	}
+	if b.op == events.OpAccept {
+		if err := n.admitSuccessor(r.Value); err != nil {
+			return err
+		}
+	}
 	return n.observeBallot(r)
+}
+
+// admitSuccessor returns an error if the encoded map is not safe to adopt yet, whichever node has proposed it.
+func (n *snapshot) admitSuccessor(encoded []byte) error {
+	var c events.Cluster
+	if err := json.Unmarshal(encoded, &c); err != nil {
+		return fmt.Errorf("%w: the value is not a cluster map: %w", events.ErrBadRequest, err)
+	}
+	next, err := placement.Parse(c)
+	if err != nil {
+		return err
+	}
+	return n.members.View().CheckSuccessor(next)
 }
 
 // acceptedMap returns the map with the given ID if the node has voted for it, and otherwise nil. A node that uses that

@@ -95,6 +95,10 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if err := checkSuccessor(wanted, m); err != nil {
 		return m, err
 	}
+	// The voters check this too, but their refusal would leave the outcome unknown.
+	if err := c.Node.Members().View().CheckSuccessor(wanted); err != nil {
+		return m, err
+	}
 	for _, name := range m.NeedHashTags(wanted) {
 		// Nodes that join are not in the table. The client checks those.
 		if m.Index(name) >= 0 && !c.Node.Members().SupportsHashTags(name) {

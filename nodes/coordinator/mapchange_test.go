@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/coordinator"
 	"dht/nodes/placement"
 )
@@ -187,5 +188,40 @@ func TestRounds_VotersFollow(t *testing.T) {
 		if got := r.Nodes[name].Map().Epoch(); got != want {
 			t.Errorf("%s is at epoch %d, want %d", name, got, want)
 		}
+	}
+}
+
+// A node that was declared lost cannot rejoin while another node may hold the only remaining copy of a write.
+func TestChangeMap_RejoinWaitsForRemoval(t *testing.T) {
+	r := newReplicas(t, 2)
+	removed := r.Map.Cluster()
+	removed.Epoch, removed.Nodes, removed.Lost = 2, removed.Nodes[1:], map[string]uint64{"linux": 2}
+	mac, android := r.Nodes["mac"], r.Nodes["android"]
+	m, err := r.rounds["mac"].ChangeMap(removed)
+	if err := errors.Join(err, android.AdoptMap(m, []*placement.Map{})); err != nil {
+		t.Fatal(err)
+	}
+	back, forgotten := r.Map.Cluster(), m.Cluster()
+	back.Epoch, back.Lost = 3, removed.Lost
+	forgotten.Epoch, forgotten.Lost = 3, nil
+	for _, next := range []events.Cluster{back, forgotten} {
+		if _, err := r.rounds["mac"].ChangeMap(next); !errors.Is(err, events.ErrBusy) {
+			t.Fatalf("proposing %+v returned %v", next, err)
+		}
+		value, _ := json.Marshal(next)
+		accept := events.Request{Map: m.ID(), Version: mac.Clock.Next(), Value: value} // as from an older proposer
+		if a := r.do(t, "android", events.OpAccept, accept); a.Code != events.ErrBusy {
+			t.Fatalf("the vote on %+v is %+v", next, a)
+		}
+	}
+	for n, peer := range map[*nodes.Node]*nodes.Node{mac: android, android: mac} {
+		n.MarkRepaired(m.ID())
+		err := n.CountMisplaced(func() error { return nil })
+		if err := errors.Join(err, peer.HandlePeerInfo(n.Info(), events.PathNATS)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := r.rounds["mac"].ChangeMap(back); err != nil {
+		t.Errorf("after the removal: %v", err)
 	}
 }

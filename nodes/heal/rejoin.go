@@ -49,8 +49,7 @@ func (s survey) with(name string) (next events.Cluster, ok bool) {
 	rejoined := slices.ContainsFunc(next.Changes, func(c events.MapChange) bool {
 		return c.Kind == events.NodeJoined && c.Node == name && c.Epoch > s.m.Lost(name)
 	})
-	// The removal must be complete. As a member, the empty node would count as an earlier owner that has handed over
-	// its records.
+	// Voters refuse the map until the removal is complete, except those of release 0.3.0.
 	if rejoined || !s.majorityHas(isOpen) || s.settled() != nil {
 		return next, false
 	}

@@ -1,7 +1,10 @@
 package members
 
 import (
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"dht/events"
 	"dht/events/quorum"
@@ -11,6 +14,24 @@ import (
 // Over reports whether no node holds a record that only an earlier map would find.
 func (v *View) Over() bool {
 	return len(v.Unclean) == 0 && (v.clean || v.Map.Epoch() == 1 || v.Earlier != nil && len(v.Earlier) == 0)
+}
+
+// CheckSuccessor returns [events.ErrBusy] if next brings back a node that was declared lost, before the others have
+// restored its copies. That node is empty, but would count as an earlier owner that has handed over its records, so a
+// quorum could miss the only remaining copy of a write.
+func (v *View) CheckSuccessor(next *placement.Map) error {
+	if v.Over() {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.Map.Cluster().Lost)) {
+		if !v.Map.GaveUp(name) || next.GaveUp(name) || v.Earlier != nil && !slices.Contains(v.Names(), name) {
+			continue
+		}
+		return fmt.Errorf("%w: %s cannot rejoin until its removal is complete, which waits for %s: "+
+			"start the nodes that are down and try again, or use another name",
+			events.ErrBusy, name, strings.Join(slices.DeleteFunc(v.Names(), v.isClean), ", "))
+	}
+	return nil
 }
 
 // Before are groups of nodes, one for each earlier map, that may hold a newer record of a

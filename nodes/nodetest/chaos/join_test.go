@@ -285,3 +285,39 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 	linux.start(t, "dht certs").wait(true)
 	phone.start(t, "dht users list").wait(true).await("machine-phone +writer")
 }
+
+// TestJoin_DrainedMachineStaysOut drains a machine that is paused in its first dht join, while another node is down.
+func TestJoin_DrainedMachineStaysOut(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "mac", "nas", "box", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.found(t)
+	nodes := map[string]*process{}
+	for _, args := range []string{"mac", "nas --copies 3", "box", "pi"} {
+		name, invite := strings.Fields(args)[0], linux.start(t, "dht invite "+args)
+		nodes[name] = machines[name].start(t, "dht join "+invite.token())
+		invite.wait(true)
+	}
+	const keys = 12
+	for k := range keys {
+		linux.start(t, fmt.Sprintf("dht put key-%d value", k)).wait(true)
+	}
+	nodes["mac"].stop()
+	func() {
+		_ = nodes["pi"].cmd.Process.Signal(syscall.SIGSTOP)
+		defer func() { _ = nodes["pi"].cmd.Process.Signal(syscall.SIGCONT) }()
+		linux.start(t, "dht drain pi --yes").await("now at epoch")
+	}()
+	nodes["pi"].await("(?s)starts as a new node.*not in the cluster map")
+	nodes["pi"].stop()
+
+	invite := linux.start(t, "dht invite pi")
+	invite.await("The join will wait")
+	pi.start(t, "dht join "+invite.token()).await("pi cannot rejoin until its removal is complete.*mac")
+	machines["mac"].start(t, "dht node mac")
+	invite.wait(true)
+	for k := range keys {
+		linux.start(t, fmt.Sprintf("dht get key-%d", k)).wait(true).await("^value$")
+	}
+}

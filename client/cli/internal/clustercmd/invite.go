@@ -175,6 +175,7 @@ func (i *inviter) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	i.warnUnfinishedRemoval(ctx)
 	if i.a.JSON {
 		err = i.a.PrintJSON(map[string]string{"token": i.token.Encode()})
 	} else {
@@ -196,6 +197,15 @@ func (i *inviter) run(ctx context.Context) error {
 		return nil
 	}
 	return i.finish(ctx, m)
+}
+
+// warnUnfinishedRemoval warns if the join may have to wait, because an earlier node of that name is being removed.
+func (i *inviter) warnUnfinishedRemoval(ctx context.Context) {
+	nodes, m, err := i.status(ctx)
+	if err == nil && i.token.Kind == invite.ForNode && m.GaveUp(i.token.Name) && slices.ContainsFunc(nodes, isChanging) {
+		i.a.Notef("%s The join will wait until the copies of the earlier %s are restored. That needs all nodes to be up.",
+			i.a.Err.Warn("Warning:"), i.token.Name)
+	}
 }
 
 // await waits until the client is set up, or returns the first map that includes the node.

@@ -35,6 +35,7 @@ type joiner struct {
 	log       *slog.Logger
 	rejoining bool // the node has joined before and saved a cluster file
 	invited   bool // the node joins by token
+	joined    bool // this process has been a member, and does not request membership again after a removal
 }
 
 func (j *joiner) register(cmd *cobra.Command) {
@@ -202,6 +203,7 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
+	j.joined = true
 	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
 	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
 		return err
@@ -212,16 +214,19 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 }
 
 // awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries
-// because other nodes may be joining at the same time, or too few may be up.
+// because other nodes may be joining at the same time, too few may be up, or an earlier node of this name is still
+// being removed.
 func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
 	n configs.Node) (requested bool, err error) {
-	for ; !isMember(r.Info().Cluster, n.Name); requested = true {
+	for logged := ""; !isMember(r.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
 		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
 			return requested, err
 		} else if err != nil && ctx.Err() == nil {
-			j.log.Warn("could not join the cluster yet; retrying", "err", err)
-			pause = joinRetryInterval
+			if err.Error() != logged {
+				j.log.Warn("could not join the cluster yet; retrying", "err", err)
+			}
+			logged, pause = err.Error(), joinRetryInterval
 		}
 		select {
 		case <-time.After(pause):

@@ -131,7 +131,7 @@ const startsAsNew = "the node was removed from the cluster while it was down: it
 // empty directory if the current one is obsolete.
 func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan struct{}) error {
 	for setAside := false; ; {
-		err := runNodeOnce(ctx, opts, join, reload)
+		err := runNodeOnce(ctx, opts, &join, reload)
 		opts.TCP, opts.Maps, opts.Older = nil, nil, "" // valid for one run only
 		var obsolete *members.ObsoleteError
 		switch {
@@ -159,13 +159,13 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 
 // runNodeOnce opens a node and runs it until it fails or ctx is done. On a signal from reload, the node rereads its
 // certificate and users.
-func runNodeOnce(ctx context.Context, opts host.Options, join joiner, reload <-chan struct{}) error {
+func runNodeOnce(ctx context.Context, opts host.Options, join *joiner, reload <-chan struct{}) error {
 	r, err := host.Open(ctx, opts)
 	if err != nil {
 		return err
 	}
 	switch {
-	case join.server != "" || join.invited:
+	case (join.server != "" || join.invited) && !join.joined:
 		if err := join.join(ctx, r, opts); err != nil {
 			return errors.Join(err, r.Close())
 		}
