@@ -76,7 +76,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 			return result, nil
 		}
 		retry := !errors.Is(caller.Err(), context.Canceled) && c.prepareRetry(outcome, m, o)
-		twice := op.Writes() && sent > 1
+		twice := op.Writes() && sent > 1 && !outcome.Winner.MissedCutoff() // that refusal covers both copies
 		switch {
 		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators deduplicate
 			twice && retry && left > 0 && ctx.Err() == nil:
@@ -165,6 +165,10 @@ const usualHead = 128
 func (c *Client) sendBroadcast(ctx context.Context, b *broadcast, o *options) (sent int, err error) {
 	defer b.stopTimer()
 	r := b.ask.Request
+	if b.ask.Op.Writes() {
+		b.cutoff = c.links.nextCutoff(&o.valid, c.links.server, len(r.Value), o.deadline)
+		c.links.setCutoffs(r, b.cutoff, b.ask.Nodes)
+	}
 	text := r.AppendTo(make([]byte, 0, len(r.Key)+len(r.Value)+usualHead), true)
 	m := idempotentMessage(b.ask.Op, text)
 	if limit := c.transport.MaxMessage(); len(text) > limit {
@@ -206,7 +210,8 @@ func (c *Client) newBroadcast(ask *quorum.Ask, tally *quorum.Tally, o *options) 
 type broadcast struct {
 	client     *Client
 	ask        quorum.Ask
-	firstSent  int64 // when a write was first sent, in Unix milliseconds
+	firstSent  int64          // when a write was first sent, in Unix milliseconds
+	cutoff     events.Instant // of a write, on the client's clock
 	begun      time.Time
 	allAnswers bool // see [AllAnswers]
 
@@ -235,6 +240,7 @@ func (b *broadcast) encodeResend() []byte {
 		}
 		r.Resend(b.firstSent, now.Sub(b.begun))
 		r.Quiet = false
+		b.client.links.setCutoffs(&r, b.cutoff, b.ask.Nodes) // a node may have restarted
 	}
 	return events.AppendRequests(nil, r)
 }
@@ -256,6 +262,9 @@ func (b *broadcast) add(a events.Answer) (enough bool) {
 	if a.Code == events.ErrTooLarge && b.ask.Op == events.OpGet && b.ask.Request.Limit > 0 {
 		b.longValueAt = a.Node
 		return true
+	}
+	if links := b.client.links; a.MissedCutoff() && slices.Contains(b.ask.Nodes, a.Node) {
+		links.of(a.Node).Clock.Set(a.Clock, links.clock.Now())
 	}
 	b.tally.Add(a)
 	b.sawAbsent = b.sawAbsent || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted

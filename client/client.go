@@ -15,8 +15,9 @@
 //
 // By default a request fails when it makes no progress: after [DefaultTimeout] on a fast link, and after about twenty
 // round trips on a slow one. It goes on while data is in transit or the node is working on it, for a minute at most.
-// [Options.Timeout] replaces that by a fixed deadline. A context's deadline applies in either case. Nodes learn the
-// deadline, and give the request up by then.
+// [Options.Timeout] replaces that by a fixed deadline. A context's deadline applies in either case. A write that has
+// timed out cannot replace one that begins afterwards, even if it reaches its node much later. That does not hold yet
+// when a write is canceled or its connection breaks, but only once its timeout has passed as well.
 //
 // # Errors
 //
@@ -215,6 +216,7 @@ type options struct {
 	mapErr       error         // why the map could not be fetched for this request
 	wait         *wait         // of the current broadcast
 	early        *earlyGet     // a broadcast that was sent before the map was known
+	valid        validity      // of a write
 	longValueAt  string        // the first node to report that the value is too long for a broadcast
 
 	level     events.Level

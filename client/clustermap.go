@@ -19,6 +19,8 @@ import (
 // the clock of this request; see adoptClock.
 func (c *Client) prepareRetry(o quorum.Outcome, m *placement.Map, next *options) bool {
 	switch {
+	case o.Winner.MissedCutoff():
+		return next.valid.mayResend()
 	case errors.Is(o.Err, events.ErrClockAhead), errors.Is(o.Err, events.ErrLate):
 		next.clock = events.NewClock(c.clock.Now)
 		return o.Winner.Time != 0 && next.clock.Sync(time.UnixMilli(o.Winner.Time))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/events/link"
 	"dht/nodes/placement"
 	"dht/nodes/tcp/mux"
@@ -19,10 +20,12 @@ import (
 type pending struct {
 	client   *Client
 	op       events.Op
-	key      []byte
+	request  events.Request
+	valid    validity       // of a write
+	clock    *cutoff.Remote // of the node that the write was sent to
 	m        *placement.Map
 	deadline time.Time
-	entry    []byte // the encoded request
+	entry    []byte // the request as it was last sent
 
 	tried       []string // the node of each attempt
 	attempts    [maxDirectAttempts]attempt
@@ -64,12 +67,33 @@ func (c *Client) makePending() any {
 	return q
 }
 
-// newPending encodes r into a pending from the pool.
-func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, until time.Time) *pending {
+// newPending returns a pending from the pool.
+func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, o *options) *pending {
 	q, _ := c.pendingPool.Get().(*pending)
-	q.op, q.key, q.m, q.deadline = op, r.Key, m, until
-	q.entry = r.AppendTo(q.entry[:0], false)
+	q.op, q.request, q.m, q.deadline, q.valid = op, *r, m, o.deadline, o.valid
 	return q
+}
+
+// size estimates the length of the encoded request.
+func (q *pending) size() int { return len(q.request.Key) + len(q.request.Value) + usualHead }
+
+// encodeFor encodes the request for a node, and reports whether it fits in a message. The limit of the bus applies to
+// TCP too, because the next request may find no connection.
+func (q *pending) encodeFor(node string, conn nodeConn) bool {
+	if links := q.client.links; q.op.Writes() {
+		via := links.server
+		switch conn := conn.(type) {
+		case *mux.Conn:
+			via, q.clock = conn.Link, &conn.Link.Clock
+		case *entryConn:
+			q.clock = &conn.Link.Clock
+		default:
+			q.clock = &links.of(node).Clock
+		}
+		q.request.Cutoff = q.clock.Translate(links.nextCutoff(&q.valid, via, q.size(), q.deadline))
+	}
+	q.entry = q.request.AppendTo(q.entry[:0], false)
+	return len(q.entry) <= q.client.transport.MaxMessage()
 }
 
 // free returns q to the pool. The caller must not use it afterwards.
@@ -78,7 +102,7 @@ func (q *pending) free() {
 		q.attempts[i] = attempt{request: q, answer: events.Answer{Node: q.attempts[i].answer.Node}}
 	}
 	clear(q.tried)
-	q.tried, q.key, q.m = q.tried[:0], nil, nil
+	q.tried, q.request, q.m = q.tried[:0], events.Request{}, nil
 	if cap(q.entry) > maxBatchBytes {
 		q.entry = nil
 	}
@@ -89,7 +113,7 @@ func (q *pending) free() {
 func (q *pending) send(now time.Time) bool {
 	for len(q.tried) < maxDirectAttempts {
 		node, conn := q.client.router.pick(q, now)
-		if conn == nil {
+		if conn == nil || !q.encodeFor(node, conn) {
 			return false
 		}
 		t := &q.attempts[len(q.tried)]
@@ -178,6 +202,8 @@ func (q *pending) failOver(t *attempt) error {
 	connErr := (*mux.Error)(nil)
 	unsent := errors.As(t.err, &connErr) && !connErr.Sent
 	timedOut := time.Since(t.sent) >= q.client.timeout && (unsent || errors.Is(t.err, mux.ErrOverdue))
+	// Any other failure usually means that the node has exited, and the caller should not wait for it.
+	q.valid.outlast = q.valid.outlast || errors.Is(t.err, mux.ErrOverdue)
 	switch {
 	case timedOut && q.outstanding > 0:
 		return nil
@@ -225,7 +251,7 @@ func (q *pending) hedgeDelay(node string) time.Duration {
 	if !c.links.uneven.Load() {
 		return c.links.hedgeDelay(node)
 	}
-	delay := c.links.hedgeDelay(append(c.quorumOf(q.m, q.m.Names(q.m.Owners(q.key, nil))), node)...)
+	delay := c.links.hedgeDelay(append(c.quorumOf(q.m, q.m.Names(q.m.Owners(q.request.Key, nil))), node)...)
 	if link.IsFar(c.links.of(node).Distance(), 0) {
 		delay *= 2 // a long answer needs a few more round trips to show
 	}
@@ -264,7 +290,7 @@ func (q *pending) withdraw() (all bool) {
 // awaitedNode names the node whose answer is missing. If the request went through a node that does not own the key, it
 // names both, because either may be unresponsive.
 func (q *pending) awaitedNode() string {
-	tried, owners := q.tried[0], q.m.Names(q.m.Owners(q.key, nil))
+	tried, owners := q.tried[0], q.m.Names(q.m.Owners(q.request.Key, nil))
 	if q.op.Writes() { // it was sent to the last one only
 		tried = q.tried[len(q.tried)-1]
 	}

@@ -19,6 +19,7 @@ import (
 //   - [events.ErrUnknown]: the owner did not answer. The put may have been applied, and it is safe to repeat it.
 //   - [events.ErrOwnerOffline]: too few owners are reachable. Nothing was changed.
 //   - [events.ErrUnreachable]: the request could not be sent.
+//   - [events.ErrLate]: the owner could not execute it in time. Nothing was changed.
 //   - [events.ErrTooLarge] or [events.ErrBadRequest]: the key or the value is invalid.
 func (c *Client) Put(ctx context.Context, key, value []byte, opts ...Option) (Result, error) {
 	o := c.optionsOf(opts)
@@ -47,11 +48,33 @@ func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *opti
 	if q := c.startDirect(ctx, op, r, o); q != nil {
 		result, err = q.finish(ctx, o)
 	}
-	if errors.Is(err, errNoDirectRoute) {
-		result, err = c.doBroadcast(ctx, op, r, o)
+	if needsRecovery(err) {
+		result, err = c.recoverFrom(ctx, op, r, o, Each{result, err})
 	}
 	c.mirrors.applyWrite(op, &r, &result)
 	return result, err
+}
+
+// needsRecovery reports whether a direct attempt that has returned err is not the end of its request.
+func needsRecovery(err error) bool {
+	return err != nil &&
+		(errors.Is(err, errNoDirectRoute) || errors.Is(err, events.ErrLate) || errors.Is(err, events.ErrUnknown))
+}
+
+// recoverFrom completes a request whose first direct attempt has failed.
+func (c *Client) recoverFrom(ctx context.Context, op events.Op, r events.Request, o *options, last Each) (Result, error) {
+	for errors.Is(last.Err, events.ErrLate) && time.Now().Before(o.deadline) && o.valid.mayResend() {
+		last.Err = errNoDirectRoute
+		if q := c.startDirect(ctx, op, r, o); q != nil {
+			last.Result, last.Err = q.finish(ctx, o)
+		}
+	}
+	if errors.Is(last.Err, errNoDirectRoute) {
+		o.valid.outlast = true
+		last.Result, last.Err = c.doBroadcast(ctx, op, r, o)
+	}
+	c.outlastAttempts(ctx, &o.valid, last.Err)
+	return last.Result, last.Err
 }
 
 // startDirect sends r to one node, which will complete it. If that is not possible, it sends nothing and returns nil.
@@ -67,9 +90,8 @@ func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request
 	now := time.Now()
 	c.fillRequest(m, op, &r, o, now)
 	r.Outcome = true
-	q := c.newPending(m, op, &r, o.deadline)
-	// Apply the size limit of the bus to TCP too, because the next request may find no connection.
-	if len(q.entry) > c.transport.MaxMessage() || !q.send(now) {
+	q := c.newPending(m, op, &r, o)
+	if !q.send(now) {
 		q.free()
 		return nil
 	}
@@ -91,13 +113,16 @@ func (c *Client) mapFor(ctx context.Context, o *options) *placement.Map {
 func (q *pending) finish(ctx context.Context, o *options) (Result, error) {
 	defer q.free()
 	a, err := q.await(ctx)
+	o.valid = q.valid
 	switch {
 	case err == nil && a.Status == events.StatusNotStored: // a node of an older release answered only for itself
 		return Result{}, errNoDirectRoute
 	case err != nil:
-		return Result{Key: q.key, Status: events.StatusError}, withContextErr(ctx, err)
+		return Result{Key: q.request.Key, Status: events.StatusError}, withContextErr(ctx, err)
+	case a.MissedCutoff() && q.op.Writes():
+		q.clock.Set(a.Clock, q.client.links.clock.Now())
 	}
-	return q.client.directResult(q.op, a, q.key, q.m, o)
+	return q.client.directResult(q.op, a, q.request.Key, q.m, o)
 }
 
 // directResult converts a node's final answer to a result.
@@ -301,6 +326,7 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 	var others sync.WaitGroup
 	defer others.Wait()
 	o.deadline, o.explicit = c.deadline(ctx)
+	repeatable(&o)
 	sent := make([]*pending, len(reqs))
 	each := make([]options, len(reqs))
 	for i := range reqs {
@@ -314,8 +340,8 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 	}
 	end := func(i int) {
 		results[i].Result, results[i].Err = sent[i].finish(ctx, &each[i])
-		if errors.Is(results[i].Err, errNoDirectRoute) {
-			others.Go(func() { results[i].Result, results[i].Err = c.doBroadcast(ctx, op, reqs[i], &each[i]) })
+		if needsRecovery(results[i].Err) {
+			others.Go(func() { results[i].Result, results[i].Err = c.recoverFrom(ctx, op, reqs[i], &each[i], results[i]) })
 		}
 	}
 	for i, q := range sent {

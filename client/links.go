@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/events/link"
 	"dht/events/quorum"
 	"dht/nodes/placement"
@@ -19,6 +20,7 @@ import (
 // links holds the client's one estimate for its server, and one for each node. Timeouts, hedging, resends and the
 // choice of nodes derive from them. It is safe for concurrent use.
 type links struct {
+	clock   *cutoff.Clock  // the client's own
 	server  *link.Estimate // the NATS server, or the entry node of [ConnectTCP]
 	uneven  atomic.Bool    // some node is remote or not near, so the order of the owners matters
 	slowest atomic.Int64   // the longest timeout that a node's link calls for
@@ -50,12 +52,12 @@ const (
 )
 
 func newLinks(t Transport) *links {
-	l := &links{server: &link.Estimate{}, peers: map[string]*peer{}}
+	l := &links{clock: cutoff.New(), server: &link.Estimate{}, peers: map[string]*peer{}}
 	switch t := t.(type) {
 	case *busTransport:
 		l.server = &t.server.estimate
 	case *tcpTransport:
-		l.server = &t.estimate
+		l.server, l.clock = &t.estimate, t.clock
 	}
 	return l
 }
@@ -110,6 +112,7 @@ func (l *links) observe(node string, sent time.Time) {
 // client thereby knows which nodes not to wait for, and how long the others may take.
 func (l *links) observeInfo(info *events.Info, sent time.Time) {
 	l.observe(info.Node, sent)
+	l.observeClocks(info)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reporter := l.peer(info.Node)
@@ -138,6 +141,7 @@ func (l *links) observeHeartbeat(b *events.Beat) time.Duration {
 		return l.server.Distance()
 	}
 	p.heard = time.Now()
+	p.estimate.Clock.Observe(b.Clock, l.clock.Now())
 	if remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery; remote != p.remote {
 		p.remote = remote
 		l.summarize()

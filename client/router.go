@@ -72,7 +72,7 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 	}
 	var buf [8]int
 	c, m := r.client, q.m
-	owners := m.Owners(q.key, buf[:0])
+	owners := m.Owners(q.request.Key, buf[:0])
 	var best []string
 	if c.links.uneven.Load() {
 		ranked := c.rankOwners(m, m.Names(owners), q.op.Writes())
@@ -95,7 +95,7 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 			}
 			to := r.route(name)
 			if overTCP && to.conn != nil && !c.isBeyond(name, best) {
-				return name, r.connectionFor(to, len(q.entry), now)
+				return name, r.connectionFor(to, q.size(), now)
 			}
 			if !overTCP && to.outcomes {
 				return name, to.bus
@@ -167,7 +167,7 @@ func (r *router) route(node string) *nodeRoute {
 
 // pickEntry is pick for [ConnectTCP]. It allows a second attempt, because the entry node may have restarted.
 func (r *router) pickEntry(q *pending) (node string, by nodeConn) {
-	conn := r.entry.connection(len(q.entry))
+	conn := r.entry.connection(q.size())
 	select {
 	case <-conn.ready:
 		if conn.err != nil || !conn.outcomes {

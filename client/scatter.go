@@ -95,7 +95,7 @@ const scatterTries = 3
 // has no other writer.
 func (c *Client) putWithRetry(ctx context.Context, key, value []byte) (stored []string, err error) {
 	for range scatterTries {
-		result, failed := c.Put(ctx, key, value)
+		result, failed := c.Put(ctx, key, value, repeatable)
 		stored, err = result.Holders(), failed
 		if m, _ := c.cachedMap(); !errors.Is(err, events.ErrUnknown) || m == nil || m.Copies() < 2 {
 			break

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/events/link"
 	"dht/nodes/tcp/mux"
 	"dht/nodes/tcp/resp"
@@ -25,6 +26,7 @@ type tcpTransport struct {
 	timeout    time.Duration
 	patient    bool // the timeout is the default one
 	estimate   link.Estimate
+	clock      *cutoff.Clock // the client's own
 	dialer     nodeDialer
 	ctx        context.Context // canceled by Close
 	cancel     context.CancelFunc
@@ -62,7 +64,7 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout,
+	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout, clock: cutoff.New(),
 		dialer: nodeDialer{tls: o.TLS, user: o.User, password: o.Password}}
 	if t.timeout <= 0 {
 		t.timeout, t.patient = DefaultTimeout, true
@@ -318,6 +320,7 @@ func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.estimate.Clock.Set(info.Clock, t.clock.Now())
 	t.greeting = &greeting{reply.Text, sent}
 	return info, nil
 }

@@ -35,10 +35,11 @@ type Answer struct {
 	// AlsoAsk are nodes that may know something newer, from an earlier map. get, update, delete: from an owner; keys:
 	// that may hold some.
 	AlsoAsk []string
-	Enough  int    // get: so many of AlsoAsk know it if anybody does; 0: all of them are to be asked
-	Error   string // error: in words
-	Code    Code   // error: the condition
-	Time    int64  // clock-ahead, late: the node's clock, unix milliseconds
+	Enough  int     // get: so many of AlsoAsk know it if anybody does; 0: all of them are to be asked
+	Error   string  // error: in words
+	Code    Code    // error: the condition
+	Time    int64   // clock-ahead, late: the node's clock, unix milliseconds
+	Clock   Instant // late: the node's cutoff clock
 
 	Key   []byte // keys
 	Bytes int64  // keys: of the value; get, prepare: of one that is not given: no room, or only the head was asked for
@@ -54,6 +55,9 @@ func (a *Answer) Name(r *Record) {
 
 // HasEnded reports whether the answer to a get says that a value stands whose time has come. A tombstone has none.
 func (a *Answer) HasEnded() bool { return a.Status == StatusDeleted && a.Expires != 0 }
+
+// MissedCutoff reports whether a write was refused without effect because of its [Request.Cutoff].
+func (a *Answer) MissedCutoff() bool { return a.Clock != 0 && a.Code == ErrLate }
 
 // Err is the error that the answer reports, or nil. It wraps Code, and names that once.
 func (a *Answer) Err() error {
@@ -109,6 +113,7 @@ func (a *Answer) AppendTo(dst []byte, last bool) []byte {
 	h.text("error", a.Error)
 	h.text("code", string(a.Code))
 	h.integer("time", a.Time)
+	h.integer("clock", int64(a.Clock))
 	if h.flag("more", a.More); !a.More && a.Status == "" && len(a.Key) == 0 {
 		h.buf = append(h.name("more"), "false"...)
 	}
@@ -232,6 +237,8 @@ func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 		a.Code = Code(t)
 	case "time":
 		a.Time, err = s.Integer()
+	case "clock":
+		a.Clock, err = s.instant()
 	case "more":
 		a.More, err = s.Boolean()
 	case "before":

@@ -53,12 +53,14 @@ const (
 	fieldFeed
 	fieldCause
 	fieldInline
+	fieldCutoff
+	fieldOtherCutoffs
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
 	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
-	"x-since", "x-feed", "x-cause", "x-inline"}
+	"x-since", "x-feed", "x-cause", "x-inline", "x-cutoff", "x-cutoffs"}
 
 // fields is a set of them.
 type fields uint64
@@ -151,6 +153,10 @@ func votingField(name []byte) field {
 		return fieldCause
 	case "x-inline":
 		return fieldInline
+	case "x-cutoff":
+		return fieldCutoff
+	case "x-cutoffs":
+		return fieldOtherCutoffs
 	}
 	return fieldUnknown
 }
@@ -160,7 +166,7 @@ func taken(op Op, u Update) fields {
 	const (
 		always = 1<<fieldMap | 1<<fieldDeadline | 1<<fieldLeft | 1<<fieldID | 1<<fieldSent | 1<<fieldBrief | 1<<fieldSize
 		keyed  = always | 1<<fieldKey | 1<<fieldLevel | 1<<fieldTo | 1<<fieldOutcome
-		writes = keyed | 1<<fieldQuiet
+		writes = keyed | 1<<fieldQuiet | 1<<fieldCutoff | 1<<fieldOtherCutoffs
 		ranged = always | 1<<fieldAfter | 1<<fieldUpTo | 1<<fieldTo
 	)
 	if u == UpdateRead && op.Writes() { // it may stand among writes of any kind
@@ -319,7 +325,7 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	return err
 }
 
-// readUpdate reads what only updates and the requests of nodes have.
+// readUpdate reads the fields that only writes and the requests of nodes have.
 func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 	r, s := in.r, &in.s
 	var t []byte
@@ -354,6 +360,10 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.AlsoAsked, err = s.Boolean()
 	case fieldInline:
 		r.Inline, err = s.Boolean()
+	case fieldCutoff:
+		r.Cutoff, err = s.instant()
+	case fieldOtherCutoffs:
+		r.OtherCutoffs, err = s.instants()
 	case fieldFeed:
 		r.Feed, err = s.small()
 	case fieldCause:

@@ -29,7 +29,7 @@ func (n *Node) Heartbeat() events.Beat {
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.clean,
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,
-		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Settings: digest(n.Settings),
+		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Clock: n.Cutoffs.Now(), Settings: digest(n.Settings),
 		Remote: n.members.UpdateRemote() && n.BeatInterval.Duration() == events.BeatEvery}
 }
 
@@ -38,6 +38,7 @@ func (n *Node) Heartbeat() events.Beat {
 func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (probe bool) {
 	now := n.Clock.Now()
 	probe = n.members.Beat(b, path, now)
+	n.members.Link(b.Node).Clock.Observe(b.Clock, n.Cutoffs.Now())
 	n.handlePeerDate(b.Date, now)
 	if n.PeerSettings != nil && b.Settings != "" {
 		n.PeerSettings(b.Node, b.Settings)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/nodes/feed"
 	"dht/nodes/members"
 	"dht/nodes/placement"
@@ -95,7 +96,8 @@ type Options struct {
 	Clock *events.Clock
 	// Calendar is the expiry clock; see [Node.StartExpiryClock]. The default runs on Clock and has already begun.
 	Calendar *events.Calendar
-	Build    string // shown in [events.Info]
+	Cutoffs  *cutoff.Clock // decides whether a write is late; the default runs on the machine's clock
+	Build    string        // shown in [events.Info]
 	// Notify, if set, receives each durable change before the reply, and each fault. It fills in the node, and the
 	// event's ID if that is zero. It is called from any goroutine, and must not block or retain the event's slices.
 	Notify func(events.Event)
@@ -140,6 +142,7 @@ const maxInFlight = 16_384
 //     under the old one.
 //   - A write, a promise or an expiry is durable before any answer reveals it.
 //   - The node accepts no ballot below one that it has promised, also after a crash.
+//   - No write is decided after its cutoff.
 //   - Its versions increase, whatever the wall clock does.
 //   - It reports a key as absent only if it can know that. Otherwise it refuses, or names the nodes that may hold the
 //     key.
@@ -200,6 +203,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Links == nil {
 		o.Links = func() []events.Link { return nil }
+	}
+	if o.Cutoffs == nil {
+		o.Cutoffs = cutoff.New()
 	}
 	if o.Calendar == nil {
 		o.Calendar = events.NewCalendar(o.Clock.Now)
@@ -314,7 +320,7 @@ func (n *Node) observe(op events.Op, reqs []events.Request, answers []events.Ans
 func (n *Node) Refuse(err error) events.Answer { return n.current.Load().Refuse(err) }
 
 // Admit returns an error if the node must not coordinate r: it is malformed or for another map, the node is not ready,
-// or r sets an expiry time that the node cannot compute yet.
+// r sets an expiry time that the node cannot compute yet, or its cutoff has passed.
 func (n *Node) Admit(op events.Op, r *events.Request) error {
 	if err := n.current.Load().admit(op, r); err != nil {
 		return err
@@ -322,7 +328,7 @@ func (n *Node) Admit(op events.Op, r *events.Request) error {
 	if (r.TTL > 0 || r.Expires != 0 && !r.Raw) && !n.KnowsTime(r.Level) {
 		return n.errProvisional()
 	}
-	return nil
+	return n.CheckCutoff(r.Cutoff)
 }
 
 // RecordAnswers counts and observes the answers of a coordinator.
@@ -340,6 +346,9 @@ func (n *snapshot) Refuse(err error) events.Answer {
 	code := events.CodeOf(err)
 	a := n.answer(code.Status())
 	a.Error, a.Code, a.Time = err.Error(), code, n.Clock.Now().UnixMilli()
+	if code == events.ErrLate {
+		a.Clock = n.Cutoffs.Now()
+	}
 	return a
 }
 

@@ -205,7 +205,7 @@ func (b *batch) read(i int, r *events.Request) {
 	verdict := placement.Verdict{Owner: b.answers[i].Owner}
 	b.add(i, events.Change{Key: r.Key, Decide: func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
-		if b.refuseIfSuperseded(a) { // an earlier write may have been refused for this, and will be retried
+		if b.refuseIfSuperseded(a) || b.refuseIfLate(a, r) { // an earlier write may be retried for the same reason
 			return events.Record{}, false
 		}
 		var err error

@@ -60,6 +60,7 @@ func (n *snapshot) parseTransaction(r *events.Request, b *batch) (updates []even
 		if err != nil {
 			return nil, err
 		}
+		u.Cutoff = r.Cutoff
 		updates = append(updates, u)
 	}
 	return updates, nil

@@ -119,7 +119,7 @@ func (b *batch) stamp(i int, current *events.Record) (v events.Version, ok bool)
 func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Record, bool) {
 	return func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
-		if b.refuseIfSuperseded(a) || b.refuseIfLocked(a, r, &current) {
+		if b.refuseIfSuperseded(a) || b.refuseIfLate(a, r) || b.refuseIfLocked(a, r, &current) {
 			return events.Record{}, false
 		}
 		version, ok := b.stamp(i, &current)

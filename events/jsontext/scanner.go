@@ -104,8 +104,8 @@ func (s *Scanner) Object(field func(name []byte) error) error {
 	}
 }
 
-// array calls element before each value of an array; it must consume that value.
-func (s *Scanner) array(element func() error) error {
+// Array calls element before each value of an array; it must consume that value.
+func (s *Scanner) Array(element func() error) error {
 	if !s.accept('[') {
 		return s.fail("'['")
 	}
@@ -185,7 +185,7 @@ func (s *Scanner) Base64() ([]byte, error) {
 
 // Texts reads an array of strings.
 func (s *Scanner) Texts() (list []string, err error) {
-	err = s.array(func() error {
+	err = s.Array(func() error {
 		t, err := s.Text()
 		list = append(list, string(t))
 		return err
@@ -242,7 +242,7 @@ func (s *Scanner) skip(depth int) error {
 	case c == '{' && depth < MaxDepth:
 		return s.Object(func([]byte) error { return s.skip(depth + 1) })
 	case c == '[' && depth < MaxDepth:
-		return s.array(func() error { return s.skip(depth + 1) })
+		return s.Array(func() error { return s.skip(depth + 1) })
 	case c == '-' || '0' <= c && c <= '9':
 		return s.skipNumber()
 	case s.Literal("true"), s.Literal("false"), s.Literal("null"):

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"dht/events/cutoff"
 )
 
 // MaxWait is the longest time that any request is awaited.
@@ -39,10 +41,13 @@ const (
 // Estimate describes the link to one peer. The zero value is a link that has not been measured and counts as fast. It
 // is safe for concurrent use, and reading takes no lock.
 type Estimate struct {
+	Clock cutoff.Remote // the peer's cutoff clock
+
 	smoothed, variation atomic.Int64 // of the round trip in nanoseconds, as in RFC 6298
 	distance            atomic.Int64 // the shortest round trip of the last periods
 	steady              atomic.Int64 // the last distance on which those periods agreed
 	inFlight            atomic.Int64 // bytes
+	rate                atomic.Int64 // of the latest long message, in bytes a second; 0 if there was none
 
 	mu       sync.Mutex // guards what follows
 	samples  int
@@ -127,6 +132,24 @@ func (e *Estimate) HedgeDelay() time.Duration {
 // Timeout returns how long the peer may stay silent before a request counts as lost. It is base on a fast link.
 func (e *Estimate) Timeout(base time.Duration) time.Duration {
 	return max(base, min(timeoutTrips*e.RoundTrip()+4*time.Duration(e.variation.Load()), MaxWait))
+}
+
+// ObserveTransfer records how long it took until a long message was answered.
+func (e *Estimate) ObserveTransfer(bytes int, took time.Duration) {
+	e.rate.Store(int64(float64(bytes) / max(took, time.Millisecond).Seconds()))
+}
+
+// Validity returns the time from now until the cutoff of a write: the timeout, time for its bytes and those in flight,
+// and twice the time that earlier attempts have waited in vain. A short validity may cost a resend, and a long one
+// delays the report of a timeout.
+func (e *Estimate) Validity(timeout time.Duration, bytes int, waited time.Duration) time.Duration {
+	const slowdown = 8 // that a measured rate may suffer
+	bytes += e.InFlight()
+	transfer := TransferTime(bytes)
+	if rate := e.rate.Load(); rate > 0 {
+		transfer = min(transfer, time.Duration(bytes)*time.Second/time.Duration(rate)*slowdown)
+	}
+	return min(timeout+transfer+2*waited, MaxWait)
 }
 
 // TransferTime returns the time to allow for sending so many bytes over a slow link. It is 0 below [LongMessage].

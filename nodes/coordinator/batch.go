@@ -19,21 +19,26 @@ import (
 //
 // A Batch is not safe for concurrent use.
 type Batch struct {
+	// Cutoff is that of the writes, on the local clock. It may change only while no request is in flight.
+	Cutoff events.Instant
+
 	coord        *Coordinator
 	flushEarlier func()
 	giveUp       func()
 
-	roster      *roster // the nodes of the map in use; nil until the first request
-	changing    bool    // a map change is in progress
-	items       []batchItem
-	slots       []slot
-	open        []*group // unsent groups, by node index
-	used        []*group // sent or open
-	spare       []*group
-	outstanding atomic.Int32  // unanswered groups, plus one outside Wait
-	wake        chan struct{} // signaled when outstanding reaches zero; the signal may be stale
-	failed      atomic.Bool   // some group has failed
-	timeouts    []nodeTimeout // nodes that are skipped until RetryUnresponsive
+	roster       *roster // the nodes of the map in use; nil until the first request
+	changing     bool    // a map change is in progress
+	items        []batchItem
+	slots        []slot
+	open         []*group // unsent groups, by node index
+	used         []*group // sent or open
+	spare        []*group
+	outstanding  atomic.Int32  // unanswered groups, plus one outside Wait
+	wake         chan struct{} // signaled when outstanding reaches zero; the signal may be stale
+	failed       atomic.Bool   // some group has failed
+	missedCutoff atomic.Bool   // some group has; see resendLate
+	waited       time.Duration // by such groups during the current Wait
+	timeouts     []nodeTimeout // nodes that are skipped until RetryUnresponsive
 
 	expectedBytes int  // size of the values that ordered reads may return
 	heldUnits     int  // of the value budget
@@ -74,27 +79,28 @@ type slot struct {
 
 // group is one message to one node.
 type group struct {
-	batch     *Batch
-	node      *node
-	index     int // of the node in the roster
-	op        events.Op
-	reqs      []events.Request
-	bytes     int
-	values    int                    // old values that the answer may carry; these cannot be fetched again
-	weight    int64                  // share of the node's write budget
-	await     func(done func(error)) // replaces sending; see [Batch.Await]
-	answers   []events.Answer
-	answerBuf []events.Answer // buffer for the local node's answers
-	err       error           // why there are no answers; usually a *[NoAnswer]
-	sent      time.Time       // of a local group, only during a map change
-	remote    bool            // it was sent to another node
-	required  bool            // no other node can answer some of its requests
-	closed    atomic.Bool     // answered or abandoned
-	answered  atomic.Bool     // answers and err may be read
-	abandoned bool            // the answer may still arrive
-	onLocal   func([]events.Answer)
-	onReply   func([]events.Answer, error)
-	onAwait   func(error)
+	batch        *Batch
+	node         *node
+	index        int // of the node in the roster
+	op           events.Op
+	reqs         []events.Request
+	bytes        int
+	values       int                    // old values that the answer may carry; these cannot be fetched again
+	weight       int64                  // share of the node's write budget
+	await        func(done func(error)) // replaces sending; see [Batch.Await]
+	answers      []events.Answer
+	answerBuf    []events.Answer // buffer for the local node's answers
+	err          error           // why there are no answers; usually a *[NoAnswer]
+	sent         time.Time       // of a local group, only during a map change
+	remote       bool            // it was sent to another node
+	required     bool            // no other node can answer some of its requests
+	closed       atomic.Bool     // answered or abandoned
+	answered     atomic.Bool     // answers and err may be read
+	missedCutoff bool            // the other node has refused a request as late
+	abandoned    bool            // the answer may still arrive
+	onLocal      func([]events.Answer)
+	onReply      func([]events.Answer, error)
+	onAwait      func(error)
 }
 
 const (
@@ -123,6 +129,9 @@ func (b *Batch) Full() bool {
 
 // Submit adds an item that sends r to the owners of its key. An invalid request is refused without being sent.
 func (b *Batch) Submit(op events.Op, r events.Request) {
+	if op.Writes() && r.Update != events.UpdateRead {
+		r.Cutoff = b.Cutoff
+	}
 	if err := ValidateRequest(&r); err != nil {
 		b.Refuse(op, err)
 		return
@@ -299,7 +308,7 @@ func (b *Batch) send(g *group) {
 		g.await(g.onAwait)
 	default:
 		g.sent, g.remote = b.coord.Node.Clock.Now(), true
-		g.node.peer.Send(g.op, g.reqs, g.onReply)
+		g.node.forward(g.op, g.reqs, b.waited, g.onReply)
 	}
 }
 
@@ -320,6 +329,10 @@ func (g *group) complete(answers []events.Answer, err error) {
 		g.err = err
 		g.batch.failed.Store(true)
 	}
+	if g.remote && g.op.Writes() && indexLate(answers) >= 0 {
+		g.missedCutoff = true
+		g.batch.missedCutoff.Store(true)
+	}
 	g.answered.Store(true)
 	g.releaseWrites()
 	if b := g.batch; b.outstanding.Add(-1) == 0 {
@@ -332,6 +345,14 @@ func (g *group) complete(answers []events.Answer, err error) {
 
 // Wait sends the open groups and waits until each is answered, or abandoned in favor of another owner.
 func (b *Batch) Wait() {
+	b.sendAndWait()
+	for resends := 0; b.resendLate(resends); resends++ {
+		b.sendAndWait()
+	}
+	b.waited = 0
+}
+
+func (b *Batch) sendAndWait() {
 	first := b.outstanding.Load() == 1 // then each group is the batch's only message to its node
 	for _, g := range b.open {
 		if g != nil {

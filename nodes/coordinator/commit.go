@@ -102,11 +102,12 @@ func restore(read *events.Answer, anyVersion events.Version) events.Request {
 	return events.Request{Update: events.UpdateSet, Value: read.Value, Expires: read.Expires, Written: read.Version}
 }
 
-// lock stores intent i, if its key is as it was read.
+// lock stores intent i, if its key is as it was read. Later writes wait for it or abort the transaction, so the cutoff
+// applies only here.
 func (t *transaction) lock(i int, done func(error)) {
 	r := t.intents[i].store()
 	r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before
-	r.Since = t.changes[i].Write.Since
+	r.Since, r.Cutoff = t.changes[i].Write.Since, t.changes[i].Write.Cutoff
 	t.update(r, func(v events.Version, err error) {
 		t.intents[i].version = v
 		done(err)

@@ -86,6 +86,7 @@ type Options struct {
 //
 //   - A write is sent to one node at most, and is sent again only after that node has refused it without effect.
 //   - An error other than [events.ErrUnknown] means that the write was not applied.
+//   - A timeout is reported only after the cutoff of the forwarded write has passed.
 //   - A request is forwarded one hop at most.
 //   - The memory that all batches together hold for values and waiting writes is bounded.
 type Coordinator struct {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/events/link"
 	"dht/events/quorum"
 	"dht/nodes/placement"
@@ -27,6 +28,9 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 	if err := ValidateRequest(&r); err != nil {
 		reply(c.Node.Refuse(err), err)
 		return
+	}
+	if op.Writes() {
+		c.Node.SetCutoff(&r)
 	}
 	if !c.doLocally(op, &r, within, reply) {
 		c.newPending(op, r, within, reply).start()
@@ -145,6 +149,9 @@ func (p *pending) send(name string, op events.Op, r *events.Request, handle func
 	reqs := []events.Request{*r}
 	if r.Left > 0 {
 		reqs[0].Left = max(1, p.deadline.Sub(c.Node.Clock.Now()).Milliseconds())
+		if op.Writes() {
+			reqs[0].Cutoff = c.Node.Cutoffs.Limit(r.Cutoff, timeLeft(&reqs[0]))
+		}
 	}
 	if name == c.Node.Name {
 		c.Proposer.Do(op, reqs, func(answers []events.Answer) { handle(nodeAnswer{name, answers[0], nil}) })
@@ -154,7 +161,7 @@ func (p *pending) send(name string, op events.Op, r *events.Request, handle func
 	if p.need == 0 && len(p.owners) > 1 {
 		e.onLate = func() { p.skipLate(name) }
 	}
-	refetched := false
+	refetched, resends := false, 0
 	e.done = func(_ string, a *events.Answer, err error) {
 		switch {
 		case err != nil:
@@ -162,6 +169,10 @@ func (p *pending) send(name string, op events.Op, r *events.Request, handle func
 		case op == events.OpGet && isValueOmitted(a) && !refetched: // it shared its message with others
 			refetched = true
 			c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: e.done, alone: true})
+		case a.MissedCutoff() && resends < cutoff.MaxResends && c.Node.Cutoffs.Allows(e.request.Cutoff):
+			resends++
+			waited := c.Node.Clock.Now().Sub(p.begun)
+			c.Proposer.router.node(name).send(&entry{op: op, request: e.request, done: e.done, waited: waited})
 		default:
 			handle(nodeAnswer{name, *a, nil})
 		}

@@ -43,6 +43,8 @@ type ProposerOptions struct {
 //
 //   - A key has at most one proposal at a time. Requests that wait meanwhile are combined into the next one, in order.
 //   - A write is acknowledged only after a quorum has accepted it.
+//   - A write is evaluated only for a ballot that a quorum has promised before the write's cutoff. A write that begins
+//     after the cutoff therefore needs a higher ballot.
 //   - A read returns only a record that a quorum holds, and writes it back if necessary.
 //   - A write with an ID is executed at most once, however often it is sent.
 type Proposer struct {
@@ -86,6 +88,7 @@ func (c *Proposer) Do(op events.Op, reqs []events.Request, reply func([]events.A
 // "left" there. message is the end of the reply subject. It identifies the resends of requests that have no ID, or the
 // one that [events.ReplyID] derives from it.
 func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string, part, reply func([]events.Answer)) {
+	c.setCutoffs(op, reqs)
 	from := sourceOf(message, reqs)
 	if !c.coordinate(op, reqs, from, nil, part, reply) {
 		c.doOnce(op, reqs, from, reply, c.Node.Do)
@@ -95,6 +98,7 @@ func (c *Proposer) DoInParts(op events.Op, reqs []events.Request, message string
 // DoUnbounded is like Do, without the in-flight limit. The caller applies backpressure. The answers use buf if it is
 // large enough.
 func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, buf []events.Answer, reply func([]events.Answer)) {
+	c.setCutoffs(op, reqs)
 	switch {
 	case c.coordinate(op, reqs, source{}, buf, nil, reply):
 	case haveIDs(reqs):
@@ -103,6 +107,14 @@ func (c *Proposer) DoUnbounded(op events.Op, reqs []events.Request, buf []events
 		})
 	default:
 		c.Node.DoUnbounded(op, reqs, buf, reply)
+	}
+}
+
+func (c *Proposer) setCutoffs(op events.Op, reqs []events.Request) {
+	if op.Writes() {
+		for i := range reqs {
+			c.Node.SetCutoff(&reqs[i])
+		}
 	}
 }
 
@@ -367,6 +379,11 @@ func (q *request) extend(t time.Time) {
 
 func (q *request) reads() bool {
 	return q.op == events.OpGet || q.r.Update == events.UpdateRead || q.r.Update == events.UpdateRename
+}
+
+// deletes reports whether the key is absent afterwards, whichever earlier write takes effect.
+func (q *request) deletes() bool {
+	return q.op == events.OpDelete && !q.reads() || q.r.Update == events.UpdateDelete && q.r.If != events.IfVersion
 }
 
 // register holds the proposer's state for one key.

@@ -81,9 +81,10 @@ type entry struct {
 	// canFailOver reports that another node can serve the request. done is then called as soon as this node is slow,
 	// unless the request is a write that was sent.
 	canFailOver bool
-	onLate      func() // called if the node is slow, while the answer is still awaited; may be nil
-	alone       bool   // must not share a message
-	delivered   bool   // done was called; guarded by the queue's mutex
+	onLate      func()        // called if the node is slow, while the answer is still awaited; may be nil
+	waited      time.Duration // see [node.forward]
+	alone       bool          // must not share a message
+	delivered   bool          // done was called; guarded by the queue's mutex
 }
 
 // appendRequest appends the request as it is sent.
@@ -209,8 +210,9 @@ func (q *queue) transmit(m *message) {
 	if b == nil {
 		b = &buffers{}
 	}
+	waited := time.Duration(0)
 	for _, e := range m.entries {
-		b.reqs = e.appendRequest(b.reqs)
+		b.reqs, waited = e.appendRequest(b.reqs), max(waited, e.waited)
 	}
 	if q.kind == kindGet && len(b.reqs) > 1 { // omitted values are fetched separately
 		b.reqs[0].Limit = budgetUnit
@@ -233,7 +235,7 @@ func (q *queue) transmit(m *message) {
 		local.node.DoUnbounded(op, b.reqs, b.answers, func(answers []events.Answer) { done(answers, nil) })
 		return
 	}
-	n.peer.Send(op, b.reqs, done)
+	n.forward(op, b.reqs, waited, done)
 }
 
 // finish removes a message from those in flight, and clears the entries that await no answer any more.

@@ -62,7 +62,8 @@ func (n *rename) write(base events.Answer) {
 	}
 	n.moved = base
 	to := n.m.NodeName(n.m.Owners(n.q.r.Other, nil)[0])
-	put := events.Request{Key: n.q.r.Other, Value: base.Value, Expires: base.Expires, Level: n.q.r.Level}
+	put := events.Request{Key: n.q.r.Other, Value: base.Value, Expires: base.Expires, Level: n.q.r.Level,
+		Cutoff: n.q.r.Cutoff}
 	if to == n.proposer.Node.Name {
 		n.runLocally(events.OpPut, put, n.remove)
 		return

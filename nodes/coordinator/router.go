@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/events/link"
 	"dht/nodes"
 	"dht/nodes/members"
@@ -19,6 +20,8 @@ import (
 type router struct {
 	self    string
 	clock   *events.Clock
+	cutoffs *cutoff.Clock
+	timeout time.Duration // of a write on a fast link
 	start   time.Time
 	peer    func(name string) Peer
 	after   func(d time.Duration, f func()) (stop func() bool)
@@ -34,7 +37,7 @@ type router struct {
 
 func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
 	r := &router{self: o.Node.Name, clock: o.Node.Clock, start: o.Node.Clock.Now(), peer: peer, after: o.After,
-		members: o.Node.Members()}
+		members: o.Node.Members(), cutoffs: o.Node.Cutoffs, timeout: o.Timeout}
 	r.nodes.Store(&map[string]*node{})
 	return r
 }

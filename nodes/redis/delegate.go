@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,11 +21,12 @@ import (
 // nearer writer, and its intents would block them for several round trips. The node that coordinates the keys runs it
 // instead, which costs the client one round trip.
 type delegation struct {
-	Tenant   string       `json:"tenant,omitempty"` // see [txn.Txn]
-	Level    events.Level `json:"level,omitempty"`
-	Proto    int          `json:"proto,omitempty"`
-	Exec     bool         `json:"exec,omitempty"` // the commands were queued by MULTI; otherwise there is one
-	Commands [][][]byte   `json:"commands"`
+	Tenant   string         `json:"tenant,omitempty"` // see [txn.Txn]
+	Level    events.Level   `json:"level,omitempty"`
+	Proto    int            `json:"proto,omitempty"`
+	Exec     bool           `json:"exec,omitempty"`   // the commands were queued by MULTI; otherwise there is one
+	Cutoff   events.Instant `json:"cutoff,omitempty"` // see [events.Request.Cutoff]
+	Commands [][][]byte     `json:"commands"`
 
 	// publishes is set when a script calls PUBLISH, which fails the transaction. Messages are counted and ordered by the
 	// client's own node, so that has to execute it.
@@ -70,19 +72,34 @@ func (s *session) delegate(d delegation) (done bool, err error) {
 	if target == "" {
 		return false, nil
 	}
-	reply, err := server.pool.Execute(target, s.encodeDelegation(d.Exec, calls))
+	reply, err := s.sendDelegation(target, d.Exec, calls)
 	var lost *mux.Error
 	switch {
 	case errors.As(err, &lost) && lost.Sent && writes:
 		return true, fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w",
 			events.ErrUnknown, target, err)
-	case err != nil:
+	case err != nil, bytes.HasPrefix(reply, []byte("-"+events.ErrLate.RESPWord()+" ")):
 		return false, nil
 	case bytes.HasPrefix(reply, []byte("-")):
 		return true, command.Error(bytes.TrimSuffix(reply[1:], []byte("\r\n")))
 	}
 	s.out.Buf = append(s.out.Buf, reply...)
 	return true, nil
+}
+
+// sendDelegation has target execute calls. It reports a timeout only when that can no longer happen.
+func (s *session) sendDelegation(target string, exec bool, calls []call) (reply []byte, err error) {
+	c, clock, peer := s.server.coordinator, s.server.node.Cutoffs, s.server.node.Members().Link(target)
+	size := 0
+	for i := range calls {
+		size += int(queuedSize(calls[i].Args))
+	}
+	limit := clock.Limit(s.batch.Cutoff, peer.Validity(c.DefaultTimeout(), size, 0))
+	reply, err = s.server.pool.Execute(target, s.encodeDelegation(exec, calls, peer.Clock.Translate(limit)))
+	if left := clock.Until(limit); left > 0 && errors.Is(err, mux.ErrOverdue) {
+		c.Await(nil, left)
+	}
+	return reply, err
 }
 
 // delegableCalls looks up commands. It fails unless all of them have the same effect on any node.
@@ -108,8 +125,8 @@ var errNotDelegable = fmt.Errorf("%w: these commands run only on the client's ow
 
 // encodeDelegation returns the message for calls. EVALSHA becomes EVAL, because the receiver may lack the script and be
 // unable to fetch it from this node.
-func (s *session) encodeDelegation(exec bool, calls []call) []byte {
-	d := delegation{Tenant: s.tenant(), Level: s.env.Level, Proto: s.out.Proto, Exec: exec}
+func (s *session) encodeDelegation(exec bool, calls []call, cutoff events.Instant) []byte {
+	d := delegation{Tenant: s.tenant(), Level: s.env.Level, Proto: s.out.Proto, Exec: exec, Cutoff: cutoff}
 	for i := range calls {
 		c := &calls[i]
 		if c.isScript() {
@@ -140,7 +157,7 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	delegate := &session{server: s.server, out: resp.Writer{Proto: d.Proto}, delegation: &d, capturing: true}
 	delegate.initEnv()
 	defer delegate.batch.Reset()
-	delegate.env.Level = d.Level
+	delegate.env.Level, delegate.batch.Cutoff = d.Level, cmp.Or(d.Cutoff, s.server.node.Cutoffs.UntilPause())
 	if d.Exec {
 		err = executeAll(delegate, calls, nil)
 	} else {

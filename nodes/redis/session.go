@@ -152,6 +152,10 @@ func (s *session) process() (more bool) {
 }
 
 func (s *session) processCommands() (more bool) {
+	// The rest of a partly received command has waited as long as its beginning.
+	if !s.partial {
+		s.batch.Cutoff = s.server.node.Cutoffs.UntilPause()
+	}
 	begun, err := s.beginBuffered()
 	s.finish()
 	if err != nil {

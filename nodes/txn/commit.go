@@ -116,6 +116,13 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 	writes := make([]events.Request, len(keys))
 	for i, key := range keys {
 		writes[i] = entries[string(key)].request()
+		writes[i].Cutoff = batch.Cutoff
+	}
+	writesAny := slices.ContainsFunc(writes, func(r events.Request) bool { return r.Update != events.UpdateRead })
+	if !writesAny && m.node.Map().Copies() > 1 {
+		if err := confirmDeletes(batch, level, keys, entries); err != nil {
+			return err
+		}
 	}
 	switch {
 	case len(keys) == 0, len(keys) == 1 && writes[0].Update == events.UpdateRead:
@@ -137,6 +144,23 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 	})
 	m.coordinator.Await(done, 0)
 	return result
+}
+
+// confirmDeletes sends the deletes that have found nothing to the keys' coordinators, so that an earlier write which has
+// timed out cannot appear afterwards. A transaction that writes achieves the same by locking its keys.
+func confirmDeletes(batch *coordinator.Batch, level events.Level, keys [][]byte, entries map[string]*entry) error {
+	for _, key := range keys {
+		e := entries[string(key)]
+		if !e.deleted {
+			continue
+		}
+		batch.Reset()
+		a, err := do(batch, level, events.OpUpdate, events.Request{Key: key, Update: events.UpdateDelete, If: events.IfAbsent})
+		if err != nil || a.Status != events.StatusAbsent {
+			return cmp.Or(err, coordinator.ErrConflict)
+		}
+	}
+	return nil
 }
 
 // writeIf executes a conditional update, and returns [coordinator.ErrConflict] if its condition does not hold.

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/nodes"
 	"dht/nodes/coordinator"
 )
@@ -57,19 +58,21 @@ type Txn struct {
 	// Tenant separates group commits, because an error that a group shares may name a key.
 	Tenant string
 
-	batch *coordinator.Batch
-	level events.Level
-	hooks []Hook
-	err   error
+	batch  *coordinator.Batch
+	level  events.Level
+	hooks  []Hook
+	writes bool // in the latest attempt
+	err    error
 
 	names []string      // of its keys in groupCommit.queues
 	woken chan struct{} // closed when it has been committed by a leader, or has become the leader
 	queue *commitQueue  // the queue that it leads
 }
 
-// Run commits t at the given consistency level, and retries conflicts until the coordinator's timeout. It uses batch,
-// which must have no requests in flight, and may reset it. The keys must satisfy [Manager.CanCommit]. An error that
-// wraps [events.ErrUnknown] means that t may have committed; after any other it has not.
+// Run commits t at the given consistency level, and retries conflicts until the coordinator's timeout. It uses batch
+// and its cutoff. The batch must have no requests in flight, and may be reset. The keys must satisfy
+// [Manager.CanCommit]. An error that wraps [events.ErrUnknown] means that t may have committed; after any other it has
+// not.
 func (m *Manager) Run(batch *coordinator.Batch, level events.Level, t *Txn) error {
 	for _, key := range t.Keys { // an invalid key must not fail the rest of the group
 		if err := events.CheckKey(key); err != nil {
@@ -121,7 +124,7 @@ func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
 			return errTooLarge // the caller tries each by itself
 		}
 		transient := errors.Is(err, coordinator.ErrConflict) || errors.Is(err, coordinator.ErrAborted) ||
-			errors.Is(err, errNoMemory)
+			errors.Is(err, errNoMemory) || errors.Is(err, events.ErrLate) // the cutoff may be that of one member
 		if !transient || m.node.Clock.Now().Sub(start) > c.DefaultTimeout() {
 			return err
 		}
@@ -142,13 +145,19 @@ func (m *Manager) attempt(leader *Txn, group []*Txn) error {
 	if err != nil {
 		return err
 	}
+	earliest := events.Instant(0)
 	for _, t := range group {
 		m.execute(t, entries, memory)
 		if memory.err != nil {
 			t.err = nil
 			return memory.err
 		}
+		if t.err == nil && t.writes {
+			earliest = cutoff.Earlier(earliest, t.batch.Cutoff)
+		}
 	}
+	defer func(own events.Instant) { leader.batch.Cutoff = own }(leader.batch.Cutoff)
+	leader.batch.Cutoff = earliest
 	return m.writeAll(leader.batch, leader.level, set.Keys, entries)
 }
 
@@ -159,7 +168,7 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 	for _, key := range t.Keys {
 		v.entries[string(key)] = entries[string(key)].fork(v.now)
 	}
-	t.hooks = nil
+	t.hooks, t.writes = nil, false
 	for i := range t.Watches {
 		e := v.entries[string(t.Watches[i].Key)]
 		t.Changed, t.err = m.hasChanged(t.batch, &t.Watches[i], e)
@@ -169,10 +178,13 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 		e.watched = true
 	}
 	t.err = t.Do(v)
-	t.hooks = v.hooks
+	t.hooks, t.writes = v.hooks, v.writes
+	if t.err == nil && t.writes {
+		t.err = m.node.CheckCutoff(t.batch.Cutoff)
+	}
 	for key, e := range v.entries {
 		shared := entries[key]
-		shared.watched = shared.watched || e.watched
+		shared.watched, shared.deleted = shared.watched || e.watched, shared.deleted || e.deleted
 		if t.err == nil && e.written {
 			shared.record, shared.written = e.record, true
 		}

@@ -22,6 +22,7 @@ type View struct {
 	memory  *footprint
 	entries map[string]*entry
 	hooks   []Hook
+	writes  bool // a request has changed an entry
 
 	answers   []events.Answer
 	errs      []error
@@ -34,6 +35,7 @@ type entry struct {
 	read    events.Answer // its state before the transaction
 	record  events.Record // its state after the requests so far
 	written bool
+	deleted bool // a delete has found it absent
 	pending bool // an earlier transaction of the same group has written it
 	watched bool // the commit must also fail if it was set and deleted again
 	size    int  // of the value that this transaction has written
@@ -81,12 +83,13 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	}
 	next, a, err := nodes.Evaluate(op, &r, e.record, v.clock.Next(), v.now)
 	if err != nil || !next.Known() {
+		e.deleted = e.deleted || a.Status == events.StatusAbsent && (op == events.OpDelete || r.Update == events.UpdateDelete)
 		return a, err
 	}
 	if err := v.memory.add(0, len(next.Value)-e.size); err != nil {
 		return events.Answer{}, err
 	}
-	next.Key = e.key
+	next.Key, v.writes = e.key, true
 	e.record, e.written, e.size = next, true, len(next.Value)
 	return a, nil
 }

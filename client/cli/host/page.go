@@ -18,6 +18,10 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 		return nil
 	}
 	b := web.Backend{Info: n.Info, Ready: n.Ready, Damage: len(n.store.Damage()), Pages: webURLs(n.config)}
+	b.AdmitWrite = func() func() error {
+		cutoff := n.node.Cutoffs.UntilPause()
+		return func() error { return n.node.CheckCutoff(cutoff) }
+	}
 	if n.conn == nil {
 		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.clientOptions())
 	} else {

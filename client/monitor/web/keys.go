@@ -114,6 +114,8 @@ func found(w http.ResponseWriter, r *http.Request, result client.Result, wants p
 }
 
 func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
+	r, stop := s.untilPause(r)
+	defer stop()
 	opts, err := putOptions(r)
 	wants, errWants := preconditionOf(r)
 	if err = cmp.Or(err, errWants); err != nil {
@@ -163,6 +165,8 @@ func putOptions(r *http.Request) ([]client.Option, error) {
 }
 
 func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
+	r, stop := s.untilPause(r)
+	defer stop()
 	values, err := query(r, "key64", "level")
 	opts, errLevel := levelOf(values)
 	wants, errWants := preconditionOf(r)

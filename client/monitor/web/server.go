@@ -29,6 +29,8 @@ type Backend struct {
 	Ready  func() error       // why no requests should be sent here; nil when they may
 	Damage int                // places of the data folder that were found damaged, for metrics
 	NATS   http.Handler       // /varz, /connz, /routez of the embedded server; nil: there is none
+	// AdmitWrite, if not nil, is called when a write arrives. The returned function fails once it is too late to send it.
+	AdmitWrite func() (check func() error)
 	// Pages is where each node serves this page, by its name: when one is down the
 	// others' are offered.
 	Pages map[string]string

@@ -3,6 +3,8 @@ package sim
 import (
 	"time"
 	"unsafe"
+
+	"dht/events/cutoff"
 )
 
 // watch is the clock of a machine, or of a client. Its wall clock is set now and then; for how long it has run no
@@ -39,6 +41,15 @@ func (s *Simulation) newWatch(name string, node bool) *watch {
 func (w *watch) time() time.Time {
 	drift := time.Duration(float64(w.early[1]-w.early[0]) * min(1, w.now.Seconds()/longest.Seconds()))
 	return reading(time.UnixMilli(noon).Add(w.now+w.early[0]+drift+w.off), w.monotonic())
+}
+
+// sleep returns how long the machine believes that it has slept.
+func (w *watch) sleep() time.Duration { return w.slept + w.overslept }
+
+// newCutoffClock returns the cutoff clock of a process that starts now. Its origin is far from all others.
+func (w *watch) newCutoffClock() *cutoff.Clock {
+	w.processes++
+	return cutoff.NewSimulated(w.time, w.sleep, w.processes<<32)
 }
 
 // monotonic is the time for which the machine has been running.

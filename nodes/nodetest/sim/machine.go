@@ -57,12 +57,12 @@ func (m *machine) start() {
 	}
 	l := &life{machine: m, begun: m.now, resumes: m.now}
 	l.clock, l.calendar = events.NewSeededClock(m.watch.time, m.Uint64),
-		events.NewCalendarWithSleep(m.watch.time, func() time.Duration { return m.watch.slept + m.watch.overslept })
+		events.NewCalendarWithSleep(m.watch.time, m.watch.sleep)
 	l.store = newStore(m.disk, l)
 	m.life = l
 	law, earlier := m.disk.laws()
 	node, err := nodes.New(nodes.Options{Map: law, Earlier: earlier, Name: m.name, Store: l.store, Clock: l.clock,
-		Calendar: l.calendar, Describe: l.describe})
+		Calendar: l.calendar, Cutoffs: m.watch.newCutoffClock(), Describe: l.describe})
 	if err != nil {
 		panic(err) // the map is wrong
 	}

@@ -29,7 +29,8 @@ type Simulation struct {
 	distances map[string]time.Duration // of the parties so far; nil if all links are equal
 	writing   map[string]bool          // keys that some client writes
 
-	fewestNodes int // in any map so far
+	processes   uint64 // that have started
+	fewestNodes int    // in any map so far
 
 	removed int      // nodes, by healing
 	wronged []string // see [Result]

@@ -51,7 +51,7 @@ var variants = []variant{
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "4"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
-		"case !ended && !r.write.Attempted() && r.write.Agreed():", "case !ended && !r.write.Attempted():", "12"},
+		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "12"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
 		"case r.blind() && !r.current.record.Deleted:", "case false:", "29"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",

@@ -374,6 +374,9 @@ func (c *Conn) hand(number uint64, reply []byte, refused error) error {
 	c.open, c.unacked = c.open-1, c.unacked-w.size
 	c.endTransfer(number)
 	c.mu.Unlock()
+	if w.size >= link.LongMessage && !w.sent.IsZero() {
+		c.Link.ObserveTransfer(w.size, time.Since(w.sent))
+	}
 	if w.to != nil {
 		w.to.Receive(reply, refused)
 	}

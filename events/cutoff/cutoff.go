@@ -1,0 +1,133 @@
+// Package cutoff keeps a write from being executed after its sender has given up on it.
+//
+// Each process has a [Clock] that counts sleep and cannot be set. Nodes report its reading in their heartbeats, so a
+// sender can express a time of its own in the receiver's clock; see [Remote]. A write carries such a time, its cutoff,
+// and the receiver refuses it unless it gets its place in the order of writes before then. See
+// docs/design/deadlines.md.
+package cutoff
+
+import (
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+	"dht/events/uptime"
+)
+
+// Passed is a cutoff that has passed on every clock.
+const Passed events.Instant = 1
+
+// MaxResends is how often a sender repeats a write that was refused as late.
+const MaxResends = 4
+
+const (
+	// Each clock starts at a random origin, so a cutoff for another process is almost certainly in the past or more
+	// than maxAhead in the future. Readings stay below 2⁵³, which JavaScript represents exactly.
+	minOrigin, origins = 1 << 50, 1 << 52
+	maxAhead           = 2 * time.Minute
+
+	// maxDelay is by how much a process may exceed its interval before it counts as paused.
+	maxDelay = time.Second
+	// backlogTime is how long after a pause a request is assumed to have waited in a buffer.
+	backlogTime = 500 * time.Millisecond
+	// minSleep is the shortest sleep that is measured at once.
+	minSleep = 2 * time.Millisecond
+)
+
+// Clock is the clock by which one process checks cutoffs. It is safe for concurrent use.
+type Clock struct {
+	now    func() time.Time
+	slept  func() time.Duration
+	start  time.Time
+	origin events.Instant
+
+	sleep atomic.Int64 // the last result of slept
+	lead  atomic.Int64 // of the wall clock over the monotonic one at that time
+
+	lastRead   atomic.Int64 // an Instant
+	maxGap     atomic.Int64 // between two readings without a pause; 0 if pauses are not detected
+	backlogEnd atomic.Int64 // an Instant: backlogTime after the latest pause
+}
+
+// New returns a clock that runs on the machine's.
+func New() *Clock { return NewSimulated(time.Now, uptime.New().Slept, rand.Uint64()) }
+
+// NewSimulated returns a clock that runs on the monotonic reading of now. slept returns how much time that has missed
+// in total, and random selects the origin.
+func NewSimulated(now func() time.Time, slept func() time.Duration, random uint64) *Clock {
+	c := &Clock{now: now, slept: slept, start: now(), origin: minOrigin + events.Instant(random%origins)}
+	c.sleep.Store(int64(slept()))
+	return c
+}
+
+// Now reads the clock.
+func (c *Clock) Now() events.Instant {
+	now := c.origin.Add(c.elapsed())
+	if last := events.Instant(c.lastRead.Load()); now > last {
+		if gap := time.Duration(c.maxGap.Load()); gap > 0 && now.Sub(last) > gap {
+			c.backlogEnd.Store(int64(now.Add(backlogTime)))
+		}
+		c.lastRead.CompareAndSwap(int64(last), int64(now))
+	}
+	return now
+}
+
+func (c *Clock) elapsed() time.Duration {
+	now := c.now()
+	running := now.Sub(c.start)
+	// Measuring sleep takes a system call. The wall clock counts sleep too, so it shows when the call is needed.
+	lead := now.UnixNano() - c.start.UnixNano() - int64(running)
+	if time.Duration(lead-c.lead.Load()).Abs() > minSleep {
+		c.sleep.Store(max(c.sleep.Load(), int64(c.slept())))
+		c.lead.Store(lead)
+	}
+	return running + time.Duration(c.sleep.Load())
+}
+
+// Tick records that the process is running, and will call Tick again within interval. If the clock is not read for
+// much longer, the process was paused. An interval of 0 turns that detection off, as it is before the first call.
+func (c *Clock) Tick(interval time.Duration) {
+	c.Now()
+	if interval > 0 {
+		interval += maxDelay
+	}
+	c.maxGap.Store(int64(interval))
+}
+
+// UntilPause returns the cutoff for a write that has just arrived without one. It passes when the process is paused,
+// and has passed already if a pause has just ended. It is negative, and has no meaning on other clocks.
+func (c *Clock) UntilPause() events.Instant { return -c.Now() }
+
+// Allows reports whether a write with cutoff t may still be executed. A zero cutoff never passes.
+func (c *Clock) Allows(t events.Instant) bool { return t == 0 || c.allowsAt(t, c.Now()) }
+
+func (c *Clock) allowsAt(t, now events.Instant) bool {
+	if t < 0 {
+		return int64(-t) > c.backlogEnd.Load()
+	}
+	return t == 0 || now < t && t <= now.Add(maxAhead)
+}
+
+// Limit returns the time d from now, or the cutoff t if that is earlier.
+func (c *Clock) Limit(t events.Instant, d time.Duration) events.Instant {
+	now := c.Now()
+	if !c.allowsAt(t, now) {
+		return Passed
+	}
+	return Earlier(t, now.Add(d))
+}
+
+// Until returns the time until a result of Limit passes, or 0 if it has.
+func (c *Clock) Until(t events.Instant) time.Duration {
+	now := c.Now()
+	return max(t, now).Sub(now)
+}
+
+// Earlier returns the stricter of two cutoffs that have not passed.
+func Earlier(t, u events.Instant) events.Instant {
+	if t > 0 == (u > 0) {
+		return min(t, u)
+	}
+	return max(t, u)
+}

@@ -1,0 +1,60 @@
+package cutoff
+
+import (
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+)
+
+const (
+	// Two clocks differ in rate by at most one part in driftRate. NTP adjusts each by up to half of that.
+	driftRate = 1000
+	// keepFor is how long a reading is preferred to later ones that were delayed more. It is short because the other
+	// clock may have stopped, as that of a paused virtual machine does.
+	keepFor = 5 * time.Second
+)
+
+// Remote is what a process knows about another one's [Clock]. The zero value knows nothing. It is safe for concurrent
+// use.
+type Remote struct{ best atomic.Pointer[reading] }
+
+// reading records that the other clock had reached remote when the local one showed local.
+type reading struct{ remote, local events.Instant }
+
+// at returns a time that the other clock has certainly reached when the local one shows t.
+func (r *reading) at(t events.Instant) events.Instant {
+	elapsed := t - r.local
+	return r.remote + elapsed - max(elapsed, -elapsed)/driftRate - 1 // both clocks round down
+}
+
+// Observe records a reading of the other clock that has arrived at the local time now. It ignores a zero reading,
+// which older releases report.
+func (r *Remote) Observe(remote, now events.Instant) {
+	if best := r.best.Load(); best != nil && now.Sub(best.local) < keepFor {
+		if known := best.at(now); remote < known && known < remote.Add(maxAhead) {
+			return // it is from the same process, and has taken longer
+		}
+	}
+	r.Set(remote, now)
+}
+
+// Set is like Observe, but always replaces the earlier readings.
+func (r *Remote) Set(remote, now events.Instant) {
+	if remote > Passed {
+		r.best.Store(&reading{remote, now})
+	}
+}
+
+// Known reports whether there is a reading.
+func (r *Remote) Known() bool { return r.best.Load() != nil }
+
+// Translate returns a cutoff on the other clock that passes no later than t does on the local one. Without a reading it
+// returns [Passed]: the other process then refuses the write and reports its clock.
+func (r *Remote) Translate(t events.Instant) events.Instant {
+	best := r.best.Load()
+	if best == nil || t <= Passed {
+		return Passed
+	}
+	return max(Passed, best.at(t))
+}
