@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/nodes/placement"
 )
 
@@ -23,6 +24,9 @@ type client struct {
 	seen   map[string]sight // by key
 	by     *placement.Map
 	clock  *events.Clock // by which it stamps, where a key has one copy
+
+	cutoffs *cutoff.Clock
+	clocks  map[string]*cutoff.Remote // of the nodes
 
 	// earlier says that it is of the version before: it stamps what it writes, and names moments by its own clock.
 	earlier bool
@@ -58,6 +62,7 @@ func (s *Simulation) newClient(number int) *client {
 		left: s.weather.requests,
 		seen: map[string]sight{}, by: s.law}
 	c.clock, c.earlier = events.NewSeededClock(c.watch.time, c.Uint64), c.chance(s.weather.earlier)
+	c.cutoffs, c.clocks = c.watch.newCutoffClock(), map[string]*cutoff.Remote{}
 	c.after(c.about(c.weather.think), c.next)
 	return c
 }
@@ -181,8 +186,15 @@ func (c *client) do(o Operation, then func()) {
 			then()
 		}
 	}
-	if c.chance(c.weather.entered) && c.enter(op, r, end) {
+	passDeadline := c.deadlineOf(&o)
+	if op.Writes() && !c.earlier {
+		r.Cutoff = c.cutoffs.Now().Add(c.weather.timeout())
+	}
+	if c.chance(c.weather.entered) && c.enter(op, r, passDeadline, end) {
 		return
+	}
+	if r.Cutoff != 0 {
+		c.after(c.weather.timeout(), passDeadline)
 	}
 	if c.by.Copies() < 2 {
 		(&call{client: c, operation: &o, op: op, r: r, until: c.now + c.weather.timeout(), end: end}).begin()
@@ -218,7 +230,7 @@ func (c *client) coordinators(key []byte) (names []string) {
 
 // send sends a request to the node that it names; now and then all nodes hear it.
 func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) {
-	message := c.message(r)
+	message := c.message(c.withCutoffs(r, r.To))
 	all := c.chance(0.2)
 	for _, m := range c.machines {
 		if m.name != r.To && !all {

@@ -40,10 +40,9 @@ func newGateway(l *life) *gateway {
 // errEnded unwinds what a life has left undone.
 var errEnded = errors.New("the life has ended")
 
-// serve brings one request to its end: every other one by itself, as the library asks, and the others as those
-// of a pipeline.
-func (g *gateway) serve(op events.Op, r events.Request, reply func(*events.Answer)) {
-	if g.served++; g.served%2 == 0 {
+// serve completes one request, as that of the library or as that of a Redis client.
+func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*events.Answer)) {
+	if !redis {
 		g.shared.Do(op, r, 0, func(a events.Answer, err error) {
 			if a.Status == "" { // nobody has anything
 				a.Status = events.StatusAbsent
@@ -53,6 +52,7 @@ func (g *gateway) serve(op events.Op, r events.Request, reply func(*events.Answe
 		return
 	}
 	g.run(func(b *coordinator.Batch) {
+		b.Cutoff = g.life.node.Cutoffs.UntilPause()
 		b.Submit(op, r)
 		b.Wait()
 		reply(outcome(b, 0))
@@ -128,7 +128,7 @@ func (g *gateway) stop() {
 
 // enter asks some node that serves, and reports whether there is one. It stamps what it is asked
 // to write, and finds the owner.
-func (c *client) enter(op events.Op, r events.Request, end func(*events.Answer)) bool {
+func (c *client) enter(op events.Op, r events.Request, passDeadline func(), end func(*events.Answer)) bool {
 	m := c.machines[c.IntN(len(c.machines))]
 	l := m.life
 	if l == nil || l.deaf || c.now < l.resumes {
@@ -138,9 +138,21 @@ func (c *client) enter(op events.Op, r events.Request, end func(*events.Answer))
 	asked := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
+	l.gateway.served++
+	redis := l.gateway.served%2 == 1
+	if !redis && r.Cutoff != 0 {
+		asked.Cutoff = c.withCutoffs(r, m.name).Cutoff
+		c.after(c.weather.timeout(), passDeadline)
+	}
 	c.network.carry(c.name, m.name, func() {
+		if asked.Cutoff == 0 && m.willNoticePause() {
+			passDeadline()
+		}
 		l.do(func() {
-			l.gateway.serve(op, asked, func(a *events.Answer) { c.network.carry(m.name, c.name, func() { end(a) }) })
+			l.gateway.serve(op, asked, redis, func(a *events.Answer) {
+				passDeadline() // whatever the node has forwarded is over
+				c.network.carry(m.name, c.name, func() { end(a) })
+			})
 		})
 	})
 	return true

@@ -35,6 +35,7 @@ type Operation struct {
 	Call, Return int64 // when: two things never happen at once
 	Unknown      bool  // it may have taken effect, or may still do so, or never
 	Settled      int64 // when what is unknown could not take effect any more; 0: it still could in the end
+	Deadline     int64 // an unknown write cannot replace one that is called after this; 0 if it can
 	Again        bool  // delete: it was sent twice, and nobody knows whether anything stood the first time
 	Answer
 }
@@ -48,7 +49,7 @@ type Answer struct {
 func (o Operation) String() string {
 	answer := fmt.Sprintf("%s %d", o.Answer.Status, o.Answer.Value)
 	if o.Unknown {
-		answer = "unknown"
+		answer = fmt.Sprint("unknown, deadline ", o.Deadline)
 	}
 	if o.Kind == Transact {
 		answer = fmt.Sprint(o.Parts, " unknown: ", o.Unknown)

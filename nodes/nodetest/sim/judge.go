@@ -13,17 +13,42 @@ import (
 	"dht/events"
 )
 
+// register is the state of one key in a model.
+type register struct {
+	State
+	written int64 // the latest call of an acknowledged write so far
+}
+
+// excludes reports whether o is an unknown write that may no longer take effect, because of a write that was called
+// after its deadline.
+func (r *register) excludes(o *Operation) bool {
+	return o.Unknown && o.Deadline != 0 && r.written > o.Deadline
+}
+
+// apply executes o, and reports whether its answer is right.
+func (r *register) apply(o *Operation) bool {
+	if r.excludes(o) {
+		return true
+	}
+	var answer Answer
+	r.State, answer = o.Apply(r.State)
+	if !o.Unknown && (o.Kind == Delete || o.Status == events.StatusStored || o.Status == events.StatusDeleted) {
+		r.written = max(r.written, o.Call)
+	}
+	return o.Unknown || o.Again || answer == o.Answer
+}
+
 // oneCopy is one copy of each key, which answers one request after the other.
 func oneCopy() porcupine.Model {
 	return porcupine.Model{
 		Partition: byKey,
-		Init:      func() any { return State{} },
+		Init:      func() any { return register{} },
 		Step: func(state, input, _ any) (bool, any) {
-			o := input.(*Operation)
-			next, answer := o.Apply(state.(State))
-			return o.Unknown || o.Again || answer == o.Answer, next
+			r := state.(register)
+			ok := r.apply(input.(*Operation))
+			return ok, r
 		},
-		Hash: func(state any) uint64 { return uint64(state.(State).Value) },
+		Hash: func(state any) uint64 { return uint64(state.(register).Value) },
 	}
 }
 
@@ -34,20 +59,22 @@ const maxKeys = 3
 func oneTable() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(all []porcupine.Operation) [][]porcupine.Operation { return [][]porcupine.Operation{all} },
-		Init:      func() any { return [maxKeys]State{} },
+		Init:      func() any { return [maxKeys]register{} },
 		Step: func(state, input, _ any) (bool, any) {
-			o, table := input.(*Operation), state.([maxKeys]State)
-			of := func(key string) *State { return &table[key[0]-'a'] }
+			o, table := input.(*Operation), state.([maxKeys]register)
+			of := func(key string) *register { return &table[key[0]-'a'] }
 			if o.Kind != Transact {
-				next, answer := o.Apply(*of(o.Key))
-				*of(o.Key) = next
-				return o.Unknown || o.Again || answer == o.Answer, table
+				ok := of(o.Key).apply(o)
+				return ok, table
 			}
 			for _, part := range o.Parts {
-				if *of(part.Key) != part.Before {
+				r := of(part.Key)
+				if r.State != part.Before || r.excludes(o) {
 					return o.Unknown, state
 				}
-				*of(part.Key) = part.After
+				if r.State = part.After; part.Written && !o.Unknown {
+					r.written = max(r.written, o.Call)
+				}
 			}
 			return true, table
 		},
@@ -72,8 +99,8 @@ func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 const judgeWithin = 5 * time.Minute
 
 // Judge says whether one copy of each key could have answered so; where it could not, why
-// gets which answers it could have given, and which it then could not. What is unknown may
-// have taken effect at any later time; at the very end is as good as never.
+// gets which answers it could have given, and which it then could not. An unknown write may
+// take effect at any later time or never, but not after a write that was called after its deadline.
 func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
 	operations := make([]porcupine.Operation, len(history))
 	for i := range history {
@@ -151,7 +178,7 @@ func Outdated(history []Operation) (old []Operation) {
 func replaced(history []Operation, o *Operation, by int64) bool {
 	over := o.Return
 	if o.Unknown {
-		over = cmp.Or(o.Settled, math.MaxInt64)
+		over = cmp.Or(o.Deadline, o.Settled, math.MaxInt64)
 	}
 	return slices.ContainsFunc(history, func(w Operation) bool {
 		return w.Key == o.Key && w.Kind != Get && !w.Unknown && w.Call > over && w.Return < by

@@ -21,8 +21,9 @@ type machine struct {
 	watch *watch
 	life  *life // nil while the node is down
 
-	absent time.Duration // it is not started before
-	wakes  time.Duration // until then it sleeps or is paused
+	absent    time.Duration // it is not started before
+	suspended time.Duration // when it last fell asleep or was paused
+	wakes     time.Duration // until then it sleeps or is paused
 }
 
 // life is a node from its start to its end.
@@ -100,6 +101,8 @@ func (l *life) beat() {
 	}
 	l.store.merge()
 	b, removals := l.node.Heartbeat(), l.machine.disk.listRemovals()
+	l.node.Cutoffs.Tick(events.BeatEvery)
+	l.machine.sendClockToClients(b.Clock)
 	for _, m := range l.machine.machines {
 		hear := func() {
 			if other := m.life; other != nil {

@@ -45,7 +45,7 @@ func (n *network) carry(from, to string, bring func()) {
 		if w.stall > 0 && n.chance(w.late/2) {
 			late = n.upTo(w.stall)
 		}
-		if l := (link{from, to}); from[0] == 'c' {
+		if l := (link{from, to}); from[0] == 'c' && !w.overtakes {
 			late = max(late, n.last[l]-n.now)
 			n.last[l] = n.now + late
 		}

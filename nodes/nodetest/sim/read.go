@@ -52,7 +52,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 			r.Resend(1, c.now-begun)
 		}
 		sent = true
-		message := c.message(r)
+		message := c.message(c.withCutoffs(r, ask.Nodes...))
 		for _, m := range c.machines {
 			c.network.ask(c.name, m, ask.Op, message, func(reply []byte) {
 				if answers, err := events.AnswersOf(m.name, ask.Op, reply, 1); err == nil && waits {

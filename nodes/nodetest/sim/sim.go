@@ -32,6 +32,9 @@ type Simulation struct {
 	processes   uint64 // that have started
 	fewestNodes int    // in any map so far
 
+	deadlines         map[operationID]int64 // see [Operation.Deadline]
+	cutoffsWrongUntil time.Duration         // see distortCutoffs
+
 	removed int      // nodes, by healing
 	wronged []string // see [Result]
 
@@ -126,7 +129,7 @@ func RunEveryMatch(seed uint64, trace io.Writer) Result {
 
 func (s *Simulation) live() Result {
 	s.writing, s.fewestNodes = map[string]bool{}, s.weather.nodes
-	s.distances = map[string]time.Duration{}
+	s.distances, s.deadlines = map[string]time.Duration{}, map[operationID]int64{}
 	s.weather.hadLate = s.weather.late > 0
 	s.log("weather", "%+v", s.weather)
 	s.network = &network{Simulation: s, cuts: map[link]bool{}, last: map[link]time.Duration{}}
@@ -158,6 +161,9 @@ func (s *Simulation) live() Result {
 	unclean := s.unclean()
 	for _, m := range s.machines {
 		m.end()
+	}
+	for i, o := range s.history {
+		s.history[i].Deadline = s.deadlines[operationID{o.Client, o.Call}]
 	}
 	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.lents),
 		Early: s.early, Late: s.late, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,

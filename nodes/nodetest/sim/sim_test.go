@@ -70,6 +70,9 @@ func TestSimulation_Clocks(t *testing.T) { simulate(t, sim.RunClocks) }
 // TestSimulation_Sleep is the same where machines sleep, are paused and restart quickly, while many values expire.
 func TestSimulation_Sleep(t *testing.T) { simulate(t, sim.RunSleep) }
 
+// TestSimulation_Freezes is the same where nodes freeze for longer than clients wait.
+func TestSimulation_Freezes(t *testing.T) { simulate(t, sim.RunFreezes) }
+
 // TestSimulation_Batches is the same where clients also send pipelines of gets.
 func TestSimulation_Batches(t *testing.T) { simulate(t, sim.RunBatches) }
 

@@ -48,7 +48,7 @@ func (s *Simulation) interrupt() {
 
 // suspend stops the machine for d. Its timers do not run meanwhile, and messages wait for it.
 func (m *machine) suspend(d time.Duration) {
-	m.wakes, m.life.asleep = m.now+d, m.now+d
+	m.suspended, m.wakes, m.life.asleep = m.now, m.now+d, m.now+d
 	m.calmFrom = max(m.calmFrom, m.wakes+settles)
 }
 
@@ -63,6 +63,7 @@ func (m *machine) sleep(d time.Duration) {
 		m.watch.overslept += excess
 		m.watch.setOff(m.watch.off + excess)
 		m.misled = true
+		m.distortCutoffs()
 	}
 }
 
@@ -71,6 +72,7 @@ func (m *machine) sleep(d time.Duration) {
 func (m *machine) pause(d time.Duration) {
 	m.log(m.name, "is paused for %v", d)
 	m.suspend(d)
+	m.distortCutoffs()
 	m.watch.paused += d
 	m.watch.setOff(m.watch.off - d)
 	m.after(d+m.upTo(10*time.Second), func() { m.watch.setOff(0) })

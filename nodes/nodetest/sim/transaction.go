@@ -43,6 +43,7 @@ type Part struct {
 	Key           string
 	Owners        string // when it was read, in the order of their names
 	Before, After State
+	Written       bool // it was put or deleted, even if that changed nothing
 }
 
 // transact runs a transaction on two or three keys at some node.
@@ -77,9 +78,15 @@ func (c *client) transact(then func()) {
 		}
 		return nil
 	}
+	// The cutoff is that of a transaction which another node has delegated.
+	cutoff := c.clockOf(l.machine.name).Translate(c.cutoffs.Now().Add(2 * timeout))
+	c.after(2*timeout, c.deadlineOf(&o))
 	c.after(2*timeout, func() { end(events.ErrUnknown) })
 	l.after(c.about(c.weather.delay), func() {
-		l.gateway.run(func(b *coordinator.Batch) { end(l.gateway.transactions.Run(b, events.LevelQuorum, t)) })
+		l.gateway.run(func(b *coordinator.Batch) {
+			b.Cutoff = cutoff
+			end(l.gateway.transactions.Run(b, events.LevelQuorum, t))
+		})
 	})
 }
 
@@ -95,12 +102,14 @@ func (c *client) change(v *txn.View, key []byte) Part {
 	switch {
 	case c.lost >= c.weather.unknown || c.chance(0.3):
 		part.After = part.Before
+		return part
 	case c.chance(0.2):
 		v.Submit(events.OpDelete, events.Request{Key: key})
 	default:
 		part.After = State{true, 1 + c.Int64N(1e9)}
 		v.Submit(events.OpPut, events.Request{Key: key, Value: strconv.AppendInt(nil, part.After.Value, 10)})
 	}
+	part.Written = true
 	return part
 }
 

@@ -15,6 +15,7 @@ type weather struct {
 	nodes, copies, clients, keys int
 
 	loss, twice, late float64       // of messages
+	overtakes         bool          // a client's late message does not hold up its next ones, as after a reconnect
 	hadLate           bool          // late was above 0 before the weather cleared
 	delay             time.Duration // of most of them
 	stall             time.Duration // longest delay of a late message, and wait for an answer; 0: as usual

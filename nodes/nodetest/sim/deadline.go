@@ -1,0 +1,105 @@
+package sim
+
+import (
+	"io"
+	"time"
+
+	"dht/events"
+	"dht/events/cutoff"
+)
+
+// RunFreezes is like [Run], but nodes freeze for longer than clients wait, while those keep writing.
+// Keys have one copy or three, and some runs have transactions.
+func RunFreezes(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.weather = s.forecast()
+	w := &s.weather
+	if w.copies = 3; s.chance(0.4) {
+		s.oneCopy(w)
+		w.changes = pick(s, 0, 0, 1)
+	}
+	w.keys, w.unknown = 1, 3
+	if s.chance(0.4) {
+		s.withTransactions(w)
+		w.unknown = 2
+	}
+	w.twice, w.calm, w.absence, w.earlier, w.lent, w.entered = 0, 0, 0, 0, 0, 0.6
+	w.clients, w.requests, w.think, w.overtakes = 3, 60, pick(s, 50*time.Millisecond, longest/60), true
+	w.mix = pick(s, mixes[0], mixes[4], mixes[5])
+	s.after(time.Second, s.freeze)
+	return s.live()
+}
+
+// freeze stops a node's process or lets its machine sleep, and plans the next time.
+func (s *Simulation) freeze() {
+	if s.now >= longest {
+		return
+	}
+	d := min(s.upTo(8*time.Second), longest-s.now)
+	s.after(d+s.about(time.Second), s.freeze)
+	switch m := s.machines[s.IntN(len(s.machines))]; {
+	case m.life == nil || !m.life.serves || s.now < m.wakes:
+	case s.chance(0.5):
+		m.sleep(d)
+	default:
+		m.log(m.name, "is frozen for %v", d)
+		m.suspend(d)
+	}
+}
+
+// operationID identifies a write by its client and the step at which it began.
+type operationID struct {
+	client int
+	call   int64
+}
+
+// deadlineOf returns a function to call when the deadline of o, which begins now, has passed; see
+// [Operation.Deadline]. It has no effect if a cutoff clock was wrong meanwhile, which is a documented limit.
+func (s *Simulation) deadlineOf(o *Operation) (pass func()) {
+	id, begun := operationID{o.Client, o.Call}, s.now
+	return func() {
+		if s.deadlines[id] == 0 && begun >= s.cutoffsWrongUntil {
+			s.deadlines[id] = s.steps
+		}
+	}
+}
+
+// distortCutoffs records that the cutoff clock of a suspended machine does not measure its suspension. Other processes
+// may use an earlier reading for some seconds after it wakes.
+func (m *machine) distortCutoffs() {
+	m.cutoffsWrongUntil = max(m.cutoffsWrongUntil, m.wakes+10*time.Second)
+}
+
+// willNoticePause reports whether the node is suspended for so long that it must refuse the writes that arrive now.
+func (m *machine) willNoticePause() bool {
+	return m.now < m.wakes && m.wakes-m.suspended > 2*time.Second+time.Millisecond
+}
+
+// sendClockToClients delivers the clock reading of a heartbeat to the clients that the machine reaches.
+func (m *machine) sendClockToClients(reading events.Instant) {
+	for _, c := range m.clients {
+		if !m.network.cuts[link{m.name, c.name}] {
+			m.after(m.weather.delay+m.distance(m.name)+m.distance(c.name), func() {
+				c.clockOf(m.name).Observe(reading, c.cutoffs.Now())
+			})
+		}
+	}
+}
+
+func (c *client) clockOf(node string) *cutoff.Remote {
+	if c.clocks[node] == nil {
+		c.clocks[node] = &cutoff.Remote{}
+	}
+	return c.clocks[node]
+}
+
+// withCutoffs returns r with its cutoff, which is on the client's clock, translated for nodes.
+func (c *client) withCutoffs(r events.Request, nodes ...string) events.Request {
+	if local := r.Cutoff; local != 0 {
+		r.Cutoff = c.clockOf(nodes[0]).Translate(local)
+		for _, node := range nodes[1:] {
+			r.OtherCutoffs = append(r.OtherCutoffs, c.clockOf(node).Translate(local))
+		}
+	}
+	return r
+}
