@@ -244,6 +244,15 @@ func (t *Table) SupportsHashTags(name string) bool {
 	return name == t.self.Name || m != nil && m.hashTags
 }
 
+// IsLegacy reports whether a node has described itself as one of release 0.2.0 or earlier. Only that may select a
+// fallback, never a missing answer.
+func (t *Table) IsLegacy(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.members[name]
+	return m != nil && len(m.answered) > 0 && !m.hashTags // every later release announces them
+}
+
 // Unaware are the nodes that may still go by an earlier map, and hear no beats that would show it.
 func (t *Table) Unaware() []string {
 	t.mu.Lock()

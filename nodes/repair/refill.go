@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"dht/events"
@@ -76,6 +77,9 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 			return nil
 		}
 		if r.Node.Clock.Now().Sub(begun) > unfencedWait {
+			if open = slices.DeleteFunc(open, r.Node.Members().IsLegacy); len(open) > 0 {
+				return fmt.Errorf("%s has not confirmed the fence for this node's refill: check its disk", open[0])
+			}
 			return nil
 		}
 		if err := r.wait(ctx, minRefillPause); err != nil {

@@ -84,6 +84,7 @@ func TestRefill_LostDisk(t *testing.T) {
 }
 
 // Nodes of release 0.2.0 ignore the fence, so a node that has lost its disk waits until their requests have timed out.
+// It does not conclude that from a missing confirmation.
 func TestRefill_BesideNodesWithoutFences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,14 +92,26 @@ func TestRefill_BesideNodesWithoutFences(t *testing.T) {
 		j.fill(1)
 		j.vote("linux", events.OpPrepare, events.Request{Key: []byte("k"), Version: events.NewClock(time.Now).Next()})
 		j.lose("mac")
-		r := repair.New(repair.Options{Node: j.nodes["mac"], Failed: func(err error) { t.Error(err) },
+		failures := 0
+		r := repair.New(repair.Options{Node: j.nodes["mac"], Failed: func(error) { failures++ },
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 				reqs[0].Since = events.Version{}
 				return j.ask("mac", to, op, reqs)
 			},
-			Wait: func(_ context.Context, d time.Duration) error { time.Sleep(d); return nil }}) // in virtual time
+			Wait: sleep})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := r.Refill(ctx); err == nil || failures == 0 {
+			t.Fatalf("beside current nodes the refill has ended with %v, after %d failures", err, failures)
+		}
+		for _, name := range []string{"linux", "android"} {
+			info := j.nodes[name].Info()
+			info.HashTags = false
+			j.nodes["mac"].Members().Hear(info, events.PathNATS, time.Now())
+		}
+		failures = 0
 		begun := time.Now()
-		if err := r.Refill(t.Context()); err != nil || time.Since(begun) < 5*time.Second {
+		if err := r.Refill(t.Context()); err != nil || failures > 0 || time.Since(begun) < 5*time.Second {
 			t.Errorf("the refill ended after %s: %v", time.Since(begun), err)
 		}
 	})

@@ -94,7 +94,6 @@ type other struct {
 	due      bool           // another comparison is needed now
 	pass     *pass          // the comparison in progress, or nil
 	gone     events.Version // either node may have purged tombstones up to this version
-	legacy   bool           // it runs release 0.2.0 or earlier; checked again in each round
 	batch    batchSize
 	retries  retries
 }
@@ -223,7 +222,6 @@ func (r *Repair) Round(ctx context.Context) {
 	r.note(r.bringHome(ctx))
 	for _, name := range r.others() {
 		o := r.nodes[name]
-		o.legacy = false
 		r.endRound(&o.retries, r.isUp(o))
 	}
 	r.endRound(&r.settling, true)

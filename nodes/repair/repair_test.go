@@ -157,6 +157,12 @@ func (j *journals) fill(keys int) {
 
 // ask asks a node for another one.
 func (j *journals) ask(self, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+	if to != self { // only what is encoded arrives
+		var err error
+		if reqs, err = events.DecodeRequestsOf(op, events.AppendRequests(nil, reqs...)); err != nil {
+			return nil, err
+		}
+	}
 	answers := make(chan []events.Answer, 1)
 	j.rounds[to].DoUnbounded(op, reqs, nil, func(a []events.Answer) { answers <- a })
 	got := <-answers

@@ -63,7 +63,8 @@ func (r *Repair) timeout(o *other, replyBytes int) int64 {
 // exchange sends q to o, for records that are meant for the node called receiver.
 func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *reconcile.Request) (
 	*reconcile.Reply, error) {
-	if o.legacy {
+	if r.Node.Members().IsLegacy(o.name) {
+		r.pace.peerBusy = true // it does not report that
 		return nil, errLegacy
 	}
 	if r.by.Index(receiver) < 0 { // this node has left, and an older one would refuse its name
@@ -90,8 +91,7 @@ func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *rec
 	case a.Code != "":
 		return nil, fmt.Errorf("request to %s: %w", o.name, a.Err())
 	case len(a.Value) == 0:
-		o.legacy, r.pace.peerBusy = true, true
-		return nil, errLegacy
+		return nil, fmt.Errorf("%s has not understood a repair request, and has not reported its release yet", o.name)
 	}
 	reply, err := reconcile.DecodeReply(a.Value)
 	switch {

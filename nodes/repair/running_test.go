@@ -106,6 +106,7 @@ func (c *running) beat() {
 	p := c.set(func(*path) {})
 	for from, sender := range c.nodes {
 		beat, info := sender.Heartbeat(), sender.Info()
+		info.HashTags = !slices.Contains(p.legacy, from)
 		for to, n := range c.nodes {
 			if (from == to || p.cut != from && p.cut != to) && n.HandleHeartbeat(beat, events.PathNATS) && from != to {
 				if err := n.HandlePeerInfo(info, events.PathNATS); err != nil {
