@@ -63,10 +63,21 @@ func (l *links) setCutoffs(r *events.Request, t events.Instant, nodes []string) 
 // observeClocks records the clock of a node, and those of the other nodes that have not reported their own.
 func (l *links) observeClocks(info *events.Info) {
 	now := l.clock.Now()
+	if info.Clock == 0 {
+		l.ignoreCutoffs.Store(true)
+	}
 	l.of(info.Node).Clock.Observe(info.Clock, now)
 	for _, member := range info.Cluster.Nodes {
 		if reading, ok := info.PeerClocks[member.Name]; ok && !l.of(member.Name).Clock.Known() {
 			l.of(member.Name).Clock.Set(reading, now)
 		}
 	}
+}
+
+// lingerTime returns for how long a write may be executed after its timeout was reported.
+func (l *links) lingerTime() time.Duration {
+	if l.ignoreCutoffs.Load() {
+		return link.MaxWait
+	}
+	return 0
 }

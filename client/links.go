@@ -25,6 +25,8 @@ type links struct {
 	uneven  atomic.Bool    // some node is remote or not near, so the order of the owners matters
 	slowest atomic.Int64   // the longest timeout that a node's link calls for
 
+	ignoreCutoffs atomic.Bool // some node has described itself as one of release 0.3.0 or earlier
+
 	mu    sync.Mutex // guards peers and their fields
 	peers map[string]*peer
 }

@@ -166,7 +166,7 @@ func (l *loader) store(ctx context.Context, items []Item) {
 			item, err := &items[i], results[i].Err
 			size += item.requestSize()
 			if err != nil && mayBePut(ctx, err) {
-				l.uncertain[maphash.Bytes(l.seed, item.Key)] = start.Add(link.MaxWait)
+				l.uncertain[maphash.Bytes(l.seed, item.Key)] = start.Add(c.links.lingerTime())
 			}
 			if err != nil && attempt < maxLoadAttempts && l.failed == nil && ctx.Err() == nil && c.isTransient(err) {
 				again = append(again, *item)

@@ -69,7 +69,10 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 		if off := time.Since(time.UnixMilli(got.Date)); off.Abs() > time.Minute {
 			t.Errorf("its expiry clock shows %d", got.Date)
 		}
-		if got.Time, got.Date = 0, 0; got != want {
+		if age := mac.Cutoffs.Now() - got.Clock; age < 0 || age > 60_000 {
+			t.Errorf("its cutoff clock shows %d", got.Clock)
+		}
+		if got.Time, got.Date, got.Clock = 0, 0, 0; got != want {
 			t.Errorf("it says %+v, want %+v", got, want)
 		}
 	}

@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -188,7 +189,12 @@ func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 		return
 	}
 	defer s.work.Release(work)
-	result, err := s.write(r.Context(), key, wants, do)
+	result, err := s.write(r.Context(), key, wants, func(condition ...client.Option) (client.Result, error) {
+		if r.Context().Err() != nil { // see untilPause
+			return client.Result{}, context.Cause(r.Context())
+		}
+		return do(condition...)
+	})
 	switch {
 	case result.Status == events.StatusUnchanged:
 		preconditionFailed(w, result.Before, err)

@@ -15,7 +15,7 @@ func (s *site) untilPause(r *http.Request) (_ *http.Request, stop func()) {
 	return r.WithContext(checkedContext{ctx, s.AdmitWrite(), cancel}), func() { cancel(nil) }
 }
 
-// checkedContext cancels itself if check fails when Err is called, which a client does before each transmission. A
+// checkedContext cancels itself if check fails when Err is called, which a client does before each retry. A
 // goroutine that watches for pauses could be scheduled too late for that.
 type checkedContext struct {
 	context.Context

@@ -168,6 +168,22 @@ var stalls = []variant{
 	{"a slow read of a moving key counts", "events/quorum/quorum.go", "if t.mayHaveMissed() {", "if false {", "20"},
 }
 
+// freezes are rules for writes that have timed out.
+var freezes = []variant{
+	{"a proposer checks the cutoff only on arrival", "nodes/coordinator/proposal.go",
+		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "1"},
+	{"the store decides a late put", "nodes/write.go", "b.refuseIfLate(a, r) ||", "", "1"},
+	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "1"},
+	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", "1"},
+	{"a late transaction locks its keys", "nodes/txn/txn.go", "leader.batch.Cutoff = earliest", "leader.batch.Cutoff = 0", "1"},
+	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0,", "1"},
+	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "local.Limit(r.Cutoff,", "local.Limit(0,", "1"},
+	{"the cutoff clock stops during sleep", "events/cutoff/cutoff.go",
+		"running + time.Duration(c.sleep.Load())", "running", "1"},
+	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "1"},
+	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", "1"},
+}
+
 // healing are rules for removing a node that stays down.
 var healing = []variant{
 	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "14"},
@@ -181,7 +197,7 @@ func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
-		"_Healing": healing, "_Stalls": stalls}
+		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	var all []variant
 	for _, name := range simulations {
