@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/events"
@@ -300,4 +301,21 @@ func TestRounds_LateCopyOfARefusal(t *testing.T) {
 	if a := r.do(t, "mac", events.OpPut, put); a.Status != events.StatusStored {
 		t.Errorf("a new request is answered %+v", a)
 	}
+}
+
+// A proposal that has time for one round only still learns the ballot that has beaten it, for the next proposal.
+func TestProposer_LearnsFromItsLastRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplicas(t, 3)
+		ahead := events.Request{Key: []byte("l"), Version: events.LastAt(time.Now().Add(time.Hour))}
+		for _, name := range []string{"mac", "android"} {
+			r.Nodes[name].Do(events.OpPrepare, []events.Request{ahead}, func([]events.Answer) {})
+		}
+		synctest.Wait()
+		for _, want := range []events.Code{events.ErrOwnerOffline, ""} {
+			if a := r.do(t, "linux", events.OpPut, events.Request{Key: ahead.Key, To: "linux", Left: 2}); a.Code != want {
+				t.Errorf("got %q (%s), want %q", a.Code, a.Error, want)
+			}
+		}
+	})
 }

@@ -39,6 +39,7 @@ type life struct {
 	asleep       time.Duration // until then nothing happens in it
 	serves       bool
 	deaf         bool // it is about to end
+	amongLegacy  bool // to this life, the other nodes seem to run release 0.2.0
 	heardDate    bool // of another node's expiry clock
 	repairs      *routine
 	cancelRepair context.CancelFunc
@@ -139,6 +140,7 @@ func (l *life) identify(from *machine) {
 		if other := from.life; other != nil {
 			other.do(func() {
 				info := other.node.Info()
+				info.HashTags = !l.amongLegacy
 				network.carry(from.name, l.machine.name, func() {
 					l.do(func() {
 						var err error

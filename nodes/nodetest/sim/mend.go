@@ -58,9 +58,9 @@ func (r *routine) await(plan func(then func())) error {
 // newRepair returns what keeps a life's records as they should be, as the host of a real
 // node runs it.
 func (l *life) newRepair() *repair.Repair {
-	legacy := l.machine.chance(0.15) // to this life, the other nodes seem to run release 0.2.0
+	l.amongLegacy = l.machine.chance(0.15)
 	ask := func(_ context.Context, to string, op events.Op, reqs []events.Request) (answers []events.Answer, err error) {
-		if legacy && to != l.machine.name && op == events.OpDigest && reconcile.IsRequest(reqs[0].Value) {
+		if l.amongLegacy && to != l.machine.name && op == events.OpDigest && reconcile.IsRequest(reqs[0].Value) {
 			reqs[0].Value = []byte("another digest")
 		}
 		ended := l.repairs.await(func(then func()) {

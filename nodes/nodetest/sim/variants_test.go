@@ -211,16 +211,23 @@ func TestVariants(t *testing.T) {
 	}
 }
 
-// wantCaught has the simulation run without the rule.
+// wantCaught runs the simulation without the rule. The seed that catches it must pass with the rule.
 func (v *variant) wantCaught(t *testing.T, program, test string) {
 	t.Parallel()
+	run := func(variant, first, last string) ([]byte, error) {
+		cmd := exec.Command(program, "-test.run", test, "-test.v")
+		cmd.Env = append(os.Environ(), "DHT_VARIANT="+variant, "DHT_FIRST="+first, "DHT_SEEDS="+last, "DHT_SEED=")
+		return cmd.CombinedOutput()
+	}
 	var out []byte
 	for _, seeds := range [][2]string{{v.seed, v.seed}, {"1", maxSeeds}} {
-		cmd := exec.Command(program, "-test.run", test, "-test.v")
-		cmd.Env = append(os.Environ(), "DHT_VARIANT="+v.name, "DHT_FIRST="+seeds[0], "DHT_SEEDS="+seeds[1], "DHT_SEED=")
-		out, _ = cmd.CombinedOutput() // it is to fail
+		out, _ = run(v.name, seeds[0], seeds[1]) // it is meant to fail
 		if _, replay, caught := strings.Cut(string(out), "See what happened: DHT_SEED="); caught {
-			t.Logf("caught by seed %s", strings.Fields(replay)[0])
+			seed := strings.Fields(replay)[0]
+			t.Logf("%q is caught by seed %s", v.name, seed)
+			if out, err := run("", seed, seed); err != nil {
+				t.Errorf("seed %s fails on unchanged code too: %v\n%s", seed, err, out)
+			}
 			return
 		}
 	}
