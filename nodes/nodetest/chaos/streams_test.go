@@ -318,7 +318,7 @@ func (c *streams) heal(i int, how syscall.Signal) {
 	}
 }
 
-// restartEnded does what a supervisor does: a node that another process has become ends by itself.
+// restartEnded does what a supervisor does: a node exits if its servers have lost writes.
 func (c *streams) restartEnded() {
 	for i := range c.run {
 		var status syscall.WaitStatus

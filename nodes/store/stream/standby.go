@@ -15,6 +15,9 @@ import (
 // lookEvery is how often a process that waits for a lease tries to take it.
 const lookEvery = 250 * time.Millisecond
 
+// IsReplaced reports whether a journal has failed because another process has taken over its node.
+func IsReplaced(err error) bool { return errors.Is(err, errTaken) || errors.Is(err, errAnother) }
+
 // await takes the lease, and keeps it from then on. A process that stands by waits for that as long as it takes, and
 // follows the stream meanwhile; another one only until it is clear that the holder lives, and is then
 // [events.ErrLocked]. It returns the journal that has followed.

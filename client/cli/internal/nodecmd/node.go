@@ -16,6 +16,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/events"
 	"dht/nodes/members"
+	"dht/nodes/store/stream"
 )
 
 // Node returns the node command.
@@ -127,15 +128,15 @@ func setDataDir(data string, opts *host.Options) error {
 
 const startsAsNew = "the node was removed from the cluster while it was down: it starts as a new node"
 
-// runNode runs a node until ctx is done. It reopens the node when its missing data directory returns, and once with an
-// empty directory if the current one is obsolete.
+// runNode runs a node until ctx is done. It reopens the node if [canReopen] allows that, and once with an empty
+// directory if the current one is obsolete.
 func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan struct{}) error {
 	for setAside := false; ; {
 		err := runNodeOnce(ctx, opts, &join, reload)
 		opts.TCP, opts.Maps, opts.Older = nil, nil, "" // valid for one run only
 		var obsolete *members.ObsoleteError
 		switch {
-		case errors.Is(err, host.ErrDataReturned):
+		case canReopen(opts, err):
 			continue
 		case !errors.As(err, &obsolete):
 			return err
@@ -155,6 +156,12 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 			"because", err, "kept as", kept)
 		opts.Older = kept
 	}
+}
+
+// canReopen reports whether a node starts over after err: its missing data directory has returned, or it has lost its
+// lease and is to stand by.
+func canReopen(opts host.Options, err error) bool {
+	return errors.Is(err, host.ErrDataReturned) || opts.Standby && stream.IsReplaced(err)
 }
 
 // runNodeOnce opens a node and runs it until it fails or ctx is done. On a signal from reload, the node rereads its
@@ -206,7 +213,7 @@ func awaitStop(ctx context.Context, opts host.Options, r *host.Node, reload <-ch
 			nodeLogger(opts, r).Info("shutting down", "because", context.Cause(ctx))
 			return nil
 		case failure := <-r.Failed():
-			if errors.Is(failure, host.ErrDataReturned) || errors.Is(failure, members.ErrOlder) {
+			if canReopen(opts, failure) || errors.Is(failure, members.ErrOlder) {
 				nodeLogger(opts, r).Info("restarting", "because", failure)
 			} else {
 				nodeLogger(opts, r).Error("shutting down", "because", failure)
