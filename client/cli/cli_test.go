@@ -1,9 +1,12 @@
 package cli_test
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -56,6 +59,7 @@ func TestScripts(t *testing.T) {
 			"subst":   substitute,
 			"during":  during,
 			"sees":    sees,
+			"cert":    writeCertificate,
 			"needs":   needsPrograms,
 		},
 		RequireExplicitExec: true,
@@ -99,6 +103,17 @@ type testItself struct{}
 // needs PROGRAM… skips the script where one of them is not installed.
 func needsPrograms(ts *testscript.TestScript, _ bool, names []string) {
 	needs.Programs(ts.Value(testItself{}).(testscript.T), names...)
+}
+
+// cert FILE writes a self-signed certificate for 127.0.0.1, and its key.
+func writeCertificate(ts *testscript.TestScript, _ bool, args []string) {
+	server := httptest.NewTLSServer(nil)
+	defer server.Close()
+	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
+	ts.Check(err)
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), slices.Concat(
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600))
 }
 
 // exits STATUS COMMAND… runs a command that must end with the status; stdout and

@@ -43,6 +43,7 @@ type Files struct {
 	folder, node, data string
 	wall               func() time.Time
 	authority          *x509.CertPool
+	authorityPEM       []byte
 	starts, ends       time.Time // of the CA; the earliest if there are several
 	reloaded, newKey   chan struct{}
 
@@ -76,6 +77,7 @@ func OpenWith(o Options) (*Files, error) {
 	if !f.authority.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(authorityFile))
 	}
+	f.authorityPEM = text
 	f.starts, f.ends = validity(text)
 	f.LoadTime(o.Data)
 	if o.Node == "" {
@@ -221,6 +223,17 @@ func (f *Files) Nodes() *tls.Config {
 
 // Client is for connections to a node. It presents a certificate if it has one.
 func (f *Files) Client() *tls.Config { return f.config() }
+
+// External is for connections to a server that is not a node. Its certificate must name the dialed host, and be signed
+// by the cluster's CA or by one that the system trusts.
+func (f *Files) External() *tls.Config {
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+	roots.AppendCertsFromPEM(f.authorityPEM)
+	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
+}
 
 // config replaces the verification of crypto/tls with [Files.verifyPeer], so VerifiedChains is always empty. The
 // standard verification rejects a certificate that was issued after the time of a clock that is behind.

@@ -29,7 +29,10 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 			files.LoadTime(c.DataFolder(n))
 		}
 		o.TLS = files.Client()
-		if os.Getenv("NATS_CA") != "" { // the NATS library replaces RootCAs, which only the standard verification uses
+		switch {
+		case len(c.NATS) > 0: // o.TLS remains for direct connections to nodes
+			o.NATS = append(o.NATS, nats.Secure(files.External()))
+		case os.Getenv("NATS_CA") != "": // the NATS library replaces RootCAs, which only the standard verification uses
 			o.TLS.InsecureSkipVerify, o.TLS.VerifyPeerCertificate = false, nil
 		}
 	}
