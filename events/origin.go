@@ -8,6 +8,10 @@ type Origin struct {
 	ID Version `json:"id,omitzero"`
 	// Missing is the newest version that other nodes remember in a different store of this node.
 	Missing Version `json:"missing,omitzero"`
+	// RestoredUpTo is the newest version that the store held when other nodes showed it to be an older copy. Later
+	// writes do not change it. RestoredAt precedes the writes since that was last found out.
+	RestoredUpTo Version `json:"restored_up_to,omitzero"`
+	RestoredAt   Version `json:"restored_at,omitzero"`
 	// Peers has, for each other node, the ID of the store in which it first reported records.
 	Peers map[string]Version `json:"peers,omitempty"`
 }

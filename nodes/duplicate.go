@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/members"
 )
 
 // duplicate records that another process runs under this node's name.
@@ -23,6 +24,20 @@ const fenceDuplicateFor = 2 * time.Duration(events.LeafInterval) * events.BeatEv
 func (n *Node) FenceDuplicate(why error) {
 	why = fmt.Errorf("%w: stop one of the two; until then neither answers", why)
 	n.duplicate.Store(&duplicate{why, n.Clock.Now().Add(fenceDuplicateFor)})
+}
+
+// Displaces reports whether other is an outdated process with this node's name, which will therefore exit.
+func (n *Node) Displaces(other *events.Info) bool {
+	self := n.current.Load().briefInfo()
+	if !members.Outdated(other, &self) {
+		return false
+	}
+	n.members.NoteRival(n.Clock.Now())
+	// The writes that other nodes miss in this store are those that the rival hands over.
+	if !other.RestoredUpTo.IsZero() && n.warning.Swap(nil) != nil {
+		_ = n.changeOrigin(func(o *events.Origin) { o.RestoredUpTo, o.RestoredAt = events.Version{}, events.Version{} })
+	}
+	return true
 }
 
 func (n *Node) duplicateError() error {

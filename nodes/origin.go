@@ -72,10 +72,35 @@ func (n *Node) checkStore(peer *events.Info) {
 		_ = n.changeOrigin(func(o *events.Origin) { o.Missing = held }) // the peer still knows after a restart
 		_ = n.CountMisplaced(func() error { return nil })               // the node is not clean; repair surveys again
 	case storeOlder:
-		warning := fmt.Sprintf("its data is an older copy: %s remembers writes up to %s, which are not in it",
-			peer.Node, held.Time().UTC().Format(time.DateTime+" MST"))
-		n.warning.CompareAndSwap(nil, &warning)
+		n.markRestored(peer.Node, held)
 	}
+}
+
+// markRestored records that the store is an older copy, because peer remembers writes up to held.
+func (n *Node) markRestored(peer string, held events.Version) {
+	warning := fmt.Sprintf("its data is an older copy: %s remembers writes up to %s, which are not in it",
+		peer, held.Time().UTC().Format(time.DateTime+" MST"))
+	if n.members.RivalIsLeaving(n.Clock.Now()) || !n.warning.CompareAndSwap(nil, &warning) {
+		return
+	}
+	_ = n.Clock.Admit(time.Time{}, held) // new writes must replace those of the original, should it return
+	// The zero version means no mark, so an empty copy gets one below those of all writes.
+	upTo := cmp.Or(n.restoredUpTo(), n.Store.Newest(), events.LastAt(time.UnixMilli(1)))
+	_ = n.changeOrigin(func(o *events.Origin) { o.RestoredUpTo, o.RestoredAt = upTo, later(n.id, held) })
+	n.suspendPurge()
+}
+
+// restoreIsFinalAfter is for how long an older copy must have taken writes to count as a deliberate restore, which the
+// original no longer displaces.
+const restoreIsFinalAfter = 24 * time.Hour
+
+// restoredUpTo returns [events.Origin.RestoredUpTo], or zero once the restore is final.
+func (n *Node) restoredUpTo() events.Version {
+	o := n.Store.Origin()
+	if n.Store.Newest().Time().Sub(o.RestoredAt.Time()) > restoreIsFinalAfter {
+		return events.Version{}
+	}
+	return o.RestoredUpTo
 }
 
 // Missing returns an error while the node serves nothing because its store is not the one that held its keys.

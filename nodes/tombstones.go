@@ -35,7 +35,8 @@ func (n *Node) purgeIfClean() {
 	s, now := n.current.Load(), n.Clock.Now()
 	switch {
 	case s.replicated() || d.over:
-	case s.Map != n.writeMap.Load() || !n.members.View().Over():
+	case s.Map != n.writeMap.Load() || !n.members.View().Over(),
+		!n.restoredUpTo().IsZero(): // the original may return, and must learn of the deletes
 		d.changing = true
 	case d.changing:
 		d.changing, d.until = false, now.Add(link.MaxWait)

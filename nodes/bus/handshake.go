@@ -256,7 +256,11 @@ func (h *handshake) handleAnswer(msg *nats.Msg) error {
 		h.server.clearDenial()
 	case info.Node != "" && h.server.node.AdoptMapAsNonMember(info): // it started before it could reach the others
 	case conflict == nil, errors.Is(conflict, members.ErrNewerMap): // acceptClaims adopts a newer map
-	case h.yieldsTo(info):
+	case h.isOutdated(&info) && h.members.HasAsked(info.ID, time.Now()):
+		h.server.node.FenceDuplicate(conflict)
+		return members.ErrOutdated
+	case isNewcomer(h.server.node.Info()) && h.server.node.Displaces(&info):
+	case h.yieldsTo(info), errors.Is(conflict, members.ErrOlder) && h.members.HasAsked(info.ID, time.Now()):
 		return conflict
 	default: // if the other process is a newcomer, it leaves
 		if errors.Is(conflict, events.ErrNameTaken) && !isNewcomer(info) && h.members.HasAsked(info.ID, time.Now()) {
@@ -265,6 +269,13 @@ func (h *handshake) handleAnswer(msg *nats.Msg) error {
 		h.reportConflict(info, conflict)
 	}
 	return nil
+}
+
+// isOutdated reports whether this node leaves because other has its name and more current data. Two processes that have
+// both served for a while, on two sides of a partition, are left to the operator.
+func (h *handshake) isOutdated(other *events.Info) bool {
+	self := h.server.node.Info()
+	return members.Outdated(&self, other) && (isNewcomer(self) || isNewcomer(*other) || !members.HasWritten(&self))
 }
 
 // yieldsTo reports whether this node leaves in favor of other. It does so only if it is a newcomer and has seen a

@@ -91,6 +91,9 @@ func (p *probe) handleAnswer(msg *nats.Msg) error {
 		p.maybeTaken = p.maybeTaken || !slices.Contains(info.Down, p.server.node.Name)
 	case errors.Is(conflict, members.ErrNewerMap):
 		p.server.node.AdoptNewerMap(info) // a newer map is adopted, not treated as a conflict
+	case p.server.node.Displaces(&info): // it exits once this node answers its query
+	case p.isOutdated(&info):
+		return members.ErrOutdated
 	default:
 		return conflict
 	}

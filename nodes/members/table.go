@@ -40,6 +40,8 @@ type Table struct {
 	links    sync.Map        // of *link.Estimate, by name
 	summary  atomic.Pointer[linkSummary]
 
+	rivalSeen atomic.Pointer[time.Time] // see NoteRival
+
 	mu        sync.Mutex // guards what follows
 	next      View       // the view that is published when a change is complete
 	members   map[string]*member

@@ -17,8 +17,21 @@ func (n *Node) recallAddresses() {
 
 // publishAddresses records in the settings where others reach this node.
 func (n *Node) publishAddresses(self configs.Node, a events.Addresses) {
-	_ = n.settings.Set(settings.NodePrefix+self.Name, settings.Node{Advertise: self.Advertise, Leaf: self.Leaf,
-		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: self.Reached().Hub, HTTP: a.HTTP}) // strings always encode
+	n.replication.published.Store(&settings.Node{Advertise: self.Advertise, Leaf: self.Leaf,
+		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: self.Reached().Hub, HTTP: a.HTTP})
+	n.restoreAddresses()
+}
+
+// restoreAddresses makes the settings name this process's addresses. A clone of its disk may have published others.
+func (n *Node) restoreAddresses() {
+	_ = n.settings.Set(settings.NodePrefix+n.self.Name, n.replication.published.Load()) // strings always encode
+}
+
+// addressesOverwritten reports whether another process has published its addresses under this member's name.
+func (n *Node) addressesOverwritten() bool {
+	var current settings.Node
+	return n.node.Map().Index(n.self.Name) >= 0 && n.settings.Get(settings.NodePrefix+n.self.Name, &current) &&
+		current != *n.replication.published.Load()
 }
 
 // addresses returns the addresses that the node advertises as self. listening is its TCP address, or nil.

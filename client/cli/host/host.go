@@ -29,6 +29,7 @@ import (
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
 	"dht/nodes/heal"
+	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/redis"
 	"dht/nodes/repair"
@@ -302,6 +303,9 @@ func (n *Node) watchFailures(ctx context.Context) {
 	case err := <-brokerFailed:
 		n.fail(err)
 	case err := <-busFailed:
+		if errors.Is(err, members.ErrOutdated) {
+			err = errors.Join(err, n.yield(ctx))
+		}
 		n.fail(err)
 	case err := <-tcpFailed:
 		n.fail(err)

@@ -70,6 +70,9 @@ func (n *Node) checkPeersMet() error {
 		path = events.PathTCP
 	}
 	waited := now.Sub(n.openedAt)
+	if n.node.Members().RivalIsLeaving(now) {
+		return fmt.Errorf("%w: a process with its name and older data is about to exit", events.ErrBusy)
+	}
 	if n.hasMet.Load() {
 		return nil
 	}

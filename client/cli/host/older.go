@@ -42,9 +42,14 @@ func (n *Node) scanSetAside(each func(events.Record) error) error {
 	if err != nil {
 		return err
 	}
+	return errors.Join(scanRecords(old, events.Version{}, each), old.Close())
+}
+
+// scanRecords calls each for every intact record that is newer than since, including tombstones.
+func scanRecords(j *store.Journal, since events.Version, each func(events.Record) error) (err error) {
 	for after, more := []byte(nil), true; more && err == nil; {
 		var records []events.Record
-		records, more, err = old.Scan(after, 1000)
+		records, more, err = j.Scan(after, 1000)
 		if errors.Is(err, events.ErrCorrupt) { // the records returned are intact
 			err = nil
 		}
@@ -53,10 +58,13 @@ func (n *Node) scanSetAside(each func(events.Record) error) error {
 		}
 		for i := range records {
 			after = records[i].Key
-			if record, damaged := old.Get(after); damaged == nil && err == nil {
+			if records[i].Version.Compare(since) <= 0 {
+				continue
+			}
+			if record, damaged := j.Get(after); damaged == nil && err == nil {
 				err = each(record)
 			}
 		}
 	}
-	return errors.Join(err, old.Close())
+	return err
 }

@@ -24,6 +24,8 @@ type replication struct {
 	caughtUp   atomic.Bool
 	mismatches chan struct{} // signals that differing is not empty
 
+	published atomic.Pointer[settings.Node] // this process's addresses
+
 	mu        sync.Mutex      // guards differing
 	differing map[string]bool // peers whose latest heartbeat had another digest
 
@@ -91,6 +93,9 @@ func (n *Node) watchSettings(ctx context.Context) {
 		var retry <-chan time.Time
 		if failing = err != nil; failing {
 			retry = time.After(events.LeafInterval.Duration())
+		}
+		if n.addressesOverwritten() && sleep(ctx, events.BeatEvery) == nil { // the pause paces two rival processes
+			n.restoreAddresses()
 		}
 		if edits := n.settings.TakeEdits(); len(edits) > 0 {
 			n.spreadSettings(ctx, edits)

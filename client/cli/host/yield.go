@@ -1,0 +1,63 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+)
+
+const (
+	maxHandovers     = 16 // records in flight
+	handoverAttempts = 10 // for each record
+)
+
+// yield leaves the bus to the process that has this node's name and more current data, and sends it the writes that
+// were acknowledged here. Of two records of a key, that process keeps the newer.
+func (n *Node) yield(ctx context.Context) error {
+	_ = n.bus.Close() // from now on, only the other process receives requests to this name
+	info := n.node.Info()
+	since := info.ID
+	if at := n.store.Origin().RestoredAt; !info.RestoredUpTo.IsZero() && at.Compare(since) < 0 {
+		since = at
+	}
+	successor := n.peers.Peer(n.self.Name)
+	sends, ctx := errgroup.WithContext(ctx)
+	sends.SetLimit(maxHandovers)
+	err := scanRecords(n.store, since, func(r events.Record) error {
+		sends.Go(func() error { return install(ctx, successor, r) })
+		return nil
+	})
+	if err := errors.Join(err, sends.Wait()); err != nil {
+		return fmt.Errorf("the writes that this process accepted may be only in %s; dht dump --data reads them: %w",
+			n.Journal(), err)
+	}
+	return nil
+}
+
+// install stores a record with its version on a node.
+func install(ctx context.Context, to coordinator.Peer, r events.Record) error {
+	if r.Deleted {
+		r.Value, r.Expires = nil, 1 // an expired record is a tombstone of its version
+	}
+	done := make(chan error, 1)
+	for attempt := 1; ctx.Err() == nil; attempt++ {
+		request := events.Request{Key: r.Key, Update: events.UpdateInstall, Value: r.Value, Version: r.Version,
+			Written: r.Written, Expires: r.Expires}
+		to.Send(events.OpUpdate, []events.Request{request}, func(answers []events.Answer, err error) {
+			if err == nil {
+				err = answers[0].Err()
+			}
+			done <- err
+		})
+		if err := <-done; err == nil || attempt == handoverAttempts {
+			return err
+		}
+		_ = sleep(ctx, events.BeatEvery)
+	}
+	return context.Cause(ctx)
+}

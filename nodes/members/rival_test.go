@@ -1,0 +1,40 @@
+package members_test
+
+import (
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/members"
+)
+
+func TestOutdated(t *testing.T) {
+	at := func(minute int) events.Version { return events.LastAt(noon.Add(time.Duration(minute) * time.Minute)) }
+	original := events.Info{Node: "pi", Yields: true, Origin: at(0), Newest: at(5), ID: at(20)}
+	for name, tt := range map[string]struct {
+		change func(clone, original *events.Info)
+		want   bool
+	}{
+		"older":                    {func(_, _ *events.Info) {}, true},
+		"identical":                {func(c, o *events.Info) { c.Newest = o.Newest }, false},
+		"older, with later writes": {func(c, _ *events.Info) { c.RestoredUpTo, c.Newest = c.Newest, at(15) }, true},
+		"each lacks writes of the other": {func(c, o *events.Info) {
+			c.RestoredUpTo, c.Newest, o.RestoredUpTo = c.Newest, at(15), o.Newest
+		}, true},
+		"both have written, and no peer knows": {func(c, o *events.Info) { c.Newest, o.Newest = at(15), at(25) }, false},
+		"an earlier release":                   {func(c, _ *events.Info) { c.Yields = false }, false},
+		"another node":                         {func(c, _ *events.Info) { c.Node = "nas" }, false},
+		"an accepted new store":                {func(c, _ *events.Info) { c.Origin = at(1) }, false},
+		"a missing store":                      {func(c, _ *events.Info) { c.Origin, c.Unavailable = at(1), true }, true},
+	} {
+		clone, original := original, original
+		clone.Newest, clone.ID = at(2), at(10)
+		tt.change(&clone, &original)
+		if got := members.Outdated(&clone, &original); got != tt.want {
+			t.Errorf("%s: the clone is outdated: %v, want %v", name, got, tt.want)
+		}
+		if members.Outdated(&original, &clone) {
+			t.Errorf("%s: the original is outdated", name)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// TestClone_BootsFirst starts an old clone of a machine's disk before the original, at one copy.
+func TestClone_BootsFirst(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	for _, writes := range []bool{false, true} {
+		t.Run(fmt.Sprint("takes writes: ", writes), func(t *testing.T) { t.Parallel(); testClone(t, writes) })
+	}
+}
+
+func testClone(t *testing.T, writes bool) {
+	_, machines := addMachines(t, "linux", "pi", "clone")
+	linux, pi, clone := machines["linux"], machines["pi"], machines["clone"]
+	dht := func(args string) *process { return linux.start(t, "dht "+args).wait(true) }
+	boot := func(m machine) *process {
+		p := m.start(t, "dht node pi")
+		p.await(readyPattern)
+		linux.awaitReady(t, os.Getenv("PATH"))
+		return p
+	}
+	linux.found(t)
+	invite := linux.start(t, `dht invite pi --rule 'prefix "pi/"'`)
+	original := pi.start(t, "dht join "+invite.token())
+	invite.wait(true)
+	dht("put pi/lamp old")
+	dht("put pi/door open")
+	original.stop()
+	clone.start(t, "cp -a '"+pi.folder+"/.' .").wait(true)
+	original = boot(pi)
+	dht("put pi/lamp new")
+	original.stop()
+
+	outdated := boot(clone)
+	outdated.await("older copy")
+	if writes {
+		dht("put pi/fan on")
+		dht("delete pi/door")
+		outdated.stop()
+		outdated = boot(clone) // its newest record is now the one that linux remembers
+	}
+	boot(pi)
+	outdated.wait(false).await("with newer data")
+	clone.start(t, "dht node pi").wait(false).await("already")
+	linux.awaitReady(t, os.Getenv("PATH"))
+	dht("get pi/lamp").await("^new$")
+	if writes {
+		dht("get pi/fan").await("^on$")
+		linux.start(t, "dht get pi/door").wait(false).await("not found")
+	}
+	if status := dht("status").output(); strings.Contains(status, "older copy") {
+		t.Errorf("the original counts as an older copy:\n%s", status)
+	}
+	if !eventually(t, startsWithin, func(context.Context) bool {
+		for path, text := range linux.files(t) {
+			if filepath.Base(path) == "settings.json" {
+				return strings.Contains(text, pi.Addr().String()+":")
+			}
+		}
+		return false
+	}) {
+		t.Error("the cluster remembers the address of the clone")
+	}
+}
