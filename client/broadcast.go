@@ -75,7 +75,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 			c.adoptClock(o.clock, outcome.Winner.Version)
 			return result, nil
 		}
-		retry := !errors.Is(caller.Err(), context.Canceled) && c.prepareRetry(outcome, m, o)
+		retry := !errors.Is(caller.Err(), context.Canceled) && (outcome.AwaitsIntent() || c.prepareRetry(outcome, m, o))
 		twice := op.Writes() && sent > 1 && !outcome.Winner.MissedCutoff() // that refusal covers both copies
 		switch {
 		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators deduplicate
@@ -84,7 +84,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 				events.ErrUnknown, outcome.Err)
 		case !retry, left == 0, ctx.Err() != nil:
 			return result, withContextErr(caller, outcome.Err)
-		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused:
+		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused, outcome.AwaitsIntent():
 			stale = outcome.Err
 			left++ // retry until the deadline
 			if !sleep(ctx, mapAdoptionPause) {

@@ -59,6 +59,10 @@ func (a *Answer) HasEnded() bool { return a.Status == StatusDeleted && a.Expires
 // MissedCutoff reports whether a write was refused without effect because of its [Request.Cutoff].
 func (a *Answer) MissedCutoff() bool { return a.Clock != 0 && a.Code == ErrLate }
 
+// HasLeftoverIntent reports whether a request was refused without effect because of an intent that is left from a map
+// with several copies. [Answer.Under] is the version of that intent, which the nodes are about to resolve.
+func (a *Answer) HasLeftoverIntent() bool { return a.Code == ErrBusy && !a.Version.IsZero() }
+
 // Err is the error that the answer reports, or nil. It wraps Code, and names that once.
 func (a *Answer) Err() error {
 	if a.Code == "" {

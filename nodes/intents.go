@@ -76,3 +76,13 @@ var errLocked = fmt.Errorf("%w: %s; nothing was done, try again", events.ErrBusy
 func IsLocked(err error) bool {
 	return errors.Is(err, events.ErrBusy) && strings.Contains(err.Error(), lockedText)
 }
+
+// refuseLocked answers a request that has met an intent. One that is left from a map with several copies is named; see
+// [events.Answer.HasLeftoverIntent].
+func (n *snapshot) refuseLocked(intent *events.Record) events.Answer {
+	a := n.Refuse(errLocked)
+	if !n.replicated() {
+		a.Name(intent)
+	}
+	return a
+}

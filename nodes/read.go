@@ -161,7 +161,7 @@ func (n *snapshot) answerRecord(record *events.Record, err error, r *events.Requ
 	case v.Owner == 0 && !record.Known():
 		return n.notStored(v, r)
 	case isLocked(r, record):
-		return n.Refuse(errLocked)
+		return n.refuseLocked(record)
 	case record.HasEnded(date) && !n.KnowsTime(r.Level):
 		return n.Refuse(n.errProvisional())
 	}

@@ -166,7 +166,9 @@ func (b *batch) refuseIfSuperseded(a *events.Answer) bool {
 func (b *batch) refuseIfLocked(a *events.Answer, r *events.Request, current *events.Record) bool {
 	locked := isLocked(r, current)
 	if locked {
-		*a = b.refuse(a.Owner, errLocked)
+		owner := a.Owner
+		*a = b.node.refuseLocked(current)
+		a.Owner = owner
 	}
 	return locked
 }

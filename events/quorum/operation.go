@@ -138,7 +138,7 @@ func (o *Operation) hidden() bool {
 			newest = a
 		}
 	}
-	return newest.Status == events.StatusFound
+	return newest.Status == events.StatusFound || newest.HasLeftoverIntent()
 }
 
 // afterNewest brings the owner what is newer than its own record. A delete has
@@ -182,6 +182,8 @@ func (o *Operation) again() bool {
 // Outcome is what it all amounts to.
 func (o *Operation) Outcome() Outcome {
 	switch {
+	case o.err != nil && o.step == stepNewest && events.CodeOf(o.err) == events.ErrBusy: // see AwaitsIntent
+		return Outcome{Status: events.StatusError, Winner: o.tally.Outcome().Winner, Err: o.err}
 	case o.err != nil:
 		return Outcome{Status: events.StatusError, Err: o.err}
 	case o.step == stepNewest:

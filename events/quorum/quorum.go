@@ -58,6 +58,11 @@ type Outcome struct {
 	Err     error           // wraps an events.Code; an absent key is [events.ErrNotFound]
 }
 
+// AwaitsIntent reports whether the request had no effect, and can be repeated once a leftover intent is resolved.
+func (o *Outcome) AwaitsIntent() bool {
+	return o.Winner.HasLeftoverIntent() && events.CodeOf(o.Err) == events.ErrBusy
+}
+
 // Tally collects answers to one question. It is not safe for concurrent use.
 type Tally struct {
 	q       Question
@@ -273,6 +278,7 @@ func (t *Tally) refusedBy(a *events.Answer, done *Outcome) Outcome {
 
 func (t *Tally) judgeGet() (o Outcome) {
 	asked := t.toAsk()
+	var locked *events.Answer // the newest intent
 	for i := range len(t.q.Owners) + len(asked) {
 		a := t.answer(at(i, t.q.Owners, asked))
 		switch a.Status {
@@ -284,8 +290,17 @@ func (t *Tally) judgeGet() (o Outcome) {
 			}
 		case events.StatusAbsent, events.StatusNotStored, events.StatusSilent:
 		default:
-			return refused(a)
+			if !a.HasLeftoverIntent() {
+				return refused(a)
+			}
+			if locked == nil || a.Under().Compare(locked.Under()) > 0 {
+				locked = a
+			}
 		}
+	}
+	// An earlier owner keeps its intent after the owner has resolved it.
+	if locked != nil && locked.Under().Compare(o.Winner.Under()) >= 0 {
+		return refused(locked)
 	}
 	if err := t.uncertain(o, asked); err != nil {
 		return Outcome{Winner: o.Winner, Err: err}

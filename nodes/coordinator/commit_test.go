@@ -162,14 +162,24 @@ func TestCommit_LeftToOneCopy(t *testing.T) {
 				_ = l.commit(l.changes(), writes)
 				l.Change(nodetest.Three(2, copies))
 				l.start()
-				l.do(events.OpPut, put("l1", "refused"))
-				l.want("busy busy")
+				for _, op := range []events.Op{events.OpPut, events.OpGet} {
+					l.Nodes["linux"].Do(op, []events.Request{put("l1", "")}, func(a []events.Answer) {
+						if !a[0].HasLeftoverIntent() {
+							t.Errorf("%s of a locked key: %+v", op, a[0])
+						}
+					})
+				}
+				synctest.Wait()
 				l.Advance(time.Minute)
 				for _, n := range l.Nodes {
 					_ = l.Nodes["linux"].HandlePeerInfo(n.Info(), events.PathNATS)
 				}
 				l.engines["linux"].Proposer.Resolve(l.Nodes["linux"].StaleIntents()...)
 				synctest.Wait()
+				if r, err := l.Nodes["mac"].Store.Get([]byte("m1")); err != nil || r.IsIntent() {
+					t.Errorf("the owner of m1 holds %+v, %v", r, err)
+				}
+				l.want(valuesAfter(writes)) // the earlier owners still hold their intents
 				l.dropMisplaced()
 				l.want(valuesAfter(writes))
 			})

@@ -329,6 +329,12 @@ func (p *pending) complete(o quorum.Outcome) {
 	if !p.noRetry && isRefusal(o.Err) && p.retry() {
 		return
 	}
+	if !p.noRetry && o.AwaitsIntent() {
+		p.coord.Proposer.Resolve(bytes.Clone(p.request.Key))
+		if p.retry() {
+			return
+		}
+	}
 	if p.redirect(o.Err) {
 		return
 	}
@@ -374,7 +380,7 @@ func (p *pending) redirect(err error) bool {
 	return true
 }
 
-// retry restarts a request that was refused for its map, without effect. It reports false if time has run out.
+// retry restarts a request that was refused without effect during a map change. It reports false if time has run out.
 func (p *pending) retry() bool {
 	c := p.coord
 	p.begun = c.Node.Clock.Now()

@@ -203,12 +203,12 @@ func (r *Repair) Run(ctx context.Context) error {
 // Round does the work that is due. What fails is retried in a later round.
 func (r *Repair) Round(ctx context.Context) {
 	r.wakeAt, r.pace.peerBusy, r.pace.rested = time.Time{}, false, r.Node.Clock.Now()
+	if stale := r.Node.StaleIntents(); len(stale) > 0 { // first, because requests wait for these
+		r.Resolve(stale...)
+	}
 	if err := r.follow(ctx); err != nil {
 		r.note(err)
 		return
-	}
-	if stale := r.Node.StaleIntents(); len(stale) > 0 {
-		r.Resolve(stale...)
 	}
 	switch left := r.by.Index(r.Node.Name) < 0; {
 	case r.by.Copies() == events.EveryMatch:

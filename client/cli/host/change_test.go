@@ -27,6 +27,24 @@ type changing struct {
 	nodes     map[string]*Node
 }
 
+// newChanging returns a cluster without nodes.
+func newChanging(t *testing.T) *changing {
+	t.Helper()
+	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	c := &changing{T: t, nodes: map[string]*Node{}, listeners: map[string]net.Listener{},
+		file: &configs.Config{File: "the test", Name: "changing", NATS: []string{b.URL()}}}
+	for _, name := range []string{"linux", "mac", "android", "pi"} {
+		if c.listeners[name], err = net.Listen("tcp", needs.Addr(t)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return c
+}
+
 // law is the map of an epoch for the nodes in the file.
 func (c *changing) law(epoch uint64, copies events.Copies, rules ...string) events.Cluster {
 	law := events.Cluster{Name: "changing", Epoch: epoch, Copies: copies}
@@ -98,18 +116,7 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 		t.Skip("takes long")
 	}
 	t.Parallel()
-	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { b.Close() })
-	c := &changing{T: t, nodes: map[string]*Node{}, listeners: map[string]net.Listener{},
-		file: &configs.Config{File: "the test", Name: "changing", NATS: []string{b.URL()}}}
-	for _, name := range []string{"linux", "mac", "android", "pi"} {
-		if c.listeners[name], err = net.Listen("tcp", needs.Addr(t)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	c := newChanging(t)
 	folder, law := t.TempDir(), c.law(1, 1, `prefix "l"`, `prefix "m"`, "otherwise")
 	for _, m := range law.Nodes {
 		c.join(m.Name, law, folder)
