@@ -78,7 +78,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 	return func(yield func(Item, error) bool) {
 		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
 		if node == "" {
-			l, err := c.newLister(ctx)
+			l, err := c.newLister(ctx, prefix)
 			if err != nil {
 				yield(Item{}, err)
 				return

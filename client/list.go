@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sort"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"dht/events"
@@ -117,9 +116,11 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 // List yields the live keys of the cluster that begin with prefix, in byte order. Each key appears once, with all
 // nodes that hold it.
 //
-// The listing is complete if a majority of each key's owners answer. Otherwise List yields the keys that it could
-// find, followed by an [events.ErrOwnerOffline] for each node that did not answer. A key that only some of its owners
-// hold is verified with a get. If that fails the key is listed, although it may have been deleted.
+// The listing is complete if a majority of the owners of each possible key with prefix answer. Otherwise List yields
+// the keys that it could find, followed by an [events.ErrOwnerOffline] for each needed node that did not answer.
+//
+// A key that only some of its owners hold is verified with a get. If that fails the key is listed, although it may
+// have been deleted.
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		errs := c.listPages(ctx, prefix, nil, func(l *lister, keys []placement.Listed) bool {
@@ -142,7 +143,7 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 // incomplete, if it is. configure may be nil.
 func (c *Client) listPages(ctx context.Context, prefix []byte, configure func(*lister),
 	each func(*lister, []placement.Listed) bool) []error {
-	l, err := c.newLister(ctx)
+	l, err := c.newLister(ctx, prefix)
 	if err == nil && configure != nil {
 		configure(l)
 	}
@@ -172,7 +173,7 @@ const listPageSize = 1000
 
 // distinctPage implements [Client.Page] for [Listing.Once].
 func (c *Client) distinctPage(ctx context.Context, listing Listing) (page Page, err error) {
-	l, err := c.newLister(ctx)
+	l, err := c.newLister(ctx, listing.Prefix)
 	if err != nil {
 		return Page{}, err
 	}
@@ -362,33 +363,44 @@ type lister struct {
 	m      *placement.Map
 	names  []string // the nodes of the map in order, then others that may still hold keys
 	faults []Fault  // at most one per node
-	spare  int      // how many nodes may fail without keys going missing
+	needs  placement.Needs
 	moving bool     // keys are moving between nodes
-	far    []string // nodes that are not queried while all others answer
+	far    []string // far or unneeded nodes, which are not queried while all others answer and no keys move
 	stale  bool     // some node holds a newer map
 
 	inline bool                    // request short values too
 	pages  map[int][]events.Answer // the latest page of each node
 }
 
-func (c *Client) newLister(ctx context.Context) (*lister, error) {
+func (c *Client) newLister(ctx context.Context, prefix []byte) (*lister, error) {
 	m, err := c.Map(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &lister{client: c, m: m, names: m.Names(nil), spare: placement.Spare(m.Copies()),
-		pages: map[int][]events.Answer{}}, nil
+	l := &lister{client: c, m: m, names: m.Names(nil), needs: m.Needs(prefix, []*placement.Map{}),
+		pages: map[int][]events.Answer{}}
+	l.far = slices.DeleteFunc(m.Names(nil), l.needs.Includes)
+	return l, nil
 }
 
 // skipFarNodes leaves out the far nodes that the listing can do without. They are then missing among a key's holders.
 func (l *lister) skipFarNodes() {
-	up := l.client.nearest(l.names)
-	needed := min(len(up), len(l.names)-l.spare)
-	for _, node := range up[max(needed, 0):] {
-		if l.client.isBeyond(node, up[:max(needed, 0)]) {
+	up := l.client.nearest(slices.DeleteFunc(slices.Clone(l.names), l.skips))
+	needed := sort.Search(len(up), func(n int) bool { return l.suffice(up[:n]) })
+	for _, node := range up[needed:] {
+		if l.client.isBeyond(node, up[:needed]) {
 			l.far = append(l.far, node)
 		}
 	}
+}
+
+// suffice reports whether the keys of the given nodes make a complete listing.
+func (l *lister) suffice(nodes []string) bool {
+	given := make(map[string]bool, len(nodes))
+	for _, node := range nodes {
+		given[node] = true
+	}
+	return l.needs.Tolerates(slices.DeleteFunc(slices.Clone(l.names), func(node string) bool { return given[node] }))
 }
 
 // page returns one page of the keys of all nodes, and whether more follow.
@@ -400,14 +412,11 @@ func (l *lister) page(ctx context.Context, listing Listing) ([]placement.Listed,
 	}
 	if l.stale {
 		l.client.invalidateMap(l.m)
-		if next, err := l.client.newLister(ctx); err == nil {
-			next.inline = l.inline
+		if next, err := l.client.newLister(ctx, listing.Prefix); err == nil {
+			next.inline, next.far = l.inline, nil
 			*l = *next
 			list = l.fetchAll(ctx, listing)
 		}
-	}
-	if l.moving && len(l.faults) > 0 {
-		l.spare = l.client.spareDuringMove(ctx, l.m)
 	}
 	return list.Keys()
 }
@@ -445,7 +454,9 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 	within, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wait sync.WaitGroup
-	var answered atomic.Int32
+	var mu sync.Mutex // guards answered and grace
+	var answered []string
+	var grace *time.Timer
 	for i := from; i < len(pages); i++ {
 		if l.skips(l.names[i]) {
 			continue
@@ -453,17 +464,27 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 		wait.Go(func() {
 			p := &pages[i]
 			p.keys, p.last, p.err = l.client.fetchPage(within, l.names[i], r)
-			if p.err == nil && int(answered.Add(1)) == len(pages)-l.spare {
-				time.AfterFunc(l.client.timeoutFor(l.names...)/graceDivisor, cancel)
+			if p.err != nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if answered = append(answered, l.names[i]); grace == nil && l.suffice(answered) {
+				grace = time.AfterFunc(l.client.timeoutFor(l.names...)/graceDivisor, cancel)
 			}
 		})
 	}
 	wait.Wait()
+	wasMoving := l.moving
 	for i := range pages {
 		if pages[i].err != nil && within.Err() != nil && ctx.Err() == nil {
 			pages[i].err = fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, l.names[i])
 		}
 		l.addPage(i, &pages[i], list)
+	}
+	if l.moving && !wasMoving {
+		earlier, _ := l.client.earlierMaps(ctx, l.m) // without them, every node is needed
+		l.needs = l.m.Needs(listing.Prefix, earlier)
 	}
 }
 
@@ -489,7 +510,8 @@ func (l *lister) addPage(node int, p *nodePage, list *placement.Listing) {
 	list.Add(node, keys, p.last.More)
 	l.pages[node] = p.keys
 	l.stale = l.stale || p.last.Map.Epoch > l.m.Epoch()
-	l.moving = l.moving || len(p.last.AlsoAsk) > 0
+	lagging := p.last.Map.Epoch > 0 && p.last.Map.Epoch < l.m.Epoch() // it does not know of the move yet
+	l.moving = l.moving || lagging || len(p.last.AlsoAsk) > 0
 	for _, name := range p.last.AlsoAsk {
 		if !slices.Contains(l.names, name) {
 			l.names = append(l.names, name)
@@ -501,24 +523,27 @@ func infoOfKey(a *events.Answer) events.KeyInfo {
 	return events.KeyInfo{Key: a.Key, Version: a.Version, Expires: a.Expires, Bytes: a.Bytes}
 }
 
-// missing returns the faults if there are so many that keys may be missing, and nil otherwise.
-func (l *lister) missing() []Fault {
-	if len(l.faults) <= l.spare {
-		return nil
+// missing returns the faults because of which keys may be missing, or nil.
+func (l *lister) missing() (faults []Fault) {
+	var down []string
+	for _, f := range l.faults {
+		down = append(down, f.Node)
 	}
-	return l.faults
+	for _, node := range l.needs.Blocking(down) {
+		faults = append(faults, l.faults[slices.Index(down, node)])
+	}
+	return faults
 }
 
-// spareDuringMove returns how many nodes may fail during the change to map m. Some keys may still have only the number
-// of copies of an earlier map.
-func (c *Client) spareDuringMove(ctx context.Context, m *placement.Map) int {
+// earlierMaps fetches the maps before m under which keys may still be stored. It returns nil if they are unknown.
+func (c *Client) earlierMaps(ctx context.Context, m *placement.Map) ([]*placement.Map, error) {
+	if m.Epoch() == 1 {
+		return []*placement.Map{}, nil
+	}
 	d := c.newDiscovery()
-	if err := c.discover(ctx, d, c.timeout, func() bool { return true }); err != nil || d.newest().Earlier == nil {
-		return 0
+	found := func() bool { return len(d.infos) > 0 && d.newest().Map.Epoch >= m.Epoch() }
+	if err := c.discover(ctx, d, c.timeout, found); err != nil || !found() {
+		return nil, err
 	}
-	spare := placement.Spare(m.Copies())
-	for _, earlier := range d.newest().Earlier {
-		spare = min(spare, placement.Spare(earlier.Copies))
-	}
-	return spare
+	return placement.ParseAll(d.newest().Earlier)
 }

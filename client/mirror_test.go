@@ -352,3 +352,49 @@ func TestWatch_DeleteOfAKeyThatIsYetToMove(t *testing.T) {
 		t.Errorf("the first change is %s %s, %v", change.Type, change.Key, err)
 	}
 }
+
+// listAndDump returns the number of keys in a listing and a dump together, and their errors.
+func listAndDump(t *testing.T, cl *client.Client, prefix string) (n int, failure error) {
+	for _, err := range cl.List(t.Context(), []byte(prefix)) {
+		n, failure = n+1, errors.Join(failure, err)
+	}
+	for _, err := range cl.Dump(t.Context(), "", []byte(prefix)) {
+		n, failure = n+1, errors.Join(failure, err)
+	}
+	return n, failure
+}
+
+func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	law := events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
+		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "m"`}, {Name: "android", Rule: "otherwise"}}}
+	c := newClusterOn(t, law, standalone(t).URL())
+	cl := c.client()
+	c.put(cl, "l", "1")
+	c.put(cl, "x", "1")
+	early := c.current(cl, "l")
+	wantChanges(t, early(events.EventCurrent), "put l=1")
+	c.close("android")
+	c.allHoldForDown("android")
+	check := func() {
+		t.Helper()
+		wantChanges(t, c.current(cl, "l")(events.EventCurrent), "put l=1")
+		if n, err := listAndDump(t, cl, "l"); n != 2 || err != nil {
+			t.Errorf("the keys of linux: %d, %v", n, err)
+		}
+		if _, err := listAndDump(t, cl, "x"); !errors.Is(err, events.ErrOwnerOffline) {
+			t.Errorf("the keys of android: %v", err)
+		}
+	}
+	check()
+	law.Epoch, law.Nodes[1].Rule = 2, `prefix "x"` // android cannot hand over its key
+	if err := cl.Apply(t.Context(), law); err != nil {
+		t.Fatal(err)
+	}
+	check()
+	c.delete(cl, "l")
+	wantChanges(t, early(events.EventDelete))
+}

@@ -72,7 +72,9 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // order, and those in quick succession may be combined into the last one.
 //
 // Within 5 s of a change, or 30 s if its owner is a leaf, the iterator has either that change or a [*LostError], after
-// which it continues. If nodes are out of reach, it yields one when they fall silent and another when they are back.
+// which it continues. If nodes that the prefix needs are out of reach, it yields one when they fall silent and another
+// when they are back.
+//
 // Any other error ends it: [events.ErrRefused] if the user has lost the right to watch, or [events.ErrUnreachable] if
 // the client is closed.
 //
@@ -212,12 +214,15 @@ func (w *watch) supervise(c *Client, bus *busTransport) error {
 	}
 }
 
-// mapOfEpoch returns the cluster map, and fetches it again if the cached one is below epoch.
-func (c *Client) mapOfEpoch(ctx context.Context, epoch uint64) (*placement.Map, error) {
+// mapOfEpoch implements [natsfeed.Options.Map].
+func (c *Client) mapOfEpoch(ctx context.Context, epoch uint64) (m *placement.Map, earlier []*placement.Map, err error) {
 	if m, _ := c.cachedMap(); m != nil && m.Epoch() < epoch {
 		c.invalidateMap(m)
 	}
-	return c.currentMap(ctx)
+	if m, err = c.currentMap(ctx); err == nil {
+		earlier, err = c.earlierMaps(ctx, m)
+	}
+	return m, earlier, err
 }
 
 // readStates reads keys at level quorum, without their values.

@@ -25,7 +25,10 @@ func (c *Channels) Watch(h feed.Handler) (stop func(), err error) {
 	}
 	o := natsfeed.Options{Handler: h, Conn: conn, Subjects: c.subjects, Up: c.isUp, Read: c.readStates,
 		Timeout: c.timeout(),
-		Map:     func(context.Context, uint64) (*placement.Map, error) { return c.Node.Map(), nil }}
+		Map: func(context.Context, uint64) (*placement.Map, []*placement.Map, error) {
+			view := c.Node.Members().View()
+			return view.Map, view.EarlierInUse(), nil
+		}}
 	sub, err := natsfeed.Subscribe(context.Background(), o)
 	if err != nil {
 		return nil, err

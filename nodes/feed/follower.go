@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -54,14 +55,18 @@ const (
 // Follower is a subscriber's end of the feed: it follows the streams of all nodes. Times are durations since any fixed
 // moment, on a clock that counts sleep. It is not safe for concurrent use.
 //
-// The feed is complete while so few streams are broken that every quorum of owners includes an intact one. At one copy
-// that means none, and at three copies one, so a sleeping machine holds nobody back.
+// The feed is complete while every key with the prefix has a majority of owners whose streams are intact, so a sleeping
+// machine that owns none of them, or one of three copies, holds nobody back.
 type Follower struct {
 	handler Handler
 	learner learner
 	nodes   map[string]*node
 	m       *placement.Map // nil until SetMap
 	started bool
+
+	prefix  []byte
+	earlier []*placement.Map // under which some node may still write; nil if they are unknown
+	needs   placement.Needs  // of prefix, under m and earlier
 
 	newestEpoch uint64
 	staleSince  time.Duration // when newestEpoch became newer than m
@@ -70,6 +75,7 @@ type Follower struct {
 
 // node is the state of one node's stream.
 type node struct {
+	name   string
 	member bool // its votes count: it is in the map, or has left it without having said so yet
 	intact bool
 	hadGap bool
@@ -77,6 +83,7 @@ type node struct {
 	stream     events.Version
 	next       uint64 // the Seq of the next message
 	interval   events.BeatInterval
+	epoch      uint64        // of its map
 	firstEpoch uint64        // of its map when the stream last became intact
 	asOf       time.Duration // the stream is complete up to this time
 	resumed    time.Duration // when its last gap ended
@@ -92,9 +99,9 @@ func (n *node) deadline() time.Duration {
 	return n.asOf + silence
 }
 
-// NewFollower returns a follower that reports no losses until [Follower.Start].
-func NewFollower(h Handler) *Follower {
-	f := &Follower{handler: h, nodes: map[string]*node{}, learner: learner{changed: h.Change}}
+// NewFollower returns a follower of the keys with prefix. It reports no losses until [Follower.Start].
+func NewFollower(h Handler, prefix []byte) *Follower {
+	f := &Follower{handler: h, prefix: prefix, nodes: map[string]*node{}, learner: learner{changed: h.Change}}
 	f.learner.reset()
 	return f
 }
@@ -126,7 +133,7 @@ func (f *Follower) Broken() (names []string) {
 
 // Complete reports whether every change is certain to be reported.
 func (f *Follower) Complete() bool {
-	return f.m != nil && !f.mapOverdue && len(f.Broken()) <= placement.Spare(f.m.Copies())
+	return f.m != nil && !f.mapOverdue && f.needs.Tolerates(f.Broken())
 }
 
 // CompleteUntil returns the time at which the feed stops being complete unless more messages arrive.
@@ -134,14 +141,20 @@ func (f *Follower) CompleteUntil() time.Duration {
 	if !f.Complete() {
 		return never
 	}
-	var deadlines []time.Duration
+	intact := make([]*node, 0, len(f.nodes))
 	for _, n := range f.nodes {
 		if n.member && n.intact {
-			deadlines = append(deadlines, n.deadline())
+			intact = append(intact, n)
 		}
 	}
-	slices.Sort(deadlines)
-	return deadlines[placement.Spare(f.m.Copies())-len(f.Broken())]
+	slices.SortFunc(intact, func(a, b *node) int { return cmp.Compare(a.deadline(), b.deadline()) })
+	broken := f.Broken()
+	for _, n := range intact {
+		if broken = append(broken, n.name); !f.needs.Tolerates(broken) {
+			return n.deadline()
+		}
+	}
+	return never
 }
 
 func (f *Follower) whyIncomplete() string {
@@ -151,7 +164,7 @@ func (f *Follower) whyIncomplete() string {
 	case f.mapOverdue:
 		return "the new cluster map cannot be fetched"
 	}
-	return "cannot reach " + strings.Join(f.Broken(), ", ")
+	return "cannot reach " + strings.Join(f.needs.Blocking(f.Broken()), ", ")
 }
 
 // report passes on a loss. The learner starts over, because after a restore the nodes may have older versions.
@@ -167,19 +180,29 @@ func (f *Follower) NeedsMap() (epoch uint64, needed bool) {
 	return f.newestEpoch, f.m == nil || f.newestEpoch > f.m.Epoch()
 }
 
-// SetMap tells the follower which nodes to follow. It ignores a map that is not newer.
-func (f *Follower) SetMap(m *placement.Map, now time.Duration) {
+// SetMap tells the follower which nodes to follow; see [placement.Map.Needs] for earlier.
+// It ignores a map that is not newer.
+func (f *Follower) SetMap(m *placement.Map, earlier []*placement.Map, now time.Duration) {
 	if f.m != nil && m.Epoch() <= f.m.Epoch() {
 		return
 	}
-	wasComplete, unseen := f.Complete(), 0
+	wasComplete, skipped, since := f.Complete(), f.m != nil && m.Epoch() > f.m.Epoch()+1, now
+	if _, stale := f.NeedsMap(); stale { // new owners may have been writing since then
+		since = f.staleSince
+	}
+	if f.m != nil && earlier != nil { // the change may be over, while its last votes are still on their way
+		earlier = slices.Concat(earlier, f.earlier, []*placement.Map{f.m})
+		slices.SortFunc(earlier, func(a, b *placement.Map) int { return cmp.Compare(a.Epoch(), b.Epoch()) })
+		earlier = slices.CompactFunc(earlier, func(a, b *placement.Map) bool { return a.ID() == b.ID() })
+	}
 	f.m, f.mapOverdue, f.staleSince = m, false, now
+	f.earlier, f.needs = earlier, m.Needs(f.prefix, earlier)
 	for name, n := range f.nodes {
 		n.member = n.member && (n.intact || m.Index(name) >= 0)
 	}
 	for _, name := range m.Names(nil) {
 		if f.nodes[name] == nil {
-			f.nodes[name] = &node{resumed: never, probed: never}
+			f.nodes[name] = &node{name: name, resumed: never, probed: never}
 		}
 		n := f.nodes[name]
 		switch {
@@ -190,13 +213,38 @@ func (f *Follower) SetMap(m *placement.Map, now time.Duration) {
 			n.hadGap, n.resumed = true, now
 		}
 		n.member = true
-		if !n.intact || n.resumed > now-voteSpread {
-			unseen++
-		}
 	}
-	if !wasComplete || unseen > placement.Spare(m.Copies()) {
+	unseen := f.gapsSince(since)
+	// Any node may have been an owner under a map that the follower has skipped.
+	lost := !wasComplete || !f.needs.Tolerates(unseen) || skipped && len(unseen) > placement.Spare(m.Copies())
+	f.retireEarlierMaps()
+	if lost {
 		f.report(0, "the cluster map has changed")
 	}
+}
+
+// gapsSince returns the nodes whose votes for a write at time t or later may be missing.
+func (f *Follower) gapsSince(t time.Duration) (names []string) {
+	for name, n := range f.nodes {
+		if n.member && (!n.intact || n.resumed > t-voteSpread) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// retireEarlierMaps drops the earlier maps once all owners have adopted the current one.
+func (f *Follower) retireEarlierMaps() {
+	if f.m == nil || f.earlier != nil && len(f.earlier) == 0 {
+		return
+	}
+	for name, n := range f.nodes {
+		if n.member && n.epoch < f.m.Epoch() && f.needs.Includes(name) {
+			return
+		}
+	}
+	f.earlier = []*placement.Map{}
+	f.needs = f.m.Needs(f.prefix, f.earlier)
 }
 
 // Receive processes a message that shows a node's stream to be complete up to asOf. A zero Stream matches any.
@@ -206,7 +254,7 @@ func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
 		if len(f.nodes) >= maxNodes {
 			return
 		}
-		n = &node{resumed: never, probed: never}
+		n = &node{name: m.Node, resumed: never, probed: never}
 		f.nodes[m.Node] = n
 	}
 	f.noteEpoch(m.Epoch, now)
@@ -231,6 +279,13 @@ func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
 	}
 	if n.member && f.m.Index(m.Node) < 0 && m.Epoch >= f.m.Epoch() { // it knows that it has left, and so writes no more
 		n.member = false
+	}
+	if n.intact && n.epoch != m.Epoch {
+		n.epoch = m.Epoch
+		wasComplete := f.Complete()
+		if f.retireEarlierMaps(); !wasComplete && f.Complete() {
+			f.report(0, "the cluster map has changed")
+		}
 	}
 	if m.Code != "" {
 		n.asOf = from
@@ -281,14 +336,9 @@ func (f *Follower) gap(n *node, from, now time.Duration, missed int64, why strin
 	if !n.member {
 		return
 	}
-	overlapping := 0
-	for _, other := range f.nodes {
-		if other.member && (!other.intact || other.resumed > from-voteSpread) {
-			overlapping++
-		}
-	}
+	blocking := f.needs.Blocking(f.gapsSince(from))
 	maps.DeleteFunc(f.nodes, func(name string, other *node) bool { return !other.intact && f.m.Index(name) < 0 })
-	if overlapping > placement.Spare(f.m.Copies()) {
+	if slices.Contains(blocking, n.name) {
 		if f.m.Copies() != 1 {
 			missed = 0 // votes are not changes
 		}
@@ -322,7 +372,7 @@ func (f *Follower) vote(from *node, v *Vote, now time.Duration) {
 		isNew = f.handler.Lacks(&v.Change)
 	case v.Kind == Copy:
 		for _, n := range f.nodes {
-			suspect = suspect || n != from && n.member && n.hadGap
+			suspect = suspect || n != from && n.member && n.hadGap && f.needs.Includes(n.name)
 		}
 	}
 	if !f.learner.add(v, isNew, suspect, now) {

@@ -23,6 +23,9 @@ type world struct {
 	got     []string
 }
 
+// settled says that no change of the map is in progress.
+var settled = []*placement.Map{}
+
 func version(n int) (v events.Version) {
 	v[6], v[8], v[15] = 0x70, 0x80, byte(n) // a UUIDv7
 	return v
@@ -52,8 +55,8 @@ func newWorld(t *testing.T, copies int, lacks ...func(*feed.Change) bool) *world
 	if len(lacks) > 0 {
 		h.Lacks = lacks[0]
 	}
-	w.Follower = feed.NewFollower(h)
-	w.SetMap(mapOf(t, 1, copies, "a", "b", "c"), 0)
+	w.Follower = feed.NewFollower(h, []byte("k"))
+	w.SetMap(mapOf(t, 1, copies, "a", "b", "c"), settled, 0)
 	w.send("abc")
 	w.Start()
 	w.pass(5*time.Second, "abc")
@@ -200,7 +203,7 @@ func TestFollower_MapChanges(t *testing.T) {
 	if epoch, needed := w.NeedsMap(); epoch != 2 || !needed {
 		t.Errorf("NeedsMap = %d, %v", epoch, needed)
 	}
-	w.SetMap(mapOf(t, 2, 1, "a", "b", "d"), w.now)
+	w.SetMap(mapOf(t, 2, 1, "a", "b", "d"), settled, w.now)
 	w.stream("c").Epoch = 2
 	w.send("c")
 	w.pass(time.Minute, "abd")
@@ -208,10 +211,10 @@ func TestFollower_MapChanges(t *testing.T) {
 
 	w.stream("e").Epoch = 3 // it has owned keys since before its stream began
 	w.send("e")
-	w.SetMap(mapOf(t, 3, 1, "a", "b", "d", "e"), w.now)
+	w.SetMap(mapOf(t, 3, 1, "a", "b", "d", "e"), settled, w.now)
 	w.want("lost 0")
 
-	w.SetMap(mapOf(t, 4, 1, "a", "b", "d"), w.now+time.Minute) // e dies without having heard that it has left
+	w.SetMap(mapOf(t, 4, 1, "a", "b", "d"), settled, w.now+time.Minute) // e dies without having heard that it has left
 	w.pass(time.Minute, "abd")
 	w.want("lost 0")
 
@@ -325,8 +328,8 @@ func TestLearner_ReportsWhatItMustForget(t *testing.T) {
 // TestFollower_DistantNodeIsNotProbed: markers that take 400 ms are not late, but missing ones are.
 func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
 	const trip, tick = 400 * time.Millisecond, 100 * time.Millisecond
-	f := feed.NewFollower(feed.Handler{Behind: func(l feed.Loss) { t.Errorf("a loss: %+v", l) }})
-	f.SetMap(mapOf(t, 1, 1, "a"), 0)
+	f := feed.NewFollower(feed.Handler{Behind: func(l feed.Loss) { t.Errorf("a loss: %+v", l) }}, nil)
+	f.SetMap(mapOf(t, 1, 1, "a"), settled, 0)
 	now := time.Second
 	for ; now <= 10*time.Second; now += tick {
 		if now%time.Second == 0 {
@@ -339,5 +342,60 @@ func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
 	}
 	if probe := f.Tick(now + 3*time.Second/2); len(probe) != 1 {
 		t.Errorf("after a missing marker it probes %v", probe)
+	}
+}
+
+// pinnedTo returns a map of a, b and c in which one node owns the keys that a world follows.
+func pinnedTo(t *testing.T, epoch uint64, owner string) *placement.Map {
+	t.Helper()
+	c := mapOf(t, epoch, 1, "a", "b", "c").Cluster()
+	c.Nodes[owner[0]-'a'].Rule = `prefix "k"`
+	m, err := placement.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func (w *world) adopt(nodes string, m *placement.Map) {
+	w.SetMap(m, settled, w.now)
+	for _, node := range strings.Split(nodes, "") {
+		w.stream(node).Epoch = m.Epoch()
+	}
+	w.send(nodes)
+}
+
+func TestFollower_NeedsOnlyTheOwnersOfItsPrefix(t *testing.T) {
+	w := newWorld(t, 1)
+	w.adopt("abc", pinnedTo(t, 2, "a"))
+	w.pass(time.Minute, "a")
+	w.adopt("a", pinnedTo(t, 3, "a"))
+	w.pass(time.Minute, "ab")
+	w.want()
+	if w.CompleteUntil() <= w.now {
+		t.Errorf("complete until %v at %v", w.CompleteUntil(), w.now)
+	}
+
+	w.adopt("b", pinnedTo(t, 4, "b")) // a may go on writing under the old map
+	w.pass(time.Minute, "b")
+	w.want("behind 0")
+	w.adopt("a", pinnedTo(t, 4, "b"))
+	w.pass(time.Minute, "b")
+	w.want("lost 0")
+
+	w.adopt("b", pinnedTo(t, 6, "b")) // map 5 may have had another owner
+	w.want("lost 0")
+	w.adopt("b", pinnedTo(t, 7, "c"))
+	w.want("behind 0")
+}
+
+func TestFollower_BeginsDuringAMove(t *testing.T) {
+	for before, complete := range map[string]bool{"a": false, "b": true} {
+		f := feed.NewFollower(feed.Handler{}, []byte("k"))
+		f.SetMap(pinnedTo(t, 2, "b"), []*placement.Map{pinnedTo(t, 1, before)}, 0)
+		f.Receive(&feed.Message{Node: "b", Stream: version(1), Epoch: 2}, 0, 0)
+		if f.Complete() != complete {
+			t.Errorf("keys move from %s to b, and only b is up: complete = %v", before, !complete)
+		}
 	}
 }

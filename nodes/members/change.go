@@ -123,6 +123,14 @@ func (v *View) among(groups []quorum.Group) (names []string) {
 	return names
 }
 
+// EarlierInUse is like [View.Earlier], but is empty as soon as the change is over.
+func (v *View) EarlierInUse() []*placement.Map {
+	if v.Over() {
+		return []*placement.Map{}
+	}
+	return v.Earlier
+}
+
 // EarlierClusters are the earlier maps as they travel, none when the change is over; nil where
 // nobody knows them.
 func (v *View) EarlierClusters() []events.Cluster {

@@ -28,6 +28,8 @@ type Map struct {
 	changes []events.MapChange // the last ones; no part of the id
 
 	claiming, takers []int // places of the nodes with a rule of their own, and of the otherwise nodes
+
+	classCache *hashClasses
 }
 
 type node struct {
@@ -55,7 +57,8 @@ func New(c events.Cluster) (*Map, error) {
 
 // Parse is [New] without the search for unclaimed keys.
 func Parse(c events.Cluster) (*Map, error) {
-	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes, hashTags: c.HashTags}
+	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes, hashTags: c.HashTags,
+		classCache: &hashClasses{}}
 	for _, member := range c.Nodes {
 		if m.Index(member.Name) >= 0 {
 			return nil, fmt.Errorf("%w: two nodes are named %q", events.ErrConfig, member.Name)

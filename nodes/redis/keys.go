@@ -163,7 +163,7 @@ const maxCounted = 10_000
 func countAll(s *session) (n int64, certain bool) {
 	l := newListing(s, events.Request{Head: true})
 	l.fetchOnce()
-	if len(l.failures()) > 0 {
+	if len(l.unanswered(nil)) > 0 {
 		return 0, false
 	}
 	n = l.count

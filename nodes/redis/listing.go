@@ -72,6 +72,7 @@ type listing struct {
 	view      *members.View
 	names     []string // the nodes to query; unless localOnly, those of the map come first, in map order
 	localOnly bool     // query only this node
+	needs     placement.Needs
 	r         events.Request
 	keys      []listedKey
 	lastKeys  []listedKey // the last key of each node that has more
@@ -92,7 +93,8 @@ func (a listedKey) compare(b listedKey) int {
 
 func newListing(s *session, r events.Request) *listing {
 	view, self := s.server.node.Members().View(), s.server.node.Name
-	l := &listing{server: s.server, view: view, localOnly: s.ownView, r: r}
+	l := &listing{server: s.server, view: view, localOnly: s.ownView, r: r,
+		needs: view.Map.Needs(r.Prefix, view.EarlierInUse())}
 	for _, name := range view.Names() {
 		wanted := view.Map.Index(name) >= 0 || name == self || slices.Contains(view.Unclean, name)
 		if name == self || wanted && !l.localOnly {
@@ -110,8 +112,11 @@ func (l *listing) fetch() error {
 	if !l.localOnly && !l.view.Over() {
 		l.fetchOnce()
 	}
-	if failures := l.failures(); len(failures) > l.maxFailures() {
-		return failures[l.maxFailures()]
+	if l.localOnly {
+		return l.failed[0]
+	}
+	if blocking := l.needs.Blocking(l.unanswered(nil)); len(blocking) > 0 {
+		return l.failed[slices.Index(l.names, blocking[0])]
 	}
 	return nil
 }
@@ -126,18 +131,19 @@ type nodePage struct {
 // stragglerWait is how long to wait for the remaining nodes once enough have answered, plus the time those took.
 const stragglerWait = 100 * time.Millisecond
 
-// fetchOnce queries the nodes that have not failed yet. It waits only briefly for nodes that are not needed.
+// fetchOnce queries the nodes that may hold keys and have not failed yet. It waits only briefly for those that it can
+// do without.
 func (l *listing) fetchOnce() {
 	pages, waiting, begun := make(chan nodePage, len(l.names)), map[int]bool{}, time.Now()
 	for i, name := range l.names {
-		if l.failed[i] == nil {
+		if l.failed[i] == nil && (l.localOnly || l.needs.Includes(name)) {
 			waiting[i] = true
 			l.server.requestKeys(name, l.r, func(a []events.Answer, err error) { pages <- nodePage{i, a, err} })
 		}
 	}
 	var timeout <-chan time.Time
 	for len(waiting) > 0 {
-		if len(waiting)+len(l.failures()) > l.maxFailures() {
+		if l.localOnly || !l.needs.Tolerates(l.unanswered(waiting)) {
 			timeout = nil
 		} else if timeout == nil {
 			timeout = time.After(stragglerWait + time.Since(begun))
@@ -159,9 +165,14 @@ func (l *listing) fetchOnce() {
 	}
 }
 
-// failures returns the errors of the nodes that did not answer.
-func (l *listing) failures() []error {
-	return slices.DeleteFunc(slices.Clone(l.failed), func(err error) bool { return err == nil })
+// unanswered returns the nodes that have failed or are still awaited.
+func (l *listing) unanswered(waiting map[int]bool) (names []string) {
+	for i, name := range l.names {
+		if l.failed[i] != nil || waiting[i] {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // add records the response of one node.
@@ -178,19 +189,6 @@ func (l *listing) add(node int, answers []events.Answer) {
 	if answers[last].More && last > 0 {
 		l.lastKeys = append(l.lastKeys, l.keys[len(l.keys)-1])
 	}
-}
-
-// maxFailures returns how many nodes may fail while a majority of each key's owners still answers.
-func (l *listing) maxFailures() int {
-	if l.localOnly {
-		return 0
-	}
-	tolerated := l.view.Map.Len()
-	for _, m := range append([]*placement.Map{l.view.Map}, l.view.Earlier...) {
-		copies := max(1, min(int(m.Copies()), m.Len())) // every-match may yield a single owner
-		tolerated = min(tolerated, (copies-1)/2)
-	}
-	return tolerated
 }
 
 // truncate ends the page at the smallest of lastKeys, because that node's later keys are unknown.

@@ -122,6 +122,8 @@ func TestKeys_NodeDown(t *testing.T) {
 				t.Errorf("%s is answered %q", command, got)
 			}
 		}
+		v.want("KEYS l*", "*1\r\n$2\r\nl1\r\n") // linux owns that prefix
+		v.want("SCAN 0 MATCH l*", "*2\r\n$1\r\n0\r\n*1\r\n$2\r\nl1\r\n")
 		if got := v.ask("DBSIZE"); copies == 3 && got != ":2\r\n" || copies == 1 && !strings.HasPrefix(got, offline) {
 			t.Errorf("DBSIZE is answered %q", got)
 		}

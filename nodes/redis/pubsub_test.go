@@ -54,7 +54,7 @@ func (w *wireEnd) Listen(hear func(channel, message []byte)) (stop func(), err e
 func (w *wireEnd) Watch(h feed.Handler) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.watch[w] = feed.NewFollower(h)
+	w.watch[w] = feed.NewFollower(h, nil)
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -31,8 +31,9 @@ type Options struct {
 	Values   int           // the size of the largest value to receive
 	Timeout  time.Duration // how long Subscribe waits for nodes; 0 means 2 s
 
-	// Map returns the cluster map. If it has a cached one below the given epoch, it should fetch a newer one.
-	Map func(ctx context.Context, epoch uint64) (*placement.Map, error)
+	// Map returns the cluster map, and the earlier ones as [placement.Map.Needs] takes them. If it has a cached map
+	// below the given epoch, it should fetch a newer one.
+	Map func(ctx context.Context, epoch uint64) (m *placement.Map, earlier []*placement.Map, err error)
 	// Up reports whether a node seems to be up. Subscribe does not wait for the others.
 	Up func(node string) bool
 	// Read reads keys at level quorum, without their values.
@@ -79,8 +80,8 @@ func Subscribe(ctx context.Context, o Options) (*Subscription, error) {
 		o.Timeout = 2 * time.Second
 	}
 	s := &Subscription{o: o, clock: uptime.New(), inbox: events.NewInbox(o.Conn.Opts.InboxPrefix) + ".",
-		started: make(chan struct{}), follower: feed.NewFollower(o.Handler), messages: make(chan *nats.Msg, maxMessages),
-		results: make(chan func(), 2), ops: []events.Op{events.OpKeys}}
+		started: make(chan struct{}), follower: feed.NewFollower(o.Handler, o.Prefix),
+		messages: make(chan *nats.Msg, maxMessages), results: make(chan func(), 2), ops: []events.Op{events.OpKeys}}
 	if o.Values == 0 { // the role monitor may watch keys, but not list them
 		s.ops = append(s.ops, events.OpWatch)
 	}
@@ -266,12 +267,12 @@ func (s *Subscription) fetchMap() {
 	s.fetching = true
 	epoch, _ := s.follower.NeedsMap()
 	s.running.Go(func() {
-		m, err := s.o.Map(s.ctx, epoch)
+		m, earlier, err := s.o.Map(s.ctx, epoch)
 		s.results <- func() {
 			s.fetching = false
 			switch {
 			case err == nil:
-				s.follower.SetMap(m, s.clock.Elapsed())
+				s.follower.SetMap(m, earlier, s.clock.Elapsed())
 			case errors.Is(err, events.ErrWrongCluster):
 				s.cancel(err)
 			}

@@ -1,0 +1,169 @@
+package placement
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"dht/events"
+)
+
+// Needs describes which nodes a listing or watch of a prefix needs: a majority of the owners of every possible key, or
+// all of them at every-match. It is derived from the rules, never from samples. If the rules are too intricate to
+// enumerate, it errs towards needing a node. It is immutable.
+type Needs struct {
+	groups  []ownerGroup
+	unknown bool // any node may hold any key
+}
+
+// ownerGroup describes the owners of a class of keys: all nodes of fixed, and any draw other nodes of pool.
+type ownerGroup struct {
+	fixed, pool []string // sorted
+	draw        int
+	spare       int // how many owners may be down
+}
+
+// Needs returns what the keys with prefix need. earlier holds the maps under which keys may still be stored or written.
+// It is empty if no change is in progress. If it is nil, those maps are unknown, and every node is needed.
+func (m *Map) Needs(prefix []byte, earlier []*Map) Needs {
+	n := Needs{groups: m.ownerGroups(string(prefix)), unknown: earlier == nil && m.epoch > 1}
+	for _, e := range earlier {
+		n.groups = append(n.groups, e.ownerGroups(string(prefix))...)
+	}
+	return n
+}
+
+// Includes reports whether node may own one of the keys.
+func (n Needs) Includes(node string) bool {
+	return n.unknown || slices.ContainsFunc(n.groups, func(g ownerGroup) bool { return g.includes(node) })
+}
+
+// Tolerates reports whether every key has enough owners without the given nodes, which must be distinct.
+func (n Needs) Tolerates(down []string) bool {
+	return len(down) == 0 || !n.unknown && !slices.ContainsFunc(n.groups, func(g ownerGroup) bool { return g.fails(down) })
+}
+
+// Blocking returns the nodes of down that may own a key which has too few owners left. It is empty exactly if
+// [Needs.Tolerates] is true.
+func (n Needs) Blocking(down []string) []string {
+	n.groups = slices.DeleteFunc(slices.Clone(n.groups), func(g ownerGroup) bool { return !g.fails(down) })
+	return slices.DeleteFunc(slices.Clone(down), func(node string) bool { return !n.Includes(node) })
+}
+
+func (g ownerGroup) includes(node string) bool { return has(g.fixed, node) || has(g.pool, node) }
+
+// fails reports whether some key of the group has more owners in down than it can spare.
+func (g ownerGroup) fails(down []string) bool {
+	fixed, drawn := 0, 0
+	for _, node := range down {
+		if has(g.fixed, node) {
+			fixed++
+		} else if has(g.pool, node) {
+			drawn++
+		}
+	}
+	return fixed+min(drawn, g.draw) > g.spare
+}
+
+func has(sorted []string, node string) bool {
+	_, found := slices.BinarySearch(sorted, node)
+	return found
+}
+
+// ownerGroups divides the keys with a prefix by their stem, the longest prefix of a rule that they match.
+func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
+	stems := slices.DeleteFunc(prefixesOf(m), func(p string) bool { return p == prefix || !strings.HasPrefix(p, prefix) })
+	stems = append(stems, prefix)
+	classes := m.hashClasses()
+	for _, stem := range stems {
+		pinned := slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool {
+			r := &m.nodes[i].rule
+			return !r.IsPrefix() || !strings.HasPrefix(stem, r.prefix)
+		})
+		switch {
+		case m.hashTags && Tag([]byte(stem)) != nil: // the rest of the key is not hashed
+			groups = append(groups, ownerGroup{fixed: m.sortedNames(m.Owners([]byte(stem), nil))})
+		case classes.claimants == nil || len(stems)*len(classes.claimants) > maxCells:
+			groups = append(groups, m.boundingGroup(pinned))
+		default:
+			for _, claimed := range classes.claimants {
+				groups = append(groups, m.exactGroup(slices.Concat(pinned, claimed), classes))
+			}
+		}
+	}
+	for i := range groups {
+		groups[i].spare = Spare(m.copies)
+	}
+	return groups
+}
+
+// exactGroup returns the owners of the keys that exactly the given nodes claim. It mirrors [Map.owners], and allows for
+// any order of rendezvous scores.
+func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
+	slices.Sort(claimed)
+	claimed = m.owning(claimed)
+	switch rest := max(1, int(m.copies)) - len(claimed); {
+	case rest <= 0:
+		return ownerGroup{fixed: m.sortedNames(claimed)}
+	case rest <= len(m.takers):
+		return ownerGroup{fixed: m.sortedNames(claimed), pool: classes.takers, draw: rest}
+	default:
+		return ownerGroup{fixed: m.sortedNames(append(claimed, m.takers...)), pool: classes.all, draw: rest - len(m.takers)}
+	}
+}
+
+// boundingGroup returns a superset of the owners of the keys that pinned claim, whatever the hash rules say.
+func (m *Map) boundingGroup(pinned []int) ownerGroup {
+	g := ownerGroup{pool: m.hashClasses().all, draw: max(1, int(m.copies))}
+	if len(pinned) >= g.draw {
+		g.pool = m.sortedNames(slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool {
+			outranked := m.copies != events.EveryMatch && i > pinned[g.draw-1]
+			return outranked || m.nodes[i].rule.IsPrefix() && !slices.Contains(pinned, i)
+		}))
+	}
+	return g
+}
+
+// owning returns those of a key's claimants, given in map order, that own it.
+func (m *Map) owning(claimed []int) []int {
+	if m.copies == events.EveryMatch {
+		return claimed
+	}
+	return claimed[:min(len(claimed), int(m.copies))]
+}
+
+func (m *Map) sortedNames(places []int) []string {
+	if len(places) == 0 {
+		return nil
+	}
+	names := m.Names(places)
+	slices.Sort(names)
+	return names
+}
+
+// hashClasses caches the part of [Map.Needs] that does not depend on the prefix.
+type hashClasses struct {
+	once        sync.Once
+	claimants   [][]int  // each set of hash rules that can come first for a key; nil if there are too many
+	takers, all []string // the otherwise nodes, and all nodes; sorted
+}
+
+func (m *Map) hashClasses() *hashClasses {
+	h := m.classCache
+	h.once.Do(func() {
+		h.takers, h.all = m.sortedNames(m.takers), m.sortedNames(slices.Concat(m.takers, m.claiming))
+		cells, exact := m.count()
+		if !exact {
+			return
+		}
+		seen := map[string]bool{}
+		for set := range cells.weights {
+			claimed := m.owning(set.places())
+			if id := fmt.Sprint(claimed); !seen[id] {
+				seen[id], h.claimants = true, append(h.claimants, claimed)
+			}
+		}
+	})
+	return h
+}
