@@ -102,7 +102,7 @@ func (v *view) update(c Change) {
 		v.missing[string(c.Key)] = true
 		signal(v.work)
 	case lacksValue(&c, v.o.Values) || !v.set(c):
-		v.fallBehind(errors.New("the watcher is too slow"))
+		v.fallBehind(errSlowWatcher)
 	}
 }
 
@@ -111,7 +111,7 @@ func (v *view) set(c Change) bool {
 	key, deleted := string(c.Key), c.Type != events.EventPut
 	old, known := v.entries[key]
 	visible := !deleted || known && !old.deleted
-	if visible && v.queue != nil && !v.queue.add(c) {
+	if visible && v.queue != nil && !v.queue.combine(c) {
 		return false
 	}
 	e := entry{version: c.Version, round: v.round, deleted: deleted}

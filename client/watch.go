@@ -58,6 +58,8 @@ type WatchOptions struct {
 	// [events.EventBehind], then the differences between what it has yielded and the cluster, and then the first marker
 	// again. A key never returns to an older version, unless the cluster has been restored to one.
 	//
+	// A slow caller gets only the latest change of each key, and is behind while its backlog is older than 4 s.
+	//
 	// The watch keeps the version of each key in memory, and ends with [events.ErrTooLarge] beyond four million keys.
 	Current bool
 }
@@ -82,7 +84,7 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
 	o.Prefix, o.Values = bytes.Clone(o.Prefix), max(0, min(o.Values, events.MaxValue))
-	q := newWatchQueue()
+	q := newWatchQueue(c.clock)
 	var w *watch
 	var err error
 	if o.Current {

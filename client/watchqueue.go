@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
+	"dht/events"
 	"dht/nodes/feed"
 )
 
@@ -12,36 +14,77 @@ import (
 const (
 	maxQueuedChanges = 16_384
 	maxQueuedBytes   = 64 << 20
+	maxQueuedAge     = 4 * time.Second // beyond which a watch with current values is behind
 )
+
+var errSlowWatcher = errors.New("the watcher is too slow")
 
 // watchQueue buffers what an iterator has yet to yield. It is safe for concurrent use.
 type watchQueue struct {
 	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
+	clock           *events.Clock // for the IDs of markers
 
 	mu    sync.Mutex // guards the fields below
 	items []watchItem
 	start []watchItem // empty, and at the start of the memory of items
 	bytes int
+
+	// The remaining fields serve watches with current values. A position counts all items that were ever queued.
+	head      int64            // position of items[0]
+	queued    map[string]int64 // position of each key's change
+	validFrom int64            // markers before this position are skipped
+	marked    Change           // the last marker that was queued
+	yielded   events.EventType // of the last marker that was taken
 }
 
 type watchItem struct {
 	change Change
 	err    error
+	since  time.Time // when combine first queued a change of the key
 }
 
-func newWatchQueue() *watchQueue {
-	return &watchQueue{filled: make(chan struct{}, 1), drained: make(chan struct{}, 1)}
+func (i *watchItem) isMarker() bool {
+	return i.change.Type == events.EventCurrent || i.change.Type == events.EventBehind
+}
+
+func newWatchQueue(clock *events.Clock) *watchQueue {
+	return &watchQueue{filled: make(chan struct{}, 1), drained: make(chan struct{}, 1), clock: clock,
+		queued: map[string]int64{}}
 }
 
 // add queues a change, unless the queue is full.
 func (q *watchQueue) add(c Change) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.push(watchItem{change: c})
+}
+
+// combine is like add, but c replaces a queued change of its key. It keeps that place, so that a key which changes all
+// the time is still delivered.
+func (q *watchQueue) combine(c Change) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if at, ok := q.queued[string(c.Key)]; ok && q.bytes < maxQueuedBytes {
+		item := &q.items[at-q.head]
+		item.change, q.bytes = c, q.bytes+len(c.Value)-len(item.change.Value)
+		return true
+	}
+	if !q.push(watchItem{change: c, since: time.Now()}) {
+		return false
+	}
+	q.queued[string(c.Key)] = q.tail() - 1
+	return true
+}
+
+// tail returns the position of the next item to be queued.
+func (q *watchQueue) tail() int64 { return q.head + int64(len(q.items)) }
+
+func (q *watchQueue) push(item watchItem) bool {
 	if len(q.items) >= maxQueuedChanges || q.bytes >= maxQueuedBytes {
 		return false
 	}
 	grows := len(q.items) == cap(q.items)
-	q.items, q.bytes = append(q.items, watchItem{change: c}), q.bytes+len(c.Key)+len(c.Value)
+	q.items, q.bytes = append(q.items, item), q.bytes+len(item.change.Key)+len(item.change.Value)
 	if grows {
 		q.start = q.items[:0]
 	}
@@ -54,7 +97,9 @@ func (q *watchQueue) add(c Change) bool {
 func (q *watchQueue) mark(c Change) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if n := len(q.items); n >= maxQueuedChanges && q.items[n-2].change.Type == c.Type && q.items[n-1].change.Key == nil {
+	q.marked = c
+	if n := len(q.items); n >= maxQueuedChanges && q.tail()-2 >= q.validFrom &&
+		q.items[n-2].change.Type == c.Type && q.items[n-1].isMarker() {
 		q.items = q.items[:n-1]
 		return
 	}
@@ -64,7 +109,7 @@ func (q *watchQueue) mark(c Change) {
 
 func (q *watchQueue) addOrDrop(c feed.Change) {
 	if !q.add(changeOf(c)) {
-		q.addLoss(feed.Loss{Changes: 1, Why: "the watcher is too slow"})
+		q.addLoss(feed.Loss{Changes: 1, Why: errSlowWatcher.Error()})
 	}
 }
 
@@ -101,10 +146,42 @@ func (q *watchQueue) take(ctx context.Context) (watchItem, bool) {
 func (q *watchQueue) pop() (item watchItem, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.items) == 0 {
-		return item, false
+	for len(q.items) > 0 {
+		if q.yielded == events.EventCurrent && q.hasOldBacklog() {
+			q.postponeMarkers()
+			q.yielded = events.EventBehind
+			return watchItem{change: Change{ID: q.clock.Next(), Type: events.EventBehind, Why: errSlowWatcher.Error()}}, true
+		}
+		switch item = q.shift(); {
+		case !item.isMarker():
+			return item, true
+		case q.head <= q.validFrom, item.change.Type == q.yielded:
+		case item.change.Type == events.EventCurrent && q.hasOldBacklog():
+			q.postponeMarkers()
+		default:
+			q.yielded = item.change.Type
+			return item, true
+		}
 	}
+	return watchItem{}, false
+}
+
+// hasOldBacklog reports whether the next change has waited too long, and is not the last item.
+func (q *watchQueue) hasOldBacklog() bool {
+	return len(q.items) > 1 && !q.items[0].isMarker() && time.Since(q.items[0].since) > maxQueuedAge
+}
+
+// postponeMarkers replaces the queued markers with the latest one, at the end of the queue.
+func (q *watchQueue) postponeMarkers() {
+	q.validFrom, q.marked.ID = q.tail(), q.clock.Next()
+	q.items = append(q.items, watchItem{change: q.marked})
+}
+
+// shift removes the first item.
+func (q *watchQueue) shift() (item watchItem) {
 	item, q.items[0], q.items = q.items[0], watchItem{}, q.items[1:]
+	q.head++
+	delete(q.queued, string(item.change.Key))
 	if len(q.items) == 0 {
 		q.items = q.start
 	}
@@ -112,7 +189,7 @@ func (q *watchQueue) pop() (item watchItem, ok bool) {
 	if len(q.items) <= maxQueuedChanges/2 && q.bytes <= maxQueuedBytes/2 {
 		signal(q.drained)
 	}
-	return item, true
+	return item
 }
 
 func signal(c chan<- struct{}) {

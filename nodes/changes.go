@@ -32,6 +32,11 @@ const announcedWithin = 2 * time.Second
 func (b *batch) recordAccept(next, current *events.Record, r *events.Request) {
 	n := b.node
 	n.noteIntent(next)
+	if next.IsIntent() {
+		n.commits.note(next, b.start)
+	} else if current.IsIntent() {
+		n.commits.forget(next.Key)
+	}
 	if next.IsIntent() || r.Raw {
 		return
 	}
@@ -72,11 +77,19 @@ func (b *batch) announce() {
 	}
 }
 
-// Expired announces the expiry of a value, which the store reports as e.
+// Expired announces the expiry of a value, which the store reports as e. While the key moves, another node may hold a
+// newer value. An earlier owner still votes, because a value that has not moved yet expires nowhere else.
 func (n *Node) Expired(e events.Event) {
 	e.ID = n.Clock.EventID(n.Clock.Now())
-	n.Notify(e)
-	n.current.Load().publishVote(e, &written{})
+	s, w := n.current.Load(), written{}
+	isOwner := s.Map.Ordinal(s.index, e.Key) > 0
+	if isOwner {
+		n.Notify(e)
+	}
+	if !isOwner || !s.replicated() && len(n.members.View().AlsoAsk(e.Key)) > 0 {
+		w.kind = feed.Unsure
+	}
+	s.publishVote(e, &w)
 }
 
 // publishVote passes an event to the change feed.

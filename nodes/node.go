@@ -160,6 +160,7 @@ type Node struct {
 	meter               meter
 	promises            *promises
 	intents             intents
+	commits             *commits
 	refilling           atomic.Bool
 	refilled            atomic.Pointer[events.Version] // when this process finished refilling, or nil
 	batches             sync.Pool                      // of *batch
@@ -223,6 +224,7 @@ func New(o Options) (*Node, error) {
 	}
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
 	n.promises, n.intents.since = newPromises(o.Store), map[string]time.Time{}
+	n.commits = newCommits()
 	if err := n.initOrigin(); err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"dht/events"
+	"dht/nodes"
 )
 
 // intent replaces a key's record while a transaction commits. It locks the key, and holds everything that any node
@@ -24,7 +25,7 @@ type intent struct {
 
 const (
 	statePending   = "pending"
-	stateCommitted = "committed"
+	stateCommitted = nodes.IntentCommitted
 )
 
 // encode returns the value that is stored. It is a message of requests: a head, undo, redo, and the secondaries.

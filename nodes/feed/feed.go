@@ -49,6 +49,8 @@ const (
 	Write Kind = ""     // a client wrote it
 	Copy  Kind = "copy" // a read or repair brought it to an owner that lacked it
 	Held  Kind = "held" // the owner had it already, or has just become an owner
+	// Unsure is the expiry of a value that may have been replaced on another node. Only a read can confirm it.
+	Unsure Kind = "unsure"
 )
 
 // Message is one message of a stream. One without votes is a progress marker.

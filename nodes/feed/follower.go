@@ -370,6 +370,8 @@ func (f *Follower) vote(from *node, v *Vote, now time.Duration) {
 	case isNew:
 	case f.handler.Lacks != nil:
 		isNew = f.handler.Lacks(&v.Change)
+	case v.Kind == Unsure:
+		isNew = true
 	case v.Kind == Copy:
 		for _, n := range f.nodes {
 			suspect = suspect || n != from && n.member && n.hadGap && f.needs.Includes(n.name)

@@ -399,3 +399,19 @@ func TestFollower_BeginsDuringAMove(t *testing.T) {
 		}
 	}
 }
+
+func TestLearner_ConfirmsTheExpiryOfAMovingKey(t *testing.T) {
+	for state, want := range map[feed.State][]string{
+		{Version: version(2), Live: true}: nil,
+		{Version: version(2)}:             nil, // deleted before the subscription
+		{Version: version(1)}:             {"expire k 1"},
+	} {
+		w := newWorld(t, 1)
+		w.send("a", vote(feed.Unsure, events.EventExpire, 1))
+		w.pass(time.Second, "abc")
+		w.want()
+		w.read(state)
+		w.pass(time.Minute, "abc")
+		w.want(want...)
+	}
+}

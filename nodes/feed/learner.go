@@ -72,6 +72,7 @@ type candidate struct {
 	quorum  bool // some ballot has a quorum of votes
 	isNew   bool // it was not chosen before the subscription, so it is a change once it is chosen
 	suspect bool // it is a copy whose write may be hidden in a gap of some stream
+	exact   bool // a read confirms it only if it finds no newer tombstone
 }
 
 type voter struct {
@@ -113,6 +114,10 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 }
 
 func (c *candidate) count(v *Vote) {
+	if v.Kind == Unsure {
+		c.exact = v.Owners == 0 // with several copies, the read itself writes a tombstone
+		return
+	}
 	if slices.Contains(c.voters, voter{v.Node, v.Ballot}) {
 		return
 	}
@@ -210,15 +215,16 @@ func (l *learner) resolve(key []byte, s State) {
 		return
 	}
 	for i, c := range slices.Backward(k.candidates) {
-		live := c.Type == events.EventPut
+		live, replaced := c.Type == events.EventPut, c.Version.Compare(s.Version) < 0
 		switch {
 		case live && s.Live && c.Version == s.Version,
-			!live && !s.Live && c.since <= k.readAt: // a tombstone gets a new version whenever it is written back
+			// A tombstone gets a new version whenever it is written back.
+			!live && !s.Live && c.since <= k.readAt && (!c.exact || !replaced):
 			if k.hasNews(i) {
 				l.decide(k, i)
 			}
 			return
-		case c.Version.Compare(s.Version) < 0: // replaced by a write that has votes of its own
+		case replaced: // by a write that has votes of its own
 			l.drop(k, i+1)
 			return
 		}

@@ -279,7 +279,7 @@ func (n *Node) watch() {
 	n.stop = stop
 	for _, watcher := range []func(context.Context){
 		n.watchRoutes, n.redialRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
-		n.watchAddress, n.watchRenewal, n.watchRevocations, n.node.DetectPauses,
+		n.watchAddress, n.watchRenewal, n.watchRevocations, n.node.DetectPauses, n.finishCommits,
 		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run,
 	} {
 		n.watchers.Go(func() { watcher(ctx) })

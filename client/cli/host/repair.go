@@ -53,6 +53,9 @@ func (n *Node) newRepair() *repair.Repair {
 		Failed:  failed, Recovered: func(what string) { n.log.Info(what + " works again") }})
 }
 
+// finishCommits runs beside repair, whose rounds may take longer than watchers can wait.
+func (n *Node) finishCommits(ctx context.Context) { n.node.FinishCommits(ctx, n.proposer.Resolve) }
+
 // maxScans limits the scans that run at a time for the repair of other nodes.
 const maxScans = 8
 
