@@ -25,6 +25,8 @@ type busTransport struct {
 	subjects     events.Subjects
 	inbox        *inbox.Inbox
 	server       *serverPinger
+	heard        heartbeatLog
+	maxMessage   atomic.Int64 // cached, because conn is locked while it dials an unresponsive server
 	closed       chan struct{}
 	closeOnce    sync.Once
 	userSubjects atomic.Bool   // the user has its own subjects, see [events.Subjects.Of]
@@ -72,11 +74,14 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 	if v, _ := permissionError(last); v.Subject == replies.Subject() {
 		t.onError(last)
 	}
+	t.maxMessage.Store(conn.MaxPayload())
+	startFailover(t.server, &t.heard)
 	return t, nil
 }
 
 // onReconnect makes the calls in flight resend, because a request or its replies may have been lost with the server.
 func (t *busTransport) onReconnect() {
+	t.maxMessage.Store(t.conn.MaxPayload())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	close(t.reconnected)
@@ -297,7 +302,12 @@ func halfRemaining(ctx context.Context) time.Duration {
 	return time.Until(deadline) / 2
 }
 
-func (t *busTransport) MaxMessage() int { return int(t.conn.MaxPayload()) }
+func (t *busTransport) MaxMessage() int {
+	if limit := t.maxMessage.Load(); t.owned && limit > 0 {
+		return int(limit)
+	}
+	return int(t.conn.MaxPayload())
+}
 
 func (t *busTransport) Close() (err error) {
 	t.closeOnce.Do(func() {
@@ -334,6 +344,9 @@ func (t *busTransport) subscribeHeartbeats(take func(events.Beat)) {
 	}
 	t.heartbeats, _ = t.conn.Subscribe(t.subjects.Beats(), func(m *nats.Msg) {
 		if b, err := events.DecodeBeat(m.Data); err == nil && m.Subject == t.subjects.Beat(b.Node) {
+			if t.heard.record(&b, time.Now()) {
+				signal(t.server.recheck)
+			}
 			take(b)
 		}
 	})

@@ -110,6 +110,7 @@ type Client struct {
 
 	mu          sync.Mutex // guards the fields below
 	m           *placement.Map
+	lastMap     *placement.Map   // like m, but kept when that is invalidated
 	stale       bool             // a node reported another map, so the next fetch waits for all nodes
 	expiryClock *events.Calendar // the nodes' expiry clock; nil until a map is fetched
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"dht/events"
 	"dht/events/presence"
 	"dht/events/quorum"
@@ -90,14 +92,33 @@ func (c *Client) currentMap(ctx context.Context) (*placement.Map, error) {
 	if m, _ := c.cachedMap(); m != nil {
 		return m, nil
 	}
-	fetched := c.mapFetch.DoChan("map", func() (any, error) { return c.fetchMap() })
 	select {
-	case r := <-fetched:
+	case r := <-c.startMapFetch():
 		m, _ := r.Val.(*placement.Map)
 		return m, r.Err
 	case <-ctx.Done():
 		return nil, c.noAnswerError()
 	}
+}
+
+func (c *Client) startMapFetch() <-chan singleflight.Result {
+	return c.mapFetch.DoChan("map", func() (any, error) { return c.fetchMap() })
+}
+
+// routingMap is like mapFor, for a request that one node completes under its own map. While the bus seems to be down
+// and a TCP connection works, it returns the last map, and does not wait for the next.
+func (c *Client) routingMap(ctx context.Context, o *options) *placement.Map {
+	c.mu.Lock()
+	m, last := c.m, c.lastMap
+	c.mu.Unlock()
+	switch {
+	case m != nil:
+		return m
+	case last != nil && lacksHeartbeats(c.transport) && c.router.hasConnection():
+		c.startMapFetch()
+		return last
+	}
+	return c.mapFor(ctx, o)
 }
 
 func (c *Client) noAnswerError() error {
@@ -195,7 +216,7 @@ func (c *Client) setMap(d *discovery, id events.MapID) *placement.Map {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.m, c.stale = m, false
+	c.m, c.lastMap, c.stale = m, m, false
 	return m
 }
 
@@ -329,6 +350,8 @@ func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 		c.router.update(infos)
 	}
 	if bus := busOf(c.transport); bus != nil && !c.noHeartbeats {
+		bus.heard.reset(m, infos, now)
+		signal(bus.server.recheck)
 		bus.subscribeHeartbeats(c.handleHeartbeat)
 	}
 }

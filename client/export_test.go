@@ -15,3 +15,12 @@ func (c *Client) Doubt(node string) (end func()) {
 
 // ServerAddr is the address of the NATS server to which the client believes to be connected; empty if there is none.
 func (c *Client) ServerAddr() string { return busOf(c.transport).conn.ConnectedAddr() }
+
+// HasTCP reports whether the client is connected to a node over TCP.
+func (c *Client) HasTCP() bool { return c.router.hasConnection() }
+
+// LacksHeartbeats reports whether the client has noticed that the heartbeats have stopped.
+func (c *Client) LacksHeartbeats() bool { return lacksHeartbeats(c.transport) }
+
+// MarkDown makes the client believe that a node is down, as when its heartbeats are missing.
+func (c *Client) MarkDown(node string) { c.presence.Unanswered(node, time.Now(), time.Now()) }

@@ -82,7 +82,7 @@ func (c *Client) startDirect(ctx context.Context, op events.Op, r events.Request
 	if c.router == nil || o.allAnswers || o.mapErr != nil || ctx.Err() != nil || events.CheckKey(r.Key) != nil {
 		return nil
 	}
-	m := c.mapFor(ctx, o)
+	m := c.routingMap(ctx, o)
 	if m == nil {
 		return nil // the broadcast path reports the error
 	}

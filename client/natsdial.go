@@ -183,6 +183,11 @@ type idleDialer struct {
 	options *nats.Options            // read at dial time, when all options have been applied
 	maxIdle int                      // idle intervals before the timeout
 	ready   atomic.Pointer[idleConn] // already connected to the server that is dialed next
+
+	// For [failover], which cannot query the NATS connection while a blocked write holds its mutex.
+	current   atomic.Pointer[idleConn]
+	servers   atomic.Pointer[[]string] // URLs, including those that servers have announced
+	preferred atomic.Pointer[string]   // the URL for the next reconnect
 }
 
 var _ nats.CustomDialer = (*idleDialer)(nil)
@@ -204,6 +209,7 @@ func (d *idleDialer) Dial(_, address string) (net.Conn, error) {
 func (d *idleDialer) watch(conn net.Conn, unread []byte) *idleConn {
 	w := &idleConn{Conn: conn, server: &d.serverLink, unread: unread}
 	w.checkIdle(d.options.PingInterval, d.maxIdle, d.maxIdle)
+	d.current.Store(w)
 	return w
 }
 

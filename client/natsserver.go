@@ -36,9 +36,13 @@ func connectNearest(servers []string, options []nats.Option, timeout time.Durati
 		}
 	}
 	d, ours := o.CustomDialer.(*idleDialer)
-	if ours && !o.NoRandomize && o.InProcessServer == nil && !o.RetryOnFailedConnect {
+	if !ours {
+		conn, err := o.Connect()
+		return conn, true, err
+	}
+	if !o.NoRandomize && o.InProcessServer == nil && !o.RetryOnFailedConnect {
 		orderServers(o.Servers)
-		first, err := d.race(o.Servers, max(timeout, o.Timeout))
+		first, err := d.race(context.Background(), o.Servers, max(timeout, o.Timeout))
 		if err != nil {
 			return nil, false, err
 		}
@@ -50,7 +54,7 @@ func connectNearest(servers []string, options []nats.Option, timeout time.Durati
 			}
 		}()
 	}
-	conn, err := o.Connect()
+	conn, err := d.connect()
 	return conn, true, err
 }
 
@@ -99,8 +103,8 @@ type dialed struct {
 }
 
 // race dials servers in order, without waiting for slow ones, and returns the first that responds.
-func (d *idleDialer) race(servers []string, timeout time.Duration) (winner dialed, err error) {
-	ctx, cancel := context.WithCancel(context.Background())
+func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Duration) (winner dialed, err error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan dialed, len(servers))
 	for next, running := 0, 0; running > 0 || winner.conn == nil && next < len(servers); {
@@ -188,6 +192,9 @@ func (s *serverLink) observe(roundTrip time.Duration) {
 	s.estimate.Observe(now.Add(-roundTrip), now)
 }
 
+// activeAt returns when bytes last moved.
+func (s *serverLink) activeAt() time.Time { return s.created.Add(time.Duration(s.active.Load())) }
+
 // serverPinger finds out whether the connection to the NATS server has a backlog. A ping queues behind everything that
 // was sent before it, in both directions, so nothing older is in flight once it is answered.
 type serverPinger struct {
@@ -196,6 +203,7 @@ type serverPinger struct {
 	ctx        context.Context // canceled by close
 	cancel     context.CancelFunc
 	background sync.WaitGroup
+	recheck    chan struct{} // wakes the [failover]
 
 	mu        sync.Mutex    // guards the fields below
 	answered  chan struct{} // closed when the current ping ends; nil if there is none
@@ -204,7 +212,7 @@ type serverPinger struct {
 }
 
 func newServerPinger(conn *nats.Conn) *serverPinger {
-	p := &serverPinger{serverLink: serverLinkOf(conn), conn: conn}
+	p := &serverPinger{serverLink: serverLinkOf(conn), conn: conn, recheck: make(chan struct{}, 1)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
@@ -218,6 +226,7 @@ func (p *serverPinger) ping() <-chan struct{} {
 		return p.answered
 	}
 	p.answered, p.sent = make(chan struct{}), time.Now()
+	signal(p.recheck)
 	p.background.Go(func() {
 		ctx, cancel := context.WithTimeout(p.ctx, link.MaxWait)
 		defer cancel()
@@ -235,6 +244,13 @@ func (p *serverPinger) ping() <-chan struct{} {
 	return p.answered
 }
 
+// isPinging reports whether a ping is in flight.
+func (p *serverPinger) isPinging() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.answered != nil
+}
+
 // isLate reports whether the current ping is waiting behind other data. p.mu must be held.
 func (p *serverPinger) isLate() bool {
 	return time.Since(p.sent) > p.estimate.Timeout(DefaultTimeout)/8
@@ -244,7 +260,7 @@ func (p *serverPinger) isLate() bool {
 func (p *serverPinger) congestedAt() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	active := p.created.Add(time.Duration(p.active.Load()))
+	active := p.activeAt()
 	if p.answered != nil && p.isLate() && active.After(p.sent) {
 		return active
 	}

@@ -90,7 +90,7 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 				number = owners[i]
 			}
 			name := m.NodeName(number)
-			if !c.presence.Up(name, now) || slices.Contains(q.tried, name) {
+			if !r.isUsable(name, now) || slices.Contains(q.tried, name) {
 				continue
 			}
 			to := r.route(name)
@@ -103,6 +103,28 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 		}
 	}
 	return "", nil
+}
+
+// isUsable reports whether a node is believed to be up. Without heartbeats, a TCP connection with no unanswered ping is
+// the better evidence. r.mu must be held.
+func (r *router) isUsable(node string, now time.Time) bool {
+	if r.client.presence.Up(node, now) {
+		return true
+	}
+	to := r.routes[node]
+	return to != nil && to.conn != nil && r.pinging[to.conn] == "" && lacksHeartbeats(r.client.transport)
+}
+
+// hasConnection reports whether any node is connected over TCP.
+func (r *router) hasConnection() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, to := range r.routes {
+		if to.conn != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // prefersSecond reports whether a request of the given size should use the second connection to a node, which may be

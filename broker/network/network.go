@@ -4,6 +4,7 @@ package network
 
 import (
 	"io"
+	"math"
 	"net"
 	"sync"
 	"testing"
@@ -32,15 +33,20 @@ func Open(t testing.TB, to string, perSecond int) *Link {
 	var carriers sync.WaitGroup
 	carriers.Go(func() { l.accept(&carriers) })
 	t.Cleanup(func() {
-		listener.Close()
-		l.mu.Lock()
-		for _, conn := range l.conns {
-			conn.Close()
-		}
-		l.mu.Unlock()
+		l.Close()
 		carriers.Wait()
 	})
 	return l
+}
+
+// Close closes all connections, and refuses new ones.
+func (l *Link) Close() {
+	l.listener.Close()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, conn := range l.conns {
+		conn.Close()
+	}
 }
 
 // Addr is where to dial instead.
@@ -51,6 +57,13 @@ func (l *Link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cut = len(l.conns)
+}
+
+// Freeze is like Cut, but also stalls later connections, as a suspended server does.
+func (l *Link) Freeze() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cut = math.MaxInt
 }
 
 func (l *Link) accept(carriers *sync.WaitGroup) {

@@ -232,7 +232,8 @@ func newLossyLink(t *testing.T, target string) *lossyLink {
 			if l.cut.Load() {
 				return len(b), nil
 			}
-			return to.Write(edit(b))
+			// Hide the other servers, or a client that is cut off would move to one of them.
+			return to.Write(bytes.ReplaceAll(edit(b), []byte("connect_urls"), []byte("ignored_urls")))
 		}), from)
 	}
 	wg.Go(func() {

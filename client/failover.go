@@ -1,0 +1,219 @@
+package client
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/placement"
+)
+
+const (
+	// heartbeatOverdue is the age of a node's last heartbeat at which the next one counts as missing.
+	heartbeatOverdue = events.BeatEvery * 5 / 4
+	// pingGrace is how long a suspect server has to answer a ping, on a fast link.
+	pingGrace = events.BeatEvery / 2
+	// isolatedAfter is how much longer heartbeats must be missing if the server does answer.
+	isolatedAfter = events.BeatEvery * 3 / 2
+)
+
+// heartbeatLog records when heartbeats last arrived, to tell a failed server from failed nodes. It ignores leaves,
+// whose heartbeats are too rare. It is safe for concurrent use.
+type heartbeatLog struct {
+	mu   sync.Mutex
+	m    *placement.Map
+	last map[string]time.Time // of the nodes whose heartbeats are expected
+}
+
+// reset expects heartbeats from the nodes that have just sent infos, and later from any node of m that sends one.
+func (h *heartbeatLog) reset(m *placement.Map, infos []events.Info, now time.Time) {
+	h.mu.Lock()
+	h.m, h.last = m, map[string]time.Time{}
+	h.mu.Unlock()
+	for i := range infos {
+		h.record(&events.Beat{Node: infos[i].Node, BeatInterval: infos[i].BeatInterval}, now)
+	}
+}
+
+// record notes a heartbeat, and reports whether none was expected until now.
+func (h *heartbeatLog) record(b *events.Beat, now time.Time) (first bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	first = len(h.last) == 0
+	if b.Going || b.BeatInterval.Duration() > events.BeatEvery {
+		delete(h.last, b.Node)
+	} else if h.m != nil && h.m.Index(b.Node) >= 0 {
+		h.last[b.Node] = now
+	}
+	return first
+}
+
+// flowsFor returns the time left until the heartbeats count as stopped: those of all nodes or, if keys have several
+// copies, of most. expected is false if no node is sending any.
+func (h *heartbeatLog) flowsFor(now time.Time) (left time.Duration, expected bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.last) == 0 {
+		return 0, false
+	}
+	times := slices.SortedFunc(maps.Values(h.last), time.Time.Compare)
+	decisive := len(times) - 1
+	if h.m.Copies() > 1 {
+		decisive = len(times) / 2
+	}
+	return heartbeatOverdue - now.Sub(times[decisive]), true
+}
+
+// forgetMissing stops expecting the heartbeats that have been missing for a while, until they resume.
+func (h *heartbeatLog) forgetMissing(now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.last, func(_ string, t time.Time) bool { return now.Sub(t) > heartbeatOverdue+isolatedAfter })
+}
+
+// lacksHeartbeats reports whether t is a bus on which heartbeats do not arrive. A node's silence then proves nothing.
+func lacksHeartbeats(t Transport) bool {
+	bus := busOf(t)
+	if bus == nil {
+		return false
+	}
+	left, _ := bus.heard.flowsFor(time.Now())
+	return left <= 0
+}
+
+// failover moves a connection off a NATS server that is unresponsive or cut off from the nodes, long before the
+// connection would time out. It examines the server when the heartbeats stop together, and when a request is late. It
+// gives the connection up only once a server has accepted a new one, so a client whose own link stalls loses nothing.
+type failover struct {
+	server *serverPinger
+	dialer *idleDialer
+	heard  *heartbeatLog
+}
+
+// startFailover runs a failover until server is closed. It does nothing unless [Dial] made the connection.
+func startFailover(server *serverPinger, heard *heartbeatLog) {
+	d, ours := server.conn.Opts.CustomDialer.(*idleDialer)
+	if ours && d.servers.Load() != nil && d.current.Load() != nil && server.conn.Opts.AllowReconnect {
+		f := &failover{server: server, dialer: d, heard: heard}
+		server.background.Go(func() { f.run(server.ctx) })
+	}
+}
+
+func (f *failover) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		var due <-chan time.Time
+		if left, expected := f.heard.flowsFor(time.Now()); expected {
+			due = time.After(left)
+		}
+		select {
+		case <-due:
+		case <-f.server.recheck:
+		case <-ctx.Done():
+		}
+		for ctx.Err() == nil && (f.stopped() || f.server.isPinging()) {
+			f.examine(ctx)
+		}
+		f.heard.forgetMissing(time.Now()) // nodes that fail one by one say nothing about the server
+	}
+}
+
+func (f *failover) stopped() bool {
+	left, expected := f.heard.flowsFor(time.Now())
+	return expected && left <= 0
+}
+
+// examine pings the server, and leaves it if nothing arrives, or if it answers but the heartbeats do not resume.
+func (f *failover) examine(ctx context.Context) {
+	conn, path := f.dialer.current.Load(), &f.server.estimate
+	answered, grace := f.server.ping(), path.Timeout(pingGrace)
+	if !sleep(ctx, grace) {
+		return
+	}
+	servers := slices.Clone(*f.dialer.servers.Load())
+	select {
+	case <-answered:
+	default: // the same server is a candidate too, because only the connection may be dead
+		f.leaveIf(ctx, conn, servers, func() bool {
+			return time.Since(f.server.activeAt()) >= heartbeatOverdue+grace+link.TransferTime(path.InFlight())
+		})
+		return
+	}
+	if !f.stopped() || !sleep(ctx, path.Timeout(isolatedAfter)) {
+		return
+	}
+	connected, _ := serverAddress(f.server.conn.ConnectedUrl())
+	servers = slices.DeleteFunc(servers, func(server string) bool {
+		addr, _ := serverAddress(server)
+		return addr == connected || addr == conn.RemoteAddr().String()
+	})
+	f.leaveIf(ctx, conn, servers, func() bool { return f.isIsolated(ctx, grace) })
+	f.heard.forgetMissing(time.Now()) // try only once, because the nodes may really be down
+}
+
+// isIsolated reports whether heartbeats are missing although a ping ends within limit, which rules out a backlog.
+func (f *failover) isIsolated(ctx context.Context, limit time.Duration) bool {
+	select {
+	case <-f.server.ping():
+		return f.stopped()
+	case <-time.After(limit):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// leaveIf closes conn in favor of the first of servers that responds, if failed holds before and after the search.
+func (f *failover) leaveIf(ctx context.Context, conn *idleConn, servers []string, failed func() bool) {
+	if len(servers) == 0 || conn.closed.Load() || !failed() {
+		return
+	}
+	orderServers(servers)
+	next, err := f.dialer.race(ctx, servers, f.server.estimate.Timeout(f.dialer.options.Timeout))
+	if err != nil {
+		return
+	}
+	_ = next.conn.Close()
+	if !conn.closed.Load() && failed() {
+		f.dialer.preferred.Store(&servers[next.index])
+		_ = conn.Close() // unlike ForceReconnect, this also ends a write that is blocked
+	}
+}
+
+// connect connects with d's options, and prepares the connection for a [failover].
+func (d *idleDialer) connect() (*nats.Conn, error) {
+	remember := func(conn *nats.Conn) {
+		servers := conn.Servers()
+		d.servers.Store(&servers)
+	}
+	o, discovered := d.options, d.options.DiscoveredServersCB
+	o.DiscoveredServersCB = func(conn *nats.Conn) {
+		remember(conn)
+		if discovered != nil {
+			discovered(conn)
+		}
+	}
+	if o.ReconnectToServerCB == nil {
+		o.ReconnectToServerCB = d.nextServer
+	}
+	conn, err := o.Connect()
+	if err == nil {
+		remember(conn)
+	}
+	return conn, err
+}
+
+// nextServer returns the server that a failover has chosen, once. A nil result leaves the choice to nats.go.
+func (d *idleDialer) nextServer(pool []nats.Server, _ nats.ServerInfo) (*nats.Server, time.Duration) {
+	preferred := d.preferred.Swap(nil)
+	for i := range pool {
+		if u := pool[i].URL; preferred != nil && *preferred == u.Scheme+"://"+u.Host {
+			return &pool[i], 0
+		}
+	}
+	return nil, 0
+}
