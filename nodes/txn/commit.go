@@ -116,7 +116,6 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 	writes := make([]events.Request, len(keys))
 	for i, key := range keys {
 		writes[i] = entries[string(key)].request()
-		writes[i].Cutoff = batch.Cutoff
 	}
 	writesAny := slices.ContainsFunc(writes, func(r events.Request) bool { return r.Update != events.UpdateRead })
 	if !writesAny && m.node.Map().Copies() > 1 {
@@ -134,6 +133,7 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 	}
 	changes := make([]coordinator.Change, len(keys))
 	for i, key := range keys {
+		writes[i].Cutoff = batch.Cutoff
 		changes[i] = coordinator.Change{Read: entries[string(key)].read, Write: writes[i]}
 	}
 	var result error

@@ -28,10 +28,10 @@ var variants = []variant{
 	{"an owner stores less than it has promised", "nodes/vote.go",
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "533"},
 	{"an owner promises nothing", "nodes/vote.go",
-		"n.promises.promise(r.Key, r.Version)", "_ = promised", "34"},
+		"n.promises.promise(r.Key, r.Version)", "_ = promised", "723"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
 		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", "1101"},
-	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "1590"},
+	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "206"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
@@ -43,13 +43,13 @@ var variants = []variant{
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
 		"known := o.find(id)", `known := o.find("")`, "20"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
-		"case again && ", "case false && ", "102"},
+		"case again && ", "case false && ", "172"},
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "179"},
+			"if op.Writes() && len(r.ID) > 0 {", "65"},
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
-		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "4"},
+		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "11"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
 		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "12"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
@@ -57,27 +57,27 @@ var variants = []variant{
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
-		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "8"},
+		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "12"},
 	{"a write is acknowledged before it is durable", "nodes/nodetest/sim/disk.go",
 		"s.after(took, func() { s.synced(requests) })",
-		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "4"},
+		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "18"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"fenced, others := false, anew{}",
 		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "10"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
-		"\treturn found\n", "\treturn found && false\n", "283"},
+		"\treturn found\n", "\treturn found && false\n", "473"},
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
 		"return r.settleLater(ctx, record.Key)", "return nil", "9"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "13"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "202"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
-		"case v.Over():", "case true:", "69"},
+		"case v.Over():", "case true:", "99"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "32"},
+		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "393"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
-		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "32"},
+		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "1077"},
 }
 
 // apiece are rules for owners that decide each for itself.
@@ -107,13 +107,13 @@ var clocks = []variant{
 // sleeping are rules for the expiry clock of a machine that sleeps, is paused or restarts.
 var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
-		"slept := max(a.slept, c.slept())", "slept := a.slept", "12"},
+		"slept := max(a.slept, c.slept())", "slept := a.slept", "1"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
 		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "108"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
-		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "518"},
+		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "250"},
 	{"that a value has ended is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "32"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "37"},
 }
 
 // ages are rules for what "a while ago" means then.
@@ -129,7 +129,7 @@ var single = []variant{
 	{"an old copy is dropped before its owner has it", "nodes/repair/home.go",
 		"if !ok {", "if !ok && false {", "43"},
 	{"an owner knows no write again", "nodes/coordinator/dedup.go",
-		"if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {", "if true {", "59"},
+		"if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {", "if true {", "64"},
 }
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
@@ -144,14 +144,14 @@ var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
 		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "19"},
+		"forEach(len(changes), t.validate, done)", "done(nil)", "21"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "119"},
+		"if err != nil && committed {", "if false {", "102"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
-		"primary.replace(primary.store())", "primary.store()", "560"},
+		"primary.replace(primary.store())", "primary.store()", "288"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
-		"k.abort(primary, done)", "k.release(in, false, done)", "182"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "41"},
+		"k.abort(primary, done)", "k.release(in, false, done)", "656"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "99"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
@@ -171,24 +171,31 @@ var stalls = []variant{
 // freezes are rules for writes that have timed out.
 var freezes = []variant{
 	{"a proposer checks the cutoff only on arrival", "nodes/coordinator/proposal.go",
-		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "1"},
-	{"the store decides a late put", "nodes/write.go", "b.refuseIfLate(a, r) ||", "", "1"},
-	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "1"},
-	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", "1"},
-	{"a late transaction locks its keys", "nodes/txn/txn.go", "leader.batch.Cutoff = earliest", "leader.batch.Cutoff = 0", "1"},
-	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0,", "1"},
-	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "local.Limit(r.Cutoff,", "local.Limit(0,", "1"},
+		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "311"},
+	{"the store decides a late put", "nodes/write.go", "b.refuseIfLate(a, r) ||", "", "5"},
+	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "48"},
+	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0,", "5"},
+	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "local.Limit(r.Cutoff,", "local.Limit(0,", "9"},
 	{"the cutoff clock stops during sleep", "events/cutoff/cutoff.go",
-		"running + time.Duration(c.sleep.Load())", "running", "1"},
-	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "1"},
-	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", "1"},
+		"running + time.Duration(c.sleep.Load())", "running", "4"},
+	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "5"},
+	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", "420"},
+}
+
+// scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
+var scenarios = []variant{
+	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", ""},
+	{"a late transaction locks its keys", "nodes/coordinator/commit.go", "t.changes[i].Write.Cutoff", "0", ""},
+	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
+	{"an earlier owner ignores its promises", "nodes/vote.go", "case r.Version.Compare(promised) < 0:", "case false:", ""},
+	{"an earlier owner does not report its promises", "nodes/info.go", "n.promisedDuringChange()", "events.Version{}", ""},
 }
 
 // healing are rules for removing a node that stays down.
 var healing = []variant{
-	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "14"},
+	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "1"},
 	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
-		"case !isMajority(nodes-len(silent), nodes):", "case false:", "11"},
+		"case !isMajority(nodes-len(silent), nodes):", "case false:", "22"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
@@ -199,11 +206,20 @@ func TestVariants(t *testing.T) {
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
-	var all []variant
+	all := slices.Clone(scenarios)
 	for _, name := range simulations {
 		all = append(all, bySimulation[name]...)
 	}
 	program := buildVariants(t, all)
+	for _, v := range scenarios {
+		t.Run(v.name, func(t *testing.T) {
+			cmd := exec.Command(program, "-test.run", "^TestScenario")
+			cmd.Env = append(os.Environ(), "DHT_VARIANT="+v.name)
+			if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), "--- FAIL: TestScenario") {
+				t.Errorf("not caught:\n%s", out)
+			}
+		})
+	}
 	for _, name := range simulations {
 		for _, v := range bySimulation[name] {
 			t.Run(v.name, func(t *testing.T) { v.wantCaught(t, program, "^TestSimulation"+name+"$") })

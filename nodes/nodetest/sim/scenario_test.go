@@ -1,0 +1,194 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/placement"
+	"dht/nodes/txn"
+)
+
+// scenario is a cluster without random faults, for a sequence of events that seeds rarely produce.
+type scenario struct {
+	*Simulation
+	key, other []byte // their owners are the first nodes, in order
+}
+
+func newScenario(t *testing.T, nodes, copies int) *scenario {
+	s := &scenario{Simulation: &Simulation{loop: newLoop(1, nil),
+		weather: weather{nodes: nodes, copies: copies, least: 2, compare: 5 * time.Second, sync: time.Millisecond}}}
+	s.network = &network{Simulation: s.Simulation, cuts: map[link]bool{}, last: map[link]time.Duration{}}
+	s.found()
+	t.Cleanup(func() {
+		for _, m := range s.machines {
+			if m.life != nil {
+				m.end()
+			}
+		}
+	})
+	find := func(letter byte) (key []byte) {
+		for len(key) == 0 || !slices.Equal(s.law.Owners(key, nil), []int{0, 1, 2}[:copies]) {
+			key = append(key, letter)
+		}
+		return key
+	}
+	s.key, s.other = find('k'), find('o')
+	s.run(3 * time.Second)
+	return s
+}
+
+// do sends a request for the key to a node, and waits for longer than its timeout.
+func (s *scenario) do(node string, op events.Op, r events.Request) (a events.Answer) {
+	r.Key = s.key
+	s.network.ask("c1", s.machine(node), op, events.AppendRequests(nil, r), func(text []byte) {
+		_, _ = events.NextAnswer(text, &a)
+	})
+	s.run(s.now + 4*time.Second)
+	return a
+}
+
+func (s *scenario) add(node, n string) events.Answer {
+	return s.do(node, events.OpUpdate, events.Request{To: node, Update: events.UpdateAdd, Value: []byte(n)})
+}
+
+// stored returns the key's value on a node's disk.
+func (s *scenario) stored(node string) string {
+	return string(s.machine(node).disk.records[string(s.key)].Value)
+}
+
+func (s *scenario) isolate(name string) {
+	for _, m := range s.machines {
+		if m.name != name {
+			s.network.cuts[link{name, m.name}], s.network.cuts[link{m.name, name}] = true, true
+		}
+	}
+}
+
+// removeFirstNode changes the map while n2 is cut off. The other three nodes are a majority.
+func (s *scenario) removeFirstNode() {
+	c := s.law.Cluster()
+	c.Epoch, c.Nodes = c.Epoch+1, c.Nodes[1:]
+	s.accept(c)
+	s.machine("n2").disk.next = events.Record{}
+	s.law = lawOf(c)
+	n3 := s.machine("n3").life
+	n3.note(n3.node.AdoptMap(s.law, []*placement.Map{}))
+	s.run(s.now + 5*time.Second)
+}
+
+// n1, whose clock is ahead, adds 1 to a counter of 100. Its accept reaches only n2, and it crashes. It is then removed
+// from the map, and another node adds 10 without n2. The stranded record of 101 must not replace that write.
+func TestScenario_StrandedAccept(t *testing.T) {
+	s := newScenario(t, 4, 3)
+	s.add("n1", "100")
+	n1 := s.machine("n1")
+	n1.watch.off = time.Minute
+	s.network.cuts[link{"n1", "n3"}] = true
+	s.network.tap = func(l link, op events.Op, _, _ []byte) {
+		if op == events.OpAccept && l == (link{"n1", "n2"}) {
+			s.network.tap = nil
+			synced := n1.disk.records[string(s.key)]
+			s.after(0, func() {
+				n1.crash()
+				n1.disk.records[string(s.key)], n1.disk.newest = synced, synced.Version // a crash keeps the rest by chance
+				s.isolate("n2")
+			})
+		}
+	}
+	s.add("n1", "1")
+	if s.stored("n1") != "100" || s.stored("n2") != "101" {
+		t.Fatalf("n1 and n2 hold %s and %s", s.stored("n1"), s.stored("n2"))
+	}
+	delete(s.network.cuts, link{"n1", "n3"})
+	n1.start()
+	s.run(s.now + 3*time.Second)
+	s.removeFirstNode()
+	if a := s.add("n3", "10"); a.Status != events.StatusStored {
+		t.Fatalf("add 10: %+v", a)
+	}
+	clear(s.network.cuts)
+	s.run(s.now + 30*time.Second)
+	if got := string(s.do("n3", events.OpGet, events.Request{To: "n3"}).Value); got != "110" && got != "111" {
+		t.Errorf("the counter is %q, want 110 or 111", got)
+	}
+}
+
+// A promise outlasts a change of the map in two ways: the earlier owner keeps it while it is asked, and the other nodes
+// move their clocks past it for afterwards.
+func TestScenario_PromiseOfEarlierOwner(t *testing.T) {
+	s := newScenario(t, 4, 3)
+	promised := events.LastAt(s.right().Add(time.Hour))
+	s.isolate("n2")
+	s.do("n1", events.OpPrepare, events.Request{Version: promised})
+	s.removeFirstNode()
+	if next := s.machine("n3").life.clock.Next(); next.Compare(promised) < 0 {
+		t.Errorf("the next ballot of n3 is %s, below the promised %s", next, promised)
+	}
+	if a := s.do("n1", events.OpPrepare, events.Request{Version: promised.Earlier(1)}); a.Status != events.StatusSuperseded {
+		t.Errorf("n1 answers a lower ballot with %s", a.Status)
+	}
+}
+
+// A transaction passes its checks in time, but its first write reaches the owner after the cutoff.
+func TestScenario_LateTransaction(t *testing.T) {
+	for _, copies := range []int{1, 3} {
+		s := newScenario(t, 3, copies)
+		s.network.tap = func(_ link, op events.Op, _, _ []byte) {
+			if op == events.OpUpdate {
+				s.network.tap = nil
+				s.machine("n1").suspend(800 * time.Millisecond)
+			}
+		}
+		transaction := &txn.Txn{Do: func(v *txn.View) error {
+			v.Submit(events.OpPut, events.Request{Key: s.key, Value: []byte("late")})
+			v.Submit(events.OpPut, events.Request{Key: s.other, Value: []byte("late")})
+			return nil
+		}}
+		transaction.Add(s.key, s.other)
+		if err := s.transact("n3", transaction); !errors.Is(err, events.ErrLate) || s.stored("n1") != "" {
+			t.Errorf("copies = %d: got %v, and the key has the value %q", copies, err, s.stored("n1"))
+		}
+	}
+}
+
+// A put has timed out, and is on one disk only. A transaction then deletes the key, which seems to be absent.
+func TestScenario_TransactionDeletesAbsentKey(t *testing.T) {
+	s := newScenario(t, 3, 3)
+	s.network.tap = func(_ link, op events.Op, _, _ []byte) {
+		if op == events.OpAccept {
+			s.isolate("n1")
+		}
+	}
+	if a := s.add("n1", "1"); a.Code != events.ErrUnknown || s.stored("n1") != "1" {
+		t.Fatalf("got %+v, and n1 holds %q", a, s.stored("n1"))
+	}
+	s.network.tap = nil
+	transaction := &txn.Txn{Do: func(v *txn.View) error {
+		v.Submit(events.OpDelete, events.Request{Key: s.key})
+		return nil
+	}}
+	transaction.Add(s.key)
+	if err := s.transact("n3", transaction); err != nil {
+		t.Fatal(err)
+	}
+	clear(s.network.cuts)
+	s.run(s.now + 30*time.Second)
+	if got := s.do("n1", events.OpGet, events.Request{To: "n1"}); got.Status == events.StatusFound {
+		t.Errorf("the deleted key has the value %q", got.Value)
+	}
+}
+
+// transact runs a transaction on a node, with a cutoff half a second away.
+func (s *scenario) transact(node string, t *txn.Txn) error {
+	l, err := s.machine(node).life, errEnded
+	l.gateway.run(func(b *coordinator.Batch) {
+		b.Cutoff = l.node.Cutoffs.Now().Add(500 * time.Millisecond)
+		err = l.gateway.transactions.Run(b, events.LevelQuorum, t)
+	})
+	s.run(s.now + 4*time.Second)
+	return err
+}
