@@ -47,3 +47,6 @@ func (n *snapshot) refillError() error {
 	return fmt.Errorf("%w: the data directory of %s is new: "+
 		"it is copying its records from the other nodes, which must all be up", events.ErrBusy, n.Name)
 }
+
+// reportsClean reports whether other nodes may count this one as having handed over its records.
+func (n *snapshot) reportsClean() bool { return n.clean && (n.index >= 0 || !n.Refilling()) }

@@ -34,6 +34,21 @@ func (v *View) CheckSuccessor(next *placement.Map) error {
 	return nil
 }
 
+// CheckEmptyLeaver returns [events.ErrBusy] while this node, which is not a member and has a new store, must not count
+// as an earlier owner: it may have lost writes that only one member holds. It returns nil if the other earlier owners
+// may be too few for a quorum without it.
+func (v *View) CheckEmptyLeaver() error {
+	canAbstain := func(m *placement.Map) bool {
+		return m.Index(v.self) >= 0 && m.Copies() > 2 && !slices.ContainsFunc(m.Names(nil), v.Map.GaveUp)
+	}
+	waiting := slices.DeleteFunc(v.Map.Names(nil), v.isClean)
+	if len(waiting) == 0 || !slices.ContainsFunc(v.Earlier, canAbstain) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s lost its data while it was leaving, and waits for %s to restore the copies",
+		events.ErrBusy, v.self, strings.Join(waiting, ", "))
+}
+
 // Before are groups of nodes, one for each earlier map, that may hold a newer record of a
 // key than its owners: while a change of the map is under way, as many of each must say what
 // they hold: none where those that are left to be asked cannot know of a write that was done.

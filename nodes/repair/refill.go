@@ -21,7 +21,11 @@ func (r *Repair) Refill(ctx context.Context) error {
 	fenced, others := false, anew{}
 	for pause := minRefillPause; r.Node.Refilling(); {
 		promised, err := events.Version{}, r.follow(ctx)
-		if err == nil && r.by.Index(r.Node.Name) >= 0 { // otherwise no node holds anything for it
+		switch {
+		case err != nil:
+		case r.by.Index(r.Node.Name) < 0: // no node holds anything for it
+			err = r.Node.Members().View().CheckEmptyLeaver()
+		default:
 			promised, err = r.takeAll(ctx, others)
 		}
 		if err == nil && !promised.IsZero() && !fenced {

@@ -13,6 +13,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/placement"
 	"dht/nodes/repair"
 )
 
@@ -252,5 +253,38 @@ func TestRefill_OlderFolders(t *testing.T) {
 	}
 	if back == 0 || back == 2*len(older) {
 		t.Errorf("%d records are back: that shows nothing", back)
+	}
+}
+
+// A node that loses its disk while it is being drained has handed over nothing. It must neither answer nor report being
+// clean until the members have exchanged their copies.
+func TestRefill_LeavingNode(t *testing.T) {
+	t.Parallel()
+	four := nodetest.Three(1, 3)
+	four.Nodes = append(four.Nodes, events.Member{Name: "pi", Rule: `prefix "k"`})
+	j := openJournals(t, four)
+	j.fill(10)
+	j.lose("pi")
+	drained, err := placement.New(nodetest.Three(2, 3))
+	for _, n := range j.nodes {
+		if err := errors.Join(err, n.AdoptMap(drained, []*placement.Map{})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pi, unclean := j.nodes["pi"], drained.Names(nil)
+	finishOne := func(context.Context, time.Duration) error {
+		if pi.Info().Clean || pi.Heartbeat().Clean {
+			t.Errorf("pi is clean before %v", unclean)
+		}
+		info := j.nodes[unclean[0]].Info()
+		info.Clean, unclean = true, unclean[1:]
+		return pi.HandlePeerInfo(info, events.PathNATS)
+	}
+	if err := pi.CountMisplaced(func() error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	err = repair.New(repair.Options{Node: pi, Wait: finishOne, Failed: func(error) {}}).Refill(t.Context())
+	if err != nil || len(unclean) > 0 || !pi.Info().Clean {
+		t.Errorf("the refill ends with %v before %v are clean; pi is clean: %v", err, unclean, pi.Info().Clean)
 	}
 }
