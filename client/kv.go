@@ -62,7 +62,8 @@ func needsRecovery(err error) bool {
 }
 
 // recoverFrom completes a request whose first direct attempt has failed.
-func (c *Client) recoverFrom(ctx context.Context, op events.Op, r events.Request, o *options, last Each) (Result, error) {
+func (c *Client) recoverFrom(ctx context.Context, op events.Op, r events.Request, o *options,
+	last Each) (Result, error) {
 	for errors.Is(last.Err, events.ErrLate) && time.Now().Before(o.deadline) && o.valid.mayResend() {
 		last.Err = errNoDirectRoute
 		if q := c.startDirect(ctx, op, r, o); q != nil {

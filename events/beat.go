@@ -41,7 +41,7 @@ type Beat struct {
 	Going        bool         `json:"going,omitempty"`         // it closes: this is its last one
 	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
 	Date         int64        `json:"date,omitempty"`          // its expiry clock, see [Calendar]; 0 until that has begun
-	Clock        Instant      `json:"clock,omitempty"`         // its cutoff clock, see [Request.Cutoff]; 0 up to release 0.3.0
+	Clock        Instant      `json:"clock,omitempty"`         // see [Request.Cutoff]; 0 up to release 0.3.0
 
 	// Newest is of all records that it holds. The others remember that: a node that comes back with less has got an
 	// older folder.

@@ -58,7 +58,8 @@ func throughJournal(l segment.Line) (got segment.Line, err error) {
 // local must not survive it.
 func eachFieldAlone[T any](t *testing.T, base T, roundTrip func(*T) (T, error), local ...string) {
 	t.Helper()
-	eachLeaf(reflect.TypeFor[T](), "", func(v reflect.Value) reflect.Value { return v }, func(name string, field selector) {
+	whole := func(v reflect.Value) reflect.Value { return v }
+	eachLeaf(reflect.TypeFor[T](), "", whole, func(name string, field selector) {
 		sent := base
 		want := field(reflect.ValueOf(&sent).Elem())
 		setSample(want)

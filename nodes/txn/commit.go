@@ -146,8 +146,8 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 	return result
 }
 
-// confirmDeletes sends the deletes that have found nothing to the keys' coordinators, so that an earlier write which has
-// timed out cannot appear afterwards. A transaction that writes achieves the same by locking its keys.
+// confirmDeletes sends the deletes that have found nothing to the keys' coordinators, so that an earlier write which
+// has timed out cannot appear afterwards. A transaction that writes achieves the same by locking its keys.
 func confirmDeletes(batch *coordinator.Batch, level events.Level, keys [][]byte, entries map[string]*entry) error {
 	for _, key := range keys {
 		e := entries[string(key)]
@@ -155,7 +155,8 @@ func confirmDeletes(batch *coordinator.Batch, level events.Level, keys [][]byte,
 			continue
 		}
 		batch.Reset()
-		a, err := do(batch, level, events.OpUpdate, events.Request{Key: key, Update: events.UpdateDelete, If: events.IfAbsent})
+		r := events.Request{Key: key, Update: events.UpdateDelete, If: events.IfAbsent}
+		a, err := do(batch, level, events.OpUpdate, r)
 		if err != nil || a.Status != events.StatusAbsent {
 			return cmp.Or(err, coordinator.ErrConflict)
 		}

@@ -128,7 +128,8 @@ func TestScenario_PromiseOfEarlierOwner(t *testing.T) {
 	if next := s.machine("n3").life.clock.Next(); next.Compare(promised) < 0 {
 		t.Errorf("the next ballot of n3 is %s, below the promised %s", next, promised)
 	}
-	if a := s.do("n1", events.OpPrepare, events.Request{Version: promised.Earlier(1)}); a.Status != events.StatusSuperseded {
+	lower := events.Request{Version: promised.Earlier(1)}
+	if a := s.do("n1", events.OpPrepare, lower); a.Status != events.StatusSuperseded {
 		t.Errorf("n1 answers a lower ballot with %s", a.Status)
 	}
 }
