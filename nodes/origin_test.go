@@ -129,3 +129,28 @@ func TestNode_AdoptsAMapWhenItCan(t *testing.T) {
 		t.Errorf("after the disk has room again: %v", linux.Ready())
 	}
 }
+
+// An older copy stays marked across restarts, until it has taken writes for a day.
+func TestNode_RestoreBecomesFinal(t *testing.T) {
+	linux := newBench(t, "linux", cluster(1, 1))
+	write := func() events.Version {
+		return linux.one(events.OpPut, events.Request{Key: []byte("lamp"), Value: []byte("on")}).Version
+	}
+	copied := write()
+	mac := newBench(t, "mac", cluster(1, 1)).Info()
+	mac.Remembers = map[string]events.Version{"linux": events.LastAt(linux.now.Add(time.Hour))}
+	if err := linux.HandlePeerInfo(mac, events.PathNATS); err != nil {
+		t.Fatal(err)
+	}
+	if write().Compare(mac.Remembers["linux"]) <= 0 {
+		t.Error("a new write is older than those that the copy lacks")
+	}
+	linux.now = linux.now.Add(48 * time.Hour)
+	linux.restart("linux", cluster(1, 1))
+	if got := linux.Info().RestoredUpTo; got != copied {
+		t.Errorf("after two idle days the mark is %s, want %s", got, copied)
+	}
+	if write(); !linux.Info().RestoredUpTo.IsZero() {
+		t.Error("the mark remains after a late write")
+	}
+}

@@ -258,7 +258,7 @@ func (h *handshake) handleAnswer(msg *nats.Msg) error {
 	case conflict == nil, errors.Is(conflict, members.ErrNewerMap): // acceptClaims adopts a newer map
 	case h.isOutdated(&info) && h.members.HasAsked(info.ID, time.Now()):
 		h.server.node.FenceDuplicate(conflict)
-		return members.ErrOutdated
+		return fmt.Errorf("%w, %w", conflict, members.ErrOutdated)
 	case isNewcomer(h.server.node.Info()) && h.server.node.Displaces(&info):
 	case h.yieldsTo(info), errors.Is(conflict, members.ErrOlder) && h.members.HasAsked(info.ID, time.Now()):
 		return conflict

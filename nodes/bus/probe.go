@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -93,7 +94,7 @@ func (p *probe) handleAnswer(msg *nats.Msg) error {
 		p.server.node.AdoptNewerMap(info) // a newer map is adopted, not treated as a conflict
 	case p.server.node.Displaces(&info): // it exits once this node answers its query
 	case p.isOutdated(&info):
-		return members.ErrOutdated
+		return fmt.Errorf("%w, %w", conflict, members.ErrOutdated)
 	default:
 		return conflict
 	}

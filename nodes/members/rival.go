@@ -2,17 +2,16 @@ package members
 
 import (
 	"cmp"
-	"fmt"
+	"errors"
 	"time"
 
 	"dht/events"
 )
 
 // ErrOutdated reports that another process has this node's name and more current data, as when this one was started
-// from a clone of its disk. It wraps [events.ErrNameTaken].
-var ErrOutdated = fmt.Errorf("%w: another process runs this node with newer data, and this data directory is an "+
-	"older copy: leave it stopped, or move the directory away and add this machine under another name",
-	events.ErrNameTaken)
+// from a clone of its disk. It accompanies [events.ErrNameTaken].
+var ErrOutdated = errors.New("with newer data: leave this one stopped, " +
+	"or move its data directory away and add the machine under another name")
 
 // Outdated reports whether process a must yield to process b of the same node, whichever started first. It is never
 // true in both directions. If it is true in neither, the process that started later yields.
