@@ -191,3 +191,21 @@ func ExampleClient_Mirror() {
 	}
 	// Output: greeting hello, current: true
 }
+
+func ExampleClient_Lock() {
+	c, err := client.Connect(client.Options{Servers: []string{os.Getenv("NATS_URL")}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	ctx := context.Background()
+	lock, err := c.Lock(ctx, []byte("locks/report"), client.LockOptions{TTL: 30 * time.Second})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer lock.Unlock(ctx)
+	_, err = c.Put(lock.Context(), []byte("report"), []byte("done"))
+	fmt.Println(err)
+	// Output: <nil>
+}

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -180,6 +181,37 @@ func TestLock_HolderIsStopped(t *testing.T) {
 	if got := h.dht("get", lockKey); got != "someone else" {
 		t.Errorf("the value is %q", got)
 	}
+}
+
+// Descendants that leave the process group, lose their parent or clear their environment are stopped too.
+func TestLock_StopsDescendants(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux finds every descendant")
+	}
+	t.Parallel()
+	const script = `step='trap "echo term >> log" TERM; while echo first >> log; do sleep 0.05; done'
+		(setsid sh -c "$step" &); (env -i PATH="$PATH" setsid sh -c "$step" &); timeout 600 sh -c "$step"; echo done`
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL, syscall.SIGSTOP} {
+		t.Run(sig.String(), func(t *testing.T) {
+			h := newLockCluster(t).hold(script)
+			before := h.dht("get", lockKey, "--json")
+			if !eventually(func() bool { return h.dht("get", lockKey, "--json") != before }) { // the guard scans by then
+				t.Fatal("the lock is not renewed")
+			}
+			h.signal(sig)
+			h.takeOver()
+		})
+	}
+	t.Run("exit", func(t *testing.T) {
+		c := newLockCluster(t)
+		out := c.exits(0, "lock", "k", "--", "sh", "-c", `timeout 600 sh -c 'touch step; sleep 600' &
+			setsid sh -c 'touch daemon; while test -e daemon; do sleep 0.05; done; echo alive > log' > /dev/null 2>&1 &
+			until test -e daemon -a -e step; do sleep 0.05; done`)
+		_ = os.Remove(filepath.Join(c.folder, "daemon"))
+		if !strings.Contains(out, "in another session") || !eventually(func() bool { return c.file("log") != "" }) {
+			t.Errorf("the daemon was stopped or not named: %q", out)
+		}
+	})
 }
 
 func TestLock_NodeIsKilled(t *testing.T) {

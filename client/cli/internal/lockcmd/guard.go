@@ -15,14 +15,15 @@ import (
 
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/proc"
+	"dht/client/internal/lease"
 	"dht/events/uptime"
 )
 
 const guardCommand = "lock-guard"
 
-// order tells the guard when to stop a process group, unless another order arrives first.
+// order tells the guard when to stop the command, unless another order arrives first.
 type order struct {
-	Group           proc.Group
+	Tree            proc.Tree
 	Terminate, Kill time.Duration
 }
 
@@ -81,7 +82,7 @@ func (g *guard) send(o order) {
 	}
 	o.Kill -= g.ready
 	if pipe, ok := g.orders.(*os.File); ok { // a stopped guard must not block the holder
-		_ = pipe.SetWriteDeadline(time.Now().Add(maxTimer))
+		_ = pipe.SetWriteDeadline(time.Now().Add(lease.MaxTimer))
 	}
 	_ = json.NewEncoder(g.orders).Encode(o)
 }
@@ -111,7 +112,7 @@ func Guard(a *app.App) *cobra.Command {
 			go func() {
 				defer close(orders)
 				in := json.NewDecoder(app.CancelableReader(ctx, a.OpenStdin))
-				for o := (order{}); in.Decode(&o) == nil; {
+				for o := (order{}); in.Decode(&o) == nil; o = (order{}) {
 					orders <- o
 				}
 			}()
@@ -124,24 +125,27 @@ func Guard(a *app.App) *cobra.Command {
 	}
 }
 
-// enforce stops the process group when the latest order is due, or when orders is closed because the holder is gone.
+// enforce stops the command when the latest order is due, or when orders is closed because the holder is gone.
 func enforce(clock uptime.Clock, orders <-chan order) {
 	current, open := <-orders
 	if !open {
 		return
 	}
+	tree := current.Tree
 	for open && clock.Elapsed() < min(current.Terminate, current.Kill) {
 		var next order
 		select {
 		case next, open = <-orders:
 			if open {
 				current = next
+				tree.Update(next.Tree)
+				tree.Track()
 			}
 		case <-time.After(until(clock, min(current.Terminate, current.Kill))):
 		}
 	}
 	if current.Terminate != forever { // otherwise the holder has sent SIGTERM
-		current.Group.Terminate()
+		tree.Terminate()
 	}
-	awaitExit(clock, current.Group, current.Kill)
+	awaitExit(clock, &tree, current.Kill)
 }

@@ -1,8 +1,7 @@
 // Package lockcmd implements dht lock, which runs a command while it holds a key.
 //
-// The lock is a key with a TTL and a value that is unique to its holder. The command must be dead before the key can
-// expire, so all deadlines count from before the last acknowledged write was sent, on a clock that includes sleep.
-// Because the holder may itself be killed or stopped, a second process, the guard, enforces the same deadlines.
+// The command and its descendants must be dead before the key can expire. Because the holder may itself be killed or
+// stopped, a second process, the guard, enforces the same deadlines.
 package lockcmd
 
 import (
@@ -16,15 +15,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
+	"dht/events"
+	"dht/events/uptime"
 )
 
-const (
-	defaultTTL = 15 * time.Second
-	minTTL     = time.Second
-	forever    = time.Duration(1<<63 - 1)
-)
+const forever = time.Duration(1<<63 - 1)
 
 // Lock returns the lock command.
 func Lock(a *app.App) *cobra.Command {
@@ -51,17 +49,17 @@ func Lock(a *app.App) *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
-			case ttl < minTTL:
-				return fmt.Errorf("%w--ttl %v: must be at least %v", app.ErrUsage, ttl, minTTL)
+			case ttl < client.MinLockTTL:
+				return fmt.Errorf("%w--ttl %v: must be at least %v", app.ErrUsage, ttl, client.MinLockTTL)
 			case wait < 0:
 				return fmt.Errorf("%w--wait %v: must not be negative", app.ErrUsage, wait)
-			case !cmd.Flags().Changed("wait"):
-				wait = forever
+			case wait == 0 && cmd.Flags().Changed("wait"):
+				wait = -1
 			}
 			return runLocked(cmd.Context(), a, []byte(args[0]), ttl, wait, args[1:])
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", defaultTTL, "how long the lock outlasts a holder that has failed")
+	cmd.Flags().DurationVar(&ttl, "ttl", client.DefaultLockTTL, "how long the lock outlasts a holder that has failed")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "give up if the lock is not free within this time; 0 does not wait")
 	return cmd
 }
@@ -75,20 +73,27 @@ func runLocked(ctx context.Context, a *app.App, key []byte, ttl, wait time.Durat
 		return err
 	}
 	defer c.Close()
-	l := newLease(c, key, ttl)
-	defer func() {
-		if err := l.release(context.WithoutCancel(ctx)); err != nil {
-			a.Notef("the lock may be held until it expires, within %v: %s", ttl, term.Visible(app.UserMessage(err)))
-		}
-	}()
-	err = l.acquire(ctx, wait, func(reason error) { a.Notef("waiting: %s", term.Visible(app.UserMessage(reason))) })
-	if err != nil {
+	lock, err := c.Lock(ctx, key, client.LockOptions{TTL: ttl, Wait: wait,
+		Waiting: func(reason error) { a.Notef("waiting: %s", term.Visible(app.UserMessage(reason))) }})
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return events.ErrInterrupted
+	case err != nil:
 		return err
 	}
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out.Output(), a.Err.Output()
-	cmd.Env = append(os.Environ(), "DHT_LOCK_KEY="+string(key), "DHT_LOCK_TOKEN="+l.version.String())
-	status, err := supervise(ctx, l, cmd)
+	cmd.Env = append(os.Environ(), "DHT_LOCK_KEY="+string(key))
+	s := &supervisor{lock: lock, ttl: ttl, clock: uptime.New()}
+	status, err := s.run(ctx, cmd)
+	if len(s.daemons) > 0 {
+		a.Notef("the command has left %s running in another session, without the lock", describeProcesses(s.daemons))
+	}
+	if len(s.survivors) > 0 {
+		a.Notef("cannot stop %s; the lock is left to expire, within %v", describeProcesses(s.survivors), ttl)
+	} else if err := lock.Unlock(context.WithoutCancel(ctx)); err != nil {
+		a.Notef("the lock may be held until it expires, within %v: %s", ttl, term.Visible(app.UserMessage(err)))
+	}
 	if err == nil && status != 0 {
 		return app.Reported(app.ExitError(status))
 	}
@@ -130,13 +135,14 @@ waits until the key does not exist, creates it, renews it while COMMAND runs,
 and then deletes it. Waiters are not served in order.
 
 COMMAND runs without a shell, in its own process group, and receives stdin,
-stdout, stderr and signals. Processes that it leaves in that group are stopped
-before the lock is released. Its environment has the key in DHT_LOCK_KEY, and
+stdout, stderr and signals. Its environment has the key in DHT_LOCK_KEY, and
 in DHT_LOCK_TOKEN a fencing token that sorts after those of earlier holders.
+Its descendants are stopped before the lock is released. Only if COMMAND ends
+by itself, daemons that have started their own session keep running.
 
-If the lock cannot be renewed, the process group gets SIGTERM after 70% of the
-TTL and SIGKILL after 90%. It is also stopped in time if dht lock itself is
-killed or suspended.
+If the lock cannot be renewed, COMMAND and its descendants get SIGTERM after 70%
+of the TTL and SIGKILL after 90%. They are also stopped in time if dht lock
+itself is killed or suspended.
 
 The exit status is that of COMMAND, or else 4 if the lock is held by another
 process or was taken away, 5 if the cluster is unavailable, and 126 or 127 if

@@ -7,35 +7,44 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"sync"
+	"slices"
+	"strings"
+	"syscall"
 	"time"
 
-	"dht/client/cli/internal/app"
+	"dht/client"
 	"dht/client/cli/internal/proc"
+	"dht/client/internal/lease"
 	"dht/events"
 	"dht/events/uptime"
 )
 
 // supervisor runs a command for as long as a lock is certain to be held.
 type supervisor struct {
-	clock uptime.Clock
+	lock  *client.Lock
 	ttl   time.Duration
-	sent  time.Duration // when the last acknowledged write of the lock was sent
-	job   *proc.Job
-	guard *guard
+	clock uptime.Clock
+
+	job         *proc.Job
+	guard       *guard
+	expires     time.Duration // when the lock can expire, as far as the guard knows
+	interrupted bool          // a signal has asked the command to exit
+
+	daemons   []int // processes that were left running on purpose
+	survivors []int // processes that could not be killed
 }
 
-// The last tenth of the TTL is a margin for scheduling delays and for differences between the nodes' expiry clocks.
-func (s *supervisor) terminateAt() time.Duration { return s.sent + s.ttl/10*7 }
-func (s *supervisor) killAt() time.Duration      { return s.sent + s.ttl/10*9 }
+// The guard's SIGTERM is due after the lock's context is done, so that the command gets only one. The last tenth of the
+// TTL is a margin for scheduling delays and for differences between the nodes' expiry clocks.
+func (s *supervisor) terminateAt() time.Duration { return s.expires - lease.Margin(s.ttl) }
+func (s *supervisor) guardAt() time.Duration     { return s.terminateAt() + s.ttl/20 }
+func (s *supervisor) killAt() time.Duration      { return s.expires - s.ttl/10 }
 
-// supervise runs cmd under the lock l, which it renews, and returns the exit status. When it returns, no process of
-// the command's group is running.
-func supervise(ctx context.Context, l *lease, cmd *exec.Cmd) (status int, err error) {
+// run runs cmd and returns its exit status. Afterwards only s.daemons and s.survivors are left of its descendants.
+func (s *supervisor) run(ctx context.Context, cmd *exec.Cmd) (status int, err error) {
 	signals := make(chan os.Signal, 8)
 	proc.NotifyForwarded(signals)
 	defer signal.Stop(signals)
-	s := &supervisor{clock: l.clock, ttl: l.ttl, sent: l.sent}
 	if s.guard, err = startGuard(s.clock); err != nil {
 		return 0, fmt.Errorf("start the process that guards the lock: %w", err)
 	}
@@ -43,95 +52,115 @@ func supervise(ctx context.Context, l *lease, cmd *exec.Cmd) (status int, err er
 	if ctx.Err() != nil {
 		return 0, events.ErrInterrupted
 	}
-	if s.clock.Elapsed() >= s.terminateAt() {
+	if s.lock.Context().Err() != nil {
 		return 0, fmt.Errorf("%w: the lock was about to expire before the command could start: use a longer --ttl",
 			events.ErrLate)
 	}
-	if s.job, err = proc.StartJob(cmd); err != nil {
+	token := "DHT_LOCK_TOKEN=" + s.lock.Token().String()
+	cmd.Env = append(cmd.Env, token)
+	if s.job, err = proc.StartJob(cmd, token); err != nil {
 		return 0, startError{cmd.Args[0], err}
 	}
 	defer s.job.Close()
-	s.updateGuard()
-
-	// An interrupt is passed on to the command, which needs the lock until it exits.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	renewals := make(chan renewal)
-	var renewing sync.WaitGroup
-	renewing.Go(func() { l.keepAlive(ctx, renewals) })
-	status, err = s.wait(signals, renewals)
-	cancel()
-	s.guard.send(order{Group: s.job.Group, Terminate: forever, Kill: s.killAt()})
-	s.job.Terminate()
-	awaitExit(s.clock, s.job.Group, min(s.killAt(), s.clock.Elapsed()+s.ttl/5))
-	renewing.Wait()
-	return status, err
-}
-
-// updateGuard sends the deadlines to the guard. Its SIGTERM is due later than ours, so that the command gets only one.
-func (s *supervisor) updateGuard() {
-	s.guard.send(order{Group: s.job.Group, Terminate: s.terminateAt() + s.ttl/20, Kill: s.killAt()})
-}
-
-// wait returns when the command exits, or with an error when it must be stopped.
-func (s *supervisor) wait(signals <-chan os.Signal, renewals <-chan renewal) (status int, _ error) {
-	var failure error // of the latest renewal
-	for exited := false; !exited; {
-		sent := s.sent
-		select {
-		case status = <-s.job.Exited:
-			exited = true
-		case sig := <-signals:
-			s.job.Signal(sig)
-		case r := <-renewals:
-			if sent, failure = r.sent, r.err; isConflict(failure) {
-				return 0, lostError{failure}
-			}
-		case <-s.guard.exited:
-			if s.clock.Elapsed() < s.terminateAt() {
-				return 0, lostError{errors.New("the process that guards it has exited")}
-			}
-		case <-time.After(until(s.clock, s.terminateAt())):
-		}
-		// Check this first: if this process was suspended, the guard may be the reason why the command has exited.
-		if s.clock.Elapsed() >= s.terminateAt() {
-			return 0, lostError{notRenewedError{failure}}
-		}
-		if sent != s.sent {
-			s.sent = sent
-			s.updateGuard()
-		}
+	status, err = s.wait(signals)
+	tree := s.job.Tree
+	if err == nil && !s.interrupted && status <= 128 { // starting a daemon may have been its purpose
+		s.daemons = tree.SpareDaemons()
+	}
+	s.guard.send(order{Tree: *tree, Terminate: forever, Kill: s.killAt()})
+	tree.Terminate()
+	s.survivors = awaitExit(s.clock, tree, min(s.killAt(), s.clock.Elapsed()+s.ttl/5))
+	if err != nil {
+		return 0, fmt.Errorf("lost the lock and stopped %s: %w", describeStopped(tree.Complete(), s.survivors), err)
 	}
 	return status, nil
 }
 
-// exitPoll is how often a terminated process group is checked for processes.
-const exitPoll = 10 * time.Millisecond
+func describeStopped(complete bool, survivors []int) string {
+	switch {
+	case len(survivors) > 0:
+		return "the command, except for " + describeProcesses(survivors)
+	case !complete:
+		return "the command's process group and the descendants that could be traced"
+	}
+	return "the command"
+}
 
-// awaitExit waits for the processes of a group to exit, and kills those that are left at the deadline.
-func awaitExit(clock uptime.Clock, group proc.Group, deadline time.Duration) {
-	for !group.Empty() {
-		if clock.Elapsed() >= deadline {
-			group.Kill()
-			return
+func describeProcesses(ids []int) string {
+	if len(ids) == 1 {
+		return fmt.Sprint("process ", ids[0])
+	}
+	return "processes " + strings.Trim(fmt.Sprint(ids), "[]")
+}
+
+// updateGuard sends new deadlines to the guard if the lock has been renewed.
+func (s *supervisor) updateGuard() {
+	now := s.clock.Elapsed() // read first, so that a pause can only make the result earlier
+	if expires := now + s.lock.Remaining(); s.expires == 0 || expires > s.expires+s.ttl/100 {
+		s.expires = expires
+		s.guard.send(order{Tree: *s.job.Tree, Terminate: s.guardAt(), Kill: s.killAt()})
+		if !s.job.Tree.Complete() {
+			s.job.Tree.Track()
 		}
-		time.Sleep(min(exitPoll, until(clock, deadline)))
 	}
 }
 
-// lostError reports why the command was stopped.
-type lostError struct{ cause error }
-
-func (e lostError) Error() string { return "lost the lock and stopped the command: " + e.cause.Error() }
-func (e lostError) Unwrap() error { return e.cause }
-
-// notRenewedError reports that no renewal was acknowledged in time. It always has the code [events.ErrUnreachable].
-type notRenewedError struct{ last error }
-
-func (notRenewedError) Unwrap() error { return events.ErrUnreachable }
-
-func (e notRenewedError) Error() string {
-	if e.last == nil {
-		return "it was not renewed in time"
+// wait returns when the command exits, or with an error when it must be stopped. Signals are passed on to the command,
+// which needs the lock until it exits.
+func (s *supervisor) wait(signals <-chan os.Signal) (status int, failure error) {
+	held := s.lock.Context()
+	for exited := false; !exited; {
+		s.updateGuard()
+		select {
+		case status = <-s.job.Exited:
+			exited = true
+		case sig := <-signals:
+			if slices.Contains([]os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT}, sig) {
+				s.interrupted = true
+				s.job.Tree.Track()
+			}
+			s.job.Signal(sig)
+		case <-s.guard.exited:
+			exited, failure = true, errors.New("the process that guards it has exited")
+		case <-held.Done():
+		case <-time.After(max(until(s.clock, s.terminateAt()), time.Millisecond)):
+		}
+		// Check these first: if this process was suspended, the guard may be the reason why the command has exited.
+		switch {
+		case held.Err() != nil:
+			return 0, context.Cause(held)
+		case s.clock.Elapsed() >= s.guardAt():
+			return 0, lease.NotRenewedError{}
+		}
 	}
-	return "it was not renewed in time: " + app.UserMessage(e.last)
+	return status, failure
+}
+
+const (
+	exitPoll = 20 * time.Millisecond // how often terminated processes are checked
+	maxKills = 100                   // rounds of SIGKILL before a process counts as a survivor
+)
+
+// awaitExit waits for the processes of a tree to exit, and kills those that are left at the deadline. It returns the
+// ones that survive, such as those of another user.
+func awaitExit(clock uptime.Clock, tree *proc.Tree, deadline time.Duration) (survivors []int) {
+	for clock.Elapsed() < deadline {
+		if len(tree.Running()) == 0 {
+			return nil
+		}
+		time.Sleep(min(exitPoll, until(clock, deadline)))
+	}
+	for range maxKills {
+		tree.Kill()
+		if survivors = tree.Running(); len(survivors) == 0 {
+			break
+		}
+		time.Sleep(exitPoll)
+	}
+	return survivors
+}
+
+// until returns how long to wait before checking again whether clock has reached t.
+func until(clock uptime.Clock, t time.Duration) time.Duration {
+	return min(t-clock.Elapsed(), lease.MaxTimer)
 }

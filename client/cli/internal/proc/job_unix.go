@@ -24,15 +24,6 @@ func (g Group) Signal(sig os.Signal) {
 	}
 }
 
-// Terminate asks the processes to exit, including those that are stopped.
-func (g Group) Terminate() {
-	g.Signal(syscall.SIGTERM)
-	g.Signal(syscall.SIGCONT)
-}
-
-// Kill kills the processes.
-func (g Group) Kill() { g.Signal(syscall.SIGKILL) }
-
 // Empty reports whether all processes have exited.
 func (g Group) Empty() bool { return errors.Is(syscall.Kill(-int(g), 0), syscall.ESRCH) }
 
@@ -56,6 +47,7 @@ func NotifyForwarded(c chan<- os.Signal) {
 // pager in the same pipeline can read the keyboard. A job cannot be suspended with Ctrl-Z.
 type Job struct {
 	Group
+	Tree *Tree
 	// Exited receives the exit status of the command, or 128 plus the number of the signal that killed it.
 	Exited <-chan int
 
@@ -66,14 +58,16 @@ type Job struct {
 }
 
 // StartJob starts cmd. The caller must close the job. A process can run only one job in its life, because later ones
-// would inherit an ignored SIGTTOU.
-func StartJob(cmd *exec.Cmd) (*Job, error) {
+// would inherit an ignored SIGTTOU, and the job may reap any child of the process. For marker, see [Tree].
+func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
+	tree := newTree(marker)
 	cmd.SysProcAttr = newProcessGroup()
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
 	exited := make(chan int, 1)
-	j := &Job{Group: Group(cmd.Process.Pid), Exited: exited, cmd: cmd, closed: make(chan struct{})}
+	tree.Group = Group(cmd.Process.Pid)
+	j := &Job{Group: tree.Group, Tree: tree, Exited: exited, cmd: cmd, closed: make(chan struct{})}
 	blocked := make(chan struct{}, 1)
 	if tty, err := os.Open("/dev/tty"); err == nil {
 		j.tty = tty
@@ -86,13 +80,18 @@ func StartJob(cmd *exec.Cmd) (*Job, error) {
 
 // wait returns the exit status of the command. It notifies blocked when the command stops for lack of the terminal.
 func (j *Job) wait(blocked chan<- struct{}) int {
+	awaited := int(j.Group)
+	if j.Tree.Complete() {
+		awaited = -1 // adopted orphans would remain as zombies
+	}
 	for {
 		var status syscall.WaitStatus
-		_, err := syscall.Wait4(int(j.Group), &status, syscall.WUNTRACED, nil)
+		pid, err := syscall.Wait4(awaited, &status, syscall.WUNTRACED, nil)
 		switch {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil:
 			return 1
+		case pid != int(j.Group):
 		case status.Exited():
 			return status.ExitStatus()
 		case status.Signaled():
@@ -136,9 +135,9 @@ func (j *Job) moveTerminal(from, to int) bool {
 	return err == nil && (owner == to || owner == from && unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, to) == nil)
 }
 
-// Close kills what is left of the job, waits for the command, and takes the terminal back.
+// Close kills what is left of the group, waits for the command, and takes the terminal back.
 func (j *Job) Close() {
-	j.Kill()
+	j.Signal(syscall.SIGKILL)
 	close(j.closed)
 	j.running.Wait()
 	_ = j.cmd.Wait() // the process is already reaped; this releases the command's other resources

@@ -12,20 +12,29 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Group is the handle of a job object. It is valid only in the process that created it.
-type Group int
-
-// Signal does nothing on Windows, where every program on a console is notified of Ctrl+C.
-func (Group) Signal(os.Signal) {}
+// Tree is a job object, which contains all descendants of a command. It is valid only in the process that created it.
+type Tree struct{ Handle windows.Handle }
 
 // Terminate is like Kill, because Windows has no SIGTERM.
-func (g Group) Terminate() { g.Kill() }
+func (t *Tree) Terminate() { t.Kill() }
 
 // Kill kills the processes.
-func (g Group) Kill() { _ = windows.TerminateJobObject(windows.Handle(g), 1) }
+func (t *Tree) Kill() { _ = windows.TerminateJobObject(t.Handle, 1) }
 
-// Empty returns true. It is meant for waiting after Terminate, which leaves nothing to wait for.
-func (Group) Empty() bool { return true }
+// Running returns nil. It is meant for waiting after Terminate, which leaves nothing to wait for.
+func (*Tree) Running() []int { return nil }
+
+// SpareDaemons does nothing, because no process can leave the job object.
+func (*Tree) SpareDaemons() []int { return nil }
+
+// Complete returns true.
+func (*Tree) Complete() bool { return true }
+
+// Track does nothing, because the system tracks the processes.
+func (*Tree) Track() {}
+
+// Update replaces t.
+func (t *Tree) Update(from Tree) { *t = from }
 
 // Detach does nothing on Windows.
 func Detach(*exec.Cmd) {}
@@ -35,7 +44,7 @@ func NotifyForwarded(c chan<- os.Signal) { signal.Notify(c, os.Interrupt, syscal
 
 // Job is a command that runs in its own job object. The system kills it when this process exits.
 type Job struct {
-	Group
+	Tree *Tree
 	// Exited receives the exit status of the command.
 	Exited <-chan int
 
@@ -43,7 +52,7 @@ type Job struct {
 }
 
 // StartJob starts cmd. The caller must close the job.
-func StartJob(cmd *exec.Cmd) (*Job, error) {
+func StartJob(cmd *exec.Cmd, _ string) (*Job, error) {
 	if err := KillChildrenOnExit(); err != nil {
 		return nil, err
 	}
@@ -52,7 +61,7 @@ func StartJob(cmd *exec.Cmd) (*Job, error) {
 		return nil, fmt.Errorf("create a job object: %w", err)
 	}
 	exited := make(chan int, 1)
-	j := &Job{Group: Group(handle), Exited: exited}
+	j := &Job{Tree: &Tree{handle}, Exited: exited}
 	if err := cmd.Start(); err != nil {
 		j.Close()
 		return nil, err
@@ -76,9 +85,12 @@ func StartJob(cmd *exec.Cmd) (*Job, error) {
 	return j, nil
 }
 
+// Signal does nothing on Windows, where every program on a console is notified of Ctrl+C.
+func (*Job) Signal(os.Signal) {}
+
 // Close kills what is left of the job, and waits for the command.
 func (j *Job) Close() {
-	j.Kill()
+	j.Tree.Kill()
 	j.running.Wait()
-	_ = windows.CloseHandle(windows.Handle(j.Group))
+	_ = windows.CloseHandle(j.Tree.Handle)
 }

@@ -1,0 +1,155 @@
+//go:build unix
+
+package proc
+
+import (
+	"os"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Tree is a job's process group and all its descendants, including those in other groups and sessions. It can be sent
+// to another process as JSON. It is not safe for concurrent use.
+//
+// A process belongs to the tree if it is in the group, if its parent belongs to it, or if it did at an earlier scan.
+// On Linux the job's parent also adopts orphans. If that parent is killed, Marker identifies them.
+type Tree struct {
+	Group   Group
+	Reaper  Process   // the process that adopts the orphans; zero if there is none
+	Foreign []Process // its descendants from before the job
+	Marker  string    // an entry of the environment that is unique to the job
+	Session int       // if not 0, processes in other sessions are spared
+
+	known map[Process]bool
+}
+
+// Process identifies a process, even if its ID is reused.
+type Process struct {
+	ID      int
+	Started string
+}
+
+// processInfo describes a process that has not exited.
+type processInfo struct {
+	Process
+	parent, group int
+}
+
+// newTree prepares this process for starting a job, and returns the tree without its group.
+func newTree(marker string) *Tree {
+	t := &Tree{Marker: marker}
+	if !adoptOrphans() {
+		return t
+	}
+	all, _ := listProcesses()
+	for _, p := range withDescendants(all, func(p processInfo) bool { return p.ID == os.Getpid() }) {
+		if p.ID == os.Getpid() {
+			t.Reaper = p.Process
+		} else {
+			t.Foreign = append(t.Foreign, p.Process)
+		}
+	}
+	return t
+}
+
+// withDescendants returns the processes for which isRoot is true, and their descendants.
+func withDescendants(all []processInfo, isRoot func(processInfo) bool) (found []processInfo) {
+	children := map[int][]processInfo{}
+	for _, p := range all {
+		if isRoot(p) {
+			found = append(found, p)
+		} else {
+			children[p.parent] = append(children[p.parent], p)
+		}
+	}
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].ID]...)
+	}
+	return found
+}
+
+// scan returns the processes to stop. If the system does not list processes, the leader stands for the group.
+func (t *Tree) scan() []processInfo {
+	all, err := listProcesses()
+	switch {
+	case t.Group <= 1, err != nil && t.Group.Empty():
+		return nil
+	case err != nil:
+		return []processInfo{{Process: Process{ID: int(t.Group)}, group: int(t.Group)}}
+	}
+	adopting := slices.ContainsFunc(all, func(p processInfo) bool { return p.Process == t.Reaper })
+	found := withDescendants(all, func(p processInfo) bool {
+		switch {
+		case p.group == int(t.Group), t.known[p.Process]:
+			return true
+		case adopting && p.parent == t.Reaper.ID:
+			return !slices.Contains(t.Foreign, p.Process)
+		}
+		return !adopting && t.Marker != "" && hasEnv(p.ID, t.Marker)
+	})
+	t.known = make(map[Process]bool, len(found))
+	for _, p := range found {
+		t.known[p.Process] = true
+	}
+	return slices.DeleteFunc(found, func(p processInfo) bool {
+		session, err := unix.Getsid(p.ID)
+		return t.Session != 0 && err == nil && session != t.Session
+	})
+}
+
+// Track records the current processes, so that they are still found after their parents have exited.
+func (t *Tree) Track() { t.scan() }
+
+// Update adopts the exported fields of from, and keeps the record of earlier scans.
+func (t *Tree) Update(from Tree) {
+	from.known = t.known
+	*t = from
+}
+
+// Complete reports whether the tree includes every descendant, even one whose parent has exited between two scans.
+func (t *Tree) Complete() bool { return t.Reaper.ID != 0 }
+
+// SpareDaemons excludes the processes that have left this process's session, and returns their IDs.
+func (t *Tree) SpareDaemons() (ids []int) {
+	t.Session, _ = unix.Getsid(0)
+	others := t.scan()
+	for p := range t.known {
+		if !slices.ContainsFunc(others, func(other processInfo) bool { return other.Process == p }) {
+			ids = append(ids, p.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// Running returns the IDs of the processes that have not exited.
+func (t *Tree) Running() (ids []int) {
+	found := t.scan()
+	if len(found) == 0 { // a scan misses the child of a process that forks and exits during it
+		found = t.scan()
+	}
+	for _, p := range found {
+		ids = append(ids, p.ID)
+	}
+	return ids
+}
+
+// Terminate asks the processes to exit, including those that are stopped.
+func (t *Tree) Terminate() { t.signal(syscall.SIGTERM, syscall.SIGCONT) }
+
+// Kill kills the processes. One that forks meanwhile may leave a child, so repeat it while any are running.
+func (t *Tree) Kill() { t.signal(syscall.SIGKILL) }
+
+func (t *Tree) signal(signals ...syscall.Signal) {
+	found := t.scan()
+	for _, sig := range signals {
+		t.Group.Signal(sig)
+		for _, p := range found {
+			if p.group != int(t.Group) {
+				_ = syscall.Kill(p.ID, sig)
+			}
+		}
+	}
+}

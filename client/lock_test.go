@@ -1,0 +1,49 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"dht/client"
+	"dht/events"
+)
+
+func TestClient_Lock(t *testing.T) {
+	t.Parallel()
+	cl, key := newCluster(t, example(1, 3)).client(), []byte("lock")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	first, err := cl.Lock(ctx, key, client.LockOptions{TTL: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := cl.Lock(ctx, key, client.LockOptions{Wait: -1}); !errors.Is(err, events.ErrRefused) {
+		t.Errorf("without waiting: %v", err)
+	}
+	if _, err := cl.Lock(ctx, key, client.LockOptions{TTL: 15}); !errors.Is(err, events.ErrBadRequest) {
+		t.Errorf("with a TTL of 15 ns: %v", err)
+	}
+	_, err = cl.Lock(ctx, key, client.LockOptions{Waiting: func(error) { cancel() }})
+	if !errors.Is(err, context.Canceled) || first.Context().Err() != nil {
+		t.Errorf("after canceling, the waiter has %v and the holder %v", err, first.Context().Err())
+	}
+	unlock := func(error) {
+		if err := first.Unlock(t.Context()); err != nil || first.Context().Err() == nil {
+			t.Fatalf("Unlock: %v, and the context has %v", err, first.Context().Err())
+		}
+	}
+	second, err := cl.Lock(t.Context(), key, client.LockOptions{TTL: time.Hour, Waiting: unlock})
+	if err != nil || second.Token().Compare(first.Token()) <= 0 {
+		t.Fatalf("the next holder has no newer token: %v", err)
+	}
+	unlock(nil)
+	if _, err := cl.Get(t.Context(), key); err != nil {
+		t.Errorf("a repeated Unlock released the next holder's lock: %v", err)
+	}
+	cl.Close()
+	if second.Context().Err() == nil {
+		t.Error("the lock outlives its client")
+	}
+}
