@@ -19,6 +19,12 @@ type ReadOptions struct {
 	AllowIncomplete bool
 	// Warn, if set, is called for each part of the input that is skipped.
 	Warn func(message string)
+	// Format is json, yaml, csv, tsv, env or properties. If it is empty, the format is detected.
+	Format string
+	// Name is the name of the file. Its extension selects the format if the content fits it.
+	Name string
+	// Columns names the columns of a table that has no header, such as key and value.
+	Columns []string
 }
 
 // IncompleteDump is the last line of a dump that failed. [Read] reports it as an error. Releases that do not know the
@@ -33,12 +39,12 @@ type IncompleteDump struct {
 //   - dumps: JSON objects with key or key64, and only the fields of an [Item];
 //   - dictionaries: other JSON objects, with one item per field; numbers and booleans keep their spelling;
 //   - dumps and dictionaries in YAML;
-//   - CSV tables with the columns key and value, and optionally ttl or expires;
-//   - .env files;
+//   - CSV and TSV tables with the columns key (or name) and value, and optionally ttl or expires;
+//   - .env files, and Java properties if [ReadOptions.Name] or [ReadOptions.Format] selects them;
 //   - the exports of Consul, etcd and redis-dump.
 //
 // JSON objects may be concatenated or be the elements of an array. An invalid object yields no items. Consecutive
-// dictionaries that share a field name are rejected, because they are records that would overwrite each other; use
+// dictionaries that share a path are rejected, because they are records that would overwrite each other; use
 // [ReadOptions.Key] for those.
 //
 // The first error ends the iteration and names the line. It wraps [events.ErrBadRequest] unless reading from r failed.

@@ -3,10 +3,14 @@ package importer
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -14,45 +18,123 @@ import (
 	"dht/events/textfile"
 )
 
-// detect returns the source for the input in r. The format is detected from the content, so that pipes work like
-// files. With an error it returns the line that caused it.
-func detect(r *bufio.Reader, o *Options) (_ source, line int, err error) {
-	switch firstNonSpace(r) {
-	case '{', '[', 0:
-		return &jsonStream{in: r, line: 1, parse: o.parser(), streamEtcd: o.Key == ""}, 0, nil
+// The values of [Options.Format].
+const (
+	formatJSON       = "json"
+	formatYAML       = "yaml"
+	formatCSV        = "csv"
+	formatTSV        = "tsv"
+	formatEnv        = "env"
+	formatProperties = "properties"
+)
+
+// Formats returns the values of [Options.Format].
+func Formats() []string {
+	return []string{formatJSON, formatYAML, formatCSV, formatTSV, formatEnv, formatProperties}
+}
+
+// formatOfName returns the format that a file name such as app.yml.gz or .env.local suggests, or "".
+func formatOfName(name string) string {
+	parts := strings.Split(strings.ToLower(filepath.Base(name)), ".")
+	for _, extension := range slices.Backward(parts[1:]) {
+		if extension == "yml" {
+			return formatYAML
+		} else if slices.Contains(Formats(), extension) {
+			return extension
+		}
 	}
-	t := &table{in: r, options: o}
+	return ""
+}
+
+// open returns the source for the input in r. An explicit format decides; then the file's name, if the content fits it;
+// and then the content alone. With an error it returns the line that caused it.
+func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
+	format := cmp.Or(o.Format, formatOfName(o.Name))
+	switch {
+	case len(o.Columns) > 0:
+		t := &table{in: r, options: o}
+		return t, 1, t.startWithoutHeader()
+	case format == formatYAML, format == formatEnv, format == formatProperties:
+		text, err := io.ReadAll(io.LimitReader(r, maxObject+1))
+		if err != nil {
+			return nil, 1, err
+		}
+		if o.Format != "" || fits(text, format) {
+			return openDocument(text, format, o)
+		}
+		r = bufio.NewReaderSize(io.MultiReader(bytes.NewReader(text), r), readAhead)
+	}
+	if first := firstNonSpace(r); o.Format == formatJSON || first == 0 || o.Format == "" && isBracket(first) {
+		return &jsonStream{in: r, line: 1, parse: o.parser(format == formatJSON), streamEtcd: o.Key == ""}, 0, nil
+	}
+	return detect(r, format, o)
+}
+
+func isBracket(c byte) bool { return c == '{' || c == '[' }
+
+// fits reports whether text is a document in the format.
+func fits(text []byte, format string) bool {
+	text = bytes.TrimRight(text, " \t\r\n")
+	switch {
+	case len(text) == 0, len(text) >= maxObject:
+		return false
+	case isBracket(bytes.TrimLeft(text, " \t\r\n")[0]):
+		return format == formatYAML && json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) != nil
+	case format == formatYAML:
+		return isYAMLCollection(text)
+	case format == formatEnv:
+		lines, _ := textfile.ParseEnv(string(text))
+		return slices.ContainsFunc(lines, func(l textfile.EnvLine) bool { return l.Name != "" })
+	}
+	return formatAdvice(text) == nil || syntaxOf(strings.Split(string(text), "\n")) != otherSyntax
+}
+
+// detect is open for input that is not JSON. expected is the format that the options suggest, or "".
+func detect(r *bufio.Reader, expected string, o *Options) (_ source, line int, err error) {
+	isTable := expected == formatCSV || expected == formatTSV
+	t := &table{in: r, options: o, notYAML: isTable}
 	head, err := t.findColumns()
 	if err != nil || t.rows != nil {
 		return t, t.lineNumber(), err
 	}
-	syntax := syntaxOf(head)
-	if syntax == otherSyntax {
+	syntax, start := syntaxOf(head), strings.Join(head, "")
+	if syntax == otherSyntax && expected == formatYAML && formatAdvice([]byte(start)) == nil {
+		syntax = yamlSyntax // for the parser's error
+	}
+	if syntax == otherSyntax || isTable && (o.Format != "" || firstRow(head, separatorOf(head)) >= 0) {
 		err := t.noColumnsError(head)
 		return nil, t.lineNumber(), err
 	}
-	text, err := io.ReadAll(io.LimitReader(io.MultiReader(strings.NewReader(strings.Join(head, "")), r), maxObject+1))
+	text, err := io.ReadAll(io.LimitReader(io.MultiReader(strings.NewReader(start), r), maxObject+1))
 	switch {
 	case err != nil:
 		return nil, 1, err
-	case len(text) > maxObject:
-		return nil, 1, fmt.Errorf("a YAML or .env file is at most %d MiB long", maxObject>>20)
-	case syntax == envSyntax && o.Key != "":
-		return nil, 1, errors.New("a .env file has no objects: leave out --key")
-	}
-	if line, err := textfile.CheckUTF8(text); err != nil {
-		return nil, line, checkUTF8(text)
-	}
-	if syntax == envSyntax {
-		return &envFile{text: string(text), options: o}, 0, nil
-	}
-	if !parsesAsYAML(text) { // a header such as "name: first,key,value" only looks like YAML
+	case syntax == envSyntax:
+		return openDocument(text, formatEnv, o)
+	case len(text) <= maxObject && !isYAMLCollection(text): // a header such as "name: first,key,value" looks like YAML
 		t = &table{in: bufio.NewReaderSize(bytes.NewReader(text), readAhead), options: o, notYAML: true}
 		if _, err := t.findColumns(); err == nil && t.rows != nil {
 			return t, t.lineNumber(), nil
 		}
 	}
-	return newYAMLFile(text, o.parser()), 0, nil
+	return openDocument(text, formatYAML, o)
+}
+
+// openDocument is open for the formats that are parsed whole.
+func openDocument(text []byte, format string, o *Options) (_ source, line int, err error) {
+	switch line, err := textfile.CheckUTF8(text); {
+	case len(text) > maxObject:
+		return nil, 1, fmt.Errorf("a .%s file is at most %d MiB long", format, maxObject>>20)
+	case err != nil:
+		return nil, line, checkUTF8(text)
+	case format == formatYAML:
+		return newYAMLFile(text, o.parser(true)), 0, nil
+	case o.Key != "":
+		return nil, 1, fmt.Errorf("a .%s file has no objects: leave out --key", format)
+	case format == formatProperties:
+		return &envFile{text: string(text), parse: parseProperties, options: o}, 0, nil
+	}
+	return &envFile{text: string(text), parse: textfile.ParseEnv, options: o}, 0, nil
 }
 
 // syntax is the format of an input that is neither JSON nor a table.
@@ -78,9 +160,9 @@ func lineSyntax(line string) syntax {
 	line = strings.TrimSpace(line)
 	switch {
 	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="),
-		regexp.MustCompile(`^(set -(a|o allexport)|export \w+)$`).MatchString(line): // in a file that is also a shell script
+		regexp.MustCompile(`^(set -(a|o allexport)|(export|declare -x) \w+)$`).MatchString(line): // a shell script
 		return envSyntax
-	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t="']+)\s*:)([\s\x{a0}]|$)`).MatchString(line):
+	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t=]+)\s*:)([\s\x{a0}]|$)`).MatchString(line):
 		return yamlSyntax
 	}
 	return otherSyntax
@@ -133,8 +215,8 @@ func unknownFormatError(text []byte) error {
 	if meant := textfile.Meant(first); meant != "" {
 		return errors.New(meant)
 	}
-	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value",
-		quoteFirstRune(text))
+	return fmt.Errorf("a JSON object begins with {, not with %s, and a table has the columns key and value; "+
+		"name another format with --format", quoteFirstRune(text))
 }
 
 // quoteFirstRune returns the first character of text, quoted.

@@ -17,6 +17,7 @@ import (
 // database.
 type itemParser struct {
 	options  *Options
+	document bool    // the input is YAML or a .json file, which is more often a configuration than a dump
 	previous []field // the previous dictionary
 	redisDB  string
 }
@@ -29,18 +30,21 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 	if err != nil {
 		return nil, err
 	}
+	lowerEntryNames(fields)
 	names := map[string]bool{}
 	for _, f := range fields {
 		names[f.name] = true
 	}
 	switch {
 	case names["db"] && names["key"] && names["type"] && (names["value"] || names["ttl"]):
-		return p.redisDump(raw)
+		return p.redisDump("", raw)
 	case names["key"] && names["flags"] && names["value"], names["Key"] && names["CreateIndex"]:
 		return consulExport(raw)
 	case names["header"] && (names["kvs"] || isEmptyEtcdExport(fields)):
 		return newEtcdExport(bytes.NewReader(raw)).batch()
-	case (names["key"] || names["key64"]) && (!p.options.Flatten || names["value"] || names["value64"]):
+	case !p.options.Flatten && isRedisDumpObject(fields):
+		return p.redisDumpObject(fields)
+	case (names["key"] || names["key64"]) && (names["value"] || names["value64"] || !p.keyIsSetting(fields)):
 		item, err := parseEntry(fields)
 		if _, keyErr := keyField(fields, "key"); errors.As(err, new(unknownFieldError)) && keyErr == nil {
 			err = fmt.Errorf("%w; --key key stores whole objects", err)
@@ -53,13 +57,38 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 	return p.dictionary(fields)
 }
 
-// suggestFlatten adds --flatten to the error about an object that has a field called key, if the object is nested.
+// lowerEntryNames renames the fields of {"Key":…,"Value":…}, as .NET, PowerShell and AWS write an entry.
+func lowerEntryNames(fields []field) {
+	if len(fields) != 2 {
+		return
+	}
+	first, second := strings.ToLower(fields[0].name), strings.ToLower(fields[1].name)
+	if min(first, second) == "key" && max(first, second) == "value" {
+		fields[0].name, fields[1].name = first, second
+	}
+}
+
+// keyIsSetting reports whether a field called key is one of a dictionary, and does not make the object an entry.
+func (p *itemParser) keyIsSetting(fields []field) bool {
+	return p.options.Flatten || p.document && !resemblesEntry(fields)
+}
+
+// resemblesEntry reports whether an object with a field called key may be a malformed entry.
+func resemblesEntry(fields []field) bool {
+	return len(fields) == 1 || slices.ContainsFunc(fields, func(f field) bool {
+		return slices.Contains([]string{"key64", "value", "value64", "values", "val", "v", "data", "expires", "crc",
+			"deleted", "node"}, strings.ToLower(f.name))
+	})
+}
+
+// suggestFlatten adds --flatten to the error about an object that has a field called key, unless it is a flat entry.
 func suggestFlatten(err error, fields []field) error {
 	isNested := func(f field) bool { return f.is('{') || f.is('[') }
-	if _, flatErr := flatten("", fields); flatErr != nil || !slices.ContainsFunc(fields, isNested) {
+	if _, flatErr := flatten("", fields); flatErr != nil ||
+		resemblesEntry(fields) && !slices.ContainsFunc(fields, isNested) {
 		return err
 	}
-	return fmt.Errorf("%w; --flatten stores each nested value under its path", err)
+	return fmt.Errorf("%w; --flatten stores each value under its path", err)
 }
 
 // nestedError reports an object that only [Options.Flatten] can store. If the next object shows that both are
@@ -69,7 +98,7 @@ type nestedError struct{ error }
 // dictionary returns one item per field.
 func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	for _, f := range fields {
-		if !p.options.Flatten && (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) {
+		if (strings.EqualFold(f.name, "key") || strings.EqualFold(f.name, "key64")) && !p.keyIsSetting(fields) {
 			err := fmt.Errorf("it may be an entry or a dictionary: an entry has \"key\" in lower case; "+
 				"to store a key called %[1]s write {\"key\":%[1]q,\"value\":…}", f.name)
 			return nil, suggestFlatten(err, fields)
@@ -96,7 +125,7 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	return flat.items, nil
 }
 
-// checkNotRecords rejects a dictionary that shares a field name with the previous one. Such objects are records, and
+// checkNotRecords rejects a dictionary that shares a path with the previous one. Such objects are records, and
 // each would overwrite the last. The error suggests a field that distinguishes them, if there is one.
 func checkNotRecords(before, fields []field) error {
 	earlier := make(map[string]field, len(before))
@@ -106,7 +135,7 @@ func checkNotRecords(before, fields []field) error {
 	shared, distinct := "", ""
 	for _, f := range fields {
 		other, has := earlier[f.name]
-		if !has {
+		if !has || !overlap(f, other, 0) {
 			continue
 		}
 		shared = cmp.Or(shared, f.name)
@@ -122,6 +151,23 @@ func checkNotRecords(before, fields []field) error {
 		err = fmt.Errorf("%w: %s stores each whole object under its %s", err, keyFlag(distinct), distinct)
 	}
 	return recordsError{err}
+}
+
+// overlap reports whether two fields may have a value at the same path.
+func overlap(a, b field, depth int) bool {
+	if !a.is('{') || !b.is('{') || depth > maxYAMLDepth {
+		return true
+	}
+	first, _ := a.children() // flattening reports the errors
+	second, _ := b.children()
+	byName := make(map[string]field, len(first))
+	for _, f := range first {
+		byName[f.name] = f
+	}
+	return slices.ContainsFunc(second, func(f field) bool {
+		other, has := byName[f.name]
+		return has && overlap(f, other, depth+1)
+	})
 }
 
 // canBeKey reports whether [Options.Key] may name the field.

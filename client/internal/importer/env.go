@@ -1,6 +1,8 @@
 package importer
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -8,9 +10,10 @@ import (
 	"dht/events/textfile"
 )
 
-// envFile is the source for a .env file. It is parsed whole, so nothing is yielded from a file with an error.
+// envFile is the source for a .env or .properties file. It is parsed whole, so a file with an error yields nothing.
 type envFile struct {
 	text    string
+	parse   func(string) ([]textfile.EnvLine, error)
 	options *Options
 	line    int
 }
@@ -23,8 +26,11 @@ func (e *envFile) next() (items []Item, err error) {
 	if e.text == "" {
 		return nil, io.EOF
 	}
-	lines, err := textfile.ParseEnv(e.text)
+	lines, err := e.parse(e.text)
 	e.text = ""
+	if errors.Is(err, textfile.ErrBackslash) && cmp.Or(e.options.Format, formatOfName(e.options.Name)) != formatEnv {
+		err = fmt.Errorf("%w; for Java properties, use --format properties", err)
+	}
 	if err != nil {
 		e.line = lines[len(lines)-1].Number
 		return nil, err

@@ -29,15 +29,16 @@ func consulExport(raw []byte) ([]Item, error) {
 }
 
 // redisDump parses one line of redis-dump. It accepts only one database, because two may contain the same key.
-func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
+// key is the default for its field "key".
+func (p *itemParser) redisDump(key string, raw []byte) ([]Item, error) {
 	in := struct {
 		DB    json.Number
 		Key   string
-		TTL   int64 // seconds, as Redis's TTL command returns them
+		TTL   float64 // seconds, as Redis's TTL command returns them
 		Type  string
 		Value json.RawMessage
 		Size  *int
-	}{TTL: noTTL, Value: json.RawMessage("null")}
+	}{Key: key, TTL: noTTL, Value: json.RawMessage("null")}
 	if err := json.Unmarshal(raw, &in); err != nil {
 		return nil, fmt.Errorf("it looks like a redis-dump line, but is invalid: %w", err)
 	}
@@ -55,7 +56,7 @@ func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
 	case in.Type != "string":
 		return nil, fmt.Errorf("%q is a Redis %s, and dht stores strings only: remove the other types from the file",
 			in.Key, in.Type)
-	case in.TTL > int64(math.MaxInt64/time.Second):
+	case in.TTL > float64(math.MaxInt64/time.Second):
 		return nil, fmt.Errorf("the ttl of %q is too large", in.Key)
 	}
 	text, err := field{"value", in.Value}.text()
@@ -69,9 +70,38 @@ func (p *itemParser) redisDump(raw []byte) ([]Item, error) {
 		}
 	}
 	if in.TTL >= 0 {
-		item.setTTL(time.Duration(in.TTL) * time.Second)
+		item.setTTL(time.Duration(in.TTL * float64(time.Second)))
 	}
 	return []Item{item}, checkItem(item)
+}
+
+// isRedisDumpObject reports whether fields are the output of the npm or Python redis-dump, which map each key to its
+// type, its value and perhaps its TTL.
+func isRedisDumpObject(fields []field) bool {
+	return len(fields) > 0 && !slices.ContainsFunc(fields, func(f field) bool {
+		if !f.is('{') {
+			return true
+		}
+		var entry struct {
+			Type                 string
+			Value, TTL, ExpireAt json.RawMessage
+		}
+		in := json.NewDecoder(bytes.NewReader(f.value))
+		in.DisallowUnknownFields()
+		return in.Decode(&entry) != nil || entry.Value == nil ||
+			!slices.Contains([]string{"string", "list", "set", "zset", "hash"}, entry.Type)
+	})
+}
+
+func (p *itemParser) redisDumpObject(fields []field) (all []Item, _ error) {
+	for _, f := range fields {
+		items, err := p.redisDump(f.name, f.value)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, items...)
+	}
+	return all, nil
 }
 
 // The results of Redis's TTL command for a key without a TTL, and for a missing key.

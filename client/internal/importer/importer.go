@@ -1,5 +1,5 @@
-// Package importer parses the files that can be loaded into a cluster: dumps, JSON, YAML, CSV, .env files, and the
-// exports of Consul, etcd and redis-dump. It implements client.Read, which documents the formats.
+// Package importer parses the files that can be loaded into a cluster: dumps, JSON, YAML, CSV, .env, .properties,
+// and the exports of Consul, etcd and redis-dump. It implements client.Read, which documents the formats.
 package importer
 
 import (
@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
+	"strings"
 
 	"dht/events"
 	"dht/events/textfile"
@@ -21,6 +23,20 @@ type Options struct {
 	Flatten         bool
 	AllowIncomplete bool
 	Warn            func(message string)
+	Format          string
+	Name            string
+	Columns         []string
+}
+
+// Check returns an error if the options are invalid.
+func (o *Options) Check() error {
+	switch {
+	case o.Format != "" && !slices.Contains(Formats(), o.Format):
+		return fmt.Errorf("--format %s: use one of %s", o.Format, strings.Join(Formats(), ", "))
+	case len(o.Columns) > 0 && o.Format != "" && o.Format != formatCSV && o.Format != formatTSV:
+		return fmt.Errorf("--columns applies to tables, not to --format %s", o.Format)
+	}
+	return nil
 }
 
 func (o *Options) warn(format string, args ...any) {
@@ -29,10 +45,10 @@ func (o *Options) warn(format string, args ...any) {
 	}
 }
 
-// parser returns the parser for the objects of one input.
-func (o *Options) parser() parser {
+// parser returns the parser for the objects of one input. For document, see [itemParser].
+func (o *Options) parser(document bool) parser {
 	if o.Key == "" {
-		return checkingCompleteness((&itemParser{options: o}).items, o)
+		return checkingCompleteness((&itemParser{options: o, document: document}).items, o)
 	}
 	return checkingCompleteness(func(raw []byte) ([]Item, error) { return o.keyedObject(o.Key, raw) }, o)
 }
@@ -62,13 +78,17 @@ func (o *Options) keyedObject(name string, raw []byte) ([]Item, error) {
 // Read detects the format of r and yields its items. An error ends the sequence and names the line.
 func Read(r io.Reader, o Options) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
+		if err := o.Check(); err != nil {
+			yield(Item{}, fmt.Errorf("%w: %w", events.ErrBadRequest, err))
+			return
+		}
 		text := &errorRecorder{Reader: r}
 		decoded, err := textfile.NewReader(text, "")
 		if err != nil {
 			yield(Item{}, err)
 			return
 		}
-		in, line, err := detect(bufio.NewReaderSize(decoded, readAhead), &o)
+		in, line, err := open(bufio.NewReaderSize(decoded, readAhead), &o)
 		if err == nil {
 			line, err = eachItem(in, yield)
 		}

@@ -55,7 +55,7 @@ func TestReadItems_Refuses(t *testing.T) {
 		`{"key":"k2","value":"v","ttl":3600}`:         `"ttl" is not a dump field`,
 		`{"a":"1","key":"2"}`:                         `"a" is not a dump field`,
 		`{"key":"a","value":"b","Value":"c"}`:         `"Value" is not a dump field`,
-		`{"Key":"a","Value":"b"}`:                     `to store a key called Key write {"key":"Key","value":…}`,
+		`{"Key":"a","Value":"b","Kind":"c"}`:          `to store a key called Key write {"key":"Key","value":…}`,
 		`{"key":"a"}`:                                 "it has a key but no value",
 		`{"key64":"YQ==","key":"a","value":"b"}`:      "it has both key and key64",
 		`{"key":"a","value":"b","value64":""}`:        "it has both value and value64",
@@ -190,7 +190,8 @@ func FuzzReadItems(f *testing.F) {
 			got[string(item.Key)] = string(item.Value)
 		}
 		var want map[string]string
-		if failed || json.Unmarshal([]byte(text), &want) != nil || want["key"]+want["key64"] != "" {
+		if failed || json.Unmarshal([]byte(text), &want) != nil || want["key"]+want["key64"] != "" ||
+			len(want) == 2 && len(got) == 1 && strings.Contains(strings.ToLower(text), `"key"`) { // an entry in any case
 			return
 		}
 		if !maps.Equal(got, want) {

@@ -24,10 +24,9 @@ type table struct {
 	line        int    // the line on which the last row began
 	headerLines int    // lines before the first row
 	columns     []string
-	numbered    bool        // the first column has no name, like the row numbers that pandas and R write
-	rows        *csv.Reader // nil until the columns are known
-	limit       *io.LimitedReader
-	notYAML     bool // a line may be the header even if it looks like YAML
+	numbered    bool       // the first column has no name, like the row numbers that pandas and R write
+	rows        *rowReader // nil until the columns are known
+	notYAML     bool       // a line may be the header even if it looks like YAML
 }
 
 func (t *table) lineNumber() int { return max(t.line, 1) }
@@ -37,13 +36,15 @@ func (t *table) hasBuffered() bool { return false }
 
 func (t *table) next() ([]Item, error) {
 	for {
-		t.limit.N = maxObject
-		cells, err := t.rows.Read()
+		t.line = t.headerLines + t.rows.lines + 1
+		mixed := t.rows.quoted && t.rows.bare
+		cells, err := t.rows.read()
 		if err != nil {
-			return nil, t.rowError(err)
+			return nil, err
 		}
-		line, _ := t.rows.FieldPos(0)
-		t.line = t.headerLines + line
+		if !mixed && t.rows.quoted && t.rows.bare {
+			t.options.warn("quotes around a whole cell were removed, and other quotes were kept")
+		}
 		if !slices.ContainsFunc(cells, isFilled) {
 			continue
 		}
@@ -56,22 +57,6 @@ func (t *table) next() ([]Item, error) {
 		item, err := t.item(cells)
 		return []Item{item}, err
 	}
-}
-
-// rowError translates an error from reading a row.
-func (t *table) rowError(err error) error {
-	var parseErr *csv.ParseError
-	isParseErr := errors.As(err, &parseErr)
-	if isParseErr {
-		t.line = t.headerLines + parseErr.StartLine
-	}
-	switch {
-	case t.limit.N <= 0:
-		return fmt.Errorf("a row is at most %d MiB long", maxObject>>20)
-	case isParseErr:
-		return errors.New(`a quote is not closed, or is inside a cell: write it as "" and put " around the cell`)
-	}
-	return err
 }
 
 // isFilled reports whether a cell has content. A pasted Markdown code fence does not count.
@@ -158,28 +143,6 @@ func (i *Item) parseTTL(cell string) error {
 	return nil
 }
 
-// crlfKeeper doubles the CR of each CRLF between quotes, because package csv removes one.
-type crlfKeeper struct {
-	in              *bufio.Reader
-	quoted, afterCR bool
-}
-
-func (k *crlfKeeper) Read(p []byte) (n int, err error) {
-	for ; n < len(p) && (n == 0 || k.in.Buffered() > 0); n++ {
-		c, err := k.in.ReadByte()
-		if err != nil {
-			return n, err
-		}
-		if c == '\n' && k.quoted && k.afterCR {
-			_ = k.in.UnreadByte()
-			p[n], k.afterCR = '\r', false
-			continue
-		}
-		p[n], k.afterCR, k.quoted = c, c == '\r', k.quoted != (c == '"')
-	}
-	return n, nil
-}
-
 const (
 	columnKey     = "key"
 	columnValue   = "value"
@@ -202,7 +165,7 @@ func (t *table) findColumns() (head []string, err error) {
 		}
 		t.headerLines++
 		line := strings.TrimRight(string(text), "\r\n")
-		if isFilled(line) && (t.notYAML || !continuesDocument(content, line)) {
+		if isFilled(line) && (t.notYAML && !strings.HasPrefix(line, "# ") || !continuesDocument(content, line)) {
 			if err := t.tryHeader(line); err != nil || t.rows != nil {
 				t.line = t.headerLines
 				return nil, err
@@ -253,9 +216,7 @@ func (t *table) tryHeader(line string) error {
 // startRows prepares to read rows. If the header has a space after its separators, leading spaces are trimmed from
 // cells.
 func (t *table) startRows(separator rune, blanks bool) {
-	t.limit = &io.LimitedReader{R: &crlfKeeper{in: t.in}}
-	t.rows = csv.NewReader(t.limit)
-	t.rows.Comma, t.rows.FieldsPerRecord, t.rows.TrimLeadingSpace = separator, -1, blanks && separator != '\t'
+	t.rows = &rowReader{in: t.in, separator: string(separator), trim: blanks && separator != '\t'}
 }
 
 // splitLine returns the cells of one line, without surrounding white space.
@@ -273,6 +234,9 @@ func splitLine(line string, separator rune) []string {
 func (t *table) setColumns(cells []string) (bool, error) {
 	if t.options.Key != "" {
 		return t.setObjectColumns(cells)
+	}
+	if at := keyAlias(cells); at >= 0 {
+		cells[at] = columnKey
 	}
 	if len(indexesOf(cells, columnKey)) == 0 || len(indexesOf(cells, columnValue)) == 0 {
 		return false, nil
@@ -336,60 +300,4 @@ func indexesOf(cells []string, name string) (indexes []int) {
 		}
 	}
 	return indexes
-}
-
-// noColumnsError returns the error for lines that contain no usable header.
-func (t *table) noColumnsError(lines []string) error {
-	t.line = 1 + max(0, slices.IndexFunc(lines, isFilled))
-	text := []byte(strings.TrimLeft(strings.Join(lines[t.line-1:], ""), " \t"))
-	if err := formatAdvice(text); err != nil {
-		return err
-	}
-	if err := checkUTF8(text); err != nil {
-		return err
-	}
-	for i := range len(lines) - 1 {
-		for _, separator := range separators {
-			names, row := splitLine(lines[i], separator), splitLine(lines[i+1], separator)
-			if len(names) >= 2 && len(row) == len(names) {
-				t.line = i + 1
-				return t.wrongColumnsError(names, lines[i+1:], separator)
-			}
-		}
-	}
-	return unknownFormatError(text)
-}
-
-// wrongColumnsError returns the error for a table that lacks the required columns.
-func (t *table) wrongColumnsError(names, rows []string, separator rune) error {
-	columns := strings.Join(names, ", ")
-	if t.options.Key != "" {
-		return fmt.Errorf("no column is called %q; there are %s", t.options.Key, columns)
-	}
-	err := fmt.Errorf("this table has the columns %s; expected key and value", columns)
-	for i, name := range names {
-		if name != "" && !hasDuplicates(names) && isUniqueColumn(i, rows, separator) {
-			return fmt.Errorf("%w; %s stores each row as a JSON object", err, keyFlag(name))
-		}
-	}
-	return err
-}
-
-// isUniqueColumn reports whether a column can be the key of rows: its cells are non-empty and distinct.
-func isUniqueColumn(column int, rows []string, separator rune) bool {
-	seen := map[string]bool{"": true}
-	for _, row := range rows {
-		cells := splitLine(row, separator)
-		if !slices.ContainsFunc(cells, isFilled) {
-			continue
-		}
-		if column >= len(cells) || seen[cells[column]] {
-			return false
-		}
-		seen[cells[column]] = true
-		if strings.Count(row, `"`)%2 == 1 {
-			break // the next lines continue a cell
-		}
-	}
-	return true
 }

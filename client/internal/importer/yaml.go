@@ -25,6 +25,7 @@ type yamlFile struct {
 	parse   parser
 	pending []*yaml.Node
 	line    int
+	keyLine int // of the latest key; a scalar on the same line cannot be meant as a mapping
 	budget  int // how many more nodes may be visited
 }
 
@@ -40,8 +41,11 @@ func newYAMLFile(text []byte, parse parser) *yamlFile {
 		budget: 2*len(text) + maxAliasNodes}
 }
 
-// parsesAsYAML reports whether the first document of text has no syntax error.
-func parsesAsYAML(text []byte) bool { return newYAMLFile(text, nil).in.Decode(new(yaml.Node)) == nil }
+// isYAMLCollection reports whether the first document of text is a mapping or a sequence.
+func isYAMLCollection(text []byte) bool {
+	var document yaml.Node
+	return newYAMLFile(text, nil).in.Decode(&document) == nil && document.Content[0].Kind != yaml.ScalarNode
+}
 
 func (y *yamlFile) lineNumber() int { return max(y.line, 1) }
 
@@ -103,10 +107,11 @@ func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, e
 	case depth > maxYAMLDepth || len(b) > maxObject:
 		return nil, fmt.Errorf("the document is nested too deeply, or longer than %d MiB with its aliases", maxObject>>20)
 	case node.Kind == yaml.AliasNode:
+		y.keyLine = node.Alias.Line // it was checked at its anchor
 		return y.appendJSON(b, node.Alias, depth+1)
 	case node.Tag == "!!binary" || !strings.HasPrefix(node.Tag, "!!"):
 		return nil, fmt.Errorf("the YAML tag %s is not supported", node.Tag)
-	case node.Style == 0 && strings.Contains(node.Value, ":\u00a0"): // meant as a mapping
+	case node.Style == 0 && node.Line != y.keyLine && looksLikeEntry(node.Value):
 		return nil, errors.New(textfile.Meant('\u00a0'))
 	case node.Tag == "!!null":
 		return append(b, "null"...), nil
@@ -129,6 +134,13 @@ func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, e
 	return append(b, ']'), nil
 }
 
+// looksLikeEntry reports whether a scalar is "name: value" with a no-break space. French text also has a space before
+// the colon.
+func looksLikeEntry(scalar string) bool {
+	name, _, found := strings.Cut(scalar, ":\u00a0")
+	return found && name == strings.TrimSpace(name)
+}
+
 func (y *yamlFile) appendMapping(b []byte, node *yaml.Node, depth int) ([]byte, error) {
 	m := mapping{names: map[string]*yaml.Node{}, added: map[*yaml.Node]bool{}}
 	if bad, err := m.add(node); err != nil {
@@ -142,6 +154,7 @@ func (y *yamlFile) appendMapping(b []byte, node *yaml.Node, depth int) ([]byte, 
 			b = append(b, ',')
 		}
 		var err error
+		y.keyLine = e.line
 		if b, err = y.appendJSON(append(jsontext.AppendString(b, []byte(e.name)), ':'), e.value, depth+1); err != nil {
 			return nil, err
 		}
@@ -159,6 +172,7 @@ type mapping struct {
 
 type yamlEntry struct {
 	name  string
+	line  int
 	value *yaml.Node
 }
 
@@ -188,7 +202,7 @@ func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
 		case m.names[key.Value] == node:
 			return key, fmt.Errorf("%q appears twice", key.Value)
 		case m.names[key.Value] == nil:
-			m.names[key.Value], m.entries = node, append(m.entries, yamlEntry{key.Value, value})
+			m.names[key.Value], m.entries = node, append(m.entries, yamlEntry{key.Value, key.Line, value})
 		}
 	}
 	for _, other := range merged {

@@ -111,17 +111,20 @@ const dumpExample = `  dht dump -o backup.jsonl.gz
 
 const loadHelp = `Import keys from a file, overwriting existing values.
 
-The format is detected from the content. FILE may be compressed with gzip, and
+Unless you pass --format, the file's extension selects the format if the content
+fits it, and otherwise the content does. FILE may be compressed with gzip, and
 - reads stdin.
 
   dump         the output of dht dump, with expiry times
   JSON, YAML   each field of an object; numbers and booleans as written.
                With --flatten, nested values get keys such as db/host and
                list/0, and nulls are skipped
-  CSV          the columns key and value, and optionally ttl (seconds, or
-               as in 7d) or expires (Unix milliseconds). Other columns are
-               skipped with a warning
-  .env         each NAME=VALUE line; $VARIABLES are not expanded
+  CSV, TSV     the columns key (or name) and value, and optionally ttl (seconds,
+               or as in 7d) or expires (Unix milliseconds). Other columns are
+               skipped with a warning. Without a header, pass --columns
+  .env         each NAME=VALUE line; $VARIABLES are not expanded, and ambiguous
+               quoting is refused
+  .properties  as Java reads them; needs the extension or --format
   exports      the keys and strings of Consul, etcdctl and redis-dump
 
 With --key, each JSON or YAML object, or each row of a table, is stored whole

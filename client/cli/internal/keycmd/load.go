@@ -8,6 +8,7 @@ import (
 	"hash/maphash"
 	"io"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
+	"dht/client/internal/importer"
 	"dht/events/textfile"
 )
 
@@ -39,8 +41,12 @@ func Load(a *app.App) *cobra.Command {
 		Long:              loadHelp,
 		Example:           loadExample,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: app.CompleteFirst(app.CompleteFile("jsonl", "json", "yaml", "yml", "env", "csv", "tsv", "gz")),
+		ValidArgsFunction: app.CompleteFirst(app.CompleteFile(append(importer.Formats(), "jsonl", "yml", "gz")...)),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			l.read.Name = args[0]
+			if err := (*importer.Options)(&l.read).Check(); err != nil {
+				return fmt.Errorf("%w%w", app.ErrUsage, err)
+			}
 			ctx, stop := app.WithInterrupt(cmd.Context())
 			defer stop()
 			var in io.Reader
@@ -57,6 +63,10 @@ func Load(a *app.App) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
+	f.StringVar(&l.read.Format, "format", "", "read the file as `FORMAT`: "+strings.Join(importer.Formats(), ", "))
+	_ = cmd.RegisterFlagCompletionFunc("format",
+		cobra.FixedCompletions(importer.Formats(), cobra.ShellCompDirectiveNoFileComp))
+	f.StringSliceVar(&l.read.Columns, "columns", nil, "the column `NAMES` of a table without a header, such as key,value")
 	f.StringVar(&l.read.Key, "key", "", "store each object or row whole, under the value of its `FIELD`")
 	f.BoolVar(&l.read.Flatten, "flatten", false, "store nested values under keys such as db/host")
 	f.BoolVar(&l.read.AllowIncomplete, "allow-incomplete", false, "accept a dump that failed part-way")

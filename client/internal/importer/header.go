@@ -1,0 +1,179 @@
+package importer
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// startWithoutHeader prepares to read a table whose columns are [Options.Columns].
+func (t *table) startWithoutHeader() error {
+	switch known, err := t.setColumns(slices.Clone(t.options.Columns)); {
+	case err != nil:
+		return err
+	case !known:
+		return fmt.Errorf("--columns %s: name the columns key and value, or the one given with --key",
+			strings.Join(t.options.Columns, ","))
+	}
+	head, err := t.in.Peek(t.in.Size())
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	lines := slices.DeleteFunc(strings.Split(string(head), "\n"), func(line string) bool { return !isFilled(line) })
+	lines = lines[:min(len(lines), maxTitles)]
+	separator := separatorOf(lines)
+	t.startRows(separator, !slices.ContainsFunc(lines, func(line string) bool {
+		_, after, _ := strings.Cut(line, string(separator))
+		return !strings.HasPrefix(after, " ")
+	}))
+	return nil
+}
+
+// separatorOf returns the separator that splits the most lines. Among equals it prefers a tab, and then the earliest.
+func separatorOf(lines []string) rune {
+	best, most, text := ',', 0, strings.Join(lines, "")
+	for _, separator := range separators {
+		n := 0
+		for _, line := range lines {
+			if len(splitLine(line, separator)) > 1 {
+				n++
+			}
+		}
+		preferred := separator == '\t' || strings.IndexRune(text, separator) < strings.IndexRune(text, best)
+		if n > most || n == most && n > 0 && preferred {
+			best, most = separator, n
+		}
+	}
+	return best
+}
+
+// keyAlias returns the index of a column such as "name" that holds the keys of a table without a column "key". It
+// returns -1 if another column may be needed to tell the rows apart.
+func keyAlias(cells []string) int {
+	at := -1
+	for i, cell := range cells {
+		switch strings.ToLower(cell) {
+		case "name", "variable", "setting", "parameter", "property":
+			if at >= 0 {
+				return -1
+			}
+			at = i
+		case "", columnValue, columnTTL, columnExpires, "description", "comment", "note", "notes", "remarks", "type":
+		default:
+			return -1
+		}
+	}
+	return at
+}
+
+// firstRow returns the index of the first line that has as many cells as the next, or -1.
+func firstRow(lines []string, separator rune) int {
+	for i, line := range lines {
+		n, next := len(splitLine(line, separator)), slices.IndexFunc(lines[i+1:], isFilled)
+		if n >= 2 && (next < 0 && i == 0 || next >= 0 && len(splitLine(lines[i+1+next], separator)) == n) {
+			return i
+		}
+	}
+	return -1
+}
+
+// noColumnsError returns the error for lines that contain no usable header.
+func (t *table) noColumnsError(lines []string) error {
+	t.line = 1 + max(0, slices.IndexFunc(lines, isFilled))
+	text := []byte(strings.TrimLeft(strings.Join(lines[t.line-1:], ""), " \t"))
+	if err := formatAdvice(text); err != nil {
+		return err
+	}
+	if err := checkUTF8(text); err != nil {
+		return err
+	}
+	separator := separatorOf(lines)
+	if i := firstRow(lines, separator); i >= 0 {
+		t.line = i + 1
+		return t.wrongColumnsError(lines[i:], separator)
+	}
+	return unknownFormatError(text)
+}
+
+// wrongColumnsError returns the error for a table that lacks the required columns. Its first line may be a header or a
+// row, and the advice for the wrong case would lose or invent a row, so each advice states its condition.
+func (t *table) wrongColumnsError(lines []string, separator rune) error {
+	names := splitLine(lines[0], separator)
+	columns := strings.Join(names, ", ")
+	if t.options.Key != "" {
+		return fmt.Errorf("no column is called %q; there are %s", t.options.Key, columns)
+	}
+	headless := "if this line is data, " + headlessAdvice(len(names), lines, separator)
+	if !looksLikeHeader(names, lines[1:], separator) {
+		return fmt.Errorf("this table has no header with key and value; %s; if it is the header, rename the columns",
+			headless)
+	}
+	err := fmt.Errorf("this table has the columns %s; expected key and value", columns)
+	for i, name := range names {
+		if name != "" && !hasDuplicates(names) && isUniqueColumn(i, lines[1:], separator) {
+			return fmt.Errorf("%w; %s stores each row below this line as a JSON object; %s", err, keyFlag(name), headless)
+		}
+	}
+	return err
+}
+
+// headlessAdvice returns the flags that store every cell of a table without a header.
+func headlessAdvice(width int, rows []string, separator rune) string {
+	if width == 2 {
+		return "--columns key,value loads every row"
+	}
+	names := make([]string, width)
+	for i := range names {
+		names[i] = fmt.Sprint("c", i+1)
+	}
+	for i, name := range names {
+		if isUniqueColumn(i, rows, separator) {
+			return fmt.Sprintf("--columns %s --key %s stores every row as a JSON object", strings.Join(names, ","), name)
+		}
+	}
+	return "add a header"
+}
+
+// looksLikeHeader reports whether all of names are words, and one is a common column name or is above only numbers.
+func looksLikeHeader(names, rows []string, separator rune) bool {
+	word, number := regexp.MustCompile(`^(#|[\pL_][^@:]*)?$`), regexp.MustCompile(`^[-+]?\d[-\d.,:/ ]*$`)
+	common := regexp.MustCompile(`(?i)(^|[ _])(id|key|value|(user)?name|code|sku|e-?mail|title)$`)
+	if slices.ContainsFunc(names, func(name string) bool { return !word.MatchString(name) }) {
+		return false
+	}
+	rows = slices.DeleteFunc(slices.Clone(rows), func(row string) bool { return !isFilled(row) })
+	for i, name := range names {
+		isText := func(row string) bool {
+			cells := splitLine(row, separator)
+			return i < len(cells) && !number.MatchString(cells[i])
+		}
+		// One number in the second of two columns is more likely the value of a setting.
+		if common.MatchString(name) || len(rows) > 0 && (i == 0 || len(names)+len(rows) > 3) &&
+			!slices.ContainsFunc(rows, isText) {
+			return true
+		}
+	}
+	return false
+}
+
+// isUniqueColumn reports whether a column can be the key of rows: its cells are non-empty and distinct.
+func isUniqueColumn(column int, rows []string, separator rune) bool {
+	seen := map[string]bool{"": true}
+	for _, row := range rows {
+		cells := splitLine(row, separator)
+		if !slices.ContainsFunc(cells, isFilled) {
+			continue
+		}
+		if column >= len(cells) || seen[cells[column]] {
+			return false
+		}
+		seen[cells[column]] = true
+		if strings.Count(row, `"`)%2 == 1 {
+			break // the next lines continue a cell
+		}
+	}
+	return true
+}

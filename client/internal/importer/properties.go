@@ -1,0 +1,61 @@
+package importer
+
+import (
+	"errors"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+
+	"dht/events/textfile"
+)
+
+// parseProperties parses the format of java.util.Properties. Its results are like those of [textfile.ParseEnv], and a
+// line that is only a name sets nothing.
+func parseProperties(text string) (entries []textfile.EnvLine, err error) {
+	const blanks = " \t\f\ufeff"
+	entry := regexp.MustCompile(`^((?:\\.|[^\\=: \t\f])+)(?:[ \t\f]*[=:]|[ \t\f])[ \t\f]*(.*)$`)
+	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n")+"\n", "\n")
+	for i := 0; i < len(lines) && err == nil; i++ {
+		e, line := textfile.EnvLine{Number: i + 1}, strings.TrimLeft(lines[i], blanks)
+		if line == "" || line[0] == '#' || line[0] == '!' {
+			continue
+		}
+		var joined strings.Builder
+		for ; (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1; line = strings.TrimLeft(lines[i], blanks) {
+			joined.WriteString(line[:len(line)-1])
+			i++
+		}
+		e.Value = joined.String() + line
+		if parts := entry.FindStringSubmatch(e.Value); parts != nil {
+			if e.Name, err = unescapeProperty(parts[1]); err == nil {
+				e.Value, err = unescapeProperty(parts[2])
+			}
+		}
+		entries = append(entries, e)
+	}
+	return entries, err
+}
+
+func unescapeProperty(text string) (string, error) {
+	var units []uint16
+	for runes := []rune(text); len(runes) > 0; runes = runes[1:] {
+		escaped := runes[0] == '\\' && len(runes) > 1
+		if escaped {
+			runes = runes[1:]
+		}
+		switch control := strings.IndexRune("tnrf", runes[0]); {
+		case escaped && control >= 0:
+			units = append(units, uint16("\t\n\r\f"[control]))
+		case escaped && runes[0] == 'u':
+			unit, err := strconv.ParseUint(string(runes[1:min(5, len(runes))]), 16, 16)
+			if err != nil || len(runes) < 5 {
+				return "", errors.New(`\u needs four hexadecimal digits; write \\ for a backslash`)
+			}
+			units, runes = append(units, uint16(unit)), runes[4:]
+		default:
+			units = utf16.AppendRune(units, runes[0])
+		}
+	}
+	return string(utf16.Decode(units)), checkSurrogates([]byte(text))
+}

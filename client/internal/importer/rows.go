@@ -1,0 +1,95 @@
+package importer
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+var errQuote = errors.New(`a quote is not closed, or is inside a cell: write it as "" and put " around the cell`)
+
+// rowReader splits CSV or TSV into cells. Unlike encoding/csv it keeps a CRLF within a cell, and can accept the bare
+// quotes of TSV without also accepting a quote that is never closed.
+type rowReader struct {
+	in        *bufio.Reader
+	separator string
+	trim      bool // remove spaces before a cell
+
+	lines        int  // read so far
+	size         int  // of the current row
+	quoted, bare bool // some cell was in quotes; some cell had a bare quote
+}
+
+// read returns the next row, or io.EOF.
+func (r *rowReader) read() (cells []string, err error) {
+	r.size = 0
+	text, err := r.readLine()
+	for more := true; more && err == nil; text, more = strings.CutPrefix(text, r.separator) {
+		var cell string
+		cell, text, err = r.cell(text)
+		cells = append(cells, cell)
+	}
+	return cells, err
+}
+
+func (r *rowReader) readLine() (string, error) {
+	var line []byte
+	for r.lines++; ; {
+		part, err := r.in.ReadSlice('\n')
+		line, r.size = append(line, part...), r.size+len(part)
+		switch {
+		case r.size > maxObject:
+			return "", fmt.Errorf("a row is at most %d MiB long", maxObject>>20)
+		case errors.Is(err, io.EOF) && len(line) > 0:
+			return string(line), nil
+		case !errors.Is(err, bufio.ErrBufferFull):
+			return string(line), err
+		}
+	}
+}
+
+// cell returns the cell at the start of text, and what follows it.
+func (r *rowReader) cell(text string) (cell, rest string, err error) {
+	if r.trim {
+		text = strings.TrimLeft(text, " \t")
+	}
+	if start := r.lines; strings.HasPrefix(text, `"`) {
+		if cell, rest, err = r.quotedCell(text[1:]); err == nil || r.lines > start {
+			r.quoted = true
+			return cell, rest, err
+		}
+	}
+	cell, _, _ = strings.Cut(trimLineEnd(text), r.separator)
+	if r.bare = r.bare || strings.Contains(cell, `"`); r.bare && r.separator != "\t" {
+		return "", "", errQuote
+	}
+	return cell, text[len(cell):], nil
+}
+
+// quotedCell is cell for the text after an opening quote. It reads more lines as needed.
+func (r *rowReader) quotedCell(text string) (_, rest string, err error) {
+	var cell strings.Builder
+	for err == nil {
+		part, after, found := strings.Cut(text, `"`)
+		cell.WriteString(part)
+		switch {
+		case !found:
+			text, err = r.readLine()
+		case strings.HasPrefix(after, `"`):
+			cell.WriteByte('"')
+			text = after[1:]
+		case strings.HasPrefix(after, r.separator), trimLineEnd(after) == "":
+			return cell.String(), after, nil
+		default:
+			err = errQuote
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		err = errQuote
+	}
+	return "", "", err
+}
+
+func trimLineEnd(line string) string { return strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r") }

@@ -1,0 +1,150 @@
+package textfile
+
+import (
+	"encoding/json"
+	"errors"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+var errTwoAssignments = errors.New("the line sets several variables: write one per line, or quote the whole value")
+
+// valueParser parses the values of a .env file.
+type valueParser struct {
+	hashInValue, escape, windowsPath, assignments, nextAssignment, apostrophes *regexp.Regexp
+}
+
+func newValueParser() *valueParser {
+	return &valueParser{
+		hashInValue:    regexp.MustCompile(`^\s+#[\pL\d]|^[^#]*\pL\s+#\d+\s*$`), // "COLOR = #fff", "TITLE=Room #5"
+		escape:         regexp.MustCompile(`\\([ :=#!'"$&;]|u[[:xdigit:]]{4}|$)`),
+		windowsPath:    regexp.MustCompile(`^([A-Za-z]:|\\|\.\.?|%\w+%)\\`),
+		assignments:    regexp.MustCompile(`^[^\s=]+\s+[A-Z_][A-Z\d_]*=|;\s*export\s`),
+		nextAssignment: regexp.MustCompile(`\s\w+=`),
+		apostrophes:    regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`),
+	}
+}
+
+// parse parses the text after "NAME=". It returns the value and the lines that follow it. shell is true after a keyword
+// such as export.
+func (p *valueParser) parse(text string, shell bool) (value, rest string, err error) {
+	trimmed := strings.TrimLeft(text, " \t")
+	switch first, _ := utf8.DecodeRuneInString(trimmed); {
+	case first == '"', first == '\'', strings.HasPrefix(trimmed, "$'"):
+		return p.quoted(trimmed)
+	case first == '`':
+		return "", "", errors.New("backticks may be quotes or a command: put the value in single or double quotes")
+	case Meant(first) != "":
+		return "", "", errors.New(Meant(first))
+	}
+	line, rest, _ := strings.Cut(text, "\n")
+	value = line
+	if at := strings.Index(strings.ReplaceAll(line, "\t", " "), " #"); at >= 0 {
+		value = line[:at]
+	}
+	switch value = strings.TrimSpace(value); {
+	case p.hashInValue.MatchString(line):
+		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
+	case json.Valid([]byte(value)):
+	case p.escape.MatchString(value) && !p.windowsPath.MatchString(value):
+		err = ErrBackslash
+	case p.assignments.MatchString(value), shell && p.nextAssignment.MatchString(value):
+		err = errTwoAssignments
+	case shell && (strings.Count(value, `"`) > 1 || strings.Count(value, "'") > 1):
+		err = errors.New("only part of the value is in quotes: quote all of it")
+	}
+	return value, rest, err
+}
+
+// quoted is parse for a text that begins with a quote. It takes the first reading under which the value ends its line.
+func (p *valueParser) quoted(text string) (value, rest string, err error) {
+	value, after, err := shellWord(text)
+	if rest, ok := endOfLine(after); err == nil && ok {
+		return value, rest, nil
+	}
+	if body, after, closed := cutQuoted(text, true); closed && text[0] == '\'' { // as python-dotenv writes it
+		if rest, ok := endOfLine(after); ok {
+			return strings.NewReplacer(`\'`, "'", `\\`, `\`).Replace(body), rest, nil
+		}
+	}
+	line, rest, _ := strings.Cut(text, "\n")
+	tail, _, _ := strings.Cut(after, "\n")
+	switch line = strings.TrimSpace(line); {
+	case err != nil:
+		return "", "", err
+	case len(line) > 2 && line[len(line)-1] == line[0] && strings.Contains("{[", line[1:2]) &&
+		json.Valid([]byte(line[1:len(line)-1])), p.apostrophes.MatchString(line): // "{"a":1}" or 'it's'
+		return line[1 : len(line)-1], rest, nil
+	case p.nextAssignment.MatchString(tail):
+		return "", "", errTwoAssignments
+	}
+	return "", "", errors.New("the quote is not closed, or text follows it")
+}
+
+// endOfLine returns the lines after the first, and whether that one is blank or a comment.
+func endOfLine(text string) (rest string, ok bool) {
+	line, rest, _ := strings.Cut(text, "\n")
+	line = strings.TrimSpace(line)
+	return rest, line == "" || line[0] == '#'
+}
+
+// shellWord joins the adjacent quoted parts at the start of text. It stops between two parts with the same quote,
+// because other formats write a literal quote in that way.
+func shellWord(text string) (value, after string, err error) {
+	var word strings.Builder
+	for last := byte(0); text != "" && err == nil; {
+		first, part, closed := text[0], "", true
+		switch {
+		case strings.HasPrefix(text, `\'`), strings.HasPrefix(text, `\!`):
+			part, text = text[1:2], text[2:]
+		case strings.HasPrefix(text, "$'"):
+			part, text, closed = cutQuoted(text[1:], true)
+			part, err = unescapeC(part)
+		case first == '\'' && last != first:
+			part, text, closed = cutQuoted(text, false)
+		case first == '"' && last != first:
+			part, text, closed = cutQuoted(text, true)
+			part = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t", `\"`, `"`, `\\`, `\`, `\$`, "$", "\\`", "`",
+				"\\\n", "").Replace(part)
+		default:
+			return word.String(), text, nil
+		}
+		if !closed {
+			return "", "", ErrOpenQuote
+		}
+		word.WriteString(part)
+		last = first
+	}
+	return word.String(), text, err
+}
+
+// cutQuoted splits text at the quote that closes its first byte. With escapes, it skips the byte after a backslash.
+func cutQuoted(text string, escapes bool) (body, after string, closed bool) {
+	for i := 1; i < len(text); i++ {
+		if text[i] == text[0] {
+			return text[1:i], text[i+1:], true
+		} else if escapes && text[i] == '\\' {
+			i++
+		}
+	}
+	return "", "", false
+}
+
+// unescapeC decodes the body of $'…', in which bash writes values that have control characters.
+func unescapeC(text string) (string, error) {
+	var value []byte
+	for text = strings.NewReplacer(`\\`, `\\`, `\"`, `"`, `\e`, "\x1b", `\E`, "\x1b").Replace(text); text != ""; {
+		r, multibyte, rest, err := strconv.UnquoteChar(text, '\'')
+		switch text = rest; {
+		case err != nil:
+			return "", errors.New("$'…' has an escape that is not supported: write the character itself")
+		case multibyte:
+			value = utf8.AppendRune(value, r)
+		default:
+			value = append(value, byte(r))
+		}
+	}
+	return string(value), nil
+}
