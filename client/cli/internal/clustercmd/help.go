@@ -74,11 +74,13 @@ order. Its stdin is the value of a put, of any size. Its environment has:
   DHT_KEY64     the key in base64
   DHT_VERSION   the version
 
-If CMD fails, the watch stops with its exit status.`
+Use --on to select events. Without it, CMD runs for all of them, and its stdin
+is empty for all but put. If CMD fails, the watch stops with its exit status.`
 
 const watchExample = `  dht watch user/
   dht watch config/ --current --values
-  dht watch config/ --current --exec ./on-change.sh
+  dht watch config/app --current --on put --exec 'cat > app.conf'
+  dht watch config/ --current --on put,delete,expire --exec ./on-change.sh
   dht watch user/ --values
   dht watch config/ --json | jq -r --unbuffered .key`
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ func Watch(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var values, current bool
 	var command string
+	var on []string
 	cmd := &cobra.Command{
 		Use:               "watch [PREFIX]",
 		Short:             "Print changes to keys as they happen",
@@ -43,20 +45,54 @@ func Watch(a *app.App) *cobra.Command {
 			case values:
 				o.Values = maxWatchedValue
 			}
-			return limit.run(cmd, func(ctx context.Context) error { return runWatch(ctx, a, o, command) })
+			if cmd.Flags().Changed("on") {
+				if err := checkWatchEvents(on, current); err != nil {
+					return err
+				}
+			} else if command != "" {
+				a.Notef("warning: the command also runs for deletes and markers, with empty input; " +
+					"add --on put to run it only for values")
+			}
+			return limit.run(cmd, func(ctx context.Context) error { return runWatch(ctx, a, o, command, on) })
 		},
 	}
 	limit.register(cmd)
 	cmd.Flags().BoolVar(&values, "values", false, "include the value of each put")
 	cmd.Flags().BoolVar(&current, "current", false, "begin with the existing keys, and catch up after missed changes")
 	cmd.Flags().StringVar(&command, "exec", "", "run the shell command `CMD` for each change instead of printing it")
+	cmd.Flags().StringSliceVar(&on, "on", nil, "handle only these `EVENTS`, such as put or put,delete,expire")
+	_ = cmd.RegisterFlagCompletionFunc("on", cobra.FixedCompletions(watchEvents(true), cobra.ShellCompDirectiveNoFileComp))
 	return cmd
+}
+
+// watchEvents returns the events that --on accepts.
+func watchEvents(current bool) []string {
+	all := []string{"put", "delete", "expire", "lost"}
+	if current {
+		all = append(all, "current", "behind")
+	}
+	return all
+}
+
+func checkWatchEvents(on []string, current bool) error {
+	if len(on) == 0 {
+		return fmt.Errorf("%w--on needs an event, such as put", app.ErrUsage)
+	}
+	for _, name := range on {
+		switch all := watchEvents(true); {
+		case !slices.Contains(all, name):
+			return fmt.Errorf("%w--on %q: the events are %s", app.ErrUsage, name, strings.Join(all, ", "))
+		case !slices.Contains(watchEvents(current), name):
+			return fmt.Errorf("%w--on %s needs --current", app.ErrUsage, name)
+		}
+	}
+	return nil
 }
 
 // maxWatchedValue is the size limit for values that --values shows.
 const maxWatchedValue = 64 << 10
 
-func runWatch(ctx context.Context, a *app.App, o client.WatchOptions, command string) error {
+func runWatch(ctx context.Context, a *app.App, o client.WatchOptions, command string, on []string) error {
 	_, options, err := busOptions(a, "watch", "")
 	if err != nil {
 		return err
@@ -73,6 +109,9 @@ func runWatch(ctx context.Context, a *app.App, o client.WatchOptions, command st
 	var out watchOutput = changePrinter{app: a}
 	if command != "" {
 		out = handler{app: a, client: c, command: command}
+	}
+	if len(on) > 0 {
+		out = eventFilter{app: a, on: on, next: out}
 	}
 	var dropped int64
 	for change, err := range changes {
@@ -94,6 +133,31 @@ func runWatch(ctx context.Context, a *app.App, o client.WatchOptions, command st
 type watchOutput interface {
 	change(context.Context, client.Change) error
 	lost(context.Context, *client.LostError) error
+}
+
+// eventFilter passes on the events that --on selects. It still notes on stderr that changes may have been missed.
+type eventFilter struct {
+	app  *app.App
+	on   []string
+	next watchOutput
+}
+
+func (f eventFilter) change(ctx context.Context, c client.Change) error {
+	if slices.Contains(f.on, string(c.Type)) {
+		return f.next.change(ctx, c)
+	}
+	if c.Type == events.EventBehind {
+		f.app.Notef("behind: %s", term.Visible(c.Why))
+	}
+	return nil
+}
+
+func (f eventFilter) lost(ctx context.Context, lost *client.LostError) error {
+	if slices.Contains(f.on, string(events.EventLost)) {
+		return f.next.lost(ctx, lost)
+	}
+	f.app.Notef("%s", term.Visible(lost.Error()))
+	return nil
 }
 
 // changePrinter prints a line for each change and loss.
