@@ -19,7 +19,7 @@ import (
 // TestConnectTCP_Authentication: a busy node is no reason to look for another password.
 func TestConnectTCP_Authentication(t *testing.T) {
 	for says, want := range map[string]error{
-		"-WRONGPASS invalid username-password pair": events.ErrRefused,
+		"-WRONGPASS invalid username-password pair": events.ErrPermission,
 		"-TRYAGAIN too many clients are logging in": events.ErrBusy,
 		"-TRYAGAIN the node has just started":       events.ErrBusy,
 	} {

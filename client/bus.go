@@ -368,7 +368,7 @@ type denial struct {
 	reconnects uint64 // the reconnect count at the time; a later connection may have more rights
 }
 
-// permissionError translates a NATS permission violation to [events.ErrRefused]. For other errors it returns nil.
+// permissionError translates a NATS permission violation to [events.ErrPermission]. For other errors it returns nil.
 func permissionError(err error) (v events.Violation, refusal error) {
 	if err == nil || !errors.Is(err, nats.ErrPermissionViolation) {
 		return v, nil
@@ -376,10 +376,10 @@ func permissionError(err error) (v events.Violation, refusal error) {
 	v = events.ReadViolation(err.Error())
 	op := events.Op(v.Subject[strings.LastIndexByte(v.Subject, '.')+1:])
 	if role := access.Needs(op); !v.Subscribe && role != access.Node {
-		return v, fmt.Errorf("%w: %s requires %s: the NATS server does not let you %s", events.ErrRefused, op,
+		return v, fmt.Errorf("%w: %s requires %s: the NATS server does not let you %s", events.ErrPermission, op,
 			role.WithArticle(), v)
 	}
-	return v, fmt.Errorf("%w: the NATS server does not let you %s", events.ErrRefused, v)
+	return v, fmt.Errorf("%w: the NATS server does not let you %s", events.ErrPermission, v)
 }
 
 // onError ends the calls that the NATS server has forbidden. The server reports that only through this handler, so

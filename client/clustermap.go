@@ -268,12 +268,7 @@ func (c *Client) syncExpiryClock(d *discovery) {
 // returns the Unix epoch, so that nothing counts as expired and the next request reports the failure.
 func (c *Client) expiryNow(ctx context.Context) time.Time {
 	_, _ = c.currentMap(ctx)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.expiryClock == nil {
-		return time.UnixMilli(0)
-	}
-	return c.expiryClock.Now()
+	return time.UnixMilli(c.expiryMillis())
 }
 
 // subjectHint names the client's subjects for an error message, unless they are the default ones.

@@ -21,7 +21,8 @@ func conditions(t *testing.T, cl *client.Client) {
 	}
 	unmet := func(what string, r client.Result, err error, before events.Version) {
 		t.Helper()
-		if !errors.Is(err, events.ErrRefused) || r.Status != events.StatusUnchanged || r.Before != before {
+		if !errors.Is(err, events.ErrRefused) || !errors.Is(err, events.ErrConditionFailed) || errors.Is(err, events.ErrPermission) ||
+			r.Status != events.StatusUnchanged || r.Before != before {
 			t.Errorf("%s: %v, %+v; before should be %v", what, err, r, before)
 		}
 	}

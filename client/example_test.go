@@ -108,14 +108,14 @@ func ExampleClient_Update() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if _, err = c.Create(ctx, key, []byte("mac")); errors.Is(err, events.ErrRefused) {
+	if _, err = c.Create(ctx, key, []byte("mac")); errors.Is(err, events.ErrConditionFailed) {
 		fmt.Println("it is there already")
 	}
 	if _, err = c.Update(ctx, key, []byte("android"), created.Version); err != nil {
 		log.Fatal(err)
 	}
 	stale, err := c.Update(ctx, key, []byte("mac"), created.Version)
-	if errors.Is(err, events.ErrRefused) {
+	if errors.Is(err, events.ErrConditionFailed) {
 		fmt.Println("somebody else was faster:", stale.Before != created.Version)
 	}
 	// Output:

@@ -51,7 +51,7 @@ func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *opti
 	if needsRecovery(err) {
 		result, err = c.recoverFrom(ctx, op, r, o, Each{result, err})
 	}
-	c.mirrors.applyWrite(op, &r, &result)
+	c.mirrors.applyWrite(op, &r, o, &result)
 	return result, err
 }
 
@@ -193,15 +193,15 @@ func (r Result) answer(m *placement.Map) events.Answer {
 }
 
 // Create stores value under key only if the key does not exist. Otherwise it changes nothing and returns
-// [events.ErrRefused], with the status [events.StatusUnchanged] and the current version in [Result.Before]. It is
-// shorthand for [Client.Put] with [IfAbsent].
+// [events.ErrConditionFailed], with the status [events.StatusUnchanged] and the current version in [Result.Before]. It
+// is shorthand for [Client.Put] with [IfAbsent].
 func (c *Client) Create(ctx context.Context, key, value []byte, opts ...Option) (Result, error) {
 	return c.Put(ctx, key, value, append(opts[:len(opts):len(opts)], IfAbsent())...)
 }
 
 // Update stores value under key only if the current value has the given version, as returned by an earlier get or
-// write. Otherwise it changes nothing and returns [events.ErrRefused], with the status [events.StatusUnchanged] and
-// the current version in [Result.Before], which is zero if the key does not exist. It is shorthand for [Client.Put]
+// write. Otherwise it changes nothing and returns [events.ErrConditionFailed], with the status [events.StatusUnchanged]
+// and the current version in [Result.Before], which is zero if the key does not exist. It is shorthand for [Client.Put]
 // with [IfVersion].
 func (c *Client) Update(ctx context.Context, key, value []byte, version events.Version,
 	opts ...Option) (Result, error) {
@@ -229,9 +229,9 @@ func (c *Client) Add(ctx context.Context, key []byte, n int64, opts ...Option) (
 // IfAbsent makes a write conditional on the key not existing. A delete with this condition never changes anything.
 //
 // With this and the other conditions, the check and the write are atomic at any number of copies. If the condition
-// does not hold, the error is [events.ErrRefused], the status is [events.StatusUnchanged], and [Result.Before] is the
-// current version. With copies = "every-match", a conditional write to a key with several owners is refused too, with
-// the status [events.StatusError].
+// does not hold, the error is [events.ErrConditionFailed], the status is [events.StatusUnchanged], and [Result.Before]
+// is the current version. With copies = "every-match", a conditional write to a key with several owners is refused too,
+// with the status [events.StatusError].
 func IfAbsent() Option { return func(o *options) { o.condition = events.IfAbsent } }
 
 // IfPresent makes a write conditional on the key existing. See [IfAbsent] for how conditions fail.
@@ -266,9 +266,9 @@ func (o options) conditionFailed(s events.Status) bool {
 func conditionError(r Result) (Result, error) {
 	r.Status = events.StatusUnchanged
 	if r.Before.IsZero() {
-		return r, fmt.Errorf("%w: the key does not exist", events.ErrRefused)
+		return r, fmt.Errorf("%w: the key does not exist", events.ErrConditionFailed)
 	}
-	return r, fmt.Errorf("%w: the current version is %s", events.ErrRefused, r.Before)
+	return r, fmt.Errorf("%w: the current version is %s", events.ErrConditionFailed, r.Before)
 }
 
 // Each is the outcome for one key of [Client.PutMany], [Client.GetMany] or [Client.DeleteMany].
@@ -316,8 +316,9 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 		end := min(begin+batchSize, len(reqs))
 		c.doBatch(ctx, op, reqs[begin:end], results[begin:end], c.optionsOf(opts))
 	}
+	o := c.optionsOf(opts)
 	for i := range reqs {
-		c.mirrors.applyWrite(op, &reqs[i], &results[i].Result)
+		c.mirrors.applyWrite(op, &reqs[i], &o, &results[i].Result)
 	}
 	return results
 }

@@ -2,12 +2,15 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"dht/events"
 )
@@ -16,13 +19,14 @@ import (
 //
 // A mirror has the writes of its own client as soon as they return, and those of others moments later. If it may have
 // missed a change, it says so within 5 s (30 s for a key on a leaf), keeps serving what it has, and catches up as soon
-// as it can. Keys change one at a time, so a reader may see part of a transaction.
+// as it can. Keys change one at a time, so a reader may see part of a transaction. A key disappears at its expiry
+// time, even while the cluster is out of reach.
 type Mirror struct {
 	view  *view
 	watch *watch
 }
 
-// Mirror loads the keys with prefix, and keeps them up to date until ctx is done or the client is closed. It fails
+// Mirror loads the keys with prefix, and updates them until ctx is done or the mirror or client is closed. It fails
 // like [Client.WatchWith], with [events.ErrOwnerOffline] if too few nodes are up to load all keys, and with
 // [events.ErrTooLarge] beyond four million keys or 1 GiB of values.
 func (c *Client) Mirror(ctx context.Context, prefix []byte) (*Mirror, error) {
@@ -36,6 +40,7 @@ func (c *Client) Mirror(ctx context.Context, prefix []byte) (*Mirror, error) {
 	for {
 		changed, state, why := v.observe()
 		if state == current {
+			w.spawn(c, func() { c.keepExpiryClock(w.ctx) })
 			return &Mirror{v, w}, nil
 		}
 		if state == behind {
@@ -59,22 +64,68 @@ func (v *view) observe() (changed <-chan struct{}, state viewState, why error) {
 	return v.changed, v.state, v.why
 }
 
+// expirySyncInterval is how often a mirror corrects the drift of the client's expiry clock.
+const expirySyncInterval = 5 * time.Minute
+
+// keepExpiryClock sets the client's expiry clock from the nodes' periodically, until ctx is done.
+func (c *Client) keepExpiryClock(ctx context.Context) {
+	for sleep(ctx, expirySyncInterval) {
+		if d := c.newDiscovery(); c.discover(ctx, d, c.timeout, d.agreed) == nil {
+			c.syncExpiryClock(d)
+		}
+	}
+}
+
+// expiryMillis is like [Client.expiryNow] in Unix milliseconds, but sends no request.
+func (c *Client) expiryMillis() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.expiryClock == nil {
+		return 0
+	}
+	return c.expiryClock.Now().UnixMilli()
+}
+
+// Close stops the mirror and waits for its goroutines. The mirror keeps its contents, and [Mirror.Err] returns
+// [context.Canceled] unless it had stopped before. Close is idempotent, and always returns nil.
+func (m *Mirror) Close() error {
+	m.watch.stop(context.Canceled)
+	m.view.client.mirrors.remove(m.view)
+	m.watch.running.Wait()
+	return nil
+}
+
 // Get returns the value of key, which includes the prefix, and whether it exists. The caller must not modify the value.
 func (m *Mirror) Get(key []byte) (value []byte, ok bool) {
+	e, ok := m.lookup(key)
+	return e.value, ok
+}
+
+// Item is like [Mirror.Get], and also returns the value's expiry time and its version, which [IfVersion] accepts.
+func (m *Mirror) Item(key []byte) (item Item, ok bool) {
+	e, ok := m.lookup(key)
+	return Item{Key: key, Value: e.value, Version: e.version, Expires: e.expires}, ok
+}
+
+func (m *Mirror) lookup(key []byte) (entry, bool) {
 	m.view.mu.RLock()
-	defer m.view.mu.RUnlock()
 	e, known := m.view.entries[string(key)]
-	return e.value, known && !e.deleted
+	m.view.mu.RUnlock()
+	if !known || e.deleted || e.expires != 0 && e.expires <= m.view.client.expiryMillis() {
+		return entry{}, false
+	}
+	return e, true
 }
 
 // All yields the keys and values as they were when the iteration began, in byte order. The caller must not modify the
 // values.
 func (m *Mirror) All() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
+		now := m.view.client.expiryMillis()
 		m.view.mu.RLock()
 		items := make([]Item, 0, len(m.view.entries))
 		for key, e := range m.view.entries {
-			if !e.deleted {
+			if !e.deleted && (e.expires == 0 || e.expires > now) {
 				items = append(items, Item{Key: []byte(key), Value: e.value})
 			}
 		}
@@ -89,10 +140,41 @@ func (m *Mirror) All() iter.Seq2[[]byte, []byte] {
 }
 
 // Current reports whether the mirror is up to date, apart from changes that are on their way.
-func (m *Mirror) Current() bool {
+func (m *Mirror) Current() bool { return m.Behind() == nil }
+
+var errFeedSilent = errors.New("the nodes have not reported their changes in time")
+
+// Behind returns nil if the mirror is current, and otherwise why it is not, such as the nodes that it cannot reach.
+// Once the mirror has stopped, that is [Mirror.Err].
+func (m *Mirror) Behind() error {
 	m.view.mu.RLock()
 	defer m.view.mu.RUnlock()
-	return m.view.state == current && m.watch.feed.Complete() && m.watch.ctx.Err() == nil
+	switch {
+	case m.watch.ctx.Err() != nil:
+		return m.Err()
+	case m.view.state != current:
+		return m.view.why
+	case !m.watch.feed.Complete():
+		return errFeedSilent
+	}
+	return nil
+}
+
+// nextExpiry returns a channel that receives when the next key expires, or nil if none will.
+func (m *Mirror) nextExpiry() <-chan time.Time {
+	now, next := m.view.client.expiryMillis(), int64(0)
+	m.view.mu.RLock()
+	defer m.view.mu.RUnlock()
+	for _, e := range m.view.entries {
+		if !e.deleted && e.expires > now {
+			next = min(cmp.Or(next, e.expires), e.expires)
+		}
+	}
+	if next == 0 {
+		return nil
+	}
+	const maxWait = 24 * time.Hour // a distant time would overflow
+	return time.After(time.Duration(min(next-now, maxWait.Milliseconds())) * time.Millisecond)
 }
 
 // Updates yields [Mirror.Current] at once, and again whenever a key or that state has changed. Changes that happen
@@ -100,12 +182,17 @@ func (m *Mirror) Current() bool {
 func (m *Mirror) Updates(ctx context.Context) iter.Seq[bool] {
 	return func(yield func(current bool) bool) {
 		for {
-			changed, _, _ := m.view.observe()
+			changed, state, _ := m.view.observe()
+			var expired <-chan time.Time
+			if state == behind { // otherwise the feed reports expiries
+				expired = m.nextExpiry()
+			}
 			if ctx.Err() != nil || m.Err() != nil || !yield(m.Current()) {
 				return
 			}
 			select {
 			case <-changed:
+			case <-expired:
 			case <-ctx.Done():
 			case <-m.watch.ctx.Done():
 			}
@@ -141,7 +228,7 @@ func (all *mirrors) remove(v *view) {
 }
 
 // applyWrite shows the result of a request in the mirrors, if it was a successful write.
-func (all *mirrors) applyWrite(op events.Op, r *events.Request, result *Result) {
+func (all *mirrors) applyWrite(op events.Op, r *events.Request, o *options, result *Result) {
 	views := all.views.Load()
 	if views == nil || !op.Writes() || result.Version.IsZero() {
 		return
@@ -160,6 +247,14 @@ func (all *mirrors) applyWrite(op events.Op, r *events.Request, result *Result) 
 	}
 	for _, v := range *views {
 		if bytes.HasPrefix(r.Key, v.o.Prefix) {
+			switch {
+			case r.Update == events.UpdateAdd || result.Expires != 0:
+				c.Expires = result.Expires
+			case o.ttl > 0: // an estimate, until the feed reports the write
+				c.Expires = v.client.expiryMillis() + o.ttl.Milliseconds()
+			default:
+				c.Expires = cmp.Or(o.expires, r.Expires)
+			}
 			v.update(c)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -397,4 +398,55 @@ func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
 	check()
 	c.delete(cl, "l")
 	wantChanges(t, early(events.EventDelete))
+}
+
+func TestMirror_ExpiresKeysWhileBehind(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterOn(t, one(), standalone(t).URL())
+	cl := c.client()
+	c.put(cl, "loaded", "1", client.TTL(2*time.Second))
+	m, err := cl.Mirror(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.put(cl, "written", "1", client.TTL(2*time.Second))
+	c.close("linux")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for current := range m.Updates(ctx) {
+		if _, ok := m.Get([]byte("written")); !ok && !current {
+			break
+		}
+	}
+	for key := range m.All() {
+		t.Errorf("%s has not expired", key)
+	}
+	if why := fmt.Sprint(m.Behind()); ctx.Err() != nil || !strings.Contains(why, "linux") {
+		t.Errorf("it is behind because %s; waiting: %v", why, ctx.Err())
+	}
+}
+
+func TestMirror_ItemAndClose(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, one())
+	cl, key := c.client(), []byte("k")
+	m, err := cl.Mirror(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.put(cl, "k", "1", client.TTL(time.Hour))
+	item, ok := m.Item(key)
+	if !ok || item.Expires == 0 || m.Behind() != nil {
+		t.Errorf("the mirror has %+v, %v, and is behind: %v", item, ok, m.Behind())
+	}
+	if err := errors.Join(m.Close(), m.Close()); err != nil || !errors.Is(m.Behind(), context.Canceled) {
+		t.Errorf("Close returns %v, and the mirror is behind: %v", err, m.Behind())
+	}
+	c.put(cl, "k", "2", client.IfVersion(item.Version))
+	if value, _ := m.Get(key); string(value) != "1" {
+		t.Errorf("after Close it has %q", value)
+	}
 }

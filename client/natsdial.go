@@ -121,7 +121,7 @@ func dialError(servers string, err error) error {
 		return nil
 	case isAuthError(err):
 		return fmt.Errorf("%w: the NATS server (%s) rejected the login: check NATS_USER and NATS_PASSWORD, "+
-			"NATS_CREDS, or the file login beside the cluster file", events.ErrRefused, Addresses(servers))
+			"NATS_CREDS, or the file login beside the cluster file", events.ErrPermission, Addresses(servers))
 	}
 	return fmt.Errorf("%w from any NATS server (%s): %w", events.ErrUnreachable, Addresses(servers), withoutURL(err))
 }

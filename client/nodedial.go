@@ -143,7 +143,7 @@ func (c *loginConn) readLoginReply() error {
 	case busy:
 		c.rejection = fmt.Errorf("%w: the node cannot accept the login now: %q", events.ErrBusy, bytes.TrimSpace(reason))
 	case line[0] == '-':
-		c.rejection = fmt.Errorf("%w: the node rejected the login of %s", events.ErrRefused, c.user)
+		c.rejection = fmt.Errorf("%w: the node rejected the login of %s", events.ErrPermission, c.user)
 	}
 	return c.rejection
 }

@@ -113,7 +113,7 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 			defer conn.Close()
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			if err := tt.do(ctx, c, conn); !errors.Is(err, events.ErrRefused) || !strings.Contains(err.Error(), tt.want) {
+			if err := tt.do(ctx, c, conn); !errors.Is(err, events.ErrPermission) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("it ends with %v, want a refusal to %s", err, tt.want)
 			}
 			if ctx.Err() != nil {
@@ -126,14 +126,14 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 func TestDial_WrongPasswordIsRefused(t *testing.T) {
 	o := guarded(t, nil)
 	o.NATS = []nats.Option{nats.UserInfo("me", "hunter2")}
-	if conn, err := client.Dial(o); !errors.Is(err, events.ErrRefused) || strings.Contains(err.Error(), "hunter2") {
+	if conn, err := client.Dial(o); !errors.Is(err, events.ErrPermission) || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("dial: %v, %v", conn, err)
 	}
 	for port := range 9 { // nobody listens there
 		o.Servers = append(o.Servers, fmt.Sprintf("nats://127.0.0.1:%d", port+1))
 	}
 	for range 5 {
-		if conn, err := client.Dial(o); !errors.Is(err, events.ErrRefused) {
+		if conn, err := client.Dial(o); !errors.Is(err, events.ErrPermission) {
 			t.Errorf("beside servers that are down: %v, %v", conn, err)
 		}
 	}
@@ -153,7 +153,7 @@ func TestClient_RefusalOverASlowLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := c.Map(t.Context()); !errors.Is(err, events.ErrRefused) {
+	if _, err := c.Map(t.Context()); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("it ends with %v, want a refusal", err)
 	}
 }

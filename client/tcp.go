@@ -183,7 +183,7 @@ func parseRefusal(text string) error {
 	case events.ErrOwnerOffline.RESPWord():
 		return fmt.Errorf("%w: %s", events.ErrOwnerOffline, why)
 	case "NOAUTH":
-		return fmt.Errorf("%w: log in with a user and a password", events.ErrRefused)
+		return fmt.Errorf("%w: log in with a user and a password", events.ErrPermission)
 	}
 	return fmt.Errorf("%w: unexpected reply %q", events.ErrInternal, text)
 }

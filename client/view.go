@@ -48,6 +48,7 @@ type view struct {
 type entry struct {
 	version events.Version
 	value   []byte // only in a mirror
+	expires int64  // Unix milliseconds on the expiry clock; 0 means never
 	round   uint32 // in which the entry was last changed or confirmed
 	deleted bool
 }
@@ -69,7 +70,7 @@ func newView(c *Client, o WatchOptions, q *watchQueue) *view {
 func (c *Client) follow(ctx context.Context, v *view) (*watch, error) {
 	w, err := c.subscribe(ctx, v.o, feed.Handler{Change: v.receive, Behind: v.lose, Lacks: v.lacks})
 	if err == nil {
-		c.spawn(func() { w.stop(v.run(w.ctx)) }) // if the client is closed, so is the watch
+		w.spawn(c, func() { w.stop(v.run(w.ctx)) }) // if the client is closed, so is the watch
 	}
 	return w, err
 }
@@ -96,6 +97,10 @@ func (v *view) update(c Change) {
 	defer v.mu.Unlock()
 	switch e := v.entries[string(c.Key)]; {
 	case !e.isNewer(c.Version, c.Type != events.EventPut):
+		if c.Version == e.version && c.Expires != e.expires && !c.ID.IsZero() { // the client's own write has an estimate
+			e.expires = c.Expires
+			v.entries[string(c.Key)] = e
+		}
 		// After a restore this may be news, which the comparison has read too early.
 		v.stale = v.stale || v.comparing && e.round != v.round && c.Version != e.version
 	case lacksValue(&c, v.o.Values) && len(v.missing) < maxQueuedChanges:
@@ -114,7 +119,7 @@ func (v *view) set(c Change) bool {
 	if visible && v.queue != nil && !v.queue.combine(c) {
 		return false
 	}
-	e := entry{version: c.Version, round: v.round, deleted: deleted}
+	e := entry{version: c.Version, expires: c.Expires, round: v.round, deleted: deleted}
 	if v.queue == nil && !deleted {
 		e.value = append([]byte{}, c.Value...) // c.Value is part of a larger message
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 	"time"
 
 	"dht/events"
@@ -77,10 +78,10 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // which it continues. If nodes that the prefix needs are out of reach, it yields one when they fall silent and another
 // when they are back.
 //
-// Any other error ends it: [events.ErrRefused] if the user has lost the right to watch, or [events.ErrUnreachable] if
-// the client is closed.
+// Any other error ends it: [events.ErrPermission] if the user has lost the right to watch, or
+// [events.ErrUnreachable] if the client is closed.
 //
-// WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrRefused] or
+// WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrPermission] or
 // the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
 	o.Prefix, o.Values = bytes.Clone(o.Prefix), max(0, min(o.Values, events.MaxValue))
@@ -136,14 +137,25 @@ func changeOf(c feed.Change) Change {
 
 // watch is a subscription to the change feed. Its context holds the reason why it has ended.
 type watch struct {
-	ctx  context.Context
-	stop context.CancelCauseFunc
-	feed *natsfeed.Subscription
+	ctx     context.Context
+	stop    context.CancelCauseFunc
+	feed    *natsfeed.Subscription
+	running sync.WaitGroup
+}
+
+// spawn is like [Client.spawn], and also counts the goroutine in w.running.
+func (w *watch) spawn(c *Client, f func()) bool {
+	w.running.Add(1)
+	ok := c.spawn(func() { defer w.running.Done(); f() })
+	if !ok {
+		w.running.Done()
+	}
+	return ok
 }
 
 var (
 	errClientClosed = fmt.Errorf("%w: the client was closed", events.ErrUnreachable)
-	errLoginRevoked = fmt.Errorf("%w: the NATS servers do not accept the login any more", events.ErrRefused)
+	errLoginRevoked = fmt.Errorf("%w: the NATS servers do not accept the login any more", events.ErrPermission)
 )
 
 // subscribe passes the changes that o selects to h, until ctx is done or the watch is stopped.
@@ -171,7 +183,7 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	}
 	w := &watch{feed: sub}
 	w.ctx, w.stop = context.WithCancelCause(ctx)
-	if !c.spawn(func() { w.stop(w.supervise(c, bus)); sub.Close() }) {
+	if !w.spawn(c, func() { w.stop(w.supervise(c, bus)); sub.Close() }) {
 		w.stop(errClientClosed)
 		sub.Close()
 		return nil, errClientClosed

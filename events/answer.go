@@ -30,7 +30,7 @@ type Answer struct {
 	To     string  // left: the node that coordinates
 	Next   bool    // accept: the request's Next is promised, too
 
-	Reason string   // not-stored: why this node is no owner
+	Reason string   // not-stored: why this node is no owner; refused: the [Refusal], if any
 	Owners []string // not-stored: who is; of a coordinator: who has stored it by now
 	// AlsoAsk are nodes that may know something newer, from an earlier map. get, update, delete: from an owner; keys:
 	// that may hold some.
@@ -68,7 +68,7 @@ func (a *Answer) Err() error {
 	if a.Code == "" {
 		return nil
 	}
-	return fmt.Errorf("%w: %s", a.Code, strings.TrimPrefix(a.Error, a.Code.Error()+": "))
+	return fmt.Errorf("%w: %s", a.Code.Because(a.Reason), strings.TrimPrefix(a.Error, a.Code.Error()+": "))
 }
 
 // Under is the version under which the record is stored that an owner has named: it says

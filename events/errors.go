@@ -10,7 +10,7 @@ type Code string
 
 const (
 	ErrNotFound     Code = "not-found"     // the owners said that nothing is there
-	ErrRefused      Code = "refused"       // no owner, or a condition did not hold
+	ErrRefused      Code = "refused"       // not allowed, or a condition did not hold; see [Refusal]
 	ErrSuperseded   Code = "superseded"    // a newer version stands
 	ErrOwnerOffline Code = "owner-offline" // a read whose owner is silent
 	ErrUnknown      Code = "unknown"       // a write whose owner is silent: it may have been applied
@@ -34,6 +34,30 @@ const (
 	ErrInterrupted  Code = "interrupted"   // the person at the terminal said so
 	ErrInternal     Code = "internal"      // a bug, or a condition without a word of its own
 )
+
+// Refusal is a reason for [ErrRefused]. It matches that with errors.Is, and has the same text and code.
+type Refusal string
+
+const (
+	// ErrConditionFailed reports that the condition of a write did not hold.
+	ErrConditionFailed Refusal = "condition"
+	// ErrPermission reports that the login was rejected, or that the user lacks a right. A request that a node of
+	// release 0.3.0 or earlier denies matches only [ErrRefused].
+	ErrPermission Refusal = "permission"
+)
+
+func (Refusal) Error() string { return ErrRefused.Error() }
+
+// Unwrap returns [ErrRefused].
+func (Refusal) Unwrap() error { return ErrRefused }
+
+// Because returns the error for c and the reason in an [Answer]: a [Refusal] if they name one, and otherwise c.
+func (c Code) Because(reason string) error {
+	if c == ErrRefused && reason != "" {
+		return Refusal(reason)
+	}
+	return c
+}
 
 // CodeOf is the condition behind err, [ErrInternal] when it has no word.
 func CodeOf(err error) Code {

@@ -7,6 +7,7 @@
 package nodes
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"sync"
@@ -348,6 +349,9 @@ func (n *snapshot) Refuse(err error) events.Answer {
 	code := events.CodeOf(err)
 	a := n.answer(code.Status())
 	a.Error, a.Code, a.Time = err.Error(), code, n.Clock.Now().UnixMilli()
+	if reason, ok := errors.AsType[events.Refusal](err); ok {
+		a.Reason = string(reason)
+	}
 	if code == events.ErrLate {
 		a.Clock = n.Cutoffs.Now()
 	}

@@ -346,9 +346,10 @@ func Refusal(a events.Answer) error {
 	}
 	code := cmp.Or(a.Status.Code(), a.Code, events.ErrInternal)
 	if a.Error != "" {
-		return fmt.Errorf("%w: %s reports: %s", code, a.Node, strings.TrimPrefix(a.Error, code.Error()+": "))
+		return fmt.Errorf("%w: %s reports: %s", code.Because(a.Reason), a.Node,
+			strings.TrimPrefix(a.Error, code.Error()+": "))
 	}
-	return fmt.Errorf("%w: reported by %s", code, a.Node)
+	return fmt.Errorf("%w: reported by %s", code.Because(a.Reason), a.Node)
 }
 
 func list(names []string) string { return strings.Join(names, " and ") }

@@ -71,17 +71,17 @@ func (r Role) WithArticle() string {
 	return "a " + string(r)
 }
 
-// May returns nil if the user may ask for op at all, else [events.ErrRefused] with what is missing.
+// May returns nil if the user may ask for op at all, else [events.ErrPermission] with what is missing.
 func (u *User) May(op events.Op) error {
 	switch {
 	case u == nil:
 		return nil
 	case !u.Role.may(op):
-		return fmt.Errorf("%w: %s is %s, and %s requires %s", events.ErrRefused, u.Name, u.Role.WithArticle(), op,
+		return fmt.Errorf("%w: %s is %s, and %s requires %s", events.ErrPermission, u.Name, u.Role.WithArticle(), op,
 			Needs(op).WithArticle())
 	case len(u.Keys) > 0 && (op == events.OpWatch || op == events.OpApply || op.Peer()):
 		return fmt.Errorf("%w: %s may use %s only, and %s requires access to all keys",
-			events.ErrRefused, u.Name, u.scope(), op)
+			events.ErrPermission, u.Name, u.scope(), op)
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (u *User) Require(role Role, what string) error {
 		return nil
 	}
 	return fmt.Errorf("%w: %s requires %s with access to all keys, which %s is not",
-		events.ErrRefused, what, role.WithArticle(),
+		events.ErrPermission, what, role.WithArticle(),
 		u.Name)
 }
 
@@ -126,7 +126,7 @@ func (u *User) MayUse(op events.Op, key []byte) error {
 		return err
 	}
 	if !u.Owns(key) {
-		return fmt.Errorf("%w: %s may use %s only, not %.64q", events.ErrRefused, u.Name, u.scope(), key)
+		return fmt.Errorf("%w: %s may use %s only, not %.64q", events.ErrPermission, u.Name, u.scope(), key)
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (u *User) MayList(prefix []byte) ([]byte, error) {
 		return []byte(within[0]), nil
 	}
 	return nil, fmt.Errorf("%w: %s may use %s only: list one of these prefixes at a time",
-		events.ErrRefused, u.Name, u.scope())
+		events.ErrPermission, u.Name, u.scope())
 }
 
 // MayCount returns nil if the user may know how many keys there are.
@@ -155,7 +155,7 @@ func (u *User) MayCount() error {
 	if err := u.May(events.OpKeys); err != nil || u.Owns(nil) {
 		return err
 	}
-	return fmt.Errorf("%w: %s may use %s only, and may not count all keys", events.ErrRefused, u.Name,
+	return fmt.Errorf("%w: %s may use %s only, and may not count all keys", events.ErrPermission, u.Name,
 		u.scope())
 }
 
@@ -186,7 +186,7 @@ func (u *User) Check(op events.Op, reqs []events.Request) error {
 		case op == events.OpKeys:
 			r.Prefix, err = u.MayList(r.Prefix)
 		case r.Update == events.UpdateStep || r.Raw: // both name other keys in their values
-			err = fmt.Errorf("%w: only nodes may send transactions and intents", events.ErrRefused)
+			err = fmt.Errorf("%w: only nodes may send transactions and intents", events.ErrPermission)
 		case len(r.Key) > 0:
 			err = u.MayUse(op, r.Key)
 		}

@@ -32,7 +32,7 @@ func TestUser_May(t *testing.T) {
 			switch err := (&access.User{Name: "bob", Role: role}).May(op); {
 			case err == nil:
 				may = append(may, string(op))
-			case !errors.Is(err, events.ErrRefused):
+			case !errors.Is(err, events.ErrPermission):
 				t.Errorf("%s is refused %s by %v", role, op, err)
 			}
 		}
@@ -59,7 +59,7 @@ func TestUser_OwnKeys(t *testing.T) {
 		}
 	}
 	rename := []events.Request{{Key: []byte("alice/x"), Other: []byte("bob/x")}}
-	if err := alice.Check(events.OpUpdate, rename); !errors.Is(err, events.ErrRefused) {
+	if err := alice.Check(events.OpUpdate, rename); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("a rename into another's keys: %v", err)
 	}
 	for prefix, want := range map[string]string{"alice/x": "alice/x", "al": "alice/", "team/b": "team/b/", "": "",
@@ -72,7 +72,7 @@ func TestUser_OwnKeys(t *testing.T) {
 	}
 	for _, op := range []events.Op{events.OpWatch, events.OpApply, events.OpRecords} {
 		admin := &access.User{Name: "eve", Role: access.Node, Keys: []string{"eve/"}}
-		if err := admin.May(op); !errors.Is(err, events.ErrRefused) {
+		if err := admin.May(op); !errors.Is(err, events.ErrPermission) {
 			t.Errorf("%s shows all keys to who may use some: %v", op, err)
 		}
 	}
@@ -93,14 +93,14 @@ func TestUsers_Login(t *testing.T) {
 		}
 	}
 	for _, who := range [][2]string{{"eve", "right"}, {"", ""}, {"robot", ""}, {"robot", "UKEY"}} {
-		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", who[0], who[1]); !errors.Is(err, events.ErrRefused) {
+		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", who[0], who[1]); !errors.Is(err, events.ErrPermission) {
 			t.Errorf("%v: %v", who, err)
 		}
 	}
 	if user, err := users.ByNkey("UKEY"); err != nil || user.Name != "robot" {
 		t.Errorf("by his key: %v, %v", user, err)
 	}
-	if _, err := users.ByNkey(""); !errors.Is(err, events.ErrRefused) {
+	if _, err := users.ByNkey(""); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("without a key: %v", err)
 	}
 	robot, _ := users.Find("robot")
@@ -109,7 +109,7 @@ func TestUsers_Login(t *testing.T) {
 		t.Errorf("changed are %v, and the robot is known: %v", gone, users.IsCurrent(robot))
 	}
 	<-changed
-	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right"); !errors.Is(err, events.ErrRefused) {
+	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right"); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("bob was removed: %v", err)
 	}
 }
@@ -126,7 +126,7 @@ func TestUsers_NamesAndPasswordsStayApart(t *testing.T) {
 		t.Fatalf("bcrypt has changed, and this test shows nothing: %v", err)
 	}
 	_, err = users.Authenticate(t.Context(), "10.0.0.5:1", "bob\x00right", "right")
-	if !errors.Is(err, events.ErrRefused) {
+	if !errors.Is(err, events.ErrPermission) {
 		t.Errorf("somebody who does not exist: %v", err)
 	}
 }
@@ -173,7 +173,7 @@ func TestUsers_ManyTries(t *testing.T) {
 		trying.Go(func() {
 			for ctx.Err() == nil {
 				_, err := users.Authenticate(ctx, fmt.Sprintf("10.0.0.6:%d", port+1), "bob", "wrong")
-				if errors.Is(err, events.ErrRefused) && tried.Add(1) == tries {
+				if errors.Is(err, events.ErrPermission) && tried.Add(1) == tries {
 					close(enough)
 				}
 			}
@@ -203,7 +203,7 @@ func TestUsers_SaysNotWhoThereIs(t *testing.T) {
 		least := time.Hour
 		for range 3 {
 			began := time.Now()
-			if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", name, "wrong"); !errors.Is(err, events.ErrRefused) {
+			if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", name, "wrong"); !errors.Is(err, events.ErrPermission) {
 				t.Fatalf("%s: %v", name, err)
 			}
 			least = min(least, time.Since(began))

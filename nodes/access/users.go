@@ -156,13 +156,13 @@ func (u *Users) Changed() <-chan struct{} {
 }
 
 // errCredentials is the same for whatever is wrong: nobody learns by it which users there are.
-var errCredentials = fmt.Errorf("%w: wrong user name or password", events.ErrRefused)
+var errCredentials = fmt.Errorf("%w: wrong user name or password", events.ErrPermission)
 
 // hashWithin is how long a client waits while hashes are computed for others.
 const hashWithin = 5 * time.Second
 
-// Authenticate returns the user with that name and password, or [events.ErrRefused]; or [events.ErrBusy] while too many
-// try from address, the client's host:port. A password that was right once takes no time again.
+// Authenticate returns the user with that name and password, or [events.ErrPermission]; or [events.ErrBusy] while too
+// many try from address, the client's host:port. A password that was right once takes no time again.
 func (u *Users) Authenticate(ctx context.Context, address, name, password string) (*User, error) {
 	if err := u.awaitAdmission(ctx); err != nil {
 		return nil, err
@@ -210,8 +210,8 @@ func (u *Users) digest(name, password string) [32]byte {
 	return sha256.Sum256(append(append(text, name...), password...))
 }
 
-// ByNkey returns the user with that public NATS key, or [events.ErrRefused]. The caller has made sure that the client
-// has the private half.
+// ByNkey returns the user with that public NATS key, or [events.ErrPermission]. The caller has made sure that the
+// client has the private half.
 func (u *Users) ByNkey(nkey string) (*User, error) {
 	if err := u.awaitAdmission(context.Background()); err != nil {
 		return nil, err
@@ -226,7 +226,7 @@ func (u *Users) ByNkey(nkey string) (*User, error) {
 	return nil, errCredentials
 }
 
-// Find returns the user called name as it is now, or [events.ErrRefused].
+// Find returns the user called name as it is now, or [events.ErrPermission].
 func (u *Users) Find(name string) (*User, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -46,7 +46,7 @@ func (s *Server) authorizeFeed(name string, values bool) (allowed func(key []byt
 	var user *access.User
 	if name != "" {
 		if user, err = s.Users.Find(name); err != nil {
-			return nil, fmt.Errorf("%w: user %s was removed", events.ErrRefused, name)
+			return nil, fmt.Errorf("%w: user %s was removed", events.ErrPermission, name)
 		}
 	}
 	if values {

@@ -174,7 +174,7 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 		r.reply(number, nil)
 		return nil
 	case !authenticated:
-		return fmt.Errorf("%w: the user was removed, or changed", events.ErrRefused)
+		return fmt.Errorf("%w: the user was removed, or changed", events.ErrPermission)
 	case q.Op == OpBeat && r.fromPeer:
 		r.pool.HandleHeartbeat(q.Message)
 		r.reply(number, node.Heartbeat().Message())

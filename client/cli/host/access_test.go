@@ -267,7 +267,7 @@ func TestAccess_PlainPage(t *testing.T) {
 func TestAccess_WatchValues(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
-	if _, err := l.connect(t, "monitor").WatchWith(t.Context(), client.WatchOptions{Values: 10}); !errors.Is(err, events.ErrRefused) {
+	if _, err := l.connect(t, "monitor").WatchWith(t.Context(), client.WatchOptions{Values: 10}); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("a monitor, which may see no value: %v", err)
 	}
 	changes, err := l.connect(t, "alice").WatchWith(t.Context(), client.WatchOptions{Values: 10})

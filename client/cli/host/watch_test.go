@@ -53,7 +53,7 @@ func TestAccess_WatchEndsWithTheRight(t *testing.T) {
 					t.Errorf("it still gets %q", change.Value)
 				}
 			}
-			if !errors.Is(last, events.ErrRefused) {
+			if !errors.Is(last, events.ErrPermission) {
 				t.Errorf("the watch ends with %v", last)
 			}
 		})
@@ -92,4 +92,38 @@ func (l secured) connect(t *testing.T, who string) *client.Client {
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
+}
+
+// On every route, a missing permission is not mistaken for a failed condition.
+func TestAccess_TellsRefusalsApart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	l := newSecured(t)
+	if _, err := l.connect(t, "alice").Put(t.Context(), []byte("alice/k"), nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		user, key string
+		want      events.Refusal
+	}{
+		{"alice", "alice/k", events.ErrConditionFailed},
+		{"alice", "bob/k", events.ErrPermission},
+		{"reader", "alice/k", events.ErrPermission},
+	} {
+		overTCP, err := client.ConnectTCP(t.Context(), l.TCPAddr().String(),
+			client.Options{TLS: l.tls, User: tt.user, Password: "secret"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		direct := l.connect(t, tt.user)
+		for i, c := range []*client.Client{overTCP, direct.Share(client.Options{Route: client.RouteBroadcast}), direct} {
+			_, err := c.Create(t.Context(), []byte(tt.key), nil)
+			if !errors.Is(err, tt.want) || !errors.Is(err, events.ErrRefused) || events.CodeOf(err) != events.ErrRefused {
+				t.Errorf("%s creates %s on route %d: %v, want the reason %s", tt.user, tt.key, i, err, string(tt.want))
+			}
+			c.Close()
+		}
+	}
 }

@@ -107,7 +107,7 @@ func Subscribe(ctx context.Context, o Options) (*Subscription, error) {
 // Done is closed when the subscription has ended.
 func (s *Subscription) Done() <-chan struct{} { return s.ctx.Done() }
 
-// Err returns why the subscription has ended: [events.ErrRefused] if the user has lost the right to it,
+// Err returns why the subscription has ended: [events.ErrPermission] if the user has lost the right to it,
 // [events.ErrUnreachable] if the connection was closed, or [context.Canceled] after Close.
 func (s *Subscription) Err() error { return context.Cause(s.ctx) }
 
@@ -208,7 +208,7 @@ func (s *Subscription) checkPermissions() {
 	case v.Subscribe && v.Subject != s.sub.Subject && !s.fallback.needs(v.Subject):
 	case !v.Subscribe && (len(s.ops) == 0 || op != s.ops[0]):
 	case v.Subscribe, s.o.Values > 0:
-		s.cancel(fmt.Errorf("%w: the NATS server does not let you %s", events.ErrRefused, v))
+		s.cancel(fmt.Errorf("%w: the NATS server does not let you %s", events.ErrPermission, v))
 	default:
 		s.ops = s.ops[1:]
 		s.request("", lease)
@@ -228,7 +228,7 @@ func (s *Subscription) receive(m *nats.Msg) {
 	case err != nil:
 		s.fallback.receiveAnswer(m.Data)
 	case message.Code == events.ErrRefused:
-		s.cancel(fmt.Errorf("%w%s", events.ErrRefused, strings.TrimPrefix(message.Error, events.ErrRefused.Error())))
+		s.cancel(fmt.Errorf("%w%s", events.ErrPermission, strings.TrimPrefix(message.Error, events.ErrRefused.Error())))
 	default:
 		s.fallback.remove(message.Node)
 		s.follower.Receive(&message, time.Duration(sentAt+message.Elapsed)*time.Millisecond, s.clock.Elapsed())
