@@ -63,7 +63,7 @@ func TestEvents_Current(t *testing.T) {
 			current = event == "current"
 		}
 	}
-	c.stop("mac")
+	c.stop("linux") // the owner of the prefix
 	s.find("behind", `"event":"behind"`, `"detail":"`)
 }
 
