@@ -182,6 +182,7 @@ func ExampleClient_Mirror() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer config.Close()
 	for current := range config.Updates(ctx) {
 		greeting, _ := config.Get([]byte("config/greeting"))
 		fmt.Printf("greeting %s, current: %v\n", greeting, current)
