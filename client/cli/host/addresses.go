@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"net"
 	"strings"
 
@@ -27,11 +28,22 @@ func (n *Node) restoreAddresses() {
 	_ = n.settings.Set(settings.NodePrefix+n.self.Name, n.replication.published.Load()) // strings always encode
 }
 
-// addressesOverwritten reports whether another process has published its addresses under this member's name.
-func (n *Node) addressesOverwritten() bool {
-	var current settings.Node
-	return n.node.Map().Index(n.self.Name) >= 0 && n.settings.Get(settings.NodePrefix+n.self.Name, &current) &&
-		current != *n.replication.published.Load()
+// reclaimAddresses acts if another process has published its addresses under this member's name. It dials that process,
+// so that one of the two yields: NATS servers do not relay between routes, and the other's next dial may be far off.
+func (n *Node) reclaimAddresses(ctx context.Context) {
+	var other settings.Node
+	own := *n.replication.published.Load()
+	if n.node.Map().Index(n.self.Name) < 0 || !n.settings.Get(settings.NodePrefix+n.self.Name, &other) || other == own {
+		return
+	}
+	if own.Route != "" && other.Route != "" && other.Route != own.Route && !peersOf(n.broker.Joined())[n.self.Name] {
+		if err := n.broker.Redial(other.Route); err != nil {
+			n.log.Debug("cannot dial another process of this node", "err", err)
+		}
+	}
+	if sleep(ctx, events.BeatEvery) == nil { // the pause paces two processes that both stay
+		n.restoreAddresses()
+	}
 }
 
 // addresses returns the addresses that the node advertises as self. listening is its TCP address, or nil.

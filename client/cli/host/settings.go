@@ -94,9 +94,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 		if failing = err != nil; failing {
 			retry = time.After(events.LeafInterval.Duration())
 		}
-		if n.addressesOverwritten() && sleep(ctx, events.BeatEvery) == nil { // the pause paces two rival processes
-			n.restoreAddresses()
-		}
+		n.reclaimAddresses(ctx)
 		if edits := n.settings.TakeEdits(); len(edits) > 0 {
 			n.spreadSettings(ctx, edits)
 		}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"dht/nodes/nodetest/needs"
 )
@@ -47,10 +48,13 @@ func testClone(t *testing.T, writes bool) {
 	outdated := boot(clone)
 	outdated.await("older copy")
 	if writes {
-		dht("put pi/fan on")
+		dht("put pi/fan off")
 		dht("delete pi/door")
 		outdated.stop()
 		outdated = boot(clone) // its newest record is now the one that linux remembers
+		// Age the clone until its NATS server rarely dials the original's address.
+		pause(t.Context(), 17*time.Second)
+		dht("put pi/fan on")
 	}
 	boot(pi)
 	outdated.wait(false).await("with newer data")
