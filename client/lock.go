@@ -36,7 +36,7 @@ type Lock struct{ lease *lease.Lease }
 // callers and the command dht lock. Locks are not reentrant, and waiters are not served in order.
 //
 // ctx limits only the wait. Do the protected work under [Lock.Context]. If another process still holds the lock after
-// [LockOptions.Wait], the error is [events.ErrRefused].
+// [LockOptions.Wait], the error is [events.ErrConditionFailed].
 func (c *Client) Lock(ctx context.Context, key []byte, o LockOptions) (*Lock, error) {
 	ttl := cmp.Or(o.TTL, DefaultLockTTL)
 	if ttl < MinLockTTL {
@@ -57,8 +57,8 @@ func (c *Client) Lock(ctx context.Context, key []byte, o LockOptions) (*Lock, er
 }
 
 // Context returns a context that is done before the lock can have expired: 70% of the TTL after the last acknowledged
-// renewal was sent, counting sleep. Its [context.Cause] is then [events.ErrUnreachable], or [events.ErrRefused] if a
-// renewal finds the key deleted or overwritten. [Lock.Unlock] and [Client.Close] cancel it too.
+// renewal was sent, counting sleep. Its [context.Cause] is then [events.ErrUnreachable]. If a renewal finds the key
+// deleted or overwritten, the cause is [events.ErrConditionFailed]. [Lock.Unlock] and [Client.Close] cancel it too.
 func (l *Lock) Context() context.Context { return l.lease.Context() }
 
 // Token returns a fencing token, which sorts after those of all earlier holders. A paused process cannot notice that it

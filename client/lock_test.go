@@ -19,7 +19,7 @@ func TestClient_Lock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cl.Lock(ctx, key, client.LockOptions{Wait: -1}); !errors.Is(err, events.ErrRefused) {
+	if _, err := cl.Lock(ctx, key, client.LockOptions{Wait: -1}); !errors.Is(err, events.ErrConditionFailed) {
 		t.Errorf("without waiting: %v", err)
 	}
 	if _, err := cl.Lock(ctx, key, client.LockOptions{TTL: 15}); !errors.Is(err, events.ErrBadRequest) {

@@ -45,7 +45,7 @@ func newClaim(key Key, o Options) *claim {
 type conflictError string
 
 func (e conflictError) Error() string { return string(e) }
-func (conflictError) Unwrap() error   { return events.ErrRefused }
+func (conflictError) Unwrap() error   { return events.ErrConditionFailed }
 
 // ErrChanged means that a conditional write failed. The cause may be an earlier write of ours.
 const ErrChanged = conflictError("the lock has just changed hands")

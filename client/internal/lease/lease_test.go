@@ -43,7 +43,7 @@ func TestLease_Lost(t *testing.T) {
 		after          time.Duration
 	}{
 		{events.ErrUnknown, events.ErrUnreachable, 11 * time.Second}, // 7 s after the renewal that was sent at 4 s
-		{lease.ErrChanged, events.ErrRefused, 6 * time.Second},
+		{lease.ErrChanged, events.ErrConditionFailed, 6 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
