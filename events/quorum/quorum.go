@@ -226,6 +226,9 @@ func (t *Tally) judgeWrite() (o Outcome) {
 		a := t.answer(owner)
 		switch a.Status {
 		case events.StatusStored, events.StatusDeleted, events.StatusAbsent, events.StatusUnchanged:
+			if t.q.Op == events.OpDelete && t.isOwnTombstone(a.Before) {
+				a.Before = events.Version{}
+			}
 			if o.Status == "" || storedNewer(a, &o.Winner) || deletedNewer(a, &o.Winner) {
 				o.Status, o.Winner = a.Status, *a
 			}
@@ -244,6 +247,12 @@ func (t *Tally) judgeWrite() (o Outcome) {
 			events.ErrUnknown, list(silent), t.q.Op)
 	}
 	return o
+}
+
+// isOwnTombstone reports whether this delete has written version v. Repair may copy it to another owner before the
+// delete arrives there, and that owner's answer then proves nothing about the value.
+func (t *Tally) isOwnTombstone(v events.Version) bool {
+	return !v.IsZero() && slices.ContainsFunc(t.q.Owners, func(owner string) bool { return t.answer(owner).Version == v })
 }
 
 // storedNewer reports whether an owner has stamped later than another one: a get returns what it has.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -19,6 +20,27 @@ type register struct {
 	written int64 // the latest call of an acknowledged write so far
 }
 
+// end follows all operations on a key. The unknown writes that never took effect are placed after it; allowing them to
+// vanish anywhere would make the search exponential.
+const end Kind = "end"
+
+// withEnds returns history with an end for each key.
+func withEnds(history []Operation) []Operation {
+	keys := map[string]bool{}
+	for _, o := range history {
+		keys[o.Key] = true
+		for _, part := range o.Parts {
+			keys[part.Key] = true
+		}
+	}
+	delete(keys, "")
+	history = slices.Clip(history)
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		history = append(history, Operation{Kind: end, Key: key, Call: math.MaxInt64 - 2, Return: math.MaxInt64 - 1})
+	}
+	return history
+}
+
 // excludes reports whether o is an unknown write that may no longer take effect, because of a write that was called
 // after its deadline.
 func (r *register) excludes(o *Operation) bool {
@@ -27,8 +49,12 @@ func (r *register) excludes(o *Operation) bool {
 
 // apply executes o, and reports whether its answer is right.
 func (r *register) apply(o *Operation) bool {
-	if r.excludes(o) {
+	switch {
+	case o.Kind == end:
+		r.written = 0
 		return true
+	case r.excludes(o):
+		return false
 	}
 	var answer Answer
 	r.State, answer = o.Apply(r.State)
@@ -102,6 +128,7 @@ const judgeWithin = 5 * time.Minute
 // gets which answers it could have given, and which it then could not. An unknown write may
 // take effect at any later time or never, but not after a write that was called after its deadline.
 func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
+	history = withEnds(history)
 	operations := make([]porcupine.Operation, len(history))
 	for i := range history {
 		o := &history[i]

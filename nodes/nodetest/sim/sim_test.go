@@ -49,7 +49,7 @@ func TestSimulation_EveryMatch(t *testing.T) { simulate(t, sim.RunEveryMatch) }
 
 // TestSimulation_HardSeeds has runs beyond the usual seeds, each of which has shown a fault.
 func TestSimulation_HardSeeds(t *testing.T) {
-	for _, seed := range []uint64{8280, 13658, 18960} {
+	for _, seed := range []uint64{1257, 8280, 13658, 18960} {
 		if fault := faultOf(sim.RunEveryMatch(seed, nil), nil); fault != "" {
 			t.Errorf("every-match, seed %d: %s", seed, fault)
 		}
