@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 )
 
@@ -25,6 +26,16 @@ func (n *Node) checkDataReturned() error {
 func (n *Node) directoryInPlace() bool {
 	now, err := os.Stat(n.config.DataFolder(n.self))
 	return err == nil && os.SameFile(now, n.directory)
+}
+
+// savePeerVersions records what the other nodes hold when this one stops, so that it can recognize an older copy of
+// their data afterwards. Closing the store waits for the write.
+func (n *Node) savePeerVersions() error {
+	newest := n.node.Members().Remembered()
+	if n.stream == nil && n.directoryInPlace() && !maps.Equal(newest, n.store.PeerVersions()) {
+		n.store.SavePeerVersions(newest, func(error) {}) // on a full disk the last periodic record remains
+	}
+	return nil
 }
 
 // watchData logs when the node's data is missing or stale, and fails the node when a missing data directory returns.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/store"
 )
@@ -23,13 +24,26 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 	_, notJoined := os.Stat(filepath.Join(dir, configs.Kept))
 	kept = dir + "." + name
 	if notLink != nil && notJoined != nil && os.Rename(dir, kept) == nil {
-		return kept, nil
+		return kept, keepOwnAddress(kept, dir)
 	}
 	kept = filepath.Join(dir, name)
 	if err := store.Move(dir, kept); err != nil {
 		return "", fmt.Errorf("set the data of %s aside: %w", node.Name, err)
 	}
 	return kept, nil
+}
+
+// keepOwnAddress carries [remembered.State.OwnAddress] over to a new data directory. Without it, a machine whose
+// address has changed would advertise the old one, which another machine may have.
+func keepOwnAddress(from, to string) error {
+	old, _ := remembered.Load(from) // damaged settings are fetched from the other nodes
+	if old.OwnAddress == "" {
+		return nil
+	}
+	if err := os.Mkdir(to, 0o700); err != nil {
+		return fmt.Errorf("create the new data directory: %w", err)
+	}
+	return remembered.State{OwnAddress: old.OwnAddress}.Save(to)
 }
 
 // scanSetAside calls each for every record in the directory that was set aside, including tombstones.

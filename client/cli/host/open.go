@@ -108,6 +108,7 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
 		Missed: n.repair.Disagree, Manage: n.serveVerb})
 	n.resumeWrites()
+	n.parts = append(n.parts, part{"versions of peers", n.savePeerVersions})
 	c := n.newCoordinator()
 	if listener != nil {
 		n.redis = redis.New(listener, n.pool, c, n.redisOptions())

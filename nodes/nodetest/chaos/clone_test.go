@@ -33,7 +33,9 @@ func testClone(t *testing.T, writes bool) {
 		linux.awaitReady(t, os.Getenv("PATH"))
 		return p
 	}
-	linux.found(t)
+	dht("init home")
+	founder := linux.start(t, "dht node")
+	founder.await(readyPattern)
 	invite := linux.start(t, `dht invite pi --rule 'prefix "pi/"'`)
 	original := pi.start(t, "dht join "+invite.token())
 	invite.wait(true)
@@ -44,6 +46,8 @@ func testClone(t *testing.T, writes bool) {
 	original = boot(pi)
 	dht("put pi/lamp new")
 	original.stop()
+	founder.stop() // it must remember what the original held
+	linux.start(t, "dht node").await(readyPattern)
 
 	outdated := boot(clone)
 	outdated.await("older copy")
