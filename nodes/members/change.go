@@ -38,11 +38,10 @@ func (v *View) CheckSuccessor(next *placement.Map) error {
 // as an earlier owner: it may have lost writes that only one member holds. It returns nil if the other earlier owners
 // may be too few for a quorum without it.
 func (v *View) CheckEmptyLeaver() error {
-	canAbstain := func(m *placement.Map) bool {
-		return m.Index(v.self) >= 0 && m.Copies() > 2 && !slices.ContainsFunc(m.Names(nil), v.Map.GaveUp)
-	}
+	owned := slices.DeleteFunc(slices.Clone(v.Earlier), func(m *placement.Map) bool { return m.Index(v.self) < 0 })
+	isNeeded := func(m *placement.Map) bool { return m.Copies() < 3 || slices.ContainsFunc(m.Names(nil), v.Map.GaveUp) }
 	waiting := slices.DeleteFunc(v.Map.Names(nil), v.isClean)
-	if len(waiting) == 0 || !slices.ContainsFunc(v.Earlier, canAbstain) {
+	if len(waiting) == 0 || len(owned) == 0 || v.Map.Copies() < 2 || slices.ContainsFunc(owned, isNeeded) {
 		return nil
 	}
 	return fmt.Errorf("%w: %s lost its data while it was leaving, and waits for %s to restore the copies",

@@ -255,6 +255,14 @@ func (t *Table) IsLegacy(name string) bool {
 	return m != nil && len(m.answered) > 0 && !m.hashTags // every later release announces them
 }
 
+// IsRefilling reports whether a node has last said that its store is new, so that it answers no requests.
+func (t *Table) IsRefilling(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.members[name]
+	return m != nil && m.filling
+}
+
 // Unaware are the nodes that may still go by an earlier map, and hear no beats that would show it.
 func (t *Table) Unaware() []string {
 	t.mu.Lock()
