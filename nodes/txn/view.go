@@ -83,7 +83,8 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	}
 	next, a, err := nodes.Evaluate(op, &r, e.record, v.clock.Next(), v.now)
 	if err != nil || !next.Known() {
-		e.deleted = e.deleted || a.Status == events.StatusAbsent && (op == events.OpDelete || r.Update == events.UpdateDelete)
+		deletes := op == events.OpDelete || r.Update == events.UpdateDelete
+		e.deleted = e.deleted || deletes && a.Status == events.StatusAbsent
 		return a, err
 	}
 	if err := v.memory.add(0, len(next.Value)-e.size); err != nil {
