@@ -145,7 +145,7 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 }
 
 // applyTimeout returns a time that is longer than the nodes take to decide.
-func (c *Client) applyTimeout() time.Duration { return 5*time.Second + c.links.clusterTimeout(0) }
+func (c *Client) applyTimeout() time.Duration { return 5*time.Second + c.links.ClusterTimeout(0) }
 
 func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
 	answer events.Answer, answered bool, err error) {
@@ -201,7 +201,7 @@ func (c *Client) fetchInfo(ctx context.Context, node string) *events.Info {
 	defer cancel()
 	var got atomic.Pointer[events.Info]
 	var calls sync.WaitGroup
-	for pause := c.links.hedgeDelay(node); ctx.Err() == nil; pause *= 2 {
+	for pause := c.links.HedgeDelay(node); ctx.Err() == nil; pause *= 2 {
 		calls.Go(func() {
 			if info, _ := c.requestInfo(ctx, node); info != nil {
 				got.Store(info)

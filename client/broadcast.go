@@ -114,7 +114,7 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	for step, more := 0, true; more; step++ {
 		var err error
 		b := c.newBroadcast(operation.Ask(), operation.Tally(), o)
-		if !o.allAnswers && c.links.uneven.Load() {
+		if !o.allAnswers && c.links.Uneven() {
 			b.near = c.quorumOf(m, owners)
 		}
 		sent, err = c.sendBroadcast(ctx, b, o)
@@ -166,8 +166,8 @@ func (c *Client) sendBroadcast(ctx context.Context, b *broadcast, o *options) (s
 	defer b.stopTimer()
 	r := b.ask.Request
 	if b.ask.Op.Writes() {
-		b.cutoff = c.links.nextCutoff(&o.valid, c.links.server, len(r.Value), o.deadline)
-		c.links.setCutoffs(r, b.cutoff, b.ask.Nodes)
+		b.cutoff = o.valid.nextCutoff(c.links, c.links.Server, len(r.Value), o.deadline)
+		c.links.SetCutoffs(r, b.cutoff, b.ask.Nodes)
 	}
 	text := r.AppendTo(make([]byte, 0, len(r.Key)+len(r.Value)+usualHead), true)
 	m := idempotentMessage(b.ask.Op, text)
@@ -240,7 +240,7 @@ func (b *broadcast) encodeResend() []byte {
 		}
 		r.Resend(b.firstSent, now.Sub(b.begun))
 		r.Quiet = false
-		b.client.links.setCutoffs(&r, b.cutoff, b.ask.Nodes) // a node may have restarted
+		b.client.links.SetCutoffs(&r, b.cutoff, b.ask.Nodes) // a node may have restarted
 	}
 	return events.AppendRequests(nil, r)
 }
@@ -264,7 +264,7 @@ func (b *broadcast) add(a events.Answer) (enough bool) {
 		return true
 	}
 	if links := b.client.links; a.MissedCutoff() && slices.Contains(b.ask.Nodes, a.Node) {
-		links.of(a.Node).Clock.Set(a.Clock, links.clock.Now())
+		links.Of(a.Node).Clock.Set(a.Clock, links.Clock.Now())
 	}
 	b.tally.Add(a)
 	b.sawAbsent = b.sawAbsent || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted
@@ -283,7 +283,7 @@ func (b *broadcast) add(a events.Answer) (enough bool) {
 		return true
 	case !others && !b.ask.Op.Writes(),
 		certain && !b.allAnswers && b.tally.Coordinated() && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
-		b.giveUpAfter(b.client.links.hedgeDelay(silent...))
+		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
 	case !others, certain, b.tally.Coordinated():
 		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/link"
 )
@@ -45,7 +46,7 @@ func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options)
 // canComplete reports whether a node that has just answered a broadcast supports [events.Request.Outcome]. A new client
 // has the infos of only two nodes, so it may have to request this one's.
 func (c *Client) canComplete(ctx context.Context, node string) bool {
-	if c.isUp(node) && c.links.completesRequests(node) {
+	if c.isUp(node) && c.links.CompletesRequests(node) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node)/2)
@@ -53,7 +54,7 @@ func (c *Client) canComplete(ctx context.Context, node string) bool {
 	if info, _ := c.requestInfo(ctx, node); info != nil {
 		c.handleInfo(info, time.Now())
 	}
-	return c.isUp(node) && c.links.completesRequests(node)
+	return c.isUp(node) && c.links.CompletesRequests(node)
 }
 
 // earlyGet is a broadcast get that is sent together with the first request for the map, which saves a round trip. Its
@@ -72,10 +73,10 @@ const maxEarlyReplies = 1024
 func (c *Client) sendEarly(ctx context.Context, r events.Request, o *options) *earlyGet {
 	bus := busOf(c.transport)
 	if m, stale := c.cachedMap(); m != nil || stale || o.mapErr != nil || bus == nil ||
-		!link.IsFar(c.links.server.Distance(), 0) {
+		!link.IsFar(c.links.Server.Distance(), 0) {
 		return nil
 	}
-	if host, _, _ := net.SplitHostPort(bus.conn.ConnectedAddr()); isLoopback(host) { // it is merely busy
+	if host, _, _ := net.SplitHostPort(bus.Conn.ConnectedAddr()); transport.IsLoopback(host) { // it is merely busy
 		return nil
 	}
 	r.Level, r.Left = o.level, c.timeLeft(o, 0, time.Now())

@@ -38,13 +38,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"golang.org/x/sync/singleflight"
 
+	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/link"
 	"dht/events/presence"
@@ -90,7 +90,7 @@ type Client struct {
 	transport    Transport
 	clock        *events.Clock
 	presence     *presence.Nodes // which nodes are up
-	links        *links
+	links        *transport.Links
 	timeout      time.Duration
 	patient      bool // the timeout is the default one, which measures lack of progress
 	level        events.Level
@@ -113,30 +113,6 @@ type Client struct {
 	lastMap     *placement.Map   // like m, but kept when that is invalidated
 	stale       bool             // a node reported another map, so the next fetch waits for all nodes
 	expiryClock *events.Calendar // the nodes' expiry clock; nil until a map is fetched
-}
-
-// Connect connects to a cluster through NATS. It returns [events.ErrUnreachable] if no server can be reached, and
-// [events.ErrRefused] if the login is rejected. It does not contact the nodes; the first request does.
-func Connect(o Options) (*Client, error) {
-	conn, err := o.Conn, error(nil)
-	if conn == nil {
-		if conn, err = Dial(o); err != nil {
-			return nil, err
-		}
-	}
-	t, err := newBusTransport(conn, o.Conn == nil, events.NewSubjects(o.Prefix))
-	if err != nil {
-		if o.Conn == nil {
-			conn.Close()
-		}
-		return nil, err
-	}
-	c := New(t, o)
-	if o.Conn == nil && o.Route == RouteAuto {
-		host, _, _ := net.SplitHostPort(conn.ConnectedAddr())
-		c.router.enableTCP(nodeDialer{tls: o.TLS, user: o.User, password: o.Password, remoteServer: !isLoopback(host)})
-	}
-	return c, nil
 }
 
 // New returns a client that uses t, and closes t when it is closed. It uses only the options Timeout, Level, Now,
@@ -287,10 +263,10 @@ func (c *Client) timeLeft(o *options, size int, now time.Time) int64 {
 		return 0
 	}
 	left := o.deadline.Sub(now)
-	if c.patient && left > c.links.clusterTimeout(DefaultTimeout)+link.TransferTime(size) {
+	if c.patient && left > c.links.ClusterTimeout(DefaultTimeout)+link.TransferTime(size) {
 		return 0
 	}
-	left -= min(c.links.server.Distance(), left/2) // the node counts from the arrival, and its answer must travel back
+	left -= min(c.links.Server.Distance(), left/2) // the node counts from the arrival, and its answer must travel back
 	return max(1, left.Milliseconds())
 }
 

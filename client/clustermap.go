@@ -196,8 +196,8 @@ func (c *Client) adoptGreeting(stale bool) *placement.Map {
 		return nil
 	}
 	d := c.newDiscovery()
-	if g := t.takeGreeting(); g != nil {
-		d.handleReply(g.text, g.sent, map[string]bool{})
+	if g := t.TakeGreeting(); g != nil {
+		d.handleReply(g.Text, g.Sent, map[string]bool{})
 	}
 	if len(d.infos) == 0 {
 		return nil
@@ -222,7 +222,7 @@ func (c *Client) setMap(d *discovery, id events.MapID) *placement.Map {
 
 // confirmMap addresses a node by name, and reports whether it holds the map that was reported for it.
 func (c *Client) confirmMap(ctx context.Context, d *discovery, named events.Info) (confirmed bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, max(c.timeoutFor(named.Node)/4, c.links.hedgeDelay(named.Node)))
+	ctx, cancel := context.WithTimeout(ctx, max(c.timeoutFor(named.Node)/4, c.links.HedgeDelay(named.Node)))
 	defer cancel()
 	sent := time.Now()
 	_, err = c.transport.Ask(ctx, named.Node, idempotentMessage(events.OpInfo, nil), func(reply []byte) bool {
@@ -274,10 +274,10 @@ func (c *Client) expiryNow(ctx context.Context) time.Time {
 // subjectHint names the client's subjects for an error message, unless they are the default ones.
 func (c *Client) subjectHint() string {
 	bus := busOf(c.transport)
-	if bus == nil || bus.subjects == events.NewSubjects("") {
+	if bus == nil || bus.Subjects == events.NewSubjects("") {
 		return ""
 	}
-	return fmt.Sprintf(" on %s", bus.subjects.All())
+	return fmt.Sprintf(" on %s", bus.Subjects.All())
 }
 
 // A client learns which nodes are up from their infos when it fetches the map, and then from their heartbeats if it is
@@ -309,7 +309,7 @@ func (c *Client) confirmUp(ctx context.Context, name string) bool {
 	if !c.isUp(name) || c.noHeartbeats || c.presence.WasHeard(name) {
 		return c.isUp(name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*c.links.hedgeDelay(name))
+	ctx, cancel := context.WithTimeout(ctx, 2*c.links.HedgeDelay(name))
 	defer cancel()
 	if info, _ := c.requestInfo(ctx, name); info != nil {
 		c.handleInfo(info, time.Now())
@@ -332,7 +332,7 @@ func (c *Client) suspect(nodes []string, answers []events.Answer) {
 func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 	now := time.Now()
 	c.presence.SetNames(m.Names(nil))
-	c.links.keep(m)
+	c.links.Keep(m)
 	for i := range infos {
 		c.handleInfo(&infos[i], now)
 	}
@@ -345,9 +345,7 @@ func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 		c.router.update(infos)
 	}
 	if bus := busOf(c.transport); bus != nil && !c.noHeartbeats {
-		bus.heard.reset(m, infos, now)
-		signal(bus.server.recheck)
-		bus.subscribeHeartbeats(c.handleHeartbeat)
+		bus.SubscribeHeartbeats(m, infos, c.handleHeartbeat)
 	}
 }
 
@@ -356,7 +354,7 @@ func (c *Client) handleInfo(info *events.Info, now time.Time) {
 		c.presence.Gone(info.Node, now, now)
 		return
 	}
-	c.presence.SetDistance(info.Node, c.links.of(info.Node).Distance())
+	c.presence.SetDistance(info.Node, c.links.Of(info.Node).Distance())
 	c.presence.Heard(info.Node, info.ID, info.BeatInterval, now)
 }
 
@@ -365,7 +363,7 @@ func (c *Client) handleHeartbeat(b events.Beat) {
 	case b.Going:
 		c.presence.Going(b.Node, b.Run, time.Now())
 	case !b.Filling: // a node that is still filling its store cannot serve
-		c.presence.SetDistance(b.Node, c.links.observeHeartbeat(&b))
+		c.presence.SetDistance(b.Node, c.links.ObserveHeartbeat(&b))
 		c.presence.Heard(b.Node, b.Run, b.BeatInterval, time.Now())
 	}
 }

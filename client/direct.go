@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/cutoff"
 	"dht/events/link"
@@ -81,16 +82,16 @@ func (q *pending) size() int { return len(q.request.Key) + len(q.request.Value) 
 // TCP too, because the next request may find no connection.
 func (q *pending) encodeFor(node string, conn nodeConn) bool {
 	if links := q.client.links; q.op.Writes() {
-		via := links.server
+		via := links.Server
 		switch conn := conn.(type) {
 		case *mux.Conn:
 			via, q.clock = conn.Link, &conn.Link.Clock
-		case *entryConn:
+		case *transport.EntryConn:
 			q.clock = &conn.Link.Clock
 		default:
-			q.clock = &links.of(node).Clock
+			q.clock = &links.Of(node).Clock
 		}
-		q.request.Cutoff = q.clock.Translate(links.nextCutoff(&q.valid, via, q.size(), q.deadline))
+		q.request.Cutoff = q.clock.Translate(q.valid.nextCutoff(links, via, q.size(), q.deadline))
 	}
 	q.entry = q.request.AppendTo(q.entry[:0], false)
 	return len(q.entry) <= q.client.transport.MaxMessage()
@@ -208,7 +209,7 @@ func (q *pending) failOver(t *attempt) error {
 	case timedOut && q.outstanding > 0:
 		return nil
 	case timedOut && unsent && (q.op.Writes() || len(q.tried) == 1):
-		return errNotSentInTime
+		return transport.ErrNotSentInTime
 	case timedOut:
 		return q.noAnswerError()
 	case q.op.Writes() && !unsent:
@@ -228,8 +229,8 @@ func (q *pending) hedge() time.Time {
 	c, last, now := q.client, &q.attempts[len(q.tried)-1], time.Now()
 	delay := q.hedgeDelay(last.node)
 	if due := last.sent.Add(delay); now.Before(due) {
-		if c.router.entry == nil && isChanging(c.links.of(last.node)) {
-			c.remeasure(last.node, confirmAfter)
+		if c.router.entry == nil && isChanging(c.links.Of(last.node)) {
+			c.remeasure(last.node, transport.ConfirmAfter)
 		}
 		return earlier(due, q.deadline)
 	}
@@ -248,11 +249,11 @@ func (q *pending) hedge() time.Time {
 // owners if they are far away.
 func (q *pending) hedgeDelay(node string) time.Duration {
 	c := q.client
-	if !c.links.uneven.Load() {
-		return c.links.hedgeDelay(node)
+	if !c.links.Uneven() {
+		return c.links.HedgeDelay(node)
 	}
-	delay := c.links.hedgeDelay(append(c.quorumOf(q.m, q.m.Names(q.m.Owners(q.request.Key, nil))), node)...)
-	if link.IsFar(c.links.of(node).Distance(), 0) {
+	delay := c.links.HedgeDelay(append(c.quorumOf(q.m, q.m.Names(q.m.Owners(q.request.Key, nil))), node)...)
+	if link.IsFar(c.links.Of(node).Distance(), 0) {
 		delay *= 2 // a long answer needs a few more round trips to show
 	}
 	return delay
@@ -261,7 +262,7 @@ func (q *pending) hedgeDelay(node string) time.Duration {
 // timeoutError returns the error for a request that was not answered in time.
 func (q *pending) timeoutError() error {
 	if q.withdraw() {
-		return errNotSentInTime
+		return transport.ErrNotSentInTime
 	}
 	return q.noAnswerError()
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/link"
 	"dht/nodes/placement"
@@ -58,7 +59,7 @@ func (d *discovery) handleReply(reply []byte, sent time.Time, answered map[strin
 
 func (d *discovery) record(info events.Info, m *placement.Map, sent time.Time) {
 	now := time.Now()
-	d.client.links.observeInfo(&info, sent)
+	d.client.links.ObserveInfo(&info, sent)
 	d.roundTrips[info.Node] = [2]time.Time{sent, now}
 	d.maps[info.Map] = m
 	offset := time.UnixMilli(info.Time).Sub(d.client.clock.Now())
@@ -138,7 +139,7 @@ func (d *discovery) hasNearNodes() bool {
 func (d *discovery) shouldRepeat(age time.Duration) bool {
 	missing := d.missing()
 	return len(missing) == 0 || slices.ContainsFunc(missing, func(node string) bool {
-		return age >= d.client.links.hedgeDelay(node)
+		return age >= d.client.links.HedgeDelay(node)
 	})
 }
 
@@ -147,7 +148,7 @@ func (d *discovery) timeLimit(base time.Duration) time.Duration {
 	if !d.client.patient {
 		return base
 	}
-	return d.client.links.timeout(base, d.missing()...)
+	return d.client.links.Timeout(base, d.missing()...)
 }
 
 // foreignRounds is the number of rounds to wait for the right cluster when only nodes of another one answer. A nearby
@@ -162,7 +163,7 @@ func (c *Client) discover(ctx context.Context, d *discovery, timeout time.Durati
 	refused := errors.Is(r.err, events.ErrRefused)
 	switch {
 	case c.ctx.Err() != nil:
-		return fmt.Errorf("%w from any node: %w", events.ErrUnreachable, errClosed)
+		return fmt.Errorf("%w from any node: %w", events.ErrUnreachable, transport.ErrClosed)
 	case len(d.infos) > 0 && !errors.Is(ctx.Err(), context.Canceled) && (enough() || !refused):
 		return nil
 	case ctx.Err() != nil:
@@ -198,7 +199,7 @@ func (r *infoRounds) run(ctx context.Context, base time.Duration) (limit time.Du
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	start, limit := time.Now(), r.timeLimit(base)
-	for pause := r.client.links.hedgeDelay(); ; pause *= 2 {
+	for pause := r.client.links.HedgeDelay(); ; pause *= 2 {
 		if now := time.Now(); r.shouldRepeat(now.Sub(r.sent)) {
 			r.sent = now
 			r.calls.Go(func() { r.broadcast(ctx, now) })

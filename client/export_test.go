@@ -3,6 +3,7 @@ package client
 import (
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/nodes/tcp/mux"
 )
 
@@ -10,11 +11,11 @@ import (
 func (c *Client) Doubt(node string) (end func()) {
 	conn := mux.New()
 	c.router.pingSlowNode(&attempt{node: node, conn: conn, sent: time.Now()})
-	return func() { conn.Fail(errClosed) }
+	return func() { conn.Fail(transport.ErrClosed) }
 }
 
 // ServerAddr is the address of the NATS server to which the client believes to be connected; empty if there is none.
-func (c *Client) ServerAddr() string { return busOf(c.transport).conn.ConnectedAddr() }
+func (c *Client) ServerAddr() string { return busOf(c.transport).Conn.ConnectedAddr() }
 
 // HasTCP reports whether the client is connected to a node over TCP.
 func (c *Client) HasTCP() bool { return c.router.hasConnection() }

@@ -121,7 +121,7 @@ func (q *pending) finish(ctx context.Context, o *options) (Result, error) {
 	case err != nil:
 		return Result{Key: q.request.Key, Status: events.StatusError}, withContextErr(ctx, err)
 	case a.MissedCutoff() && q.op.Writes():
-		q.clock.Set(a.Clock, q.client.links.clock.Now())
+		q.clock.Set(a.Clock, q.client.links.Clock.Now())
 	}
 	return q.client.directResult(q.op, a, q.request.Key, q.m, o)
 }

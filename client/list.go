@@ -97,7 +97,7 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 	caller := ctx
 	deadline, _ := c.deadline(ctx)
 	if !c.isUp(node) {
-		deadline = earlier(deadline, time.Now().Add(c.links.hedgeDelay(node)))
+		deadline = earlier(deadline, time.Now().Add(c.links.HedgeDelay(node)))
 	}
 	ctx, w := c.startWait(ctx, deadline, c.patient)
 	defer w.stop()

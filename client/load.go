@@ -155,8 +155,8 @@ func (l *loader) work(ctx context.Context) {
 // store puts items, and repeats those that fail for a transient reason.
 func (l *loader) store(ctx context.Context, items []Item) {
 	c := l.client
-	pause := max(link.MinHedgeDelay, c.links.clusterTimeout(0)/16)
-	for attempt := 1; len(items) > 0; attempt, pause = attempt+1, min(2*pause, c.links.clusterTimeout(DefaultTimeout)) {
+	pause := max(link.MinHedgeDelay, c.links.ClusterTimeout(0)/16)
+	for attempt := 1; len(items) > 0; attempt, pause = attempt+1, min(2*pause, c.links.ClusterTimeout(DefaultTimeout)) {
 		start := time.Now()
 		results := c.PutMany(ctx, items)
 		var again []Item
@@ -166,7 +166,7 @@ func (l *loader) store(ctx context.Context, items []Item) {
 			item, err := &items[i], results[i].Err
 			size += item.requestSize()
 			if err != nil && mayBePut(ctx, err) {
-				l.uncertain[maphash.Bytes(l.seed, item.Key)] = start.Add(c.links.lingerTime())
+				l.uncertain[maphash.Bytes(l.seed, item.Key)] = start.Add(c.links.LingerTime())
 			}
 			if err != nil && attempt < maxLoadAttempts && l.failed == nil && ctx.Err() == nil && c.isTransient(err) {
 				again = append(again, *item)
@@ -188,7 +188,7 @@ func (l *loader) store(ctx context.Context, items []Item) {
 func (l *loader) resize(size int, start time.Time, failed bool) {
 	timeout := l.client.timeout
 	if l.client.patient {
-		timeout = l.client.links.clusterTimeout(timeout)
+		timeout = l.client.links.ClusterTimeout(timeout)
 	}
 	switch took := time.Since(start); {
 	case !failed && took < timeout/4:

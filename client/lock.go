@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/client/internal/lease"
+	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/uptime"
 )
@@ -51,7 +52,7 @@ func (c *Client) Lock(ctx context.Context, key []byte, o LockOptions) (*Lock, er
 	case err != nil && c.ctx.Err() == nil:
 		return nil, withContextErr(ctx, err)
 	case err != nil || !c.spawn(func() { l.KeepAlive(c.ctx) }):
-		return nil, fmt.Errorf("%w: %w", events.ErrUnreachable, errClosed)
+		return nil, fmt.Errorf("%w: %w", events.ErrUnreachable, transport.ErrClosed)
 	}
 	return &Lock{l}, nil
 }

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/events"
-	"dht/events/link"
 	"dht/nodes/tcp/mux"
 )
 
@@ -25,7 +25,7 @@ type nodeConn interface {
 // is established, so none waits for a dial.
 type router struct {
 	client *Client
-	dialer nodeDialer
+	dialer transport.NodeDialer
 	direct bool          // dial the nodes; otherwise use only the bus
 	entry  *tcpTransport // the only reachable node, see [ConnectTCP]; nil if there is a bus
 
@@ -38,7 +38,7 @@ type router struct {
 type nodeRoute struct {
 	node        string
 	conn        *mux.Conn // nil if not connected
-	second      *mux.Conn // see [prefersSecond]; nil if not connected or dialing
+	second      *mux.Conn // see [transport.PrefersSecond]; nil if not connected or dialing
 	noSecond    time.Time // until when not to dial it, after a failure
 	bus         *busConn
 	known       bool      // outcomes and addr are valid
@@ -49,10 +49,8 @@ type nodeRoute struct {
 	backoff     time.Duration
 }
 
-const (
-	minBackoff = 250 * time.Millisecond // between attempts to connect to a node
-	maxBackoff = time.Minute
-)
+// minBackoff is the first pause between attempts to connect to a node.
+const minBackoff = 250 * time.Millisecond
 
 func newRouter(c *Client) *router {
 	r := &router{client: c, routes: map[string]*nodeRoute{}, pinging: map[*mux.Conn]string{}}
@@ -61,7 +59,7 @@ func newRouter(c *Client) *router {
 }
 
 // enableTCP makes the router dial nodes with d. It must be called before the first request.
-func (r *router) enableTCP(d nodeDialer) { r.dialer, r.direct = d, true }
+func (r *router) enableTCP(d transport.NodeDialer) { r.dialer, r.direct = d, true }
 
 // pick returns the node and the connection for the next attempt of q. Among the nodes that are up it prefers those with
 // a TCP connection unless they are far, and then the key's owners by rank. It returns a nil connection if no node is
@@ -74,7 +72,7 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 	c, m := r.client, q.m
 	owners := m.Owners(q.request.Key, buf[:0])
 	var best []string
-	if c.links.uneven.Load() {
+	if c.links.Uneven() {
 		ranked := c.rankOwners(m, m.Names(owners), q.op.Writes())
 		for i, name := range ranked {
 			owners[i] = m.Index(name)
@@ -127,16 +125,10 @@ func (r *router) hasConnection() bool {
 	return false
 }
 
-// prefersSecond reports whether a request of the given size should use the second connection to a node, which may be
-// nil. That one carries long requests, and short ones while a long reply occupies the first.
-func prefersSecond(first, second *mux.Conn, size int) bool {
-	return size >= link.LongMessage || first.Congested() && (second == nil || !second.Congested())
-}
-
 // connectionFor returns the TCP connection to a connected node for a request of the given size. It dials the second one
 // when that is first needed. r.mu must be held.
 func (r *router) connectionFor(to *nodeRoute, size int, now time.Time) *mux.Conn {
-	if !prefersSecond(to.conn, to.second, size) || now.Before(to.noSecond) {
+	if !transport.PrefersSecond(to.conn, to.second, size) || now.Before(to.noSecond) {
 		return to.conn
 	}
 	if to.second == nil {
@@ -158,7 +150,7 @@ func (r *router) serveSecond(to *nodeRoute, conn *mux.Conn) {
 	r.mu.Lock()
 	to.second = nil
 	if err != nil {
-		to.noSecond = time.Now().Add(maxBackoff)
+		to.noSecond = time.Now().Add(transport.MaxBackoff)
 	}
 	r.mu.Unlock()
 	if err != nil {
@@ -168,7 +160,7 @@ func (r *router) serveSecond(to *nodeRoute, conn *mux.Conn) {
 
 func (r *router) newConn(node string) *mux.Conn {
 	conn := mux.New()
-	conn.Link = r.client.links.of(node)
+	conn.Link = r.client.links.Of(node)
 	return conn
 }
 
@@ -189,18 +181,11 @@ func (r *router) route(node string) *nodeRoute {
 
 // pickEntry is pick for [ConnectTCP]. It allows a second attempt, because the entry node may have restarted.
 func (r *router) pickEntry(q *pending) (node string, by nodeConn) {
-	conn := r.entry.connection(q.size())
-	select {
-	case <-conn.ready:
-		if conn.err != nil || !conn.outcomes {
-			return "", nil
-		}
-	default:
-	}
-	if len(q.tried) > 1 {
+	conn := r.entry.Connection(q.size())
+	if !conn.MayComplete() || len(q.tried) > 1 {
 		return "", nil
 	}
-	return r.entry.addr, conn
+	return r.entry.Addr, conn
 }
 
 // update records what the nodes report about themselves.
@@ -225,7 +210,7 @@ func (r *router) connect(to *nodeRoute) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	to.conn, to.connecting, to.lastAttempt = nil, false, time.Now()
-	to.backoff = min(2*to.backoff, maxBackoff)
+	to.backoff = min(2*to.backoff, transport.MaxBackoff)
 	if err == nil {
 		to.backoff = minBackoff
 	}
@@ -267,7 +252,7 @@ func (r *router) serve(to *nodeRoute, conn *mux.Conn) error {
 	r.mu.Unlock()
 	// A long request has a long timeout, which it need not wait for if the node has stopped responding on all paths.
 	if second != nil && errors.Is(err, mux.ErrOverdue) &&
-		time.Since(r.client.links.heard([]string{to.node})) > events.BeatEvery*3/2 {
+		time.Since(r.client.links.Heard([]string{to.node})) > events.BeatEvery*3/2 {
 		second.Fail(err)
 	}
 	return nil
@@ -283,18 +268,19 @@ func (r *router) dial(to *nodeRoute) (net.Conn, error) {
 		return nil, err
 	}
 	hello := mux.Hello{Cluster: m.Name(), To: to.node, Map: m.ID(), Numbered: true}
-	return r.dialer.dialNode(c.ctx, nodeAddress{addr, c.links.of(to.node), c.timeout}, hello)
+	target := transport.NodeAddress{Addr: addr, Link: c.links.Of(to.node), Timeout: c.timeout}
+	return r.dialer.DialNode(c.ctx, target, hello)
 }
 
 func (r *router) run(conn *mux.Conn, wire net.Conn) error {
-	defer context.AfterFunc(r.client.ctx, func() { conn.Fail(errClosed) })()
+	defer context.AfterFunc(r.client.ctx, func() { conn.Fail(transport.ErrClosed) })()
 	return conn.Run(wire, false)
 }
 
 // pingSlowNode checks whether the node of a slow attempt is alive, and whether its link has become slower.
 func (r *router) pingSlowNode(t *attempt) {
 	switch conn := t.conn.(type) {
-	case *entryConn:
+	case *transport.EntryConn:
 		if !conn.Heard().After(t.sent) {
 			r.ping(t.node, conn.Conn)
 		}
@@ -346,7 +332,7 @@ func (r *router) ping(node string, conn *mux.Conn) {
 		case r.entry != nil:
 			conn.Link.Observe(sent, time.Now())
 		default:
-			c.links.observe(node, sent)
+			c.links.Observe(node, sent)
 		}
 		if err == nil {
 			c.presence.Heard(node, events.Version{}, 0, time.Now())
@@ -356,7 +342,7 @@ func (r *router) ping(node string, conn *mux.Conn) {
 		delete(r.pinging, conn)
 	}
 	ping := mux.Request{Op: mux.OpPing, Timeout: max(c.timeout, DefaultTimeout)}
-	if _, err := conn.Send(ping, receiverFunc(finish)); err != nil {
+	if _, err := conn.Send(ping, transport.ReceiverFunc(finish)); err != nil {
 		finish(nil, err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/events"
 )
 
@@ -42,22 +43,45 @@ type Message struct {
 	onNotice    func(bytes int) // if not nil, is told of a long reply in transit; called under the same rules as take
 }
 
-// next returns the bytes to send, given the number of earlier sends.
-func (m *Message) next(sent int) []byte {
-	if sent == 0 {
-		return m.Text()
-	}
-	return m.Again()
-}
-
-func (m *Message) unsent(sent int) {
-	if sent == 0 && m.Unsent != nil {
-		m.Unsent()
-	}
-}
-
 // idempotentMessage returns a message that can be resent unchanged.
 func idempotentMessage(op events.Op, text []byte) Message {
 	same := func() []byte { return text }
 	return Message{Op: op, Text: same, Again: same}
+}
+
+func (m *Message) internal() transport.Message {
+	return transport.Message{Op: m.Op, Text: m.Text, Again: m.Again, Unsent: m.Unsent, Reached: m.Reached,
+		ResendAfter: m.resendAfter, OnNotice: m.onNotice}
+}
+
+// busTransport is the [Transport] of [Connect].
+type busTransport struct{ *transport.Bus }
+
+func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (int, error) {
+	return t.Bus.Ask(ctx, to, m.internal(), take)
+}
+
+// tcpTransport is the [Transport] of [ConnectTCP].
+type tcpTransport struct{ *transport.TCP }
+
+func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (int, error) {
+	return t.TCP.Ask(ctx, to, m.internal(), take)
+}
+
+// busOf returns the bus that t uses, or nil.
+func busOf(t Transport) *busTransport {
+	if shared, ok := t.(sharedTransport); ok {
+		return busOf(shared.Transport)
+	}
+	bus, _ := t.(*busTransport)
+	return bus
+}
+
+func lacksHeartbeats(t Transport) bool { return busOf(t) != nil && busOf(t).LacksHeartbeats() }
+
+func newLinks(t Transport) *transport.Links {
+	if measured, ok := t.(interface{ NewLinks() *transport.Links }); ok {
+		return measured.NewLinks()
+	}
+	return transport.NewLinks()
 }

@@ -64,24 +64,24 @@ const maxAnnounced = 2 * events.MaxValue
 func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
 	links := w.client.links
 	if e.bytes >= link.LongMessage {
-		links.server.AddInFlight(e.bytes)
-		defer links.server.AddInFlight(-e.bytes)
+		links.Server.AddInFlight(e.bytes)
+		defer links.Server.AddInFlight(-e.bytes)
 	}
 	if !m.Op.Writes() {
 		announced := 0
 		m.onNotice = func(bytes int) {
 			bytes = min(bytes, maxAnnounced-announced)
 			announced += bytes
-			links.addInFlight(e.nodes, bytes)
+			links.AddInFlight(e.nodes, bytes)
 		}
-		defer func() { links.addInFlight(e.nodes, -announced) }()
+		defer func() { links.AddInFlight(e.nodes, -announced) }()
 	}
 	patient := w.expect(e)
-	m.resendAfter = max(time.Until(w.end)/2, 2*links.hedgeDelay(e.nodes...))
+	m.resendAfter = max(time.Until(w.end)/2, 2*links.HedgeDelay(e.nodes...))
 	if patient {
-		m.resendAfter = min(m.resendAfter, links.timeout(DefaultTimeout, e.nodes...)/2)
+		m.resendAfter = min(m.resendAfter, links.Timeout(DefaultTimeout, e.nodes...)/2)
 	}
-	m.resendAfter += link.TransferTime(links.server.InFlight() + links.inFlight(e.nodes))
+	m.resendAfter += link.TransferTime(links.Server.InFlight() + links.InFlight(e.nodes))
 	return w.client.transport.Ask(ctx, to, m, take)
 }
 
@@ -106,7 +106,7 @@ func (w *wait) check() {
 		return
 	}
 	if bus := busOf(w.client.transport); bus != nil {
-		bus.server.ping()
+		bus.Ping()
 	}
 	for _, node := range w.current.nodes {
 		w.client.remeasure(node, DefaultTimeout/4)
@@ -117,31 +117,31 @@ func (w *wait) check() {
 // overdueAt returns when the request is overdue unless there is more progress. w.mu must be held.
 func (w *wait) overdueAt(now time.Time) time.Time {
 	c, nodes := w.client, w.current.nodes
-	transfer := link.TransferTime(c.links.inFlight(nodes))
+	transfer := link.TransferTime(c.links.InFlight(nodes))
 	// Heartbeats travel in the other direction, so a long request does not delay them.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
-		transfer += link.TransferTime(c.links.server.InFlight())
+		transfer += link.TransferTime(c.links.Server.InFlight())
 	}
 	if now.Before(w.sent.Add(transfer)) {
 		w.progress = now
 	}
 	w.progress = later(w.progress, congestedAt(c.transport))
-	timeout := c.links.timeout(DefaultTimeout, nodes...)
+	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
 	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 { // retries are no progress
 		return end
 	}
-	lost := w.progress.Add(2 * c.links.clusterTimeout(DefaultTimeout))
-	return later(end, earlier(c.links.heard(nodes).Add(timeout), lost))
+	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
+	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))
 }
 
 // congestedAt returns the last time at which the connection to the server was known to be working off a backlog.
 func congestedAt(t Transport) time.Time {
 	switch t := t.(type) {
 	case *busTransport:
-		return t.server.congestedAt()
+		return t.CongestedAt()
 	case *tcpTransport:
-		return t.congestedAt()
+		return t.CongestedAt()
 	case sharedTransport:
 		return congestedAt(t.Transport)
 	}
@@ -154,7 +154,7 @@ func (c *Client) timeoutFor(nodes ...string) time.Duration {
 	if !c.patient {
 		return c.timeout
 	}
-	return c.links.timeout(c.timeout, nodes...)
+	return c.links.Timeout(c.timeout, nodes...)
 }
 
 // sleep pauses for d, and reports whether ctx is still active.

@@ -164,19 +164,20 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	if bus == nil {
 		return nil, ErrNoBus
 	}
-	if c.cluster != "" || bus.conn.Opts.User != "" { // fetching the map also selects the user's subjects
+	if c.cluster != "" || bus.Conn.Opts.User != "" { // fetching the map also selects the user's subjects
 		if _, err := c.Map(ctx); errors.Is(err, events.ErrWrongCluster) || errors.Is(err, events.ErrRefused) {
 			return nil, err
 		}
 	}
-	if err := bus.mayWatch(ctx); err != nil {
+	err := bus.MayWatch(ctx)
+	if err = cmp.Or(contextErr(ctx), err); err != nil {
 		return nil, err
 	}
 	timeout := c.timeout
 	if c.patient {
-		timeout = c.links.clusterTimeout(timeout)
+		timeout = c.links.ClusterTimeout(timeout)
 	}
-	sub, err := natsfeed.Subscribe(ctx, natsfeed.Options{Handler: h, Conn: bus.conn, Subjects: bus.activeSubjects(),
+	sub, err := natsfeed.Subscribe(ctx, natsfeed.Options{Handler: h, Conn: bus.Conn, Subjects: bus.ActiveSubjects(),
 		Prefix: o.Prefix, Values: o.Values, Timeout: timeout, Map: c.mapOfEpoch, Up: c.isUp, Read: c.readStates})
 	if err != nil {
 		return nil, cmp.Or(contextErr(ctx), err)
@@ -191,21 +192,6 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	return w, nil
 }
 
-// mayWatch returns an error unless the NATS server lets the client subscribe to events. That permission is how the
-// operators of outside servers allow watching.
-func (t *busTransport) mayWatch(ctx context.Context) error {
-	subject := t.activeSubjects().Events()
-	sub, err := t.conn.SubscribeSync(subject)
-	if err == nil {
-		_ = sub.Unsubscribe() // if the connection is closed by now, the feed reports that
-		err = Subscribed(ctx, t.conn, subject)
-	}
-	if err != nil && !errors.Is(err, events.ErrRefused) {
-		err = fmt.Errorf("%w: %v", events.ErrUnreachable, err)
-	}
-	return cmp.Or(contextErr(ctx), err)
-}
-
 // supervise waits until the watch must end, and returns why.
 func (w *watch) supervise(c *Client, bus *busTransport) error {
 	check := time.NewTicker(time.Second)
@@ -218,10 +204,10 @@ func (w *watch) supervise(c *Client, bus *busTransport) error {
 			return w.feed.Err()
 		case <-c.ctx.Done():
 			return errClientClosed
-		case <-bus.closed:
+		case <-bus.Closed():
 			return errClientClosed
 		case <-check.C:
-			if bus.loginRevoked() {
+			if bus.LoginRevoked() {
 				return errLoginRevoked
 			}
 		}

@@ -4,7 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -86,7 +88,9 @@ var allowed = map[string][]string{
 	"dht/client/internal/lease": {"dht/events"},
 	"dht/client/internal/importer": {"dht/events", "dht/events/jsontext",
 		"dht/events/textfile"},
-	"dht/client": {"dht/events/cutoff", "dht/events/link",
+	"dht/client/internal/transport": {"dht/events", "dht/events/cutoff", "dht/events/link", "dht/nodes/access",
+		"dht/nodes/bus/inbox", "dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp"},
+	"dht/client": {"dht/client/internal/transport", "dht/events/cutoff", "dht/events/link",
 		"dht/client/internal/importer", "dht/client/internal/lease", "dht/events", "dht/events/presence", "dht/events/quorum",
 		"dht/events/uptime", "dht/nodes/feed", "dht/nodes/feed/natsfeed",
 		"dht/nodes/access", "dht/nodes/bus/inbox", "dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp"},
@@ -148,7 +152,7 @@ var libraries = map[string][]string{
 	"github.com/nats-io/nats.go": {"dht/broker", "dht/nodes/bus", "dht/nodes/store/stream", "dht/client",
 		"dht/nodes/feed/natsfeed", "dht/nodes/bus/inbox", "dht/client/bench", "dht/client/monitor", "dht/client/cli/internal/app",
 		"dht/client/cli/internal/clustercmd", "dht/client/cli/internal/nodecmd", "dht/client/cli/host",
-		"dht/client/cli/host/hosttest", "dht/client/embedded"},
+		"dht/client/cli/host/hosttest", "dht/client/embedded", "dht/client/internal/transport"},
 	"github.com/spf13/": {"dht/client/cli", "dht/client/cli/internal/app", "dht/client/cli/internal/benchcmd",
 		"dht/client/cli/internal/clustercmd", "dht/client/cli/internal/keycmd", "dht/client/cli/internal/nodecmd",
 		"dht/client/cli/internal/lockcmd", "dht/client/cli/internal/upcmd"},
@@ -228,5 +232,24 @@ func TestLayout_EveryPackageSaysWhatItIs(t *testing.T) {
 		if len(p.Doc) < 40 {
 			t.Errorf("%s has no package comment worth the name: %q", p.ImportPath, p.Doc)
 		}
+	}
+}
+
+// Connection handling belongs in client/internal/transport, and other mechanisms in packages beside it.
+func TestLayout_ClientStaysSmall(t *testing.T) {
+	const maxLines = 7000
+	files, _ := filepath.Glob("../*.go")
+	lines := 0
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.HasSuffix(file, "_test.go") {
+			lines += strings.Count(string(source), "\n")
+		}
+	}
+	if lines == 0 || lines > maxLines {
+		t.Errorf("package client has %d lines, want at most %d", lines, maxLines)
 	}
 }

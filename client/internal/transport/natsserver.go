@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"cmp"
@@ -66,7 +66,7 @@ func orderServers(servers []string) {
 	rank := func(server string) int {
 		addr, _ := serverAddress(server)
 		host, _, _ := net.SplitHostPort(addr)
-		if isLoopback(host) || slices.ContainsFunc(own, func(a net.Addr) bool {
+		if IsLoopback(host) || slices.ContainsFunc(own, func(a net.Addr) bool {
 			network, ok := a.(*net.IPNet)
 			return ok && network.IP.Equal(net.ParseIP(host))
 		}) {

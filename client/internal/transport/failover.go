@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"context"
@@ -77,13 +77,9 @@ func (h *heartbeatLog) forgetMissing(now time.Time) {
 	maps.DeleteFunc(h.last, func(_ string, t time.Time) bool { return now.Sub(t) > heartbeatOverdue+isolatedAfter })
 }
 
-// lacksHeartbeats reports whether t is a bus on which heartbeats do not arrive. A node's silence then proves nothing.
-func lacksHeartbeats(t Transport) bool {
-	bus := busOf(t)
-	if bus == nil {
-		return false
-	}
-	left, _ := bus.heard.flowsFor(time.Now())
+// LacksHeartbeats reports whether heartbeats have stopped arriving. A node's silence then proves nothing.
+func (t *Bus) LacksHeartbeats() bool {
+	left, _ := t.heard.flowsFor(time.Now())
 	return left <= 0
 }
 
@@ -96,7 +92,7 @@ type failover struct {
 	heard  *heartbeatLog
 }
 
-// startFailover runs a failover until server is closed. It does nothing unless [Dial] made the connection.
+// startFailover runs a failover until server is closed. It does nothing unless [DialNATS] made the connection.
 func startFailover(server *serverPinger, heard *heartbeatLog) {
 	d, ours := server.conn.Opts.CustomDialer.(*idleDialer)
 	if ours && d.servers.Load() != nil && d.current.Load() != nil && server.conn.Opts.AllowReconnect {
@@ -216,4 +212,13 @@ func (d *idleDialer) nextServer(pool []nats.Server, _ nats.ServerInfo) (*nats.Se
 		}
 	}
 	return nil, 0
+}
+
+// sleep pauses for d, and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }

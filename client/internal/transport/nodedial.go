@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"bytes"
@@ -17,28 +17,28 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// nodeDialer holds the settings for TCP connections to nodes.
-type nodeDialer struct {
-	tls      *tls.Config // nil means no TLS
-	user     string      // empty means no login
-	password string
-	// remoteServer is set if the NATS server is on another machine. A loopback address that a node advertises then
+// NodeDialer holds the settings for TCP connections to nodes.
+type NodeDialer struct {
+	TLS      *tls.Config // nil means no TLS
+	User     string      // empty means no login
+	Password string
+	// RemoteServer is set if the NATS server is on another machine. A loopback address that a node advertises then
 	// leads to some other process, which must not receive the password.
-	remoteServer bool
+	RemoteServer bool
 }
 
-// nodeAddress says where to dial a node, and how long that may take.
-type nodeAddress struct {
-	addr     string
-	estimate *link.Estimate
-	timeout  time.Duration // on a fast link
+// NodeAddress says where to dial a node, and how long that may take.
+type NodeAddress struct {
+	Addr    string
+	Link    *link.Estimate
+	Timeout time.Duration // on a fast link
 }
 
 var errNoAddress = errors.New("the node advertises no address that this machine can reach")
 
-// dialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
-func (d *nodeDialer) dialNode(ctx context.Context, to nodeAddress, hello mux.Hello) (net.Conn, error) {
-	if host, _, err := net.SplitHostPort(to.addr); err != nil || d.remoteServer && isLoopback(host) {
+// DialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
+func (d *NodeDialer) DialNode(ctx context.Context, to NodeAddress, hello mux.Hello) (net.Conn, error) {
+	if host, _, err := net.SplitHostPort(to.Addr); err != nil || d.RemoteServer && IsLoopback(host) {
 		return nil, errNoAddress
 	}
 	conn, ordered, err := d.dial(ctx, to, func(net.Conn) (mux.Hello, error) { return hello, nil })
@@ -49,30 +49,31 @@ func (d *nodeDialer) dialNode(ctx context.Context, to nodeAddress, hello mux.Hel
 	return conn, err
 }
 
-func isLoopback(host string) bool {
+// IsLoopback reports whether host names this machine's loopback interface.
+func IsLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 // dial connects to a node, logs in if there is a user, and exchanges hellos. newHello returns the hello to
 // send, and may query the node first. ordered reports that the node is of a release without numbered requests.
-func (d *nodeDialer) dial(ctx context.Context, to nodeAddress, newHello func(net.Conn) (mux.Hello, error)) (
+func (d *NodeDialer) dial(ctx context.Context, to NodeAddress, newHello func(net.Conn) (mux.Hello, error)) (
 	conn net.Conn, ordered bool, err error) {
-	plain, roundTrip, err := dialTCP(ctx, to.addr, to.estimate.Timeout(to.timeout))
+	plain, roundTrip, err := dialTCP(ctx, to.Addr, to.Link.Timeout(to.Timeout))
 	if err != nil {
 		return nil, false, err
 	}
 	now := time.Now()
-	to.estimate.Observe(now.Add(-roundTrip), now)
-	_ = plain.SetDeadline(now.Add(to.estimate.Timeout(to.timeout)))
+	to.Link.Observe(now.Add(-roundTrip), now)
+	_ = plain.SetDeadline(now.Add(to.Link.Timeout(to.Timeout)))
 	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
 	conn = plain
-	if d.tls != nil {
-		encrypted := tls.Client(plain, withServerName(d.tls, to.addr))
+	if d.TLS != nil {
+		encrypted := tls.Client(plain, withServerName(d.TLS, to.Addr))
 		conn, err = encrypted, encrypted.HandshakeContext(ctx)
 	}
 	var hello, answer mux.Hello
-	login := &loginConn{Conn: conn, user: d.user, password: d.password}
+	login := &loginConn{Conn: conn, user: d.User, password: d.Password}
 	if err == nil {
 		hello, err = newHello(login)
 	}
@@ -146,4 +147,13 @@ func (c *loginConn) readLoginReply() error {
 		c.rejection = fmt.Errorf("%w: the node rejected the login of %s", events.ErrPermission, c.user)
 	}
 	return c.rejection
+}
+
+// MaxBackoff is the longest pause between attempts to connect to a node.
+const MaxBackoff = time.Minute
+
+// PrefersSecond reports whether a request of the given size should use the second connection to a node, which may be
+// nil. That one carries long requests, and short ones while a long reply occupies the first.
+func PrefersSecond(first, second *mux.Conn, size int) bool {
+	return size >= link.LongMessage || first.Congested() && (second == nil || !second.Congested())
 }

@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"bytes"
@@ -18,31 +18,29 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// tcpTransport is the [Transport] over TCP to one node, the entry node. That node answers for itself
+// TCP carries messages over TCP to one node, the entry node. That node answers for itself
 // and forwards messages for other nodes, by one hop.
-type tcpTransport struct {
-	addr       string
+type TCP struct {
+	Addr       string
 	cluster    string // required cluster name; empty accepts any
 	timeout    time.Duration
 	patient    bool // the timeout is the default one
 	estimate   link.Estimate
 	clock      *cutoff.Clock // the client's own
-	dialer     nodeDialer
+	dialer     NodeDialer
 	ctx        context.Context // canceled by Close
 	cancel     context.CancelFunc
 	background sync.WaitGroup // goroutines that serve connections
 
 	mu       sync.Mutex // guards the fields below
-	conn     *entryConn // nil if not connected
-	second   *entryConn // see [prefersSecond]; nil if not connected
-	greeting *greeting  // of the latest handshake; nil once used
+	conn     *EntryConn // nil if not connected
+	second   *EntryConn // see [PrefersSecond]; nil if not connected
+	greeting *Greeting  // of the latest handshake; nil once used
 	noSecond time.Time  // until when not to dial it, after a failure
 }
 
-var _ Transport = (*tcpTransport)(nil)
-
-// entryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
-type entryConn struct {
+// EntryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
+type EntryConn struct {
 	*mux.Conn
 	ready    chan struct{} // closed when the handshake has succeeded or failed
 	err      error         // why it failed
@@ -50,35 +48,38 @@ type entryConn struct {
 	outcomes bool          // the node completes requests; older releases do not
 }
 
-var (
-	errClosed       = errors.New("the client is closed")
-	errDisconnected = errors.New("the connection was lost")
-)
-
-// ConnectTCP connects to a cluster through the node that listens on addr, given as host:port. While that node is up,
-// the client gives the same results as one from [Connect], except that it cannot watch keys. ConnectTCP returns
-// [events.ErrUnreachable], [events.ErrRefused] or [events.ErrWrongCluster] if it fails.
-//
-// It uses only the options Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route.
-func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
-	if err := contextErr(ctx); err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", addr, err)
+// MayComplete reports whether the entry node completes requests, or the handshake has yet to show that.
+func (c *EntryConn) MayComplete() bool {
+	select {
+	case <-c.ready:
+		return c.err == nil && c.outcomes
+	default:
+		return true
 	}
-	t := &tcpTransport{addr: addr, cluster: o.Cluster, timeout: o.Timeout, clock: cutoff.New(),
-		dialer: nodeDialer{tls: o.TLS, user: o.User, password: o.Password}}
+}
+
+// ErrClosed is the cause when a request fails because of Close.
+var ErrClosed = errors.New("the client is closed")
+
+var errDisconnected = errors.New("the connection was lost")
+
+// DialTCP connects to the entry node at addr, which must belong to cluster unless that is empty. A timeout of 0 selects
+// the default.
+func DialTCP(ctx context.Context, addr, cluster string, d NodeDialer, timeout time.Duration) (*TCP, error) {
+	t := &TCP{Addr: addr, cluster: cluster, timeout: timeout, clock: cutoff.New(), dialer: d}
 	if t.timeout <= 0 {
 		t.timeout, t.patient = DefaultTimeout, true
 	}
 	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if _, err := t.awaitConnection(ctx); err != nil {
 		_ = t.Close()
-		return nil, withContextErr(ctx, err)
+		return nil, err
 	}
-	return New(t, o), nil
+	return t, nil
 }
 
-// Ask implements [Transport]. A broadcast becomes one message per node. Writes are never resent.
-func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
+// Ask implements client.Transport. A broadcast becomes one message per node. Writes are never resent.
+func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	conn, err := t.awaitConnection(ctx)
 	if err != nil {
 		return 0, err
@@ -90,7 +91,7 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 	text := m.Text()
 	if ctx.Err() != nil { // the caller has given up
 		m.unsent(0)
-		return 0, errNotSentInTime
+		return 0, ErrNotSentInTime
 	}
 	replies := make(chan nodeReply, len(names))
 	r := mux.Request{Op: m.Op, Message: text, Until: time.Now().Add(t.timeout + replyGrace)}
@@ -110,7 +111,7 @@ func (t *tcpTransport) Ask(ctx context.Context, to string, m Message, take func(
 				unsent++
 				if unsent == len(names) {
 					m.unsent(0)
-					return 0, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, r.err)
+					return 0, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.Addr, r.err)
 				}
 			case errors.Is(r.err, events.ErrRefused):
 				return 1, r.err
@@ -130,28 +131,28 @@ const replyGrace = 500 * time.Millisecond
 
 // send sends r and delivers the result to replies. If the connection fails first, as it does when the entry node has
 // restarted unnoticed, a read or an unsent write is retried once on a new connection.
-func (t *tcpTransport) send(r mux.Request, replies chan<- nodeReply) {
-	try := func(conn *entryConn, take func(nodeReply)) {
-		_, err := conn.Send(r, receiverFunc(func(text []byte, err error) { take(parseNodeReply(r.Node, text, err)) }))
+func (t *TCP) send(r mux.Request, replies chan<- nodeReply) {
+	try := func(conn *EntryConn, take func(nodeReply)) {
+		_, err := conn.Send(r, ReceiverFunc(func(text []byte, err error) { take(parseNodeReply(r.Node, text, err)) }))
 		if err != nil {
 			take(nodeReply{node: r.Node, err: err})
 		}
 	}
-	try(t.connection(len(r.Message)), func(first nodeReply) {
+	try(t.Connection(len(r.Message)), func(first nodeReply) {
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
-			try(t.connection(len(r.Message)), func(second nodeReply) { replies <- second })
+			try(t.Connection(len(r.Message)), func(second nodeReply) { replies <- second })
 			return
 		}
 		replies <- first
 	})
 }
 
-// receiverFunc adapts a function to [mux.Receiver].
-type receiverFunc func(text []byte, err error)
+// ReceiverFunc adapts a function to [mux.Receiver].
+type ReceiverFunc func(text []byte, err error)
 
 // Receive implements [mux.Receiver].
-func (r receiverFunc) Receive(text []byte, err error) { r(text, err) }
+func (r ReceiverFunc) Receive(text []byte, err error) { r(text, err) }
 
 // nodeReply is a node's reply, or the reason why there is none.
 type nodeReply struct {
@@ -204,9 +205,9 @@ func (r nodeReply) isUnsent() bool {
 	return errors.As(r.err, &failed) && !failed.Sent
 }
 
-// connection returns the connection to the entry node for a request of the given size, and starts dialing if there is
+// Connection returns the connection to the entry node for a request of the given size, and starts dialing if there is
 // none. Requests sent in the meantime are queued.
-func (t *tcpTransport) connection(size int) *entryConn {
+func (t *TCP) Connection(size int) *EntryConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	slot := &t.conn
@@ -214,18 +215,18 @@ func (t *tcpTransport) connection(size int) *entryConn {
 	if t.second != nil {
 		second = t.second.Conn
 	}
-	if t.conn != nil && prefersSecond(t.conn.Conn, second, size) && time.Now().After(t.noSecond) {
+	if t.conn != nil && PrefersSecond(t.conn.Conn, second, size) && time.Now().After(t.noSecond) {
 		slot = &t.second
 	}
 	if *slot != nil {
 		return *slot
 	}
-	conn := &entryConn{Conn: mux.New(), ready: make(chan struct{})}
+	conn := &EntryConn{Conn: mux.New(), ready: make(chan struct{})}
 	conn.Link = &t.estimate
 	if t.ctx.Err() != nil {
-		conn.err = errClosed
+		conn.err = ErrClosed
 		close(conn.ready)
-		conn.Fail(errClosed)
+		conn.Fail(ErrClosed)
 		return conn
 	}
 	*slot = conn
@@ -234,8 +235,8 @@ func (t *tcpTransport) connection(size int) *entryConn {
 }
 
 // run dials the entry node and serves conn until it ends.
-func (t *tcpTransport) run(conn *entryConn) {
-	defer context.AfterFunc(t.ctx, func() { conn.Fail(errClosed) })()
+func (t *TCP) run(conn *EntryConn) {
+	defer context.AfterFunc(t.ctx, func() { conn.Fail(ErrClosed) })()
 	wire, ordered, err := t.dial(conn)
 	if errors.Is(err, errDisconnected) { // the node has restarted
 		wire, ordered, err = t.dial(conn)
@@ -252,7 +253,7 @@ func (t *tcpTransport) run(conn *entryConn) {
 	t.forget(conn)
 }
 
-func (t *tcpTransport) forget(conn *entryConn) {
+func (t *TCP) forget(conn *EntryConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch conn {
@@ -260,19 +261,19 @@ func (t *tcpTransport) forget(conn *entryConn) {
 		t.conn = nil
 	case t.second:
 		if t.second = nil; conn.err != nil {
-			t.noSecond = time.Now().Add(maxBackoff)
+			t.noSecond = time.Now().Add(MaxBackoff)
 		}
 	}
 }
 
-// congestedAt returns when bytes last arrived on a connection that is transferring a long message.
-func (t *tcpTransport) congestedAt() (at time.Time) {
+// CongestedAt returns when bytes last arrived on a connection that is transferring a long message.
+func (t *TCP) CongestedAt() (at time.Time) {
 	t.mu.Lock()
-	conns := []*entryConn{t.conn, t.second}
+	conns := []*EntryConn{t.conn, t.second}
 	t.mu.Unlock()
 	for _, conn := range conns {
-		if conn != nil && conn.Congested() {
-			at = later(at, conn.Heard())
+		if conn != nil && conn.Congested() && conn.Heard().After(at) {
+			at = conn.Heard()
 		}
 	}
 	return at
@@ -280,9 +281,9 @@ func (t *tcpTransport) congestedAt() (at time.Time) {
 
 // dial connects to the entry node and records the names of the nodes in conn. ordered reports that the node is of a
 // release without numbered requests.
-func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err error) {
+func (t *TCP) dial(conn *EntryConn) (_ net.Conn, ordered bool, err error) {
 	var info events.Info
-	to := nodeAddress{t.addr, &t.estimate, t.timeout}
+	to := NodeAddress{t.Addr, &t.estimate, t.timeout}
 	wire, ordered, err := t.dialer.dial(t.ctx, to, func(wire net.Conn) (_ mux.Hello, err error) {
 		info, err = t.fetchInfo(wire)
 		return mux.Hello{Cluster: info.Cluster.Name, To: info.Node, Map: info.Map, Numbered: true}, err
@@ -298,7 +299,7 @@ func (t *tcpTransport) dial(conn *entryConn) (_ net.Conn, ordered bool, err erro
 }
 
 // fetchInfo requests the entry node's info, and checks its cluster name.
-func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
+func (t *TCP) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	sent := time.Now()
 	reply, err := resp.Once(wire, []byte("DHT"), []byte(events.OpInfo))
 	switch {
@@ -316,59 +317,59 @@ func (t *tcpTransport) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	}
 	if name := info.Cluster.Name; t.cluster != "" && name != t.cluster {
 		return info, fmt.Errorf("%w: the node at %s belongs to cluster %q, not %q",
-			events.ErrWrongCluster, t.addr, name, t.cluster)
+			events.ErrWrongCluster, t.Addr, name, t.cluster)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.estimate.Clock.Set(info.Clock, t.clock.Now())
-	t.greeting = &greeting{reply.Text, sent}
+	t.greeting = &Greeting{reply.Text, sent}
 	return info, nil
 }
 
-// greeting is the info that the entry node has returned during a handshake.
-type greeting struct {
-	text []byte
-	sent time.Time // the request
+// Greeting is the info that the entry node has returned during a handshake.
+type Greeting struct {
+	Text []byte
+	Sent time.Time // the request
 }
 
-// takeGreeting returns the info of the latest handshake, if that was a moment ago and the node is so far away that
+// TakeGreeting returns the info of the latest handshake, if that was a moment ago and the node is so far away that
 // another round trip matters. Otherwise it returns nil.
-func (t *tcpTransport) takeGreeting() *greeting {
+func (t *TCP) TakeGreeting() *Greeting {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := t.greeting
 	t.greeting = nil
-	if host, _, _ := net.SplitHostPort(t.addr); g == nil || isLoopback(host) || !link.IsFar(t.estimate.Distance(), 0) ||
-		time.Since(g.sent) > 2*t.estimate.HedgeDelay() {
+	if host, _, _ := net.SplitHostPort(t.Addr); g == nil || IsLoopback(host) || !link.IsFar(t.estimate.Distance(), 0) ||
+		time.Since(g.Sent) > 2*t.estimate.HedgeDelay() {
 		return nil
 	}
 	return g
 }
 
 // unreachable wraps a failure to connect in [events.ErrUnreachable], unless it has a more specific code.
-func (t *tcpTransport) unreachable(err error) error {
+func (t *TCP) unreachable(err error) error {
 	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrWrongCluster) {
 		return err
 	}
-	return fmt.Errorf("%w from a node at %s: %w", events.ErrUnreachable, t.addr, err)
+	return fmt.Errorf("%w from a node at %s: %w", events.ErrUnreachable, t.Addr, err)
 }
 
 // awaitConnection returns the connection to the entry node once its handshake is complete.
-func (t *tcpTransport) awaitConnection(ctx context.Context) (*entryConn, error) {
-	conn := t.connection(0)
+func (t *TCP) awaitConnection(ctx context.Context) (*EntryConn, error) {
+	conn := t.Connection(0)
 	select {
 	case <-conn.ready:
 		return conn, conn.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.addr, mux.ErrOverdue)
+		return nil, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.Addr, mux.ErrOverdue)
 	}
 }
 
 // MaxMessage returns the default limit of the bus, so that both transports accept the same requests.
-func (t *tcpTransport) MaxMessage() int { return 1 << 20 }
+func (t *TCP) MaxMessage() int { return 1 << 20 }
 
-// Close implements [Transport].
-func (t *tcpTransport) Close() error {
+// Close cancels the calls in flight. It is idempotent.
+func (t *TCP) Close() error {
 	t.mu.Lock()
 	t.cancel()
 	t.mu.Unlock()

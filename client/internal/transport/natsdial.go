@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"cmp"
@@ -20,11 +20,10 @@ import (
 	"dht/nodes/access"
 )
 
-// Dial connects to the nearest of the NATS servers in o, with the settings that [Connect] uses. It returns
-// [events.ErrUsage] for an invalid address, [events.ErrRefused] if the login is rejected, and [events.ErrUnreachable]
-// otherwise. The caller closes the connection.
-func Dial(o Options) (*nats.Conn, error) {
-	servers := strings.Join(o.Servers, ",")
+// DialNATS connects to the nearest of urls. extra overrides the default options, and timeout limits the wait for a TCP
+// connection.
+func DialNATS(urls []string, extra []nats.Option, timeout time.Duration) (*nats.Conn, error) {
+	servers := strings.Join(urls, ",")
 	if servers == "" {
 		servers = nats.DefaultURL
 	}
@@ -44,23 +43,12 @@ func Dial(o Options) (*nats.Conn, error) {
 		// Keep reconnecting after a rejected login: it was accepted once, and may be again.
 		nats.IgnoreAuthErrorAbort(),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // the default handler prints
-	}, o.natsOptions()...)
-	conn, reached, err := connectNearest(strings.Split(servers, ","), options, cmp.Or(o.Timeout, DefaultTimeout))
+	}, append(extra, privateInbox)...)
+	conn, reached, err := connectNearest(strings.Split(servers, ","), options, cmp.Or(timeout, DefaultTimeout))
 	if reached && err != nil && !isAuthError(err) {
 		err = cmp.Or(findAuthError(strings.Split(servers, ","), options), err)
 	}
 	return conn, dialError(servers, err)
-}
-
-// natsOptions returns the NATS options for TLS and authentication, followed by the caller's.
-func (o Options) natsOptions() (opts []nats.Option) {
-	if o.TLS != nil {
-		opts = append(opts, nats.Secure(o.TLS))
-	}
-	if o.User != "" {
-		opts = append(opts, nats.UserInfo(o.User, o.Password))
-	}
-	return append(append(opts, o.NATS...), privateInbox)
 }
 
 // privateInbox directs replies to subjects that no other user can subscribe to.
@@ -71,8 +59,7 @@ func privateInbox(o *nats.Options) error {
 	return nil
 }
 
-// Addresses returns the comma-separated URLs in servers without user names, passwords and tokens, even if the URLs are
-// malformed. The result is safe for logs and error messages.
+// Addresses removes the logins from comma-separated URLs, even if those are malformed.
 func Addresses(servers string) string {
 	var list []string
 	secret := false // the preceding piece is part of a password that contains a comma
@@ -98,8 +85,7 @@ func Addresses(servers string) string {
 	return strings.Join(list, ",")
 }
 
-// CheckServer returns [events.ErrUsage] if address is not a valid address of a NATS server. It does not connect, and
-// the error contains no password.
+// CheckServer validates the address of a NATS server. The error contains no password.
 func CheckServer(address string) error {
 	text := strings.TrimSpace(address)
 	if !strings.Contains(text, "://") {
@@ -165,10 +151,7 @@ func withoutURL(err error) error {
 	return err
 }
 
-// Pings returns a NATS option that pings the server at the interval every, and treats the connection as lost after
-// silent intervals without any traffic. By default nats.go waits for the replies to its pings instead, which on a slow
-// link are queued behind all other data. The option replaces the connection's dialer, and lengthens
-// the timeout of the handshake on a slow link.
+// Pings returns a NATS option that installs an [idleDialer], which gives up after so many silent ping intervals.
 func Pings(every time.Duration, silent int) nats.Option {
 	return func(o *nats.Options) error {
 		o.PingInterval, o.MaxPingsOut = every, math.MaxInt

@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"cmp"
@@ -16,13 +16,14 @@ import (
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/bus/inbox"
+	"dht/nodes/placement"
 )
 
-// busTransport is the [Transport] over NATS.
-type busTransport struct {
-	conn         *nats.Conn
+// Bus carries messages over NATS. It is safe for concurrent use.
+type Bus struct {
+	Conn         *nats.Conn
 	owned        bool // Close closes conn
-	subjects     events.Subjects
+	Subjects     events.Subjects
 	inbox        *inbox.Inbox
 	server       *serverPinger
 	heard        heartbeatLog
@@ -40,20 +41,19 @@ type busTransport struct {
 	rejectedAt  time.Time          // when a server first rejected the login since the connection was lost
 }
 
-var _ Transport = (*busTransport)(nil)
-
-// errNotSentInTime means that the deadline passed before the request was sent.
-var errNotSentInTime = fmt.Errorf("%w: the request timed out before it was sent", events.ErrUnreachable)
+// ErrNotSentInTime means that the deadline passed before the request was sent.
+var ErrNotSentInTime = fmt.Errorf("%w: the request timed out before it was sent", events.ErrUnreachable)
 
 // resendDelay is the pause before retrying a message that could not be sent during a reconnect.
 const resendDelay = 20 * time.Millisecond
 
-func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*busTransport, error) {
+// NewBus returns a transport on conn, which it closes if owned is set.
+func NewBus(conn *nats.Conn, owned bool, subjects events.Subjects) (*Bus, error) {
 	replies, err := inbox.New(conn)
 	if err != nil {
 		return nil, err
 	}
-	t := &busTransport{conn: conn, owned: owned, subjects: subjects, inbox: replies, closed: make(chan struct{}),
+	t := &Bus{Conn: conn, owned: owned, Subjects: subjects, inbox: replies, closed: make(chan struct{}),
 		reconnected: make(chan struct{}), server: newServerPinger(conn)}
 	before := conn.ErrorHandler()
 	conn.SetErrorHandler(func(conn *nats.Conn, sub *nats.Subscription, err error) {
@@ -80,8 +80,8 @@ func newBusTransport(conn *nats.Conn, owned bool, subjects events.Subjects) (*bu
 }
 
 // onReconnect makes the calls in flight resend, because a request or its replies may have been lost with the server.
-func (t *busTransport) onReconnect() {
-	t.maxMessage.Store(t.conn.MaxPayload())
+func (t *Bus) onReconnect() {
+	t.maxMessage.Store(t.Conn.MaxPayload())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	close(t.reconnected)
@@ -92,16 +92,16 @@ func (t *busTransport) onReconnect() {
 // newest users, so the client gets the time to try the others.
 const rejectedFor = 3 * time.Second
 
-// loginRevoked reports whether the client cannot reconnect because its login is not valid any more.
-func (t *busTransport) loginRevoked() bool {
+// LoginRevoked reports whether the client cannot reconnect because its login is not valid any more.
+func (t *Bus) LoginRevoked() bool {
 	t.mu.Lock()
 	since := t.rejectedAt
 	t.mu.Unlock()
-	return !since.IsZero() && time.Since(since) > rejectedFor && !t.conn.IsConnected()
+	return !since.IsZero() && time.Since(since) > rejectedFor && !t.Conn.IsConnected()
 }
 
 // nextReconnect returns a channel that is closed at the next reconnect.
-func (t *busTransport) nextReconnect() <-chan struct{} {
+func (t *Bus) nextReconnect() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.reconnected
@@ -112,7 +112,7 @@ var errNoResponders = fmt.Errorf("%w: no responders", events.ErrRefused)
 
 // openCall registers a call and returns a channel that delivers its result. Only a trial ends on a server's "no
 // responders" notice. Other calls cannot rely on it, because one passive subscriber to dht.> suppresses it.
-func (t *busTransport) openCall(subject string, take func([]byte) bool, onNotice func(int), trial bool) (
+func (t *Bus) openCall(subject string, take func([]byte) bool, onNotice func(int), trial bool) (
 	*inbox.Call, <-chan error, error) {
 	done, refusal := make(chan error, 1), error(nil)
 	call, err := t.inbox.Open(inbox.Request{Subject: subject, OnNotice: onNotice,
@@ -132,7 +132,7 @@ func (t *busTransport) openCall(subject string, take func([]byte) bool, onNotice
 	t.mu.Lock()
 	denied := t.denied
 	t.mu.Unlock()
-	if denied.err != nil && denied.reconnects == t.conn.Stats().Reconnects {
+	if denied.err != nil && denied.reconnects == t.Conn.Stats().Reconnects {
 		call.End(denied.err)
 	}
 	return call, done, nil
@@ -142,17 +142,19 @@ func noServerError(why error) error {
 	return fmt.Errorf("%w: no NATS server can be reached: %v", events.ErrUnreachable, why)
 }
 
-// activeSubjects returns the subjects that this client uses for requests and events.
-func (t *busTransport) activeSubjects() events.Subjects {
+// ActiveSubjects returns the subjects that this client uses for requests and events.
+func (t *Bus) ActiveSubjects() events.Subjects {
 	if t.userSubjects.Load() {
-		return t.subjects.Of(t.conn.Opts.User)
+		return t.Subjects.Of(t.Conn.Opts.User)
 	}
-	return t.subjects
+	return t.Subjects
 }
 
-// Ask implements [Transport]. A user who is restricted to some keys has separate subjects; all others use the common
+// Ask implements client.Transport.
+//
+// A user who is restricted to some keys has separate subjects; all others use the common
 // ones. Every user may request info on the right set, so when that is refused the client tries the other set.
-func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
+func (t *Bus) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	own := t.userSubjects.Load()
 	takeOn := func(own bool) func([]byte) bool {
 		if m.Op != events.OpInfo {
@@ -162,12 +164,13 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 	}
 	sent, err = t.request(ctx, to, m, takeOn(own), false)
 	switch {
-	case !errors.Is(err, events.ErrRefused) || t.conn.Opts.User == "":
+	case !errors.Is(err, events.ErrRefused) || t.Conn.Opts.User == "":
 		return sent, err
 	case m.Op != events.OpInfo:
 		// Nodes disconnect a user whose rights change, so after a reconnect recheck the subjects for the next request.
-		if now := t.conn.Stats().Reconnects; t.checkedAt.Swap(now) != now {
-			_, _ = t.Ask(ctx, to, idempotentMessage(events.OpInfo, nil), func([]byte) bool { return true })
+		if now := t.Conn.Stats().Reconnects; t.checkedAt.Swap(now) != now {
+			empty := func() []byte { return nil }
+			_, _ = t.Ask(ctx, to, Message{Op: events.OpInfo, Text: empty, Again: empty}, func([]byte) bool { return true })
 		}
 		return sent, err
 	}
@@ -181,7 +184,7 @@ func (t *busTransport) Ask(ctx context.Context, to string, m Message, take func(
 }
 
 // confirmSubjects records on which set of subjects a request for info has been answered.
-func (t *busTransport) confirmSubjects(own bool) {
+func (t *Bus) confirmSubjects(own bool) {
 	t.answeredOn.Store(own)
 	t.userSubjects.Store(own)
 }
@@ -189,15 +192,15 @@ func (t *busTransport) confirmSubjects(own bool) {
 // maxResendDelay is how long after its first transmission a write may be resent. Nodes do not remember it for longer.
 const maxResendDelay = 10 * time.Second
 
-func (t *busTransport) request(ctx context.Context, to string, m Message, take func([]byte) bool, trial bool) (
+func (t *Bus) request(ctx context.Context, to string, m Message, take func([]byte) bool, trial bool) (
 	sent int, err error) {
-	subject := t.activeSubjects().Broadcast(m.Op)
+	subject := t.ActiveSubjects().Broadcast(m.Op)
 	if to != "" {
-		subject = t.activeSubjects().Node(to, m.Op)
+		subject = t.ActiveSubjects().Node(to, m.Op)
 	}
 	var onNotice func(int)
 	var announced atomic.Bool
-	if notify := m.onNotice; notify != nil {
+	if notify := m.OnNotice; notify != nil {
 		onNotice = func(bytes int) { announced.Store(true); notify(bytes) }
 	}
 	call, done, err := t.openCall(subject, take, onNotice, trial)
@@ -210,14 +213,14 @@ func (t *busTransport) request(ctx context.Context, to string, m Message, take f
 
 // transmit sends m until a server accepts it, and resends it if it was lost: after a reconnect, and once if replies are
 // missing although nothing is in flight any more. announced is set when a long reply is on its way.
-func (t *busTransport) transmit(ctx context.Context, call *inbox.Call, done <-chan error, m Message,
+func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error, m Message,
 	announced *atomic.Bool) (sent int, err error) {
 	for first := time.Now(); ; {
 		text, next := m.next(sent), resend{reconnected: t.nextReconnect(), announced: announced}
 		switch expired := ctx.Err() != nil; {
 		case expired && sent == 0: // the caller has given up
 			m.unsent(sent)
-			return 0, errNotSentInTime
+			return 0, ErrNotSentInTime
 		case expired:
 			return sent, nil
 		}
@@ -226,7 +229,7 @@ func (t *busTransport) transmit(ctx context.Context, call *inbox.Call, done <-ch
 		case errors.Is(sendErr, nats.ErrMaxPayload):
 			m.unsent(sent)
 			return sent, fmt.Errorf("%w: the message has %d bytes, the NATS limit is %d",
-				events.ErrTooLarge, len(text), t.conn.MaxPayload())
+				events.ErrTooLarge, len(text), t.Conn.MaxPayload())
 		case sendErr != nil:
 			m.unsent(sent)
 			next.after, next.unsent = resendDelay, true
@@ -234,7 +237,7 @@ func (t *busTransport) transmit(ctx context.Context, call *inbox.Call, done <-ch
 			sent, next = sent+1, resend{}
 		default:
 			if sent++; sent == 1 {
-				next.after = cmp.Or(m.resendAfter, halfRemaining(ctx))
+				next.after = cmp.Or(m.ResendAfter, halfRemaining(ctx))
 			}
 		}
 		again, err := t.awaitReplies(ctx, done, next)
@@ -264,7 +267,7 @@ type resend struct {
 }
 
 // awaitReplies waits until a call is done, ctx is done, or its message should be sent again.
-func (t *busTransport) awaitReplies(ctx context.Context, done <-chan error, r resend) (again bool, err error) {
+func (t *Bus) awaitReplies(ctx context.Context, done <-chan error, r resend) (again bool, err error) {
 	var due <-chan time.Time
 	var drained <-chan struct{}
 	if r.after > 0 {
@@ -302,20 +305,22 @@ func halfRemaining(ctx context.Context) time.Duration {
 	return time.Until(deadline) / 2
 }
 
-func (t *busTransport) MaxMessage() int {
+// MaxMessage returns the size limit of the NATS server.
+func (t *Bus) MaxMessage() int {
 	if limit := t.maxMessage.Load(); t.owned && limit > 0 {
 		return int(limit)
 	}
-	return int(t.conn.MaxPayload())
+	return int(t.Conn.MaxPayload())
 }
 
-func (t *busTransport) Close() (err error) {
+// Close cancels the calls in flight. It is idempotent.
+func (t *Bus) Close() (err error) {
 	t.closeOnce.Do(func() {
 		close(t.closed)
 		defer t.server.close()
 		err = t.inbox.Close()
 		if t.owned {
-			t.conn.Close()
+			t.Conn.Close()
 			err = nil
 			return
 		}
@@ -334,32 +339,24 @@ func (t *busTransport) Close() (err error) {
 	return nil
 }
 
-// subscribeHeartbeats calls take with every heartbeat until the transport is closed. Only the first call has an
-// effect. A client that may not subscribe considers all nodes up.
-func (t *busTransport) subscribeHeartbeats(take func(events.Beat)) {
+// SubscribeHeartbeats calls take with every heartbeat until the transport is closed. Later calls only replace the map,
+// and the infos of the nodes whose heartbeats are expected. A client that may not subscribe considers all nodes up.
+func (t *Bus) SubscribeHeartbeats(m *placement.Map, infos []events.Info, take func(events.Beat)) {
+	t.heard.reset(m, infos, time.Now())
+	signal(t.server.recheck)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.heartbeats != nil {
 		return
 	}
-	t.heartbeats, _ = t.conn.Subscribe(t.subjects.Beats(), func(m *nats.Msg) {
-		if b, err := events.DecodeBeat(m.Data); err == nil && m.Subject == t.subjects.Beat(b.Node) {
+	t.heartbeats, _ = t.Conn.Subscribe(t.Subjects.Beats(), func(m *nats.Msg) {
+		if b, err := events.DecodeBeat(m.Data); err == nil && m.Subject == t.Subjects.Beat(b.Node) {
 			if t.heard.record(&b, time.Now()) {
 				signal(t.server.recheck)
 			}
 			take(b)
 		}
 	})
-}
-
-func busOf(t Transport) *busTransport {
-	switch t := t.(type) {
-	case *busTransport:
-		return t
-	case sharedTransport:
-		return busOf(t.Transport)
-	}
-	return nil
 }
 
 // denial records that the NATS server forbids this client to subscribe to its inbox.
@@ -384,7 +381,7 @@ func permissionError(err error) (v events.Violation, refusal error) {
 
 // onError ends the calls that the NATS server has forbidden. The server reports that only through this handler, so
 // they would otherwise time out.
-func (t *busTransport) onError(err error) {
+func (t *Bus) onError(err error) {
 	if isAuthError(err) {
 		t.mu.Lock()
 		t.rejectedAt = cmp.Or(t.rejectedAt, time.Now())
@@ -397,7 +394,7 @@ func (t *busTransport) onError(err error) {
 	all := v.Subscribe && v.Subject == t.inbox.Subject()
 	if all {
 		t.mu.Lock()
-		t.denied = denial{refusal, t.conn.Stats().Reconnects}
+		t.denied = denial{refusal, t.Conn.Stats().Reconnects}
 		t.mu.Unlock()
 	}
 	for _, call := range t.inbox.Pending() {
@@ -410,8 +407,7 @@ func (t *busTransport) onError(err error) {
 // flushTimeout is how long the NATS server may take to report a permission violation, on a fast link.
 const flushTimeout = 2 * time.Second
 
-// Subscribed waits until the NATS server has processed everything sent on conn. It returns [events.ErrRefused] if the
-// server has forbidden subscribing or publishing to one of subjects. If conn is not connected, it returns nil.
+// Subscribed flushes conn, and returns an error if the server has forbidden one of subjects.
 func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error {
 	if !conn.IsConnected() {
 		return nil
@@ -426,3 +422,27 @@ func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error 
 	}
 	return nil
 }
+
+// MayWatch returns an error unless the NATS server lets the client subscribe to events. That permission is how the
+// operators of outside servers allow watching.
+func (t *Bus) MayWatch(ctx context.Context) error {
+	subject := t.ActiveSubjects().Events()
+	sub, err := t.Conn.SubscribeSync(subject)
+	if err == nil {
+		_ = sub.Unsubscribe() // if the connection is closed by now, the feed reports that
+		err = Subscribed(ctx, t.Conn, subject)
+	}
+	if err != nil && !errors.Is(err, events.ErrRefused) {
+		err = fmt.Errorf("%w: %v", events.ErrUnreachable, err)
+	}
+	return err
+}
+
+// Ping checks in the background whether the connection has a backlog; see [Bus.CongestedAt].
+func (t *Bus) Ping() { t.server.ping() }
+
+// CongestedAt returns the last time at which the connection was known to be working off a backlog.
+func (t *Bus) CongestedAt() time.Time { return t.server.congestedAt() }
+
+// Closed returns a channel that is closed with the transport.
+func (t *Bus) Closed() <-chan struct{} { return t.closed }

@@ -1,0 +1,97 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/client/internal/transport"
+	"dht/events"
+)
+
+// Connect connects to a cluster through NATS. It returns [events.ErrUnreachable] if no server can be reached, and
+// [events.ErrRefused] if the login is rejected. It does not contact the nodes; the first request does.
+func Connect(o Options) (*Client, error) {
+	conn, err := o.Conn, error(nil)
+	if conn == nil {
+		if conn, err = Dial(o); err != nil {
+			return nil, err
+		}
+	}
+	t, err := transport.NewBus(conn, o.Conn == nil, events.NewSubjects(o.Prefix))
+	if err != nil {
+		if o.Conn == nil {
+			conn.Close()
+		}
+		return nil, err
+	}
+	c := New(&busTransport{t}, o)
+	if o.Conn == nil && o.Route == RouteAuto {
+		host, _, _ := net.SplitHostPort(conn.ConnectedAddr())
+		dialer := o.dialer()
+		dialer.RemoteServer = !transport.IsLoopback(host)
+		c.router.enableTCP(dialer)
+	}
+	return c, nil
+}
+
+// ConnectTCP connects to a cluster through the node that listens on addr, given as host:port. While that node is up,
+// the client gives the same results as one from [Connect], except that it cannot watch keys. ConnectTCP returns
+// [events.ErrUnreachable], [events.ErrRefused] or [events.ErrWrongCluster] if it fails.
+//
+// It uses only the options Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route.
+func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
+	if err := contextErr(ctx); err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", addr, err)
+	}
+	t, err := transport.DialTCP(ctx, addr, o.Cluster, o.dialer(), o.Timeout)
+	if err != nil {
+		return nil, withContextErr(ctx, err)
+	}
+	return New(&tcpTransport{t}, o), nil
+}
+
+func (o Options) dialer() transport.NodeDialer {
+	return transport.NodeDialer{TLS: o.TLS, User: o.User, Password: o.Password}
+}
+
+// Dial connects to the nearest of the NATS servers in o, with the settings that [Connect] uses. It returns
+// [events.ErrUsage] for an invalid address, [events.ErrRefused] if the login is rejected, and [events.ErrUnreachable]
+// otherwise. The caller closes the connection.
+func Dial(o Options) (*nats.Conn, error) {
+	return transport.DialNATS(o.Servers, o.natsOptions(), o.Timeout)
+}
+
+// natsOptions returns the NATS options for TLS and authentication, followed by the caller's.
+func (o Options) natsOptions() (opts []nats.Option) {
+	if o.TLS != nil {
+		opts = append(opts, nats.Secure(o.TLS))
+	}
+	if o.User != "" {
+		opts = append(opts, nats.UserInfo(o.User, o.Password))
+	}
+	return append(opts, o.NATS...)
+}
+
+// Addresses returns the comma-separated URLs in servers without user names, passwords and tokens, even if the URLs are
+// malformed. The result is safe for logs and error messages.
+func Addresses(servers string) string { return transport.Addresses(servers) }
+
+// CheckServer returns [events.ErrUsage] if address is not a valid address of a NATS server. It does not connect, and
+// the error contains no password.
+func CheckServer(address string) error { return transport.CheckServer(address) }
+
+// Pings returns a NATS option that pings the server at the interval every, and treats the connection as lost after
+// silent intervals without any traffic. By default nats.go waits for the replies to its pings instead, which on a slow
+// link are queued behind all other data. The option replaces the connection's dialer, and lengthens
+// the timeout of the handshake on a slow link.
+func Pings(every time.Duration, silent int) nats.Option { return transport.Pings(every, silent) }
+
+// Subscribed waits until the NATS server has processed everything sent on conn. It returns [events.ErrRefused] if the
+// server has forbidden subscribing or publishing to one of subjects. If conn is not connected, it returns nil.
+func Subscribed(ctx context.Context, conn *nats.Conn, subjects ...string) error {
+	return transport.Subscribed(ctx, conn, subjects...)
+}

@@ -1,0 +1,287 @@
+package transport
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+	"dht/events/cutoff"
+	"dht/events/link"
+	"dht/nodes/placement"
+)
+
+// Links holds the client's one estimate for its server, and one for each node. Timeouts, hedging, resends and the
+// choice of nodes derive from them. It is safe for concurrent use.
+type Links struct {
+	Clock   *cutoff.Clock  // the client's own
+	Server  *link.Estimate // the NATS server, or the entry node of [TCP]
+	uneven  atomic.Bool
+	slowest atomic.Int64 // the longest timeout that a node's link calls for
+
+	ignoreCutoffs atomic.Bool // some node has described itself as one of release 0.3.0 or earlier
+
+	mu    sync.Mutex // guards peers and their fields
+	peers map[string]*peer
+}
+
+// peer is what a client knows about the link to one node.
+type peer struct {
+	estimate link.Estimate
+	measured bool
+	reported bool      // another node has reported it as far
+	remote   bool      // see [events.Beat.Remote]
+	outcomes bool      // see [events.Info.Outcomes]
+	heard    time.Time // its last heartbeat, info or reply to a ping
+	checked  time.Time // when it was last measured or pinged
+	pinging  bool      // a request for its info is in flight
+}
+
+const (
+	// ConfirmAfter is the pause between measurements of a node that seems far. One slow answer may be due to load.
+	ConfirmAfter = 250 * time.Millisecond
+	// RemeasureAfter is the age at which the estimate of an owner is renewed, so that a node that has come closer is
+	// used again.
+	RemeasureAfter = 5 * time.Second
+	// maxReportedDistance limits what another node's report can add to a timeout.
+	maxReportedDistance = 3 * time.Second
+)
+
+// NewLinks returns the links of a client whose transport measures nothing.
+func NewLinks() *Links {
+	return &Links{Clock: cutoff.New(), Server: &link.Estimate{}, peers: map[string]*peer{}}
+}
+
+// NewLinks returns the links of a client that uses t.
+func (t *Bus) NewLinks() *Links {
+	return &Links{Clock: cutoff.New(), Server: &t.server.estimate, peers: map[string]*peer{}}
+}
+
+// NewLinks returns the links of a client that uses t.
+func (t *TCP) NewLinks() *Links {
+	return &Links{Clock: t.clock, Server: &t.estimate, peers: map[string]*peer{}}
+}
+
+// Uneven reports whether some node is remote or not near, so that the order of the owners matters.
+func (l *Links) Uneven() bool { return l.uneven.Load() }
+
+// peer returns the state of a node. l.mu must be held.
+func (l *Links) peer(node string) *peer {
+	p := l.peers[node]
+	if p == nil {
+		p = &peer{checked: time.Now()}
+		l.peers[node] = p
+	}
+	return p
+}
+
+// Of returns the estimate for a node.
+func (l *Links) Of(node string) *link.Estimate {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return &l.peer(node).estimate
+}
+
+// Keep forgets the nodes that are not in m.
+func (l *Links) Keep(m *placement.Map) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.peers, func(node string, p *peer) bool { return m.Index(node) < 0 && p.estimate.InFlight() == 0 })
+	l.summarize()
+}
+
+// summarize updates uneven and slowest. l.mu must be held.
+func (l *Links) summarize() {
+	uneven, slowest := false, time.Duration(0)
+	for _, p := range l.peers {
+		uneven = uneven || p.remote || link.IsFar(p.estimate.Distance(), 0)
+		slowest = max(slowest, p.estimate.Timeout(0))
+	}
+	l.uneven.Store(uneven)
+	l.slowest.Store(int64(slowest))
+}
+
+// Observe records that a node has just answered a request that it answers at once.
+func (l *Links) Observe(node string, sent time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p, now := l.peer(node), time.Now()
+	p.estimate.Observe(sent, now)
+	p.measured, p.heard, p.checked = true, now, now
+	l.summarize()
+}
+
+// ObserveInfo is like Observe, and also adopts what the node reports about far nodes that were not measured yet. A new
+// client thereby knows which nodes not to wait for, and how long the others may take.
+func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
+	l.Observe(info.Node, sent)
+	l.observeClocks(info)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reporter := l.peer(info.Node)
+	reporter.remote, reporter.outcomes = info.Remote, info.Outcomes
+	for _, far := range info.Far {
+		if !slices.ContainsFunc(info.Cluster.Nodes, func(n events.Member) bool { return n.Name == far.Node }) {
+			continue
+		}
+		p := l.peer(far.Node)
+		if !p.measured && !p.reported {
+			distance := min(max(time.Duration(far.DistanceMS)*time.Millisecond, 0), maxReportedDistance)
+			p.estimate.Observe(sent, sent.Add(reporter.estimate.Distance()+distance))
+			p.remote = far.Remote
+		}
+		p.reported = true
+	}
+	l.summarize()
+}
+
+// ObserveHeartbeat records a heartbeat, and returns the distance of its node.
+func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.peers[b.Node]
+	if p == nil {
+		return l.Server.Distance()
+	}
+	p.heard = time.Now()
+	p.estimate.Clock.Observe(b.Clock, l.Clock.Now())
+	if remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery; remote != p.remote {
+		p.remote = remote
+		l.summarize()
+	}
+	return max(l.Server.Distance(), p.estimate.Distance())
+}
+
+// longest returns the maximum of f over the links to the server and to nodes.
+func (l *Links) longest(nodes []string, f func(*link.Estimate) time.Duration) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	d := f(l.Server)
+	for _, node := range nodes {
+		if p := l.peers[node]; p != nil {
+			d = max(d, f(&p.estimate))
+		}
+	}
+	return d
+}
+
+// HedgeDelay returns how long the slowest of nodes normally takes to answer.
+func (l *Links) HedgeDelay(nodes ...string) time.Duration {
+	return l.longest(nodes, (*link.Estimate).HedgeDelay)
+}
+
+// Timeout returns how long the slowest of nodes may stay silent. It is base on fast links.
+func (l *Links) Timeout(base time.Duration, nodes ...string) time.Duration {
+	return l.longest(nodes, func(e *link.Estimate) time.Duration { return e.Timeout(base) })
+}
+
+// ClusterTimeout is like Timeout for work that may involve any node.
+func (l *Links) ClusterTimeout(base time.Duration) time.Duration {
+	return max(l.Server.Timeout(base), time.Duration(l.slowest.Load()))
+}
+
+// AddInFlight counts a long reply that one of nodes has announced.
+func (l *Links) AddInFlight(nodes []string, bytes int) {
+	for i := 0; bytes != 0 && i < len(nodes); i++ {
+		l.Of(nodes[i]).AddInFlight(bytes)
+	}
+}
+
+// InFlight returns the largest amount of long messages in transit to or from one of nodes.
+func (l *Links) InFlight(nodes []string) (bytes int) {
+	for _, node := range nodes {
+		bytes = max(bytes, l.Of(node).InFlight())
+	}
+	return bytes
+}
+
+// Heard returns the time since which all of nodes have shown that they are alive.
+func (l *Links) Heard(nodes []string) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	earliest := time.Now()
+	for _, node := range nodes {
+		if heard := l.peer(node).heard; heard.Before(earliest) {
+			earliest = heard
+		}
+	}
+	return earliest
+}
+
+// CompletesRequests reports whether a node is known to support [events.Request.Outcome].
+func (l *Links) CompletesRequests(node string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.peer(node).outcomes
+}
+
+// IsRemote reports whether a node leaves the coordination of writes to others.
+func (l *Links) IsRemote(node string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.peer(node).remote
+}
+
+// IsFar reports whether node is known to be clearly farther away than reference.
+func (l *Links) IsFar(node string, reference time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.peer(node)
+	return link.IsFar(p.estimate.SteadyDistance(), reference) ||
+		p.reported && link.IsFar(p.estimate.Distance(), reference)
+}
+
+// BeginPing reports whether a node's estimate is older than maxAge or needs confirmation. If so, the caller must
+// ping the node and call EndPing.
+func (l *Links) BeginPing(node string, maxAge time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.peer(node)
+	if !p.reported && link.IsFar(p.estimate.Distance(), p.estimate.SteadyDistance()) {
+		maxAge = min(maxAge, ConfirmAfter)
+	}
+	if p.pinging || time.Since(p.checked) < maxAge {
+		return false
+	}
+	p.pinging, p.checked = true, time.Now()
+	return true
+}
+
+// EndPing ends a ping that [Links.BeginPing] has allowed.
+func (l *Links) EndPing(node string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.peer(node).pinging = false
+}
+
+// SetCutoffs gives r the cutoff t on the clock of each of nodes.
+func (l *Links) SetCutoffs(r *events.Request, t events.Instant, nodes []string) {
+	r.Cutoff, r.OtherCutoffs = l.Of(nodes[0]).Clock.Translate(t), nil
+	for _, node := range nodes[1:] {
+		r.OtherCutoffs = append(r.OtherCutoffs, l.Of(node).Clock.Translate(t))
+	}
+}
+
+// observeClocks records the clock of a node, and those of the other nodes that have not reported their own.
+func (l *Links) observeClocks(info *events.Info) {
+	now := l.Clock.Now()
+	if info.Clock == 0 {
+		l.ignoreCutoffs.Store(true)
+	}
+	l.Of(info.Node).Clock.Observe(info.Clock, now)
+	for _, member := range info.Cluster.Nodes {
+		if reading, ok := info.PeerClocks[member.Name]; ok && !l.Of(member.Name).Clock.Known() {
+			l.Of(member.Name).Clock.Set(reading, now)
+		}
+	}
+}
+
+// LingerTime returns for how long a write may be executed after its timeout was reported.
+func (l *Links) LingerTime() time.Duration {
+	if l.ignoreCutoffs.Load() {
+		return link.MaxWait
+	}
+	return 0
+}
