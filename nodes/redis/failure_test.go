@@ -39,13 +39,7 @@ func TestServer_OwnerOffline(t *testing.T) {
 	}
 	v.want("GET m1", "$1\r\nx\r\n")
 	serveAt(t, addr, c.Nodes["linux"], redistest.Options{})
-	got := v.ask("GET l1") // before mac has heard of it
-	if strings.Contains(got, "dial tcp") && strings.Contains(got, "refused") {
-		got = v.ask("GET l1") // the first one shared a heartbeat's dial that began before the restart
-	}
-	if want := "$1\r\nv\r\n"; got != want {
-		t.Errorf("GET after the restart is answered %q, want %q", got, want)
-	}
+	v.want("GET l1", "$1\r\nv\r\n") // before mac has heard of it
 }
 
 // TestServer_LinksHeal takes an owner away and brings it back: the others find out

@@ -218,20 +218,8 @@ func isTimeout(err error) bool {
 func (p *peer) run(l *lane, conn *mux.Conn) error {
 	defer context.AfterFunc(p.pool.ctx, func() { conn.Fail(errClosing) })()
 	defer l.conn.CompareAndSwap(conn, nil)
-	clock := p.pool.node.Clock
-	start := clock.Now()
-	wire, ordered, err := p.connect(l)
-	for isTimeout(err) && conn.Waits() && !conn.Congested() { // a request has a longer timeout than the dial
-		wire, ordered, err = p.connect(l)
-	}
-	if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
-		p.recordDialResult(err)
-	}
+	wire, ordered, err := p.connectFor(l, conn)
 	if err != nil {
-		if errors.Is(err, syscall.ECONNREFUSED) {
-			p.pool.node.Members().Gone(p.name, start, clock.Now())
-		}
-		p.status.failed.Store(true)
 		conn.Fail(err)
 		return err
 	}
@@ -247,6 +235,31 @@ func (p *peer) run(l *lane, conn *mux.Conn) error {
 	default:
 	}
 	return err
+}
+
+// connectFor dials the peer for the requests that wait on conn.
+func (p *peer) connectFor(l *lane, conn *mux.Conn) (net.Conn, bool, error) {
+	clock := p.pool.node.Clock
+	for {
+		start, refused := clock.Now(), conn.BeginDial()
+		wire, ordered, err := p.connect(l)
+		if isTimeout(err) && conn.Waits() && !conn.Congested() { // a request has a longer timeout than the dial
+			continue
+		}
+		if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
+			p.recordDialResult(err)
+		}
+		if err != nil {
+			p.status.failed.Store(true)
+		}
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			return wire, ordered, err
+		}
+		p.pool.node.Members().Gone(p.name, start, clock.Now())
+		if !refused(err) {
+			return nil, false, err
+		}
+	}
 }
 
 // disconnect fails the current connections, if any.

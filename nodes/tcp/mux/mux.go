@@ -232,11 +232,12 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 	}
 	c.conn, c.ordered, c.heard = conn, ordered, time.Now()
 	for i := range c.early {
-		if _, waits := c.pending[uint64(i+1)]; waits {
-			c.encode(uint64(i+1), &c.early[i])
+		number := c.firstEarly() + uint64(i)
+		if _, waits := c.pending[number]; waits {
+			c.encode(number, &c.early[i])
 		} else { // it was given up, and must not be done any more
 			c.open--
-			c.endTransfer(uint64(i + 1))
+			c.endTransfer(number)
 		}
 	}
 	c.early = nil
@@ -248,6 +249,39 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 	c.Fail(c.read(conn))
 	writer.Wait()
 	return c.err // which does not change any more
+}
+
+// firstEarly returns the number of c.early[0]. The caller holds mu.
+func (c *Conn) firstEarly() uint64 { return c.last + 1 - uint64(len(c.early)) }
+
+// BeginDial returns a function to call if the dial that begins now is refused. It fails only the requests so far, since
+// the node may have started before a later one was made. If there are later ones it reports true, and the caller dials
+// again. Otherwise the connection has failed.
+func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	last := c.last
+	return func(err error) bool {
+		c.mu.Lock()
+		if c.last == last || c.err != nil {
+			c.failAndUnlock(err)
+			return false
+		}
+		var failed []Receiver
+		for number := c.firstEarly(); number <= last; number++ {
+			if w, waits := c.pending[number]; waits {
+				failed = append(failed, w.to)
+			}
+			delete(c.pending, number)
+			c.endTransfer(number)
+			c.early, c.open = c.early[1:], c.open-1
+		}
+		c.mu.Unlock()
+		for _, to := range failed {
+			to.Receive(nil, &Error{Cause: err})
+		}
+		return true
+	}
 }
 
 // writeAll writes what is queued, all of it at a time.
@@ -389,6 +423,10 @@ func (c *Conn) Fail(err error) {
 		err = errEnded
 	}
 	c.mu.Lock()
+	c.failAndUnlock(err)
+}
+
+func (c *Conn) failAndUnlock(err error) {
 	if c.err != nil {
 		c.mu.Unlock()
 		return
