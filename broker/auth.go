@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"crypto/subtle"
 	"encoding/base64"
+	"errors"
 	"math"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -20,8 +21,13 @@ type Credentials struct {
 // Permissions are the subjects, maybe with wildcards, that a client may use.
 type Permissions struct{ Publish, Subscribe []string }
 
+// ErrTryLater is returned by [Options.Authenticate] for a login that cannot be checked now. The connection is then
+// closed without an authorization violation, after which NATS clients would stop reconnecting.
+var ErrTryLater = errors.New("the login cannot be checked now")
+
 // authenticator decides for the server who connects, and what they may do.
 type authenticator struct {
+	server       *server.Server
 	authenticate func(Credentials) (Permissions, error)
 	token        string // of this process. It has no user: the server disconnects those when its options change.
 }
@@ -54,6 +60,9 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		who = Credentials{Nkey: said.Nkey}
 	}
 	may, err := a.authenticate(who)
+	if errors.Is(err, ErrTryLater) {
+		_ = a.server.DisconnectClientByID(c.GetID()) // before the server reports a violation
+	}
 	if err != nil {
 		return false
 	}

@@ -58,6 +58,9 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("configure nats server %s: %w", o.Name, err)
 	}
+	if auth != nil {
+		auth.server = s
+	}
 	// Bind errors reach only Fatalf, whose default exits the process.
 	log := newLogger(o.Logger)
 	s.SetLoggerV2(log, false, false, false)

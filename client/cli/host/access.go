@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"os"
 	"reflect"
 	"slices"
@@ -146,6 +147,9 @@ func (n *Node) authenticate(c broker.Credentials) (perms broker.Permissions, err
 		user, err = n.users.ByNkey(c.Nkey)
 	} else {
 		user, err = n.users.Authenticate(context.Background(), c.Address, c.User, c.Password)
+	}
+	if errors.Is(err, events.ErrBusy) {
+		return perms, broker.ErrTryLater
 	}
 	if err == nil {
 		perms.Publish, perms.Subscribe = user.Subjects(events.NewSubjects(n.config.Prefix))

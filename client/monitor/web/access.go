@@ -56,9 +56,9 @@ func (s *Server) authenticate(r *http.Request) (*http.Request, error) {
 }
 
 // unauthorized answers a request without the right password, so that a browser asks for it.
-func unauthorized(w http.ResponseWriter, err error) {
+func unauthorized(w http.ResponseWriter, r *http.Request, err error) {
 	if events.CodeOf(err) != events.ErrRefused {
-		fail(w, err)
+		failOrRetry(w, r, err)
 		return
 	}
 	w.Header().Set("WWW-Authenticate", `Basic realm="dht", charset="UTF-8"`)

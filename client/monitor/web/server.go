@@ -150,7 +150,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r, err := s.authenticate(r) // before it counts as work: who tries passwords waits for long
 	if err != nil {
-		unauthorized(w, err)
+		unauthorized(w, r, err)
 		return
 	}
 	from := connectionOf(r)
@@ -166,7 +166,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/readyz":
 		health(w, "ready", site.ready())
 	case site == nil:
-		fail(w, site.ready())
+		failOrRetry(w, r, site.ready())
 	default:
 		site.ServeHTTP(w, r)
 	}

@@ -97,7 +97,7 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 	}
 	o, err := s.watchOptions(r, values)
 	if err != nil {
-		refuseStream(w, err)
+		refuseStream(w, r, err)
 		return
 	}
 	v, err := s.hub.join(userOf(r))
@@ -111,7 +111,7 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 	if o != nil {
 		stop, err := s.watch(r.Context(), v, *o, last != "")
 		if err != nil {
-			refuseStream(w, err)
+			refuseStream(w, r, err)
 			return
 		}
 		defer stop()
@@ -119,12 +119,24 @@ func (s *site) events(w http.ResponseWriter, r *http.Request) {
 	s.stream(w, r, v)
 }
 
-func refuseStream(w http.ResponseWriter, err error) {
+func refuseStream(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(err, events.ErrRefused) {
 		forbid(w, err)
 	} else {
-		fail(w, err)
+		failOrRetry(w, r, err)
 	}
+}
+
+// failOrRetry is like fail, but answers a browser's EventSource with an empty stream if err is temporary. It reconnects
+// after that, whereas any status but 200 ends it for good.
+func failOrRetry(w http.ResponseWriter, r *http.Request, err error) {
+	if events.CodeOf(err).HTTPStatus() != http.StatusServiceUnavailable || r.URL.Path != "/v1/events" ||
+		r.Header.Get("Accept") != "text/event-stream" {
+		fail(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "text/event-stream")
+	_, _ = fmt.Fprintf(w, ": %q\nretry: 1000\n\n", err.Error())
 }
 
 var errUserChanged = fmt.Errorf("%w: the user has been changed or removed: log in again", events.ErrRefused)
