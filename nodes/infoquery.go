@@ -51,9 +51,12 @@ func (q InfoQuery) DecodeReply(reply []byte) (events.Info, error) {
 func (n *Node) InfoFor(q InfoQuery) events.Info {
 	s := n.current.Load()
 	if !q.Brief || q.Map != s.Map.ID() {
-		return s.Info()
+		info := s.Info()
+		info.Unaware = n.members.Overlooks(q.From, q.Run)
+		return info
 	}
 	info := s.briefInfo()
+	info.Unaware = n.members.Overlooks(q.From, q.Run)
 	info.Remembers, info.Origins = n.members.HoldingOf(q.From)
 	if !n.members.Up(q.From, n.Clock.Now()) {
 		info.Down = []string{q.From}

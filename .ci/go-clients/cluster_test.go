@@ -5,7 +5,7 @@ package goclients
 
 import (
 	"fmt"
-	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,8 +13,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	goredis "github.com/redis/go-redis/v9"
 
 	"dht/nodes/nodetest/needs"
 )
@@ -82,10 +80,11 @@ func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *n
 	folder := tb.TempDir()
 	n := &nodes{freeAddresses(tb), map[string]func(){}}
 	file := filepath.Join(folder, "three.toml")
+	pages := freeAddresses(tb)
 	text := "name = \"three\"\nepoch = 1\n"
 	for _, r := range rules {
-		text += fmt.Sprintf("[[node]]\nname = %q\nrule = '%s'\ntcp = %q\nbus = %q\nroute = %q\ndata = %q\n",
-			r.node, r.rule, n.addr(r.node), buses[r.node], routes[r.node], r.node)
+		text += fmt.Sprintf("[[node]]\nname = %q\nrule = '%s'\ntcp = %q\nbus = %q\nroute = %q\nhttp = %q\ndata = %q\n",
+			r.node, r.rule, n.addr(r.node), buses[r.node], routes[r.node], pages[r.node], r.node)
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		tb.Fatal(err)
@@ -94,34 +93,21 @@ func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *n
 		n.stops[r.node] = run(tb, exec.Command(binary, append([]string{"-c", file, "node", r.node}, flags...)...))
 	}
 	for _, r := range rules {
-		waitFor(tb, n.addr(r.node))
-	}
-	for _, r := range rules {
-		waitForPeers(tb, n.addr(r.node))
+		awaitReady(tb, pages[r.node])
 	}
 	return n
 }
 
-// waitForPeers returns when the node at addr considers all owners up. One that started late counts as down until it
-// has been heard from, and transactions that need it are refused.
-func waitForPeers(tb testing.TB, addr string) {
+// awaitReady returns when the node with the given HTTP address is ready.
+func awaitReady(tb testing.TB, addr string) {
 	tb.Helper()
-	rdb := goredis.NewClient(&goredis.Options{Addr: addr, PoolSize: 1})
-	defer rdb.Close()
 	deadline := time.Now().Add(time.Minute)
-	for again := time.Tick(20 * time.Millisecond); ; <-again {
-		pipe := rdb.TxPipeline()
-		for _, r := range rules {
-			pipe.Exists(tb.Context(), r.node) // each node owns its name
-		}
-		_, err := pipe.Exec(tb.Context())
-		if err == nil {
+	for again := time.Tick(20 * time.Millisecond); time.Now().Before(deadline); <-again {
+		if r, err := http.Get("http://" + addr + "/readyz"); err == nil && r.Body.Close() == nil && r.StatusCode == 200 {
 			return
 		}
-		if time.Now().After(deadline) {
-			tb.Fatal(err)
-		}
 	}
+	tb.Fatalf("the node at %s is not ready", addr)
 }
 
 // run starts a command; the returned function ends it, once.
@@ -152,20 +138,4 @@ func freeAddresses(tb testing.TB) map[string]string {
 		addresses[r.node] = needs.Addr(tb)
 	}
 	return addresses
-}
-
-// waitFor returns when something listens at addr.
-func waitFor(tb testing.TB, addr string) {
-	tb.Helper()
-	enough := time.Now().Add(time.Minute)
-	for again := time.Tick(20 * time.Millisecond); ; <-again {
-		conn, err := net.Dial("tcp", addr)
-		if err == nil {
-			conn.Close()
-			return
-		}
-		if time.Now().After(enough) {
-			tb.Fatal(err)
-		}
-	}
 }

@@ -475,6 +475,21 @@ func (c *Coordinator) isDown(name string) bool {
 	return !members.Up(name, now) && !members.Refuses(name, now)
 }
 
+// Unreachable reports whether a request to the named node would fail now. Like any request, it tries a node that has
+// just refused a connection, and waits for the result.
+func (c *Coordinator) Unreachable(name string) (down bool) {
+	if down = c.isDown(name); down || c.Node.Members().Up(name, c.Node.Clock.Now()) {
+		return down
+	}
+	ping, answered := nodes.Ping(), make(chan struct{})
+	c.Proposer.send(name, &entry{op: events.OpGet, request: &ping, done: func(_ string, a *events.Answer, err error) {
+		down = err != nil || a.Code != ""
+		close(answered)
+	}})
+	c.Await(answered, 0)
+	return down
+}
+
 // timedOut reports whether the node of g has already timed out for this kind of request. A node that cannot be replaced
 // gets the full timeout first.
 func (b *Batch) timedOut(g *group) bool {

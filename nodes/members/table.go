@@ -63,6 +63,7 @@ type member struct {
 	clean        bool                     // by that map
 	filling      bool                     // it takes part in nothing yet, and is expected to soon
 	noIntents    bool                     // it is of a version without them
+	confirmed    bool                     // it has reported that it counts this process as up
 	hashTags     bool                     // it supports them
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
@@ -185,6 +186,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.date.hear(info.ID, info.Date, now)
 	t.hearHolding(info.Node, info.Newest, info.Origin, info.Filling)
 	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
+	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
 	t.hearState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
 		Unavailable: info.Unavailable, Remote: info.Remote}, now)

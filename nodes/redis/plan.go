@@ -129,10 +129,13 @@ func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].par
 // checkOwners returns an error if any key of the calls has too many owners that are known to be down, because a split
 // transaction would then be executed only in part.
 func (e *execution) checkOwners(indices []int) error {
-	node := e.session.server.node
-	m, down := node.Map(), node.Members().Down(node.Clock.Now())
-	if len(down) == 0 {
-		return nil
+	server := e.session.server
+	m, down := server.node.Map(), map[string]bool{}
+	isUp := func(name string) bool {
+		if _, known := down[name]; !known {
+			down[name] = server.coordinator.Unreachable(name)
+		}
+		return !down[name]
 	}
 	for _, i := range indices {
 		for _, key := range e.calls[i].keys() {
@@ -141,7 +144,7 @@ func (e *execution) checkOwners(indices []int) error {
 			if m.Copies() > 1 && e.session.env.Level != events.LevelAll {
 				spare = len(owners) - quorum.Needed(events.LevelQuorum, len(owners))
 			}
-			missing := slices.DeleteFunc(owners, func(name string) bool { return !slices.Contains(down, name) })
+			missing := slices.DeleteFunc(owners, isUp)
 			if len(missing) > spare {
 				return fmt.Errorf("%w: %s cannot be reached, and the transaction needs %.64q; nothing was done",
 					events.ErrOwnerOffline, strings.Join(missing, ", "), key)

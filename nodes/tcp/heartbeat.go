@@ -169,13 +169,24 @@ func (pl *Pool) HandleHeartbeat(message []byte) {
 		return
 	}
 	if p := pl.peer(b.Node); p.hasAddress() {
-		query := pl.node.NewInfoQuery()
-		p.exchange(events.OpInfo, query.Message(), func(reply []byte) {
-			if info, err := query.DecodeReply(reply); err == nil {
-				_ = pl.handleInfo(info) // a conflict is reported through Failed
-			}
-		})
+		p.requestInfo()
 	}
+}
+
+// Greet sends a heartbeat to another node, and then requests its description.
+func (pl *Pool) Greet(name string) {
+	if p := pl.peer(name); p.hasAddress() {
+		p.exchange(OpBeat, pl.node.Heartbeat().Message(), func([]byte) { p.requestInfo() })
+	}
+}
+
+func (p *peer) requestInfo() {
+	query := p.pool.node.NewInfoQuery()
+	p.exchange(events.OpInfo, query.Message(), func(reply []byte) {
+		if info, err := query.DecodeReply(reply); err == nil {
+			_ = p.pool.handleInfo(info) // a conflict is reported through Failed
+		}
+	})
 }
 
 // linkStatus describes the link for monitoring.

@@ -81,7 +81,8 @@ type Node struct {
 	bus         *bus.Server    // nil without a bus
 	pool        *tcp.Pool      // nil without a tcp address
 	redis       *redis.Server  // nil without a tcp address
-	web         *web.Server    // nil without an http address
+	intro       *members.Introduction
+	web         *web.Server // nil without an http address
 	store       *store.Journal
 	directory   os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
 	stream      func() *events.Stream // nil unless the journal is in a stream
@@ -211,7 +212,7 @@ func (n *Node) partsReady() error {
 			return err
 		}
 	}
-	return n.checkPeersMet()
+	return cmp.Or(n.checkPeersMet(), n.intro.Err())
 }
 
 // Info describes the node and the map it holds.
@@ -280,7 +281,7 @@ func (n *Node) watch() {
 	for _, watcher := range []func(context.Context){
 		n.watchRoutes, n.redialRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
 		n.watchAddress, n.watchRenewal, n.watchRevocations, n.node.DetectPauses, n.finishCommits,
-		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run,
+		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run, n.intro.Run,
 	} {
 		n.watchers.Go(func() { watcher(ctx) })
 	}

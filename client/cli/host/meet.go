@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -23,7 +24,7 @@ const (
 // them for that. If the node fails meanwhile, Filled returns an error and leaves the reason to [Node.Failed].
 func (n *Node) Filled(ctx context.Context) error {
 	logged := false
-	for start := time.Now(); n.node.Refilling() || n.checkPeersMet() != nil || n.checkLogins() != nil; {
+	for start := time.Now(); n.node.Refilling() || cmp.Or(n.checkPeersMet(), n.intro.Err(), n.checkLogins()) != nil; {
 		if len(n.failed) > 0 {
 			return fmt.Errorf("%w before it was ready", events.ErrStopped)
 		}
@@ -41,15 +42,18 @@ func (n *Node) Filled(ctx context.Context) error {
 	return nil
 }
 
-// announceFilled notifies the other nodes, which may be waiting, that this node now participates.
-func (n *Node) announceFilled() {
+// greet sends a heartbeat, and asks the named nodes whether they count this one as up.
+func (n *Node) greet(names []string) {
 	if n.bus != nil {
 		n.bus.SendHeartbeat()
-		return
 	}
-	for _, other := range n.dialable.Nodes {
-		if other.Name != n.self.Name {
-			n.pool.Beat(other.Name)
+	for _, name := range names {
+		switch {
+		case name == n.self.Name:
+		case n.bus != nil:
+			n.bus.Probe(name)
+		default:
+			n.pool.Greet(name)
 		}
 	}
 }

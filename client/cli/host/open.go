@@ -79,6 +79,8 @@ func (n *Node) open(ctx context.Context) error {
 	n.publishAddresses(n.self, o.Addresses)
 	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)
+	n.intro = &members.Introduction{Table: n.node.Members(), Now: n.node.Clock.Now, Refilling: n.node.Refilling,
+		Greet: n.greet}
 	n.opened.Store(n.node)
 	n.openHealer()
 	n.handleVerb(verbHeard, n.handleHeard)

@@ -22,7 +22,7 @@ func (n *Node) startRepair(ctx context.Context) {
 	go func() {
 		defer close(done)
 		if n.node.Refilling() && n.repair.Refill(running) == nil {
-			n.announceFilled()
+			n.greet(n.node.Map().Names(nil))
 		}
 		_ = n.repair.Run(running) // returns only when canceled
 	}()

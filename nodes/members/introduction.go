@@ -1,0 +1,78 @@
+package members
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+)
+
+// Introduction makes sure that the other nodes count a starting node as up. Until they do, they refuse requests that
+// need it. It is safe for concurrent use.
+type Introduction struct {
+	Table     *Table
+	Now       func() time.Time
+	Refilling func() bool
+	// Greet sends a heartbeat to the named nodes and requests their infos. It must not block.
+	Greet func(names []string)
+
+	done atomic.Bool
+}
+
+const (
+	// introductionTimeout limits the wait on a fast network. A peer may be unable to reach this node.
+	introductionTimeout = 10 * time.Second
+	firstGreeting       = 5 * time.Millisecond
+)
+
+// Run greets the nodes until all that are up have confirmed, the timeout has passed, or ctx is done.
+func (in *Introduction) Run(ctx context.Context) {
+	defer in.done.Store(true)
+	begun := time.Now()
+	for pause := firstGreeting; time.Since(begun) < in.Table.Timeout(introductionTimeout, in.Now()); {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+		switch waiting := in.Table.unconfirmed(in.Now()); {
+		case in.Refilling(): // it does not count as up yet
+			begun, pause = time.Now(), min(pause+firstGreeting, events.BeatEvery)
+		case len(waiting) == 0:
+			return
+		default:
+			in.Greet(waiting)
+			pause = min(max(2*pause, in.Table.MaxDistance(in.Now())), events.BeatEvery)
+		}
+	}
+}
+
+// Err returns an error that names the nodes for which the introduction is waiting, if any.
+func (in *Introduction) Err() error {
+	if in.done.Load() {
+		return nil
+	}
+	if waiting := in.Table.unconfirmed(in.Now()); len(waiting) > 0 {
+		return fmt.Errorf("%w: it has just started, and is not yet known to %s", events.ErrUnreachable,
+			strings.Join(waiting, " and "))
+	}
+	return nil
+}
+
+// unconfirmed returns the other nodes of the map that are up, and have not reported that they count this process as up.
+func (t *Table) unconfirmed(now time.Time) []string {
+	return slices.DeleteFunc(t.filter(func(m *member) bool { return m == nil || !m.confirmed }),
+		func(name string) bool { return !t.Up(name, now) || t.View().Map.Index(name) < 0 })
+}
+
+// Overlooks reports whether this node has yet to learn that the given process of a member serves requests.
+func (t *Table) Overlooks(name string, run events.Version) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.members[name]
+	return t.knows(name) && (m == nil || m.run != run || m.filling)
+}
