@@ -36,6 +36,7 @@ type Batch struct {
 	outstanding  atomic.Int32  // unanswered groups, plus one outside Wait
 	wake         chan struct{} // signaled when outstanding reaches zero; the signal may be stale
 	failed       atomic.Bool   // some group has failed
+	cutoffs      []sharedCutoff
 	missedCutoff atomic.Bool   // some group has; see resendLate
 	waited       time.Duration // by such groups during the current Wait
 	timeouts     []nodeTimeout // nodes that are skipped until RetryUnresponsive
@@ -306,9 +307,12 @@ func (b *Batch) send(g *group) {
 		g.onReply(nil, &NoAnswer{Cause: errDown})
 	case g.await != nil:
 		g.await(g.onAwait)
+	case g.op.Writes():
+		g.sent, g.remote = b.coord.Node.Clock.Now(), true
+		g.node.forward(g.op, g.reqs, b.translateCutoffs(g), g.onReply)
 	default:
 		g.sent, g.remote = b.coord.Node.Clock.Now(), true
-		g.node.forward(g.op, g.reqs, b.waited, g.onReply)
+		g.node.peer.Send(g.op, g.reqs, g.onReply)
 	}
 }
 
@@ -366,6 +370,7 @@ func (b *Batch) sendAndWait() {
 		b.abandonLate()
 	}
 	b.outstanding.Store(1)
+	b.cutoffs = b.cutoffs[:0]
 	b.recordTimeouts()
 }
 

@@ -7,29 +7,51 @@ import (
 
 	"dht/events"
 	"dht/events/cutoff"
+	"dht/events/link"
 )
 
-// forward sends a message to the node. It replaces the cutoffs of writes, which are on the local clock, by ones on the
-// node's, and reports a timeout only after they have passed: the client may repeat the writes at once. waited is the
-// time spent on earlier attempts that have missed their cutoffs.
-func (n *node) forward(op events.Op, reqs []events.Request, waited time.Duration, done func([]events.Answer, error)) {
-	if !op.Writes() || n.name == n.router.self {
-		n.peer.Send(op, reqs, done)
-		return
-	}
-	local, remote := n.router.cutoffs, &n.link().Clock
-	allowed := n.validity(reqs, waited)
-	var limit, last, previous events.Instant
+// translateCutoffs replaces the cutoffs of writes, which are on the local clock, by ones on the node's. It returns the
+// last of them on the local clock. waited is the time spent on earlier attempts that have missed their cutoffs.
+func (n *node) translateCutoffs(reqs []events.Request, waited time.Duration) (last events.Instant) {
+	remote, allowed := &n.link().Clock, n.validity(reqs, waited)
 	for i := range reqs {
-		r := &reqs[i]
-		if i == 0 || r.Cutoff != previous {
-			limit, previous = local.Limit(r.Cutoff, allowed), r.Cutoff
-		}
-		r.Cutoff, last = remote.Translate(limit), max(last, limit)
+		limit := n.router.cutoffs.Limit(reqs[i].Cutoff, allowed)
+		reqs[i].Cutoff, last = remote.Translate(limit), max(last, limit)
 	}
+	return last
+}
+
+// sharedCutoff is the cutoff of the writes that a batch has in flight to one node, on both clocks.
+type sharedCutoff struct {
+	node          *node
+	local, remote events.Instant
+}
+
+// translateCutoffs is like [node.translateCutoffs] for a group. It reuses the cutoff of the previous group to that
+// node, so that a request cannot be executed after an earlier one was late. Only a long message gets more time.
+func (b *Batch) translateCutoffs(g *group) events.Instant {
+	at := slices.IndexFunc(b.cutoffs, func(c sharedCutoff) bool { return c.node == g.node })
+	if at < 0 {
+		at, b.cutoffs = len(b.cutoffs), append(b.cutoffs, sharedCutoff{node: g.node})
+	}
+	c := &b.cutoffs[at]
+	if c.remote == 0 || g.bytes >= link.LongMessage && c.remote != cutoff.Passed {
+		c.local = b.coord.Node.Cutoffs.Limit(b.Cutoff, g.node.validity(g.reqs, b.waited))
+		c.remote = g.node.link().Clock.Translate(c.local)
+	}
+	for i := range g.reqs {
+		g.reqs[i].Cutoff = c.remote
+	}
+	return c.local
+}
+
+// forward sends writes whose last cutoff on the local clock is given. It reports a timeout only after that has passed,
+// because the client may repeat the writes at once.
+func (n *node) forward(op events.Op, reqs []events.Request, last events.Instant, done func([]events.Answer, error)) {
+	local := n.router.cutoffs
 	n.peer.Send(op, reqs, func(answers []events.Answer, err error) {
 		if i := indexLate(answers); i >= 0 {
-			remote.Set(answers[i].Clock, local.Now())
+			n.link().Clock.Set(answers[i].Clock, local.Now())
 		}
 		if err != nil && isOverdue(err) && local.Until(last) > 0 {
 			n.router.after(local.Until(last), func() { done(nil, err) })
@@ -104,7 +126,7 @@ func (b *Batch) resendLate(resends int) bool {
 	for _, i := range slices.Backward(late) {
 		g := b.slots[i].group
 		r := g.reqs[b.slots[i].index]
-		r.Cutoff, r.Unordered = b.Cutoff, false
+		r.Unordered = false
 		b.slots[i] = b.enqueue(g.index, g.op, &r)
 	}
 	return len(late) > 0

@@ -89,3 +89,17 @@ func TestForward_Recovers(t *testing.T) {
 		})
 	}
 }
+
+// The first message of a pipeline has no usable cutoff, and its refusal arrives before the second is sent.
+func TestForward_PipelineSharesItsCutoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		linux := b.cluster.Nodes["linux"]
+		linux.Members().Link("mac").Clock.Set(12345, linux.Cutoffs.Now())
+		batch := b.batch()
+		batch.Submit(events.OpPut, put("m", "a"))
+		batch.Submit(events.OpDelete, put("m", ""))
+		synctest.Wait()
+		b.want("the pipeline", dedupCache(batch), "stored mac, deleted mac")
+	})
+}

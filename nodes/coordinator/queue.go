@@ -82,7 +82,7 @@ type entry struct {
 	// unless the request is a write that was sent.
 	canFailOver bool
 	onLate      func()        // called if the node is slow, while the answer is still awaited; may be nil
-	waited      time.Duration // see [node.forward]
+	waited      time.Duration // see [node.translateCutoffs]
 	alone       bool          // must not share a message
 	delivered   bool          // done was called; guarded by the queue's mutex
 }
@@ -235,7 +235,11 @@ func (q *queue) transmit(m *message) {
 		local.node.DoUnbounded(op, b.reqs, b.answers, func(answers []events.Answer) { done(answers, nil) })
 		return
 	}
-	n.forward(op, b.reqs, waited, done)
+	if op.Writes() && n.name != n.router.self {
+		n.forward(op, b.reqs, n.translateCutoffs(b.reqs, waited), done)
+		return
+	}
+	n.peer.Send(op, b.reqs, done)
 }
 
 // finish removes a message from those in flight, and clears the entries that await no answer any more.
