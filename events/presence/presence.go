@@ -18,48 +18,47 @@ import (
 	"dht/events"
 )
 
-// UpFor is how long a node counts as up after it was heard that has this interval.
+// UpFor returns how long a node with the given heartbeat interval counts as up after a message.
 func UpFor(interval events.BeatInterval) time.Duration { return 3 * interval.Duration() }
 
 // Ever is longer than any process runs.
 const Ever = 100 * 365 * 24 * time.Hour
 
-// refusesFor is how long it counts that nobody listened for a node. Who is down is tried at
-// each beat: a machine that was switched off meanwhile refuses no longer, it is silent.
+// refusesFor is how long a refused connection is remembered. Down nodes are redialed at each heartbeat, and a machine
+// that was switched off meanwhile times out instead of refusing.
 const refusesFor = 3 * events.BeatEvery / 2
 
-// goesFor is how long a node may take to go. It still answers then, which says nothing new.
+// goesFor is how long a node may take to shut down. Its messages during that time do not make it count as up.
 const goesFor = events.BeatEvery / 2
 
-// Nodes is who is up, as far as one process hears. Who has heard nobody for [UpFor]
-// knows nothing, and takes all for up: at its start, and after it was stopped or cut
-// off itself.
+// Nodes tracks which nodes are up. A process that has received nothing for [UpFor] cannot tell, and treats all nodes as
+// up. That happens at its start, and after it was paused or cut off.
 //
-// Asking takes no lock. Safe for concurrent use.
+// It is safe for concurrent use, and Up takes no lock.
 type Nodes struct {
-	upFor    time.Duration              // after a node was heard, at least; see [New]
-	begun    time.Time                  // times count from here: the machine's clock may be set
-	listened atomic.Int64               // when anybody was heard last
-	nodes    atomic.Pointer[[]*present] // that may be up or down, in map order
+	upFor    time.Duration              // the minimum after a message; see [New]
+	begun    time.Time                  // origin of all times, since the wall clock may be set
+	listened atomic.Int64               // time of the last message from any node
+	nodes    atomic.Pointer[[]*present] // in map order
 
-	mu sync.Mutex // held while any of it changes
+	mu sync.Mutex // serializes changes
 }
 
-// present is one node.
+// present is the state of one node.
 type present struct {
 	name         string
-	upFor        int64          // after it was heard
+	upFor        int64          // after a message
 	minUpFor     time.Duration  // what its distance requires
-	until        atomic.Int64   // when it is down unless it is heard
-	refusesUntil atomic.Int64   // asking it costs no time until then, though it is down: see [Nodes.Refuses]
-	heard        int64          // when it was last; negative before
-	run          events.Version // that was heard
-	gone         bool           // that run was held for gone before its time
-	going        int64          // until when it is going, as it has said
+	until        atomic.Int64   // when it counts as down without another message
+	refusesUntil atomic.Int64   // see [Nodes.Refuses]
+	heard        int64          // time of its last message; negative if there was none
+	run          events.Version // the process that sent it
+	gone         bool           // that process was marked down before its timeout
+	going        int64          // end of the shutdown that it has announced
 }
 
-// New knows of no nodes yet. Who hears beats holds a node for down when it was silent for upFor, which is [UpFor]
-// of his own interval, or of the node's where that is longer. For others silence says nothing, and upFor is [Ever].
+// New returns an empty set. A node counts as down after upFor without a message, or after [UpFor] of its own interval
+// if that is longer. A caller that receives heartbeats passes UpFor of its interval; any other passes [Ever].
 func New(now time.Time, upFor time.Duration) *Nodes {
 	p := &Nodes{begun: now, upFor: upFor}
 	p.listened.Store(-int64(upFor))
@@ -67,7 +66,7 @@ func New(now time.Time, upFor time.Duration) *Nodes {
 	return p
 }
 
-// SetNames says which nodes there are. What was heard of them stays.
+// SetNames sets the nodes to track. Those already known keep their state.
 func (p *Nodes) SetNames(names []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,14 +90,14 @@ func (p *Nodes) find(name string) *present {
 	return nil
 }
 
-// Up reports whether a node is up. Those that are not known are.
+// Up reports whether a node is up. Unknown nodes count as up.
 func (p *Nodes) Up(name string, now time.Time) bool {
 	at := int64(now.Sub(p.begun))
 	n := p.find(name)
 	return n == nil || at < n.until.Load() || p.deaf(at)
 }
 
-// WasHeard reports whether a node was ever heard. Until then it is only assumed to be up.
+// WasHeard reports whether a node has ever sent a message. Until then it is only assumed to be up.
 func (p *Nodes) WasHeard(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -106,8 +105,8 @@ func (p *Nodes) WasHeard(name string) bool {
 	return n != nil && n.heard >= 0
 }
 
-// Refuses reports whether nobody listened for a node a moment ago. It may have come back
-// since, and if not it refuses again at once: who needs it asks it, though it is down.
+// Refuses reports whether a node has just refused a connection. It is worth trying anyway: either it has restarted, or
+// it refuses again at once.
 func (p *Nodes) Refuses(name string, now time.Time) bool {
 	n := p.find(name)
 	return n != nil && int64(now.Sub(p.begun)) < n.refusesUntil.Load()
@@ -124,11 +123,11 @@ func (p *Nodes) Down(now time.Time) (names []string) {
 	return names
 }
 
-// deaf reports whether nobody was heard for too long to say anything of one.
+// deaf reports whether no message has arrived for so long that one node's silence proves nothing.
 func (p *Nodes) deaf(at int64) bool { return at-p.listened.Load() >= int64(p.upFor) }
 
-// Listen says that this process listens, be it only to itself. Where it had not for a
-// while, all others have time again to be heard.
+// Listen records that this process receives messages, if only its own. After a gap, the timeouts of all nodes start
+// again.
 func (p *Nodes) Listen(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,14 +145,14 @@ func (p *Nodes) listen(now time.Time) (at int64) {
 	return at
 }
 
-// Heard takes a word of a node, whatever it says, from that run of its process, which beats at that interval.
+// Heard records any message from the given process of a node, and that node's heartbeat interval.
 func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInterval, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := p.listen(now)
 	if n := p.find(name); n != nil {
 		switch {
-		case n.run != run, p.upFor == Ever: // then nothing but [Nodes.Gone] says again that it is down
+		case n.run != run, p.upFor == Ever: // without heartbeats, only [Nodes.Gone] can mark it down again
 			n.run, n.gone = run, false
 		case at < n.going:
 			return
@@ -175,8 +174,7 @@ func (p *Nodes) SetDistance(name string, roundTrip time.Duration) {
 	}
 }
 
-// Going takes it that a run of a node says that it is going. It counts for the one that
-// was heard, or where none was.
+// Going records that a process has announced its shutdown. It is ignored if another process of that node is known.
 func (p *Nodes) Going(name string, run events.Version, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -189,8 +187,7 @@ func (p *Nodes) Going(name string, run events.Version, now time.Time) {
 	}
 }
 
-// Gone says that nobody listened for a node at that time: it is down, unless it was heard
-// since.
+// Gone records that a node refused a connection at the given time. It is down unless it has sent a message since.
 func (p *Nodes) Gone(name string, when, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -201,8 +198,8 @@ func (p *Nodes) Gone(name string, when, now time.Time) {
 	}
 }
 
-// Unanswered says that a node has not answered in time what it was asked then: it is down until it is heard
-// again, unless it was since. Nobody else can make that up, so it counts each time.
+// Unanswered records that a request sent at the given time has timed out. Unless the node has sent a message since, it
+// is down until its next one. A timeout cannot be forged, so each one counts.
 func (p *Nodes) Unanswered(name string, asked, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,8 +209,8 @@ func (p *Nodes) Unanswered(name string, asked, now time.Time) {
 	}
 }
 
-// leave holds a node for down before its time. Somebody may have made that up, or have
-// been wrong: when that run is heard again, only its silence counts from then on.
+// leave marks a node down before its timeout. The cause may be forged or wrong, so this works only once for each
+// process.
 func (n *present) leave(at int64) {
 	if !n.gone {
 		n.gone = true

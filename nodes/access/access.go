@@ -14,21 +14,21 @@ import (
 	"dht/events"
 )
 
-// Role is what a user may do.
+// Role is a set of permissions.
 type Role string
 
 const (
-	Reader  Role = "reader"  // gets and lists keys, and hears of their changes
-	Writer  Role = "writer"  // puts and deletes them, too
-	Monitor Role = "monitor" // sees how nodes are and what they do, and no value
-	Admin   Role = "admin"   // all of that; changes the cluster map
-	Node    Role = "node"    // is one of the nodes, which answer: only where they are clients of another server
+	Reader  Role = "reader"  // gets, lists and watches keys
+	Writer  Role = "writer"  // also puts and deletes them
+	Monitor Role = "monitor" // sees the state and activity of nodes, but no values
+	Admin   Role = "admin"   // does all of that, and changes the cluster map
+	Node    Role = "node"    // answers requests; for nodes on an external NATS server
 )
 
-// Roles are all there are.
+// Roles returns all roles.
 func Roles() []Role { return []Role{Reader, Writer, Monitor, Admin, Node} }
 
-// User is somebody who may use the cluster. Where it has no users everybody is a nil one, which may do everything.
+// User is an authenticated user. In a cluster without users, every client is the nil User, which may do everything.
 type User struct {
 	Name string
 	Role Role
@@ -36,7 +36,7 @@ type User struct {
 	Keys []string
 }
 
-// may are the operations of each role.
+// may reports whether the role permits op.
 func (r Role) may(op events.Op) bool {
 	switch op {
 	case events.OpInfo:
@@ -53,7 +53,7 @@ func (r Role) may(op events.Op) bool {
 	return r == Node
 }
 
-// Needs is the least role that may do op.
+// Needs returns the least privileged role that permits op.
 func Needs(op events.Op) Role {
 	for _, r := range Roles() {
 		if r.may(op) {
@@ -63,7 +63,7 @@ func Needs(op events.Op) Role {
 	return Node
 }
 
-// WithArticle is the role in a sentence: "a reader".
+// WithArticle returns the role for use in a sentence, such as "a reader".
 func (r Role) WithArticle() string {
 	if r == Admin {
 		return "an " + string(r)
@@ -86,8 +86,8 @@ func (u *User) May(op events.Op) error {
 	return nil
 }
 
-// Require returns nil if the user has that role, or is an admin, and may use all keys. Otherwise the error says that a
-// command, called what, needs it.
+// Require returns nil if the user has the role or is an admin, and may use all keys. what names the command for the
+// error.
 func (u *User) Require(role Role, what string) error {
 	if u == nil || (u.Role == role || u.Role == Admin || u.Role == Node) && len(u.Keys) == 0 {
 		return nil
@@ -97,7 +97,7 @@ func (u *User) Require(role Role, what string) error {
 		u.Name)
 }
 
-// ByCertificate is the node whose certificate the other end of a connection has shown; nil where it has shown none.
+// ByCertificate returns the node that the peer's certificate identifies, or nil if it has presented none.
 func ByCertificate(state tls.ConnectionState) *User {
 	if len(state.PeerCertificates) == 0 { // every configuration that requests a certificate also verifies it
 		return nil
@@ -105,7 +105,7 @@ func ByCertificate(state tls.ConnectionState) *User {
 	return &User{Name: state.PeerCertificates[0].Subject.CommonName, Role: Node}
 }
 
-// scope says in words which keys the user may use.
+// scope describes the keys that the user may use.
 func (u *User) scope() string {
 	var list []string
 	for _, prefix := range u.Keys {
@@ -131,8 +131,8 @@ func (u *User) MayUse(op events.Op, key []byte) error {
 	return nil
 }
 
-// MayList narrows the prefix of a listing to the keys that the user may use. Where these have several prefixes it is an
-// error: they are listed one prefix at a time.
+// MayList narrows the prefix of a listing to the user's keys. It fails if that leaves several prefixes, which must be
+// listed separately.
 func (u *User) MayList(prefix []byte) ([]byte, error) {
 	if err := u.May(events.OpKeys); err != nil || u.Owns(prefix) {
 		return prefix, err

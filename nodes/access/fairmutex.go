@@ -7,16 +7,17 @@ import (
 	"sync"
 )
 
-// fairMutex is a mutex that the addresses of those who wait get in turn: who tries many passwords delays nobody
-// elsewhere. Safe for concurrent use; the zero value is unlocked.
+// fairMutex is a mutex that is granted to source addresses in turn, so that a client which guesses passwords cannot
+// starve clients on other machines. The zero value is unlocked.
 type fairMutex struct {
 	mu      sync.Mutex // guards what follows
 	locked  bool
-	order   []string                   // sources from which somebody waits, the next one first
-	waiting map[string][]chan struct{} // by source, the next one first; closed when it has the lock
+	order   []string                   // sources with waiters, the next one first
+	waiting map[string][]chan struct{} // a queue for each source; closing a channel grants the lock
 }
 
-// sourceOf is the host of an address host:port; by IPv6 its network, where one machine has very many addresses.
+// sourceOf returns the host of a host:port address. For IPv6 it returns the network, because one machine has many
+// addresses.
 func sourceOf(address string) string {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -30,7 +31,7 @@ func sourceOf(address string) string {
 	return network.String()
 }
 
-// lock waits for the lock, for somebody at an address, or until ctx ends.
+// lock acquires the lock for a client at address, unless ctx is done first.
 func (f *fairMutex) lock(ctx context.Context, address string) error {
 	source, turn := sourceOf(address), make(chan struct{})
 	f.mu.Lock()
@@ -56,7 +57,7 @@ func (f *fairMutex) lock(ctx context.Context, address string) error {
 	}
 }
 
-// cancel ends waiting. The lock may have come meanwhile: then the next one gets it.
+// cancel removes a waiter. If that was granted the lock meanwhile, the lock passes to the next.
 func (f *fairMutex) cancel(source string, turn chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -78,7 +79,7 @@ func (f *fairMutex) unlock() {
 	f.next()
 }
 
-// next hands the lock to the next one who waits, if any. It is called with mu held.
+// next grants the lock to the next waiter, if any. The caller holds mu.
 func (f *fairMutex) next() {
 	if f.locked = len(f.order) > 0; !f.locked {
 		return

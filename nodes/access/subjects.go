@@ -4,11 +4,11 @@ import (
 	"dht/events"
 )
 
-// Inbox is the prefix of the subjects to which answers for a user go. One that everybody shares would let each
-// read the answers to others.
+// Inbox returns the prefix of a user's reply subjects. With a shared prefix, users could read each other's replies.
 func Inbox(user string) string { return "_INBOX." + user }
 
-// Subjects are what a user may publish and subscribe to on the bus. Nobody but nodes hears what is asked, or answers.
+// Subjects returns the subjects on which the user may publish and subscribe. Only nodes may receive and answer
+// requests.
 func (u *User) Subjects(s events.Subjects) (publish, subscribe []string) {
 	if u.Role == Node {
 		return []string{">"}, []string{">"}
@@ -20,7 +20,7 @@ func (u *User) Subjects(s events.Subjects) (publish, subscribe []string) {
 	if len(u.Keys) == 0 && u.May(events.OpPut) == nil {
 		publish = append(publish, s.Channels())
 	}
-	if len(u.Keys) > 0 { // keys stand in messages, where no server looks: nodes do, and see by the subject who asks
+	if len(u.Keys) > 0 { // NATS cannot check keys, so the nodes do; the subject identifies the user
 		s = s.Of(u.Name)
 	}
 	for _, op := range append(events.Ops(), events.OpApply) {

@@ -19,22 +19,21 @@ import (
 	"dht/events"
 )
 
-// Account is a user with the credentials that prove who it is: a password, or a NATS key.
+// Account is a user with its credentials: a password or a NATS key.
 type Account struct {
 	User
-	Hash string // of the password, by bcrypt; empty: there is none
-	Nkey string // public; empty: there is none
+	Hash string // bcrypt hash of the password, or empty
+	Nkey string // public key, or empty
 }
 
-// NewPassword draws a password of 130 random bits. Its hash is a quick one: only who guesses is held up by a slow one,
-// and nobody guesses this.
+// NewPassword generates a password of 130 random bits. It cannot be guessed, so its hash has a low cost.
 func NewPassword() (password, hash string, err error) {
 	password = rand.Text()
 	hash, err = hashAt(password, bcrypt.MinCost)
 	return password, hash, err
 }
 
-// Hash is what a file holds in place of a password that somebody has made up.
+// Hash returns the hash to store for a password that a person has chosen.
 func Hash(password string) (string, error) { return hashAt(password, bcrypt.DefaultCost) }
 
 func hashAt(password string, cost int) (string, error) {
@@ -45,19 +44,19 @@ func hashAt(password string, cost int) (string, error) {
 	return string(hash), nil
 }
 
-// costOf is how slow a hash is; 0 where there is none.
+// costOf returns the bcrypt cost of hash, or 0 if it is invalid.
 func costOf(hash string) int {
 	cost, _ := bcrypt.Cost([]byte(hash)) // it is 0 with an error
 	return cost
 }
 
-// IsHash reports whether text is what [Hash] returns for some password.
+// IsHash reports whether text has the format of a result of [Hash].
 func IsHash(text string) bool {
 	_, err := bcrypt.Cost([]byte(text))
 	return err == nil
 }
 
-// Users are the accounts of a cluster. Safe for concurrent use.
+// Users holds the accounts of a cluster. It is safe for concurrent use.
 type Users struct {
 	secret  [32]byte  // of this process, see digest
 	hashing fairMutex // held while a hash is computed, which takes 50 ms of a processor
@@ -66,12 +65,12 @@ type Users struct {
 
 	mu       sync.Mutex // guards what follows
 	accounts map[string]*Account
-	decoy    string                // the slowest hash: who is refused waits as long, whether there is such a user or not
-	verified map[[32]byte]*Account // whose passwords were right, by their digests
+	decoy    string                // the costliest hash, so that timing does not reveal whether a user exists
+	verified map[[32]byte]*Account // successful logins, by digest
 	changed  chan struct{}         // closed by the next change
 }
 
-// maxVerified bounds the passwords that need no hash again.
+// maxVerified limits the cache of successful logins.
 const maxVerified = 4096
 
 // NewUsers returns users with the accounts of list.
@@ -148,14 +147,14 @@ func (u *Users) Replace(list []Account) (changed map[string]bool) {
 	return changed
 }
 
-// Changed is closed by the next [Users.Replace]: then see [Users.IsCurrent].
+// Changed returns a channel that the next [Users.Replace] closes; see [Users.IsCurrent].
 func (u *Users) Changed() <-chan struct{} {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.changed
 }
 
-// errCredentials is the same for whatever is wrong: nobody learns by it which users there are.
+// errCredentials does not reveal whether the user exists.
 var errCredentials = fmt.Errorf("%w: wrong user name or password", events.ErrPermission)
 
 // hashWithin is how long a client waits while hashes are computed for others.
@@ -203,8 +202,8 @@ func (u *Users) Authenticate(ctx context.Context, address, name, password string
 	return &account.User, nil
 }
 
-// digest stands for a name and password in memory, and is of no use outside this process. Both may hold any bytes: the
-// name's length says where it ends.
+// digest returns a cache key for a login, which is useless outside this process. It includes the length of name, since
+// both strings may contain any bytes.
 func (u *Users) digest(name, password string) [32]byte {
 	text := binary.BigEndian.AppendUint64(u.secret[:], uint64(len(name)))
 	return sha256.Sum256(append(append(text, name...), password...))
@@ -243,7 +242,7 @@ func (u *Users) IsCurrent(user *User) bool {
 	return err == nil && now == user
 }
 
-// Sharing are the names of users who may use some keys only, and key among them: they hear of its changes.
+// Sharing returns the users with key prefixes that may use key, and so receive its changes.
 func (u *Users) Sharing(key []byte) (names []string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

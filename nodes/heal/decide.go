@@ -102,7 +102,7 @@ func (s survey) fits(next *placement.Map, name string) error {
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()
 		gets, _ := after[next.Index(i.Node)].Share.Float64()
-		need := stored / float64(s.m.Copies()-1) // all keys: shares say nothing about those of a prefix
+		need := stored / float64(s.m.Copies()-1) // all keys, because a prefix may have any share of them
 		if !before[s.m.Index(name)].Prefix && shares > 0 {
 			if gets <= had {
 				continue

@@ -2,16 +2,16 @@ package heal
 
 import "time"
 
-// downtime counts for how long other nodes have been silent, on a clock that runs only while a majority is heard.
+// downtime measures how long other nodes have been unresponsive, on a clock that runs only while a majority responds.
 //
-// Time is counted in steps. A step ends once a majority has been heard since it began. A step that takes too long
-// counts for nothing: this node was asleep, paused or cut off, and could not have heard a node that was up.
+// Time is counted in steps. A step ends once a majority has sent messages since it began. A step that takes too long is
+// discarded: this node was asleep, paused or cut off, and could have missed a node that was up.
 type downtime struct {
 	since  time.Time // when the current step began
 	counts map[string]time.Duration
 }
 
-// advance takes the nodes that have been silent during the current step, out of a map of so many nodes.
+// advance records which nodes have sent nothing during the current step. nodes is the size of the map.
 func (d *downtime) advance(now time.Time, silent []string, nodes int, maxStep time.Duration) {
 	step := now.Sub(d.since)
 	switch {

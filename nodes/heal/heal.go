@@ -50,7 +50,7 @@ type Options struct {
 // Healer is one node's part in healing.
 type Healer struct {
 	Options
-	checked time.Time    // when the other nodes were last asked, or would have been
+	checked time.Time    // when the other nodes were last surveyed, or would have been
 	subject events.MapID // the map at that time
 	down    []string     // the nodes that were down at that time
 
@@ -70,7 +70,7 @@ func (h *Healer) Report() events.Healing {
 	r.Removals = slices.DeleteFunc(h.Removals(), func(r events.Removal) bool { return r.Acknowledged && r.Closed })
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// A node that was heard since the last count is not down any more.
+	// A node that has sent a message since the last count is up again.
 	for _, name := range h.Node.Members().Silent("", h.downtime.since) {
 		if d := h.downtime.counts[name]; d >= min(h.After, presence.UpFor(0)) && d > 0 {
 			if r.DownMS == nil {
@@ -100,7 +100,7 @@ func (h *Healer) Run(ctx context.Context) {
 	}
 }
 
-// count advances the downtime of the nodes that are not heard.
+// count advances the downtime of the unresponsive nodes.
 func (h *Healer) count(m *placement.Map) {
 	interval := events.BeatInterval(0)
 	if slices.ContainsFunc(m.Names(nil), func(name string) bool { return !h.Listens(name) }) {
@@ -161,7 +161,7 @@ func (h *Healer) remove(ctx context.Context, m, next *placement.Map, name string
 	return nil
 }
 
-// survey asks all nodes of m but one for their info.
+// survey requests the infos of all nodes of m but one.
 func (h *Healer) survey(ctx context.Context, m *placement.Map, except string) survey {
 	s := survey{m: m}
 	for _, name := range m.Names(nil) {

@@ -9,14 +9,14 @@ import (
 	"dht/nodes/placement"
 )
 
-// rejoin asks for this node's old rule and position, if the cluster has removed it by healing.
+// rejoin proposes this node with its old rule and position, if healing has removed it.
 func (h *Healer) rejoin(ctx context.Context, m *placement.Map) {
 	const minPause = 2 * time.Second
 	name, now := h.Node.Name, h.Node.Clock.Now()
 	if !m.GaveUp(name) || !h.Node.Clean() { // it must hold no records
 		return
 	}
-	// Ask less often the longer the node has waited: a drained one waits for ever.
+	// Back off with the time waited, because a drained node waits forever.
 	if waited := time.Duration(h.Node.Info().UptimeMS) * time.Millisecond; m.ID() == h.subject &&
 		now.Sub(h.checked) < min(max(minPause, waited/10), maxPause) {
 		return

@@ -7,10 +7,9 @@ const (
 	longestPause = 15 * time.Second // a phone's radio should sleep
 )
 
-// Backoff is how long to wait before one more try, after so many tries in a row: the
-// pause doubles each time. It serves whoever asks or dials other nodes again and
-// again.
+// Backoff returns the pause after the given number of consecutive attempts to query or dial a node. It doubles each
+// time, up to a limit.
 func Backoff(tries int) time.Duration {
-	const doublings = 8 // by then it is the longest
+	const doublings = 8 // enough to reach longestPause
 	return min(firstPause<<min(max(tries-1, 0), doublings), longestPause)
 }

@@ -6,30 +6,28 @@ import (
 	"dht/events"
 )
 
-// Up reports whether a node of the map can be asked: this one, or one that was heard
-// by any path lately. It is cheap enough to be asked for every request.
+// Up reports whether a node is this one, or has recently sent a message on any path. It is cheap enough for every
+// request.
 func (t *Table) Up(name string, now time.Time) bool { return t.presence.Up(name, now) }
 
-// Down lists the nodes of the map that cannot, in its order.
+// Down returns the nodes that are not up, in map order.
 func (t *Table) Down(now time.Time) []string { return t.presence.Down(now) }
 
-// Refuses reports whether nobody listened for a node a moment ago: it is down, and can be
-// asked at no cost, as it may just have come back.
+// Refuses reports whether a node has just refused a connection. It is down, but trying it costs no time, and it may
+// have restarted.
 func (t *Table) Refuses(name string, now time.Time) bool { return t.presence.Refuses(name, now) }
 
-// Gone takes it that a node could not be reached at that time: nobody listens there any
-// more, or the way to it is lost. It is down, unless it was heard since.
+// Gone records that a node refused a connection or lost its route at the given time. It is down unless it has sent a
+// message since.
 func (t *Table) Gone(name string, when, now time.Time) { t.presence.Gone(name, when, now) }
 
-// Unanswered takes it that a node has not answered in time what it was asked at that time: it is down until it is
-// heard again.
+// Unanswered records that a request sent at the given time has timed out. The node is down until its next message.
 func (t *Table) Unanswered(name string, asked, now time.Time) {
 	t.presence.Unanswered(name, asked, now)
 }
 
-// Beat takes what a node says at each beat. Anybody can make that up: it only lets a
-// member of the map count as up or gone for a while. It reports whether the node itself
-// is to be asked, as something is new; or, where it has this node's name, this one.
+// Beat records a heartbeat. Heartbeats can be forged, so one only makes a member count as up or down for a while. Beat
+// reports whether to query the sender, because its state has changed or it is another process with this node's name.
 func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bool) {
 	if b.Node == t.self.Name {
 		t.presence.Listen(now)
@@ -58,7 +56,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
 }
 
-// Locate takes where a node says that others reach it, when it was asked itself.
+// Locate records the addresses in a node's answer to a direct query.
 func (t *Table) Locate(info events.Info) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,7 +65,7 @@ func (t *Table) Locate(info events.Info) {
 	}
 }
 
-// Addresses are where a node said last that it is reached.
+// Addresses returns the addresses that a node last reported.
 func (t *Table) Addresses(name string) events.Addresses {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -48,10 +48,10 @@ func (v *View) CheckEmptyLeaver() error {
 		events.ErrBusy, v.self, strings.Join(waiting, ", "))
 }
 
-// Before are groups of nodes, one for each earlier map, that may hold a newer record of a
-// key than its owners: while a change of the map is under way, as many of each must say what
-// they hold: none where those that are left to be asked cannot know of a write that was done.
-// They store nothing new by that map. A key whose owners are the same has none.
+// Before returns one group of nodes for each earlier map whose owners may hold a newer record of key. While the map
+// changes, a request needs the records of Need nodes of each group. Need is 0 if the remaining nodes cannot hold an
+// acknowledged write that the current owners lack. Earlier owners store no new writes. A key whose owners are unchanged
+// has no groups.
 func (v *View) Before(key []byte) (groups []quorum.Group) {
 	switch {
 	case v.Over():
@@ -72,8 +72,8 @@ func (v *View) Before(key []byte) (groups []quorum.Group) {
 	return groups
 }
 
-// group is the owners of a key by an earlier map that must be asked. Who is clean has brought
-// what he held to the present owners, and so counts as if he had said that it is nothing new.
+// group returns the owners of key under the earlier map m that must be consulted. A clean node has handed its records
+// to the current owners, so it counts as having reported nothing newer.
 func (v *View) group(m *placement.Map, key []byte, owners []string) quorum.Group {
 	before := m.Names(m.Owners(key, nil))
 	if m.Copies() == v.Map.Copies() && len(before) == len(owners) && !slices.ContainsFunc(before,
@@ -83,7 +83,7 @@ func (v *View) group(m *placement.Map, key []byte, owners []string) quorum.Group
 	left := slices.DeleteFunc(slices.Clone(before), v.Map.GaveUp)
 	asked := slices.DeleteFunc(slices.Clone(left), v.isClean)
 	need := len(asked)
-	if m.Copies() > 1 && v.Map.Copies() > 1 { // a majority knows of every write
+	if m.Copies() > 1 && v.Map.Copies() > 1 { // every majority has each acknowledged write
 		need = min(need, max(0, quorum.Needed(events.LevelQuorum, len(before))-(len(left)-len(asked))))
 	}
 	return quorum.Group{Nodes: asked, Need: need}
@@ -96,15 +96,15 @@ func (v *View) isClean(node string) bool {
 	return !slices.Contains(v.Unclean, node)
 }
 
-// AlsoAsk are the nodes of [View.Before], each once, but for this one.
+// AlsoAsk returns the distinct nodes of [View.Before], except this one.
 func (v *View) AlsoAsk(key []byte) (names []string) { return v.among(v.wanted(key)) }
 
-// AskSome is [View.AlsoAsk] beside this node's own answer, and how many of them are enough then; 0:
-// all of them.
+// AskSome is like [View.AlsoAsk], and also returns how many of those nodes suffice besides this node's own answer. Zero
+// means all.
 func (v *View) AskSome(key []byte) (names []string, enough int) {
 	groups := v.wanted(key)
 	names = v.among(groups)
-	if len(groups) != 1 { // who is enough of one may not be of another
+	if len(groups) != 1 { // a quorum of one group need not be one of another
 		return names, 0
 	}
 	enough = groups[0].Need
@@ -120,12 +120,12 @@ func (v *View) AskSome(key []byte) (names []string, enough int) {
 	return names, enough
 }
 
-// wanted are the groups of [View.Before] of which anybody must answer.
+// wanted returns the groups of [View.Before] that need at least one answer.
 func (v *View) wanted(key []byte) []quorum.Group {
 	return slices.DeleteFunc(v.Before(key), func(g quorum.Group) bool { return g.Need == 0 })
 }
 
-// among are the nodes of groups, each once, but for this one.
+// among returns the distinct nodes of groups, except this one.
 func (v *View) among(groups []quorum.Group) (names []string) {
 	for _, g := range groups {
 		for _, name := range g.Nodes {
@@ -145,8 +145,8 @@ func (v *View) EarlierInUse() []*placement.Map {
 	return v.Earlier
 }
 
-// EarlierClusters are the earlier maps as they travel, none when the change is over; nil where
-// nobody knows them.
+// EarlierClusters returns the earlier maps in wire form. The result is empty once the change is complete, and nil if
+// the maps are unknown.
 func (v *View) EarlierClusters() []events.Cluster {
 	if v.Earlier == nil && v.Map.Epoch() > 1 {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"dht/events"
 )
 
-// claim is what a node says for which this one cannot be on the bus with it. Where
-// two answer in its name, and one of them says nothing such, somebody makes it up.
+// claim is an answer that conflicts with this node. It counts as forged if another answer to the same query has no
+// conflict.
 type claim struct {
 	info events.Info // empty once it was denied
 	at   time.Time
@@ -21,16 +21,15 @@ const (
 	maxDenials = 4096
 )
 
-// Claim takes such an answer to a question that only this node was asked. It reports
-// whether it is the first answer to it, which is to be judged after [ClaimFor].
+// Claim records a conflicting answer to a query that was addressed to its sender. It reports whether that is the
+// query's first answer, which the caller evaluates after [ClaimFor].
 func (t *Table) Claim(question string, info events.Info, now time.Time) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.claim(question, info, now)
 }
 
-// Deny takes an answer to the same question that says nothing such, be it the first
-// or the last.
+// Deny records an answer without a conflict. It refutes earlier and later claims for the same query.
 func (t *Table) Deny(question string, now time.Time) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -52,7 +51,7 @@ func (t *Table) claim(question string, info events.Info, now time.Time) (first b
 	return true
 }
 
-// undenied counts the claims that stand. The mutex is held.
+// undenied counts the claims that were not denied. The caller holds mu.
 func (t *Table) undenied() (n int) {
 	for _, c := range t.claims {
 		if c.info.Node != "" {
@@ -62,8 +61,7 @@ func (t *Table) undenied() (n int) {
 	return n
 }
 
-// Undenied returns what nobody has denied in time, each once. waiting reports whether
-// claims are left that are to be judged later.
+// Undenied removes and returns the claims that were not denied in time. waiting reports whether others are not due yet.
 func (t *Table) Undenied(now time.Time) (infos []events.Info, waiting bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

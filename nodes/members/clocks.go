@@ -12,15 +12,15 @@ import (
 type reading struct{ at, said time.Time }
 
 const (
-	// clocksFor is how long a reading counts.
+	// clocksFor is how long a reading stays valid.
 	clocksFor = 3 * time.Duration(events.LeafInterval) * events.BeatEvery
-	// maxDrift bounds how much slower another node's expiry clock runs: by one part in so many.
+	// Another node's expiry clock runs slower by at most one part in maxDrift.
 	maxDrift = 1000
 	// inStep is how far two expiry clocks may differ and still agree.
 	inStep = time.Second
 )
 
-// set takes a time in unix milliseconds; 0 is none.
+// set records a time in Unix milliseconds; 0 means none.
 func (r *reading) set(said int64, now time.Time) {
 	if said != 0 {
 		*r = reading{now, time.UnixMilli(said)}
@@ -29,15 +29,15 @@ func (r *reading) set(said int64, now time.Time) {
 
 func (r *reading) counts(now time.Time) bool { return !r.at.IsZero() && now.Sub(r.at) < clocksFor }
 
-// expiryClock is what is known of the expiry clock of one run of another node.
+// expiryClock estimates the expiry clock of another node's process.
 type expiryClock struct {
 	reading
 	run    events.Version
-	agreed time.Time // when a report arrived last that agreed with this node's clock
+	agreed time.Time // arrival of the last report that agreed with this node's clock
 }
 
-// hear takes a report in unix milliseconds; 0 means that the clock has not begun. A report may have been delayed for
-// any time, so it only raises the estimate.
+// hear records a report in Unix milliseconds; 0 means that the clock has not begun. A report may be delayed
+// indefinitely, so it can only raise the estimate.
 func (c *expiryClock) hear(run events.Version, date int64, now time.Time) {
 	if run != c.run {
 		*c = expiryClock{run: run}
@@ -71,7 +71,7 @@ type PeerClocks struct {
 	Witness bool
 }
 
-// Clocks returns the clocks of the nodes that were heard recently. date is this node's expiry clock.
+// Clocks returns the clocks that nodes have reported recently. date is this node's expiry clock.
 func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -92,8 +92,8 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 	return all
 }
 
-// ClockOff is how far this machine's wall clock is ahead of the others', see [Middle]; zero where none was heard. It
-// was so as each of them said its own: a machine that has slept since then has no wrong clock.
+// ClockOff returns how far this machine's wall clock is ahead of the others, or 0 without any reports; see [Middle]. It
+// compares the clocks as of each report, so sleep since then does not look like an offset.
 func (t *Table) ClockOff(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,8 +106,8 @@ func (t *Table) ClockOff(now time.Time) time.Duration {
 	return Middle(offs)
 }
 
-// Middle is by how much a clock is off that differs by offs from others: zero unless it is ahead of more than half of
-// them, or behind. It sorts offs.
+// Middle returns the offset of a clock, given its offsets from other clocks. It is zero unless the clock is ahead of
+// more than half of them, or behind them. It sorts offs.
 func Middle(offs []time.Duration) time.Duration {
 	if len(offs) == 0 {
 		return 0

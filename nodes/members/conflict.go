@@ -9,16 +9,15 @@ import (
 	"dht/nodes/placement"
 )
 
-// ErrNewerMap is the conflict that ends by itself: this node is to follow the other one's map.
-// It may do so while the conflict is looked at, so that comparing the epochs again would not do.
+// ErrNewerMap is a conflict that ends when this node adopts the other node's map. That may happen concurrently, so
+// callers must test for this error instead of comparing the epochs again.
 var ErrNewerMap = fmt.Errorf("%w", events.ErrStaleMap)
 
-// Conflict is why this node and the one that says info cannot be on the same bus, such as
-// [ErrNewerMap]; nil when they can.
+// Conflict returns why this node and the sender of info cannot share a bus, such as [ErrNewerMap], or nil.
 func (t *Table) Conflict(info events.Info) error {
 	inForce := t.View().Map
 	switch mine := inForce.ID(); {
-	case info.ID == t.self.Run, info.Map.Epoch != info.Cluster.Epoch: // itself; or nothing that a node says
+	case info.ID == t.self.Run, info.Map.Epoch != info.Cluster.Epoch: // this process, or an invalid info
 		return nil
 	case info.Cluster.Name != inForce.Name():
 		return fmt.Errorf("%w: cluster %q uses the same subjects on this bus: give %q a prefix of its own",
@@ -41,8 +40,8 @@ func (t *Table) Conflict(info events.Info) error {
 	return nil
 }
 
-// Younger compares how long this node and the one that says info have run, each by
-// its own clock: a skewed clock must not make a newcomer look like the elder.
+// Younger reports whether this process has run for less time than the sender of info. Each uptime is measured locally,
+// so clock skew cannot make a newcomer seem older.
 func (t *Table) Younger(info events.Info, now time.Time) bool {
 	uptime := now.Sub(t.self.Started).Milliseconds()
 	if uptime != info.UptimeMS {
@@ -51,27 +50,26 @@ func (t *Table) Younger(info events.Info, now time.Time) bool {
 	return t.self.Run.Compare(info.ID) > 0
 }
 
-// Effect is what a newer map that was named means for this node's own.
+// Effect is the consequence of a reported newer map for this node.
 type Effect int
 
 const (
 	Unchanged  Effect = iota
 	Doubted           // absent keys are uncertain for a while
-	Superseded        // this node's map is not in force any more
+	Superseded        // this node's map is no longer current
 )
 
-// doubtFor is how long a newer map of a node that is not known here makes absent
-// keys uncertain. Nodes ask each other more often than that.
+// doubtFor is how long absent keys stay uncertain after an unknown node has reported a newer map. Nodes query each
+// other more often than that.
 const doubtFor = time.Minute
 
-// Yield takes a newer map of the same cluster that the sender of info has confirmed.
-// Anybody on the bus can make up a node that this map does not know: that one's word
-// only makes absent keys uncertain. A map that is superseded stays so until another
-// is set, for whoever follows the newer one may only be out of reach.
+// Yield records a newer map of the same cluster, which the sender of info has confirmed. Any client can pose as a node
+// outside this map, so such a report only makes absent keys uncertain. A superseded map stays so until it is replaced,
+// because the nodes with the newer one may merely be unreachable.
 func (t *Table) Yield(info events.Info, now time.Time) Effect {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	inForce := t.next.Map // under the lock: that map may just be set, and then nothing would follow it
+	inForce := t.next.Map // under the lock: a concurrent SetMap would not clear Newer afterwards
 	if info.Node == t.self.Name || !t.next.isNewer(info) {
 		return Unchanged
 	}
@@ -90,8 +88,8 @@ func (t *Table) Yield(info events.Info, now time.Time) Effect {
 	return Superseded
 }
 
-// doubt makes absent keys uncertain for a while, or until the run that gives reason to goes by the
-// map in force: a node that began with a newer file. Of several none ends it alone.
+// doubt makes absent keys uncertain for a while. That ends early if the reporting process adopts the current map, as
+// one does that started with a newer file, unless several processes have reported newer maps.
 func (t *Table) doubt(run events.Version, now time.Time) {
 	if t.next.Doubted(now) && t.doubter != run {
 		run = events.Version{}
@@ -99,8 +97,8 @@ func (t *Table) doubt(run events.Version, now time.Time) {
 	t.doubter, t.next.doubted = run, now.Add(doubtFor)
 }
 
-// isNewer reports whether info comes under a newer map of the same cluster, from a node
-// of that map, or of one that is not over: who has left may be the only one that still knows it.
+// isNewer reports whether info has a newer map of the same cluster, and comes from a member of that map or of an
+// earlier one still in use. A node that has left may be the only one to know the map.
 func (v *View) isNewer(info events.Info) bool {
 	if info.Cluster.Name != v.Map.Name() || info.Map.Epoch <= v.Map.Epoch() {
 		return false
@@ -109,6 +107,5 @@ func (v *View) isNewer(info events.Info) bool {
 	return err == nil && m.ID() == info.Map && (m.Index(info.Node) >= 0 || slices.Contains(v.Names(), info.Node))
 }
 
-// Doubted reports whether a newer map was named lately by which another node may
-// have the keys that are absent here.
+// Doubted reports whether a recently reported newer map may place keys that are absent here on another node.
 func (v *View) Doubted(now time.Time) bool { return now.Before(v.doubted) }

@@ -12,13 +12,13 @@ import (
 // [events.ErrWrongFolder]. The error that wraps it is an [*ObsoleteError].
 var ErrOlder = fmt.Errorf("%w", events.ErrWrongFolder)
 
-// ObsoleteError says why a node has to start again with an empty store.
+// ObsoleteError explains why a node must restart with an empty store.
 type ObsoleteError struct {
 	Reason string
 	// GivenUp reports that the node was removed while it was down, so that none of its records may return. Otherwise
 	// the store was restored from an older copy, and has forgotten promises.
 	GivenUp bool
-	// Maps are the map in force and the earlier ones that are not over, or nil if those are not known.
+	// Maps are the current map and the earlier ones still in use, or nil if those are unknown.
 	Maps []events.Cluster
 }
 
@@ -42,26 +42,26 @@ func (t *Table) olderStore(info events.Info) error {
 	return err
 }
 
-// Replicated reports whether every key has several copies, by each map that is not over.
+// Replicated reports whether keys have several copies under every map that is in use.
 func (v *View) Replicated() bool {
 	single := func(m *placement.Map) bool { return m.Copies() < 2 }
 	return !single(v.Map) && (v.Over() || !slices.ContainsFunc(v.Earlier, single))
 }
 
-// holding is what another node is known to have stored, also before it restarted.
+// holding describes the newest data that another node has reported, across its restarts.
 type holding struct {
 	newest    events.Version
 	origin    events.Version // see [events.Origin.ID]
-	hasOrigin bool           // false if only an earlier release has heard the node
+	hasOrigin bool           // false if it was saved by an earlier release
 }
 
-// hear takes the newest version that the node reports, and the ID of its store. refilling says that the node is
-// copying its records from the others, so that what it held before does not matter.
+// hear records the node's newest version and the ID of its store. If the node is refilling, its earlier data no longer
+// matters.
 func (h *holding) hear(newest, origin events.Version, refilling bool) {
 	switch {
 	case refilling, h.newest.IsZero():
 		*h = holding{newest, origin, true}
-	case h.hasOrigin && !origin.IsZero() && origin != h.origin: // a different store says nothing about the right one
+	case h.hasOrigin && !origin.IsZero() && origin != h.origin: // ignore a different store
 	case newest.Compare(h.newest) < 0:
 	case h.hasOrigin:
 		h.newest = newest
@@ -70,7 +70,7 @@ func (h *holding) hear(newest, origin events.Version, refilling bool) {
 	}
 }
 
-// hearHolding is [holding.hear] for a node that reports to be filling or not. The mutex is held.
+// hearHolding applies [holding.hear] to the named node. The caller holds mu.
 func (t *Table) hearHolding(name string, newest, origin events.Version, filling bool) {
 	h := t.holdings[name]
 	h.hear(newest, origin, filling && t.View().Replicated())

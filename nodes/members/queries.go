@@ -64,7 +64,7 @@ func (t *Table) WithoutHeartbeat(since time.Time) []string {
 	return t.filter(func(m *member) bool { return m == nil || m.lastBeat.Before(since) })
 }
 
-// filter returns the other members that keep accepts. Its argument is nil for a member that was never heard.
+// filter returns the other members for which keep returns true. Its argument is nil for a member that has sent nothing.
 func (t *Table) filter(keep func(*member) bool) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

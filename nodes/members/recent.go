@@ -8,7 +8,7 @@ import (
 
 const (
 	lately   = time.Minute
-	maxNamed = 64 // what is named in anger must not fill the memory
+	maxNamed = 64 // forged maps must not exhaust the memory
 	maxRuns  = 256
 	// maxAskers exceeds the size of any cluster.
 	maxAskers = 16_384
@@ -37,7 +37,7 @@ func (r *recent[K]) note(k K, now time.Time) {
 	r.met[k] = now
 }
 
-// first notes k, unless it was met lately, and reports whether it was not.
+// first adds k and reports true, unless k was seen within the period.
 func (r *recent[K]) first(k K, now time.Time) bool {
 	if r.has(k, now) {
 		return false
@@ -46,16 +46,16 @@ func (r *recent[K]) first(k K, now time.Time) bool {
 	return true
 }
 
-// Mismatch reports whether another map is to be reported: once a minute, so that one
-// old client does not fill the log with every request.
+// Mismatch reports whether to log a different map. That happens once a minute, so that an outdated client cannot flood
+// the log.
 func (t *Table) Mismatch(other events.MapID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.named.first(other, now)
 }
 
-// NoteAsker remembers that a run of a node has asked who is there, which no mere
-// answer can pretend. It reports whether it had not asked lately.
+// NoteAsker records that a process has sent a query, which a forged answer cannot imitate. It reports whether that is
+// its first recent one.
 func (t *Table) NoteAsker(run events.Version, now time.Time) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,15 +64,14 @@ func (t *Table) NoteAsker(run events.Version, now time.Time) (isNew bool) {
 	return isNew
 }
 
-// HasAsked reports whether a run has asked lately.
+// HasAsked reports whether a process has recently sent a query.
 func (t *Table) HasAsked(run events.Version, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.asked.has(run, now)
 }
 
-// Report reports whether a run in conflict with this node is to be reported: once a
-// minute.
+// Report reports whether to log a conflicting process, which happens once a minute.
 func (t *Table) Report(run events.Version, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package members tracks what a node knows about the other nodes of its cluster: when and by which path each was last
-// heard, which map it uses, whether it holds misplaced records, and which newer maps were announced.
+// Package members tracks what a node knows about the other nodes of its cluster: the time and path of each one's last
+// message, which map it uses, whether it holds misplaced records, and which newer maps were announced.
 //
 // It has no clock, goroutine or socket. The caller reports each message with its time, and packages nodes and bus act
 // on the result. Liveness steers requests, but never changes which node owns a key.
@@ -17,22 +17,23 @@ import (
 	"dht/nodes/placement"
 )
 
-// Self is the node that keeps a table.
+// Self describes the node that owns a table.
 type Self struct {
 	Name         string
 	Run          events.Version // of its process
 	Started      time.Time      // by its own clock
-	Leased       bool           // a lease says which process is the node: another one of its name ends by itself
+	Leased       bool           // a lease selects the active process, so a duplicate exits by itself
 	BeatInterval events.BeatInterval
-	// Newest is the newest version that the node holds; nil where its folder is new.
+	// Newest returns the newest version in the node's store. It is nil if the store is new.
 	Newest func() events.Version
 	// Missing reports whether the node knows that its store is the wrong one. It may be nil.
 	Missing func() bool
-	// Remembered is what the others held when the node ran before, and Origins in which stores.
+	// Remembered and Origins are the results of the methods of those names in the previous process.
 	Remembered, Origins map[string]events.Version
 }
 
-// Table is what one node knows of the others. Safe for concurrent use.
+// Table holds one node's knowledge of the others. It is safe for concurrent use. Each change publishes a new immutable
+// [View], and a node counts as unclean until it has reported otherwise under the current map.
 type Table struct {
 	self     Self
 	view     atomic.Pointer[View]
@@ -46,23 +47,23 @@ type Table struct {
 	next      View       // the view that is published when a change is complete
 	members   map[string]*member
 	holdings  map[string]holding     // of the nodes that have reported records
-	doubter   events.Version         // the run that named a newer map; zero: none, or several did
+	doubter   events.Version         // the process that reported a newer map; zero if none or several did
 	named     recent[events.MapID]   // other maps that were reported
-	asked     recent[events.Version] // runs that have asked who is there
-	reported  recent[events.Version] // runs that were reported to be in conflict
+	asked     recent[events.Version] // processes that have sent queries
+	reported  recent[events.Version] // conflicting processes that were logged
 	strangers recent[stranger]       // nodes outside the map that were queried
-	claims    map[string]claim       // by the question that they answer
+	claims    map[string]claim       // by query
 }
 
-// member is the last word of one other node of the map.
+// member is the last reported state of another node.
 type member struct {
 	heard        map[events.LinkPath]time.Time
-	answered     map[events.LinkPath]bool // what this node has asked
+	answered     map[events.LinkPath]bool // it has answered a query on that path
 	run          events.Version           // of its process
 	held         events.MapID             // the map that it holds
 	clean        bool                     // by that map
-	filling      bool                     // it takes part in nothing yet, and is expected to soon
-	noIntents    bool                     // it is of a version without them
+	filling      bool                     // it does not serve yet, but is expected to soon
+	noIntents    bool                     // its release lacks them
 	confirmed    bool                     // it has reported that it counts this process as up
 	hashTags     bool                     // it supports them
 	beatInterval events.BeatInterval
@@ -73,29 +74,28 @@ type member struct {
 	lastBeat     time.Time // when its last heartbeat arrived on the bus
 }
 
-// View is what requests need to know of the other nodes. It never changes.
+// View is an immutable snapshot of what requests need to know about the other nodes.
 type View struct {
 	Map *placement.Map // this node's
-	// Earlier are the maps before it by which some node may still hold records, the newest
-	// first; nil where nobody knows which those are.
+	// Earlier are the previous maps under which some node may still hold records, newest first. It is nil if they are
+	// unknown.
 	Earlier []*placement.Map
-	// Unclean are the other nodes, of any of these maps, that may hold such records: all
-	// that have not said otherwise.
+	// Unclean are the other nodes of all these maps that have not reported being free of such records.
 	Unclean []string
-	// Behind are those of them that may still go by an earlier map: they have not said otherwise.
+	// Behind are the unclean nodes that have not reported adopting the current map.
 	Behind []string
-	clean  bool // and this node holds no such records
+	clean  bool // this node holds no such records
 	self   string
 	// Remote are the nodes, this one included, that have reported being far from a majority; see [Table.IsRemote].
 	Remote []string
-	// WithoutIntents says that some node has said to be of a version that would take an intent for a value.
+	// WithoutIntents is set if some node runs a release that would mistake an intent for a value.
 	WithoutIntents bool
-	// Newer is the map in force instead of this node's; nil as long as none is.
+	// Newer is the map that has superseded this node's, or nil.
 	Newer   *events.MapID
 	doubted time.Time // until then absent keys are uncertain
 }
 
-// New makes a table of the nodes of m, of which nothing was heard so far.
+// New returns a table of the nodes of m, without any reports.
 func New(self Self, m *placement.Map, earlier []*placement.Map) *Table {
 	t := &Table{self: self, presence: presence.New(self.Started, presence.UpFor(self.BeatInterval)),
 		members: map[string]*member{}, holdings: map[string]holding{}, claims: map[string]claim{},
@@ -110,12 +110,11 @@ func New(self Self, m *placement.Map, earlier []*placement.Map) *Table {
 	return t
 }
 
-// View is what is known now.
+// View returns the current snapshot.
 func (t *Table) View() *View { return t.view.Load() }
 
-// SetMap makes m the map in force, after the earlier ones that are not over, see [View];
-// clean says that this node holds nothing by them that others need. Who has spoken by that
-// map already need not say it again.
+// SetMap makes m the current map; see [View] for earlier. clean reports that this node holds no records under the
+// earlier maps that others need. Reports that nodes have already made under m stay valid.
 func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,8 +138,7 @@ func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 	t.publish()
 }
 
-// Names are this node and those of all maps that are not over: first those of the map in
-// force, in its order.
+// Names returns this node and those of all maps in use, beginning with the current map's in order.
 func (v *View) Names() []string {
 	names := v.Map.Names(nil)
 	if !slices.Contains(names, v.self) {
@@ -156,24 +154,23 @@ func (v *View) Names() []string {
 	return names
 }
 
-// others are these but for this node.
+// others is like Names without this node.
 func (v *View) others() []string {
 	return slices.DeleteFunc(v.Names(), func(name string) bool { return name == v.self })
 }
 
-// knows reports whether a node is another one of a map that is not over. The mutex is held.
+// knows reports whether name is another node of a map in use. The caller holds mu.
 func (t *Table) knows(name string) bool {
 	of := func(m *placement.Map) bool { return m.Index(name) >= 0 }
 	return name != t.self.Name && (of(t.next.Map) || slices.ContainsFunc(t.next.Earlier, of))
 }
 
-// Hear takes what another node says of itself when nothing speaks against the two
-// being together, see [Table.Conflict]. Its last word counts. Of a node that is
-// in no map it knows it takes nothing, but that it goes by this node's map now.
+// Hear records the info of another node, which must have passed [Table.Conflict]. The latest info wins. For a node
+// outside all maps in use, it only notes whether that has adopted this node's map.
 func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.doubter.IsZero() && info.ID == t.doubter && info.Map == t.next.Map.ID() { // it has given way
+	if !t.doubter.IsZero() && info.ID == t.doubter && info.Map == t.next.Map.ID() { // it has adopted our map
 		t.doubter, t.next.doubted = events.Version{}, time.Time{}
 		t.publish()
 	}
@@ -193,16 +190,16 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	t.publish()
 }
 
-// hearState counts a node as up unless it says that it serves nothing. The mutex is held.
+// hearState counts a node as up unless it reports that it does not serve. The caller holds mu.
 func (t *Table) hearState(m *member, b events.Beat, now time.Time) {
 	m.filling = b.Filling && !b.Unavailable
-	t.setRemote(b.Node, b.Remote || b.BeatInterval.Duration() > events.BeatEvery) // a leaf need not say so
+	t.setRemote(b.Node, b.Remote || b.BeatInterval.Duration() > events.BeatEvery) // a leaf omits the flag
 	switch {
 	case b.Unavailable:
 		t.presence.Unanswered(b.Node, now, now)
 	case !b.Filling:
 		t.presence.SetDistance(b.Node, t.measured(b.Node).Distance())
-		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // only the node's answer says which run it is
+		t.presence.Heard(b.Node, m.run, b.BeatInterval, now) // only an info identifies the process
 	}
 }
 
@@ -215,7 +212,7 @@ func (t *Table) member(name string) *member {
 	return m
 }
 
-// publish lets others see what has changed. The mutex is held.
+// publish replaces the view. The caller holds mu.
 func (t *Table) publish() {
 	view := t.next
 	view.Unclean = slices.Clip(t.unclean())
@@ -265,7 +262,7 @@ func (t *Table) IsRefilling(name string) bool {
 	return m != nil && m.filling
 }
 
-// Unaware are the nodes that may still go by an earlier map, and hear no beats that would show it.
+// Unaware returns the leaves that may still use an earlier map. They receive no heartbeats that would show the change.
 func (t *Table) Unaware() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -275,8 +272,8 @@ func (t *Table) Unaware() []string {
 	})
 }
 
-// Silent lists the other nodes of the map, in its order, that have not spoken since
-// then, on a path or, where none is named, on any.
+// Silent returns, in map order, the other nodes that have sent nothing on path since the given time. An empty path
+// matches all.
 func (t *Table) Silent(path events.LinkPath, since time.Time) (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -288,9 +285,8 @@ func (t *Table) Silent(path events.LinkPath, since time.Time) (names []string) {
 	return names
 }
 
-// Unmet lists the other nodes of the map that do not take part yet; and those that are up, as
-// far as is known, but have never answered this one on a path: nobody can be sure to reach
-// them by way of it.
+// Unmet returns the other nodes of the map that do not serve yet, and those that seem up but have never answered on
+// path. Requests that this node forwards to them may be lost.
 func (t *Table) Unmet(path events.LinkPath, now time.Time) (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

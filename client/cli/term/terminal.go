@@ -1,6 +1,5 @@
-// Package term prints on a terminal, or on what is none: colours where there are
-// any, columns that fit, and nothing that a terminal would obey in what others have
-// sent.
+// Package term formats output for terminals, pipes and files. It uses colours where they are supported, fits columns to
+// the width, and escapes control characters in untrusted text.
 //
 // It reads nothing, and knows nothing of keys or nodes. It imports none of our
 // packages.
@@ -19,24 +18,24 @@ import (
 	xterm "golang.org/x/term"
 )
 
-// Terminal is an output that knows whether a person looks at it.
+// Terminal is an output that may be interactive.
 type Terminal struct {
 	out     io.Writer
 	live    bool // a terminal: it may be animated
 	profile colorprofile.Profile
-	failed  error // of the first write that did
+	failed  error // the first write error
 }
 
 // Live reports whether it is a terminal, which may be animated.
 func (t *Terminal) Live() bool { return t.live }
 
-// Output is where it writes, for those who draw there by themselves.
+// Output returns the underlying writer.
 func (t *Terminal) Output() io.Writer { return t.out }
 
-// Profile is what colours it can show.
+// Profile returns the supported colours.
 func (t *Terminal) Profile() colorprofile.Profile { return t.profile }
 
-// Err is why the first write failed that did, for those who print without looking.
+// Err returns the first write error, so that callers need not check each write.
 func (t *Terminal) Err() error { return t.failed }
 
 // Write remembers the first failure, see [Terminal.Err].
@@ -48,14 +47,13 @@ func (t *Terminal) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// New colours only on a terminal and without NO_COLOR.
+// New returns an output for w. It uses colours only if w is a terminal and NO_COLOR is not set.
 func New(w io.Writer) *Terminal {
 	file, ok := w.(*os.File)
 	return &Terminal{out: w, live: ok && xterm.IsTerminal(int(file.Fd())), profile: profileOf(w)}
 }
 
-// profileOf is what colours w can show. NO_COLOR counts with any value, not
-// only with those that say yes.
+// profileOf returns the colours that w supports. Any value of NO_COLOR disables them.
 func profileOf(w io.Writer) colorprofile.Profile {
 	profile := colorprofile.Detect(w, os.Environ())
 	if os.Getenv("NO_COLOR") != "" {
@@ -64,7 +62,7 @@ func profileOf(w io.Writer) colorprofile.Profile {
 	return profile
 }
 
-// Styled is text on one line, all of it to be seen: it may be anybody's.
+// Styled renders untrusted text on one line, with invisible characters escaped.
 func (t *Terminal) Styled(text string, style lipgloss.Style) string {
 	text = Visible(text)
 	if t.profile <= colorprofile.ASCII {
@@ -83,7 +81,7 @@ func (t *Terminal) Warn(text string) string { return t.Colour(text, "3") }
 func (t *Terminal) Dim(text string) string  { return t.Styled(text, lipgloss.NewStyle().Faint(true)) }
 func (t *Terminal) Bold(text string) string { return t.Styled(text, lipgloss.NewStyle().Bold(true)) }
 
-// Table prints rows below a head, in columns.
+// Table prints a header and rows in aligned columns.
 func (t *Terminal) Table(head []string, rows [][]string) {
 	column := lipgloss.NewStyle().PaddingRight(2)
 	text := table.New().
@@ -102,10 +100,10 @@ func (t *Terminal) Table(head []string, rows [][]string) {
 	}
 }
 
-// A bar for a share of one is so many cells long, where there is room.
+// The maximum and minimum width of a full bar, in cells.
 const barWidth, barLeast = 32, 8
 
-// Bars is a table with a bar at the end of each row: none for a negative share.
+// Bars is like Table with a bar at the end of each row whose share is not negative.
 func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
 	room := t.Columns()
 	for i := range head {
@@ -122,7 +120,7 @@ func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
 	t.Table(append(head, ""), rows)
 }
 
-// Columns is how wide the terminal is; what is no terminal is as wide as most.
+// Columns returns the width of the terminal, or a common default for other outputs.
 func (t *Terminal) Columns() int {
 	if file, ok := t.out.(*os.File); ok {
 		if width, _, err := xterm.GetSize(int(file.Fd())); err == nil && width > 0 {
@@ -132,7 +130,7 @@ func (t *Terminal) Columns() int {
 	return 80
 }
 
-// bar draws a share of one, in eighths of a cell.
+// bar draws a share between 0 and 1, in eighths of a cell.
 func bar(share float64, width int) string {
 	const eighths = "▏▎▍▌▋▊▉█"
 	cells := int(share*float64(width*8) + 0.5)
@@ -143,7 +141,7 @@ func bar(share float64, width int) string {
 	return text
 }
 
-// Plain takes the colours from text where none may be.
+// Plain strips the colours from text if the output does not support them.
 func (t *Terminal) Plain(text string) string {
 	if t.profile <= colorprofile.ASCII {
 		return ansi.Strip(text)
@@ -151,7 +149,7 @@ func (t *Terminal) Plain(text string) string {
 	return text
 }
 
-// Width is how many columns there are; 0 where nothing is to be cut.
+// Width returns the number of columns, or 0 if lines should not be truncated.
 func (t *Terminal) Width() int {
 	file, ok := t.out.(*os.File)
 	if !ok || !t.live {
@@ -164,13 +162,12 @@ func (t *Terminal) Width() int {
 	return w
 }
 
-// Redraw shows a line in the place of the one that it has shown last, on a terminal: none at all
-// where text is empty, so that others can print.
+// Redraw replaces the line that it last drew on a terminal. An empty text clears the line for other output.
 func (t *Terminal) Redraw(text string) {
 	fmt.Fprint(t, "\r"+ansi.Truncate(Visible(text), max(0, t.Columns()-1), "…")+ansi.EraseLineRight)
 }
 
-// Closed reports whether this was a terminal, and is none any more.
+// Closed reports whether the output was a terminal that has been closed.
 func (t *Terminal) Closed() bool {
 	file, ok := t.out.(*os.File)
 	return t.live && ok && !xterm.IsTerminal(int(file.Fd()))

@@ -13,10 +13,9 @@ import (
 	"unicode/utf8"
 )
 
-// Keys, values, and what nodes say of themselves may be anything that somebody
-// on the bus has sent: a terminal that got it as it is would obey it.
+// Keys, values and the reports of nodes are untrusted, and a terminal would execute control sequences in them.
 
-// Legible is text as it is, and anything else quoted, on one line.
+// Legible returns printable text unchanged, and quotes anything else on one line.
 func Legible(b []byte) string {
 	if utf8.Valid(b) && bytes.IndexFunc(b, hidden) < 0 {
 		return string(b)
@@ -24,10 +23,10 @@ func Legible(b []byte) string {
 	return strconv.Quote(string(b))
 }
 
-// Visible is text on one line, with escapes for what cannot be seen.
+// Visible returns text on one line, with invisible characters escaped.
 func Visible(text string) string { return Escaped(text, "") }
 
-// Escaped writes what cannot be seen, and is not in kept, as Go does: \x1b, \n.
+// Escaped replaces the invisible characters that are not in kept with Go escapes such as \x1b and \n.
 func Escaped(text, kept string) string {
 	if utf8.ValidString(text) && strings.IndexFunc(text, hidden) < 0 {
 		return text
@@ -47,8 +46,8 @@ func Escaped(text, kept string) string {
 
 func hidden(r rune) bool { return !unicode.IsPrint(r) }
 
-// WriteJSON writes v as a line that a terminal can be shown: a JSON encoder
-// leaves some control characters as they are, and escapes are the same text.
+// WriteJSON writes v as a line of JSON that is safe for a terminal. It also escapes the control characters that the
+// encoder leaves alone.
 func WriteJSON(w io.Writer, v any) error {
 	var line bytes.Buffer
 	out := json.NewEncoder(&line)
@@ -68,7 +67,7 @@ func WriteJSON(w io.Writer, v any) error {
 	return err
 }
 
-// isForeign reports whether PowerShell may make another letter of r: it reads what programs write in an old code page.
+// isForeign reports whether PowerShell may garble r, because it decodes a program's output in a legacy code page.
 func isForeign(r rune) bool { return r > unicode.MaxASCII || hidden(r) }
 
 func escapedJSON(text []byte, escape func(rune) bool) []byte {

@@ -1,4 +1,4 @@
-// Package inbox sends NATS requests and hands out their replies, for the library and for nodes.
+// Package inbox sends NATS requests and dispatches their replies, for the library and for nodes.
 //
 // One subscription serves all requests of a connection: the last token of a reply's subject is the number of its
 // request. A subscription for each request costs eight times the latency and 525 KB. Unlike the requests of nats.go,
@@ -28,24 +28,24 @@ var (
 	ErrClosed  = errors.New("the connection is closing")
 )
 
-// Inbox has the pending requests of one connection. Safe for concurrent use.
+// Inbox holds the pending requests of one connection. It is safe for concurrent use.
 type Inbox struct {
 	conn   *nats.Conn
 	sub    *nats.Subscription
-	prefix string // of all reply subjects, with its last dot; nobody can guess it
+	prefix string // of all reply subjects, including the last dot; unguessable
 
 	mu      sync.Mutex // guards what follows
 	last    uint64
 	pending map[uint64]*Call // nil when the inbox is closed
 }
 
-// Request says where to ask, and who gets the replies. The functions must not block, and run one at a time.
+// Request holds the subject and the callbacks of a call. The callbacks must not block, and run one at a time.
 type Request struct {
 	Subject string
-	Timeout time.Duration // 0: the caller ends the call
-	// Take gets one reply at a time, until it has enough. An empty reply says that nobody listens.
+	Timeout time.Duration // if 0, the caller ends the call
+	// Take receives each reply until it returns true. An empty reply means that there are no responders.
 	Take func(reply []byte) (enough bool)
-	// Done is called once, after the last Take: with nil if that had enough.
+	// Done is called once, after the last Take. The error is nil if Take has returned true.
 	Done func(error)
 	// Extend, if set, is called when the timeout has passed, and returns how much longer to wait.
 	Extend func() time.Duration
@@ -86,10 +86,10 @@ func New(conn *nats.Conn) (in *Inbox, err error) {
 	return in, nil
 }
 
-// Subject is what the inbox subscribes to.
+// Subject returns the subject of the inbox's subscription.
 func (in *Inbox) Subject() string { return in.prefix + "*" }
 
-// Open makes a request pending; it is yet to be sent. After [ErrClosed] Done is not called.
+// Open registers a call without sending it. If it returns [ErrClosed], Done is not called.
 func (in *Inbox) Open(r Request) (*Call, error) {
 	c := &Call{Request: r, inbox: in}
 	c.mu.Lock()

@@ -13,7 +13,7 @@ const (
 	frameOverhead = 128 // approximate bytes of a request besides its message, with a TLS record
 )
 
-// append appends the request as it is sent; ordered says that the node knows no numbers.
+// append appends the encoded request. ordered selects the format for nodes without numbered requests.
 func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {
 	w := resp.Writer{Buf: dst}
 	if ordered {
@@ -35,7 +35,7 @@ func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {
 	return w.Buf
 }
 
-// command writes the request as nodes of a version before numbers take it.
+// command encodes the request for a node without numbered requests.
 func (r *Request) command(w *resp.Writer) {
 	words := []string{"DHT"}
 	switch {
@@ -52,7 +52,7 @@ func (r *Request) command(w *resp.Writer) {
 	w.Bulk(r.Message)
 }
 
-// ParseRequest reads what [Conn.Send] has sent. The operation is not looked at.
+// ParseRequest decodes a request of [Conn.Send]. It does not validate the operation.
 func ParseRequest(args [][]byte) (number uint64, r Request, err error) {
 	if len(args) < 3 || len(args) > 4 || len(args[1]) > longestOp {
 		return 0, r, fmt.Errorf("%w: a request is NUMBER OP MESSAGE [NODE]", events.ErrBadRequest)

@@ -11,23 +11,23 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// Hello is what both sides of a connection say before the first request: who they are, and
-// whom they mean. Whatever else listens on a dead node's port does not know how to answer it.
+// Hello is the handshake that both ends exchange before the first request. It identifies the sender and the intended
+// receiver, so another program on a node's port cannot pass for the node.
 type Hello struct {
 	Cluster string         `json:"cluster"`
-	Node    string         `json:"node"` // empty: a client
+	Node    string         `json:"node"` // empty for a client
 	To      string         `json:"to"`
 	Map     events.MapID   `json:"map"`
 	Run     events.Version `json:"run"`           // of the node's process
 	Addr    string         `json:"tcp,omitempty"` // where others reach the node
-	// Asked is made up by who begins, and said again: an answer that somebody has recorded is none.
+	// Asked is a nonce that the reply must echo, which rules out a replay.
 	Asked string `json:"asked"`
-	// Numbered asks for numbered requests on this connection. Who answers without it does not know them.
+	// Numbered requests numbered messages on this connection. A node that does not support them omits it in its reply.
 	Numbered bool `json:"numbered,omitempty"`
 }
 
-// Greet says h to who is at the other end of a connection that nobody uses yet, and returns what the node
-// answers. Anybody but the node that h means is [events.ErrConfig].
+// Greet sends h on a new connection and returns the reply. The error is [events.ErrConfig] if that is not from the
+// intended node.
 func (h Hello) Greet(conn io.ReadWriter) (answer Hello, err error) {
 	h.Asked = uuid.NewString()
 	message, err := json.Marshal(h)
@@ -44,7 +44,7 @@ func (h Hello) Greet(conn io.ReadWriter) (answer Hello, err error) {
 	return answer, h.judge(answer)
 }
 
-// judge says why the answer to h is not that of the node that was meant.
+// judge returns an error unless answer comes from the node that h addresses.
 func (h Hello) judge(answer Hello) error {
 	switch {
 	case answer.Node != h.To || answer.Cluster != h.Cluster:
@@ -58,7 +58,7 @@ func (h Hello) judge(answer Hello) error {
 	return nil
 }
 
-// Admits says why whoever said theirs, and holds a connection to h's node, is not served there.
+// Admits returns an error if the node described by h must not serve the sender of theirs.
 func (h Hello) Admits(theirs Hello) error {
 	switch {
 	case theirs.Cluster != h.Cluster || theirs.To != h.Node:

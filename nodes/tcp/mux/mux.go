@@ -1,17 +1,14 @@
-// Package mux asks a node many things at a time over one connection.
+// Package mux multiplexes concurrent requests to a node over one connection.
 //
-// Each request has a number, and its reply names that number: replies come when they
-// are ready, in any order, so that nobody waits for what somebody else has asked. On the
-// wire a request is a command of the Redis protocol with three arguments, and so is a
-// reply with two:
+// Each request has a number, which its reply repeats. Replies arrive in any order, so a slow request delays no other.
+// On the wire, a request is a RESP array of three strings, and a reply one of two:
 //
 //	NUMBER OP MESSAGE     17 get {"key":"greeting"}
 //	NUMBER ANSWER         17 {"node":"mac","status":"found","size":5} hello
 //
-// A third argument of a request names the node that is to answer, where that is another one.
+// An optional fourth string names another node, to which the request is forwarded.
 //
-// A [Conn] is the asking side. It is used by clients and by nodes. It imports events and
-// resp, and opens no socket.
+// A [Conn] is the sending side, for both clients and nodes. The package opens no socket.
 package mux
 
 import (
@@ -32,17 +29,16 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// OpPing asks whether anybody is there; the answer is empty.
+// OpPing checks that the node responds. The reply is empty.
 const OpPing events.Op = "ping"
 
-// Receiver gets the reply to one request. Receive is called once, by the goroutine that reads
-// the connection: it must not block, and the reply is valid only until it returns. err is
-// a [*Error] where no reply will come.
+// Receiver receives the reply to one request. Receive is called once, on the goroutine that reads the connection. It
+// must not block or retain the reply. err is a [*Error] if no reply will arrive.
 type Receiver interface {
 	Receive(reply []byte, err error)
 }
 
-// Error is why no reply came. Sent says that the node may have got the request.
+// Error reports why no reply has arrived. Sent is set if the node may have received the request.
 type Error struct {
 	Sent  bool
 	Cause error
@@ -51,7 +47,7 @@ type Error struct {
 func (e *Error) Error() string { return e.Cause.Error() }
 func (e *Error) Unwrap() error { return e.Cause }
 
-// Refusal is what a node of a version before numbers says in place of a reply: a Redis error.
+// Refusal is a Redis error that a node without numbered requests returns instead of a reply.
 type Refusal struct{ Text string }
 
 func (e *Refusal) Error() string { return fmt.Sprintf("unexpected reply %q", e.Text) }
@@ -77,8 +73,9 @@ const (
 	idleFor     = time.Minute // after which a connection is dropped
 )
 
-// Conn is one connection to a node. Requests may be sent before it runs; once it has failed it is of no more
-// use. Safe for concurrent use.
+// Conn is one connection to a node. Requests may be sent before [Conn.Run]. Each one that is accepted gets exactly one
+// call of its receiver, unless it is forgotten. A connection that has failed cannot be reused. It is safe for
+// concurrent use.
 type Conn struct {
 	// Link is the estimate that timeouts follow, and that counts long requests. It may be replaced before use.
 	Link *link.Estimate
@@ -90,19 +87,19 @@ type Conn struct {
 
 	mu      sync.Mutex // guards what follows
 	conn    net.Conn   // nil until it runs
-	early   []Request  // from before that: the first ones
-	ordered bool       // the node knows no numbers, and answers in the order of asking
-	order   []uint64   // which that is: numbers of requests without a reply
+	early   []Request  // queued until then
+	ordered bool       // the node does not number its replies, and sends them in order
+	order   []uint64   // numbers of the unanswered requests, if ordered
 	pending map[uint64]waiting
-	sweeper *time.Timer // gives up what is overdue
-	sweepAt time.Time   // when it does; zero: nothing will be
-	last    uint64      // number that was given
-	before  uint64      // the same, when it was looked whether anybody uses the connection
-	handed  uint64      // the last number whose request was handed to the connection
-	open    int         // requests without a reply, those included for which nobody waits any more
+	sweeper *time.Timer // fails overdue requests
+	sweepAt time.Time   // when it fires; zero if it is not set
+	last    uint64      // number of the latest request
+	before  uint64      // last at the previous check for idleness
+	handed  uint64      // number of the latest request that was written
+	open    int         // requests without a reply, including abandoned ones
 	unacked int         // bytes of those requests, or more
 	out     []byte      // not yet written
-	spare   []byte      // for out, when that is being written
+	spare   []byte      // replaces out during a write
 	writing bool
 	pinging bool           // a ping for patient requests is in flight
 	long    map[uint64]int // sizes of the long requests without a reply
@@ -116,26 +113,25 @@ func New() *Conn {
 		pending: map[uint64]waiting{}, long: map[uint64]int{}, activity: activity{heard: time.Now()}}
 }
 
-// Request is what a node is asked.
+// Request is one request to a node.
 type Request struct {
 	Op      events.Op
 	Message []byte
-	Node    string // that is to answer; empty: the one at the other end, which else hands it on
+	Node    string // to which the receiver forwards it; empty means the receiver itself
 
 	// Until is a deadline. If it and Timeout are zero, the caller ends the request; see [Conn.Forget].
 	Until time.Time
 	// Timeout is how long to wait without progress on a fast link. It grows with the round trip and with long requests
 	// in flight, up to [link.MaxWait].
 	Timeout time.Duration
-	// Patient says that the node limits the time of the request itself. Timeout then counts only while the node does
+	// Patient is set if the node limits the time of the request itself. Timeout then counts only while the node does
 	// not answer pings.
 	Patient bool
-	// Batched says that the sender has already combined what it could, so the request need not wait for others.
+	// Batched is set if the sender has already combined what it could, so the request need not wait for others.
 	Batched bool
 }
 
-// Send asks; r.Message is not used after it has returned. An error is a [*Error], and then nothing was sent and to is
-// not called.
+// Send sends r without retaining r.Message. After an error, which is a [*Error], nothing was sent and to is not called.
 func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	w := newWaiting(&r, to)
 	w.size = len(r.Message) + frameOverhead
@@ -181,7 +177,7 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	return number, nil
 }
 
-// encode appends a request to what is to be written. mu must be held.
+// encode appends a request to the output buffer. The caller holds mu.
 func (c *Conn) encode(number uint64, r *Request) {
 	c.out = r.append(c.out, number, c.ordered)
 	if c.ordered {
@@ -189,15 +185,14 @@ func (c *Conn) encode(number uint64, r *Request) {
 	}
 }
 
-// Waits reports whether anybody waits for a reply.
+// Waits reports whether any reply is awaited.
 func (c *Conn) Waits() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.pending) > 0
 }
 
-// Forget says that nobody waits for a reply any more. It reports false when the receiver has been called, or is
-// being called.
+// Forget abandons a request. It returns false if the receiver has been called or is being called.
 func (c *Conn) Forget(number uint64) (waits bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -206,7 +201,7 @@ func (c *Conn) Forget(number uint64) (waits bool) {
 	return waits
 }
 
-// Heard is when something came last on the connection.
+// Heard returns when bytes last arrived.
 func (c *Conn) Heard() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -220,9 +215,8 @@ func (c *Conn) wakeWriter() {
 	}
 }
 
-// Run sends and receives over conn, on which the node knows already who asks, until that fails. It closes conn,
-// and returns why when everybody who waits has a reply or an error. ordered says that the node is of a version
-// before numbers.
+// Run serves conn, whose handshake must be complete, until it fails. It then closes conn, completes all pending
+// requests, and returns the cause. ordered selects the protocol of nodes without numbered requests.
 func (c *Conn) Run(conn net.Conn, ordered bool) error {
 	c.mu.Lock()
 	if failed := c.err; failed != nil {
@@ -235,7 +229,7 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 		number := c.firstEarly() + uint64(i)
 		if _, waits := c.pending[number]; waits {
 			c.encode(number, &c.early[i])
-		} else { // it was given up, and must not be done any more
+		} else { // it was abandoned, and must not take effect
 			c.open--
 			c.endTransfer(number)
 		}
@@ -248,7 +242,7 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 	writer.Go(c.writeAll)
 	c.Fail(c.read(conn))
 	writer.Wait()
-	return c.err // which does not change any more
+	return c.err // it is final by now
 }
 
 // firstEarly returns the number of c.early[0]. The caller holds mu.
@@ -284,7 +278,7 @@ func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
 	}
 }
 
-// writeAll writes what is queued, all of it at a time.
+// writeAll flushes the output buffer whenever it is woken, until the connection fails.
 func (c *Conn) writeAll() {
 	for {
 		select {
@@ -292,7 +286,7 @@ func (c *Conn) writeAll() {
 		case <-c.gone:
 			return
 		}
-		runtime.Gosched() // whoever was just answered gets to ask again first
+		runtime.Gosched() // let the callers that were just answered add their next requests
 		c.mu.Lock()
 		for len(c.out) > 0 && !c.writing && c.err == nil {
 			c.write()
@@ -301,7 +295,7 @@ func (c *Conn) writeAll() {
 	}
 }
 
-// write writes what is queued. mu must be held, and is released meanwhile.
+// write flushes the output buffer. The caller holds mu, which is released meanwhile.
 func (c *Conn) write() {
 	out := c.out
 	c.out, c.spare, c.writing = c.spare[:0], nil, true
@@ -318,7 +312,7 @@ func (c *Conn) write() {
 	}
 }
 
-// read hands out replies until the connection fails.
+// read delivers replies until the connection fails.
 func (c *Conn) read(conn net.Conn) error {
 	in := resp.NewReader(conn, resp.Limits{Args: 2, Bulk: 128 << 20, Command: 128 << 20})
 	in.Keep = keptBuffer
@@ -344,7 +338,7 @@ func (c *Conn) read(conn net.Conn) error {
 	}
 }
 
-// fill waits for more. A connection that nobody has used for [idleFor] ends.
+// fill waits for more input. It returns [ErrIdle] if the connection was unused for [idleFor].
 func (c *Conn) fill(in *resp.Reader, conn net.Conn) error {
 	for {
 		err := in.Fill()
@@ -362,7 +356,7 @@ func (c *Conn) fill(in *resp.Reader, conn net.Conn) error {
 	}
 }
 
-// next hands out a reply that has arrived; false: there is none.
+// next delivers one buffered reply, and reports whether there was one.
 func (c *Conn) next(in *resp.Reader) (ok bool, err error) {
 	args, ok, err := in.Next()
 	if !ok || err != nil {
@@ -378,7 +372,7 @@ func (c *Conn) next(in *resp.Reader) (ok bool, err error) {
 	return true, c.hand(number, args[1], nil)
 }
 
-// nextOrdered is next of a node that answers in the order of asking.
+// nextOrdered is like next for a node without numbered requests.
 func (c *Conn) nextOrdered(in *resp.Reader) (ok bool, err error) {
 	reply, ok, err := in.NextReply()
 	if !ok || err != nil {
@@ -396,7 +390,7 @@ func (c *Conn) nextOrdered(in *resp.Reader) (ok bool, err error) {
 	return true, c.hand(number, reply.Text, err)
 }
 
-// hand gives a reply to who waits for it.
+// hand passes a reply to its receiver.
 func (c *Conn) hand(number uint64, reply []byte, refused error) error {
 	c.mu.Lock()
 	if number == 0 || number > c.handed {
@@ -417,7 +411,7 @@ func (c *Conn) hand(number uint64, reply []byte, refused error) error {
 	return nil
 }
 
-// Fail ends the connection; everybody who waits gets err. Only the first call counts.
+// Fail closes the connection and fails all pending requests with err. Only the first call has an effect.
 func (c *Conn) Fail(err error) {
 	if errors.Is(err, io.EOF) {
 		err = errEnded

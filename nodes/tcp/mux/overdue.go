@@ -25,7 +25,7 @@ type waiting struct {
 	size    int // of the request
 }
 
-// waitMode says what extends the timeout of a request; see [Request].
+// waitMode selects what extends the timeout of a request; see [Request].
 type waitMode uint8
 
 const (
@@ -47,7 +47,7 @@ func newWaiting(r *Request, to Receiver) waiting {
 	return waiting{to: to}
 }
 
-// activity is what a connection knows about its progress.
+// activity records the progress of a connection.
 type activity struct {
 	heard       time.Time // when bytes last arrived
 	transferred time.Time // by when the long requests in flight should have arrived; zero if there are none

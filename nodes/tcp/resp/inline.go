@@ -65,7 +65,7 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 
 func errUnbalanced() error { return fmt.Errorf("%w: unbalanced quotes in request", ErrProtocol) }
 
-// quoted appends what stands before the closing quote.
+// quoted appends the text up to the closing quote.
 func quoted(word, line []byte, quote byte) (_, rest []byte, err error) {
 	for len(line) > 0 {
 		c := line[0]
@@ -84,7 +84,7 @@ func quoted(word, line []byte, quote byte) (_, rest []byte, err error) {
 	return nil, nil, errUnbalanced()
 }
 
-// escape resolves an escape at the front of b, and returns how long it is.
+// escape decodes the escape sequence at the start of b, and returns its length.
 func escape(b []byte) (c byte, n int) {
 	if b[1] == 'x' && len(b) >= 4 {
 		high, low := hex(b[2]), hex(b[3])

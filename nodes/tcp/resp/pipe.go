@@ -9,19 +9,18 @@ import (
 	"time"
 )
 
-// Pipe is the asking side of one connection: many requests are written at a
-// time, replies come in their order. Requests may be sent before it runs; once
-// it has failed it is of no more use. Safe for concurrent use.
+// Pipe pipelines requests over one connection, and delivers the replies in order. Requests may be sent before
+// [Pipe.Run]. A pipe that has failed cannot be reused. It is safe for concurrent use.
 type Pipe struct {
 	wake chan struct{} // holds a token while there is something to write
 	gone chan struct{} // closed when the pipe has failed
-	came time.Time     // when bytes came last; the reader's
+	came time.Time     // when bytes last arrived; used only by the reader
 
 	mu      sync.Mutex // guards what follows
 	conn    net.Conn   // nil until it runs
 	out     []byte     // not yet written
 	waiting []waiting  // for replies, in order
-	sent    int        // of waiting, those that were handed to the connection
+	sent    int        // how many of waiting were written
 	idle    bool       // the reader waits without a deadline
 	err     error      // why it failed
 }
@@ -32,8 +31,7 @@ type waiting struct {
 	until time.Time
 }
 
-// PipeError is why no reply came. Sent says that the request may have been
-// received.
+// PipeError reports why no reply has arrived. Sent is set if the request may have been received.
 type PipeError struct {
 	Sent  bool
 	Cause error
@@ -45,7 +43,7 @@ func (e *PipeError) Unwrap() error { return e.Cause }
 // ErrOverdue is the cause when a reply did not come in time.
 var ErrOverdue = errors.New("no answer in time")
 
-// replyLimits bound what is accepted as a reply.
+// replyLimits returns the size limits for replies.
 func replyLimits() Limits { return Limits{Args: 1, Bulk: 128 << 20, Command: 128 << 20} }
 
 // NewPipe returns a pipe that queues until it runs.
@@ -74,8 +72,7 @@ func (p *Pipe) Send(until time.Time, done func(Reply, error), args ...[]byte) bo
 	return true
 }
 
-// Run sends and receives over conn, which it closes, until the pipe fails; and
-// returns why when everybody who waits has an answer or an error.
+// Run serves conn until the pipe fails. It then closes conn, completes all pending requests, and returns the cause.
 func (p *Pipe) Run(conn net.Conn) error {
 	p.mu.Lock()
 	p.conn = conn
@@ -89,16 +86,16 @@ func (p *Pipe) Run(conn net.Conn) error {
 	writer.Go(p.write)
 	p.Fail(p.read(NewReader(conn, replyLimits())))
 	writer.Wait()
-	return p.err // which does not change any more
+	return p.err // it is final by now
 }
 
-// maxSpare is the largest buffer that is kept for the next time.
+// maxSpare is the size of the largest buffer that is reused.
 const maxSpare = 256 << 10
 
-// writeWithin is how long a peer may refuse to take requests.
+// writeWithin is the write timeout.
 const writeWithin = 5 * time.Second
 
-// write sends what is queued, all of it at a time.
+// write flushes the queued requests whenever it is woken.
 func (p *Pipe) write() {
 	var spare []byte
 	for {
@@ -107,7 +104,7 @@ func (p *Pipe) write() {
 		case <-p.gone:
 			return
 		}
-		runtime.Gosched() // whoever was just answered gets to ask again first
+		runtime.Gosched() // let the callers that were just answered add their next requests
 		out := p.take(spare)
 		if len(out) > 0 {
 			_ = p.conn.SetWriteDeadline(time.Now().Add(writeWithin))
@@ -122,7 +119,7 @@ func (p *Pipe) write() {
 	}
 }
 
-// take returns what is queued, for spare, and lets the reader watch the time.
+// take swaps the output buffer for spare, and arms the read deadline.
 func (p *Pipe) take(spare []byte) (out []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,7 +132,7 @@ func (p *Pipe) take(spare []byte) (out []byte) {
 	return out
 }
 
-// read hands out replies until the connection fails.
+// read delivers replies until the connection fails.
 func (p *Pipe) read(in *Reader) error {
 	for {
 		for {
@@ -159,14 +156,14 @@ func (p *Pipe) read(in *Reader) error {
 }
 
 const (
-	// stalled is how long a peer that is sending may pause: what waits behind
-	// large replies, or for the rest of one, is not overdue while bytes come.
+	// stalled is how long a peer may pause while it sends: a request behind long replies is not overdue while bytes
+	// arrive.
 	stalled = time.Second
-	// maxLate is by how much a reply may be late all the same.
+	// maxLate limits by how much that extends a deadline.
 	maxLate = 30 * time.Second
 )
 
-// watch lets the next read end when the oldest request is overdue.
+// watch sets the read deadline to when the oldest request is overdue.
 func (p *Pipe) watch() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -178,8 +175,7 @@ func (p *Pipe) watch() {
 	_ = p.conn.SetReadDeadline(overdue(p.waiting[0].until, p.came))
 }
 
-// overdue is when a reply that should be here by until is given up, where bytes
-// came last at came.
+// overdue returns when a reply with the deadline until times out, if bytes last arrived at came.
 func overdue(until, came time.Time) time.Time {
 	switch late := came.Add(stalled); {
 	case late.Before(until):
@@ -191,7 +187,7 @@ func overdue(until, came time.Time) time.Time {
 	}
 }
 
-// hand gives a reply to who waits for it.
+// hand passes a reply to the oldest request.
 func (p *Pipe) hand(reply Reply) error {
 	p.mu.Lock()
 	if p.sent == 0 || len(p.waiting) == 0 {
@@ -207,8 +203,7 @@ func (p *Pipe) hand(reply Reply) error {
 	return nil
 }
 
-// Fail ends the pipe and closes its connection; everybody who waits gets
-// err. Only the first call counts.
+// Fail closes the connection and fails all pending requests with err. Only the first call has an effect.
 func (p *Pipe) Fail(err error) {
 	p.mu.Lock()
 	if p.err != nil {

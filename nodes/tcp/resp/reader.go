@@ -8,66 +8,63 @@ import (
 	"strconv"
 )
 
-// ErrProtocol is what every violation of the protocol or of a limit wraps. Its
-// text is fit to be sent: "Protocol error: …". Nothing can be read after it.
+// ErrProtocol is wrapped by every violation of the protocol or of a limit. Such an error's text, "Protocol error: …",
+// can be sent to the client. The stream is unusable afterwards.
 //
 //lint:ignore ST1005 clients know the text
 var ErrProtocol = errors.New("Protocol error")
 
-// Limits bound what a reader accepts. All but Skip are needed.
+// Limits bound a reader's input. All but Skip are required.
 type Limits struct {
 	Args    int // arguments of one command
 	Bulk    int // bytes of one argument, or of one reply
 	Command int // bytes of one command with all its framing
-	Skip    int // bytes of an argument that is passed over where it exceeds the others: see Oversize
+	Skip    int // bytes of an oversized argument that is skipped; see Oversize
 }
 
 const (
-	maxInline  = 64 << 10 // as Redis has it
-	maxLine    = 64       // of a length with its mark
-	maxError   = 4 << 10  // of a line that a reply consists of
+	maxInline  = 64 << 10 // as in Redis
+	maxLine    = 64       // of a length, with its type byte
+	maxError   = 4 << 10  // of a one-line reply
 	restBuf    = 512
 	firstBuf   = 16 << 10
 	largestBuf = 64 << 10 // that an idle reader keeps
 )
 
-// Reader takes commands or replies from a stream. It is not safe for concurrent
-// use.
+// Reader parses commands or replies from a stream. It is not safe for concurrent use.
 //
 // Next and NextReply parse what has arrived; Fill waits for more. What they
 // return aliases the buffer and stays valid until the next Fill.
 type Reader struct {
-	// Grow is called before a command takes more memory than is usual, with how many
-	// bytes that will be, and with 0 when it takes no more. It may wait; an error ends
-	// the reading. nil grants everything.
+	// Grow, if not nil, is called with the number of bytes before a command takes unusually much memory, and with 0
+	// when that is released. It may block; an error ends the reading.
 	Grow func(bytes int) error
-	// Keep is how large a buffer may be that is kept between commands, where that is more than usual.
+	// Keep raises the size of the largest buffer that is retained between commands.
 	Keep int
 
 	src    io.Reader
-	grown  int // what Grow was called with last
+	grown  int // the last argument of Grow
 	limits Limits
 	buf    []byte
-	start  int // of what is not parsed yet
-	end    int // of what has arrived
+	start  int // of the unparsed input
+	end    int // of the buffered input
 
-	// A command that has arrived in part, so that it is not parsed again with
-	// every byte. Positions are relative to start.
+	// The state of a partly received command, which avoids parsing it again. Positions are relative to start.
 	pos   int
 	left  int // arguments to come
 	spans []span
 	args  [][]byte
-	skip  int // bytes to pass over, of an argument that is too long
-	over  int // of the command: the longest argument that was passed over
-	last  int // the same of the command that was returned last
+	skip  int // remaining bytes of an oversized argument
+	over  int // size of the command's longest skipped argument
+	last  int // likewise for the last command returned
 }
 
-type span struct{ from, to uint32 } // a command is never as long as that
+type span struct{ from, to uint32 } // commands are shorter than 4 GiB
 
 const (
 	spanSize = 8
 	argSize  = 24
-	fewArgs  = 4096 // for which nobody is asked
+	fewArgs  = 4096 // for which Grow is not called
 )
 
 // NewReader reads from src.
@@ -75,10 +72,10 @@ func NewReader(src io.Reader, limits Limits) *Reader {
 	return &Reader{src: src, limits: limits}
 }
 
-// Limit changes what is accepted from the next command on.
+// Limit sets the limits for the following commands.
 func (r *Reader) Limit(limits Limits) { r.limits = limits }
 
-// Rest gives back all memory but a little, where nothing has arrived in part.
+// Rest releases most of the reader's memory, unless a command is partly received.
 func (r *Reader) Rest() {
 	if r.Partial() {
 		return
@@ -93,12 +90,11 @@ func (r *Reader) Partial() bool { return r.end > r.start }
 // Buffered returns the number of bytes that were read and belong to no complete command yet.
 func (r *Reader) Buffered() int { return r.end - r.start }
 
-// Room is how many bytes the buffer holds, and how many more it could.
+// Room returns the used and the free bytes of the buffer.
 func (r *Reader) Room() (used, free int) { return r.end, len(r.buf) - r.end }
 
-// Oversize is 0, or how long an argument was of the command that Next has returned
-// last, which stands there empty: it exceeded the limits, and was passed over. The
-// stream can be read on.
+// Oversize returns the size of an argument of the last command that exceeded the limits, or 0. That argument was
+// skipped and returned empty; the stream remains usable.
 func (r *Reader) Oversize() int { return r.last }
 
 // Fill waits for more bytes. Errors are those of the source, io.EOF among them.
@@ -118,8 +114,7 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// makeRoom moves what is left to the front, and doubles the buffer only when it
-// is full of bytes that have arrived.
+// makeRoom moves the unparsed input to the front. It doubles the buffer only when that is full of received bytes.
 func (r *Reader) makeRoom() error {
 	rest := r.buf[r.start:r.end]
 	size := len(r.buf)
@@ -128,7 +123,7 @@ func (r *Reader) makeRoom() error {
 		size = firstBuf
 	case size == 0, size < firstBuf && r.end > 0:
 		size = firstBuf
-	case size < largestBuf && r.end == size: // more comes than fits at once
+	case size < largestBuf && r.end == size: // the last read has filled the buffer
 		size = largestBuf
 	case len(rest) == size:
 		size *= 2
@@ -147,7 +142,7 @@ func (r *Reader) makeRoom() error {
 	return nil
 }
 
-// grow asks for the memory of a buffer, and of a command with so many arguments.
+// grow reserves memory for a buffer and for the given number of arguments.
 func (r *Reader) grow(buffer, args int) error {
 	bytes := 0
 	if buffer > largestBuf {
@@ -199,7 +194,7 @@ func (r *Reader) begin() (ok bool, err error) {
 	if n > r.limits.Args {
 		return false, fmt.Errorf("%w: invalid multibulk length", ErrProtocol)
 	}
-	r.left = max(n, 0) // Redis takes a negative number for none
+	r.left = max(n, 0) // Redis treats a negative count as zero
 	return true, nil
 }
 
@@ -219,7 +214,7 @@ func (r *Reader) bulks() (ok bool, err error) {
 	return true, nil
 }
 
-// bulk reads an argument that has arrived, or finds that it is to be passed over.
+// bulk reads one buffered argument, or starts to skip it.
 func (r *Reader) bulk() (ok bool, err error) {
 	at := r.pos
 	if r.start+at == r.end {
@@ -256,8 +251,7 @@ func (r *Reader) bulk() (ok bool, err error) {
 	return true, nil
 }
 
-// passOver drops what has arrived of an argument that is too long, and reports
-// whether that was all of it.
+// passOver discards the buffered part of an oversized argument, and reports whether that was its end.
 func (r *Reader) passOver() bool {
 	from := r.start + r.pos
 	n := min(r.skip, r.end-from)
@@ -269,7 +263,7 @@ func (r *Reader) passOver() bool {
 	return true
 }
 
-// command turns the spans into arguments and passes over the command.
+// command converts the spans to arguments, and consumes the command.
 func (r *Reader) command() [][]byte {
 	first := len(r.args)
 	for _, s := range r.spans {
@@ -295,8 +289,7 @@ func (r *Reader) Release() {
 	}
 }
 
-// length reads a line of one mark and a number, such as "*3", standing at pos,
-// and moves behind it when it is complete.
+// length parses a line such as "*3" at pos, and advances past it if it is complete.
 func (r *Reader) length(complaint string) (n int, ok bool, err error) {
 	b := r.buf[r.start+r.pos : r.end]
 	if n, size := shortLength(b); size > 0 {
@@ -315,8 +308,7 @@ func (r *Reader) length(complaint string) (n int, ok bool, err error) {
 	return int(max(n64, -1)), true, nil
 }
 
-// shortLength reads the usual line: a mark, a few digits, CRLF. Its size is 0 when
-// it is not of that form.
+// shortLength is the fast path for a type byte, a few digits and CRLF. size is 0 for any other line.
 func shortLength(b []byte) (n, size int) {
 	for i := 1; i < min(len(b)-1, 9); i++ {
 		c := b[i]
@@ -344,8 +336,7 @@ func cutLine(b []byte, limit int, complaint string) (line []byte, ok bool, err e
 	return b[:i-1], true, nil
 }
 
-// parseInt is strconv.ParseInt without the conversion to a string, and without a
-// number that is written in another way than Redis would: "+5", "05", "-0".
+// parseInt is like strconv.ParseInt for bytes. Like Redis, it rejects non-canonical forms such as "+5", "05" and "-0".
 func parseInt(b []byte) (n int64, err error) {
 	digits := b
 	if len(b) > 0 && b[0] == '-' {

@@ -5,10 +5,10 @@ import (
 	"io"
 )
 
-// Reply is what a peer answers to one command.
+// Reply is the reply to one command.
 type Reply struct {
 	Kind byte   // '+' a simple string, '-' an error, ':' an integer, '$' a bulk string, '_' null
-	Text []byte // without its mark; aliases the reader's buffer
+	Text []byte // without the type byte; aliases the reader's buffer
 }
 
 // NextReply returns the next reply, and whether there was one. Aggregates
@@ -60,8 +60,7 @@ func (r *Reader) bulkReply() (reply Reply, ok bool, err error) {
 	return Reply{'$', b[from:end:end]}, true, nil
 }
 
-// Once sends one command over a connection that nobody else uses yet, and waits
-// for its reply.
+// Once sends one command over an otherwise unused connection, and waits for the reply.
 func Once(conn io.ReadWriter, args ...[]byte) (Reply, error) {
 	var w Writer
 	w.Command(args...)

@@ -12,14 +12,13 @@ type Writer struct {
 	Proto int // 3, or RESP2
 }
 
-// Empty is a Writer that speaks the same protocol, with a buffer of its own.
+// Empty returns a Writer with the same protocol and a new buffer.
 func (w *Writer) Empty() Writer { return Writer{Proto: w.Proto} }
 
-// Simple is a word such as OK; it must hold no CR or LF.
+// Simple writes a simple string such as OK, which must not contain CR or LF.
 func (w *Writer) Simple(s string) { w.line('+', s) }
 
-// Error is an error; its first word is a code, such as ERR. Line breaks become
-// spaces.
+// Error writes an error, whose first word is a code such as ERR. Line breaks become spaces.
 func (w *Writer) Error(text string) {
 	start := len(w.Buf)
 	w.Buf = append(append(w.Buf, '-'), text...)
@@ -31,25 +30,25 @@ func (w *Writer) Error(text string) {
 	w.Buf = append(w.Buf, '\r', '\n')
 }
 
-// Int is an integer.
+// Int writes an integer.
 func (w *Writer) Int(n int64) { w.number(':', n) }
 
-// Bulk is a string of any bytes.
+// Bulk writes a bulk string.
 func (w *Writer) Bulk(b []byte) {
 	w.number('$', int64(len(b)))
 	w.Buf = append(append(w.Buf, b...), '\r', '\n')
 }
 
-// BulkHead is what stands before a string of n bytes; CRLF stands behind it.
+// BulkHead writes the header of a bulk string. The caller appends n bytes and CRLF.
 func (w *Writer) BulkHead(n int) { w.number('$', int64(n)) }
 
-// Text is a string of any bytes.
+// Text is like Bulk for a string.
 func (w *Writer) Text(s string) {
 	w.number('$', int64(len(s)))
 	w.Buf = append(append(w.Buf, s...), '\r', '\n')
 }
 
-// Null is the absence of a value.
+// Null writes a null value.
 func (w *Writer) Null() {
 	if w.Proto == 3 {
 		w.Buf = append(w.Buf, "_\r\n"...)
@@ -58,7 +57,7 @@ func (w *Writer) Null() {
 	w.Buf = append(w.Buf, "$-1\r\n"...)
 }
 
-// NullArray is the absence of a list.
+// NullArray writes a null array.
 func (w *Writer) NullArray() {
 	if w.Proto == 3 {
 		w.Null()
@@ -97,7 +96,7 @@ func (w *Writer) Set(n int) {
 	w.number('*', int64(n))
 }
 
-// Verbatim is a text to be shown as it stands: with RESP2 a bulk string.
+// Verbatim writes preformatted text, which is a bulk string in RESP2.
 func (w *Writer) Verbatim(s string) {
 	if w.Proto != 3 {
 		w.Text(s)
