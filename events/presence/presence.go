@@ -28,24 +28,24 @@ const Ever = 100 * 365 * 24 * time.Hour
 // that was switched off meanwhile times out instead of refusing.
 const refusesFor = 3 * events.BeatEvery / 2
 
-// goesFor is how long a node may take to shut down. Its messages during that time do not make it count as up.
-const goesFor = events.BeatEvery / 2
+// shutdownTime is how long a node may take to shut down. Its messages during that time do not make it count as up.
+const shutdownTime = events.BeatEvery / 2
 
 // Nodes tracks which nodes are up. A process that has received nothing for [UpFor] cannot tell, and treats all nodes as
 // up. That happens at its start, and after it was paused or cut off.
 //
 // It is safe for concurrent use, and Up takes no lock.
 type Nodes struct {
-	upFor    time.Duration              // the minimum after a message; see [New]
-	begun    time.Time                  // origin of all times, since the wall clock may be set
-	listened atomic.Int64               // time of the last message from any node
-	nodes    atomic.Pointer[[]*present] // in map order
+	upFor    time.Duration           // the minimum after a message; see [New]
+	begun    time.Time               // origin of all times, since the wall clock may be set
+	listened atomic.Int64            // time of the last message from any node
+	nodes    atomic.Pointer[[]*node] // in map order
 
 	mu sync.Mutex // serializes changes
 }
 
-// present is the state of one node.
-type present struct {
+// node is the state of one node.
+type node struct {
 	name         string
 	upFor        int64          // after a message
 	minUpFor     time.Duration  // what its distance requires
@@ -62,7 +62,7 @@ type present struct {
 func New(now time.Time, upFor time.Duration) *Nodes {
 	p := &Nodes{begun: now, upFor: upFor}
 	p.listened.Store(-int64(upFor))
-	p.nodes.Store(&[]*present{})
+	p.nodes.Store(&[]*node{})
 	return p
 }
 
@@ -70,11 +70,11 @@ func New(now time.Time, upFor time.Duration) *Nodes {
 func (p *Nodes) SetNames(names []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	nodes := make([]*present, 0, len(names))
+	nodes := make([]*node, 0, len(names))
 	for _, name := range names {
 		n := p.find(name)
 		if n == nil {
-			n = &present{name: name, upFor: int64(p.upFor), heard: -1}
+			n = &node{name: name, upFor: int64(p.upFor), heard: -1}
 			n.until.Store(p.listened.Load() + n.upFor)
 		}
 		nodes = append(nodes, n)
@@ -82,9 +82,9 @@ func (p *Nodes) SetNames(names []string) {
 	p.nodes.Store(&nodes)
 }
 
-func (p *Nodes) find(name string) *present {
+func (p *Nodes) find(name string) *node {
 	nodes := *p.nodes.Load()
-	if i := slices.IndexFunc(nodes, func(n *present) bool { return n.name == name }); i >= 0 {
+	if i := slices.IndexFunc(nodes, func(n *node) bool { return n.name == name }); i >= 0 {
 		return nodes[i]
 	}
 	return nil
@@ -94,7 +94,7 @@ func (p *Nodes) find(name string) *present {
 func (p *Nodes) Up(name string, now time.Time) bool {
 	at := int64(now.Sub(p.begun))
 	n := p.find(name)
-	return n == nil || at < n.until.Load() || p.deaf(at)
+	return n == nil || at < n.until.Load() || p.isIsolated(at)
 }
 
 // WasHeard reports whether a node has ever sent a message. Until then it is only assumed to be up.
@@ -116,15 +116,15 @@ func (p *Nodes) Refuses(name string, now time.Time) bool {
 func (p *Nodes) Down(now time.Time) (names []string) {
 	at := int64(now.Sub(p.begun))
 	for _, n := range *p.nodes.Load() {
-		if at >= n.until.Load() && !p.deaf(at) {
+		if at >= n.until.Load() && !p.isIsolated(at) {
 			names = append(names, n.name)
 		}
 	}
 	return names
 }
 
-// deaf reports whether no message has arrived for so long that one node's silence proves nothing.
-func (p *Nodes) deaf(at int64) bool { return at-p.listened.Load() >= int64(p.upFor) }
+// isIsolated reports whether no message has arrived for so long that one node's silence proves nothing.
+func (p *Nodes) isIsolated(at int64) bool { return at-p.listened.Load() >= int64(p.upFor) }
 
 // Listen records that this process receives messages, if only its own. After a gap, the timeouts of all nodes start
 // again.
@@ -136,7 +136,7 @@ func (p *Nodes) Listen(now time.Time) {
 
 func (p *Nodes) listen(now time.Time) (at int64) {
 	at = int64(now.Sub(p.begun))
-	if p.deaf(at) {
+	if p.isIsolated(at) {
 		for _, n := range *p.nodes.Load() {
 			n.until.Store(at + n.upFor)
 		}
@@ -181,7 +181,7 @@ func (p *Nodes) Going(name string, run events.Version, now time.Time) {
 	if n := p.find(name); n != nil && (n.run == run || n.run.IsZero()) {
 		at := p.listen(now)
 		if !n.gone {
-			n.going = at + int64(goesFor)
+			n.going = at + int64(shutdownTime)
 		}
 		n.leave(at)
 	}
@@ -211,7 +211,7 @@ func (p *Nodes) Unanswered(name string, asked, now time.Time) {
 
 // leave marks a node down before its timeout. The cause may be forged or wrong, so this works only once for each
 // process.
-func (n *present) leave(at int64) {
+func (n *node) leave(at int64) {
 	if !n.gone {
 		n.gone = true
 		n.until.Store(min(at, n.until.Load()))

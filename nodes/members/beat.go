@@ -39,7 +39,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		return false
 	}
 	m := t.member(b.Node)
-	t.hearHolding(b.Node, b.Newest, b.Origin, b.Filling)
+	t.observeHolding(b.Node, b.Newest, b.Origin, b.Filling)
 	if b.Going {
 		t.presence.Going(b.Node, b.Run, now)
 		return false
@@ -50,9 +50,9 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	}
 	m.clock.set(b.Time, now)
 	if b.Run == m.run {
-		m.date.hear(b.Run, b.Date, now)
+		m.date.observe(b.Run, b.Date, now)
 	}
-	t.hearState(m, b, now)
+	t.observeState(m, b, now)
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
 }
 

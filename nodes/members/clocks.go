@@ -9,21 +9,21 @@ import (
 )
 
 // reading is a time that another node has reported, and when the report arrived.
-type reading struct{ at, said time.Time }
+type reading struct{ at, reportedAt time.Time }
 
 const (
 	// clocksFor is how long a reading stays valid.
 	clocksFor = 3 * time.Duration(events.LeafInterval) * events.BeatEvery
 	// Another node's expiry clock runs slower by at most one part in maxDrift.
 	maxDrift = 1000
-	// inStep is how far two expiry clocks may differ and still agree.
-	inStep = time.Second
+	// maxDateOffset is how far two expiry clocks may differ and still agree.
+	maxDateOffset = time.Second
 )
 
 // set records a time in Unix milliseconds; 0 means none.
-func (r *reading) set(said int64, now time.Time) {
-	if said != 0 {
-		*r = reading{now, time.UnixMilli(said)}
+func (r *reading) set(reportedAt int64, now time.Time) {
+	if reportedAt != 0 {
+		*r = reading{now, time.UnixMilli(reportedAt)}
 	}
 }
 
@@ -36,9 +36,9 @@ type expiryClock struct {
 	agreed time.Time // arrival of the last report that agreed with this node's clock
 }
 
-// hear records a report in Unix milliseconds; 0 means that the clock has not begun. A report may be delayed
+// observe records a report in Unix milliseconds; 0 means that the clock has not begun. A report may be delayed
 // indefinitely, so it can only raise the estimate.
-func (c *expiryClock) hear(run events.Version, date int64, now time.Time) {
+func (c *expiryClock) observe(run events.Version, date int64, now time.Time) {
 	if run != c.run {
 		*c = expiryClock{run: run}
 	}
@@ -46,8 +46,8 @@ func (c *expiryClock) hear(run events.Version, date int64, now time.Time) {
 		return
 	}
 	known := c.atLeast(now)
-	if c.set(date, now); known.After(c.said) {
-		c.said = known
+	if c.set(date, now); known.After(c.reportedAt) {
+		c.reportedAt = known
 	}
 }
 
@@ -57,7 +57,7 @@ func (c *expiryClock) atLeast(now time.Time) time.Time {
 		return time.Time{}
 	}
 	elapsed := now.Sub(c.at)
-	return c.said.Add(elapsed - elapsed/maxDrift)
+	return c.reportedAt.Add(elapsed - elapsed/maxDrift)
 }
 
 // PeerClocks describes the clocks of another node at one moment. Both times are lower bounds.
@@ -79,9 +79,9 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 		if !m.clock.counts(now) {
 			continue
 		}
-		c := PeerClocks{Wall: m.clock.said.Add(now.Sub(m.clock.at)), Delay: t.measured(name).RoundTrip()}
+		c := PeerClocks{Wall: m.clock.reportedAt.Add(now.Sub(m.clock.at)), Delay: t.measured(name).RoundTrip()}
 		if m.date.counts(now) {
-			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= inStep {
+			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= maxDateOffset {
 				m.date.agreed = m.date.at
 			}
 			recent := 2 * presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
@@ -100,7 +100,7 @@ func (t *Table) ClockOff(now time.Time) time.Duration {
 	var offs []time.Duration
 	for _, m := range t.members {
 		if m.clock.counts(now) {
-			offs = append(offs, m.clock.at.Round(0).Sub(m.clock.said))
+			offs = append(offs, m.clock.at.Round(0).Sub(m.clock.reportedAt))
 		}
 	}
 	return Middle(offs)

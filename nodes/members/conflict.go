@@ -15,13 +15,13 @@ var ErrNewerMap = fmt.Errorf("%w", events.ErrStaleMap)
 
 // Conflict returns why this node and the sender of info cannot share a bus, such as [ErrNewerMap], or nil.
 func (t *Table) Conflict(info events.Info) error {
-	inForce := t.View().Map
-	switch mine := inForce.ID(); {
+	current := t.View().Map
+	switch mine := current.ID(); {
 	case info.ID == t.self.Run, info.Map.Epoch != info.Cluster.Epoch: // this process, or an invalid info
 		return nil
-	case info.Cluster.Name != inForce.Name():
+	case info.Cluster.Name != current.Name():
 		return fmt.Errorf("%w: cluster %q uses the same subjects on this bus: give %q a prefix of its own",
-			events.ErrConfig, info.Cluster.Name, inForce.Name())
+			events.ErrConfig, info.Cluster.Name, current.Name())
 	case info.Node == t.self.Name && t.self.Leased:
 		return nil
 	case info.Node == t.self.Name:
@@ -34,7 +34,7 @@ func (t *Table) Conflict(info events.Info) error {
 	case info.Map.Epoch > mine.Epoch:
 		return fmt.Errorf("%w: %s has epoch %d, this file is epoch %d: use the newer cluster file",
 			ErrNewerMap, info.Node, info.Map.Epoch, mine.Epoch)
-	case inForce.Copies() > 1:
+	case current.Copies() > 1:
 		return t.olderStore(info)
 	}
 	return nil
@@ -69,12 +69,12 @@ const doubtFor = time.Minute
 func (t *Table) Yield(info events.Info, now time.Time) Effect {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	inForce := t.next.Map // under the lock: a concurrent SetMap would not clear Newer afterwards
+	current := t.next.Map // under the lock: a concurrent SetMap would not clear Newer afterwards
 	if info.Node == t.self.Name || !t.next.isNewer(info) {
 		return Unchanged
 	}
 	defer t.publish()
-	if inForce.Index(info.Node) < 0 {
+	if current.Index(info.Node) < 0 {
 		t.doubt(info.ID, now)
 		return Doubted
 	}

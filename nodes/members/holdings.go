@@ -55,9 +55,9 @@ type holding struct {
 	hasOrigin bool           // false if it was saved by an earlier release
 }
 
-// hear records the node's newest version and the ID of its store. If the node is refilling, its earlier data no longer
+// observe records the node's newest version and the ID of its store. If the node is refilling, its earlier data no longer
 // matters.
-func (h *holding) hear(newest, origin events.Version, refilling bool) {
+func (h *holding) observe(newest, origin events.Version, refilling bool) {
 	switch {
 	case refilling, h.newest.IsZero():
 		*h = holding{newest, origin, true}
@@ -70,10 +70,10 @@ func (h *holding) hear(newest, origin events.Version, refilling bool) {
 	}
 }
 
-// hearHolding applies [holding.hear] to the named node. The caller holds mu.
-func (t *Table) hearHolding(name string, newest, origin events.Version, filling bool) {
+// observeHolding applies [holding.observe] to the named node. The caller holds mu.
+func (t *Table) observeHolding(name string, newest, origin events.Version, filling bool) {
 	h := t.holdings[name]
-	h.hear(newest, origin, filling && t.View().Replicated())
+	h.observe(newest, origin, filling && t.View().Replicated())
 	if h.newest.IsZero() {
 		delete(t.holdings, name)
 		return

@@ -180,18 +180,18 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m := t.member(info.Node)
 	m.heard[path], m.answered[path] = now, true
 	m.clock.set(info.Time, now)
-	m.date.hear(info.ID, info.Date, now)
-	t.hearHolding(info.Node, info.Newest, info.Origin, info.Filling)
+	m.date.observe(info.ID, info.Date, now)
+	t.observeHolding(info.Node, info.Newest, info.Origin, info.Filling)
 	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
 	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
-	t.hearState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
+	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
 		Unavailable: info.Unavailable, Remote: info.Remote}, now)
 	t.publish()
 }
 
-// hearState counts a node as up unless it reports that it does not serve. The caller holds mu.
-func (t *Table) hearState(m *member, b events.Beat, now time.Time) {
+// observeState counts a node as up unless it reports that it does not serve. The caller holds mu.
+func (t *Table) observeState(m *member, b events.Beat, now time.Time) {
 	m.filling = b.Filling && !b.Unavailable
 	t.setRemote(b.Node, b.Remote || b.BeatInterval.Duration() > events.BeatEvery) // a leaf omits the flag
 	switch {
@@ -227,13 +227,13 @@ func (t *Table) publish() {
 }
 
 func (t *Table) unclean() []string {
-	inForce := t.next.Map
-	if inForce.Epoch() == 1 || t.next.Earlier != nil && len(t.next.Earlier) == 0 {
+	current := t.next.Map
+	if current.Epoch() == 1 || t.next.Earlier != nil && len(t.next.Earlier) == 0 {
 		return nil
 	}
 	return slices.DeleteFunc(t.next.others(), func(name string) bool {
 		m := t.members[name]
-		return inForce.GaveUp(name) || m != nil && m.clean && m.held == inForce.ID()
+		return current.GaveUp(name) || m != nil && m.clean && m.held == current.ID()
 	})
 }
 
@@ -254,7 +254,7 @@ func (t *Table) IsLegacy(name string) bool {
 	return m != nil && len(m.answered) > 0 && !m.hashTags // every later release announces them
 }
 
-// IsRefilling reports whether a node has last said that its store is new, so that it answers no requests.
+// IsRefilling reports whether a node has last reportedAt that its store is new, so that it answers no requests.
 func (t *Table) IsRefilling(name string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -278,7 +278,7 @@ func (t *Table) Silent(path events.LinkPath, since time.Time) (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, name := range t.next.Map.Names(nil) {
-		if name != t.self.Name && !t.members[name].spoke(path, since) {
+		if name != t.self.Name && !t.members[name].sentSince(path, since) {
 			names = append(names, name)
 		}
 	}
@@ -301,7 +301,7 @@ func (t *Table) Unmet(path events.LinkPath, now time.Time) (names []string) {
 	return names
 }
 
-func (m *member) spoke(on events.LinkPath, since time.Time) bool {
+func (m *member) sentSince(on events.LinkPath, since time.Time) bool {
 	if m != nil {
 		for path, at := range m.heard {
 			if (path == on || on == "") && !at.Before(since) {

@@ -134,7 +134,7 @@ var single = []variant{
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
 var folders = []variant{
-	{"an older folder votes", "nodes/members/conflict.go", "case inForce.Copies() > 1:", "case false:", "2"},
+	{"an older folder votes", "nodes/members/conflict.go", "case current.Copies() > 1:", "case false:", "2"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
 		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "97"},
 }

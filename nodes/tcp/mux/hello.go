@@ -41,11 +41,11 @@ func (h Hello) Greet(conn io.ReadWriter) (answer Hello, err error) {
 	if reply.Kind != '$' || json.Unmarshal(reply.Text, &answer) != nil {
 		return answer, fmt.Errorf("%w: the server is not a dht node, it replied %.100q", events.ErrConfig, reply.Text)
 	}
-	return answer, h.judge(answer)
+	return answer, h.verify(answer)
 }
 
-// judge returns an error unless answer comes from the node that h addresses.
-func (h Hello) judge(answer Hello) error {
+// verify returns an error unless answer comes from the node that h addresses.
+func (h Hello) verify(answer Hello) error {
 	switch {
 	case answer.Node != h.To || answer.Cluster != h.Cluster:
 		return fmt.Errorf("%w: it is node %q of cluster %q, not %q of %q",

@@ -95,7 +95,7 @@ type Conn struct {
 	sweepAt time.Time   // when it fires; zero if it is not set
 	last    uint64      // number of the latest request
 	before  uint64      // last at the previous check for idleness
-	handed  uint64      // number of the latest request that was written
+	written uint64      // number of the latest request that was written
 	open    int         // requests without a reply, including abandoned ones
 	unacked int         // bytes of those requests, or more
 	out     []byte      // not yet written
@@ -299,7 +299,7 @@ func (c *Conn) writeAll() {
 func (c *Conn) write() {
 	out := c.out
 	c.out, c.spare, c.writing = c.spare[:0], nil, true
-	c.handed = c.last
+	c.written = c.last
 	c.mu.Unlock()
 	_ = c.conn.SetWriteDeadline(time.Now().Add(c.Link.Timeout(writeWithin) + link.TransferTime(len(out))))
 	_, err := c.conn.Write(out)
@@ -369,7 +369,7 @@ func (c *Conn) next(in *resp.Reader) (ok bool, err error) {
 	if err != nil {
 		return false, errReply
 	}
-	return true, c.hand(number, args[1], nil)
+	return true, c.deliver(number, args[1], nil)
 }
 
 // nextOrdered is like next for a node without numbered requests.
@@ -387,13 +387,13 @@ func (c *Conn) nextOrdered(in *resp.Reader) (ok bool, err error) {
 		number, c.order = c.order[0], c.order[1:]
 	}
 	c.mu.Unlock()
-	return true, c.hand(number, reply.Text, err)
+	return true, c.deliver(number, reply.Text, err)
 }
 
-// hand passes a reply to its receiver.
-func (c *Conn) hand(number uint64, reply []byte, refused error) error {
+// deliver passes a reply to its receiver.
+func (c *Conn) deliver(number uint64, reply []byte, refused error) error {
 	c.mu.Lock()
-	if number == 0 || number > c.handed {
+	if number == 0 || number > c.written {
 		c.mu.Unlock()
 		return fmt.Errorf("%w: a reply to unknown request %d", events.ErrBadRequest, number)
 	}
@@ -426,7 +426,7 @@ func (c *Conn) failAndUnlock(err error) {
 		return
 	}
 	c.err = err
-	all, handed := c.pending, c.handed
+	all, written := c.pending, c.written
 	c.pending, c.out = nil, nil
 	for number := range c.long {
 		c.endTransfer(number)
@@ -437,6 +437,6 @@ func (c *Conn) failAndUnlock(err error) {
 	c.mu.Unlock()
 	close(c.gone)
 	for number, w := range all {
-		w.to.Receive(nil, &Error{Sent: number <= handed, Cause: err})
+		w.to.Receive(nil, &Error{Sent: number <= written, Cause: err})
 	}
 }

@@ -143,7 +143,7 @@ func (p *Pipe) read(in *Reader) error {
 			if !ok {
 				break
 			}
-			if err := p.hand(reply); err != nil {
+			if err := p.deliver(reply); err != nil {
 				return err
 			}
 		}
@@ -187,8 +187,8 @@ func overdue(until, came time.Time) time.Time {
 	}
 }
 
-// hand passes a reply to the oldest request.
-func (p *Pipe) hand(reply Reply) error {
+// deliver passes a reply to the oldest request.
+func (p *Pipe) deliver(reply Reply) error {
 	p.mu.Lock()
 	if p.sent == 0 || len(p.waiting) == 0 {
 		p.mu.Unlock()

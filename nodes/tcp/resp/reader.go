@@ -100,7 +100,7 @@ func (r *Reader) Oversize() int { return r.last }
 // Fill waits for more bytes. Errors are those of the source, io.EOF among them.
 // A reply or command longer than the limits is noticed by Next.
 func (r *Reader) Fill() error {
-	if err := r.makeRoom(); err != nil {
+	if err := r.compact(); err != nil {
 		return err
 	}
 	n, err := r.src.Read(r.buf[r.end:])
@@ -114,8 +114,8 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// makeRoom moves the unparsed input to the front. It doubles the buffer only when that is full of received bytes.
-func (r *Reader) makeRoom() error {
+// compact moves the unparsed input to the front. It doubles the buffer only when that is full of received bytes.
+func (r *Reader) compact() error {
 	rest := r.buf[r.start:r.end]
 	size := len(r.buf)
 	switch {
@@ -207,7 +207,7 @@ func (r *Reader) bulks() (ok bool, err error) {
 				return false, err
 			}
 		}
-		if r.skip > 0 && !r.passOver() {
+		if r.skip > 0 && !r.skipArgument() {
 			return false, nil
 		}
 	}
@@ -251,8 +251,8 @@ func (r *Reader) bulk() (ok bool, err error) {
 	return true, nil
 }
 
-// passOver discards the buffered part of an oversized argument, and reports whether that was its end.
-func (r *Reader) passOver() bool {
+// skipArgument discards the buffered part of an oversized argument, and reports whether that was its end.
+func (r *Reader) skipArgument() bool {
 	from := r.start + r.pos
 	n := min(r.skip, r.end-from)
 	r.end = from + copy(r.buf[from:], r.buf[from+n:r.end])
