@@ -1,0 +1,39 @@
+package needs
+
+import (
+	"testing"
+	"time"
+)
+
+// Patience is how long a test waits before it assumes a hang. A busy machine should slow a test down, not fail it.
+const Patience = time.Minute
+
+// Poll calls cond until it returns true, and reports whether it did within limit. The pause between calls grows with
+// the time waited, so that polling does not starve the code under test. Poll also works in a synctest bubble.
+func Poll(limit time.Duration, cond func() bool) bool {
+	for start := time.Now(); !cond(); {
+		waited := time.Since(start)
+		if waited > limit {
+			return false
+		}
+		time.Sleep(min(time.Millisecond+waited/8, 50*time.Millisecond))
+	}
+	return true
+}
+
+// Until polls cond until it returns true. After [Patience] it fails the test with msg.
+func Until(tb testing.TB, msg string, cond func() bool) {
+	tb.Helper()
+	if !Poll(Patience, cond) {
+		tb.Fatalf("timed out after %v: %s", Patience, msg)
+	}
+}
+
+// Eventually polls check until it returns nil. After [Patience] it fails the test with the last error.
+func Eventually(tb testing.TB, check func() error) {
+	tb.Helper()
+	var err error
+	if !Poll(Patience, func() bool { err = check(); return err == nil }) {
+		tb.Fatalf("timed out after %v: %v", Patience, err)
+	}
+}
