@@ -16,44 +16,44 @@ import (
 type Answer struct {
 	Node    string
 	Status  Status
-	Owner   int // 1 for the first owner, 2 …; 0 for a node that is no owner
+	Owner   int // rank among the owners, from 1; 0 if the node is not an owner
 	Value   []byte
 	Version Version
 	Expires int64
 	Map     MapID // the cluster map the node holds
 
-	// Ballot is under which version an owner has stored the record, where that is not
-	// Version: see [Record]. By it owners are compared, see [Answer.Under].
+	// Ballot is the version under which the owner stores the record, if that differs from Version. See [Record] and
+	// [Answer.Under].
 	Ballot Version
 
-	Before Version // update: of the value that stood before; zero when there was none. Delete: of a tombstone that did
+	Before Version // update, delete: the previous value's version, or zero; for a delete, also a tombstone's
 	To     string  // left: the node that coordinates
 	Next   bool    // accept: the request's Next is promised, too
 
-	Reason string   // not-stored: why this node is no owner; refused: the [Refusal], if any
-	Owners []string // not-stored: who is; of a coordinator: who has stored it by now
-	// AlsoAsk are nodes that may know something newer, from an earlier map. get, update, delete: from an owner; keys:
-	// that may hold some.
+	Reason string   // not-stored: why this node is not an owner; refused: the [Refusal], if any
+	Owners []string // not-stored: the owners; from a coordinator: the owners that have stored the write so far
+	// AlsoAsk lists nodes that may hold newer records from an earlier map. Owners set it for get, update and delete.
+	// For keys, it lists nodes that may hold further keys.
 	AlsoAsk []string
-	Enough  int     // get: so many of AlsoAsk know it if anybody does; 0: all of them are to be asked
-	Error   string  // error: in words
-	Code    Code    // error: the condition
+	Enough  int     // get: how many of AlsoAsk must answer; 0 means all
+	Error   string  // error: the message
+	Code    Code    // error: the code
 	Time    int64   // clock-ahead, late: the node's clock, unix milliseconds
 	Clock   Instant // late: the node's cutoff clock
 
 	Key   []byte // keys
-	Bytes int64  // keys: of the value; get, prepare: of one that is not given: no room, or only the head was asked for
+	Bytes int64  // keys: the value's size; get, prepare: its size if omitted because of Limit or Head
 	More  bool   // keys: the listing was cut at its limit
 }
 
-// Name says in an owner's answer which record it has.
+// Name sets Version and Ballot to identify r.
 func (a *Answer) Name(r *Record) {
 	if a.Version = r.Writing(); a.Version != r.Version {
 		a.Ballot = r.Version
 	}
 }
 
-// HasEnded reports whether the answer to a get says that a value stands whose time has come. A tombstone has none.
+// HasEnded reports whether the answer to a get describes an expired value, as opposed to a tombstone.
 func (a *Answer) HasEnded() bool { return a.Status == StatusDeleted && a.Expires != 0 }
 
 // MissedCutoff reports whether a write was refused without effect because of its [Request.Cutoff].
@@ -63,7 +63,7 @@ func (a *Answer) MissedCutoff() bool { return a.Clock != 0 && a.Code == ErrLate 
 // with several copies. [Answer.Under] is the version of that intent, which the nodes are about to resolve.
 func (a *Answer) HasLeftoverIntent() bool { return a.Code == ErrBusy && !a.Version.IsZero() }
 
-// Err is the error that the answer reports, or nil. It wraps Code, and names that once.
+// Err returns the error that the answer reports, or nil. The error wraps Code.
 func (a *Answer) Err() error {
 	if a.Code == "" {
 		return nil
@@ -71,8 +71,7 @@ func (a *Answer) Err() error {
 	return fmt.Errorf("%w: %s", a.Code.Because(a.Reason), strings.TrimPrefix(a.Error, a.Code.Error()+": "))
 }
 
-// Under is the version under which the record is stored that an owner has named: it says
-// whether two owners have the same, and whose is newer.
+// Under returns the version under which the owner stores the record. Use it to compare the records of two owners.
 func (a *Answer) Under() Version {
 	if a.Ballot.IsZero() {
 		return a.Version
@@ -80,7 +79,7 @@ func (a *Answer) Under() Version {
 	return a.Ballot
 }
 
-// Record is the record that an owner has given; its key and value may have been left out.
+// Record returns the record in the answer. Its key and value may have been omitted.
 func (a *Answer) Record() Record {
 	r := Record{Key: a.Key, Value: a.Value, Version: a.Version, Expires: a.Expires, Deleted: a.Status == StatusDeleted}
 	if !a.Ballot.IsZero() {
@@ -89,7 +88,7 @@ func (a *Answer) Record() Record {
 	return r
 }
 
-// AppendAnswers appends the message that answers with all of answers.
+// AppendAnswers encodes answers as one message and appends it to dst.
 func AppendAnswers(dst []byte, answers ...Answer) []byte {
 	for i := range answers {
 		dst = answers[i].AppendTo(dst, i == len(answers)-1)
@@ -97,7 +96,7 @@ func AppendAnswers(dst []byte, answers ...Answer) []byte {
 	return dst
 }
 
-// AppendTo appends the answer to a message; last says that none follows it.
+// AppendTo appends the answer to a message. Set last for the final entry.
 func (a *Answer) AppendTo(dst []byte, last bool) []byte {
 	h := head{buf: dst, sep: '{'}
 	h.text("node", a.Node)
@@ -107,7 +106,7 @@ func (a *Answer) AppendTo(dst []byte, last bool) []byte {
 	h.version(a.Version)
 	h.integer("expires", a.Expires)
 	if h.integer("bytes", a.Bytes); a.Bytes == 0 && len(a.Key) > 0 && a.Status == "" {
-		h.buf = append(h.name("bytes"), '0') // a listing's lines are all alike
+		h.buf = append(h.name("bytes"), '0') // every line of a listing has this field
 	}
 	h.mapID(a.Map)
 	h.text("reason", a.Reason)
@@ -142,7 +141,7 @@ func ListedSize(key []byte) int {
 func DecodeAnswers(msg []byte) (answers []Answer, err error) {
 	const fullListing = 1001 // a page of keys, and its last entry
 	answers = make([]Answer, 0, min(1+bytes.Count(msg, []byte("\n")), fullListing))
-	var a Answer // of whose node the next one mostly is, too
+	var a Answer // reused, so that the node's name is allocated once
 	for len(msg) > 0 {
 		if msg, err = NextAnswer(msg, &a); err != nil {
 			return nil, err
@@ -152,8 +151,8 @@ func DecodeAnswers(msg []byte) (answers []Answer, err error) {
 	return answers, nil
 }
 
-// AnswersOf is [DecodeAnswers] of what the node called name answers to n requests for op:
-// one answer to each, or one refusal of them all; or a list. Anything else is [ErrInternal].
+// AnswersOf is like [DecodeAnswers], and checks that msg is the named node's reply to n requests for op: one answer
+// per request, one refusal for all, or a listing. Otherwise it returns [ErrInternal].
 func AnswersOf(name string, op Op, msg []byte, n int) ([]Answer, error) {
 	answers, err := DecodeAnswers(msg)
 	if err != nil {

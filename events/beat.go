@@ -6,55 +6,54 @@ import (
 	"time"
 )
 
-// BeatEvery is how often a node says that it is up, unless it has a [BeatInterval] of its own.
+// BeatEvery is the default time between heartbeats; see [BeatInterval].
 const BeatEvery = time.Second
 
-// BeatInterval is how many seconds pass between two beats of a node; 0 is one. At a beat a node also does whatever else
-// it does now and then.
+// BeatInterval is the number of seconds between a node's heartbeats; 0 means 1. The node runs its other periodic work
+// at the same moments.
 type BeatInterval int
 
-// LeafInterval is that of a leaf, which may be a phone: each beat wakes its radio for seconds. A longer one counts as
-// this, whatever a node says.
+// LeafInterval is the heartbeat interval of a leaf, which may be a phone whose radio stays awake for seconds after
+// each message. Longer intervals are capped at this one.
 const LeafInterval BeatInterval = 10
 
-// Duration is the time between two beats.
+// Duration returns the time between two heartbeats.
 func (i BeatInterval) Duration() time.Duration {
 	return time.Duration(max(1, min(i, LeafInterval))) * BeatEvery
 }
 
-// UntilBeat is how long to wait until the next beat. All nodes beat as the clock strikes the
-// second, or the tenth one, and do then what else they do now and then: so a node that rests wakes once for
-// all of it, and not for each of the others at another time. Where clocks differ it wakes more often.
+// UntilBeat returns the time until the next heartbeat. Heartbeats are aligned to multiples of the interval on the wall
+// clock. If clocks agree, an idle node thus wakes once for its own work and for all incoming heartbeats.
 func (i BeatInterval) UntilBeat(now time.Time) time.Duration {
-	const early = BeatEvery / 10 // a timer may end a little before the second
+	const early = BeatEvery / 10 // a timer may fire slightly early
 	return now.Add(early).Truncate(i.Duration()).Add(i.Duration()).Sub(now)
 }
 
-// Beat is what a node says again and again to whoever listens, see [Subjects.Beats]: that
-// it is up, and just so much that others notice when there is more to ask it.
+// Beat is the heartbeat that a node publishes on [Subjects.Beat]. It carries just enough state for subscribers to
+// notice when they should request the node's [Info].
 type Beat struct {
 	Node         string       `json:"node"`
-	Run          Version      `json:"run"`                     // of its process
-	Map          MapID        `json:"map"`                     // that it holds
+	Run          Version      `json:"run"`                     // identifies the process
+	Map          MapID        `json:"map"`                     // the node's cluster map
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"` // until the next one
-	Clean        bool         `json:"clean,omitempty"`         // no record held, not even a tombstone, is another node's
-	Going        bool         `json:"going,omitempty"`         // it closes: this is its last one
+	Clean        bool         `json:"clean,omitempty"`         // it owns all its records, including tombstones
+	Going        bool         `json:"going,omitempty"`         // the last heartbeat before shutdown
 	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
 	Date         int64        `json:"date,omitempty"`          // its expiry clock, see [Calendar]; 0 until that has begun
 	Clock        Instant      `json:"clock,omitempty"`         // see [Request.Cutoff]; 0 up to release 0.3.0
 
-	// Newest is of all records that it holds. The others remember that: a node that comes back with less has got an
-	// older folder.
+	// Newest is the highest version in the node's store. Peers remember it, to detect a restart from an older copy of
+	// the data directory.
 	Newest Version `json:"newest,omitzero"`
 
-	// Filling says that it takes part in nothing: its folder is new, and it has yet to take over what the others
-	// hold, or another process is this node, too.
+	// Filling reports that the node does not serve or vote: it must still refill a new data directory from its peers,
+	// or another process has its name.
 	Filling bool `json:"filling,omitempty"`
 	// Unavailable is set with Filling when the node will serve nothing until an operator acts.
 	Unavailable bool `json:"unavailable,omitempty"`
 
-	// Remote says that the node is far from a majority, so that other owners should coordinate writes. A leaf is always
-	// remote, and its heartbeats omit the field.
+	// Remote reports that the node is far from a majority, so that other owners should coordinate writes. A leaf is
+	// always remote, and its heartbeats omit the field.
 	Remote bool `json:"remote,omitempty"`
 
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]
@@ -62,9 +61,9 @@ type Beat struct {
 	Settings string `json:"settings,omitempty"` // a digest of its replicated settings
 }
 
-// Message is the beat as it travels.
+// Message returns the encoded heartbeat.
 func (b Beat) Message() []byte {
-	text, _ := json.Marshal(b) // such fields always can be written
+	text, _ := json.Marshal(b) // cannot fail for these types
 	return text
 }
 

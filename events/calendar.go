@@ -81,8 +81,8 @@ func (c *Calendar) At(now time.Time) time.Time {
 	return date
 }
 
-// Bounds returns the date, and that of the node that is furthest ahead, as told to [Calendar.Follow]. A TTL counts from
-// latest, so that no node expires the value early.
+// Bounds returns the date, and that of the node that is furthest ahead, as passed to [Calendar.Follow]. A TTL counts
+// from latest, so that no node expires the value early.
 func (c *Calendar) Bounds() (date, latest time.Time) {
 	date, lead := c.read(c.now())
 	return date, date.Add(lead)
@@ -202,9 +202,9 @@ func (c *Calendar) Follow(reached, latest time.Time) {
 	})
 }
 
-// Hear corrects the clock by the wall clocks that were heard, including this machine's, in a cluster of so many nodes.
-// The time that at least half of the nodes have reached counts. The clock steps to it after it has been far ahead for
-// ten seconds, and otherwise approaches it slowly from either side.
+// Hear corrects the clock from the nodes' wall clocks, including this machine's. nodes is the size of the cluster. The
+// target is the time that at least half of the nodes have reached. The clock steps to a target that has been far ahead
+// for ten seconds, and otherwise slews toward it.
 func (c *Calendar) Hear(clocks []time.Time, nodes int) {
 	c.update(func(a *anchor) {
 		var ahead time.Duration

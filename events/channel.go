@@ -2,9 +2,8 @@ package events
 
 import "strings"
 
-// Channel is the subject of a channel, by which Redis clients send each other messages: "dht.channel.news" for news.
-// A channel may have any name: bytes that no subject can have stand as % and two hexadecimal digits, and so does a dot
-// that would leave an empty token.
+// Channel returns the subject of a Redis Pub/Sub channel, such as "dht.channel.news". Any name is allowed: bytes that
+// are invalid in a subject, and dots that would leave an empty token, are percent-encoded.
 func (s Subjects) Channel(name []byte) string {
 	const hex = "0123456789ABCDEF"
 	b := append(make([]byte, 0, len(s.prefix)+len(name)+16), s.prefix+channelToken...)
@@ -27,7 +26,7 @@ const channelToken = ".channel."
 // Channels matches the subjects of all channels.
 func (s Subjects) Channels() string { return s.prefix + channelToken + ">" }
 
-// ChannelOf is the name of the channel whose subject that is. What is no encoding stands for itself.
+// ChannelOf is the inverse of [Subjects.Channel]. It leaves invalid escapes unchanged.
 func (s Subjects) ChannelOf(subject string) []byte {
 	text := strings.TrimPrefix(subject, s.prefix+channelToken)
 	if text == "%" {
@@ -48,7 +47,7 @@ func (s Subjects) ChannelOf(subject string) []byte {
 	return name
 }
 
-// unhex is the value of a digit, 16 where it is none.
+// unhex returns the value of a hexadecimal digit, or 16 if c is not one.
 func unhex(c byte) byte {
 	switch {
 	case '0' <= c && c <= '9':

@@ -2,18 +2,17 @@ package events
 
 import "strings"
 
-// condition is what one code is called wherever it is shown. This table is the
-// only place that says so.
+// condition defines how an error code appears in each interface.
 type condition struct {
 	code   Code
-	words  string // in plain words
+	words  string // the error message
 	status Status // of a node's answer; [StatusError] where the condition has no status of its own
 	exit   int    // of the command line
-	http   int    // of the page and its API
-	resp   string // with which an error begins in the Redis protocol
+	http   int    // of the web UI and the HTTP API
+	resp   string // the error prefix in the Redis protocol
 }
 
-// Exit statuses of the command line: 0 is done.
+// Exit statuses of the command line.
 const (
 	exitFailure     = 1
 	exitUsage       = 2
@@ -23,7 +22,7 @@ const (
 	exitInterrupted = 130
 )
 
-// HTTP statuses, which package net/http would name.
+// HTTP statuses, defined here to avoid importing net/http.
 const (
 	httpBadRequest     = 400
 	httpNotFound       = 404
@@ -34,8 +33,7 @@ const (
 	httpGatewayTimeout = 504
 )
 
-// In the Redis protocol ERR says nothing more than that it failed; at TRYAGAIN
-// clients wait and try again.
+// In the Redis protocol, ERR is the generic prefix, and TRYAGAIN makes clients wait and retry.
 var conditions = [...]condition{
 	{ErrNotFound, "key not found", StatusError, exitNotFound, httpNotFound, "NOTFOUND"},
 	{ErrRefused, "refused", StatusError, exitRefused, httpConflict, "REFUSED"},
@@ -63,8 +61,7 @@ var conditions = [...]condition{
 	{ErrInternal, "internal", StatusError, exitFailure, httpInternal, "ERR"},
 }
 
-// condition is c's line of the table. A code that is not in it comes from a newer
-// version of this program.
+// condition looks c up in the table. An unknown code, as sent by a newer release, gets defaults.
 func (c Code) condition() condition {
 	for i := range conditions {
 		if conditions[i].code == c {
@@ -75,24 +72,23 @@ func (c Code) condition() condition {
 		strings.ToUpper(strings.ReplaceAll(string(c), "-", ""))}
 }
 
-// Error is the condition in plain words.
+// Error returns the message for c.
 func (c Code) Error() string { return c.condition().words }
 
-// Status is that of a node's answer of this condition.
+// Status returns the status of an answer that fails with c.
 func (c Code) Status() Status { return c.condition().status }
 
-// ExitStatus is that of a command which ends with this condition.
+// ExitStatus returns the exit status of a command that fails with c.
 func (c Code) ExitStatus() int { return c.condition().exit }
 
-// HTTPStatus is that of a response that reports this condition.
+// HTTPStatus returns the HTTP status code for c.
 func (c Code) HTTPStatus() int { return c.condition().http }
 
-// RESPWord is the word with which an error of this condition begins in the Redis
-// protocol.
+// RESPWord returns the error prefix for c in the Redis protocol.
 func (c Code) RESPWord() string { return c.condition().resp }
 
-// Code is the condition that a status alone says: empty where an answer's own code
-// says it, or where nothing is wrong.
+// Code returns the error code that s implies. It is empty on success, and for [StatusError], where [Answer.Code] has
+// the code.
 func (s Status) Code() Code {
 	for i := range conditions {
 		if c := &conditions[i]; c.status == s && s != StatusError {

@@ -12,11 +12,11 @@ import (
 	"dht/events/jsontext"
 )
 
-// body collects what a head says about its value.
+// body collects the fields of a head that describe its value.
 type body struct {
-	size   int64 // -1: not said
+	size   int64 // -1 if absent
 	inline []byte
-	stands bool // in the head
+	stands bool // the value is in the head
 }
 
 func (b *body) field(s *scanner, name []byte) (err error) {
@@ -38,7 +38,7 @@ func (b *body) field(s *scanner, name []byte) (err error) {
 	return err
 }
 
-// split takes the value, and leaves what follows the entry.
+// split returns the entry's value and the rest of the message.
 func (b *body) split(s *scanner) (value, rest []byte, err error) {
 	if err := s.EndOfLine(); err != nil {
 		return nil, nil, unreadable("the head", err)
@@ -57,7 +57,7 @@ func (b *body) split(s *scanner) (value, rest []byte, err error) {
 	return rest[:b.size:b.size], rest[b.size:], nil
 }
 
-// scanner reads what stands in a head.
+// scanner reads the fields of a head.
 type scanner struct{ jsontext.Scanner }
 
 func newScanner(msg []byte) scanner { return scanner{jsontext.NewScanner(msg)} }
@@ -71,7 +71,7 @@ func (s *scanner) head(field func(name []byte) error) error {
 	return unreadable("the head", err)
 }
 
-// unreadable is err as [ErrBadRequest], and says what could not be read.
+// unreadable converts err to an [ErrBadRequest] that names the malformed part.
 func unreadable(what string, err error) error {
 	text := strings.TrimPrefix(err.Error(), ErrBadRequest.Error()+": ")
 	if errors.Is(err, jsontext.ErrNotUTF8) {
@@ -80,7 +80,7 @@ func unreadable(what string, err error) error {
 	return fmt.Errorf("%w: %s: %s", ErrBadRequest, what, text)
 }
 
-// clip keeps what an error quotes short: an answer must fit the bus.
+// clip truncates input that an error quotes, so that the answer fits in a message.
 func clip(b []byte) []byte {
 	const most = 64
 	if len(b) <= most {
@@ -89,7 +89,7 @@ func clip(b []byte) []byte {
 	return append(append(make([]byte, 0, most+len("…")), b[:most]...), "…"...)
 }
 
-// natural reads a whole number that is not negative: a moment, or how many.
+// natural reads a non-negative integer.
 func (s *scanner) natural() (int64, error) {
 	n, err := s.Integer()
 	if err == nil && n < 0 {
@@ -98,11 +98,10 @@ func (s *scanner) natural() (int64, error) {
 	return n, err
 }
 
-// whole is n as far as an int goes, which on some machines is 32 bits: more is as much as there can be there.
+// whole clamps n to the range of int, which may have 32 bits.
 func whole(n int64) int { return int(max(math.MinInt, min(n, math.MaxInt))) }
 
-// bytes reads a field that stands as text under its name, or as base64 under
-// its name with "64" behind.
+// bytes reads a field as text, or as base64 if its name ends in "64".
 func (s *scanner) bytes(name []byte) ([]byte, error) {
 	if name[len(name)-1] == '4' {
 		return s.Base64()
@@ -110,7 +109,7 @@ func (s *scanner) bytes(name []byte) ([]byte, error) {
 	return s.Text()
 }
 
-// null passes a null, which is as good as no field; but a value must be one.
+// null skips a null, which counts as an absent field. The value field must not be null.
 func (s *scanner) null(name []byte) bool {
 	return string(name) != "value" && string(name) != "value64" && s.Literal("null")
 }
@@ -139,7 +138,7 @@ func (s *scanner) mapID() (MapID, error) {
 	return ParseMapID(t)
 }
 
-// word reads a string, allocating only when it differs from what stands in w.
+// word reads a string into w. It allocates only if w changes.
 func (s *scanner) word(w *string) error {
 	t, err := s.Text()
 	if err == nil && string(t) != *w {

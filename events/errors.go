@@ -2,37 +2,35 @@ package events
 
 import "errors"
 
-// Code is an error condition with a stable word: the word crosses the wire in
-// an answer's "code" and in `--json` errors, and comes back as the same
-// sentinel, so that errors.Is works on both sides. Codes are only ever added. What
-// each is called elsewhere says the table in codes.go.
+// Code is a stable error code. It is sent in the "code" field of answers and of `--json` errors, and decodes to the
+// same sentinel, so that [errors.Is] works on both sides. Codes are never removed or renamed.
 type Code string
 
 const (
-	ErrNotFound     Code = "not-found"     // the owners said that nothing is there
+	ErrNotFound     Code = "not-found"     // the owners report that the key does not exist
 	ErrRefused      Code = "refused"       // not allowed, or a condition did not hold; see [Refusal]
-	ErrSuperseded   Code = "superseded"    // a newer version stands
-	ErrOwnerOffline Code = "owner-offline" // a read whose owner is silent
-	ErrUnknown      Code = "unknown"       // a write whose owner is silent: it may have been applied
+	ErrSuperseded   Code = "superseded"    // a newer version exists
+	ErrOwnerOffline Code = "owner-offline" // an owner did not answer a read
+	ErrUnknown      Code = "unknown"       // an owner did not answer a write, which may have been applied
 	ErrUnreachable  Code = "unreachable"   // no node, or no server, answers at all
 	ErrCorrupt      Code = "corrupt"       // damage on disk hides the value
 	ErrBadRequest   Code = "bad-request"   // the request is malformed
 	ErrTooLarge     Code = "too-large"     // the message does not fit the bus
 	ErrClockAhead   Code = "clock-ahead"   // stamped too far ahead of the node's clock
 	ErrLate         Code = "late"          // the deadline has passed, or the stamp is too old
-	ErrStaleMap     Code = "stale-map"     // another cluster map is in force
+	ErrStaleMap     Code = "stale-map"     // the node uses a different cluster map
 	ErrBusy         Code = "busy"          // too much in flight
 	ErrReadOnly     Code = "readonly"      // the disk is full, or cannot be written to
-	ErrStopped      Code = "stopped"       // the node writes no more: its disk failed, its folder was moved, or it is closing
+	ErrStopped      Code = "stopped"       // the disk failed, the data directory was moved, or the node is closing
 	ErrNameTaken    Code = "name-taken"    // another process has this node's name
 	ErrWrongFolder  Code = "wrong-folder"  // the data directory belongs to something else
 	ErrWrongCluster Code = "wrong-cluster" // the nodes belong to another cluster than the client's
-	ErrLocked       Code = "locked"        // another process uses the data folder
-	ErrNotNumber    Code = "not-number"    // the value that stands is no number, or the sum would be none
+	ErrLocked       Code = "locked"        // another process uses the data directory
+	ErrNotNumber    Code = "not-number"    // the current value or the sum is not a valid number
 	ErrConfig       Code = "config"        // a cluster file or a rule is wrong
 	ErrUsage        Code = "usage"         // a command line that cannot be understood
-	ErrInterrupted  Code = "interrupted"   // the person at the terminal said so
-	ErrInternal     Code = "internal"      // a bug, or a condition without a word of its own
+	ErrInterrupted  Code = "interrupted"   // the user interrupted the command
+	ErrInternal     Code = "internal"      // a bug, or an error without a code
 )
 
 // Refusal is a reason for [ErrRefused]. It matches that with errors.Is, and has the same text and code.
@@ -59,7 +57,7 @@ func (c Code) Because(reason string) error {
 	return c
 }
 
-// CodeOf is the condition behind err, [ErrInternal] when it has no word.
+// CodeOf returns the code that err wraps, or [ErrInternal] if there is none.
 func CodeOf(err error) Code {
 	var code Code
 	if errors.As(err, &code) {

@@ -10,23 +10,23 @@ import (
 	"time"
 )
 
-// EventType is the last token of an event's subject. Answers are published only while somebody watches.
+// EventType is the last token of an event's subject. Answers are published only during an [OpWatch].
 type EventType string
 
 const (
 	EventPut         EventType = "put"          // a value was stored, durably
 	EventDelete      EventType = "delete"       // a tombstone was written
-	EventExpire      EventType = "expire"       // a value's time passed less than a second ago
+	EventExpire      EventType = "expire"       // a value expired less than a second ago
 	EventAnswer      EventType = "answer"       // an entry of a request was answered; see [OpWatch]
 	EventUp          EventType = "up"           // the node is ready
 	EventDrain       EventType = "drain"        // the node takes no new requests and answers what is in flight
 	EventDown        EventType = "down"         // the node is closing
 	EventMerge       EventType = "merge"        // segments of the journal were merged into one
 	EventCorrupt     EventType = "corrupt"      // damage was found on disk
-	EventRepair      EventType = "repair"       // records were brought to where they belong
-	EventMap         EventType = "map"          // the node follows a newer cluster map
-	EventMapMismatch EventType = "map-mismatch" // somebody believes in another cluster map
-	EventLost        EventType = "lost"         // Lost answers are not published: nobody asked for so many
+	EventRepair      EventType = "repair"       // records were copied to their owners
+	EventMap         EventType = "map"          // the node adopted a newer cluster map
+	EventMapMismatch EventType = "map-mismatch" // a client or peer uses a different cluster map
+	EventLost        EventType = "lost"         // answer events were dropped by the rate limit; see [Event.Lost]
 )
 
 // The markers of a watch that begins with the current values. Nodes do not publish them.
@@ -41,55 +41,49 @@ func EventTypes() []EventType {
 		EventMerge, EventCorrupt, EventRepair, EventMap, EventMapMismatch, EventLost}
 }
 
-// Event is something that happened at a node. It travels as a CloudEvent 1.0 in
-// structured JSON
-// (https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md),
-// whose data are the fields from Node on, named as the package says; those that
-// are zero are left out.
-// Events are published at most once: what cannot be is counted in Lost.
+// Event describes something that happened on a node. It is encoded as a CloudEvent 1.0 in structured JSON
+// (https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md). The non-zero fields from Node
+// on form its data. Events are published at most once, and dropped ones are counted in Lost.
 type Event struct {
-	ID      Version // when it happened, too
+	ID      Version // also the time of the event
 	Type    EventType
 	Source  string // see [Source]
 	Node    string
-	Key     []byte // nil when it is about none
+	Key     []byte // nil if the event concerns no key
 	Version Version
 	Expires int64         // unix milliseconds; 0 is never
-	Bytes   int64         // of the value; merge: that the disk got back; repair: of keys and values
-	Op      Op            // answer: what was asked
+	Bytes   int64         // size of the value; merge: space reclaimed; repair: size of the keys and values
+	Op      Op            // answer: the requested operation
 	Status  Status        // answer
-	Took    time.Duration // answer: from when the node had the request until its answer; whole microseconds
-	Detail  string        // why an answer is a refusal; what was merged; where the damage is; who differs
-	Owners  []string      // answer: who has stored it by now, as the coordinator of a write at several copies knows
+	Took    time.Duration // answer: time from receipt to answer, in whole microseconds
+	Detail  string        // the reason for a refusal, the merged segments, the damaged location, or the mismatched peer
+	Owners  []string      // answer: the owners that had stored a replicated write, according to its coordinator
 	Request []byte        // put, delete, answer: the id of the request, see [Request] and [ReplyID]
-	Lost    int64         // how many events of this node were not published since the one before, see [EventLost]
-	// Value is what was put. It is no part of the JSON: those alone get it who ask for it, see [Request.Values], in a
-	// message that has it behind the JSON and a line feed.
+	Lost    int64         // events that the node dropped since the previous one; see [EventLost]
+	// Value is the stored value. It is sent only on request (see [Request.Values]), after the JSON and a line feed.
 	Value []byte
 }
 
-// About says that the event is about r.
+// About returns e with the key, version, expiry time and size of r.
 func (e Event) About(r Record) Event {
 	e.Key, e.Version, e.Expires, e.Bytes = r.Key, r.Writing(), r.Expires, int64(len(r.Value))
 	return e
 }
 
-// From says where and when the event happened.
+// From returns e with its source and ID set.
 func (e Event) From(cluster, node string, id Version) Event {
 	e.ID, e.Node, e.Source = id, node, Source(cluster, node)
 	return e
 }
 
-// Source is the source of a node's events.
+// Source returns the CloudEvents source of a node's events.
 func Source(cluster, node string) string { return "/" + cluster + "/" + node }
 
-// ReplyID is the id of a request on the bus whose sender gave it none: who asks
-// has a reply subject of his own for each, which all that hear the request hear as
-// well, so that an id costs no byte of a message. It is nil where no reply is wanted.
+// ReplyID derives an ID for a request that has none from its reply subject, which is unique and visible to all
+// recipients, so the ID takes no space in the message. It returns nil if reply is empty.
 //
-// Whoever reads events must not learn where an answer would be believed: the id is
-// a hash. Only the last two tokens count, which are the sender's own: NATS puts
-// others in front on the way to another cluster.
+// The ID is a hash, so that readers of events cannot learn the subject and forge answers. Only the last two tokens are
+// hashed, because NATS adds a prefix on the way to another cluster.
 func ReplyID(reply string) []byte {
 	if reply == "" {
 		return nil
@@ -99,9 +93,8 @@ func ReplyID(reply string) []byte {
 	return base64.RawURLEncoding.AppendEncode(nil, sum[:9])
 }
 
-// AppendTo appends the event as structured JSON. A key that is not UTF-8 stands
-// as base64 under "key64". Written by hand: an event goes out with every put,
-// watched or not.
+// AppendTo appends the event as structured JSON. A key that is not UTF-8 is encoded as base64 in "key64". The encoder
+// avoids reflection, because every put publishes an event.
 func (e *Event) AppendTo(dst []byte) []byte {
 	h := head{buf: dst, sep: '{'}
 	h.text("specversion", specVersion)
@@ -129,8 +122,8 @@ func (e *Event) AppendTo(dst []byte) []byte {
 
 const specVersion = "1.0"
 
-// ValuesToken is the last token of the subject where changes come with their values; the others are those of the
-// subject on which an answer was wanted, see [Request.Values].
+// ValuesToken is appended to a request's reply subject to form the subject for changes with values; see
+// [Request.Values].
 const ValuesToken = ".values"
 
 // DecodeChange reads an event with its value.

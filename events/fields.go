@@ -62,10 +62,10 @@ var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "
 	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
 	"x-since", "x-feed", "x-cause", "x-inline", "x-cutoff", "x-cutoffs"}
 
-// fields is a set of them.
+// fields is a bit set of field values.
 type fields uint64
 
-// first is the name of one of them.
+// first returns the name of the lowest field in the set.
 func (set fields) first() string { return fieldNames[bits.TrailingZeros64(uint64(set))] }
 
 func fieldNamed(name []byte) field {
@@ -116,7 +116,7 @@ func fieldNamed(name []byte) field {
 	return votingField(name)
 }
 
-// votingField is the same for what coordinators and nodes need besides.
+// votingField continues fieldNamed with the fields that coordinators and nodes use.
 func votingField(name []byte) field {
 	switch string(name) {
 	case "settled":
@@ -135,11 +135,11 @@ func votingField(name []byte) field {
 		return fieldWritten
 	case "scan":
 		return fieldScan
-	case "x-left": // so that earlier versions pass over it
+	case "x-left": // older releases ignore fields that begin with x-
 		return fieldLeft
 	case "x-ttl":
 		return fieldTTL
-	case "x-outcome": // so that earlier versions pass over it
+	case "x-outcome":
 		return fieldOutcome
 	case "x-values":
 		return fieldValues
@@ -161,7 +161,7 @@ func votingField(name []byte) field {
 	return fieldUnknown
 }
 
-// taken is what an operation takes, of updates the kind u.
+// taken returns the fields that are valid for op and, if op is an update, for its kind u.
 func taken(op Op, u Update) fields {
 	const (
 		always = 1<<fieldMap | 1<<fieldDeadline | 1<<fieldLeft | 1<<fieldID | 1<<fieldSent | 1<<fieldBrief | 1<<fieldSize
@@ -169,7 +169,7 @@ func taken(op Op, u Update) fields {
 		writes = keyed | 1<<fieldQuiet | 1<<fieldCutoff | 1<<fieldOtherCutoffs
 		ranged = always | 1<<fieldAfter | 1<<fieldUpTo | 1<<fieldTo
 	)
-	if u == UpdateRead && op.Writes() { // it may stand among writes of any kind
+	if u == UpdateRead && op.Writes() { // allowed among writes of any kind
 		op = OpUpdate
 	}
 	switch op {
@@ -227,7 +227,7 @@ func takenByUpdate(u Update) fields {
 	case UpdateInstall:
 		return 1<<fieldValue | 1<<fieldVersion | 1<<fieldExpires | 1<<fieldWritten
 	}
-	return everyField // of a word that the node refuses
+	return everyField // the node refuses an unknown kind later
 }
 
 // requestReader reads the head of one entry.
@@ -238,7 +238,7 @@ type requestReader struct {
 	seen fields
 }
 
-// field reads one field. A null is as good as no field.
+// field reads one field. A null counts as an absent field.
 func (in *requestReader) field(name []byte) error {
 	if in.s.Peek() == 'n' && in.s.null(name) {
 		return nil
@@ -278,7 +278,7 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	case fieldMap:
 		r.Map, err = s.mapID()
 	case fieldDeadline:
-		err = s.Skip() // a moment by a clock that may be wrong, of earlier versions
+		err = s.Skip() // sent by older releases; depends on the sender's wall clock
 	case fieldLeft:
 		r.Left, err = s.natural()
 	case fieldTTL:
@@ -380,8 +380,7 @@ func (s *scanner) small() (uint8, error) {
 	return uint8(min(n, math.MaxUint8)), err
 }
 
-// check refuses fields that make no sense for op: what their sender had in mind
-// would not be done.
+// check rejects fields that are invalid for op. Ignoring them would silently change the meaning of the request.
 func (in *requestReader) check(op Op) error {
 	alien := in.seen &^ taken(op, in.r.Update)
 	if op == OpUpdate && in.r.Raw {

@@ -13,7 +13,7 @@ type Healing struct {
 	AfterMS int64 `json:"after_ms,omitempty"` // its heal_after setting; 0: off
 	// DownMS is for how long it has seen other nodes down, without the time for which it was asleep or cut off.
 	DownMS map[string]int64 `json:"down_ms,omitempty"`
-	// Blocked says, for each node that is down and cannot be removed, why not.
+	// Blocked holds the reason for each node that is down but cannot be removed.
 	Blocked  map[string]string `json:"blocked,omitempty"`
 	Removals []Removal         `json:"removals,omitempty"`
 }

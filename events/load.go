@@ -9,15 +9,14 @@ import (
 // after the other, give rates.
 type Load struct {
 	Requests map[Op]map[Status]int64 `json:"requests,omitempty"` // entries answered
-	Took     map[Op]Histogram        `json:"took,omitempty"`     // of those that this node carried out
+	Took     map[Op]Histogram        `json:"took,omitempty"`     // latency of those that this node executed
 
-	// Beside is how many gets of them another owner stands for, where several answer the
-	// same one: without these all nodes together count what clients have asked.
+	// Beside counts the gets that another owner also answered and accounts for. Subtract it when summing over nodes to
+	// count each client request once.
 	Beside int64 `json:"beside,omitempty"`
 }
 
-// Since is what was counted between earlier and l. A node that was started anew
-// meanwhile counts from its start.
+// Since returns the difference between l and earlier. If the node restarted in between, it counts from the restart.
 func (l Load) Since(earlier Load) Load {
 	since := Load{Requests: map[Op]map[Status]int64{}, Took: map[Op]Histogram{},
 		Beside: growth(l.Beside, earlier.Beside)}
@@ -40,8 +39,7 @@ func growth(now, before int64) int64 {
 	return now - before
 }
 
-// Histogram counts durations by buckets that grow by halves and thirds: two to
-// an octave, from 256 ns to 17 s.
+// Histogram counts durations in exponential buckets, two per power of two, from 256 ns to 17 s.
 type Histogram struct {
 	Counts []int64 `json:"counts"` // by [BucketOf]; zeros at the end may be left out
 	SumNS  int64   `json:"sum_ns"`
@@ -51,11 +49,11 @@ const (
 	shortest = 8 // 256 ns, as a power of two
 	octaves  = 26
 
-	// Buckets is how many there are; the last one takes all that is longer.
+	// Buckets is the number of buckets. The last one has no upper bound.
 	Buckets = 1 + 2*octaves + 1
 )
 
-// BucketOf is the bucket that counts d.
+// BucketOf returns the bucket that counts d.
 func BucketOf(d time.Duration) int {
 	if d < 1<<shortest {
 		return 0
@@ -65,8 +63,7 @@ func BucketOf(d time.Duration) int {
 	return min(1+2*(n-1-shortest)+upperHalf, Buckets-1)
 }
 
-// BucketBound is what the durations in bucket i stay below; what is in the last
-// one may be longer.
+// BucketBound returns the exclusive upper bound of bucket i. Durations in the last bucket may exceed it.
 func BucketBound(i int) time.Duration {
 	octave := time.Duration(1) << (shortest + i/2)
 	if i%2 == 1 {
@@ -75,7 +72,7 @@ func BucketBound(i int) time.Duration {
 	return octave
 }
 
-// Count is how many durations were counted.
+// Count returns the number of samples.
 func (h Histogram) Count() (n int64) {
 	for _, c := range h.Counts {
 		n += c
@@ -83,8 +80,7 @@ func (h Histogram) Count() (n int64) {
 	return n
 }
 
-// Quantile estimates what a share q of all durations stays below, 0 without
-// any. It is off by less than half.
+// Quantile estimates the q-quantile with an error below 50%. It returns 0 for an empty histogram.
 func (h Histogram) Quantile(q float64) time.Duration {
 	rank, below := q*float64(h.Count()), 0.0
 	for i, c := range h.Counts {
@@ -101,7 +97,7 @@ func (h Histogram) Quantile(q float64) time.Duration {
 	return 0
 }
 
-// Plus counts what both have counted.
+// Plus returns the sum of two histograms.
 func (h Histogram) Plus(other Histogram) Histogram {
 	if len(h.Counts) < len(other.Counts) {
 		h, other = other, h

@@ -1,7 +1,7 @@
 package events
 
-// Origin is what a node records in its store to tell an empty store that was created by mistake, as on a disk that is
-// not mounted, from the store that holds its keys.
+// Origin is metadata in a node's store that distinguishes an empty store that was created by mistake, as on a disk
+// that is not mounted, from the store that holds its keys.
 type Origin struct {
 	// ID is given to a store that is created empty. It is zero for a store that is known to be the right one, and for
 	// that of an earlier release.

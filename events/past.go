@@ -5,29 +5,28 @@ import (
 	"time"
 )
 
-// Past remembers how far versions had come at earlier moments. So "a while ago" is a version, which can be
-// compared with others whatever wall clocks say; moments are told apart by the monotonic clock. It is safe for
-// concurrent use.
+// Past records the newest version at recent points in time. It converts an age on the monotonic clock to a version,
+// which can be compared with others even if wall clocks are wrong. It is safe for concurrent use.
 type Past struct {
-	keep time.Duration // how long ago somebody may ask for
+	keep time.Duration // length of the history
 
 	mu     sync.Mutex // guards what follows
 	points []point    // the oldest first
 }
 
-// point says that versions had come to one by then.
+// point is the newest version at a given time.
 type point struct {
 	at      time.Time
 	version Version
 }
 
-// pastPoints is how many moments a Past tells apart, about.
+// pastPoints is the approximate number of points that a Past keeps.
 const pastPoints = 16
 
-// NewPast returns one that can be asked for what was so long ago.
+// NewPast returns a Past that covers the duration keep.
 func NewPast(keep time.Duration) *Past { return &Past{keep: keep} }
 
-// Note takes it that versions have come to v by now.
+// Note records that v is the newest version at time now.
 func (p *Past) Note(now time.Time, v Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -42,7 +41,7 @@ func (p *Past) Note(now time.Time, v Version) {
 	p.points = append(p.points, point{now, v})
 }
 
-// At is how far versions had come by then, at least. It is zero when nobody said so that early.
+// At returns a lower bound on the newest version at time t, or zero if the history starts later.
 func (p *Past) At(t time.Time) (v Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Record is what a node keeps of one key. The zero Version means that nothing
-// is known of the key.
+// Record is the stored state of one key. A zero Version means that the key is unknown. Of two records of a key, the
+// one with the higher Version wins.
 type Record struct {
 	Key     []byte
 	Value   []byte
@@ -14,22 +14,21 @@ type Record struct {
 	Expires int64 // unix milliseconds; 0 is never
 	Deleted bool  // a tombstone: the key was deleted at Version
 
-	// Written is the version of the write that the record stands for, where that is another
-	// one: at several copies a record may be brought to its owners anew, under a newer
-	// Version, though nobody has written. See [Record.Writing].
+	// Written is the version of the original write, if that differs from Version. At several copies, an unchanged
+	// value may be proposed again under a higher ballot. See [Record.Writing].
 	Written Version
 
-	// Corrupt says, only ever to [Change.Decide], that damage hides what stands.
-	// Version is then one that nothing hidden can be newer than, and Deleted is
-	// set: a newer write may replace it, a condition on it must be refused.
+	// Corrupt reports that the current record is unreadable. It is only set in calls of [Change.Decide]. Deleted is
+	// then set, and Version is an upper bound on the lost version. A newer write may replace the record, but a
+	// conditional one must be refused.
 	Corrupt bool
 }
 
 // Known reports whether anything, a value or a tombstone, is recorded.
 func (r *Record) Known() bool { return r.Version != Version{} }
 
-// Writing is the version of the write that the record stands for: whoever reads it knows it
-// by that. Which of two records is newer says Version.
+// Writing returns the version of the write that produced the value, which is the one that clients see. To order
+// records, use Version.
 func (r *Record) Writing() Version {
 	if r.Written.IsZero() {
 		return r.Version
@@ -37,20 +36,20 @@ func (r *Record) Writing() Version {
 	return r.Written
 }
 
-// Under is the same record, as it is stored anew under version v.
+// Under returns a copy of r to be stored under ballot v.
 func (r Record) Under(v Version) Record {
-	if r.Written = r.Writing(); r.Deleted || r.Written == v { // nobody reads a tombstone's
+	if r.Written = r.Writing(); r.Deleted || r.Written == v { // unused for tombstones
 		r.Written = Version{}
 	}
 	r.Version = v
 	return r
 }
 
-// IntentExpires is the Expires of an intent. No value ends at this moment, which is 240 million years away.
+// IntentExpires is the Expires value that marks an intent. As a time it is 240 million years away.
 const IntentExpires int64 = 0x696e74656e747321
 
-// IsIntent reports whether the record holds no value, but what a transaction of several keys is about to write. Stores
-// and repair treat it as any other record. Only a request that is [Request.Raw] reads or replaces it.
+// IsIntent reports whether the record holds the pending write of a multi-key transaction. Stores and repair treat it
+// as any other record. Only a request that is [Request.Raw] reads or replaces it.
 func (r *Record) IsIntent() bool { return r.Expires == IntentExpires && !r.Deleted }
 
 // Live reports whether the record holds a value at time now. An expired record
@@ -59,29 +58,27 @@ func (r *Record) Live(now time.Time) bool {
 	return r.Known() && !r.Deleted && (r.Expires == 0 || r.Expires > now.UnixMilli())
 }
 
-// HasEnded reports whether the record holds a value whose time has come.
+// HasEnded reports whether the record holds an expired value.
 func (r *Record) HasEnded(now time.Time) bool { return r.Known() && !r.Deleted && !r.Live(now) }
 
-// Gone reports whether r only hides older records of its key, and may be forgotten where all
-// versions up to v may.
+// Gone reports whether r can be garbage-collected: it is not live, and not newer than the horizon v.
 func (r *Record) Gone(v Version, now time.Time) bool {
 	return !r.Live(now) && r.Version.Compare(v) <= 0
 }
 
-// Change is one conditional step of a store. Decide sees the record that
-// stands (the zero Record when nothing is known, possibly an expired one or a
-// tombstone) and returns the one to write; write is false to leave things as
-// they are. A store calls it once, from its own goroutine, after every change
-// queued before it; it must not block nor call the store. The record returned
-// must be of the same key, and stays untouched by the caller until the change
-// is done. A record without a version is no tombstone: it makes the store
-// forget the key, as when its owner has it now.
+// Change is an atomic read-modify-write of one key in a store.
+//
+// Decide receives the current record, which may be expired, a tombstone, or zero for an unknown key. It returns the
+// record to write, or false to write nothing. The store calls it once, on the store's goroutine, in queue order. It
+// must not block or call the store.
+//
+// The returned record must have the same key, and must not be modified until the change completes. A record without a
+// version drops the key without a tombstone, as after a handoff to its owner.
 type Change struct {
 	Key    []byte
 	Decide func(current Record) (next Record, write bool)
 
-	// Blind says that Decide does not look at the current Value, so that a store
-	// need not read it from disk.
+	// Blind declares that Decide ignores the current Value, so that a store need not read it from disk.
 	Blind bool
 
 	// Atomic marks the writes of a transaction. Of the atomic changes in one call of a store, readers and a restart
@@ -100,7 +97,7 @@ type KeyInfo struct {
 // StoreStats counts what a store holds.
 type StoreStats struct {
 	Keys     int   // live keys
-	Expiring int   // of them, those whose values expire
+	Expiring int   // live keys with an expiry time
 	Bytes    int64 // keys and values of live records
 }
 

@@ -7,9 +7,8 @@ import (
 	"math/bits"
 )
 
-// ScanPlace is where a key stands in the order of a scan: by a hash that is the same at every node. So a number
-// says where to go on, whatever the keys are and whoever is asked. It is never 0. It must stay as it is: nodes of
-// several versions work together.
+// ScanPlace returns a key's position in scan order, which is never 0. It is a hash that all nodes share, so a scan can
+// resume on any node from a numeric cursor. It must not change between releases.
 func ScanPlace(key []byte) uint32 {
 	h := uint64(len(key)) * 0x9e3779b97f4a7c15
 	for ; len(key) >= 8; key = key[8:] {
@@ -22,7 +21,7 @@ func ScanPlace(key []byte) uint32 {
 	return max(1, uint32(mix(mix(h^last))>>32))
 }
 
-// mix lets each bit count for all others.
+// mix spreads each input bit over the result.
 func mix(h uint64) uint64 {
 	high, low := bits.Mul64(h, 0xd6e8feb86659fd93)
 	return high ^ low
@@ -33,8 +32,8 @@ func (k KeyInfo) CompareScan(other KeyInfo) int {
 	return cmp.Or(cmp.Compare(ScanPlace(k.Key), ScanPlace(other.Key)), bytes.Compare(k.Key, other.Key))
 }
 
-// CutScan cuts keys, which are in the order of a scan, to limit of them, or a few more: those of one place stay
-// together, for a scan cannot go on between them.
+// CutScan truncates keys, which are in scan order, to limit. It keeps further keys that have the same position as the
+// last one, because a scan cannot resume between them.
 func CutScan(keys []KeyInfo, limit int) (first []KeyInfo, more bool) {
 	if len(keys) <= limit {
 		return keys, false

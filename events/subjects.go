@@ -11,11 +11,10 @@ import (
 // a key may hold any bytes.
 type Subjects struct {
 	prefix string // of all subjects
-	own    string // of what is asked and heard: prefix, but for a user who has subjects of his own
+	own    string // of requests and events; differs from prefix for a restricted user
 }
 
-// DefaultPrefix is the first token of every subject unless the cluster file
-// says otherwise.
+// DefaultPrefix is the first token of every subject unless the cluster file sets another.
 const DefaultPrefix = "dht"
 
 // NewSubjects returns the subjects below prefix, or below [DefaultPrefix] when
@@ -27,14 +26,14 @@ func NewSubjects(prefix string) Subjects {
 	return Subjects{prefix, prefix}
 }
 
-// Of are the subjects of a user who may use only some keys: no NATS server looks into messages, so nodes
-// have to know who asks. What is asked and heard there is the same. "*" stands for all such users.
+// Of returns the subjects of a user that is restricted to some keys. NATS servers do not inspect payloads, so nodes
+// enforce the restriction and identify the user by the subject. The messages are the same. "*" matches all such users.
 func (s Subjects) Of(user string) Subjects {
 	s.own = s.prefix + ".user." + user
 	return s
 }
 
-// UserOf is the user to whom a subject belongs, see [Subjects.Of]; empty where it is everybody's.
+// UserOf returns the user that a subject belongs to, or "" for a shared subject. See [Subjects.Of].
 func (s Subjects) UserOf(subject string) string {
 	rest, found := strings.CutPrefix(subject, s.prefix+".user.")
 	if !found {
@@ -44,7 +43,7 @@ func (s Subjects) UserOf(subject string) string {
 	return user
 }
 
-// Broadcast is where op is asked of every node: "dht.put".
+// Broadcast returns the subject that sends op to every node: "dht.put".
 func (s Subjects) Broadcast(op Op) string { return s.own + "." + string(op) }
 
 // Any is the subject on which one node of a queue group completes op, and sends one reply: "dht.any.put". op is one of
@@ -54,17 +53,17 @@ func (s Subjects) Any(op Op) string { return s.own + ".any." + string(op) }
 // AnyOps returns the operations that have a subject [Subjects.Any].
 func AnyOps() []Op { return []Op{OpPut, OpGet, OpDelete, OpUpdate} }
 
-// Node is where op is asked of one node: "dht.node.linux.put".
+// Node returns the subject that sends op to one node: "dht.node.linux.put".
 func (s Subjects) Node(name string, op Op) string {
 	return s.own + ".node." + name + "." + string(op)
 }
 
-// Peer is where op is asked of one node by others: "dht.peer.linux.accept".
+// Peer returns the subject on which a node receives op from its peers: "dht.peer.linux.accept".
 func (s Subjects) Peer(name string, op Op) string {
 	return s.prefix + ".peer." + name + "." + string(op)
 }
 
-// Event is where node name publishes what happens to it: "dht.event.linux.put".
+// Event returns the subject of a node's events of type t: "dht.event.linux.put".
 func (s Subjects) Event(name string, t EventType) string {
 	return s.own + ".event." + name + "." + string(t)
 }
@@ -72,17 +71,16 @@ func (s Subjects) Event(name string, t EventType) string {
 // Events matches every event of every node.
 func (s Subjects) Events() string { return s.own + ".event.>" }
 
-// Beat is where node name says that it is up: "dht.beat.linux".
+// Beat returns the subject of a node's heartbeats: "dht.beat.linux".
 func (s Subjects) Beat(name string) string { return s.prefix + ".beat." + name }
 
-// Beats matches the beats of every node.
+// Beats matches the heartbeats of every node.
 func (s Subjects) Beats() string { return s.Beat("*") }
 
-// Journal is where node name writes its records, where they live in a JetStream stream:
-// "dht.journal.linux.records".
+// Journal returns the subject of a node's records in a JetStream stream: "dht.journal.linux.records".
 func (s Subjects) Journal(name string) string { return s.prefix + ".journal." + name + ".records" }
 
-// JournalOwner is where the stream says whose it is: "dht.journal.linux.owner".
+// JournalOwner returns the subject that records the stream's owner: "dht.journal.linux.owner".
 func (s Subjects) JournalOwner(name string) string { return s.prefix + ".journal." + name + ".owner" }
 
 // All matches everything that belongs to the cluster.
@@ -99,8 +97,7 @@ func (s Subjects) Own(subject string) bool {
 	return len(subject) > len(s.prefix) && subject[len(s.prefix)] == '.' && subject[:len(s.prefix)] == s.prefix
 }
 
-// Op says which operation a request's subject asks for, and of which node
-// ("" for the broadcast). ok is false for a subject that is no request.
+// Op parses a request subject. node is empty for a broadcast, and ok is false for any other kind of subject.
 func (s Subjects) Op(subject string) (node string, op Op, ok bool) {
 	rest, found := strings.CutPrefix(subject, s.own+".")
 	if !found {
@@ -116,17 +113,17 @@ func (s Subjects) Op(subject string) (node string, op Op, ok bool) {
 	return node, op, op.valid()
 }
 
-// NewInbox is where answers are wanted, below prefix or "_INBOX": a subject that
-// nobody can guess. Those of NATS libraries count on from one that was seen.
+// NewInbox returns an unguessable reply subject below prefix or "_INBOX". The inboxes of NATS libraries are
+// sequential, and so predictable.
 func NewInbox(prefix string) string { return cmp.Or(prefix, "_INBOX") + "." + rand.Text() }
 
-// Violation is what a NATS server does not permit.
+// Violation is an operation that a NATS server has denied.
 type Violation struct {
 	Subject   string
 	Subscribe bool // rather than to publish
 }
 
-// ReadViolation reads the words in which a NATS server refuses something.
+// ReadViolation parses a NATS server's permissions violation message.
 func ReadViolation(text string) (v Violation) {
 	v.Subscribe = strings.Contains(text, "for Subscription to ")
 	if _, rest, found := strings.Cut(text, ` "`); found {

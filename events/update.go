@@ -2,16 +2,13 @@ package events
 
 import "fmt"
 
-// Update says what an [OpUpdate] makes of the record that stands. An update is
-// one atomic step: at the key's only owner, or of its coordinator where there are
-// several copies. Where owners keep a key each by itself ([EveryMatch]) they refuse
-// it with the reason. It is stamped as it is decided, and so cannot come too late
-// or be superseded.
+// Update is the kind of an [OpUpdate]. An update is executed atomically by the key's only owner or, at several copies,
+// by its coordinator. Independent owners ([EveryMatch]) refuse it. It gets its version when it is executed, so that
+// version cannot be too old or superseded.
 //
-// At one copy the same update sent twice is done twice. An answer of absent that
-// names nodes to ask did nothing: one of them may know something newer, from an
-// earlier map. Whoever asked lets the owner install the newest that they know, and
-// then repeats the update as AlsoAsked.
+// At one copy, an update that is sent twice is applied twice. An absent answer with [Answer.AlsoAsk] means that
+// nothing was done, because those nodes may hold a newer record from an earlier map. The sender then installs the
+// newest record on the owner, and repeats the update with AlsoAsked set.
 type Update string
 
 const (
@@ -20,23 +17,22 @@ const (
 	UpdateAppend Update = "append" // Value is added at the end; the answer's Bytes is the length
 	UpdateTouch  Update = "touch"  // the value stays, Expires changes
 	UpdateDelete Update = "delete" // the key is deleted
-	// UpdateRename moves what is under Key to Other, expiry included; both must have the
-	// same owners. At several copies it is no single step: others may find both meanwhile.
+	// UpdateRename moves the value and expiry time of Key to Other. Both keys must have the same owners. At several
+	// copies it is not atomic: readers may briefly see both keys.
 	UpdateRename Update = "rename"
 
-	// UpdateRead changes nothing: it is a get that comes behind the writes before it,
-	// and is answered as one when these are durable. It may stand in a put or delete
-	// as well; Head and Limit count for the entry.
+	// UpdateRead is a get that is ordered after the preceding writes, and answered when they are durable. It is also
+	// allowed in a put or delete message. Head and Limit apply per entry.
 	UpdateRead Update = "read"
-	// UpdateInstall makes exactly this record, Version included, stand, unless a newer
-	// one does. One that has expired is as good as a tombstone.
+	// UpdateInstall stores exactly this record, including its Version, unless a newer one exists. An expired record
+	// acts as a tombstone.
 	UpdateInstall Update = "adopt"
-	// UpdateStep does all that Value says, or nothing: a message of updates, which set or delete a key, or read it to
-	// check what stands. One node must be the only owner of all their keys. It is what nodes ask of each other.
+	// UpdateStep executes a transaction. Value is a message of updates that set, delete or check keys, all of which
+	// must have the same single owner. Only nodes send it.
 	UpdateStep Update = "step"
 )
 
-// MaxStep is how many bytes the updates of an [UpdateStep] may have.
+// MaxStep is the maximum size of an [UpdateStep] in bytes.
 const MaxStep = 8 << 20
 
 // CheckValue refuses a request whose value is too long.
@@ -54,8 +50,7 @@ func (r *Request) CheckValue() error {
 // Unwritten is older than the version of any write. As [Request.Since] it lets every tombstone count.
 func Unwritten() Version { return newVersion(0, 0) }
 
-// Condition says what must hold of the record for an update to be done. It is
-// checked in the same step.
+// Condition is a precondition on the current record. It is checked atomically with the update.
 type Condition string
 
 const (
@@ -63,9 +58,9 @@ const (
 	IfPresent  Condition = "present"
 	IfExpiring Condition = "expiring" // it has an expiry
 	IfLasting  Condition = "lasting"  // it has none
-	IfLater    Condition = "later"    // Expires is later than what stands; never is the latest
-	IfSooner   Condition = "sooner"   // Expires is sooner than what stands
+	IfLater    Condition = "later"    // Expires is later than the current expiry time; never counts as latest
+	IfSooner   Condition = "sooner"   // Expires is earlier than the current expiry time
 	// IfExpiringSooner is IfExpiring and IfSooner.
 	IfExpiringSooner Condition = "expiring-sooner"
-	IfVersion        Condition = "version" // what stands has the version that the request gives as Before
+	IfVersion        Condition = "version" // the current version equals [Request.Before]
 )

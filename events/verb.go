@@ -8,8 +8,8 @@ import (
 // verbLine matches the beginning of a value that [EncodeVerb] has returned. No cluster map begins like that.
 var verbLine = regexp.MustCompile(`^[a-z][a-z-]{0,63}\n`)
 
-// EncodeVerb returns the value of an [OpApply] request that asks a node for a management task, such as a change of
-// users. The verb consists of a-z and "-". The answer's value is the result.
+// EncodeVerb returns the value of an [OpApply] request for a management task, such as a change of users. The verb
+// consists of a-z and "-". The answer's value is the result.
 func EncodeVerb(verb string, body []byte) []byte { return append([]byte(verb+"\n"), body...) }
 
 // DecodeVerb is the inverse of [EncodeVerb]. It reports whether value is a verb.

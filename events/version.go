@@ -12,9 +12,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Version says who wrote last: a hybrid logical clock inside a UUIDv7 (RFC 9562
-// §6.2, method 1). 48 bits of milliseconds, 12 bits of counter, 62 random bits
-// of the writer; compared bytewise. The zero Version means none.
+// Version orders writes. It is a hybrid logical clock inside a UUIDv7 (RFC 9562 §6.2, method 1). 48 bits of
+// milliseconds, 12 bits of counter, 62 random bits of the writer; compared bytewise. The zero Version means none.
 type Version [16]byte
 
 // Compare orders versions: negative when v is older than w, zero when they are
@@ -96,22 +95,21 @@ func newVersion(tick, random uint64) (v Version) {
 	return v
 }
 
-// Bounds on the clocks of clients: nodes of earlier versions refuse what they stamp outside of them.
+// Limits on clients' clocks. Older releases refuse versions outside them.
 const (
 	// MaxAhead is how far a version may be ahead of such a node's clock.
 	MaxAhead = 500 * time.Millisecond
-	// MaxAge is how long ago it may have been stamped.
+	// MaxAge is how far a version may be behind that clock.
 	MaxAge = time.Minute
-	// MaxSkew is how far a client's clock may be off: it takes a node's time, but
-	// not one that is further away than this from its machine's.
+	// MaxSkew is the largest correction that a client applies when it adopts a node's time.
 	MaxSkew = 24 * time.Hour
 )
 
 // LastAt is the latest version that can be stamped in the millisecond of t.
 func LastAt(t time.Time) Version { return newVersion(tickAt(t)|(1<<counterBits-1), 1<<64-1) }
 
-// Earlier is a version between those of the tick before and v, the older the greater n
-// is. It names a write that was folded into the one that v stamps, and never stands.
+// Earlier returns a version between the previous tick and v; a larger n gives an older one. It identifies a write that
+// was coalesced into write v and is never stored.
 func (v Version) Earlier(n int) Version {
 	const random = 1<<62 - 1
 	bits := binary.BigEndian.Uint64(v[8:])
@@ -120,16 +118,17 @@ func (v Version) Earlier(n int) Version {
 }
 
 const (
-	// lastTick is the last that a version can hold.
+	// lastTick is the highest tick that a version can hold.
 	lastTick = 1<<(48+counterBits) - 1
-	// lastTaken is the last that a clock takes from outside, of the year 6429: what is later somebody has made
-	// up. So no message uses the versions up.
+	// lastTaken is the highest tick that a clock accepts from outside, in the year 6429. It keeps a forged message
+	// from exhausting the versions.
 	lastTaken = lastTick / 2
 )
 
-// Clock stamps versions. Their order is a counter that all nodes continue: the next one is the wall clock's
-// time, or right behind the newest version known where that is later (Kulkarni et al., "Logical Physical
-// Clocks", 2014). So it waits for no clock, and none that is wrong gates anything. Safe for concurrent use.
+// Clock is a hybrid logical clock that issues versions (Kulkarni et al., "Logical Physical Clocks", 2014). The next
+// version is the wall clock's time or the successor of the newest known version, whichever is later. Versions thus
+// increase strictly, except across [Clock.Sync], and a wrong wall clock never blocks a write. A Clock is safe for
+// concurrent use.
 type Clock struct {
 	wall   func() time.Time
 	random func() uint64
@@ -140,8 +139,7 @@ type Clock struct {
 // NewClock returns a clock over wall, which is [time.Now] outside tests.
 func NewClock(wall func() time.Time) *Clock { return NewSeededClock(wall, rand.Uint64) }
 
-// NewSeededClock is [NewClock] for simulations, which must be repeatable: random gives
-// the bits by which versions of the same moment differ.
+// NewSeededClock is like [NewClock], for deterministic simulations. random supplies the random bits of each version.
 func NewSeededClock(wall func() time.Time, random func() uint64) *Clock {
 	return &Clock{wall: wall, random: random}
 }
@@ -152,8 +150,7 @@ func (c *Clock) Now() time.Time { return c.wall().Add(time.Duration(c.offset.Loa
 // Next stamps a new version, later than every one stamped or observed before.
 func (c *Clock) Next() Version { return c.NextAt(c.Now()) }
 
-// NextAt is [Clock.Next] for who stamps many and has just read the time, which
-// costs more than all the rest: now is what [Clock.Now] returned.
+// NextAt is like [Clock.Next], and takes a recent result of [Clock.Now]. Reading the time is most of the cost of Next.
 func (c *Clock) NextAt(now time.Time) Version {
 	wall := tickAt(now)
 	for {
@@ -165,8 +162,8 @@ func (c *Clock) NextAt(now time.Time) Version {
 	}
 }
 
-// EventID names something that happens now. People read its time, so it goes by the wall clock where a wrong clock
-// has left the counter far ahead.
+// EventID returns an ID for an event at time now. Users see its time, so it uses the wall clock if a wrong clock has
+// pushed the counter far ahead.
 func (c *Clock) EventID(now time.Time) Version {
 	if wall := tickAt(now); c.last.Load() > wall+1000<<counterBits {
 		return newVersion(wall, c.random())
@@ -174,8 +171,8 @@ func (c *Clock) EventID(now time.Time) Version {
 	return c.NextAt(now)
 }
 
-// NextAfter is [Clock.Next], but later than v, too, even where that is made up, see
-// [Clock.Admit]. It is [ErrClockAhead] that there is nothing later than v.
+// NextAfter is like [Clock.Next], and the result is later than v even if [Clock.Admit] rejects v. It returns
+// [ErrClockAhead] if no later version exists.
 func (c *Clock) NextAfter(v Version) (Version, error) {
 	switch {
 	case c.Admit(time.Time{}, v) == nil:
@@ -186,13 +183,13 @@ func (c *Clock) NextAfter(v Version) (Version, error) {
 	return newVersion(v.tick()+1, c.random()), nil
 }
 
-// tickAt is the first tick of a moment; a version holds none before 1970.
+// tickAt returns the first tick of t, clamped to the range of versions.
 func tickAt(t time.Time) uint64 {
 	return uint64(min(max(t.UnixMilli(), 0), lastTick>>counterBits)) << counterBits
 }
 
-// Admit moves the clock past v, which comes from outside. One that no clock stamps for thousands of years is
-// [ErrClockAhead], and moves nothing. The time is not looked at: once it bounded how far ahead v might be.
+// Admit advances the clock past the untrusted version v. If v is thousands of years ahead, it returns [ErrClockAhead]
+// instead. The time argument is ignored.
 func (c *Clock) Admit(_ time.Time, v Version) error {
 	if v.tick() > lastTaken {
 		return fmt.Errorf("%w: version %s is too far in the future", ErrClockAhead, v)
@@ -201,7 +198,7 @@ func (c *Clock) Admit(_ time.Time, v Version) error {
 	return nil
 }
 
-// Observe moves the clock past v, wherever that is: see [Clock.Admit].
+// Observe is like [Clock.Admit], without the check.
 func (c *Clock) Observe(v Version) {
 	seen := v.tick()
 	for {
@@ -212,10 +209,9 @@ func (c *Clock) Observe(v Version) {
 	}
 }
 
-// Overtake sets the clock to v's time when it is behind that, and moves it past
-// v: a client that has lost against a faster clock would lose to it again. It
-// reports whether it did: a node that takes a client's versions is within
-// [MaxAge] of its clock, and what stands there not further ahead than [MaxAhead].
+// Overtake advances the clock's time to that of v and moves past v, so that a client does not keep losing to a faster
+// clock. It returns false and does nothing if v is more than [MaxAge] plus [MaxAhead] ahead, which is impossible on a
+// node that accepts the client's versions.
 func (c *Clock) Overtake(v Version) bool {
 	for {
 		offset := c.offset.Load()
@@ -231,10 +227,9 @@ func (c *Clock) Overtake(v Version) bool {
 	return true
 }
 
-// Sync sets the clock to now and forgets what it stamped ahead of it: a client
-// calls it with a node's time when the node refused its versions. Nothing may
-// rest on versions stamped before. It reports whether it did: not where now is
-// further than [MaxSkew] from the wall clock.
+// Sync sets the clock to now and forgets the versions that it has issued, so nothing may depend on them. A client
+// calls it with the time of a node that refused its versions. It returns false and does nothing if now is more than
+// [MaxSkew] from the wall clock.
 func (c *Clock) Sync(now time.Time) bool {
 	off := now.Sub(c.wall())
 	if off > MaxSkew || off < -MaxSkew {

@@ -14,34 +14,33 @@ const (
 	OpDelete Op = "delete"
 	OpKeys   Op = "keys"
 	OpInfo   Op = "info"
-	OpUpdate Op = "update" // a write that depends on what stands, see [Update]
-	OpApply  Op = "apply"  // one node is to put the cluster map in Value to the vote; without a value: Map has won; or see [ConfirmLoss]
+	OpUpdate Op = "update" // a write that depends on the current value; see [Update]
+	OpApply  Op = "apply"  // propose the cluster map in Value; without a value, Map was chosen; see also [ConfirmLoss]
 	OpWatch  Op = "watch"  // like info; and for the next [WatchFor] the node publishes each answer that it gives
 
-	// What only nodes ask of nodes, see [PeerOps].
+	// Operations between nodes; see [PeerOps].
 
-	OpPrepare Op = "prepare" // promise to store nothing older than Version, and say what is recorded
-	OpAccept  Op = "accept"  // store exactly this record, unless something newer was promised or stands
-	OpRecords Op = "records" // the heads of what is recorded of keys that the asker owns
-	OpDigest  Op = "digest"  // do these nodes hold the same in a range of keys?
+	OpPrepare Op = "prepare" // promise to reject ballots below Version, and return the current record
+	OpAccept  Op = "accept"  // store this record, unless a higher ballot was promised or accepted
+	OpRecords Op = "records" // list the heads of the records that the sender owns
+	OpDigest  Op = "digest"  // compare the records in a range of keys
 )
 
 // Ops returns every operation a node listens for.
 func Ops() []Op { return []Op{OpPut, OpGet, OpDelete, OpUpdate, OpKeys, OpInfo, OpWatch} }
 
-// PeerOps returns what nodes ask of each other to keep copies alike, and nobody else may ask.
+// PeerOps returns the replication operations, which only nodes may send.
 func PeerOps() []Op { return []Op{OpPrepare, OpAccept, OpRecords, OpDigest} }
 
-// Peer reports whether only nodes may ask for op.
+// Peer reports whether only nodes may send op.
 func (op Op) Peer() bool {
 	return op == OpPrepare || op == OpAccept || op == OpRecords || op == OpDigest
 }
 
-// Lists reports whether one request for op has many answers, the last of which says who
-// gives them.
+// Lists reports whether one request for op has many answers, the last of which names the node.
 func (op Op) Lists() bool { return op == OpKeys || op == OpRecords }
 
-// Writes reports whether op changes what is stored.
+// Writes reports whether op changes stored data.
 func (op Op) Writes() bool { return op == OpPut || op == OpDelete || op == OpUpdate }
 
 func (op Op) valid() bool {
@@ -52,28 +51,28 @@ func (op Op) valid() bool {
 	return false
 }
 
-// Status is what one node answers to one entry.
+// Status is a node's result for one entry.
 type Status string
 
 const (
 	StatusStored     Status = "stored"     // put: durable on this owner
-	StatusSuperseded Status = "superseded" // put, delete: a newer version stands; it is given
-	StatusNotStored  Status = "not-stored" // this node is no owner; the reason is given
+	StatusSuperseded Status = "superseded" // put, delete: a newer version exists, and is returned
+	StatusNotStored  Status = "not-stored" // this node is not an owner; the reason is given
 	StatusFound      Status = "found"      // get: here is the value
 	StatusAbsent     Status = "absent"     // get, delete: nothing was here
-	StatusDeleted    Status = "deleted"    // get: a tombstone stands; delete: done
+	StatusDeleted    Status = "deleted"    // get: the record is a tombstone; delete: done
 	StatusLeft       Status = "left"       // put, delete, update: this owner leaves it to the coordinator, which is named
 	StatusUnchanged  Status = "unchanged"  // update: its condition did not hold; nothing was done
 	StatusCorrupt    Status = "corrupt"    // get: damage on disk hides the value
-	StatusStaleMap   Status = "stale-map"  // the sender believes in another cluster map
+	StatusStaleMap   Status = "stale-map"  // the sender uses a different cluster map
 	StatusBusy       Status = "busy"       // too much in flight; nothing was done
 	StatusReadOnly   Status = "readonly"   // the disk takes no writes; nothing was done
 	StatusError      Status = "error"      // see the answer's code and error text
-	StatusListed     Status = "listed"     // never on the wire: the word under which listings are counted
-	StatusSilent     Status = "silent"     // never on the wire: a client's word for no answer
+	StatusListed     Status = "listed"     // never sent: labels listings in metrics
+	StatusSilent     Status = "silent"     // never sent: marks a missing answer
 )
 
-// known lets the decoder return statuses without allocating.
+// knownStatus converts b to a Status, without allocating for the common ones.
 func knownStatus(b []byte) Status {
 	switch string(b) {
 	case "stored":
@@ -94,23 +93,22 @@ func knownStatus(b []byte) Status {
 	return Status(b)
 }
 
-// Level says how many owners must agree before a request counts, where keys have
-// several copies. A write at quorum or all is seen by every get at quorum or all
-// that begins behind it.
+// Level is the consistency level: how many owners of a replicated key must agree. A write at quorum or all is visible
+// to every later get at quorum or all.
 type Level string
 
 const (
-	// LevelOne wants one owner. A write is done when its coordinator has it, and comes
-	// to the others afterwards: it is lost with that node's disk until then, and of two
-	// that meet the last version wins. A get takes the first answer, which may be old.
+	// LevelOne requires one owner. A write completes when its coordinator has stored it, and is replicated afterwards.
+	// Until then it is lost if that disk fails. Of concurrent writes, the highest version wins. A get returns the
+	// first answer, which may be stale.
 	LevelOne Level = "one"
-	// LevelQuorum wants more than half of the owners. It is the default.
+	// LevelQuorum requires a majority of the owners. It is the default.
 	LevelQuorum Level = "quorum"
-	// LevelAll wants every owner: with one of them down no write succeeds.
+	// LevelAll requires every owner, so writes fail while one is down.
 	LevelAll Level = "all"
 )
 
-// ParseLevel reads the word for a level. Any other is [ErrBadRequest].
+// ParseLevel parses the name of a level. It returns [ErrBadRequest] for an unknown name.
 func ParseLevel(word string) (Level, error) {
 	switch l := Level(word); l {
 	case LevelOne, LevelQuorum, LevelAll:
@@ -120,12 +118,11 @@ func ParseLevel(word string) (Level, error) {
 }
 
 const (
-	// WatchFor is how long a node goes on publishing its answers after an
-	// [OpWatch]: whoever watches asks again in time, and nobody need take it back.
+	// WatchFor is how long a node publishes its answers after an [OpWatch]. A watcher renews the request in time, and
+	// need not cancel it.
 	WatchFor = 5 * time.Second
-	// WatchRate is how many answers a second a node publishes, unless the request's
-	// Limit says how many. The others are counted, and published as lost: watching
-	// must not cost a busy node its throughput.
+	// WatchRate is the default limit on answer events per second, which protects a busy node's throughput.
+	// [Request.Limit] overrides it. Events over the limit are counted as lost.
 	WatchRate = 1000
 )
 

@@ -8,16 +8,15 @@ import (
 	"dht/events"
 )
 
-// agreed is what enough owners say alike, as the one says who gives the value; nil as
-// long as there is no such thing. Enough of the nodes that may hold a newer record, from an
-// earlier map, must have said that they do not.
+// agreed returns the answer that a quorum of owners shares, preferably one with the value, or nil. Enough owners under
+// earlier maps must also have confirmed that they hold no newer record.
 func (t *Tally) agreed() (found *events.Answer) {
 	for _, owner := range t.q.Owners {
 		a := t.answer(owner)
 		if !recorded(a) || t.alike(a) < t.q.Need {
 			continue
 		}
-		if found == nil || len(a.Value) > len(found.Value) { // it may have been asked for the head alone
+		if found == nil || len(a.Value) > len(found.Value) { // some owners return only the head
 			found = a
 		}
 	}
@@ -31,7 +30,7 @@ func (t *Tally) agreed() (found *events.Answer) {
 	return found
 }
 
-// isNewest reports whether enough of those whom an owner names hold nothing newer than it does.
+// isNewest reports whether enough of the nodes in a.AlsoAsk hold nothing newer than a.
 func (t *Tally) isNewest(a *events.Answer) bool {
 	left := a.Enough
 	if left <= 0 {
@@ -45,13 +44,13 @@ func (t *Tally) isNewest(a *events.Answer) bool {
 	return left <= 0
 }
 
-// knowsNothingNewer reports whether a node has said that it holds no newer record than a.
+// knowsNothingNewer reports whether a node has confirmed that it holds no newer record than a.
 func (t *Tally) knowsNothingNewer(node string, a *events.Answer) bool {
 	b := t.answer(node)
 	return (recorded(b) || b.Status == events.StatusNotStored) && b.Under().Compare(a.Under()) <= 0
 }
 
-// alike counts the owners that hold the same record as a says.
+// alike counts the owners that report the same record as a.
 func (t *Tally) alike(a *events.Answer) (n int) {
 	for _, owner := range t.q.Owners {
 		if b := t.answer(owner); recorded(b) && b.Under() == a.Under() &&
@@ -62,14 +61,14 @@ func (t *Tally) alike(a *events.Answer) (n int) {
 	return n
 }
 
-// recorded reports whether an answer says what an owner holds. Of a value whose time has come nobody hears before its
-// coordinator has written that it has ended.
+// recorded reports whether an answer describes the owner's record. An expired value does not count: clients must not
+// observe the expiry before the coordinator has written it.
 func recorded(a *events.Answer) bool {
 	return a.Status == events.StatusFound || a.Status == events.StatusDeleted && !a.HasEnded() ||
 		a.Status == events.StatusAbsent
 }
 
-// mayAgree reports whether answers that are still to come can make enough owners agree.
+// mayAgree reports whether the outstanding answers can still complete a quorum.
 func (t *Tally) mayAgree() bool {
 	open, most := 0, 0
 	for _, owner := range t.q.Owners {
@@ -84,8 +83,8 @@ func (t *Tally) mayAgree() bool {
 	return waits && most+open >= t.q.Need
 }
 
-// Coordinated reports whether a coordinator can find out what the owners do not agree on:
-// then those who are silent need not be waited for to the end.
+// Coordinated reports whether the get can fall back to a coordinator. If so, the caller need not wait the full timeout
+// for unresponsive owners.
 func (t *Tally) Coordinated() bool { return t.q.Need > 0 && len(t.q.Coordinators) > 0 }
 
 // judgeAgreed is the outcome of a get at several copies, without a coordinator.
@@ -101,8 +100,8 @@ func (t *Tally) judgeAgreed() (o Outcome) {
 	return o
 }
 
-// coordinate lets the next coordinator find out what stands, where the owners do not
-// agree; it reports whether there is one. A get can be asked for as often as one likes.
+// coordinate sends a get that found no quorum to the next coordinator, and reports whether there is one. Gets are safe
+// to repeat.
 func (o *Operation) coordinate() bool {
 	if len(o.q.Coordinators) == 0 || !errors.Is(o.tally.Outcome().Err, events.ErrOwnerOffline) {
 		return false

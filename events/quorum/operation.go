@@ -8,45 +8,42 @@ import (
 	"dht/events"
 )
 
-// Ask is what is to be asked next.
+// Ask is a request that the caller of an [Operation] must send.
 type Ask struct {
 	Op      events.Op
 	Request *events.Request
-	Nodes   []string // whose answers are wanted; whoever cannot ask nodes one by one asks all
+	Nodes   []string // the recipients; a caller that cannot address single nodes broadcasts
 }
 
-// Operation is one request as it is brought to its end: what is asked first, what
-// the answers make necessary, and the outcome. Whoever drives it asks what
-// [Operation.Ask] says, hands in what comes until enough has come or the time is
-// over, and goes on while [Operation.Next] says so:
+// Operation completes one request, including any follow-up requests that the answers make necessary. In each step the
+// caller sends [Operation.Ask], and adds answers to [Operation.Tally] until it is certain or time runs out:
 //
 //	for o, more := quorum.Begin(q, r), true; more; more = o.Next() { … }
 //
-// All that is asked has the map of the first request, and the time that its sender has left. It is not
-// safe for concurrent use.
+// Follow-up requests carry the map and the timeout of the original. An Operation is not safe for concurrent use.
 type Operation struct {
 	q       Question
 	request events.Request
 	step    step
 	ask     Ask
 	tally   *Tally
-	first   *Outcome // of the request itself, where more had to be asked
-	err     error    // why it cannot go on
+	first   *Outcome // of the original request, if it needed a follow-up
+	err     error    // why the operation cannot continue
 }
 
-// step is how far an operation is.
+// step is the state of an operation.
 type step int
 
 const (
-	stepRequest    step = iota // the request itself is asked
-	stepOthers                 // a get: and the nodes that its owners name
-	stepNewest                 // an owner has left it undone: what is the newest record?
-	stepInstall                // the owner is brought that
-	stepAgain                  // and asked again
-	stepCoordinate             // a get at several copies: a coordinator finds out
+	stepRequest    step = iota // send the original request
+	stepOthers                 // get: also query the earlier owners
+	stepNewest                 // write: read the newest record from current and earlier owners
+	stepInstall                // install that record on the owner
+	stepAgain                  // repeat the original request
+	stepCoordinate             // get at several copies: fall back to a coordinator
 )
 
-// Begin returns an operation whose first request is asked.
+// Begin returns an operation whose first step sends r.
 func Begin(q Question, r events.Request) *Operation {
 	o := &Operation{q: q, request: r}
 	o.begin(stepRequest, Ask{q.Op, &o.request, q.Owners})
@@ -60,16 +57,16 @@ func (o *Operation) begin(s step, ask Ask) bool {
 	return true
 }
 
-// Ask is what is asked at the moment.
+// Ask returns the request of the current step.
 func (o *Operation) Ask() *Ask { return &o.ask }
 
 // Tally takes the answers to [Operation.Ask].
 func (o *Operation) Tally() *Tally { return o.tally }
 
-// Next goes on to what is to be asked next; false when the outcome stands.
+// Next advances to the next step. It returns false when the outcome is final.
 func (o *Operation) Next() bool {
 	switch o.step {
-	case stepCoordinate: // one that has answered has said what the others would say
+	case stepCoordinate: // any coordinator's answer is final
 		return !o.tally.haveAnswered(o.q.Owners) && o.coordinate()
 	case stepRequest:
 		return o.afterRequest()
@@ -85,9 +82,8 @@ func (o *Operation) Next() bool {
 	return false
 }
 
-// afterRequest asks others when an owner says that they may know something newer,
-// from an earlier map: those whom a get has to hear; and where an owner has done
-// nothing, or deleted what may have been deleted before, what they know.
+// afterRequest queries earlier owners if an owner reports that they may hold a newer record. That matters to a get, to
+// an update that the owner has not applied, and to a delete, which must report whether the key existed.
 func (o *Operation) afterRequest() bool {
 	if o.q.Need > 0 {
 		return o.coordinate()
@@ -100,7 +96,7 @@ func (o *Operation) afterRequest() bool {
 		o.step, o.ask = stepOthers, Ask{events.OpGet, &o.request, others} // counted with the owners' answers
 		return true
 	}
-	if o.q.Op == events.OpPut { // whatever stood
+	if o.q.Op == events.OpPut { // independent of the current value
 		return false
 	}
 	first, named := o.tally.Outcome(), o.tally.namedByOwners()
@@ -122,8 +118,8 @@ func (o *Operation) afterRequest() bool {
 	return true
 }
 
-// hidden reports whether a value stood until the owners' tombstones hid it: the newest record from
-// before that, of all nodes. Each owner has said itself what it had.
+// hidden reports whether a delete removed a value, judging by the newest record on any node that precedes the
+// tombstone. Owners report that record in their answer to the delete.
 func (o *Operation) hidden() bool {
 	newest := events.Answer{}
 	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.former) {
@@ -141,8 +137,8 @@ func (o *Operation) hidden() bool {
 	return newest.Status == events.StatusFound || newest.HasLeftoverIntent()
 }
 
-// afterNewest brings the owner what is newer than its own record. A delete has
-// nothing left to do: the owner's tombstone hides what the others hold.
+// afterNewest installs the newest record on the owner, if the owner lacks it. A delete needs no installation, because
+// its tombstone hides the other nodes' records.
 func (o *Operation) afterNewest() bool {
 	if o.q.Op == events.OpDelete {
 		status := events.StatusAbsent
@@ -172,14 +168,14 @@ func (o *Operation) afterNewest() bool {
 	return o.begin(stepInstall, Ask{events.OpUpdate, &r, o.q.Owners})
 }
 
-// again asks for the request itself, as nobody knows anything newer any more.
+// again repeats the original request, now that the owner has the newest record.
 func (o *Operation) again() bool {
 	r := o.request
 	r.AlsoAsked = true
 	return o.begin(stepAgain, Ask{o.q.Op, &r, o.q.Owners})
 }
 
-// Outcome is what it all amounts to.
+// Outcome returns the result of the operation.
 func (o *Operation) Outcome() Outcome {
 	switch {
 	case o.err != nil && o.step == stepNewest && events.CodeOf(o.err) == events.ErrBusy: // see AwaitsIntent

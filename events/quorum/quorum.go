@@ -30,31 +30,31 @@ import (
 	"dht/events"
 )
 
-// Question is what was asked, and of whom.
+// Question describes a request and its recipients.
 type Question struct {
 	Op     events.Op
 	Nodes  []string     // every node of the map
 	Owners []string     // of the key, the first owner first
-	Map    events.MapID // by which they are; zero: whatever map an answer comes under counts
+	Map    events.MapID // the map that determined Owners; zero accepts answers under any map
 	All    bool         // decided only when every node has answered
 
-	// At several copies a get is answered by so many owners that hold the same; 0: every
-	// owner's answer counts. Where they do not agree, the first of Coordinators that
-	// answers finds out. A write has its coordinator as its only owner.
+	// Need is the read quorum at several copies: the number of owners that must hold the same record. If it is 0,
+	// every owner's answer counts. Without a quorum, the first of Coordinators that answers decides. For a write,
+	// Owners holds only the coordinator.
 	Need         int
 	Coordinators []string
 
-	Broadcast bool // every node hears what is asked, not only those whose answers are wanted
+	Broadcast bool // every node receives the request, not only those in [Ask.Nodes]
 
 	// Late reports [IsLate] for the time since the first request was sent. It may be nil if the caller gives up sooner.
 	Late func() bool
 }
 
-// Outcome is what the answers amount to.
+// Outcome is the result that is derived from the answers.
 type Outcome struct {
 	Status  events.Status   // stored, found, deleted, absent; error when Err is set
-	Winner  events.Answer   // the answer that the status rests on
-	Answers []events.Answer // one for each node, in the order of Nodes; silent ones say so
+	Winner  events.Answer   // the answer that determines Status
+	Answers []events.Answer // one per node, in the order of Nodes; [events.StatusSilent] if missing
 	Err     error           // wraps an events.Code; an absent key is [events.ErrNotFound]
 }
 
@@ -63,13 +63,14 @@ func (o *Outcome) AwaitsIntent() bool {
 	return o.Winner.HasLeftoverIntent() && events.CodeOf(o.Err) == events.ErrBusy
 }
 
-// Tally collects answers to one question. It is not safe for concurrent use.
+// Tally collects the answers to one request. Only a node's first answer counts, and a missing answer never counts as
+// an absent key. A Tally is not safe for concurrent use.
 type Tally struct {
 	q       Question
 	answers []events.Answer
-	former  []events.Answer // of nodes that have left the map: an owner may name them
+	former  []events.Answer // from earlier owners that have left the map
 	missing int
-	named   []string // nodes that may know something newer, as an owner has said before
+	named   []string // earlier owners that were named in a previous step
 	reason  error    // why the only owner gave no answer, if that is known
 }
 
@@ -82,11 +83,11 @@ func New(q Question) *Tally {
 	return t
 }
 
-// maxFormer bounds the answers of nodes that have left the map, or that somebody makes up.
+// maxFormer limits the answers that are kept from nodes outside the map, whose names could be forged.
 const maxFormer = 16
 
-// Add takes one answer. A node's second answer (to a request sent again) is ignored. That of
-// a node which is not in the map counts only when an owner names it as one to ask.
+// Add records an answer, unless the node has already answered. An answer from a node outside the map counts only if an
+// owner lists that node in [events.Answer.AlsoAsk].
 func (t *Tally) Add(a events.Answer) {
 	i := slices.Index(t.q.Nodes, a.Node)
 	if i < 0 && len(t.former) < maxFormer && !t.underAnother(&a) && t.answer(a.Node).Status == events.StatusSilent {
@@ -103,15 +104,15 @@ func (t *Tally) Add(a events.Answer) {
 	t.missing--
 }
 
-// NoAnswer says why a node gave none, as an error of its condition: that is the outcome
-// rather than that it was silent, where it is the only owner.
+// NoAnswer records why a node did not answer. If it is the only owner, that error, which should wrap an [events.Code],
+// becomes the outcome.
 func (t *Tally) NoAnswer(node string, why error) {
 	if len(t.q.Owners) == 1 && t.q.Owners[0] == node {
 		t.reason = why
 	}
 }
 
-// underAnother reports whether an answer came under another map than the question.
+// underAnother reports whether the answer and the request use different maps.
 func (t *Tally) underAnother(a *events.Answer) bool {
 	return a.Map != t.q.Map && a.Map != events.MapID{} && t.q.Map != events.MapID{}
 }
@@ -126,7 +127,7 @@ func (t *Tally) Silent() (names []string) {
 	return names
 }
 
-// answer is what node said, for reading: an answer is too large to be copied often.
+// answer returns a node's answer. The pointer avoids copying a large struct.
 func (t *Tally) answer(node string) *events.Answer {
 	if i := slices.Index(t.q.Nodes, node); i >= 0 {
 		return &t.answers[i]
@@ -139,7 +140,7 @@ func (t *Tally) answer(node string) *events.Answer {
 	return &events.Answer{Node: node, Status: events.StatusSilent}
 }
 
-// SilentOf returns those of some nodes that have not answered, once each. They need not be in the map.
+// SilentOf returns the named nodes that have not answered, without duplicates. They need not be in the map.
 func (t *Tally) SilentOf(names []string) (still []string) {
 	for _, name := range names {
 		if t.answer(name).Status == events.StatusSilent && !slices.Contains(still, name) {
@@ -149,7 +150,7 @@ func (t *Tally) SilentOf(names []string) (still []string) {
 	return still
 }
 
-// haveAnswered reports whether none of some nodes is silent.
+// haveAnswered reports whether all named nodes have answered.
 func (t *Tally) haveAnswered(names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool { return t.answer(name).Status == events.StatusSilent })
 }
@@ -162,7 +163,7 @@ func (t *Tally) Certain() bool {
 	return t.haveAnswered(t.q.Owners) && t.haveAnswered(t.toAsk())
 }
 
-// toAsk lists the nodes whose answer to a get counts beside the owners'.
+// toAsk returns the nodes that a get must consult in addition to the owners.
 func (t *Tally) toAsk() (names []string) {
 	if t.q.Op != events.OpGet {
 		return nil
@@ -170,7 +171,7 @@ func (t *Tally) toAsk() (names []string) {
 	return append(t.namedByOwners(), t.named...)
 }
 
-// namedByOwners are the nodes that owners have named as ones to ask.
+// namedByOwners returns the nodes that the owners list in AlsoAsk.
 func (t *Tally) namedByOwners() (names []string) {
 	for _, owner := range t.q.Owners {
 		names = append(names, t.answer(owner).AlsoAsk...)
@@ -178,7 +179,7 @@ func (t *Tally) namedByOwners() (names []string) {
 	return names
 }
 
-// Outcome is what the answers so far amount to, silence included.
+// Outcome returns the result, assuming that no more answers arrive.
 func (t *Tally) Outcome() Outcome {
 	o := t.judge()
 	o.Answers = t.answers
@@ -206,8 +207,7 @@ func (t *Tally) judge() Outcome {
 
 func refused(a *events.Answer) Outcome { return Outcome{Winner: *a, Err: Refusal(*a)} }
 
-// newerMap is an answer under a newer map than the question's, if there is one: by
-// that map others may own the key.
+// newerMap returns an answer under a newer map than the request's, or nil. The key may have other owners there.
 func (t *Tally) newerMap() *events.Answer {
 	for i := range t.answers {
 		if a := &t.answers[i]; t.underAnother(a) && a.Map.Epoch > t.q.Map.Epoch {
@@ -217,9 +217,8 @@ func (t *Tally) newerMap() *events.Answer {
 	return nil
 }
 
-// judgeWrite wants every owner to have done it. An owner's refusal is told
-// rather than another's silence: it says what to do. That nothing was done it says only where
-// no other owner may have done it.
+// judgeWrite requires every owner to confirm the write. A refusal takes precedence over a missing answer, because it
+// is more useful to the user. The failure is definite only if no other owner can have applied the write.
 func (t *Tally) judgeWrite() (o Outcome) {
 	var refusal *events.Answer
 	for _, owner := range t.q.Owners {
@@ -255,30 +254,30 @@ func (t *Tally) isOwnTombstone(v events.Version) bool {
 	return !v.IsZero() && slices.ContainsFunc(t.q.Owners, func(owner string) bool { return t.answer(owner).Version == v })
 }
 
-// storedNewer reports whether an owner has stamped later than another one: a get returns what it has.
+// storedNewer reports whether a stored a newer version than other. A get would return that version.
 func storedNewer(a, other *events.Answer) bool {
 	return a.Status == events.StatusStored && a.Version.Compare(other.Version) > 0
 }
 
-// deletedNewer reports whether what an owner had until a delete is newer than what another one had: an
-// earlier delete may have reached only one of them.
+// deletedNewer reports whether a deleted a newer record than other. The two differ if an earlier delete reached only
+// one owner.
 func deletedNewer(a, other *events.Answer) bool {
 	isOpen := func(a *events.Answer) bool { return a.Status == events.StatusDeleted && a.Before.IsZero() }
 	order := a.Before.Compare(other.Before)
-	if order == 0 || isOpen(a) || isOpen(other) { // who is asked again, or had damage, does not say what stood
+	if order == 0 || isOpen(a) || isOpen(other) { // Before is unknown after a resend or corruption
 		return a.Status == events.StatusDeleted
 	}
 	return order > 0
 }
 
-// refusedBy is what a write amounts to that one owner has refused; done is what others have made of it.
+// refusedBy returns the outcome of a write that one owner refused. done is the result from the other owners.
 func (t *Tally) refusedBy(a *events.Answer, done *Outcome) Outcome {
 	o := refused(a)
 	switch silent := t.SilentOf(t.q.Owners); {
-	case done.Status != "" && done.Status != events.StatusUnchanged: // the tombstone of what is absent hides something
+	case done.Status != "" && done.Status != events.StatusUnchanged: // absent also writes a tombstone
 		o.Err = fmt.Errorf("%w: %s applied the write, but not every other owner did: %w",
 			events.ErrUnknown, done.Winner.Node, o.Err)
-	case len(silent) > 0 && t.q.Op != events.OpUpdate: // which is for one owner only, and so refused by all
+	case len(silent) > 0 && t.q.Op != events.OpUpdate: // with several owners, all refuse an update
 		o.Err = fmt.Errorf("%w: %s did not answer, and may have applied the write: %w",
 			events.ErrUnknown, list(silent), o.Err)
 	}
@@ -293,7 +292,7 @@ func (t *Tally) judgeGet() (o Outcome) {
 		switch a.Status {
 		case events.StatusFound, events.StatusDeleted:
 			order := a.Under().Compare(o.Winner.Under())
-			// Of what has ended for one of them somebody may have heard so.
+			// On a tie, expiry wins: a client may already have observed it.
 			if o.Status == "" || order > 0 || order == 0 && a.Status == events.StatusDeleted {
 				o.Status, o.Winner = a.Status, *a
 			}
@@ -320,7 +319,7 @@ func (t *Tally) judgeGet() (o Outcome) {
 	return o
 }
 
-// at is element i of a and b together.
+// at returns element i of the concatenation of a and b.
 func at(i int, a, b []string) string {
 	if i < len(a) {
 		return a[i]
@@ -328,7 +327,7 @@ func at(i int, a, b []string) string {
 	return b[i-len(a)]
 }
 
-// uncertain says which silence keeps a get from being answered.
+// uncertain returns an error if a get lacks an answer that it needs.
 func (t *Tally) uncertain(o Outcome, asked []string) error {
 	for _, owner := range t.q.Owners {
 		if a := t.answer(owner); a.Status == events.StatusNotStored {
@@ -347,8 +346,7 @@ func (t *Tally) uncertain(o Outcome, asked []string) error {
 	return nil
 }
 
-// Refusal makes a node's answer that is neither yes nor no an error of its
-// condition.
+// Refusal converts a node's failure answer to an error that wraps its code.
 func Refusal(a events.Answer) error {
 	if a.Status == events.StatusNotStored {
 		return fmt.Errorf("%w: %s reports that it is not an owner: %s", events.ErrRefused, a.Node, a.Reason)

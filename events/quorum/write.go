@@ -6,14 +6,13 @@ import (
 	"dht/events"
 )
 
-// Group is owners of a key of which Need must agree: those of one cluster map.
+// Group is the owners of a key under one cluster map. Need is the size of a quorum.
 type Group struct {
 	Nodes []string
 	Need  int
 }
 
-// Needed is how many of so many owners must agree at a level; more than half unless it
-// says otherwise.
+// Needed returns the quorum size for a level and a number of owners. The default is a majority.
 func Needed(l events.Level, owners int) int {
 	switch l {
 	case events.LevelOne:
@@ -24,59 +23,61 @@ func Needed(l events.Level, owners int) int {
 	return owners/2 + 1
 }
 
-// Write brings one write of a key to its owners where there are several copies:
-// what its coordinator knows of the present phase, and of the attempts before. It is
-// the proposer's half of Paxos for one register whose ballots are the records'
-// versions (Lamport, "Paxos Made Simple", 2001; Rystsov, "CASPaxos", 2018).
+// Write is the state of a Paxos proposer for one write of a replicated key. The key is a register, its owners are the
+// acceptors, and record versions are the ballots (Lamport, "Paxos Made Simple", 2001; Rystsov, "CASPaxos", 2018).
 //
-// Whoever drives it says who the owners are, begins a phase, sends it to [Write.Missing], hands in what
-// comes, and goes on when [Write.Verdict] says so: [Write.Prepare], then
-// [Write.Base] says on what the write is to be computed, then [Write.Accept]. A round
-// that is lost is followed by another one, above [Write.Heard]. It is not safe for
-// concurrent use.
+// After [Write.SetGroups], a round consists of [Write.Prepare], computing the new record from [Write.Base], and
+// [Write.Accept]. In each phase the caller sends requests to [Write.Missing], and passes answers to [Write.Add] while
+// [Write.Verdict] is Open. After a lost round it retries with a ballot above [Write.Heard].
+//
+// Invariants:
+//   - A node votes once per phase, and only for the current phase and ballot.
+//   - A phase needs a quorum in every group. Reads and prepares also need one in every earlier group.
+//   - Attempts are remembered across rounds, so that a retry never applies the write twice.
+//
+// A Write is not safe for concurrent use.
 type Write struct {
 	groups []Group
-	before []Group // owners by earlier maps, which may hold something newer, and store nothing new
-	votes  []vote  // of the groups' nodes, each once, then of those before
+	before []Group // owners under earlier maps: they may hold newer records, but get no accepts
+	votes  []vote  // one per node of groups, then of before
 	phase  Phase
 	ballot events.Version // of this phase
-	newest events.Record  // of those that voted for it
-	lacks  bool           // nobody has given its value yet
-	ended  events.Version // of the record whose time has come, as some node has said in any phase
+	newest events.Record  // the highest record among the positive votes
+	lacks  bool           // no answer has included the value of newest
+	ended  events.Version // a record that some node reported as expired, in any phase
 
-	attempts []events.Version // records that may stand somewhere, the oldest first
+	attempts []events.Version // ballots at which the write may have been accepted, oldest first
 	heard    events.Version
 }
 
-// Phase is what the nodes are asked at the moment.
+// Phase is a phase of the protocol.
 type Phase int
 
 const (
-	Reading   Phase = iota // what is recorded?
-	Preparing              // and will you store nothing older than this?
-	Accepting              // store this
+	Reading   Phase = iota // read the records without a promise
+	Preparing              // phase 1: acceptors promise to reject lower ballots, and return their records
+	Accepting              // phase 2: acceptors store the proposed record
 )
 
-// Verdict says what has become of a phase.
+// Verdict is the result of a phase.
 type Verdict int
 
 const (
 	Open Verdict = iota
-	Won          // enough nodes have agreed
-	Lost         // they cannot any more
+	Won          // a quorum has agreed
+	Lost         // a quorum is no longer possible
 )
 
-// vote is what one node has answered in this phase.
+// vote is one node's answer in the current phase.
 type vote struct {
 	node    string
 	verdict Verdict
 	version events.Version // of its record
-	next    bool           // it has promised the next stamp, too
+	next    bool           // it has also promised the next ballot
 }
 
-// SetGroups says whose agreement is wanted: that of all groups. As many of each group
-// before must say what they hold, which may be newer than what the owners do. It may change
-// with the cluster map, between two rounds.
+// SetGroups sets the acceptors. Every phase needs a quorum of each of groups. Reads and prepares also need one of each
+// of before, the owners under earlier maps. Call it again between rounds if the cluster map changes.
 func (w *Write) SetGroups(groups, before []Group) {
 	w.groups, w.before, w.votes = groups, before, nil
 	w.addVoters(groups)
@@ -110,20 +111,20 @@ func (w *Write) begin(p Phase, b events.Version) {
 	}
 }
 
-// Read asks what is recorded, and for no promise.
+// Read begins a phase that reads the records without requesting a promise.
 func (w *Write) Read() {
 	w.newest, w.lacks = events.Record{}, false
 	w.begin(Reading, events.Version{})
 }
 
-// Prepare begins a round with ballot b, which is above [Write.Heard].
+// Prepare begins a round with ballot b, which must be above [Write.Heard].
 func (w *Write) Prepare(b events.Version) {
 	w.newest, w.lacks = events.Record{}, false
 	w.begin(Preparing, b)
 }
 
-// Accept asks the owners to store the record of version b. attempt says that it has
-// the effect of the write, and not only an earlier one's: then b is an attempt.
+// Accept begins the accept phase with ballot b. Set attempt if the proposed record contains the effect of this write,
+// and does not merely propagate an earlier one.
 func (w *Write) Accept(b events.Version, attempt bool) {
 	if attempt {
 		w.attempts = append(w.attempts, b)
@@ -131,13 +132,13 @@ func (w *Write) Accept(b events.Version, attempt bool) {
 	w.begin(Accepting, b)
 }
 
-// Phase is what is asked, and Ballot under which version.
+// Phase returns the current phase.
 func (w *Write) Phase() Phase { return w.phase }
 
-// Ballot is the version of the present phase.
+// Ballot returns the ballot of the current phase.
 func (w *Write) Ballot() events.Version { return w.ballot }
 
-// Heard is the newest version that any node has named: the next ballot is above it.
+// Heard returns the highest ballot in any answer. The next ballot must be higher.
 func (w *Write) Heard() events.Version { return w.heard }
 
 // Attempted reports whether the write may have taken effect somewhere.
@@ -158,16 +159,15 @@ func (w *Write) Missing() []string {
 	return names
 }
 
-// Lacks reports whether nobody has given the value of the newest record: a node may leave
-// it out.
+// Lacks reports whether all answers omitted the value of the newest record.
 func (w *Write) Lacks() bool { return w.lacks }
 
-// Refused reports whether some node has answered, and does not agree.
+// Refused reports whether any node has rejected the current phase.
 func (w *Write) Refused() bool {
 	return slices.ContainsFunc(w.votes, func(v vote) bool { return v.verdict == Lost })
 }
 
-// Stored lists the owners that have stored the present record.
+// Stored returns the owners that have accepted the current proposal.
 func (w *Write) Stored() (names []string) {
 	for i := range w.votes {
 		if v := &w.votes[i]; w.phase == Accepting && v.verdict == Won {
@@ -181,8 +181,7 @@ func (w *Write) owns(node string) bool {
 	return slices.ContainsFunc(w.groups, func(g Group) bool { return slices.Contains(g.Nodes, node) })
 }
 
-// Add takes a node's answer to the phase of ballot b. What comes late or twice
-// changes nothing.
+// Add records a node's answer to phase p of ballot b. It ignores stale and duplicate answers.
 func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 	v := w.vote(a.Node)
 	if p != w.phase || b != w.ballot || v == nil || v.verdict != Open {
@@ -199,7 +198,7 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 	}
 }
 
-// take notes the record that a node has, if it is the newest.
+// take keeps the record in a if it is the newest so far.
 func (w *Write) take(a *events.Answer) {
 	record, lacks := a.Record(), a.Bytes > int64(len(a.Value))
 	order := record.Version.Compare(w.newest.Version)
@@ -214,12 +213,12 @@ func (w *Write) take(a *events.Answer) {
 	}
 }
 
-// Ended reports whether a node has said that the time of the newest record has come: by its calendar, or as it has
-// nothing but a tombstone left of it. Then it has come for all. What a read has shown still counts in the round that
-// follows, because a promise comes with the record as it is.
+// Ended reports whether the newest record has expired on any node, either by that node's expiry clock or because only
+// a tombstone remains there. It then counts as expired everywhere. The result of a read carries over to the next
+// round, because a promise returns the record without checking its expiry.
 func (w *Write) Ended() bool { return w.newest.Known() && w.ended == w.newest.Version }
 
-// judge says whether an answer is a vote for the phase.
+// judge converts an answer to a vote in the current phase.
 func (w *Write) judge(a *events.Answer) Verdict {
 	switch a.Status {
 	case events.StatusStored:
@@ -227,8 +226,7 @@ func (w *Write) judge(a *events.Answer) Verdict {
 			return Won
 		}
 	case events.StatusFound, events.StatusDeleted, events.StatusAbsent:
-		// A record as new as the ballot, of a node that promises nothing, hides what
-		// would be written.
+		// A node that makes no promises may hold a record at or above the ballot, which would hide the proposal.
 		if w.phase == Reading || w.phase == Preparing && a.Under().Compare(w.ballot) < 0 {
 			return Won
 		}
@@ -240,7 +238,7 @@ func (w *Write) judge(a *events.Answer) Verdict {
 	return Lost
 }
 
-// Verdict says what has become of the phase.
+// Verdict returns the result of the current phase so far.
 func (w *Write) Verdict() Verdict {
 	groups, verdict := w.groups, Won
 	if w.phase != Accepting && len(w.before) > 0 {
@@ -262,7 +260,7 @@ func worse(a, b Verdict) Verdict {
 	return Won
 }
 
-// count says whether as many nodes of a group agree as must.
+// count returns Won if a quorum of g agrees, Lost if that has become impossible, and Open otherwise.
 func (w *Write) count(g Group, agrees func(*vote) bool) Verdict {
 	yes, open := 0, 0
 	for _, node := range g.Nodes {
@@ -282,8 +280,8 @@ func (w *Write) count(g Group, agrees func(*vote) bool) Verdict {
 	return Open
 }
 
-// Agreed reports whether enough owners hold exactly the newest record, or all of
-// these nothing: then it stands, and a read may return it.
+// Agreed reports whether a quorum of owners holds the newest record, or agrees that there is none. The record is then
+// chosen, and a read may return it.
 func (w *Write) Agreed() bool {
 	for _, g := range w.groups {
 		if w.count(g, func(v *vote) bool { return v.verdict == Won && v.version == w.newest.Version }) != Won {
@@ -293,8 +291,8 @@ func (w *Write) Agreed() bool {
 	return true
 }
 
-// Granted reports whether enough owners have promised the next stamp: then the next
-// write of the key by the same coordinator may begin with [Write.Accept].
+// Granted reports whether a quorum has promised the next ballot. The same coordinator may then skip the prepare phase
+// in its next write of the key.
 func (w *Write) Granted() bool {
 	for _, g := range w.groups {
 		if w.count(g, func(v *vote) bool { return v.next }) != Won {
@@ -304,16 +302,16 @@ func (w *Write) Granted() bool {
 	return true
 }
 
-// Basis says what the newest record means to a write that was attempted before.
+// Basis relates the newest record to the earlier attempts of a write.
 type Basis int
 
 const (
-	Untouched Basis = iota // no attempt has taken effect: the write is computed on the record
-	Own                    // the record is that of an attempt, which is to be finished
-	Overtaken              // somebody may have built on an attempt: what became of it nobody can say
+	Untouched Basis = iota // no attempt has taken effect: apply the write to the record
+	Own                    // the record is from an attempt: complete that attempt
+	Overtaken              // another write may have built on an attempt: the outcome is unknown
 )
 
-// Base is the newest record that the owners know, and what it means.
+// Base returns the newest record that the acceptors reported, and its relation to the earlier attempts.
 func (w *Write) Base() (events.Record, Basis) {
 	switch v := w.newest.Version; {
 	case len(w.attempts) == 0 || v.Compare(w.attempts[0]) < 0:
