@@ -40,11 +40,11 @@ func (n *Node) openSecurity() (err error) {
 		if err != nil {
 			return err
 		}
-		if n.settings.Snapshot().Imported == nil { // catchUp imports changes, once it knows which are stale
+		if n.settings.Snapshot().Imported == nil { // syncSettings imports changes, once it knows which are stale
 			n.settings.ImportUsers(accounts)
 		}
 		n.users = access.NewUsers(n.settings.Users())
-		n.users.Hold() // until catchUp
+		n.users.Hold() // until syncSettings
 	}
 	return nil
 }

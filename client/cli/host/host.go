@@ -72,6 +72,7 @@ type Node struct {
 	security
 	settings    *settings.Store
 	replication replication
+	replicator  *settings.Replicator
 	verbs       map[string]verbHandler
 	dialable    *configs.Config // config with the members and addresses that the node remembered when it started
 	parts       []part

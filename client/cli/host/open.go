@@ -94,7 +94,7 @@ func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
 	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
 		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
 		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
-		Settings: n.settings.Digest, PeerSettings: n.notePeerSettings, Users: n.usersDigest}
+		Settings: n.settings.Digest, PeerSettings: n.replicator.NoteDigest, Users: n.usersDigest}
 	if n.certs != nil {
 		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.caKey
 	}

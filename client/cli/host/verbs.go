@@ -9,7 +9,7 @@ import (
 )
 
 // verbHandler executes a management verb, and returns the value of the answer. See [events.EncodeVerb].
-type verbHandler func(body []byte) ([]byte, error)
+type verbHandler = func(body []byte) ([]byte, error)
 
 // handleVerb registers the handler of a verb. It must be called before the node serves.
 func (n *Node) handleVerb(verb string, handler verbHandler) { n.verbs[verb] = handler }

@@ -1,0 +1,246 @@
+package settings
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+)
+
+const (
+	// spreadTimeout is how long a node waits for its peers before it answers a change. It does not follow their links,
+	// because the caller may be near and impatient. A peer that misses it still gets the change.
+	spreadTimeout = 1500 * time.Millisecond
+	// maxExchanges limits the concurrent exchanges of all entries. One usually makes the others unnecessary.
+	maxExchanges = 3
+)
+
+// ReplicatorOptions connect a [Replicator] to its node. All fields are required.
+type ReplicatorOptions struct {
+	Store  *Store
+	Peers  func() []string // returns the other members, in a new slice
+	Down   func() []string // returns the members that are known to be down
+	Apply  func()          // puts merged settings into effect
+	Send   func(ctx context.Context, peer, verb string, body []byte) ([]byte, error)
+	Logger *slog.Logger
+}
+
+// Replicator keeps a node's settings equal to those of its peers.
+//
+// A node offers its own edits to all peers at once. Whatever that misses is found by the digest in heartbeats, and
+// repaired by an exchange of all entries with one such peer at a time. Entries take effect before they are confirmed.
+type Replicator struct {
+	o          ReplicatorOptions
+	caughtUp   atomic.Bool
+	mismatches chan struct{} // signals that differing is not empty
+
+	mu        sync.Mutex      // guards differing
+	differing map[string]bool // peers whose latest heartbeat had another digest
+}
+
+// NewReplicator returns a Replicator, and registers its verbs with handle.
+func NewReplicator(o ReplicatorOptions, handle func(verb string, h func([]byte) ([]byte, error))) *Replicator {
+	r := &Replicator{o: o, mismatches: make(chan struct{}, 1), differing: map[string]bool{}}
+	handle(VerbRead, func([]byte) ([]byte, error) { return json.Marshal(o.Store.Snapshot()) })
+	handle(VerbChange, r.handleChange)
+	handle(VerbExchange, r.handleExchange)
+	handle(VerbOffer, r.handleOffer)
+	return r
+}
+
+// NoteDigest is called with the digest in each heartbeat of a peer.
+func (r *Replicator) NoteDigest(peer, digest string) {
+	if digest == r.o.Store.Digest() || !slices.Contains(r.o.Peers(), peer) {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.differing[peer] = true
+	select {
+	case r.mismatches <- struct{}{}:
+	default:
+	}
+}
+
+// takeDiffering returns a random one of the peers whose settings differ, if any, and forgets them all.
+func (r *Replicator) takeDiffering() (peers []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for peer := range r.differing {
+		peers = []string{peer}
+	}
+	clear(r.differing)
+	return peers
+}
+
+// Run exchanges settings with peers that differ, at most twice a second, until ctx is done. Call it once the node has
+// caught up: from then on, starting peers rely on its settings.
+func (r *Replicator) Run(ctx context.Context) {
+	r.caughtUp.Store(true)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.mismatches:
+		}
+		if sleep(ctx, events.BeatEvery/10) != nil { // the other heartbeats of this second arrive meanwhile
+			return
+		}
+		r.exchangeWith(ctx, r.takeDiffering(), nil)
+		if sleep(ctx, events.BeatEvery*4/10) != nil {
+			return
+		}
+	}
+}
+
+// Fetch returns once the node has the settings of a peer that has caught up, or of all that it can reach. It retries
+// until peersMet reports that the node waits for no more peers.
+func (r *Replicator) Fetch(ctx context.Context, peersMet func() bool) {
+	ctx, done := context.WithCancel(ctx)
+	defer done()
+	for remaining := r.o.Peers(); ; {
+		met := peersMet()
+		down := r.o.Down()
+		up := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return slices.Contains(down, name) })
+		reached := r.exchangeWith(ctx, up, done)
+		remaining = slices.DeleteFunc(remaining, func(name string) bool { return slices.Contains(reached, name) })
+		if met || len(remaining) == 0 || sleep(ctx, 20*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
+// Spread offers entries to all peers, and returns those that it did not reach in time.
+func (r *Replicator) Spread(ctx context.Context, entries Entries) (missed []string) {
+	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
+	defer cancel()
+	reached := r.forPeers(r.o.Peers(), func(peer string) error {
+		_, err := r.offer(ctx, peer, entries)
+		return err
+	})
+	return slices.DeleteFunc(r.o.Peers(), func(name string) bool { return slices.Contains(reached, name) })
+}
+
+// exchangeWith compares digests with peers concurrently, and exchanges all entries with those that differ. It returns
+// the peers with which it succeeded. If onCaughtUp is not nil, it is called for each one that has caught up itself.
+func (r *Replicator) exchangeWith(ctx context.Context, peers []string, onCaughtUp func()) (reached []string) {
+	slots := make(chan struct{}, maxExchanges)
+	return r.forPeers(peers, func(peer string) error {
+		answer, err := r.offer(ctx, peer, nil)
+		if err != nil {
+			return err
+		}
+		slots <- struct{}{}
+		defer func() { <-slots }()
+		if answer.Digest != r.o.Store.Digest() {
+			answer.CaughtUp, err = r.exchange(ctx, peer)
+		}
+		r.o.Apply()
+		if err == nil && answer.CaughtUp && onCaughtUp != nil {
+			onCaughtUp()
+		}
+		return err
+	})
+}
+
+// forPeers calls send for each peer concurrently, and returns those for which it succeeded.
+func (r *Replicator) forPeers(peers []string, send func(peer string) error) (reached []string) {
+	errs := make([]error, len(peers))
+	var wg sync.WaitGroup
+	for i, peer := range peers {
+		wg.Go(func() { errs[i] = send(peer) })
+	}
+	wg.Wait()
+	for i, err := range errs {
+		if err != nil {
+			r.o.Logger.Debug("cannot exchange settings", "peer", peers[i], "err", err)
+			continue
+		}
+		reached = append(reached, peers[i])
+	}
+	return reached
+}
+
+// offer sends entries to a peer.
+func (r *Replicator) offer(ctx context.Context, peer string, entries Entries) (answer Offered, err error) {
+	err = r.sendEntries(ctx, peer, VerbOffer, entries, &answer)
+	return answer, err
+}
+
+// exchange makes the settings of this node and a peer equal. It reports whether the peer has caught up itself.
+func (r *Replicator) exchange(ctx context.Context, peer string) (caughtUp bool, err error) {
+	var answer Exchanged
+	if err := r.sendEntries(ctx, peer, VerbExchange, r.o.Store.Entries(), &answer); err != nil {
+		return false, err
+	}
+	return answer.CaughtUp, r.o.Store.Merge(answer.Newer)
+}
+
+// sendEntries sends a verb whose body is entries, and decodes its result into answer.
+func (r *Replicator) sendEntries(ctx context.Context, peer, verb string, entries Entries, answer any) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	body, _ := json.Marshal(entries) // the values are valid JSON
+	text, err := r.o.Send(ctx, peer, verb, body)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, answer); err != nil {
+		return fmt.Errorf("decode the settings of %s: %w", peer, err)
+	}
+	return nil
+}
+
+// merge merges the entries in the body of a verb, and returns them.
+func (r *Replicator) merge(body []byte) (entries Entries, err error) {
+	if err := json.Unmarshal(body, &entries); err != nil {
+		return nil, fmt.Errorf("%w: decode settings: %v", events.ErrBadRequest, err)
+	}
+	if err := r.o.Store.Merge(entries); err != nil {
+		return nil, err
+	}
+	r.o.Apply()
+	return entries, nil
+}
+
+func (r *Replicator) handleExchange(body []byte) ([]byte, error) {
+	caughtUp := r.caughtUp.Load()
+	theirs, err := r.merge(body)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(Exchanged{Newer: r.o.Store.Newer(theirs), CaughtUp: caughtUp})
+}
+
+func (r *Replicator) handleOffer(body []byte) ([]byte, error) {
+	caughtUp := r.caughtUp.Load()
+	if _, err := r.merge(body); err != nil {
+		return nil, err
+	}
+	return json.Marshal(Offered{Digest: r.o.Store.Digest(), CaughtUp: caughtUp})
+}
+
+func (r *Replicator) handleChange(body []byte) ([]byte, error) {
+	entries, err := r.merge(body)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(Spread{Missed: r.Spread(context.Background(), entries)})
+}
+
+// sleep waits for d, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
