@@ -134,7 +134,7 @@ func TestRoutes_ToItself(t *testing.T) {
 	a := open(t, broker.Options{Name: "a", Cluster: "c", Route: first, Routes: []string{first, second}})
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Route: second, Routes: []string{first, second}})
 	for _, s := range []*broker.Broker{a, b} {
-		awaitJoined(s)
+		awaitJoined(t, s)
 	}
 	if got := append(a.Joined(), b.Joined()...); !slices.Equal(got, []string{"b", "a"}) {
 		t.Errorf("joined are %v", got)
@@ -151,14 +151,14 @@ func TestBroker_Connecting(t *testing.T) {
 	defer slow.Close()
 	own, absent := needs.Addr(t), needs.Addr(t)
 	a := open(t, broker.Options{Name: "a", Cluster: "c", Route: own, Routes: []string{own, absent}})
-	until(t, "its only attempt has failed", func() bool { return !a.Connecting() })
+	needs.Until(t, "its only attempt has failed", func() bool { return !a.Connecting() })
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{absent, slow.Addr().String()}})
-	until(t, "one attempt has failed", func() bool { return b.Refused(absent) })
+	needs.Until(t, "one attempt has failed", func() bool { return b.Refused(absent) })
 	if !b.Connecting() {
 		t.Error("it is not connecting")
 	}
 	open(t, broker.Options{Name: "c", Cluster: "c", Routes: []string{b.RouteAddr().String()}})
-	until(t, "another server has joined", func() bool { return !b.Connecting() })
+	needs.Until(t, "another server has joined", func() bool { return !b.Connecting() })
 }
 
 // TestBroker_Redial: the server dials at once, although it has no attempt of its own due.

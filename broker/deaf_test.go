@@ -59,7 +59,7 @@ func TestBroker_KeepsLittleForTheDeaf(t *testing.T) {
 	if most > before+512<<20 {
 		t.Errorf("%d deaf subscribers hold %d MB", many, (most-before)>>20)
 	}
-	until(t, "the speaker and who hears are left", func() bool { return connections(t, b) == 2 })
+	needs.Until(t, "the speaker and who hears are left", func() bool { return connections(t, b) == 2 })
 	b.Close()
 	if said := strings.Count(log.String(), " clients="); said != 1 { // the server itself warns, too, on a busy machine
 		t.Errorf("the log counts clients that were cut off %d times, want once:\n%s", said, &log)
@@ -88,7 +88,7 @@ func TestBroker_ClosesTheDeaf(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	until(t, "one client is closed", func() bool { return connections(t, b) < 3 })
+	needs.Until(t, "one client is closed", func() bool { return connections(t, b) < 3 })
 	close(stop)
 	if err := <-read; err != nil {
 		t.Errorf("who reads slowly is closed: %v", err)
@@ -97,7 +97,7 @@ func TestBroker_ClosesTheDeaf(t *testing.T) {
 		t.Errorf("%d connections are left, want the speaker and who reads slowly", left)
 	}
 	slow.Close()
-	until(t, "nothing is held for those who went", func() bool { return heap(true) < before+16<<20 })
+	needs.Until(t, "nothing is held for those who went", func() bool { return heap(true) < before+16<<20 })
 }
 
 // readSlowly takes 160 KB each second.
@@ -112,21 +112,6 @@ func readSlowly(conn net.Conn, stop <-chan struct{}) error {
 			if _, err := conn.Read(part); err != nil {
 				return err
 			}
-		}
-	}
-}
-
-// until waits for something that comes within seconds.
-func until(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	within := time.After(30 * time.Second)
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for !is() {
-		select {
-		case <-tick.C:
-		case <-within:
-			t.Fatalf("it is not so: %s", what)
 		}
 	}
 }
@@ -253,15 +238,8 @@ func TestBroker_KnowsWhoListens(t *testing.T) {
 	}
 	interest := func(want bool) {
 		t.Helper()
-		tick := time.NewTicker(5 * time.Millisecond)
-		defer tick.Stop()
-		limit := time.After(20 * time.Second)
-		for one.Interest("loud.er") != want {
-			select {
-			case <-tick.C:
-			case <-limit:
-				t.Fatalf("that somebody listens at the other server is %v", !want)
-			}
+		if !needs.Poll(needs.Patience, func() bool { return one.Interest("loud.er") == want }) {
+			t.Fatalf("that somebody listens at the other server is %v", !want)
 		}
 	}
 	interest(true)

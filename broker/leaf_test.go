@@ -57,7 +57,7 @@ func TestLeaf_Refused(t *testing.T) {
 	open(t, broker.Options{Name: "plain", Hubs: []string{addr}})
 	open(t, broker.Options{Name: "other", Hubs: []string{addr}, Nodes: others.Nodes()})
 	friend := open(t, broker.Options{Name: "friend", Hubs: []string{addr}, Nodes: nodes.Nodes()})
-	awaitJoined(friend)
+	awaitJoined(t, friend)
 	if got := strings.Join(hub.Joined(), " "); got != "friend" {
 		t.Errorf("joined are %s", got)
 	}
@@ -75,7 +75,7 @@ func TestHub_PagesAreRefused(t *testing.T) {
 		}
 	}
 	leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{"ws://" + addr}})
-	awaitJoined(leaf)
+	awaitJoined(t, leaf)
 }
 
 func certificates(t *testing.T) *certs.Files {
@@ -194,7 +194,7 @@ func TestLeaf_JoinsWithOtherRoles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		awaitJoined(leaf)
+		awaitJoined(t, leaf)
 		leaf.Close()
 	}
 }
@@ -208,14 +208,14 @@ func TestBroker_DialWithoutAClientPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer leaf.Close()
-	awaitJoined(leaf)
+	awaitJoined(t, leaf)
 	if err := leaf.Dial(false); err != nil || len(leaf.Joined()) > 0 {
 		t.Errorf("Dial(false) = %v, and the leaf is joined to %q", err, leaf.Joined())
 	}
 }
 
 // awaitJoined returns when another server has joined b. The last news may come a moment before that shows.
-func awaitJoined(b *broker.Broker) {
-	for look := time.NewTicker(10 * time.Millisecond); len(b.Joined()) == 0; <-look.C {
-	}
+func awaitJoined(t *testing.T, b *broker.Broker) {
+	t.Helper()
+	needs.Until(t, "no server has joined", func() bool { return len(b.Joined()) > 0 })
 }

@@ -27,7 +27,7 @@ func arrive(t *testing.T, from, to *broker.Broker, many int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the other server knows who listens", func() bool { return from.Interest("large") })
+	needs.Until(t, "the other server knows who listens", func() bool { return from.Interest("large") })
 	nc := connect(t, from, from.InProcess())
 	message := make([]byte, mb)
 	for range many {
@@ -124,10 +124,10 @@ func TestRoutes_Hung(t *testing.T) {
 			}
 		}()
 	}
-	until(t, "they have heard each other for long", func() bool { return heard.Load() > 4*5*8 })
+	needs.Until(t, "they have heard each other for long", func() bool { return heard.Load() > 4*5*8 })
 	link.Cut()
 	begun := time.Now()
-	until(t, "the route is given up", func() bool { return len(a.Joined()) == 0 || len(b.Joined()) == 0 })
+	needs.Until(t, "the route is given up", func() bool { return len(a.Joined()) == 0 || len(b.Joined()) == 0 })
 	arrive(t, a, b, 1)
 	if took := time.Since(begun); took > 25*time.Second { // by pings alone more than 30
 		t.Errorf("it took %v", took)

@@ -202,16 +202,7 @@ func (c *cluster) joined(n *host.Node) {
 // until polls a condition that no channel reports.
 func (c *cluster) until(condition func() bool, otherwise string) {
 	c.t.Helper()
-	tick := time.NewTicker(25 * time.Millisecond)
-	defer tick.Stop()
-	limit := time.After(15 * time.Second)
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			c.t.Fatal(otherwise)
-		}
-	}
+	needs.Until(c.t, otherwise, condition)
 }
 
 // kill takes a node with its server away, and waits until the clients of that server have noticed: what they send

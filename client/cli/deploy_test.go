@@ -206,13 +206,7 @@ func (d *deployment) count(path string) (n int) {
 
 func (d *deployment) eventually(what string, holds func() bool) {
 	d.t.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); !holds(); <-tick.C {
-		if time.Now().After(end) {
-			d.t.Fatalf("after a minute it does not hold that %s: go test -artifacts keeps what they log", what)
-		}
-	}
+	needs.Until(d.t, "want that "+what+" (go test -artifacts keeps the logs)", holds)
 }
 
 // service is one of a compose.yaml.

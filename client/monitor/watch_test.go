@@ -231,15 +231,9 @@ func TestWatch_SlowViewer(t *testing.T) {
 	if err := conn.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
 	until := func(condition func() bool) {
-		for limit := time.After(60 * time.Second); !condition(); {
-			select {
-			case <-tick.C:
-			case <-limit:
-				t.Fatalf("%d shown and %d lost of %d", shown.Load(), lost.Load(), published+flood)
-			}
+		if !needs.Poll(needs.Patience, condition) {
+			t.Fatalf("%d shown and %d lost of %d", shown.Load(), lost.Load(), published+flood)
 		}
 	}
 	until(func() bool { return viewer.Stats().InMsgs > flood })

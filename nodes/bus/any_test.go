@@ -16,6 +16,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store/storetest"
 )
 
@@ -62,7 +63,7 @@ func TestQueueGroup_FollowsReadiness(t *testing.T) {
 		t.Error("a node that is not ready takes requests")
 	}
 	health.Store(new(error(events.ErrReadOnly)))
-	until(t, "a read-only node does not join", func() bool { return isMember(t, conn) })
+	needs.Until(t, "a read-only node does not join", func() bool { return isMember(t, conn) })
 	node.FenceDuplicate(events.ErrNameTaken)
 	if s.UpdateQueueGroup(); isMember(t, conn) {
 		t.Error("a fenced node takes requests")

@@ -12,6 +12,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 	"dht/nodes/store/storetest"
 )
@@ -79,13 +80,13 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 	down := func(names ...string) func() bool {
 		return func() bool { return slices.Equal(linux.Info().Down, names) }
 	}
-	until(t, "android, which is not there, counts as up", down("android"))
+	needs.Until(t, "android, which is not there, counts as up", down("android"))
 	if !linux.Members().Up("mac", time.Now()) {
 		t.Error("mac is held for down")
 	}
 	stopMac()
 	stopped := time.Now()
-	until(t, "mac is gone, and counts as up", down("mac", "android"))
+	needs.Until(t, "mac is gone, and counts as up", down("mac", "android"))
 	if took := time.Since(stopped); took > presence.UpFor(0)-events.BeatEvery {
 		t.Errorf("that mac goes was only noticed after %v", took)
 	}
@@ -144,7 +145,7 @@ func TestServer_HearsayTakesNobodyDown(t *testing.T) {
 		}
 	}
 	forge(func() {})
-	until(t, "mac stays down", up)
+	needs.Until(t, "mac stays down", up)
 	forge(func() {
 		if !up() {
 			t.Fatal("mac is down again")
@@ -183,7 +184,7 @@ func TestServer_Rests(t *testing.T) {
 	if err := awake.AdoptMap(mapOf(t, c), nil); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it does not follow the newer map", func() bool { return resting.Map().Epoch() == 2 })
+	needs.Until(t, "it does not follow the newer map", func() bool { return resting.Map().Epoch() == 2 })
 	if took := time.Since(begun); took > 2*events.BeatEvery {
 		t.Errorf("it follows after %v", took)
 	}

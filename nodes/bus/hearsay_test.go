@@ -12,6 +12,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/bus"
+	"dht/nodes/nodetest/needs"
 )
 
 // forge answers every question on subject with what is changed in the info of
@@ -145,10 +146,8 @@ func TestServer_Rivals(t *testing.T) {
 	begin(t, first, second)
 	passed.Store(int64(time.Minute))
 	elsewhere.Close()
-	for began := time.Now(); node.Ready() == nil || other.Ready() == nil; <-time.After(time.Millisecond) {
-		if time.Since(began) > 20*time.Second {
-			t.Fatalf("one node twice: %v, %v", node.Ready(), other.Ready())
-		}
+	if !needs.Poll(needs.Patience, func() bool { return node.Ready() != nil && other.Ready() != nil }) {
+		t.Fatalf("one node twice: %v, %v", node.Ready(), other.Ready())
 	}
 	if got := putLamp(t, connect(t, b)); !errors.Is(node.Ready(), events.ErrNameTaken) || got.Status != "error" {
 		t.Errorf("%v; it answers %+v", node.Ready(), got)

@@ -13,6 +13,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/bus"
+	"dht/nodes/nodetest/needs"
 )
 
 // guarded is an outside server whose only user may do what p says.
@@ -111,32 +112,17 @@ func TestServer_NotReadyWhileDenied(t *testing.T) {
 		t.Fatalf("it is not ready: %v", err)
 	}
 	reload(&server.Permissions{Publish: all(), Subscribe: without("dht.put")})
-	until(t, "it is ready without dht.put", func() bool {
+	needs.Until(t, "it is ready without dht.put", func() bool {
 		err := node.Ready()
 		return errors.Is(err, events.ErrRefused) && strings.Contains(err.Error(), "subscribe to dht.put")
 	})
 	reload(&server.Permissions{Publish: all(), Subscribe: all()})
-	until(t, "it does not become ready again", func() bool {
+	needs.Until(t, "it does not become ready again", func() bool {
 		node.ProbeAll()
 		return node.Ready() == nil
 	})
 	if got := batchInterval(t, login(t, s), "dht.put", `{"key":"lamp","value":"x"}`, 1)["linux"]; got.Status != "stored" {
 		t.Errorf("it answers %+v", got)
-	}
-}
-
-// until polls a condition that no channel reports.
-func until(t *testing.T, otherwise string, condition func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	limit := time.After(20 * time.Second)
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatal(otherwise)
-		}
 	}
 }
 

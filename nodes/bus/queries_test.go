@@ -14,6 +14,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 	"dht/nodes/store/storetest"
 )
@@ -65,7 +66,7 @@ func TestServer_RestartCostsLinearTraffic(t *testing.T) {
 	server, restarted := newServer(t, connect(t, b), m, "node0")
 	begin(t, server)
 	run := restarted.Info().ID
-	until(t, "a node has not met the new process", func() bool {
+	needs.Until(t, "a node has not met the new process", func() bool {
 		return !slices.ContainsFunc(all[1:], func(n *nodes.Node) bool { return !n.Members().HasMet("node0", run) })
 	})
 	for heartbeats := 0; heartbeats < 3; { // the others would have broadcast within a second
@@ -114,7 +115,7 @@ func TestServer_LeafHearsEveryKindOfNode(t *testing.T) {
 	serve(t, b, m, "linux")
 	newLeaf(t, b, m, "mac")
 	phone := newLeaf(t, b, m, "android")
-	until(t, "a heartbeat is missing", func() bool {
+	needs.Until(t, "a heartbeat is missing", func() bool {
 		return slices.Equal(phone.Members().WithoutHeartbeat(phone.Clock.Now()), []string{"old"})
 	})
 	messages, queries := tap(t, b), map[string]int{}

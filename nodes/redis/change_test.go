@@ -11,6 +11,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 	"dht/nodes/redis/redistest"
 	"dht/nodes/store/storetest"
@@ -59,14 +60,9 @@ func (g *growing) join(name string, c events.Cluster) {
 // meet waits until a new node has reached all others: they know then where it is.
 func (g *growing) meet(name string) {
 	g.Helper()
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
-	silent := func() []string { return g.nodes[name].Members().Silent(events.PathTCP, time.Time{}) }
-	for until := time.Now().Add(time.Minute); len(silent()) > 0; <-look.C {
-		if time.Now().After(until) {
-			g.Fatalf("%s does not reach all others", name)
-		}
-	}
+	needs.Until(g.T, name+" does not reach all others", func() bool {
+		return len(g.nodes[name].Members().Silent(events.PathTCP, time.Time{})) == 0
+	})
 }
 
 // change makes one node follow the map of c, and waits until all do and every client has

@@ -98,14 +98,9 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 		}
 	}
 	// An owner that was not waited for may be between its two counters.
-	for began := time.Now(); ; <-time.After(10 * time.Millisecond) {
-		counted := s.gets()
-		if gets <= counted && counted <= gets+again {
-			return
-		}
-		if time.Since(began) > 10*time.Second {
-			t.Fatalf("%d gets are counted, want %d, and at most %d for late ones", counted, gets, again)
-		}
+	counted := s.gets()
+	if !needs.Poll(needs.Patience, func() bool { counted = s.gets(); return gets <= counted && counted <= gets+again }) {
+		t.Fatalf("%d gets are counted, want %d, and at most %d for late ones", counted, gets, again)
 	}
 }
 

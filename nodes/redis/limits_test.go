@@ -245,10 +245,8 @@ func TestLimits_EndsWhoReadsNothing(t *testing.T) {
 	t.Parallel()
 	const slow, count = 300 * time.Millisecond, 40
 	v := askForMuch(t, slow, count)
-	for began := time.Now(); connectedClients(t, v.RemoteAddr().String()) != "1"; <-time.After(slow / 3) {
-		if time.Since(began) > 30*time.Second {
-			t.Fatal("it stays connected")
-		}
+	if !needs.Poll(needs.Patience, func() bool { return connectedClients(t, v.RemoteAddr().String()) == "1" }) {
+		t.Fatal("it stays connected")
 	}
 	_ = v.SetReadDeadline(time.Now().Add(30 * time.Second))
 	n, err := io.Copy(io.Discard, v.in)

@@ -202,19 +202,3 @@ func escape(key string) (text string) {
 	}
 	return text
 }
-
-// until asks again and again until a condition holds that nothing announces.
-func until(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // the race detector makes large values slow
-	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal(what)
-		}
-	}
-}

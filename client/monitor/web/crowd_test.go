@@ -134,10 +134,13 @@ func TestKeys_DeafReaders(t *testing.T) {
 		}
 	}
 	p.answers("/healthz", "/metrics")
-	until(t, "they hold all there is", func() bool { // in turn, each is cut off within a second or two
+	const limit = 10 * needs.Patience   // the race detector makes large values slow
+	if !needs.Poll(limit, func() bool { // in turn, each is cut off within a second or two
 		g := p.ask("GET", "/v1/keys/lamp", nil)
 		return g.status == http.StatusOK && bytes.Equal(g.body, most)
-	})
+	}) {
+		t.Fatal("they hold all there is")
+	}
 }
 
 // A value that comes too slowly is not waited for, however it dribbles in.
@@ -201,10 +204,10 @@ func TestKeys_ManyLargeValues(t *testing.T) {
 		})
 	}
 	p.answers("/healthz", "/v1/status", "/v1/keys")
-	until(t, "all have room", func() bool { return away.Load() >= 80-64 })
+	needs.Until(t, "all have room", func() bool { return away.Load() >= 80-64 })
 	for _, conn := range conns { // whoever has room waits for its last byte
 		conn.Close()
 	}
 	wait.Wait()
-	until(t, "there is no room again", func() bool { return p.ask("PUT", "/v1/keys/lamp", []byte(most)).status == http.StatusOK })
+	needs.Until(t, "there is no room again", func() bool { return p.ask("PUT", "/v1/keys/lamp", []byte(most)).status == http.StatusOK })
 }

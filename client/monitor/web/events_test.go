@@ -17,6 +17,7 @@ import (
 	"dht/client/monitor"
 	"dht/client/monitor/web"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // stream is an open /v1/events.
@@ -210,13 +211,13 @@ func TestEvents_NothingRunsUnseen(t *testing.T) {
 	first, second := p.stream(), p.stream()
 	first.find("status")
 	second.find("status")
-	until(t, "one watch does for two viewers", func() bool { return watches.Load() == 1 })
+	needs.Until(t, "one watch does for two viewers", func() bool { return watches.Load() == 1 })
 	first.body.Close()
 	second.find("status")
 	second.body.Close()
-	until(t, "the watch goes on unseen", func() bool { return watches.Load() == 0 })
+	needs.Until(t, "the watch goes on unseen", func() bool { return watches.Load() == 0 })
 	p.stream().find("status")
-	until(t, "the watch does not begin again", func() bool { return watches.Load() == 1 })
+	needs.Until(t, "the watch does not begin again", func() bool { return watches.Load() == 1 })
 }
 
 func TestEvents_WatchFails(t *testing.T) {

@@ -75,16 +75,10 @@ func startRedis(t *testing.T) net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-	for deadline := time.Now().Add(time.Minute); ; <-time.After(10 * time.Millisecond) {
-		conn, err := net.Dial("tcp", addr)
-		if err == nil {
-			t.Cleanup(func() { conn.Close() })
-			return conn
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+	var conn net.Conn
+	needs.Eventually(t, func() (err error) { conn, err = net.Dial("tcp", addr); return err })
+	t.Cleanup(func() { conn.Close() })
+	return conn
 }
 
 // readReply returns the bytes of one RESP2 reply.

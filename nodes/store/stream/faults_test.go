@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 	"dht/nodes/store/stream"
@@ -244,18 +245,16 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 		written += len(value)
 	}
 	live := h.Store.Stats().Bytes
-	for deadline := time.Now().Add(20 * time.Second); ; <-time.After(10 * time.Millisecond) {
+	needs.Eventually(t, func() error {
 		info, err := held.Info(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if int64(info.State.Bytes) < live*5/2+16<<20 {
-			break
+			return nil
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the stream has %d bytes, of which %d live", info.State.Bytes, live)
-		}
-	}
+		return fmt.Errorf("the stream has %d bytes, of which %d live", info.State.Bytes, live)
+	})
 	if written < 30<<20 {
 		t.Fatal("that was too little to be cleaned")
 	}

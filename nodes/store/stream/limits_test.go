@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
 )
@@ -107,10 +108,8 @@ func TestAppend_PermissionTakenAway(t *testing.T) {
 	after := events.Record{Key: []byte("k"), Value: []byte("w"), Version: h.Clock.Next()}
 	done := make(chan error, 1)
 	j.Apply([]events.Change{storetest.Write(after)}, func(err error) { done <- err })
-	for end := time.Now().Add(time.Minute); j.Ready() == nil; <-time.After(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it says that it is ready")
-		}
+	if !needs.Poll(needs.Patience, func() bool { return j.Ready() != nil }) {
+		t.Fatal("it says that it is ready")
 	}
 	h.Want(before)
 	reload(may)
