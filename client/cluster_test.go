@@ -60,13 +60,14 @@ func (m beside) Run() int {
 // cluster is a set of whole nodes, each in its own folder and with a NATS server of
 // its own, unless there is an outside one.
 type cluster struct {
+	hosts  *hosttest.Fixture
 	t      testing.TB
 	folder string
 	law    events.Cluster
 	skew   map[string]time.Duration // of nodes' clocks
 	later  atomic.Int64             // nanoseconds that nodes believe to have passed meanwhile
-	up     map[string]*host.Node
-	routes map[string]string // of those that are up
+	up     map[string]*host.Node    // hosts.Nodes
+	routes map[string]string        // of those that are up
 
 	tcp     map[string]string // where nodes listen for each other, if they do
 	outside string            // URL of the NATS server of all nodes; empty: each has its own
@@ -89,7 +90,7 @@ func newCluster(t testing.TB, law events.Cluster) *cluster {
 func newClusterOn(t testing.TB, law events.Cluster, outside string) *cluster {
 	t.Helper()
 	c := &cluster{outside: outside, t: t, folder: t.TempDir(), law: law, skew: map[string]time.Duration{},
-		up: map[string]*host.Node{}, routes: map[string]string{}}
+		routes: map[string]string{}}
 	c.begin()
 	return c
 }
@@ -97,7 +98,7 @@ func newClusterOn(t testing.TB, law events.Cluster, outside string) *cluster {
 // newClusterOver is newCluster of nodes that reach each other over TCP, too.
 func newClusterOver(t testing.TB, law events.Cluster) *cluster {
 	t.Helper()
-	c := &cluster{t: t, folder: t.TempDir(), law: law, skew: map[string]time.Duration{}, up: map[string]*host.Node{},
+	c := &cluster{t: t, folder: t.TempDir(), law: law, skew: map[string]time.Duration{},
 		routes: map[string]string{}, tcp: map[string]string{}}
 	for _, n := range law.Nodes {
 		c.tcp[n.Name] = needs.Addr(t)
@@ -109,13 +110,10 @@ func newClusterOver(t testing.TB, law events.Cluster) *cluster {
 // begin starts all nodes, and waits until they take part.
 func (c *cluster) begin() {
 	c.t.Helper()
-	c.t.Cleanup(func() { c.stop() })
+	c.hosts = hosttest.New(c.t)
+	c.up = c.hosts.Nodes
 	c.startAll()
-	for _, n := range c.up {
-		if err := n.Filled(c.t.Context()); err != nil {
-			c.t.Fatal(err)
-		}
-	}
+	c.hosts.AwaitFilled()
 }
 
 func (c *cluster) start(name string) {
@@ -133,28 +131,19 @@ func (c *cluster) startAll() {
 			c.routes[n.Name] = needs.Addr(c.t)
 		}
 	}
-	var starts sync.WaitGroup
-	nodes, errs := make([]*host.Node, len(c.law.Nodes)), make([]error, len(c.law.Nodes))
-	for i, n := range c.law.Nodes {
-		starts.Go(func() { nodes[i], errs[i] = c.open(n.Name, n.Name) })
+	var opts []host.Options
+	for _, n := range c.law.Nodes {
+		opts = append(opts, c.options(n.Name, n.Name))
 	}
-	starts.Wait()
-	for i, n := range c.law.Nodes {
-		if errs[i] == nil {
-			c.up[n.Name] = nodes[i]
-		}
-	}
-	if err := errors.Join(errs...); err != nil {
-		c.t.Fatalf("start the nodes: %v", err)
-	}
-	for _, n := range nodes {
+	c.hosts.Start(opts...)
+	for _, n := range c.up {
 		c.joined(n)
 	}
 }
 
 // tryStart starts the node called name; as is what this process is called here.
 func (c *cluster) tryStart(name, as string) error {
-	node, err := c.open(name, as)
+	node, err := c.hosts.Open(c.t.Context(), c.options(name, as))
 	if err != nil {
 		return err
 	}
@@ -166,15 +155,15 @@ func (c *cluster) tryStart(name, as string) error {
 	return nil
 }
 
-func (c *cluster) open(name, as string) (*host.Node, error) {
+func (c *cluster) options(name, as string) host.Options {
 	config := c.config(as)
 	self, err := config.Node(name)
 	if err != nil {
-		return nil, err
+		c.t.Fatal(err)
 	}
 	skew := c.skew[name]
 	now := func() time.Time { return c.now().Add(skew) }
-	return host.Open(c.t.Context(), host.Options{Config: config, Node: self, Now: now})
+	return host.Options{Config: config, Node: self, Now: now}
 }
 
 // config is the cluster file by which a node starts now; as is its folder.
@@ -220,10 +209,7 @@ func (c *cluster) kill(name string) {
 // close is kill without that wait.
 func (c *cluster) close(name string) {
 	c.t.Helper()
-	if err := c.up[name].Close(); err != nil {
-		c.t.Errorf("stop %s: %v", name, err)
-	}
-	delete(c.up, name)
+	c.hosts.Stop(name)
 	delete(c.routes, name)
 }
 
@@ -314,14 +300,7 @@ func (c *cluster) eachUp(cl *client.Client) {
 // allHoldForDown waits until all nodes that are up do.
 func (c *cluster) allHoldForDown(name string) {
 	c.t.Helper()
-	c.until(func() bool {
-		for _, n := range c.up {
-			if !slices.Contains(n.Info().Down, name) {
-				return false
-			}
-		}
-		return true
-	}, name+" is not held for down")
+	c.hosts.AwaitDown(name)
 }
 
 func (c *cluster) put(cl *client.Client, key, value string, opts ...client.Option) client.Result {

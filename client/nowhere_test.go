@@ -45,9 +45,7 @@ func TestClient_ConnectionLeadsNowhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	self.Data = filepath.Join(c.folder, "linux")
-	if c.up["linux"], err = host.Open(t.Context(), host.Options{Config: config, Node: self, TCP: elsewhere{l, at}}); err != nil {
-		t.Fatal(err)
-	}
+	c.hosts.Start(host.Options{Config: config, Node: self, TCP: elsewhere{l, at}})
 	c.joined(c.up["linux"])
 	cl := c.client(func(o *client.Options) { o.Timeout = client.DefaultTimeout })
 	c.eachUp(cl)

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"dht/client"
-	"dht/client/cli/host"
 	"dht/events"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
@@ -474,7 +473,7 @@ func TestTCP_SlowWritesBehindTheBus(t *testing.T) {
 	t.Parallel()
 	addr := needs.Addr(t)
 	c := &cluster{t: t, folder: t.TempDir(), law: example(1, 3), skew: map[string]time.Duration{},
-		up: map[string]*host.Node{}, routes: map[string]string{}, tcp: map[string]string{"linux": addr}}
+		routes: map[string]string{}, tcp: map[string]string{"linux": addr}}
 	c.begin()
 	c.kill("android")
 	c.allHoldForDown("android")

@@ -112,7 +112,7 @@ var allowed = map[string][]string{
 	"dht/client/cli/doctor": {"dht/nodes/store/disk", "dht/configs/certs",
 		"dht/client", "dht/client/monitor", "dht/configs", "dht/events",
 		"dht/nodes/members"},
-	"dht/client/cli/host/hosttest": {"dht/client/cli/host", "dht/configs", "dht/events"},
+	"dht/client/cli/host/hosttest": {"dht/client/cli/host", "dht/configs", "dht/events", "dht/nodes/nodetest/needs"},
 	"dht/client/cli/shell":         {},
 	"dht/client/cli/term":          {},
 	"dht/client/cli": {"dht/client/cli/internal/app", "dht/client/cli/internal/benchcmd",

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"sync"
@@ -22,6 +23,7 @@ import (
 )
 
 // Cluster is a running cluster. It is stopped and its data is removed when the test ends.
+// If the test has failed, the end of the nodes' log is printed.
 //
 // The methods of Cluster and [Node] fail the test on an error, so call them from the test's goroutine.
 type Cluster struct {
@@ -29,6 +31,7 @@ type Cluster struct {
 
 	tb     testing.TB
 	config *configs.Config
+	log    *slog.Logger
 }
 
 // Node is one node of a [Cluster]. Its addresses stay the same when it is restarted.
@@ -55,7 +58,7 @@ const startTimeout = time.Minute
 // NewCluster starts size nodes, which share the keys evenly, and returns when all are ready.
 func NewCluster(tb testing.TB, size int, opts ...Option) *Cluster {
 	tb.Helper()
-	c, dir := &Cluster{tb: tb, config: &configs.Config{Name: "test"}}, tb.TempDir()
+	c, dir := &Cluster{tb: tb, config: &configs.Config{Name: "test"}, log: needs.Logger(tb)}, tb.TempDir()
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
 		n := configs.Node{Name: name, Rule: "otherwise", Data: filepath.Join(dir, name),
@@ -157,7 +160,8 @@ func (n *Node) start() (err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	n.running, err = embedded.Start(ctx, embedded.Options{Config: n.cluster.config, Node: n.Name})
+	n.running, err = embedded.Start(ctx, embedded.Options{Config: n.cluster.config, Node: n.Name,
+		Logger: n.cluster.log.With("self", n.Name)})
 	return err
 }
 

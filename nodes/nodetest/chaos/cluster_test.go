@@ -91,6 +91,7 @@ func (c *cluster) found(copies int, rules ...[]string) {
 		c.writeFiles(i+1, copies, rules[i])
 	}
 	c.links.open(c.t, c.first)
+	c.printLogsOnFailure()
 	c.t.Cleanup(func() {
 		c.endAll()
 		c.wantNoRaces()
@@ -101,6 +102,18 @@ func (c *cluster) found(copies int, rules ...[]string) {
 	c.startAll(0, len(rules[0]))
 	c.program = cmp.Or(c.newcomers, c.program)
 	c.startAll(len(rules[0]), nodes) // who is new finds a cluster that runs
+}
+
+// printLogsOnFailure makes the test print the end of each node's log if it fails.
+func (c *cluster) printLogsOnFailure() {
+	dir := c.t.ArtifactDir() // created first, so that it is removed after the cleanup below
+	c.t.Cleanup(func() {
+		for i := 0; i < nodes && c.t.Failed(); i++ {
+			if log, err := os.ReadFile(filepath.Join(dir, name(i)+".log")); err == nil {
+				c.t.Logf("the log of %s ends with:\n%s", name(i), log[max(0, len(log)-4000):])
+			}
+		}
+	})
 }
 
 func name(i int) string { return string(rune('a' + i)) }
@@ -206,8 +219,7 @@ func (c *cluster) awaitReady(i int) {
 		return ready || bytes.Contains(said, []byte("has left the cluster"))
 	})
 	if !ok {
-		log, _ := os.ReadFile(filepath.Join(c.t.ArtifactDir(), name(i)+".log"))
-		c.t.Errorf("%s does not become ready: %s\nits log ends:\n%s", name(i), said, log[max(0, len(log)-2000):])
+		c.t.Errorf("%s does not become ready: %s", name(i), said)
 	}
 }
 

@@ -152,6 +152,7 @@ func newHosts(t *testing.T, ipv6 bool) *cluster {
 	network, err := openNetwork(t, ipv6), error(nil)
 	c := &cluster{t: t, program: "dht", folder: t.TempDir(), network: network}
 	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.folder, "data")}
+	c.printLogsOnFailure()
 	t.Cleanup(c.endAll)
 	for i := range c.machines {
 		if c.machines[i], err = network.Add(); err != nil {

@@ -1,14 +1,13 @@
-// Package hosttest runs whole nodes for tests of what reaches nodes over NATS. Each
-// keeps its keys in a folder of its own, and ends with the test.
-//
-// It is imported by tests only. It imports host, configs and events.
+// Package hosttest runs complete nodes in a test, each with its own data directory.
 package hosttest
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -17,6 +16,7 @@ import (
 	"dht/client/cli/host"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // Config is a cluster file of the nodes of law on the NATS server at url. Where
@@ -33,43 +33,114 @@ func Config(law events.Cluster, url, folder string) *configs.Config {
 	return c
 }
 
-// Cluster starts all nodes of law on the NATS server at url; reach says who they
-// are to it.
-func Cluster(tb testing.TB, law events.Cluster, url string, reach ...nats.Option) map[string]*host.Node {
-	tb.Helper()
-	nodes, err := Start(tb.Context(), Config(law, url, tb.TempDir()), reach...)
-	for _, n := range nodes {
-		tb.Cleanup(func() { Close(tb, n) })
-	}
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return nodes
+// Fixture is a set of nodes that are stopped when the test ends. If the test fails, it prints their logs.
+type Fixture struct {
+	Nodes map[string]*host.Node // the running nodes, by name
+
+	tb  testing.TB
+	log *slog.Logger
 }
 
-// Start starts all nodes of config together: each looks for the others first. Where
-// some cannot start, it returns the others and the reasons. The caller closes them.
-func Start(ctx context.Context, config *configs.Config, reach ...nats.Option) (map[string]*host.Node, error) {
-	var wait sync.WaitGroup
-	var mu sync.Mutex // guards what follows
-	nodes, failed := map[string]*host.Node{}, error(nil)
+// New returns a fixture without nodes. Create their data directories first, so that these are removed last.
+func New(tb testing.TB) *Fixture {
+	f := &Fixture{Nodes: map[string]*host.Node{}, tb: tb, log: needs.Logger(tb)}
+	tb.Cleanup(func() {
+		for _, n := range f.Nodes {
+			Close(tb, n)
+		}
+	})
+	return f
+}
+
+// Open opens a node that writes to the fixture's log. The caller closes it or adds it to Nodes.
+func (f *Fixture) Open(ctx context.Context, o host.Options) (*host.Node, error) {
+	o.Logger = f.log.With("self", o.Node.Name)
+	return host.Open(ctx, o)
+}
+
+// Start opens nodes concurrently and adds them to Nodes.
+func (f *Fixture) Start(opts ...host.Options) {
+	f.tb.Helper()
+	if err := openAll(f.tb.Context(), f.Nodes, opts, f.Open); err != nil {
+		f.tb.Fatal(err)
+	}
+}
+
+// AwaitFilled waits until every node has received its keys.
+func (f *Fixture) AwaitFilled() {
+	f.tb.Helper()
+	if err := awaitFilled(f.tb.Context(), f.Nodes); err != nil {
+		f.tb.Fatal(err)
+	}
+}
+
+// Stop closes a node and removes it from Nodes.
+func (f *Fixture) Stop(name string) {
+	f.tb.Helper()
+	Close(f.tb, f.Nodes[name])
+	delete(f.Nodes, name)
+}
+
+// AwaitDown waits until every running node counts the named node as down.
+func (f *Fixture) AwaitDown(name string) {
+	f.tb.Helper()
+	for peer, n := range f.Nodes {
+		needs.Until(f.tb, peer+" counts "+name+" as up", func() bool { return slices.Contains(n.Info().Down, name) })
+	}
+}
+
+// Cluster starts all nodes of law in a new [Fixture]. They connect to the NATS server at url with the given options.
+func Cluster(tb testing.TB, law events.Cluster, url string, opts ...nats.Option) map[string]*host.Node {
+	tb.Helper()
+	config := Config(law, url, tb.TempDir())
+	f := New(tb)
+	f.Start(options(config, opts)...)
+	f.AwaitFilled()
+	return f.Nodes
+}
+
+// Start starts all nodes of config outside a test, as in TestMain. The caller closes them, also after an error.
+func Start(ctx context.Context, config *configs.Config, opts ...nats.Option) (map[string]*host.Node, error) {
+	nodes := map[string]*host.Node{}
+	if err := openAll(ctx, nodes, options(config, opts), host.Open); err != nil {
+		return nodes, err
+	}
+	return nodes, awaitFilled(ctx, nodes)
+}
+
+func options(config *configs.Config, opts []nats.Option) (all []host.Options) {
 	for _, self := range config.Nodes {
+		all = append(all, host.Options{Config: config, Node: self, NATS: opts, Build: "test"})
+	}
+	return all
+}
+
+// openAll opens nodes concurrently, because each first looks for the others.
+func openAll(ctx context.Context, nodes map[string]*host.Node, opts []host.Options,
+	open func(context.Context, host.Options) (*host.Node, error)) (failed error) {
+	var wait sync.WaitGroup
+	var mu sync.Mutex // guards nodes and failed
+	for _, o := range opts {
 		wait.Go(func() {
-			n, err := host.Open(ctx, host.Options{Config: config, Node: self, NATS: reach, Build: "test"})
-			if err == nil {
-				err = n.Filled(ctx)
-			}
+			n, err := open(ctx, o)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				failed = errors.Join(failed, fmt.Errorf("start %s: %w", self.Name, err))
+				failed = errors.Join(failed, fmt.Errorf("start %s: %w", o.Node.Name, err))
 				return
 			}
-			nodes[self.Name] = n
+			nodes[o.Node.Name] = n
 		})
 	}
 	wait.Wait()
-	return nodes, failed
+	return failed
+}
+
+func awaitFilled(ctx context.Context, nodes map[string]*host.Node) (err error) {
+	for _, n := range nodes {
+		err = errors.Join(err, n.Filled(ctx))
+	}
+	return err
 }
 
 // Close ends a node before the test does.
