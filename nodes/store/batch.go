@@ -6,17 +6,17 @@ import (
 	"dht/events"
 )
 
-// batch is what has been decided and is not yet durable.
+// batch holds the entries that are decided but not yet durable.
 type batch struct {
 	entries []Entry
-	bytes   int            // of keys and values, and a little for each
-	last    map[uint64]int // by hash of the key: the last one decided
+	bytes   int            // estimated size in the log
+	last    map[uint64]int // index of the latest entry for each key hash
 }
 
-// maxSpareLast is how many entries a batch keeps room for.
+// maxSpareLast limits the entry capacity that is kept between batches.
 const maxSpareLast = 4 << 10
 
-// reset empties the batch. What only a large one needs is given back.
+// reset empties the batch and frees oversized buffers.
 func (b *batch) reset() {
 	clear(b.entries) // the callers' slices
 	b.entries, b.bytes = b.entries[:0], 0
@@ -26,7 +26,7 @@ func (b *batch) reset() {
 	clear(b.last)
 }
 
-// find returns the last record decided for key; the zero one when that drops it.
+// find returns the batch's latest record for key, which is zero if the key was dropped.
 func (b *batch) find(key []byte, hash uint64) (events.Record, bool) {
 	i, ok := b.last[hash]
 	for ok && i >= 0 {
@@ -42,7 +42,7 @@ func (b *batch) find(key []byte, hash uint64) (events.Record, bool) {
 	return events.Record{}, false
 }
 
-// undo takes back all that was decided but the first n.
+// undo removes all entries after the first n.
 func (b *batch) undo(n int) {
 	for i := len(b.entries) - 1; i >= n; i-- {
 		e := &b.entries[i]
@@ -56,7 +56,6 @@ func (b *batch) undo(n int) {
 	b.entries = b.entries[:n]
 }
 
-// add appends an entry.
 func (b *batch) add(e Entry) {
 	before, ok := b.last[e.hash]
 	if !ok {
@@ -68,5 +67,5 @@ func (b *batch) add(e Entry) {
 	b.bytes += e.size()
 }
 
-// size is about what the entry takes in a log.
+// size estimates the entry's size in the log.
 func (e *Entry) size() int { return len(e.Record.Key) + len(e.Record.Value) + 100 }

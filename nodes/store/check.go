@@ -10,13 +10,13 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Report is what [Check] or [Repair] found in a data folder.
+// Report is the result of [Check] or [Repair].
 type Report struct {
 	Owner    Owner    `json:"owner"`
 	Segments int      `json:"segments"`
 	Bytes    int64    `json:"bytes"` // of lines
-	Keys     int      `json:"keys"`  // that live, and are certain
-	Torn     int64    `json:"torn"`  // bytes that a crash left of writes that were never answered
+	Keys     int      `json:"keys"`  // live keys that damage does not affect
+	Torn     int64    `json:"torn"`  // bytes of unacknowledged writes left by a crash
 	Damage   []Damage `json:"damage,omitempty"`
 }
 
@@ -27,8 +27,7 @@ type Damage struct {
 	Offset int64  `json:"offset"`
 	Bytes  int64  `json:"bytes"` // 0 where something is missing
 	Reason string `json:"reason"`
-	// Key is what the line seems to say whose record it was; damage may be in
-	// there too.
+	// Key is the key that the line appears to have. It may itself be damaged.
 	Key []byte `json:"key,omitempty"`
 }
 
@@ -40,9 +39,8 @@ func (d Damage) String() string {
 	return text
 }
 
-// Check reads the data folder dir, which no process may be using, and changes
-// nothing. [events.ErrLocked] when one does, [events.ErrWrongFolder] when dir is
-// no data folder. Of the options it needs none.
+// Check verifies the data directory dir without changing it. It returns [events.ErrLocked] if dir is in use, and
+// [events.ErrWrongFolder] if it is not a data directory. o may be zero.
 func Check(dir string, o Options) (r Report, err error) {
 	o.ReadOnly = true
 	err = offline(dir, o, func(f *files, l *loader) error {
@@ -55,9 +53,8 @@ func Check(dir string, o Options) (r Report, err error) {
 	return r, nil
 }
 
-// Dump calls each with every live record of the data folder dir, which no
-// process may be using, in the order of the keys. Where damage hides records it
-// gives those that are certain, and then [events.ErrCorrupt].
+// Dump calls each for every live record in dir, in key order. dir must not be in use. If it is damaged, Dump yields
+// the unaffected records and returns [events.ErrCorrupt].
 func Dump(dir string, o Options, each func(events.Record) error) error {
 	o.ReadOnly = true
 	err := offline(dir, o, func(f *files, _ *loader) error { return f.journal.dump(each) })
@@ -67,7 +64,7 @@ func Dump(dir string, o Options, each func(events.Record) error) error {
 	return nil
 }
 
-// offline loads a folder without making it ready for writes.
+// offline loads a data directory without making it ready for writes.
 func offline(dir string, o Options, use func(*files, *loader) error) error {
 	o = o.WithDefaults()
 	names, err := o.FS.Names(dir)
@@ -86,7 +83,7 @@ func offline(dir string, o Options, use func(*files, *loader) error) error {
 	if errors.Is(err, events.ErrWrongFolder) {
 		return errors.Join(err, f.journal.release())
 	}
-	f.journal.owner.Store(&owner) // a report says it when there is none
+	f.journal.owner.Store(&owner) // report returns the error for a missing owner
 	l, err := f.load()
 	if err == nil {
 		err = use(f, l)

@@ -12,19 +12,18 @@ import (
 	"dht/events"
 )
 
-// committer decides, and has what it decided written. It belongs to the journal's one writing
-// goroutine.
+// committer implements group commit: it evaluates queued changes in order, appends the resulting records to the log as
+// one batch, updates the index, and then runs the callbacks. Only the writer goroutine uses it.
 type committer struct {
 	journal  *Journal
 	batch    batch
-	full     bool           // the log was, when it was last written to
-	logging  rate.Sometimes // of that
+	full     bool           // the last write found the log full
+	logging  rate.Sometimes // limits log messages about that
 	lookup   lookup
-	promised bool // the index has reserved room for what is in the batch
+	promised bool // index memory is reserved for the batch
 }
 
-// restAfter is how long nothing is written before the log is left as those want it who read it with
-// other programs, and new keys are sorted for those who list them.
+// restAfter is the idle time after which the log is trimmed for external readers, and new keys are sorted.
 const restAfter = time.Second
 
 // write is the journal's writing goroutine.
@@ -55,10 +54,10 @@ func (j *Journal) write() {
 	j.committer.rest()
 }
 
-// maxBytes is how much is written at once, about.
+// maxBytes is the approximate size limit of a batch.
 const maxBytes = 16 << 20
 
-// commit decides, writes and answers what was asked for.
+// commit executes requests in one or more batches.
 func (c *committer) commit(requests []request) {
 	for len(requests) > 0 {
 		err := c.begin()
@@ -80,17 +79,16 @@ func (c *committer) commit(requests []request) {
 	}
 }
 
-// begin makes sure that what is about to be written goes where a restart finds it.
+// begin checks that a restart would find the next write.
 func (c *committer) begin() error {
 	err := c.journal.log.Begin(c.journal.ctx)
-	if stopped := c.journal.stopped(); stopped != nil || err == nil { // that there is room only a write shows
+	if stopped := c.journal.stopped(); stopped != nil || err == nil { // only a successful write clears c.full
 		return stopped
 	}
 	return c.judge(err)
 }
 
-// answer shows the batch to readers, unless there was an error, and tells those
-// who asked for it.
+// answer publishes the batch if err is nil, and runs the callbacks.
 func (c *committer) answer(requests []request, err error) {
 	c.journal.telling.Lock()
 	defer c.journal.telling.Unlock()
@@ -104,7 +102,7 @@ func (c *committer) answer(requests []request, err error) {
 	}
 }
 
-// judge does what the fate of err demands, and says so to those who asked.
+// judge updates the journal's state after a log operation, and returns the error for the callbacks.
 func (c *committer) judge(err error) error {
 	fate := fateOf(err)
 	if why := c.journal.log.Full(); err == nil && why != nil {
@@ -131,8 +129,8 @@ func (c *committer) judge(err error) error {
 	return c.journal.stopped()
 }
 
-// nowFull notes whether there is no room. It logs that once a minute: where small
-// writes still fit and large ones do not, it changes all the time.
+// nowFull records whether the log is full. It logs at most once a minute, because the state flaps when only small
+// writes fit.
 func (c *committer) nowFull(full bool, why error) {
 	if c.full == full {
 		return
@@ -152,17 +150,17 @@ func (c *committer) nowFull(full bool, why error) {
 	j.full = why
 }
 
-// publishStep bounds how long readers wait while a batch is shown to them.
+// publishStep is the number of entries indexed per lock acquisition, which bounds the delay for readers.
 const publishStep = 256
 
-// publish shows the batch to readers. It never pauses within a transaction.
+// publish makes the batch visible to readers. It never pauses within a transaction.
 func (c *committer) publish() {
 	step := publishStep
 	if hasTransaction(c.batch.entries) {
 		step = len(c.batch.entries)
 	}
 	for entries := range slices.Chunk(c.batch.entries, step) {
-		if err := c.journal.publish(entries); err != nil { // it was reserved
+		if err := c.journal.publish(entries); err != nil { // unexpected: the memory was reserved
 			c.journal.fail(fmt.Errorf("index written records: %w", err))
 		}
 	}
@@ -188,7 +186,7 @@ func (j *Journal) publish(entries []Entry) (err error) {
 	return err
 }
 
-// rest looks whether there is room again: nobody may write to a node that says it is read-only.
+// rest does the idle work. It probes a full log for space, because a read-only node may receive no writes.
 func (c *committer) rest() {
 	if c.full && c.begin() == nil {
 		_ = c.judge(c.journal.log.Probe(c.journal.ctx))
@@ -197,7 +195,7 @@ func (c *committer) rest() {
 		return
 	}
 	err := c.journal.log.Rest()
-	if writeProtected(err) { // what was acknowledged is durable, and that is all that matters
+	if writeProtected(err) { // acknowledged writes are already durable
 		c.nowFull(true, err)
 		return
 	}

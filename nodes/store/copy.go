@@ -11,11 +11,11 @@ import (
 // copyPage is how many records are copied at once.
 const copyPage = 256
 
-// Owner is what the log says of itself.
+// Owner returns the journal's metadata.
 func (j *Journal) Owner() Ownership { return *j.owner.Load() }
 
-// Copy brings everything from one journal, which nobody may write to, into another one, which must be empty, and
-// compares them in the end. It returns how many records there are, tombstones included.
+// Copy copies all records and metadata to an empty journal, and verifies the copy. from must not be written to
+// meanwhile. It returns the number of records, including tombstones.
 func Copy(from, to *Journal) (n int, err error) {
 	if there, _, err := to.Scan(nil, 1); err != nil || len(there) > 0 {
 		return 0, errors.Join(err, fmt.Errorf("%w: %s has records already", events.ErrRefused, to.Name()))
@@ -79,7 +79,7 @@ func (j *Journal) wait(begin func(done func(error))) error {
 	return <-done
 }
 
-// compare finds out whether the records stand here, too.
+// compare checks that j holds identical records.
 func (j *Journal) compare(records []events.Record) error {
 	for _, want := range records {
 		got, err := j.Get(want.Key)

@@ -8,7 +8,7 @@ import (
 	"dht/nodes/store/index"
 )
 
-// join is how many of the requests have their keys looked up together.
+// join returns how many of the requests to look up together.
 func join(requests []request) (n int) {
 	for changes := 0; n < len(requests) && changes < index.Together; n++ {
 		changes += len(requests[n].changes)
@@ -16,8 +16,7 @@ func join(requests []request) (n int) {
 	return n
 }
 
-// decide decides the changes of the first of the requests, and returns how many
-// those are: as long as the batch is not too large already.
+// decide adds a prefix of requests to the batch, stopping when that is full, and returns the prefix's length.
 func (c *committer) decide(requests []request) (n int) {
 	requests = requests[:join(requests)]
 	c.lookup.look(c.journal, requests)
@@ -57,7 +56,7 @@ func (c *committer) change(i int) error {
 	return nil
 }
 
-// fits refuses what could not be kept or shown once it is written.
+// fits checks the value's size and reserves index memory, so that publishing cannot fail after the write.
 func (c *committer) fits(i int, next events.Record) error {
 	if len(next.Value) > c.journal.options.MaxValue {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
@@ -77,7 +76,7 @@ func (c *committer) fits(i int, next events.Record) error {
 	return nil
 }
 
-// reserve makes sure that one more key of size bytes can be shown to readers.
+// reserve reserves index memory for a new key of size bytes.
 func (j *Journal) reserve(size int) error {
 	for {
 		if j.reserveSome(size) {
@@ -101,7 +100,7 @@ func (j *Journal) grow(size int) error {
 	return j.index.Grow(size)
 }
 
-// keepPromises ends what was reserved for a batch.
+// keepPromises releases the batch's index reservations.
 func (c *committer) keepPromises() {
 	if !c.promised {
 		return
@@ -112,9 +111,8 @@ func (c *committer) keepPromises() {
 	c.journal.index.KeepPromises()
 }
 
-// dropDoubtful drops what is left of a key that damage hides, where that is newer
-// than the record that heals it: else the next start would take it for what stands,
-// and as hidden as before.
+// dropDoubtful drops a key's untrusted record if it is newer than the record that repairs the key. Otherwise it would
+// win at the next start, and the key would be corrupt again.
 func (c *committer) dropDoubtful(i int, healed events.Version) {
 	j, key := c.journal, c.lookup.changes[i].Key
 	j.mu.RLock()
@@ -128,7 +126,7 @@ func (c *committer) dropDoubtful(i int, healed events.Version) {
 	}
 }
 
-// current is what stands of the key of change i, with what this batch wrote.
+// current returns the current record for change i, including earlier writes in this batch.
 func (c *committer) current(i int) (events.Record, error) {
 	change, hash := &c.lookup.changes[i], c.lookup.hashes[i]
 	if r, ok := c.batch.find(change.Key, hash); ok {
@@ -141,15 +139,14 @@ func (c *committer) current(i int) (events.Record, error) {
 	if !errors.Is(err, events.ErrCorrupt) {
 		return r, err
 	}
-	version := c.journal.Newest() // the damage is as fresh as what was written last
+	version := c.journal.Newest() // upper bound on the damaged record's version
 	if d := c.journal.doubt; d != nil {
 		version = d.floor
 	}
 	return events.Record{Key: change.Key, Version: version, Deleted: true, Corrupt: true}, nil
 }
 
-// add appends a record for change i to the batch. One without a version drops the
-// key, at the version that stands.
+// add appends a record for change i to the batch. One without a version drops the key, at its current version.
 func (c *committer) add(i int, stands events.Version, next events.Record) {
 	key := c.lookup.changes[i].Key
 	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i],

@@ -3,7 +3,8 @@
 // docs/reference/data-format.md.
 //
 // Concurrent writers share one fsync. The store does not compare versions, which is the job of [events.Change], and
-// knows neither the network nor placement. Package segment implements the lines and files, and package index the index.
+// knows neither the network nor placement. Package segment implements the lines and files, and package index the
+// index.
 //
 // # Durability
 //
@@ -12,39 +13,39 @@
 // [Repair] every key without an intact record after it is [events.ErrCorrupt], never absent and never an older value.
 //
 // The first line of a batch records its offset, a sealed line its offset and segment, and node.json the end of the
-// journal at each start and clean stop. A mismatch is damage: lines that were removed or inserted, a renamed segment, a
-// missing end.
+// journal at each start and clean stop. A mismatch is damage: lines that were removed or inserted, a renamed segment,
+// a missing end.
 //
-// Some damage is indistinguishable from a crash, and is not detected: after a crash, missing last lines, a missing last
-// segment, or sectors of the last batch that read as unwritten. This affects only what was written since the last start
-// or clean stop.
+// Some damage is indistinguishable from a crash, and is not detected: after a crash, missing last lines, a missing
+// last segment, or sectors of the last batch that read as unwritten. This affects only what was written since the last
+// start or clean stop.
 //
 // # Failures
 //
 // A full disk (no space, over quota, file too large) makes the journal read-only. The partial write is undone durably
 // before anything else is written, reads continue, and the journal checks for space once a second. With
-// [Options.ReserveSpace], deletes and writes of node.json still succeed and merges free their space; values are refused
-// until the reserve is restored.
+// [Options.ReserveSpace], deletes and writes of node.json still succeed and merges free their space; values are
+// refused until the reserve is restored.
 //
 // The journal is also read-only when the system remounts the disk read-only. A start on such a disk, or with
-// [Options.ReadOnly], reads what is there. Without a free file descriptor the active segment keeps growing, and merges
-// wait. A failed sync is never retried: nothing more is written or acknowledged, and [Journal.Failed] tells the process
-// to exit.
+// [Options.ReadOnly], serves the existing records. Without a free file descriptor the active segment keeps growing,
+// and merges wait. A failed sync is never retried: nothing more is written or acknowledged, and [Journal.Failed] tells
+// the process to exit.
 //
 // The lock and the active segment are checked by name before a batch, at most every 2 ms; the directory and the sealed
 // segments before a merge, and once a minute. If one was moved, removed, replaced or resized, writes stop. Reads
 // continue, because the process may hold the only remaining copy.
 //
-// On Windows an open file that cannot be replaced is first renamed to name.old. The next start recovers from a crash in
-// between.
+// On Windows an open file that cannot be replaced is first renamed to name.old. The next start recovers from a crash
+// in between.
 //
 // # Merges
 //
-// Sealed segments are merged in the background when that frees a quarter of the live data, and at least 2 MiB. For long
-// values, whose lines have little overhead, the threshold is three quarters of their size.
+// Sealed segments are merged in the background when that frees a quarter of the live data, and at least 2 MiB. For
+// long values, whose lines have little overhead, the threshold is three quarters of their size.
 //
-// A tombstone or dropped line is removed when it is old enough, [Journal.Forget] allows it, and every older segment was
-// merged after its own was sealed, so that no segment still holds a record that it hides. If only that last condition
-// prevents freeing a quarter, the oldest of those segments is merged. A damaged segment is left untouched, and so are
-// the tombstones after it.
+// A tombstone or dropped line is removed when it is old enough, [Journal.Forget] allows it, and every older segment
+// was merged after its own was sealed, so that no segment still holds a record that it hides. If only that last
+// condition prevents freeing a quarter, the oldest of those segments is merged. A damaged segment is left untouched,
+// and so are the tombstones after it.
 package store

@@ -7,22 +7,19 @@ import (
 	"dht/nodes/store/index"
 )
 
-// expirer takes out what expires when its time has come, and sleeps until then:
-// while nothing expires it does not wake. It belongs to one goroutine.
+// expirer is the goroutine that removes expired values from the index. It sleeps until the next expiry time.
 type expirer struct {
 	journal *Journal
 	sooner  chan struct{} // holds a token when there is an earlier deadline than armed
 	stop    chan struct{}
 	running sync.WaitGroup
-	armed   int64 // unix milliseconds, what it sleeps for; guarded by journal.mu
+	armed   int64 // the awaited expiry time in unix milliseconds; guarded by journal.mu
 }
 
 const (
-	// expirePause is how long the expirer rests at least: what expires in the
-	// meantime goes together.
+	// expirePause is the minimum time between runs, so that expiries are batched.
 	expirePause = 250 * time.Millisecond
-	// expireSleep is how long it sleeps at most while a deadline is ahead: the
-	// machine may sleep too, and timers with it.
+	// expireSleep caps the wait for an expiry, because timers stop while the machine sleeps.
 	expireSleep = time.Minute
 )
 
@@ -50,8 +47,8 @@ func (e *expirer) run() {
 	}
 }
 
-// arm notes the next deadline, and returns how long to sleep until then, or until
-// earliest when that is later; armed tells whether there is a deadline.
+// arm records the next expiry time and returns the wait until then, or until earliest if that is later. armed is false
+// if nothing expires.
 func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
@@ -74,7 +71,7 @@ func (e *expirer) look() {
 	}
 }
 
-// wake has the expirer look when the next deadline is.
+// wake makes the expirer recompute its deadline.
 func (e *expirer) wake() {
 	select {
 	case e.sooner <- struct{}{}:

@@ -8,20 +8,18 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// fate is what becomes of the journal after an error of the disk.
+// fate classifies a disk error by its effect on the journal.
 type fate int
 
 const (
 	fateFine fate = iota
-	fateFull      // nothing has changed, and it may be written to again: read-only until then
-	fateWait      // the process has no descriptor left, or others are waited for: it is tried again
-	fateStop      // what the disk holds is not known any more
+	fateFull      // nothing changed; read-only until there is space
+	fateWait      // out of file descriptors, or the log is busy; retry
+	fateStop      // the state on disk is unknown; stop writing
 )
 
-// fateOf sorts every error of a write, a sync, a truncation, a renaming, an
-// opening: here and nowhere else. What a failed sync says why does not matter:
-// the system may have thrown away what it could not write, and the next sync of
-// the same file would succeed.
+// fateOf classifies all I/O errors. A failed sync is always fatal: the kernel may have discarded the dirty pages, and
+// a second sync would then succeed.
 func fateOf(err error) fate {
 	switch {
 	case err == nil:
@@ -43,5 +41,5 @@ func noSpace(err error) bool {
 		!errors.Is(err, errNumbers) && !errors.Is(err, events.ErrReadOnly)
 }
 
-// errNumbers is that the last segment has the highest number there is.
+// errNumbers reports that segment numbers have overflowed.
 var errNumbers = errors.New("segment numbers are exhausted: dump the records and load them into a new data directory")

@@ -12,7 +12,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// files is the log in a folder: segments, which are merged in the background.
+// files implements [Log] with segment files in a data directory. Only the last, active segment is appended to. The
+// others are immutable until a background merge (compaction) replaces them.
 type files struct {
 	journal *Journal
 	folder  *folder
@@ -23,14 +24,14 @@ type files struct {
 	segments []*segment.Segment          // oldest first; the last one is appended to; guarded by journal.mu
 	byID     map[uint32]*segment.Segment // guarded by journal.mu
 	damage   []damage                    // as Load found it
-	hidden   position                    // what stands before it cannot be trusted
+	hidden   position                    // end of the last damage; earlier records cannot be trusted
 
 	active *segment.Segment
 	path   string    // of the active segment
-	looked time.Time // when it was last seen there
+	looked time.Time // when path was last verified
 	nextID uint32
 	limit  int64  // size at which the active segment is sealed
-	lines  []byte // room to encode a batch in
+	lines  []byte // buffer for encoding a batch
 
 	full     error     // why values are refused, see [Log.Full]
 	relieved time.Time // when merges were last started for that reason
@@ -70,7 +71,7 @@ func (f *files) errReadOnly() error {
 		events.ErrReadOnly, f.folder.dir)
 }
 
-// Load makes the folder ready to be appended to, too.
+// Load replays the segments and recovers from a crash.
 func (f *files) Load(context.Context, *Journal) error {
 	l, err := f.load()
 	if err != nil {
@@ -82,7 +83,7 @@ func (f *files) Load(context.Context, *Journal) error {
 		f.journal.setErr(err)
 		return nil
 	}
-	if len(l.damage) > 0 { // which may say what is not so of other segments
+	if len(l.damage) > 0 { // a damaged header may wrongly claim to cover other segments
 		l.merged = nil
 	}
 	if err := f.folder.tidy(l.merged); err != nil {
@@ -97,8 +98,7 @@ func (f *files) Load(context.Context, *Journal) error {
 	return f.journal.Err()
 }
 
-// mend cuts what a crash left behind the last good line, and makes sure that
-// there is a segment to append to.
+// mend truncates a torn write, and ensures that there is an active segment.
 func (f *files) mend(l *loader) error {
 	if n := len(l.segments); n > 0 {
 		f.use(l.segments[n-1])
@@ -107,7 +107,7 @@ func (f *files) mend(l *loader) error {
 		f.journal.options.Log.Warn("truncated unacknowledged writes left by a crash",
 			"segment", segment.Name(f.active.Number), "bytes", l.torn)
 	}
-	if f.active == nil || l.cut { // what is cut short must show, however much is written behind it
+	if f.active == nil || l.cut { // appending would conceal the truncation
 		return f.addSegment(l.next())
 	}
 	if err := f.active.Mend(); err != nil || !f.active.Sealed {
@@ -116,8 +116,7 @@ func (f *files) mend(l *loader) error {
 	return f.addSegment(l.next())
 }
 
-// Begin makes sure that there is a segment with room for a batch, and that a restart
-// finds it.
+// Begin verifies the active segment, and rotates it if it is full.
 func (f *files) Begin(context.Context) error {
 	if f.journal.Err() == nil {
 		f.look()
@@ -128,7 +127,7 @@ func (f *files) Begin(context.Context) error {
 	return f.sealAndAdd()
 }
 
-// maxSpareLines is how much room for lines is kept from batch to batch.
+// maxSpareLines limits the size of the encoding buffer that is kept between batches.
 const maxSpareLines = 4 << 20
 
 // Append writes a line for each entry, and syncs them.
@@ -166,7 +165,7 @@ func (f *files) encode(batch []Entry) {
 	}
 }
 
-// Rest leaves the active segment as a clean file of lines, for those who read it with cat and jq.
+// Rest trims the active segment's padding, for tools such as cat and jq.
 func (f *files) Rest() error {
 	if f.active.Space == f.active.End {
 		return nil
@@ -174,7 +173,7 @@ func (f *files) Rest() error {
 	return f.active.Trim()
 }
 
-// Current is nil: the folder is locked.
+// Current returns nil, because the lock excludes other writers.
 func (f *files) Current() error { return nil }
 
 func (f *files) Read(key []byte, at segment.Place) (events.Record, error) {
@@ -191,7 +190,7 @@ func (f *files) Read(key []byte, at segment.Place) (events.Record, error) {
 	return r, err
 }
 
-// Ready looks whether the folder still is the one that was opened.
+// Ready checks that the directory and the active segment have not been moved or replaced.
 func (f *files) Ready() error {
 	if err := f.folder.ours(); err != nil {
 		f.journal.stop(err)
@@ -203,8 +202,8 @@ func (f *files) Ready() error {
 	return nil
 }
 
-// activeMoved says it when the active segment is not in its place. That is for Begin
-// to stop for, which also looks at the size and notes the journal's end.
+// activeMoved returns an error if the active segment has moved. It leaves stopping the journal to Begin, which also
+// checks the size and records the journal's end.
 func (f *files) activeMoved() error {
 	j := f.journal
 	j.mu.RLock()
@@ -239,8 +238,8 @@ func (f *files) Close() (err error) {
 	return errors.Join(err, f.reserve.close(), f.folder.release())
 }
 
-// remember notes how far the segments reach now. When there is no room for the
-// note an older one stays, which is as true.
+// remember records the end of the log in the metadata. On a full disk the old mark stays, which is still a valid lower
+// bound.
 func (f *files) remember() {
 	j, end := f.journal, mark{f.active.Number, f.active.End}
 	if j.owner.Load().End == end {
@@ -256,16 +255,15 @@ func (f *files) remember() {
 	}
 }
 
-// lookEvery is how long the journal writes on before it looks again: what is
-// acknowledged in that time after a removal is as lost as what was a moment before it.
-// To look before each sync made a put by one writer cost half as much again.
+// lookEvery is the minimum time between checks for removed files. Writes acknowledged this soon after a removal are
+// lost, like those just before it. Checking before every sync would slow a single writer by 50%.
 const lookEvery = 2 * time.Millisecond
 
-// look stops the journal when the lock and the active segment are not in the place
-// of the folder any more. The folder itself needs no look, for it has both.
+// look stops the journal if the lock file or the active segment was moved or changed. This also detects a moved
+// directory.
 func (f *files) look() {
 	j := f.journal
-	now := time.Now() // not the journal's clock: that may stand still
+	now := time.Now() // the journal's clock may be frozen
 	if now.Sub(f.looked) < lookEvery && !j.options.lookAlways {
 		return
 	}
@@ -275,12 +273,12 @@ func (f *files) look() {
 		return
 	}
 	if err := holds(f.active, f.path); err != nil && j.stop(err) {
-		f.remember() // the next start misses what is gone, even after kill -9
+		f.remember() // so that the next start detects the loss, even after kill -9
 	}
 }
 
-// sealAndAdd makes sure of the next segment's file before it seals the active one:
-// as long as there is no descriptor for it, this one grows on.
+// sealAndAdd seals the active segment and starts the next. It creates the new file first, so that the active segment
+// can keep growing if no file descriptor is available.
 func (f *files) sealAndAdd() error {
 	number := f.active.Through + 1
 	if number == 0 {
@@ -327,7 +325,7 @@ func (f *files) addSegment(number uint32) error {
 	return f.begin(number, file)
 }
 
-// begin makes file, which does not have its name yet, the segment that is appended to.
+// begin gives file its final name and makes it the active segment.
 func (f *files) begin(number uint32, file File) error {
 	err := f.folder.fs.Rename(f.folder.path(nextName(number)), f.folder.path(segment.Name(number)))
 	if err == nil {
@@ -347,7 +345,7 @@ func (f *files) begin(number uint32, file File) error {
 	return nil
 }
 
-// use makes s the segment that is appended to.
+// use makes s the active segment.
 func (f *files) use(s *segment.Segment) {
 	f.path = f.folder.path(segment.Name(s.Number))
 	f.active, f.limit = s, rotateAt(f.journal.index.Usage().Live, f.journal.options.Sealed)

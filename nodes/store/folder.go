@@ -22,25 +22,24 @@ const (
 	tempTail  = ".new"
 )
 
-// mark is a place in the journal up to which all was durable once. What is missing
-// before it was not cut off by a crash.
+// mark is a position up to which the log was durable. Data missing before it is corruption, not a torn write.
 type mark struct {
 	Segment uint32 `json:"segment"`
 	Bytes   int64  `json:"bytes"` // of lines in that segment, if it was not merged since
 }
 
-// folder is a locked data folder.
+// folder is a locked data directory.
 type folder struct {
 	fs       FS
 	dir      string
 	lock     Handle
-	readOnly bool // nothing is written there
+	readOnly bool
 
 	lockPath string
-	opened   Dir // kept open: a sync needs no descriptor, and is of the folder that was locked
+	opened   Dir // kept open, so that sync needs no new descriptor and reaches the locked directory
 }
 
-// lockFolder takes the folder's lock, to write there or only to read.
+// lockFolder locks dir: shared if readOnly is set, and otherwise exclusively.
 func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
 	take := fs.Lock
 	if readOnly {
@@ -58,7 +57,7 @@ func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
 		opened: opened}, nil
 }
 
-// open opens a file of the folder, to write to it as well where that can be.
+// open opens a file in the directory, for writing unless that is read-only.
 func (f *folder) open(name string) (File, error) {
 	if f.readOnly {
 		return f.fs.OpenToRead(f.path(name))
@@ -68,11 +67,10 @@ func (f *folder) open(name string) (File, error) {
 
 func (f *folder) release() error { return errors.Join(f.opened.Close(), f.lock.Close()) }
 
-// sync makes names in the folder durable.
+// sync makes the directory entries durable.
 func (f *folder) sync() error { return segment.Durable(f.opened.Sync()) }
 
-// ours says what shows that the folder is not the one that was locked any more:
-// another process may be using the one that has its name now.
+// ours returns an error if the path no longer names the locked directory. Another process may be using it then.
 func (f *folder) ours() error {
 	if _, same := f.opened.Named(f.dir); !same {
 		return fmt.Errorf("data directory %s was moved or removed while the node ran; restart the node", f.dir)
@@ -83,8 +81,7 @@ func (f *folder) ours() error {
 	return nil
 }
 
-// locked is ours in the common case, for half of what it costs: where the lock is,
-// the folder is.
+// locked is a cheaper form of [folder.ours]: if the lock file is in place, so is the directory.
 func (f *folder) locked() error {
 	if _, same := f.lock.Named(f.lockPath); same {
 		return nil
@@ -92,8 +89,7 @@ func (f *folder) locked() error {
 	return f.ours()
 }
 
-// holds says what shows that another program had its hands on a segment. What is
-// in the file is not looked at: lines have their checksums.
+// holds returns an error if another program has moved or resized a segment. Checksums protect the contents.
 func (f *folder) holds(s *segment.Segment) error { return holds(s, f.path(segment.Name(s.Number))) }
 
 func holds(s *segment.Segment, name string) error {
@@ -129,7 +125,7 @@ func (f *folder) readOwner() (w Ownership, err error) {
 	return w, nil
 }
 
-// mustBeNew refuses a folder that has records but does not say whose.
+// mustBeNew rejects a directory that has segments but no metadata.
 func (f *folder) mustBeNew() error {
 	segments, err := f.segments()
 	switch {
@@ -141,17 +137,16 @@ func (f *folder) mustBeNew() error {
 	return f.syncAbove()
 }
 
-// syncAbove makes the names that lead to a new folder durable. Any of the folders above may be new, too, and be
-// left by a start that was killed: who made them is not known.
+// syncAbove syncs all ancestors of a new directory. An interrupted earlier start may have created any of them.
 func (f *folder) syncAbove() error {
 	for dir, above := f.dir, ""; ; dir = above {
 		if above = filepath.Dir(dir); above == dir {
 			return nil
 		}
 		switch err := f.syncOther(above); {
-		case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // nobody has made anything there
+		case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // we cannot have created anything there
 			return nil
-		case errors.Is(err, syscall.EINVAL), errors.Is(err, errors.ErrUnsupported): // it has no names to lose
+		case errors.Is(err, syscall.EINVAL), errors.Is(err, errors.ErrUnsupported): // no directory sync is needed
 		case err != nil:
 			return fmt.Errorf("sync the parents of data directory %s: %w", f.dir, err)
 		}
@@ -177,7 +172,7 @@ func (f *folder) writeOwner(w Ownership) error {
 	return nil
 }
 
-// segments lists the numbers of the segments in the folder, in order.
+// segments returns the sorted segment numbers.
 func (f *folder) segments() (numbers []uint32, err error) {
 	names, err := f.fs.Names(f.dir)
 	if err != nil {
@@ -211,10 +206,9 @@ func (f *folder) tidy(merged []uint32) error {
 	return nil
 }
 
-// nextName is what a segment is called until the one before it is sealed.
+// nextName returns a segment's temporary name, used until its predecessor is sealed.
 func nextName(n uint32) string { return fmt.Sprintf("%08d%s", n, tempTail) }
 
-// readFile reads a whole file.
 func (f *folder) readFile(name string) ([]byte, error) {
 	file, err := f.open(name)
 	if err != nil {

@@ -9,26 +9,24 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// FS is what the store asks of a file system. [OS] is the real one; package
-// storetest has one that fails on command and forgets what was not synced. Files
-// are opened without following links.
+// FS is the file system interface of the store. [OS] is the real one; package storetest has one that fails on command
+// and forgets what was not synced. Files are opened without following links.
 type FS interface {
-	// MkdirAll makes a folder that only its owner may enter, and its parents. Each is durable once the one
-	// above it was synced.
+	// MkdirAll creates a private directory and its parents. Each is durable once its parent is synced.
 	MkdirAll(dir string) error
-	// OpenDir opens a folder.
+	// OpenDir opens a directory.
 	OpenDir(dir string) (Dir, error)
 	// Lock takes the lock file name; [events.ErrLocked] when it is taken.
 	Lock(name string) (Handle, error)
-	// Share keeps others from taking a lock, where there is one. It writes nothing.
+	// Share takes a shared lock if the lock file exists. It writes nothing.
 	Share(name string) (Handle, error)
-	// Create makes a new file; what had the name before loses it.
+	// Create creates a file, replacing any of that name.
 	Create(name string) (File, error)
 	// Open opens a file for reading and writing; [os.ErrNotExist] when missing.
 	Open(name string) (File, error)
-	// OpenToRead opens a file that may be on a disk to which nobody can write.
+	// OpenToRead opens a file read-only.
 	OpenToRead(name string) (File, error)
-	// Names lists the files of a folder in order.
+	// Names lists the files of a directory in order.
 	Names(dir string) ([]string, error)
 	Rename(from, to string) error
 	Remove(name string) error
@@ -40,10 +38,10 @@ type (
 	File   = segment.File
 )
 
-// Dir is an open folder.
+// Dir is an open directory.
 type Dir interface {
 	Handle
-	// Sync makes the names in it durable: of files created, renamed and removed there, and of folders.
+	// Sync makes changes to the directory's entries durable.
 	Sync() error
 }
 
@@ -86,9 +84,9 @@ func openFile(name string, flag int) (File, error) {
 	return osFile{f, id}, nil
 }
 
-// sayLink says it in plain words when name is a link.
+// sayLink replaces the error for a symbolic link with a clearer one.
 func sayLink(name string, err error) error {
-	if errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.EMLINK) { // FreeBSD says the latter, see open(2) there
+	if errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.EMLINK) { // FreeBSD returns EMLINK; see open(2)
 		return fmt.Errorf("%s is a link, and links are not followed in a data directory: put the file itself there", name)
 	}
 	return err
@@ -118,7 +116,7 @@ func (osFS) Names(dir string) ([]string, error) {
 	return names, nil
 }
 
-// identity is which file something is, by any name.
+// identity identifies a file independently of its name.
 type identity struct{ info os.FileInfo }
 
 func identify(f interface{ Stat() (os.FileInfo, error) }) (identity, error) {
@@ -149,7 +147,7 @@ func (f osFile) Size() (int64, error) {
 
 func (f osFile) Sync() error { return syncData(f.File) }
 
-// WriteAt leaves the name out of its errors: it is the one that the file had first.
+// WriteAt omits the file's name from errors, because it may have been renamed.
 func (f osFile) WriteAt(b []byte, off int64) (int, error) {
 	n, err := f.File.WriteAt(b, off)
 	var named *os.PathError
@@ -164,7 +162,7 @@ type osDir struct {
 	identity
 }
 
-// Named follows links: the folder itself may be behind one.
+// Named follows links, because the data directory itself may be one.
 func (d osDir) Named(name string) (size int64, same bool) {
 	info, err := os.Stat(name)
 	return 0, err == nil && os.SameFile(info, d.info)

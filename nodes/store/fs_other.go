@@ -20,7 +20,7 @@ func rename(from, to string) error { return os.Rename(from, to) }
 // finishRenames is for Windows, where a crash may end a renaming half way.
 func finishRenames(string) error { return nil }
 
-// writeProtected reports whether the whole disk cannot be written to: the system makes it so after a fault.
+// writeProtected reports whether err means a read-only file system, as after a remount on a disk fault.
 func writeProtected(err error) bool { return errors.Is(err, syscall.EROFS) }
 
 // systemFate is for Windows, whose errors have other numbers.

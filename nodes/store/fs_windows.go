@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// noFollow is nothing: to make a link takes rights that only an administrator has.
+// noFollow is not needed on Windows, where only administrators can create links.
 const noFollow = 0
 
 // openShared opens a file that may be renamed, replaced and removed while it is open. With [os.OpenFile]
@@ -25,8 +25,8 @@ func openShared(name string, flag int) (*os.File, error) {
 	return root.OpenFile(filepath.Base(name), flag, fileMode)
 }
 
-// rename waits for programs that look into every new file, such as scanners for viruses, and keep its
-// name for a moment. It is durable once to was flushed.
+// rename renames a file and flushes it to make that durable. It retries while another program, such as a virus
+// scanner, holds the file.
 func rename(from, to string) error {
 	root, err := os.OpenRoot(filepath.Dir(to))
 	if err != nil {
@@ -50,7 +50,7 @@ func rename(from, to string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// maxWait is the longest of the pauses, of which each is as long as all before it.
+// maxWait limits the exponential backoff of rename.
 const maxWait = 500 * time.Millisecond
 
 func keptBusy(err error) bool {
@@ -60,8 +60,8 @@ func keptBusy(err error) bool {
 // asideTail ends the name of a file that was open when another one took its place.
 const asideTail = ".old"
 
-// replace gives a file the name of another one, which may be open. NTFS can do that at once; elsewhere the
-// other one has to go aside first: see finishRenames.
+// replace renames from to to, which may be open. NTFS does that atomically. Other file systems require moving the
+// target aside first; see finishRenames.
 func replace(root *os.Root, from, to string) error {
 	err := root.Rename(from, to)
 	if !keptBusy(err) {
@@ -73,10 +73,10 @@ func replace(root *os.Root, from, to string) error {
 	if err := root.Rename(from, to); err != nil {
 		return errors.Join(err, root.Rename(to+asideTail, to))
 	}
-	return os.Remove(filepath.Join(root.Name(), to+asideTail)) // which ends with the last one who has it open
+	return os.Remove(filepath.Join(root.Name(), to+asideTail)) // takes effect on the last close
 }
 
-// finishRenames puts back what a crash left aside, or removes it where its place was taken.
+// finishRenames recovers from a crash in replace: it restores each old file, or removes it if its successor exists.
 func finishRenames(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
@@ -98,7 +98,7 @@ func writeProtected(err error) bool {
 	return errors.Is(err, windows.ERROR_WRITE_PROTECT) || errors.Is(err, syscall.EROFS)
 }
 
-// systemFate is what becomes of the journal after an error that only Windows has.
+// systemFate classifies Windows-specific errors.
 func systemFate(err error) fate {
 	switch {
 	case errors.Is(err, windows.ERROR_DISK_FULL), errors.Is(err, windows.ERROR_HANDLE_DISK_FULL),

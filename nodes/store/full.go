@@ -9,8 +9,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file decides who may use the space of a full disk. Values are written only while the reserve is complete.
-// Tombstones may use the reserve, except for what a merge needs. Merges and notes may use all of it.
+// This file decides which writes may use the space of a full disk. Values are written only while the reserve is
+// complete. Tombstones may use the reserve, except for what a merge needs. Merges and notes may use all of it.
 
 // errDiskFull is why values are refused after another write had to use the reserve.
 var errDiskFull = errors.New("the disk is full; deletes still work, and free space")
@@ -157,7 +157,7 @@ func (f *files) Probe(context.Context) error { return f.writeValues(0, f.active.
 
 func (f *files) Full() error { return f.full }
 
-// urge asks the merger to free space on a full disk.
+// urge wakes the merger to free space on a full disk.
 func (m *merger) urge() {
 	select {
 	case m.urgent <- struct{}{}:
@@ -165,7 +165,7 @@ func (m *merger) urge() {
 	}
 }
 
-// reclaimAll merges what gains most, and goes on while that is cheap or the reserve is incomplete.
+// reclaimAll runs the most profitable merge, and continues while merges are cheap or the reserve is incomplete.
 func (m *merger) reclaimAll() {
 	for f := m.files; m.reclaim(); {
 		if f.reserve.fill(reserveFor(f.largest.Load())) == nil && !m.hasCheapMerge() {

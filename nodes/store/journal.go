@@ -15,16 +15,24 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Journal is a store over a log. All methods are safe for concurrent use.
+// Journal is a log-structured store: an append-only [Log], and an in-memory index of each key's current record. It is
+// safe for concurrent use.
+//
+// Invariants:
+//   - One goroutine evaluates and appends all changes, in queue order.
+//   - A record is durable before it is visible to readers or acknowledged.
+//   - Readers see all writes of a transaction or none.
+//   - A key whose current record may be damaged reads as [events.ErrCorrupt], never as absent or as an older value.
+//   - After a failed sync, nothing more is written.
 type Journal struct {
 	options Options
-	name    string // of the log, for people
+	name    string // of the log, for messages
 	log     Log
-	owner   atomic.Pointer[Ownership] // what the log says of itself: one goroutine at a time changes it
+	owner   atomic.Pointer[Ownership] // metadata; changed by one goroutine at a time
 	queue   *queue
 	writer  sync.WaitGroup
-	ctx     context.Context // of all that the log does for the writer
-	giveUp  func()          // ends it
+	ctx     context.Context // for the writer's calls to the log
+	giveUp  func()          // cancels ctx
 	close   func() error
 	failed  chan struct{}
 	end     func() // closes failed, once
@@ -32,15 +40,13 @@ type Journal struct {
 	committer committer
 	expirer   *expirer
 	forgotten atomic.Pointer[events.Version] // see Forget
-	past      *events.Past                   // of newest
+	past      *events.Past                   // history of newest
 
-	// telling is held from when a batch is shown until those who wrote it are told,
-	// and from when expired records are taken out until that is told: of each key
-	// everything is told in the order in which it happened. It is locked before mu.
+	// telling is held from an index update (a commit or an expiry) until its notifications are delivered, so that
+	// those of each key are in order. Lock it before mu.
 	telling sync.Mutex
 
-	// sorting is held while new keys are on their way into the order: a listing waits for
-	// them. It is locked before mu.
+	// sorting is held while new keys are sorted into the index, so that listings wait for them. Lock it before mu.
 	sorting sync.Mutex
 
 	mu     sync.RWMutex // guards what follows
@@ -48,24 +54,24 @@ type Journal struct {
 	newest events.Version
 	doubt  *doubt // nil: no damage was found
 	err    error  // why the journal stopped writing
-	full   error  // why it writes nothing until there is room
+	full   error  // why writes are suspended until there is space
 	closed bool
 }
 
-// doubt is what damage leaves uncertain.
+// doubt describes the effect of the damage that Open found.
 type doubt struct {
 	why     error
-	certain func(segment.Place) bool // what stands there hides nothing newer; called with mu held
-	floor   events.Version           // what the damage hides is not newer
-	places  []string                 // for people
+	certain func(segment.Place) bool // reports whether a record can be trusted; called with mu held
+	floor   events.Version           // upper bound on the lost versions
+	places  []string                 // for messages
 }
 
-// Name is where the journal is, for people: the path of a folder, or "stream" and its name.
+// Name describes the journal's location: a directory path, or "stream" and a name.
 func (j *Journal) Name() string { return j.name }
 
-// Damage says where Open found the log damaged.
+// Damage returns the damaged locations that Open found.
 func (j *Journal) Damage() []string {
-	if j.doubt == nil { // it does not change any more
+	if j.doubt == nil { // immutable after Open
 		return nil
 	}
 	return slices.Clone(j.doubt.places)
@@ -82,13 +88,13 @@ func (j *Journal) Stats() events.StoreStats {
 // expireStep bounds how long readers wait for expired records to go.
 const expireStep = 1000
 
-// expire takes out of the index what has expired until now.
+// expire removes expired values from the index.
 func (j *Journal) expire() {
 	date := j.options.Date()
 	if !j.due(date) {
 		return
 	}
-	j.AdvanceExpiryWatermark(date, func(error) {}) // nobody may have asked for any of them
+	j.AdvanceExpiryWatermark(date, func(error) {}) // a read may not have done so yet
 	for j.due(date) {
 		j.tellExpired(date)
 	}
@@ -117,48 +123,42 @@ func (j *Journal) due(now time.Time) bool {
 	return !j.closed && j.index.Due(now)
 }
 
-// Newest is the newest version ever recorded: a clock that moves past it never
-// stamps what was stamped before the start. When damage may hide a newer one it
-// is later than that.
+// Newest returns the highest version ever recorded, or an upper bound if the log is damaged. A clock that advances
+// past it never reissues a version from before the restart.
 func (j *Journal) Newest() events.Version {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	return j.newest
 }
 
-// Apply queues changes: they are decided one after another, in the order of the
-// calls. done is called once: with nil when everything written, and everything
-// that was seen by a change that wrote nothing, is durable; else with the error
-// because of which nothing of changes may be counted as written:
-// [events.ErrReadOnly] when the disk is full, [events.ErrStopped] when it
-// failed or the journal is closed, [events.ErrBadRequest] when a key is too
-// short or too long. It is called from the store's goroutine, once
-// the journal is closed from the caller's, and must neither block nor call the
-// journal.
+// Apply queues changes, which are evaluated sequentially in call order.
+//
+// done is called once. It receives nil when all that the changes wrote or read is durable. After an error, none of
+// them may be considered written: [events.ErrReadOnly] means that the disk is full, [events.ErrStopped] that it failed
+// or the journal is closed, and [events.ErrBadRequest] that a key has an invalid length.
+//
+// done runs on the writer goroutine, or on the caller's after Close. It must not block or call the journal.
 func (j *Journal) Apply(changes []events.Change, done func(error)) {
 	if !j.queue.push(newRequest(changes, done)) {
 		done(events.ErrStopped)
 	}
 }
 
-// Failed is closed when a write failed for another reason than a full disk, or a
-// sync for any reason. Nothing is written any more then, and the process should
-// stop: what the disk holds is known again only after a restart.
+// Failed returns a channel that is closed when a sync fails, or a write fails other than for lack of space. Writes
+// stop, and the process should exit, because only a restart can determine the state on disk.
 //
-// It is not closed when the folder was moved or removed, or another program
-// changed it. Nothing is written any more then either, but the process should go
-// on: perhaps it has the only copy that is left, and reads still give it.
+// If another program moves, removes or changes the directory, writes stop too, but the channel stays open: the process
+// may hold the last copy, and should keep serving reads.
 func (j *Journal) Failed() <-chan struct{} { return j.failed }
 
-// Err is why the journal stopped writing for good, nil when it has not.
+// Err returns the error that permanently stopped writes, or nil.
 func (j *Journal) Err() error {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	return j.err
 }
 
-// Ready says why nothing can be written now, nil when it can: it looks whether the
-// log still is the one that was opened.
+// Ready returns nil if the journal accepts writes. It also checks that the log has not been replaced.
 func (j *Journal) Ready() error {
 	if err := cmp.Or(j.stopped(), j.log.Ready()); err != nil {
 		return err
@@ -171,7 +171,7 @@ func (j *Journal) Ready() error {
 	return nil
 }
 
-// stopped is what writers are answered once the journal writes no more.
+// stopped returns the error for writers if writes have stopped, or nil.
 func (j *Journal) stopped() error {
 	err := j.Err()
 	if err == nil || errors.Is(err, events.ErrReadOnly) {
@@ -180,12 +180,11 @@ func (j *Journal) stopped() error {
 	return fmt.Errorf("%w: %w", events.ErrStopped, err)
 }
 
-// Close finishes what is queued, and lets go of the log. It
-// returns why the journal failed, if it did, and what went wrong with closing,
-// the same each time it is called. Reads are [events.ErrStopped] from then on.
+// Close completes queued changes and releases the log. Every call returns the same result, which includes any earlier
+// failure of the journal. Later reads return [events.ErrStopped].
 func (j *Journal) Close() error { return j.close() }
 
-// stop stops all writing, and says so the first time.
+// stop stops all writing, and reports that the first time.
 func (j *Journal) stop(err error) (first bool) {
 	if !j.setErr(err) {
 		return false
@@ -205,9 +204,8 @@ func (j *Journal) setErr(err error) (first bool) {
 	return true
 }
 
-// fail stops all writing, and asks for the end of the process, unless writing was stopped before.
-//
-// It does not end on a disk that can be read still, and nothing else.
+// fail stops writes and closes [Journal.Failed], unless writes had already stopped. If the disk has merely become
+// read-only, the channel stays open.
 func (j *Journal) fail(err error) {
 	if writeProtected(err) {
 		j.stop(fmt.Errorf("%w: %w", events.ErrReadOnly, err))
@@ -218,13 +216,13 @@ func (j *Journal) fail(err error) {
 	}
 }
 
-// Fail stops all writing, and asks for the end of the process in any case: another one has taken its place.
+// Fail stops writes and always closes [Journal.Failed]. Call it when another process has taken over the log.
 func (j *Journal) Fail(err error) {
 	j.stop(err)
 	j.end()
 }
 
-// closeWithin is how long a journal that closes waits for a log that others keep.
+// closeWithin is how long Close waits for a remote log.
 const closeWithin = 5 * time.Second
 
 func (j *Journal) finish() error {
@@ -245,7 +243,7 @@ func (j *Journal) finish() error {
 	return nil
 }
 
-// Abandon lets go of a journal that was not opened.
+// Abandon releases a journal that was not opened.
 func (j *Journal) Abandon() error { return j.forgetAll() }
 
 func (j *Journal) release() error {
@@ -260,7 +258,7 @@ func (j *Journal) forgetAll() error {
 	return j.index.Close()
 }
 
-// Horizon is the version up to which tombstones may go.
+// Horizon returns the version up to which tombstones may be removed.
 func (j *Journal) Horizon() events.Version {
 	oldest := j.past.At(j.options.Now().Add(-j.options.KeepDeleted))
 	if allowed := j.forgotten.Load(); allowed.Compare(oldest) < 0 {
@@ -269,24 +267,22 @@ func (j *Journal) Horizon() events.Version {
 	return oldest
 }
 
-// Forget says that tombstones up to v may go: no other node holds an older
-// record of their keys any more that could come here later. Without it
-// they are kept for good. They also stay for Options.KeepDeleted, which a record
-// that was delayed on its way must not outlive, and as long as an older record
-// may be in a segment that was not merged since.
+// Forget allows the removal of tombstones up to v, which are otherwise kept forever. The caller guarantees that no
+// other node holds an older record of their keys. Tombstones still remain for [Options.KeepDeleted], to outlive
+// records in transit, and while an unmerged segment may hold an older record.
 func (j *Journal) Forget(v events.Version) {
 	j.forgotten.Store(&v)
 	j.log.Tidy()
 }
 
-// Observe notes a version that was recorded once: for [Log.Load], where the record is gone.
+// Observe raises [Journal.Newest] to v. [Log.Load] calls it for versions whose records are gone.
 func (j *Journal) Observe(v events.Version) {
 	if v.Compare(j.newest) > 0 {
 		j.newest = v
 	}
 }
 
-// StandsAt reports whether what stands of key is at a place of the log.
+// StandsAt reports whether the current record of key is at the given place.
 func (j *Journal) StandsAt(key []byte, at segment.Place) bool {
 	hash := j.index.Hash(key)
 	j.mu.RLock()
@@ -295,21 +291,21 @@ func (j *Journal) StandsAt(key []byte, at segment.Place) bool {
 	return r != 0 && j.index.PlaceOf(r) == at
 }
 
-// Stands reports whether anything in a file of the log stands.
+// Stands reports whether a file of the log holds any current record.
 func (j *Journal) Stands(file uint32) bool {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	return j.index.UsageOf(file) != index.Usage{}
 }
 
-// Usage is what the log is good for, over all.
+// Usage returns how much of the log is occupied by current records.
 func (j *Journal) Usage() index.Usage {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	return j.index.Usage()
 }
 
-// Purged says that the log's files from one up to another are gone.
+// Purged records that the log's files in [from, to) were removed.
 func (j *Journal) Purged(from, to uint32) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -7,10 +7,9 @@ import (
 	"dht/nodes/store/index"
 )
 
-// List returns the live keys that begin with prefix, in byte order, behind
-// after, at most limit of them; more says whether the listing was cut. When
-// damage hides keys it returns those that are certain, and
-// [events.ErrCorrupt]. The keys returned must not be modified.
+// List returns up to limit live keys that have prefix and are greater than after, in byte order. more reports whether
+// others follow. If the log is damaged, it returns the unaffected keys and [events.ErrCorrupt]. The keys must not be
+// modified.
 func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error) {
 	j.expire()
 	more, err = j.walk(after, func(after []byte) (p index.Page) {
@@ -49,16 +48,11 @@ func (j *Journal) isRare(page *index.HashPage) bool {
 	return !j.closed && page.IsRare(j.index)
 }
 
-// Scan returns everything that is recorded, in byte order of the keys, behind after,
-// at most limit of it; more says whether there is more, behind the last key
-// returned. Tombstones are there, and what has expired, and nothing has its value.
-// It is no snapshot: what is written between two calls may show in the second one.
-// When damage hides keys it returns those that are certain, and
-// [events.ErrCorrupt]. No lock is held once it has returned, nor for long before.
+// Scan is like [Journal.List], but returns all records, including tombstones and expired ones, without their values.
+// It is not a snapshot: a write between two calls may appear in the second. Locks are held only briefly.
 //
-// A million keys take about a quarter of a second of one processor, and half a second more
-// to sort them in when they are new: see BenchmarkScan. Who wants only what is newer than a
-// version leaves out the rest, for there is no order by version.
+// A million keys take about 0.25 s of CPU, plus 0.5 s for sorting if they are new; see BenchmarkScan. There is no
+// index by version, so callers must filter.
 func (j *Journal) Scan(after []byte, limit int) (records []events.Record, more bool, err error) {
 	more, err = j.walk(after, func(after []byte) (p index.Page) {
 		records, p = j.index.Scan(records, after, limit, j.certain)
@@ -67,7 +61,7 @@ func (j *Journal) Scan(after []byte, limit int) (records []events.Record, more b
 	return records, more, err
 }
 
-// walk calls page until it is through. Writes wait for one page at a time.
+// walk calls page until the listing is complete. Writes wait for one page at a time.
 func (j *Journal) walk(after []byte, page func(after []byte) index.Page) (more bool, err error) {
 	j.sort()
 	for {
@@ -115,8 +109,7 @@ func (j *Journal) unsorted() int {
 	return j.index.Unsorted()
 }
 
-// sortAtRest sorts new keys in as long as nobody writes. Those who have written many do not
-// need at once what that took.
+// sortAtRest sorts new keys while the queue is idle. After many keys it returns free memory to the OS.
 func (j *Journal) sortAtRest() {
 	sorted := 0
 	for j.queue.idle() && j.sortSome() {
@@ -133,7 +126,7 @@ func (j *Journal) sortSome() bool {
 	return j.unsorted() > 0
 }
 
-// locked lets change have the index for itself, unless the journal is closed.
+// locked calls change with the index locked, unless the journal is closed.
 func (j *Journal) locked(change func(*index.Index)) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

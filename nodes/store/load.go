@@ -9,21 +9,21 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// loader reads the segments of a folder into a journal.
+// loader reads the segments of a data directory into a journal.
 type loader struct {
 	folder  *folder
 	journal *Journal
 
 	segments []*segment.Segment
 	damage   []damage
-	torn     int64 // bytes that a crash left of unanswered writes
-	cut      bool  // the last segment lacks something, or is another one: nothing may be appended
-	end      mark  // up to which nothing was cut off by a crash
+	torn     int64 // bytes that a crash left of unacknowledged writes
+	cut      bool  // the last segment is truncated, missing or misnamed, and must not be appended to
+	end      mark  // the log is known to have been durable up to here
 	nextID   uint32
-	merged   []uint32 // segments that an earlier one stands for: left by a crash
+	merged   []uint32 // inputs of a completed merge that a crash left behind
 }
 
-// load reads what is in the folder, and changes nothing there.
+// load replays the directory without changing it.
 func (f *files) load() (*loader, error) {
 	j := f.journal
 	l := &loader{folder: f.folder, journal: j, end: j.owner.Load().End}
@@ -40,7 +40,7 @@ func (f *files) load() (*loader, error) {
 	return l, nil
 }
 
-// hide works out what the damage leaves to be trusted.
+// hide marks all records before the last damage as untrusted.
 func (f *files) hide() {
 	if len(f.damage) == 0 {
 		return
@@ -58,7 +58,7 @@ func (f *files) hide() {
 	j.doubt.floor = j.newest
 }
 
-// certain reports whether no damage stands behind a line. The journal's mu must be held.
+// certain reports whether no damage follows a line. The journal's mu must be held.
 func (f *files) certain(at segment.Place) bool {
 	return !position{f.byID[at.File].Number, int64(at.Off)}.before(f.hidden)
 }
@@ -83,7 +83,7 @@ func (l *loader) load() error {
 	return nil
 }
 
-// next is the number of a segment behind all.
+// next returns the next unused segment number.
 func (l *loader) next() uint32 {
 	n := l.end.Segment
 	if last := len(l.segments) - 1; last >= 0 {
@@ -92,7 +92,7 @@ func (l *loader) next() uint32 {
 	return n + 1
 }
 
-// checkEnd notes it when segments are missing behind the last one.
+// checkEnd records damage if the last segments are missing.
 func (l *loader) checkEnd() {
 	before := uint32(0)
 	if last := len(l.segments) - 1; last >= 0 {
@@ -112,7 +112,7 @@ func (l *loader) missing(at, first, last uint32) {
 	l.damage = append(l.damage, damage{segment: at, line: 1, why: why})
 }
 
-// checkGap notes it when segments before n are missing.
+// checkGap records damage if segments before n are missing.
 func (l *loader) checkGap(n uint32) {
 	want := uint32(1)
 	if len(l.segments) > 0 {
@@ -151,22 +151,22 @@ func (l *loader) loadSegment(n uint32, last bool) error {
 	return nil
 }
 
-// segmentReader judges the lines of one segment, one after another.
+// segmentReader validates and replays the lines of one segment.
 type segmentReader struct {
 	loader  *loader
 	segment *segment.Segment
 	last    bool // the segment that was appended to
 	size    int64
-	durable int64 // what stands before this offset was not cut off by a crash
-	shift   int64 // how many bytes more there were before the line, by what lines say
+	durable int64 // damage before this offset cannot be a torn write
+	shift   int64 // recorded offset minus actual offset
 	headed  bool  // its first line could be read
-	foreign bool  // it is another segment
+	foreign bool  // the contents do not match the file name
 	number  int   // of the line
 	parsed  segment.Line
 	open    *atomicBatch // nil outside of one
 }
 
-// checkEnd notes it when the segment does not end where it must.
+// checkEnd records damage if the segment is truncated.
 func (r *segmentReader) checkEnd() {
 	s := r.segment
 	switch {
@@ -212,8 +212,7 @@ func (r *segmentReader) tail(off int64, raw []byte) error {
 	return nil
 }
 
-// bad notes damage, unless the line is what a crash left of a write that was
-// never answered: then the segment ends before it.
+// bad handles an invalid line. A torn, unacknowledged write ends the segment. Anything else is damage.
 func (r *segmentReader) bad(off int64, raw []byte, why error) error {
 	if r.last && off >= r.durable && segment.Holed(raw, off) {
 		marked, err := segment.MarkedAfter(r.segment.File, off, r.size)
@@ -258,7 +257,7 @@ func (r *segmentReader) good(off int64, size int) error {
 	return nil
 }
 
-// belongs reports whether the line is of the segment that the file's name says.
+// belongs reports whether the line matches the segment number in the file name.
 func (r *segmentReader) belongs() bool {
 	switch s, h := r.segment, r.parsed.Header; r.parsed.Kind {
 	case segment.KindHeader:
@@ -269,7 +268,7 @@ func (r *segmentReader) belongs() bool {
 	return true
 }
 
-// another trusts nothing of a segment that stands under another one's name.
+// another marks a misnamed segment as entirely damaged.
 func (r *segmentReader) another() error {
 	why := fmt.Errorf("the file holds another segment, not %s", segment.Name(r.segment.Number))
 	r.damaged(0, r.size, why)
@@ -277,7 +276,7 @@ func (r *segmentReader) another() error {
 	return segment.ErrStop
 }
 
-// stands compares where the line stands with what it says about that.
+// stands compares a line's actual offset with the one that it records.
 func (r *segmentReader) stands(off int64) {
 	says := r.parsed.Synced
 	if r.parsed.Kind == segment.KindSeal {
@@ -286,7 +285,7 @@ func (r *segmentReader) stands(off int64) {
 	switch says {
 	case segment.NoMark, off + r.shift:
 		return
-	case off: // written after a restart that found what is missing
+	case off: // written after a restart that saw the gap
 		r.shift = 0
 		return
 	}

@@ -12,8 +12,8 @@ import (
 	"dht/events"
 )
 
-// Lock takes a lock that the system gives up with the process: by flock(2) on Linux, Android, macOS and FreeBSD, where
-// it binds only who asks for it, and by LockFileEx on Windows, where nobody else can read the file meanwhile.
+// Lock takes a lock that is released when the process exits: an advisory flock(2) on Unix, and LockFileEx on Windows,
+// which also blocks readers of the file.
 func (osFS) Lock(name string) (Handle, error) {
 	l := flock.New(name, flock.SetPermissions(fileMode), flock.SetFlag(os.O_CREATE|os.O_RDWR|noFollow))
 	ok, err := l.TryLock()
@@ -33,8 +33,7 @@ func (osFS) Lock(name string) (Handle, error) {
 	return osLock{l, id}, nil
 }
 
-// Share takes no lock where there is no file for it, or where that disk has no locks: nobody can have taken one to
-// write.
+// Share succeeds without a lock if the file is missing or locks are unsupported. No writer can hold one then.
 func (osFS) Share(name string) (Handle, error) {
 	l := flock.New(name, flock.SetFlag(os.O_RDONLY|noFollow))
 	ok, err := l.TryRLock()

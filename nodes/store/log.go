@@ -9,66 +9,64 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Log is where a [Journal]'s records stand durably, in the order in which they were decided: the
-// segments of a folder, see [Open], or what [New] is given. One goroutine at a time calls its methods,
-// but for Read and Ready, which anybody may at any time until Close.
+// Log stores the records of a [Journal] durably, in commit order. [Open] uses segment files, and [New] accepts any
+// implementation. Read and Ready may be called concurrently until Close. Calls that change the log are serialized.
 //
-// An error that wraps [events.ErrReadOnly] says that there is no room: nothing has changed, and it is tried
-// again. After another one the journal writes nothing any more, and asks the process to end, see
-// [Journal.Failed]; [events.ErrUnknown] says that the batch may stand nevertheless. What waits for others ends
-// with its context, a while after the journal was told to close.
+// An error that wraps [events.ErrReadOnly] means that the log is full and unchanged, and the journal tries again
+// later. Other errors stop the journal; see [Journal.Failed]. [events.ErrUnknown] means that the batch may have been
+// stored. Blocking calls must honor their context, which is canceled shortly after the journal begins to close.
 type Log interface {
-	// Owner reads whose log it is: of nobody, when it is new.
+	// Owner reads the metadata, which is zero for a new log.
 	Owner(ctx context.Context) (Ownership, error)
-	// Note makes durable whose log it is, and what else is said there.
+	// Note writes the metadata durably.
 	Note(ctx context.Context, o Ownership) error
-	// Load gives all that stands to j, see [Journal.Replay], and makes the log ready to be appended to.
+	// Load passes all records to [Journal.Replay], and prepares the log for appending.
 	Load(ctx context.Context, j *Journal) error
 
-	// Begin makes sure that the log is still this process's, and has room for a batch.
+	// Begin checks that this process still owns the log, and prepares it for a batch.
 	Begin(ctx context.Context) error
-	// Append makes a batch durable, and says of each entry where it stands. After a crash, Load must find all
-	// atomic entries of the batch or none.
+	// Append makes a batch durable, and sets each entry's At. After a crash, Load must find all atomic entries of the
+	// batch or none.
 	Append(ctx context.Context, batch []Entry) error
-	// Probe tries whether there is room again, where there was none.
+	// Probe checks whether a full log has space again.
 	Probe(ctx context.Context) error
-	// Full reports why the log has no room for values, although the last delete or note may have succeeded.
+	// Full reports why the log has no space for values, although the last delete or note may have succeeded.
 	Full() error
-	// Rest leaves the log as others may read it: nothing was written for a while.
+	// Rest is called when the journal is idle, to tidy the log for external readers.
 	Rest() error
 
-	// Current says why what was read from the log may not be what stands any more: another process may write there.
-	// It is asked before each read, and must not wait.
+	// Current returns an error if reads may be stale because another process may be writing the log. It is called
+	// before each read and must not block.
 	Current() error
-	// Read returns the record of key that stands at a place. It is [ErrMoved] when it stands elsewhere by now.
+	// Read returns the record of key at the given place, or [ErrMoved] if it was relocated.
 	Read(key []byte, at segment.Place) (events.Record, error)
-	// Ready says why nothing can be written, nil when it can.
+	// Ready returns nil if the log accepts writes.
 	Ready() error
 
-	// Tidy says that more tombstones may go than before, see [Journal.Horizon]. It must not block.
+	// Tidy signals that [Journal.Horizon] may have advanced. It must not block.
 	Tidy()
-	// Finish ends what the log does in the background, and notes how far it reaches: nothing more is appended.
+	// Finish stops background work and records the end of the log. No appends follow.
 	Finish()
-	// Close lets go of everything.
+	// Close releases all resources.
 	Close() error
 }
 
-// ErrGone says that the log is not there any more. Nothing is written then, but reads go on: perhaps the process has
-// the only copy that is left.
+// ErrGone reports that the log was removed. Writes stop, but reads continue, because the process may hold the last
+// copy.
 var ErrGone = errors.New("the journal is gone")
 
-// ErrMoved says that a record is looked for where it stood before a merge.
+// ErrMoved reports that a merge has relocated the record.
 var ErrMoved = errors.New("the record has moved")
 
-// Entry is a record on its way into a log.
+// Entry is a record to be appended to a log.
 type Entry struct {
 	Record  events.Record
-	Dropped bool          // the key is forgotten; the record only says which, and the version that stood
+	Dropped bool          // removes the key without a tombstone; Record has only its key and last version
 	Atomic  bool          // see [events.Change]
-	At      segment.Place // where it stands: for Append to say
+	At      segment.Place // set by Append
 
 	hash   uint64    // of the key
-	ref    index.Ref // where the index had it, 0 when it did not
+	ref    index.Ref // the key's index entry, or 0
 	before int       // the entry before it in the batch with the same hash, or -1
 }
 
@@ -83,7 +81,7 @@ func hasTransaction(batch []Entry) bool {
 	return n == 2
 }
 
-// Line is the entry as a line of a segment.
+// line converts the entry to a segment line.
 func (e *Entry) line() segment.Line {
 	l := segment.Line{Record: e.Record, Synced: segment.NoMark}
 	if e.Dropped {

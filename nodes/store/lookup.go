@@ -5,7 +5,7 @@ import (
 	"dht/nodes/store/index"
 )
 
-// lookup is what stands of the keys of some changes, found all at once.
+// lookup holds the results of one batched index lookup for several changes.
 type lookup struct {
 	changes []events.Change
 	hashes  []uint64
@@ -13,13 +13,13 @@ type lookup struct {
 	heads   []head
 }
 
-// head is what stands for a blind change; it says nothing of another one.
+// head is the current record without its value. It is set only for blind changes.
 type head struct {
 	record events.Record
 	err    error
 }
 
-// look finds what stands for the changes of requests.
+// look looks up the keys of all changes in requests.
 func (l *lookup) look(j *Journal, requests []request) {
 	l.reset()
 	for _, r := range requests {
@@ -40,7 +40,7 @@ func (l *lookup) look(j *Journal, requests []request) {
 	}
 }
 
-// reset forgets everything, and gives back what only many changes need.
+// reset empties l and frees oversized buffers.
 func (l *lookup) reset() {
 	if cap(l.changes) > maxSpareLast {
 		*l = lookup{}

@@ -13,8 +13,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// merger rewrites sealed segments without what no longer stands. It runs in its own
-// goroutine, beside reads and writes. On a full disk the committer may merge too.
+// merger compacts sealed segments by rewriting them without obsolete records. It runs in its own goroutine, beside
+// reads and writes. On a full disk the committer may merge too.
 type merger struct {
 	files   *files
 	journal *Journal
@@ -29,10 +29,10 @@ type merger struct {
 	logged time.Time // when a failure was last logged
 }
 
-// mergeEvery is how often the merger looks around by itself, for what expires.
+// mergeEvery is the interval of the periodic check, which finds garbage from expired values.
 const mergeEvery = time.Minute
 
-// mergeIDs tells the ids of merged segments from those of new ones.
+// mergeIDs separates the ids of merged segments from those of new ones.
 const mergeIDs = 1 << 31
 
 func newMerger(f *files) *merger {
@@ -40,7 +40,7 @@ func newMerger(f *files) *merger {
 		stop: make(chan struct{}), nextID: mergeIDs}
 }
 
-// signal asks the merger to look around.
+// signal makes the merger check for work.
 func (m *merger) signal() {
 	select {
 	case m.wake <- struct{}{}:
@@ -48,7 +48,7 @@ func (m *merger) signal() {
 	}
 }
 
-// end waits until it has stopped.
+// end stops the merger and waits for it.
 func (m *merger) end() {
 	close(m.stop)
 	m.running.Wait()
@@ -63,7 +63,7 @@ func (m *merger) run() {
 		case <-m.stop:
 			return
 		case <-m.wake:
-			if !well { // what failed just now is left alone, and not logged, until the next tick
+			if !well { // after a failure, wait for the next tick
 				continue
 			}
 		case <-m.urgent:
@@ -75,7 +75,7 @@ func (m *merger) run() {
 	}
 }
 
-// mergeAll merges until nothing is worth it; well tells whether that went well.
+// mergeAll runs all worthwhile merges, and reports whether they succeeded.
 func (m *merger) mergeAll() (well bool) {
 	m.journal.expire()
 	for {
@@ -106,18 +106,17 @@ func (m *merger) succeeded(err error) bool {
 		m.merges.Add(1)
 	case errors.Is(err, segment.ErrNotDurable):
 		j.fail(err)
-	case j.Err() != nil: // that was said
+	case j.Err() != nil: // already logged
 	case !errors.Is(err, errMergeStopped) && time.Since(m.logged) >= mergeEvery/2:
-		// Nothing is lost but room; what failed is tried again later.
+		// No data is lost, and the merge is retried later.
 		m.logged = time.Now()
 		j.options.Log.Warn("segments could not be merged", "journal", j.name, "err", err)
 	}
 	return err == nil
 }
 
-// mayMerge is an error once the journal has stopped. It looks at what was opened
-// longest ago, and stops the journal when that is not what has its name: a merge
-// must not put anything in a folder, or in the place of a file, that is another's.
+// mayMerge returns an error if the journal has stopped. It first stops the journal if the directory or a sealed
+// segment was replaced, so that a merge never overwrites another process's files.
 func (f *files) mayMerge() error {
 	err := f.folder.ours()
 	for _, s := range f.sealed() {
@@ -131,7 +130,7 @@ func (f *files) mayMerge() error {
 	return f.journal.Err()
 }
 
-// sealed are all segments but the one that is appended to.
+// sealed returns all segments except the active one.
 func (f *files) sealed() []*segment.Segment {
 	f.journal.mu.RLock()
 	defer f.journal.mu.RUnlock()
@@ -140,8 +139,8 @@ func (f *files) sealed() []*segment.Segment {
 
 var errMergeStopped = errors.New("the journal is closing")
 
-// worthMerging chooses what to merge next. What is deleted in a segment before
-// clean hides nothing that stands before the run.
+// worthMerging picks the next run of segments to merge. Tombstones in segments numbered below clean shadow no record
+// before the run.
 func (f *files) worthMerging() (run []*segment.Segment, clean uint32) {
 	j := f.journal
 	j.mu.RLock()
@@ -152,8 +151,8 @@ func (f *files) worthMerging() (run []*segment.Segment, clean uint32) {
 	return slices.Clone(f.segments[from:to]), cleanBefore(sealed[:from])
 }
 
-// candidates are the segments but the one that is appended to, as the plan sees
-// them; live is what lives in all of them. The journal's mu must be held.
+// candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
+// mu must be held.
 func (f *files) candidates() (sealed []candidate, live int64) {
 	index, horizon, clean := f.journal.index, f.journal.Horizon(), cleanBefore(nil)
 	last := len(f.segments) - 1
@@ -168,8 +167,7 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 	return sealed, live + index.UsageOf(f.segments[last].ID).Live
 }
 
-// candidateOf is a segment as the plan sees it; ripe says that its tombstones are
-// old enough to go.
+// candidateOf describes a segment for the planner. ripe means that its tombstones are old enough to remove.
 func candidateOf(s *segment.Segment, u index.Usage, clean uint32, ripe bool) candidate {
 	c := candidate{size: s.End, keep: u.Live + frame, through: s.Through, at: s.At}
 	hides := s.Through >= clean
@@ -187,12 +185,10 @@ func candidateOf(s *segment.Segment, u index.Usage, clean uint32, ripe bool) can
 	return c
 }
 
-// frame is what the first and the last line of a merged segment take at most.
-// It is no garbage: a merge would write them again.
+// frame is the maximum size of a merged segment's header and seal. They are not garbage, since a merge rewrites them.
 const frame = 256
 
-// merge replaces the segments of run by one. Of those before clean tombstones need
-// not be kept for the sake of this folder.
+// merge replaces the segments of run by one. It may remove tombstones from segments numbered below clean.
 func (m *merger) merge(run []*segment.Segment, clean uint32) error {
 	j := m.journal
 	before := m.files.reserve.size.Load()
@@ -238,8 +234,7 @@ func merged(run []*segment.Segment, into *segment.Segment) events.Event {
 		Detail: fmt.Sprintf("%s: of %d bytes %d are left", names, before, into.Space)}
 }
 
-// removeMerged removes the files that a merged one stands for now; its name
-// already replaced the first one's.
+// removeMerged removes the inputs of a merge. The output has already replaced the first.
 func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 	for i, s := range run {
 		err = errors.Join(err, s.File.Close())
@@ -274,7 +269,7 @@ func (f *files) replace(run []*segment.Segment, w *mergeWriter) {
 	}
 }
 
-// insert makes s known in the place of run.
+// insert replaces run by s in the list of segments.
 func (f *files) insert(run []*segment.Segment, s *segment.Segment) {
 	f.journal.mu.Lock()
 	defer f.journal.mu.Unlock()
@@ -292,7 +287,7 @@ func (f *files) insert(run []*segment.Segment, s *segment.Segment) {
 	f.measureSealed()
 }
 
-// newest is what a merged segment says about the versions it dropped.
+// newestAndActive returns the newest version and the active segment's number, for a merged segment's header.
 func (f *files) newestAndActive() (events.Version, uint32) {
 	f.journal.mu.RLock()
 	defer f.journal.mu.RUnlock()

@@ -10,19 +10,18 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// mergeWriter writes the segment that several are merged into, under a name
-// that does not count until it is whole.
+// mergeWriter writes the output of a merge, under a temporary name until it is complete.
 type mergeWriter struct {
 	files   *files
 	journal *Journal
 	stop    chan struct{}
 	segment *segment.Segment
 	name    string
-	hides   bool           // what is dropped may hide something in older segments
+	hides   bool           // drop markers may shadow records in older segments
 	forget  events.Version // tombstones up to this one need not be kept
 	lines   []byte         // not yet written
 	moves   [][]index.Move // in pieces of moveStep
-	found   []found        // what is being looked at
+	found   []found        // the lines being processed
 	hashes  []uint64       // of their keys
 	refs    []index.Ref    // and their entries
 }
@@ -52,19 +51,18 @@ func (m *merger) create(run []*segment.Segment) (*mergeWriter, error) {
 	return w, nil
 }
 
-// found is a line of a segment that is merged, as long as its block is in memory.
+// found is an input line of a merge. It is valid while its block is in memory.
 type found struct {
 	raw     []byte // with its newline
 	from    segment.Place
 	key     []byte
-	plain   bool // it says a value, and could stand as it is anywhere
+	plain   bool // a value that can be copied verbatim
 	dropped bool
-	ref     index.Ref   // the entry whose line it is, 0 when it no longer stands
+	ref     index.Ref   // its index entry, or 0 if the line is obsolete
 	state   index.State // of the entry
 }
 
-// copyLive copies what stands of s, and checks what does not. A line that cannot
-// be read marks s as bad.
+// copyLive copies the current records of s and verifies all checksums. An invalid line marks s as bad.
 func (w *mergeWriter) copyLive(s *segment.Segment) error {
 	return segment.ScanBlocks(s.File, 0, s.End, func(off int64, block []byte) error {
 		for len(block) > 0 {
@@ -88,8 +86,7 @@ func (w *mergeWriter) copyLive(s *segment.Segment) error {
 	})
 }
 
-// read takes as many lines of a block as are looked up together, and tells how
-// many bytes they have. The block begins at at.
+// read reads one lookup batch of lines from block, which begins at at, and returns their size.
 func (w *mergeWriter) read(block []byte, at segment.Place) (n int, err error) {
 	w.found, w.hashes = w.found[:0], w.hashes[:0]
 	for n < len(block) && len(w.found) < index.Together {
@@ -139,7 +136,7 @@ func (w *mergeWriter) find() {
 	}
 }
 
-// copyFound copies those of the found lines that stand.
+// copyFound copies the lines in w.found that are still needed.
 func (w *mergeWriter) copyFound() error {
 	for i := range w.found {
 		f := &w.found[i]
@@ -152,7 +149,7 @@ func (w *mergeWriter) copyFound() error {
 		} else if err := w.copyParsed(f); err != nil {
 			return err
 		}
-		var to segment.Place // nowhere: it may go
+		var to segment.Place // zero if the record is discarded
 		if size := len(w.lines) - start; size > 0 {
 			to = segment.Place{File: w.segment.ID, Off: uint32(w.segment.End + int64(start)), Size: uint32(size)}
 		}
@@ -174,8 +171,8 @@ func (w *mergeWriter) move(m index.Move) {
 	w.moves[last] = append(w.moves[last], m)
 }
 
-// copyParsed copies a line as a merge writes it: without a mark, as a tombstone
-// when it has expired, and a tombstone only when it may not go.
+// copyParsed re-encodes a line without its sync mark. It turns an expired value into a tombstone, and omits tombstones
+// up to w.forget.
 func (w *mergeWriter) copyParsed(f *found) error {
 	var l segment.Line
 	if err := segment.Parse(f.raw[:len(f.raw)-1], &l); err != nil {
@@ -210,7 +207,7 @@ func (w *mergeWriter) flush() error {
 	return nil
 }
 
-// finish makes the segment count, durably.
+// finish seals and syncs the segment, and renames it into place.
 func (w *mergeWriter) finish() error {
 	if err := w.flush(); err != nil {
 		return err
@@ -235,7 +232,7 @@ func (w *mergeWriter) finish() error {
 	return folder.sync()
 }
 
-// abandon removes what was written.
+// abandon removes the incomplete output.
 func (w *mergeWriter) abandon() error {
 	err := w.segment.File.Close()
 	if w.files.folder.ours() == nil {

@@ -7,40 +7,39 @@ import (
 	"dht/events"
 )
 
-// Reserve makes it durable that the node may have stamped and promised versions up to
-// v, which replaces what was reserved before, be it later or earlier. done is as that of
-// [Journal.Apply]. It costs a small file of its own, for which writes wait, too.
+// Reserve persists v as the upper bound on the versions that the node has issued or promised, even if the previous
+// bound was higher. done is as in [Journal.Apply]. It rewrites the metadata file, which delays other writes.
 func (j *Journal) Reserve(v events.Version, done func(error)) {
 	j.note(func(w *Ownership) { w.Reserved = v }, done)
 }
 
-// Reserved is what stood when the journal was opened, or was reserved since.
+// Reserved returns the last bound passed to [Journal.Reserve], also across restarts.
 func (j *Journal) Reserved() events.Version { return j.owner.Load().Reserved }
 
-// endAhead is how far ahead of the date that is marked values may end: not each of them costs a note.
-// It must not exceed nodes.WatermarkLead.
+// endAhead is how far the expiry watermark is set ahead, so that not every expiry costs a metadata write. It must not
+// exceed nodes.WatermarkLead.
 const endAhead = time.Second
 
-// AdvanceExpiryWatermark makes it durable that values have ended up to t: that nothing comes back which had ended, though a restart
-// finds a clock that is behind. done is as that of [Journal.Apply], or is called at once: mostly it is so already.
+// AdvanceExpiryWatermark persists that values have expired up to t, so that they cannot return after a restart with a
+// slow clock. done is as in [Journal.Apply], but is called immediately if the watermark already covers t.
 func (j *Journal) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	if !t.After(j.ExpiryWatermark()) {
 		done(nil)
 		return
 	}
 	j.note(func(w *Ownership) { w.Ended = max(w.Ended, t.Add(endAhead).UnixMilli()) }, done)
-	j.expirer.wake() // the date may have been set ahead
+	j.expirer.wake() // the expiry clock may have been set ahead
 }
 
-// ExpiryWatermark is up to when values may have ended.
+// ExpiryWatermark returns the time up to which values may have expired.
 func (j *Journal) ExpiryWatermark() time.Time { return time.UnixMilli(j.owner.Load().Ended) }
 
-// SavePeerVersions makes it durable which newest versions other nodes have said to hold. done is as that of [Journal.Apply].
+// SavePeerVersions persists the newest version that each peer has reported. done is as in [Journal.Apply].
 func (j *Journal) SavePeerVersions(newest map[string]events.Version, done func(error)) {
 	j.note(func(w *Ownership) { w.Others = newest }, done)
 }
 
-// PeerVersions is what was remembered last.
+// PeerVersions returns the versions last saved.
 func (j *Journal) PeerVersions() map[string]events.Version { return j.owner.Load().Others }
 
 // ChangeOrigin durably applies change to the journal's origin. change must not modify the map that it finds there.
@@ -69,24 +68,22 @@ func (j *Journal) TakeOver() []byte {
 	return note
 }
 
-// IsNew reports whether the folder was empty when it was first opened, and [Journal.MarkFilled]
-// was not called since, over restarts: what it once held may have been lost with a disk.
+// IsNew reports whether the journal was created empty and [Journal.MarkFilled] has never been called. Such a journal
+// may be the replacement for a lost disk.
 func (j *Journal) IsNew() bool { return j.owner.Load().New }
 
-// MarkFilled makes it durable that the journal holds what it should. It waits for the disk.
+// MarkFilled records that the journal has been refilled. It waits for the disk.
 func (j *Journal) MarkFilled() error {
 	done := make(chan error, 1)
 	j.note(func(w *Ownership) { w.New = false }, func(err error) { done <- err })
 	return <-done
 }
 
-// Maps are the cluster map in force, which may be newer than that of [Options], and all
-// those before it by which some node may still hold records, the newest first. There are
-// none where nobody knows which those are.
+// Maps returns the current cluster map, which may be newer than that in [Options], followed by the earlier maps under
+// which nodes may still hold records, newest first. It is empty if those are unknown.
 func (j *Journal) Maps() []events.Cluster { return j.owner.Load().Maps }
 
-// SetMaps makes it durable that the map called m is in force, which is the first of maps.
-// It waits for the disk.
+// SetMaps persists maps. The first is the current map, with ID m. It waits for the disk.
 func (j *Journal) SetMaps(m events.MapID, maps []events.Cluster) error {
 	done := make(chan error, 1)
 	j.note(func(w *Ownership) {
@@ -99,8 +96,8 @@ func (j *Journal) SetMaps(m events.MapID, maps []events.Cluster) error {
 	return <-done
 }
 
-// UpdatePendingMap decides on the record of the cluster map that is to follow the one in force: it has no
-// key, and is forgotten when another map is. decide and done are as those of [Journal.Apply].
+// UpdatePendingMap updates the keyless record that holds the proposed next cluster map. The record is cleared when the
+// current map changes. decide and done are as in [Journal.Apply].
 func (j *Journal) UpdatePendingMap(decide func(events.Record) (events.Record, bool), done func(error)) {
 	j.note(func(w *Ownership) {
 		var current events.Record
@@ -113,15 +110,14 @@ func (j *Journal) UpdatePendingMap(decide func(events.Record) (events.Record, bo
 	}, done)
 }
 
-// note queues a change of what the log says of itself.
+// note queues a metadata change.
 func (j *Journal) note(change func(*Ownership), done func(error)) {
 	if !j.queue.push(request{note: change, done: done}) {
 		done(events.ErrStopped)
 	}
 }
 
-// note writes what the log says of itself once for all requests that change what it says, and returns the
-// others.
+// note commits all metadata changes among requests in one write, and returns the other requests.
 func (c *committer) note(requests []request) []request {
 	var notes []request
 	requests = slices.DeleteFunc(requests, func(r request) bool {

@@ -16,24 +16,22 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Options say how a journal is opened. Owner is needed, the rest has defaults.
+// Options configure a journal. Only Owner is required.
 type Options struct {
-	Owner Owner            // whose folder it must be
-	Map   events.Cluster   // what Owner.Map names
-	Now   func() time.Time // [time.Now]
-	Date  func() time.Time // by which values end; Now
-	FS    FS               // [OS]
-	Log   *slog.Logger     // nowhere
+	Owner Owner            // the node that the log must belong to
+	Map   events.Cluster   // the map that Owner.Map identifies
+	Now   func() time.Time // default: [time.Now]
+	Date  func() time.Time // the expiry clock; default: Now
+	FS    FS               // default: [OS]
+	Log   *slog.Logger     // default: discard
 
-	// Notify is told of what expires, within half a second, of what is merged and
-	// of what is damaged; not of what Open finds: damage, see [Journal.Damage], and
-	// what has expired before. Of each key it is told in order, after the done of
-	// [Journal.Apply] that told of what expires now. It must neither block, nor call
-	// the journal, nor keep the event's slices.
+	// Notify receives expiries (within half a second), merges and damage, except those that Open finds; see
+	// [Journal.Damage]. A key's events arrive in order, and an expiry follows the callback of the write that stored
+	// the value. Notify must not block, call the journal, or retain the event's slices.
 	Notify func(events.Event)
 
-	// ReadOnly opens a folder to read only, which is left as it is: every write is [events.ErrReadOnly]. So is a folder
-	// on a disk to which nobody can write.
+	// ReadOnly leaves the directory unchanged, and fails writes with [events.ErrReadOnly]. A read-only disk implies
+	// it.
 	ReadOnly bool
 
 	// ReserveSpace keeps disk space in a file of the data directory, so that deletes and merges work on a full disk.
@@ -42,21 +40,19 @@ type Options struct {
 	Sealed   int64 // largest size of a segment: 64 MiB
 	MaxValue int   // longest value, at most [events.MaxValue], which is the default
 
-	// Memory bounds what keys and values take in memory, together; 0 is no bound.
-	// The keys always stay there, with about 65 bytes each; the values as far as
-	// they fit, the rest is read from the segments. A value longer than 4 KiB
-	// always is.
+	// Memory limits the bytes of keys and values in memory; 0 means no limit. Keys are always resident, at about 65
+	// bytes each. Values that do not fit, or exceed 4 KiB, are read from the log.
 	Memory int64
 
-	// KeepDeleted is how long a tombstone is kept at least while the journal is open: a
-	// minute. It must be longer than a record can be under way from another node.
+	// KeepDeleted is the minimum lifetime of a tombstone while the journal is open, by default a minute. It must
+	// exceed the time that a record can be in transit between nodes.
 	KeepDeleted time.Duration
 
 	pages      int  // see [index.New]; only tests set it
-	lookAlways bool // see committer.look; only tests set it
+	lookAlways bool // check for moved files before every batch; only tests set it
 }
 
-// WithDefaults fills in what was left out.
+// WithDefaults returns o with defaults for its unset fields.
 func (o Options) WithDefaults() Options {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -85,11 +81,9 @@ func (o Options) WithDefaults() Options {
 	return o
 }
 
-// Open opens the folder dir, making it if need be, and loads what is in it. It
-// returns [events.ErrLocked] when another process uses the folder,
-// [events.ErrWrongFolder] when the folder is not o.Owner's, [events.ErrCorrupt]
-// when it has records but does not say whose. Damaged lines do not stop it: they are
-// logged, and what they hide is [events.ErrCorrupt]. The journal must be closed.
+// Open loads the journal in dir, creating the directory if necessary. It returns [events.ErrLocked] if dir is in use,
+// [events.ErrWrongFolder] if it does not belong to o.Owner, and [events.ErrCorrupt] if it has records but no metadata.
+// Damaged lines are only logged, and the affected keys read as [events.ErrCorrupt]. The caller must close the journal.
 func Open(dir string, o Options) (_ *Journal, err error) {
 	o = o.WithDefaults()
 	if o.Owner.Cluster == "" || o.Owner.Node == "" {
@@ -110,7 +104,7 @@ func Open(dir string, o Options) (_ *Journal, err error) {
 	return f.journal, nil
 }
 
-// takeFolder locks a folder, which it makes if need be.
+// takeFolder locks dir, creating it if necessary.
 func takeFolder(dir string, o Options) (*folder, error) {
 	if o.ReadOnly {
 		return lockFolder(o.FS, dir, true)
@@ -125,7 +119,7 @@ func takeFolder(dir string, o Options) (*folder, error) {
 	return folder, err
 }
 
-// New makes a journal over a log, which name names for people. It is to be opened.
+// New returns a journal over l. name is used in messages. Call [Journal.Open] before using it.
 func New(name string, l Log, o Options) *Journal {
 	o = o.WithDefaults()
 	j := &Journal{options: o, name: name, log: l, queue: newQueue(), failed: make(chan struct{}),
@@ -137,8 +131,8 @@ func New(name string, l Log, o Options) *Journal {
 	return j
 }
 
-// Open loads what is in the log, and begins to serve. It gives up when ctx ends. Errors are those of the function
-// [Open]; after one nothing may be called any more. The journal must be closed.
+// Open loads the log and starts the journal, unless ctx is canceled first. It returns the same errors as the function
+// [Open], after which the journal is unusable. Otherwise the caller must close it.
 func (j *Journal) Open(ctx context.Context) error {
 	j.committer = committer{journal: j, logging: rate.Sometimes{Interval: time.Minute}}
 	j.committer.batch.reset()
@@ -156,7 +150,7 @@ func (j *Journal) Open(ctx context.Context) error {
 	return nil
 }
 
-// Replay shows a line of the log: for [Log.Load], which goes through them in order.
+// Replay applies a line to the index. [Log.Load] calls it in log order.
 func (j *Journal) Replay(l *segment.Line, at segment.Place) error {
 	j.Observe(l.Record.Version)
 	return j.index.Replay(l, at)
@@ -164,16 +158,16 @@ func (j *Journal) Replay(l *segment.Line, at segment.Place) error {
 
 // Loaded ends the replay.
 func (j *Journal) Loaded() {
-	for len(j.index.Expire(j.options.Date(), expireStep)) > 0 { // quietly: most were notified when it was time
+	for len(j.index.Expire(j.options.Date(), expireStep)) > 0 { // no events: most were sent before the restart
 	}
 	j.index.Loaded()
 	j.past.Note(j.options.Now(), j.newest)
 	if j.index.Stats().Keys >= manyKeys {
-		debug.FreeOSMemory() // what sorting them took
+		debug.FreeOSMemory() // used for sorting
 	}
 }
 
-// manyKeys is how many make it worth the while to give memory back at once.
+// manyKeys is the number of sorted keys from which returning memory to the OS pays off.
 const manyKeys = 100_000
 
 // maxAhead is how far ahead of its clock a node accepts versions.

@@ -14,20 +14,20 @@ import (
 // [events.ErrWrongFolder].
 var ErrGivenUp = fmt.Errorf("%w", events.ErrWrongFolder)
 
-// Owner says whose folder a data folder is.
+// Owner identifies the node that a log belongs to.
 type Owner struct {
 	Cluster string       `json:"cluster"`
 	Node    string       `json:"node"`
-	Map     events.MapID `json:"map"` // the cluster map in force
+	Map     events.MapID `json:"map"` // the current cluster map
 }
 
-// Ownership is what a log says of itself beside its records: in a folder node.json holds it.
+// Ownership is the metadata of a log. A data directory stores it in node.json.
 type Ownership struct {
 	Owner
-	Earlier []events.MapID   `json:"earlier,omitempty"` // maps that were in force before
+	Earlier []events.MapID   `json:"earlier,omitempty"` // previous maps
 	Maps    []events.Cluster `json:"maps,omitempty"`    // see [Journal.Maps]
 	Next    *nextMap         `json:"next,omitempty"`    // see [Journal.UpdatePendingMap]
-	End     mark             `json:"end,omitzero"`      // of a folder's segments, at the last start or clean stop
+	End     mark             `json:"end,omitzero"`      // of the segments, at the last start or clean stop
 
 	Reserved events.Version `json:"reserved,omitzero"` // see [Journal.Reserve]
 	New      bool           `json:"new,omitempty"`     // see [Journal.IsNew]
@@ -44,7 +44,7 @@ type nextMap struct {
 	Map     []byte         `json:"map"`
 }
 
-// claim checks that the log is o's, and remembers that it is, and what its map says.
+// claim checks that the log belongs to o, and persists the owner and its map.
 func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 	known, err := j.log.Owner(ctx)
 	if err != nil {
@@ -62,7 +62,7 @@ func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 		next.Maps = succession(known.Maps, c)
 	}
 	if next.Owner != known.Owner || len(next.Maps) != len(known.Maps) {
-		if err = j.log.Note(ctx, next); errors.Is(err, events.ErrReadOnly) { // it is read nevertheless
+		if err = j.log.Note(ctx, next); errors.Is(err, events.ErrReadOnly) { // reads still work
 			err = nil
 		}
 	}
@@ -70,7 +70,7 @@ func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 	return err
 }
 
-// say changes what the log says of itself. Only one goroutine at a time does.
+// say applies change to the metadata durably. Calls must not overlap.
 func (j *Journal) say(change func(*Ownership)) error {
 	next := *j.owner.Load()
 	change(&next)
@@ -81,7 +81,7 @@ func (j *Journal) say(change func(*Ownership)) error {
 	return nil
 }
 
-// succeed decides whether o may take over from w, and as what.
+// succeed checks that o may use a log with metadata w, and returns the updated metadata.
 func (w Ownership) succeed(o Owner, dir string) (Ownership, error) {
 	refuse := func(hint string) (Ownership, error) {
 		return w, fmt.Errorf("%w: %s belongs to %s, this is %s: %s", events.ErrWrongFolder, dir, w.Owner, o, hint)
@@ -103,18 +103,17 @@ func (w Ownership) succeed(o Owner, dir string) (Ownership, error) {
 	return w.under(o.Map), nil
 }
 
-// under is the ownership when another map is in force.
+// under returns w with m as the current map.
 func (w Ownership) under(m events.MapID) Ownership {
 	w.Earlier = append(slices.Clone(w.Earlier), w.Map)
 	w.Map = m
 	return w
 }
 
-// maxMaps is how many cluster maps are kept: who changes them that often before a change
-// is over has to have every node up until all is.
+// maxMaps limits the map history. After more overlapping changes, every node must be up until all are complete.
 const maxMaps = 8
 
-// succession is what [Journal.Maps] are when c is in force.
+// succession returns the map history after adopting c; see [Journal.Maps].
 func succession(maps []events.Cluster, c events.Cluster) []events.Cluster {
 	switch {
 	case len(maps) > 0 && maps[0].Epoch == c.Epoch:
@@ -145,10 +144,10 @@ func (w Ownership) format() int {
 	return 1
 }
 
-// plainOwnership is written and read as its fields say.
+// plainOwnership is Ownership without its JSON methods.
 type plainOwnership Ownership
 
-// MarshalJSON says the format, too.
+// MarshalJSON adds the format number.
 func (w Ownership) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Format int `json:"format"`
@@ -156,7 +155,7 @@ func (w Ownership) MarshalJSON() ([]byte, error) {
 	}{w.format(), plainOwnership(w)})
 }
 
-// UnmarshalJSON reads nothing of a newer format, which is [events.ErrWrongFolder]: its fields may mean something else.
+// UnmarshalJSON rejects a newer format, whose fields may have other meanings, with [events.ErrWrongFolder].
 func (w *Ownership) UnmarshalJSON(b []byte) error {
 	var says struct {
 		Format int64 `json:"format"`

@@ -7,26 +7,23 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// candidate is a segment that is no longer appended to, as the plan sees it.
+// candidate describes a sealed segment for the merge planner.
 type candidate struct {
 	size     int64  // of the file
-	keep     int64  // what a merge would keep of it
-	blocked  int64  // of that, what hides something in older segments and is good for nothing else
-	through  uint32 // the last segment it stands for
-	at       uint32 // the segment that was appended to when it was merged, or 0
+	keep     int64  // bytes that a merge would keep
+	blocked  int64  // the part of keep that only shadows records in older segments
+	through  uint32 // the last segment number that it covers
+	at       uint32 // the active segment when it was merged, or 0
 	excluded bool   // damaged: it stays as it is
 }
 
 func (c candidate) garbage() int64 { return c.size - c.keep }
 
-// plan chooses the segments [from, to) to merge into one, so that what can be
-// gained stays below a part of what is kept, or what they all take below room. live
-// is what lives in all segments, largest how much one may keep.
+// plan chooses the segments [from, to) to merge. A merge is due when garbage exceeds a share of the retained data and
+// the total size exceeds room. live is the live size of all segments, and largest limits the output.
 //
-// It begins with the segment that has the largest share to gain. When it is
-// tombstones that take the room, and older segments that keep them, which nothing
-// else may ever be gained from, the oldest of those is merged, by itself if need
-// be: then it keeps nothing that they hide.
+// It starts from the segment with the highest garbage ratio. If the space is instead taken by tombstones that older
+// segments pin, it merges the oldest of those, even without gain, to remove the records that the tombstones shadow.
 func plan(sealed []candidate, live, room, largest int64) (from, to int) {
 	best, garbage, blocked, kept := -1, int64(0), int64(0), int64(0)
 	for i, c := range sealed {
@@ -74,8 +71,7 @@ func planFull(sealed []candidate, largest int64) (from, to int) {
 	return widen(sealed, best, largest)
 }
 
-// widen takes the neighbours of a segment in, as long as they are worth it or
-// small.
+// widen extends a merge of segment i to neighbours that are small or have enough garbage.
 func widen(sealed []candidate, i int, largest int64) (from, to int) {
 	from, to = i, i+1
 	kept, size := sealed[i].keep, sealed[i].size
@@ -107,8 +103,7 @@ func widen(sealed []candidate, i int, largest int64) (from, to int) {
 	}
 }
 
-// blocker is the oldest segment that may keep what the oldest blocked one hides,
-// or -1 when one of those cannot be merged.
+// blocker returns the oldest segment that pins the oldest blocked tombstones, or -1 if any such segment is damaged.
 func blocker(sealed []candidate) int {
 	hides := slices.IndexFunc(sealed, func(c candidate) bool { return !c.excluded && c.blocked > 0 })
 	oldest := -1
@@ -124,26 +119,25 @@ func blocker(sealed []candidate) int {
 	return oldest
 }
 
-// garbageShare is how many times smaller the garbage is kept than what lives.
+// garbageShare is the target ratio of live data to garbage.
 const garbageShare = 4
 
-// roomFor is what a folder may take without a merge whose keys and values have so many bytes, in lines of live
-// bytes: with the merge to come it stays below 2.5 times what they have. Short records leave garbage no room there, as
-// half of their lines is not theirs; with long ones merges wait until there is more to gain. In a small folder two
-// MiB more matter less than merges without end.
+// roomFor returns the directory size below which no merge is needed, for bytes of keys and values encoded in live
+// bytes of lines. It keeps space amplification below 2.5, including the merge's output. Short records use up the
+// allowance with line overhead, while long ones let merges wait. Small stores get 2 MiB of slack to avoid constant
+// merging.
 func roomFor(bytes, live, largest int64) int64 { return max(bytes*7/4, live+largest/32) }
 
-// rotateAt is the size at which a segment is sealed: a sixteenth of what lives,
-// so that a merge needs little room beside, within bounds.
+// rotateAt returns the size at which a segment is sealed: a sixteenth of the live data, within bounds, so that a merge
+// needs little extra space.
 func rotateAt(live, largest int64) int64 {
 	return max(min(live/16, largest), min(smallestSegment, largest))
 }
 
 const smallestSegment = 512 << 10
 
-// cleanBefore is the first segment whose tombstones may hide something in older:
-// each of those was merged when a later one was appended to, and so keeps nothing
-// that stands hidden by what came before it.
+// cleanBefore returns the first segment number whose tombstones may shadow a record in older. A merged segment holds
+// no record that was deleted before the then active segment began.
 func cleanBefore(older []candidate) uint32 {
 	clean := uint32(math.MaxUint32)
 	for _, c := range older {

@@ -7,15 +7,15 @@ import (
 	"dht/events"
 )
 
-// request is what one call queued.
+// request is one queued call.
 type request struct {
 	changes []events.Change
-	note    func(*Ownership) // changes what the log says of itself; then there are no other changes
+	note    func(*Ownership) // a metadata change; if set, changes is empty
 	done    func(error)
 	err     error // why it cannot be done at all
 }
 
-// newRequest checks what a store could not keep.
+// newRequest returns a request, with err set if a key is invalid.
 func newRequest(changes []events.Change, done func(error)) request {
 	for i := range changes {
 		if err := events.CheckKey(changes[i].Key); err != nil {
@@ -25,8 +25,8 @@ func newRequest(changes []events.Change, done func(error)) request {
 	return request{changes: changes, done: done}
 }
 
-// normal is next as it is kept of key: a tombstone has neither value nor expiry,
-// and what has no version says nothing.
+// normal returns next in its stored form: a tombstone has no value or expiry time, and a record without a version is
+// zero.
 func normal(key []byte, next events.Record) events.Record {
 	switch {
 	case !next.Known():
@@ -38,8 +38,7 @@ func normal(key []byte, next events.Record) events.Record {
 	return next
 }
 
-// queue hands requests from many callers to one goroutine, all that wait at
-// once. Safe for concurrent use.
+// queue hands requests from many callers to one goroutine, in batches. Safe for concurrent use.
 type queue struct {
 	mu      sync.Mutex
 	waiting []request
@@ -69,9 +68,8 @@ func (q *queue) signal() {
 	}
 }
 
-// linger lets others run as long as that brings more requests, up to as many as
-// were answered just before: those who ask again at once share the next batch,
-// which costs as much for all as for one.
+// linger yields while requests keep arriving, up to the size of the previous batch, so that callers that write again
+// immediately share the next sync.
 func (q *queue) linger(answered int) {
 	for before := 0; ; {
 		runtime.Gosched()
@@ -83,7 +81,7 @@ func (q *queue) linger(answered int) {
 	}
 }
 
-// idle reports whether nothing waits, and more can come.
+// idle reports whether the queue is empty and open.
 func (q *queue) idle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -96,7 +94,7 @@ func (q *queue) len() int {
 	return len(q.waiting)
 }
 
-// take returns what waits, in order, and whether more can come. It reuses spare.
+// take removes all queued requests, and reports whether the queue is open. It reuses spare.
 func (q *queue) take(spare []request) (batch []request, open bool) {
 	clear(spare)
 	q.mu.Lock()
@@ -105,7 +103,7 @@ func (q *queue) take(spare []request) (batch []request, open bool) {
 	return batch, !q.closed
 }
 
-// close lets no more in; what waits can still be taken.
+// close rejects further requests. Queued ones can still be taken.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,15 +8,13 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Get returns what is recorded of key, durably: the zero Record when nothing
-// is known of it, a tombstone, possibly an expired record. It is
-// [events.ErrCorrupt] when damage hides the truth. The slices returned must not
-// be modified; they stay valid.
+// Get returns the durable record of key, which may be a tombstone, expired, or zero for an unknown key. It returns
+// [events.ErrCorrupt] if damage may affect the key. The record's slices stay valid and must not be modified.
 func (j *Journal) Get(key []byte) (events.Record, error) {
 	return j.get(key, j.index.Hash(key))
 }
 
-// get is Get for those who know the key's hash.
+// get is like Get, with a precomputed hash.
 func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 	for {
 		j.mu.RLock()
@@ -38,11 +36,9 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 	}
 }
 
-// GetAll is Get of several keys, whose memory is fetched side by side. It calls
-// each once for every key, in no order; each must be short and not call the
-// journal. take says of each value that there is, by its size, whether it is
-// wanted: otherwise the record comes without it, and costs no more than its head.
-// nil takes all.
+// GetAll is like Get for several keys, and overlaps their cache misses. It calls each once per key, in any order; each
+// must be quick and must not call the journal. If take is not nil, it selects by size which values to load, and the
+// other records are returned without theirs.
 func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
 	if len(keys) <= fewTogether {
 		j.getSome(keys, take, each)
@@ -103,8 +99,7 @@ func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size 
 	return onDisk
 }
 
-// cache takes a value that was read from at into memory, unless it was written
-// anew meanwhile.
+// cache caches a value that was read from at, unless it has been overwritten since.
 func (j *Journal) cache(r *events.Record, hash uint64, at segment.Place) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -121,8 +116,8 @@ func (j *Journal) lookup(key []byte, hash uint64) (events.Record, segment.Place,
 	return j.stands(key, j.index.Find(key, hash), false)
 }
 
-// stands is the record of key, whose entry is at r, or where in the log it is to be read. A
-// blind one is without a value, its key the caller's. mu must be held.
+// stands returns the record for index entry r, or its place if it must be read from the log. If blind is set, the
+// record has no value and aliases key. mu must be held.
 func (j *Journal) stands(key []byte, r index.Ref, blind bool) (events.Record, segment.Place, error) {
 	if j.doubt != nil && (r == 0 || !j.doubt.certain(j.index.PlaceOf(r))) {
 		return events.Record{}, segment.Place{}, j.doubt.why
@@ -141,7 +136,7 @@ func (j *Journal) stands(key []byte, r index.Ref, blind bool) (events.Record, se
 // certain reports whether no damage hides something newer than a record. mu must be held.
 func (j *Journal) certain(at segment.Place) bool { return j.doubt == nil || j.doubt.certain(at) }
 
-// current says why nothing can be read now. mu must be held.
+// current returns an error if the journal cannot serve reads. mu must be held.
 func (j *Journal) current() error {
 	if j.closed {
 		return events.ErrStopped

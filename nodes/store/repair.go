@@ -10,11 +10,9 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Repair makes the data folder dir, which no process may be using, whole again:
-// bad lines move to a file beside their segment, with the ending .bad. What they
-// said is lost: a key answers with what stood before, if anything, so the
-// report's damage is what to restore from elsewhere. A crash in the middle
-// leaves a folder that can be repaired again.
+// Repair moves the damaged lines in dir to .bad files next to their segments. dir must not be in use. Affected keys
+// revert to their previous record, if any, so restore the reported damage from elsewhere. An interrupted repair can be
+// repeated.
 func Repair(dir string, o Options) (r Report, err error) {
 	err = offline(dir, o, func(f *files, l *loader) error {
 		if r, err = f.report(l); err != nil {
@@ -56,8 +54,7 @@ func (f *files) repair() error {
 	return f.repairEnd()
 }
 
-// repairEnd fills in for segments that are missing behind the last one, and
-// forgets how far the journal reached.
+// repairEnd replaces missing final segments with an empty one, and clears the end mark.
 func (f *files) repairEnd() error {
 	if len(f.damage) == 0 {
 		return nil
@@ -98,7 +95,7 @@ func (f *files) setAside(s *segment.Segment, bad []damage) (err error) {
 	return nil
 }
 
-// rewrite replaces s by its lines but the bad ones.
+// rewrite rewrites s without its damaged lines.
 func (f *files) rewrite(s *segment.Segment, bad []damage, seal bool) error {
 	var lines []byte
 	var l segment.Line

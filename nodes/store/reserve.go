@@ -60,7 +60,7 @@ func (r *reserve) measure() {
 	}
 }
 
-// truncate ignores errors: the write that follows shows whether there is room.
+// truncate ignores errors: the write that follows shows whether there is space.
 func (r *reserve) truncate(size int64) {
 	if r.file.Truncate(size) == nil {
 		_ = r.file.Sync() // some file systems reuse the blocks only after that

@@ -6,8 +6,7 @@ import (
 	"syscall"
 )
 
-// syncData leaves out what a reader does not need, such as the time of the last
-// change; the size is made durable. Android, which is Linux to Go, does the same.
+// syncData syncs the data and size, but not metadata such as the modification time. It is also used on Android.
 func syncData(f *os.File) error {
 	for {
 		err := syscall.Fdatasync(int(f.Fd()))
@@ -17,5 +16,5 @@ func syncData(f *os.File) error {
 	}
 }
 
-// Sync syncs the folder itself.
+// Sync syncs the directory.
 func (d osDir) Sync() error { return d.File.Sync() }

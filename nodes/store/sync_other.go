@@ -7,13 +7,11 @@ import (
 	"runtime"
 )
 
-// syncData reaches the disk itself: on macOS, where fsync(2) ends in the drive's cache, Go asks for F_FULLFSYNC, but
-// for network drives that do not know it. FreeBSD's fsync(2) and Windows' FlushFileBuffers promise as much by
-// themselves.
+// syncData flushes to stable storage. On macOS, where fsync(2) stops at the drive's cache, Go uses F_FULLFSYNC unless
+// a network drive lacks it. FreeBSD's fsync(2) and Windows' FlushFileBuffers need nothing extra.
 func syncData(f *os.File) error { return f.Sync() }
 
-// Sync syncs the folder itself. Windows has no such call: NTFS journals its
-// folders.
+// Sync syncs the directory. Windows has no such call, but NTFS journals directory changes.
 func (d osDir) Sync() error {
 	if runtime.GOOS == "windows" {
 		return nil
