@@ -202,7 +202,7 @@ func (c *cluster) kill(name string) {
 	c.close(name)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	isThere := func(cl *client.Client) bool { return "nats://"+cl.ServerAddr() == server }
+	isThere := func(cl *client.Client) bool { return "nats://"+cl.ServerAddr() == server || cl.HasTCPTo(name) }
 	c.until(func() bool { return !slices.ContainsFunc(c.clients, isThere) }, "a client stays with the server of "+name)
 }
 

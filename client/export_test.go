@@ -20,6 +20,17 @@ func (c *Client) ServerAddr() string { return busOf(c.transport).Conn.ConnectedA
 // HasTCP reports whether the client is connected to a node over TCP.
 func (c *Client) HasTCP() bool { return c.router.hasConnection() }
 
+// HasTCPTo reports whether the client is connected to the given node over TCP.
+func (c *Client) HasTCPTo(node string) bool {
+	if c.router == nil {
+		return false
+	}
+	c.router.mu.Lock()
+	defer c.router.mu.Unlock()
+	to := c.router.routes[node]
+	return to != nil && to.conn != nil
+}
+
 // LacksHeartbeats reports whether the client has noticed that the heartbeats have stopped.
 func (c *Client) LacksHeartbeats() bool { return lacksHeartbeats(c.transport) }
 

@@ -74,11 +74,16 @@ func (f *Fixture) AwaitFilled() {
 	}
 }
 
-// Stop closes a node and removes it from Nodes.
+// Stop closes a node and removes it from Nodes. It returns when the other nodes have seen their TCP connections to it
+// close. Until then they may send it a write, whose outcome is unknown even if they already count the node as down.
 func (f *Fixture) Stop(name string) {
 	f.tb.Helper()
 	Close(f.tb, f.Nodes[name])
 	delete(f.Nodes, name)
+	open := events.Link{To: name, Path: events.PathTCP, State: events.LinkUp}
+	for peer, n := range f.Nodes {
+		needs.Until(f.tb, peer+" stays connected to "+name, func() bool { return !slices.Contains(n.Info().Links, open) })
+	}
 }
 
 // AwaitDown waits until every running node counts the named node as down.
