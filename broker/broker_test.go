@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -40,7 +41,6 @@ func connect(t *testing.T, b *broker.Broker, opts ...nats.Option) *nats.Conn {
 func TestOpen_AddressInUseIsAnErrorAtOnce(t *testing.T) {
 	first := open(t, broker.Options{Name: "first"})
 	taken := strings.TrimPrefix(first.URL(), "nats://")
-	began := time.Now()
 	for name, o := range map[string]broker.Options{
 		"client": {Name: "second", Listen: taken},
 		"route":  {Name: "second", Listen: "127.0.0.1:0", Cluster: "c", Route: taken},
@@ -49,12 +49,12 @@ func TestOpen_AddressInUseIsAnErrorAtOnce(t *testing.T) {
 		if err == nil {
 			b.Close()
 		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%s port in use: Open waited for its timeout", name)
+		}
 		if err == nil || !strings.Contains(err.Error(), "address already in use") || !strings.Contains(err.Error(), "second") {
 			t.Errorf("%s port in use: %v", name, err)
 		}
-	}
-	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("it took %v to say so", took)
 	}
 }
 

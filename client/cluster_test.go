@@ -194,6 +194,20 @@ func (c *cluster) until(condition func() bool, otherwise string) {
 	needs.Until(c.t, otherwise, condition)
 }
 
+// never is a timeout that no test outlasts. A request that returns has not waited for it, or for a fraction of it.
+const never = time.Hour
+
+// watchdog returns a context without a deadline. If the test hangs, it fails the test and cancels the context.
+func watchdog(t *testing.T) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	timer := time.AfterFunc(needs.Patience, func() {
+		t.Error("a request is waiting for its timeout")
+		cancel()
+	})
+	t.Cleanup(func() { timer.Stop(); cancel() })
+	return ctx
+}
+
 // kill takes a node with its server away, and waits until the clients of that server have noticed: what they send
 // before is lost.
 func (c *cluster) kill(name string) {

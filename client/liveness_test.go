@@ -17,7 +17,7 @@ func TestClient_HearsWhoIsDown(t *testing.T) {
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
-	patient := c.client(func(o *client.Options) { o.Timeout = time.Minute })
+	patient := c.client(func(o *client.Options) { o.Timeout = never })
 	c.eachUp(patient)
 	key := c.keyOf("android", 1)
 	c.put(patient, key, "x")
@@ -27,18 +27,14 @@ func TestClient_HearsWhoIsDown(t *testing.T) {
 		_, err := hasty.Put(t.Context(), []byte(key), nil)
 		return errors.Is(err, events.ErrOwnerOffline)
 	}, "android counts as up")
-	begun := time.Now()
-	if _, err := patient.Get(t.Context(), []byte(key)); !errors.Is(err, events.ErrOwnerOffline) {
+	if _, err := patient.Get(watchdog(t), []byte(key)); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("get: %v", err)
 	}
-	if _, err := patient.Put(t.Context(), []byte(key), nil); !errors.Is(err, events.ErrOwnerOffline) {
+	if _, err := patient.Put(watchdog(t), []byte(key), nil); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("put: %v", err)
 	}
-	if _, err := patient.Get(t.Context(), []byte(c.keyOf("linux", 1))); !errors.Is(err, events.ErrNotFound) {
+	if _, err := patient.Get(watchdog(t), []byte(c.keyOf("linux", 1))); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("get of what is not there: %v", err)
-	}
-	if took := time.Since(begun); took > 30*time.Second {
-		t.Errorf("android is waited for, %v", took)
 	}
 	c.start("android")
 	c.eachUp(patient)
@@ -47,7 +43,8 @@ func TestClient_HearsWhoIsDown(t *testing.T) {
 	}
 }
 
-// At every-match a write wants each owner: one that is down is not waited for to the end.
+// At every-match a write needs each owner, so its outcome is unknown if one is down.
+// TestClient_DoesNotWaitForStoppedOwner in package hosttest checks how long that takes.
 func TestClient_OneOfAllOwnersIsDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -62,12 +59,8 @@ func TestClient_OneOfAllOwnersIsDown(t *testing.T) {
 	}
 	c.kill("mac")
 	c.allHoldForDown("mac")
-	begun := time.Now()
 	if _, err := cl.Put(t.Context(), []byte(key), []byte("w")); !errors.Is(err, events.ErrUnknown) {
 		t.Errorf("put: %v", err)
-	}
-	if took := time.Since(begun); took > 12*time.Second {
-		t.Errorf("mac is waited for, %v", took)
 	}
 }
 

@@ -131,12 +131,9 @@ func TestClient_SmallBus(t *testing.T) {
 			t.Fatalf("%.30q: listed %v, dumped %v", key, keys[key], dumped[key])
 		}
 	}
-	began := time.Now()
-	if _, err := cl.Put(t.Context(), []byte("k"), make([]byte, 70_000)); !errors.Is(err, events.ErrTooLarge) || !strings.Contains(err.Error(), "65536") {
+	patient := c.client(func(o *client.Options) { o.Timeout = never })
+	if _, err := patient.Put(watchdog(t), []byte("k"), make([]byte, 70_000)); !errors.Is(err, events.ErrTooLarge) || !strings.Contains(err.Error(), "65536") {
 		t.Errorf("a value that exceeds the NATS message limit: %v", err)
-	}
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("that it is too large was said after %v", took)
 	}
 }
 

@@ -85,17 +85,13 @@ func TestClient_AsksAgainWhenItHasMoved(t *testing.T) {
 	if err := linux.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	cl, err := client.Connect(client.Options{Conn: conn, Timeout: time.Minute})
+	cl, err := client.Connect(client.Options{Conn: conn, Timeout: never})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	begun := time.Now()
-	if _, err := cl.Get(t.Context(), []byte("k")); err != nil || asked != 2 {
+	if _, err := cl.Get(watchdog(t), []byte("k")); err != nil || asked != 2 {
 		t.Errorf("%v after %d questions", err, asked)
-	}
-	if took := time.Since(begun); took > 20*time.Second { // after 30 it would ask again anyway
-		t.Errorf("it asked again after %v", took)
 	}
 }
 

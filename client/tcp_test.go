@@ -188,21 +188,17 @@ func TestTCP_ClockAnHourAhead(t *testing.T) {
 
 func TestTCP_OwnerOffline(t *testing.T) {
 	c := newOverTCP(t, nodetest.Three(1, 1))
-	cl := c.client("mac", client.Options{Timeout: time.Minute})
-	ctx := t.Context()
+	cl := c.client("mac", client.Options{Timeout: never})
+	ctx := watchdog(t)
 	if _, err := cl.Put(ctx, []byte("l1"), []byte("v")); err != nil {
 		t.Fatal(err)
 	}
 	c.servers["linux"].Close()
-	began := time.Now()
 	if _, err := cl.Get(ctx, []byte("l1")); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("get is %v", err)
 	}
 	if _, err := cl.Put(ctx, []byte("l1"), []byte("w")); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("put is %v", err)
-	}
-	if took := time.Since(began); took > 30*time.Second {
-		t.Errorf("it took %v to notice that nobody listens", took)
 	}
 	if _, err := cl.Put(ctx, []byte("m1"), []byte("w")); err != nil {
 		t.Errorf("put on another node: %v", err)

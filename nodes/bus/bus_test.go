@@ -263,18 +263,19 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 
 // TestServer_CloseWithoutAServer: draining would wait ten seconds for it.
 func TestServer_CloseWithoutAServer(t *testing.T) {
-	t.Parallel()
-	b, m := one(t)
-	conn := connect(t, b)
-	server := serveOn(t, conn, m, "linux")
-	gone := conn.StatusChanged(nats.RECONNECTING)
-	b.Close()
-	<-gone
-	began := time.Now()
-	server.Close()
-	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("closing took %v", took)
-	}
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, stop := inProcess(t)
+		conn := dial()
+		server := serveOn(t, conn, onlyLinux(t), "linux")
+		gone := conn.StatusChanged(nats.RECONNECTING)
+		stop()
+		<-gone
+		began := time.Now()
+		server.Close()
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("closing took %v", took)
+		}
+	})
 }
 
 func BenchmarkServer_AddressedGet(b *testing.B) {

@@ -3,6 +3,7 @@ package coordinator_test
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/events"
@@ -38,24 +39,26 @@ func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
 
 // An owner without which there are too few is known to be down: nobody waits for it as long as for others.
 func TestRounds_KnownToBeDown(t *testing.T) {
-	c := nodetest.NewCluster(t, nodetest.Three(1, 2))
-	var cut atomic.Bool
-	rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 10 * time.Second,
-		Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], &cut} }})
-	put := func() events.Answer {
-		answers := make(chan []events.Answer, 1)
-		reqs := []events.Request{{Key: []byte("m"), To: "android"}}
-		rounds.Do(events.OpPut, reqs, func(a []events.Answer) { answers <- a })
-		return (<-answers)[0]
-	}
-	if a := put(); a.Status != events.StatusStored {
-		t.Fatalf("with all up: %+v", a)
-	}
-	cut.Store(true)
-	now := c.Nodes["android"].Clock.Now()
-	c.Nodes["android"].Members().Gone("mac", now, now)
-	begun := time.Now()
-	if a := put(); a.Code != events.ErrOwnerOffline || time.Since(begun) > 5*time.Second {
-		t.Errorf("with mac down, after %v: %+v", time.Since(begun), a)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.NewCluster(t, nodetest.Three(1, 2))
+		var cut atomic.Bool
+		rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 10 * time.Second,
+			Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], &cut} }})
+		put := func() events.Answer {
+			answers := make(chan []events.Answer, 1)
+			reqs := []events.Request{{Key: []byte("m"), To: "android"}}
+			rounds.Do(events.OpPut, reqs, func(a []events.Answer) { answers <- a })
+			return (<-answers)[0]
+		}
+		if a := put(); a.Status != events.StatusStored {
+			t.Fatalf("with all up: %+v", a)
+		}
+		cut.Store(true)
+		now := c.Nodes["android"].Clock.Now()
+		c.Nodes["android"].Members().Gone("mac", now, now)
+		begun := time.Now()
+		if a := put(); a.Code != events.ErrOwnerOffline || time.Since(begun) > 5*time.Second {
+			t.Errorf("with mac down, after %v: %+v", time.Since(begun), a)
+		}
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/configs/certs"
@@ -32,26 +33,28 @@ func certificates(t *testing.T) *certs.Files {
 // TestConnections_CutsOff: a client that takes nothing makes room at once. TLS would first write to it, and wait for 5
 // s.
 func TestConnections_CutsOff(t *testing.T) {
-	files := certificates(t)
-	here, there := net.Pipe()
-	defer there.Close()
-	deaf := tls.Server(here, files.Site())
-	shaken := make(chan error, 1)
-	go func() { shaken <- deaf.Handshake() }()
-	client := tls.Client(there, files.Client())
-	if err := errors.Join(client.Handshake(), <-shaken); err != nil {
-		t.Fatal(err)
-	}
-	c := newConnections(leastConns * filesShare)
-	c.enter(t.Context(), deaf)
-	began := time.Now()
-	c.spare()
-	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("everybody waits for it for %v", took)
-	}
-	if _, err := deaf.Write([]byte("x")); err == nil {
-		t.Error("it stays")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		files := certificates(t)
+		here, there := net.Pipe()
+		defer there.Close()
+		deaf := tls.Server(here, files.Site())
+		shaken := make(chan error, 1)
+		go func() { shaken <- deaf.Handshake() }()
+		client := tls.Client(there, files.Client())
+		if err := errors.Join(client.Handshake(), <-shaken); err != nil {
+			t.Fatal(err)
+		}
+		c := newConnections(leastConns * filesShare)
+		c.enter(t.Context(), deaf)
+		began := time.Now()
+		c.spare()
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("everybody waits for it for %v", took)
+		}
+		if _, err := deaf.Write([]byte("x")); err == nil {
+			t.Error("it stays")
+		}
+	})
 }
 
 // TestServer_LogStaysShort: nobody fills the disk with failed handshakes.

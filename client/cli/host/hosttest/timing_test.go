@@ -1,0 +1,53 @@
+package hosttest_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
+	"dht/client/cli/host/hosttest"
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+// A write that needs every owner does not wait its whole timeout for one that is down.
+//
+// The tests of package client cannot use NATS in virtual time, because the cluster of the examples runs beside them.
+func TestClient_DoesNotWaitForStoppedOwner(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoSystemAccount: true})
+		must(t, err)
+		s.Start()
+		t.Cleanup(s.Shutdown)
+		nodes := hosttest.Cluster(t, events.Cluster{Name: "three", Epoch: 1, Copies: events.EveryMatch,
+			Nodes: []events.Member{{Name: "a", Rule: `prefix "k"`}, {Name: "b", Rule: `prefix "k"`}, {Name: "c", Rule: "otherwise"}}},
+			"nats://127.0.0.1:1", nats.InProcessServer(s))
+		conn, err := nats.Connect("", nats.InProcessServer(s))
+		must(t, err)
+		defer conn.Close()
+		cl, err := client.Connect(client.Options{Conn: conn, Timeout: 16 * time.Second})
+		must(t, err)
+		defer cl.Close()
+		_, err = cl.Put(t.Context(), []byte("k"), []byte("v"))
+		must(t, err)
+
+		hosttest.Close(t, nodes["b"])
+		needs.Until(t, "b counts as up", func() bool { return len(nodes["a"].Info().Down) > 0 })
+		start := time.Now()
+		_, err = cl.Put(t.Context(), []byte("k"), []byte("w"))
+		if took := time.Since(start); !errors.Is(err, events.ErrUnknown) || took > 12*time.Second {
+			t.Errorf("Put returned %v after %v, want an unknown outcome within 12s", err, took)
+		}
+	})
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
