@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -98,23 +99,25 @@ func TestClient_AsksAgainWhenItHasMoved(t *testing.T) {
 // TestClient_ResentWriteIsNotStampedAnew: a put that was sent twice may have been
 // applied the first time. Stamped anew it would undo what came in between.
 func TestClient_ResentWriteIsNotStampedAnew(t *testing.T) {
-	refusals := map[string]events.Answer{
-		"superseded":  {Node: "linux", Status: events.StatusSuperseded, Owner: 1, Version: events.NewClock(time.Now).Next()},
-		"clock ahead": {Node: "linux", Status: events.StatusError, Owner: 1, Code: events.ErrClockAhead, Time: time.Now().UnixMilli()},
-		"busy":        {Node: "linux", Status: events.StatusBusy, Owner: 1, Code: events.ErrBusy},
-		"late":        {Node: "linux", Status: events.StatusError, Owner: 1, Code: events.ErrLate, Time: time.Now().UnixMilli()},
-	}
-	for name, refusal := range refusals {
-		s := &scripted{sent: 2, answer: refusal}
-		cl := opened(t, s, client.Options{})
-		if _, err := cl.Put(t.Context(), []byte("k"), nil); !errors.Is(err, events.ErrUnknown) || s.asked != 1 {
-			t.Errorf("%s: %v after %d requests, want unknown after one", name, err, s.asked)
+	synctest.Test(t, func(t *testing.T) {
+		refusals := map[string]events.Answer{
+			"superseded":  {Node: "linux", Status: events.StatusSuperseded, Owner: 1, Version: events.NewClock(time.Now).Next()},
+			"clock ahead": {Node: "linux", Status: events.StatusError, Owner: 1, Code: events.ErrClockAhead, Time: time.Now().UnixMilli()},
+			"busy":        {Node: "linux", Status: events.StatusBusy, Owner: 1, Code: events.ErrBusy},
+			"late":        {Node: "linux", Status: events.StatusError, Owner: 1, Code: events.ErrLate, Time: time.Now().UnixMilli()},
 		}
-		s = &scripted{sent: 2, answer: refusal}
-		if _, err := opened(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
-			t.Errorf("%s: a get is %v", name, err)
+		for name, refusal := range refusals {
+			s := &scripted{sent: 2, answer: refusal}
+			cl := opened(t, s, client.Options{})
+			if _, err := cl.Put(t.Context(), []byte("k"), nil); !errors.Is(err, events.ErrUnknown) || s.asked != 1 {
+				t.Errorf("%s: %v after %d requests, want unknown after one", name, err, s.asked)
+			}
+			s = &scripted{sent: 2, answer: refusal}
+			if _, err := opened(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
+				t.Errorf("%s: a get is %v", name, err)
+			}
 		}
-	}
+	})
 }
 
 // interrupted is a transport that loses its server after a delete.
@@ -130,11 +133,13 @@ func (c *interrupted) Ask(ctx context.Context, to string, m client.Message, take
 // TestClient_DeletedAndCutOff: that another node could not be asked any more does not say that nothing
 // was done.
 func TestClient_DeletedAndCutOff(t *testing.T) {
-	c := &interrupted{scripted{sent: 1, answer: events.Answer{Node: "linux", Status: events.StatusAbsent, Owner: 1,
-		AlsoAsk: []string{"mac"}}}}
-	if _, err := opened(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
-		t.Errorf("%v, want unknown", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := &interrupted{scripted{sent: 1, answer: events.Answer{Node: "linux", Status: events.StatusAbsent, Owner: 1,
+			AlsoAsk: []string{"mac"}}}}
+		if _, err := opened(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
+			t.Errorf("%v, want unknown", err)
+		}
+	})
 }
 
 // twoOwners leads to three nodes, of which two own the key "k", each by itself. It gives one round of
@@ -159,28 +164,30 @@ func (o *twoOwners) Ask(ctx context.Context, to string, m client.Message, take f
 // TestClient_PartlyDone: what one owner has done in an earlier attempt nobody calls undone, whatever all of
 // them say in the end.
 func TestClient_PartlyDone(t *testing.T) {
-	law := example(1, events.EveryMatch)
-	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "k"`, `prefix "k"`
-	m, err := placement.New(law)
-	if err != nil {
-		t.Fatal(err)
-	}
-	busy := []events.Answer{{Node: "linux", Status: events.StatusBusy}, {Node: "mac", Status: events.StatusBusy}}
-	later := events.NewClock(time.Now).Next()
-	for _, tt := range []struct {
-		rounds [][]events.Answer
-		want   error
-	}{
-		{[][]events.Answer{busy}, events.ErrBusy},
-		{[][]events.Answer{{{Node: "linux", Status: events.StatusStored},
-			{Node: "mac", Status: events.StatusSuperseded, Version: later}}, busy}, events.ErrUnknown},
-	} {
-		o := &twoOwners{oneSilent: oneSilent{law: m}, rounds: tt.rounds}
-		_, err := opened(t, o, client.Options{}).Put(t.Context(), []byte("k"), nil)
-		if !errors.Is(err, tt.want) || len(o.rounds) > 0 {
-			t.Errorf("%v, want %v; %d rounds are left", err, tt.want, len(o.rounds))
+	synctest.Test(t, func(t *testing.T) {
+		law := example(1, events.EveryMatch)
+		law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "k"`, `prefix "k"`
+		m, err := placement.New(law)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		busy := []events.Answer{{Node: "linux", Status: events.StatusBusy}, {Node: "mac", Status: events.StatusBusy}}
+		later := events.NewClock(time.Now).Next()
+		for _, tt := range []struct {
+			rounds [][]events.Answer
+			want   error
+		}{
+			{[][]events.Answer{busy}, events.ErrBusy},
+			{[][]events.Answer{{{Node: "linux", Status: events.StatusStored},
+				{Node: "mac", Status: events.StatusSuperseded, Version: later}}, busy}, events.ErrUnknown},
+		} {
+			o := &twoOwners{oneSilent: oneSilent{law: m}, rounds: tt.rounds}
+			_, err := opened(t, o, client.Options{}).Put(t.Context(), []byte("k"), nil)
+			if !errors.Is(err, tt.want) || len(o.rounds) > 0 {
+				t.Errorf("%v, want %v; %d rounds are left", err, tt.want, len(o.rounds))
+			}
+		}
+	})
 }
 
 // A coordinator does nothing twice: what it leaves without an answer is sent again, and said

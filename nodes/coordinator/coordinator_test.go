@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/events"
@@ -142,36 +143,38 @@ func TestBatch_SeesWhatItWrote(t *testing.T) {
 // What a silent peer means depends on what it was asked, and on whether it may have
 // received that. One that had its time is not waited for again by the same batch.
 func TestBatch_SilentPeer(t *testing.T) {
-	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
-	for _, tt := range []struct {
-		why      coordinator.NoAnswer
-		get, put events.Code
-	}{
-		{coordinator.NoAnswer{Cause: errors.New("refused")}, events.ErrOwnerOffline, events.ErrOwnerOffline},
-		{coordinator.NoAnswer{Sent: true, Overdue: true, Cause: errors.New("late")}, events.ErrOwnerOffline, events.ErrUnknown},
-		{coordinator.NoAnswer{Cause: events.ErrStaleMap}, events.ErrStaleMap, events.ErrStaleMap},
-	} {
-		b.mac.fail(&tt.why)
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		for _, tt := range []struct {
+			why      coordinator.NoAnswer
+			get, put events.Code
+		}{
+			{coordinator.NoAnswer{Cause: errors.New("refused")}, events.ErrOwnerOffline, events.ErrOwnerOffline},
+			{coordinator.NoAnswer{Sent: true, Overdue: true, Cause: errors.New("late")}, events.ErrOwnerOffline, events.ErrUnknown},
+			{coordinator.NoAnswer{Cause: events.ErrStaleMap}, events.ErrStaleMap, events.ErrStaleMap},
+		} {
+			b.mac.fail(&tt.why)
+			batch := b.batch()
+			batch.Submit(events.OpGet, put("m1", ""))
+			batch.Submit(events.OpPut, put("l1", "v"))
+			b.want("get", dedupCache(batch), string(tt.get)+", stored linux")
+			batch.Submit(events.OpPut, put("m1", "v"))
+			b.want("put", dedupCache(batch), string(tt.put))
+			b.mac.seen()
+			batch.Submit(events.OpPut, put("m1", "v"))
+			dedupCache(batch)
+			again := map[bool]string{false: "put m1", true: ""}[tt.why.Overdue]
+			b.want("asked again", b.mac.seen(), again)
+			batch.RetryUnresponsive()
+			batch.Submit(events.OpPut, put("m1", "v"))
+			dedupCache(batch)
+			b.want("asked later", b.mac.seen(), "put m1")
+		}
+		b.mac.fail(errors.New("nonsense"))
 		batch := b.batch()
 		batch.Submit(events.OpGet, put("m1", ""))
-		batch.Submit(events.OpPut, put("l1", "v"))
-		b.want("get", dedupCache(batch), string(tt.get)+", stored linux")
-		batch.Submit(events.OpPut, put("m1", "v"))
-		b.want("put", dedupCache(batch), string(tt.put))
-		b.mac.seen()
-		batch.Submit(events.OpPut, put("m1", "v"))
-		dedupCache(batch)
-		again := map[bool]string{false: "put m1", true: ""}[tt.why.Overdue]
-		b.want("asked again", b.mac.seen(), again)
-		batch.RetryUnresponsive()
-		batch.Submit(events.OpPut, put("m1", "v"))
-		dedupCache(batch)
-		b.want("asked later", b.mac.seen(), "put m1")
-	}
-	b.mac.fail(errors.New("nonsense"))
-	batch := b.batch()
-	batch.Submit(events.OpGet, put("m1", ""))
-	b.want("a peer that says something else", dedupCache(batch), string(events.ErrInternal))
+		b.want("a peer that says something else", dedupCache(batch), string(events.ErrInternal))
+	})
 }
 
 // After a change of rules the owner is brought what another node still holds before

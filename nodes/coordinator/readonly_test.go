@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"dht/events"
 	"dht/nodes"
@@ -23,16 +24,18 @@ func (s fullStore) Apply(changes []events.Change, done func(error)) {
 
 // A write is refused if no owner can store it. If one owner has stored it, the outcome is unknown.
 func TestRounds_FullDisks(t *testing.T) {
-	for want, full := range map[events.Code][]string{
-		events.ErrReadOnly: {"linux", "mac", "android"},
-		events.ErrUnknown:  {"linux", "mac"},
-	} {
-		r := newReplicas(t, 3)
-		for _, name := range full {
-			r.Nodes[name].Store = fullStore{r.Nodes[name].Store}
+	synctest.Test(t, func(t *testing.T) {
+		for want, full := range map[events.Code][]string{
+			events.ErrReadOnly: {"linux", "mac", "android"},
+			events.ErrUnknown:  {"linux", "mac"},
+		} {
+			r := newReplicas(t, 3)
+			for _, name := range full {
+				r.Nodes[name].Store = fullStore{r.Nodes[name].Store}
+			}
+			if a := r.do(t, "linux", events.OpPut, events.Request{Key: []byte("l1"), Value: []byte("v")}); a.Code != want {
+				t.Errorf("with full disks on %v: %+v, want %s", full, a, want)
+			}
 		}
-		if a := r.do(t, "linux", events.OpPut, events.Request{Key: []byte("l1"), Value: []byte("v")}); a.Code != want {
-			t.Errorf("with full disks on %v: %+v, want %s", full, a, want)
-		}
-	}
+	})
 }

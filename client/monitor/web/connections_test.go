@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,15 +65,19 @@ func TestServer_LogStaysShort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var clients sync.WaitGroup
 	for range 20 {
 		conn, err := net.Dial("tcp", s.listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n\r\n")
-		_, _ = io.Copy(io.Discard, conn) // until it is left
-		conn.Close()
+		clients.Go(func() {
+			_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n\r\n")
+			_, _ = io.Copy(io.Discard, conn) // until it is left
+			conn.Close()
+		})
 	}
+	clients.Wait()
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
