@@ -15,6 +15,9 @@ import (
 // eachRoute runs check on a new cluster for each way that a request can travel, with one copy and with three.
 // Clients that connect over TCP enter at linux.
 func eachRoute(t *testing.T, check func(t *testing.T, c *cluster, cl *client.Client)) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		for _, route := range []client.Route{client.RouteAuto, client.RouteAddressed, client.RouteBroadcast, "entry"} {
@@ -115,6 +118,9 @@ func TestClient_DeleteManyIfVersion(t *testing.T) {
 
 // Keys beyond the first batch are deleted too.
 func TestClient_DeleteManyBatches(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	cl := newClusterOver(t, example(1, 1)).client()
 	keys := putKeys(t, cl, "key-", events.MaxEntries+10)

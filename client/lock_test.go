@@ -11,6 +11,9 @@ import (
 )
 
 func TestClient_Lock(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	cl, key := newCluster(t, example(1, 3)).client(), []byte("lock")
 	ctx, cancel := context.WithCancel(t.Context())

@@ -58,6 +58,9 @@ func wantCount(t *testing.T, c *client.Client, want int64) {
 }
 
 func TestStart_KeepsDataAcrossRestarts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	outside, err := broker.Open(t.Context(), broker.Options{Name: "outside", Listen: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)

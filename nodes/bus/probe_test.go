@@ -95,6 +95,9 @@ func (c slowConn) Dial(network, address string) (net.Conn, error) {
 
 // A node that is far from its NATS server waits longer for conflicts before it serves.
 func TestServer_ProbesLongerOverASlowLink(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	b, m := openBroker(t), mapOf(t, nodetest.Three(1, 1))
 	elder, _ := newServer(t, connect(t, b), m, "linux")

@@ -110,6 +110,9 @@ func (v *rawClient) transcript(commands ...string) string {
 }
 
 func TestTracking_OwnWriteInvalidatesBeforeItsReply(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
 	t.Parallel()
 	const (
 		set     = `EVAL "redis.call('set', KEYS[1], 1)" 1 l1`
