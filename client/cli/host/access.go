@@ -16,16 +16,18 @@ import (
 	"dht/client/monitor/web"
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/configs/certs/renewal"
 	"dht/events"
 	"dht/nodes/access"
 )
 
 // security holds a node's certificates and users.
 type security struct {
-	certs        *certs.Files  // nil: no TLS
-	users        *access.Users // nil: no authentication
-	usersModTime atomic.Int64  // of the users file when it was last read, in Unix nanoseconds
-	importing    sync.Mutex    // orders the imports of the users file
+	certs        *certs.Files     // nil: no TLS
+	users        *access.Users    // nil: no authentication
+	renewer      *renewal.Renewer // nil: no TLS
+	usersModTime atomic.Int64     // of the users file when it was last read, in Unix nanoseconds
+	importing    sync.Mutex       // orders the imports of the users file
 }
 
 func (n *Node) openSecurity() (err error) {
@@ -62,12 +64,17 @@ func modTime(file string) int64 {
 // the machine is awake anyway.
 const pollUsersEvery = 2 * events.BeatEvery
 
+// untilPoll returns the pause before the next check of the users file or the certificate.
+func (n *Node) untilPoll(now time.Time) time.Duration {
+	return pollUsersEvery + n.node.BeatInterval.UntilBeat(now.Add(pollUsersEvery))
+}
+
 // watchUsers reloads the users file whenever it changes.
 func (n *Node) watchUsers(ctx context.Context) {
 	if n.users == nil {
 		return
 	}
-	for sleep(ctx, pollUsersEvery+n.node.BeatInterval.UntilBeat(n.o.Now().Add(pollUsersEvery))) == nil {
+	for sleep(ctx, n.untilPoll(n.o.Now())) == nil {
 		if at := modTime(n.config.UsersFile()); at != 0 && at != n.usersModTime.Load() {
 			n.reloadUsers()
 		}

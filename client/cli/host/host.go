@@ -74,7 +74,8 @@ type Node struct {
 	replication replication
 	replicator  *settings.Replicator
 	verbs       map[string]verbHandler
-	dialable    *configs.Config // config with the members and addresses that the node remembered when it started
+	background  []func(context.Context) // the watchers of optional parts
+	dialable    *configs.Config         // config with the members and addresses that the node remembered when it started
 	parts       []part
 	broker      *broker.Broker // nil with external NATS servers
 	conn        *nats.Conn     // nil without a bus
@@ -279,11 +280,11 @@ func (n *Node) closeParts() (err error) {
 func (n *Node) watch() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
-	for _, watcher := range []func(context.Context){
+	for _, watcher := range append(n.background,
 		n.watchRoutes, n.redialRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
-		n.watchAddress, n.watchRenewal, n.watchRevocations, n.node.DetectPauses, n.finishCommits,
+		n.watchAddress, n.node.DetectPauses, n.finishCommits,
 		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run, n.intro.Run,
-	} {
+	) {
 		n.watchers.Go(func() { watcher(ctx) })
 	}
 }

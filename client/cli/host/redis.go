@@ -16,7 +16,7 @@ func (n *Node) redisOptions() redis.Options {
 		Users: n.users, Join: n.openRelay()}
 	if n.certs != nil {
 		o.TLS = n.certs.Server()
-		o.Services = map[string]func(net.Conn){certs.RenewalService: n.serveRenewal}
+		o.Services = map[string]func(net.Conn){certs.RenewalService: n.renewer.Serve}
 	}
 	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))

@@ -1,0 +1,292 @@
+// Package renewal keeps the certificates of a running node current: it renews the node's own, signs those of its peers
+// if it has the CA key, and enforces revocations.
+package renewal
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/configs/certs"
+)
+
+// Verb is the management verb that carries a renewal request.
+const Verb = "renew"
+
+const (
+	renewalTimeout = 5 * time.Second // on a fast link
+	maxRenewalSize = 32 << 10
+	// A node also sends a request when it sees no need, because its clock may be wrong or a shared name may be new.
+	firstRoutineRenewal = time.Minute
+	routineRenewalEvery = 24 * time.Hour
+	maxRenewalDelay     = time.Hour
+	maxUrgentDelay      = 5 * time.Second
+	storeTimeEvery      = time.Hour
+)
+
+// errNoSigner means that no node that has answered has the CA key.
+var errNoSigner = errors.New("no node with the CA key can be reached")
+
+// renewalReply answers a request from [certs.Files.RequestRenewal].
+type renewalReply struct {
+	Clock       time.Time `json:"clock,omitzero"`        // see [certs.Files.Clock]
+	Signer      bool      `json:"signer,omitempty"`      // the node has the CA key
+	Certificate []byte    `json:"certificate,omitempty"` // in PEM; empty if the current one is good
+	Error       string    `json:"error,omitempty"`
+}
+
+// Renewer requests and signs renewals for one node. It signs only for members, and only for the key that they already
+// have. All fields must be set before its first use, and not modified afterwards.
+type Renewer struct {
+	Name   string // of the node
+	Dir    string // the certificate directory
+	Files  *certs.Files
+	Logger *slog.Logger
+
+	Now       func() time.Time                  // the machine's clock
+	UntilPoll func(now time.Time) time.Duration // the pause between checks of the certificate
+	Check     func() error                      // fails if the certificate has expired or was revoked
+	CanStore  func() bool                       // reports whether the data directory may be written
+	Hosts     func() []string                   // the hosts at which the node is reached
+
+	Members        func() []string
+	Signers        func() []string                     // the reachable peers that have the CA key
+	Addrs          func(peer string) []string          // the TCP addresses at which a peer may be
+	CertifiedHosts func(node string) ([]string, error) // the hosts that a node's certificate must list
+	Timeout        func(peer string, base time.Duration) time.Duration
+	Send           func(ctx context.Context, peer, verb string, body []byte) ([]byte, error)
+}
+
+// timer fires at intervals of a clock that may jump in either direction.
+type timer struct {
+	last time.Time
+	wait time.Duration
+}
+
+func (t *timer) due(now time.Time) bool { return now.Sub(t.last).Abs() >= t.wait }
+
+// Run renews the node's certificate, and stores the time. It polls, because a timer of the runtime follows
+// neither a change of the clock nor a machine's sleep.
+func (r *Renewer) Run(ctx context.Context) {
+	routine := timer{r.Now().Round(0), firstRoutineRenewal}
+	var retry, store timer
+	var logged string // the last failure
+	for {
+		now, needed := r.Now().Round(0), r.Files.NeedsRenewal(r.Hosts())
+		if store.due(now) && r.CanStore() {
+			store = timer{now, storeTimeEvery}
+			_ = r.Files.StoreTime() // the journal reports a failing disk
+		}
+		if routine.due(now) || retry.due(now) && (needed || r.Files.Clock().IsZero()) {
+			before := r.Files.Certificate()
+			if err := r.renew(ctx); err != nil && needed && ctx.Err() == nil && err.Error() != logged {
+				logged = err.Error()
+				r.Logger.Warn("cannot renew this node's certificate", "err", err,
+					"expires", r.Files.Ends().Format(time.DateOnly))
+			}
+			routine, retry = timer{now, routineRenewalEvery}, timer{now, r.renewalBackoff(retry.wait)}
+			if r.Files.Certificate() != before {
+				retry, logged = timer{}, ""
+			}
+		}
+		pause := r.UntilPoll(now)
+		if r.Check() != nil {
+			pause = time.Second
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.Files.Reloaded():
+			retry = timer{}
+		case <-time.After(pause):
+		}
+	}
+}
+
+// renewalBackoff returns the pause that follows one of last.
+func (r *Renewer) renewalBackoff(last time.Duration) time.Duration {
+	limit := maxRenewalDelay
+	if r.Check() != nil {
+		limit = maxUrgentDelay // the node is out of service until it succeeds
+	}
+	return min(max(2*last, time.Second), limit)
+}
+
+// renew sends a renewal request to its peers, and installs the certificate that it gets. The node with the CA key does
+// so too, to learn whether its clock is ahead, and then signs its own.
+func (r *Renewer) renew(ctx context.Context) error {
+	request, err := r.Files.RequestRenewal(r.Hosts())
+	if err != nil {
+		return err
+	}
+	var peersClock time.Time
+	err = errNoSigner
+	for reply := range r.requestRenewals(ctx, request) {
+		if reply.Clock.After(peersClock) {
+			peersClock = reply.Clock
+		}
+		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
+		if reply.Signer {
+			if err = r.accept(reply); err == nil {
+				return nil
+			}
+		}
+	}
+	// The request carries this node's clock, and the earlier of both counts.
+	if reply := r.signAt(request, peersClock); reply.Signer && ctx.Err() == nil {
+		return r.accept(reply)
+	}
+	return err
+}
+
+// requestRenewals sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
+// had enough, to all others. It yields the replies as they arrive. A node whose clock is behind asks all at once.
+func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func(renewalReply) bool) {
+	var signers []string
+	if !r.Files.Clock().IsZero() {
+		signers = r.Signers()
+	}
+	signers = signers[:min(len(signers), 1)]
+	others := slices.DeleteFunc(slices.Clone(r.Members()), func(name string) bool {
+		return name == r.Name || slices.Contains(signers, name)
+	})
+	return func(yield func(renewalReply) bool) {
+		if r.requestRenewalsOf(ctx, signers, request, yield) {
+			r.requestRenewalsOf(ctx, others, request, yield)
+		}
+	}
+}
+
+// requestRenewalsOf sends a request to peers concurrently. It reports whether yield wants more replies.
+func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request []byte,
+	yield func(renewalReply) bool) bool {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replies := make(chan *renewalReply, len(peers))
+	for _, peer := range peers {
+		wg.Go(func() { replies <- r.requestRenewal(ctx, peer, request) })
+	}
+	for range peers {
+		if reply := <-replies; reply != nil && !yield(*reply) {
+			return false
+		}
+	}
+	return true
+}
+
+// requestRenewal returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
+// leaf, and then the renewal service, which an expired certificate can use.
+func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byte) *renewalReply {
+	var reply renewalReply
+	timeout := r.Timeout(peer, renewalTimeout)
+	if r.Check() == nil {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		if text, err := r.Send(ctx, peer, Verb, request); err == nil && json.Unmarshal(text, &reply) == nil {
+			return &reply
+		}
+	}
+	for _, addr := range r.Addrs(peer) {
+		if r.callRenewalService(ctx, addr, timeout, request, &reply) == nil {
+			return &reply
+		}
+	}
+	return nil
+}
+
+func (r *Renewer) callRenewalService(ctx context.Context, addr string, timeout time.Duration, request []byte,
+	reply *renewalReply) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	dialer := tls.Dialer{Config: r.Files.RenewalClient()}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	// The line break makes an older node reject the request as a Redis command.
+	if _, err := conn.Write(slices.Concat(request, []byte("\r\n"))); err != nil {
+		return err
+	}
+	return json.NewDecoder(io.LimitReader(conn, maxRenewalSize)).Decode(reply)
+}
+
+// Serve answers one request on a connection to [certs.RenewalService].
+func (r *Renewer) Serve(conn net.Conn) {
+	var request json.RawMessage
+	if json.NewDecoder(io.LimitReader(conn, maxRenewalSize)).Decode(&request) == nil {
+		_ = json.NewEncoder(conn).Encode(r.sign(request)) // the peer repeats its request
+	}
+}
+
+// Handle answers a request that was sent with [Verb].
+func (r *Renewer) Handle(request []byte) ([]byte, error) { return json.Marshal(r.sign(request)) }
+
+func (r *Renewer) sign(request []byte) renewalReply { return r.signAt(request, r.Files.Clock()) }
+
+// signAt answers a renewal request. See [certs.Authority.Renew] for clock.
+func (r *Renewer) signAt(request []byte, clock time.Time) renewalReply {
+	authority, err := certs.LoadAuthority(r.Dir)
+	reply := renewalReply{Clock: r.Files.Clock(), Signer: !errors.Is(err, fs.ErrNotExist)}
+	if err == nil {
+		reply.Certificate, err = r.renewMember(authority, request, clock)
+	} else {
+		err = errors.New("cannot read the CA key") // anybody may send a request, so reveal no path
+	}
+	if err != nil && reply.Signer {
+		reply.Error = fmt.Sprintf("%s: %v", r.Name, err)
+	}
+	return reply
+}
+
+func (r *Renewer) renewMember(authority *certs.Authority, request []byte, clock time.Time) ([]byte, error) {
+	renewal, err := r.Files.VerifyRenewal(request)
+	if err != nil {
+		return nil, err
+	}
+	name := renewal.Certificate.Subject.CommonName
+	if !slices.Contains(r.Members(), name) {
+		return nil, fmt.Errorf("%s is not a member of the cluster", name)
+	}
+	hosts, err := r.CertifiedHosts(name)
+	if err != nil {
+		r.Logger.Warn("renewing a certificate without the shared names", "err", err)
+	}
+	return authority.Renew(renewal, hosts, clock)
+}
+
+// accept installs the certificate in a signer's reply, if there is one.
+func (r *Renewer) accept(reply renewalReply) error {
+	switch {
+	case reply.Error != "":
+		return errors.New(reply.Error)
+	case reply.Certificate == nil:
+		return nil
+	}
+	return r.Install(reply.Certificate)
+}
+
+// Install makes a renewed certificate in PEM the node's own.
+func (r *Renewer) Install(text []byte) error {
+	saved, err := r.Files.Install(text)
+	if err != nil {
+		return err
+	}
+	r.Logger.Info("renewed this node's certificate", "expires", r.Files.Ends().Format(time.DateOnly))
+	if !saved {
+		r.Logger.Warn("cannot save the renewed certificate: the node must renew it again after a restart")
+	}
+	return nil
+}

@@ -1,0 +1,45 @@
+package renewal
+
+import (
+	"context"
+
+	"dht/configs/certs"
+	"dht/nodes/settings"
+)
+
+// Revoker enforces the revocations in a node's settings. All fields are required.
+type Revoker struct {
+	Files      *certs.Files
+	Settings   *settings.Store
+	Listens    func(node string) bool // reports whether a node is known not to be a leaf
+	Disconnect func()                 // closes the connections of revoked keys
+}
+
+// Load denies the revoked keys in the settings. It reports whether one of them may have a connection. A key
+// stays denied until the process exits, even if its setting is deleted.
+func (r *Revoker) Load() (connected bool) {
+	for _, id := range r.Settings.RevokedKeys() {
+		connected = r.Files.Revoke(id) || connected
+	}
+	return connected
+}
+
+// Run closes the connections of revoked keys. It also records the keys that peers have presented, so that
+// dht revoke finds a machine's key without trusting that machine to report it.
+func (r *Revoker) Run(ctx context.Context) {
+	for {
+		changed := r.Settings.Changed()
+		if r.Load() {
+			r.Disconnect()
+		}
+		for id, name := range r.Files.Seen() {
+			r.Settings.AddKey(name, id, r.Listens(name))
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-r.Files.NewKey():
+		}
+	}
+}
