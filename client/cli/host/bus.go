@@ -129,65 +129,18 @@ func (n *Node) waitForServer(ctx context.Context, servers string) error {
 	return nil
 }
 
-// watchRoutes reacts when the route to a peer's NATS server is lost or restored. A peer that returns may have a
-// different map.
-func (n *Node) watchRoutes(ctx context.Context) {
+// brokerWatchers returns the watchers that keep the embedded NATS server connected, if there is one.
+func (n *Node) brokerWatchers() []func(context.Context) {
 	if n.broker == nil {
-		return
+		return nil
 	}
-	// The server signals shortly before its routes change, so check twice afterwards.
-	delays := []time.Duration{100 * time.Millisecond, time.Second}
-	joined, remaining := peersOf(n.broker.Joined()), 0
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-n.broker.News():
-			remaining = len(delays)
-		case <-timer.C:
-			now := peersOf(n.broker.Joined())
-			n.logRoutes(joined, now)
-			joined = now
-		}
-		if remaining > 0 {
-			timer.Reset(delays[len(delays)-remaining])
-			remaining--
-		}
+	probeTCP := func(peer string) bool { return n.pool != nil && n.pool.Beat(peer) }
+	routes := &routeSupervisor{self: n.self, dialable: n.dialable, node: n.node, log: n.log, broker: n.broker,
+		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP}
+	if !n.self.Leaf {
+		return []func(context.Context){routes.watch, routes.redial}
 	}
-}
-
-func peersOf(servers []string) map[string]bool {
-	peers := map[string]bool{}
-	for _, server := range servers {
-		peers[nodeOf(server)] = true
-	}
-	return peers
-}
-
-// logRoutes logs the routes that were lost or added, and probes the peers.
-func (n *Node) logRoutes(before, now map[string]bool) {
-	for peer := range before {
-		if !now[peer] {
-			n.log.Warn("the route to a peer is lost", "peer", peer)
-			if n.pool == nil || !n.pool.Beat(peer) { // TCP shows at once whether the peer is alive
-				// Not Gone: a gone node still gets requests, because TCP refuses them at once. On the bus they would
-				// time out.
-				now := n.node.Clock.Now()
-				n.node.Members().Unanswered(peer, now, now)
-			}
-		}
-	}
-	for peer := range now {
-		if !before[peer] {
-			n.log.Info("the route to a peer is up", "peer", peer)
-			if !n.self.Leaf {
-				n.bus.Probe(peer)
-				continue
-			}
-			n.bus.SendHeartbeat() // the next regular heartbeat may be far off
-			n.bus.ProbeAll()      // the hub leads to all nodes
-		}
-	}
+	hub := &hubSupervisor{name: n.self.Name, node: n.node, log: n.log, broker: n.broker, peerNames: n.peerNames,
+		probeTCP: probeTCP, send: n.sendVerb}
+	return []func(context.Context){routes.watch, hub.run}
 }

@@ -280,8 +280,9 @@ func (n *Node) closeParts() (err error) {
 func (n *Node) watch() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
+	n.background = append(n.background, n.brokerWatchers()...)
 	for _, watcher := range append(n.background,
-		n.watchRoutes, n.redialRoutes, n.watchMap, n.watchHub, n.watchUsers, n.watchSettings, n.syncSettings,
+		n.watchMap, n.watchUsers, n.watchSettings, n.syncSettings,
 		n.watchAddress, n.node.DetectPauses, n.finishCommits,
 		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run, n.intro.Run,
 	) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"slices"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"dht/configs"
 	"dht/events"
 	"dht/events/link"
+	"dht/nodes"
 	"dht/nodes/coordinator"
 )
 
@@ -51,41 +53,63 @@ const (
 	verbHeard = "heard"
 )
 
-// watchHub keeps a leaf connected to a hub. If no node replies to a heartbeat, the connection is dead, as after a phone
+func (n *Node) handleHeard(body []byte) ([]byte, error) {
+	table, leaf := n.node.Members(), string(body)
+	since := n.node.Clock.Now().Add(-events.LeafInterval.Duration())
+	if !table.Knows(leaf) || slices.Contains(table.WithoutHeartbeat(since), leaf) {
+		return nil, fmt.Errorf("%w: %s has no recent heartbeat of %.64q", events.ErrUnreachable, n.self.Name, leaf)
+	}
+	return nil, nil
+}
+
+// hubSupervisor supervises the connection of a leaf's NATS server to its hub.
+type hubSupervisor struct {
+	name   string
+	node   *nodes.Node
+	log    *slog.Logger
+	broker interface {
+		Joined() []string
+		SentToHub() int64
+		Dial(on bool) error
+		Rejoin()
+	}
+	peerNames func() []string
+	probeTCP  func(peer string) bool // sends a heartbeat over TCP, if that is possible
+	send      func(ctx context.Context, peer, verb string, body []byte) ([]byte, error)
+}
+
+// run keeps a leaf connected to a hub. If no node replies to a heartbeat, the connection is dead, as after a phone
 // has changed networks, and the leaf redials, unless the connection is busy with a long message. While no hub is
 // reachable, it dials only briefly at each heartbeat.
-func (n *Node) watchHub(ctx context.Context) {
-	if n.broker == nil || !n.self.Leaf {
-		return
-	}
+func (s *hubSupervisor) run(ctx context.Context) {
 	var hub string // the last one that it was connected to
-	checked := n.node.Clock.Now()
+	checked := s.node.Clock.Now()
 	lastReply, sentBefore := checked, int64(0) // about when a node was last heard; the bytes that have certainly left
-	for alone := false; sleep(ctx, n.node.UntilHeartbeat()) == nil; {
-		n.setDialing(true)
-		begun, sent := n.node.Clock.Now(), n.broker.SentToHub()
-		heard := n.awaitReplies(ctx, hub, begun)
+	for alone := false; sleep(ctx, s.node.UntilHeartbeat()) == nil; {
+		s.setDialing(true)
+		begun, sent := s.node.Clock.Now(), s.broker.SentToHub()
+		heard := s.awaitReplies(ctx, hub, begun)
 		if ctx.Err() != nil {
 			return
 		}
-		wasAlone, joined := alone, n.broker.Joined()
+		wasAlone, joined := alone, s.broker.Joined()
 		if alone = len(joined) == 0; !alone {
 			hub = nodeOf(joined[0])
 		}
-		if alone || !n.isolated(checked) {
+		if alone || !s.isolated(checked) {
 			lastReply = begun
 		}
-		checked = n.node.Clock.Now()
+		checked = s.node.Clock.Now()
 		switch silence := checked.Sub(lastReply); {
 		case alone:
-			n.setDialing(!wasAlone) // it may just have lost its hub
+			s.setDialing(!wasAlone) // it may just have lost its hub
 			sentBefore = 0
-		case !n.isolated(begun):
+		case !s.isolated(begun):
 			sentBefore = sent
-		case heard && silence < link.MaxWait, silence < n.uploadTime(n.broker.SentToHub()-sentBefore):
+		case heard && silence < link.MaxWait, silence < s.uploadTime(s.broker.SentToHub()-sentBefore):
 		default:
-			n.log.Warn("no node answers through the hub: reconnecting")
-			n.broker.Rejoin()
+			s.log.Warn("no node answers through the hub: reconnecting")
+			s.broker.Rejoin()
 			sentBefore = 0
 		}
 	}
@@ -93,16 +117,16 @@ func (n *Node) watchHub(ctx context.Context) {
 
 // awaitReplies waits for the replies to the heartbeat that was sent at the given time. If there is none at half time,
 // it turns to TCP, and reports whether the heartbeat has arrived. The replies are then queued behind a long message.
-func (n *Node) awaitReplies(ctx context.Context, hub string, sent time.Time) (heard bool) {
+func (s *hubSupervisor) awaitReplies(ctx context.Context, hub string, sent time.Time) (heard bool) {
 	const trips = 10
-	limit := n.node.BeatInterval.Duration() * 9 / 10
-	timeout := min(leafReplyTimeout+trips*n.node.Members().Link(hub).Distance(), limit)
+	limit := s.node.BeatInterval.Duration() * 9 / 10
+	timeout := min(leafReplyTimeout+trips*s.node.Members().Link(hub).Distance(), limit)
 	waiting, stop := context.WithTimeout(ctx, timeout)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if sleep(ctx, timeout/2) == nil && n.pool != nil && n.isolated(sent) && len(n.broker.Joined()) > 0 {
-		heard = n.askIfHeard(ctx, sent)
+	if sleep(ctx, timeout/2) == nil && s.isolated(sent) && len(s.broker.Joined()) > 0 {
+		heard = s.askIfHeard(ctx, sent)
 	}
 	<-waiting.Done()
 	return heard
@@ -110,21 +134,21 @@ func (n *Node) awaitReplies(ctx context.Context, hub string, sent time.Time) (he
 
 // askIfHeard sends heartbeats over TCP, and asks a few nodes whether the one on the bus has arrived. It returns the
 // first answer. The long message slows TCP down too, so it repeats requests that fail, until ctx is done.
-func (n *Node) askIfHeard(ctx context.Context, sent time.Time) bool {
+func (s *hubSupervisor) askIfHeard(ctx context.Context, sent time.Time) bool {
 	const maxAsked = 3
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers, asked := make(chan bool, maxAsked), 0
-	for _, name := range n.peerNames() {
-		if !n.pool.Beat(name) || asked == maxAsked || !n.node.Members().Up(name, sent) {
+	for _, name := range s.peerNames() {
+		if !s.probeTCP(name) || asked == maxAsked || !s.node.Members().Up(name, sent) {
 			continue
 		}
 		asked++
 		asking.Go(func() {
 			for {
-				_, err := n.sendVerb(ctx, name, verbHeard, []byte(n.self.Name))
+				_, err := s.send(ctx, name, verbHeard, []byte(s.name))
 				if !errors.As(err, new(*coordinator.NoAnswer)) || sleep(ctx, events.BeatEvery/2) != nil {
 					answers <- err == nil
 					return
@@ -135,37 +159,28 @@ func (n *Node) askIfHeard(ctx context.Context, sent time.Time) bool {
 	return asked > 0 && <-answers
 }
 
-func (n *Node) handleHeard(body []byte) ([]byte, error) {
-	table, leaf := n.node.Members(), string(body)
-	since := n.node.Clock.Now().Add(-events.LeafInterval.Duration())
-	if !table.Knows(leaf) || slices.Contains(table.WithoutHeartbeat(since), leaf) {
-		return nil, fmt.Errorf("%w: %s has no recent heartbeat of %.64q", events.ErrUnreachable, n.self.Name, leaf)
-	}
-	return nil, nil
-}
-
 // uploadTime returns for how long the replies to heartbeats may be held up by the bytes that the leaf has sent on the
 // bus, and by those in flight over TCP.
-func (n *Node) uploadTime(sentOnBus int64) time.Duration {
+func (s *hubSupervisor) uploadTime(sentOnBus int64) time.Duration {
 	bytes := int(min(max(sentOnBus, 0), math.MaxInt32/2))
-	for _, name := range n.peerNames() {
-		bytes += n.node.Members().Link(name).InFlight()
+	for _, name := range s.peerNames() {
+		bytes += s.node.Members().Link(name).InFlight()
 	}
 	if bytes < link.LongMessage {
 		return 0
 	}
-	return n.node.BeatInterval.Duration() + link.TransferTime(bytes)
+	return s.node.BeatInterval.Duration() + link.TransferTime(bytes)
 }
 
 // isolated reports whether no other node has been heard on the bus since shortly before the given time.
-func (n *Node) isolated(since time.Time) bool {
-	silent := n.node.Members().Silent(events.PathNATS, since.Add(-events.BeatEvery))
-	others := slices.DeleteFunc(n.node.Map().Names(nil), func(name string) bool { return name == n.self.Name })
+func (s *hubSupervisor) isolated(since time.Time) bool {
+	silent := s.node.Members().Silent(events.PathNATS, since.Add(-events.BeatEvery))
+	others := slices.DeleteFunc(s.node.Map().Names(nil), func(name string) bool { return name == s.name })
 	return len(others) > 0 && len(silent) == len(others)
 }
 
-func (n *Node) setDialing(on bool) {
-	if err := n.broker.Dial(on); err != nil {
-		n.log.Debug("no change", "err", err) // retried at the next heartbeat
+func (s *hubSupervisor) setDialing(on bool) {
+	if err := s.broker.Dial(on); err != nil {
+		s.log.Debug("no change", "err", err) // retried at the next heartbeat
 	}
 }

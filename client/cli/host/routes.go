@@ -1,0 +1,135 @@
+package host
+
+import (
+	"context"
+	"log/slog"
+	"math/bits"
+	"time"
+
+	"dht/configs"
+	"dht/events"
+	"dht/nodes"
+)
+
+// routeSupervisor supervises the routes of a node's NATS server to those of its peers.
+type routeSupervisor struct {
+	self     configs.Node
+	dialable *configs.Config
+	node     *nodes.Node
+	log      *slog.Logger
+	broker   interface {
+		Joined() []string
+		News() <-chan struct{}
+		Redial(routes ...string) error
+	}
+	bus interface {
+		Probe(peer string)
+		ProbeAll()
+		SendHeartbeat()
+	}
+	probeTCP       func(peer string) bool // sends a heartbeat over TCP, if that is possible
+	answersOverTCP func(peer string) bool
+}
+
+// maxRedials is how many routes may be missing for a node to redial them. More suggest an overloaded machine, on which
+// the attempts that are under way should be left to finish.
+const maxRedials = 8
+
+// watch reacts when the route to a peer's NATS server is lost or restored. A peer that returns may have a
+// different map.
+func (s *routeSupervisor) watch(ctx context.Context) {
+	// The server signals shortly before its routes change, so check twice afterwards.
+	delays := []time.Duration{100 * time.Millisecond, time.Second}
+	joined, remaining := peersOf(s.broker.Joined()), 0
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.broker.News():
+			remaining = len(delays)
+		case <-timer.C:
+			now := peersOf(s.broker.Joined())
+			s.logRoutes(joined, now)
+			joined = now
+		}
+		if remaining > 0 {
+			timer.Reset(delays[len(delays)-remaining])
+			remaining--
+		}
+	}
+}
+
+func peersOf(servers []string) map[string]bool {
+	peers := map[string]bool{}
+	for _, server := range servers {
+		peers[nodeOf(server)] = true
+	}
+	return peers
+}
+
+// logRoutes logs the routes that were lost or added, and probes the peers.
+func (s *routeSupervisor) logRoutes(before, now map[string]bool) {
+	for peer := range before {
+		if !now[peer] {
+			s.log.Warn("the route to a peer is lost", "peer", peer)
+			if !s.probeTCP(peer) { // TCP shows at once whether the peer is alive
+				// Not Gone: a gone node still gets requests, because TCP refuses them at once. On the bus they would
+				// time out.
+				now := s.node.Clock.Now()
+				s.node.Members().Unanswered(peer, now, now)
+			}
+		}
+	}
+	for peer := range now {
+		if !before[peer] {
+			s.log.Info("the route to a peer is up", "peer", peer)
+			if !s.self.Leaf {
+				s.bus.Probe(peer)
+				continue
+			}
+			s.bus.SendHeartbeat() // the next regular heartbeat may be far off
+			s.bus.ProbeAll()      // the hub leads to all nodes
+		}
+	}
+}
+
+// redial dials the NATS servers of peers that answer over TCP, but have no route. Their servers may be waiting
+// half a minute between attempts after a partition, or keep dialing each other at the same time. Only the node whose
+// name sorts first does so. Its attempt replaces the server's next one, which puts the two out of step.
+func (s *routeSupervisor) redial(ctx context.Context) {
+	missing := map[string]int{} // for how many heartbeats each route has been missing
+	for sleep(ctx, s.node.UntilHeartbeat()) == nil {
+		var due []string
+		var joined map[string]bool
+		before := missing
+		missing = map[string]int{}
+		for _, name := range s.node.Members().WithoutHeartbeat(s.node.Clock.Now().Add(-2 * events.BeatEvery)) {
+			other, _ := s.dialable.Node(name)
+			if name < s.self.Name || other.Route == "" || !s.answersOverTCP(name) {
+				continue
+			}
+			if joined == nil {
+				joined = peersOf(s.broker.Joined())
+			}
+			if joined[name] {
+				continue
+			}
+			if missing[name] = before[name] + 1; isRedialDue(missing[name]) {
+				due = append(due, other.Reached().Route)
+			}
+		}
+		if len(due) == 0 || len(missing) > maxRedials {
+			continue
+		}
+		if err := s.broker.Redial(due...); err != nil {
+			s.log.Debug("cannot redial routes", "err", err) // the server's own attempts continue
+		}
+	}
+}
+
+// isRedialDue reports whether to redial a route that has been missing for so many heartbeats: 2, 8, 32 and so on.
+func isRedialDue(heartbeats int) bool {
+	return bits.OnesCount(uint(heartbeats)) == 1 && bits.TrailingZeros(uint(heartbeats))%2 == 1
+}
