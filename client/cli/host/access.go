@@ -2,17 +2,10 @@ package host
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"os"
-	"reflect"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"dht/broker"
-	"dht/client"
 	"dht/client/monitor/web"
 	"dht/configs"
 	"dht/configs/certs"
@@ -23,11 +16,11 @@ import (
 
 // security holds a node's certificates and users.
 type security struct {
-	certs        *certs.Files     // nil: no TLS
-	users        *access.Users    // nil: no authentication
-	renewer      *renewal.Renewer // nil: no TLS
-	usersModTime atomic.Int64     // of the users file when it was last read, in Unix nanoseconds
-	importing    sync.Mutex       // orders the imports of the users file
+	certs       *certs.Files     // nil: no TLS
+	users       *access.Users    // nil: no authentication
+	renewer     *renewal.Renewer // nil: no TLS
+	usersFile   *usersFile       // nil: no authentication
+	certificate ownCertificate
 }
 
 func (n *Node) openSecurity() (err error) {
@@ -37,7 +30,10 @@ func (n *Node) openSecurity() (err error) {
 		}
 	}
 	if file := n.config.UsersFile(); file != "" {
-		n.usersModTime.Store(modTime(file))
+		n.usersFile = &usersFile{path: file, settings: n.settings, settle: n.settleSettings, log: n.log,
+			untilPoll: func() time.Duration { return n.untilPoll(n.o.Now()) }}
+		n.background = append(n.background, n.usersFile.watch)
+		n.usersFile.modTime.Store(modTime(file))
 		accounts, err := configs.LoadUsers(file)
 		if err != nil {
 			return err
@@ -51,15 +47,6 @@ func (n *Node) openSecurity() (err error) {
 	return nil
 }
 
-// modTime returns a file's modification time in Unix nanoseconds, or 0 on error.
-func modTime(file string) int64 {
-	info, err := os.Stat(file)
-	if err != nil {
-		return 0
-	}
-	return info.ModTime().UnixNano()
-}
-
 // pollUsersEvery is how often the users file is checked for changes. The check is delayed to the next heartbeat, when
 // the machine is awake anyway.
 const pollUsersEvery = 2 * events.BeatEvery
@@ -67,18 +54,6 @@ const pollUsersEvery = 2 * events.BeatEvery
 // untilPoll returns the pause before the next check of the users file or the certificate.
 func (n *Node) untilPoll(now time.Time) time.Duration {
 	return pollUsersEvery + n.node.BeatInterval.UntilBeat(now.Add(pollUsersEvery))
-}
-
-// watchUsers reloads the users file whenever it changes.
-func (n *Node) watchUsers(ctx context.Context) {
-	if n.users == nil {
-		return
-	}
-	for sleep(ctx, n.untilPoll(n.o.Now())) == nil {
-		if at := modTime(n.config.UsersFile()); at != 0 && at != n.usersModTime.Load() {
-			n.reloadUsers()
-		}
-	}
 }
 
 // Reload rereads the node's certificate and the users file. If one cannot be read, Reload logs the error and keeps the
@@ -90,42 +65,11 @@ func (n *Node) Reload() {
 		}
 	}
 	if n.users != nil {
-		n.reloadUsers()
+		n.usersFile.reload()
 	}
 	if n.certs == nil && n.users == nil {
 		n.log.Info("nothing to reload: this cluster has neither certificates nor users")
 	}
-}
-
-// reloadUsers imports the users file, and logs the outcome.
-func (n *Node) reloadUsers() {
-	before := n.settings.Users()
-	if !n.importUsers() {
-		return
-	}
-	after := n.settings.Users()
-	changed := slices.DeleteFunc(before, func(old access.Account) bool {
-		return slices.ContainsFunc(after, func(a access.Account) bool { return reflect.DeepEqual(a, old) })
-	})
-	n.log.Info("reloaded the users file", "users", len(after), "changed or removed", len(changed))
-}
-
-// importUsers puts the changes in the users file into effect, and reports whether it could read the file.
-func (n *Node) importUsers() bool {
-	n.importing.Lock()
-	defer n.importing.Unlock()
-	n.usersModTime.Store(modTime(n.config.UsersFile())) // before reading, so that a concurrent change is not missed
-	accounts, err := configs.LoadUsers(n.config.UsersFile())
-	if err != nil {
-		n.log.Warn("cannot reload the users; keeping the current ones", "err", err)
-		return false
-	}
-	for _, name := range n.settings.ImportUsers(accounts) {
-		n.log.Warn("ignoring a user in the users file, whose credentials were removed or replaced earlier",
-			"user", name, "to set new ones", "dht users add "+name)
-	}
-	_ = n.settleSettings() // watchSettings reports and retries a failure to save
-	return true
 }
 
 // applyUsers admits the users in the settings, and disconnects those that were removed or changed.
@@ -175,21 +119,5 @@ func (n *Node) secureBroker(o *broker.Options) {
 }
 
 func (n *Node) siteOptions() web.Options {
-	return web.Options{TLS: n.siteTLS(), Users: n.users, Hosts: n.config.HTTPHosts, Logger: n.log}
-}
-
-func (n *Node) siteTLS() *tls.Config {
-	if n.certs == nil {
-		return nil
-	}
-	return n.certs.Site()
-}
-
-// clientOptions returns the options for an in-process client, which authenticates as the node.
-func (n *Node) clientOptions() client.Options {
-	var o client.Options
-	if n.certs != nil {
-		o.TLS = n.certs.Client()
-	}
-	return o
+	return web.Options{TLS: n.certificate.siteTLS(), Users: n.users, Hosts: n.config.HTTPHosts, Logger: n.log}
 }

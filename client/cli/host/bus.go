@@ -141,6 +141,6 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 		return []func(context.Context){routes.watch, routes.redial}
 	}
 	hub := &hubSupervisor{name: n.self.Name, node: n.node, log: n.log, broker: n.broker, peerNames: n.peerNames,
-		probeTCP: probeTCP, send: n.sendVerb}
+		probeTCP: probeTCP, send: n.verbs.send}
 	return []func(context.Context){routes.watch, hub.run}
 }

@@ -2,42 +2,78 @@ package host
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
+	"log/slog"
 	"time"
 
+	"dht/client"
 	"dht/client/monitor"
+	"dht/configs/certs"
 	"dht/events"
 )
 
-// checkCertificate returns an error if the node's certificate has expired or was revoked, which makes the node
+// ownCertificate presents and monitors a node's certificate. The zero value is that of a node without TLS.
+type ownCertificate struct {
+	files *certs.Files
+	node  string
+	now   func() time.Time
+	log   *slog.Logger
+}
+
+// check returns an error if the node's certificate has expired or was revoked, which makes the node
 // unreachable.
-func (n *Node) checkCertificate() error {
-	if n.certs == nil {
+func (c *ownCertificate) check() error {
+	if c.files == nil {
 		return nil
 	}
-	if n.certs.Revoked(n.certs.Certificate()) {
-		return fmt.Errorf("%w: the key of %s was revoked: invite this machine again", events.ErrUnreachable, n.self.Name)
+	if c.files.Revoked(c.files.Certificate()) {
+		return fmt.Errorf("%w: the key of %s was revoked: invite this machine again", events.ErrUnreachable, c.node)
 	}
-	end := n.certs.Ends()
-	if n.o.Now().Before(end) {
+	end := c.files.Ends()
+	if c.now().Before(end) {
 		return nil
 	}
 	return fmt.Errorf("%w: the certificate of %s expired on %s: start the node with the CA key, or run dht certs",
-		events.ErrUnreachable, n.self.Name, end.Format(time.DateOnly))
+		events.ErrUnreachable, c.node, end.Format(time.DateOnly))
 }
 
-// watchCertificate logs a daily warning when the node's certificate is about to expire.
-func (n *Node) watchCertificate(ctx context.Context) {
-	if n.certs == nil {
+// watch logs a daily warning when the node's certificate is about to expire.
+func (c *ownCertificate) watch(ctx context.Context) {
+	if c.files == nil {
 		return
 	}
 	for {
-		if end := n.certs.Ends(); end.Sub(n.o.Now()) < monitor.EndsSoon {
-			n.log.Warn("this node's certificate expires soon or has expired: renew it with dht certs",
+		if end := c.files.Ends(); end.Sub(c.now()) < monitor.EndsSoon {
+			c.log.Warn("this node's certificate expires soon or has expired: renew it with dht certs",
 				"ends", end.Format(time.DateOnly))
 		}
 		if sleep(ctx, 24*time.Hour) != nil {
 			return
 		}
 	}
+}
+
+// caKey returns [events.Info.CAKey].
+func (c *ownCertificate) caKey() string {
+	if c.files.HasAuthorityKey() {
+		return events.CAKeyPresent
+	}
+	return events.CAKeyAbsent
+}
+
+func (c *ownCertificate) siteTLS() *tls.Config {
+	if c.files == nil {
+		return nil
+	}
+	return c.files.Site()
+}
+
+// clientOptions returns the options for an in-process client, which authenticates as the node.
+func (c *ownCertificate) clientOptions() client.Options {
+	var o client.Options
+	if c.files != nil {
+		o.TLS = c.files.Client()
+	}
+	return o
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"dht/configs"
 	"dht/configs/certs"
 )
 
@@ -28,15 +27,15 @@ func TestNode_CertificateEnds(t *testing.T) {
 	for left, want := range map[time.Duration]struct{ says, ended bool }{
 		40 * 24 * time.Hour: {false, false}, 10 * 24 * time.Hour: {true, false}, -time.Hour: {true, true}} {
 		var log strings.Builder
-		n := &Node{self: configs.Node{Name: "linux"}, security: security{certs: files},
+		c := &ownCertificate{node: "linux", files: files,
 			log: slog.New(slog.NewTextHandler(&log, nil)),
-			o:   Options{Now: func() time.Time { return files.Ends().Add(-left) }}}
-		if err := n.checkCertificate(); (err != nil) != want.ended {
+			now: func() time.Time { return files.Ends().Add(-left) }}
+		if err := c.check(); (err != nil) != want.ended {
 			t.Errorf("%v before its end it is not ready for: %v", left, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		n.watchCertificate(ctx)
+		c.watch(ctx)
 		if strings.Contains(log.String(), "dht certs") != want.says {
 			t.Errorf("%v before its end the log says %q", left, &log)
 		}

@@ -12,7 +12,7 @@ import (
 // called concurrently.
 func (n *Node) Connect(ctx context.Context) (c *client.Client, err error) {
 	if n.conn == nil {
-		c, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.clientOptions())
+		c, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.certificate.clientOptions())
 	} else {
 		var conn *nats.Conn
 		if conn, err = n.dialBus("client"); err == nil {

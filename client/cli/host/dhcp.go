@@ -54,7 +54,7 @@ const newAddress = "this machine has a new address, which the node advertises"
 // followAddress makes the node advertise the machine's new address if DHCP has replaced the configured one. It does so
 // only if the machine has had the configured address, which may otherwise be that of a router or a container's host.
 func (n *Node) followAddress() {
-	configured, r := n.o.Node.Advertise, &n.replication
+	configured, r := n.o.Node.Advertise, &n.settingsFile
 	switch current := currentAddress(configured, localPrefixes()); {
 	case configured == "" || current != configured && r.saved.OwnAddress != configured:
 	case current == configured || current == "":
@@ -68,7 +68,7 @@ func (n *Node) followAddress() {
 // watchAddress advertises the machine's new address when it changes. The node continues to serve if it listens on all
 // addresses.
 func (n *Node) watchAddress(ctx context.Context) {
-	if n.replication.own == "" {
+	if n.settingsFile.own == "" {
 		return
 	}
 	const every = 4 * events.BeatEvery // and then the next heartbeat, when the machine is awake anyway
@@ -81,6 +81,6 @@ func (n *Node) watchAddress(ctx context.Context) {
 		self = movedTo(self, current)
 		addresses := n.addresses(self, n.TCPAddr())
 		n.node.SetAddresses(addresses)
-		n.publishAddresses(self, addresses)
+		n.book.publish(self, addresses)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"dht/events"
 	"dht/events/quorum"
 	"dht/nodes/heal"
-	"dht/nodes/settings"
 	"dht/nodes/store/disk"
 )
 
@@ -17,12 +16,12 @@ const healTimeout = 5 * time.Second // for each request of the healer, on a fast
 
 // openHealer prepares the node's part in healing. It also runs without heal_after, to rejoin and to report.
 func (n *Node) openHealer() {
-	n.healer = heal.New(heal.Options{Node: n.node, After: n.config.HealAfter, Listens: n.listens,
+	n.healer = heal.New(heal.Options{Node: n.node, After: n.config.HealAfter, Listens: n.book.listens,
 		Ask: n.requestInfo, Propose: n.proposeMap, Log: n.log,
 		Removals: func() []events.Removal { return heal.Removals(n.settings) },
 		Save:     func(r events.Removal) error { return heal.SaveRemoval(n.settings, r) },
 		Wait:     func(ctx context.Context) error { return sleep(ctx, n.node.UntilHeartbeat()) }})
-	n.handleVerb(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
+	n.verbs.handle(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
 }
 
 // describeCapacity adds the free space and the state of healing to the node's info.
@@ -36,23 +35,13 @@ func (n *Node) describeCapacity(info *events.Info) {
 	}
 }
 
-// listens reports whether a node is known not to be a leaf, from what it has published or else from the cluster file.
-func (n *Node) listens(name string) bool {
-	var published settings.Node
-	if n.settings.Get(settings.NodePrefix+name, &published) {
-		return !published.Leaf
-	}
-	configured, err := n.config.Node(name)
-	return err == nil && !configured.Leaf
-}
-
 func (n *Node) requestInfo(ctx context.Context, name string) (events.Info, error) {
 	if name == n.self.Name {
 		return n.node.Info(), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.timeout(name, healTimeout))
 	defer cancel()
-	reply, err := n.sendVerb(ctx, name, heal.VerbInfo, nil)
+	reply, err := n.verbs.send(ctx, name, heal.VerbInfo, nil)
 	if err != nil {
 		return events.Info{}, err
 	}

@@ -70,37 +70,38 @@ type Node struct {
 	self   configs.Node
 	log    *slog.Logger
 	security
-	settings    *settings.Store
-	replication replication
-	replicator  *settings.Replicator
-	verbs       map[string]verbHandler
-	background  []func(context.Context) // the watchers of optional parts
-	dialable    *configs.Config         // config with the members and addresses that the node remembered when it started
-	parts       []part
-	broker      *broker.Broker // nil with external NATS servers
-	conn        *nats.Conn     // nil without a bus
-	peers       *bus.Peers     // nil without a bus
-	bus         *bus.Server    // nil without a bus
-	pool        *tcp.Pool      // nil without a tcp address
-	redis       *redis.Server  // nil without a tcp address
-	intro       *members.Introduction
-	web         *web.Server // nil without an http address
-	store       *store.Journal
-	directory   os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
-	stream      func() *events.Stream // nil unless the journal is in a stream
-	inDoubt     func() bool           // likewise; reports whether another process may have taken over
-	node        *nodes.Node
-	opened      atomic.Pointer[nodes.Node] // node, for the parts that start before it
-	expiries    expiries
-	repair      *repair.Repair
-	healer      *heal.Healer
-	proposer    *coordinator.Proposer
-	openedAt    time.Time      // when the node began to contact its peers
-	hasMet      atomic.Bool    // it waits for no peer any more
-	initialMap  *placement.Map // the map at that time
-	failed      chan error
-	stop        context.CancelFunc // stops the watchers
-	watchers    sync.WaitGroup
+	settings     *settings.Store
+	settingsFile settingsFile
+	replicator   *settings.Replicator
+	verbs        *verbRouter
+	background   []func(context.Context) // the watchers of optional parts
+	book         *addressBook
+	dialable     *configs.Config // config with the members and addresses that the node remembered when it started
+	parts        []part
+	broker       *broker.Broker // nil with external NATS servers
+	conn         *nats.Conn     // nil without a bus
+	peers        *bus.Peers     // nil without a bus
+	bus          *bus.Server    // nil without a bus
+	pool         *tcp.Pool      // nil without a tcp address
+	redis        *redis.Server  // nil without a tcp address
+	intro        *members.Introduction
+	web          *web.Server // nil without an http address
+	store        *store.Journal
+	directory    os.FileInfo           // the data directory when it was opened; nil if the journal is in a stream
+	stream       func() *events.Stream // nil unless the journal is in a stream
+	inDoubt      func() bool           // likewise; reports whether another process may have taken over
+	node         *nodes.Node
+	opened       atomic.Pointer[nodes.Node] // node, for the parts that start before it
+	expiries     expiries
+	repair       *repair.Repair
+	healer       *heal.Healer
+	proposer     *coordinator.Proposer
+	openedAt     time.Time      // when the node began to contact its peers
+	hasMet       atomic.Bool    // it waits for no peer any more
+	initialMap   *placement.Map // the map at that time
+	failed       chan error
+	stop         context.CancelFunc // stops the watchers
+	watchers     sync.WaitGroup
 }
 
 // part is a running component of a node.
@@ -121,8 +122,8 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1),
-		verbs: map[string]verbHandler{}}
+	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1)}
+	n.verbs = &verbRouter{self: n.self.Name, request: n.request, handlers: map[string]verbHandler{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.closeParts())
@@ -203,7 +204,7 @@ func (n *Node) partsReady() error {
 	if err := n.store.Ready(); err != nil {
 		return err
 	}
-	if err := n.checkCertificate(); err != nil {
+	if err := n.certificate.check(); err != nil {
 		return err
 	}
 	if n.conn != nil && !n.conn.IsConnected() {
@@ -282,9 +283,9 @@ func (n *Node) watch() {
 	n.stop = stop
 	n.background = append(n.background, n.brokerWatchers()...)
 	for _, watcher := range append(n.background,
-		n.watchMap, n.watchUsers, n.watchSettings, n.syncSettings,
+		n.watchMap, n.watchSettings, n.syncSettings,
 		n.watchAddress, n.node.DetectPauses, n.finishCommits,
-		n.watchCertificate, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run, n.intro.Run,
+		n.certificate.watch, n.watchClock, n.watchData, n.watchFailures, n.announceOverdue, n.healer.Run, n.intro.Run,
 	) {
 		n.watchers.Go(func() { watcher(ctx) })
 	}

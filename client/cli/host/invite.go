@@ -16,8 +16,8 @@ func (n *Node) openRelay() func(ctx context.Context, from string, message []byte
 		return nil
 	}
 	relay := new(invite.Relay)
-	n.handleVerb(invite.PollVerb, relay.Poll)
-	n.handleVerb(invite.ProbeVerb, invite.HandleProbe)
+	n.verbs.handle(invite.PollVerb, relay.Poll)
+	n.verbs.handle(invite.ProbeVerb, invite.HandleProbe)
 	return func(ctx context.Context, from string, message []byte) ([]byte, error) {
 		if len(message) > 0 {
 			return relay.Forward(ctx, from, message)

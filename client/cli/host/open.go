@@ -76,14 +76,14 @@ func (n *Node) open(ctx context.Context) error {
 	if n.peers != nil {
 		n.peers.Links = n.node.Members()
 	}
-	n.publishAddresses(n.self, o.Addresses)
+	n.book.publish(n.self, o.Addresses)
 	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)
 	n.intro = &members.Introduction{Table: n.node.Members(), Now: n.node.Clock.Now, Refilling: n.node.Refilling,
 		Greet: n.greet}
 	n.opened.Store(n.node)
 	n.openHealer()
-	n.handleVerb(verbHeard, n.handleHeard)
+	n.verbs.handle(verbHeard, n.handleHeard)
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
 	return nil
@@ -96,7 +96,7 @@ func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
 		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
 		Settings: n.settings.Digest, PeerSettings: n.replicator.NoteDigest, Users: n.usersDigest}
 	if n.certs != nil {
-		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.caKey
+		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.certificate.caKey
 	}
 	return o
 }
@@ -108,7 +108,7 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 	}
 	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
-		Missed: n.repair.Disagree, Manage: n.serveVerb})
+		Missed: n.repair.Disagree, Manage: n.verbs.serve})
 	n.resumeWrites()
 	n.parts = append(n.parts, part{"versions of peers", n.savePeerVersions})
 	c := n.newCoordinator()

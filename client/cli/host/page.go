@@ -23,7 +23,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 		return func() error { return n.node.CheckCutoff(cutoff) }
 	}
 	if n.conn == nil {
-		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.clientOptions())
+		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.certificate.clientOptions())
 	} else {
 		err = n.connectWebUI(&b)
 	}

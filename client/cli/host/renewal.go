@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -22,16 +21,17 @@ func (n *Node) openCertificates(dir string) (err error) {
 	if n.certs, err = certs.OpenWith(o); err != nil {
 		return err
 	}
-	revoker := &renewal.Revoker{Files: n.certs, Settings: n.settings, Listens: n.listens,
+	n.certificate = ownCertificate{files: n.certs, node: n.self.Name, now: n.o.Now, log: n.log}
+	revoker := &renewal.Revoker{Files: n.certs, Settings: n.settings, Listens: n.book.listens,
 		Disconnect: n.disconnectRevoked}
 	revoker.Load()
 	n.renewer = n.newRenewer(dir)
 	n.background = append(n.background, n.renewer.Run, revoker.Run)
-	n.handleVerb(renewal.Verb, n.renewer.Handle)
-	n.handleVerb(settings.VerbRequestRenewal, func([]byte) ([]byte, error) {
-		return n.certs.RequestRenewal(n.ownHosts())
+	n.verbs.handle(renewal.Verb, n.renewer.Handle)
+	n.verbs.handle(settings.VerbRequestRenewal, func([]byte) ([]byte, error) {
+		return n.certs.RequestRenewal(n.book.ownHosts())
 	})
-	n.handleVerb(settings.VerbInstallCertificate, func(text []byte) ([]byte, error) {
+	n.verbs.handle(settings.VerbInstallCertificate, func(text []byte) ([]byte, error) {
 		if err := n.renewer.Install(text); err != nil {
 			return nil, fmt.Errorf("%w: %v", events.ErrRefused, err)
 		}
@@ -40,45 +40,17 @@ func (n *Node) openCertificates(dir string) (err error) {
 	return nil
 }
 
-// ownHosts returns the hosts at which the node is reached, including an address that has changed while it runs.
-func (n *Node) ownHosts() []string {
-	var published settings.Node
-	n.settings.Get(settings.NodePrefix+n.self.Name, &published)
-	return append(n.self.Hosts(), published.Advertise)
-}
-
-// tcpAddrs returns the TCP addresses at which a peer may be.
-func (n *Node) tcpAddrs(peer string) []string {
-	var published settings.Node
-	n.settings.Get(settings.NodePrefix+peer, &published)
-	addrs := []string{cmp.Or(n.node.Members().Addresses(peer).TCP, published.TCP)}
-	for _, other := range n.config.Nodes {
-		if other.Name == peer {
-			addrs = append(addrs, other.Reached().TCP)
-		}
-	}
-	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == "" })
-}
-
-// caKey returns [events.Info.CAKey].
-func (n *Node) caKey() string {
-	if n.certs.HasAuthorityKey() {
-		return events.CAKeyPresent
-	}
-	return events.CAKeyAbsent
-}
-
 func (n *Node) newRenewer(dir string) *renewal.Renewer {
 	return &renewal.Renewer{Name: n.self.Name, Dir: dir, Files: n.certs, Logger: n.log, Now: n.o.Now,
-		Check: n.checkCertificate, Hosts: n.ownHosts, Timeout: n.timeout, Send: n.sendVerb,
-		Addrs:          n.tcpAddrs,
+		Check: n.certificate.check, Hosts: n.book.ownHosts, Timeout: n.timeout, Send: n.verbs.send,
+		Addrs:          func(peer string) []string { return n.book.tcpAddrs(peer, n.node.Members().Addresses(peer).TCP) },
 		UntilPoll:      n.untilPoll,
 		CanStore:       func() bool { return n.stream == nil && n.directoryInPlace() },
 		Members:        func() []string { return n.node.Members().View().Names() },
 		CertifiedHosts: func(name string) ([]string, error) { return setup.CertifiedHosts(n.config, name) },
 		Signers: func() []string {
 			return slices.DeleteFunc(n.node.Members().Signers(), func(name string) bool {
-				return !n.node.Members().Up(name, n.node.Clock.Now()) || !n.listens(name)
+				return !n.node.Members().Up(name, n.node.Clock.Now()) || !n.book.listens(name)
 			})
 		}}
 }

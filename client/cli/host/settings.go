@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"dht/configs/remembered"
@@ -14,10 +13,8 @@ import (
 	"dht/nodes/settings"
 )
 
-// replication is what a node has published in its settings, and saved of them.
-type replication struct {
-	published atomic.Pointer[settings.Node] // this process's addresses
-
+// settingsFile is the state of the file in which a node saves its settings.
+type settingsFile struct {
 	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
 	saved  remembered.State // what the file holds
 	own    string           // see [remembered.State.OwnAddress]
@@ -26,7 +23,7 @@ type replication struct {
 // loadSettings reads the settings from the data directory. A node with a journal in a stream has none, and starts with
 // empty settings.
 func (n *Node) loadSettings() (err error) {
-	r := &n.replication
+	r := &n.settingsFile
 	dir := n.config.DataFolder(n.self)
 	if _, err := os.ReadDir(dir); err == nil && !n.config.InStream(n.self) { // the store reports a bad directory
 		if r.saved, err = remembered.Load(dir); err != nil {
@@ -37,17 +34,17 @@ func (n *Node) loadSettings() (err error) {
 		return err
 	}
 	n.replicator = settings.NewReplicator(settings.ReplicatorOptions{
-		Store: n.settings, Peers: n.peerNames, Send: n.sendVerb, Logger: n.log,
+		Store: n.settings, Peers: n.peerNames, Send: n.verbs.send, Logger: n.log,
 		Down:  func() []string { return n.node.Members().Down(n.node.Clock.Now()) },
 		Apply: func() { _ = n.settleSettings() }, // watchSettings reports and retries a failure to save
-	}, n.handleVerb)
+	}, n.verbs.handle)
 	return nil
 }
 
 // settleSettings puts the settings into effect, and saves them if they have changed. They take effect even if they
 // cannot be saved.
 func (n *Node) settleSettings() error {
-	r := &n.replication
+	r := &n.settingsFile
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	n.applyUsers()
@@ -95,7 +92,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 func (n *Node) syncSettings(ctx context.Context) {
 	if n.users != nil {
 		n.replicator.Fetch(ctx, func() bool { return n.checkPeersMet() == nil })
-		n.importUsers()
+		n.usersFile.importChanges()
 		n.users.Admit()
 	}
 	n.replicator.Run(ctx)

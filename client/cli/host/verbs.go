@@ -11,23 +11,30 @@ import (
 // verbHandler executes a management verb, and returns the value of the answer. See [events.EncodeVerb].
 type verbHandler = func(body []byte) ([]byte, error)
 
-// handleVerb registers the handler of a verb. It must be called before the node serves.
-func (n *Node) handleVerb(verb string, handler verbHandler) { n.verbs[verb] = handler }
+// verbRouter dispatches management verbs to this node's handlers, or to other nodes.
+type verbRouter struct {
+	self     string
+	handlers map[string]verbHandler
+	request  func(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error)
+}
 
-func (n *Node) serveVerb(verb string, body []byte) ([]byte, error) {
-	handler := n.verbs[verb]
+// handle registers the handler of a verb. It must be called before the node serves.
+func (v *verbRouter) handle(verb string, handler verbHandler) { v.handlers[verb] = handler }
+
+func (v *verbRouter) serve(verb string, body []byte) ([]byte, error) {
+	handler := v.handlers[verb]
 	if handler == nil {
-		return nil, fmt.Errorf("%w: %s does not support %s", events.ErrBadRequest, n.self.Name, verb)
+		return nil, fmt.Errorf("%w: %s does not support %s", events.ErrBadRequest, v.self, verb)
 	}
 	return handler(body)
 }
 
-// sendVerb sends a verb to a node, possibly this one, and waits for the result.
-func (n *Node) sendVerb(ctx context.Context, node, verb string, body []byte) ([]byte, error) {
-	if node == n.self.Name {
-		return n.serveVerb(verb, body)
+// send sends a verb to a node, possibly this one, and waits for the result.
+func (v *verbRouter) send(ctx context.Context, node, verb string, body []byte) ([]byte, error) {
+	if node == v.self {
+		return v.serve(verb, body)
 	}
-	answers, err := n.request(ctx, node, events.OpApply, []events.Request{{Value: events.EncodeVerb(verb, body)}})
+	answers, err := v.request(ctx, node, events.OpApply, []events.Request{{Value: events.EncodeVerb(verb, body)}})
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("send %s to %s: %w", verb, node, err)
