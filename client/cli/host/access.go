@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -53,7 +54,7 @@ const pollUsersEvery = 2 * events.BeatEvery
 
 // untilPoll returns the pause before the next check of the users file or the certificate.
 func (n *Node) untilPoll(now time.Time) time.Duration {
-	return pollUsersEvery + n.node.BeatInterval.UntilBeat(now.Add(pollUsersEvery))
+	return cmp.Or(n.o.pollEvery, pollUsersEvery+n.node.BeatInterval.UntilBeat(now.Add(pollUsersEvery)))
 }
 
 // Reload rereads the node's certificate and the users file. If one cannot be read, Reload logs the error and keeps the

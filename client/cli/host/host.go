@@ -54,6 +54,8 @@ type Options struct {
 	Logger     *slog.Logger     // nil: discard
 
 	Now func() time.Time // the machine's clock; nil: time.Now
+
+	pollEvery time.Duration // overrides [Node.untilPoll], for tests whose clocks jump
 }
 
 // Node is a running node with all its parts, serving on all its configured addresses.

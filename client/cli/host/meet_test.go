@@ -14,6 +14,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestReady_MeetsTheOthers: a node is ready when it has met the others that are up, and a write
@@ -92,7 +93,7 @@ func TestReady_NotWhileLoginsAreHeld(t *testing.T) {
 	}
 	defer hanging.Close()
 	a := ms.all["a"]
-	ms.eventually(func() error { // on a busy machine the wait may be over before the check
+	needs.Eventually(t, func() error { // on a busy machine the wait may be over before the check
 		ms.stop("a")
 		ms.start("a")
 		if conn, err := hanging.Accept(); err == nil {
@@ -104,5 +105,5 @@ func TestReady_NotWhileLoginsAreHeld(t *testing.T) {
 		}
 		return nil
 	})
-	ms.eventually(a.Ready)
+	needs.Eventually(t, a.Ready)
 }

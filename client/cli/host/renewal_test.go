@@ -80,7 +80,8 @@ func (ms machines) start(names ...string) {
 	for i, name := range names {
 		m := ms.all[name]
 		wg.Go(func() {
-			m.Node, errs[i] = host.Open(ms.t.Context(), host.Options{Config: m.config, Node: m.self, Now: m.now})
+			o := host.Options{Config: m.config, Node: m.self, Now: m.now}
+			m.Node, errs[i] = host.Open(ms.t.Context(), host.PollingEvery(20*time.Millisecond, o))
 		})
 	}
 	wg.Wait()
@@ -98,25 +99,11 @@ func (ms machines) stop(names ...string) {
 	}
 }
 
-// eventually waits until check succeeds.
-func (ms machines) eventually(check func() error) {
-	ms.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(time.Minute); ; <-tick.C {
-		if err := check(); err == nil {
-			return
-		} else if time.Now().After(deadline) {
-			ms.t.Fatal(err)
-		}
-	}
-}
-
 // waitReady waits until the nodes are ready, and have working links to each other.
 func (ms machines) waitReady(names ...string) {
 	ms.t.Helper()
 	for _, name := range names {
-		ms.eventually(func() error {
+		needs.Eventually(ms.t, func() error {
 			if err := ms.all[name].Ready(); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
@@ -184,7 +171,7 @@ func (ms machines) advance(d time.Duration) {
 		m.offset.Add(int64(d))
 	}
 	for name, m := range ms.all {
-		ms.eventually(func() error {
+		needs.Eventually(ms.t, func() error {
 			if m.Node != nil && m.Info().CertificateEnds.Sub(m.now()) < 130*day {
 				return fmt.Errorf("on %v the certificate of %s expires on %v", m.now(), name, m.Info().CertificateEnds)
 			}
@@ -254,7 +241,7 @@ func TestCertificates_BootIn1970(t *testing.T) {
 	ms.start("c")
 	ms.waitReady("a", "b", "c", "phone")
 	ms.use("c")
-	ms.eventually(func() error { // by the signer's clock
+	needs.Eventually(ms.t, func() error { // by the signer's clock
 		if end := ms.all["c"].Info().CertificateEnds; end.Sub(ms.all["a"].now()) < 390*day {
 			return fmt.Errorf("the certificate of c expires on %v", end)
 		}
@@ -299,13 +286,13 @@ func TestRevoke_ClosesConnections(t *testing.T) {
 		}
 		return nil
 	}
-	ms.eventually(alone)
+	needs.Eventually(ms.t, alone)
 	if reply, err := resp.Once(open, []byte("GET"), []byte("a")); err == nil {
 		t.Errorf("an open connection still gets %q", reply.Text)
 	}
 	ms.stop("a", "b")
 	ms.start("a", "b")
-	ms.eventually(alone)
+	needs.Eventually(ms.t, alone)
 	if reply, err := ask(ms.all["b"].TCPAddr(), stolen.Client(), "GET", "a"); err == nil {
 		t.Errorf("after a restart the key gets %q", reply.Text)
 	}
