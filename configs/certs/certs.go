@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	authorityFile = "ca.pem"
-	authorityKey  = "ca.key"
-	renewedFile   = "certificate.pem" // in the data directory
-	timeFile      = "time"            // likewise
-	// anyNode is a name in every certificate: whoever dials a node asks for it, wherever the node is.
+	caFile      = "ca.pem"
+	caKeyFile   = "ca.key"
+	renewedFile = "certificate.pem" // in the data directory
+	timeFile    = "time"            // likewise
+	// anyNode is a name in every certificate: clients verify it instead of the address that they dial.
 	anyNode = "node.dht.internal"
 )
 
@@ -39,46 +39,49 @@ type Options struct {
 }
 
 // Files are the certificates in a directory, as one node or a client uses them. It is safe for concurrent use.
+//
+// The node's certificate is always signed by the CA and names the node, but may have expired. The CA is read only
+// once, and a revoked key stays revoked.
 type Files struct {
-	folder, node, data string
-	wall               func() time.Time
-	authority          *x509.CertPool
-	authorityPEM       []byte
-	starts, ends       time.Time // of the CA; the earliest if there are several
-	reloaded, newKey   chan struct{}
+	dir, node, data     string
+	wall                func() time.Time
+	authority           *x509.CertPool
+	caPEM               []byte
+	notBefore, notAfter time.Time // of the CA; the earliest if there are several
+	reloaded, newKey    chan struct{}
 
 	mu      sync.Mutex // guards what follows
 	pair    *tls.Certificate
-	written time.Time // modification time of the certificate file when it was read
-	looked  time.Time
+	modTime time.Time // modification time of the certificate file when it was read
+	checked time.Time
 	stored  time.Time         // see [Files.Now]
 	seen    map[string]string // node names by key ID
 	revoked map[string]bool   // by key ID
 }
 
-// lookEvery is the minimum interval between checks for a newer certificate file.
-const lookEvery = time.Second
+// checkInterval is the minimum interval between checks for a newer certificate file.
+const checkInterval = time.Second
 
-// Open reads the CA in folder, and the certificate of node. An empty node is a client, which has none.
-func Open(folder, node string) (*Files, error) { return OpenWith(Options{Dir: folder, Node: node}) }
+// Open reads the CA in dir, and the certificate of node. An empty node is a client, which has none.
+func Open(dir, node string) (*Files, error) { return OpenWith(Options{Dir: dir, Node: node}) }
 
 // OpenWith is like [Open], with further options. It accepts an expired certificate, so that the node can renew it.
 func OpenWith(o Options) (*Files, error) {
-	f := &Files{folder: o.Dir, node: o.Node, data: o.Data, wall: o.Now, authority: x509.NewCertPool(),
+	f := &Files{dir: o.Dir, node: o.Node, data: o.Data, wall: o.Now, authority: x509.NewCertPool(),
 		reloaded: make(chan struct{}, 1), newKey: make(chan struct{}, 1),
 		seen: map[string]string{}, revoked: map[string]bool{}}
 	if f.wall == nil {
 		f.wall = time.Now
 	}
-	text, err := os.ReadFile(f.path(authorityFile))
+	text, err := os.ReadFile(f.path(caFile))
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's CA: %w", err)
 	}
 	if !f.authority.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(authorityFile))
+		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(caFile))
 	}
-	f.authorityPEM = text
-	f.starts, f.ends = validity(text)
+	f.caPEM = text
+	f.notBefore, f.notAfter = validity(text)
 	f.LoadTime(o.Data)
 	if o.Node == "" {
 		return f, nil
@@ -108,23 +111,23 @@ func validity(text []byte) (start, end time.Time) {
 
 // Ends returns the time at which the node's certificate expires, or the CA's if that is earlier.
 func (f *Files) Ends() time.Time {
-	if pair := f.certificate(); pair != nil && pair.Leaf.NotAfter.Before(f.ends) {
+	if pair := f.certificate(); pair != nil && pair.Leaf.NotAfter.Before(f.notAfter) {
 		return pair.Leaf.NotAfter
 	}
-	return f.ends
+	return f.notAfter
 }
 
 // Certificate returns the certificate that the node presents. It must not be called for a client.
 func (f *Files) Certificate() *x509.Certificate { return f.certificate().Leaf }
 
-func (f *Files) path(name string) string { return filepath.Join(f.folder, name) }
+func (f *Files) path(name string) string { return filepath.Join(f.dir, name) }
 
 // read loads the node's certificate if its file has changed. mu must be held.
 func (f *Files) read() error {
-	f.looked = time.Now()
+	f.checked = time.Now()
 	path := f.path(f.node + ".pem")
 	info, err := os.Stat(path)
-	if err == nil && f.pair != nil && info.ModTime().Equal(f.written) {
+	if err == nil && f.pair != nil && info.ModTime().Equal(f.modTime) {
 		return nil
 	}
 	var pair *tls.Certificate
@@ -140,7 +143,7 @@ func (f *Files) read() error {
 			pair = renewed
 		}
 	}
-	f.pair, f.written = pair, info.ModTime()
+	f.pair, f.modTime = pair, info.ModTime()
 	return nil
 }
 
@@ -163,7 +166,7 @@ func (f *Files) load(path string) (*tls.Certificate, error) {
 func (f *Files) certificate() *tls.Certificate {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.node != "" && time.Since(f.looked) > lookEvery {
+	if f.node != "" && time.Since(f.checked) > checkInterval {
 		_ = f.read() // the file may be half written
 	}
 	return f.pair
@@ -177,12 +180,12 @@ func (f *Files) Reload() error {
 	return f.read()
 }
 
-// Reloaded holds a token after a [Files.Reload].
+// Reloaded returns a channel that receives a value after a [Files.Reload].
 func (f *Files) Reloaded() <-chan struct{} { return f.reloaded }
 
 // HasAuthorityKey reports whether the CA's key is in the directory.
 func (f *Files) HasAuthorityKey() bool {
-	_, err := os.Stat(f.path(authorityKey))
+	_, err := os.Stat(f.path(caKeyFile))
 	return err == nil
 }
 
@@ -193,7 +196,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// Server is for a listener on which users log in with a password, and nodes with their certificate.
+// Server returns the config for a listener on which users log in with a password, and nodes with a certificate.
 func (f *Files) Server() *tls.Config {
 	c := f.config()
 	c.ClientAuth = tls.RequestClientCert
@@ -210,10 +213,10 @@ func (f *Files) Server() *tls.Config {
 	return c
 }
 
-// Site is for a listener that browsers use. It requests no certificate, because they would prompt for one.
+// Site returns the config for a listener that browsers use. It requests no certificate, which would cause a prompt.
 func (f *Files) Site() *tls.Config { return f.config() }
 
-// Nodes is for both ends of a connection that only nodes may have.
+// Nodes returns the config for both sides of a connection that is restricted to nodes.
 func (f *Files) Nodes() *tls.Config {
 	c := f.config()
 	c.ClientAuth = tls.RequireAnyClientCert
@@ -221,17 +224,17 @@ func (f *Files) Nodes() *tls.Config {
 	return c
 }
 
-// Client is for connections to a node. It presents a certificate if it has one.
+// Client returns the config for connections to a node. It presents a certificate if it has one.
 func (f *Files) Client() *tls.Config { return f.config() }
 
-// External is for connections to a server that is not a node. Its certificate must name the dialed host, and be signed
+// External returns the config for a server that is not a node. Its certificate must name the dialed host, and be signed
 // by the cluster's CA or by one that the system trusts.
 func (f *Files) External() *tls.Config {
 	roots, err := x509.SystemCertPool()
 	if err != nil {
 		roots = x509.NewCertPool()
 	}
-	roots.AppendCertsFromPEM(f.authorityPEM)
+	roots.AppendCertsFromPEM(f.caPEM)
 	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
 }
 

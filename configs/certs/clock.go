@@ -23,7 +23,7 @@ func (f *Files) Clock() time.Time {
 func (f *Files) floor() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	floor := later(f.starts, f.stored)
+	floor := later(f.notBefore, f.stored)
 	if f.pair != nil {
 		floor = later(floor, f.pair.Leaf.NotBefore)
 	}
@@ -62,7 +62,7 @@ func (f *Files) StoreTime() error {
 // ConfirmTime takes the [Files.Clock] of another node. If the machine's clock agrees with it, a later stored time came
 // from a clock that was ahead, and is replaced.
 func (f *Files) ConfirmTime(other time.Time) error {
-	if now := f.wall(); f.Clock().IsZero() && now.Sub(other).Abs() < clocksDiffer {
+	if now := f.wall(); f.Clock().IsZero() && now.Sub(other).Abs() < maxClockSkew {
 		return f.store(now)
 	}
 	return nil

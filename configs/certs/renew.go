@@ -127,7 +127,7 @@ func (a *Authority) Renew(r *Renewal, hosts []string, clock time.Time) ([]byte, 
 		clock = r.clock
 	}
 	old := r.Certificate
-	now := later(clock, old.NotBefore.Add(clocksDiffer))
+	now := later(clock, old.NotBefore.Add(maxClockSkew))
 	hosts = slices.Concat(hosts, addressStrings(r.addresses))
 	if now.Before(RenewAt(old)) && covers(old, hosts) {
 		return nil, nil
@@ -135,7 +135,7 @@ func (a *Authority) Renew(r *Renewal, hosts []string, clock time.Time) ([]byte, 
 	switch end := a.pair.Leaf.NotAfter; {
 	case now.After(end):
 		return nil, fmt.Errorf("the CA expired on %s: create a new one", end.Format(time.DateOnly))
-	case now.Add(nodeLasts).Before(old.NotAfter):
+	case now.Add(nodeLifetime).Before(old.NotAfter):
 		return nil, fmt.Errorf("a new certificate for %s would expire before its current one", old.Subject.CommonName)
 	}
 	hosts = slices.Concat(hosts, old.DNSNames, addressStrings(old.IPAddresses))

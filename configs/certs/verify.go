@@ -23,10 +23,10 @@ func KeyID(c *x509.Certificate) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// IssuedKeys returns the [KeyID] of each certificate for node that is in folder.
-func IssuedKeys(folder, node string) (ids []string) {
+// IssuedKeys returns the [KeyID] of each certificate for node that is in dir.
+func IssuedKeys(dir, node string) (ids []string) {
 	for _, suffix := range []string{".pem", ".invited"} {
-		text, _ := os.ReadFile(filepath.Join(folder, node+suffix))
+		text, _ := os.ReadFile(filepath.Join(dir, node+suffix))
 		if block, _ := pem.Decode(text); block != nil {
 			if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.Subject.CommonName == node {
 				ids = append(ids, KeyID(c))
@@ -37,7 +37,7 @@ func IssuedKeys(folder, node string) (ids []string) {
 }
 
 // verifyPeer accepts the certificate of a node unless it has expired or was revoked. The chain is empty only for a
-// client of [Files.Server] or [Files.Site]: crypto/tls requires one of everybody else.
+// client of [Files.Server] or [Files.Site]: crypto/tls requires one of all other peers.
 func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 	if len(chain) == 0 {
 		return nil
@@ -53,7 +53,7 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 // is accepted: the CA does not sign in advance, so it only shows that the local clock is behind.
 func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
 	o := x509.VerifyOptions{Roots: f.authority, Intermediates: x509.NewCertPool(), DNSName: anyNode,
-		CurrentTime: later(now, f.starts)}
+		CurrentTime: later(now, f.notBefore)}
 	chain := make([]*x509.Certificate, len(raw))
 	for i, der := range raw {
 		c, err := x509.ParseCertificate(der)
@@ -93,7 +93,7 @@ func (f *Files) Seen() map[string]string {
 	return maps.Clone(f.seen)
 }
 
-// NewKey holds a token when [Files.Seen] has grown.
+// NewKey returns a channel that receives a value when [Files.Seen] has grown.
 func (f *Files) NewKey() <-chan struct{} { return f.newKey }
 
 // Revoke denies the key with a [KeyID] in all later handshakes and renewals. It reports whether the key was accepted
