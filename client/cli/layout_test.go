@@ -254,3 +254,14 @@ func TestLayout_ClientStaysSmall(t *testing.T) {
 		t.Errorf("package client has %d lines, want at most %d", lines, maxLines)
 	}
 }
+
+func TestLayout_HostOnlyAssembles(t *testing.T) {
+	const limit = 100
+	out, err := exec.Command("go", "doc", "-u", "dht/client/cli/host.Node").Output()
+	if err != nil {
+		t.Fatalf("go doc: %v", err)
+	}
+	if n := strings.Count(string(out), "\nfunc ("); n == 0 || n > limit {
+		t.Errorf("host.Node has %d methods, want 1 to %d: give new logic a type of its own", n, limit)
+	}
+}

@@ -57,11 +57,7 @@ func TestNode_Leaf(t *testing.T) {
 	if answers(t, c, "phone") {
 		t.Error("the link is cut, and the leaf answers")
 	}
-	for cut := time.Now(); !answers(t, c, "phone"); {
-		if time.Since(cut) > 40*time.Second {
-			t.Fatal("a leaf whose link is cut does not find another one")
-		}
-	}
+	needs.Until(t, "a leaf whose link is cut does not find another one", func() bool { return answers(t, c, "phone") })
 }
 
 // answers reports whether a node does, asked now.
