@@ -14,7 +14,7 @@ import (
 // Credentials are what a client sends when it connects: a user with a password, or a key.
 type Credentials struct {
 	User, Password string
-	Nkey           string // public; the client has signed with its private half
+	Nkey           string // public key; the client's signature has been verified
 	Address        string // host:port from which it has connected
 }
 
@@ -25,11 +25,11 @@ type Permissions struct{ Publish, Subscribe []string }
 // closed without an authorization violation, after which NATS clients would stop reconnecting.
 var ErrTryLater = errors.New("the login cannot be checked now")
 
-// authenticator decides for the server who connects, and what they may do.
+// authenticator authenticates clients and assigns their permissions.
 type authenticator struct {
 	server       *server.Server
 	authenticate func(Credentials) (Permissions, error)
-	token        string // of this process. It has no user: the server disconnects those when its options change.
+	token        string // for in-process clients; not a user, because a reload disconnects users
 }
 
 var _ server.Authentication = (*authenticator)(nil)
@@ -41,7 +41,7 @@ func newAuthenticator(authenticate func(Credentials) (Permissions, error)) *auth
 // Check reports whether a client may connect, and limits it to its permissions.
 func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	if c.Kind() == server.LEAF {
-		// The handshake has asked for a certificate that only nodes have.
+		// The handshake has required a certificate that only nodes have.
 		state := c.GetTLSConnectionState()
 		return state != nil && len(state.PeerCertificates) > 0
 	}
@@ -83,12 +83,12 @@ func hasSigned(public, signature string, nonce []byte) bool {
 	return err == nil && key.Verify(nonce, signed) == nil
 }
 
-// Disconnect closes the connections of clients whose user, or public key, was removed or changed. Clients connect again
-// by themselves, if they still may.
+// Disconnect closes the connections of clients whose user, or public key, was removed or changed. Clients that are
+// still authorized reconnect automatically.
 func (b *Broker) Disconnect(changed func(user string) bool) {
-	// All in one page: while some leave, others would move from the next page to one that was read.
+	// Use one page: pagination would skip clients when others disconnect.
 	list, err := b.server.Connz(&server.ConnzOptions{Username: true, Limit: math.MaxInt})
-	if err != nil { // only options can be wrong
+	if err != nil { // only for invalid options
 		return
 	}
 	for _, c := range list.Conns {

@@ -24,14 +24,15 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Broker is a running NATS server.
+// Broker is a running NATS server. It never handles signals or exits the process, and it limits the total output
+// pending for clients. It is safe for concurrent use.
 type Broker struct {
 	server   *server.Server
 	settings *settings // a pointer, so that Broker stays comparable
 	log      *logger
-	auth     *authenticator // nil: everybody may do everything
+	auth     *authenticator // nil without access control
 	watcher  *watcher       // nil before the server is ready
-	resting  atomic.Bool    // a leaf does not look for a hub
+	resting  atomic.Bool    // a leaf's dialing is paused
 	dials    int            // how many other servers it dials at its start
 	redials  atomic.Int64   // calls of Redial
 	close    sync.Once
@@ -101,38 +102,37 @@ func (b *Broker) ready(ctx context.Context) error {
 	}
 }
 
-// Failed delivers the reason why the server cannot go on.
+// Failed returns a channel that receives the server's fatal error.
 func (b *Broker) Failed() <-chan error { return b.log.fatal }
 
-// URL is where clients connect.
+// URL returns the URL for clients.
 func (b *Broker) URL() string { return b.server.ClientURL() }
 
-// RouteAddr is where other servers join, nil when nowhere.
+// RouteAddr returns the listen address for routes, or nil.
 func (b *Broker) RouteAddr() *net.TCPAddr { return b.server.ClusterAddr() }
 
-// News holds a token when the server has said something: it may have met another
-// one, or lost it, a moment before or after.
+// News returns a channel that is signaled when the server logs a notice or error. That is a hint that a connection to
+// another server has just changed, or is about to.
 func (b *Broker) News() <-chan struct{} { return b.log.news }
 
-// Refused reports whether nobody listened at one of [Options.Routes] when the server tried to join
-// it. A host that is named is not recognized: the server says only which address it has tried.
+// Refused reports whether a connection to one of [Options.Routes] was refused. It works only for IP addresses, because
+// the server logs the resolved address.
 func (b *Broker) Refused(route string) bool {
 	_, refused := b.log.refused.Load(route)
 	return refused
 }
 
-// Connecting reports whether the server has joined no other one yet, while some first attempt has not failed either.
+// Connecting reports whether no server is joined yet and an initial dial is still pending.
 func (b *Broker) Connecting() bool {
 	return b.server.NumRemotes()+b.server.NumLeafNodes() == 0 && int(b.log.errors.Load()) < b.dials
 }
 
-// Interest reports whether anybody listens to a subject, here or at a joined
-// server.
+// Interest reports whether a subject has a subscriber, here or at a joined server.
 func (b *Broker) Interest(subject string) bool {
 	return b.server.GlobalAccount().SubscriptionInterest(subject)
 }
 
-// Joined are the names of the servers joined to this one, leaves and hubs among them.
+// Joined returns the sorted names of the connected servers, including leaves and hubs.
 func (b *Broker) Joined() (names []string) {
 	if routes, err := b.server.Routez(nil); err == nil { // without a cluster there are none
 		for _, r := range routes.Routes {
@@ -149,12 +149,11 @@ func (b *Broker) Joined() (names []string) {
 	return slices.Compact(names) // several connections lead to each server
 }
 
-// inProcessTimeout is how long a nats.Connect waits for the server of its own process. On a machine that starts
-// very much at once that is slow to answer, not away.
+// inProcessTimeout is the connect timeout for in-process clients. It allows for a heavily loaded machine.
 const inProcessTimeout = 10 * time.Second
 
-// InProcess makes a nats.Connect go to this server without a socket. It need not be pinged often:
-// neither end can be lost without the other one.
+// InProcess returns an option that connects to this server without a socket. It pings rarely, because neither end can
+// fail alone.
 func (b *Broker) InProcess() nats.Option {
 	return func(o *nats.Options) error {
 		o.PingInterval, o.Timeout = nats.DefaultPingInterval, inProcessTimeout
@@ -182,7 +181,7 @@ type logger struct {
 	log     *slog.Logger
 	fatal   chan error
 	news    chan struct{}
-	refused sync.Map     // addresses where nobody listened
+	refused sync.Map     // addresses that refused a connection
 	errors  atomic.Int64 // the server logs the first failed attempt for each address as one
 }
 
@@ -195,7 +194,7 @@ func newLogger(log *slog.Logger) *logger {
 	return &logger{log: log.With("part", "nats"), fatal: make(chan error, 1), news: make(chan struct{}, 1)}
 }
 
-// Noticef is debug here: the server says twenty things at each start.
+// Noticef logs at debug level, because the server emits many notices at startup.
 func (l *logger) Noticef(format string, v ...any) {
 	l.log.Debug(fmt.Sprintf(format, v...))
 	l.hint()
@@ -210,8 +209,7 @@ func (l *logger) Warnf(format string, v ...any) {
 	}
 }
 
-// Errorf is debug here: every try to reach a peer that is not up is an error to
-// the server, and an ordinary thing to a cluster of phones and laptops.
+// Errorf logs at debug level. The server reports failed dials as errors, but offline peers are normal here.
 func (l *logger) Errorf(format string, v ...any) {
 	l.log.Debug(fmt.Sprintf(format, v...))
 	for _, arg := range v {
@@ -221,7 +219,7 @@ func (l *logger) Errorf(format string, v ...any) {
 	l.hint()
 }
 
-// noteRefusal remembers where nobody listened, if that is what the server speaks of.
+// noteRefusal records the address if arg is a "connection refused" error.
 func (l *logger) noteRefusal(arg any) {
 	err, _ := arg.(error)
 	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Addr != nil && errors.Is(err, syscall.ECONNREFUSED) {

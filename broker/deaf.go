@@ -16,35 +16,33 @@ import (
 )
 
 const (
-	// So much may wait for one client, and for all together: 128 values of 1 MB that are asked for at once. nats-server
-	// has no bound over all clients, and thirty that do not read would cost gigabytes. Below the bound nobody is cut
-	// off: the server counts what a client has taken only when a whole write is done, so over a network a client that
-	// reads well seems to stand still.
+	// maxPending limits pending output, both per client and in total: enough for 128 values of 1 MB. nats-server has
+	// no total limit, so thirty stalled clients would cost gigabytes. No client is disconnected below the limit,
+	// because the server counts only completed writes, and a healthy remote client can thus appear stalled.
 	maxPending = 128 << 20
-	// Whoever is cut off holds its memory until its last write fails, so many go at
-	// once: else those who are left fill the bound again and again.
+	// Stalled clients are disconnected until only this much is pending. Each holds its memory until its last write
+	// fails, so dropping only a few would let the others reach the limit repeatedly.
 	littlePending = 2 << 20
-	// After so many looks at which it has taken nothing, a client is among the first to go. Looks are counted, not
-	// time, because on a busy machine both come late.
+	// A client counts as stalled after this many polls without progress. Counting polls, not time, allows for a busy
+	// machine.
 	patience = 2
 
-	// A client that takes nothing for so long is closed, after two of them at most:
-	// the first write may have filled the buffers of its socket. The memory of one
-	// that is cut off is not free before either, for its write is not interrupted.
+	// stillFor is the write deadline. A stalled client is closed within twice this time, since the first write may
+	// fill the socket's buffers. Disconnecting does not interrupt a write, so it frees the memory no sooner.
 	stillFor = 3 * time.Second
 
 	lookOften = 20 * time.Millisecond
-	lookMore  = 20 * time.Microsecond // for each client: to look at one takes 1 µs
+	lookMore  = 20 * time.Microsecond // added per client; polling one takes 1 µs
 )
 
-// reader is a client that has something waiting for it.
+// reader is a client with pending output.
 type reader struct {
-	pending int64 // bytes that wait
-	taken   int64 // bytes of messages that it has got, less what wraps them
-	still   int   // looks in a row at which it had taken nothing
+	pending int64 // in bytes
+	taken   int64 // payload bytes delivered
+	still   int   // consecutive polls without progress
 }
 
-// follow notes of readers since when they stand still, given how they were before.
+// follow updates the stall counts of readers from the previous poll.
 func follow(before, readers map[uint64]reader) {
 	for id, r := range readers {
 		if was, known := before[id]; known && r.taken <= was.taken {
@@ -54,8 +52,8 @@ func follow(before, readers map[uint64]reader) {
 	}
 }
 
-// tooDeaf are the readers to cut off when more than maxPending waits: first those that stand still, then the
-// others, and of each kind those with the most pending first.
+// tooDeaf returns the readers to disconnect if more than maxPending is pending: stalled ones first, and within each
+// kind the largest backlog first.
 func tooDeaf(readers map[uint64]reader) (ids []uint64) {
 	all := pendingOf(readers)
 	if all <= maxPending {
@@ -85,24 +83,24 @@ func pendingOf(readers map[uint64]reader) (all int64) {
 	return all
 }
 
-// watcher holds what waits for all clients together under its bound, and looks for joined servers that hang.
+// watcher enforces the total limit on pending output, and detects unresponsive routes.
 type watcher struct {
 	broker    *Broker
 	log       *slog.Logger
-	pollEvery time.Duration // while little waits
+	pollEvery time.Duration // while little is pending
 	collected chan struct{} // holds a token when garbage was collected
 	stop      context.CancelFunc
 	wait      sync.WaitGroup
-	readers   map[uint64]reader // at the last look
+	readers   map[uint64]reader // at the last poll
 
 	logging rate.Sometimes
 	cutOff  int // clients since the last warning
 
 	alive    func(server string) bool // see [Options.Alive]
 	heard    map[uint64]heard         // by route
-	listened time.Time                // when that was
+	listened time.Time                // time of the last route check
 	large    bool                     // it has had more than maxHastyRoutes
-	hasty    bool                     // whether routes are given up soon
+	hasty    bool                     // whether the short ping limit is set
 }
 
 func watch(b *Broker, pollEvery time.Duration, alive func(string) bool) *watcher {
@@ -119,8 +117,8 @@ func (w *watcher) close() {
 	w.wait.Wait()
 }
 
-// run looks seldom while little waits, as the clock strikes: the node on this server wakes then, too. A thousand
-// megabytes may come together in between, but not without a collection of garbage.
+// run polls rarely while little is pending, aligned to the wall clock to share the node's wakeups. It also polls after
+// each garbage collection, which a fast-growing backlog triggers.
 func (w *watcher) run(ctx context.Context) {
 	for {
 		gap := lookOften + lookMore*time.Duration(w.broker.server.NumClients())
@@ -157,7 +155,7 @@ func (w *watcher) look(now time.Time) {
 	readers := readersOf(w.broker.server)
 	follow(w.readers, readers)
 	for _, id := range tooDeaf(readers) {
-		if err := w.broker.server.DisconnectClientByID(id); err == nil { // else it has gone by itself
+		if err := w.broker.server.DisconnectClientByID(id); err == nil { // otherwise it had already left
 			w.cutOff++
 		}
 		delete(readers, id)
@@ -172,11 +170,10 @@ func (w *watcher) look(now time.Time) {
 	}
 }
 
-// readersOf are the clients with a socket that have something waiting for them.
-// Those within the process, such as the node itself, have no port.
+// readersOf returns the network clients with pending output. In-process clients have no port and are exempt.
 func readersOf(s *server.Server) map[uint64]reader {
 	list, err := s.Connz(&server.ConnzOptions{Sort: server.ByPending, Limit: math.MaxInt})
-	if err != nil { // only options can be wrong
+	if err != nil { // only for invalid options
 		return nil
 	}
 	readers := map[uint64]reader{}
@@ -192,10 +189,10 @@ func readersOf(s *server.Server) map[uint64]reader {
 	return readers
 }
 
-// hearCollections leaves a token after each collection of garbage until ctx ends:
-// the runtime has no other word for it than the end of an object that nobody holds.
+// hearCollections signals w.collected after each garbage collection until ctx is done. The runtime has no hook for
+// that, so it uses the cleanup of an unreachable object.
 func (w *watcher) hearCollections(ctx context.Context) {
-	type unheld struct{ _ *byte } // a small one without a pointer may live on
+	type unheld struct{ _ *byte } // the pointer avoids the tiny allocator, which delays cleanups
 	runtime.AddCleanup(new(unheld), func(w *watcher) {
 		if ctx.Err() != nil {
 			return

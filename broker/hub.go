@@ -2,8 +2,8 @@ package broker
 
 import "github.com/nats-io/nats-server/v2/server"
 
-// Dial says whether a leaf that has no hub is to look for one. By default it does so several times a
-// second: where there is none that costs a phone its battery.
+// Dial sets whether a disconnected leaf dials its hubs. By default it does so several times a second, which drains a
+// phone's battery if none is reachable.
 func (b *Broker) Dial(on bool) error {
 	if b.resting.Load() == !on {
 		return nil
@@ -19,20 +19,20 @@ func (b *Broker) Dial(on bool) error {
 	return err
 }
 
-// Rejoin has a leaf give up its hub, and dial one anew: the way there is lost, though nobody has said so.
+// Rejoin makes a leaf drop its hub connection and redial. Use it when the network path has failed silently.
 func (b *Broker) Rejoin() {
 	leaves, err := b.server.Leafz(nil)
 	if err != nil {
 		return
 	}
 	for _, hub := range leaves.Leafs {
-		_ = b.server.DisconnectClientByID(hub.ID) // else it has gone by itself
+		_ = b.server.DisconnectClientByID(hub.ID) // it may have closed already
 	}
 }
 
 // SentToHub returns the bytes of messages that a leaf has sent or queued on its current connection to a hub.
 func (b *Broker) SentToHub() (bytes int64) {
-	if leaves, err := b.server.Leafz(nil); err == nil { // only options can be wrong
+	if leaves, err := b.server.Leafz(nil); err == nil { // only for invalid options
 		for _, hub := range leaves.Leafs {
 			bytes += hub.OutBytes
 		}

@@ -9,13 +9,13 @@ import (
 
 const (
 	listenEvery = time.Second
-	// The nodes of joined servers beat each second. Where something has come at so many looks in a row, and then nothing
-	// at some, the server may hang.
+	// Nodes send a heartbeat every second. A route is suspect if it had traffic in steadyLooks consecutive polls, and
+	// then none in silentLooks.
 	steadyLooks = 5
 	silentLooks = 2
-	// Then its route is given up after one ping without an answer: 6 s after the last word at most, for what still waits
-	// there would arrive when nobody expects it any more. Otherwise there may be more pings: an answer waits behind all
-	// that goes the same way, over a slow link for long.
+	// A suspect route is closed after one unanswered ping, within 6 s of its last message, so that queued messages do
+	// not arrive long after their timeout. Otherwise more pings may be outstanding, because on a slow link the answer
+	// queues behind other traffic.
 	hastyPings   = 1
 	patientPings = 10
 	// With more routes than this the server stays patient. The setting applies to all routes, and each route that comes
@@ -23,15 +23,15 @@ const (
 	maxHastyRoutes = 16
 )
 
-// heard is what has come from a joined server.
+// heard tracks the incoming traffic of a route.
 type heard struct {
 	messages int64
-	spoke    int // looks in a row at which something had come, until they are steady
-	silent   int // looks in a row at which nothing had, since then
+	spoke    int // consecutive polls with traffic, up to steadyLooks
+	silent   int // consecutive polls without traffic since then
 }
 
-// hear notes what has come by each route since the last look, and reports whether one of them that was steady is
-// silent. Looks are counted, not time: on a machine that slept nobody has heard anything.
+// hear updates the traffic of each route, and reports whether any is suspect. It counts polls, not time, because this
+// machine may have slept.
 func hear(before map[uint64]heard, routes []*server.RouteInfo) (now map[uint64]heard, silent bool) {
 	now = map[uint64]heard{}
 	for _, r := range routes {
@@ -53,14 +53,14 @@ func hear(before map[uint64]heard, routes []*server.RouteInfo) (now map[uint64]h
 	return now, silent
 }
 
-// listen looks for joined servers that hang, and has pings find out.
+// listen lowers the ping limit while a route is suspect.
 func (w *watcher) listen(now time.Time) {
 	if w.broker.RouteAddr() == nil || now.Sub(w.listened) < listenEvery*9/10 {
 		return
 	}
 	w.listened = now
 	list, err := w.broker.server.Routez(nil)
-	if err != nil { // only options can be wrong
+	if err != nil { // only for invalid options
 		return
 	}
 	var silent bool
@@ -80,7 +80,7 @@ func (w *watcher) listen(now time.Time) {
 		pings = hastyPings
 	}
 	if err := w.broker.change(func(o *server.Options) { o.Cluster.MaxPingsOut = pings }); err != nil {
-		w.log.Debug("no change", "err", err) // until the next look
+		w.log.Debug("no change", "err", err) // retried at the next poll
 		return
 	}
 	w.hasty = silent

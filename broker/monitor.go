@@ -2,10 +2,8 @@ package broker
 
 import "net/http"
 
-// Monitor serves what the server says of itself in JSON, at /varz, /connz and
-// /routez, with nats-server's own query parameters. It keeps back who is logged
-// in, on which subjects he waits for answers, and that pages from elsewhere may read
-// along.
+// Monitor returns a handler for nats-server's /varz, /connz and /routez, with their usual query parameters. It
+// withholds user names and subscriptions, and disallows cross-origin reads.
 func (b *Broker) Monitor() http.Handler {
 	mux := http.NewServeMux()
 	for path, serve := range map[string]http.HandlerFunc{
@@ -25,7 +23,7 @@ func (b *Broker) Monitor() http.Handler {
 	return mux
 }
 
-// sameOrigin takes back that any page may read a response.
+// sameOrigin removes the CORS header from a response.
 type sameOrigin struct{ http.ResponseWriter }
 
 func (w sameOrigin) WriteHeader(status int) {

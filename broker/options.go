@@ -15,23 +15,24 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// Options say where a server listens and whom it joins.
+// Options configure a [Broker].
 type Options struct {
 	Name      string        // unique among joined servers; a server whose name is taken is kept out
-	Cluster   string        // joined servers share it; empty: the server stands alone
+	Cluster   string        // shared by joined servers; empty for a standalone server
 	Listen    string        // host:port for clients; port 0 picks a free one; empty: only this process reaches it
 	Advertise string        // the host that clients and other servers dial; empty: where it listens
 	Route     string        // host:port for other servers; empty: a free port of this machine
 	Routes    []string      // host:port of other servers, up or not: all of them, for gossiped routes are not retried
-	Hub       string        // host:port for leaves, by WebSocket behind ws://; empty: there are none
-	Hubs      []string      // of other servers: this one is a leaf, and dials one of them after the other
-	Storage   Storage       // of JetStream; without a folder there is none
-	PollEvery time.Duration // how often it looks for slow consumers, while little waits for clients; 0: each second
+	Hub       string        // host:port for leaves; a ws:// prefix selects WebSocket; empty: no leaves
+	Hubs      []string      // makes this server a leaf that dials these hubs in turn
+	Storage   Storage       // for JetStream, which is off without a directory
+	PollEvery time.Duration // interval of the slow-consumer check while little is pending; default 1 s
 	Logger    *slog.Logger
 
-	TLS   *tls.Config // for clients; nil: in plain
-	Nodes *tls.Config // for both ends of routes and leaf connections; must verify the peer; nil: in plain
-	// Authenticate returns what a client may do, or why it may not connect. nil: everybody may do everything.
+	TLS   *tls.Config // for clients; nil: no TLS
+	Nodes *tls.Config // for both ends of routes and leaf connections; must verify the peer; nil: no TLS
+	// Authenticate returns a client's permissions, or an error to reject it. If it is nil, all clients have full
+	// access.
 	Authenticate func(Credentials) (Permissions, error)
 	// Alive reports whether a server whose route has fallen silent is known to be running, so that the route is
 	// probably busy with a long message. It is then kept for 30 s instead of 6 s. nil: never.
@@ -41,30 +42,29 @@ type Options struct {
 // Storage is where JetStream keeps its files.
 type Storage struct {
 	Folder string
-	Sync   bool // each write before it is acknowledged; by default all of them every two minutes
+	Sync   bool // sync each write before acknowledging it, instead of every two minutes
 }
 
 const (
 	// More pings would wake both ends, and a phone's radio, more often.
 	routePing    = 3 * time.Second
 	routeRetries = 1 << 30 // for ever: otherwise a healed partition stays cut
-	// slowWrites is how long what waits for somebody may take to leave, where a write that has begun cannot be done in
-	// parts: over TLS one that was cut off ends the connection. 64 MB want 2 MB/s.
+	// slowWrites is the write deadline for TLS clients, whose connection does not survive a timed-out write. It allows
+	// for 64 MB at 2 MB/s.
 	slowWrites = 30 * time.Second
 	// serverWrites is the same between servers. It lets three values of 1 MB pass a link of 500 kbit/s.
 	serverWrites = time.Minute
-	// Clients that are idle must not take the process's last files, which the journal
-	// and whoever asks for its health want, too.
+	// Idle clients must not use up the file descriptors that the journal and health checks need.
 	maxClients   = 64 << 10
 	leastClients = 8
-	filesShare   = 8 // one in so many of the process's files may be a client's
+	filesShare   = 8 // clients may use 1/filesShare of the descriptors
 	// leafDials is how soon a leaf dials another hub when its own is gone.
 	leafDials = 250 * time.Millisecond
 	// leafDialTimeout allows for a radio that has to wake up, or for a lost first packet.
 	leafDialTimeout = 2 * time.Second
 )
 
-// clientsOf is how many clients there may be in a process of so many files.
+// clientsOf returns the client limit for a given descriptor limit.
 func clientsOf(files uint64) int {
 	return int(min(maxClients, max(leastClients, files/filesShare)))
 }
@@ -75,8 +75,7 @@ func (o Options) server() (*server.Options, error) {
 		DontListen: o.Listen == "",
 		NoSigs:     true, // otherwise it takes SIGINT and exits the process
 		MaxPending: maxPending,
-		// A slow reader stays while it takes anything; by default it is closed that
-		// does not take all that waits in time.
+		// Keep a slow reader while it makes progress. The default closes it at the first missed deadline.
 		WriteDeadline: stillFor,
 		WriteTimeout:  server.WriteTimeoutPolicyRetry,
 		MaxConn:       clientsOf(files()),
@@ -107,15 +106,14 @@ func (o Options) server() (*server.Options, error) {
 }
 
 const (
-	// tlsWithin is how many seconds a handshake of nodes may take: over a slow network, on a phone, more than the
-	// usual two.
+	// tlsWithin is the TLS handshake timeout between nodes, in seconds. The default of 2 is too short for phones.
 	tlsWithin = 10
-	// clientTLSWithin is the same for clients. It is shorter: whoever has not authenticated takes a connection from
-	// others. At 400 ms it allows for two lost packets in a row.
+	// clientTLSWithin is the same for clients. It is shorter: unauthenticated clients occupy connection slots. At 400
+	// ms it allows for two lost packets in a row.
 	clientTLSWithin = 5
 )
 
-// advertised is what others dial instead of the address of a listener; empty where that itself is right.
+// advertised returns the address to advertise for a listener, or "" to use its own.
 func (o Options) advertised(host string, port int) string {
 	if ip := net.ParseIP(host); o.Advertise == "" || port <= 0 || ip != nil && ip.IsLoopback() {
 		return ""
@@ -132,13 +130,13 @@ func (o Options) dials(opts *server.Options) int {
 	return len(slices.DeleteFunc(slices.Clone(o.Routes), isOwn))
 }
 
-// setRoutes joins other servers. One that listens for no routes does not join others either.
+// setRoutes configures clustering. A server must listen for routes in order to dial any.
 func (o Options) setRoutes(opts *server.Options) (err error) {
 	opts.Cluster = server.ClusterOpts{
 		Name:           o.Cluster,
 		ConnectRetries: routeRetries,
 		ConnectBackoff: true,
-		PoolSize:       -1, // one connection: of three only one would carry anything, and that may come last
+		PoolSize:       -1, // no pool: only one connection would be used, and it might connect last
 		PingInterval:   routePing,
 		MaxPingsOut:    patientPings,
 		WriteDeadline:  serverWrites,
@@ -155,8 +153,7 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 	return nil
 }
 
-// noPage is where a page comes from that may open a WebSocket: there is none. By default any page may that a browser on
-// this machine, or near it, shows.
+// noPage is an origin that no web page has. By default, any page could open a WebSocket to the server.
 const noPage = "https://no-page.invalid"
 
 // setLeaves lets leaves join, or makes the server one.
@@ -181,7 +178,7 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 	case overWebSocket:
 		opts.Websocket = server.WebsocketOpts{Host: host, Port: port, Advertise: o.advertised(host, port),
 			NoTLS: o.Nodes == nil, TLSConfig: o.Nodes, AllowedOrigins: []string{noPage}}
-		// Leaves come by it only where there is an address for them, too.
+		// The server accepts WebSocket leaves only if it also has a leaf listener.
 		opts.LeafNode.Host, opts.LeafNode.Port = "127.0.0.1", server.RANDOM_PORT
 	default:
 		opts.LeafNode.Host, opts.LeafNode.Port, opts.LeafNode.Advertise = host, port, o.advertised(host, port)
@@ -190,7 +187,7 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 	return nil
 }
 
-// hubs are the addresses that a leaf dials: all by the path of the first, for the server takes no other.
+// hubs returns the hub URLs that use the same transport as the first. The server cannot mix transports.
 func (o Options) hubs() (list []*url.URL) {
 	_, overWebSocket := strings.CutPrefix(o.Hubs[0], "ws://")
 	for _, hub := range o.Hubs {
@@ -209,7 +206,7 @@ func (o Options) hubs() (list []*url.URL) {
 	return list
 }
 
-// splitAddr takes host:port apart; nats-server's word for any free port is -1.
+// splitAddr parses host:port, and converts port 0 to nats-server's value for any free port.
 func splitAddr(addr string) (host string, port int, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {

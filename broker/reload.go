@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// settings are the server's options where they change while it runs.
+// settings holds the server's current options, for reloads.
 type settings struct {
 	mu   sync.Mutex // guards what follows
 	opts *server.Options
@@ -24,7 +24,7 @@ func cloneHubs(hubs []*server.RemoteLeafOpts) []*server.RemoteLeafOpts {
 	return hubs
 }
 
-// change has the server go by other options.
+// change applies set to a copy of the options, and reloads the server.
 func (b *Broker) change(set func(*server.Options)) error {
 	s := b.settings
 	s.mu.Lock()
@@ -42,8 +42,8 @@ func (b *Broker) change(set func(*server.Options)) error {
 	return nil
 }
 
-// keepUsers lets users stay when options change. The server looks for them in its options, where none are: they would
-// be disconnected. It does not look where others vouch for users, who are named by their keys; nobody has this one.
+// keepUsers prevents a reload from disconnecting users that are not listed in the options. The server skips that check
+// if it trusts an operator key, so keepUsers adds one and discards its private half.
 //
 // JetStream does not start with such a key, so there the users have to reconnect.
 func keepUsers(opts *server.Options) error {

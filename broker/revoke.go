@@ -8,7 +8,7 @@ import (
 
 // DisconnectServers closes the routes whose certificate has none of the keys in keep. A key is the SHA-256 hash of a
 // SubjectPublicKeyInfo, in hexadecimal. It also closes all leaf connections, whose certificates the server does not
-// reveal. Leaves redial at once, and [Options.Nodes] decides who may connect again.
+// reveal. Leaves redial at once, and [Options.Nodes] decides which may connect again.
 func (b *Broker) DisconnectServers(keep []string) error {
 	b.Rejoin()
 	if b.RouteAddr() == nil {

@@ -12,7 +12,7 @@ import (
 // Listen is one address on which a node listens.
 type Listen struct{ Key, Addr string }
 
-// Listens are the addresses on which the node listens: hub without what says how leaves join there.
+// Listens returns the node's listen addresses. The hub address has no scheme.
 func (n Node) Listens() (list []Listen) {
 	hub := strings.TrimPrefix(n.Hub, overWebSocket)
 	for _, l := range []Listen{{"tcp", n.TCP}, {"bus", n.Bus}, {"route", n.Route}, {"hub", hub}, {"http", n.HTTP}} {
@@ -26,8 +26,8 @@ func (n Node) Listens() (list []Listen) {
 // overWebSocket begins a hub address where leaves join by WebSocket, as through a reverse proxy.
 const overWebSocket = "ws://"
 
-// Reached is n with the addresses by which others dial it: those of a leaf are none, and the host that it
-// advertises stands for those on which it listens, but for this machine's own.
+// Reached returns n with the addresses that others dial. A leaf has none. Advertise replaces the host of every address
+// that is not loopback.
 func (n Node) Reached() Node {
 	scheme := ""
 	if strings.HasPrefix(n.Hub, overWebSocket) {
@@ -69,7 +69,7 @@ func Loopback(addr string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// CheckAddress says what is wrong with a host:port. The host may be left out.
+// CheckAddress validates a host:port address. The host may be empty.
 func CheckAddress(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || strings.ContainsAny(host, "/@") || strings.ContainsFunc(host, isUnseen) {
@@ -89,25 +89,25 @@ func isHost(host string) bool {
 	return !strings.ContainsAny(host, ":/@[]") && !strings.ContainsFunc(host, isUnseen)
 }
 
-// isUnseen reports whether people do not see a letter, as a no-break space that was copied with an address.
+// isUnseen reports whether r is invisible, such as a pasted no-break space.
 func isUnseen(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
 
-// anyPort reports whether the system may choose the port: where nobody has to find
-// it by this file, which is the other nodes' only way to tcp.
+// anyPort reports whether l lets the system choose the port. That is not allowed for tcp, which peers find only
+// through the cluster file.
 func (l Listen) anyPort() bool {
 	_, port, err := net.SplitHostPort(l.Addr)
 	return err == nil && port == "0" && l.Key != "tcp"
 }
 
-// everywhere reports whether it is on all addresses of its machine.
+// everywhere reports whether l is a wildcard address.
 func (l Listen) everywhere() bool {
 	host, _, _ := net.SplitHostPort(l.Addr)
 	ip := net.ParseIP(host)
 	return host == "" || ip != nil && ip.IsUnspecified()
 }
 
-// place is equal for addresses of a file that cannot both be listened on. Nodes that advertise different hosts, and
-// leaves, are on machines of their own.
+// place returns a key that is equal for conflicting listen addresses. Leaves, and nodes that advertise different
+// hosts, are assumed to be on separate machines.
 func (n Node) place(l Listen) string {
 	switch {
 	case n.Leaf:
@@ -121,7 +121,7 @@ func (n Node) place(l Listen) string {
 	return Listen{l.Key, net.JoinHostPort(n.Advertise, port)}.normalized()
 }
 
-// normalized is the address as all ways of writing it have it.
+// normalized returns the address in canonical form.
 func (l Listen) normalized() string {
 	host, port, _ := net.SplitHostPort(strings.ToLower(l.Addr))
 	number, _ := strconv.Atoi(port)
@@ -134,7 +134,7 @@ func (l Listen) normalized() string {
 	return net.JoinHostPort(host, strconv.Itoa(number))
 }
 
-// Hosts are the names and addresses of the machine on which others reach the node, each once.
+// Hosts returns the distinct host names and IP addresses at which others reach the node.
 func (n Node) Hosts() (hosts []string) {
 	for _, l := range n.Reached().Listens() {
 		if host, _, err := net.SplitHostPort(l.Addr); err == nil && !l.everywhere() && !slices.Contains(hosts, host) {

@@ -13,8 +13,7 @@ import (
 // Validate applies the checks of [Load] to a Config that was built in code. Errors are [events.ErrConfig].
 func (c *Config) Validate() error { return c.check() }
 
-// check refuses what no node would start with, and no client reach. It is the one
-// place that decides.
+// check validates the configuration, for both nodes and clients.
 func (c *Config) check() error {
 	if _, err := placement.Parse(c.Cluster()); err != nil {
 		return settingError{c.wrongInMap(), err}
@@ -26,12 +25,12 @@ func (c *Config) check() error {
 	}
 	for i, server := range c.NATS {
 		if u, err := url.Parse(server); err != nil || u.Hostname() == "" {
-			// Not the text itself: a password may be part of it.
+			// Do not quote the URL: it may contain a password.
 			return inKey("nats", fmt.Errorf("%w: nats server %d of %d is not of the form nats://host:port",
 				events.ErrConfig, i+1, len(c.NATS)))
 		}
 	}
-	// Others may be known by name only: a machine that was away when this one joined.
+	// One reachable node is enough. Nodes that were offline when this one joined are known only by name.
 	isReached := func(n Node) bool { return n.Bus != "" || n.TCP != "" || n.Leaf }
 	if len(c.NATS) == 0 && !slices.ContainsFunc(c.Nodes, isReached) {
 		return inTable(0, "bus", fmt.Errorf("%w: no bus address; give each node one, or name NATS servers with "+
@@ -91,7 +90,7 @@ func (c *Config) wrongInMap() setting {
 }
 
 func (c *Config) checkAddresses() error {
-	taken := map[string]string{} // whose address it is
+	taken := map[string]string{} // address to its user
 	for i, n := range c.Nodes {
 		if key, err := n.check(); err != nil {
 			return inTable(i, key, fmt.Errorf("node %s: %w", n.Name, err))
@@ -171,7 +170,7 @@ func (n Node) check() (key string, err error) {
 	return "", nil
 }
 
-// Wants are the flags that node n does not start without, each with the reason.
+// Wants returns the flags that node n requires in order to start, each with the reason.
 func (c *Config) Wants(n Node) (flags []string) {
 	if exposed := n.Exposed(); len(exposed) > 0 && !c.Secured() {
 		flags = append(flags, fmt.Sprintf("--insecure, because other machines can reach %s", exposed[0].Addr))

@@ -19,10 +19,10 @@ import (
 //go:embed three.toml
 var three []byte
 
-// Default is what [Load] calls the cluster file inside the binary.
+// Default is the name that [Load] gives to the built-in cluster file.
 const Default = "the built-in three.toml"
 
-// Config is a cluster file.
+// Config is a parsed cluster file. [Load] and [Parse] return only valid ones; check others with [Config.Validate].
 type Config struct {
 	File   string // where it was read from
 	Name   string
@@ -32,18 +32,17 @@ type Config struct {
 	HashTags bool
 	Prefix   string   // first token of every subject
 	NATS     []string // outside servers; empty: each node embeds one
-	// Journal is where nodes keep their records that do not say it themselves: a folder, or [InJetStream].
+	// Journal is the default storage of the nodes: a data directory, or [InJetStream].
 	Journal  string
 	Replicas int               // of each stream; 0 is 1
 	Memory   int64             // bytes that keys and values may take in a node's memory; 0 is no bound
 	Lost     map[string]uint64 // see [events.Cluster]
-	TLS      string            // folder of the cluster's certificates, relative to File; empty: all is sent in plain
-	Users    string            // file that says who may do what, relative to File; empty: everybody may do everything
-	// HTTPHosts are names by which browsers reach the nodes' pages, beside those that nobody else can have: a
-	// reverse proxy's, for one.
+	TLS      string            // certificate directory, relative to File; empty disables TLS
+	Users    string            // users file, relative to File; empty disables access control
+	// HTTPHosts lists additional host names under which the web UI may be reached, such as that of a reverse proxy.
 	HTTPHosts []string
-	// RedisView is whose keys KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB mean: those of the cluster, or with [NodeView]
-	// of the node that is asked.
+	// RedisView is the scope of KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB: the cluster, or with [NodeView] the
+	// connected node.
 	RedisView string
 	// HealAfter is how long a node may be down before the cluster removes it; 0 is for ever.
 	HealAfter time.Duration
@@ -52,24 +51,24 @@ type Config struct {
 	nameLine, epochLine int // in File
 }
 
-// Node is one [[node]] of a cluster file. Addresses are host:port, where it listens; an
-// empty one is not served. [Node.Reached] says where others dial it.
+// Node is one [[node]] of a cluster file. Its addresses are host:port listen addresses, and an empty one disables the
+// service. [Node.Reached] returns the addresses to dial.
 type Node struct {
 	Name      string `toml:"name"`
 	Rule      string `toml:"rule"`
 	Advertise string `toml:"advertise,omitempty"` // the host that others dial; empty: that of each address
-	Leaf      bool   `toml:"leaf,omitempty"`      // it only dials out: nobody reaches it but over the bus
+	Leaf      bool   `toml:"leaf,omitempty"`      // it only dials out, and is reachable only over the bus
 	TCP       string `toml:"tcp,omitempty"`
 	Bus       string `toml:"bus,omitempty"`
 	Route     string `toml:"route,omitempty"`
-	Hub       string `toml:"hub,omitempty"` // where leaves join this node's NATS server; by WebSocket behind ws://
+	Hub       string `toml:"hub,omitempty"` // listen address for leaves; a ws:// prefix selects WebSocket
 	HTTP      string `toml:"http,omitempty"`
 	Data      string `toml:"data,omitempty"`
 
 	Journal string `toml:"journal,omitempty"` // see [Config.Journal]
 }
 
-// file is a cluster file as TOML sees it.
+// file is the TOML schema of a cluster file.
 type file struct {
 	Name     string            `toml:"name"`
 	Epoch    uint64            `toml:"epoch"`
@@ -96,7 +95,7 @@ func Load(path string) (*Config, error) {
 	if path == "" {
 		return Parse(Default, three)
 	}
-	path = orAtHome(path, path) // of a flag or a variable that no shell has seen
+	path = orAtHome(path, path) // a shell may not have expanded it
 	text, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: read cluster file: %w", events.ErrConfig, err)
@@ -104,7 +103,7 @@ func Load(path string) (*Config, error) {
 	return Parse(path, text)
 }
 
-// Parse is [Load] for a file that has been read; name is for its errors.
+// Parse is like [Load] for a file's contents. name is used in errors.
 func Parse(name string, saved []byte) (*Config, error) {
 	f := file{Epoch: 1, Copies: int64(1)}
 	text, err := decode(name, saved, &f)
@@ -131,7 +130,7 @@ func Parse(name string, saved []byte) (*Config, error) {
 	return c, nil
 }
 
-// InJetStream is where a journal is that is no folder: in a stream of the cluster file's NATS servers.
+// InJetStream is the journal setting that stores records in a stream on the configured NATS servers.
 const InJetStream = "jetstream"
 
 // NodeView makes each node list its own keys to Redis clients.
@@ -140,7 +139,7 @@ const NodeView = "node"
 // InStream reports whether node n keeps its records in a JetStream stream.
 func (c *Config) InStream(n Node) bool { return cmp.Or(n.Journal, c.Journal) == InJetStream }
 
-// Cluster is the cluster map's part of the file.
+// Cluster returns the settings that make up the cluster map.
 func (c *Config) Cluster() events.Cluster {
 	cluster := events.Cluster{Name: c.Name, Epoch: c.Epoch, Copies: c.Copies, Lost: c.Lost, HashTags: c.HashTags}
 	for _, n := range c.Nodes {
@@ -158,9 +157,8 @@ func (c *Config) Map() (*placement.Map, error) {
 	return m, nil
 }
 
-// Follows returns nil when nodes that hold the map old would take this file in its place:
-// it is of the same cluster, and has a higher epoch unless nothing of the map is changed.
-// Otherwise the error names the line to change.
+// Follows checks that the file can replace the map old: it must name the same cluster, and have a higher epoch unless
+// the map is unchanged. The error names the line to change.
 func (c *Config) Follows(old *placement.Map) error {
 	m, err := c.Map()
 	switch {
@@ -176,7 +174,7 @@ func (c *Config) Follows(old *placement.Map) error {
 		c.File, c.epochLine, events.ErrConfig, c.Epoch, old.Epoch(), old.Epoch()+1)
 }
 
-// Node returns the node called name. The error lists the names there are.
+// Node returns the node called name. The error lists the valid names.
 func (c *Config) Node(name string) (Node, error) {
 	var names []string
 	for _, n := range c.Nodes {
@@ -189,8 +187,7 @@ func (c *Config) Node(name string) (Node, error) {
 		strings.Join(names, ", "))
 }
 
-// Servers are the NATS servers a client tries: the outside ones, or every
-// node's embedded one.
+// Servers returns the NATS URLs for clients: the external servers, or else each node's embedded one.
 func (c *Config) Servers() []string {
 	if len(c.NATS) > 0 {
 		return c.NATS
@@ -204,7 +201,7 @@ func (c *Config) Servers() []string {
 	return servers
 }
 
-// PageURL leads to the page of the node whose http address is addr.
+// PageURL returns the URL of the web UI at the HTTP address addr.
 func (c *Config) PageURL(addr string) string {
 	if c.TLS != "" {
 		return "https://" + addr + "/"

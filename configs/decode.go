@@ -17,7 +17,7 @@ import (
 	"dht/events/textfile"
 )
 
-// decode reads TOML as people save it, and returns it as text. Errors name file and line, and what is wanted there.
+// decode parses TOML in any supported encoding, and returns its UTF-8 text. Errors name the file and line.
 func decode(name string, saved []byte, into any) (text []byte, err error) {
 	if text, err = textOf(name, saved); err != nil {
 		return nil, fmt.Errorf("%w: %w", events.ErrConfig, err)
@@ -44,7 +44,7 @@ func decodeError(name string, text []byte, err error) error {
 	return fmt.Errorf("%s: %w: %w", name, events.ErrConfig, err)
 }
 
-// at is the letter that begins at a byte of a line, both counted from 1.
+// at returns the rune at a line and byte column, both counted from 1.
 func at(text []byte, line, column int) rune {
 	for number := 1; number < line; number++ {
 		_, text, _ = bytes.Cut(text, []byte("\n"))
@@ -57,11 +57,11 @@ func unknownKey(name string, line int, key string) error {
 	return fmt.Errorf("%s:%d: %w: unknown key %q", name, line, events.ErrConfig, key)
 }
 
-// oneByte is how the library shows a letter of several: by its first.
+// oneByte matches the TOML library's rendering of a multi-byte rune as its first byte.
 var oneByte = regexp.MustCompile(`U\+00[89A-F][0-9A-F] '.'`)
 
-// whatIsWrong is the library's word on syntax, and ours on values, for which it
-// names the program's own types, and on letters that look like others.
+// whatIsWrong returns the message for a decoding error. It rewords type errors, which would name Go types, and
+// explains look-alike characters.
 func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	text := strings.TrimPrefix(e.Error(), "toml: ")
 	switch meant := textfile.Meant(letter); {
@@ -98,8 +98,7 @@ func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	return key + " is a string, in quotes"
 }
 
-// otherCase refuses keys in capital letters: the library takes Name for name, and
-// lets the last of the two win.
+// otherCase rejects keys with capital letters. The library ignores case, so Name could silently override name.
 func otherCase(name string, text []byte) error {
 	var all map[string]any
 	if err := toml.Unmarshal(text, &all); err != nil {
@@ -115,7 +114,7 @@ func otherCase(name string, text []byte) error {
 	return nil
 }
 
-// tables are v, if it is one, and those within.
+// tables returns all tables in v, including v itself.
 func tables(v any) (list []map[string]any) {
 	switch v := v.(type) {
 	case map[string]any:

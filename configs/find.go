@@ -16,13 +16,13 @@ import (
 	"dht/events"
 )
 
-// fileName is what a cluster file is called where it is looked for.
+// fileName is the name of a cluster file in the default locations.
 const fileName = "cluster.toml"
 
-// UserFile is where the commands of this user look for a cluster file that nobody has named.
+// UserFile returns the path of the current user's default cluster file.
 func UserFile() string { return filepath.Join(xdg.ConfigHome, "dht", fileName) }
 
-// MachineFile is where those of all users look next.
+// MachineFile returns the path of the system-wide cluster file, which is tried after [UserFile].
 func MachineFile() string {
 	if runtime.GOOS == "windows" {
 		return filepath.Join(os.Getenv("ProgramData"), "dht", fileName)
@@ -30,8 +30,8 @@ func MachineFile() string {
 	return "/etc/dht/" + fileName
 }
 
-// Find is the first of these files that is there, by the name under which it is kept: what it names is beside that.
-// It is empty where there is none.
+// Find returns the first of places that exists, or "". It resolves symbolic links, because paths in a cluster file are
+// relative to its real location.
 func Find(places ...string) string {
 	for _, path := range places {
 		if kept, err := filepath.EvalSymlinks(path); err == nil {
@@ -41,8 +41,8 @@ func Find(places ...string) string {
 	return ""
 }
 
-// MakeFound lets [UserFile] lead to the cluster file at path, unless it leads to another one that is there. It returns
-// the file to which that leads.
+// MakeFound links [UserFile] to the cluster file at path, unless it already resolves to a file. It returns the file
+// that UserFile then resolves to.
 func MakeFound(path string) (string, error) {
 	place := UserFile()
 	if found := Find(place); found != "" {
@@ -53,7 +53,7 @@ func MakeFound(path string) (string, error) {
 		err = os.MkdirAll(filepath.Dir(place), 0o700)
 	}
 	if err == nil {
-		if err = os.Remove(place); errors.Is(err, fs.ErrNotExist) { // it led to what is gone
+		if err = os.Remove(place); errors.Is(err, fs.ErrNotExist) { // remove a dangling link
 			err = nil
 		}
 	}
@@ -66,10 +66,10 @@ func MakeFound(path string) (string, error) {
 	return Find(place), nil
 }
 
-// exampleFile has the example as it runs, while it does not run on its usual ports.
+// exampleFile returns the path that holds the example's configuration while it runs on non-default ports.
 func exampleFile() string { return filepath.Join(xdg.StateHome, "dht", "example.toml") }
 
-// LoadExample is [Load] of the built-in file, with the ports on which this user's nodes listen.
+// LoadExample loads the built-in file, with the ports that the current user's nodes listen on.
 func LoadExample() (*Config, error) {
 	text, err := ReadFile(exampleFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -96,7 +96,7 @@ func SaveExample(c *Config) error {
 	return nil
 }
 
-// ForgetExample lets the example have its usual ports again.
+// ForgetExample restores the example's default ports.
 func ForgetExample() error {
 	if err := os.Remove(exampleFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the ports of the example: %w", InWords(exampleFile(), err))
@@ -104,7 +104,7 @@ func ForgetExample() error {
 	return nil
 }
 
-// Higher is the file with all ports raised by n.
+// Higher returns a copy of c with all ports raised by n.
 func (c *Config) Higher(n int) *Config {
 	higher := *c
 	higher.Nodes = slices.Clone(c.Nodes)

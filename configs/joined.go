@@ -17,12 +17,11 @@ import (
 	"dht/events"
 )
 
-// Kept is the name of the cluster file that a node which has joined without one keeps in its
-// data folder.
+// Kept is the name of the cluster file that a node saves in its data directory if it joined without one.
 const Kept = "cluster.toml"
 
-// FindKept is the path of that file for the node called name; empty where there is none. An
-// empty folder stands for the node's default one in whichever cluster.
+// FindKept returns the path of the named node's [Kept] file, or "". If no directory is given, it searches the node's
+// default data directory in every cluster.
 func FindKept(name, folder string) (path string, err error) {
 	if folder != "" {
 		path = filepath.Join(folder, Kept)
@@ -44,8 +43,7 @@ func FindKept(name, folder string) (path string, err error) {
 	return found[0], nil
 }
 
-// Under is the file as it is where m is the cluster map, and nodes say that they are reached at
-// other addresses than it knows.
+// Under returns a copy of c with the cluster map m, and the addresses that the nodes report in at.
 func (c Config) Under(m events.Cluster, at map[string]events.Addresses) *Config {
 	known := c.Nodes
 	c.Epoch, c.Copies, c.HashTags, c.Lost, c.Nodes = m.Epoch, m.Copies, m.HashTags, m.Lost, nil
@@ -71,8 +69,8 @@ func (n Node) On(host string) bool {
 	})
 }
 
-// Listening is n where it listens on host for all that others of the file serve, too: on the
-// ports of three.toml's first node, each raised by place.
+// Listening returns n with an address on host for each service that any node of c offers. The ports are those of the
+// first node in three.toml, plus place.
 func (c *Config) Listening(n Node, host string, place int) Node {
 	for _, l := range []struct {
 		addr *string
@@ -103,7 +101,7 @@ func (c *Config) Save() error {
 	return nil
 }
 
-// Text is the file that says the same.
+// Text encodes c as TOML.
 func (c *Config) Text() ([]byte, error) {
 	f := file{Name: c.Name, Epoch: c.Epoch, Copies: int(c.Copies), Prefix: c.Prefix, NATS: c.NATS,
 		Journal: c.Journal, Replicas: c.Replicas, Lost: c.Lost, TLS: c.TLS, Users: c.Users, Hosts: c.HTTPHosts, View: c.RedisView,
@@ -131,7 +129,7 @@ func WriteFile(path string, text []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return InWords(next, err)
 	}
-	if err := os.Rename(next, path); err != nil || runtime.GOOS == "windows" { // which syncs no folders
+	if err := os.Rename(next, path); err != nil || runtime.GOOS == "windows" { // Windows cannot sync directories
 		return err
 	}
 	folder, err := os.Open(filepath.Dir(path))

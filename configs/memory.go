@@ -10,7 +10,7 @@ import (
 	"dht/events"
 )
 
-// thousands is a number that some read as a fraction, and others as a thousand times as much.
+// thousands matches an ambiguous number, whose separator could mark decimals or thousands.
 var thousands = regexp.MustCompile(`^\s*(\d{1,3})[.,](\d{3})\s*([A-Za-z]*)\s*$`)
 
 // parseMemory reads "64MB" (10^6 bytes each) or "64MiB".
@@ -23,7 +23,7 @@ func parseMemory(text string) (int64, error) {
 		return 0, fmt.Errorf("%w: memory = %q is ambiguous: write \"%s%s%s\" or \"%s%[5]s\"", events.ErrConfig, text,
 			parts[1], parts[2], parts[3], strings.TrimRight(fraction, "."))
 	}
-	if strings.Count(text, ",") == 1 { // which the library leaves out
+	if strings.Count(text, ",") == 1 { // the library would ignore the comma
 		return 0, fmt.Errorf("%w: memory = %q: write %q", events.ErrConfig, text, strings.Replace(text, ",", ".", 1))
 	}
 	n, err := humanize.ParseBytes(text)

@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// DataFolder is where node n keeps its keys.
+// DataFolder returns the data directory of node n.
 func (c *Config) DataFolder(n Node) string {
 	if n.Data == "" {
 		return filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
@@ -22,10 +22,10 @@ func (c *Config) DataFolder(n Node) string {
 	return c.path(n.Data)
 }
 
-// TLSFolder is where the cluster's certificates are; empty where it has none.
+// TLSFolder returns the certificate directory, or "" without TLS.
 func (c *Config) TLSFolder() string { return c.credentials(c.TLS) }
 
-// UsersFile says who may do what; empty where everybody may do everything.
+// UsersFile returns the path of the users file, or "" without access control.
 func (c *Config) UsersFile() string { return c.credentials(c.Users) }
 
 // credentials is like path. If the cluster file is a symbolic link, as [MakeFound] creates, a file that is missing
@@ -41,13 +41,13 @@ func (c *Config) credentials(name string) string {
 	return path
 }
 
-// path is a file that the cluster file names, seen from here.
+// path resolves a path in the cluster file.
 func (c *Config) path(name string) string {
 	return orAtHome(c.beside(name), name)
 }
 
-// orAtHome is where ~/ leads to, as in a shell; path, unless name begins so. A folder called ~ may be there all the
-// same, with keys in it: that was once made of it.
+// orAtHome expands a leading ~/ in name, and otherwise returns path. An existing path wins, because older releases
+// stored data in a directory literally named ~.
 func orAtHome(path, name string) string {
 	rest, atHome := strings.CutPrefix(filepath.ToSlash(name), "~/")
 	if !atHome || exists(path) {
@@ -68,10 +68,10 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// ofAShell begins as what shells replace, and nobody does here.
+// ofAShell matches unsupported shell expansions: ~user/, $VAR and %VAR%.
 var ofAShell = regexp.MustCompile(`^(~[^/\\]+[/\\]|\$\{?\w+|%\w+%)`)
 
-// checkPaths refuses names of files that mean another one than they say.
+// checkPaths rejects paths with accidental escapes or shell expansions.
 func (c *Config) checkPaths() error {
 	check := func(key, name string) error {
 		switch {

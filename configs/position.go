@@ -50,7 +50,7 @@ func located(name string, text []byte, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// settingLines returns the line of each setting in valid TOML. The empty key stands for the start of a table.
+// settingLines returns the line of each setting in valid TOML. The empty key denotes the start of a table.
 func settingLines(text []byte) map[setting]int {
 	var p unstable.Parser
 	lines := map[setting]int{}
@@ -84,7 +84,7 @@ func settingLines(text []byte) map[setting]int {
 	return lines
 }
 
-// children returns those of n that are of a kind.
+// children returns the children of n that have the given kind.
 func children(n *unstable.Node, kind unstable.Kind) (list []*unstable.Node) {
 	for it := n.Children(); it.Next(); {
 		list = append(list, it.Node())

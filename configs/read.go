@@ -11,13 +11,13 @@ import (
 	"dht/events/textfile"
 )
 
-// MaxFile is how long a cluster file, or a file that one names, may be.
+// MaxFile is the size limit for a cluster file and the files that it names.
 const MaxFile = 1 << 20
 
-// ReadFile reads a small file whole. What is no file but a pipe or a device is
-// refused: it may have no end. Errors say what to do in words of ours.
+// ReadFile reads a file of up to [MaxFile] bytes. It rejects pipes and devices, which may never end. Errors are worded
+// by [InWords].
 func ReadFile(path string) ([]byte, error) {
-	info, err := os.Stat(path) // before it is opened: that waits for a pipe's other end
+	info, err := os.Stat(path) // before Open, which blocks on a pipe
 	if err != nil {
 		return nil, InWords(path, err)
 	}
@@ -42,8 +42,8 @@ func ReadFile(path string) ([]byte, error) {
 	return text, nil
 }
 
-// ReadText reads a small text that people write: with a byte order mark, as UTF-16 or compressed by gzip it is the
-// same. The error names the line that is not UTF-8.
+// ReadText is like [ReadFile], and returns UTF-8 text. It accepts a byte order mark, UTF-16 and gzip. For invalid
+// UTF-8, the error names the line.
 func ReadText(path string) ([]byte, error) {
 	saved, err := ReadFile(path)
 	if err != nil {
@@ -63,8 +63,7 @@ func textOf(name string, saved []byte) ([]byte, error) {
 	return text, nil
 }
 
-// InWords is why the file or folder at path cannot be used, as one would say it.
-// The error behind it stays known.
+// InWords wraps a common file system error for path in a message for users. It returns other errors unchanged.
 func InWords(path string, err error) error {
 	why := ""
 	switch {
@@ -92,7 +91,7 @@ func InWords(path string, err error) error {
 	return worded{why, err}
 }
 
-// worded is an error in other words than its cause's.
+// worded replaces the message of the error that it wraps.
 type worded struct {
 	words string
 	error

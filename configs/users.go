@@ -28,7 +28,7 @@ type userFile struct {
 	Users []user `toml:"user"`
 }
 
-// LoadUsers reads who may do what. Errors are [events.ErrConfig] and name file and line.
+// LoadUsers reads a users file. Errors are [events.ErrConfig] and name file and line.
 func LoadUsers(path string) (list []access.Account, err error) {
 	text, err := ReadFile(path)
 	if err != nil {
@@ -80,7 +80,7 @@ func userOf(a access.Account) user {
 	return user{Name: a.Name, Role: string(a.Role), Keys: a.Keys, Password: a.Hash, Nkey: a.Nkey}
 }
 
-// RoleNames are all roles, in words.
+// RoleNames lists all roles for use in a message.
 func RoleNames() string {
 	var names []string
 	for _, r := range access.Roles() {
@@ -109,10 +109,10 @@ func SaveUsers(path string, list []access.Account) error {
 	return nil
 }
 
-// LoginFile holds the user and password of whoever works on this machine. It is beside the cluster file.
+// LoginFile returns the path of the file, next to the cluster file, that holds the local user's name and password.
 func (c *Config) LoginFile() string { return c.credentials("login") }
 
-// LoadLogin reads a user's name and password from the first line of a file; both are empty where there is none.
+// LoadLogin reads a user's name and password from the first line of a file; both are empty if the file does not exist.
 func LoadLogin(path string) (name, password string, err error) {
 	text, err := ReadText(path)
 	switch {

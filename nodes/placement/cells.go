@@ -12,8 +12,7 @@ import (
 // maxCells bounds the exact count.
 const maxCells = 1 << 16
 
-// claimants is a set of places in the map, one bit each. It is a string so that it
-// can be the key of a map.
+// claimants is a set of node indexes, one bit each. It is a string so that it can be the key of a map.
 type claimants string
 
 // places lists the claimants in map order.
@@ -26,15 +25,14 @@ func (c claimants) places() (list []int) {
 	return list
 }
 
-// cells are all keys, divided by who claims them.
+// cells partitions the key space by the set of nodes that claim a key.
 type cells struct {
 	weights map[claimants]*big.Int
 	total   *big.Int
 	exact   bool
 }
 
-// cells divides all keys by who claims them: exactly, or where that takes too many
-// steps by random ones.
+// cells computes the partition: exactly if feasible, and otherwise by sampling.
 func (m *Map) cells() cells {
 	if c, ok := m.count(); ok {
 		return c
@@ -86,10 +84,8 @@ func union(a, b claimants) claimants {
 	return claimants(both)
 }
 
-// partition counts the residues of h by who claims them. Where all rules of h have
-// one modulus, the bounds of their intervals are enough; otherwise each residue of
-// the moduli's least common multiple is looked at. A period of 0 says that there
-// are too many.
+// partition counts the residues of h for each set of claimants. If all rules of h share a modulus, it visits only
+// their interval bounds, and otherwise every residue of the least common multiple. period is 0 if there are too many.
 func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	rules := m.rulesOf(h)
 	bounds, same := []uint64{0}, true
@@ -124,7 +120,7 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	return parts, period
 }
 
-// claim adds those of rules to set that claim what has the given residue.
+// claim adds to set each of rules that matches the residue.
 func (m *Map) claim(set []byte, rules []int, residue func(*Rule) uint64) {
 	for _, place := range rules {
 		r := &m.nodes[place].rule
@@ -134,7 +130,7 @@ func (m *Map) claim(set []byte, rules []int, residue func(*Rule) uint64) {
 	}
 }
 
-// rulesOf lists the places of h's rules.
+// rulesOf returns the indexes of the nodes whose rules use h.
 func (m *Map) rulesOf(h Hash) (places []int) {
 	for i := range m.nodes {
 		if r := &m.nodes[i].rule; r.kind == residue && r.hash == h {

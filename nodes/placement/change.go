@@ -9,19 +9,16 @@ import (
 	"dht/events"
 )
 
-// Change says what happens to the keys when one map follows another.
-//
-// Figures are exact where the rules allow, as those of [Shares]; otherwise they are
-// counted over random keys.
+// Change describes how keys move when one map replaces another. As in [Shares], the figures are exact where the rules
+// allow, and otherwise sampled.
 type Change struct {
 	Exact bool
 	Nodes []NodeChange // in the order of the new map, then those that leave
 	Moves []Move       // of all keys first, then prefix by prefix, then the tagged ones; the largest first
-	// Stranded are the nodes that leave, and may have what no other node has: it must be
-	// brought away first.
+	// Stranded lists departing nodes that may hold the only copy of a record, and so must hand off their data first.
 	Stranded []NodeShare
-	// Prefixes are those of the rules of both maps. How many keys begin so only the nodes know:
-	// see [Change.Of].
+	// Prefixes lists the prefixes in the rules of both maps. The number of keys with each depends on the data; see
+	// [Change.Of].
 	Prefixes []string
 	// Tagged reports that hash tags are turned on or off, so that keys with a tag move differently from others.
 	Tagged bool
@@ -38,8 +35,8 @@ type NodeChange struct {
 // Move is a copy that one node gives up and another one gets. From is empty where keys
 // get more copies than they had, To where they get fewer.
 type Move struct {
-	// Prefix is that of a rule: how many keys begin so depends on the keys. Those that
-	// begin with several of them count for the longest. It is empty for all other keys.
+	// Prefix restricts the move to keys whose longest matching rule prefix is this one. It is empty for keys that
+	// match none.
 	Prefix   string
 	From, To string
 	Share    *big.Rat // of the keys that begin with Prefix
@@ -47,7 +44,7 @@ type Move struct {
 	Tagged bool
 }
 
-// Compare says what happens to the keys when the map after follows before.
+// Compare computes how keys move when after replaces before.
 func Compare(before, after *Map) Change {
 	old, wanted := before.Shares(), after.Shares()
 	c := Change{before: before, after: after, Prefixes: prefixesOf(before, after),
@@ -78,10 +75,10 @@ func Compare(before, after *Map) Change {
 	return c
 }
 
-// Of are the moves of one key, each without a share.
+// Of returns the moves of one key. Their Share is nil.
 func (c *Change) Of(key []byte) (list []Move) {
 	m := Move{Tagged: c.Tagged && Tag(key) != nil}
-	for _, p := range c.Prefixes { // of those that fit the longest comes last
+	for _, p := range c.Prefixes { // sorted, so the longest match wins
 		if strings.HasPrefix(string(key), p) {
 			m.Prefix = p
 		}
@@ -92,7 +89,7 @@ func (c *Change) Of(key []byte) (list []Move) {
 	return list
 }
 
-// prefixesOf are those of the rules of some maps, in order.
+// prefixesOf returns the sorted, distinct prefixes in the rules of maps.
 func prefixesOf(maps ...*Map) (list []string) {
 	for _, m := range maps {
 		for i := range m.nodes {
@@ -105,7 +102,7 @@ func prefixesOf(maps ...*Map) (list []string) {
 	return slices.Compact(list)
 }
 
-// Majority is how many nodes surely have what was written, of any key.
+// Majority returns the minimum number of nodes that hold a quorum write.
 func (m *Map) Majority() int {
 	if m.copies == events.EveryMatch {
 		return 1 // a key may have one owner only
@@ -113,7 +110,7 @@ func (m *Map) Majority() int {
 	return int(m.copies)/2 + 1
 }
 
-// moves lists what changes its place between two maps.
+// moves lists the moves between two maps.
 func moves(before, after *Map) (list []Move, exact bool) {
 	t := newTransfer(before, after)
 	if exact = t.count(); !exact {

@@ -8,21 +8,21 @@ import (
 	"dht/events"
 )
 
-// contest is who gets the places that a key has in two maps, one of many ways in which
-// that may go. Claimants have theirs by the map's order; then rendezvous hashing decides.
+// contest is one partial assignment of a key's owner slots in two maps. Claimants take slots in map order, and
+// rendezvous hashing fills the rest.
 //
-// A node draws as often as its weight says, and its draws for a key are the same in both
-// maps. So the highest of all draws that still count decides in each map that has it.
+// A node has one draw per unit of weight, and its draws for a key are the same in both maps. The highest remaining
+// draw thus wins a slot in each map that includes it.
 type contest struct {
 	entrants []entrant
-	free     [2][groups]int      // places, by map
-	owners   [2][groups][]string // who has them
+	free     [2][groups]int      // open slots, by map
+	owners   [2][groups][]string // holders of the filled slots
 }
 
 type entrant struct {
 	name  string
 	group [2]int
-	draws [2]int // that still count: none when it has a place, or its group has no more
+	draws [2]int // remaining; 0 once it has a slot or its group is full
 }
 
 // The groups of nodes, in the order in which a key prefers them.
@@ -33,8 +33,8 @@ const (
 	groups
 )
 
-// contest begins with the keys that begin with begin, and that rules on hashes claim for
-// the nodes at the places claimed, counted through both maps.
+// contest returns the initial contest for keys with the prefix begin that the hash rules in claimed match. claimed
+// indexes the concatenated nodes of both maps.
 func (t *transfer) contest(claimed []int, begin string) *contest {
 	c := &contest{entrants: make([]entrant, len(t.names))}
 	for i, name := range t.names {
@@ -63,7 +63,7 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 	return c
 }
 
-// open says how many places each group has in a map.
+// open divides one map's slots among the groups.
 func (c *contest) open(side int, copies events.Copies, size [groups]int) {
 	places := int(copies)
 	if copies == events.EveryMatch {
@@ -79,7 +79,7 @@ func (c *contest) open(side int, copies events.Copies, size [groups]int) {
 	c.close(side)
 }
 
-// close takes the draws from those whose group has no more places.
+// close removes the draws of entrants whose group is full.
 func (c *contest) close(side int) {
 	for i := range c.entrants {
 		if e := &c.entrants[i]; c.free[side][e.group[side]] == 0 {
@@ -88,7 +88,7 @@ func (c *contest) close(side int) {
 	}
 }
 
-// won is the contest after entrant i got the next place in some of the maps.
+// won returns the contest after entrant i wins the next slot in the selected maps.
 func (c *contest) won(i int, in [2]bool) *contest {
 	next := &contest{slices.Clone(c.entrants), c.free, c.owners}
 	for side := range in {
@@ -105,7 +105,7 @@ func (c *contest) won(i int, in [2]bool) *contest {
 	return next
 }
 
-// same reports whether the key has the same owners in both maps, however it goes on.
+// same reports whether the key has the same owners in both maps, in every outcome.
 func (c *contest) same() bool {
 	for group := range groups {
 		if !slices.Equal(c.owners[0][group], c.owners[1][group]) || c.free[0][group] != c.free[1][group] {
@@ -117,8 +117,7 @@ func (c *contest) same() bool {
 	})
 }
 
-// follow adds up share of the keys that begin with begin, in every way in which the
-// contest may go, each by its probability.
+// follow enumerates the outcomes of c, and records their moves with share weighted by probability.
 func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 	if t.steps++; t.steps > maxSteps || c.same() {
 		return

@@ -13,11 +13,11 @@ const (
 	maxPeriod = 1 << 20 // of moduli that are looked at residue by residue
 )
 
-// Gap looks for a key that no node would keep. It returns gap = true with an
-// empty key when it cannot show that there is none.
+// Gap looks for a key that no node would keep. It returns gap = true with an empty key when it cannot show that there
+// is none.
 //
-// Hashes are independent of each other: a key that no rule claims is left unless
-// the rules of one hash, or the prefixes, claim all keys by themselves.
+// Hashes are independent of each other: an unclaimed key exists unless the rules of one hash, or the prefixes, claim
+// all keys by themselves.
 func (m *Map) Gap() (key string, gap bool) {
 	for i := range m.nodes {
 		if r := m.nodes[i].rule; r.IsOtherwise() || r.claimsEverything() {
@@ -36,7 +36,7 @@ func (m *Map) Gap() (key string, gap bool) {
 	return m.unclaimed(classes), true
 }
 
-// class is what the rules of one hash and one modulus claim.
+// class is the set of residues that the rules of one hash and one modulus claim.
 type class struct {
 	hash Hash
 	mod  uint64
@@ -65,7 +65,7 @@ func (m *Map) classes() (list []class) {
 	return list
 }
 
-// joined sorts runs and makes one of those that overlap or touch.
+// joined sorts runs and merges those that overlap or touch.
 func joined(runs []run) []run {
 	slices.SortFunc(runs, func(a, b run) int { return cmp.Compare(a.from, b.from) })
 	out := runs[:1]
@@ -114,8 +114,7 @@ func cover(classes []class) bool {
 	return false
 }
 
-// related takes the first class and all that hang together with it by common
-// factors of their moduli.
+// related splits off the first class and all that are transitively linked to it by common factors of their moduli.
 func related(classes []class) (kin, rest []class) {
 	kin, rest = classes[:1:1], classes[1:]
 	for i := 0; i < len(kin); i++ {
@@ -188,8 +187,7 @@ func (m *Map) unclaimed(classes []class) string {
 	return ""
 }
 
-// stem is a beginning of keys that no prefix claims: none where numbers are not
-// claimed.
+// stem returns a prefix for numeric probe keys that keeps them from matching any prefix rule.
 func (m *Map) stem() string {
 	var prefixes []string
 	number := false
@@ -206,8 +204,8 @@ func (m *Map) stem() string {
 	return stem
 }
 
-// free finds a text that begins with stem, with which no prefix begins and which
-// begins with none. All prefixes are longer than stem and begin with it.
+// free extends stem to a string that is neither a prefix nor an extension of any of prefixes, which must all extend
+// stem.
 func free(prefixes []string, stem string) (string, bool) {
 	if len(prefixes) == 0 {
 		return stem, true

@@ -12,8 +12,8 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Hash names one of the hash functions that a rule may use, over the bytes of
-// the key or its [Tag]. They spread keys; they protect nothing.
+// Hash names one of the hash functions that a rule may use, over the bytes of the key or its [Tag]. They serve only
+// for distribution, not for security.
 type Hash string
 
 const (
@@ -33,7 +33,7 @@ func (h Hash) Hex(key []byte) string {
 	return hex.EncodeToString(d.sum(h))
 }
 
-// digests computes each hash of one key at most once, and only when asked.
+// digests computes each hash of one key at most once, and lazily.
 type digests struct {
 	key    []byte // what prefix rules match
 	hashed []byte // the key, or its tag

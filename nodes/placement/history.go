@@ -6,10 +6,10 @@ import (
 	"dht/events"
 )
 
-// maxChanges is how many changes a map remembers: it travels with each answer about a node.
+// maxChanges limits a map's history, which is sent in every [events.Info].
 const maxChanges = 32
 
-// After is the map, and remembers what it has changed of the one before it.
+// After returns a copy of m whose history is that of before plus their differences.
 func (m *Map) After(before *Map) *Map {
 	changes := slices.Clone(before.changes)
 	note := func(kind events.MapChangeKind, node string) {
@@ -39,9 +39,9 @@ func (m *Map) After(before *Map) *Map {
 	return &next
 }
 
-// Undone are changes of the map in force, made after an epoch, that another map would take back or change again: who
-// wrote that one at that epoch has not seen them. Each node is there once. Where the map does not remember that far
-// back, nodes that the other one has not may have joined at any time: their epoch is 0.
+// Undone returns the changes after epoch since that the map by would revert or override, at most one per node. It
+// detects edits to an outdated cluster file. If the history is too short, nodes that by lacks are reported as having
+// joined at epoch 0.
 func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 	for _, c := range slices.Backward(m.changes) {
 		here, there := m.Index(c.Node), by.Index(c.Node)

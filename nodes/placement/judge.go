@@ -6,15 +6,14 @@ import (
 	"dht/events"
 )
 
-// Verdict is what one node finds out by itself about one key.
+// Verdict describes whether a node owns a key.
 type Verdict struct {
-	Owner  int      // 1 for the first owner, 2 …; 0 for a node that is no owner
-	Reason string   // for a node that is no owner: why
-	Owners []string // for a node that is no owner: who is; not to be modified
+	Owner  int      // rank among the owners, from 1; 0 if the node is not an owner
+	Reason string   // why it is not an owner
+	Owners []string // the owners, if it is not one; must not be modified
 }
 
-// Ordinal is 1 when the node at place is the first owner of key, 2 …; 0 when it
-// is no owner.
+// Ordinal returns the rank, from 1, of the node with index place among the owners of key, or 0 if it is not one.
 func (m *Map) Ordinal(place int, key []byte) int {
 	var room [8]int
 	for i, owner := range m.Owners(key, room[:0]) {
@@ -25,7 +24,7 @@ func (m *Map) Ordinal(place int, key []byte) int {
 	return 0
 }
 
-// Judge applies the rules to key for the node at place; -1 is one that is not in the map.
+// Judge returns the verdict on key for the node with index place, which is -1 for a node outside the map.
 func (m *Map) Judge(place int, key []byte) Verdict {
 	var room [8]int
 	d := digests{key: key, hashed: m.hashed(key)}
@@ -64,19 +63,19 @@ type Trial struct {
 	Node   string
 	Rule   string
 	Claims bool
-	Why    string // what is true of the key: "md5 % 2 == 1"
+	Why    string // the reason, such as "md5 % 2 == 1"
 }
 
-// Explanation says where a key belongs, and why.
+// Explanation describes where a key belongs, and why.
 type Explanation struct {
 	Copies events.Copies
-	Tag    []byte          // what was hashed instead of the key; nil if the whole key was
+	Tag    []byte          // the hash tag; nil if the whole key was hashed
 	Hashes map[Hash]string // in hexadecimal digits, of every hash that the rules use
 	Trials []Trial         // in map order
 	Owners []string        // first owner first
 }
 
-// Explain says how the map places key.
+// Explain describes how the map places key.
 func (m *Map) Explain(key []byte) Explanation {
 	d := digests{key: key, hashed: m.hashed(key)}
 	e := Explanation{Copies: m.copies, Hashes: map[Hash]string{}, Owners: m.Names(m.owners(&d, []int{}))}

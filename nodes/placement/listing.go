@@ -7,8 +7,8 @@ import (
 	"dht/events"
 )
 
-// Listing makes one list of what several nodes list: each key once. Nodes are known by numbers: those of the map by
-// their places in it, others by higher ones.
+// Listing merges the key listings of several nodes, without duplicates. Nodes are identified by their index in the
+// map, and those outside it by higher numbers.
 type Listing struct {
 	m      *Map
 	heard  []copied
@@ -25,14 +25,15 @@ type copied struct {
 // Listed is a key, and where it is.
 type Listed struct {
 	events.KeyInfo       // the newest
-	Nodes          []int // that have the key: those first that have its newest version, among them its owners
-	Agreed         bool  // enough of its owners have that version: it is what a get finds
+	Nodes          []int // holders of the key, by newest version and then by owner rank
+	Agreed         bool  // a quorum of owners has that version, so a get returns it
 }
 
-// NewListing begins a list of keys that m spreads.
+// NewListing returns an empty listing for the map m.
 func NewListing(m *Map) *Listing { return &Listing{m: m} }
 
-// Add takes keys that a node has, in byte order; more says that others are behind them. A node may be asked twice.
+// Add adds a node's keys, which are in byte order. more indicates that the node has further keys. Add may be called
+// repeatedly for a node.
 func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
 	l.heard = slices.Grow(l.heard, len(keys))
 	for _, k := range keys {
@@ -43,10 +44,10 @@ func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
 	}
 }
 
-// Miss says that not all keys of a node are known.
+// Miss records that a node's listing is missing or incomplete.
 func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
 
-// Keys are those up to where the first node ends that has more: behind it that node's keys are not known.
+// Keys returns the merged keys. It stops where the first truncated listing ends, because later keys may be missing.
 func (l *Listing) Keys() (keys []Listed, more bool) {
 	slices.SortFunc(l.heard, func(a, b copied) int { return bytes.Compare(a.Key, b.Key) })
 	rest := l.heard
@@ -67,7 +68,7 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 	return keys, more
 }
 
-// one makes one of the copies of a key.
+// one merges the copies of one key.
 func (l *Listing) one(copies []copied) Listed {
 	var room [8]int
 	owners := l.m.Owners(copies[0].Key, room[:0])
@@ -97,8 +98,7 @@ func (l *Listing) one(copies []copied) Listed {
 	return k
 }
 
-// enough is how many owners decide what stands under their key: more than half, but all that answer where each of them
-// acts by itself.
+// enough returns the quorum for a key: a majority of its owners, or at every-match all that answered.
 func (l *Listing) enough(owners []int) int {
 	if l.m.copies != events.EveryMatch {
 		return len(owners)/2 + 1
@@ -112,6 +112,5 @@ func (l *Listing) enough(owners []int) int {
 	return max(1, answered)
 }
 
-// Spare is how many nodes can be done without where keys have so many copies: more than half of each key's owners are
-// left then.
+// Spare returns how many nodes can be down while every key keeps a majority of its owners.
 func Spare(copies events.Copies) int { return (max(1, int(copies)) - 1) / 2 }

@@ -13,8 +13,8 @@ import (
 	"dht/events"
 )
 
-// Map is a cluster map: name, epoch, copies, and the ordered list of nodes with
-// their rules. It is immutable and safe for concurrent use.
+// Map is a cluster map: name, epoch, copies, and the ordered list of nodes with their rules. Maps with the same ID
+// assign every key to the same owners. A Map is immutable and safe for concurrent use.
 type Map struct {
 	name   string
 	epoch  uint64
@@ -27,7 +27,7 @@ type Map struct {
 
 	changes []events.MapChange // the last ones; no part of the id
 
-	claiming, takers []int // places of the nodes with a rule of their own, and of the otherwise nodes
+	claiming, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
 
 	classCache *hashClasses
 }
@@ -37,13 +37,13 @@ type node struct {
 	rule  Rule
 	seeds []uint64 // one for each unit of weight, see score
 
-	// What every other node answers about a key of this one alone.
+	// Precomputed Owners and Reason of the Verdict for a key that only this node owns.
 	alone []string
 	first string
 }
 
-// New checks a cluster and makes it a map. Errors are [events.ErrConfig]; one
-// is that the rules leave keys unclaimed, and its text shows such a key.
+// New validates c and returns its map. Errors are [events.ErrConfig]. If the rules leave keys unclaimed, the error
+// shows an example.
 func New(c events.Cluster) (*Map, error) {
 	m, err := Parse(c)
 	if err != nil {
@@ -80,7 +80,7 @@ func Parse(c events.Cluster) (*Map, error) {
 	return m, nil
 }
 
-// ParseAll is [Parse] of several clusters. It is nil only where they are.
+// ParseAll calls [Parse] for each cluster. It preserves the difference between a nil and an empty slice.
 func ParseAll(clusters []events.Cluster) (all []*Map, err error) {
 	if clusters != nil {
 		all = []*Map{}
@@ -169,14 +169,13 @@ func (m *Map) Name() string { return m.name }
 // Epoch rises with every change of the map.
 func (m *Map) Epoch() uint64 { return m.epoch }
 
-// Copies says how many owners each key has.
+// Copies returns the number of owners per key.
 func (m *Map) Copies() events.Copies { return m.copies }
 
-// Lost is the epoch by which a node was given up last, with all that it held; 0 when it never
-// was.
+// Lost returns the epoch in which a node and its data were last declared lost, or 0.
 func (m *Map) Lost(node string) uint64 { return m.lost[node] }
 
-// GaveUp reports whether a node has left the map with all that it held.
+// GaveUp reports whether a node was declared lost and has not rejoined.
 func (m *Map) GaveUp(node string) bool { return m.lost[node] > 0 && m.Index(node) < 0 }
 
 // Len is the number of nodes.
@@ -188,7 +187,7 @@ func (m *Map) NodeName(i int) string { return m.nodes[i].name }
 // NodeRule is the rule of node i, in map order.
 func (m *Map) NodeRule(i int) Rule { return m.nodes[i].rule }
 
-// Index is the place of the node called name, -1 when there is none.
+// Index returns the index (place) of the named node, or -1.
 func (m *Map) Index(name string) int {
 	for i := range m.nodes {
 		if m.nodes[i].name == name {
@@ -214,7 +213,7 @@ func (m *Map) Names(places []int) []string {
 	return names
 }
 
-// Cluster is the map as it travels, rules in their normal form.
+// Cluster returns the map's wire form, with normalized rules.
 func (m *Map) Cluster() events.Cluster {
 	c := events.Cluster{Name: m.name, Epoch: m.epoch, Copies: m.copies, Lost: m.lost, Changes: m.changes,
 		HashTags: m.hashTags}

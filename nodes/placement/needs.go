@@ -113,7 +113,7 @@ func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 	}
 }
 
-// boundingGroup returns a superset of the owners of the keys that pinned claim, whatever the hash rules say.
+// boundingGroup returns a superset of the owners of the keys that pinned claim, regardless of the hash rules.
 func (m *Map) boundingGroup(pinned []int) ownerGroup {
 	g := ownerGroup{pool: m.hashClasses().all, draw: max(1, int(m.copies))}
 	if len(pinned) >= g.draw {

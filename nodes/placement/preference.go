@@ -8,15 +8,13 @@ import (
 	"dht/events"
 )
 
-// Preference is every node of the map, ordered for key: those whose rule claims
-// it, in map order; then the otherwise nodes, then all others, both by their
-// rendezvous score, highest first.
+// Preference returns the indexes of all nodes, ordered for key: those whose rule claims it, in map order; then the
+// otherwise nodes, then all others, both by their rendezvous score, highest first.
 func (m *Map) Preference(key []byte) []int {
 	return m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
 }
 
-// Owners appends to dst the owners of key, the first owner first. It does not
-// allocate when dst has room.
+// Owners appends to dst the owners of key, the first owner first. It does not allocate when dst has enough capacity.
 func (m *Map) Owners(key []byte, dst []int) []int {
 	return m.owners(&digests{key: key, hashed: m.hashed(key)}, dst)
 }
@@ -59,9 +57,8 @@ func (m *Map) claimants(d *digests, dst []int, n int) []int {
 	return dst
 }
 
-// ranked appends the nodes of a group by their score for key, but for some, until dst
-// is end long. Equal scores keep the map's order. It looks at each node only once:
-// there may be thousands.
+// ranked appends the nodes of group that are not in but, by descending score for key, until dst has length end. Ties
+// keep map order. It makes a single pass, because there may be thousands of nodes.
 func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 	var room [8]uint64
 	start, scores := len(dst), room[:0] // of those appended

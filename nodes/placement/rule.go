@@ -5,8 +5,7 @@ import (
 	"strconv"
 )
 
-// Rule says which keys a node claims. Its text round-trips: Parse(r.String())
-// is r. Rules are comparable values.
+// Rule determines which keys a node claims. Its text round-trips: Parse(r.String()) is r. Rules are comparable values.
 type Rule struct {
 	kind   kind
 	hash   Hash   // residue
@@ -55,8 +54,8 @@ func (r Rule) String() string {
 	return ""
 }
 
-// claims reports whether the rule is true for the key of d. An otherwise rule
-// claims nothing: it is left what nobody claims.
+// claims reports whether the rule is true for the key of d. An otherwise rule claims nothing: it receives the
+// unclaimed keys.
 func (r *Rule) claims(d *digests) bool {
 	switch r.kind {
 	case residue:
@@ -68,8 +67,7 @@ func (r *Rule) claims(d *digests) bool {
 	return false
 }
 
-// refusal says in the rule's own terms why it does not claim the key of d:
-// "md5 % 2 == 1".
+// refusal explains in the rule's own terms why it does not claim the key of d: "md5 % 2 == 1".
 func (r *Rule) refusal(d *digests) string {
 	if r.kind == residue {
 		b := make([]byte, 0, 32)
@@ -82,7 +80,7 @@ func (r *Rule) refusal(d *digests) string {
 	return "does not begin with " + strconv.Quote(r.prefix)
 }
 
-// evidence says what is true of the key of d where the rule claims it.
+// evidence explains why the rule claims the key of d.
 func (r *Rule) evidence(d *digests) string {
 	if r.kind == prefix {
 		return "begins with " + strconv.Quote(r.prefix)

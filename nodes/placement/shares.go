@@ -9,18 +9,16 @@ import (
 	"dht/events"
 )
 
-// Shares says how the rules divide all keys.
+// Shares describes how the rules divide the key space.
 //
-// Figures are exact where the rules allow: different hashes are independent of
-// each other, and one hash is counted by the least common multiple of its
-// moduli. Otherwise they are counted over random keys; what rules claim is exact
-// all the same. Keys that a prefix rule
-// claims are left out: how many begin so depends on the keys, not on the rules.
+// Figures are exact where the rules allow, treating different hashes as independent and enumerating each up to the
+// least common multiple of its moduli. Otherwise they are sampled, though the claims of hash rules stay exact. Keys
+// that match a prefix rule are excluded, because their number depends on the data.
 type Shares struct {
 	Exact    bool
 	Nodes    []NodeShare // in map order
 	Overlaps []Overlap   // the largest ones, largest first
-	Gap      *big.Rat    // the share of keys that nobody claims or takes
+	Gap      *big.Rat    // the share of keys without an owner
 }
 
 // NodeShare is one node's part of all keys.
@@ -28,8 +26,8 @@ type NodeShare struct {
 	Name   string
 	Rule   string
 	Prefix bool     // the rule is a prefix: its share depends on the keys
-	Claims *big.Rat // of which the node's rule is true
-	Share  *big.Rat // of which the node is an owner
+	Claims *big.Rat // the share of keys that the rule matches
+	Share  *big.Rat // the share of keys that the node owns
 }
 
 // Overlap is the share of keys that several rules claim.
@@ -69,8 +67,8 @@ type tally struct {
 	takers []int
 	gap    *big.Int
 	owned  []*big.Int       // keys of which each node surely is an owner
-	drawn  map[int]*big.Int // keys of which so many takers are owners, as rendezvous hashing ranks them
-	// by the size of a group of equals of which each may be ranked: that many times each one's keys
+	drawn  map[int]*big.Int // keys, by the number of otherwise nodes among their owners
+	// ranked holds, for each size of a group of equally likely owners, every node's keys multiplied by that size.
 	ranked map[int][]*big.Int
 	share  []*big.Rat
 }
@@ -95,7 +93,7 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	if len(claimants) == 0 {
 		t.gap.Add(t.gap, keys)
 		if len(t.takers) == 0 {
-			return // nobody keeps what nobody claims: such a map is refused
+			return // a gap; New rejects such a map
 		}
 	}
 	slots := int(t.m.copies)
@@ -119,7 +117,7 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	}
 }
 
-// rank gives keys to n of the nodes that neither claim them nor take what is left.
+// rank gives keys to n of the nodes that are neither claimants nor otherwise nodes.
 func (t *tally) rank(claimants []int, n int, keys *big.Int) {
 	group := len(t.m.nodes) - len(t.takers) - len(claimants)
 	if group == 0 {
@@ -139,7 +137,7 @@ func (t *tally) rank(claimants []int, n int, keys *big.Int) {
 	}
 }
 
-// drawAll makes fractions of what was counted.
+// drawAll converts the counts to fractions.
 func (t *tally) drawAll() {
 	t.share = make([]*big.Rat, len(t.m.nodes))
 	for i := range t.share {
@@ -172,8 +170,7 @@ func (t *tally) draw(n int, share *big.Rat) {
 	}
 }
 
-// orders is in how many orders rendezvous hashing may rank n takers, or more than
-// maxDraws.
+// orders bounds the number of rankings of n takers. It stops counting above maxDraws.
 func (t *tally) orders(n int) int {
 	orders := 1
 	for range n {
@@ -201,9 +198,8 @@ func (t *tally) follow(group []int, n int, share *big.Rat) {
 	}
 }
 
-// race gives share to the takers as random ranks have it. That one of weight w
-// comes before another as often as its weights say holds for arrival times that
-// are exponentially distributed, too.
+// race divides share among the takers by simulation. Exponential arrival times, with the weights as rates, have the
+// same ranking probabilities as rendezvous hashing.
 func (t *tally) race(n int, share *big.Rat) {
 	random := rand.New(rand.NewPCG(3, 4))
 	races := min(sampleKeys, sampleSteps/4/len(t.takers))
@@ -239,7 +235,7 @@ func (t *tally) claims(r Rule) *big.Rat {
 	return new(big.Rat)
 }
 
-// shares reports what was counted; the cells are in order.
+// shares returns the result, given the sorted cells.
 func (t *tally) shares(order []claimants) Shares {
 	s := Shares{Exact: t.exact, Gap: new(big.Rat)}
 	if len(t.takers) == 0 {

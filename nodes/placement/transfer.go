@@ -12,7 +12,7 @@ import (
 // maxSteps bounds the contests that are followed exactly.
 const maxSteps = 1 << 16
 
-// transfer adds up which copies change their place between two maps.
+// transfer sums the copies that move between two maps.
 type transfer struct {
 	maps     [2]*Map  // before and after
 	names    []string // of the nodes of both
@@ -33,8 +33,7 @@ func newTransfer(before, after *Map) *transfer {
 		prefixes: append([]string{""}, prefixesOf(before, after)...), moved: map[passage]*big.Rat{}}
 }
 
-// count follows all keys exactly. It reports false, with half of them followed, when
-// that takes too many steps.
+// count computes the moves exactly. If that takes too many steps, it returns false and leaves a partial result.
 func (t *transfer) count() bool {
 	both := Map{nodes: slices.Concat(t.maps[0].nodes, t.maps[1].nodes)}
 	cells, ok := both.count()
@@ -52,7 +51,7 @@ func (t *transfer) count() bool {
 	return true
 }
 
-// sample follows as many keys as there is time for, of each beginning: keys with a hash tag, or keys without one.
+// sample estimates the moves for each prefix from a bounded number of keys, with or without a hash tag.
 func (t *transfer) sample(tagged bool) {
 	draws := 0
 	for _, m := range t.maps {
@@ -79,7 +78,7 @@ func (t *transfer) sample(tagged bool) {
 	}
 }
 
-// add takes share of the keys that p describes from owners to others.
+// add records that share of the keys that p describes change owners from before to after.
 func (t *transfer) add(p passage, before, after []string, share *big.Rat) {
 	for p.from, p.to = range passages(before, after) {
 		if t.moved[p] == nil {
@@ -89,8 +88,7 @@ func (t *transfer) add(p passage, before, after []string, share *big.Rat) {
 	}
 }
 
-// passages are from whom to whom copies of a key go. Where several change their place they do so
-// in the order in which the key prefers the owners.
+// passages yields the source and destination of each copy of a key that moves, paired in preference order.
 func passages(before, after []string) iter.Seq2[string, string] {
 	return func(yield func(from, to string) bool) {
 		leave, come := without(before, after), without(after, before)
