@@ -45,30 +45,30 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		state := c.GetTLSConnectionState()
 		return state != nil && len(state.PeerCertificates) > 0
 	}
-	said := c.GetOpts()
-	if said.Token != "" {
-		return subtle.ConstantTimeCompare([]byte(said.Token), []byte(a.token)) == 1
+	sent := c.GetOpts()
+	if sent.Token != "" {
+		return subtle.ConstantTimeCompare([]byte(sent.Token), []byte(a.token)) == 1
 	}
-	who := Credentials{User: said.Username, Password: said.Password}
+	creds := Credentials{User: sent.Username, Password: sent.Password}
 	if address := c.RemoteAddress(); address != nil {
-		who.Address = address.String()
+		creds.Address = address.String()
 	}
-	if said.Nkey != "" {
-		if !hasSigned(said.Nkey, said.Sig, c.GetNonce()) {
+	if sent.Nkey != "" {
+		if !hasSigned(sent.Nkey, sent.Sig, c.GetNonce()) {
 			return false
 		}
-		who = Credentials{Nkey: said.Nkey}
+		creds = Credentials{Nkey: sent.Nkey}
 	}
-	may, err := a.authenticate(who)
+	perms, err := a.authenticate(creds)
 	if errors.Is(err, ErrTryLater) {
 		_ = a.server.DisconnectClientByID(c.GetID()) // before the server reports a violation
 	}
 	if err != nil {
 		return false
 	}
-	c.RegisterUser(&server.User{Username: said.Username, Permissions: &server.Permissions{
-		Publish:   &server.SubjectPermission{Allow: may.Publish},
-		Subscribe: &server.SubjectPermission{Allow: may.Subscribe},
+	c.RegisterUser(&server.User{Username: sent.Username, Permissions: &server.Permissions{
+		Publish:   &server.SubjectPermission{Allow: perms.Publish},
+		Subscribe: &server.SubjectPermission{Allow: perms.Subscribe},
 	}})
 	return true
 }

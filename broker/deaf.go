@@ -27,12 +27,12 @@ const (
 	// machine.
 	patience = 2
 
-	// stillFor is the write deadline. A stalled client is closed within twice this time, since the first write may
+	// writeTimeout is the write deadline. A stalled client is closed within twice this time, since the first write may
 	// fill the socket's buffers. Disconnecting does not interrupt a write, so it frees the memory no sooner.
-	stillFor = 3 * time.Second
+	writeTimeout = 3 * time.Second
 
-	lookOften = 20 * time.Millisecond
-	lookMore  = 20 * time.Microsecond // added per client; polling one takes 1 µs
+	minPoll       = 20 * time.Millisecond
+	pollPerClient = 20 * time.Microsecond // added per client; polling one takes 1 µs
 )
 
 // reader is a client with pending output.
@@ -52,9 +52,9 @@ func follow(before, readers map[uint64]reader) {
 	}
 }
 
-// tooDeaf returns the readers to disconnect if more than maxPending is pending: stalled ones first, and within each
+// slowestReaders returns the readers to disconnect if more than maxPending is pending: stalled ones first, and within each
 // kind the largest backlog first.
-func tooDeaf(readers map[uint64]reader) (ids []uint64) {
+func slowestReaders(readers map[uint64]reader) (ids []uint64) {
 	all := pendingOf(readers)
 	if all <= maxPending {
 		return nil
@@ -97,7 +97,7 @@ type watcher struct {
 	cutOff  int // clients since the last warning
 
 	alive    func(server string) bool // see [Options.Alive]
-	heard    map[uint64]heard         // by route
+	traffic  map[uint64]traffic       // by route
 	listened time.Time                // time of the last route check
 	large    bool                     // it has had more than maxHastyRoutes
 	hasty    bool                     // whether the short ping limit is set
@@ -107,7 +107,7 @@ func watch(b *Broker, pollEvery time.Duration, alive func(string) bool) *watcher
 	ctx, stop := context.WithCancel(context.Background())
 	w := &watcher{broker: b, log: b.log.log, pollEvery: cmp.Or(pollEvery, time.Second), collected: make(chan struct{}, 1),
 		logging: rate.Sometimes{Interval: time.Minute}, stop: stop, alive: alive}
-	w.hearCollections(ctx)
+	w.watchGC(ctx)
 	w.wait.Go(func() { w.run(ctx) })
 	return w
 }
@@ -121,7 +121,7 @@ func (w *watcher) close() {
 // each garbage collection, which a fast-growing backlog triggers.
 func (w *watcher) run(ctx context.Context) {
 	for {
-		gap := lookOften + lookMore*time.Duration(w.broker.server.NumClients())
+		gap := minPoll + pollPerClient*time.Duration(w.broker.server.NumClients())
 		looked := time.Now()
 		next, collected := max(gap, w.pollEvery-looked.Sub(looked.Truncate(w.pollEvery))), w.collected
 		if pendingOf(w.readers) > littlePending {
@@ -137,8 +137,8 @@ func (w *watcher) run(ctx context.Context) {
 			}
 		}
 		now := time.Now()
-		w.look(now)
-		w.listen(now)
+		w.checkClients(now)
+		w.checkRoutes(now)
 	}
 }
 
@@ -151,10 +151,10 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (w *watcher) look(now time.Time) {
+func (w *watcher) checkClients(now time.Time) {
 	readers := readersOf(w.broker.server)
 	follow(w.readers, readers)
-	for _, id := range tooDeaf(readers) {
+	for _, id := range slowestReaders(readers) {
 		if err := w.broker.server.DisconnectClientByID(id); err == nil { // otherwise it had already left
 			w.cutOff++
 		}
@@ -189,9 +189,9 @@ func readersOf(s *server.Server) map[uint64]reader {
 	return readers
 }
 
-// hearCollections signals w.collected after each garbage collection until ctx is done. The runtime has no hook for
+// watchGC signals w.collected after each garbage collection until ctx is done. The runtime has no hook for
 // that, so it uses the cleanup of an unreachable object.
-func (w *watcher) hearCollections(ctx context.Context) {
+func (w *watcher) watchGC(ctx context.Context) {
 	type unheld struct{ _ *byte } // the pointer avoids the tiny allocator, which delays cleanups
 	runtime.AddCleanup(new(unheld), func(w *watcher) {
 		if ctx.Err() != nil {
@@ -201,6 +201,6 @@ func (w *watcher) hearCollections(ctx context.Context) {
 		case w.collected <- struct{}{}:
 		default:
 		}
-		w.hearCollections(ctx)
+		w.watchGC(ctx)
 	}, w)
 }

@@ -9,10 +9,10 @@ import (
 
 const (
 	listenEvery = time.Second
-	// Nodes send a heartbeat every second. A route is suspect if it had traffic in steadyLooks consecutive polls, and
-	// then none in silentLooks.
-	steadyLooks = 5
-	silentLooks = 2
+	// Nodes send a heartbeat every second. A route is suspect if it had traffic in steadyPolls consecutive polls, and
+	// then none in silentPolls.
+	steadyPolls = 5
+	silentPolls = 2
 	// A suspect route is closed after one unanswered ping, within 6 s of its last message, so that queued messages do
 	// not arrive long after their timeout. Otherwise more pings may be outstanding, because on a slow link the answer
 	// queues behind other traffic.
@@ -23,38 +23,38 @@ const (
 	maxHastyRoutes = 16
 )
 
-// heard tracks the incoming traffic of a route.
-type heard struct {
+// traffic tracks the incoming traffic of a route.
+type traffic struct {
 	messages int64
-	spoke    int // consecutive polls with traffic, up to steadyLooks
+	active   int // consecutive polls with traffic, up to steadyPolls
 	silent   int // consecutive polls without traffic since then
 }
 
-// hear updates the traffic of each route, and reports whether any is suspect. It counts polls, not time, because this
+// trackTraffic updates the traffic of each route, and reports whether any is suspect. It counts polls, not time, because this
 // machine may have slept.
-func hear(before map[uint64]heard, routes []*server.RouteInfo) (now map[uint64]heard, silent bool) {
-	now = map[uint64]heard{}
+func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now map[uint64]traffic, silent bool) {
+	now = map[uint64]traffic{}
 	for _, r := range routes {
 		h := before[r.Rid]
-		switch said := h.messages != r.InMsgs; {
-		case h.spoke >= steadyLooks && !said:
+		switch sent := h.messages != r.InMsgs; {
+		case h.active >= steadyPolls && !sent:
 			h.silent++
-		case h.spoke >= steadyLooks:
+		case h.active >= steadyPolls:
 			h.silent = 0
-		case said:
-			h.spoke++
+		case sent:
+			h.active++
 		default:
-			h.spoke = 0
+			h.active = 0
 		}
 		h.messages = r.InMsgs
 		now[r.Rid] = h
-		silent = silent || h.silent >= silentLooks
+		silent = silent || h.silent >= silentPolls
 	}
 	return now, silent
 }
 
-// listen lowers the ping limit while a route is suspect.
-func (w *watcher) listen(now time.Time) {
+// checkRoutes lowers the ping limit while a route is suspect.
+func (w *watcher) checkRoutes(now time.Time) {
 	if w.broker.RouteAddr() == nil || now.Sub(w.listened) < listenEvery*9/10 {
 		return
 	}
@@ -64,12 +64,12 @@ func (w *watcher) listen(now time.Time) {
 		return
 	}
 	var silent bool
-	w.heard, silent = hear(w.heard, list.Routes)
+	w.traffic, silent = trackTraffic(w.traffic, list.Routes)
 	w.large = w.large || len(list.Routes) > maxHastyRoutes
 	silent = silent && !w.large
 	if silent && w.alive != nil {
 		silent = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
-			return w.heard[r.Rid].silent >= silentLooks && !w.alive(r.RemoteName)
+			return w.traffic[r.Rid].silent >= silentPolls && !w.alive(r.RemoteName)
 		})
 	}
 	if silent == w.hasty {

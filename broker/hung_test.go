@@ -8,7 +8,7 @@ import (
 
 // TestHear: who speaks now and then may be silent; who has spoken each second may not.
 func TestHear(t *testing.T) {
-	for said, want := range map[string]bool{ // at each look: something, or nothing
+	for sent, want := range map[string]bool{ // at each look: something, or nothing
 		"":                false,
 		"...............": false,
 		"xxx..x....x....": false,
@@ -17,16 +17,16 @@ func TestHear(t *testing.T) {
 		"xxxxx.x.":        false,
 		"xxxxx..x":        false,
 	} {
-		var before map[uint64]heard
+		var before map[uint64]traffic
 		silent, route := false, server.RouteInfo{Rid: 1}
-		for _, what := range said {
+		for _, what := range sent {
 			if what == 'x' {
 				route.InMsgs++
 			}
-			before, silent = hear(before, []*server.RouteInfo{&route})
+			before, silent = trackTraffic(before, []*server.RouteInfo{&route})
 		}
 		if silent != want {
-			t.Errorf("%q is silent: %v", said, silent)
+			t.Errorf("%q is silent: %v", sent, silent)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (o Options) server() (*server.Options, error) {
 		NoSigs:     true, // otherwise it takes SIGINT and exits the process
 		MaxPending: maxPending,
 		// Keep a slow reader while it makes progress. The default closes it at the first missed deadline.
-		WriteDeadline: stillFor,
+		WriteDeadline: writeTimeout,
 		WriteTimeout:  server.WriteTimeoutPolicyRetry,
 		MaxConn:       clientsOf(files()),
 		JetStream:     o.Storage.Folder != "",
@@ -153,8 +153,8 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 	return nil
 }
 
-// noPage is an origin that no web page has. By default, any page could open a WebSocket to the server.
-const noPage = "https://no-page.invalid"
+// noOrigin is an origin that no web page has. By default, any page could open a WebSocket to the server.
+const noOrigin = "https://no-page.invalid"
 
 // setLeaves lets leaves join, or makes the server one.
 func (o Options) setLeaves(opts *server.Options) (err error) {
@@ -177,7 +177,7 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 		return fmt.Errorf("hub address of nats server %s: %w", o.Name, err)
 	case overWebSocket:
 		opts.Websocket = server.WebsocketOpts{Host: host, Port: port, Advertise: o.advertised(host, port),
-			NoTLS: o.Nodes == nil, TLSConfig: o.Nodes, AllowedOrigins: []string{noPage}}
+			NoTLS: o.Nodes == nil, TLSConfig: o.Nodes, AllowedOrigins: []string{noOrigin}}
 		// The server accepts WebSocket leaves only if it also has a leaf listener.
 		opts.LeafNode.Host, opts.LeafNode.Port = "127.0.0.1", server.RANDOM_PORT
 	default:

@@ -55,7 +55,7 @@ func keepUsers(opts *server.Options) error {
 		return fmt.Errorf("generate a key: %w", err)
 	}
 	defer pair.Wipe()
-	nobody, err := pair.PublicKey()
-	opts.TrustedKeys = []string{nobody}
+	operator, err := pair.PublicKey()
+	opts.TrustedKeys = []string{operator}
 	return err
 }

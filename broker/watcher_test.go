@@ -34,7 +34,7 @@ func TestTooDeaf(t *testing.T) {
 			1: {32 * mb, 0, 0}, 2: {32 * mb, 0, 0}, 3: {32 * mb, 0, 0}, 4: {32 * mb, 0, 0},
 			5: {31 * mb, 0, 0}, 6: {mb, 0, long}}, []uint64{6, 1}},
 	} {
-		if got := tooDeaf(c.readers); !slices.Equal(got, c.want) {
+		if got := slowestReaders(c.readers); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}

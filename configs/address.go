@@ -72,7 +72,7 @@ func Loopback(addr string) bool {
 // CheckAddress validates a host:port address. The host may be empty.
 func CheckAddress(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
-	if err != nil || strings.ContainsAny(host, "/@") || strings.ContainsFunc(host, isUnseen) {
+	if err != nil || strings.ContainsAny(host, "/@") || strings.ContainsFunc(host, isInvisible) {
 		return fmt.Errorf("is not host:port")
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
@@ -86,11 +86,11 @@ func isHost(host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return !ip.IsUnspecified()
 	}
-	return !strings.ContainsAny(host, ":/@[]") && !strings.ContainsFunc(host, isUnseen)
+	return !strings.ContainsAny(host, ":/@[]") && !strings.ContainsFunc(host, isInvisible)
 }
 
-// isUnseen reports whether r is invisible, such as a pasted no-break space.
-func isUnseen(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
+// isInvisible reports whether r is invisible, such as a pasted no-break space.
+func isInvisible(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
 
 // anyPort reports whether l lets the system choose the port. That is not allowed for tcp, which peers find only
 // through the cluster file.
@@ -99,16 +99,16 @@ func (l Listen) anyPort() bool {
 	return err == nil && port == "0" && l.Key != "tcp"
 }
 
-// everywhere reports whether l is a wildcard address.
-func (l Listen) everywhere() bool {
+// isWildcard reports whether l is a wildcard address.
+func (l Listen) isWildcard() bool {
 	host, _, _ := net.SplitHostPort(l.Addr)
 	ip := net.ParseIP(host)
 	return host == "" || ip != nil && ip.IsUnspecified()
 }
 
-// place returns a key that is equal for conflicting listen addresses. Leaves, and nodes that advertise different
+// conflictKey returns a key that is equal for conflicting listen addresses. Leaves, and nodes that advertise different
 // hosts, are assumed to be on separate machines.
-func (n Node) place(l Listen) string {
+func (n Node) conflictKey(l Listen) string {
 	switch {
 	case n.Leaf:
 		return n.Name + " " + l.normalized()
@@ -137,7 +137,7 @@ func (l Listen) normalized() string {
 // Hosts returns the distinct host names and IP addresses at which others reach the node.
 func (n Node) Hosts() (hosts []string) {
 	for _, l := range n.Reached().Listens() {
-		if host, _, err := net.SplitHostPort(l.Addr); err == nil && !l.everywhere() && !slices.Contains(hosts, host) {
+		if host, _, err := net.SplitHostPort(l.Addr); err == nil && !l.isWildcard() && !slices.Contains(hosts, host) {
 			hosts = append(hosts, host)
 		}
 	}

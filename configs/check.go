@@ -96,7 +96,7 @@ func (c *Config) checkAddresses() error {
 			return inTable(i, key, fmt.Errorf("node %s: %w", n.Name, err))
 		}
 		for _, l := range n.Listens() {
-			whose, address := l.Key+" of "+n.Name, n.place(l)
+			whose, address := l.Key+" of "+n.Name, n.conflictKey(l)
 			if other, twice := taken[address]; twice && !l.anyPort() {
 				return inTable(i, l.Key,
 					fmt.Errorf("%w: %s and %s have the same address, %s", events.ErrConfig, other, whose, l.Addr))
@@ -162,7 +162,7 @@ func (n Node) check() (key string, err error) {
 		if err := CheckAddress(l.Addr); err != nil && !l.anyPort() {
 			return l.Key, fmt.Errorf("%w: %s = %q %w", events.ErrConfig, l.Key, l.Addr, err)
 		}
-		if l.Key != "http" && l.everywhere() && n.Advertise == "" && !n.Leaf {
+		if l.Key != "http" && l.isWildcard() && n.Advertise == "" && !n.Leaf {
 			return l.Key, fmt.Errorf("%w: %s = %q is not an address that others can dial: "+
 				"write one of the machine's addresses, or set advertise", events.ErrConfig, l.Key, l.Addr)
 		}

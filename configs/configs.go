@@ -95,7 +95,7 @@ func Load(path string) (*Config, error) {
 	if path == "" {
 		return Parse(Default, three)
 	}
-	path = orAtHome(path, path) // a shell may not have expanded it
+	path = expandHome(path, path) // a shell may not have expanded it
 	text, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: read cluster file: %w", events.ErrConfig, err)

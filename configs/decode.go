@@ -25,7 +25,7 @@ func decode(name string, saved []byte, into any) (text []byte, err error) {
 	if err := toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(into); err != nil {
 		return nil, decodeError(name, text, err)
 	}
-	return text, otherCase(name, text)
+	return text, checkKeyCase(name, text)
 }
 
 func decodeError(name string, text []byte, err error) error {
@@ -39,7 +39,7 @@ func decodeError(name string, text []byte, err error) error {
 	if errors.As(err, &wrong) {
 		line, column := wrong.Position()
 		return fmt.Errorf("%s:%d:%d: %w: %s", name, line, column, events.ErrConfig,
-			whatIsWrong(wrong, at(text, line, column)))
+			describeError(wrong, at(text, line, column)))
 	}
 	return fmt.Errorf("%s: %w: %w", name, events.ErrConfig, err)
 }
@@ -60,9 +60,9 @@ func unknownKey(name string, line int, key string) error {
 // oneByte matches the TOML library's rendering of a multi-byte rune as its first byte.
 var oneByte = regexp.MustCompile(`U\+00[89A-F][0-9A-F] '.'`)
 
-// whatIsWrong returns the message for a decoding error. It rewords type errors, which would name Go types, and
+// describeError returns the message for a decoding error. It rewords type errors, which would name Go types, and
 // explains look-alike characters.
-func whatIsWrong(e *toml.DecodeError, letter rune) string {
+func describeError(e *toml.DecodeError, letter rune) string {
 	text := strings.TrimPrefix(e.Error(), "toml: ")
 	switch meant := textfile.Meant(letter); {
 	case meant != "":
@@ -98,8 +98,8 @@ func whatIsWrong(e *toml.DecodeError, letter rune) string {
 	return key + " is a string, in quotes"
 }
 
-// otherCase rejects keys with capital letters. The library ignores case, so Name could silently override name.
-func otherCase(name string, text []byte) error {
+// checkKeyCase rejects keys with capital letters. The library ignores case, so Name could silently override name.
+func checkKeyCase(name string, text []byte) error {
 	var all map[string]any
 	if err := toml.Unmarshal(text, &all); err != nil {
 		return decodeError(name, text, err)

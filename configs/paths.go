@@ -43,12 +43,12 @@ func (c *Config) credentials(name string) string {
 
 // path resolves a path in the cluster file.
 func (c *Config) path(name string) string {
-	return orAtHome(c.beside(name), name)
+	return expandHome(c.beside(name), name)
 }
 
-// orAtHome expands a leading ~/ in name, and otherwise returns path. An existing path wins, because older releases
+// expandHome expands a leading ~/ in name, and otherwise returns path. An existing path wins, because older releases
 // stored data in a directory literally named ~.
-func orAtHome(path, name string) string {
+func expandHome(path, name string) string {
 	rest, atHome := strings.CutPrefix(filepath.ToSlash(name), "~/")
 	if !atHome || exists(path) {
 		return path
@@ -68,8 +68,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// ofAShell matches unsupported shell expansions: ~user/, $VAR and %VAR%.
-var ofAShell = regexp.MustCompile(`^(~[^/\\]+[/\\]|\$\{?\w+|%\w+%)`)
+// shellExpansion matches unsupported shell expansions: ~user/, $VAR and %VAR%.
+var shellExpansion = regexp.MustCompile(`^(~[^/\\]+[/\\]|\$\{?\w+|%\w+%)`)
 
 // checkPaths rejects paths with accidental escapes or shell expansions.
 func (c *Config) checkPaths() error {
@@ -79,7 +79,7 @@ func (c *Config) checkPaths() error {
 			written := strconv.Quote(name)
 			return fmt.Errorf("%w: %s = %s: in \"…\" a backslash begins an escape: write %[2]s = '%[4]s'", events.ErrConfig, key,
 				written, strings.Trim(written, `"`))
-		case ofAShell.MatchString(name) && !exists(c.beside(name)):
+		case shellExpansion.MatchString(name) && !exists(c.beside(name)):
 			return fmt.Errorf("%w: %s = %q: write the full path, or ~/ for the home directory", events.ErrConfig, key, name)
 		}
 		return nil

@@ -211,7 +211,7 @@ func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 	case "owner":
 		var n int64
 		n, err = s.Integer()
-		a.Owner = whole(n)
+		a.Owner = clampInt(n)
 	case "key", "key64":
 		a.Key, err = s.bytes(name)
 	case "version":
@@ -231,7 +231,7 @@ func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 	case "enough":
 		var n int64
 		n, err = s.Integer()
-		a.Enough = whole(n)
+		a.Enough = clampInt(n)
 	case "error":
 		err = s.word(&a.Error)
 	case "code":

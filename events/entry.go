@@ -16,7 +16,7 @@ import (
 type body struct {
 	size   int64 // -1 if absent
 	inline []byte
-	stands bool // the value is in the head
+	inHead bool // the value is in the head
 }
 
 func (b *body) field(s *scanner, name []byte) (err error) {
@@ -27,10 +27,10 @@ func (b *body) field(s *scanner, name []byte) (err error) {
 			err = fmt.Errorf("%w: size %d is negative", ErrBadRequest, b.size)
 		}
 	case "value", "value64":
-		if b.stands {
+		if b.inHead {
 			return fmt.Errorf("%w: the head has more than one value", ErrBadRequest)
 		}
-		b.stands = true
+		b.inHead = true
 		b.inline, err = s.bytes(name)
 	default:
 		err = s.Skip()
@@ -45,9 +45,9 @@ func (b *body) split(s *scanner) (value, rest []byte, err error) {
 	}
 	rest = s.Rest()
 	switch {
-	case b.stands && b.size > 0:
+	case b.inHead && b.size > 0:
 		return nil, nil, fmt.Errorf("%w: the head has both a value and a size of %d: send only one", ErrBadRequest, b.size)
-	case b.stands:
+	case b.inHead:
 		return b.inline, rest, nil
 	case b.size < 0:
 		return rest, nil, nil
@@ -82,11 +82,11 @@ func unreadable(what string, err error) error {
 
 // clip truncates input that an error quotes, so that the answer fits in a message.
 func clip(b []byte) []byte {
-	const most = 64
-	if len(b) <= most {
+	const limit = 64
+	if len(b) <= limit {
 		return b
 	}
-	return append(append(make([]byte, 0, most+len("…")), b[:most]...), "…"...)
+	return append(append(make([]byte, 0, limit+len("…")), b[:limit]...), "…"...)
 }
 
 // natural reads a non-negative integer.
@@ -98,8 +98,8 @@ func (s *scanner) natural() (int64, error) {
 	return n, err
 }
 
-// whole clamps n to the range of int, which may have 32 bits.
-func whole(n int64) int { return int(max(math.MinInt, min(n, math.MaxInt))) }
+// clampInt clamps n to the range of int, which may have 32 bits.
+func clampInt(n int64) int { return int(max(math.MinInt, min(n, math.MaxInt))) }
 
 // bytes reads a field as text, or as base64 if its name ends in "64".
 func (s *scanner) bytes(name []byte) ([]byte, error) {

@@ -161,8 +161,8 @@ func votingField(name []byte) field {
 	return fieldUnknown
 }
 
-// taken returns the fields that are valid for op and, if op is an update, for its kind u.
-func taken(op Op, u Update) fields {
+// validFields returns the fields that are valid for op and, if op is an update, for its kind u.
+func validFields(op Op, u Update) fields {
 	const (
 		always = 1<<fieldMap | 1<<fieldDeadline | 1<<fieldLeft | 1<<fieldID | 1<<fieldSent | 1<<fieldBrief | 1<<fieldSize
 		keyed  = always | 1<<fieldKey | 1<<fieldLevel | 1<<fieldTo | 1<<fieldOutcome
@@ -189,7 +189,7 @@ func taken(op Op, u Update) fields {
 	case OpApply:
 		return always | 1<<fieldValue
 	case OpUpdate:
-		return writes | 1<<fieldUpdate | 1<<fieldRaw | takenByUpdate(u)
+		return writes | 1<<fieldUpdate | 1<<fieldRaw | validUpdateFields(u)
 	case OpPrepare:
 		return always | 1<<fieldKey | 1<<fieldVersion | 1<<fieldHead | 1<<fieldLimit
 	case OpAccept:
@@ -205,7 +205,7 @@ func taken(op Op, u Update) fields {
 
 const everyField = ^fields(0)
 
-func takenByUpdate(u Update) fields {
+func validUpdateFields(u Update) fields {
 	const usual = 1<<fieldIf | 1<<fieldBefore | 1<<fieldSince | 1<<fieldOld | 1<<fieldAlsoAsked
 	switch u {
 	case UpdateSet:
@@ -302,7 +302,7 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	case fieldLimit:
 		var n int64
 		n, err = s.natural()
-		r.Limit = whole(n)
+		r.Limit = clampInt(n)
 	case fieldScan:
 		var n int64
 		if n, err = s.natural(); n > math.MaxUint32 {
@@ -382,15 +382,15 @@ func (s *scanner) small() (uint8, error) {
 
 // check rejects fields that are invalid for op. Ignoring them would silently change the meaning of the request.
 func (in *requestReader) check(op Op) error {
-	alien := in.seen &^ taken(op, in.r.Update)
+	invalid := in.seen &^ validFields(op, in.r.Update)
 	if op == OpUpdate && in.r.Raw {
-		alien &^= 1 << fieldWritten
+		invalid &^= 1 << fieldWritten
 	}
 	switch {
-	case alien != 0 && in.r.Update != "" && op == OpUpdate:
-		return fmt.Errorf("%w: field %q: not valid for update %s", ErrBadRequest, alien.first(), in.r.Update)
-	case alien != 0:
-		return fmt.Errorf("%w: field %q: not valid for %s", ErrBadRequest, alien.first(), op)
+	case invalid != 0 && in.r.Update != "" && op == OpUpdate:
+		return fmt.Errorf("%w: field %q: not valid for update %s", ErrBadRequest, invalid.first(), in.r.Update)
+	case invalid != 0:
+		return fmt.Errorf("%w: field %q: not valid for %s", ErrBadRequest, invalid.first(), op)
 	case op == OpWatch && in.r.Feed == 0 && len(in.r.Prefix) > 0:
 		return fmt.Errorf("%w: field \"prefix\": watch takes none without \"x-feed\"", ErrBadRequest)
 	case in.r.Keep && in.r.Expires != 0:

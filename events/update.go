@@ -37,12 +37,12 @@ const MaxStep = 8 << 20
 
 // CheckValue refuses a request whose value is too long.
 func (r *Request) CheckValue() error {
-	most := MaxValue
+	limit := MaxValue
 	if r.Update == UpdateStep {
-		most = MaxStep
+		limit = MaxStep
 	}
-	if len(r.Value) > most {
-		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d", ErrTooLarge, most, len(r.Value))
+	if len(r.Value) > limit {
+		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d", ErrTooLarge, limit, len(r.Value))
 	}
 	return nil
 }

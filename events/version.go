@@ -120,9 +120,9 @@ func (v Version) Earlier(n int) Version {
 const (
 	// lastTick is the highest tick that a version can hold.
 	lastTick = 1<<(48+counterBits) - 1
-	// lastTaken is the highest tick that a clock accepts from outside, in the year 6429. It keeps a forged message
+	// maxAdmittedTick is the highest tick that a clock accepts from outside, in the year 6429. It keeps a forged message
 	// from exhausting the versions.
-	lastTaken = lastTick / 2
+	maxAdmittedTick = lastTick / 2
 )
 
 // Clock is a hybrid logical clock that issues versions (Kulkarni et al., "Logical Physical Clocks", 2014). The next
@@ -191,7 +191,7 @@ func tickAt(t time.Time) uint64 {
 // Admit advances the clock past the untrusted version v. If v is thousands of years ahead, it returns [ErrClockAhead]
 // instead. The time argument is ignored.
 func (c *Clock) Admit(_ time.Time, v Version) error {
-	if v.tick() > lastTaken {
+	if v.tick() > maxAdmittedTick {
 		return fmt.Errorf("%w: version %s is too far in the future", ErrClockAhead, v)
 	}
 	c.Observe(v)

@@ -13,18 +13,18 @@ import (
 func (t *Tally) agreed() (found *events.Answer) {
 	for _, owner := range t.q.Owners {
 		a := t.answer(owner)
-		if !recorded(a) || t.alike(a) < t.q.Need {
+		if !recorded(a) || t.countMatching(a) < t.q.Need {
 			continue
 		}
 		if found == nil || len(a.Value) > len(found.Value) { // some owners return only the head
 			found = a
 		}
 	}
-	saysNewest := func(owner string) bool {
+	confirmsNewest := func(owner string) bool {
 		a := t.answer(owner)
 		return recorded(a) && a.Under() == found.Under() && t.isNewest(a)
 	}
-	if found == nil || !slices.ContainsFunc(t.q.Owners, saysNewest) {
+	if found == nil || !slices.ContainsFunc(t.q.Owners, confirmsNewest) {
 		return nil
 	}
 	return found
@@ -50,8 +50,8 @@ func (t *Tally) knowsNothingNewer(node string, a *events.Answer) bool {
 	return (recorded(b) || b.Status == events.StatusNotStored) && b.Under().Compare(a.Under()) <= 0
 }
 
-// alike counts the owners that report the same record as a.
-func (t *Tally) alike(a *events.Answer) (n int) {
+// countMatching counts the owners that report the same record as a.
+func (t *Tally) countMatching(a *events.Answer) (n int) {
 	for _, owner := range t.q.Owners {
 		if b := t.answer(owner); recorded(b) && b.Under() == a.Under() &&
 			(b.Status == events.StatusFound) == (a.Status == events.StatusFound) {
@@ -76,10 +76,10 @@ func (t *Tally) mayAgree() bool {
 		case a.Status == events.StatusSilent:
 			open++
 		case recorded(a):
-			most = max(most, t.alike(a))
+			most = max(most, t.countMatching(a))
 		}
 	}
-	waits := open > 0 || t.q.Broadcast && !t.haveAnswered(t.toAsk())
+	waits := open > 0 || t.q.Broadcast && !t.haveAnswered(t.earlierOwners())
 	return waits && most+open >= t.q.Need
 }
 

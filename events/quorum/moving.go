@@ -28,5 +28,5 @@ var errLate = fmt.Errorf("%w: the key was being moved, and the read took too lon
 // mayHaveMissed reports whether a record may have moved past the answers so far.
 func (t *Tally) mayHaveMissed() bool {
 	holdsNothing := func(name string) bool { return t.answer(name).Status == events.StatusNotStored }
-	return t.q.Late != nil && slices.ContainsFunc(t.toAsk(), holdsNothing) && t.q.Late()
+	return t.q.Late != nil && slices.ContainsFunc(t.earlierOwners(), holdsNothing) && t.q.Late()
 }

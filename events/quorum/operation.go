@@ -89,7 +89,7 @@ func (o *Operation) afterRequest() bool {
 		return o.coordinate()
 	}
 	if o.q.Op == events.OpGet {
-		others := o.tally.SilentOf(o.tally.toAsk())
+		others := o.tally.SilentOf(o.tally.earlierOwners())
 		if o.q.Broadcast || len(others) == 0 {
 			return false
 		}
@@ -118,9 +118,9 @@ func (o *Operation) afterRequest() bool {
 	return true
 }
 
-// hidden reports whether a delete removed a value, judging by the newest record on any node that precedes the
+// deletedValue reports whether a delete removed a value, judging by the newest record on any node that precedes the
 // tombstone. Owners report that record in their answer to the delete.
-func (o *Operation) hidden() bool {
+func (o *Operation) deletedValue() bool {
 	newest := events.Answer{}
 	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.former) {
 		before := a.Under().Compare(o.first.Winner.Version) < 0
@@ -142,7 +142,7 @@ func (o *Operation) hidden() bool {
 func (o *Operation) afterNewest() bool {
 	if o.q.Op == events.OpDelete {
 		status := events.StatusAbsent
-		if o.hidden() {
+		if o.deletedValue() {
 			status = events.StatusDeleted
 		}
 		o.first.Status, o.first.Winner.Status = status, status

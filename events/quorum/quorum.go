@@ -90,13 +90,13 @@ const maxFormer = 16
 // owner lists that node in [events.Answer.AlsoAsk].
 func (t *Tally) Add(a events.Answer) {
 	i := slices.Index(t.q.Nodes, a.Node)
-	if i < 0 && len(t.former) < maxFormer && !t.underAnother(&a) && t.answer(a.Node).Status == events.StatusSilent {
+	if i < 0 && len(t.former) < maxFormer && !t.usesOtherMap(&a) && t.answer(a.Node).Status == events.StatusSilent {
 		t.former = append(t.former, a)
 	}
 	if i < 0 || t.answers[i].Status != events.StatusSilent {
 		return
 	}
-	if t.underAnother(&a) && a.Status != events.StatusStaleMap {
+	if t.usesOtherMap(&a) && a.Status != events.StatusStaleMap {
 		a = events.Answer{Node: a.Node, Status: events.StatusStaleMap, Map: a.Map,
 			Error: fmt.Sprintf("it uses map %s, not %s", a.Map, t.q.Map)}
 	}
@@ -112,8 +112,8 @@ func (t *Tally) NoAnswer(node string, why error) {
 	}
 }
 
-// underAnother reports whether the answer and the request use different maps.
-func (t *Tally) underAnother(a *events.Answer) bool {
+// usesOtherMap reports whether the answer and the request use different maps.
+func (t *Tally) usesOtherMap(a *events.Answer) bool {
 	return a.Map != t.q.Map && a.Map != events.MapID{} && t.q.Map != events.MapID{}
 }
 
@@ -160,11 +160,11 @@ func (t *Tally) Certain() bool {
 	if t.q.Need > 0 {
 		return t.agreed() != nil || t.newerMap() != nil || !t.mayAgree()
 	}
-	return t.haveAnswered(t.q.Owners) && t.haveAnswered(t.toAsk())
+	return t.haveAnswered(t.q.Owners) && t.haveAnswered(t.earlierOwners())
 }
 
-// toAsk returns the nodes that a get must consult in addition to the owners.
-func (t *Tally) toAsk() (names []string) {
+// earlierOwners returns the nodes that a get must consult in addition to the owners.
+func (t *Tally) earlierOwners() (names []string) {
 	if t.q.Op != events.OpGet {
 		return nil
 	}
@@ -210,7 +210,7 @@ func refused(a *events.Answer) Outcome { return Outcome{Winner: *a, Err: Refusal
 // newerMap returns an answer under a newer map than the request's, or nil. The key may have other owners there.
 func (t *Tally) newerMap() *events.Answer {
 	for i := range t.answers {
-		if a := &t.answers[i]; t.underAnother(a) && a.Map.Epoch > t.q.Map.Epoch {
+		if a := &t.answers[i]; t.usesOtherMap(a) && a.Map.Epoch > t.q.Map.Epoch {
 			return a
 		}
 	}
@@ -285,7 +285,7 @@ func (t *Tally) refusedBy(a *events.Answer, done *Outcome) Outcome {
 }
 
 func (t *Tally) judgeGet() (o Outcome) {
-	asked := t.toAsk()
+	asked := t.earlierOwners()
 	var locked *events.Answer // the newest intent
 	for i := range len(t.q.Owners) + len(asked) {
 		a := t.answer(at(i, t.q.Owners, asked))

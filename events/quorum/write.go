@@ -37,17 +37,17 @@ func Needed(l events.Level, owners int) int {
 //
 // A Write is not safe for concurrent use.
 type Write struct {
-	groups []Group
-	before []Group // owners under earlier maps: they may hold newer records, but get no accepts
-	votes  []vote  // one per node of groups, then of before
-	phase  Phase
-	ballot events.Version // of this phase
-	newest events.Record  // the highest record among the positive votes
-	lacks  bool           // no answer has included the value of newest
-	ended  events.Version // a record that some node reported as expired, in any phase
+	groups  []Group
+	before  []Group // owners under earlier maps: they may hold newer records, but get no accepts
+	votes   []vote  // one per node of groups, then of before
+	phase   Phase
+	ballot  events.Version // of this phase
+	newest  events.Record  // the highest record among the positive votes
+	noValue bool           // no answer has included the value of newest
+	expired events.Version // a record that some node reported as expired, in any phase
 
 	attempts []events.Version // ballots at which the write may have been accepted, oldest first
-	heard    events.Version
+	highest  events.Version
 }
 
 // Phase is a phase of the protocol.
@@ -113,13 +113,13 @@ func (w *Write) begin(p Phase, b events.Version) {
 
 // Read begins a phase that reads the records without requesting a promise.
 func (w *Write) Read() {
-	w.newest, w.lacks = events.Record{}, false
+	w.newest, w.noValue = events.Record{}, false
 	w.begin(Reading, events.Version{})
 }
 
 // Prepare begins a round with ballot b, which must be above [Write.Heard].
 func (w *Write) Prepare(b events.Version) {
-	w.newest, w.lacks = events.Record{}, false
+	w.newest, w.noValue = events.Record{}, false
 	w.begin(Preparing, b)
 }
 
@@ -139,7 +139,7 @@ func (w *Write) Phase() Phase { return w.phase }
 func (w *Write) Ballot() events.Version { return w.ballot }
 
 // Heard returns the highest ballot in any answer. The next ballot must be higher.
-func (w *Write) Heard() events.Version { return w.heard }
+func (w *Write) Heard() events.Version { return w.highest }
 
 // Attempted reports whether the write may have taken effect somewhere.
 func (w *Write) Attempted() bool { return len(w.attempts) > 0 }
@@ -160,7 +160,7 @@ func (w *Write) Missing() []string {
 }
 
 // Lacks reports whether all answers omitted the value of the newest record.
-func (w *Write) Lacks() bool { return w.lacks }
+func (w *Write) Lacks() bool { return w.noValue }
 
 // Refused reports whether any node has rejected the current phase.
 func (w *Write) Refused() bool {
@@ -188,35 +188,35 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 		return
 	}
 	version := a.Under()
-	if version.Compare(w.heard) > 0 {
-		w.heard = version
+	if version.Compare(w.highest) > 0 {
+		w.highest = version
 	}
 	v.verdict, v.next = w.judge(a), a.Next
 	if v.verdict == Won && p != Accepting {
 		v.version = version
-		w.take(a)
+		w.keepNewest(a)
 	}
 }
 
-// take keeps the record in a if it is the newest so far.
-func (w *Write) take(a *events.Answer) {
+// keepNewest keeps the record in a if it is the newest so far.
+func (w *Write) keepNewest(a *events.Answer) {
 	record, lacks := a.Record(), a.Bytes > int64(len(a.Value))
 	order := record.Version.Compare(w.newest.Version)
 	if order < 0 || !record.Known() {
 		return
 	}
 	if a.HasEnded() || order == 0 && record.Deleted != w.newest.Deleted {
-		w.ended = record.Version
+		w.expired = record.Version
 	}
-	if order > 0 || w.lacks && !lacks {
-		w.newest, w.lacks = record, lacks
+	if order > 0 || w.noValue && !lacks {
+		w.newest, w.noValue = record, lacks
 	}
 }
 
 // Ended reports whether the newest record has expired on any node, either by that node's expiry clock or because only
 // a tombstone remains there. It then counts as expired everywhere. The result of a read carries over to the next
 // round, because a promise returns the record without checking its expiry.
-func (w *Write) Ended() bool { return w.newest.Known() && w.ended == w.newest.Version }
+func (w *Write) Ended() bool { return w.newest.Known() && w.expired == w.newest.Version }
 
 // judge converts an answer to a vote in the current phase.
 func (w *Write) judge(a *events.Answer) Verdict {

@@ -42,7 +42,7 @@ func (m *Map) cells() cells {
 
 // count divides all keys exactly; it reports false when that takes too many steps.
 func (m *Map) count() (c cells, ok bool) {
-	c = cells{map[claimants]*big.Int{m.nobody(): big.NewInt(1)}, big.NewInt(1), true}
+	c = cells{map[claimants]*big.Int{m.emptySet(): big.NewInt(1)}, big.NewInt(1), true}
 	for _, h := range Hashes() {
 		parts, period := m.partition(h)
 		if period == 0 || len(parts)*len(c.weights) > maxCells {
@@ -53,7 +53,7 @@ func (m *Map) count() (c cells, ok bool) {
 	return c, true
 }
 
-func (m *Map) nobody() claimants { return claimants(make([]byte, (len(m.nodes)+7)/8)) }
+func (m *Map) emptySet() claimants { return claimants(make([]byte, (len(m.nodes)+7)/8)) }
 
 // cross divides each cell by another hash, which is independent of those before.
 func (c *cells) cross(parts map[claimants]uint64, period uint64) {
@@ -111,7 +111,7 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	slices.Sort(bounds)
 	bounds = slices.Compact(bounds)
 	parts = map[claimants]uint64{}
-	set := []byte(m.nobody())
+	set := []byte(m.emptySet())
 	for i, from := range bounds[:len(bounds)-1] {
 		clear(set)
 		m.claim(set, rules, func(r *Rule) uint64 { return from % r.mod })
@@ -165,7 +165,7 @@ const (
 func (m *Map) sample() cells {
 	random := rand.New(rand.NewPCG(1, 2)) // the same figures at every call
 	counts := map[claimants]int64{}
-	set := []byte(m.nobody())
+	set := []byte(m.emptySet())
 	keys := min(sampleKeys, sampleSteps/len(m.nodes))
 	var rules [][]int
 	for _, h := range Hashes() {
@@ -180,8 +180,8 @@ func (m *Map) sample() cells {
 		counts[claimants(set)]++
 	}
 	c := cells{map[claimants]*big.Int{}, big.NewInt(int64(keys)), false}
-	for who, n := range counts {
-		c.weights[who] = big.NewInt(n)
+	for claimedBy, n := range counts {
+		c.weights[claimedBy] = big.NewInt(n)
 	}
 	return c
 }

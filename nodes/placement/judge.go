@@ -15,8 +15,8 @@ type Verdict struct {
 
 // Ordinal returns the rank, from 1, of the node with index place among the owners of key, or 0 if it is not one.
 func (m *Map) Ordinal(place int, key []byte) int {
-	var room [8]int
-	for i, owner := range m.Owners(key, room[:0]) {
+	var buf [8]int
+	for i, owner := range m.Owners(key, buf[:0]) {
 		if owner == place {
 			return i + 1
 		}
@@ -26,9 +26,9 @@ func (m *Map) Ordinal(place int, key []byte) int {
 
 // Judge returns the verdict on key for the node with index place, which is -1 for a node outside the map.
 func (m *Map) Judge(place int, key []byte) Verdict {
-	var room [8]int
+	var buf [8]int
 	d := digests{key: key, hashed: m.hashed(key)}
-	owners := m.owners(&d, room[:0])
+	owners := m.owners(&d, buf[:0])
 	for i, owner := range owners {
 		if owner == place {
 			return Verdict{Owner: i + 1}

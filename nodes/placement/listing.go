@@ -10,14 +10,14 @@ import (
 // Listing merges the key listings of several nodes, without duplicates. Nodes are identified by their index in the
 // map, and those outside it by higher numbers.
 type Listing struct {
-	m      *Map
-	heard  []copied
-	ends   [][]byte // the last key of each node that has more
-	silent []int    // nodes that did not list all that they have
+	m       *Map
+	entries []keyCopy
+	ends    [][]byte // the last key of each node that has more
+	silent  []int    // nodes that did not list all that they have
 }
 
-// copied is a key that one node has.
-type copied struct {
+// keyCopy is a key that one node has.
+type keyCopy struct {
 	events.KeyInfo
 	node int
 }
@@ -35,9 +35,9 @@ func NewListing(m *Map) *Listing { return &Listing{m: m} }
 // Add adds a node's keys, which are in byte order. more indicates that the node has further keys. Add may be called
 // repeatedly for a node.
 func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
-	l.heard = slices.Grow(l.heard, len(keys))
+	l.entries = slices.Grow(l.entries, len(keys))
 	for _, k := range keys {
-		l.heard = append(l.heard, copied{k, node})
+		l.entries = append(l.entries, keyCopy{k, node})
 	}
 	if more && len(keys) > 0 {
 		l.ends = append(l.ends, keys[len(keys)-1].Key)
@@ -49,11 +49,11 @@ func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
 
 // Keys returns the merged keys. It stops where the first truncated listing ends, because later keys may be missing.
 func (l *Listing) Keys() (keys []Listed, more bool) {
-	slices.SortFunc(l.heard, func(a, b copied) int { return bytes.Compare(a.Key, b.Key) })
-	rest := l.heard
+	slices.SortFunc(l.entries, func(a, b keyCopy) int { return bytes.Compare(a.Key, b.Key) })
+	rest := l.entries
 	if more = len(l.ends) > 0; more {
 		end := slices.MinFunc(l.ends, bytes.Compare)
-		if i := slices.IndexFunc(rest, func(k copied) bool { return bytes.Compare(k.Key, end) > 0 }); i >= 0 {
+		if i := slices.IndexFunc(rest, func(k keyCopy) bool { return bytes.Compare(k.Key, end) > 0 }); i >= 0 {
 			rest = rest[:i]
 		}
 	}
@@ -63,22 +63,22 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 		for n < len(rest) && bytes.Equal(rest[n].Key, rest[0].Key) {
 			n++
 		}
-		keys, rest = append(keys, l.one(rest[:n])), rest[n:]
+		keys, rest = append(keys, l.merge(rest[:n])), rest[n:]
 	}
 	return keys, more
 }
 
-// one merges the copies of one key.
-func (l *Listing) one(copies []copied) Listed {
-	var room [8]int
-	owners := l.m.Owners(copies[0].Key, room[:0])
-	place := func(c copied) int { // of an owner in the order of owners
+// merge merges the copies of one key.
+func (l *Listing) merge(copies []keyCopy) Listed {
+	var buf [8]int
+	owners := l.m.Owners(copies[0].Key, buf[:0])
+	place := func(c keyCopy) int { // of an owner in the order of owners
 		if i := slices.Index(owners, c.node); i >= 0 {
 			return i
 		}
 		return len(owners) + c.node
 	}
-	slices.SortStableFunc(copies, func(a, b copied) int {
+	slices.SortStableFunc(copies, func(a, b keyCopy) int {
 		if newer := b.Version.Compare(a.Version); newer != 0 {
 			return newer
 		}
@@ -94,12 +94,12 @@ func (l *Listing) one(copies []copied) Listed {
 			have++
 		}
 	}
-	k.Agreed = have >= l.enough(owners)
+	k.Agreed = have >= l.quorum(owners)
 	return k
 }
 
-// enough returns the quorum for a key: a majority of its owners, or at every-match all that answered.
-func (l *Listing) enough(owners []int) int {
+// quorum returns the quorum for a key: a majority of its owners, or at every-match all that answered.
+func (l *Listing) quorum(owners []int) int {
 	if l.m.copies != events.EveryMatch {
 		return len(owners)/2 + 1
 	}

@@ -60,8 +60,8 @@ func (m *Map) claimants(d *digests, dst []int, n int) []int {
 // ranked appends the nodes of group that are not in but, by descending score for key, until dst has length end. Ties
 // keep map order. It makes a single pass, because there may be thousands of nodes.
 func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
-	var room [8]uint64
-	start, scores := len(dst), room[:0] // of those appended
+	var buf [8]uint64
+	start, scores := len(dst), buf[:0] // of those appended
 	h := xxh3.Hash(key)
 	for _, i := range group {
 		s := m.nodes[i].score(h)

@@ -41,8 +41,8 @@ func (t *transfer) count() bool {
 		return false
 	}
 	for _, begin := range t.prefixes {
-		for who, keys := range cells.weights {
-			t.follow(begin, t.contest(who.places(), begin), new(big.Rat).SetFrac(keys, cells.total))
+		for claimedBy, keys := range cells.weights {
+			t.follow(begin, t.contest(claimedBy.places(), begin), new(big.Rat).SetFrac(keys, cells.total))
 			if t.steps > maxSteps {
 				return false
 			}
@@ -71,9 +71,9 @@ func (t *transfer) sample(tagged bool) {
 			if tagged {
 				key = fmt.Appendf(key, "{%d}", i)
 			}
-			var room [2][8]int
-			t.add(passage{prefix: begin, tagged: tagged}, t.maps[0].Names(t.maps[0].Owners(key, room[0][:0])),
-				t.maps[1].Names(t.maps[1].Owners(key, room[1][:0])), each)
+			var buf [2][8]int
+			t.add(passage{prefix: begin, tagged: tagged}, t.maps[0].Names(t.maps[0].Owners(key, buf[0][:0])),
+				t.maps[1].Names(t.maps[1].Owners(key, buf[1][:0])), each)
 		}
 	}
 }

@@ -74,12 +74,12 @@ func offline(dir string, o Options, use func(*files, *loader) error) error {
 	if err != nil {
 		return err
 	}
-	folder, err := lockFolder(o.FS, dir, o.ReadOnly)
+	dataDir, err := lockDir(o.FS, dir, o.ReadOnly)
 	if err != nil {
 		return err
 	}
-	f := newFiles(folder, o)
-	owner, err := folder.readOwner()
+	f := newFiles(dataDir, o)
+	owner, err := dataDir.readOwner()
 	if errors.Is(err, events.ErrWrongFolder) {
 		return errors.Join(err, f.journal.release())
 	}
@@ -115,7 +115,7 @@ func (j *Journal) dump(each func(events.Record) error) error {
 }
 
 func (f *files) report(l *loader) (Report, error) {
-	owner, err := f.folder.readOwner()
+	owner, err := f.dataDir.readOwner()
 	r := Report{Owner: owner.Owner, Segments: len(f.segments), Torn: l.torn}
 	if err != nil {
 		return r, err
@@ -140,7 +140,7 @@ func (f *files) report(l *loader) (Report, error) {
 // countCertain counts the live keys that no damage hides.
 func (j *Journal) countCertain() (n int, err error) {
 	err = j.dump(func(events.Record) error { n++; return nil })
-	if errors.Is(err, events.ErrCorrupt) && j.doubt != nil {
+	if errors.Is(err, events.ErrCorrupt) && j.corruption != nil {
 		return n, nil
 	}
 	return n, err

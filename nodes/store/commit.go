@@ -20,16 +20,16 @@ type committer struct {
 	full     bool           // the last write found the log full
 	logging  rate.Sometimes // limits log messages about that
 	lookup   lookup
-	promised bool // index memory is reserved for the batch
+	reserved bool // index memory is reserved for the batch
 }
 
-// restAfter is the idle time after which the log is trimmed for external readers, and new keys are sorted.
-const restAfter = time.Second
+// idleAfter is the idle time after which the log is trimmed for external readers, and new keys are sorted.
+const idleAfter = time.Second
 
 // write is the journal's writing goroutine.
 func (j *Journal) write() {
 	var requests []request
-	idle := time.NewTimer(restAfter)
+	idle := time.NewTimer(idleAfter)
 	defer idle.Stop()
 	for open := true; open; {
 		select {
@@ -38,7 +38,7 @@ func (j *Journal) write() {
 			j.committer.rest()
 			j.sortAtRest()
 			if j.committer.full {
-				idle.Reset(restAfter)
+				idle.Reset(idleAfter)
 			}
 			continue
 		}
@@ -48,7 +48,7 @@ func (j *Journal) write() {
 		requests = j.committer.note(requests)
 		j.committer.commit(requests)
 		if !wasFull { // else the timer runs on, so that traffic does not put off the probe
-			idle.Reset(restAfter)
+			idle.Reset(idleAfter)
 		}
 	}
 	j.committer.rest()
@@ -69,7 +69,7 @@ func (c *committer) commit(requests []request) {
 			n += c.decide(requests[n:together])
 		}
 		if err == nil && len(c.batch.entries) > 0 {
-			err = c.judge(c.journal.log.Append(c.journal.ctx, c.batch.entries))
+			err = c.handleError(c.journal.log.Append(c.journal.ctx, c.batch.entries))
 		}
 		if n == 0 { // nothing can be written
 			n = len(requests)
@@ -85,37 +85,37 @@ func (c *committer) begin() error {
 	if stopped := c.journal.stopped(); stopped != nil || err == nil { // only a successful write clears c.full
 		return stopped
 	}
-	return c.judge(err)
+	return c.handleError(err)
 }
 
 // answer publishes the batch if err is nil, and runs the callbacks.
 func (c *committer) answer(requests []request, err error) {
-	c.journal.telling.Lock()
-	defer c.journal.telling.Unlock()
+	c.journal.notifyMu.Lock()
+	defer c.journal.notifyMu.Unlock()
 	if err == nil {
 		c.publish()
 	}
-	c.keepPromises()
+	c.releaseReserved()
 	c.batch.reset()
 	for _, r := range requests {
 		r.done(cmp.Or(r.err, err))
 	}
 }
 
-// judge updates the journal's state after a log operation, and returns the error for the callbacks.
-func (c *committer) judge(err error) error {
-	fate := fateOf(err)
+// handleError updates the journal's state after a log operation, and returns the error for the callbacks.
+func (c *committer) handleError(err error) error {
+	errClass := classify(err)
 	if why := c.journal.log.Full(); err == nil && why != nil {
-		c.nowFull(true, why)
+		c.setFull(true, why)
 		return nil
 	}
-	c.nowFull(fate == fateFull || c.full && fate != fateFine, err)
-	switch fate {
-	case fateFine:
+	c.setFull(errClass == classFull || c.full && errClass != classOK, err)
+	switch errClass {
+	case classOK:
 		return nil
-	case fateFull:
+	case classFull:
 		return fmt.Errorf("%w: %w", events.ErrReadOnly, err)
-	case fateWait:
+	case classRetry:
 		return fmt.Errorf("%w: %w", events.ErrBusy, err)
 	}
 	if errors.Is(err, ErrGone) {
@@ -129,9 +129,9 @@ func (c *committer) judge(err error) error {
 	return c.journal.stopped()
 }
 
-// nowFull records whether the log is full. It logs at most once a minute, because the state flaps when only small
+// setFull records whether the log is full. It logs at most once a minute, because the state flaps when only small
 // writes fit.
-func (c *committer) nowFull(full bool, why error) {
+func (c *committer) setFull(full bool, why error) {
 	if c.full == full {
 		return
 	}
@@ -189,15 +189,15 @@ func (j *Journal) publish(entries []Entry) (err error) {
 // rest does the idle work. It probes a full log for space, because a read-only node may receive no writes.
 func (c *committer) rest() {
 	if c.full && c.begin() == nil {
-		_ = c.judge(c.journal.log.Probe(c.journal.ctx))
+		_ = c.handleError(c.journal.log.Probe(c.journal.ctx))
 	}
 	if c.full || c.journal.Err() != nil {
 		return
 	}
 	err := c.journal.log.Rest()
 	if writeProtected(err) { // acknowledged writes are already durable
-		c.nowFull(true, err)
+		c.setFull(true, err)
 		return
 	}
-	_ = c.judge(err)
+	_ = c.handleError(err)
 }

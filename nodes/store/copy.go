@@ -24,9 +24,9 @@ func Copy(from, to *Journal) (n int, err error) {
 	if err != nil {
 		return n, fmt.Errorf("copy %s to %s: %w", from.Name(), to.Name(), err)
 	}
-	said := from.Owner()
+	meta := from.Owner()
 	err = to.wait(func(done func(error)) {
-		to.note(func(o *Ownership) { said.End = o.End; *o = said }, done)
+		to.note(func(o *Ownership) { meta.End = o.End; *o = meta }, done)
 	})
 	if err != nil {
 		return n, fmt.Errorf("copy the journal's metadata to %s: %w", to.Name(), err)

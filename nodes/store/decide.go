@@ -50,7 +50,7 @@ func (c *committer) change(i int) error {
 		return err
 	}
 	if current.Corrupt && next.Known() {
-		c.dropDoubtful(i, next.Version)
+		c.dropUntrusted(i, next.Version)
 	}
 	c.add(i, current.Version, next)
 	return nil
@@ -72,7 +72,7 @@ func (c *committer) fits(i int, next events.Record) error {
 	if err := c.journal.reserve(len(key)); err != nil {
 		return fmt.Errorf("%w: %w", events.ErrReadOnly, err)
 	}
-	c.promised = true
+	c.reserved = true
 	return nil
 }
 
@@ -100,20 +100,20 @@ func (j *Journal) grow(size int) error {
 	return j.index.Grow(size)
 }
 
-// keepPromises releases the batch's index reservations.
-func (c *committer) keepPromises() {
-	if !c.promised {
+// releaseReserved releases the batch's index reservations.
+func (c *committer) releaseReserved() {
+	if !c.reserved {
 		return
 	}
-	c.promised = false
+	c.reserved = false
 	c.journal.mu.Lock()
 	defer c.journal.mu.Unlock()
 	c.journal.index.KeepPromises()
 }
 
-// dropDoubtful drops a key's untrusted record if it is newer than the record that repairs the key. Otherwise it would
+// dropUntrusted drops a key's untrusted record if it is newer than the record that repairs the key. Otherwise it would
 // win at the next start, and the key would be corrupt again.
-func (c *committer) dropDoubtful(i int, healed events.Version) {
+func (c *committer) dropUntrusted(i int, healed events.Version) {
 	j, key := c.journal, c.lookup.changes[i].Key
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -140,19 +140,19 @@ func (c *committer) current(i int) (events.Record, error) {
 		return r, err
 	}
 	version := c.journal.Newest() // upper bound on the damaged record's version
-	if d := c.journal.doubt; d != nil {
+	if d := c.journal.corruption; d != nil {
 		version = d.floor
 	}
 	return events.Record{Key: change.Key, Version: version, Deleted: true, Corrupt: true}, nil
 }
 
 // add appends a record for change i to the batch. One without a version drops the key, at its current version.
-func (c *committer) add(i int, stands events.Version, next events.Record) {
+func (c *committer) add(i int, current events.Version, next events.Record) {
 	key := c.lookup.changes[i].Key
 	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i],
 		Atomic: c.lookup.changes[i].Atomic}
 	if !next.Known() {
-		e.Dropped, e.Record = true, events.Record{Key: key, Version: stands}
+		e.Dropped, e.Record = true, events.Record{Key: key, Version: current}
 	}
 	if !e.Record.Version.IsZero() { // else there is nothing to drop
 		c.batch.add(e)

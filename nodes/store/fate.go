@@ -8,36 +8,36 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// fate classifies a disk error by its effect on the journal.
-type fate int
+// errClass classifies a disk error by its effect on the journal.
+type errClass int
 
 const (
-	fateFine fate = iota
-	fateFull      // nothing changed; read-only until there is space
-	fateWait      // out of file descriptors, or the log is busy; retry
-	fateStop      // the state on disk is unknown; stop writing
+	classOK    errClass = iota
+	classFull           // nothing changed; read-only until there is space
+	classRetry          // out of file descriptors, or the log is busy; retry
+	classFatal          // the state on disk is unknown; stop writing
 )
 
-// fateOf classifies all I/O errors. A failed sync is always fatal: the kernel may have discarded the dirty pages, and
+// classify classifies all I/O errors. A failed sync is always fatal: the kernel may have discarded the dirty pages, and
 // a second sync would then succeed.
-func fateOf(err error) fate {
+func classify(err error) errClass {
 	switch {
 	case err == nil:
-		return fateFine
+		return classOK
 	case errors.Is(err, segment.ErrNotDurable):
-		return fateStop
+		return classFatal
 	case errors.Is(err, errNumbers), errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT),
 		errors.Is(err, syscall.EFBIG), errors.Is(err, events.ErrReadOnly), writeProtected(err):
-		return fateFull
+		return classFull
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, events.ErrBusy):
-		return fateWait
+		return classRetry
 	}
-	return systemFate(err)
+	return classifyOS(err)
 }
 
 // noSpace reports whether err may go away when space is freed on the disk.
 func noSpace(err error) bool {
-	return fateOf(err) == fateFull && !writeProtected(err) && !errors.Is(err, syscall.EFBIG) &&
+	return classify(err) == classFull && !writeProtected(err) && !errors.Is(err, syscall.EFBIG) &&
 		!errors.Is(err, errNumbers) && !errors.Is(err, events.ErrReadOnly)
 }
 

@@ -16,7 +16,7 @@ import (
 // others are immutable until a background merge (compaction) replaces them.
 type files struct {
 	journal *Journal
-	folder  *folder
+	dataDir *dataDir
 	merger  *merger
 	reserve reserve
 	largest atomic.Int64 // size of the largest sealed segment
@@ -37,12 +37,12 @@ type files struct {
 	relieved time.Time // when merges were last started for that reason
 }
 
-func newFiles(folder *folder, o Options) *files {
-	f := &files{folder: folder, byID: map[uint32]*segment.Segment{}}
+func newFiles(dataDir *dataDir, o Options) *files {
+	f := &files{dataDir: dataDir, byID: map[uint32]*segment.Segment{}}
 	if o.ReserveSpace {
-		f.reserve.folder = folder
+		f.reserve.dataDir = dataDir
 	}
-	f.journal = New(folder.dir, f, o)
+	f.journal = New(dataDir.dir, f, o)
 	f.merger = newMerger(f)
 	return f
 }
@@ -57,18 +57,18 @@ func (p position) before(q position) bool {
 	return p.segment < q.segment || p.segment == q.segment && p.off < q.off
 }
 
-func (f *files) Owner(context.Context) (Ownership, error) { return f.folder.readOwner() }
+func (f *files) Owner(context.Context) (Ownership, error) { return f.dataDir.readOwner() }
 
 func (f *files) Note(_ context.Context, o Ownership) error {
-	if f.folder.readOnly {
+	if f.dataDir.readOnly {
 		return f.errReadOnly()
 	}
-	return f.spend(diskBlock, 0, func() error { return f.folder.writeOwner(o) })
+	return f.spend(diskBlock, 0, func() error { return f.dataDir.writeOwner(o) })
 }
 
 func (f *files) errReadOnly() error {
 	return fmt.Errorf("%w: data directory %s was opened read-only; restart the node when its disk is writable",
-		events.ErrReadOnly, f.folder.dir)
+		events.ErrReadOnly, f.dataDir.dir)
 }
 
 // Load replays the segments and recovers from a crash.
@@ -77,7 +77,7 @@ func (f *files) Load(context.Context, *Journal) error {
 	if err != nil {
 		return err
 	}
-	if f.folder.readOnly {
+	if f.dataDir.readOnly {
 		err := f.errReadOnly()
 		f.journal.options.Log.Warn("the data directory is not writable", "err", err)
 		f.journal.setErr(err)
@@ -86,20 +86,20 @@ func (f *files) Load(context.Context, *Journal) error {
 	if len(l.damage) > 0 { // a damaged header may wrongly claim to cover other segments
 		l.merged = nil
 	}
-	if err := f.folder.tidy(l.merged); err != nil {
+	if err := f.dataDir.tidy(l.merged); err != nil {
 		return err
 	}
 	f.nextID = l.nextID
-	if err := f.mend(l); err != nil {
+	if err := f.recoverTail(l); err != nil {
 		return err
 	}
-	f.remember()
+	f.saveEnd()
 	f.full = f.reserve.fill(f.reserveSize(0))
 	return f.journal.Err()
 }
 
-// mend truncates a torn write, and ensures that there is an active segment.
-func (f *files) mend(l *loader) error {
+// recoverTail truncates a torn write, and ensures that there is an active segment.
+func (f *files) recoverTail(l *loader) error {
 	if n := len(l.segments); n > 0 {
 		f.use(l.segments[n-1])
 	}
@@ -119,12 +119,12 @@ func (f *files) mend(l *loader) error {
 // Begin verifies the active segment, and rotates it if it is full.
 func (f *files) Begin(context.Context) error {
 	if f.journal.Err() == nil {
-		f.look()
+		f.checkFiles()
 	}
 	if f.journal.Err() != nil || f.active.End < f.limit && !f.active.Sealed {
 		return nil
 	}
-	return f.sealAndAdd()
+	return f.rotate()
 }
 
 // maxSpareLines limits the size of the encoding buffer that is kept between batches.
@@ -192,7 +192,7 @@ func (f *files) Read(key []byte, at segment.Place) (events.Record, error) {
 
 // Ready checks that the directory and the active segment have not been moved or replaced.
 func (f *files) Ready() error {
-	if err := f.folder.ours(); err != nil {
+	if err := f.dataDir.checkPath(); err != nil {
 		f.journal.stop(err)
 		return f.journal.stopped()
 	}
@@ -212,7 +212,7 @@ func (f *files) activeMoved() error {
 		return nil
 	}
 	s := f.segments[len(f.segments)-1]
-	name := f.folder.path(segment.Name(s.Number))
+	name := f.dataDir.path(segment.Name(s.Number))
 	if _, same := s.File.Named(name); !same {
 		return errMoved(name)
 	}
@@ -224,10 +224,10 @@ func (f *files) Tidy() { f.merger.signal() }
 func (f *files) Finish() {
 	f.merger.end()
 	if f.journal.Err() == nil {
-		f.look()
+		f.checkFiles()
 	}
 	if f.journal.Err() == nil {
-		f.remember()
+		f.saveEnd()
 	}
 }
 
@@ -235,58 +235,58 @@ func (f *files) Close() (err error) {
 	for _, s := range f.segments {
 		err = errors.Join(err, s.File.Close())
 	}
-	return errors.Join(err, f.reserve.close(), f.folder.release())
+	return errors.Join(err, f.reserve.close(), f.dataDir.release())
 }
 
-// remember records the end of the log in the metadata. On a full disk the old mark stays, which is still a valid lower
+// saveEnd records the end of the log in the metadata. On a full disk the old mark stays, which is still a valid lower
 // bound.
-func (f *files) remember() {
+func (f *files) saveEnd() {
 	j, end := f.journal, mark{f.active.Number, f.active.End}
 	if j.owner.Load().End == end {
 		return
 	}
-	err := j.say(func(o *Ownership) { o.End = end })
-	switch fateOf(err) {
-	case fateFine:
-	case fateStop:
+	err := j.updateMeta(func(o *Ownership) { o.End = end })
+	switch classify(err) {
+	case classOK:
+	case classFatal:
 		j.fail(err)
 	default:
 		j.options.Log.Warn("cannot record the journal's last segment", "journal", j.name, "err", err)
 	}
 }
 
-// lookEvery is the minimum time between checks for removed files. Writes acknowledged this soon after a removal are
+// checkEvery is the minimum time between checks for removed files. Writes acknowledged this soon after a removal are
 // lost, like those just before it. Checking before every sync would slow a single writer by 50%.
-const lookEvery = 2 * time.Millisecond
+const checkEvery = 2 * time.Millisecond
 
-// look stops the journal if the lock file or the active segment was moved or changed. This also detects a moved
+// checkFiles stops the journal if the lock file or the active segment was moved or changed. This also detects a moved
 // directory.
-func (f *files) look() {
+func (f *files) checkFiles() {
 	j := f.journal
 	now := time.Now() // the journal's clock may be frozen
-	if now.Sub(f.looked) < lookEvery && !j.options.lookAlways {
+	if now.Sub(f.looked) < checkEvery && !j.options.lookAlways {
 		return
 	}
 	f.looked = now
-	if err := f.folder.locked(); err != nil {
+	if err := f.dataDir.locked(); err != nil {
 		j.stop(err)
 		return
 	}
 	if err := holds(f.active, f.path); err != nil && j.stop(err) {
-		f.remember() // so that the next start detects the loss, even after kill -9
+		f.saveEnd() // so that the next start detects the loss, even after kill -9
 	}
 }
 
-// sealAndAdd seals the active segment and starts the next. It creates the new file first, so that the active segment
+// rotate seals the active segment and starts the next. It creates the new file first, so that the active segment
 // can keep growing if no file descriptor is available.
-func (f *files) sealAndAdd() error {
+func (f *files) rotate() error {
 	number := f.active.Through + 1
 	if number == 0 {
 		return errNumbers
 	}
-	next, err := f.folder.fs.Create(f.folder.path(nextName(number)))
+	next, err := f.dataDir.fs.Create(f.dataDir.path(nextName(number)))
 	switch {
-	case fateOf(err) == fateWait && !f.active.Sealed && f.active.End < segment.MaxSize:
+	case classify(err) == classRetry && !f.active.Sealed && f.active.End < segment.MaxSize:
 		return nil
 	case err != nil:
 		return fmt.Errorf("add %s: %w", segment.Name(number), err)
@@ -318,7 +318,7 @@ func (f *files) addSegment(number uint32) error {
 	if number == 0 {
 		return errNumbers
 	}
-	file, err := f.folder.fs.Create(f.folder.path(nextName(number)))
+	file, err := f.dataDir.fs.Create(f.dataDir.path(nextName(number)))
 	if err != nil {
 		return fmt.Errorf("add %s: %w", segment.Name(number), err)
 	}
@@ -327,9 +327,9 @@ func (f *files) addSegment(number uint32) error {
 
 // begin gives file its final name and makes it the active segment.
 func (f *files) begin(number uint32, file File) error {
-	err := f.folder.fs.Rename(f.folder.path(nextName(number)), f.folder.path(segment.Name(number)))
+	err := f.dataDir.fs.Rename(f.dataDir.path(nextName(number)), f.dataDir.path(segment.Name(number)))
 	if err == nil {
-		err = f.folder.sync()
+		err = f.dataDir.sync()
 	}
 	if err != nil {
 		_ = file.Close()
@@ -347,7 +347,7 @@ func (f *files) begin(number uint32, file File) error {
 
 // use makes s the active segment.
 func (f *files) use(s *segment.Segment) {
-	f.path = f.folder.path(segment.Name(s.Number))
+	f.path = f.dataDir.path(segment.Name(s.Number))
 	f.active, f.limit = s, rotateAt(f.journal.index.Usage().Live, f.journal.options.Sealed)
 	s.FillUpTo(f.limit / 4)
 	f.measureSealed()

@@ -28,8 +28,8 @@ type mark struct {
 	Bytes   int64  `json:"bytes"` // of lines in that segment, if it was not merged since
 }
 
-// folder is a locked data directory.
-type folder struct {
+// dataDir is a locked data directory.
+type dataDir struct {
 	fs       FS
 	dir      string
 	lock     Handle
@@ -39,8 +39,8 @@ type folder struct {
 	opened   Dir // kept open, so that sync needs no new descriptor and reaches the locked directory
 }
 
-// lockFolder locks dir: shared if readOnly is set, and otherwise exclusively.
-func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
+// lockDir locks dir: shared if readOnly is set, and otherwise exclusively.
+func lockDir(fs FS, dir string, readOnly bool) (*dataDir, error) {
 	take := fs.Lock
 	if readOnly {
 		take = fs.Share
@@ -53,25 +53,25 @@ func lockFolder(fs FS, dir string, readOnly bool) (*folder, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open data directory %s: %w", dir, err), lock.Close())
 	}
-	return &folder{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName),
+	return &dataDir{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName),
 		opened: opened}, nil
 }
 
 // open opens a file in the directory, for writing unless that is read-only.
-func (f *folder) open(name string) (File, error) {
+func (f *dataDir) open(name string) (File, error) {
 	if f.readOnly {
 		return f.fs.OpenToRead(f.path(name))
 	}
 	return f.fs.Open(f.path(name))
 }
 
-func (f *folder) release() error { return errors.Join(f.opened.Close(), f.lock.Close()) }
+func (f *dataDir) release() error { return errors.Join(f.opened.Close(), f.lock.Close()) }
 
 // sync makes the directory entries durable.
-func (f *folder) sync() error { return segment.Durable(f.opened.Sync()) }
+func (f *dataDir) sync() error { return segment.Durable(f.opened.Sync()) }
 
-// ours returns an error if the path no longer names the locked directory. Another process may be using it then.
-func (f *folder) ours() error {
+// checkPath returns an error if the path no longer names the locked directory. Another process may be using it then.
+func (f *dataDir) checkPath() error {
 	if _, same := f.opened.Named(f.dir); !same {
 		return fmt.Errorf("data directory %s was moved or removed while the node ran; restart the node", f.dir)
 	}
@@ -81,16 +81,16 @@ func (f *folder) ours() error {
 	return nil
 }
 
-// locked is a cheaper form of [folder.ours]: if the lock file is in place, so is the directory.
-func (f *folder) locked() error {
+// locked is a cheaper form of checkPath: if the lock file is in place, so is the directory.
+func (f *dataDir) locked() error {
 	if _, same := f.lock.Named(f.lockPath); same {
 		return nil
 	}
-	return f.ours()
+	return f.checkPath()
 }
 
 // holds returns an error if another program has moved or resized a segment. Checksums protect the contents.
-func (f *folder) holds(s *segment.Segment) error { return holds(s, f.path(segment.Name(s.Number))) }
+func (f *dataDir) holds(s *segment.Segment) error { return holds(s, f.path(segment.Name(s.Number))) }
 
 func holds(s *segment.Segment, name string) error {
 	switch size, same := s.File.Named(name); {
@@ -106,9 +106,9 @@ func errMoved(name string) error {
 	return fmt.Errorf("%s was moved, removed or replaced while the node ran; restart the node", name)
 }
 
-func (f *folder) path(name string) string { return filepath.Join(f.dir, name) }
+func (f *dataDir) path(name string) string { return filepath.Join(f.dir, name) }
 
-func (f *folder) readOwner() (w Ownership, err error) {
+func (f *dataDir) readOwner() (w Ownership, err error) {
 	b, err := f.readFile(ownerName)
 	if errors.Is(err, os.ErrNotExist) {
 		return w, f.mustBeNew()
@@ -126,7 +126,7 @@ func (f *folder) readOwner() (w Ownership, err error) {
 }
 
 // mustBeNew rejects a directory that has segments but no metadata.
-func (f *folder) mustBeNew() error {
+func (f *dataDir) mustBeNew() error {
 	segments, err := f.segments()
 	switch {
 	case err != nil:
@@ -138,7 +138,7 @@ func (f *folder) mustBeNew() error {
 }
 
 // syncAbove syncs all ancestors of a new directory. An interrupted earlier start may have created any of them.
-func (f *folder) syncAbove() error {
+func (f *dataDir) syncAbove() error {
 	for dir, above := f.dir, ""; ; dir = above {
 		if above = filepath.Dir(dir); above == dir {
 			return nil
@@ -153,7 +153,7 @@ func (f *folder) syncAbove() error {
 	}
 }
 
-func (f *folder) syncOther(dir string) error {
+func (f *dataDir) syncOther(dir string) error {
 	d, err := f.fs.OpenDir(dir)
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ func (f *folder) syncOther(dir string) error {
 	return errors.Join(segment.Durable(d.Sync()), d.Close())
 }
 
-func (f *folder) writeOwner(w Ownership) error {
+func (f *dataDir) writeOwner(w Ownership) error {
 	b, err := json.Marshal(w)
 	if err == nil {
 		err = f.replaceFile(f.path(ownerName), append(b, '\n'))
@@ -173,7 +173,7 @@ func (f *folder) writeOwner(w Ownership) error {
 }
 
 // segments returns the sorted segment numbers.
-func (f *folder) segments() (numbers []uint32, err error) {
+func (f *dataDir) segments() (numbers []uint32, err error) {
 	names, err := f.fs.Names(f.dir)
 	if err != nil {
 		return nil, fmt.Errorf("list data directory: %w", err)
@@ -189,7 +189,7 @@ func (f *folder) segments() (numbers []uint32, err error) {
 
 // tidy removes what a crash left behind: unfinished files, and segments that
 // were merged into an earlier one.
-func (f *folder) tidy(merged []uint32) error {
+func (f *dataDir) tidy(merged []uint32) error {
 	names, err := f.fs.Names(f.dir)
 	if err != nil {
 		return fmt.Errorf("list data directory: %w", err)
@@ -209,7 +209,7 @@ func (f *folder) tidy(merged []uint32) error {
 // nextName returns a segment's temporary name, used until its predecessor is sealed.
 func nextName(n uint32) string { return fmt.Sprintf("%08d%s", n, tempTail) }
 
-func (f *folder) readFile(name string) ([]byte, error) {
+func (f *dataDir) readFile(name string) ([]byte, error) {
 	file, err := f.open(name)
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func (f *folder) readFile(name string) ([]byte, error) {
 }
 
 // replaceFile writes a file so that a crash leaves the old one or the new one.
-func (f *folder) replaceFile(name string, content []byte) error {
+func (f *dataDir) replaceFile(name string, content []byte) error {
 	temp, err := f.fs.Create(name + tempTail)
 	if err != nil {
 		return err
@@ -251,7 +251,7 @@ func ignoreEOF(err error) error {
 // Move moves the closed journal in dir to the new directory to, which must be on the same file system. Other files stay.
 // If it is interrupted, [Open] refuses what is left in dir.
 func Move(dir, to string) (err error) {
-	f, err := lockFolder(osFS{}, dir, false)
+	f, err := lockDir(osFS{}, dir, false)
 	if err != nil {
 		return err
 	}

@@ -51,11 +51,11 @@ func OS() FS { return osFS{} }
 type osFS struct{}
 
 const (
-	folderMode = 0o700
-	fileMode   = 0o600
+	dirMode  = 0o700
+	fileMode = 0o600
 )
 
-func (osFS) MkdirAll(dir string) error    { return os.MkdirAll(dir, folderMode) }
+func (osFS) MkdirAll(dir string) error    { return os.MkdirAll(dir, dirMode) }
 func (osFS) Rename(from, to string) error { return rename(from, to) }
 func (osFS) Remove(name string) error     { return os.Remove(name) }
 
@@ -72,7 +72,7 @@ func (osFS) OpenToRead(name string) (File, error) { return openFile(name, os.O_R
 func openFile(name string, flag int) (File, error) {
 	f, err := openShared(name, flag)
 	if err != nil {
-		return nil, sayLink(name, err)
+		return nil, explainLink(name, err)
 	}
 	id, err := identify(f)
 	if err == nil && !id.info.Mode().IsRegular() {
@@ -84,8 +84,8 @@ func openFile(name string, flag int) (File, error) {
 	return osFile{f, id}, nil
 }
 
-// sayLink replaces the error for a symbolic link with a clearer one.
-func sayLink(name string, err error) error {
+// explainLink replaces the error for a symbolic link with a clearer one.
+func explainLink(name string, err error) error {
 	if errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.EMLINK) { // FreeBSD returns EMLINK; see open(2)
 		return fmt.Errorf("%s is a link, and links are not followed in a data directory: put the file itself there", name)
 	}

@@ -23,5 +23,5 @@ func finishRenames(string) error { return nil }
 // writeProtected reports whether err means a read-only file system, as after a remount on a disk fault.
 func writeProtected(err error) bool { return errors.Is(err, syscall.EROFS) }
 
-// systemFate is for Windows, whose errors have other numbers.
-func systemFate(error) fate { return fateStop }
+// classifyOS is for Windows, whose errors have other numbers.
+func classifyOS(error) errClass { return classFatal }

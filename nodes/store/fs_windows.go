@@ -98,14 +98,14 @@ func writeProtected(err error) bool {
 	return errors.Is(err, windows.ERROR_WRITE_PROTECT) || errors.Is(err, syscall.EROFS)
 }
 
-// systemFate classifies Windows-specific errors.
-func systemFate(err error) fate {
+// classifyOS classifies Windows-specific errors.
+func classifyOS(err error) errClass {
 	switch {
 	case errors.Is(err, windows.ERROR_DISK_FULL), errors.Is(err, windows.ERROR_HANDLE_DISK_FULL),
 		errors.Is(err, windows.ERROR_DISK_QUOTA_EXCEEDED), errors.Is(err, windows.ERROR_FILE_TOO_LARGE):
-		return fateFull
+		return classFull
 	case errors.Is(err, windows.ERROR_TOO_MANY_OPEN_FILES), errors.Is(err, windows.ERROR_NO_SYSTEM_RESOURCES):
-		return fateWait
+		return classRetry
 	}
-	return fateStop
+	return classFatal
 }

@@ -131,9 +131,9 @@ func onlyDeletes(batch []Entry) bool {
 	return !slices.ContainsFunc(batch, func(e Entry) bool { return !e.Dropped && !e.Record.Deleted })
 }
 
-// relieve starts merges in the background, at most once in restAfter.
+// relieve starts merges in the background, at most once in idleAfter.
 func (f *files) relieve() error {
-	if time.Since(f.relieved) < restAfter {
+	if time.Since(f.relieved) < idleAfter {
 		return nil
 	}
 	f.relieved = time.Now()
@@ -149,7 +149,7 @@ func (f *files) sealGarbage() error {
 	if f.active.End-live < max(diskBlock, f.active.End/8) {
 		return nil
 	}
-	return f.sealAndAdd()
+	return f.rotate()
 }
 
 // Probe also restores the reserve.

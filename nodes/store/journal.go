@@ -32,7 +32,7 @@ type Journal struct {
 	queue   *queue
 	writer  sync.WaitGroup
 	ctx     context.Context // for the writer's calls to the log
-	giveUp  func()          // cancels ctx
+	cancel  func()          // cancels ctx
 	close   func() error
 	failed  chan struct{}
 	end     func() // closes failed, once
@@ -42,24 +42,24 @@ type Journal struct {
 	forgotten atomic.Pointer[events.Version] // see Forget
 	past      *events.Past                   // history of newest
 
-	// telling is held from an index update (a commit or an expiry) until its notifications are delivered, so that
+	// notifyMu is held from an index update (a commit or an expiry) until its notifications are delivered, so that
 	// those of each key are in order. Lock it before mu.
-	telling sync.Mutex
+	notifyMu sync.Mutex
 
-	// sorting is held while new keys are sorted into the index, so that listings wait for them. Lock it before mu.
-	sorting sync.Mutex
+	// sortMu is held while new keys are sorted into the index, so that listings wait for them. Lock it before mu.
+	sortMu sync.Mutex
 
-	mu     sync.RWMutex // guards what follows
-	index  *index.Index
-	newest events.Version
-	doubt  *doubt // nil: no damage was found
-	err    error  // why the journal stopped writing
-	full   error  // why writes are suspended until there is space
-	closed bool
+	mu         sync.RWMutex // guards what follows
+	index      *index.Index
+	newest     events.Version
+	corruption *corruption // nil: no damage was found
+	err        error       // why the journal stopped writing
+	full       error       // why writes are suspended until there is space
+	closed     bool
 }
 
-// doubt describes the effect of the damage that Open found.
-type doubt struct {
+// corruption describes the effect of the damage that Open found.
+type corruption struct {
 	why     error
 	certain func(segment.Place) bool // reports whether a record can be trusted; called with mu held
 	floor   events.Version           // upper bound on the lost versions
@@ -71,10 +71,10 @@ func (j *Journal) Name() string { return j.name }
 
 // Damage returns the damaged locations that Open found.
 func (j *Journal) Damage() []string {
-	if j.doubt == nil { // immutable after Open
+	if j.corruption == nil { // immutable after Open
 		return nil
 	}
-	return slices.Clone(j.doubt.places)
+	return slices.Clone(j.corruption.places)
 }
 
 // Stats counts the live keys; those that have expired do not count.
@@ -96,13 +96,13 @@ func (j *Journal) expire() {
 	}
 	j.AdvanceExpiryWatermark(date, func(error) {}) // a read may not have done so yet
 	for j.due(date) {
-		j.tellExpired(date)
+		j.notifyExpired(date)
 	}
 }
 
-func (j *Journal) tellExpired(now time.Time) {
-	j.telling.Lock()
-	defer j.telling.Unlock()
+func (j *Journal) notifyExpired(now time.Time) {
+	j.notifyMu.Lock()
+	defer j.notifyMu.Unlock()
 	for _, e := range j.expireSome(now) {
 		j.options.Notify(e)
 	}
@@ -227,7 +227,7 @@ const closeWithin = 5 * time.Second
 
 func (j *Journal) finish() error {
 	j.queue.close()
-	patience := time.AfterFunc(closeWithin, j.giveUp)
+	patience := time.AfterFunc(closeWithin, j.cancel)
 	j.writer.Wait()
 	patience.Stop()
 	close(j.expirer.stop)
@@ -254,7 +254,7 @@ func (j *Journal) forgetAll() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.closed = true
-	j.giveUp()
+	j.cancel()
 	return j.index.Close()
 }
 

@@ -80,8 +80,8 @@ func (j *Journal) walkSome(after []byte, page func(after []byte) index.Page) (in
 		return index.Page{}, err
 	}
 	p := page(after)
-	if j.doubt != nil {
-		return p, j.doubt.why
+	if j.corruption != nil {
+		return p, j.corruption.why
 	}
 	return p, nil
 }
@@ -91,8 +91,8 @@ const sortStep = 512
 
 // sort makes the keys added until now show in listings.
 func (j *Journal) sort() {
-	j.sorting.Lock()
-	defer j.sorting.Unlock()
+	j.sortMu.Lock()
+	defer j.sortMu.Unlock()
 	var added index.Added
 	for left := j.unsorted(); left > 0; left -= sortStep {
 		j.locked(func(x *index.Index) { x.Take(&added, sortStep) })

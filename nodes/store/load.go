@@ -11,7 +11,7 @@ import (
 
 // loader reads the segments of a data directory into a journal.
 type loader struct {
-	folder  *folder
+	dataDir *dataDir
 	journal *Journal
 
 	segments []*segment.Segment
@@ -26,7 +26,7 @@ type loader struct {
 // load replays the directory without changing it.
 func (f *files) load() (*loader, error) {
 	j := f.journal
-	l := &loader{folder: f.folder, journal: j, end: j.owner.Load().End}
+	l := &loader{dataDir: f.dataDir, journal: j, end: j.owner.Load().End}
 	err := l.load()
 	f.segments, f.damage = l.segments, l.damage
 	if err != nil {
@@ -46,16 +46,16 @@ func (f *files) hide() {
 		return
 	}
 	j := f.journal
-	j.doubt = &doubt{certain: f.certain, why: fmt.Errorf("%w: %s: %v", events.ErrCorrupt, j.name, f.damage[0])}
+	j.corruption = &corruption{certain: f.certain, why: fmt.Errorf("%w: %s: %v", events.ErrCorrupt, j.name, f.damage[0])}
 	for _, d := range f.damage {
 		j.options.Log.Error("data directory is damaged", "folder", j.name, "damage", d.String())
-		j.doubt.places = append(j.doubt.places, d.String())
+		j.corruption.places = append(j.corruption.places, d.String())
 		if p := (position{d.segment, d.off + d.size}); f.hidden.before(p) {
 			f.hidden = p
 		}
 	}
 	j.newest = latest(j.options.Now().Add(maxAhead), j.newest)
-	j.doubt.floor = j.newest
+	j.corruption.floor = j.newest
 }
 
 // certain reports whether no damage follows a line. The journal's mu must be held.
@@ -65,7 +65,7 @@ func (f *files) certain(at segment.Place) bool {
 
 // load reads every segment, the oldest first. It changes nothing on disk.
 func (l *loader) load() error {
-	numbers, err := l.folder.segments()
+	numbers, err := l.dataDir.segments()
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (l *loader) load() error {
 		}
 		l.checkGap(n)
 		if err := l.loadSegment(n, i == len(numbers)-1); err != nil {
-			return fmt.Errorf("load %s: %w", l.folder.path(segment.Name(n)), err)
+			return fmt.Errorf("load %s: %w", l.dataDir.path(segment.Name(n)), err)
 		}
 	}
 	l.checkEnd()
@@ -124,7 +124,7 @@ func (l *loader) checkGap(n uint32) {
 }
 
 func (l *loader) loadSegment(n uint32, last bool) error {
-	f, err := l.folder.open(segment.Name(n))
+	f, err := l.dataDir.open(segment.Name(n))
 	if err != nil {
 		return err
 	}
@@ -233,11 +233,11 @@ func (r *segmentReader) bad(off int64, raw []byte, why error) error {
 func (r *segmentReader) good(off int64, size int) error {
 	s, l := r.segment, &r.parsed
 	if !r.belongs() {
-		return r.another()
+		return r.rejectForeign()
 	}
 	r.headed = r.headed || r.number == 1
 	s.End = off + int64(size) + 1
-	r.stands(off)
+	r.checkOffset(off)
 	if err := r.trackBatch(off); err != nil {
 		return err
 	}
@@ -268,28 +268,28 @@ func (r *segmentReader) belongs() bool {
 	return true
 }
 
-// another marks a misnamed segment as entirely damaged.
-func (r *segmentReader) another() error {
+// rejectForeign marks a misnamed segment as entirely damaged.
+func (r *segmentReader) rejectForeign() error {
 	why := fmt.Errorf("the file holds another segment, not %s", segment.Name(r.segment.Number))
 	r.damaged(0, r.size, why)
 	r.foreign, r.segment.End, r.open = true, r.size, nil
 	return segment.ErrStop
 }
 
-// stands compares a line's actual offset with the one that it records.
-func (r *segmentReader) stands(off int64) {
-	says := r.parsed.Synced
+// checkOffset compares a line's actual offset with the one that it records.
+func (r *segmentReader) checkOffset(off int64) {
+	recorded := r.parsed.Synced
 	if r.parsed.Kind == segment.KindSeal {
-		says = r.parsed.Sealed
+		recorded = r.parsed.Sealed
 	}
-	switch says {
+	switch recorded {
 	case segment.NoMark, off + r.shift:
 		return
 	case off: // written after a restart that saw the gap
 		r.shift = 0
 		return
 	}
-	more := says - off - r.shift
+	more := recorded - off - r.shift
 	r.shift += more
 	why := fmt.Errorf("%d bytes are missing before it", more)
 	if more < 0 {

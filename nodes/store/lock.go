@@ -18,7 +18,7 @@ func (osFS) Lock(name string) (Handle, error) {
 	l := flock.New(name, flock.SetPermissions(fileMode), flock.SetFlag(os.O_CREATE|os.O_RDWR|noFollow))
 	ok, err := l.TryLock()
 	if err != nil {
-		return nil, sayLink(name, &fs.PathError{Op: "lock", Path: name, Err: err})
+		return nil, explainLink(name, &fs.PathError{Op: "lock", Path: name, Err: err})
 	}
 	if !ok {
 		return nil, fmt.Errorf("%w: another process holds %s", events.ErrLocked, name)

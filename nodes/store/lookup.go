@@ -34,7 +34,7 @@ func (l *lookup) look(j *Journal, requests []request) {
 	for i, r := range l.refs {
 		var h head
 		if c := &l.changes[i]; c.Blind {
-			h.record, _, h.err = j.stands(c.Key, r, true)
+			h.record, _, h.err = j.recordAt(c.Key, r, true)
 		}
 		l.heads = append(l.heads, h)
 	}

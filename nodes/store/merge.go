@@ -57,13 +57,13 @@ func (m *merger) end() {
 func (m *merger) run() {
 	tick := time.NewTicker(mergeEvery)
 	defer tick.Stop()
-	well := true
+	ok := true
 	for {
 		select {
 		case <-m.stop:
 			return
 		case <-m.wake:
-			if !well { // after a failure, wait for the next tick
+			if !ok { // after a failure, wait for the next tick
 				continue
 			}
 		case <-m.urgent:
@@ -71,21 +71,21 @@ func (m *merger) run() {
 			continue
 		case <-tick.C:
 		}
-		well = m.mergeAll()
+		ok = m.mergeAll()
 	}
 }
 
 // mergeAll runs all worthwhile merges, and reports whether they succeeded.
-func (m *merger) mergeAll() (well bool) {
+func (m *merger) mergeAll() (ok bool) {
 	m.journal.expire()
 	for {
-		if merged, well := m.mergeNext(); !merged {
-			return well
+		if merged, ok := m.mergeNext(); !merged {
+			return ok
 		}
 	}
 }
 
-func (m *merger) mergeNext() (merged, well bool) {
+func (m *merger) mergeNext() (merged, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.files.mayMerge() != nil {
@@ -95,8 +95,8 @@ func (m *merger) mergeNext() (merged, well bool) {
 	if len(run) == 0 {
 		return false, true
 	}
-	well = m.succeeded(m.merge(run, clean))
-	return well, well
+	ok = m.succeeded(m.merge(run, clean))
+	return ok, ok
 }
 
 // succeeded handles the result of a merge.
@@ -118,10 +118,10 @@ func (m *merger) succeeded(err error) bool {
 // mayMerge returns an error if the journal has stopped. It first stops the journal if the directory or a sealed
 // segment was replaced, so that a merge never overwrites another process's files.
 func (f *files) mayMerge() error {
-	err := f.folder.ours()
+	err := f.dataDir.checkPath()
 	for _, s := range f.sealed() {
 		if err == nil {
-			err = f.folder.holds(s)
+			err = f.dataDir.holds(s)
 		}
 	}
 	if err != nil {
@@ -147,7 +147,7 @@ func (f *files) worthMerging() (run []*segment.Segment, clean uint32) {
 	defer j.mu.RUnlock()
 	sealed, live := f.candidates()
 	largest := j.options.Sealed
-	from, to := plan(sealed, live, roomFor(j.index.Stats().Bytes, live, largest), rotateAt(live, largest))
+	from, to := plan(sealed, live, sizeBudget(j.index.Stats().Bytes, live, largest), rotateAt(live, largest))
 	return slices.Clone(f.segments[from:to]), cleanBefore(sealed[:from])
 }
 
@@ -238,8 +238,8 @@ func merged(run []*segment.Segment, into *segment.Segment) events.Event {
 func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 	for i, s := range run {
 		err = errors.Join(err, s.File.Close())
-		if i > 0 && m.files.folder.ours() == nil {
-			err = errors.Join(err, m.files.folder.fs.Remove(m.files.folder.path(segment.Name(s.Number))))
+		if i > 0 && m.files.dataDir.checkPath() == nil {
+			err = errors.Join(err, m.files.dataDir.fs.Remove(m.files.dataDir.path(segment.Name(s.Number))))
 		}
 	}
 	if err != nil {

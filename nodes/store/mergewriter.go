@@ -29,11 +29,11 @@ type mergeWriter struct {
 const mergeBuffer = 1 << 20
 
 func (m *merger) create(run []*segment.Segment) (*mergeWriter, error) {
-	folder := m.files.folder
+	dataDir := m.files.dataDir
 	newest, active := m.files.newestAndActive()
 	number, through := run[0].Number, run[len(run)-1].Through
-	name := folder.path(segment.Name(number)) + tempTail
-	f, err := folder.fs.Create(name)
+	name := dataDir.path(segment.Name(number)) + tempTail
+	f, err := dataDir.fs.Create(name)
 	if err != nil {
 		return nil, err
 	}
@@ -222,21 +222,21 @@ func (w *mergeWriter) finish() error {
 	if err := segment.Durable(s.File.Sync()); err != nil {
 		return err
 	}
-	folder := w.files.folder
+	dataDir := w.files.dataDir
 	if err := w.files.mayMerge(); err != nil {
 		return err
 	}
-	if err := folder.fs.Rename(w.name, folder.path(segment.Name(s.Number))); err != nil {
+	if err := dataDir.fs.Rename(w.name, dataDir.path(segment.Name(s.Number))); err != nil {
 		return err
 	}
-	return folder.sync()
+	return dataDir.sync()
 }
 
 // abandon removes the incomplete output.
 func (w *mergeWriter) abandon() error {
 	err := w.segment.File.Close()
-	if w.files.folder.ours() == nil {
-		err = errors.Join(err, w.files.folder.fs.Remove(w.name))
+	if w.files.dataDir.checkPath() == nil {
+		err = errors.Join(err, w.files.dataDir.fs.Remove(w.name))
 	}
 	if err != nil {
 		return fmt.Errorf("abandon %s: %w", w.name, err)

@@ -16,9 +16,9 @@ func (j *Journal) Reserve(v events.Version, done func(error)) {
 // Reserved returns the last bound passed to [Journal.Reserve], also across restarts.
 func (j *Journal) Reserved() events.Version { return j.owner.Load().Reserved }
 
-// endAhead is how far the expiry watermark is set ahead, so that not every expiry costs a metadata write. It must not
+// watermarkLead is how far the expiry watermark is set ahead, so that not every expiry costs a metadata write. It must not
 // exceed nodes.WatermarkLead.
-const endAhead = time.Second
+const watermarkLead = time.Second
 
 // AdvanceExpiryWatermark persists that values have expired up to t, so that they cannot return after a restart with a
 // slow clock. done is as in [Journal.Apply], but is called immediately if the watermark already covers t.
@@ -27,7 +27,7 @@ func (j *Journal) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 		done(nil)
 		return
 	}
-	j.note(func(w *Ownership) { w.Ended = max(w.Ended, t.Add(endAhead).UnixMilli()) }, done)
+	j.note(func(w *Ownership) { w.Ended = max(w.Ended, t.Add(watermarkLead).UnixMilli()) }, done)
 	j.expirer.wake() // the expiry clock may have been set ahead
 }
 
@@ -140,7 +140,7 @@ func (c *committer) writeNotes(notes []request) error {
 	if err := c.begin(); err != nil { // another node's file may have the name now
 		return err
 	}
-	return c.judge(c.journal.say(func(w *Ownership) {
+	return c.handleError(c.journal.updateMeta(func(w *Ownership) {
 		for _, r := range notes {
 			r.note(w)
 		}

@@ -89,34 +89,34 @@ func Open(dir string, o Options) (_ *Journal, err error) {
 	if o.Owner.Cluster == "" || o.Owner.Node == "" {
 		return nil, fmt.Errorf("open store: %w: the owner needs a cluster and a node name: %s", events.ErrConfig, o.Owner)
 	}
-	folder, err := takeFolder(dir, o)
+	dataDir, err := acquireDir(dir, o)
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
-	f := newFiles(folder, o)
+	f := newFiles(dataDir, o)
 	if err := f.journal.Open(context.Background()); err != nil {
 		return nil, err
 	}
-	if !folder.readOnly {
+	if !dataDir.readOnly {
 		f.merger.running.Go(f.merger.run)
 		f.merger.signal()
 	}
 	return f.journal, nil
 }
 
-// takeFolder locks dir, creating it if necessary.
-func takeFolder(dir string, o Options) (*folder, error) {
+// acquireDir locks dir, creating it if necessary.
+func acquireDir(dir string, o Options) (*dataDir, error) {
 	if o.ReadOnly {
-		return lockFolder(o.FS, dir, true)
+		return lockDir(o.FS, dir, true)
 	}
 	if err := o.FS.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	folder, err := lockFolder(o.FS, dir, false)
+	dataDir, err := lockDir(o.FS, dir, false)
 	if writeProtected(err) {
-		return lockFolder(o.FS, dir, true)
+		return lockDir(o.FS, dir, true)
 	}
-	return folder, err
+	return dataDir, err
 }
 
 // New returns a journal over l. name is used in messages. Call [Journal.Open] before using it.
@@ -125,7 +125,7 @@ func New(name string, l Log, o Options) *Journal {
 	j := &Journal{options: o, name: name, log: l, queue: newQueue(), failed: make(chan struct{}),
 		index: index.New(o.Memory, o.pages), past: events.NewPast(o.KeepDeleted)}
 	j.forgotten.Store(&events.Version{})
-	j.ctx, j.giveUp = context.WithCancel(context.Background())
+	j.ctx, j.cancel = context.WithCancel(context.Background())
 	j.end = sync.OnceFunc(func() { close(j.failed) })
 	j.owner.Store(&Ownership{})
 	return j

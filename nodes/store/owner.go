@@ -70,8 +70,8 @@ func (j *Journal) claim(ctx context.Context, o Owner, c events.Cluster) error {
 	return err
 }
 
-// say applies change to the metadata durably. Calls must not overlap.
-func (j *Journal) say(change func(*Ownership)) error {
+// updateMeta applies change to the metadata durably. Calls must not overlap.
+func (j *Journal) updateMeta(change func(*Ownership)) error {
 	next := *j.owner.Load()
 	change(&next)
 	if err := j.log.Note(j.ctx, next); err != nil {
@@ -157,15 +157,15 @@ func (w Ownership) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON rejects a newer format, whose fields may have other meanings, with [events.ErrWrongFolder].
 func (w *Ownership) UnmarshalJSON(b []byte) error {
-	var says struct {
+	var recorded struct {
 		Format int64 `json:"format"`
 	}
-	if err := json.Unmarshal(b, &says); err != nil {
+	if err := json.Unmarshal(b, &recorded); err != nil {
 		return err
 	}
-	if says.Format > Format {
+	if recorded.Format > Format {
 		return fmt.Errorf("%w: it was written by a newer release of dht (format %d, this release reads %d): "+
-			"use that release", events.ErrWrongFolder, says.Format, Format)
+			"use that release", events.ErrWrongFolder, recorded.Format, Format)
 	}
 	return json.Unmarshal(b, (*plainOwnership)(w))
 }

@@ -122,11 +122,11 @@ func blocker(sealed []candidate) int {
 // garbageShare is the target ratio of live data to garbage.
 const garbageShare = 4
 
-// roomFor returns the directory size below which no merge is needed, for bytes of keys and values encoded in live
+// sizeBudget returns the directory size below which no merge is needed, for bytes of keys and values encoded in live
 // bytes of lines. It keeps space amplification below 2.5, including the merge's output. Short records use up the
 // allowance with line overhead, while long ones let merges wait. Small stores get 2 MiB of slack to avoid constant
 // merging.
-func roomFor(bytes, live, largest int64) int64 { return max(bytes*7/4, live+largest/32) }
+func sizeBudget(bytes, live, largest int64) int64 { return max(bytes*7/4, live+largest/32) }
 
 // rotateAt returns the size at which a segment is sealed: a sixteenth of the live data, within bounds, so that a merge
 // needs little extra space.

@@ -40,25 +40,25 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 // must be quick and must not call the journal. If take is not nil, it selects by size which values to load, and the
 // other records are returned without theirs.
 func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
-	if len(keys) <= fewTogether {
+	if len(keys) <= readBatch {
 		j.getSome(keys, take, each)
 		return
 	}
-	for from := 0; from < len(keys); from += fewTogether {
+	for from := 0; from < len(keys); from += readBatch {
 		taken := take
 		if take != nil {
 			taken = func(i, size int) bool { return take(from+i, size) }
 		}
-		j.getSome(keys[from:min(from+fewTogether, len(keys))], taken, func(i int, r events.Record, err error) { each(from+i, r, err) })
+		j.getSome(keys[from:min(from+readBatch, len(keys))], taken, func(i int, r events.Record, err error) { each(from+i, r, err) })
 	}
 }
 
-// fewTogether is how many keys are read at a time: their hashes and refs stay on
+// readBatch is how many keys are read at a time: their hashes and refs stay on
 // the stack.
-const fewTogether = 32
+const readBatch = 32
 
 func (j *Journal) getSome(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
-	var hashes [fewTogether]uint64
+	var hashes [readBatch]uint64
 	for i, key := range keys {
 		hashes[i] = j.index.Hash(key)
 	}
@@ -74,7 +74,7 @@ func (j *Journal) getSome(keys [][]byte, take func(i, size int) bool, each func(
 // getInMemory reads what need not be read from disk, and returns a bit for each
 // key that must be.
 func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size int) bool, each func(i int, r events.Record, err error)) (onDisk uint32) {
-	var room [fewTogether]index.Ref
+	var room [readBatch]index.Ref
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	if err := j.current(); err != nil {
@@ -89,7 +89,7 @@ func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size 
 	}
 	for i, at := range refs {
 		blind := take != nil && at != 0 && !take(i, j.index.ValueSize(at))
-		r, from, err := j.stands(keys[i], at, blind)
+		r, from, err := j.recordAt(keys[i], at, blind)
 		if from.Size != 0 {
 			onDisk |= 1 << i
 			continue
@@ -113,14 +113,14 @@ func (j *Journal) lookup(key []byte, hash uint64) (events.Record, segment.Place,
 	if err := j.current(); err != nil {
 		return events.Record{}, segment.Place{}, err
 	}
-	return j.stands(key, j.index.Find(key, hash), false)
+	return j.recordAt(key, j.index.Find(key, hash), false)
 }
 
-// stands returns the record for index entry r, or its place if it must be read from the log. If blind is set, the
+// recordAt returns the record for index entry r, or its place if it must be read from the log. If blind is set, the
 // record has no value and aliases key. mu must be held.
-func (j *Journal) stands(key []byte, r index.Ref, blind bool) (events.Record, segment.Place, error) {
-	if j.doubt != nil && (r == 0 || !j.doubt.certain(j.index.PlaceOf(r))) {
-		return events.Record{}, segment.Place{}, j.doubt.why
+func (j *Journal) recordAt(key []byte, r index.Ref, blind bool) (events.Record, segment.Place, error) {
+	if j.corruption != nil && (r == 0 || !j.corruption.certain(j.index.PlaceOf(r))) {
+		return events.Record{}, segment.Place{}, j.corruption.why
 	}
 	switch {
 	case r == 0:
@@ -134,7 +134,9 @@ func (j *Journal) stands(key []byte, r index.Ref, blind bool) (events.Record, se
 }
 
 // certain reports whether no damage hides something newer than a record. mu must be held.
-func (j *Journal) certain(at segment.Place) bool { return j.doubt == nil || j.doubt.certain(at) }
+func (j *Journal) certain(at segment.Place) bool {
+	return j.corruption == nil || j.corruption.certain(at)
+}
 
 // current returns an error if the journal cannot serve reads. mu must be held.
 func (j *Journal) current() error {

@@ -66,13 +66,13 @@ func (f *files) repairEnd() error {
 	if err := f.fillGap(first, f.journal.owner.Load().End.Segment); err != nil {
 		return err
 	}
-	return f.journal.say(func(o *Ownership) { o.End = mark{} })
+	return f.journal.updateMeta(func(o *Ownership) { o.End = mark{} })
 }
 
 // setAside appends the bad lines to the file beside s.
 func (f *files) setAside(s *segment.Segment, bad []damage) (err error) {
 	name := strings.TrimSuffix(segment.Name(s.Number), segment.Suffix) + badTail
-	before, err := f.folder.readFile(name)
+	before, err := f.dataDir.readFile(name)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("set bad lines aside: %w", err)
 	}
@@ -89,7 +89,7 @@ func (f *files) setAside(s *segment.Segment, bad []damage) (err error) {
 	if len(before) == 0 {
 		return nil
 	}
-	if err := f.folder.replaceFile(f.folder.path(name), before); err != nil {
+	if err := f.dataDir.replaceFile(f.dataDir.path(name), before); err != nil {
 		return fmt.Errorf("set bad lines aside: %w", err)
 	}
 	return nil
@@ -128,7 +128,7 @@ func (f *files) rewrite(s *segment.Segment, bad []damage, seal bool) error {
 		l = segment.SealLine(int64(len(lines)), s.Through)
 		lines = l.AppendTo(lines)
 	}
-	if err := f.folder.replaceFile(f.folder.path(segment.Name(s.Number)), lines); err != nil {
+	if err := f.dataDir.replaceFile(f.dataDir.path(segment.Name(s.Number)), lines); err != nil {
 		return fmt.Errorf("repair %s: %w", segment.Name(s.Number), err)
 	}
 	return nil
@@ -144,7 +144,7 @@ func (f *files) fillGap(first, last uint32) error {
 		Header: segment.Header{Segment: first, Through: last, Newest: f.journal.newest}}
 	lines := l.AppendTo(nil)
 	l = segment.SealLine(int64(len(lines)), last)
-	if err := f.folder.replaceFile(f.folder.path(segment.Name(first)), l.AppendTo(lines)); err != nil {
+	if err := f.dataDir.replaceFile(f.dataDir.path(segment.Name(first)), l.AppendTo(lines)); err != nil {
 		return fmt.Errorf("fill in for missing segments: %w", err)
 	}
 	return nil

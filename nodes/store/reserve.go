@@ -26,8 +26,8 @@ func reserveFor(largest int64) int64 {
 // free space: tombstones, merges, and the notes that these need. It gives up space just before each such write, so
 // that another program has little chance to take it. Safe for concurrent use.
 type reserve struct {
-	folder *folder // nil: there is no reserve
-	size   atomic.Int64
+	dataDir *dataDir // nil: there is no reserve
+	size    atomic.Int64
 
 	mu   sync.Mutex // guards file and changes of size
 	file File       // nil until it could be opened
@@ -38,9 +38,9 @@ func (r *reserve) open() error {
 	if r.file != nil {
 		return nil
 	}
-	file, err := r.folder.open(reserveName)
+	file, err := r.dataDir.open(reserveName)
 	if errors.Is(err, os.ErrNotExist) {
-		file, err = r.folder.fs.Create(r.folder.path(reserveName))
+		file, err = r.dataDir.fs.Create(r.dataDir.path(reserveName))
 	}
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func (r *reserve) truncate(size int64) {
 // fill grows the reserve to size, or as far as it can. It fails only for lack of space: a reserve that is unavailable
 // for another reason must not stop writes.
 func (r *reserve) fill(size int64) error {
-	if r.folder == nil || r.size.Load() >= size {
+	if r.dataDir == nil || r.size.Load() >= size {
 		return nil
 	}
 	r.mu.Lock()
@@ -108,7 +108,7 @@ func (r *reserve) limit(size int64) {
 // spend calls write, which needs about n bytes. While that fails for lack of space, spend shortens the reserve, down
 // to floor, and calls it again. It reports whether it did.
 func (r *reserve) spend(n, floor int64, write func() error) (spent bool, err error) {
-	if err = write(); !noSpace(err) || r.folder == nil {
+	if err = write(); !noSpace(err) || r.dataDir == nil {
 		return false, err
 	}
 	r.mu.Lock()

@@ -57,7 +57,7 @@ var variants = []variant{
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
-		"t.alike(a) < t.q.Need", "t.alike(a) < 1", "12"},
+		"t.countMatching(a) < t.q.Need", "t.countMatching(a) < 1", "12"},
 	{"a write is acknowledged before it is durable", "nodes/nodetest/sim/disk.go",
 		"s.after(took, func() { s.synced(requests) })",
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "18"},
@@ -93,7 +93,7 @@ var apiece = []variant{
 // clocks are rules for wall clocks that are wrong.
 var clocks = []variant{
 	{"a version far ahead of the wall clock is refused", "events/version.go",
-		"if v.tick() > lastTaken {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "20"},
+		"if v.tick() > maxAdmittedTick {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "20"},
 	{"a write is stamped by its sender", "nodes/write.go", "version, ok := b.stamp(i, &current)\n",
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "62"},
