@@ -46,7 +46,7 @@ const address = "%-9s = %q\n"
 type port struct {
 	key   string // in the cluster file
 	first int    // of the first node on a machine; each further one has the next
-	leaf  bool   // a leaf serves its own machine there
+	leaf  bool   // a leaf listens on it too, for local clients
 	what  string
 }
 
@@ -65,7 +65,7 @@ func ClusterFile(name string, copies int, hosts []Host) []byte {
 	return append(fmt.Appendf(nil, head, name, copies), nodesText(nil, hosts)...)
 }
 
-// nodesText is the part of a cluster file that is about hosts, where it has some nodes already.
+// nodesText returns the [[node]] tables for hosts, with ports that follow those of the existing nodes.
 func nodesText(there []configs.Node, hosts []Host) []byte {
 	var text strings.Builder
 	before := map[string]int{} // nodes on a machine; leaves are alone on theirs

@@ -14,7 +14,7 @@ import (
 func ThisMachine() (Host, error) {
 	name, _ := os.Hostname() // nodeName has a default
 	h := Host{Node: nodeName(name)}
-	interfaces, _ := net.Interfaces() // Android denies this; the error below says what to do
+	interfaces, _ := net.Interfaces() // Android denies this; the error below explains what to do
 	best := 0
 	for _, i := range interfaces {
 		addrs, _ := i.Addrs()
@@ -41,8 +41,8 @@ func nodeName(host string) string {
 	return host[:min(len(host), 63)]
 }
 
-// rank rates an address: higher is better, and 0 is unusable. A physical network beats a VPN, which beats the bridges
-// of containers and virtual machines. Within each, IPv4 beats IPv6, whose addresses are often temporary.
+// rank rates an address: higher is better, and 0 is unusable. Physical networks come first, then VPNs, then the
+// bridges of containers and virtual machines. Within each, IPv4 precedes IPv6, whose addresses are often temporary.
 func rank(i net.Interface, ip net.IP) int {
 	if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagRunning == 0 || !ip.IsGlobalUnicast() {
 		return 0
@@ -61,7 +61,7 @@ func rank(i net.Interface, ip net.IP) int {
 	return n
 }
 
-// Survival says which failures a cluster with these nodes and copies survives.
+// Survival describes which failures a cluster with these nodes and copies survives.
 func Survival(copies int, nodes []string) string {
 	switch {
 	case len(nodes) == 1:

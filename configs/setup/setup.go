@@ -37,10 +37,10 @@ const (
 	firstAdmin = "admin"
 )
 
-// File is the cluster file in a folder of [Create].
+// File returns the path of the cluster file in a directory made by [Create].
 func File(folder string) string { return filepath.Join(folder, clusterFile) }
 
-// Create makes the files of a new cluster in folder, which must hold none yet.
+// Create writes the files of a new cluster to a directory, which must not hold a cluster yet.
 func Create(folder string, text []byte) (*configs.Config, error) {
 	path := File(folder)
 	c, err := configs.Parse(path, text)
@@ -69,15 +69,15 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 	if _, err := Certify(c); err != nil {
 		return nil, err
 	}
-	if err := configs.WriteFile(path, text); err != nil { // last: by it others see that all is there
+	if err := configs.WriteFile(path, text); err != nil { // last, because it marks the directory as complete
 		return nil, fmt.Errorf("write the cluster file: %w", err)
 	}
 	_, err = Distribute(c)
 	return c, err
 }
 
-// Add writes further nodes into a cluster's file, and makes their certificates and folders. Running nodes go by the
-// file when it is applied.
+// Add appends nodes to a cluster file, and creates their certificates and directories. Running nodes are unaffected
+// until the file is applied.
 func Add(c *configs.Config, hosts []Host) (*configs.Config, error) {
 	text, err := configs.ReadText(c.File)
 	if err != nil {
@@ -132,8 +132,8 @@ func Certify(c *configs.Config) (made []string, err error) {
 	return made, nil
 }
 
-// AddUser writes a user into the cluster's file of users, in place of one who is called the same. Where login has no
-// role his role and keys stay, so that a new password gives nobody more or less. Who is new is a reader then.
+// AddUser adds or replaces a user in the users file. A login without a role is completed by [WithDefaults], so that a
+// password change does not alter permissions.
 func AddUser(c *configs.Config, login access.Account) error {
 	list, err := users(c)
 	if err != nil {
@@ -162,7 +162,8 @@ func WithDefaults(account access.Account, existing []access.Account) access.Acco
 	return account
 }
 
-// ChangeLogin writes a user's new password into the file login, if that is his: commands go on with it.
+// ChangeLogin updates the password in the login file if that file is for the named user, so that commands keep
+// working.
 func ChangeLogin(c *configs.Config, name, password string) error {
 	there, _, err := configs.LoadLogin(c.LoginFile())
 	if err != nil || there != name {
@@ -178,7 +179,7 @@ func saveLogin(c *configs.Config, name, password string) error {
 	return nil
 }
 
-// users are those of the cluster; none where there is no such file yet.
+// users loads the cluster's users. A missing file counts as empty.
 func users(c *configs.Config) ([]access.Account, error) {
 	if c.Users == "" {
 		return nil, fmt.Errorf("%w: %s names no users file: write users = %q", events.ErrConfig, c.File, usersFile)
@@ -204,7 +205,7 @@ func RemoveUser(c *configs.Config, name string) error {
 	return fmt.Errorf("%w: %s has no user %q", events.ErrNotFound, c.UsersFile(), name)
 }
 
-// Distribute writes the folder of each node's machine anew, and reports whether any of them has changed.
+// Distribute rewrites each node's directory below hosts/, and reports whether any of them has changed.
 func Distribute(c *configs.Config) (changed bool, err error) {
 	for _, n := range c.Nodes {
 		if isInvited(c, n.Name) {
@@ -219,13 +220,13 @@ func Distribute(c *configs.Config) (changed bool, err error) {
 	return changed, nil
 }
 
-// HasHosts reports whether there are such folders: on the machines themselves there are none.
+// HasHosts reports whether the hosts directory exists, which it does only on the operator's machine.
 func HasHosts(c *configs.Config) bool {
 	_, err := os.Stat(hostFolder(c, ""))
 	return err == nil
 }
 
-// hostFolder is what the machine of a node needs.
+// hostFolder returns the directory of files to copy to a node's machine.
 func hostFolder(c *configs.Config, node string) string {
 	return filepath.Join(filepath.Dir(c.LoginFile()), hostsFolder, node)
 }

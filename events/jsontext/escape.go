@@ -12,9 +12,8 @@ import (
 // ErrNotUTF8 is a string whose bytes are not UTF-8.
 var ErrNotUTF8 = errors.New("not UTF-8")
 
-// escapes holds the letter that stands behind the backslash for a byte: 0 for a
-// byte that stands for itself, 'u' where four digits follow. A slash, \b and \f
-// are read, and never written as such.
+// escapes maps a byte to its escape letter: 0 for none, and 'u' for \uXXXX. The escapes \/, \b and \f are accepted but
+// never written.
 var escapes = [256]byte{
 	0: 'u', 1: 'u', 2: 'u', 3: 'u', 4: 'u', 5: 'u', 6: 'u', 7: 'u',
 	8: 'u', '\t': 't', '\n': 'n', 11: 'u', 12: 'u', '\r': 'r', 14: 'u', 15: 'u',
@@ -57,10 +56,8 @@ func StringSize(text []byte) int {
 	return size
 }
 
-// AppendReadable is [AppendString] for text that a person can read: in UTF-8, and
-// without control characters other than newline, return and tab. Of any other it
-// is not ok, and then dst is returned as it was. It takes no more than twice the
-// bytes of text.
+// AppendReadable is like [AppendString] for UTF-8 text without control characters other than newline, return and tab.
+// Escaping at most doubles its size. For other text it returns dst unchanged and false.
 func AppendReadable(dst, text []byte) (out []byte, ok bool) {
 	out = append(dst, '"')
 	start, ascii := 0, true
@@ -82,9 +79,8 @@ func AppendReadable(dst, text []byte) (out []byte, ok bool) {
 	return append(append(out, text[start:]...), '"'), true
 }
 
-// CutReadable reads the string at the front of b, which [AppendReadable] wrote:
-// escapes that it does not write are not ok. What else stands in the string is not
-// looked at; a checksum vouches for it. The text aliases b unless it holds escapes.
+// CutReadable reads a string that [AppendReadable] wrote from the start of b. It rejects other escapes, but otherwise
+// relies on a checksum for validation. The text aliases b unless it has escapes.
 func CutReadable(b []byte) (text, rest []byte, ok bool) {
 	if len(b) == 0 || b[0] != '"' {
 		return nil, b, false
@@ -170,8 +166,7 @@ func unescapeByte(letter byte) byte {
 	return 0
 }
 
-// unescapeRune reads one \uXXXX or a surrogate pair of them, and how many bytes
-// that took: 0 for what is neither.
+// unescapeRune decodes one \uXXXX or a surrogate pair. It returns the bytes consumed, or 0 for invalid input.
 func unescapeRune(b []byte) (rune, int) {
 	r := hexRune(b)
 	if r < 0 {

@@ -9,21 +9,20 @@ import (
 	"unicode/utf8"
 )
 
-// Scanner walks over JSON values without copying. Each method reads one value at
-// the place where the scanner stands, and leaves it behind that value; after an
-// error it stands anywhere. Errors name the column and what was wanted there.
+// Scanner reads JSON values without copying. Each method consumes one value at the current position, which is
+// undefined after an error. Errors name the column and the expected input.
 type Scanner struct {
 	buf []byte
 	pos int
 }
 
-// NewScanner returns a scanner that stands at the front of buf.
+// NewScanner returns a scanner at the start of buf.
 func NewScanner(buf []byte) Scanner { return Scanner{buf: buf} }
 
 // MaxDepth bounds how deep a skipped value may nest.
 const MaxDepth = 16
 
-// Rest is what stands behind the scanner.
+// Rest returns the unread input.
 func (s *Scanner) Rest() []byte { return s.buf[s.pos:] }
 
 // Peek is the next byte, 0 at the end.
@@ -42,7 +41,7 @@ func (s *Scanner) accept(c byte) bool {
 	return true
 }
 
-// Literal passes word, if that is what comes next.
+// Literal consumes word if it comes next, and reports whether it did.
 func (s *Scanner) Literal(word string) bool {
 	if !bytes.HasPrefix(s.buf[s.pos:], []byte(word)) {
 		return false
@@ -69,8 +68,7 @@ func (s *Scanner) fail(want string) error {
 	return fmt.Errorf("column %d is %q, not %s", s.pos+1, s.buf[s.pos], want)
 }
 
-// Object calls field with each name, the scanner standing before its value; field
-// must consume that value. Space in front of the object is passed.
+// Object reads an object, skipping leading space. It calls field with each name, and field must consume the value.
 func (s *Scanner) Object(field func(name []byte) error) error {
 	s.space()
 	if !s.accept('{') {
@@ -154,7 +152,7 @@ func (s *Scanner) Text() ([]byte, error) {
 	return nil, s.fail("'\"'")
 }
 
-// resolve is the text that raw, the inside of a string, stands for.
+// resolve validates and unescapes the contents of a string.
 func resolve(raw []byte, column int, plain, ascii bool) ([]byte, error) {
 	if !ascii && !utf8.Valid(raw) {
 		return nil, fmt.Errorf("the string at column %d is %w", column, ErrNotUTF8)
@@ -262,8 +260,7 @@ func (s *Scanner) skipNumber() error {
 	return nil
 }
 
-// EndOfLine passes the rest of the line, on which only space may stand, and its
-// newline.
+// EndOfLine consumes the rest of the line, which must be blank, and its newline.
 func (s *Scanner) EndOfLine() error {
 	for s.accept(' ') || s.accept('\t') || s.accept('\r') {
 	}

@@ -5,8 +5,7 @@ import (
 	"bytes"
 )
 
-// lineEnds makes \n of the line ends of a text that has \r alone, as old programs for the Mac write it. The first line
-// end decides.
+// lineEnds converts classic Mac line endings (\r alone) to \n. The first line ending determines the style.
 type lineEnds struct {
 	in         *bufio.Reader
 	known, old bool
@@ -28,7 +27,7 @@ func (l *lineEnds) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// look returns how many of the bytes that are there may be read before the first line end has to be known.
+// look tries to detect the style, and returns how many bytes can safely be read.
 func (l *lineEnds) look() int {
 	some, _ := l.in.Peek(l.in.Buffered())
 	at := bytes.IndexAny(some, "\r\n")

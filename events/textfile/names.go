@@ -11,8 +11,8 @@ import (
 	"golang.org/x/text/encoding/charmap"
 )
 
-// CheckUTF8 returns an error for what is not UTF-8, with the number of the first such line. It shows a word of that as
-// it reads in windows-1252, where it can be that, for people to see whether it is.
+// CheckUTF8 returns an error and the number of the first invalid line if text is not UTF-8. If the text could be
+// windows-1252, the error shows a word in that encoding, so that the user can confirm it.
 func CheckUTF8(text []byte) (line int, err error) {
 	if utf8.Valid(text) {
 		return 0, nil
@@ -24,7 +24,7 @@ func CheckUTF8(text []byte) (line int, err error) {
 	return line, errors.New("it is not UTF-8")
 }
 
-// onWindows is the first word that is not UTF-8 as it reads in windows-1252, empty where it cannot be that.
+// onWindows decodes the first invalid word as windows-1252. It returns "" if that is implausible.
 func onWindows(text []byte) string {
 	at := firstWrong(text)
 	isEnd := func(r rune) bool { return r < utf8.RuneSelf && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
@@ -40,7 +40,7 @@ func onWindows(text []byte) string {
 	return string(read)
 }
 
-// wordAround is how much is shown on each side of what is wrong.
+// wordAround is the context shown on each side of an invalid byte.
 const wordAround = 20
 
 func firstWrong(text []byte) int {
@@ -54,8 +54,8 @@ func firstWrong(text []byte) int {
 	return len(text)
 }
 
-// Meant names a character that stands where a plain one is wanted, and the plain one: text editors, web pages and
-// keyboards for other scripts write “ for ", and a no-break space for a space. It is "" for all others.
+// Meant returns a message if r is a look-alike of an ASCII character, such as a curly quote or a no-break space, and
+// otherwise "".
 func Meant(r rune) string {
 	for _, l := range [...]struct{ alike, meant string }{
 		{`“”„‟«»″〝〞`, `"`},
@@ -73,13 +73,13 @@ func Meant(r rune) string {
 		return fmt.Sprintf("found the space U+%04X, expected a plain one", r)
 	case unicode.Is(unicode.Cf, r):
 		return fmt.Sprintf("found the invisible character U+%04X: delete it", r)
-	case '！' <= r && r <= '～': // those of East Asian keyboards, in the order of ASCII
+	case '！' <= r && r <= '～': // fullwidth forms, in ASCII order
 		return fmt.Sprintf("found %c, expected %c", r, r-'！'+'!')
 	}
 	return ""
 }
 
-// FirstMeant is [Meant] of the first letter of a text that has one.
+// FirstMeant returns the first non-empty result of [Meant] for the runes of text.
 func FirstMeant(text string) string {
 	for _, r := range text {
 		if meant := Meant(r); meant != "" {

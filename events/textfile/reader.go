@@ -18,9 +18,9 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// NewReader returns the text of r in UTF-8. It reads nothing before it is read itself, and never waits for more than
-// the next bytes. Where the text does not say itself what it is in, encoding does, as web pages name it
-// ("windows-1252"); without one it comes as it is.
+// NewReader returns a reader that converts r to UTF-8. It reads lazily, and never waits for more input than it needs.
+// encoding is an HTML encoding name, such as "windows-1252", and applies if none is detected. If it is empty, such
+// text is not converted.
 func NewReader(r io.Reader, encoding string) (io.Reader, error) {
 	t := &reader{in: bufio.NewReader(r)}
 	if encoding == "" {
@@ -34,7 +34,7 @@ func NewReader(r io.Reader, encoding string) (io.Reader, error) {
 	return t, nil
 }
 
-// All is the text b in UTF-8, of which most is the longest that is taken.
+// All converts b to UTF-8. It fails if the result is longer than most bytes.
 func All(b []byte, most int) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(&reader{in: bufio.NewReader(bytes.NewReader(b))}, int64(most)+1))
 	if err == nil && len(text) > most {
@@ -43,12 +43,12 @@ func All(b []byte, most int) ([]byte, error) {
 	return text, err
 }
 
-// reader finds out at the first read what the text is in.
+// reader detects the encoding on the first read.
 type reader struct {
 	in      *bufio.Reader
-	convert func(io.Reader) io.Reader // from the encoding that somebody has named; nil where nobody has
+	convert func(io.Reader) io.Reader // decodes the caller's encoding; may be nil
 	text    io.Reader                 // in UTF-8; nil before the first read
-	err     error                     // that ended it, for who reads on
+	err     error                     // sticky
 }
 
 func (t *reader) Read(p []byte) (n int, err error) {
@@ -85,7 +85,7 @@ func (t *reader) begin() (text io.Reader, err error) {
 	return t.in, err
 }
 
-// unzipped is what a gzip file holds.
+// unzipped is a gzip reader with clearer errors.
 type unzipped struct{ *gzip.Reader }
 
 func (u unzipped) Read(p []byte) (int, error) {
@@ -101,7 +101,7 @@ func unzipError(err error) error {
 	return err
 }
 
-// begins reports whether in begins with mark. It waits for no byte behind the first that differs.
+// begins reports whether in begins with mark. It waits for no byte after the first that differs.
 func begins(in *bufio.Reader, mark string) bool {
 	for n := 1; n <= len(mark); n++ {
 		if peek(in, n) != mark[:n] {
@@ -116,10 +116,10 @@ func peek(in *bufio.Reader, n int) string {
 	return string(head)
 }
 
-// strict is a decoder that refuses what has no meaning in its encoding, rather than to make one character of all that.
+// strict is a decoder that rejects invalid input instead of replacing it with U+FFFD.
 type strict struct{ transform.Transformer }
 
-// Transform is that of the decoder.
+// Transform implements [transform.Transformer].
 func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = s.Transformer.Transform(dst, src, atEOF)
 	if bytes.Contains(dst[:written], []byte("\ufffd")) {

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// utf16Reader makes UTF-8 of UTF-16. Half a character, which UTF-8 cannot say, ends it: two keys would be one.
+// utf16Reader converts UTF-16 to UTF-8. A lone surrogate is an error, because replacing it could make two keys equal.
 type utf16Reader struct {
 	in        *bufio.Reader
 	bigEndian bool

@@ -5,21 +5,20 @@ import (
 	"slices"
 )
 
-// Added are new keys on their way into the order: no listing has them until they are
-// sorted in. That is several times as fast when keys that are near each other follow each
-// other, and to bring them in such an order takes long, but no lock.
+// Added is a batch of new keys that do not appear in listings yet. Inserting them is several times faster if they are
+// roughly sorted first, which is slow but needs no lock.
 type Added struct {
 	keys []uint64 // four bytes of each key, and its ref
-	skip int      // how many bytes stand before those, the same in most keys
+	skip int      // length of the common prefix that precedes those bytes
 }
 
-// Len is how many keys there are.
+// Len returns the number of keys.
 func (l *Added) Len() int { return len(l.keys) }
 
-// Arrange brings keys together that are near each other. It needs no lock.
+// Arrange roughly sorts the keys. It needs no lock.
 func (l *Added) Arrange() { slices.Sort(l.keys) }
 
-// Unsorted is how many new keys do not show in listings yet, but for those that were taken.
+// Unsorted returns the number of new keys that are neither sorted in nor taken.
 func (x *Index) Unsorted() int { return len(x.order.added) }
 
 // Sort makes up to n new keys show in listings, the oldest first.

@@ -7,31 +7,30 @@ import (
 	"math/bits"
 )
 
-// arena hands out small pieces of memory that the garbage collector does not
-// see, named by 32 bits instead of a pointer: of a million keys nothing is left
-// to collect or to scan. Freed pieces are used again for the same size.
+// arena is a slab allocator whose pieces are addressed by 32-bit references, so that the garbage collector has nothing
+// to scan. Freed pieces are reused within their size class.
 type arena struct {
 	pages   [][]byte
 	classes [classes]class
 	used    int64 // bytes handed out, in whole pieces
-	most    int   // pages; 0 is as many as can be named
+	most    int   // page limit; 0 means maxPages
 	newPage func() ([]byte, error)
 }
 
-// ErrFull says that there is no memory for more keys.
+// ErrFull reports that there is no memory for more keys.
 var ErrFull = errors.New("there is no memory for more keys")
 
-// Ref names a piece; 0 is none.
+// Ref is the address of a piece in an arena. 0 is nil.
 type Ref uint32
 
 // class is the free pieces of one size.
 type class struct {
-	free  Ref // each free piece begins with the next one's name
+	free  Ref // head of the free list, which is linked through the pieces
 	fresh Ref // the next piece never used
 	left  int // how many of those remain in the page
-	idle  int // how many are free beside these
+	idle  int // length of the free list
 
-	reserved int // how many of both are promised
+	reserved int // reserved pieces, out of left + idle
 }
 
 const (
@@ -56,15 +55,15 @@ func classOf(n int) (index, size int) {
 	return fine/unit + 8*(octave-bits.Len(fine)+1) + steps, 1<<octave + steps*step
 }
 
-// sameClass reports whether a piece of n bytes, or none, is one of m bytes too.
+// sameClass reports whether sizes n and m share a size class. Zero matches only zero.
 func sameClass(n, m int) bool {
 	i, _ := classOf(n)
 	k, _ := classOf(m)
 	return i == k && n > 0 == (m > 0)
 }
 
-// alloc returns a piece of at least n bytes, up to maxPiece. Its content is
-// undefined. It does not fail for who has reserved the piece.
+// alloc returns a piece of at least n bytes, up to maxPiece. Its content is undefined. It does not fail if the piece
+// was reserved.
 func (a *arena) alloc(n int) (Ref, error) {
 	i, size := classOf(n)
 	c := &a.classes[i]
@@ -91,7 +90,7 @@ func (c *class) take(size int) Ref {
 	return r
 }
 
-// reserve promises a piece of n bytes, if there is one without a new page.
+// reserve sets aside a piece of n bytes, if there is one without a new page.
 func (a *arena) reserve(n int) bool {
 	i, _ := classOf(n)
 	c := &a.classes[i]
@@ -102,7 +101,7 @@ func (a *arena) reserve(n int) bool {
 	return true
 }
 
-// grow makes room for one more piece of n bytes than are reserved.
+// grow ensures that an unreserved piece of n bytes is available.
 func (a *arena) grow(n int) error {
 	i, size := classOf(n)
 	c := &a.classes[i]
@@ -112,15 +111,14 @@ func (a *arena) grow(n int) error {
 	return a.addPage(c, size)
 }
 
-// keepPromises forgets what was reserved.
+// keepPromises clears all reservations.
 func (a *arena) keepPromises() {
 	for i := range a.classes {
 		a.classes[i].reserved = 0
 	}
 }
 
-// addPage takes a page for pieces of a size. What is left of the one before becomes
-// free pieces.
+// addPage adds a page to a size class. The rest of its previous page goes to the free list.
 func (a *arena) addPage(c *class, size int) error {
 	if n := len(a.pages); n == maxPages || a.most > 0 && n == a.most {
 		return fmt.Errorf("%w: they take %d MiB, which is the limit", ErrFull, n*pageSize>>20)

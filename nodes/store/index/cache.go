@@ -7,16 +7,15 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// cache says which values may be put out of memory when there is a limit. What
-// goes is chosen at random: that needs no trace of who reads what, and a value
-// that is read often soon comes back.
+// cache tracks the values that can be evicted under a memory limit. Eviction is random, which needs no bookkeeping on
+// reads. A hot value is soon cached again.
 type cache struct {
 	limit   int64 // for entries and values; 0 is none
 	entries []Ref // that have a value in memory, or had one
 }
 
-// maxInMemory is the longest value that is kept in memory: a longer one is read
-// from its segment, which costs little beside sending it.
+// maxInMemory is the longest value that is kept in memory: a longer one is read from its segment, which costs little
+// compared with sending it.
 const maxInMemory = 4 << 10
 
 // setValue replaces the value of the entry at r.
@@ -42,7 +41,7 @@ func (x *Index) CacheValue(r *events.Record, hash uint64, at segment.Place) {
 	}
 }
 
-// admit takes the value of e into memory, for which others may have to go.
+// admit caches the value of e, evicting others if necessary.
 func (x *Index) admit(r Ref, e entry, value []byte) {
 	if len(value) == 0 || len(value) > maxInMemory {
 		return
@@ -64,8 +63,8 @@ func (x *Index) admit(r Ref, e entry, value []byte) {
 	e.setValue(v)
 }
 
-// makeRoom puts values out until all takes no more than most. While
-// loading none has to go: those that are there are as good.
+// makeRoom evicts values until memory use is within the limit, and reports whether it is. It evicts nothing during a
+// load, when all values are equally useful.
 func (x *Index) makeRoom(most int64) bool {
 	for x.arena.used+x.values.used > most {
 		last := len(x.cache.entries) - 1

@@ -1,13 +1,7 @@
-// Package index finds the records of a journal: by key, and in the order of the
-// keys.
+// Package index is the in-memory index of a journal. It supports lookups by key and ordered listings.
 //
-// An [Index] knows of every key its version, its expiry, whether it is a
-// tombstone, and in which segment its line stands; of the values it keeps as many
-// as it may. All of it lies in memory that the garbage collector does not see,
-// and a [Ref] names an entry there.
+// An [Index] holds each key's version, expiry time, tombstone flag and place in the log, and caches values up to a
+// limit. Entries live in memory that the garbage collector does not scan, and are addressed by [Ref].
 //
-// It reads and writes no file, and has no lock: package store guards it. It
-// decides nothing about versions but at the start, where [Index.Replay] lets the
-// newest line stand. It imports the standard library, and packages events and
-// segment.
+// The package does no I/O and no locking; package store guards it. It compares versions only in [Index.Replay].
 package index

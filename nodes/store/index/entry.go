@@ -7,8 +7,7 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// entry is what the index keeps of one key, in a piece of the arena. It stays
-// where it is as long as the key is known.
+// entry is the state of one key, stored in the arena. It never moves while the key exists.
 //
 //	 0  version     16 bytes
 //	16  place       file, offset, 3 bytes of size
@@ -28,11 +27,11 @@ const (
 
 const (
 	flagDeleted byte = 1 << iota // a tombstone
-	flagExpires                  // the index knows when
+	flagExpires                  // has an expiry time in Index.expiry
 	flagListed                   // live: counted, and shown in listings
 	flagCached                   // in the cache's list of entries with a value
 	flagAdded                    // not sorted into the order yet
-	flagWritten                  // the index knows of which write it is, by another version
+	flagWritten                  // has a Written version in Index.writes
 )
 
 func (e entry) version() events.Version     { return events.Version(e[:16]) }

@@ -12,10 +12,10 @@ import (
 // Never is later than all times.
 const Never = math.MaxInt64
 
-// expiry knows when entries expire, and which one does first.
+// expiry holds the expiry times of entries, with a min-heap to find the earliest.
 type expiry struct {
 	times map[Ref]int64 // unix milliseconds
-	heap  deadlines     // also holds what no longer is so in times
+	heap  deadlines     // may hold stale deadlines; times is authoritative
 }
 
 type deadline struct {
@@ -36,7 +36,7 @@ func (d *deadlines) Pop() any {
 	return x
 }
 
-// set says that r expires at at.
+// set records that r expires at at.
 func (e *expiry) set(r Ref, at int64) {
 	e.times[r] = at
 	if len(e.heap) >= 2*len(e.times)+64 {
@@ -46,11 +46,10 @@ func (e *expiry) set(r Ref, at int64) {
 	heap.Push(&e.heap, deadline{at, r})
 }
 
-// forget says that r no longer expires.
+// forget records that r no longer expires.
 func (e *expiry) forget(r Ref) { delete(e.times, r) }
 
-// rebuild leaves out what is no longer so, which keeps the heap's size in
-// proportion when one key is written again and again.
+// rebuild drops stale deadlines, which bounds the heap when a key is overwritten repeatedly.
 func (e *expiry) rebuild() {
 	e.heap = e.heap[:0]
 	for r, at := range e.times {
@@ -62,8 +61,7 @@ func (e *expiry) rebuild() {
 // due reports whether pop may have something.
 func (e *expiry) due(now int64) bool { return e.next() <= now }
 
-// next is the first deadline, unix milliseconds, or one that no longer is so;
-// never without any.
+// next returns the earliest deadline, which may be stale, or Never.
 func (e *expiry) next() int64 {
 	if len(e.heap) == 0 {
 		return Never
@@ -83,15 +81,13 @@ func (e *expiry) pop(now int64) Ref {
 	return 0
 }
 
-// NextExpiry is when the next entry expires at the earliest, unix milliseconds,
-// never without any.
+// NextExpiry returns a lower bound on the next expiry time in unix milliseconds, or [Never].
 func (x *Index) NextExpiry() int64 { return x.expiry.next() }
 
-// Due reports whether expire has something to do.
+// Due reports whether [Index.Expire] may have work.
 func (x *Index) Due(now time.Time) bool { return x.expiry.due(now.UnixMilli()) }
 
-// Expire takes expired entries out of the counts, at most limit of
-// them, and returns which.
+// Expire marks up to limit entries as expired, and returns an event for each.
 func (x *Index) Expire(now time.Time, limit int) (gone []events.Event) {
 	for range limit {
 		r := x.expiry.pop(now.UnixMilli())

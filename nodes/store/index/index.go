@@ -10,10 +10,15 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Index finds the records that stand, by key and in order. It is not safe for
-// concurrent use.
+// Index maps each key to its current record. It is not safe for concurrent use.
+//
+// Invariants:
+//   - A key has one entry, whose [Ref] is stable until the key is removed. The Ref may then be reused.
+//   - A new key is visible to lookups at once, and to ordered listings after it is sorted in.
+//   - Every entry counts toward the [Usage] of the file that holds its line.
+//   - Values may be evicted, but entries never are.
 type Index struct {
-	arena  arena // of the entries: a ref in here is always one, or was
+	arena  arena // only entries, so a stale Ref is still safe to read
 	values arena
 	table  table
 	order  order
@@ -21,37 +26,36 @@ type Index struct {
 	counts events.StoreStats      // of the listed entries
 	known  int                    // how many entries there are
 	usage  map[uint32]*Usage      // by segment id
-	writes map[Ref]events.Version // of the few records that stand for a write of another version
+	writes map[Ref]events.Version // Written versions, for the few records that have one
 	cache  cache
-	bulk   bool // while loading the order is left for later
+	bulk   bool // loading: sorting is deferred
 }
 
-// State is what an entry says of its key.
+// State is the state of an entry.
 type State byte
 
 const (
-	Expired State = iota // it had a value, until its time came
+	Expired State = iota // an expired value
 	Deleted              // a tombstone
 	Live                 // a value
 )
 
-// Usage is what the lines of a segment are still good for, in bytes.
+// Usage counts the bytes of a segment that current records occupy.
 type Usage struct {
-	Live int64 // of records that live
-	Dead int64 // of tombstones that stand, and of expired records without their values
+	Live int64 // live records
+	Dead int64 // tombstones, and expired records without their values
 }
 
-// Move says where an entry's line went; to the zero place: the entry goes.
+// Move records that a merge relocated an entry's line. A zero To removes the entry.
 type Move struct {
 	Ref      Ref
 	From, To segment.Place
 	Expired  bool // the expired record became a tombstone
 }
 
-// New returns an empty index that keeps values in memory as long as it
-// takes no more than limit bytes, 0 for any number. It has at most pages MiB for
-// keys, and as many for values; 0 is 16 GiB, which is as far as they can be named, and 512 MiB on a machine of
-// 32 bits, where as much again is for all else.
+// New returns an empty index that caches values while it uses at most limit bytes; 0 means no limit. Keys and values
+// may each take pages MiB. 0 selects the maximum: 16 GiB, which a [Ref] can address, or 512 MiB on 32-bit machines, to
+// leave address space for the rest of the program.
 func New(limit int64, pages int) *Index {
 	return &Index{
 		arena:  arena{newPage: newPage, most: pages},
@@ -80,7 +84,7 @@ func (x *Index) entry(r Ref) entry { return entry(x.arena.at(r)) }
 // Stats counts the live entries.
 func (x *Index) Stats() events.StoreStats { return x.counts }
 
-// PlaceOf is where the line of the entry at r stands.
+// PlaceOf returns the location of an entry's line.
 func (x *Index) PlaceOf(r Ref) segment.Place { return x.entry(r).place() }
 
 // InMemory reports whether the value of the entry at r need not be read.
@@ -89,7 +93,7 @@ func (x *Index) InMemory(r Ref) bool { return x.entry(r).inMemory() }
 // ValueSize is how many bytes the value of the entry at r has.
 func (x *Index) ValueSize(r Ref) int { return x.entry(r).valueSize() }
 
-// StateOf is what the entry at r says.
+// StateOf returns the state of an entry.
 func (x *Index) StateOf(r Ref) State {
 	switch e := x.entry(r); {
 	case e.has(flagListed):
@@ -100,7 +104,7 @@ func (x *Index) StateOf(r Ref) State {
 	return Expired
 }
 
-// Hash is what the other methods want to know of a key. It needs no lock.
+// Hash returns the hash of key that the other methods take. It needs no lock.
 func (x *Index) Hash(key []byte) uint64 { return x.table.hash(key) }
 
 // Find returns the entry of key, 0 when nothing is known of it.
@@ -125,7 +129,7 @@ func (x *Index) FindAll(hashes []uint64, refs []Ref, key func(int) []byte) []Ref
 // is reports whether the entry at r, which may have been removed, is that of key.
 func (x *Index) is(r Ref, key []byte) bool { return bytes.Equal(x.entry(r).key(), key) }
 
-// Head is what an entry says but for the value; its key is the one given.
+// Head returns an entry's record without the value. The record aliases key.
 func (x *Index) Head(key []byte, at Ref) events.Record {
 	e := x.entry(at)
 	r := events.Record{Key: key, Version: e.version(), Deleted: e.has(flagDeleted)}
@@ -138,7 +142,7 @@ func (x *Index) Head(key []byte, at Ref) events.Record {
 	return r
 }
 
-// Record copies what an entry says, with the value when that is in memory.
+// Record returns a copy of an entry's record, including the value if it is cached.
 func (x *Index) Record(key []byte, at Ref) events.Record {
 	r := x.Head(key, at)
 	var value []byte
@@ -152,21 +156,18 @@ func (x *Index) Record(key []byte, at Ref) events.Record {
 	return r
 }
 
-// Reserve promises that one more key of size bytes can be recorded, where that takes
-// no memory that is not there. It may be called while others read, by whoever is the
-// only one to call Set.
+// Reserve reserves memory for a new key of size bytes, and returns false if that requires [Index.Grow]. The single
+// writer may call it concurrently with readers.
 func (x *Index) Reserve(size int) bool { return x.arena.reserve(entryHead + size) }
 
-// Grow takes the memory for which Reserve was not enough. It is [ErrFull] when there
-// is none.
+// Grow allocates memory after a failed [Index.Reserve], or returns [ErrFull].
 func (x *Index) Grow(size int) error { return x.arena.grow(entryHead + size) }
 
-// KeepPromises ends what was reserved.
+// KeepPromises clears all reservations.
 func (x *Index) KeepPromises() { x.arena.keepPromises() }
 
-// Set records r, which stands at at. ref is where the key's entry was not long
-// ago, or 0.
-// It is [ErrFull] when there is no memory for a new key, unless that was reserved.
+// Set makes r, stored at at, the current record of its key. ref is a possibly stale hint for the entry, or 0. Set may
+// return [ErrFull] for a new key that was not reserved.
 func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (err error) {
 	if ref == 0 || !x.is(ref, r.Key) {
 		ref = x.Find(r.Key, hash)
@@ -204,8 +205,7 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 	return nil
 }
 
-// Prefetch reads where the value at r begins and ends. Doing that for many, one after the
-// other, makes the processor wait for all at once: see table.likely.
+// Prefetch loads an entry's value into the CPU cache. Consecutive calls overlap their cache misses.
 func (x *Index) Prefetch(r Ref) (sum byte) {
 	if r == 0 {
 		return 0
@@ -218,7 +218,7 @@ func (x *Index) Prefetch(r Ref) (sum byte) {
 	return value[0] + value[len(value)/2] + value[len(value)-1]
 }
 
-// account adds an entry's line to what its segment is good for, or takes it off.
+// account adds an entry's line to its segment's usage, or subtracts it.
 func (x *Index) account(e entry, sign int64) {
 	at := e.place()
 	u := x.usage[at.File]
@@ -228,7 +228,7 @@ func (x *Index) account(e entry, sign int64) {
 	}
 	if e.has(flagListed) {
 		u.Live += sign * int64(at.Size)
-	} else { // the value of an expired record goes whenever it is merged
+	} else { // a merge always drops an expired value
 		u.Dead += sign * (int64(at.Size) - int64(e.valueSize()))
 	}
 }
@@ -240,7 +240,7 @@ func (x *Index) UsageOf(file uint32) Usage {
 	return Usage{}
 }
 
-// Usage is what all files are good for.
+// Usage returns the total over all files.
 func (x *Index) Usage() (sum Usage) {
 	for _, u := range x.usage {
 		sum.Live += u.Live
@@ -252,9 +252,9 @@ func (x *Index) Usage() (sum Usage) {
 // ForgetUsage forgets a file that is gone.
 func (x *Index) ForgetUsage(file uint32) { delete(x.usage, file) }
 
-// MoveAll follows lines that were merged.
+// MoveAll updates the entries whose lines a merge has relocated.
 func (x *Index) MoveAll(moves []Move) (sum byte) {
-	for _, m := range moves { // all at once, see table.likely
+	for _, m := range moves { // prefetch
 		sum += x.entry(m.Ref).flags()
 	}
 	for _, m := range moves {
@@ -263,7 +263,7 @@ func (x *Index) MoveAll(moves []Move) (sum byte) {
 	return sum
 }
 
-// move follows a line that was merged, unless the entry has changed since.
+// move applies m, unless the entry has changed since.
 func (x *Index) move(m Move) {
 	e := x.entry(m.Ref)
 	if e.place() != m.From {
@@ -327,7 +327,7 @@ func (x *Index) Remove(key []byte, hash uint64) {
 	x.arena.release(r, entryHead+size)
 }
 
-// list counts a live entry. One that has expired is no longer counted by Expire.
+// list marks an entry as live and counts it, unless it is a tombstone. Expire reverses that.
 func (x *Index) list(e entry) {
 	if !e.has(flagDeleted) {
 		x.count(e, 1)
@@ -344,7 +344,7 @@ func (x *Index) count(e entry, sign int) {
 	}
 }
 
-// unlist no longer counts an entry, which is gone unless a record follows.
+// unlist removes an entry from the counts. If gone is set, it also clears the live flag.
 func (x *Index) unlist(e entry, gone bool) {
 	if !e.has(flagListed) {
 		return
@@ -355,8 +355,7 @@ func (x *Index) unlist(e entry, gone bool) {
 	}
 }
 
-// Replay applies a line of the journal: the newest version stands, among equal
-// ones the last.
+// Replay applies a line of the journal. The highest version wins, and on a tie the later line.
 func (x *Index) Replay(l *segment.Line, at segment.Place) error {
 	hash := x.Hash(l.Record.Key)
 	r := x.Find(l.Record.Key, hash)
@@ -370,5 +369,5 @@ func (x *Index) Replay(l *segment.Line, at segment.Place) error {
 	return nil
 }
 
-// Close gives all memory back. Nothing may be called any more.
+// Close frees all memory. The index must not be used afterwards.
 func (x *Index) Close() error { return errors.Join(x.arena.close(), x.values.close()) }

@@ -7,15 +7,14 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// maxStale is how many entries may wait to be sorted in beside twice those that
-// live: keys that come and go while nobody lists any.
+// maxStale bounds the unsorted list at twice the number of entries plus this. Without listings, removed keys would
+// accumulate there.
 const maxStale = 1 << 16
 
-// Page is a part of a walk through the order: up to where it went, and whether
-// there is more than it was to give.
+// Page is the result of one step of an ordered listing.
 type Page struct {
-	At   []byte // the last key looked at, when it stopped before it was through; then it goes on behind
-	More bool   // it was through: the limit was reached, and there is another
+	At   []byte // the key to resume after; nil if the listing is complete
+	More bool   // the limit was reached, and more keys follow
 }
 
 // walkStep is how many entries a walk looks at.
@@ -40,7 +39,7 @@ func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 	return nil
 }
 
-// behind is the first key that may come behind after.
+// behind returns the smallest key greater than after.
 func behind(after []byte) []byte {
 	if len(after) == 0 {
 		return nil
@@ -48,8 +47,7 @@ func behind(after []byte) []byte {
 	return append(bytes.Clone(after), 0)
 }
 
-// Keys appends live keys that are sorted in and begin with prefix, behind after, if
-// visible, until there are limit of them.
+// Keys appends the sorted, live, visible keys that have prefix and follow after, until there are limit.
 func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.KeyInfo, Page) {
 	start, more := prefix, false
@@ -71,8 +69,7 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	return keys, Page{at, more}
 }
 
-// Scan appends everything that is sorted in, behind after, if visible, until there
-// are limit of them: tombstones and what has expired too, and no values.
+// Scan is like [Index.Keys], but appends all records without values, including tombstones and expired ones.
 func (x *Index) Scan(records []events.Record, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.Record, Page) {
 	if records == nil {

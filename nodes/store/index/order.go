@@ -8,16 +8,14 @@ import (
 	"sort"
 )
 
-// order keeps entries sorted by key, in runs of bounded length: four bytes an
-// entry, found by two binary searches, inserted by moving half a run. Finding the
-// place of a key costs more than all else that is done with a new one, so it
-// waits until somebody wants to see an order.
+// order keeps entries sorted by key in runs of bounded length, at four bytes per entry. A lookup is two binary
+// searches, and an insertion shifts half a run. That would dominate the cost of a new key, so insertion is deferred.
 type order struct {
 	runs  [][]Ref // none is empty
-	added []Ref   // those with flagAdded, and some that no longer count
+	added []Ref   // entries with flagAdded, and some stale refs
 }
 
-// add takes in an entry that is not there yet.
+// add queues a new entry for sorting.
 func (o *order) add(a *arena, r Ref) {
 	if e := entry(a.at(r)); !e.has(flagAdded) {
 		e.setFlags(e.flags() | flagAdded)
@@ -35,13 +33,13 @@ func (o *order) take(n int) []Ref {
 	return taken
 }
 
-// sort sorts added entries in, which were taken out.
+// sort inserts entries that take has returned.
 func (o *order) sort(a *arena, added []Ref) {
 	a.fetch(added)
 	at, known := position{}, false
 	for _, item := range sorted(a, o.counted(a, added)) {
 		key := entry(a.at(item.ref)).key()
-		if !known || !o.before(a, key, at) { // mostly it stands right behind the one before
+		if !known || !o.before(a, key, at) { // usually it directly follows the previous key
 			at = o.seek(a, key)
 		}
 		at = o.insert(at, item.ref)
@@ -49,8 +47,7 @@ func (o *order) sort(a *arena, added []Ref) {
 	}
 }
 
-// counted keeps of some added entries those that are still there, once each, in
-// place, and makes them no longer added.
+// counted removes stale and duplicate refs in place, and clears flagAdded on the rest.
 func (o *order) counted(a *arena, refs []Ref) []Ref {
 	return slices.DeleteFunc(refs, func(r Ref) bool {
 		e := entry(a.at(r))
@@ -60,7 +57,7 @@ func (o *order) counted(a *arena, refs []Ref) []Ref {
 	})
 }
 
-// prune forgets the added entries that no longer count.
+// prune removes stale refs from o.added.
 func (o *order) prune(a *arena) {
 	refs := o.counted(a, o.added)
 	o.added = nil
@@ -84,7 +81,7 @@ func (o *order) seek(a *arena, key []byte) position {
 	return position{run, sort.Search(len(r), func(n int) bool { return !above(key, a, r[n]) })}
 }
 
-// before reports whether key is below all that stands from at on.
+// before reports whether key is below all keys from at on.
 func (o *order) before(a *arena, key []byte, at position) bool {
 	if at.i < len(o.runs[at.run]) {
 		return below(key, a, o.runs[at.run][at.i])
@@ -95,7 +92,7 @@ func (o *order) before(a *arena, key []byte, at position) bool {
 func below(key []byte, a *arena, r Ref) bool { return bytes.Compare(key, entry(a.at(r)).key()) < 0 }
 func above(key []byte, a *arena, r Ref) bool { return bytes.Compare(key, entry(a.at(r)).key()) > 0 }
 
-// insert puts an entry at a position, and returns which that is now.
+// insert inserts an entry, and returns its position after any split.
 func (o *order) insert(at position, r Ref) position {
 	if len(o.runs) == 0 {
 		o.runs = [][]Ref{make([]Ref, 0, maxRun)}
@@ -137,11 +134,10 @@ func (o *order) remove(a *arena, r Ref) {
 	}
 }
 
-// ahead is how many entries are read side by side: more than a short listing needs
-// would make that slow.
+// ahead is the number of entries to prefetch. More would slow down short listings.
 const ahead = 32
 
-// from is the entries from a position on, some at a time.
+// from yields the entries from a position on, in chunks.
 func (o *order) from(at position) iter.Seq[[]Ref] {
 	return func(yield func([]Ref) bool) {
 		for ; at.run < len(o.runs); at = (position{at.run + 1, 0}) {
@@ -154,8 +150,7 @@ func (o *order) from(at position) iter.Seq[[]Ref] {
 	}
 }
 
-// fetch reads where entries begin and end, so that the processor waits for all of them
-// at once: see table.likely. Inlined it would be left out, for nobody needs the sum.
+// fetch prefetches entries, overlapping their cache misses. If it were inlined, the unused loads would be eliminated.
 //
 //go:noinline
 func (a *arena) fetch(refs []Ref) (sum byte) {
@@ -166,8 +161,7 @@ func (a *arena) fetch(refs []Ref) (sum byte) {
 	return sum
 }
 
-// sortable is an entry with the beginning of its key, behind what all keys have
-// in common: most comparisons then need not look at the keys.
+// sortable is an entry with the first key bytes after the common prefix, which decide most comparisons.
 type sortable struct {
 	begin uint64
 	ref   Ref

@@ -12,7 +12,7 @@ import (
 // long.
 //
 // A key's [events.ScanPlace] selects its part and its home slot, so the slots are almost in the order of a scan, and a
-// page of a scan reads only its own. But anybody can compute that hash, and choose keys that collide. A part whose
+// page of a scan reads only its own. But a client can compute that hash, and choose keys that collide. A part whose
 // probes get long therefore switches to a secret hash, at the price that a page has to read all of it.
 type table struct {
 	seed  maphash.Seed
@@ -85,9 +85,7 @@ func (t *table) find(a *arena, key []byte, hash uint64) Ref {
 // Together is how many keys are best looked up at once.
 const Together = 256
 
-// likely finds for each hash the entry that find will look at first, 0 where it
-// will find none. It goes through the keys step by step, so that the processor
-// waits for many places in memory at once, not for one after another.
+// likely finds the first candidate entry for each hash, or 0. It makes several passes so that cache misses overlap.
 func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
 	for i, hash := range hashes {
 		if p := t.part(hash); p.size > 0 {
@@ -177,7 +175,7 @@ func (t *table) remove(hash uint64, r Ref) {
 		i = p.next(i)
 	}
 	p.count--
-	// Move up what would no longer be found behind the gap.
+	// Shift back the entries that the gap would make unreachable.
 	for j := p.next(i); p.at(j) != 0; j = p.next(j) {
 		if home := p.home(p.at(j).tag()); p.distance(home, j) >= p.distance(i, j) {
 			p.set(i, p.at(j))
@@ -229,7 +227,7 @@ func (p *part) put(s slot) (probed int) {
 	return probed
 }
 
-// grow makes room for a quarter more, and for as many as the memory that Go gives for that has.
+// grow enlarges the part by a quarter, rounded up to the allocator's size class.
 func (p *part) grow() {
 	old := *p
 	p.slots = slices.Grow([]byte(nil), slotSize*max(8, old.size+old.size/4)+2)

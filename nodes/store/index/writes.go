@@ -2,8 +2,7 @@ package index
 
 import "dht/events"
 
-// writing is the version of the write that the entry at r stands for: mostly its own, see
-// [events.Record].
+// writing returns [events.Record.Writing] for the entry at r.
 func (x *Index) writing(r Ref, e entry) events.Version {
 	if e.has(flagWritten) {
 		return x.writes[r]

@@ -5,11 +5,10 @@ import (
 	"fmt"
 )
 
-// ErrNotDurable is a failed sync, or a truncation that was to take something
-// back: what the disk holds is not known any more.
+// ErrNotDurable reports a failed sync or rollback, after which the state on disk is unknown.
 var ErrNotDurable = errors.New("the disk failed")
 
-// Durable marks what went wrong with a sync.
+// Durable wraps a sync error in [ErrNotDurable]. It returns nil for nil.
 func Durable(err error) error {
 	if err == nil {
 		return nil

@@ -2,11 +2,11 @@ package segment
 
 import "io"
 
-// Handle is something that was opened by a name.
+// Handle is an open file, directory or lock.
 type Handle interface {
 	io.Closer
-	// Named reports whether name leads there still, and the size. It needs no
-	// descriptor, and may be called once closed.
+	// Named returns the size, and whether name still refers to this file. It needs no descriptor, and works after
+	// Close.
 	Named(name string) (size int64, same bool)
 }
 
@@ -17,6 +17,6 @@ type File interface {
 	io.WriterAt
 	Truncate(size int64) error
 	Size() (int64, error)
-	// Sync makes what was written durable, and the size.
+	// Sync makes the data and size durable.
 	Sync() error
 }

@@ -9,14 +9,14 @@ import (
 	"dht/events/jsontext"
 )
 
-// Kind is what a line of a segment says.
+// Kind is the type of a line.
 type Kind byte
 
 const (
 	KindRecord Kind = iota // a record, possibly a tombstone
-	KindDrop               // the record is kept no longer
+	KindDrop               // removes a key without a tombstone
 	KindSeal               // the segment ends here
-	KindHeader             // the segment stands for a range of merged ones
+	KindHeader             // the range of segments that this one covers
 )
 
 // NoMark is the synced offset of a line that carries none.
@@ -33,8 +33,8 @@ type Line struct {
 
 // Header opens a segment that came out of a merge.
 type Header struct {
-	Segment, Through uint32         // the segments it stands for
-	At               uint32         // the segment that was appended to when the merge began
+	Segment, Through uint32         // the segments it replaces
+	At               uint32         // the active segment when the merge began
 	Newest           events.Version // the newest version that any merged line had
 }
 
@@ -99,8 +99,8 @@ func (h *Header) appendTo(dst []byte) []byte {
 	return append(dst, '"')
 }
 
-// appendBytes appends a field: as text where that is readable, else as base64
-// under the name with 64 behind, which also bounds what escapes can cost.
+// appendBytes appends a field as text if it is readable, and otherwise as base64 with "64" added to the name. That
+// also bounds the cost of escapes.
 func appendBytes(dst []byte, name string, b []byte) []byte {
 	dst = append(dst, name...)
 	if text, ok := jsontext.AppendReadable(append(dst, `":`...), b); ok {

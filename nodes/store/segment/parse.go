@@ -34,7 +34,7 @@ func Parse(raw []byte, l *Line) error {
 	return nil
 }
 
-// Checked is the part of a line that its checksum vouches for.
+// Checked verifies a line's checksum, and returns the part that it covers.
 func Checked(raw []byte) (body []byte, err error) {
 	end := len(raw) - crcTail
 	if end < 0 || string(raw[end:end+len(crcName)]) != crcName || string(raw[len(raw)-2:]) != `"}` {
@@ -47,9 +47,8 @@ func Checked(raw []byte) (body []byte, err error) {
 	return raw[:end], nil
 }
 
-// ValueKey reads the key of a checked line that says a value and nothing about
-// the segment it is in, which is to say that it ends with the value. Of other
-// lines it is not ok.
+// ValueKey returns the key of a checked line that ends with a value, and so has no segment-specific fields. For other
+// lines ok is false.
 func ValueKey(body []byte) (key []byte, ok bool) {
 	if len(body) == 0 || body[len(body)-1] != '"' {
 		return nil, false
@@ -186,7 +185,7 @@ func (p *parser) text() (text []byte) {
 	return text
 }
 
-// parseVersion is [events.ParseVersion] for text that a checksum vouches for.
+// parseVersion is [events.ParseVersion] for text that a checksum has verified.
 func parseVersion(text []byte) (v events.Version, ok bool) {
 	if len(text) != 36 {
 		return v, false
@@ -206,8 +205,7 @@ func parseVersion(text []byte) (v events.Version, ok bool) {
 	return v, ok
 }
 
-// hexValue is what a lower-case hexadecimal digit stands for, 255 for other
-// bytes.
+// hexValue maps lower-case hexadecimal digits to their values, and other bytes to 255.
 var hexValue = func() (table [256]byte) {
 	for i := range table {
 		table[i] = 255

@@ -11,23 +11,23 @@ import (
 	"dht/events"
 )
 
-// Place is where a line stands.
+// Place is the location of a line.
 type Place struct {
-	File uint32 // segment.id
+	File uint32 // [Segment.ID]
 	Off  uint32
 	Size uint32 // with its newline
 }
 
-// MaxSize keeps every offset within a place.
+// MaxSize limits a segment so that every offset fits in a [Place].
 const MaxSize = 1 << 31
 
-// Segment is one file of lines. As long as it is appended to its sizes belong to
-// the committer; once sealed they do not change.
+// Segment is an append-only file of lines. The lines before End are durable, and only padding follows them between
+// appends. The committer owns the sizes of the active segment. A sealed segment is immutable.
 type Segment struct {
 	ID      uint32 // unique in this process, also across merges
 	Number  uint32 // its name
-	Through uint32 // the last number it stands for
-	At      uint32 // the segment that was appended to when this one was merged, or 0
+	Through uint32 // the last number it covers
+	At      uint32 // the active segment when this one was merged, or 0
 	File    File
 	End     int64 // bytes of lines
 	Space   int64 // size of the file; blanks follow the lines
@@ -35,23 +35,22 @@ type Segment struct {
 	maxFill int64
 	Sealed  bool // guarded by Journal.mu
 
-	Newest  events.Version // none of its lines has a newer one
+	Newest  events.Version // upper bound on its records' versions
 	Dropped int64          // bytes of dropped lines that the merge had to keep
-	Bad     bool           // a merge found damage in it; the merger's
+	Bad     bool           // a merge found damage; owned by the merger
 }
 
-// A segment is filled with blanks ahead of its lines, so that a sync need not
-// commit its growth: from leastFill on twice as far each time, up to fillLimit.
+// A segment is padded with blanks ahead of its lines, so that most syncs need not update the file size. The padding
+// doubles each time, from leastFill up to fillLimit.
 //
-// Long lines go without: their blanks would take the disk longer than to commit the
-// growth. At 64 KB a value that doubled what was written.
+// Large writes get no padding, which would cost more than it saves: for 64 KB values it doubles the bytes written.
 const (
 	leastFill  = 4 << 10
 	fillLimit  = 1 << 20
 	maxWorthIt = 64 << 10 // bytes written at once
 )
 
-// Read returns the record of key that stands at at.
+// Read reads the record of key at the given place.
 func (s *Segment) Read(key []byte, at Place) (events.Record, error) {
 	raw := make([]byte, at.Size-1)
 	_, err := s.File.ReadAt(raw, int64(at.Off))
@@ -68,8 +67,8 @@ func (s *Segment) Read(key []byte, at Place) (events.Record, error) {
 	return l.Record, nil
 }
 
-// Append writes lines and syncs them. After an error that says the disk is full the
-// segment is as before, durably; after any other it is unusable.
+// Append writes lines and syncs them. After a disk-full error the segment is as before, durably; after any other it is
+// unusable.
 func (s *Segment) Append(lines []byte) error {
 	err := s.write(lines)
 	if err == nil {
@@ -82,21 +81,20 @@ func (s *Segment) Append(lines []byte) error {
 	return nil
 }
 
-// sync makes what was written durable. When that fails nothing is synced any more,
-// but what is refused with it should not be there at the next start.
+// sync syncs the file. On failure it truncates the rejected lines, so that they should not reappear at the next start.
 func (s *Segment) sync() error {
 	err := Durable(s.File.Sync())
 	if err != nil {
-		_ = s.File.Truncate(s.End) // as far as it can be done
+		_ = s.File.Truncate(s.End) // best effort
 	}
 	return err
 }
 
-// write writes lines behind the last one. It does not sync, unless they must be
-// taken back: what was refused must not come back after a crash.
+// write appends lines without syncing. A failed write is rolled back durably, so that it cannot reappear after a
+// crash.
 func (s *Segment) write(lines []byte) error {
 	n, err := s.File.WriteAt(lines, s.End)
-	if n == 0 && errors.Is(err, syscall.EROFS) { // nothing is to be taken back, nor could it be
+	if n == 0 && errors.Is(err, syscall.EROFS) { // a rollback is neither needed nor possible
 		return err
 	}
 	if err == nil {
@@ -111,7 +109,7 @@ func (s *Segment) write(lines []byte) error {
 	return err
 }
 
-// fillAhead writes blanks behind end when the file has just grown to it, by a write of so many bytes.
+// fillAhead adds padding if a write of written bytes has extended the file to end.
 func (s *Segment) fillAhead(end int64, written int) error {
 	if end <= s.Space {
 		return nil
@@ -137,7 +135,7 @@ var blanks = bytes.Repeat([]byte{blank}, 64<<10)
 
 const blank = '\r'
 
-// Trim cuts off what stands behind the lines, durably.
+// Trim durably truncates the file after its last line.
 func (s *Segment) Trim() error {
 	err := s.File.Truncate(s.End)
 	if !errors.Is(err, syscall.EROFS) { // it is as long as before then
@@ -155,7 +153,7 @@ func (s *Segment) Trim() error {
 // FillUpTo bounds how many blanks are written ahead at once.
 func (s *Segment) FillUpTo(most int64) { s.maxFill = min(most, fillLimit) }
 
-// Mend makes the segment end in a newline, durably, and nothing else.
+// Mend durably restores the final newline and removes anything after it.
 func (s *Segment) Mend() error {
 	if s.End > 0 {
 		if _, err := s.File.WriteAt([]byte{'\n'}, s.End-1); err != nil {
@@ -165,17 +163,16 @@ func (s *Segment) Mend() error {
 	return s.Trim()
 }
 
-// Probe tries whether there is room for a line. It does not sync.
+// Probe checks whether there is space for a line. It does not sync.
 func (s *Segment) Probe() error { return s.write(blanks[:leastFill]) }
 
-// SealLine is the line that ends a segment of size bytes, which stands for those
-// through that number.
+// SealLine returns the final line of a segment of size bytes that covers the numbers up to through.
 func SealLine(size int64, through uint32) Line {
 	return Line{Kind: KindSeal, Sealed: size, Synced: NoMark, Header: Header{Through: through}}
 }
 
 // Bracket returns a line that begins or ends an atomic batch. The first carries the batch's synced offset, the second
-// NoMark. Both are headers that repeat what is known of s, so programs that do not know atomic batches ignore them.
+// NoMark. Both are headers that repeat the metadata of s, so programs that do not know atomic batches ignore them.
 func (s *Segment) Bracket(synced int64) Line {
 	return Line{Kind: KindHeader, Synced: synced, Header: Header{Segment: s.Number, Through: s.Through, At: s.At}}
 }
@@ -197,9 +194,8 @@ var ErrStop = errors.New("stop")
 // scanBuffer is how much of a segment is read at once.
 const scanBuffer = 1 << 20
 
-// ScanLines calls each with every line in f's bytes from off up to size, without
-// its newline; ended is false for what stands behind the last newline. raw is
-// valid only during the call.
+// ScanLines calls each with every line in f's bytes from off up to size, without its newline; ended is false for the
+// bytes after the last newline. raw is valid only during the call.
 func ScanLines(f io.ReaderAt, off, size int64, each func(off int64, raw []byte, ended bool) error) error {
 	return ScanBlocks(f, off, size, func(off int64, block []byte) error {
 		for len(block) > 0 {
@@ -216,9 +212,8 @@ func ScanLines(f io.ReaderAt, off, size int64, each func(off int64, raw []byte, 
 	})
 }
 
-// ScanBlocks calls each with f's bytes from off up to size, in blocks of whole
-// lines; only what stands behind the last newline has none. block is valid only
-// during the call.
+// ScanBlocks calls each with f's bytes from off up to size, in blocks of whole lines; only the final block may lack a
+// newline. block is valid only during the call.
 func ScanBlocks(f io.ReaderAt, off, size int64, each func(off int64, block []byte) error) error {
 	buf, have := make([]byte, min(scanBuffer, size-off)), 0
 	for off+int64(have) < size {

@@ -5,16 +5,14 @@ import (
 	"io"
 )
 
-// sector is the smallest unit that a disk writes whole.
+// sector is the smallest unit that a disk writes atomically.
 const sector = 512
 
-// fillings are what stands ahead of the lines, and where nothing was ever written. Neither is in a line.
+// fillings are the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
 const fillings = "\x00" + string(blank)
 
-// Holed reports whether the bytes at off show what a power loss leaves of a
-// write: what was filled in ahead, or zeros, where sectors were not written, from the start of the line or of
-// a sector up to the end of a sector. Damage of another kind, such as a flipped
-// bit, does not look like that.
+// Holed reports whether raw, read at off, looks like a torn write: it has padding or zeros from the start of the line
+// or a sector to the end of a sector. Other damage, such as a flipped bit, does not match.
 func Holed(raw []byte, off int64) bool {
 	for i := 0; i < len(raw); {
 		hole := bytes.IndexAny(raw[i:], fillings)
@@ -34,18 +32,17 @@ func Holed(raw []byte, off int64) bool {
 	return false
 }
 
-// Tail returns what stands behind the last newline of a segment.
+// Tail classifies the bytes after a segment's last newline.
 type Tail int
 
 const (
-	TailClean Tail = iota // nothing, or what was filled in ahead
+	TailClean Tail = iota // nothing, or padding
 	TailGood              // a good line that lacks its newline
 	TailTorn              // what a crash left of a line
 )
 
-// ReadTail judges what stands behind the last newline, and how many of its
-// bytes are a good line. A bit that flipped in the last newline must not cost
-// the line before it.
+// ReadTail classifies the bytes after the last newline, and returns the length of a valid line among them. It recovers
+// a line whose newline alone is damaged.
 func ReadTail(raw []byte, l *Line) (Tail, int) {
 	raw = bytes.TrimRight(raw, fillings)
 	if len(raw) == 0 {
@@ -60,8 +57,7 @@ func ReadTail(raw []byte, l *Line) (Tail, int) {
 	return TailTorn, 0
 }
 
-// MarkedAfter reports whether a good line says that more than the bytes up to
-// off were durable.
+// MarkedAfter reports whether a later valid line proves that data beyond off was durable.
 func MarkedAfter(f io.ReaderAt, off, size int64) (marked bool, err error) {
 	err = ScanLines(f, off, size, func(_ int64, raw []byte, ended bool) error {
 		var l Line

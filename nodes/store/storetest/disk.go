@@ -16,9 +16,8 @@ import (
 	"dht/nodes/store"
 )
 
-// Disk is a file system in memory that fails on command and, when the power
-// goes, keeps any part of what was not synced: of writes by sector, of created,
-// renamed and removed names one by one. Safe for concurrent use.
+// Disk is an in-memory file system with fault injection. A simulated power loss keeps a random subset of the unsynced
+// sectors and directory changes. It is safe for concurrent use.
 type Disk struct {
 	mu       sync.Mutex
 	names    map[string]*inode // as programs see them
@@ -39,7 +38,7 @@ type Step struct {
 	Name string
 }
 
-// ErrPower is what every operation returns once the power is gone.
+// ErrPower is returned by every operation after a power loss.
 var ErrPower = errors.New("the power is gone")
 
 var _ store.FS = (*Disk)(nil)
@@ -50,21 +49,20 @@ type rename struct {
 	inode    *inode
 }
 
-// NewDisk returns an empty disk with any amount of room.
+// NewDisk returns an empty disk with unlimited space.
 func NewDisk() *Disk {
 	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}, folders: map[string]bool{},
 		locks: map[string]*lock{}, room: -1}
 }
 
-// SetFault makes f decide about every step from now on: an error fails it. A
-// write that fails has written a part.
+// SetFault calls f before every later step, and fails the step with its error. A failed write is partial.
 func (d *Disk) SetFault(f func(Step) error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fault = f
 }
 
-// SetRoom leaves room for n more bytes, any number when negative.
+// SetRoom sets the free space to n bytes, or to unlimited if n is negative.
 func (d *Disk) SetRoom(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -88,8 +86,7 @@ func (d *Disk) Steps() int {
 // PowerOff fails every step from now on.
 func (d *Disk) PowerOff() { d.SetFault(func(Step) error { return ErrPower }) }
 
-// Killed returns the disk as it is after the process was killed: what was
-// written is there. The old one has no power any more.
+// Killed powers d off and returns its state after a process kill, which preserves all writes.
 func (d *Disk) Killed() *Disk {
 	d.PowerOff()
 	d.mu.Lock()
@@ -103,8 +100,7 @@ func (d *Disk) Killed() *Disk {
 	return after
 }
 
-// PowerLost returns the disk as it may be after the power was lost, as r
-// decides. The old one has no power any more.
+// PowerLost powers d off and returns a possible state after a power loss, chosen by r.
 func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 	d.PowerOff()
 	d.mu.Lock()
@@ -140,15 +136,14 @@ func (p rename) apply(names map[string]*inode) {
 	}
 }
 
-// Content is what is in a file.
+// Content returns a copy of a file's contents.
 func (d *Disk) Content(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.names[name].data)
 }
 
-// SetContent replaces what is in a file, durably, also for those who have it
-// open.
+// SetContent durably replaces a file's contents. Open handles see the change.
 func (d *Disk) SetContent(name string, data []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -186,7 +181,7 @@ func (d *Disk) step(op, name string) error {
 	return nil
 }
 
-// MkdirAll makes a folder and those above it.
+// MkdirAll creates a directory and its parents.
 func (d *Disk) MkdirAll(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -199,12 +194,12 @@ func (d *Disk) MkdirAll(dir string) error {
 	return nil
 }
 
-// within reports whether a file is in a folder, or in one below.
+// within reports whether name is below a directory.
 func within(name, folder string) bool {
 	return strings.HasPrefix(name, folder+string(filepath.Separator))
 }
 
-// Lock takes a lock that ends with the process, as Killed and PowerLost do.
+// Lock takes a lock, which does not survive Killed or PowerLost.
 func (d *Disk) Lock(name string) (store.Handle, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -215,7 +210,7 @@ func (d *Disk) Lock(name string) (store.Handle, error) {
 	return d.locks[name], nil
 }
 
-// Share demands that nobody has the lock.
+// Share fails if the lock is held.
 func (d *Disk) Share(name string) (store.Handle, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -277,7 +272,7 @@ func (d *Disk) Open(name string) (store.File, error) {
 // OpenToRead opens a file.
 func (d *Disk) OpenToRead(name string) (store.File, error) { return d.Open(name) }
 
-// Names lists the files in a folder.
+// Names lists the files in a directory.
 func (d *Disk) Names(dir string) (names []string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -319,10 +314,10 @@ func (d *Disk) move(r rename) error {
 	return nil
 }
 
-// OpenDir opens a folder.
+// OpenDir opens a directory.
 func (d *Disk) OpenDir(name string) (store.Dir, error) { return dir{d, name}, nil }
 
-// dir is an open folder.
+// dir is an open directory.
 type dir struct {
 	disk *Disk
 	name string
@@ -351,5 +346,5 @@ func (d dir) Sync() error {
 
 func (d dir) Close() error { return nil }
 
-// Named is always true: folders are names.
+// Named always reports true, because directories cannot move.
 func (d dir) Named(string) (size int64, same bool) { return 0, true }

@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// sector is what a power loss leaves whole.
+// sector is the unit of atomic writes.
 const sector = 512
 
 // inode is a file's content.

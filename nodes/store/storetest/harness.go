@@ -20,7 +20,7 @@ type Harness struct {
 	now time.Time
 }
 
-// NewHarness drives s; its clock stands still.
+// NewHarness returns a harness for s, whose clock moves only by Advance.
 func NewHarness(t testing.TB, s Store) *Harness {
 	h := &Harness{T: t, Store: s, now: start}
 	h.Clock = events.NewClock(h.Now)
@@ -41,7 +41,7 @@ func (h *Harness) Advance(d time.Duration) {
 	h.now = h.now.Add(d)
 }
 
-// Write returns the change that writes r whatever stands.
+// Write returns the change that writes r unconditionally.
 func Write(r events.Record) events.Change {
 	return events.Change{Key: r.Key, Blind: true, Decide: func(events.Record) (events.Record, bool) { return r, true }}
 }
@@ -153,7 +153,7 @@ func KeyText(keys []events.KeyInfo) string {
 	return string(b)
 }
 
-// Same reports whether two records say the same.
+// Same reports whether two records are equal.
 func Same(a, b events.Record) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) &&
 		a.Version == b.Version && a.Written == b.Written && a.Expires == b.Expires && a.Deleted == b.Deleted

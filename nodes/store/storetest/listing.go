@@ -68,7 +68,7 @@ func testListLiveOnly(t *testing.T, h *Harness) {
 	h.Want(r)
 }
 
-// testScan demands everything that is recorded, and exactly so, without values.
+// testScan checks that Scan returns exactly the stored records, without values.
 func testScan(t *testing.T, h *Harness) {
 	want := []events.Record{h.Put("live", "v"), h.PutUntil("expired", "v", time.Second), h.PutUntil("later", "v", time.Hour)}
 	h.Put("deleted", "v")
@@ -103,8 +103,7 @@ func wantScanned(t *testing.T, got, want []events.Record) {
 	}
 }
 
-// testScanPages goes through everything in pages, while what was passed already and
-// what is still to come changes: all that stays is there once.
+// testScanPages checks that paging returns each unchanged record once, despite writes between pages.
 func testScanPages(t *testing.T, h *Harness) {
 	const keys = 3000
 	key := func(i int) []byte { return fmt.Appendf(nil, "%04d", i) }
@@ -186,7 +185,7 @@ func testStatsOverwrites(t *testing.T, h *Harness) {
 	}
 }
 
-// testScanned goes through the live keys by their places, while others come and go: all that stays is there once.
+// testScanned checks that ListByHash returns each unchanged key once, despite writes between pages.
 func testScanned(t *testing.T, h *Harness) {
 	const keys = 3000
 	want := map[string]bool{}
@@ -219,7 +218,7 @@ func testScanned(t *testing.T, h *Harness) {
 		}
 		from = events.ScanPlace(some[len(some)-1].Key) + 1
 		h.Put(fmt.Sprint("new ", page), "v")
-		h.Delete(string(some[0].Key)) // the scan stood there
+		h.Delete(string(some[0].Key)) // a key that the scan has passed
 	}
 	for key := range want {
 		if !seen[key] {

@@ -12,9 +12,8 @@ import (
 	"dht/events"
 )
 
-// Memory is a store that forgets everything when it is closed: the fake for
-// tests of what stands on a store, and the model the journal is tested against.
-// Safe for concurrent use.
+// Memory is an in-memory store: a fake for tests of higher layers, and the reference model for the journal. It is safe
+// for concurrent use.
 type Memory struct {
 	now    func() time.Time
 	wake   chan struct{} // holds a token while requests wait, or once it is closed
@@ -34,11 +33,11 @@ type Memory struct {
 	others   map[string]events.Version
 	origin   events.Origin
 	maps     []events.Cluster
-	law      events.MapID // in force
+	law      events.MapID // the current map
 	next     events.Record
 }
 
-// request is what one call queued.
+// request is one queued call.
 type request struct {
 	do   func() error
 	done func(error)
@@ -52,7 +51,7 @@ func NewMemory(now func() time.Time) *Memory {
 	return m
 }
 
-// Get returns what is recorded of key.
+// Get returns the record of key.
 func (m *Memory) Get(key []byte) (events.Record, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -101,7 +100,7 @@ func (m *Memory) signal() {
 	}
 }
 
-// take returns what waits, in order, and whether more can come.
+// take removes all queued requests, and reports whether the store is open.
 func (m *Memory) take() (batch []request, open bool) {
 	m.waits.Lock()
 	defer m.waits.Unlock()
@@ -120,7 +119,7 @@ func (m *Memory) write() {
 	}
 }
 
-// apply makes all of the changes, or none where a key is not one.
+// apply makes all of the changes, or none if a key is invalid.
 func (m *Memory) apply(changes []events.Change) error {
 	for i := range changes {
 		if err := events.CheckKey(changes[i].Key); err != nil {
@@ -133,7 +132,7 @@ func (m *Memory) apply(changes []events.Change) error {
 		if !ok {
 			current, _ = m.Get(c.Key)
 		}
-		if c.Blind { // whoever looks at the value all the same shows here
+		if c.Blind { // exposes a Decide that reads the value anyway
 			current.Value = nil
 		}
 		if next, write := c.Decide(current); write {
@@ -234,14 +233,14 @@ func (m *Memory) Reserve(v events.Version, done func(error)) {
 	}, done)
 }
 
-// Reserved is what was reserved last.
+// Reserved returns the last reservation.
 func (m *Memory) Reserved() events.Version {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.reserved
 }
 
-// SavePeerVersions keeps what other nodes have said to hold; see [store.Journal.SavePeerVersions].
+// SavePeerVersions keeps the peers' newest versions; see [store.Journal.SavePeerVersions].
 func (m *Memory) SavePeerVersions(newest map[string]events.Version, done func(error)) {
 	m.queue(func() error {
 		m.mu.Lock()
@@ -251,7 +250,7 @@ func (m *Memory) SavePeerVersions(newest map[string]events.Version, done func(er
 	}, done)
 }
 
-// PeerVersions is what was remembered last.
+// PeerVersions returns the versions last saved.
 func (m *Memory) PeerVersions() map[string]events.Version {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -275,14 +274,14 @@ func (m *Memory) Origin() events.Origin {
 	return m.origin
 }
 
-// IsNew reports whether Filled was not called yet.
+// IsNew reports whether MarkFilled was not called yet.
 func (m *Memory) IsNew() bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return !m.filled
 }
 
-// MarkFilled says that the store holds what it should.
+// MarkFilled records that the store has been refilled.
 func (m *Memory) MarkFilled() error {
 	done := make(chan error, 1)
 	m.queue(func() error {
@@ -347,7 +346,7 @@ func (m *Memory) Scan(after []byte, limit int) (records []events.Record, more bo
 	return records, false, nil
 }
 
-// AdvanceExpiryWatermark notes that values have ended up to t.
+// AdvanceExpiryWatermark notes that values have expired up to t.
 func (m *Memory) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	m.mu.Lock()
 	if t.After(m.ended) {
@@ -357,17 +356,17 @@ func (m *Memory) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	done(nil)
 }
 
-// ExpiryWatermark is up to when they have.
+// ExpiryWatermark returns the time up to which values have expired.
 func (m *Memory) ExpiryWatermark() time.Time {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.ended
 }
 
-// Forget allows what a store in memory does not do: it keeps tombstones.
+// Forget does nothing, because Memory keeps all tombstones.
 func (m *Memory) Forget(events.Version) {}
 
-// Close finishes what is queued. Reads go on.
+// Close completes the queued changes. Reads still work afterwards.
 func (m *Memory) Close() error {
 	m.waits.Lock()
 	m.closed = true

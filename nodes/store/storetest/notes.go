@@ -10,8 +10,7 @@ import (
 	"dht/events"
 )
 
-// testReserve demands the version that was reserved last, be it later or earlier, also of
-// calls that do not wait for one another.
+// testReserve checks that the last reservation wins, even if it is lower or calls overlap.
 func testReserve(t *testing.T, h *Harness) {
 	if v := h.Store.Reserved(); !v.IsZero() {
 		t.Fatalf("an empty store has reserved %v", v)
@@ -53,7 +52,7 @@ func testReserve(t *testing.T, h *Harness) {
 	}
 }
 
-// testFilled: a store is new until it is said to be filled, whatever is written to it.
+// testFilled checks that a store is new until MarkFilled, regardless of writes.
 func testFilled(t *testing.T, h *Harness) {
 	h.Put("k", "v")
 	if !h.Store.IsNew() {
@@ -79,7 +78,7 @@ func testFilled(t *testing.T, h *Harness) {
 	}
 }
 
-// testSetMaps: the map that is to follow is decided on while one is in force, and forgotten with it.
+// testSetMaps checks that the pending map is kept until the current map changes.
 func testSetMaps(t *testing.T, h *Harness) {
 	law := func(epoch uint64) (events.MapID, events.Cluster) {
 		return events.MapID{Epoch: epoch, Hash: epoch}, events.Cluster{Name: "three", Epoch: epoch}
@@ -102,7 +101,7 @@ func testSetMaps(t *testing.T, h *Harness) {
 	for i, step := range []struct {
 		m    events.MapID
 		maps []events.Cluster
-		kept bool // what was proposed before
+		kept bool // the earlier proposal survives
 	}{
 		{first, []events.Cluster{one}, false},
 		{second, []events.Cluster{two, one}, false},

@@ -1,6 +1,5 @@
-// Package storetest holds what tests of stores and of what stands on them share:
-// [Test], the conformance suite that every store must pass, [Memory], the store in
-// memory, and [Disk], a file system that fails on command. Only tests import it.
+// Package storetest holds test support for stores and their users: [Test], the conformance suite that every store must
+// pass, [Memory], the store in memory, and [Disk], a file system that fails on command. Only tests import it.
 package storetest
 
 import (
@@ -16,7 +15,7 @@ import (
 	"dht/events"
 )
 
-// Store is what a node asks of a store.
+// Store is the storage interface that a node needs.
 type Store interface {
 	Get(key []byte) (events.Record, error)
 	GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error))
@@ -116,7 +115,7 @@ func testTombstone(t *testing.T, h *Harness) {
 	h.Want(h.Delete("never there"))
 }
 
-// testBroughtAnew: a record that is stored under another version stays what was written.
+// testBroughtAnew checks that a record keeps its write version when it is stored under a new ballot.
 func testBroughtAnew(t *testing.T, h *Harness) {
 	written := h.Put("k", "v")
 	for range 2 {
@@ -154,7 +153,7 @@ func testAnyBytes(t *testing.T, h *Harness) {
 	}
 }
 
-// appending returns a change that appends text to what stands.
+// appending returns a change that appends text to the current value.
 func appending(h *Harness, key, text string) events.Change {
 	return events.Change{Key: []byte(key), Decide: func(current events.Record) (events.Record, bool) {
 		value := append(slices.Clone(current.Value), text...)
@@ -162,8 +161,7 @@ func appending(h *Harness, key, text string) events.Change {
 	}}
 }
 
-// testGetAll demands the same of many keys at once as of each alone: live ones,
-// unknown ones, tombstones, one key twice.
+// testGetAll checks that GetAll agrees with Get for live, unknown, deleted and repeated keys.
 func testGetAll(t *testing.T, h *Harness) {
 	var keys [][]byte
 	for i := range 100 {

@@ -12,29 +12,28 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// cleaner keeps the stream small: it writes anew what stands of the oldest messages, and purges them. It belongs
-// to one goroutine; reads and writes go on beside.
+// cleaner compacts the stream: it rewrites the current records of the oldest messages, and then purges those messages.
+// It runs in one goroutine, concurrently with reads and writes.
 type cleaner struct {
 	log     *log
 	wake    chan struct{} // holds a token when there may be something to gain
-	written atomic.Int64  // bytes since it last looked
-	enough  atomic.Int64  // after so many it looks again
+	written atomic.Int64  // bytes since the last check
+	enough  atomic.Int64  // bytes that trigger the next check
 }
 
 const (
-	// cleanEvery is how often the cleaner looks around by itself, for what expires and for old tombstones.
+	// cleanEvery is the interval of the periodic check for expired values and old tombstones.
 	cleanEvery = time.Minute
-	// lookAfter is how much is written at least before it looks around: a quarter of what stands, if that is more.
+	// lookAfter is the number of written bytes that triggers a check, unless a quarter of the current data is more.
 	lookAfter = 1 << 20
-	// maxGarbage is what a stream may take beside twice what stands: in a small one writes would wait for a purge
-	// every second.
+	// maxGarbage is the slack beyond twice the current data. Without it, a small stream would be purged every second.
 	maxGarbage = 16 << 20
-	// step is which part of the stream is cleaned at once at least: writes wait for a purge. atOnce is how many
-	// entries, and atOnceBytes how many bytes, are written anew together.
+	// At least 1/step of the stream is cleaned at a time, because a purge blocks writes. atOnce and atOnceBytes limit
+	// a batch of rewritten entries.
 	step        = 4
 	atOnce      = 256
 	atOnceBytes = 64 << 10
-	// perMessage is what a message takes beside its entries, about.
+	// perMessage is the approximate overhead of a message in bytes.
 	perMessage = 200
 )
 
@@ -79,8 +78,8 @@ func (c *cleaner) run() {
 	}
 }
 
-// cleanSome cleans the oldest part of the stream, if that is worth it; more says that it was. Tombstones are worth
-// something only where they may be ripe.
+// cleanSome cleans the oldest part of the stream if that is worthwhile, and reports whether it did. Tombstones count
+// as garbage only if ripe is set.
 func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 	info, err := c.log.stream.Info(c.log.ctx)
 	if err != nil {
@@ -90,13 +89,13 @@ func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 	if total <= c.room(ripe, info.Config.MaxBytes) {
 		return false, nil
 	}
-	// The journal knows all that is before the note, which is also the one that stays.
+	// Write a fresh metadata note, which survives the purge. All messages before it are indexed.
 	if err := c.log.confirm(); err != nil {
 		return false, err
 	}
 	first, note := max(info.State.FirstSeq, 1), c.log.noteAt.Load()
 	through := c.dead(first, note)
-	if (through+1-first)*step < note-first { // little is to be had without reading
+	if (through+1-first)*step < note-first { // too few messages are entirely obsolete
 		renewed, err := c.renew(through+1, note-1, total/step)
 		if err != nil {
 			return false, err
@@ -106,7 +105,7 @@ func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 	return through >= first, c.purge(through)
 }
 
-// room is what the stream may take.
+// room returns the stream size above which cleaning starts.
 func (c *cleaner) room(ripe bool, most int64) int64 {
 	stands := c.log.journal.Load().Usage()
 	keep := stands.Live
@@ -115,13 +114,13 @@ func (c *cleaner) room(ripe bool, most int64) int64 {
 	}
 	c.enough.Store(keep / 4)
 	room := 2*keep + maxGarbage
-	if most > 0 { // a stream that is full takes nothing that is written anew
+	if most > 0 { // clean early: a full stream would refuse the rewrites
 		room = min(room, max(most/2, keep*5/4))
 	}
 	return room
 }
 
-// dead is the last of the oldest messages, before a note, in which nothing stands.
+// dead returns the end of the initial run of obsolete messages before note.
 func (c *cleaner) dead(first, note uint64) (through uint64) {
 	through = first - 1
 	for next := first; ; next = through + 1 {
@@ -135,7 +134,7 @@ func (c *cleaner) dead(first, note uint64) (through uint64) {
 
 var errEnough = errors.New("enough")
 
-// renew writes anew what stands of so many bytes of messages, and returns the last of them.
+// renew rewrites the current records in a limited number of bytes of messages, and returns the last sequence covered.
 func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err error) {
 	var changes []events.Change
 	pending, read := 0, int64(0)
@@ -169,7 +168,7 @@ func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err erro
 	return through, flush()
 }
 
-// again is the change that writes an entry anew, if it stands.
+// again returns a change that rewrites an entry if it is still current.
 func (c *cleaner) again(a *events.Answer) events.Change {
 	r := a.Record()
 	return events.Change{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
@@ -178,20 +177,20 @@ func (c *cleaner) again(a *events.Answer) events.Change {
 			return events.Record{}, false
 		case current.Live(c.log.options.Date()):
 			return r, true
-		case current.Version.Compare(c.log.journal.Load().Horizon()) <= 0: // nothing older is left that it hides
+		case current.Version.Compare(c.log.journal.Load().Horizon()) <= 0: // no older record is left to shadow
 			return events.Record{}, true
 		}
 		return events.Record{Key: r.Key, Version: r.Version, Deleted: true}, true
 	}}
 }
 
-// purge removes the messages through one.
+// purge removes all messages up to and including through.
 func (c *cleaner) purge(through uint64) error {
 	before := c.log.first.Load()
 	if through < before {
 		return nil
 	}
-	c.log.first.Store(through + 1) // first: who does not find a message any more is to look for it elsewhere
+	c.log.first.Store(through + 1) // before the purge, so that readers get ErrMoved
 	if err := c.log.stream.Purge(c.log.ctx, jetstream.WithPurgeSequence(through+1)); err != nil {
 		return fmt.Errorf("purge stream %s: %w", c.log.name, err)
 	}

@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// Name is that of a node's stream, and without a node that of the bucket where its cluster keeps leases.
+// Name returns the name of a node's stream or, if node is empty, of the cluster's lease bucket.
 func Name(cluster, node string) string { return strings.TrimSuffix("dht_"+cluster+"_"+node, "_") }
 
 // find looks up, or makes, the stream and the bucket of leases.
@@ -35,8 +35,8 @@ func (l *log) find(ctx context.Context) (err error) {
 	return err
 }
 
-// findStream finds the node's stream, or makes it, and returns how its cluster is called there. Another cluster of that
-// name may be on the same servers, apart by its prefix: the first one has the name alone, and others go by both.
+// findStream finds or creates the node's stream, and returns the cluster part of its name. Clusters of the same name
+// can share servers if their prefixes differ, so that part includes the prefix where necessary.
 func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 	owner, prefix := l.options.Owner, events.PrefixOf(l.records())
 	both := prefix + "_" + owner.Cluster
@@ -62,14 +62,14 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 		Subjects:    []string{l.records(), l.notes()},
 		Storage:     jetstream.FileStorage,
 		Replicas:    max(l.options.Replicas, 1),
-		Discard:     jetstream.DiscardNew, // what is full refuses; it never forgets
+		Discard:     jetstream.DiscardNew, // when full, refuse writes instead of dropping records
 		AllowDirect: true,
 		Duplicates:  2 * time.Minute,
 	})
 	return free, err
 }
 
-// isTaken reports whether a stream of a subject, maybe with wildcards, takes the node's records.
+// isTaken reports whether a subject pattern matches the node's records subject.
 func (l *log) isTaken(subject string) bool {
 	pattern, tokens := strings.Split(subject, "."), strings.Split(l.records(), ".")
 	for i, token := range pattern {
@@ -103,8 +103,7 @@ func (l *log) measure(ctx context.Context) error {
 func (l *log) records() string { return l.options.Subjects.Journal(l.options.Owner.Node) }
 func (l *log) notes() string   { return l.options.Subjects.JournalOwner(l.options.Owner.Node) }
 
-// tend has the stream, and the bucket of leases, be as they should, and says what of the stream's settings weakens a
-// promise: at the start, and when that has changed.
+// tend corrects the replica counts of the stream and the lease bucket, and logs each new weakness in the settings.
 func (l *log) tend(ctx context.Context, info *jetstream.StreamInfo) {
 	why := weaknesses(&info.Config, &info.State)
 	for _, of := range []jetstream.Stream{l.stream, l.lease.stream} {
@@ -131,11 +130,11 @@ func (l *log) replicate(ctx context.Context, stream jetstream.Stream) error {
 	if _, err := l.js.UpdateStream(ctx, config); err != nil {
 		return fmt.Errorf("%s does not have %d replicas: %w", config.Name, want, err)
 	}
-	_, err := stream.Info(ctx) // which is cached
+	_, err := stream.Info(ctx) // refresh the cached info
 	return err
 }
 
-// weaknesses says what may lose records, or keep the node from writing.
+// weaknesses lists the settings that may lose records or block writes.
 func weaknesses(c *jetstream.StreamConfig, state *jetstream.StreamState) (list []string) {
 	forgets := func(what string, limit any) {
 		list = append(list, fmt.Sprintf("the servers delete records: %s is %v", what, limit))
@@ -176,7 +175,7 @@ func weaknesses(c *jetstream.StreamConfig, state *jetstream.StreamState) (list [
 	return append(list, refusals(c)...)
 }
 
-// refusals says what keeps the node from using its stream as it must.
+// refusals lists the settings that prevent operations that the node needs.
 func refusals(c *jetstream.StreamConfig) (list []string) {
 	if c.DenyPurge {
 		list = append(list, "purging is denied: it grows without bound")

@@ -10,32 +10,31 @@ import (
 	"dht/events"
 )
 
-// meaning is what an error of JetStream says to whoever has asked for something.
+// meaning classifies a JetStream error.
 type meaning int
 
 const (
-	// meansAgain is that it may go well next time: servers start, elect a leader, are away or busy. What became of the
-	// request may not be known.
+	// meansAgain is a transient error, as during startup, an election or overload. The outcome may be unknown.
 	meansAgain   meaning = iota
-	meansNever           // it is refused until somebody changes a configuration
-	meansFull            // there is no room: nothing has changed
+	meansNever           // permanent until the configuration changes
+	meansFull            // there is no space: nothing has changed
 	meansTooLong         // the stream takes shorter messages only: nothing has changed
-	meansOther           // something else stands there than was expected
+	meansOther           // the expected sequence or stream did not match
 )
 
 // Errors of JetStream that package jetstream has no names for.
 const (
 	codeAccountFull       jetstream.ErrorCode = 10002
-	codeNoPeers           jetstream.ErrorCode = 10005 // a server is away that a replica wants
+	codeNoPeers           jetstream.ErrorCode = 10005 // a server that a replica needs is offline
 	codeClusterRequired   jetstream.ErrorCode = 10010
 	codeNoResources       jetstream.ErrorCode = 10023
 	codeNoMemory          jetstream.ErrorCode = 10028
 	codeNoAccount         jetstream.ErrorCode = 10035
 	codeNoStorage         jetstream.ErrorCode = 10047
 	codeInvalidConfig     jetstream.ErrorCode = 10052
-	codeAnotherStream     jetstream.ErrorCode = 10060 // takes what is written, and is not the one expected
+	codeAnotherStream     jetstream.ErrorCode = 10060 // a different stream captures the subject
 	codeOverlap           jetstream.ErrorCode = 10065
-	codeReplicasUnsupport jetstream.ErrorCode = 10074 // a server stands alone
+	codeReplicasUnsupport jetstream.ErrorCode = 10074 // standalone server
 	codeStoreFailed       jetstream.ErrorCode = 10077 // a limit of the stream
 	codeMoving            jetstream.ErrorCode = 10124
 	codeInProcess         jetstream.ErrorCode = 10158 // the same message, sent before
@@ -44,7 +43,7 @@ const (
 	codeReconfigures      jetstream.ErrorCode = 10226
 )
 
-// meaningOf sorts every error of JetStream: here and nowhere else.
+// meaningOf classifies all JetStream errors.
 func meaningOf(err error) meaning {
 	final, api := (*finalError)(nil), (*jetstream.APIError)(nil)
 	switch {
@@ -68,27 +67,27 @@ func meaningOf(err error) meaning {
 		jetstream.JSErrCodeJetStreamNotEnabledForAccount:
 		return meansNever
 	case codeNoPeers, codeMoving, codeInProcess, codeTooMany, codeMembersChange, codeReconfigures,
-		jetstream.JSErrCodeMaximumConsumersLimit, // those of processes that have ended go after a while
+		jetstream.JSErrCodeMaximumConsumersLimit, // consumers of dead processes expire
 		jetstream.JSErrCodeStreamNameInUse,       // another process has just made it
-		jetstream.JSErrCodeStreamNotFound,        // and this server has not heard of it yet, see [log.persist]
+		jetstream.JSErrCodeStreamNotFound,        // a new stream may not have propagated; see [log.persist]
 		jetstream.JSErrCodeConsumerNotFound, jetstream.JSErrCodeConsumerDoesNotExist:
 		return meansAgain
 	}
-	if api.Code < 500 { // as in HTTP the request is to blame
+	if api.Code < 500 { // a client error, as in HTTP
 		return meansNever
 	}
 	return meansAgain
 }
 
-// finalError is why something is not done, and never will be.
+// finalError marks an error that must not be retried.
 type finalError struct{ error }
 
 func (e *finalError) Unwrap() error { return e.error }
 
-// leastVersion is the first one of a NATS server whose keys end by themselves.
+// leastVersion is the first NATS server version with per-key TTLs.
 const leastVersion = "2.11"
 
-// explain says what to do where a person has to, whatever JetStream calls it.
+// explain adds advice to errors that require an operator.
 func (l *log) explain(err error) error {
 	api := (*jetstream.APIError)(nil)
 	switch {

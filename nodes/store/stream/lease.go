@@ -21,7 +21,7 @@ import (
 type Holder struct {
 	Host    string `json:"host"`
 	Process int    `json:"process"`
-	ID      string `json:"id"` // of nobody else ever
+	ID      string `json:"id"` // unique per process
 }
 
 func (h Holder) String() string { return fmt.Sprintf("%s (process %d)", h.Host, h.Process) }
@@ -34,14 +34,14 @@ func newHolder() Holder {
 	return Holder{Host: host, Process: os.Getpid(), ID: nuid.Next()}
 }
 
-// usualLease is how long a lease is good without being renewed, where nobody says it. The servers count in seconds.
+// usualLease is the default lease duration. The servers count in whole seconds.
 const usualLease = 2 * time.Second
 
-// lease says which process is a node: a key of a bucket that expires unless it is renewed. One goroutine at a time
-// calls its methods, but for valid, which anybody may.
+// lease determines which process acts as a node. It is a key in a bucket that expires unless it is renewed. Only valid
+// is safe for concurrent use.
 //
-// Nobody relies on the moment at which the servers let a key expire. Who takes a lease that was not given back answers
-// nothing as long as whoever had it may still go by it.
+// Safety does not depend on when the servers expire the key. Unless the lease was released, a new holder serves
+// nothing until the previous holder's term must have ended.
 type lease struct {
 	js       jetstream.JetStream
 	name     string // of the bucket
@@ -53,20 +53,20 @@ type lease struct {
 	lasts    time.Duration
 	clock    uptime.Clock  // counts sleep: another process may become the node meanwhile
 	revision uint64        // of the key, as this process wrote it last
-	sent     time.Duration // when the message left that did so; this and what follows is [lease.now]
-	sure     bool          // nobody else can have written to the stream since this process read it
-	from     atomic.Int64  // before it another process may go by the lease; 0: none can
+	sent     time.Duration // when that write was sent; all times are from [lease.now]
+	sure     bool          // no other process can have written to the stream since this process read it
+	from     atomic.Int64  // when the previous holder's term ends; 0 if there is none
 	until    atomic.Int64  // 0: it is not held
 	other    sight
 }
 
-// sight is another process's lease as this one has seen it first.
+// sight records when a revision of another process's lease was first seen.
 type sight struct {
 	revision uint64
 	at       time.Duration
 }
 
-// now is the time by which leases go.
+// now reads the lease clock.
 func (l *lease) now() time.Duration { return l.clock.Elapsed() }
 
 // openLease finds the bucket in which a cluster keeps leases, or makes it.
@@ -95,7 +95,7 @@ func (l *lease) find(ctx context.Context) (jetstream.KeyValue, error) {
 	return bucket, err
 }
 
-// remake makes the bucket again if somebody has deleted it, which is why err may have come.
+// remake recreates the bucket if err was caused by its deletion.
 func (l *lease) remake(ctx context.Context, err error) {
 	if !errors.Is(err, jetstream.ErrNoStreamResponse) {
 		return
@@ -104,11 +104,11 @@ func (l *lease) remake(ctx context.Context, err error) {
 	defer cancel()
 	if _, err := l.js.KeyValue(ctx, l.name); errors.Is(err, jetstream.ErrBucketNotFound) {
 		_, _ = l.find(ctx)          // else it is tried again
-		l.revision = math.MaxUint64 // which no key has: another process may take the lease first
+		l.revision = math.MaxUint64 // matches no key, since another process may take the lease first
 	}
 }
 
-// valid reports whether nobody else can have the lease by now.
+// valid reports whether this process certainly holds the lease now.
 func (l *lease) valid() bool {
 	until := l.until.Load()
 	if until == 0 {
@@ -118,23 +118,22 @@ func (l *lease) valid() bool {
 	return l.from.Load() <= now && now < until
 }
 
-// hold says that this process may go by the lease that it has taken, or renewed. It takes it for over a little early:
-// clocks do not run alike.
+// hold activates a lease that was taken or renewed. It ends the term 10% early to allow for clock drift.
 func (l *lease) hold() {
 	l.sure = true
 	l.until.Store(int64(l.sent + l.lasts*9/10))
 }
 
-// errTaken says that another process has the lease.
+// errTaken reports that another process has the lease.
 var errTaken = errors.New("taken")
 
-// wait lets a lease begin when nobody else can go by it any more.
+// wait delays the start of the lease until any previous term has ended.
 func (l *lease) wait() {
 	l.from.Store(int64(l.now() + l.lasts))
 }
 
-// take takes the lease if it is free. Otherwise it is [errTaken], with whose it is and a revision that changes as
-// long as that process lives.
+// take acquires the lease if it is free. Otherwise it returns [errTaken], the holder, and a revision that changes with
+// each renewal.
 func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ackWithin)
 	defer cancel()
@@ -159,11 +158,11 @@ func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err e
 	switch {
 	case err != nil: // it has just expired, maybe
 		return holder, 0, fmt.Errorf("read the lease of %s: %w", l.key, err)
-	case holder == Holder{}: // it was given back
+	case holder == Holder{}: // released
 		l.from.Store(0)
 	case holder.ID != l.self.ID && !l.over(entry.Revision()):
 		return holder, entry.Revision(), errTaken
-	case holder.ID != l.self.ID: // and the servers have not let it end
+	case holder.ID != l.self.ID: // stale, but the servers have not expired it
 		l.wait()
 	case !l.valid(): // it was taken by a message that was not acknowledged
 		l.wait()
@@ -172,7 +171,7 @@ func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err e
 	return l.self, l.revision, l.renew(ctx)
 }
 
-// over reports whether another process's lease has not been renewed for long enough. The servers let it end sooner,
+// over reports whether another process's lease has not been renewed for long enough. The servers expire it sooner,
 // unless a clock of theirs was set back.
 func (l *lease) over(revision uint64) bool {
 	if l.other.revision != revision {
@@ -181,7 +180,7 @@ func (l *lease) over(revision uint64) bool {
 	return l.now() > l.other.at+2*l.lasts
 }
 
-// renew makes the lease last longer, unless it was written since, by whomever: that [meansOther].
+// renew extends the lease. If the key has changed since the last write, the error is of class [meansOther].
 func (l *lease) renew(ctx context.Context) error {
 	sent := l.now()
 	revision, err := l.write(ctx, l.self, l.lasts)
@@ -201,7 +200,7 @@ func (l *lease) release(ctx context.Context) error {
 	return err
 }
 
-// write says whose the lease is, if nobody has since this process did.
+// write sets the holder, provided that the key is still at l.revision.
 func (l *lease) write(ctx context.Context, h Holder, lasts time.Duration) (revision uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ackWithin)
 	defer cancel()

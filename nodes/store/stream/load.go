@@ -17,8 +17,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Owner implements [store.Log]. It shuts out whoever wrote to the stream before: the last note is written once
-// more, behind everything that it knows of.
+// Owner implements [store.Log]. It fences out earlier writers by appending the last metadata note again, which
+// invalidates the sequence number that they expect.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
 	err := l.persist(ctx, "read the stream's owner", l.shutOut)
 	return l.said, err
@@ -30,14 +30,14 @@ func (l *log) shutOut(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("look up stream %s: %w", l.name, err)
 	}
-	if l.loaded > info.State.LastSeq { // what was read meanwhile its servers have lost
+	if l.loaded > info.State.LastSeq { // the servers lost messages that were already replayed
 		return &finalError{errPurged}
 	}
 	l.last, l.created = info.State.LastSeq, info.Created
 	l.first.Store(max(info.State.FirstSeq, 1))
 	note, err := l.stored(ctx, request{Last: l.notes()})
 	switch {
-	case errors.Is(err, jetstream.ErrMsgNotFound) && info.State.LastSeq == 0: // a new one, which nobody else can know
+	case errors.Is(err, jetstream.ErrMsgNotFound) && info.State.LastSeq == 0: // a new stream has no previous holder
 		l.lease.from.Store(0)
 		return nil
 	case errors.Is(err, jetstream.ErrMsgNotFound):
@@ -52,10 +52,10 @@ func (l *log) shutOut(ctx context.Context) error {
 		return fmt.Errorf("%w: owner of stream %s: %w", events.ErrCorrupt, l.name, err)
 	}
 	switch err = l.Note(ctx, l.said); {
-	case errors.Is(err, errAnother): // without a lease, for the last time
+	case errors.Is(err, errAnother): // a last write by the previous holder; retry
 		l.replaced.Store(false)
 		return errors.New(err.Error())
-	case errors.Is(err, events.ErrReadOnly): // nobody else can write either
+	case errors.Is(err, events.ErrReadOnly): // no other process can write either
 		l.options.Log.Warn("the stream is full; opening it anyway", "stream", l.name, "err", err)
 		err = nil
 	}
@@ -72,7 +72,7 @@ func (l *log) readNote(note *nats.Msg) (err error) {
 	return json.Unmarshal(note.Data, &l.said)
 }
 
-// Load implements [store.Log]. It goes on where following the stream has ended.
+// Load implements [store.Log]. It resumes where the standby's replay stopped.
 func (l *log) Load(ctx context.Context, j *store.Journal) error {
 	j.Observe(l.newest)
 	err := l.persist(ctx, "read the stream", func(ctx context.Context) error { return l.replay(ctx, j, l.last) })
@@ -83,10 +83,10 @@ func (l *log) Load(ctx context.Context, j *store.Journal) error {
 	return j.Err()
 }
 
-// errPurged says that messages went before they were read, which may have said that a key is gone.
+// errPurged reports that unread messages were purged. They may have contained deletes.
 var errPurged = errors.New("the stream was cleaned faster than it was read")
 
-// replay gives j what it has not had yet, through a message.
+// replay applies the unread messages up to sequence through to j.
 func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) error {
 	logged := time.Now()
 	return l.scan(ctx, l.loaded+1, through, func(m message) error {
@@ -111,8 +111,7 @@ func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) erro
 	})
 }
 
-// missing finds out why the next message is the one at seq: others before it were purged, or somebody has deleted them,
-// which is his business.
+// missing handles a gap before seq. A purge is an error. Messages that an operator deleted are only logged.
 func (l *log) missing(ctx context.Context, seq uint64) error {
 	info, err := l.stream.Info(ctx)
 	if err != nil {
@@ -126,7 +125,7 @@ func (l *log) missing(ctx context.Context, seq uint64) error {
 	return nil
 }
 
-// replay gives j the batch that ends with m, and returns the parts of one that does not end yet.
+// replay applies the batch that m completes to j. For an incomplete batch it returns the parts so far.
 func replay(j *store.Journal, before []message, m message) ([]message, error) {
 	parts := follow(before, m)
 	if len(parts) < m.part.n {
@@ -144,7 +143,7 @@ func replay(j *store.Journal, before []message, m message) ([]message, error) {
 	return parts[:0], nil
 }
 
-// follow adds m to the parts before it, or begins anew.
+// follow adds m to the parts before it, or starts a new batch.
 func follow(parts []message, m message) []message {
 	if n := len(parts); m.part.i != n+1 || n > 0 && (m.part.n != parts[0].part.n || m.seq != parts[n-1].seq+1) {
 		parts = parts[:0]

@@ -32,7 +32,7 @@ func sequenceOf(at segment.Place) uint64 {
 
 func offsetOf(at segment.Place) int { return int(at.Off & offsetMask) }
 
-// answerOf is an entry as it stands in a message.
+// answerOf converts an entry to its wire form.
 func answerOf(e *store.Entry) events.Answer {
 	a := events.Answer{Status: events.StatusFound, Key: e.Record.Key, Value: e.Record.Value, Expires: e.Record.Expires}
 	switch {
@@ -45,7 +45,7 @@ func answerOf(e *store.Entry) events.Answer {
 	return a
 }
 
-// lineOf is what an entry of a message says.
+// lineOf converts a decoded entry to a segment line.
 func lineOf(a *events.Answer) segment.Line {
 	l := segment.Line{Record: a.Record(), Synced: segment.NoMark}
 	if a.Status == events.StatusNotStored {
@@ -54,7 +54,8 @@ func lineOf(a *events.Answer) segment.Line {
 	return l
 }
 
-// encode writes entries into messages of at most so many bytes, the first of which is to follow the one at last.
+// encode splits batch into messages of limited size, and sets each entry's place, assuming that they follow sequence
+// last.
 func encode(batch []store.Entry, last uint64, most int) (messages [][]byte, counts []int) {
 	var message []byte
 	from := 0
@@ -96,7 +97,7 @@ func decode(seq uint64, message []byte, each func(*events.Answer, segment.Place)
 	return nil
 }
 
-// recordAt reads the record of key that stands at a place of a message.
+// recordAt reads the record of key at a place of a message.
 func recordAt(key, message []byte, at segment.Place) (events.Record, error) {
 	off := offsetOf(at)
 	if off+int(at.Size) <= len(message) {
@@ -126,7 +127,7 @@ func (b *batches) add(first, last uint64) {
 	b.spans = append(b.spans, span{first, last})
 }
 
-// whole is seq, or where a batch would be cut there, the message before it.
+// whole rounds seq down to the end of a batch.
 func (b *batches) whole(seq uint64) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -145,12 +146,12 @@ func (b *batches) forget(through uint64) {
 	b.spans = slices.DeleteFunc(b.spans, func(s span) bool { return s.last <= through })
 }
 
-// part is which of how many messages of a batch one is.
+// part identifies message i of a batch of n.
 type part struct{ i, n int }
 
 func (p part) String() string { return strconv.Itoa(p.i) + "/" + strconv.Itoa(p.n) }
 
-// parsePart reads a header; without one the message stands alone.
+// parsePart reads a header; without one the message is a whole batch.
 func parsePart(text string) (p part, err error) {
 	if text == "" {
 		return part{1, 1}, nil

@@ -9,11 +9,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// knownWithin is how long servers may say that there is no such stream, though it was found: one that was made just now
-// some of them do not know yet.
+// knownWithin is how long "stream not found" is retried, because a new stream takes time to reach all servers.
 const knownWithin = 10 * time.Second
 
-// persist calls try until it succeeds, or cannot: servers may start later than nodes, and elect leaders for a while.
+// persist calls try until it succeeds or fails permanently: servers may start later than nodes, and elect leaders for
+// a while.
 func (l *log) persist(ctx context.Context, what string, try func(context.Context) error) error {
 	begun, logged := time.Now(), ""
 	var missing time.Time // since when there is no such stream

@@ -22,10 +22,10 @@ const (
 )
 
 const (
-	// ackWithin is how long a message may be without an acknowledgement before it is sent again, which does no
-	// harm: a new leader of the stream knows nothing of what was on its way to the old one.
+	// ackWithin is the timeout before a resend, which is idempotent. Messages in flight are lost when the leader
+	// changes.
 	ackWithin = time.Second
-	// againAfter is the pause where nobody listens, as while a leader is elected.
+	// againAfter is the pause between retries, as during a leader election.
 	againAfter = 100 * time.Millisecond
 	// logAfter is how long writes wait before that is logged.
 	logAfter = 2 * time.Second
@@ -42,7 +42,7 @@ func (l *log) Append(ctx context.Context, batch []store.Entry) error {
 		if before := l.largest; l.measure(ctx) != nil || l.largest >= before {
 			return fmt.Errorf("%w: stream %s: %w", events.ErrReadOnly, l.name, err)
 		}
-		// What is in the stream of the longer messages is no whole batch, and does not count.
+		// Any parts already published form an incomplete batch, which replay ignores.
 	}
 }
 
@@ -134,10 +134,11 @@ func (l *log) try(ctx context.Context, m *nats.Msg) error {
 	return err
 }
 
-// errTooLong says that the stream takes shorter messages only.
+// errTooLong reports that a message exceeds the stream's limit.
 var errTooLong = errors.New("the message is too long")
 
-// judge says what became of a message: it is in the stream, or never will be, or is to be sent again.
+// judge resolves a publish attempt. It returns nil if the message is stored, a finalError to give up, and any other
+// error to retry.
 func (l *log) judge(ctx context.Context, id string, err error) error {
 	if err == nil {
 		return nil
@@ -158,8 +159,8 @@ func (l *log) judge(ctx context.Context, id string, err error) error {
 	return err
 }
 
-// refuse says why a message is not taken. One that was sent before may be on its way into the stream: then only a
-// restart finds out.
+// refuse returns the final error for a rejected message. If an earlier attempt may still be in flight, the outcome is
+// unknown until a restart.
 func (l *log) refuse(ctx context.Context, id string, why error) error {
 	if l.trouble.Load() == nil {
 		return &finalError{why}
@@ -172,8 +173,8 @@ func (l *log) refuse(ctx context.Context, id string, why error) error {
 		events.ErrUnknown, l.name, err)}
 }
 
-// locate looks for a message of which nobody said that it was stored; err is why. It is in the stream, or may be sent
-// again, unless the stream is not the one that was opened, or somebody else has written.
+// locate looks for a message whose publish failed with err. It returns nil if the message is stored, err if it may be
+// resent, and a finalError if the stream was replaced or another process has written.
 func (l *log) locate(ctx context.Context, id string, err error) error {
 	asking, cancel := context.WithTimeout(ctx, ackWithin)
 	defer cancel()
@@ -194,7 +195,7 @@ func (l *log) locate(ctx context.Context, id string, err error) error {
 	next, failed := l.stored(ctx, request{Seq: l.last + 1})
 	why := fmt.Errorf("%w to stream %s: it has taken over node %s", errAnother, l.name, l.options.Owner.Node)
 	switch {
-	case errors.Is(failed, jetstream.ErrMsgNotFound): // purged since: it may have been this one, and count
+	case errors.Is(failed, jetstream.ErrMsgNotFound): // already purged, but it may have been ours
 		why = fmt.Errorf("%w: %w", events.ErrUnknown, why)
 	case failed != nil:
 		return err
@@ -205,12 +206,12 @@ func (l *log) locate(ctx context.Context, id string, err error) error {
 	return &finalError{why}
 }
 
-// shortFor is how long a stream may lack messages that it has acknowledged: a server that stood still takes itself for
+// shortFor is how long a stream may lack messages that it has acknowledged: a server that was paused considers itself
 // the leader for a while.
 const shortFor = 10 * time.Second
 
-// lost says that the stream ends before the last message that it has acknowledged. Where that stays so its servers have
-// lost the others, and nothing can be written behind them: whoever opens the stream next goes on from what is there.
+// lost handles a stream that ends before its last acknowledged message. After shortFor the messages count as lost, and
+// writing stops. The next Open continues from the remaining ones.
 func (l *log) lost(last uint64, err error) error {
 	now := time.Now()
 	if l.short.IsZero() {
@@ -225,13 +226,13 @@ func (l *log) lost(last uint64, err error) error {
 
 var errAnother = errors.New("another process is writing")
 
-// request asks for one message.
+// request selects one message.
 type request struct {
 	Seq  uint64 `json:"seq,omitempty"`
 	Last string `json:"last_by_subj,omitempty"`
 }
 
-// stored reads a message from the stream's leader. [jetstream.Stream.GetMsg] may ask a replica that lags.
+// stored reads a message from the stream's leader. [jetstream.Stream.GetMsg] may query a replica that lags.
 func (l *log) stored(ctx context.Context, r request) (*nats.Msg, error) {
 	ask, err := json.Marshal(r)
 	if err != nil {

@@ -10,13 +10,12 @@ import (
 )
 
 const (
-	// readAhead bounds what is on its way while the stream is read, and messagesAhead how many messages.
+	// readAhead and messagesAhead limit the bytes and messages in flight during a scan.
 	readAhead     = 16 << 20
 	messagesAhead = 10_000
-	// beatEvery is how often the server says that there is nothing to read; of one that is silent twice as long
-	// nothing is expected any more.
+	// beatEvery is the consumer's idle heartbeat interval. Two missed heartbeats fail the read.
 	beatEvery = time.Second
-	// leftFor is how long the servers remember where a reader was that has gone.
+	// leftFor is how long the servers keep an abandoned consumer.
 	leftFor = 30 * time.Second
 )
 
@@ -27,8 +26,8 @@ type message struct {
 	data []byte
 }
 
-// scan calls each with the messages from one through another, in order and none left out. An owner's note is an empty
-// batch. It does not try again: an ordered consumer would, for ever, whatever becomes of ctx.
+// scan calls each for every message in [from, through], in order. A metadata note appears as an empty batch. It does
+// not retry, and avoids ordered consumers, which retry forever regardless of ctx.
 func (l *log) scan(ctx context.Context, from, through uint64, each func(message) error) (err error) {
 	if from > through {
 		return nil
@@ -68,7 +67,7 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 	return nil
 }
 
-// within is n, or a limit that is less. 0 is none.
+// within caps n at limit, unless limit is 0.
 func within[T int | time.Duration](n, limit T) T {
 	if limit > 0 {
 		return min(n, limit)
@@ -76,7 +75,7 @@ func within[T int | time.Duration](n, limit T) T {
 	return n
 }
 
-// read lets the servers send the messages from one on, until end is called.
+// read starts a consumer at sequence from. The caller must call end.
 func (l *log) read(ctx context.Context, from uint64) (messages jetstream.MessagesContext, end func(), err error) {
 	asking, cancel := context.WithTimeout(ctx, 2*ackWithin)
 	defer cancel()
@@ -103,6 +102,6 @@ func (l *log) read(ctx context.Context, from uint64) (messages jetstream.Message
 	}
 	return messages, func() {
 		messages.Stop()
-		_ = forget() // else the servers do, in a while
+		_ = forget() // otherwise it expires
 	}, nil
 }

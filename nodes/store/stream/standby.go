@@ -18,9 +18,9 @@ const lookEvery = 250 * time.Millisecond
 // IsReplaced reports whether a journal has failed because another process has taken over its node.
 func IsReplaced(err error) bool { return errors.Is(err, errTaken) || errors.Is(err, errAnother) }
 
-// await takes the lease, and keeps it from then on. A process that stands by waits for that as long as it takes, and
-// follows the stream meanwhile; another one only until it is clear that the holder lives, and is then
-// [events.ErrLocked]. It returns the journal that has followed.
+// await acquires the lease, starts renewing it, and returns the unopened journal. A standby waits indefinitely, and
+// replays the stream into that journal meanwhile. Other processes return [events.ErrLocked] once the holder proves to
+// be alive.
 func (l *log) await(ctx context.Context) (*store.Journal, error) {
 	following, stop := context.WithCancel(ctx)
 	defer stop()
@@ -40,7 +40,7 @@ func (l *log) await(ctx context.Context) (*store.Journal, error) {
 	return j, err
 }
 
-// takeLease waits until this process has the lease, or may not have it.
+// takeLease waits until this process has the lease, or must give up.
 func (l *log) takeLease(ctx context.Context) error {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
@@ -54,7 +54,7 @@ func (l *log) takeLease(ctx context.Context) error {
 		case err == nil:
 			l.lease.hold()
 			return nil
-		case !errors.Is(err, errTaken): // asked again
+		case !errors.Is(err, errTaken): // retry
 			l.lease.remake(ctx, err)
 			if logged == (Holder{}) {
 				logged = l.lease.self
@@ -63,7 +63,7 @@ func (l *log) takeLease(ctx context.Context) error {
 		case l.options.Standby && holder != logged:
 			logged = holder
 			l.options.Log.Info("standing by", "node", l.options.Owner.Node, "active", holder)
-		case !l.options.Standby && first != 0 && revision != first: // it renews it
+		case !l.options.Standby && first != 0 && revision != first: // the holder is renewing it
 			return fmt.Errorf("%w: node %s runs on %s; --standby waits until it is gone",
 				events.ErrLocked, l.options.Owner.Node, holder)
 		case first == 0:
@@ -77,10 +77,10 @@ func (l *log) takeLease(ctx context.Context) error {
 	}
 }
 
-// maxPause is how long following rests at most after it has failed.
+// maxPause limits the backoff after a failed replay.
 const maxPause = 30 * time.Second
 
-// follow replays the stream as it is written, until ctx ends. Where that misses something it begins anew.
+// follow replays the stream as it is written, until ctx ends. After an error it starts over.
 func (l *log) follow(ctx context.Context) *store.Journal {
 	for pause := lookEvery; ; pause = min(2*pause, maxPause) {
 		j := l.newJournal()
@@ -124,8 +124,8 @@ func (l *log) keep(ctx context.Context) {
 	}
 }
 
-// extend renews the lease, or takes it again where it has ended. Then somebody else may have had it in between, and
-// only the stream knows: it is asked as soon as the journal is open.
+// extend renews the lease, or reacquires it if it has expired. Another process may then have held it in between, so
+// the lease is not used until a write to the stream rules that out, which requires an open journal.
 func (l *log) extend(ctx context.Context) error {
 	err := l.lease.renew(ctx)
 	l.lease.remake(ctx, err)

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	// announceEvery is how often a process says that it stands by, and announcedFor how long that counts.
+	// announceEvery is the interval of a standby's announcements, and announcedFor their TTL.
 	announceEvery = 2 * time.Second
 	announcedFor  = 3 * announceEvery
-	// askEvery is how often the servers are asked how the stream is.
+	// askEvery is the interval at which the stream's status is polled.
 	askEvery = 5 * time.Second
-	// silentFor is how long a server may say nothing to the stream's leader: all of them beat each second.
+	// silentFor is the inactivity after which a replica counts as lagging. Replicas send a heartbeat every second.
 	silentFor = 5 * time.Second
 )
 
-// standbyKey is under which a process says that it stands by for a node.
+// standbyKey returns the key of a standby's announcement.
 func standbyKey(node, id string) string { return node + ".standby." + id }
 
-// announce says that this process stands by.
+// announce registers this process as a standby.
 func (l *lease) announce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ackWithin)
 	defer cancel()
@@ -42,7 +42,7 @@ func (l *lease) announce(ctx context.Context) error {
 	return err
 }
 
-// watch keeps up what [log.Status] says, until ctx ends.
+// watch keeps [Journal.Status] up to date until ctx is done.
 func (l *log) watch(ctx context.Context) {
 	standby := map[string]string{}
 	var news <-chan jetstream.KeyValueEntry
@@ -69,11 +69,11 @@ func (l *log) watch(ctx context.Context) {
 	}
 }
 
-// note takes what a process says, or that it says so no longer.
+// note applies an announcement, or its removal, to standby.
 func note(standby map[string]string, entry jetstream.KeyValueEntry) {
 	var h Holder
 	switch {
-	case entry == nil: // all keys there were have been delivered
+	case entry == nil: // end of the initial values
 	case entry.Operation() != jetstream.KeyValuePut:
 		delete(standby, entry.Key())
 	case json.Unmarshal(entry.Value(), &h) == nil:
@@ -81,11 +81,11 @@ func note(standby map[string]string, entry jetstream.KeyValueEntry) {
 	}
 }
 
-// ask asks the servers how the stream is.
+// ask fetches the stream's status, and detects a purge by another program.
 func (l *log) ask(ctx context.Context, standby map[string]string) *events.Stream {
 	s := &events.Stream{Name: l.name, Active: l.lease.self.String()}
 	for key, who := range standby {
-		if key != standbyKey(l.lease.key, l.lease.self.ID) { // it did so itself before
+		if key != standbyKey(l.lease.key, l.lease.self.ID) { // skip this process's own old announcement
 			s.Standby = append(s.Standby, who)
 		}
 	}
@@ -114,5 +114,5 @@ func (l *log) ask(ctx context.Context, standby map[string]string) *events.Stream
 	return s
 }
 
-// Status says how the stream is, and who else could be the node, as it was a few seconds ago at most.
+// Status returns the state of the stream and its standbys. It may be a few seconds old.
 func (j *Journal) Status() *events.Stream { return j.log.status.Load() }

@@ -17,27 +17,29 @@ import (
 	"dht/nodes/store"
 )
 
-// Options say where the stream is, and how the journal over it is opened.
+// Options configure a stream and its journal.
 type Options struct {
 	store.Options
-	Conn     *nats.Conn // to servers with JetStream; it stays the caller's
+	Conn     *nats.Conn // to servers with JetStream; the caller closes it
 	Subjects events.Subjects
 	Replicas int // of the stream; 0 leaves it as it is, and a new one has one
 	// Standby waits until the process that has the stream is gone, instead of refusing to open it.
 	Standby bool
-	// Lease is how long this process may be the node without a word from the servers: 2 s, and whole seconds only.
-	// Others that stand by need twice as long to take over when it was killed.
+	// Lease is how long this process may serve without a renewal, in whole seconds; the default is 2 s. After a crash,
+	// a standby needs twice as long to take over.
 	Lease time.Duration
 }
 
-// Journal is that of a node. Safe for concurrent use.
+// Journal is a [store.Journal] in a JetStream stream. It serves only while it holds the node's lease. Every append is
+// conditional on the previous sequence number, so two processes never interleave writes. It is safe for concurrent
+// use.
 type Journal struct {
 	*store.Journal
 	log *log
 }
 
-// Open opens a node's journal, and makes its stream if there is none. It is [events.ErrLocked] while another process
-// has it; other errors are those of [store.Open]. It gives up when ctx ends.
+// Open opens a node's journal, creating its stream if necessary. It returns [events.ErrLocked] if another process
+// holds the lease, and otherwise the errors of [store.Open]. It gives up when ctx is done.
 func Open(ctx context.Context, o Options) (*Journal, error) {
 	l := newLog(o)
 	if err := l.persist(ctx, "find the stream of "+o.Owner.Node, l.find); err != nil {
@@ -73,30 +75,30 @@ type log struct {
 	background sync.WaitGroup
 
 	journal atomic.Pointer[store.Journal]
-	opened  atomic.Bool // the journal is
+	opened  atomic.Bool // the journal is open
 
-	// What follows belongs to whoever loads, and then to the journal's writer.
-	writer  string          // of this process's messages
+	// These fields are owned by the loader, and then by the journal's writer.
+	writer  string          // prefix of this process's message IDs
 	largest int             // bytes of entries in a message
 	sent    uint64          // messages
 	last    uint64          // sequence of the last message in the stream
 	created time.Time       // when the stream was made
 	said    store.Ownership // in the stream's last note
-	newest  events.Version  // as that note says
-	fence   uint64          // sequence of the note that has shut others out
+	newest  events.Version  // from that note
+	fence   uint64          // sequence of the note that fenced out earlier writers
 	loaded  uint64          // the last message that was replayed
 	parts   []message       // of a batch that is not whole yet
 	short   time.Time       // since when the stream has lacked messages that it acknowledged; zero: it does not
 
 	batches batches
-	warned  []string // what weakens a promise, as the log has it; of [log.watch]
+	warned  []string // warnings already logged; owned by [log.watch]
 
-	wanted atomic.Uint64 // notes that somebody wants to be written; see confirm
-	noted  atomic.Uint64 // of these, how many have been
+	wanted atomic.Uint64 // notes requested; see confirm
+	noted  atomic.Uint64 // requested notes that were written
 	noteAt atomic.Uint64 // sequence of the last note
 
 	first    atomic.Uint64         // sequence of the first message that was not purged
-	gone     atomic.Pointer[error] // the stream was emptied by somebody else
+	gone     atomic.Pointer[error] // the stream was emptied by another program
 	trouble  atomic.Pointer[error] // why the last message is not acknowledged yet
 	replaced atomic.Bool           // another process is the node
 	status   atomic.Pointer[events.Stream]
@@ -105,8 +107,8 @@ type log struct {
 // maxMessage is the longest message that is written, whatever the servers would take.
 const maxMessage = 1 << 20
 
-// headerRoom is what the headers of a message take at most, headRoom what an entry takes beside its value: a key of
-// control characters takes six times its own.
+// headerRoom bounds the size of a message's headers, and headRoom that of an entry without its value. Escaping can
+// expand a key sixfold.
 const (
 	headerRoom = 512
 	headRoom   = 7 << 10
@@ -131,8 +133,8 @@ func (l *log) newJournal() *store.Journal {
 	return j
 }
 
-// open opens the journal that has followed the stream, or another one where that has missed something. It returns
-// when the lease is sure, too: loading may have taken longer than that lasts.
+// open opens j, or a fresh journal if j has missed purged messages. It then waits for the lease to be valid, since
+// loading may have outlasted it.
 func (l *log) open(ctx context.Context, j *store.Journal) (*store.Journal, error) {
 	err := j.Open(ctx)
 	for errors.Is(err, errPurged) {
@@ -161,7 +163,7 @@ func (l *log) Begin(ctx context.Context) error {
 		return *why
 	}
 	if l.wanted.Load() != l.noted.Load() {
-		return l.Note(ctx, l.said) // which shows that nobody else writes
+		return l.Note(ctx, l.said) // proves that there is no other writer
 	}
 	return l.Current()
 }
@@ -175,7 +177,7 @@ func (l *log) Current() error {
 		events.ErrBusy, l.lease.key)
 }
 
-// confirm returns when the stream has shown that nobody else has written there, by taking another note.
+// confirm appends a metadata note, which succeeds only if no other process has written.
 func (l *log) confirm() error {
 	want := l.wanted.Add(1)
 	err := l.apply(nil)
@@ -197,7 +199,7 @@ func (l *log) Probe(ctx context.Context) error { return l.Note(ctx, l.said) }
 // Full implements [store.Log]. A stream has no reserve: when it is full, every write fails.
 func (l *log) Full() error { return nil }
 
-// Rest implements [store.Log]: a stream is always as others may read it.
+// Rest implements [store.Log]. A stream needs no tidying.
 func (l *log) Rest() error { return nil }
 
 // Tidy implements [store.Log].
