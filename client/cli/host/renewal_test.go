@@ -270,12 +270,11 @@ func TestRevoke_ClosesConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer admin.Close()
-	for _, name := range []string{"phone", "c"} {
-		if err := app.ChangeSettings(t.Context(), admin, func(s *settings.Store) error {
-			return s.RevokeKey(name, s.Keys(name)[0])
-		}); err != nil {
-			t.Fatal(err)
-		}
+	// Revoke both at once: a second change would first wait for the status of the revoked leaf.
+	if err := app.ChangeSettings(t.Context(), admin, func(s *settings.Store) error {
+		return errors.Join(s.RevokeKey("phone", s.Keys("phone")[0]), s.RevokeKey("c", s.Keys("c")[0]))
+	}); err != nil {
+		t.Fatal(err)
 	}
 	alone := func() error {
 		if up, err := ms.up("a"); fmt.Sprint(up) != "[a b]" {
@@ -292,6 +291,7 @@ func TestRevoke_ClosesConnections(t *testing.T) {
 	}
 	ms.stop("a", "b")
 	ms.start("a", "b")
+	ms.advance(15 * time.Second) // they hold logins until they give up on the revoked nodes
 	needs.Eventually(ms.t, alone)
 	if reply, err := ask(ms.all["b"].TCPAddr(), stolen.Client(), "GET", "a"); err == nil {
 		t.Errorf("after a restart the key gets %q", reply.Text)
