@@ -13,7 +13,7 @@ type arena struct {
 	pages   [][]byte
 	classes [classes]class
 	used    int64 // bytes handed out, in whole pieces
-	most    int   // page limit; 0 means maxPages
+	limit   int   // page limit; 0 means maxPages
 	newPage func() ([]byte, error)
 }
 
@@ -111,8 +111,8 @@ func (a *arena) grow(n int) error {
 	return a.addPage(c, size)
 }
 
-// keepPromises clears all reservations.
-func (a *arena) keepPromises() {
+// clearReserved clears all reservations.
+func (a *arena) clearReserved() {
 	for i := range a.classes {
 		a.classes[i].reserved = 0
 	}
@@ -120,7 +120,7 @@ func (a *arena) keepPromises() {
 
 // addPage adds a page to a size class. The rest of its previous page goes to the free list.
 func (a *arena) addPage(c *class, size int) error {
-	if n := len(a.pages); n == maxPages || a.most > 0 && n == a.most {
+	if n := len(a.pages); n == maxPages || a.limit > 0 && n == a.limit {
 		return fmt.Errorf("%w: they take %d MiB, which is the limit", ErrFull, n*pageSize>>20)
 	}
 	page, err := a.newPage()

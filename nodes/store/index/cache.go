@@ -47,7 +47,7 @@ func (x *Index) admit(r Ref, e entry, value []byte) {
 		return
 	}
 	if limit := x.cache.limit; limit > 0 {
-		if !x.makeRoom(limit - int64(len(value))) {
+		if !x.evictTo(limit - int64(len(value))) {
 			return
 		}
 		if !e.has(flagCached) {
@@ -63,10 +63,10 @@ func (x *Index) admit(r Ref, e entry, value []byte) {
 	e.setValue(v)
 }
 
-// makeRoom evicts values until memory use is within the limit, and reports whether it is. It evicts nothing during a
+// evictTo evicts values until memory use is within the limit, and reports whether it is. It evicts nothing during a
 // load, when all values are equally useful.
-func (x *Index) makeRoom(most int64) bool {
-	for x.arena.used+x.values.used > most {
+func (x *Index) evictTo(limit int64) bool {
+	for x.arena.used+x.values.used > limit {
 		last := len(x.cache.entries) - 1
 		if last < 0 || x.bulk {
 			return false

@@ -58,8 +58,8 @@ type Move struct {
 // leave address space for the rest of the program.
 func New(limit int64, pages int) *Index {
 	return &Index{
-		arena:  arena{newPage: newPage, most: pages},
-		values: arena{newPage: newPage, most: pages},
+		arena:  arena{newPage: newPage, limit: pages},
+		values: arena{newPage: newPage, limit: pages},
 		cache:  cache{limit: limit},
 		table:  table{seed: maphash.MakeSeed()},
 		expiry: expiry{times: map[Ref]int64{}},
@@ -164,7 +164,7 @@ func (x *Index) Reserve(size int) bool { return x.arena.reserve(entryHead + size
 func (x *Index) Grow(size int) error { return x.arena.grow(entryHead + size) }
 
 // KeepPromises clears all reservations.
-func (x *Index) KeepPromises() { x.arena.keepPromises() }
+func (x *Index) KeepPromises() { x.arena.clearReserved() }
 
 // Set makes r, stored at at, the current record of its key. ref is a possibly stale hint for the entry, or 0. Set may
 // return [ErrFull] for a new key that was not reserved.

@@ -39,8 +39,8 @@ func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 	return nil
 }
 
-// behind returns the smallest key greater than after.
-func behind(after []byte) []byte {
+// successor returns the smallest key greater than after.
+func successor(after []byte) []byte {
 	if len(after) == 0 {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.KeyInfo, Page) {
 	start, more := prefix, false
 	if bytes.Compare(after, prefix) >= 0 {
-		start = behind(after)
+		start = successor(after)
 	}
 	at := x.walk(start, func(r Ref, e entry) bool {
 		if !bytes.HasPrefix(e.key(), prefix) {
@@ -76,7 +76,7 @@ func (x *Index) Scan(records []events.Record, after []byte, limit int,
 		records = make([]events.Record, 0, min(limit, 2*walkStep, x.known))
 	}
 	keys, more := make([]byte, 0, 24*min(limit-len(records), walkStep, x.known)), false // one allocation for many
-	at := x.walk(behind(after), func(r Ref, e entry) bool {
+	at := x.walk(successor(after), func(r Ref, e entry) bool {
 		if !visible(e.place()) {
 			return true
 		}

@@ -52,7 +52,7 @@ func (h *HashPage) IsRare(x *Index) bool {
 func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 	start := h.Prefix
 	if len(after) > 0 {
-		start = behind(after)
+		start = successor(after)
 	}
 	return Page{At: x.walk(start, func(r Ref, e entry) bool {
 		if !bytes.HasPrefix(e.key(), h.Prefix) {

@@ -41,13 +41,13 @@ type Segment struct {
 }
 
 // A segment is padded with blanks ahead of its lines, so that most syncs need not update the file size. The padding
-// doubles each time, from leastFill up to fillLimit.
+// doubles each time, from minFill up to fillLimit.
 //
 // Large writes get no padding, which would cost more than it saves: for 64 KB values it doubles the bytes written.
 const (
-	leastFill  = 4 << 10
-	fillLimit  = 1 << 20
-	maxWorthIt = 64 << 10 // bytes written at once
+	minFill   = 4 << 10
+	fillLimit = 1 << 20
+	maxPadded = 64 << 10 // bytes written at once
 )
 
 // Read reads the record of key at the given place.
@@ -115,10 +115,10 @@ func (s *Segment) fillAhead(end int64, written int) error {
 		return nil
 	}
 	s.Space = end
-	if written > maxWorthIt {
+	if written > maxPadded {
 		return nil
 	}
-	s.fill = min(max(2*s.fill, leastFill), s.maxFill)
+	s.fill = min(max(2*s.fill, minFill), s.maxFill)
 	for until := end + s.fill; s.Space < until; {
 		n, err := s.File.WriteAt(blanks[:min(until-s.Space, int64(len(blanks)))], s.Space)
 		s.Space += int64(n)
@@ -164,7 +164,7 @@ func (s *Segment) Mend() error {
 }
 
 // Probe checks whether there is space for a line. It does not sync.
-func (s *Segment) Probe() error { return s.write(blanks[:leastFill]) }
+func (s *Segment) Probe() error { return s.write(blanks[:minFill]) }
 
 // SealLine returns the final line of a segment of size bytes that covers the numbers up to through.
 func SealLine(size int64, through uint32) Line {

@@ -8,14 +8,14 @@ import (
 // sector is the smallest unit that a disk writes atomically.
 const sector = 512
 
-// fillings are the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
-const fillings = "\x00" + string(blank)
+// padding are the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
+const padding = "\x00" + string(blank)
 
 // Holed reports whether raw, read at off, looks like a torn write: it has padding or zeros from the start of the line
 // or a sector to the end of a sector. Other damage, such as a flipped bit, does not match.
 func Holed(raw []byte, off int64) bool {
 	for i := 0; i < len(raw); {
-		hole := bytes.IndexAny(raw[i:], fillings)
+		hole := bytes.IndexAny(raw[i:], padding)
 		if hole < 0 {
 			return false
 		}
@@ -44,7 +44,7 @@ const (
 // ReadTail classifies the bytes after the last newline, and returns the length of a valid line among them. It recovers
 // a line whose newline alone is damaged.
 func ReadTail(raw []byte, l *Line) (Tail, int) {
-	raw = bytes.TrimRight(raw, fillings)
+	raw = bytes.TrimRight(raw, padding)
 	if len(raw) == 0 {
 		return TailClean, 0
 	}

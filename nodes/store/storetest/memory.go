@@ -33,7 +33,7 @@ type Memory struct {
 	others   map[string]events.Version
 	origin   events.Origin
 	maps     []events.Cluster
-	law      events.MapID // the current map
+	mapID    events.MapID // the current map
 	next     events.Record
 }
 
@@ -301,13 +301,13 @@ func (m *Memory) Maps() []events.Cluster {
 }
 
 // SetMaps keeps cluster maps; see [store.Journal.SetMaps].
-func (m *Memory) SetMaps(law events.MapID, maps []events.Cluster) error {
+func (m *Memory) SetMaps(mapID events.MapID, maps []events.Cluster) error {
 	done := make(chan error, 1)
 	m.queue(func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.law != law {
-			m.law, m.next = law, events.Record{}
+		if m.mapID != mapID {
+			m.mapID, m.next = mapID, events.Record{}
 		}
 		m.maps = maps
 		return nil

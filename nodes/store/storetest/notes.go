@@ -80,7 +80,7 @@ func testFilled(t *testing.T, h *Harness) {
 
 // testSetMaps checks that the pending map is kept until the current map changes.
 func testSetMaps(t *testing.T, h *Harness) {
-	law := func(epoch uint64) (events.MapID, events.Cluster) {
+	mapID := func(epoch uint64) (events.MapID, events.Cluster) {
 		return events.MapID{Epoch: epoch, Hash: epoch}, events.Cluster{Name: "three", Epoch: epoch}
 	}
 	propose := func(v events.Version) (before events.Record) {
@@ -95,8 +95,8 @@ func testSetMaps(t *testing.T, h *Harness) {
 		}
 		return before
 	}
-	first, one := law(7)
-	second, two := law(8)
+	first, one := mapID(7)
+	second, two := mapID(8)
 	v := h.Clock.Next()
 	for i, step := range []struct {
 		m    events.MapID

@@ -24,8 +24,8 @@ type cleaner struct {
 const (
 	// cleanEvery is the interval of the periodic check for expired values and old tombstones.
 	cleanEvery = time.Minute
-	// lookAfter is the number of written bytes that triggers a check, unless a quarter of the current data is more.
-	lookAfter = 1 << 20
+	// checkAfter is the number of written bytes that triggers a check, unless a quarter of the current data is more.
+	checkAfter = 1 << 20
 	// maxGarbage is the slack beyond twice the current data. Without it, a small stream would be purged every second.
 	maxGarbage = 16 << 20
 	// At least 1/step of the stream is cleaned at a time, because a purge blocks writes. atOnce and atOnceBytes limit
@@ -41,7 +41,7 @@ func newCleaner(l *log) *cleaner { return &cleaner{log: l, wake: make(chan struc
 
 // wrote notes how much was written.
 func (c *cleaner) wrote(n int) {
-	if c.written.Add(int64(n)) > max(lookAfter, c.enough.Load()) {
+	if c.written.Add(int64(n)) > max(checkAfter, c.enough.Load()) {
 		c.signal()
 	}
 }
@@ -86,7 +86,7 @@ func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 		return false, err
 	}
 	total := int64(info.State.Bytes)
-	if total <= c.room(ripe, info.Config.MaxBytes) {
+	if total <= c.sizeBudget(ripe, info.Config.MaxBytes) {
 		return false, nil
 	}
 	// Write a fresh metadata note, which survives the purge. All messages before it are indexed.
@@ -105,12 +105,12 @@ func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 	return through >= first, c.purge(through)
 }
 
-// room returns the stream size above which cleaning starts.
-func (c *cleaner) room(ripe bool, most int64) int64 {
-	stands := c.log.journal.Load().Usage()
-	keep := stands.Live
+// sizeBudget returns the stream size above which cleaning starts.
+func (c *cleaner) sizeBudget(ripe bool, most int64) int64 {
+	usage := c.log.journal.Load().Usage()
+	keep := usage.Live
 	if !ripe {
-		keep += stands.Dead
+		keep += usage.Dead
 	}
 	c.enough.Store(keep / 4)
 	room := 2*keep + maxGarbage
@@ -149,7 +149,7 @@ func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err erro
 		}
 		err := decode(m.seq, m.data, func(a *events.Answer, at segment.Place) error {
 			if c.log.journal.Load().StandsAt(a.Key, at) {
-				changes, pending = append(changes, c.again(a)), pending+int(at.Size)
+				changes, pending = append(changes, c.rewrite(a)), pending+int(at.Size)
 			}
 			return nil
 		})
@@ -168,8 +168,8 @@ func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err erro
 	return through, flush()
 }
 
-// again returns a change that rewrites an entry if it is still current.
-func (c *cleaner) again(a *events.Answer) events.Change {
+// rewrite returns a change that rewrites an entry if it is still current.
+func (c *cleaner) rewrite(a *events.Answer) events.Change {
 	r := a.Record()
 	return events.Change{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
 		switch {

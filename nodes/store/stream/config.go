@@ -45,7 +45,7 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 		l.name = Name(cluster, owner.Node)
 		l.stream, err = l.js.Stream(ctx, l.name)
 		switch missing := errors.Is(err, jetstream.ErrStreamNotFound); {
-		case err == nil && slices.ContainsFunc(l.stream.CachedInfo().Config.Subjects, l.isTaken):
+		case err == nil && slices.ContainsFunc(l.stream.CachedInfo().Config.Subjects, l.captures):
 			return cluster, nil
 		case err == nil && cluster == both:
 			return "", fmt.Errorf("%w: it does not capture the subject %s", events.ErrConfig, l.records())
@@ -69,8 +69,8 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 	return free, err
 }
 
-// isTaken reports whether a subject pattern matches the node's records subject.
-func (l *log) isTaken(subject string) bool {
+// captures reports whether a subject pattern matches the node's records subject.
+func (l *log) captures(subject string) bool {
 	pattern, tokens := strings.Split(subject, "."), strings.Split(l.records(), ".")
 	for i, token := range pattern {
 		if token == ">" {
@@ -103,8 +103,8 @@ func (l *log) measure(ctx context.Context) error {
 func (l *log) records() string { return l.options.Subjects.Journal(l.options.Owner.Node) }
 func (l *log) notes() string   { return l.options.Subjects.JournalOwner(l.options.Owner.Node) }
 
-// tend corrects the replica counts of the stream and the lease bucket, and logs each new weakness in the settings.
-func (l *log) tend(ctx context.Context, info *jetstream.StreamInfo) {
+// checkConfig corrects the replica counts of the stream and the lease bucket, and logs each new weakness in the settings.
+func (l *log) checkConfig(ctx context.Context, info *jetstream.StreamInfo) {
 	why := weaknesses(&info.Config, &info.State)
 	for _, of := range []jetstream.Stream{l.stream, l.lease.stream} {
 		if err := l.replicate(ctx, of); err != nil {

@@ -10,16 +10,16 @@ import (
 	"dht/events"
 )
 
-// meaning classifies a JetStream error.
-type meaning int
+// errClass classifies a JetStream error.
+type errClass int
 
 const (
-	// meansAgain is a transient error, as during startup, an election or overload. The outcome may be unknown.
-	meansAgain   meaning = iota
-	meansNever           // permanent until the configuration changes
-	meansFull            // there is no space: nothing has changed
-	meansTooLong         // the stream takes shorter messages only: nothing has changed
-	meansOther           // the expected sequence or stream did not match
+	// classRetry is a transient error, as during startup, an election or overload. The outcome may be unknown.
+	classRetry    errClass = iota
+	classFatal             // permanent until the configuration changes
+	classFull              // there is no space: nothing has changed
+	classTooLong           // the stream takes shorter messages only: nothing has changed
+	classConflict          // the expected sequence or stream did not match
 )
 
 // Errors of JetStream that package jetstream has no names for.
@@ -43,40 +43,40 @@ const (
 	codeReconfigures      jetstream.ErrorCode = 10226
 )
 
-// meaningOf classifies all JetStream errors.
-func meaningOf(err error) meaning {
+// classify classifies all JetStream errors.
+func classify(err error) errClass {
 	final, api := (*finalError)(nil), (*jetstream.APIError)(nil)
 	switch {
 	case errors.As(err, &final), errors.Is(err, events.ErrCorrupt), errors.Is(err, events.ErrStopped),
 		errors.Is(err, events.ErrConfig), errors.Is(err, jetstream.ErrLimitMarkerTTLNotSupported):
-		return meansNever
+		return classFatal
 	case errors.Is(err, nats.ErrMaxPayload):
-		return meansTooLong
+		return classTooLong
 	case !errors.As(err, &api):
-		return meansAgain
+		return classRetry
 	}
 	switch api.ErrorCode {
 	case jetstream.JSErrCodeStreamWrongLastSequence, jetstream.JSErrCodeStreamWrongLastSequenceConstant,
 		codeAnotherStream:
-		return meansOther
+		return classConflict
 	case jetstream.JSErrCodeStreamMessageExceedsMaximum:
-		return meansTooLong
+		return classTooLong
 	case codeAccountFull, codeNoResources, codeNoMemory, codeNoStorage, codeStoreFailed:
-		return meansFull
+		return classFull
 	case codeClusterRequired, codeNoAccount, codeInvalidConfig, codeReplicasUnsupport,
 		jetstream.JSErrCodeJetStreamNotEnabledForAccount:
-		return meansNever
+		return classFatal
 	case codeNoPeers, codeMoving, codeInProcess, codeTooMany, codeMembersChange, codeReconfigures,
 		jetstream.JSErrCodeMaximumConsumersLimit, // consumers of dead processes expire
 		jetstream.JSErrCodeStreamNameInUse,       // another process has just made it
 		jetstream.JSErrCodeStreamNotFound,        // a new stream may not have propagated; see [log.persist]
 		jetstream.JSErrCodeConsumerNotFound, jetstream.JSErrCodeConsumerDoesNotExist:
-		return meansAgain
+		return classRetry
 	}
 	if api.Code < 500 { // a client error, as in HTTP
-		return meansNever
+		return classFatal
 	}
-	return meansAgain
+	return classRetry
 }
 
 // finalError marks an error that must not be retried.

@@ -14,48 +14,48 @@ import (
 
 // TestMeaningOf has errors as the server words them: some codes say something else than their class.
 func TestMeaningOf(t *testing.T) {
-	for id, want := range map[server.ErrorIdentifier]meaning{
-		server.JSClusterNotAvailErr:                   meansAgain,
-		server.JSClusterNotLeaderErr:                  meansAgain,
-		server.JSClusterNoPeersErrF:                   meansAgain, // one of three servers is away
-		server.JSMaximumConsumersLimitErr:             meansAgain,
-		server.JSStreamDuplicateMessageConflict:       meansAgain,
-		server.JSStreamTooManyRequests:                meansAgain,
-		server.JSStreamNameExistErr:                   meansAgain,
-		server.JSStreamMoveInProgressErr:              meansAgain,
-		server.JSClusterServerMemberChangeInflightErr: meansAgain,
-		server.JSStreamReconfigureInProgressErr:       meansAgain,
-		server.JSStreamReplicasNotSupportedErr:        meansNever, // replicas = 3 on one server
-		server.JSStreamInvalidConfigF:                 meansNever,
-		server.JSNotEnabledForAccountErr:              meansNever,
-		server.JSNoAccountErr:                         meansNever,
-		server.JSClusterRequiredErr:                   meansNever,
-		server.JSStreamSubjectOverlapErr:              meansNever,
-		server.JSStreamSealedErr:                      meansNever,
-		server.JSStreamNotFoundErr:                    meansAgain, // it was made just now
-		server.JSAccountResourcesExceededErr:          meansFull,
-		server.JSInsufficientResourcesErr:             meansFull,
-		server.JSMemoryResourcesExceededErr:           meansFull,
-		server.JSStorageResourcesExceededErr:          meansFull,
-		server.JSStreamStoreFailedF:                   meansFull,
-		server.JSStreamMessageExceedsMaximumErr:       meansTooLong,
-		server.JSStreamWrongLastSequenceErrF:          meansOther,
-		server.JSStreamWrongLastSequenceConstantErr:   meansOther,
-		server.JSStreamNotMatchErr:                    meansOther,
+	for id, want := range map[server.ErrorIdentifier]errClass{
+		server.JSClusterNotAvailErr:                   classRetry,
+		server.JSClusterNotLeaderErr:                  classRetry,
+		server.JSClusterNoPeersErrF:                   classRetry, // one of three servers is away
+		server.JSMaximumConsumersLimitErr:             classRetry,
+		server.JSStreamDuplicateMessageConflict:       classRetry,
+		server.JSStreamTooManyRequests:                classRetry,
+		server.JSStreamNameExistErr:                   classRetry,
+		server.JSStreamMoveInProgressErr:              classRetry,
+		server.JSClusterServerMemberChangeInflightErr: classRetry,
+		server.JSStreamReconfigureInProgressErr:       classRetry,
+		server.JSStreamReplicasNotSupportedErr:        classFatal, // replicas = 3 on one server
+		server.JSStreamInvalidConfigF:                 classFatal,
+		server.JSNotEnabledForAccountErr:              classFatal,
+		server.JSNoAccountErr:                         classFatal,
+		server.JSClusterRequiredErr:                   classFatal,
+		server.JSStreamSubjectOverlapErr:              classFatal,
+		server.JSStreamSealedErr:                      classFatal,
+		server.JSStreamNotFoundErr:                    classRetry, // it was made just now
+		server.JSAccountResourcesExceededErr:          classFull,
+		server.JSInsufficientResourcesErr:             classFull,
+		server.JSMemoryResourcesExceededErr:           classFull,
+		server.JSStorageResourcesExceededErr:          classFull,
+		server.JSStreamStoreFailedF:                   classFull,
+		server.JSStreamMessageExceedsMaximumErr:       classTooLong,
+		server.JSStreamWrongLastSequenceErrF:          classConflict,
+		server.JSStreamWrongLastSequenceConstantErr:   classConflict,
+		server.JSStreamNotMatchErr:                    classConflict,
 	} {
 		said := server.ApiErrors[id]
-		if got := meaningOf(&jetstream.APIError{Code: said.Code, ErrorCode: jetstream.ErrorCode(said.ErrCode)}); got != want {
+		if got := classify(&jetstream.APIError{Code: said.Code, ErrorCode: jetstream.ErrorCode(said.ErrCode)}); got != want {
 			t.Errorf("%d %s: %d, want %d", said.ErrCode, said.Description, got, want)
 		}
 	}
-	for err, want := range map[error]meaning{
-		context.DeadlineExceeded:                   meansAgain,
-		jetstream.ErrNoStreamResponse:              meansAgain,
-		nats.ErrMaxPayload:                         meansTooLong,
-		jetstream.ErrLimitMarkerTTLNotSupported:    meansNever, // by NATS 2.10
-		&finalError{errors.New("it is not to be")}: meansNever,
+	for err, want := range map[error]errClass{
+		context.DeadlineExceeded:                   classRetry,
+		jetstream.ErrNoStreamResponse:              classRetry,
+		nats.ErrMaxPayload:                         classTooLong,
+		jetstream.ErrLimitMarkerTTLNotSupported:    classFatal, // by NATS 2.10
+		&finalError{errors.New("it is not to be")}: classFatal,
 	} {
-		if got := meaningOf(err); got != want {
+		if got := classify(err); got != want {
 			t.Errorf("%v: %d, want %d", err, got, want)
 		}
 	}

@@ -34,8 +34,8 @@ func newHolder() Holder {
 	return Holder{Host: host, Process: os.Getpid(), ID: nuid.Next()}
 }
 
-// usualLease is the default lease duration. The servers count in whole seconds.
-const usualLease = 2 * time.Second
+// defaultLease is the default lease duration. The servers count in whole seconds.
+const defaultLease = 2 * time.Second
 
 // lease determines which process acts as a node. It is a key in a bucket that expires unless it is renewed. Only valid
 // is safe for concurrent use.
@@ -180,7 +180,7 @@ func (l *lease) over(revision uint64) bool {
 	return l.now() > l.other.at+2*l.lasts
 }
 
-// renew extends the lease. If the key has changed since the last write, the error is of class [meansOther].
+// renew extends the lease. If the key has changed since the last write, the error is of class [classConflict].
 func (l *lease) renew(ctx context.Context) error {
 	sent := l.now()
 	revision, err := l.write(ctx, l.self, l.lasts)

@@ -20,11 +20,11 @@ import (
 // Owner implements [store.Log]. It fences out earlier writers by appending the last metadata note again, which
 // invalidates the sequence number that they expect.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
-	err := l.persist(ctx, "read the stream's owner", l.shutOut)
-	return l.said, err
+	err := l.persist(ctx, "read the stream's owner", l.fenceWriters)
+	return l.meta, err
 }
 
-func (l *log) shutOut(ctx context.Context) error {
+func (l *log) fenceWriters(ctx context.Context) error {
 	l.writer = nuid.Next()
 	info, err := l.stream.Info(ctx)
 	if err != nil {
@@ -51,7 +51,7 @@ func (l *log) shutOut(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: owner of stream %s: %w", events.ErrCorrupt, l.name, err)
 	}
-	switch err = l.Note(ctx, l.said); {
+	switch err = l.Note(ctx, l.meta); {
 	case errors.Is(err, errAnother): // a last write by the previous holder; retry
 		l.replaced.Store(false)
 		return errors.New(err.Error())
@@ -69,7 +69,7 @@ func (l *log) readNote(note *nats.Msg) (err error) {
 			return err
 		}
 	}
-	return json.Unmarshal(note.Data, &l.said)
+	return json.Unmarshal(note.Data, &l.meta)
 }
 
 // Load implements [store.Log]. It resumes where the standby's replay stopped.

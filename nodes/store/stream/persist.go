@@ -28,7 +28,7 @@ func (l *log) persist(ctx context.Context, what string, try func(context.Context
 		case missing.IsZero():
 			missing = time.Now()
 		}
-		if meaningOf(err) == meansNever || !missing.IsZero() && time.Since(missing) > knownWithin {
+		if classify(err) == classFatal || !missing.IsZero() && time.Since(missing) > knownWithin {
 			return l.explain(err)
 		}
 		if text := err.Error(); text != logged && time.Since(begun) > logAfter {
@@ -36,7 +36,7 @@ func (l *log) persist(ctx context.Context, what string, try func(context.Context
 			l.options.Log.Info("waiting for JetStream", "to", what, "err", err)
 		}
 		select {
-		case <-time.After(againAfter):
+		case <-time.After(retryAfter):
 		case <-ctx.Done():
 			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
 		}

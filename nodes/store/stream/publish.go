@@ -25,8 +25,8 @@ const (
 	// ackWithin is the timeout before a resend, which is idempotent. Messages in flight are lost when the leader
 	// changes.
 	ackWithin = time.Second
-	// againAfter is the pause between retries, as during a leader election.
-	againAfter = 100 * time.Millisecond
+	// retryAfter is the pause between retries, as during a leader election.
+	retryAfter = 100 * time.Millisecond
 	// logAfter is how long writes wait before that is logged.
 	logAfter = 2 * time.Second
 )
@@ -80,7 +80,7 @@ func (l *log) Note(ctx context.Context, o store.Ownership) error {
 	if err := l.publish(ctx, m); err != nil {
 		return err
 	}
-	l.said = o
+	l.meta = o
 	l.noted.Store(want)
 	l.noteAt.Store(l.last)
 	return nil
@@ -117,7 +117,7 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 			l.options.Log.Warn("writes are waiting for the stream", "stream", l.name, "err", err)
 		}
 		select {
-		case <-time.After(againAfter):
+		case <-time.After(retryAfter):
 		case <-ctx.Done():
 		}
 	}
@@ -144,16 +144,16 @@ func (l *log) judge(ctx context.Context, id string, err error) error {
 		return nil
 	}
 	api := (*jetstream.APIError)(nil)
-	switch meaning := meaningOf(err); {
+	switch errClass := classify(err); {
 	case errors.As(err, new(*finalError)):
 		return err
-	case meaning == meansTooLong:
+	case errClass == classTooLong:
 		return l.refuse(ctx, id, fmt.Errorf("%w: %w", errTooLong, err))
-	case meaning == meansFull:
+	case errClass == classFull:
 		return l.refuse(ctx, id, fmt.Errorf("%w: stream %s: %w", events.ErrReadOnly, l.name, err))
-	case meaning == meansNever:
+	case errClass == classFatal:
 		return l.refuse(ctx, id, fmt.Errorf("write to stream %s: %w", l.name, l.explain(err)))
-	case meaning == meansOther, !errors.As(err, &api):
+	case errClass == classConflict, !errors.As(err, &api):
 		return l.locate(ctx, id, err)
 	}
 	return err

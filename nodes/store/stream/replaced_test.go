@@ -325,7 +325,7 @@ func TestStream_Emptied(t *testing.T) {
 	if err := j.log.stream.Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	j.log.ask(t.Context(), nil)
+	j.log.fetchStatus(t.Context(), nil)
 	err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
 	if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "purged by another program") {
 		t.Errorf("got %v", err)

@@ -13,10 +13,10 @@ const (
 	// readAhead and messagesAhead limit the bytes and messages in flight during a scan.
 	readAhead     = 16 << 20
 	messagesAhead = 10_000
-	// beatEvery is the consumer's idle heartbeat interval. Two missed heartbeats fail the read.
-	beatEvery = time.Second
-	// leftFor is how long the servers keep an abandoned consumer.
-	leftFor = 30 * time.Second
+	// heartbeat is the consumer's idle heartbeat interval. Two missed heartbeats fail the read.
+	heartbeat = time.Second
+	// consumerTTL is how long the servers keep an abandoned consumer.
+	consumerTTL = 30 * time.Second
 )
 
 // message is a batch, or a part of one.
@@ -82,7 +82,7 @@ func (l *log) read(ctx context.Context, from uint64) (messages jetstream.Message
 	consumer, err := l.stream.CreateConsumer(asking, jetstream.ConsumerConfig{
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: from,
 		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1,
-		InactiveThreshold: within(leftFor, l.stream.CachedInfo().Config.ConsumerLimits.InactiveThreshold)})
+		InactiveThreshold: within(consumerTTL, l.stream.CachedInfo().Config.ConsumerLimits.InactiveThreshold)})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -95,8 +95,8 @@ func (l *log) read(ctx context.Context, from uint64) (messages jetstream.Message
 	messages, err = consumer.Messages(
 		jetstream.PullMaxMessagesWithBytesLimit(within(messagesAhead, most.MaxRequestBatch),
 			within(readAhead, most.MaxRequestMaxBytes)),
-		jetstream.PullExpiry(within(4*beatEvery, most.MaxRequestExpires)),
-		jetstream.PullHeartbeat(within(4*beatEvery, most.MaxRequestExpires)/4))
+		jetstream.PullExpiry(within(4*heartbeat, most.MaxRequestExpires)),
+		jetstream.PullHeartbeat(within(4*heartbeat, most.MaxRequestExpires)/4))
 	if err != nil {
 		return nil, nil, errors.Join(err, forget())
 	}

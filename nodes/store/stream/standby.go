@@ -12,8 +12,8 @@ import (
 	"dht/nodes/store"
 )
 
-// lookEvery is how often a process that waits for a lease tries to take it.
-const lookEvery = 250 * time.Millisecond
+// acquireEvery is how often a process that waits for a lease tries to take it.
+const acquireEvery = 250 * time.Millisecond
 
 // IsReplaced reports whether a journal has failed because another process has taken over its node.
 func IsReplaced(err error) bool { return errors.Is(err, errTaken) || errors.Is(err, errAnother) }
@@ -42,7 +42,7 @@ func (l *log) await(ctx context.Context) (*store.Journal, error) {
 
 // takeLease waits until this process has the lease, or must give up.
 func (l *log) takeLease(ctx context.Context) error {
-	look := time.NewTicker(lookEvery)
+	look := time.NewTicker(acquireEvery)
 	defer look.Stop()
 	first, logged, announced := uint64(0), Holder{}, time.Time{}
 	for {
@@ -82,7 +82,7 @@ const maxPause = 30 * time.Second
 
 // follow replays the stream as it is written, until ctx ends. After an error it starts over.
 func (l *log) follow(ctx context.Context) *store.Journal {
-	for pause := lookEvery; ; pause = min(2*pause, maxPause) {
+	for pause := acquireEvery; ; pause = min(2*pause, maxPause) {
 		j := l.newJournal()
 		err := l.replay(ctx, j, math.MaxUint64)
 		if ctx.Err() != nil {
@@ -129,7 +129,7 @@ func (l *log) keep(ctx context.Context) {
 func (l *log) extend(ctx context.Context) error {
 	err := l.lease.renew(ctx)
 	l.lease.remake(ctx, err)
-	if meaningOf(err) == meansOther {
+	if classify(err) == classConflict {
 		l.lease.sure = false
 		var holder Holder
 		if holder, _, err = l.lease.take(ctx); errors.Is(err, errTaken) {

@@ -19,8 +19,8 @@ const (
 	// announceEvery is the interval of a standby's announcements, and announcedFor their TTL.
 	announceEvery = 2 * time.Second
 	announcedFor  = 3 * announceEvery
-	// askEvery is the interval at which the stream's status is polled.
-	askEvery = 5 * time.Second
+	// statusEvery is the interval at which the stream's status is polled.
+	statusEvery = 5 * time.Second
 	// silentFor is the inactivity after which a replica counts as lagging. Replicas send a heartbeat every second.
 	silentFor = 5 * time.Second
 )
@@ -46,7 +46,7 @@ func (l *lease) announce(ctx context.Context) error {
 func (l *log) watch(ctx context.Context) {
 	standby := map[string]string{}
 	var news <-chan jetstream.KeyValueEntry
-	ask := time.NewTicker(askEvery)
+	ask := time.NewTicker(statusEvery)
 	defer ask.Stop()
 	for {
 		if news == nil {
@@ -54,8 +54,8 @@ func (l *log) watch(ctx context.Context) {
 				news = w.Updates()
 			}
 		}
-		l.status.Store(l.ask(ctx, standby))
-		l.tend(ctx, l.stream.CachedInfo())
+		l.status.Store(l.fetchStatus(ctx, standby))
+		l.checkConfig(ctx, l.stream.CachedInfo())
 		select {
 		case entry, open := <-news:
 			if !open {
@@ -81,8 +81,8 @@ func note(standby map[string]string, entry jetstream.KeyValueEntry) {
 	}
 }
 
-// ask fetches the stream's status, and detects a purge by another program.
-func (l *log) ask(ctx context.Context, standby map[string]string) *events.Stream {
+// fetchStatus fetches the stream's status, and detects a purge by another program.
+func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *events.Stream {
 	s := &events.Stream{Name: l.name, Active: l.lease.self.String()}
 	for key, who := range standby {
 		if key != standbyKey(l.lease.key, l.lease.self.ID) { // skip this process's own old announcement

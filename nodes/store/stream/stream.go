@@ -83,7 +83,7 @@ type log struct {
 	sent    uint64          // messages
 	last    uint64          // sequence of the last message in the stream
 	created time.Time       // when the stream was made
-	said    store.Ownership // in the stream's last note
+	meta    store.Ownership // in the stream's last note
 	newest  events.Version  // from that note
 	fence   uint64          // sequence of the note that fenced out earlier writers
 	loaded  uint64          // the last message that was replayed
@@ -116,7 +116,7 @@ const (
 
 func newLog(o Options) *log {
 	o.Options = o.WithDefaults()
-	o.Lease = cmp.Or(o.Lease, usualLease)
+	o.Lease = cmp.Or(o.Lease, defaultLease)
 	l := &log{options: o}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	l.cleaner = newCleaner(l)
@@ -147,7 +147,7 @@ func (l *log) open(ctx context.Context, j *store.Journal) (*store.Journal, error
 	l.opened.Store(true)
 	for !l.lease.valid() && j.Err() == nil && ctx.Err() == nil {
 		select {
-		case <-time.After(againAfter):
+		case <-time.After(retryAfter):
 		case <-ctx.Done():
 		}
 	}
@@ -163,7 +163,7 @@ func (l *log) Begin(ctx context.Context) error {
 		return *why
 	}
 	if l.wanted.Load() != l.noted.Load() {
-		return l.Note(ctx, l.said) // proves that there is no other writer
+		return l.Note(ctx, l.meta) // proves that there is no other writer
 	}
 	return l.Current()
 }
@@ -194,7 +194,7 @@ func (l *log) apply(changes []events.Change) error {
 }
 
 // Probe implements [store.Log].
-func (l *log) Probe(ctx context.Context) error { return l.Note(ctx, l.said) }
+func (l *log) Probe(ctx context.Context) error { return l.Note(ctx, l.meta) }
 
 // Full implements [store.Log]. A stream has no reserve: when it is full, every write fails.
 func (l *log) Full() error { return nil }
