@@ -52,8 +52,8 @@ func follow(before, readers map[uint64]reader) {
 	}
 }
 
-// slowestReaders returns the readers to disconnect if more than maxPending is pending: stalled ones first, and within each
-// kind the largest backlog first.
+// slowestReaders returns the readers to disconnect if more than maxPending is pending: stalled ones first, and within
+// each kind the largest backlog first.
 func slowestReaders(readers map[uint64]reader) (ids []uint64) {
 	all := pendingOf(readers)
 	if all <= maxPending {

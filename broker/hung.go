@@ -30,8 +30,8 @@ type traffic struct {
 	silent   int // consecutive polls without traffic since then
 }
 
-// trackTraffic updates the traffic of each route, and reports whether any is suspect. It counts polls, not time, because this
-// machine may have slept.
+// trackTraffic updates the traffic of each route, and reports whether any is suspect. It counts polls, not time,
+// because this machine may have slept.
 func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now map[uint64]traffic, silent bool) {
 	now = map[uint64]traffic{}
 	for _, r := range routes {

@@ -248,8 +248,8 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// Move moves the closed journal in dir to the new directory to, which must be on the same file system. Other files stay.
-// If it is interrupted, [Open] refuses what is left in dir.
+// Move moves the closed journal in dir to the new directory to, which must be on the same file system. Other files
+// stay. If it is interrupted, [Open] refuses what is left in dir.
 func Move(dir, to string) (err error) {
 	f, err := lockDir(osFS{}, dir, false)
 	if err != nil {

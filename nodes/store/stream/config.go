@@ -103,7 +103,8 @@ func (l *log) measure(ctx context.Context) error {
 func (l *log) records() string { return l.options.Subjects.Journal(l.options.Owner.Node) }
 func (l *log) notes() string   { return l.options.Subjects.JournalOwner(l.options.Owner.Node) }
 
-// checkConfig corrects the replica counts of the stream and the lease bucket, and logs each new weakness in the settings.
+// checkConfig corrects the replica counts of the stream and the lease bucket, and logs each new weakness in the
+// settings.
 func (l *log) checkConfig(ctx context.Context, info *jetstream.StreamInfo) {
 	why := weaknesses(&info.Config, &info.State)
 	for _, of := range []jetstream.Stream{l.stream, l.lease.stream} {
