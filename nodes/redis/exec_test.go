@@ -40,6 +40,18 @@ func (s *servers) stopAndTell(name, other string) {
 	}
 }
 
+// Deleting an absent key renews its tombstone. A transaction must not take that for another client's write.
+func TestMulti_DeletesAbsentKeyAcrossOwners(t *testing.T) {
+	t.Parallel()
+	s := fourNodes(t)
+	a, b := s.keyWithout("linux"), s.keyWithout("mac")
+	v := connect(t, s.addr("mac"))
+	v.want("MSET "+a+" 1 "+b+" 2", "+OK\r\n")
+	v.want("DEL "+a, ":1\r\n")
+	s.stopAndTell("android", "mac")
+	v.wantExec("*2 :0 $1 2 ", "DEL "+a, "GET "+b)
+}
+
 func TestMulti_AcrossOwners(t *testing.T) {
 	t.Parallel()
 	s := fourNodes(t)

@@ -118,23 +118,28 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 		writes[i] = entries[string(key)].request()
 	}
 	writesAny := slices.ContainsFunc(writes, func(r events.Request) bool { return r.Update != events.UpdateRead })
-	if !writesAny && m.node.Map().Copies() > 1 {
-		if err := confirmDeletes(batch, level, keys, entries); err != nil {
-			return err
-		}
+	if err := m.commit(batch, level, writes, entries); err != nil || writesAny || m.node.Map().Copies() < 2 {
+		return err
 	}
+	// This comes last because it may renew tombstones, which commit would take for conflicting writes.
+	return confirmDeletes(batch, level, keys, entries)
+}
+
+// commit applies writes atomically by the cheapest protocol, or only validates them if all are reads.
+func (m *Manager) commit(batch *coordinator.Batch, level events.Level, writes []events.Request,
+	entries map[string]*entry) error {
 	switch {
-	case len(keys) == 0, len(keys) == 1 && writes[0].Update == events.UpdateRead:
+	case len(writes) == 0, len(writes) == 1 && writes[0].Update == events.UpdateRead:
 		return nil
-	case len(keys) == 1:
+	case len(writes) == 1:
 		return writeIf(batch, level, writes[0])
 	case m.node.Map().Copies() < 2:
 		return m.writeAtOwner(batch, level, writes)
 	}
-	changes := make([]coordinator.Change, len(keys))
-	for i, key := range keys {
+	changes := make([]coordinator.Change, len(writes))
+	for i := range writes {
 		writes[i].Cutoff = batch.Cutoff
-		changes[i] = coordinator.Change{Read: entries[string(key)].read, Write: writes[i]}
+		changes[i] = coordinator.Change{Read: entries[string(writes[i].Key)].read, Write: writes[i]}
 	}
 	var result error
 	done := make(chan struct{})
