@@ -55,8 +55,8 @@ type holding struct {
 	hasOrigin bool           // false if it was saved by an earlier release
 }
 
-// observe records the node's newest version and the ID of its store. If the node is refilling, its earlier data no longer
-// matters.
+// observe records the node's newest version and the ID of its store. If the node is refilling, its earlier data no
+// longer matters.
 func (h *holding) observe(newest, origin events.Version, refilling bool) {
 	switch {
 	case refilling, h.newest.IsZero():

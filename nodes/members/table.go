@@ -254,7 +254,7 @@ func (t *Table) IsLegacy(name string) bool {
 	return m != nil && len(m.answered) > 0 && !m.hashTags // every later release announces them
 }
 
-// IsRefilling reports whether a node has last reportedAt that its store is new, so that it answers no requests.
+// IsRefilling reports whether a node has last reported that its store is new, so that it answers no requests.
 func (t *Table) IsRefilling(name string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
