@@ -174,7 +174,7 @@ var freezes = []variant{
 		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "311"},
 	{"the store decides a late put", "nodes/write.go", "b.refuseIfLate(a, r) ||", "", "5"},
 	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "48"},
-	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0,", "5"},
+	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0 * remote.Translate(limit),", "5"},
 	{"a pipeline forwards no cutoff", "nodes/coordinator/forward.go", "Cutoff = c.remote", "Cutoff = 0", "5"},
 	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "Limit(reqs[i].Cutoff,", "Limit(0,", "9"},
 	{"the cutoff clock stops during sleep", "events/cutoff/cutoff.go",
