@@ -41,6 +41,26 @@ func withEnds(history []Operation) []Operation {
 	return history
 }
 
+// withoutImpliedGets returns history without each get that encloses another get with the same key and answer. It can
+// always be placed next to that one, and the search is exponential in the number of concurrent operations.
+func withoutImpliedGets(history []Operation) []Operation {
+	type result struct {
+		key string
+		Answer
+	}
+	gets := map[result][]*Operation{}
+	for i, o := range history {
+		if r := (result{o.Key, o.Answer}); o.Kind == Get && !o.Unknown {
+			gets[r] = append(gets[r], &history[i])
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(history), func(o Operation) bool {
+		return o.Kind == Get && slices.ContainsFunc(gets[result{o.Key, o.Answer}], func(inner *Operation) bool {
+			return o.Call <= inner.Call && inner.Return < o.Return
+		})
+	})
+}
+
 // excludes reports whether o is an unknown write that may no longer take effect, because of a write that was called
 // after its deadline.
 func (r *register) excludes(o *Operation) bool {
@@ -128,7 +148,7 @@ const judgeWithin = 5 * time.Minute
 // gets which answers it could have given, and which it then could not. An unknown write may
 // take effect at any later time or never, but not after a write that was called after its deadline.
 func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
-	history = withEnds(history)
+	history = withEnds(withoutImpliedGets(history))
 	operations := make([]porcupine.Operation, len(history))
 	for i := range history {
 		o := &history[i]

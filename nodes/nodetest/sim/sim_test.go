@@ -57,8 +57,10 @@ func TestSimulation_HardSeeds(t *testing.T) {
 	if fault := faultOf(sim.RunSleep(540, nil), nil); fault != "" {
 		t.Errorf("sleep, seed 540: %s", fault)
 	}
-	if fault := faultOf(sim.RunStalls(1029, nil), nil); fault != "" {
-		t.Errorf("stalls, seed 1029: %s", fault)
+	for _, seed := range []uint64{950, 1029} {
+		if fault := faultOf(sim.RunStalls(seed, nil), nil); fault != "" {
+			t.Errorf("stalls, seed %d: %s", seed, fault)
+		}
 	}
 	for _, seed := range []uint64{4092, 5079} {
 		if fault := faultOf(sim.Run(seed, nil), nil); fault != "" {
