@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// ClockOff is from where on a node's clock is spoken of. It keeps nobody from anything.
+// ClockOff is the clock offset above which a node is reported. The report is only a warning.
 const ClockOff = time.Second
 
-// SetClock is what to do about a wrong clock.
+// SetClock is the advice for a wrong clock.
 const SetClock = "synchronize the machine's clock (NTP)"
 
-// Ahead says how far a clock is ahead of another one, or behind.
+// Ahead formats a clock offset, such as "2s ahead of" or "3 days behind".
 func Ahead(off time.Duration) string {
 	which, by := "ahead of", off.Abs().Round(time.Millisecond)
 	if off < 0 {
@@ -26,7 +26,7 @@ func Ahead(off time.Duration) string {
 	return fmt.Sprintf("%v %s", by, which)
 }
 
-// wrongClocks names the nodes whose clocks are off.
+// wrongClocks reports the nodes whose clock offset exceeds ClockOff.
 func wrongClocks(cards []Card) (list []string) {
 	for _, c := range cards {
 		if off := time.Duration(c.ClockOffMS) * time.Millisecond; off.Abs() > ClockOff {

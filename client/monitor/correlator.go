@@ -9,11 +9,9 @@ import (
 )
 
 const (
-	// patience is how long the answers to a request are waited for: a node that
-	// has published none by then is silent.
+	// patience is how long to wait for a node's answer before showing the node as silent.
 	patience = time.Second
-	// overtaking is by how much messages may pass each other: those of several
-	// nodes come over several servers.
+	// overtaking is how far messages may be reordered, since those of different nodes pass through different servers.
 	overtaking = 50 * time.Millisecond
 	// maxOpen bounds the entries that wait for answers.
 	maxOpen = 16_384
@@ -21,27 +19,28 @@ const (
 
 //lint:file-ignore SA1019 A monitor shows raw events, and needs client.Once to drop those of further owners.
 
-// Correlator makes lines of sights: a request and its answers have the same id.
-// Answers without one are to requests that came over TCP.
-// It has no clock: sights and ticks bring the time, which never goes backwards.
-// Not safe for concurrent use.
+// Correlator combines each request with its answers, which carry the same ID, into a [Line]. Answers without an ID
+// belong to requests that came over TCP. An answer may arrive before its request.
+//
+// At most maxOpen entries are open, and the rest are counted as lost. A Correlator reads no clock: the time comes from
+// sights and ticks, and must not go backwards. It is not safe for concurrent use.
 type Correlator struct {
 	filter     Filter
 	show       func(Line)
 	publishers publishers
 	losses     losses
 	once       *client.Once
-	open       []*entry // in the order they were begun
+	open       []*entry // oldest first
 	index      map[identity][]*entry
 }
 
-// NewCorrelator calls show with each line that f lets through.
+// NewCorrelator returns a Correlator that calls show with each line that matches f.
 func NewCorrelator(f Filter, show func(Line)) *Correlator {
 	return &Correlator{filter: f, show: show, publishers: newPublishers(),
 		losses: newLosses(), once: client.NewOnce(), index: map[identity][]*entry{}}
 }
 
-// Add takes the next thing seen.
+// Add processes the next request or event.
 func (c *Correlator) Add(s Sight) {
 	switch {
 	case s.Event.Type == "":
@@ -56,8 +55,7 @@ func (c *Correlator) Add(s Sight) {
 	}
 }
 
-// unpublished counts answers that a node has not published: it may have answered
-// what it seems to be silent about.
+// unpublished counts the answers that a node did not publish, and keeps open entries from showing it as silent.
 func (c *Correlator) unpublished(e events.Event) {
 	if c.filter.answersOf(e.Node) {
 		c.losses.unpublished[e.Node] += e.Lost
@@ -93,7 +91,7 @@ func (c *Correlator) request(s Sight) {
 	e.line, e.asked, e.until, e.trusted = line, true, s.Time.Add(patience), c.publishers.trusted(s.Time)
 	e.hidden = s.Feed // older nodes answer it like a listing, and the entry absorbs those answers
 	switch {
-	case s.Any: // no node in particular is silent
+	case s.Any: // no particular node has to answer
 		e.expected, e.anyOwner = []string{}, true
 	case s.Node != "":
 		e.expected, e.anyOwner = []string{s.Node}, s.Outcome
@@ -118,7 +116,7 @@ func (c *Correlator) answer(s Sight) {
 	c.finishIfComplete(e, s.Time)
 }
 
-// event shows what else happened.
+// event shows an event other than an answer.
 func (c *Correlator) event(s Sight) {
 	if s.Event.Type == events.EventDown {
 		c.publishers.left(s.Event.Node)
@@ -127,20 +125,19 @@ func (c *Correlator) event(s Sight) {
 	written := t == events.EventPut || t == events.EventDelete
 	switch {
 	case t == events.EventLost, written && c.filter.answers(), !c.filter.shows(s.Subject, ""):
-	case (written || t == events.EventExpire) && !c.once.IsNew(&s.Event): // another owner has said it
+	case (written || t == events.EventExpire) && !c.once.IsNew(&s.Event): // already reported by another owner
 	default:
 		c.show(lineOf(s))
 	}
 }
 
-// lineOf is an event as a line.
 func lineOf(s Sight) Line {
 	v := s.Event
 	return Line{Time: s.Time, Subject: s.Subject, Event: v.Type, Node: v.Node, Key: v.Key, Version: v.Version,
 		Bytes: v.Bytes, Expires: v.Expires, Detail: v.Detail}
 }
 
-// Tick gives up what has waited long enough at time now.
+// Tick finishes the entries whose deadline has passed, and reports losses.
 func (c *Correlator) Tick(now time.Time) {
 	for _, e := range c.open {
 		if !e.done && !now.Before(e.until) {
@@ -151,7 +148,7 @@ func (c *Correlator) Tick(now time.Time) {
 	c.losses.show(now, c.show)
 }
 
-// Close shows what is still waiting, as it is.
+// Close shows all open entries with the answers that they have so far.
 func (c *Correlator) Close(now time.Time) {
 	for _, e := range c.open {
 		if !e.done {
@@ -162,12 +159,11 @@ func (c *Correlator) Close(now time.Time) {
 	c.Tick(now)
 }
 
-// Leased says that a node has begun, or goes on, to publish its answers. What is
-// no node of the map that it names does not count.
+// Leased records that a node has started or continues to publish its answers. A node that is not in its own cluster
+// map is ignored.
 func (c *Correlator) Leased(i events.Info, at time.Time) { c.publishers.leased(i, at) }
 
-// Missed says that messages were missed: until nodes are leased anew, what was not
-// published means nothing.
+// Missed records that messages were missed. No node is shown as silent until the leases have been renewed.
 func (c *Correlator) Missed() {
 	c.publishers.forget()
 	for _, e := range c.open {
@@ -175,8 +171,7 @@ func (c *Correlator) Missed() {
 	}
 }
 
-// begin opens an entry of which nothing is known yet, or counts it as lost when too
-// many are open.
+// begin opens an empty entry. If too many are open, it counts a loss and returns nil.
 func (c *Correlator) begin(id identity, at time.Time) *entry {
 	if len(c.open) >= maxOpen {
 		c.losses.unfollowed++
@@ -188,8 +183,8 @@ func (c *Correlator) begin(id identity, at time.Time) *entry {
 	return e
 }
 
-// pending is the oldest entry of that identity that waits, as all younger ones do;
-// nil when none does. There may be thousands without an id.
+// pending returns the oldest entry for id such that waits holds for it and for all newer ones, or nil. It searches
+// from the newest, because thousands of entries may share the empty ID.
 func (c *Correlator) pending(id identity, waits func(*entry) bool) (oldest *entry) {
 	for _, e := range slices.Backward(c.index[id]) {
 		if !waits(e) {
@@ -200,8 +195,7 @@ func (c *Correlator) pending(id identity, waits func(*entry) bool) (oldest *entr
 	return oldest
 }
 
-// finishIfComplete ends a request when everybody has answered who can be
-// expected to publish it.
+// finishIfComplete finishes e once every node that is expected to publish an answer has done so.
 func (c *Correlator) finishIfComplete(e *entry, now time.Time) {
 	expected := c.expected(e)
 	if !e.asked || len(expected) == 0 || len(e.answers) == 0 {
@@ -229,8 +223,8 @@ func (c *Correlator) expected(e *entry) []string {
 	return c.publishers.members
 }
 
-// finish shows an entry; with silence, those who have not answered are named. Not
-// shown is one that lacks an answer which was not published: that is counted.
+// finish closes and shows an entry. If silence is set, nodes without an answer are shown as silent. An entry whose
+// missing answer may have gone unpublished is not shown, since that is counted as a loss.
 func (c *Correlator) finish(e *entry, silence bool) {
 	e.done = true
 	c.forget(e)
@@ -255,9 +249,8 @@ func (c *Correlator) forget(e *entry) {
 	c.index[e.id] = list
 }
 
-// finishUnasked shows answers whose request was no message that this monitor
-// hears. As long as nodes only begin to publish, it may have been one from before:
-// nobody knows that it came over TCP.
+// finishUnasked shows answers whose request was not observed. During the warm-up they are not attributed to TCP,
+// because the request may have been sent before the monitor started.
 func (c *Correlator) finishUnasked(e *entry) {
 	overTCP := true
 	e.answers = slices.DeleteFunc(e.answers, func(a Answer) bool {

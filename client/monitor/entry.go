@@ -8,29 +8,27 @@ import (
 	"dht/events"
 )
 
-// identity is what a request and its answers have in common. All entries of a
-// message may have one id.
+// identity matches a request with its answers. It includes the key, since the requests of a batch may share an ID.
 type identity struct {
-	id  string // empty: it came over TCP, or wants no reply
+	id  string // empty if the request came over TCP or needs no reply
 	op  events.Op
 	key string
 }
 
-// entry is one entry of a request that waits for answers; or of one not seen,
-// whose answers were.
+// entry collects the answers to one request, which may itself not have been observed.
 type entry struct {
 	id       identity
-	line     Line // as the request says; of answers alone: when the first was seen
+	line     Line // from the request; without one, Time is that of the first answer
 	answers  []Answer
-	result   Line      // what the request did not say, and answers do
-	stored   []string  // owners, as the coordinator of a write said
+	result   Line      // fields that come from the answers
+	stored   []string  // owners that stored the write, according to its coordinator
 	last     time.Time // when the last answer was seen
 	asked    bool      // the request was seen
-	hidden   bool      // it is never shown
-	trusted  bool      // missing answers mean silence
-	cut      []string  // nodes that have not published all their answers while this one's was missing
-	expected []string  // who is to answer; nil: every node of the map
-	anyOwner bool      // may answer in the place of who is expected
+	hidden   bool      // never shown
+	trusted  bool      // a missing answer means that the node did not respond
+	cut      []string  // nodes that skipped publishing answers while this entry waited for theirs
+	expected []string  // nodes that should answer; nil means all
+	anyOwner bool      // any owner may answer in place of the expected node
 	until    time.Time
 	done     bool
 }
@@ -51,12 +49,12 @@ func (e *entry) hasAnswer(node string) bool {
 	return slices.ContainsFunc(e.answers, func(a Answer) bool { return a.Node == node })
 }
 
-// complete is the whole line, answers in the order of nodes; with silence, those of
-// nodes that have not answered are silent.
+// complete returns the finished line, with its answers in the order of nodes. If silence is set, nodes without an
+// answer are included as silent.
 func (e *entry) complete(nodes []string, silence bool) Line {
 	line, rest := e.line, slices.Clone(e.answers)
 	line.Took = e.result.Took
-	line.Version = cmp.Or(e.result.Version, line.Version) // its owner stamps it, whatever its sender has
+	line.Version = cmp.Or(e.result.Version, line.Version) // the owner's version overrides the sender's
 	line.Bytes = cmp.Or(line.Bytes, e.result.Bytes)
 	line.Expires = cmp.Or(line.Expires, e.result.Expires)
 	for _, name := range nodes {
@@ -77,8 +75,8 @@ func (e *entry) complete(nodes []string, silence bool) Line {
 	return line
 }
 
-// outcome is what owners count as that have stored what was written, as its coordinator says:
-// they have left the request to that, or not heard it.
+// outcome returns the status to show for an owner that stored the write according to the coordinator, but itself left
+// the request to the coordinator or never received it.
 func (e *entry) outcome() events.Status {
 	if e.id.op == events.OpDelete {
 		return events.StatusDeleted

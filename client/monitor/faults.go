@@ -11,8 +11,7 @@ import (
 	"dht/events"
 )
 
-// Faults says in sentences what is wrong with a cluster, the worst first;
-// nothing when all is well.
+// Faults describes a cluster's problems in sentences, the worst first. It returns nil for a healthy cluster.
 func Faults(cards []Card) (list []string) {
 	var down []string
 	for _, c := range cards {
@@ -51,15 +50,15 @@ func Faults(cards []Card) (list []string) {
 	return append(list, unlike(cards, "a different build", release)...)
 }
 
-// UserFaults names the nodes that admit other users than most nodes.
+// UserFaults reports the nodes whose users differ from those of most nodes.
 func UserFaults(cards []Card) []string {
 	return unlike(cards, "different users", func(c Card) string { return c.Users })
 }
 
-// EndsSoon is how long before its end a certificate is spoken of.
+// EndsSoon is how long before its expiry a certificate is reported.
 const EndsSoon = 30 * 24 * time.Hour
 
-// endings says which nodes will not be reached any more, or are not, since their certificates end.
+// endings reports the certificates that have expired or expire soon.
 func endings(cards []Card, now time.Time) (list []string) {
 	for _, c := range cards {
 		left := c.CertificateEnds.Sub(now)
@@ -95,7 +94,7 @@ func RenewalWarning(cards []Card) string {
 		"The first expires on %s: run dht certs in the four months before.", first.Format(time.DateOnly))
 }
 
-// absence says what it means that nodes are down.
+// absence describes which keys are unavailable while the given nodes are down.
 func absence(cards []Card, down []string) string {
 	is, its := "is", "its"
 	if len(down) > 1 {
@@ -113,7 +112,7 @@ func absence(cards []Card, down []string) string {
 	return fmt.Sprintf("%s %s down: other nodes have copies of all %s keys.", names(down), is, its)
 }
 
-// Copies is how many there are of each key, as the nodes say that are up; 0 when none is.
+// Copies returns the number of copies of each key that the running nodes report, or 0 if none is up.
 func Copies(cards []Card) (copies events.Copies) {
 	for _, c := range cards {
 		copies = cmp.Or(copies, c.Copies)
@@ -121,7 +120,7 @@ func Copies(cards []Card) (copies events.Copies) {
 	return copies
 }
 
-// brokenLinks leaves out those to nodes that are down: there they must be.
+// brokenLinks reports broken links, except those to nodes that are down.
 func brokenLinks(cards []Card, down []string) (list []string) {
 	for _, c := range cards {
 		for _, l := range c.Links {
@@ -145,8 +144,7 @@ func brokenLinks(cards []Card, down []string) (list []string) {
 	return list
 }
 
-// unlike names the nodes that differ from most others. Whoever does not say does
-// not differ.
+// unlike reports the running nodes whose value differs from the most common one. Empty values are ignored.
 func unlike(cards []Card, what string, of func(Card) string) (list []string) {
 	count, usual := map[string]int{}, ""
 	for _, c := range cards {
@@ -154,7 +152,7 @@ func unlike(cards []Card, what string, of func(Card) string) (list []string) {
 			count[of(c)]++
 		}
 	}
-	for _, c := range cards { // at a tie the first in the map counts
+	for _, c := range cards { // in a tie, the first node in the map wins
 		if c.Up && count[of(c)] > count[usual] {
 			usual = of(c)
 		}
@@ -186,7 +184,7 @@ func release(c Card) string {
 	return version
 }
 
-// namesShown is how many nodes a sentence names.
+// namesShown is the maximum number of node names in a sentence.
 const namesShown = 3
 
 func names(list []string) string {

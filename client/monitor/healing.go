@@ -12,14 +12,14 @@ import (
 	"dht/events"
 )
 
-// Unacknowledged returns the removals by healing that have taken place, and that nobody has acknowledged.
+// Unacknowledged returns the completed automatic removals that no operator has acknowledged.
 func Unacknowledged(info events.Info) []events.Removal {
 	return slices.DeleteFunc(slices.Clone(info.Healing.Removals), func(r events.Removal) bool {
 		return r.Acknowledged || !r.Done(info.Cluster)
 	})
 }
 
-// healings says which nodes the cluster is going to remove, which it cannot remove, and which it has removed.
+// healings reports which nodes the cluster is going to remove, which it cannot remove, and which it has removed.
 func healings(cards []Card) (list []string) {
 	var reported []string
 	for _, c := range cards {
@@ -36,7 +36,7 @@ func healings(cards []Card) (list []string) {
 	return list
 }
 
-// prospect says what healing will do about a node; nothing if no node with heal_after misses it.
+// prospect describes what healing will do about a node. It returns "" if no node with heal_after finds it down.
 func prospect(cards []Card, name string) string {
 	var blocked string
 	var longest events.Healing

@@ -8,31 +8,30 @@ import (
 	"dht/events"
 )
 
-// Line is one thing that a monitor shows: a request with what every node
-// answered (Op is set), something else that happened at a node (Event is set),
-// a loss (Lost is set), or how the connection to the bus is (only Detail is).
+// Line is one item of a monitor's output: a request with the answers of the nodes (Op is set), another event at a node
+// (Event is set), a loss (Lost is set), or a change in the connection to the bus (only Detail is set).
 type Line struct {
-	Time    time.Time // when it was seen here; of a request, its beginning
-	Subject string    // of the message; of a request that came over TCP and so was no message, empty
+	Time    time.Time // when the monitor saw the request or event
+	Subject string    // empty for a request that came over TCP
 	Op      events.Op
 	Event   events.EventType
-	Node    string // that the request is addressed to, empty for all; at which the event happened
-	Key     []byte // keys: the prefix
+	Node    string // the request's target (empty for a broadcast), or the event's source
+	Key     []byte // for a listing, the prefix
 	Version events.Version
-	Bytes   int64 // of the value
-	Expires int64 // unix milliseconds; 0 is never
+	Bytes   int64 // size of the value
+	Expires int64 // Unix milliseconds; 0 means never
 	Answers []Answer
-	Took    time.Duration // of a request: until the last answer was seen here
-	Detail  string        // of an event; of a request that cannot be read; of a loss, why
-	Lost    int64         // how many messages or lines cannot be shown
+	Took    time.Duration // from the request until the monitor saw its last answer
+	Detail  string        // an event's detail, a decoding error, or the cause of a loss
+	Lost    int64         // number of messages or lines lost
 }
 
-// Answer is what one node answered to one entry of a request.
+// Answer is one node's answer to a request.
 type Answer struct {
 	Node   string
-	Status events.Status // silent: it was expected to publish an answer and has not
-	Detail string        // why it refused
-	Took   time.Duration // by the node's own measure
+	Status events.Status // StatusSilent if an expected answer was not published
+	Detail string        // the reason for a refusal
+	Took   time.Duration // as measured by the node
 }
 
 type lineJSON struct {
@@ -58,9 +57,8 @@ type answerJSON struct {
 	US     int64         `json:"us,omitempty"`
 }
 
-// MarshalJSON writes the line as `dht monitor --json` prints it. Fields that are
-// zero are left out, but for the subject of a request; a key that is not UTF-8
-// stands as base64 under "key64".
+// MarshalJSON encodes the line as `dht monitor --json` prints it. Zero fields are omitted, except a request's subject.
+// A key that is not UTF-8 appears in base64 as "key64".
 func (l Line) MarshalJSON() ([]byte, error) {
 	out := lineJSON{
 		Time: l.Time.UTC().Format("2006-01-02T15:04:05.000Z"), Event: l.Event, Op: l.Op, Node: l.Node,

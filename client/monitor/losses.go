@@ -9,16 +9,16 @@ import (
 // lossEvery is how often losses are shown.
 const lossEvery = time.Second
 
-// losses count what no line is shown of.
+// losses counts the requests and answers that could not be shown.
 type losses struct {
-	unfollowed  int64            // entries that found no room
-	unpublished map[string]int64 // answers, by the node that did not publish them
+	unfollowed  int64            // entries dropped because of maxOpen
+	unpublished map[string]int64 // answers not published, by node
 	shown       time.Time
 }
 
 func newLosses() losses { return losses{unpublished: map[string]int64{}} }
 
-// show shows now and then what was lost since the last time.
+// show reports and resets the counts, at most once per lossEvery.
 func (l *losses) show(now time.Time, show func(Line)) {
 	if now.Sub(l.shown) < lossEvery {
 		return

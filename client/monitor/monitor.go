@@ -12,35 +12,34 @@ import (
 	"dht/events"
 )
 
-// Sight is one thing seen: an entry of a request, or an event.
+// Sight is an observed request or event. A batch yields one Sight for each of its requests.
 type Sight struct {
 	Time    time.Time
 	Subject string
 	Event   events.Event // its Type is empty for a request
 
-	// Of a request:
+	// The remaining fields describe a request.
 
-	ID      []byte // the same in its answers; nil where neither the sender nor a reply subject gives one
+	ID      []byte // repeated in the answers; nil if neither the sender nor a reply subject provides one
 	Op      events.Op
-	Node    string // that it is addressed to; empty: every node
-	Key     []byte // keys: the prefix
+	Node    string // the target; empty for a broadcast
+	Key     []byte // for a listing, the prefix
 	Version events.Version
-	Bytes   int64 // of the value
+	Bytes   int64 // size of the value
 	Expires int64
-	Outcome bool  // the node finishes it, maybe by asking others: the answer may be any owner's, and has no id
-	Any     bool  // it went to the queue group, so which node has taken it is unknown; implies Outcome
-	Feed    bool  // it subscribes to the change feed, and is not shown
-	Fault   error // why it cannot be read
+	Outcome bool  // the target may forward the request, so any owner may answer, without an ID
+	Any     bool  // sent to the queue group, so the receiver is unknown; implies Outcome
+	Feed    bool  // a subscription to the change feed, which is not shown
+	Fault   error // why the request could not be decoded
 }
 
-// Reader makes sights of messages.
+// Reader decodes messages into sights.
 type Reader struct{ subjects events.Subjects }
 
-// NewReader reads the messages of one cluster.
+// NewReader returns a Reader for the cluster with the given subjects.
 func NewReader(s events.Subjects) Reader { return Reader{s} }
 
-// Read returns what one message shows: nothing when it is not of the cluster.
-// The sights keep nothing of data.
+// Read decodes one message. It returns nil for a message that is not the cluster's, and does not retain data.
 func (r Reader) Read(subject, reply string, data []byte, at time.Time) []Sight {
 	if node, op, ok := r.subjects.Op(subject); ok {
 		return readRequest(Sight{Time: at, Subject: subject, ID: events.ReplyID(reply), Op: op, Node: node}, data)
@@ -59,7 +58,7 @@ func (r Reader) Read(subject, reply string, data []byte, at time.Time) []Sight {
 
 func readRequest(s Sight, data []byte) (list []Sight) {
 	if s.Op == events.OpInfo && bytes.Contains(data, []byte(`"x-from"`)) {
-		return nil // nodes ask each other all the time who they are
+		return nil // routine traffic between nodes
 	}
 	reqs, err := events.DecodeRequests(data)
 	s.Feed = err == nil && reqs[0].Feed > 0

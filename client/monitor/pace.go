@@ -10,32 +10,31 @@ import (
 	"dht/client"
 )
 
-// Progress is how far the nodes are with a change of the cluster map, as `dht apply`, `dht top` and
-// the page show it.
+// Progress is the state of a change of the cluster map, as shown by `dht apply`, `dht top` and the web UI.
 type Progress struct {
 	Epoch       uint64   `json:"epoch"`
-	Keys        int      `json:"keys"`                   // that are still to move: copies, where each key has several
-	Total       int      `json:"total"`                  // that there were to move
-	Bytes       int64    `json:"bytes"`                  // of Keys, about
-	RemainingMS int64    `json:"remaining_ms,omitempty"` // at the rate so far; absent as long as that is a guess
-	Down        []string `json:"down,omitempty"`         // nodes that are waited for
-	Text        string   `json:"text"`                   // all this in words
+	Keys        int      `json:"keys"`                   // keys left to move, counting each copy
+	Total       int      `json:"total"`                  // keys to move in all
+	Bytes       int64    `json:"bytes"`                  // approximate size of Keys
+	RemainingMS int64    `json:"remaining_ms,omitempty"` // at the average rate; 0 until the rate is known
+	Down        []string `json:"down,omitempty"`         // down nodes that the change is waiting for
+	Text        string   `json:"text"`                   // a summary for display
 }
 
-// Pace is how fast the nodes bring keys to their places. The zero one is from before anybody looked.
+// Pace tracks the rate at which the nodes move keys. The zero value is ready to use.
 type Pace struct {
 	epoch uint64
-	total int       // that there were to move
-	first int       // that were left when they were counted first
-	since time.Time // when that was
-	idle  time.Time // since when no key has been left to move; zero while some are
+	total int       // keys to move in all
+	first int       // the highest count of keys left, from which the rate is measured
+	since time.Time // the time of that count
+	idle  time.Time // when the count reached 0; zero while keys are left
 }
 
 // settleTime is how long no key must be left before all are reported as moved. Nodes also report none just after a
 // change, until they have counted.
 const settleTime = 2 * time.Second
 
-// Next is how far a change is that is under way, and the pace by then.
+// Next returns the progress of a running change, and the Pace to use for the next call.
 func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	if p.epoch != change.Map.Epoch {
 		p = Pace{epoch: change.Map.Epoch}
@@ -64,7 +63,7 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	return is, p
 }
 
-// remaining is zero as long as the rate is a guess.
+// remaining estimates the time left. It returns 0 until the rate is known.
 func (p Pace) remaining(left int, now time.Time) time.Duration {
 	done, took := p.first-left, now.Sub(p.since)
 	if left == 0 || done == 0 || took < time.Second {
@@ -74,7 +73,7 @@ func (p Pace) remaining(left int, now time.Time) time.Duration {
 	return max(takes, time.Second).Round(time.Second)
 }
 
-// text says who is waited for, how much is left, and for how long.
+// text summarizes the nodes that are down, and the keys and time left.
 func (p Progress) text(settled bool) string {
 	var parts []string
 	for _, name := range p.Down {
@@ -98,7 +97,7 @@ func (p Progress) text(settled bool) string {
 	return strings.Join(parts, ", ")
 }
 
-// Bar draws how much has moved; it is empty as long as nobody knows how much there is.
+// Bar returns a progress bar, or "" while the total is unknown.
 func (p Progress) Bar(width int) string {
 	if p.Total == 0 {
 		return ""

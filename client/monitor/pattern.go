@@ -8,16 +8,15 @@ import (
 	"dht/events"
 )
 
-// Filter says by a NATS pattern of subjects what is shown: requests and events
-// whose subject matches it. A request is shown with all its answers.
+// Filter selects the requests and events whose subject matches a NATS pattern. A request is shown with all its
+// answers.
 type Filter struct {
 	subjects events.Subjects
 	pattern  []string // tokens
 }
 
-// NewFilter reads a pattern; an empty one shows everything of the cluster. Its
-// error, [events.ErrBadRequest], says what is wrong with the pattern, which may
-// be that nothing can match it.
+// NewFilter parses a pattern. The empty pattern matches all subjects of the cluster. The error wraps
+// [events.ErrBadRequest] if the pattern is malformed or matches none of them.
 func NewFilter(s events.Subjects, pattern string) (Filter, error) {
 	if pattern == "" {
 		pattern = s.All()
@@ -48,12 +47,11 @@ func NewFilter(s events.Subjects, pattern string) (Filter, error) {
 	return f, nil
 }
 
-// String is the pattern.
+// String returns the pattern.
 func (f Filter) String() string { return strings.Join(f.pattern, ".") }
 
-// Subjects are what must be subscribed to. Requests can only be shown with their
-// answers when both are heard. Where answers are published they say what was
-// stored and deleted: a node of whose changes nobody hears saves the work.
+// Subjects returns the subjects to subscribe to, which include the answers if requests are shown. Answers make put and
+// delete events redundant, so these are left out: a node saves work if its changes have no subscriber.
 func (f Filter) Subjects() (list []string) {
 	if !f.answers() {
 		return []string{f.String()}
@@ -74,8 +72,7 @@ func (f Filter) Subjects() (list []string) {
 	return list
 }
 
-// shows reports whether a message is to be shown. What monitors and clients ask
-// about the nodes themselves is shown only to who asks for it by its name.
+// shows reports whether a message passes the filter. Info and watch requests pass only if the pattern names them.
 func (f Filter) shows(subject string, op events.Op) bool {
 	if (op == events.OpInfo || op == events.OpWatch) && f.pattern[len(f.pattern)-1] != string(op) {
 		return false
@@ -105,14 +102,12 @@ func (f Filter) answersOf(node string) bool {
 	return f.requestsTo(node) || f.overlaps(f.subjects.Event(node, events.EventAnswer))
 }
 
-// overTCP reports whether a request for op that node has answered must have
-// come over TCP when no message was seen.
+// overTCP reports whether the filter covers requests for op to node, so that an unobserved one came over TCP.
 func (f Filter) overTCP(node string, op events.Op) bool {
 	return f.overlaps(f.subjects.Broadcast(op)) && f.overlaps(f.subjects.Node(node, op))
 }
 
-// overlaps reports whether some subject matches both patterns; a subject is a
-// pattern that only it matches.
+// overlaps reports whether some subject matches both f and other, which is a pattern or a literal subject.
 func (f Filter) overlaps(other string) bool {
 	tokens := strings.Split(other, ".")
 	for i, mine := range f.pattern {

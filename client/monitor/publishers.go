@@ -8,24 +8,23 @@ import (
 )
 
 const (
-	// maxNodes bounds how many nodes a monitor believes in.
+	// maxNodes limits the number of nodes that a monitor tracks.
 	maxNodes = 4096
-	// warmUp is how long nodes may take to begin to publish their answers, from
-	// when the first of them has begun; longWarmUp those that have not said so.
+	// warmUp is how long after the first lease all nodes are assumed to publish their answers. longWarmUp applies
+	// while some node has not confirmed its lease.
 	warmUp     = 500 * time.Millisecond
 	longWarmUp = 2 * time.Second
-	// leaseHolds is how long a node that was leased is counted on to publish.
+	// leaseHolds is how long a node is assumed to publish after confirming a lease.
 	leaseHolds = 3 * time.Second
 )
 
-// publishers are the nodes that have said that they publish their answers, and the
-// map that they hold.
+// publishers tracks the nodes that have confirmed a lease to publish their answers, and their cluster maps.
 type publishers struct {
-	members []string                // of the map, in its order; nil: not known
+	members []string                // of the most common map, in its order; nil if unknown
 	quorum  int                     // owners that a get reads by default
-	maps    map[string]events.MapID // that a node holds
+	maps    map[string]events.MapID // by node
 	seen    map[string]time.Time
-	since   time.Time // when the first one was leased
+	since   time.Time // when the first lease was confirmed
 }
 
 func newPublishers() publishers {
@@ -66,33 +65,33 @@ func (p *publishers) isRare(id events.MapID) bool {
 	return false
 }
 
-// isNode reports whether somebody called so is there, as far as it is known who is.
+// isNode reports whether name is a known node. Any name is accepted until a map is known.
 func (p *publishers) isNode(name string) bool {
 	_, seen := p.seen[name]
 	return seen || p.members == nil || slices.Contains(p.members, name)
 }
 
-// publishes reports whether a node can be counted on at that time.
+// publishes reports whether a node's lease is valid at the given time.
 func (p *publishers) publishes(name string, at time.Time) bool {
 	seen, ok := p.seen[name]
 	return ok && at.Sub(seen) < leaseHolds
 }
 
-// left says that a node is closing.
+// left records that a node is shutting down.
 func (p *publishers) left(name string) { delete(p.seen, name) }
 
-// forget waits for all nodes anew.
+// forget discards all leases and restarts the warm-up.
 func (p *publishers) forget() {
 	p.since = time.Time{}
 	clear(p.seen)
 }
 
-// began reports whether nodes have published for as long at that time.
+// began reports whether the first lease is at least ago old at the given time.
 func (p *publishers) began(at time.Time, ago time.Duration) bool {
 	return !p.since.IsZero() && at.Sub(p.since) >= ago
 }
 
-// trusted reports whether who is silent about what was asked at that time is so.
+// trusted reports whether the warm-up is over, so that a missing answer means that the node did not respond.
 func (p *publishers) trusted(at time.Time) bool {
 	for _, name := range p.members {
 		if _, seen := p.seen[name]; !seen {

@@ -8,34 +8,33 @@ import (
 	"dht/events"
 )
 
-// Card is one node at a glance, as `dht status --json`, `dht top` and the page
-// show it.
+// Card summarizes one node, as shown by `dht status --json`, `dht top` and the web UI.
 type Card struct {
 	Name      string         `json:"name"`
 	Up        bool           `json:"up"`
 	Rule      string         `json:"rule"`
-	Keys      int            `json:"keys"` // that it holds, each once: at several copies the nodes' sum counts copies
+	Keys      int            `json:"keys"` // stored here; the sum over all nodes counts every copy
 	Misplaced int            `json:"misplaced"`
 	Bytes     int64          `json:"bytes"`
-	Share     float64        `json:"share"`             // of all keys, as it is
-	Expected  float64        `json:"expected"`          // of all keys, as the rules say
-	Pinned    bool           `json:"pinned"`            // its rule is a prefix: Expected says nothing
-	Unready   string         `json:"unready,omitempty"` // why it serves nothing now, or reads only
+	Share     float64        `json:"share"`             // actual fraction of all keys
+	Expected  float64        `json:"expected"`          // fraction of all keys that the rules predict
+	Pinned    bool           `json:"pinned"`            // the rule is a prefix, so Expected is meaningless
+	Unready   string         `json:"unready,omitempty"` // why the node serves nothing, or only reads
 	OS        string         `json:"os,omitempty"`
 	Build     string         `json:"build,omitempty"`
 	UptimeMS  int64          `json:"uptime_ms,omitempty"`
-	Map       events.MapID   `json:"map,omitzero"`    // the cluster map that it holds
-	Copies    events.Copies  `json:"copies,omitzero"` // of each key, by that map
+	Map       events.MapID   `json:"map,omitzero"`    // the cluster map in use
+	Copies    events.Copies  `json:"copies,omitzero"` // copies of each key in that map
 	Repair    events.Repair  `json:"repair,omitzero"`
 	Links     []events.Link  `json:"links,omitempty"`
-	Stream    *events.Stream `json:"stream,omitempty"` // nil: its journal is in a folder
+	Stream    *events.Stream `json:"stream,omitempty"` // nil if the journal is in the data directory
 
 	Users string `json:"users,omitempty"` // a digest of the users that it admits
 
-	ServesNothing bool   `json:"serves_nothing,omitempty"` // it is up, but counts as down; Unready says why
-	Warning       string `json:"warning,omitempty"`        // about its data, though it serves
+	ServesNothing bool   `json:"serves_nothing,omitempty"` // running, but counted as down; see Unready
+	Warning       string `json:"warning,omitempty"`        // a data problem that does not stop service
 
-	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // zero: it has none
+	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // expiry time; zero without a certificate
 	CAKey           string    `json:"ca_key,omitempty"`          // see [events.Info]
 	ClockOffMS      int64     `json:"clock_off_ms,omitempty"`    // how far its clock is ahead of the other nodes'
 
@@ -44,35 +43,33 @@ type Card struct {
 	Disk    events.Disk    `json:"disk,omitzero"`
 	Healing events.Healing `json:"healing,omitzero"` // with only the [Unacknowledged] removals
 
-	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since its start
+	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since the node started
 
-	// Since the snapshot before; since the node's start in the first one. A request counts
-	// once: at several copies a write where it is coordinated, a get at the first owner that
-	// is up, though others answer it as well.
+	// Rates and latencies cover the time since the previous snapshot, or else since the node started. A request counts
+	// at one node even if several answer: a write at its coordinator, a get at the first owner that is up.
 	Reads  float64 `json:"reads_per_s"`
 	Writes float64 `json:"writes_per_s"`
-	P50US  float64 `json:"p50_us"` // of the requests that it carried out
+	P50US  float64 `json:"p50_us"` // of the requests that the node executed
 	P99US  float64 `json:"p99_us"`
 }
 
-// Sum is the cluster at a glance.
+// Sum holds the totals of a cluster.
 type Sum struct {
 	Nodes, Up       int
-	Keys, Misplaced int // copies
+	Keys, Misplaced int // counting each copy
 	Bytes           int64
-	Reads, Writes   float64 // a second
+	Reads, Writes   float64 // per second
 	P50US, P99US    float64
 }
 
-// Snapshot is what nodes said of themselves when they were asked together. The
-// zero one is from before anybody was asked.
+// Snapshot is the state that the nodes reported in one poll. Call Next on the zero value to get the first one.
 type Snapshot struct {
 	Cards []Card // of all nodes, in map order
 	infos map[string]events.Info
-	took  events.Histogram // by all nodes, since the snapshot before
+	took  events.Histogram // latencies of all nodes since the previous snapshot
 }
 
-// Next is the snapshot that follows s.
+// Next returns the snapshot for a new poll, with rates measured since s.
 func (s Snapshot) Next(nodes []client.NodeStatus) Snapshot {
 	all := distinct(nodes)
 	next := Snapshot{Cards: make([]Card, 0, len(nodes)), infos: map[string]events.Info{}}
@@ -90,9 +87,8 @@ func (s Snapshot) Next(nodes []client.NodeStatus) Snapshot {
 	return next
 }
 
-// distinct estimates how many keys there are, each counted once, where nodes keep copies:
-// these are as many as the expected shares add up to. What a node that is down keeps is
-// not known, and taken to be what is expected.
+// distinct estimates the number of distinct keys: the copies on the running nodes, divided by the sum of their
+// expected shares. This assumes that a node that is down holds its expected share.
 func distinct(nodes []client.NodeStatus) float64 {
 	copies, expected, most := 0, 0.0, 0
 	for _, n := range nodes {
@@ -121,8 +117,7 @@ func (s Snapshot) Sum() Sum {
 	return sum
 }
 
-// fill takes what a node says of itself, and said before. It returns how long
-// the requests between took.
+// fill sets c from a node's current and previous reports, and returns the latencies of the requests in between.
 func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Keys, c.Misplaced, c.Bytes = now.Keys, now.Misplaced, now.Bytes
 	c.Unready, c.OS, c.Build, c.UptimeMS, c.Map, c.Links, c.Stream, c.CertificateEnds =

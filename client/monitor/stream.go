@@ -7,8 +7,8 @@ import (
 	"dht/events"
 )
 
-// Journal says in one sentence where a node runs that keeps its journal in a stream, how that is, and who stands by;
-// nothing of another node.
+// Journal describes a node whose journal is a stream: where it runs, the state of the stream, and its standbys. It
+// returns "" if s is nil.
 func Journal(s *events.Stream) string {
 	if s == nil {
 		return ""
@@ -30,7 +30,7 @@ func replicas(s *events.Stream) string {
 	return fmt.Sprintf("%d replicas", s.Replicas)
 }
 
-// streamFaults says which streams are not as safe as they should be.
+// streamFaults reports the streams that have no leader or have lagging replicas.
 func streamFaults(cards []Card) (list []string) {
 	for _, c := range cards {
 		switch s := c.Stream; {

@@ -14,25 +14,25 @@ import (
 )
 
 const (
-	// lease is how often nodes are asked to publish their answers.
+	// lease is the interval between requests to the nodes to keep publishing their answers.
 	lease = events.WatchFor * 2 / 5
-	// interval is how often what has waited is looked at.
+	// interval is how often the deadlines of open entries are checked.
 	interval = 25 * time.Millisecond
-	// suspended is how long nothing may be done here before it is said.
+	// suspended is the gap between ticks above which the process is reported as paused.
 	suspended = 2 * time.Second
 	// maxShown is how many lines may wait to be shown.
 	maxShown = 16_384
-	// maxMessages and maxBytes are what may wait to be read.
+	// maxMessages and maxBytes limit the unread messages of each subscription.
 	maxMessages = 65_536
 	maxBytes    = 64 << 20
 )
 
-// Watch calls show, one line at a time, with what f lets through, until ctx ends
-// or show fails: its error is returned. As long as it runs, nodes publish their
-// answers, each of them rate a second and as many more in a burst (0 leaves that to
-// them). However slow show is, no node waits for it: what it could not take in
-// time is lost, counted, and shown as a line of its own. [events.ErrUnreachable]
-// says that conn was closed for good; the caller closes it otherwise.
+// Watch calls show with each line that matches f, one at a time, until ctx is done or show returns an error, which
+// Watch then returns. Meanwhile each node publishes up to rate answers per second, with bursts of the same size. A
+// rate of 0 selects the nodes' default.
+//
+// A slow show never blocks a node: lines are dropped, and a separate line reports how many. Watch returns
+// [events.ErrUnreachable] if conn is closed. It does not close conn itself.
 func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(Line) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -63,21 +63,21 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 	return errors.Join(failed, ended)
 }
 
-// watcher brings messages to a correlator and queues its lines.
+// watcher feeds messages to a Correlator and queues the resulting lines.
 type watcher struct {
 	conn       *nats.Conn
 	filter     Filter
 	correlator *Correlator
-	lease      []byte // the message that asks nodes to publish
+	lease      []byte // the request that makes nodes publish their answers
 	subs       []*nats.Subscription
-	infoSub    *nats.Subscription // nil before it is subscribed
+	infoSub    *nats.Subscription // nil until subscribed
 	status     chan nats.Status
 	inbox      string
 	messages   chan *nats.Msg
 	infos      chan *nats.Msg
 	lines      chan Line
-	dropped    int   // messages, as last seen
-	lost       int64 // what was not shown yet
+	dropped    int   // messages dropped by the subscriptions, at the last count
+	lost       int64 // losses not reported yet
 }
 
 func (w *watcher) subscribe(ctx context.Context) error {
@@ -99,19 +99,18 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	}
 	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), answers...)...)
 	if errors.Is(err, events.ErrRefused) && w.filter.requests() {
-		// Where there are users nobody but nodes hears requests. What nodes say of their answers shows them, too.
+		// In a cluster with users, only nodes may subscribe to requests. The answers still identify them.
 		w.queue(Line{Time: time.Now(), Detail: "requests are shown from their answers: " +
 			"only nodes may subscribe to requests"})
 		err = client.Subscribed(ctx, w.conn, answers...)
 	}
-	if errors.Is(err, events.ErrRefused) { // a server may yet come
+	if errors.Is(err, events.ErrRefused) { // after other errors, a server may still become reachable
 		return fmt.Errorf("watch %s: %w", w.filter, err)
 	}
 	return nil
 }
 
-// hear brings what comes on one subject to the watcher. Messages of different
-// subjects may pass each other, as they may on their way.
+// hear forwards the messages of one subject to w.messages. As on the bus, there is no order across subjects.
 func (w *watcher) hear(ctx context.Context, subject string) error {
 	sub, err := w.conn.Subscribe(subject, func(m *nats.Msg) {
 		select {
@@ -131,7 +130,7 @@ func (w *watcher) hear(ctx context.Context, subject string) error {
 
 func (w *watcher) unsubscribe() {
 	for _, sub := range append(w.subs, w.infoSub) {
-		_ = sub.Unsubscribe() // fails on a connection that is closed, and has ended there too
+		_ = sub.Unsubscribe() // fails if the connection is closed, which also ends the subscription
 	}
 	w.conn.RemoveStatusListener(w.status)
 }
@@ -170,8 +169,7 @@ func (w *watcher) run(ctx context.Context) error {
 	}
 }
 
-// ask takes out or renews the lease. Between two servers it cannot be sent; it
-// is asked again soon.
+// ask requests or renews the lease. A failure during a reconnect is ignored, since the next renewal follows soon.
 func (w *watcher) ask() {
 	if w.filter.answers() {
 		_ = w.conn.PublishRequest(w.filter.subjects.Broadcast(events.OpWatch), w.inbox, w.lease)
@@ -187,7 +185,7 @@ func (w *watcher) take(m *nats.Msg) {
 	}
 }
 
-// moved shows that the connection is away, or back.
+// moved reports a disconnect or a reconnect.
 func (w *watcher) moved(s nats.Status) {
 	if s == nats.RECONNECTING {
 		w.correlator.Missed()
@@ -198,8 +196,7 @@ func (w *watcher) moved(s nats.Status) {
 	w.ask()
 }
 
-// woke shows that this process was stopped for a while: NATS keeps only so much
-// for who does not read.
+// woke reports that this process was paused. NATS may have dropped messages meanwhile.
 func (w *watcher) woke(now time.Time, asleep time.Duration) {
 	w.correlator.Missed()
 	w.queue(Line{Time: now,
@@ -207,7 +204,7 @@ func (w *watcher) woke(now time.Time, asleep time.Duration) {
 	w.ask()
 }
 
-// queue lets a line be shown, or counts it as lost.
+// queue queues a line for display, or counts it as lost if the queue is full.
 func (w *watcher) queue(l Line) {
 	select {
 	case w.lines <- l:
@@ -216,7 +213,7 @@ func (w *watcher) queue(l Line) {
 	}
 }
 
-// showLoss shows how much was lost since the last time.
+// showLoss reports the losses since the last report, unless the queue is full.
 func (w *watcher) showLoss() {
 	if w.countLoss() == 0 {
 		return
@@ -244,7 +241,7 @@ func (w *watcher) loss() Line {
 	return Line{Time: time.Now(), Lost: w.lost, Detail: "this monitor is too slow"}
 }
 
-// end shows what is left, and waits until it is taken.
+// end flushes the open entries, and blocks until the last report of losses is queued.
 func (w *watcher) end() {
 	w.correlator.Close(time.Now())
 	if w.countLoss() > 0 {

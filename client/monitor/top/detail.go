@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// details describe the selected node, in the lower half of the screen at most.
+// details describes the selected node in at most half the screen's height.
 func (m Model) details(cards []monitor.Card) []string {
 	if m.folded || m.height < low || len(cards) == 0 {
 		return nil
@@ -117,7 +117,7 @@ func paintLink(s events.LinkState) string {
 	return dim(string(s))
 }
 
-// requests are those answered since the node's start, by operation and status.
+// requests lists the requests answered since the node started, by operation and status.
 func requests(c monitor.Card) (lines []string) {
 	for _, op := range events.Ops() {
 		counts := c.Requests[op]

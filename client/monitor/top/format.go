@@ -12,7 +12,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// bar is the style of the line that is selected.
+// bar returns the style of the selected line.
 func bar() lipgloss.Style { return lipgloss.NewStyle().Reverse(true) }
 
 func red(text string) string    { return colour(text, lipgloss.Red) }
@@ -25,7 +25,7 @@ func colour(text string, c color.Color) string {
 	return lipgloss.NewStyle().Foreground(c).Render(text)
 }
 
-// short writes a number in at most five cells: 3.2, 512, 9999, 12.3k, 1.2M.
+// short formats a number in at most five cells: 3.2, 512, 9999, 12.3k, 1.2M.
 func short(n float64) string {
 	switch {
 	case n < 9.95 && n != math.Trunc(n):
@@ -43,8 +43,7 @@ func short(n float64) string {
 	return "many"
 }
 
-// latency writes microseconds in at most five cells; – when nothing was
-// measured.
+// latency formats microseconds in at most five cells, or returns "–" if nothing was measured.
 func latency(micros float64) string {
 	switch {
 	case micros == 0:
@@ -59,7 +58,7 @@ func latency(micros float64) string {
 	return strconv.FormatFloat(micros/1e6, 'f', 1, 64) + "s"
 }
 
-// lasting writes a duration by its two largest units: 12s, 3m12s, 5h3m, 2d4h.
+// lasting formats a duration with its two largest units: 12s, 3m12s, 5h3m, 2d4h.
 func lasting(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
@@ -83,7 +82,7 @@ func percents(actual, expected float64) string {
 		strconv.FormatFloat(100*expected, 'f', digits, 64) + "%)"
 }
 
-// sparkline draws the last values as bars, one cell each, the highest in full.
+// sparkline draws the last values as bars, one cell each, scaled to the highest.
 func sparkline(values []float64, width int) string {
 	bars := []rune("▁▂▃▄▅▆▇█")
 	values = values[max(0, len(values)-max(0, width)):]
@@ -102,7 +101,7 @@ func sparkline(values []float64, width int) string {
 	return b.String()
 }
 
-// fit cuts text that is wider than width.
+// fit truncates text to width.
 func fit(text string, width int) string { return ansi.Truncate(text, max(0, width), "…") }
 
 // pad makes text exactly width wide.
@@ -116,8 +115,7 @@ func padLeft(text string, width int) string {
 	return strings.Repeat(" ", width-ansi.StringWidth(text)) + text
 }
 
-// apart puts one text at each end of a line. Without room for both, the left one
-// counts.
+// apart puts one text at each end of a line. If they do not both fit, it drops the right one.
 func apart(left, right string, width int) string {
 	room := width - ansi.StringWidth(left) - ansi.StringWidth(right)
 	if room < 2 {

@@ -11,18 +11,18 @@ import (
 	"dht/client/monitor"
 )
 
-// order is what nodes are sorted by.
+// order is the sort key of the table.
 type order int
 
 const (
-	byMap order = iota // in which rules are tried
+	byMap order = iota // the order in which rules are tried
 	byName
 	byKeys
 	byReads
 	byWrites
 	byP99
 	byMisplaced
-	orders // how many there are
+	orders // the number of orders
 )
 
 func (o order) String() string {
@@ -48,7 +48,7 @@ func (o order) compare(a, b monitor.Card) int {
 	return 0
 }
 
-// shown are the cards that pass the filter, sorted.
+// shown returns the cards that match the filter, sorted.
 func (m Model) shown() (cards []monitor.Card) {
 	for _, c := range m.cards {
 		text := strings.ToLower(c.Name + "\n" + state(c) + "\n" + c.Rule + "\n" + c.OS)
@@ -63,13 +63,12 @@ func (m Model) shown() (cards []monitor.Card) {
 	return cards
 }
 
-// cursor is where among cards the selected one is; the first one when it is not
-// shown.
+// cursor returns the index of the selected node in cards, or 0 if it is not among them.
 func (m Model) cursor(cards []monitor.Card) int {
 	return max(0, slices.IndexFunc(cards, func(c monitor.Card) bool { return c.Name == m.selected }))
 }
 
-// move selects the node so many lines further down.
+// move moves the selection down, or up if lines is negative.
 func (m Model) move(lines int) Model {
 	if cards := m.shown(); len(cards) > 0 {
 		m.selected = cards[min(max(0, m.cursor(cards)+lines), len(cards)-1)].Name
@@ -116,8 +115,8 @@ func (m Model) press(key tea.KeyPressMsg) (tea.Model, tea.Cmd) {
 	return m, nil
 }
 
-// write edits the filter. (The text input of bubbles makes the program 0.4 MB larger
-// and has every command look for clipboard tools on the PATH as it starts.)
+// write edits the filter. The text input of the bubbles library would add 0.4 MB to the program, and make every
+// command search the PATH for clipboard tools at startup.
 func (m Model) write(key tea.KeyPressMsg) Model {
 	switch key.String() {
 	case "enter":
@@ -136,7 +135,7 @@ func (m Model) write(key tea.KeyPressMsg) Model {
 	return m
 }
 
-// printable is text without what would move the terminal's cursor.
+// printable removes unprintable characters, which could move the terminal's cursor.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {

@@ -19,12 +19,12 @@ import (
 // column is one column of the table of nodes.
 type column struct {
 	title string
-	rank  int  // those of a high rank go first when there is no room
-	width int  // at least
-	left  bool // text, rather than a number
+	rank  int  // on a narrow screen, the highest rank is dropped first
+	width int  // the minimum, until measure is called
+	left  bool // left-aligned text rather than a number
 	order order
 	cell  func(monitor.Card) string
-	paint func(monitor.Card, string) string // of a cell that ought to strike; nil: as it is
+	paint func(monitor.Card, string) string // highlights a cell; may be nil
 }
 
 const (
@@ -34,12 +34,12 @@ const (
 
 	expendable  = 9  // the lowest rank of columns that are dropped before a rule is cut
 	extra       = 10 // the lowest rank of columns for wide terminals
-	shortestCut = 14 // what is left, at least, of names and rules that are cut
+	shortestCut = 14 // the minimum width of a truncated name or rule
 )
 
 func columns(cards []monitor.Card) []column {
 	held := "KEYS"
-	if monitor.Copies(cards) > 1 { // so that nobody adds them up to as many keys
+	if monitor.Copies(cards) > 1 { // the column does not add up to the number of keys
 		held = "COPIES"
 	}
 	keys := func(c monitor.Card) string { return fmt.Sprint(c.Keys) }
@@ -88,13 +88,13 @@ func free(c monitor.Card) string {
 }
 
 func share(c monitor.Card) string {
-	if c.Pinned { // what the rules say of all keys says nothing of those that there are
+	if c.Pinned { // a prefix rule has no expected share
 		return fmt.Sprintf("%.1f%%", 100*c.Share)
 	}
 	return percents(c.Share, c.Expected)
 }
 
-// links counts those that work, or would if they were needed.
+// links formats how many of a node's links are up or idle.
 func links(c monitor.Card) string {
 	if len(c.Links) == 0 {
 		return "–"
@@ -139,15 +139,14 @@ func paintRepair(c monitor.Card, text string) string {
 	return text
 }
 
-// table is how cards are laid out in lines.
+// table is the layout of the table of nodes.
 type table struct {
-	columns []column // with the widths they have
-	order   order    // the column that the cards are sorted by is marked
+	columns []column // with their final widths
+	order   order    // its column is marked with an arrow
 	reverse bool
 }
 
-// layOut gives every column its width, and leaves out those that width cells
-// have no room for.
+// layOut sizes the columns, and drops those that do not fit width.
 func layOut(cards []monitor.Card, width int, o order, reverse bool) table {
 	t := table{columns: columns(cards), order: o, reverse: reverse}
 	for i := range t.columns {
@@ -163,8 +162,7 @@ func layOut(cards []monitor.Card, width int, o order, reverse bool) table {
 	return t
 }
 
-// measure gives a column the width of its widest cell, and one that matters now
-// a better rank.
+// measure widens c to its widest cell. It lowers the rank if c is the sort column or shows misplaced keys.
 func (c *column) measure(cards []monitor.Card, sortedBy order) {
 	c.width = max(c.width, ansi.StringWidth(c.title))
 	for _, card := range cards {
@@ -178,8 +176,7 @@ func (c *column) measure(cards []monitor.Card, sortedBy order) {
 	}
 }
 
-// squeeze cuts rules, then names, and reports whether that is enough; when it is
-// not, nothing is cut.
+// squeeze truncates rules, then names, until t fits width. If it cannot, it changes nothing and returns false.
 func (t table) squeeze(width int) bool {
 	slack, over := 0, t.width()-width
 	for _, c := range t.columns {
@@ -196,7 +193,7 @@ func (t table) squeeze(width int) bool {
 	return true
 }
 
-// slack is by how much a column can be narrower.
+// slack returns the number of cells by which c can shrink.
 func (c column) slack() int {
 	if c.title == nodeColumn || c.title == ruleColumn {
 		return max(0, c.width-shortestCut)
@@ -211,7 +208,7 @@ func (t table) width() (sum int) {
 	return sum
 }
 
-// gap is what stands in front of column i.
+// gap returns the number of spaces before column i.
 func (t table) gap(i int) int {
 	switch {
 	case i == 0:
@@ -233,7 +230,7 @@ func (t table) head() (text string) {
 			text += strings.Repeat(" ", gap) + c.align(title+arrow(t.reverse))
 			continue
 		}
-		c.width += gap // the arrow may take the room between columns
+		c.width += gap // the arrow may use the gap between columns
 		text += c.align(arrow(!t.reverse) + title)
 	}
 	return dim(strings.TrimRight(text, " "))
@@ -253,7 +250,7 @@ func (c column) align(text string) string {
 	return padLeft(text, c.width)
 }
 
-// row is a card's line. A node that is down has no numbers but a note.
+// row returns the line for a card. For a node that is down, note replaces the numbers.
 func (t table) row(c monitor.Card, note string, selected bool) string {
 	switch {
 	case c.Up && selected:
@@ -277,7 +274,7 @@ func (t table) cells(c monitor.Card, painted bool) (text string) {
 	return text
 }
 
-// lost is the line of a node that is down, without colour.
+// lost returns the line of a node that is down, without colour.
 func (t table) lost(c monitor.Card, note string) (text string) {
 	for i, column := range t.columns {
 		if !column.left {

@@ -1,9 +1,6 @@
-// Package top shows the nodes of a cluster in a terminal: as a table for who
-// looks once, and as a screen for who goes on looking.
+// Package top shows the nodes of a cluster in a terminal, as a static table or as a live screen.
 //
-// It draws what it is given and asks through a function it is given: it opens no
-// connection and reads no clock. It imports monitor, client for what nodes say,
-// events, and the terminal libraries.
+// It opens no connection and reads no clock: all data comes from the caller.
 package top
 
 import (
@@ -17,17 +14,16 @@ import (
 	"dht/events"
 )
 
-// Look is what the nodes said when they were asked, or why nobody did.
+// Look is the result of one poll of the nodes.
 type Look struct {
 	At    time.Time
 	Nodes []client.NodeStatus
 	Err   error
-	// Moving is how far they are with a change of the cluster map; the zero one when none is under way.
+	// Moving is the progress of a change of the cluster map, or zero if none is running.
 	Moving client.Moving
 }
 
-// Model is the screen, a [tea.Model]. It is a value: Update returns the next
-// one.
+// Model is the live screen, a [tea.Model]. It is immutable: Update returns a new one.
 type Model struct {
 	ask   func() Look
 	every time.Duration
@@ -36,28 +32,28 @@ type Model struct {
 	now           time.Time
 	asking        bool
 
-	last    monitor.Snapshot // that nodes answered to
+	last    monitor.Snapshot // from the last successful poll
 	pace    monitor.Pace
 	moving  *monitor.Progress // nil when no change of the map is under way
 	looks   int
 	cluster events.Cluster
 	cards   []monitor.Card // in map order
 	sum     monitor.Sum
-	err     error     // of the last look
-	heard   time.Time // from any node
+	err     error     // from the last poll
+	heard   time.Time // when a node last responded
 	seen    map[string]sighting
-	reads   []float64 // a second, the newest last
+	reads   []float64 // per second, oldest first
 	writes  []float64
 
 	order    order
 	reverse  bool
 	filter   string
-	typing   bool // the filter
+	typing   bool // the filter is being edited
 	selected string
-	folded   bool // no details
+	folded   bool // the details are hidden
 }
 
-// sighting is a node when it was last up.
+// sighting is a node's state when it was last up.
 type sighting struct {
 	at   time.Time
 	card monitor.Card
@@ -66,15 +62,15 @@ type sighting struct {
 // remembered is how many rates are kept: as many as a wide screen shows.
 const remembered = 200
 
-// New returns the screen of a cluster that is looked at again and again, every so
-// often. ask may block: it is called in a goroutine, never twice at a time.
+// New returns a screen that polls a cluster at the given interval. The function may block: it runs in its own
+// goroutine, one call at a time.
 func New(ask func() Look, every time.Duration) Model {
 	return Model{ask: ask, every: every, asking: true, seen: map[string]sighting{}}
 }
 
 type tick time.Time
 
-// Init asks for the first time.
+// Init starts the first poll.
 func (m Model) Init() tea.Cmd { return tea.Batch(m.look, m.wait()) }
 
 func (m Model) look() tea.Msg { return m.ask() }
@@ -83,7 +79,7 @@ func (m Model) wait() tea.Cmd {
 	return tea.Tick(m.every, func(t time.Time) tea.Msg { return tick(t) })
 }
 
-// Update takes a key, a new size, what nodes say, or that time has passed.
+// Update handles input, a resize, a timer tick or the result of a poll.
 func (m Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	switch msg := msg.(type) {
 	case tea.WindowSizeMsg:
@@ -127,13 +123,13 @@ func (m Model) take(l Look) Model {
 			m.cluster = l.Nodes[i].Info.Cluster
 		}
 	}
-	if m.looks++; m.looks > 1 { // the first one's rates are those since the nodes' start
+	if m.looks++; m.looks > 1 { // the first poll's rates are averages since the nodes started
 		m.reads, m.writes = remember(m.reads, m.sum.Reads), remember(m.writes, m.sum.Writes)
 	}
 	return m
 }
 
-// silenced are the cards when nobody answers any more.
+// silenced returns the cards with every node marked as down.
 func silenced(cards []monitor.Card) (down []monitor.Card) {
 	for _, c := range cards {
 		down = append(down, monitor.Card{Name: c.Name, Rule: c.Rule, Expected: c.Expected, Pinned: c.Pinned})

@@ -21,9 +21,9 @@ func (m Model) View() tea.View {
 	return v
 }
 
-// render is exactly as many lines as the screen has, none wider than it.
+// render returns exactly m.height lines, none wider than m.width.
 func (m Model) render() string {
-	if m.width <= 0 || m.height <= 0 { // the terminal has not said yet
+	if m.width <= 0 || m.height <= 0 { // the terminal has not reported its size yet
 		return ""
 	}
 	cards := m.shown()
@@ -41,10 +41,10 @@ func (m Model) render() string {
 	return strings.Join(lines, "\n")
 }
 
-// A screen lower than this has no rates and no details.
+// low is the minimum screen height for showing rates and details.
 const low = 12
 
-// heading is what there is to say of the whole cluster.
+// heading returns the lines that summarize the cluster.
 func (m Model) heading() []string {
 	if m.height < low || m.looks == 0 {
 		return []string{m.title(), m.health()}
@@ -56,12 +56,12 @@ func (m Model) heading() []string {
 	return lines
 }
 
-// room is how many lines there are for nodes, below the heading of their table.
+// room returns the number of lines available for the rows of the table.
 func (m Model) room(details int) int {
 	return max(1, m.height-len(m.heading())-1-details-1)
 }
 
-// page is how far a key moves that turns pages.
+// page returns the number of rows that Page Up and Page Down move.
 func (m Model) page() int { return max(1, m.room(len(m.details(m.shown())))-1) }
 
 func (m Model) title() string {
@@ -92,7 +92,7 @@ func copies(c events.Copies) string {
 	return fmt.Sprintf("%d copies of each key", c)
 }
 
-// rates draws both as they were lately, each over half of the width.
+// rates draws the recent read and write rates side by side.
 func (m Model) rates() string {
 	half := m.width / 2
 	return pad(rate("reads/s", m.sum.Reads, m.reads, half), half) +
@@ -119,7 +119,7 @@ func (m Model) totals() string {
 	return apart(text, dim(over), m.width)
 }
 
-// health is what is wrong, on one line.
+// health summarizes the cluster's problems in one line.
 func (m Model) health() string {
 	faults := monitor.Faults(m.cards)
 	switch {
@@ -144,8 +144,7 @@ func (m Model) health() string {
 	return yellow(text)
 }
 
-// nodes is the table, as much of it as there is room for around the selected
-// node.
+// nodes returns the table's heading and the rows that fit around the selected node.
 func (m Model) nodes(cards []monitor.Card, room int) []string {
 	if m.looks == 0 {
 		return nil
@@ -163,7 +162,7 @@ func (m Model) nodes(cards []monitor.Card, room int) []string {
 	return lines
 }
 
-// absence says how long a node has been down.
+// absence describes how long a node has been down.
 func (m Model) absence(c monitor.Card) string {
 	last, seen := m.seen[c.Name]
 	if !seen {
@@ -172,7 +171,7 @@ func (m Model) absence(c monitor.Card) string {
 	return "down for " + lasting(m.now.Sub(last.at))
 }
 
-// foot is the help, or the filter that is being typed.
+// foot returns the help, or the filter that is being typed.
 func (m Model) foot(cards []monitor.Card) string {
 	if m.typing {
 		return "filter: " + m.filter + bar().Render(" ") + dim("  enter keeps it, esc clears it")
