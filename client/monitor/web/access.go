@@ -12,11 +12,11 @@ import (
 	"dht/nodes/access"
 )
 
-// Options say to whom a server answers, and how.
+// Options configures a [Server].
 type Options struct {
-	TLS    *tls.Config   // nil: in plain
-	Users  *access.Users // nil: everybody may do everything
-	Hosts  []string      // names of this server beside those that nobody else can have: a reverse proxy's, for one
+	TLS    *tls.Config   // nil for plain HTTP
+	Users  *access.Users // nil disables authentication
+	Hosts  []string      // additional host names to accept, such as that of a reverse proxy
 	Logger *slog.Logger
 }
 
@@ -29,14 +29,14 @@ func (o Options) scheme() string {
 
 type userKey struct{}
 
-// userOf is the user of a request; nil where there are no users.
+// userOf returns the user of a request, or nil if the cluster has no users.
 func userOf(r *http.Request) *access.User {
 	user, _ := r.Context().Value(userKey{}).(*access.User)
 	return user
 }
 
-// authenticate takes a user and password by HTTP Basic, as browsers ask for them, or by Bearer USER.PASSWORD.
-// Supervisors have neither.
+// authenticate checks HTTP Basic credentials or a bearer token USER.PASSWORD, and attaches the user to r. Health
+// checks are exempt, because supervisors have no credentials.
 func (s *Server) authenticate(r *http.Request) (*http.Request, error) {
 	if s.Users == nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz" {
 		return r, nil
@@ -55,7 +55,7 @@ func (s *Server) authenticate(r *http.Request) (*http.Request, error) {
 	return r.WithContext(context.WithValue(r.Context(), userKey{}, user)), nil
 }
 
-// unauthorized answers a request without the right password, so that a browser asks for it.
+// unauthorized responds to a failed login. If the credentials were refused, it makes a browser prompt for them.
 func unauthorized(w http.ResponseWriter, r *http.Request, err error) {
 	if events.CodeOf(err) != events.ErrRefused {
 		failOrRetry(w, r, err)
@@ -65,7 +65,6 @@ func unauthorized(w http.ResponseWriter, r *http.Request, err error) {
 	failWith(w, http.StatusUnauthorized, err)
 }
 
-// opOf is what a request does with a key.
 func opOf(method string) events.Op {
 	switch method {
 	case http.MethodPut:
@@ -76,7 +75,7 @@ func opOf(method string) events.Op {
 	return events.OpGet
 }
 
-// forMonitors answers only who may see how the nodes are.
+// forMonitors restricts next to users with the [access.Monitor] permission.
 func forMonitors(what string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := userOf(r).Require(access.Monitor, what); err != nil {
@@ -87,5 +86,4 @@ func forMonitors(what string, next http.Handler) http.Handler {
 	})
 }
 
-// forbid answers what a user may not do.
 func forbid(w http.ResponseWriter, err error) { failWith(w, http.StatusForbidden, err) }

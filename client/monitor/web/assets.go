@@ -26,7 +26,7 @@ func serveOpenAPI(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(openAPI) // the client may be gone
 }
 
-// contentTypes are ours, not what this machine's tables say.
+// contentTypes makes responses independent of the machine's MIME tables.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",
@@ -35,7 +35,7 @@ var contentTypes = map[string]string{
 	".png":  "image/png",
 }
 
-// asset serves one embedded file; a browser keeps it and asks whether it changed.
+// asset serves one embedded file. Browsers cache it, and revalidate it on each use.
 type asset struct {
 	name    string
 	kind    string

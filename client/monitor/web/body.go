@@ -11,30 +11,27 @@ import (
 	"dht/events"
 )
 
-// A value has to come at a steady pace: so long to begin with, and so many bytes
-// a second from then on.
+// An upload must sustain bodyPace bytes per second, after a grace period of bodyPatience.
 const (
 	bodyPatience = 5 * time.Second
 	bodyPace     = 16 << 10
-	bodyStep     = 4 << 10 // what is held before anything has come
+	bodyStep     = 4 << 10 // the initial buffer size
 )
 
-// body is a value on its way in. What it holds is taken from a share of all
-// bodies as it comes, so that a length that is only announced takes nothing.
+// body is a value being uploaded. It reserves memory as data arrives, so a large Content-Length alone costs nothing.
 type body struct {
 	held  share
 	taken int64
 	value []byte
 }
 
-// release gives back what the body took. The value must not be used after it.
+// release frees the reserved memory. The value must not be used afterwards.
 func (b *body) release() { b.held.Release(b.taken) }
 
-// read reads the whole value. The server only waits meanwhile: the connection may
-// have to make room for another.
+// read reads the whole value. Meanwhile the connection does not count as busy, and may be evicted.
 func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength > events.MaxValue {
-		w.Header().Set("Connection", "close") // rather than read it all the same
+		w.Header().Set("Connection", "close") // so that net/http does not drain the body
 		return fmt.Errorf("%w: a value can be at most %d bytes, and this one has %d",
 			events.ErrTooLarge, events.MaxValue, r.ContentLength)
 	}
@@ -61,7 +58,7 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 			w.Header().Set("Connection", "close")
 			return fmt.Errorf("%w: a value can be at most %d bytes", events.ErrTooLarge, events.MaxValue)
 		case errors.Is(err, io.EOF):
-			_ = control.SetReadDeadline(time.Time{}) // or the request would end with it
+			_ = control.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
 			_ = control.SetWriteDeadline(time.Now().Add(writeWithin))
 			return nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
@@ -73,10 +70,10 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 	}
 }
 
-// errSlow is a value that does not come at the pace that is wanted.
+// errSlow reports an upload that is slower than bodyPace.
 var errSlow = fmt.Errorf("%w for a request", events.ErrLate)
 
-// grow makes room for more.
+// grow enlarges the buffer if it is full.
 func (b *body) grow(r *http.Request) error {
 	if len(b.value) < cap(b.value) {
 		return nil

@@ -50,7 +50,7 @@ func (s *site) watchOptions(r *http.Request, values url.Values) (o *client.Watch
 	return o, err
 }
 
-// watch starts passing changes to a viewer. resumed says that the viewer has reconnected. The caller must call stop.
+// watch starts passing changes to a viewer. resumed is set if the viewer has reconnected. The caller must call stop.
 func (s *site) watch(ctx context.Context, v *viewer, o client.WatchOptions, resumed bool) (stop func(), _ error) {
 	release := func() {}
 	if o.Current {

@@ -10,26 +10,27 @@ import (
 	"time"
 )
 
-// connections are those of a server, never more than most. What a newcomer asks
-// for is not known before it is in, and it may be whether the process lives: so
-// the one that has kept the server waiting longest makes room.
+// connections tracks and limits the connections of a server.
+//
+// A new connection may carry a health check, which is unknown until its request is read. So at the limit, the
+// connection that has kept the server waiting longest is evicted. Busy connections are never evicted, and ordinary
+// requests cannot make all connections busy.
 type connections struct {
 	most int
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	open    map[net.Conn]*connection
 	atWork  int
 	closing bool
 }
 
-// connection is what is known of one. Its fields are guarded by the mutex of the
-// connections.
+// connection is the state of one connection, guarded by all.mu.
 type connection struct {
 	all   *connections
-	since time.Time // it is in this state
-	asked bool      // it has asked for something
-	busy  bool      // the server is at work for it, rather than waiting for it
-	holds bool      // memory, while the server waits for it
+	since time.Time // when the state last changed
+	asked bool      // the client has sent a request
+	busy  bool      // the server is working on a request, not waiting for the client
+	holds bool      // memory is reserved while the server waits for the client
 
 	answers *atomic.Bool // see [wireConn]
 }
@@ -37,8 +38,8 @@ type connection struct {
 const (
 	maxConns   = 1024
 	leastConns = 8
-	filesShare = 8 // one in so many of the process's files may be such a connection
-	spareShare = 8 // one in so many connections is for health and metrics alone
+	filesShare = 8 // connections may use 1/filesShare of the open file limit
+	spareShare = 8 // 1/spareShare of the connections is reserved for health checks and metrics
 )
 
 func newConnections(files uint64) *connections {
@@ -46,7 +47,7 @@ func newConnections(files uint64) *connections {
 	return &connections{most: int(most), open: map[net.Conn]*connection{}}
 }
 
-// cut ends a connection at once. TLS would send the client a last record first, and wait for one that takes nothing.
+// cut closes a connection immediately. It bypasses TLS, whose closing alert would block if the client is not reading.
 func cut(conn net.Conn) {
 	if encrypted, ok := conn.(*tls.Conn); ok {
 		conn = encrypted.NetConn()
@@ -56,8 +57,8 @@ func cut(conn net.Conn) {
 
 type connectionKey struct{}
 
-// enter takes a new connection, and lets its requests find it. One that is closed
-// at once is known as well: the server goes on to ask for it.
+// enter registers a new connection and adds it to the context. A rejected connection is closed but registered too,
+// because the server may still look it up.
 func (c *connections) enter(ctx context.Context, conn net.Conn) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,23 +78,22 @@ func connectionOf(r *http.Request) *connection {
 	return c
 }
 
-// watch is called with each change of a connection.
+// watch is the [http.Server.ConnState] hook.
 func (c *connections) watch(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	known := c.open[conn]
 	switch {
-	case known == nil: // it made room
+	case known == nil: // evicted
 	case state == http.StateClosed, state == http.StateHijacked:
 		delete(c.open, conn)
 	case state == http.StateActive, state == http.StateIdle:
 		known.asked, known.since = true, time.Now()
-		known.answers.Store(false) // a request is being read, or waited for
+		known.answers.Store(false) // the server is reading or waiting for a request
 	}
 }
 
-// makeRoom closes the connection that has kept the server waiting longest. It is
-// called with mu held.
+// makeRoom closes the connection that has kept the server waiting longest. The caller holds mu.
 func (c *connections) makeRoom() bool {
 	var oldest net.Conn
 	for conn, known := range c.open {
@@ -109,15 +109,15 @@ func (c *connections) makeRoom() bool {
 	return true
 }
 
-// spare makes room for one that could not be accepted.
+// spare evicts a connection to free a file descriptor.
 func (c *connections) spare() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.makeRoom()
 }
 
-// close takes no more connections, and ends those that browsers open ahead of
-// need: [http.Server.Shutdown] would wait for them.
+// close rejects new connections and closes those that have sent no request. Browsers open such connections in advance,
+// and [http.Server.Shutdown] would wait for them.
 func (c *connections) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,8 +129,7 @@ func (c *connections) close() {
 	}
 }
 
-// work says that the server is at work for the connection from now on; false
-// that it is at work for too many others. Health and metrics are always admitted.
+// work marks c as busy. It returns false if too many connections are busy, unless always is set.
 func (c *connection) work(always bool) bool {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()
@@ -145,11 +144,10 @@ func (c *connection) work(always bool) bool {
 	return true
 }
 
-// rest says that the server waits for the client from now on.
+// rest records that the server is waiting for the client.
 func (c *connection) rest() { c.wait(false) }
 
-// moves says that the client, for whom memory is held, has taken or given some of
-// what it is waited for, and is waited for again.
+// moves records progress of a transfer that holds memory, and that the server is waiting for the client again.
 func (c *connection) moves() { c.wait(true) }
 
 func (c *connection) wait(holds bool) {
@@ -161,11 +159,10 @@ func (c *connection) wait(holds bool) {
 	c.busy, c.holds, c.since = false, holds, time.Now()
 }
 
-// stalledFor is how long a client for whom memory is held may do nothing while
-// others want some.
+// stalledFor is how long a transfer may stall while other requests are waiting for memory.
 const stalledFor = time.Second
 
-// relieve closes the connections of those who hold memory and do nothing.
+// relieve closes the stalled connections that hold memory.
 func (c *connections) relieve() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"dht/events"
 )
 
-// jsonErrors makes JSON of the errors that the standard library writes in words. What the NATS server says of a mistake
-// in a parameter of its own stays as it is.
+// jsonErrors converts the plain-text errors of net/http to JSON. The NATS server's errors about its own parameters
+// pass through unchanged.
 type jsonErrors struct {
 	http.ResponseWriter
 	request *http.Request
@@ -31,10 +31,10 @@ func (w *jsonErrors) WriteHeader(status int) {
 		return
 	}
 	w.failed = true
-	harden(h) // who writes an error takes some of that back
+	harden(h) // net/http removes some of these headers from errors
 	f := Failure{Code: events.ErrBadRequest}
 	switch path := w.request.URL.Path; {
-	case status == http.StatusNotFound: // another code than that of a key which is not there
+	case status == http.StatusNotFound: // ErrNotFound is reserved for a missing key
 		f.Error = fmt.Sprintf("%v: no such path: %s", f.Code, path)
 	case status == http.StatusMethodNotAllowed:
 		f.Error = fmt.Sprintf("%v: method not allowed; the allowed methods are %s", f.Code, h.Get("Allow"))
@@ -53,11 +53,11 @@ func (w *jsonErrors) Write(text []byte) (int, error) {
 	return w.ResponseWriter.Write(text)
 }
 
-// wireConn is a connection as it comes. What is no HTTP that can be read the standard library refuses in words, before
-// anybody is asked; below TLS that is not seen.
+// wireConn is a raw connection that converts the responses to malformed HTTP into JSON. net/http writes them in plain
+// text, without calling a handler. Under TLS they are encrypted, and pass through unchanged.
 type wireConn struct {
 	*net.TCPConn
-	answers *atomic.Bool // to a request that was read: what is written then may be a value, and stays as it is
+	answers *atomic.Bool // set while a handler responds: its output may be a stored value, which must not change
 }
 
 // Write implements [net.Conn].
@@ -73,7 +73,7 @@ func (c wireConn) Write(text []byte) (int, error) {
 	return len(text), err
 }
 
-// inJSON is a response of the standard library to what it cannot read; nil: text is another one.
+// inJSON converts net/http's response to a malformed request into JSON. It returns nil for any other text.
 func inJSON(text []byte) []byte {
 	const inWords = "Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"
 	line, rest, _ := bytes.Cut(text, []byte("\r\n"))

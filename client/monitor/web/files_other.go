@@ -2,5 +2,5 @@
 
 package web
 
-// files is how many files the process may have open: there is no such limit.
+// files returns a large number, since this platform has no open file limit.
 func files() uint64 { return 1 << 20 }

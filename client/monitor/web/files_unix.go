@@ -4,7 +4,7 @@ package web
 
 import "syscall"
 
-// files is how many files the process may have open.
+// files returns the process's open file limit, or 0 if it is unknown.
 func files() uint64 {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {

@@ -18,38 +18,41 @@ const (
 	lookEvery  = time.Second
 	watchAgain = time.Second // after a watch that failed
 
-	// MaxRate is how many lines a second are shown: nobody reads more, and each
-	// costs a browser its time. Nodes need publish no more.
+	// MaxRate is the maximum number of requests shown per second, and so the most answers that a node needs to
+	// publish. More would be unreadable, and would slow the browser down.
 	MaxRate = 500
 
-	// maxWaiting is how many bytes of lines may wait for all viewers together: two
-	// that wait for the same line are two.
+	// maxWaiting limits the bytes queued for all viewers. A line counts once for each queue that it is in.
 	maxWaiting = 32 << 20
 
-	// restAfter is how long the hub goes on when the last viewer has left: it may only have lost its connection.
+	// restAfter is how long the hub keeps running after the last viewer has left, in case that viewer reconnects.
 	restAfter = 10 * time.Second
 )
 
-// hub looks once for all viewers, and only while there are any, or have been a moment ago.
+// hub polls the cluster and watches the bus once on behalf of all viewers. It runs from the first join until restAfter
+// after the last leave.
+//
+// The hub never blocks on a viewer: a line that does not fit the queue is counted as lost. Every queued line is
+// accounted for in waiting until it is written or its viewer leaves.
 type hub struct {
 	look    func(context.Context, seen) (Status, seen)
-	watch   func(ctx context.Context, show func(monitor.Line) error) error // nil: there is nothing to watch
+	watch   func(ctx context.Context, show func(monitor.Line) error) error // nil without a bus
 	done    chan struct{}                                                  // closed by close
-	running sync.WaitGroup                                                 // what runs for viewers
+	running sync.WaitGroup                                                 // the poll and tail goroutines
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	viewers map[*viewer]struct{}
 	last    *Status
 	past    past
 	stop    context.CancelFunc // nil while nothing runs
-	rest    *time.Timer        // calls it; nil until a viewer has left
+	rest    *time.Timer        // calls stop; nil until a viewer has left
 	closed  bool
-	waiting atomic.Int64 // bytes of lines, over all viewers
-	second  time.Time    // when counting began
-	shown   int          // lines since then
+	waiting atomic.Int64 // bytes queued for all viewers
+	second  time.Time    // start of the rate limit's current window
+	shown   int          // lines in that window
 }
 
-// join begins a stream, or says why there can be none.
+// join adds a viewer, and starts the hub if necessary.
 func (h *hub) join(user *access.User) (*viewer, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -71,7 +74,7 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 	return v, nil
 }
 
-// begin runs what viewers see, until the last one has left.
+// begin starts the poll and tail goroutines. The caller holds mu.
 func (h *hub) begin() {
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(context.Background())
@@ -83,7 +86,7 @@ func (h *hub) begin() {
 	}
 }
 
-// leave ends a stream.
+// leave removes a viewer and releases its queued lines.
 func (h *hub) leave(v *viewer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -103,7 +106,7 @@ func (h *hub) leave(v *viewer) {
 	h.rest = time.AfterFunc(restAfter, h.restUnseen)
 }
 
-// restUnseen ends what runs for viewers when none has come back.
+// restUnseen stops the goroutines if there is still no viewer.
 func (h *hub) restUnseen() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -113,7 +116,7 @@ func (h *hub) restUnseen() {
 	}
 }
 
-// close ends every stream and waits for what ran for them. It is idempotent.
+// close ends every stream and waits for the hub's goroutines. It is idempotent.
 func (h *hub) close() {
 	h.mu.Lock()
 	if !h.closed {
@@ -130,7 +133,7 @@ func (h *hub) close() {
 	h.running.Wait()
 }
 
-// wait says that a line waits for one more viewer; false: there is no room.
+// wait accounts for a line that is about to be queued. It returns false if that would exceed maxWaiting.
 func (h *hub) wait(line []byte) bool {
 	if h.waiting.Add(int64(len(line))) > maxWaiting {
 		h.taken(line)
@@ -139,10 +142,10 @@ func (h *hub) wait(line []byte) bool {
 	return true
 }
 
-// taken says that a line does not wait any more.
+// taken accounts for a line that has left a queue.
 func (h *hub) taken(line []byte) { h.waiting.Add(-int64(len(line))) }
 
-// poll looks at once, then each second and whenever again says so.
+// poll fetches the status immediately, then every lookEvery and on each signal from again.
 func (h *hub) poll(ctx context.Context, again <-chan struct{}) {
 	var last seen
 	tick := time.NewTicker(lookEvery)
@@ -160,7 +163,7 @@ func (h *hub) poll(ctx context.Context, again <-chan struct{}) {
 	}
 }
 
-// tail shows what goes over the bus. That it cannot is a loss of its own.
+// tail passes the traffic on the bus to the viewers. A failed watch is reported as a loss, and restarted.
 func (h *hub) tail(ctx context.Context, again chan<- struct{}) {
 	for ctx.Err() == nil {
 		err := h.watch(ctx, func(l monitor.Line) error {
@@ -187,7 +190,7 @@ func comesOrGoes(l monitor.Line) bool {
 	return l.Event == events.EventUp || l.Event == events.EventDrain || l.Event == events.EventDown
 }
 
-// whileViewed runs f unless the viewers whom it serves have left.
+// whileViewed calls f with mu held, unless the run that ctx belongs to has been stopped.
 func (h *hub) whileViewed(ctx context.Context, f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -196,7 +199,7 @@ func (h *hub) whileViewed(ctx context.Context, f func()) {
 	}
 }
 
-// setStatus is called with mu held.
+// setStatus sends s to all viewers. The caller holds mu.
 func (h *hub) setStatus(s *Status) {
 	h.last = s
 	text := frame("status", s)
@@ -209,10 +212,10 @@ func (h *hub) setStatus(s *Status) {
 	}
 }
 
-// show is called with mu held. A line is written once for all viewers, and for those who come back.
+// show encodes a line once, queues it for the viewers that may see it, and keeps it for replay. The caller holds mu.
 func (h *hub) show(l monitor.Line) {
 	if l.Event == events.EventDown && h.last != nil {
-		h.setStatus(h.last.without(l.Node)) // the next look waits for an answer first
+		h.setStatus(h.last.without(l.Node)) // the next poll would first wait for that node
 	}
 	var text []byte
 	h.past.last++
@@ -235,7 +238,7 @@ func (h *hub) show(l monitor.Line) {
 	}
 }
 
-// overRate counts one more line. It is called with mu held.
+// overRate counts a line and reports whether it exceeds MaxRate. The caller holds mu.
 func (h *hub) overRate(now time.Time) bool {
 	if now.Sub(h.second) >= time.Second {
 		h.second, h.shown = now, 0
@@ -244,7 +247,7 @@ func (h *hub) overRate(now time.Time) bool {
 	return h.shown > MaxRate
 }
 
-// without is the status once a node is down.
+// without returns a copy of s in which node is down.
 func (s *Status) without(node string) *Status {
 	changed := *s
 	changed.Nodes = slices.Clone(s.Nodes)

@@ -16,12 +16,10 @@ import (
 	"dht/events"
 )
 
-// plainBase64 writes base64 as it is in JSON: it may be in the alphabet for addresses, and a query makes a space of a
-// +.
+// plainBase64 converts URL-safe base64 to the standard alphabet, and restores each + that was decoded as a space.
 var plainBase64 = strings.NewReplacer(" ", "+", "-", "+", "_", "/")
 
-// keyOf is the key that stands in a path, or in the query where the path has
-// none.
+// keyOf returns the key from the path, or else from the key64 parameter.
 func keyOf(escaped string, query url.Values) ([]byte, error) {
 	key, err := url.PathUnescape(escaped)
 	switch {
@@ -58,7 +56,7 @@ func wrongMethod(w http.ResponseWriter, allow string) {
 		fmt.Errorf("%w: method not allowed; the allowed methods are %s", events.ErrBadRequest, allow))
 }
 
-// levelOf is how many owners must agree, if the request says so.
+// levelOf returns the option for the request's consistency level, if it has one.
 func levelOf(values url.Values) ([]client.Option, error) {
 	if !values.Has("level") {
 		return nil, nil
@@ -67,7 +65,7 @@ func levelOf(values url.Values) ([]client.Option, error) {
 	return []client.Option{client.Level(level)}, err
 }
 
-// get answers the value's bytes, as what nobody runs or shows.
+// get serves a value as a download, which browsers neither run nor display.
 func (s *site) get(w http.ResponseWriter, r *http.Request, key []byte) {
 	values, err := query(r, "key64", "level")
 	opts, errLevel := levelOf(values)
@@ -90,7 +88,7 @@ func (s *site) get(w http.ResponseWriter, r *http.Request, key []byte) {
 	found(w, r, result, wants)
 }
 
-// found answers what was found, if it is wanted.
+// found responds with a value, subject to the request's precondition.
 func found(w http.ResponseWriter, r *http.Request, result client.Result, wants precondition) {
 	h := w.Header()
 	h.Set("ETag", tagOf(result.Version))
@@ -180,7 +178,7 @@ func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
 	})
 }
 
-// answerWrite does a put or delete, and answers what became of it.
+// answerWrite executes a put or delete, and responds with the result.
 func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 	wants precondition, size int64, do func(...client.Option) (client.Result, error)) {
 	work := workOfWrite + size
@@ -208,7 +206,7 @@ func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 	}
 }
 
-// explain answers the explanation; that the key is not there is part of it.
+// explain responds with the explanation of a key's placement. A missing key is not an error.
 func (s *site) explain(w http.ResponseWriter, r *http.Request, key []byte) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		wrongMethod(w, "GET, HEAD")

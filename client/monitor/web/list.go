@@ -10,18 +10,18 @@ import (
 	"dht/events"
 )
 
-// Listing is a page of keys in byte order, each once with the nodes that hold it;
-// or of what one node holds, where that is named.
+// Listing is a page of keys in byte order. Each key appears once, with the nodes that hold it. If the request names a
+// node, only that node's keys are listed.
 type Listing struct {
 	Keys   []client.KeyReport `json:"keys"`
-	More   bool               `json:"more"`             // behind the last one: ask again with after
+	More   bool               `json:"more"`             // more keys follow: repeat the request with after
 	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing
 
 	// Prefixes replace the keys that contain the delimiter after the requested prefix. Each ends with the delimiter.
 	Prefixes []client.KeyText `json:"prefixes,omitempty"`
 }
 
-// Silent says why a node's keys are missing.
+// Silent reports why a node's keys are missing.
 type Silent struct {
 	Node string `json:"node"`
 	Failure
@@ -67,7 +67,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	connectionOf(r).moves() // from here on its client is waited for
+	connectionOf(r).moves() // from here on, the server waits for the client
 	reply(w, http.StatusOK, newListing(page, subtrees))
 }
 

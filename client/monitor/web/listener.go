@@ -14,8 +14,8 @@ import (
 
 const acceptAgain = 50 * time.Millisecond
 
-// listener goes on accepting when the process has no files left: it makes room
-// among its own connections, and says so once a minute.
+// listener keeps accepting when the process runs out of file descriptors. It evicts one of the server's connections,
+// and logs a warning at most once a minute.
 type listener struct {
 	net.Listener
 	spare func()

@@ -13,8 +13,7 @@ import (
 	"dht/events"
 )
 
-// metrics collects what a node says of itself. A key is never a label: there is
-// no end of them.
+// metrics exports a node's state to Prometheus. Keys are never labels, because their number is unbounded.
 type metrics struct{ node Backend }
 
 var _ prometheus.Collector = metrics{}
@@ -53,8 +52,7 @@ var (
 	descStart = describe("start_time_seconds", "Unix time at which the node started.")
 )
 
-// metricsHandler serves them from a registry of its own, together with Go's and
-// the process's.
+// metricsHandler serves the metrics of the node, the Go runtime and the process from a private registry.
 func metricsHandler(node Backend) (http.Handler, error) {
 	registry, err := newRegistry(node)
 	if err != nil {
@@ -74,7 +72,7 @@ func newRegistry(node Backend) (*prometheus.Registry, error) {
 	return registry, nil
 }
 
-// Describe names every metric.
+// Describe implements [prometheus.Collector].
 func (m metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descRequests, descDuration, descKeys, descMisplaced,
 		descUnrepaired, descRepaired, descCopied, descBytes, descFree, descSize, descHealed, descPeers,
@@ -83,7 +81,7 @@ func (m metrics) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect measures the node as it is now.
+// Collect implements [prometheus.Collector].
 func (m metrics) Collect(out chan<- prometheus.Metric) {
 	info := m.node.Info()
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
@@ -133,8 +131,7 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// countLinks counts by path and state; a state in which there is none counts 0,
-// so that an alert can rest on it.
+// countLinks counts links by path and state. It includes zero counts, so that alerts can rely on the series.
 func countLinks(links []events.Link) map[events.LinkPath]map[events.LinkState]int {
 	counts := map[events.LinkPath]map[events.LinkState]int{}
 	for _, l := range links {
@@ -146,14 +143,14 @@ func countLinks(links []events.Link) map[events.LinkPath]map[events.LinkState]in
 	return counts
 }
 
-// Every fourth bucket goes out, two octaves each, from 4 µs to 17 s: a series is
-// kept of each, for each operation of each node.
+// Only every fourth bucket is exported, from 4 µs to 17 s in factors of 4, because each bucket costs a series per
+// operation and node.
 const (
 	firstBucket = 8
 	nextBucket  = 4
 )
 
-// bucketsOf counts, for each bound in seconds, what stayed below it.
+// bucketsOf returns the cumulative counts of h by upper bound in seconds.
 func bucketsOf(h events.Histogram) map[float64]uint64 {
 	buckets, below := map[float64]uint64{}, uint64(0)
 	for i := range events.Buckets - 1 {

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// pagePolicy lets the page run its own script and style, and nothing else.
+	// pagePolicy lets the web UI load its own scripts and styles, and nothing from elsewhere.
 	pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 		"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-	// dataPolicy lets nothing run: a stored value may be a page.
+	// dataPolicy lets nothing run, because a stored value may be HTML.
 	dataPolicy = "default-src 'none'; frame-ancestors 'none'; sandbox"
 )
 
-// harden sets what every response says to browsers.
+// harden sets the security headers of every response.
 func harden(h http.Header) {
 	h.Set("Content-Security-Policy", dataPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -30,7 +30,7 @@ func harden(h http.Header) {
 	h.Set("Cache-Control", "no-store")
 }
 
-// admit refuses what a browser sends for a page that is not ours.
+// admit rejects cross-origin requests, and host names that could be used for DNS rebinding.
 func (s *Server) admit(r *http.Request) error {
 	if !s.ours(r.Host) && (s.loopback || !forMachines(r.URL.Path)) {
 		return fmt.Errorf("%w: host %q is not allowed, to prevent DNS rebinding; %s",
@@ -59,7 +59,7 @@ func (s *Server) viaProxy(r *http.Request) bool {
 	if err != nil || !strings.EqualFold(host, origin.Hostname()) {
 		return true
 	}
-	// The browser's own Host header has arrived, and another port of that name is another site.
+	// The proxy kept the browser's Host header. The same name with another port is another origin.
 	return port == cmp.Or(origin.Port(), map[string]string{"http": "80", "https": "443"}[origin.Scheme])
 }
 
@@ -67,9 +67,8 @@ func (s *Server) isListed(host string) bool {
 	return host != "" && slices.ContainsFunc(s.Hosts, func(name string) bool { return strings.EqualFold(host, name) })
 }
 
-// ours reports whether a Host header names this server whatever DNS says: a page
-// whose name is made to lead here would count as of the same origin. Browsers
-// always send one.
+// ours reports whether a Host header is safe from DNS rebinding, in which a foreign site points its own name at this
+// server to become same-origin. An empty header is safe, because browsers always send one.
 func (s *Server) ours(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -86,14 +85,14 @@ func (s *Server) ours(host string) bool {
 	return ip != nil || notPublic(strings.ToLower(host))
 }
 
-// notPublic reports whether nobody can register the name.
+// notPublic reports whether name cannot be registered in public DNS.
 func notPublic(name string) bool {
 	reserved := func(end string) bool { return strings.HasSuffix(name, end) }
 	return !strings.Contains(name, ".") ||
 		slices.ContainsFunc([]string{".local", ".localhost", ".internal", ".home.arpa", ".lan"}, reserved)
 }
 
-// instead is what to do about a name that is not ours.
+// instead returns the advice for a rejected host name.
 func (s *Server) instead() string {
 	if s.loopback {
 		return "use localhost, or add the name to http_hosts in the cluster file"
@@ -101,14 +100,13 @@ func (s *Server) instead() string {
 	return "use the IP address, or add the name to http_hosts in the cluster file"
 }
 
-// forMachines is what supervisors and Prometheus ask for, by any name.
+// forMachines reports whether path is meant for supervisors or Prometheus, which may use any host name.
 func forMachines(path string) bool {
 	return path == "/healthz" || path == "/readyz" || path == "/metrics"
 }
 
-// fromElsewhere reports whether a browser says that the page which asks is not
-// ours. To an address without TLS that is not this machine, it sends the Origin
-// alone.
+// fromElsewhere reports whether a browser has marked r as cross-origin. To a remote address without TLS, browsers send
+// Origin but not Sec-Fetch-Site.
 func fromElsewhere(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "cross-site", "same-site":

@@ -9,19 +9,18 @@ import (
 	"dht/client/monitor"
 )
 
-// past is what was shown last, for viewers that come back: they name the last event that they have seen, and the
-// stream goes on behind it.
+// past holds the most recent events, so that a viewer that reconnects can resume after the last one it received.
 type past struct {
-	run    string // of what is watched without a break: numbers of another one say nothing
+	run    string // identifies an uninterrupted run of the hub; numbers are valid only within it
 	last   uint64 // number of the newest line, shown or not
 	events []event
-	bytes  int // of all events
+	bytes  int // total size of events
 }
 
-// event is a line as it is sent.
+// event is an encoded line.
 type event struct {
 	number uint64
-	key    []byte // that it is about, if any
+	key    []byte // the line's key, if any
 	text   []byte
 }
 
@@ -32,10 +31,10 @@ const (
 
 func newPast(now time.Time) past { return past{run: strconv.FormatInt(now.UnixNano(), 36)} }
 
-// id names the newest line.
+// id returns the event ID of the newest line.
 func (p *past) id() string { return fmt.Sprintf("%s-%d", p.run, p.last) }
 
-// keep keeps an event, and as many of those before it as there is room for.
+// keep appends an event, and drops the oldest ones that exceed the limits.
 func (p *past) keep(key, text []byte) {
 	p.events = append(p.events, event{p.last, key, text})
 	p.bytes += len(text)
@@ -46,8 +45,8 @@ func (p *past) keep(key, text []byte) {
 	}
 }
 
-// since gives what has come since the event with an id, up to the one with that number, and how many lines are not
-// there any more: one, where nobody knows.
+// since returns the events after id up to the number until, and how many in that range are no longer available. For an
+// unknown id, lost is 1.
 func (p *past) since(id string, until uint64) (events []event, lost int64) {
 	run, text, _ := strings.Cut(id, "-")
 	seen, err := strconv.ParseUint(text, 10, 64)
@@ -62,8 +61,8 @@ func (p *past) since(id string, until uint64) (events []event, lost int64) {
 	return events, int64(until-seen) - int64(len(events))
 }
 
-// catchUp gives a viewer that has just come what it has missed since it saw the event with that id; empty: it has seen
-// none. Then it says where the stream goes on.
+// catchUp queues the events that a new viewer has missed since id, followed by the stream's current ID. An empty id
+// replays nothing.
 func (h *hub) catchUp(v *viewer, id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -84,7 +83,7 @@ func (h *hub) catchUp(v *viewer, id string) {
 	}
 	if lost > 0 {
 		if !v.user.Owns(nil) {
-			lost = 1 // how much others do is not for everybody
+			lost = 1 // do not reveal the activity of other users
 		}
 		v.miss(h, frame("lost", monitor.Line{Time: time.Now(), Lost: lost,
 			Detail: "events sent while the stream was disconnected are no longer available"}))

@@ -12,16 +12,15 @@ import (
 	"dht/events"
 )
 
-// precondition is what If-Match and If-None-Match want of what stands (RFC 9110,
-// 13.1). An entity tag is a version in quotes.
+// precondition holds the If-Match and If-None-Match headers (RFC 9110, 13.1). An entity tag is a quoted version.
 type precondition struct {
-	match     *tags // one of these stands
-	noneMatch *tags // none of these does
+	match     *tags // the current version must be one of these
+	noneMatch *tags // the current version must be none of these
 }
 
-// tags are those of one field.
+// tags holds the entity tags of one header.
 type tags struct {
-	any  bool // whatever stands
+	any  bool // "*", which matches any existing value
 	list []tag
 }
 
@@ -30,7 +29,7 @@ type tag struct {
 	weak bool
 }
 
-// tagOf is the entity tag of a version.
+// tagOf returns the entity tag of a version.
 func tagOf(v events.Version) string { return `"` + v.String() + `"` }
 
 func preconditionOf(r *http.Request) (p precondition, err error) {
@@ -40,7 +39,7 @@ func preconditionOf(r *http.Request) (p precondition, err error) {
 	return p, err
 }
 
-// parseTags reads a field, which may stand on several lines; nil: it is not there.
+// parseTags parses a header, which may span several lines. It returns nil if the header is absent.
 func parseTags(h http.Header, field string) (*tags, error) {
 	lines := h.Values(field)
 	if lines == nil {
@@ -65,10 +64,10 @@ func parseTags(h http.Header, field string) (*tags, error) {
 	return t, nil
 }
 
-// noMember is what may stand between the members of a list: empty ones are passed over (RFC 9110, 5.6.1).
+// noMember holds the characters that separate list members. Empty members are ignored (RFC 9110, 5.6.1).
 const noMember = ", \t"
 
-// nextTag reads one entity tag, and what is between it and the next one.
+// nextTag consumes one entity tag and the separators after it.
 func nextTag(text string) (t tag, rest string, ok bool) {
 	text, t.weak = strings.CutPrefix(text, "W/")
 	if text, ok = strings.CutPrefix(text, `"`); !ok {
@@ -82,8 +81,7 @@ func nextTag(text string) (t tag, rest string, ok bool) {
 	return t, next, next == "" || strings.Contains(rest[:len(rest)-len(next)], ",")
 }
 
-// allows reports whether a request may be done where this version stands; the
-// zero version: nothing does.
+// allows reports whether p holds for the current version, which is zero if the key does not exist.
 func (p precondition) allows(stands events.Version) bool {
 	if p.match != nil && !p.match.name(stands, false) {
 		return false
@@ -91,7 +89,7 @@ func (p precondition) allows(stands events.Version) bool {
 	return p.noneMatch == nil || !p.noneMatch.name(stands, true)
 }
 
-// name reports whether one of the tags names what stands.
+// name reports whether one of the tags matches the current version.
 func (t *tags) name(stands events.Version, weakToo bool) bool {
 	if stands.IsZero() {
 		return false
@@ -100,7 +98,7 @@ func (t *tags) name(stands events.Version, weakToo bool) bool {
 		slices.ContainsFunc(t.list, func(t tag) bool { return t.text == stands.String() && (weakToo || !t.weak) })
 }
 
-// alone is the one condition of the nodes that says all of p.
+// alone returns the single write condition that is equivalent to p, or nil if there is none.
 func (p precondition) alone() client.Option {
 	switch {
 	case p.noneMatch == nil && p.match.any:
@@ -111,7 +109,7 @@ func (p precondition) alone() client.Option {
 	return nil
 }
 
-// precisely wants exactly this to stand.
+// precisely returns the condition that the key has the given version, or is absent if that is zero.
 func precisely(stands events.Version) client.Option {
 	if stands.IsZero() {
 		return client.IfAbsent()
@@ -119,13 +117,12 @@ func precisely(stands events.Version) client.Option {
 	return client.IfVersion(stands)
 }
 
-// maxTries is how often a write is tried whose precondition others keep true
-// while they change what stands.
+// maxTries limits the attempts at a write while concurrent writes change the version but still satisfy its
+// precondition.
 const maxTries = 16
 
-// write does a put or delete if p holds, in one step with the look at what
-// stands. Where it does not hold, the result's status is unchanged, and its Before
-// stands.
+// write atomically checks p and executes a put or delete. If p does not hold, the result has StatusUnchanged, and its
+// Before is the current version.
 func (s *site) write(ctx context.Context, key []byte, p precondition,
 	do func(...client.Option) (client.Result, error)) (client.Result, error) {
 	if p.match == nil && p.noneMatch == nil {
@@ -152,7 +149,7 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 	return client.Result{}, fmt.Errorf("%w: the key keeps changing; nothing was written, try again", events.ErrBusy)
 }
 
-// guess is what may stand: the only tag that If-Match has, or else what is there.
+// guess returns the version to try first: the tag of If-Match if there is only one, or else the result of a get.
 func (s *site) guess(ctx context.Context, key []byte, p precondition) (events.Version, error) {
 	if p.match != nil && len(p.match.list) == 1 {
 		if v, err := events.ParseVersion([]byte(p.match.list[0].text)); err == nil && p.allows(v) {
@@ -166,7 +163,7 @@ func (s *site) guess(ctx context.Context, key []byte, p precondition) (events.Ve
 	return result.Version, err
 }
 
-// preconditionFailed answers that what stands is not what was wanted.
+// preconditionFailed responds with status 412 and the current version.
 func preconditionFailed(w http.ResponseWriter, stands events.Version, err error) {
 	if !stands.IsZero() {
 		w.Header().Set("ETag", tagOf(stands))

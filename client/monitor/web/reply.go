@@ -10,7 +10,7 @@ import (
 	"dht/events"
 )
 
-// Failure is the body of a response that is an error.
+// Failure is the body of an error response.
 type Failure struct {
 	Error string      `json:"error"`
 	Code  events.Code `json:"code"`
@@ -23,7 +23,7 @@ func reply(w http.ResponseWriter, status int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // whoever asked may be gone
+	_, _ = w.Write(append(body, '\n')) // the client may be gone
 }
 
 func fail(w http.ResponseWriter, err error) { failWith(w, events.CodeOf(err).HTTPStatus(), err) }
@@ -38,23 +38,23 @@ func failWith(w http.ResponseWriter, status int, err error) {
 
 const (
 	sendStep = 64 << 10
-	sendFor  = 5 * time.Second // each step
+	sendFor  = 5 * time.Second // for each chunk
 )
 
-// send writes a value to who takes it at a pace: memory is held meanwhile.
+// send writes a value in chunks, each with a deadline, so that a slow client cannot hold its memory indefinitely.
 func send(w http.ResponseWriter, r *http.Request, value []byte) {
 	from, control := connectionOf(r), http.NewResponseController(w)
 	for step := range slices.Chunk(value, sendStep) {
 		from.moves()
 		_ = control.SetWriteDeadline(time.Now().Add(sendFor))
 		if _, err := w.Write(step); err != nil {
-			return // whoever asked is gone
+			return // the client is gone
 		}
 	}
-	_ = control.SetWriteDeadline(time.Now().Add(sendFor)) // for what is still in a buffer
+	_ = control.SetWriteDeadline(time.Now().Add(sendFor)) // for the final flush
 }
 
-// health answers a supervisor: a word, or what is wrong.
+// health responds to a health check with word, or with status 503 and the error.
 func health(w http.ResponseWriter, word string, trouble error) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	if trouble != nil {

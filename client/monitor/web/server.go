@@ -22,58 +22,59 @@ import (
 	"dht/events"
 )
 
-// Backend is what a server shows.
+// Backend connects a [Server] to its node and cluster.
 type Backend struct {
 	Client *client.Client
-	Info   func() events.Info // of the node beside it, for metrics
-	Ready  func() error       // why no requests should be sent here; nil when they may
-	Damage int                // places of the data folder that were found damaged, for metrics
-	NATS   http.Handler       // /varz, /connz, /routez of the embedded server; nil: there is none
+	Info   func() events.Info // describes the local node
+	Ready  func() error       // returns an error if requests should not be sent here
+	Damage int                // number of damaged regions in the data directory, for metrics
+	NATS   http.Handler       // /varz, /connz and /routez of the embedded server, or nil
 	// AdmitWrite, if not nil, is called when a write arrives. The returned function fails once it is too late to send it.
 	AdmitWrite func() (check func() error)
-	// Pages is where each node serves this page, by its name: when one is down the
-	// others' are offered.
+	// Pages maps node names to the URLs of their web UIs, which are offered when this node is down.
 	Pages map[string]string
-	// Watch calls show with what goes over the bus, until ctx ends; only while
-	// somebody looks. nil: there is no bus.
+	// Watch calls show with the traffic on the bus until ctx is done. It runs only for viewers, and is nil without a
+	// bus.
 	Watch func(ctx context.Context, show func(monitor.Line) error) error
 }
 
-// Server listens from [Listen] until Close. Safe for concurrent use.
+// Server serves HTTP from [Listen] until Close. It is safe for concurrent use.
+//
+// Every request passes the host, origin and login checks before it reaches a route. Connections, event streams and the
+// memory of requests in progress are all limited, and part of the connections is reserved for health checks.
 type Server struct {
 	Options
 	listener net.Listener
-	name     string // of this machine, as given to listen on
-	loopback bool   // only this machine reaches it
+	name     string // the host of the listen address
+	loopback bool   // listening on a loopback address
 	http     *http.Server
 	foreign  http.CrossOriginProtection
-	stop     context.CancelFunc // ends every request
-	serving  chan struct{}      // closed when the listener is
+	stop     context.CancelFunc // cancels all requests
+	serving  chan struct{}      // closed when the accept loop has returned
 	site     atomic.Pointer[site]
 	closed   sync.Once
 	conns    *connections
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	closing  bool
 	requests sync.WaitGroup
 }
 
 const (
-	readWithin  = 30 * time.Second // a request
-	writeWithin = 30 * time.Second // a response; event streams set their own
+	readWithin  = 30 * time.Second // for a request
+	writeWithin = 30 * time.Second // for a response; event streams set their own deadlines
 	idleFor     = 2 * time.Minute
 	maxHeader   = 32 << 10 // a key of 1,024 bytes takes 3 KB
 )
 
-// Listen answers on addr, host:port, or says why it cannot. Until
-// [Server.Serve] there is only /healthz, and /readyz that says no.
+// Listen starts a server on addr (host:port). Until [Server.Serve] is called, only /healthz succeeds.
 func Listen(addr string, o Options) (*Server, error) {
 	tcpListener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for HTTP: %w", err)
 	}
 	tcp, _ := tcpListener.Addr().(*net.TCPAddr)
-	name, _, _ := net.SplitHostPort(addr) // that it has two parts, listening has shown
+	name, _, _ := net.SplitHostPort(addr) // net.Listen has validated addr
 	s := &Server{Options: o, listener: tcpListener, name: name, loopback: tcp != nil && tcp.IP.IsLoopback(),
 		serving: make(chan struct{}), conns: newConnections(files())}
 	ctx, stop := context.WithCancel(context.Background())
@@ -104,7 +105,7 @@ func Listen(addr string, o Options) (*Server, error) {
 	return s, nil
 }
 
-// httpErrors logs what net/http reports. Anybody can cause any number of failed TLS handshakes: they are for debugging.
+// httpErrors logs the errors of net/http. Failed TLS handshakes get the debug level, since any client can cause them.
 type httpErrors struct{ log *slog.Logger }
 
 func (h httpErrors) Write(text []byte) (int, error) {
@@ -116,7 +117,7 @@ func (h httpErrors) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// Serve shows b from now on.
+// Serve enables all routes, backed by b. It does not block.
 func (s *Server) Serve(b Backend) error {
 	site, err := newSite(b, s.Options, s.conns)
 	if err == nil {
@@ -125,7 +126,7 @@ func (s *Server) Serve(b Backend) error {
 	return err
 }
 
-// URL is where the page is, seen from this machine.
+// URL returns the address of the web UI as seen from this machine.
 func (s *Server) URL() string {
 	addr := s.listener.Addr().String()
 	if tcp, ok := s.listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
@@ -134,7 +135,7 @@ func (s *Server) URL() string {
 	return s.scheme() + "://" + addr + "/"
 }
 
-// ServeHTTP answers one request.
+// ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	harden(w.Header())
 	connectionOf(r).answers.Store(true)
@@ -148,7 +149,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		failWith(w, http.StatusForbidden, err)
 		return
 	}
-	r, err := s.authenticate(r) // before it counts as work: who tries passwords waits for long
+	r, err := s.authenticate(r) // before the connection counts as busy, since password guesses are delayed
 	if err != nil {
 		unauthorized(w, r, err)
 		return
@@ -181,11 +182,10 @@ func (s *Server) begin() bool {
 	return !s.closing
 }
 
-// drainFor is how long requests may go on while the server closes.
+// drainFor is how long Close waits before it cancels running requests.
 const drainFor = time.Second
 
-// Close stops listening, ends event streams, answers what is in flight within a
-// second and returns. It is idempotent.
+// Close stops listening, ends event streams, and gives running requests a second to finish. It is idempotent.
 func (s *Server) Close() (err error) {
 	s.closed.Do(func() {
 		s.leave()
@@ -202,7 +202,7 @@ func (s *Server) Close() (err error) {
 	return err
 }
 
-// leave takes no more requests, and ends what would never end by itself.
+// leave rejects new requests, and closes the event streams and unused connections that would block a shutdown.
 func (s *Server) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

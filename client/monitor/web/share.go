@@ -10,25 +10,23 @@ import (
 	"dht/events"
 )
 
-// What all clients together may take of this process's memory, in bytes, and what
-// one request takes of it while it is under way.
+// The memory limits for all clients together, and the amounts that one request reserves, in bytes.
 const (
-	forBodies = 64 << 20 // values on their way in
+	forBodies = 64 << 20 // uploads in progress
 	forWork   = 128 << 20
 
-	workOfWrite   = 64 << 10 // and the value
+	workOfWrite   = 64 << 10 // plus the size of the value
 	workOfRead    = events.MaxValue
-	workOfListing = 4 << 20 // a page of each node
+	workOfListing = 4 << 20 // a page from each node
 )
 
-// waitForShare is how long a request waits for others to be done; meanwhile, now
-// and then, those who hold a part and do nothing lose it.
+// A request waits up to waitForShare for memory. Meanwhile, stalled transfers are evicted every relieveAgain.
 const (
 	waitForShare = 2 * time.Second
 	relieveAgain = 250 * time.Millisecond
 )
 
-// share is what all clients together may take of something.
+// share is a memory limit that applies to all clients together.
 type share struct {
 	*semaphore.Weighted
 	what    string
@@ -39,8 +37,7 @@ func newShare(bytes int64, what string, relieve func()) share {
 	return share{semaphore.NewWeighted(bytes), what, relieve}
 }
 
-// take waits until there is room for so many bytes, which the caller releases;
-// but not long.
+// take reserves bytes, which the caller must release. It returns ErrBusy after waitForShare.
 func (s share) take(ctx context.Context, bytes int64) error {
 	if s.TryAcquire(bytes) {
 		return nil

@@ -12,20 +12,20 @@ import (
 	"dht/nodes/access"
 )
 
-// site is what there is to see once the node is up.
+// site serves the routes that need a running node.
 type site struct {
 	Backend
-	users   *access.Users // nil: there are none
-	scheme  string        // of this page, and those of the other nodes
+	users   *access.Users // nil if the cluster has no users
+	scheme  string        // of the web UI on all nodes
 	mux     *http.ServeMux
 	hub     *hub
-	bodies  share // of values on their way in
-	work    share // of requests to the API, each of which may hold a value
+	bodies  share // memory for uploads
+	work    share // memory for API requests, each of which may hold a value
 	broker  chan struct{}
 	current chan struct{} // one token for each event stream with the parameter current
 }
 
-// maxOfBroker is how many requests may be under way to the embedded NATS server.
+// maxOfBroker limits concurrent requests to the embedded NATS server.
 const maxOfBroker = 4
 
 func newSite(b Backend, o Options, conns *connections) (*site, error) {
@@ -49,7 +49,7 @@ func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	return s, nil
 }
 
-// ready says why requests cannot be answered.
+// ready returns an error if requests cannot be served. s is nil while the node starts.
 func (s *site) ready() error {
 	if s == nil {
 		return fmt.Errorf("%w: the node is starting and has not joined the bus yet", events.ErrUnreachable)
@@ -57,8 +57,7 @@ func (s *site) ready() error {
 	return s.Ready()
 }
 
-// ServeHTTP finds keys by itself: a [http.ServeMux] takes some of them for
-// folders.
+// ServeHTTP routes the paths that contain a key itself, because [http.ServeMux] would clean keys such as "a//b".
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.EscapedPath()
 	if strings.HasPrefix(path, "/v1/") {
@@ -68,7 +67,7 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if key, ok := strings.CutPrefix(path, "/v1/keys/"); ok {
-		if err := s.Ready(); errors.Is(err, events.ErrUnreachable) { // what it asks others might be lost
+		if err := s.Ready(); errors.Is(err, events.ErrUnreachable) { // requests to other nodes might be lost
 			fail(w, err)
 			return
 		}
@@ -80,7 +79,7 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// withKey reads the key that a path ends with.
+// withKey decodes the key at the end of a path, checks that the user may access it, and calls next.
 func (s *site) withKey(escaped string, next func(http.ResponseWriter, *http.Request, []byte)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		key, err := keyOf(escaped, r.URL.Query())
@@ -96,8 +95,7 @@ func (s *site) withKey(escaped string, next func(http.ResponseWriter, *http.Requ
 	}
 }
 
-// query refuses parameters that are not known: a ttl that is misspelt must not
-// be for ever.
+// query parses the parameters of r. It rejects unknown ones, so that a misspelled ttl cannot store a value forever.
 func query(r *http.Request, known ...string) (url.Values, error) {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -118,7 +116,7 @@ func query(r *http.Request, known ...string) (url.Values, error) {
 	return values, nil
 }
 
-// nats hands on to the embedded NATS server.
+// nats passes a request to the embedded NATS server.
 func (s *site) nats(w http.ResponseWriter, r *http.Request) {
 	if s.NATS == nil {
 		fail(w, fmt.Errorf("%w: this node has no embedded NATS server", events.ErrNotFound))

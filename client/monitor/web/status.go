@@ -12,21 +12,21 @@ import (
 	"dht/nodes/access"
 )
 
-// Status is the cluster at a glance, as seen from one node.
+// Status summarizes the cluster as seen from one node.
 type Status struct {
 	Cluster string            `json:"cluster"`
 	Epoch   uint64            `json:"epoch"`
 	Copies  events.Copies     `json:"copies"`
 	Map     events.MapID      `json:"map"`
-	Node    string            `json:"node"`            // whose page this is
+	Node    string            `json:"node"`            // the node that serves the response
 	Build   string            `json:"build"`           // of that node
-	Tail    string            `json:"tail,omitempty"`  // why there is no live tail; without it there is
-	Error   string            `json:"error,omitempty"` // why nothing is known of the nodes: all count as down
+	Tail    string            `json:"tail,omitempty"`  // why the live tail is unavailable, if it is
+	Error   string            `json:"error,omitempty"` // why the poll failed; all nodes then count as down
 	Nodes   []monitor.Card    `json:"nodes"`
-	Faults  []string          `json:"faults,omitempty"` // in sentences, the worst first; none: all is well
-	Moving  *monitor.Progress `json:"moving,omitempty"` // of keys to other nodes, after a change of the map
+	Faults  []string          `json:"faults,omitempty"` // see [monitor.Faults]
+	Moving  *monitor.Progress `json:"moving,omitempty"` // set during a change of the cluster map
 
-	Pages map[string]string `json:"pages,omitempty"` // where each node serves this page
+	Pages map[string]string `json:"pages,omitempty"` // URL of each node's web UI
 }
 
 // forUser returns what user may see of s. A user who is limited to a prefix gets no counts of keys or requests.
@@ -46,7 +46,7 @@ func (s *Status) forUser(user *access.User) *Status {
 	return &redacted
 }
 
-// status looks once: its rates are those since each node's start.
+// status responds with a single poll, so its rates are averages since each node started.
 func (s *site) status(w http.ResponseWriter, r *http.Request) {
 	if _, err := query(r); err != nil {
 		fail(w, err)
@@ -62,13 +62,13 @@ func (s *site) status(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, status.forUser(userOf(r)))
 }
 
-// seen is what there was at the last look, by which the next one tells rates.
+// seen is the state of the previous poll, from which the next one computes rates.
 type seen struct {
 	nodes monitor.Snapshot
 	pace  monitor.Pace
 }
 
-// look asks every node how it is, and what has changed since the look before.
+// look polls all nodes. It returns the status, and the state for the next call.
 func (s *site) look(ctx context.Context, before seen) (Status, seen) {
 	info := s.Info()
 	status := Status{Cluster: info.Cluster.Name, Epoch: info.Cluster.Epoch, Copies: info.Cluster.Copies, Map: info.Map,
@@ -79,7 +79,7 @@ func (s *site) look(ctx context.Context, before seen) (Status, seen) {
 	}
 	nodes, err := s.Client.Status(ctx)
 	for _, n := range nodes {
-		if at := n.Info.Addresses.HTTP; at != "" { // it may be newer than what the cluster file says
+		if at := n.Info.Addresses.HTTP; at != "" { // may be newer than the cluster file
 			status.Pages[n.Name] = s.scheme + "://" + at + "/"
 		}
 	}

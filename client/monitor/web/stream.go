@@ -15,22 +15,22 @@ import (
 )
 
 const (
-	queue     = 256              // lines that may wait for a viewer before the newest are lost
-	heartbeat = 15 * time.Second // when nothing else is sent
-	takeFor   = 10 * time.Second // a viewer's time to take what is written
+	queue     = 256              // lines queued per viewer; further ones are dropped
+	heartbeat = 15 * time.Second // keeps an idle stream open
+	takeFor   = 10 * time.Second // the deadline for each write to a viewer
 )
 
 // viewer is one open stream.
 type viewer struct {
 	user   *access.User
 	status chan []byte  // the latest one only
-	lines  chan []byte  // filled by the hub alone
-	lost   atomic.Int64 // lines
-	from   uint64       // number of the last line before it came
-	missed [][]byte     // lines that it has not seen before it came again
+	lines  chan []byte  // sent to only with the hub's mutex held
+	lost   atomic.Int64 // dropped lines not reported yet
+	from   uint64       // number of the last line before it joined
+	missed [][]byte     // lines to replay after a reconnect
 
 	changes chan []byte // events of a watch with current, which are never dropped
-	failed  chan error  // why the watch has ended
+	failed  chan error  // the error that ended the watch
 }
 
 func newViewer(user *access.User) *viewer {
@@ -40,7 +40,7 @@ func newViewer(user *access.User) *viewer {
 
 func (v *viewer) full() bool { return len(v.lines) == cap(v.lines) }
 
-// setStatus replaces what was not taken yet.
+// setStatus queues a status, replacing one that has not been sent yet.
 func (v *viewer) setStatus(text []byte) {
 	select {
 	case <-v.status:
@@ -49,8 +49,7 @@ func (v *viewer) setStatus(text []byte) {
 	v.status <- text
 }
 
-// write writes what waits, without a copy of it. What was lost comes last, as it
-// did.
+// write writes text and all queued events without copying them. Losses come last, since the newest lines are dropped.
 func (v *viewer) write(w io.Writer, text []byte, taken func(line []byte)) error {
 	_, err := w.Write(text)
 	for ; len(v.missed) > 0 && err == nil; v.missed = v.missed[1:] {
@@ -73,7 +72,7 @@ func (v *viewer) write(w io.Writer, text []byte, taken func(line []byte)) error 
 	return err
 }
 
-// frame is one server-sent event.
+// frame encodes a server-sent event.
 func frame(event string, v any) []byte {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -144,7 +143,7 @@ var errUserChanged = fmt.Errorf("%w: the user has been changed or removed: log i
 // stream writes a viewer's events. If the watch fails or the user is changed, the last event is an error.
 func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Time{}) // the request is read, and the stream may last
+	_ = control.SetReadDeadline(time.Time{}) // the stream outlives the read timeout
 	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
 	changed, err := s.checkUser(v.user)

@@ -9,7 +9,7 @@ import (
 	"dht/events"
 )
 
-// refusal is why a request is not understood.
+// refusal is the response to an unsupported request.
 type refusal struct {
 	status int
 	err    error
@@ -19,8 +19,8 @@ func refuse(status int, format string, args ...any) *refusal {
 	return &refusal{status, fmt.Errorf("%w: "+format, append([]any{events.ErrBadRequest}, args...)...)}
 }
 
-// understood refuses what would change the meaning of a request to the API, and
-// is not known here: to do the rest all the same would be to do something else.
+// understood rejects an API request with an unsupported header or body that would change its meaning. Ignoring that
+// part would execute something other than the client intended.
 func understood(r *http.Request) *refusal {
 	for _, field := range []string{"X-Http-Method-Override", "X-Http-Method", "X-Method-Override"} {
 		if r.Header.Get(field) != "" {
@@ -45,10 +45,10 @@ func understood(r *http.Request) *refusal {
 	case http.MethodPut, http.MethodDelete:
 		return understoodWrite(r)
 	}
-	return nil // what else there is to a read may be passed over: RFC 9110
+	return nil // RFC 9110 allows ignoring the other headers of a read
 }
 
-// unkept are fields of a write that promise what is not kept here.
+// unkept lists the headers that request integrity checks, which this server does not perform.
 var unkept = []string{"Content-Digest", "Content-Md5", "Digest", "Repr-Digest", "Signature-Input"}
 
 func understoodWrite(r *http.Request) *refusal {
