@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// JetStream is a key-value bucket of NATS servers: files on disk, no history.
+// JetStream is a [Store] backed by a NATS key-value bucket, with file storage and no history.
 type JetStream struct {
 	js     jetstream.JetStream
 	bucket jetstream.KeyValue
@@ -17,7 +17,7 @@ type JetStream struct {
 
 var _ Store = JetStream{}
 
-// NewJetStream makes a bucket with so many replicas, 0 for one. Requests take no longer than timeout.
+// NewJetStream creates a bucket with the given number of replicas (0 means 1). The timeout applies to each request.
 func NewJetStream(ctx context.Context, conn *nats.Conn, replicas int, timeout time.Duration) (JetStream, error) {
 	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(timeout))
 	if err != nil {

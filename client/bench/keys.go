@@ -15,24 +15,24 @@ import (
 	"dht/events"
 )
 
-// Op is what a load does.
+// Op is the operation that a benchmark measures.
 type Op string
 
-// Mixed is as many puts as gets.
+// The operations. Mixed alternates between puts and gets.
 const (
 	Put   Op = "put"
 	Get   Op = "get"
 	Mixed Op = "mixed"
 )
 
-// Store is what is put under load: a cluster, or something to measure it by. Callers share it.
+// Store is the system under test: a cluster, or a baseline to compare it with. It must be safe for concurrent use.
 type Store interface {
 	Put(ctx context.Context, key, value []byte) error
 	Get(ctx context.Context, key []byte) (value []byte, err error)
 	Delete(ctx context.Context, key []byte) error
 }
 
-// Cluster is a cluster under load.
+// Cluster is a [Store] backed by a dht cluster.
 type Cluster struct{ Client *client.Client }
 
 var _ Store = Cluster{}
@@ -55,19 +55,19 @@ func (c Cluster) Delete(ctx context.Context, key []byte) error {
 	return err
 }
 
-// Prefix is how every key begins that a benchmark puts. All stores take its letters.
+// Prefix begins every key that a benchmark writes. Its characters are valid in all stores.
 const Prefix = "bench/"
 
-// Keys are those that a benchmark puts and gets: nobody else's.
+// Keys is the set of keys that one benchmark uses exclusively.
 type Keys struct {
 	names [][]byte
 	value []byte
 }
 
-// NewKeys returns so many keys, none of which is anywhere yet. Their values have so many bytes.
+// NewKeys returns count new keys with values of size bytes. It does not store them.
 func NewKeys(count, size int) *Keys {
 	k := Keys{value: bytes.Repeat([]byte("x"), size)}
-	own := strings.ToLower(rand.Text()[:4]) // others may measure at the same time
+	own := strings.ToLower(rand.Text()[:4]) // other benchmarks may run at the same time
 	for i := range count {
 		k.names = append(k.names, fmt.Appendf(nil, Prefix+"%s/%05d", own, i))
 	}
@@ -75,18 +75,18 @@ func NewKeys(count, size int) *Keys {
 }
 
 const (
-	// atOnce is how many keys are put or deleted at the same time, where that is not measured.
+	// atOnce is the concurrency of Fill and Delete, which are not measured.
 	atOnce = 64
-	// maxTries limits the attempts for such a key. A disk may have to catch up with long values, or a link may be slow.
+	// maxTries limits their attempts per key. Large values or a slow link can cause timeouts.
 	maxTries = 10
 )
 
-// Fill puts every key, and calls done after each, maybe from several goroutines. The first error ends it.
+// Fill puts every key and calls done after each, possibly concurrently. It stops at the first error.
 func (k *Keys) Fill(ctx context.Context, s Store, done func()) error {
 	return k.each(ctx, done, func(ctx context.Context, key []byte) error { return s.Put(ctx, key, k.value) })
 }
 
-// Delete deletes every key, as Fill puts them.
+// Delete is like Fill, but deletes every key.
 func (k *Keys) Delete(ctx context.Context, s Store, done func()) error {
 	return k.each(ctx, done, s.Delete)
 }
@@ -110,13 +110,13 @@ func (k *Keys) each(ctx context.Context, done func(), do func(ctx context.Contex
 	return group.Wait()
 }
 
-// isTimeout reports whether a request was not answered in time. Nobody else writes these keys, so it can be repeated.
+// isTimeout reports whether a request timed out. Retrying it is safe, because the keys have no other writer.
 func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, events.ErrUnknown) ||
 		errors.Is(err, events.ErrLate)
 }
 
-// Do does op once, with any of the keys. It is for [Load.Run].
+// Do returns a function for [Load.Run] that executes op on a random key.
 func (k *Keys) Do(s Store, op Op) func(ctx context.Context, i int) error {
 	return func(ctx context.Context, i int) error {
 		key := k.names[mathrand.IntN(len(k.names))]

@@ -12,23 +12,23 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Load is how many requests there are, and when each begins.
+// Load describes how many requests to send, and when.
 type Load struct {
-	Callers  int           // that ask at the same time
-	Count    int           // requests in all; 0: as many as Duration leaves time for
-	Duration time.Duration // none begins later; 0: Count alone ends it
-	Rate     float64       // so many are due each second; 0: a caller asks again as soon as he has his answer
+	Callers  int           // concurrent callers
+	Count    int           // total requests; 0 for no limit
+	Duration time.Duration // no request starts after this; 0 for no limit
+	Rate     float64       // requests per second; if 0, each caller sends as soon as it has a response
 }
 
-// Measured is what became of a load.
+// Measured is the result of a [Load].
 type Measured struct {
-	Took    *hdrhistogram.Histogram // nanoseconds, of each request that succeeded
-	Elapsed time.Duration           // until the last one had its answer
+	Took    *hdrhistogram.Histogram // latencies of the successful requests, in nanoseconds
+	Elapsed time.Duration           // until the last response
 	Failed  int
-	First   error // why the first did that failed
+	First   error // the first error
 }
 
-// PerSecond is how many requests succeeded in a second.
+// PerSecond returns the rate of successful requests.
 func (m Measured) PerSecond() float64 {
 	if m.Elapsed <= 0 {
 		return 0
@@ -36,22 +36,21 @@ func (m Measured) PerSecond() float64 {
 	return float64(m.Took.TotalCount()) / m.Elapsed.Seconds()
 }
 
-// At is how long the given share of the requests took at most, in percent.
+// At returns the latency at a percentile from 0 to 100.
 func (m Measured) At(percent float64) time.Duration {
 	return time.Duration(m.Took.ValueAtPercentile(percent))
 }
 
 const (
-	longest = time.Hour // that a histogram can tell from what is longer still
-	digits  = 3         // of each latency are kept
-	// lateness is what a timer has in a process that is idle: that is nothing a store could do about.
+	longest = time.Hour // longer latencies are recorded as this
+	digits  = 3         // significant digits of each latency
+	// lateness is the delay of a timer in an idle process. It is not charged to the store.
 	lateness = time.Millisecond
 	lookEach = 100 * time.Millisecond
 )
 
-// Run has the callers do things, each with a number of its own, until the load is over or ctx ends. Meanwhile
-// it calls look now and then with how many are done; look may be nil. What was under way when ctx ended is not
-// counted.
+// Run calls do for each request, with a unique number, until the load is complete or ctx is done. Requests that are in
+// flight when ctx is done are not counted. If look is not nil, it periodically receives the number completed.
 func (l Load) Run(ctx context.Context, do func(ctx context.Context, i int) error, look func(done int)) Measured {
 	r := run{Load: l, start: time.Now(), measured: Measured{Took: hdrhistogram.New(1, int64(longest), digits)}}
 	var callers, looking sync.WaitGroup
@@ -81,18 +80,18 @@ func (l Load) Run(ctx context.Context, do func(ctx context.Context, i int) error
 	return r.measured
 }
 
-// run is a load that is under way.
+// run is a Load in progress.
 type run struct {
 	Load
 	start time.Time
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	begun    int
 	measured Measured
 }
 
-// next waits until another request is due, and returns its number and the time from which it is counted: a
-// request that was due while all callers were still waiting for others has waited, too.
+// next waits until a request is due, and returns its number and start time. At a fixed rate, latency counts from the
+// scheduled time even if all callers were busy then, to avoid coordinated omission.
 func (r *run) next(ctx context.Context) (i int, begun time.Time, more bool) {
 	r.mu.Lock()
 	i = r.begun
@@ -132,7 +131,7 @@ func (r *run) add(took time.Duration, err error) {
 		}
 		return
 	}
-	_ = r.measured.Took.RecordValue(int64(min(took, longest))) // fails beyond its range only
+	_ = r.measured.Took.RecordValue(int64(min(took, longest))) // fails only for values out of range
 }
 
 func (r *run) watch(over <-chan struct{}, look func(done int)) {

@@ -17,8 +17,8 @@ import (
 	"dht/events"
 )
 
-// Raw is how fast requests can be on the bus: messages of the cluster's own shape, to [Responder]s that do
-// nothing. All of them hear each, and the caller goes on with the answer of the key's owner.
+// Raw is a [Store] that measures the bus alone. It broadcasts copies of real requests to [Responder]s that do no work,
+// and waits for the answer of the key's owner.
 type Raw struct {
 	conn    *nats.Conn
 	subject string
@@ -26,21 +26,20 @@ type Raw struct {
 	ask     map[Op][]byte
 	value   []byte
 	timeout time.Duration
-	inbox   string // with its last dot
+	inbox   string // includes the trailing dot
 	sub     *nats.Subscription
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	calls map[uint64]chan struct{}
 	last  uint64
 }
 
 var _ Store = (*Raw)(nil)
 
-// errSilent says that a responder has not answered.
 var errSilent = errors.New("no answer from a responder")
 
-// NewRaw puts and gets a key to see how messages look. It returns the responders that are to be started, one for
-// each node, and those are ready when [Raw.Meet] has returned.
+// NewRaw captures sample messages by putting and getting a key. It returns one responder per node. The caller must
+// start them and then call [Raw.Meet].
 func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	nodes, err := b.Client.Status(ctx)
 	if err != nil {
@@ -72,7 +71,7 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	}
 	var responders []Responder
 	for _, n := range nodes {
-		servers := b.Conn.Servers() // outside ones, which nodes share
+		servers := b.Conn.Servers() // external servers, shared by the nodes
 		if bus := n.Info.Addresses.Bus; bus != "" {
 			servers = []string{"nats://" + bus}
 		}
@@ -82,7 +81,7 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	return r, responders, nil
 }
 
-// Meet waits until every responder answers: a server hears of those at others a moment later.
+// Meet waits until every responder answers. Subscriptions take a moment to propagate between servers.
 func (r *Raw) Meet(ctx context.Context, responders []Responder) error {
 	for _, node := range responders {
 		err := errSilent
@@ -98,18 +97,18 @@ func (r *Raw) Meet(ctx context.Context, responders []Responder) error {
 
 const meetEach = 50 * time.Millisecond
 
-// Close ends it; the connection is the client's.
+// Close unsubscribes. It leaves the client's connection open.
 func (r *Raw) Close() error { return r.sub.Unsubscribe() }
 
-// Put waits for the answer of the owner alone.
+// Put sends a put and waits for the owner's answer.
 func (r *Raw) Put(ctx context.Context, key, _ []byte) error { return r.request(ctx, Put, key) }
 
-// Get returns a value as long as the one that was put.
+// Get sends a get, waits for the owner's answer, and returns the benchmark's fixed value.
 func (r *Raw) Get(ctx context.Context, key []byte) ([]byte, error) {
 	return r.value, r.request(ctx, Get, key)
 }
 
-// Delete does nothing: nothing was put.
+// Delete does nothing, since nothing is stored.
 func (r *Raw) Delete(context.Context, []byte) error { return nil }
 
 func (r *Raw) request(ctx context.Context, op Op, key []byte) error {
@@ -143,7 +142,7 @@ func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Durati
 	}
 }
 
-// refused is in the answer of who is no owner.
+// refused identifies the answer of a node that does not own the key.
 var refused = []byte(`"status":"` + events.StatusNotStored + `"`)
 
 func (r *Raw) receive(m *nats.Msg) {

@@ -13,7 +13,7 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// Redis is a Redis server, asked over one connection: what callers ask at the same time goes out together.
+// Redis is a [Store] backed by a Redis server. Concurrent requests are pipelined on one connection.
 type Redis struct {
 	addr    string
 	timeout time.Duration
@@ -23,7 +23,7 @@ type Redis struct {
 
 var _ Store = (*Redis)(nil)
 
-// NewRedis reaches the server at addr, host:port. A request that takes longer than timeout ends the connection.
+// NewRedis connects to addr (host:port). A request that exceeds timeout closes the connection.
 func NewRedis(ctx context.Context, addr string, timeout time.Duration) (*Redis, error) {
 	r := &Redis{addr: addr, timeout: timeout, pipe: resp.NewPipe()}
 	conn, err := r.dial(ctx)
@@ -43,7 +43,7 @@ func (r *Redis) dial(ctx context.Context) (net.Conn, error) {
 	return conn, nil
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (r *Redis) Close() error {
 	r.pipe.Fail(net.ErrClosed)
 	r.running.Wait()
@@ -88,7 +88,7 @@ func (r *Redis) do(ctx context.Context, args ...[]byte) ([]byte, error) {
 	}
 }
 
-// About says which server it is, and when it syncs what it has acknowledged.
+// About describes the server's version and fsync policy.
 func (r *Redis) About(ctx context.Context) (string, error) {
 	info, err := r.do(ctx, []byte("INFO"), []byte("server"))
 	if err != nil {
@@ -113,7 +113,7 @@ func (r *Redis) About(ctx context.Context) (string, error) {
 	return version + ", 1 process, one connection, " + syncs, err
 }
 
-// setting has a connection of its own: an array is no reply that nodes give each other, and so none to a pipe.
+// setting runs CONFIG GET. It uses a separate connection, because [resp.Pipe] does not parse arrays.
 func (r *Redis) setting(ctx context.Context, name string) (string, error) {
 	conn, err := r.dial(ctx)
 	if err != nil {
@@ -128,7 +128,7 @@ func (r *Redis) setting(ctx context.Context, name string) (string, error) {
 		var line string
 		line, err = lines.ReadString('\n')
 		switch line = strings.TrimSpace(line); {
-		case err == nil && i == 0 && line != "*2": // it may be forbidden
+		case err == nil && i == 0 && line != "*2": // CONFIG may be forbidden
 			return "unknown", nil
 		case i == 4:
 			return line, err

@@ -8,17 +8,17 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Responder answers in the place of a node, and does nothing else: it is the least that an answer can take.
-// Each is a process of its own, as nodes are, and connected to its node's own NATS server.
+// Responder sends canned answers in place of a node, which gives a lower bound on latency. Like a node, each runs in
+// its own process and connects to that node's NATS server.
 type Responder struct {
 	Node    string
 	Servers []string      // NATS URLs
-	Subject string        // of requests, without the last two tokens: the operation, and whose key it is
-	Replies map[Op][]byte // where the key is its own
-	Refuse  map[Op][]byte // where it is not; nothing: it says nothing
+	Subject string        // requests arrive on Subject.OP.OWNER
+	Replies map[Op][]byte // for keys that Node owns
+	Refuse  map[Op][]byte // for other keys; if empty, no reply is sent
 }
 
-// Serve answers until ctx ends, and calls ready when it has begun to.
+// Serve answers requests until ctx is done. It calls ready once it has subscribed.
 func (r Responder) Serve(ctx context.Context, conn *nats.Conn, ready func() error) error {
 	sub, err := conn.Subscribe(r.Subject+".*.*", func(m *nats.Msg) {
 		op, owner, _ := strings.Cut(m.Subject[len(r.Subject)+1:], ".")
@@ -27,7 +27,7 @@ func (r Responder) Serve(ctx context.Context, conn *nats.Conn, ready func() erro
 			reply = r.Replies[Op(op)]
 		}
 		if len(reply) > 0 {
-			_ = m.Respond(reply) // fails when the connection does: then nobody waits any more
+			_ = m.Respond(reply) // fails only if the connection has failed
 		}
 	})
 	if err == nil {

@@ -13,22 +13,22 @@ import (
 	"dht/events"
 )
 
-// Bus is a client's connection, over which others can ask as well.
+// Bus is a client and its NATS connection, which the baselines share.
 type Bus struct {
 	Client   *client.Client
-	Conn     *nats.Conn // the client's own: whoever is compared asks the same server
+	Conn     *nats.Conn // shared, so that all measurements use the same server
 	Subjects events.Subjects
 	Timeout  time.Duration
 }
 
-// shape is how the cluster's own messages look, for one operation.
+// shape holds samples of the cluster's messages for one operation.
 type shape struct{ ask, reply, refusal []byte }
 
-// answersWithin is how long nodes have that may not want to answer at all.
+// answersWithin is how long to wait for the nodes that do not own a key, which may not answer at all.
 const answersWithin = 250 * time.Millisecond
 
-// listen has the library ask for one key, and takes down what it sends and what the nodes answer: so the
-// shape is right whatever becomes of either.
+// listen captures the request that do sends for key, and replays it to capture the answers. Using real messages keeps
+// the baseline accurate when the protocol changes.
 func (b *Bus) listen(ctx context.Context, op Op, key []byte, do func() error) (s shape, err error) {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
@@ -41,7 +41,7 @@ func (b *Bus) listen(ctx context.Context, op Op, key []byte, do func() error) (s
 	if err := do(); err != nil {
 		return s, err
 	}
-	for !bytes.Contains(s.ask, key) { // others may ask, too
+	for !bytes.Contains(s.ask, key) { // skip the requests of other clients
 		m, err := asked.NextMsgWithContext(ctx)
 		if err != nil {
 			return s, fmt.Errorf("subscribe to %s: %w", subject, err)

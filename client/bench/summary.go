@@ -7,15 +7,15 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Summary is what several rounds of the same load come to: the median of each figure.
+// Summary holds the median rate and latencies of several rounds of the same load.
 type Summary struct {
 	PerSecond float64
 	P50, P99  time.Duration
 	Failed    int   // in all rounds
-	First     error // why the first did that failed
+	First     error // the first error
 }
 
-// Summarize takes at least one round.
+// Summarize returns the summary of rounds, which must not be empty.
 func Summarize(rounds []Measured) Summary {
 	s := Summary{PerSecond: median(each(rounds, Measured.PerSecond))}
 	s.P50 = time.Duration(median(each(rounds, latency(50))))
@@ -25,7 +25,7 @@ func Summarize(rounds []Measured) Summary {
 	return s
 }
 
-// Merge is all rounds as if they were one.
+// Merge combines rounds into one.
 func Merge(rounds []Measured) Measured {
 	all := Measured{Took: hdrhistogram.New(1, int64(longest), digits)}
 	for _, m := range rounds {
@@ -49,7 +49,7 @@ func each(rounds []Measured, figure func(Measured) float64) (figures []float64) 
 	return figures
 }
 
-// median sorts the figures. Of an even number it is the middle of the two in the middle.
+// median sorts figures in place and returns their median.
 func median(figures []float64) float64 {
 	slices.Sort(figures)
 	middle := len(figures) / 2
@@ -59,8 +59,8 @@ func median(figures []float64) float64 {
 	return (figures[middle-1] + figures[middle]) / 2
 }
 
-// Ratio is how one store did beside another, round by round: the median of its share of the other's rate, and
-// the same of how long half of the requests took at most. Rounds in which nothing succeeded do not count.
+// Ratio compares two stores round by round. It returns the median ratio of their rates, and that of their median
+// latencies. Rounds in which either had no successful request are skipped.
 func Ratio(of, to []Measured) (rate, latency float64) {
 	var rates, latencies []float64
 	for i := range of {

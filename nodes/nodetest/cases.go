@@ -63,8 +63,7 @@ func limits(p *probe) {
 	p.one("linux", events.OpPut, large, events.StatusError, events.ErrTooLarge)
 }
 
-// versions: whoever decides a write stamps it, whatever its sender has stamped and by which clock. Senders of earlier
-// versions stamp, too.
+// versions checks that the owner assigns a write's version, even if the sender supplies one as older releases do.
 func versions(p *probe) {
 	var last events.Version
 	for _, off := range []time.Duration{time.Hour, 0, -time.Hour, 50 * 365 * 24 * time.Hour} {
@@ -92,7 +91,7 @@ func expiry(p *probe) {
 	p.one("mac", events.OpPut, events.Request{Key: []byte("m1"), Expires: -1}, events.StatusError, events.ErrBadRequest)
 }
 
-// deadlineAndMap: a moment by the sender's clock, which may be wrong, keeps nobody from anything.
+// deadlineAndMap checks that a deadline on the sender's wall clock is ignored, and that a wrong map ID is rejected.
 func deadlineAndMap(p *probe) {
 	for _, deadline := range []int64{1, p.cluster.Now().Add(time.Minute).UnixMilli(), -7_425_375_391_950} {
 		reply, err := p.path.Ask(p.Context(), "android", events.OpPut, fmt.Appendf(nil, `{"key":"a1","deadline":%d}`, deadline))
@@ -184,7 +183,7 @@ func garbage(p *probe) {
 	}
 }
 
-// alienFields: what a node does not understand is refused by name, and not done.
+// alienFields checks that a request with an unsupported field has no effect, and that the error names the field.
 func alienFields(p *probe) {
 	p.put("l1", "stays")
 	for message, field := range map[string]string{
@@ -225,8 +224,8 @@ func alienFields(p *probe) {
 	p.get("l1", "new")
 }
 
-// clocks: a record that another node has stamped ahead of this one's clock is taken, and what is written afterwards
-// stands above it. A version that no clock stamps for thousands of years is made up, and uses nothing up.
+// clocks checks that a record with a version in the future is accepted, and that later writes supersede it. A version
+// thousands of years ahead is rejected, and does not advance the node's clock.
 func clocks(p *probe) {
 	last, err := events.ParseVersion([]byte("ffffffff-ffff-7fff-bfff-ffffffffffff"))
 	if err != nil {
@@ -248,8 +247,8 @@ func clocks(p *probe) {
 	p.get("l2", "new")
 }
 
-// newerMap: a node that cannot follow the newer map, for some keys are nobody's by that, says
-// nothing is absent, and stores nothing.
+// newerMap checks that a node refuses reads and writes once it knows of a newer map that it cannot adopt, here because
+// the map leaves some keys without an owner.
 func newerMap(p *probe) {
 	p.put("l1", "one")
 	p.put("m1", "two")

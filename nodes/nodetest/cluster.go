@@ -14,41 +14,39 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// Cluster is nodes over stores in memory, on a clock that the test turns. Where keys
-// have several copies it runs by itself, too: coordinators give up in time.
+// Cluster is a set of nodes with in-memory stores and a shared clock that the test advances. With several copies, the
+// clock also follows real time, so that coordinators can time out.
 type Cluster struct {
 	Map   *placement.Map
 	Nodes map[string]*nodes.Node
-	// Notify gets what every node notifies; may be nil, set before use.
+	// Notify, if not nil, receives the events of all nodes. Set it before use.
 	Notify func(events.Event)
-	// Patience is how long a coordinator waits for owners: longer than usual, for a machine
-	// that is busy, unless a test wants to hear that they do not answer.
+	// Patience is how long a coordinator waits for owners. The default allows for a busy machine, and tests of
+	// timeouts lower it.
 	Patience time.Duration
 
 	tb     testing.TB
 	stores map[string]*storetest.Memory
 
-	begun time.Time  // zero: the clock stands still
+	begun time.Time  // zero if only Advance moves the clock
 	mu    sync.Mutex // guards now
 	now   time.Time
 }
 
-// Three is a map whose owners can be read off the key: linux keeps what begins
-// with l, mac what begins with m, android the rest.
+// Three returns a map with obvious owners: linux has the keys that begin with l, mac those with m, android the rest.
 func Three(epoch uint64, copies events.Copies) events.Cluster {
 	return events.Cluster{Name: "three", Epoch: epoch, Copies: copies, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "m"`}, {Name: "android", Rule: "otherwise"}}}
 }
 
-// Swapped is Three after a change of rules: what begins with l is now mac's, and
-// the other way round, so that both hold keys of the other.
+// Swapped is like Three with the rules of linux and mac exchanged. After a change to it, both hold misplaced keys.
 func Swapped(epoch uint64) events.Cluster {
 	c := Three(epoch, 1)
 	c.Nodes[0].Rule, c.Nodes[1].Rule = c.Nodes[1].Rule, c.Nodes[0].Rule
 	return c
 }
 
-// NewCluster makes the nodes of c. Their stores end with the test.
+// NewCluster creates the nodes of c. Their stores are closed when the test ends.
 func NewCluster(tb testing.TB, c events.Cluster) *Cluster {
 	tb.Helper()
 	cluster := &Cluster{tb: tb, stores: map[string]*storetest.Memory{}, now: time.Now(), Patience: 20 * time.Second}
@@ -64,8 +62,8 @@ func NewCluster(tb testing.TB, c events.Cluster) *Cluster {
 	return cluster
 }
 
-// Change makes the nodes anew, by the map of c, over what their stores hold, and
-// lets them hear of each other. Whatever path led to the old ones must be closed.
+// Change recreates the nodes with a new map and their existing stores, and introduces them to each other. Any [Path]
+// to the old nodes must be closed.
 func (c *Cluster) Change(to events.Cluster) {
 	c.tb.Helper()
 	m, err := placement.New(to)
@@ -76,7 +74,7 @@ func (c *Cluster) Change(to events.Cluster) {
 	for name, s := range c.stores {
 		c.Nodes[name], err = nodes.New(nodes.Options{Map: m, Name: name, Store: s, Clock: events.NewClock(c.Now),
 			Notify: c.notify})
-		if err == nil && c.Nodes[name].Refilling() { // all are new
+		if err == nil && c.Nodes[name].Refilling() { // all stores are new, so there is nothing to copy
 			err = c.Nodes[name].FinishRefill(events.Version{})
 		}
 		if err != nil {
@@ -92,8 +90,7 @@ func (c *Cluster) Change(to events.Cluster) {
 	}
 }
 
-// Rounds let the node called name coordinate writes, for the path by which peer leads
-// to the others.
+// Rounds returns a proposer for the named node, which reaches the other nodes through peer.
 func (c *Cluster) Rounds(name string, peer func(name string) coordinator.Peer) *coordinator.Proposer {
 	return coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes[name], Peer: peer, Timeout: c.Patience})
 }
@@ -104,7 +101,7 @@ func (c *Cluster) notify(e events.Event) {
 	}
 }
 
-// Now is the time of all nodes.
+// Now returns the time on the nodes' clock.
 func (c *Cluster) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +111,7 @@ func (c *Cluster) Now() time.Time {
 	return c.now.Add(time.Since(c.begun))
 }
 
-// Advance turns the clock of all nodes on.
+// Advance moves the nodes' clock forward.
 func (c *Cluster) Advance(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

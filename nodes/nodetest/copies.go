@@ -11,7 +11,7 @@ import (
 	"dht/events"
 )
 
-// replicated is what holds where keys have several copies, and a coordinator.
+// replicated returns the cases for keys with several copies.
 func replicated() map[string]func(*probe) {
 	return map[string]func(*probe){
 		"who coordinates":    whoCoordinates,
@@ -31,8 +31,7 @@ func add(key, id string) events.Request {
 	return events.Request{Key: []byte(key), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte(id)}
 }
 
-// whoCoordinates: the node that a write names runs it; the first owner does where it
-// names none. The others leave it.
+// whoCoordinates checks that only the node named in a write executes it, or the first owner if none is named.
 func whoCoordinates(p *probe) {
 	owners := p.cluster.Map.Names(p.cluster.Map.Owners([]byte("l1"), nil))
 	for _, to := range append([]string{""}, owners...) {
@@ -61,7 +60,7 @@ func whoCoordinates(p *probe) {
 	}
 }
 
-// notToBeAsked: what no node could run as it was meant is refused, and not done.
+// notToBeAsked checks that a request is refused without effect if no node can execute it as addressed.
 func notToBeAsked(p *probe) {
 	p.put("l1", "stays")
 	to := events.Request{Key: []byte("l1"), Value: []byte("x"), To: "windows"}
@@ -84,9 +83,9 @@ func notToBeAsked(p *probe) {
 	}
 }
 
-// sentAgain: a write is done once, however often it comes, and answered alike.
+// sentAgain checks that a resent write is executed once, and gets the same answer each time.
 func sentAgain(p *probe) {
-	p.cluster.Advance(2 * time.Minute) // else an earlier life of the node might have run it
+	p.cluster.Advance(2 * time.Minute) // or the node might have executed it before a restart
 	r := add("l1", "r1")
 	first := p.update("linux", r, events.StatusStored, "")
 	r.Sent = p.cluster.Now().UnixMilli()
@@ -98,15 +97,14 @@ func sentAgain(p *probe) {
 	if a := p.update("linux", add("l1", "r2"), events.StatusStored, ""); string(a.Value) != "2" {
 		p.Errorf("another one makes it %s", a.Value)
 	}
-	late := add("l1", "r3") // of which the first message was lost
+	late := add("l1", "r3") // a resend whose first message was lost
 	late.Sent = p.cluster.Now().UnixMilli()
 	if a := p.update("linux", late, events.StatusStored, ""); string(a.Value) != "3" {
 		p.Errorf("one whose first message was lost makes it %s", a.Value)
 	}
 }
 
-// sentToTwoLives: what a node may have done before it was started again it does not do
-// again, and does not say that it has not.
+// sentToTwoLives checks that a write resent across a restart is not executed again, and has an unknown outcome.
 func sentToTwoLives(p *probe) {
 	r := add("l1", "r1")
 	p.update("linux", r, events.StatusStored, "")
@@ -116,7 +114,7 @@ func sentToTwoLives(p *probe) {
 	p.get("l1", "1")
 }
 
-// levelOne: what the coordinator alone has stored comes to the others afterwards.
+// levelOne checks that a write acknowledged by the coordinator alone reaches the other owners later.
 func levelOne(p *probe) {
 	r := events.Request{Key: []byte("l1"), Value: []byte("v"), Level: events.LevelOne}
 	stored := p.one("linux", events.OpPut, r, events.StatusStored, "")
@@ -138,7 +136,7 @@ func levelOne(p *probe) {
 	}
 }
 
-// until asks until something has come true that nobody tells.
+// until polls condition, and fails the test if it does not become true in time.
 func (p *probe) until(condition func() bool, otherwise string) {
 	p.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -150,7 +148,7 @@ func (p *probe) until(condition func() bool, otherwise string) {
 	}
 }
 
-// hurry makes coordinators say soon that owners do not answer.
+// hurry restarts the cluster with a short coordinator timeout.
 func (p *probe) hurry() {
 	p.Helper()
 	if testing.Short() {
@@ -160,7 +158,7 @@ func (p *probe) hurry() {
 	p.change(Three(1, 3))
 }
 
-// levels: with one owner down a majority is enough, unless all are wanted.
+// levels checks that, with one owner down, every level succeeds except LevelAll.
 func levels(p *probe) {
 	p.hurry()
 	p.put("l1", "old")
@@ -183,8 +181,7 @@ func levels(p *probe) {
 	p.get("l1", "")
 }
 
-// tooFewOwners: without a majority nothing is done, and that is said; what one owner can
-// do alone is done.
+// tooFewOwners checks that, without a majority, requests fail and report that they had no effect, except at LevelOne.
 func tooFewOwners(p *probe) {
 	p.hurry()
 	p.put("l1", "old")
@@ -203,7 +200,7 @@ func tooFewOwners(p *probe) {
 	}
 }
 
-// readsAmongWrites: the entries of one message about one key are carried out in order.
+// readsAmongWrites checks that the requests of a batch for one key are executed in order.
 func readsAmongWrites(p *probe) {
 	read := events.Request{Key: []byte("l1"), Update: events.UpdateRead}
 	rename := events.Request{Key: []byte("l1"), Other: []byte("l2"), Update: events.UpdateRename}
@@ -218,7 +215,7 @@ func readsAmongWrites(p *probe) {
 	}
 }
 
-// conditionsAtOnce: of several that want nothing to stand, at whichever owners, one wins.
+// conditionsAtOnce checks that only one of several concurrent IfAbsent writes wins, even at different coordinators.
 func conditionsAtOnce(p *probe) {
 	names := p.cluster.Map.Names(nil)
 	for round := range 10 {
@@ -247,8 +244,8 @@ func conditionsAtOnce(p *probe) {
 	}
 }
 
-// otherCoordinators: a rename loses nothing and moves nothing twice, though its two keys
-// have other coordinators, and somebody counts under the old one all the time.
+// otherCoordinators checks that renames neither lose nor duplicate increments that another coordinator applies to the
+// source key concurrently.
 func otherCoordinators(p *probe) {
 	done, unknown := make(chan int), 0
 	go func() {
@@ -272,7 +269,7 @@ func otherCoordinators(p *probe) {
 		switch {
 		case len(a) == 1 && a[0].Status == events.StatusAbsent:
 			return
-		case len(a) == 1 && a[0].Code == events.ErrUnknown: // two coordinators of one key may disturb each other
+		case len(a) == 1 && a[0].Code == events.ErrUnknown: // two coordinators of one key may conflict
 			certain = false
 			return
 		case len(a) != 1 || a[0].Status != events.StatusStored:

@@ -12,19 +12,17 @@ import (
 	"dht/events/quorum"
 )
 
-// Path leads to the nodes of a cluster.
+// Path is a transport to the nodes of a cluster.
 type Path interface {
-	// Ask brings a message to the node called to and returns its reply. Any
-	// error, the end of ctx included, says that none came.
+	// Ask sends a message to the named node and returns its reply. Any error means that no reply arrived.
 	Ask(ctx context.Context, to string, op events.Op, message []byte) ([]byte, error)
-	// Stop takes one node off the path, as if its process had died.
+	// Stop disconnects one node, as if its process had died.
 	Stop(name string)
-	// Close ends the path. It is idempotent.
+	// Close shuts the transport down. It is idempotent.
 	Close()
 }
 
-// Test runs the suite over paths that open makes: one for each cluster, and a
-// new one after each change of its map.
+// Test runs the conformance suite. It calls open for each cluster, and again after each change of its map.
 func Test(t *testing.T, open func(*testing.T, *Cluster) Path) {
 	for copies, tests := range map[events.Copies]map[string]func(*probe){1: alone(), 3: replicated()} {
 		maps.Copy(tests, everywhere())
@@ -39,7 +37,7 @@ func Test(t *testing.T, open func(*testing.T, *Cluster) Path) {
 	}
 }
 
-// everywhere is what holds at every number of copies.
+// everywhere returns the cases for any number of copies.
 func everywhere() map[string]func(*probe) {
 	return map[string]func(*probe){
 		"put, get, delete": putGetDelete,
@@ -57,7 +55,7 @@ func everywhere() map[string]func(*probe) {
 	}
 }
 
-// alone is what holds where a key has one owner, which decides by itself.
+// alone returns the cases in which an owner decides without a quorum.
 func alone() map[string]func(*probe) {
 	return map[string]func(*probe){
 		"not the owner":            notTheOwner,
@@ -71,7 +69,7 @@ func alone() map[string]func(*probe) {
 	}
 }
 
-// probe asks over one path and holds the answers to what is expected.
+// probe sends requests over one Path and checks the answers.
 type probe struct {
 	*testing.T
 	open    func(*testing.T, *Cluster) Path
@@ -86,7 +84,7 @@ func (p *probe) start(c events.Cluster) {
 	p.Cleanup(func() { p.path.Close() })
 }
 
-// change restarts everything by another map.
+// change restarts the nodes and the path with another map.
 func (p *probe) change(c events.Cluster) {
 	p.Helper()
 	p.path.Close()
@@ -94,9 +92,9 @@ func (p *probe) change(c events.Cluster) {
 	p.path = p.open(p.T, p.cluster)
 }
 
-const patience = 30 * time.Second // longer than that of coordinators
+const patience = 30 * time.Second // longer than Cluster.Patience
 
-// ask brings reqs to one node; no answers when it is silent.
+// ask sends reqs to one node. It returns nil if the node does not respond.
 func (p *probe) ask(node string, op events.Op, reqs ...events.Request) []events.Answer {
 	p.Helper()
 	ctx, cancel := context.WithTimeout(p.Context(), patience)
@@ -112,7 +110,7 @@ func (p *probe) ask(node string, op events.Op, reqs ...events.Request) []events.
 	return answers
 }
 
-// one brings one request to one node and wants its answer.
+// one sends a request to one node, and requires the given status and code.
 func (p *probe) one(node string, op events.Op, r events.Request, status events.Status, code events.Code) events.Answer {
 	p.Helper()
 	answers := p.ask(node, op, r)
@@ -127,7 +125,7 @@ func (p *probe) one(node string, op events.Op, r events.Request, status events.S
 	return a
 }
 
-// all brings one request to every node, as often as quorum wants, and lets it judge.
+// all broadcasts a request for as many rounds as package quorum requires, and returns the outcome.
 func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 	p.Helper()
 	m := p.cluster.Map
@@ -150,8 +148,7 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 	return o.Outcome()
 }
 
-// want brings one request to every node and wants it to come out as status, or
-// as an error of code.
+// want broadcasts a request, and requires the given error code, or the given status if code is empty.
 func (p *probe) want(op events.Op, r events.Request, status events.Status, code events.Code) quorum.Outcome {
 	p.Helper()
 	o := p.all(op, r)
@@ -161,7 +158,7 @@ func (p *probe) want(op events.Op, r events.Request, status events.Status, code 
 	return o
 }
 
-// get wants value under key, of everybody.
+// get requires a broadcast get of key to return value.
 func (p *probe) get(key, value string) {
 	p.Helper()
 	if o := p.want(events.OpGet, request(key), events.StatusFound, ""); string(o.Winner.Value) != value {
@@ -176,8 +173,7 @@ func (p *probe) put(key, value string) {
 
 func request(key string) events.Request { return events.Request{Key: []byte(key)} }
 
-// coordinated is a get of what stands for the whole cluster, answered by one node: an
-// owner alone may be behind the others.
+// coordinated returns a get that the first owner coordinates, since its own copy may be stale.
 func (p *probe) coordinated(key string) events.Request {
 	r := request(key)
 	if m := p.cluster.Map; m.Copies() > 1 {
@@ -186,7 +182,7 @@ func (p *probe) coordinated(key string) events.Request {
 	return r
 }
 
-// stamped is a version as a writer whose clock is off by d stamps it.
+// stamped returns a version from a writer whose clock is ahead by d.
 func (p *probe) stamped(d time.Duration) events.Version {
 	return events.NewClock(func() time.Time { return p.cluster.Now().Add(d) }).Next()
 }

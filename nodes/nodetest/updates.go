@@ -7,7 +7,7 @@ import (
 	"dht/events"
 )
 
-// update brings one update to the node that should do it.
+// update sends an update to one node, and requires the given status and code.
 func (p *probe) update(node string, r events.Request, status events.Status, code events.Code) events.Answer {
 	p.Helper()
 	return p.one(node, events.OpUpdate, r, status, code)
@@ -40,7 +40,7 @@ func updates(p *probe) {
 	p.update("linux", events.Request{Key: key, Update: "nonsense"}, events.StatusError, events.ErrBadRequest)
 }
 
-// rename: two keys change together where they have the same owners.
+// rename checks that two keys with the same owners change atomically.
 func rename(p *probe) {
 	at := p.cluster.Now().Add(time.Minute).UnixMilli()
 	p.want(events.OpPut, events.Request{Key: []byte("l1"), Value: []byte("v"), Expires: at}, events.StatusStored, "")
@@ -70,7 +70,7 @@ func rename(p *probe) {
 	p.want(events.OpGet, request("l4"), "", events.ErrNotFound)
 }
 
-// versionSeen: only what has the version that was seen is changed.
+// versionSeen checks that an IfVersion write succeeds only against that version.
 func versionSeen(p *probe) {
 	key := []byte("l3")
 	p.put("l3", "one")
@@ -107,7 +107,7 @@ func everyMatch(p *probe) {
 		p.one(node, events.OpGet, request("l1"), events.StatusFound, "")
 	}
 	p.one("android", events.OpGet, request("l1"), events.StatusNotStored, "")
-	// Several owners are never one step; one owner is.
+	// Independent owners cannot update a key atomically, but a single owner can.
 	add := events.Request{Key: []byte("l1"), Value: []byte("1"), Update: events.UpdateAdd}
 	p.update("linux", add, events.StatusError, events.ErrRefused)
 	add.Key = []byte("l2")
@@ -134,8 +134,7 @@ func misplaced(p *probe) {
 	p.want(events.OpGet, request("l3"), "", events.ErrNotFound)
 }
 
-// misplacedUpdate: the owner does not decide what another node may know; it
-// installs first what that one holds.
+// misplacedUpdate checks that a new owner executes no update until the previous owner's record has been fetched.
 func misplacedUpdate(p *probe) {
 	p.put("l1", "41")
 	p.change(Swapped(2))
@@ -146,7 +145,7 @@ func misplacedUpdate(p *probe) {
 	held := p.one("linux", events.OpGet, request("l1"), events.StatusFound, "")
 	install := events.Request{Key: held.Key, Value: held.Value, Version: held.Version, Update: events.UpdateInstall}
 	install.Key = []byte("l1")
-	p.cluster.Advance(time.Hour) // however old it is
+	p.cluster.Advance(time.Hour) // the record's age does not matter
 	if a := p.update("mac", install, events.StatusStored, ""); a.Version != held.Version {
 		p.Errorf("installed as %+v", a)
 	}

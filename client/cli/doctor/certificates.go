@@ -17,17 +17,17 @@ import (
 	"dht/configs/certs"
 )
 
-// renewBefore is how long before its end a certificate is worth a word.
+// renewBefore is how long before its expiry a certificate causes a warning.
 const renewBefore = 30 * 24 * time.Hour
 
-// pair is what a node shows others, and its secret.
+// pair is a node's certificate and private key.
 type pair struct {
 	name      string // of the node
 	cert, key []byte // in PEM
 	mode      fs.FileMode
 }
 
-// certificates looks at those of this machine's nodes.
+// certificates checks the certificates of this machine's nodes.
 func (m *Machine) certificates() (list []Finding) {
 	if m.Config.TLS == "" {
 		return nil
@@ -52,12 +52,12 @@ func (m *Machine) certificates() (list []Finding) {
 			list = append(list, failed(n.Name+".key", err))
 			continue
 		}
-		if info, err := os.Stat(key); err == nil && runtime.GOOS != "windows" { // which has no such bits
+		if info, err := os.Stat(key); err == nil && runtime.GOOS != "windows" { // Windows has no permission bits
 			p.mode = info.Mode()
 		}
 		now := time.Now()
 		if files, err := certs.OpenWith(certs.Options{Dir: folder, Node: n.Name, Data: m.Config.DataFolder(n)}); err == nil {
-			now = files.Now() // as the node verifies
+			now = files.Now() // the time that the node uses for verification
 			if c := files.Certificate(); !bytes.Contains(p.cert, encoded(c)) {
 				p.cert = encoded(c) // renewed into the data directory
 			}
@@ -71,7 +71,7 @@ func encoded(c *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
 }
 
-// certified says how good the certificate of a node is at a time.
+// certified checks a node's certificate and key against the CA, at the given time.
 func certified(ca []byte, p pair, now time.Time) Finding {
 	const check, renew = "tls", "create a new one: dht certs"
 	const copyBoth = "copy both from the machine where you ran dht certs"
@@ -108,7 +108,7 @@ func certified(ca []byte, p pair, now time.Time) Finding {
 	return Finding{check, OK, fmt.Sprintf("%s is valid until %s", whose, end.Format(time.DateOnly)), ""}
 }
 
-// parse reads at least one certificate.
+// parse decodes PEM certificates. It fails if there are none.
 func parse(text []byte) (list []*x509.Certificate, err error) {
 	for {
 		var block *pem.Block
@@ -130,8 +130,8 @@ func parse(text []byte) (list []*x509.Certificate, err error) {
 	return list, nil
 }
 
-// signed reports whether one of roots stands behind a certificate, the first of chain. Whether they have ended is
-// another question: the time is one at which both were good.
+// signed reports whether chain[0] chains to one of roots. Expiry is checked elsewhere, so it verifies at the earliest
+// time at which they are valid together.
 func signed(chain, roots []*x509.Certificate) bool {
 	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, CurrentTime: chain[0].NotBefore}

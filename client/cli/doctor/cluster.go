@@ -16,7 +16,7 @@ import (
 	"dht/nodes/members"
 )
 
-// cluster holds the file to what is in force in the running cluster. Nodes that are here may be about to start.
+// cluster compares the file with the running cluster. Local nodes may be down, since they may be about to start.
 func cluster(c *configs.Config, here []string, status []client.NodeStatus, silence error) (list []Finding) {
 	const check = "cluster"
 	switch {
@@ -68,7 +68,7 @@ func newestMap(status []client.NodeStatus) (newest events.MapID, remembered bool
 	return newest, !slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Up && n.Info.Settings == "" })
 }
 
-// differentUsers reports the nodes that admit other users than most nodes.
+// differentUsers reports the nodes whose users differ from those of most nodes.
 func differentUsers(status []client.NodeStatus) (list []Finding) {
 	var cards []monitor.Card
 	for _, n := range status {
@@ -107,19 +107,19 @@ func currentNodes(c *configs.Config, status []client.NodeStatus) (list []configs
 	return list
 }
 
-// placeless are the nodes here that the cluster does not know.
+// placeless returns the local nodes that are not in the cluster map.
 func placeless(here []string, status []client.NodeStatus) []string {
 	return slices.DeleteFunc(slices.Clone(here), func(name string) bool {
 		return slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Name == name })
 	})
 }
 
-// inForce says how the file differs from the map that is in force. A lower epoch alone is no difference: dht apply
-// raises it in the cluster, and in no file.
+// inForce reports how the file differs from the current map. A lower epoch alone is not reported, because dht apply
+// raises the cluster's epoch without changing any file.
 func inForce(c *configs.Config, newest events.MapID) []Finding {
 	const check = "cluster"
 	m, err := c.Map()
-	if err != nil { // the check of the file says it
+	if err != nil { // already reported by the file check
 		return nil
 	}
 	if m.Epoch() < newest.Epoch {
@@ -146,10 +146,10 @@ func inForce(c *configs.Config, newest events.MapID) []Finding {
 		"copy theirs here, or change the cluster: dht apply " + c.File}}
 }
 
-// clockOff is from where on a clock is worth a word.
+// clockOff is the clock offset above which there is a warning.
 const clockOff = 100 * time.Millisecond
 
-// clocks compares this machine's with those of the nodes. One that is wrong keeps nobody from anything.
+// clocks compares this machine's clock with those of the nodes. A wrong clock blocks nothing, so it is only a warning.
 func clocks(status []client.NodeStatus) (list []Finding) {
 	const check = "clocks"
 	var offs []time.Duration
@@ -177,8 +177,8 @@ func clocks(status []client.NodeStatus) (list []Finding) {
 	return list
 }
 
-// ahead is by how much the node's clock is surely ahead: it may have read it at any time between question and
-// answer, and a slow network is no wrong clock.
+// ahead returns the smallest offset that explains the time that a node reported. The node may have read its clock at
+// any point between request and response, and latency must not look like a wrong clock.
 func ahead(n client.NodeStatus) time.Duration {
 	said := time.UnixMilli(n.Info.Time)
 	switch {

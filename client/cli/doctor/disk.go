@@ -14,12 +14,12 @@ import (
 	storedisk "dht/nodes/store/disk"
 )
 
-// disk is what was measured where a node keeps its keys.
+// disk holds the measurements of the disk of a data directory.
 type disk struct {
-	synced time.Duration // how long a small write takes to be durable
-	free   uint64        // bytes; see known
-	known  bool          // this system says what is free
-	remote string        // the kind of a disk that other machines share; empty: it is this machine's own
+	synced time.Duration // median time to sync a small write
+	free   uint64        // bytes
+	known  bool          // free is valid
+	remote string        // the kind of shared storage; empty for a local disk
 }
 
 func (m *Machine) disks() (list []Finding) {
@@ -41,8 +41,7 @@ const (
 	slowSync  = 50 * time.Millisecond
 )
 
-// measure writes to the disk of a data folder. One that is not there yet is not made: its disk is that of the folder
-// in which it would be.
+// measure times writes to a data directory, or to its nearest existing parent. It creates no directory.
 func measure(folder string) (d disk, err error) {
 	for {
 		if _, err = os.Stat(folder); err == nil || !errors.Is(err, fs.ErrNotExist) || filepath.Dir(folder) == folder {
@@ -76,7 +75,7 @@ func measure(folder string) (d disk, err error) {
 	return d, nil
 }
 
-// kept says whether a node can keep its keys in folder.
+// kept evaluates the measurements of a node's data directory.
 func kept(name, folder string, d disk, err error) Finding {
 	const check = "disk"
 	switch {
@@ -104,5 +103,4 @@ func kept(name, folder string, d disk, err error) Finding {
 	return Finding{check, OK, says, ""}
 }
 
-// rounded has as many digits as one reads.
 func rounded(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }

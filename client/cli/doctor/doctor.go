@@ -1,8 +1,7 @@
-// Package doctor checks whether a machine can run its nodes of a cluster file, and says what to do where it
-// cannot: the file, the other nodes, ports, clocks, names, disks, certificates, and what the system allows.
+// Package doctor checks whether a machine can run its nodes of a cluster file, and suggests a fix for each problem. It
+// checks the file, the other nodes, ports, clocks, host names, disks, certificates and system limits.
 //
-// It changes nothing. What a check finds is decided in pure functions; the network and the files of the machine
-// stand at the edges.
+// It changes nothing. Each check gathers facts from the network or the disk, and evaluates them in a pure function.
 package doctor
 
 import (
@@ -19,37 +18,37 @@ import (
 	"dht/configs"
 )
 
-// Level says how bad a finding is.
+// Level is the severity of a finding.
 type Level string
 
-// The levels, the best first.
+// The levels, in order of increasing severity.
 const (
 	OK   Level = "ok"
-	Warn Level = "warn" // the node runs, and something may go wrong
-	Bad  Level = "bad"  // the node does not start, or others do not reach it
+	Warn Level = "warn" // the node runs, but may have problems
+	Bad  Level = "bad"  // the node cannot start, or cannot be reached
 )
 
-// Finding is what one check says.
+// Finding is one result of a check.
 type Finding struct {
 	Check string `json:"check"`
 	Level Level  `json:"level"`
 	Says  string `json:"says"`
-	Do    string `json:"do,omitempty"` // what would mend it; empty where nothing is to be done
+	Do    string `json:"do,omitempty"` // the suggested fix, if any
 }
 
-// Machine is what there is to know before its checks begin.
+// Machine holds the input of the checks.
 type Machine struct {
 	Config *configs.Config
-	Nodes  []configs.Node // of the file that run on this machine: see [Here]
-	// Status is how the nodes of the running cluster are; Silence is why nobody has said so.
+	Nodes  []configs.Node // the nodes that run on this machine; see [Here]
+	// Status is the state of the running cluster's nodes, and Silence is the error if it could not be fetched.
 	Status  []client.NodeStatus
 	Silence error
-	Within  time.Duration            // how long each address may take to answer
-	Getenv  func(name string) string // of the environment
-	NoDNS   bool                     // the system does not say which server knows names, and nobody else has
+	Within  time.Duration // the timeout for each address
+	Getenv  func(name string) string
+	NoDNS   bool // neither the system nor the user has configured a DNS server
 }
 
-// Examine runs all checks. There is at least one finding of each that has something to look at.
+// Examine runs all checks. Each check that applies yields at least one finding.
 func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 	list = append(list, m.file()...)
 	list = append(list, cluster(m.Config, names(m.Nodes), m.Status, m.Silence)...)
@@ -62,9 +61,9 @@ func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 	return append(list, System(m.Getenv)...)
 }
 
-// Here returns the nodes of a file that run on this machine: the one whose secret key is the only one here, which
-// hasKey knows, or else those that are reached at an address of this machine, which local knows. Where the file has
-// only addresses that no other machine reaches, all do. A leaf without a key has nothing that could show it.
+// Here returns the nodes of c that run on this machine. If hasKey finds the private key of exactly one node, that is
+// the result. Otherwise it is the nodes whose host is local: all of them, if the file has only loopback addresses. A
+// leaf without a key or an advertised host cannot be recognized.
 func Here(c *configs.Config, hasKey func(name string) bool, local func(host string) bool) (list []configs.Node) {
 	var hosts []string
 	for _, n := range c.Nodes {
@@ -93,8 +92,7 @@ func Here(c *configs.Config, hasKey func(name string) bool, local func(host stri
 
 var errElsewhere = errors.New("not on this machine")
 
-// hostOf is a host that only the machine of n has, or where it serves nobody else this one's own; empty where the
-// file does not say.
+// hostOf returns the host that identifies the machine of n, or "". It returns a loopback host only as a last resort.
 func hostOf(n configs.Node) (host string) {
 	if n.Leaf || n.Advertise != "" {
 		return n.Advertise
@@ -109,8 +107,8 @@ func hostOf(n configs.Node) (host string) {
 	return host
 }
 
-// Local reports whether host is this machine, by listening there for a moment: Android does not let a
-// program ask for the addresses of its machine.
+// Local reports whether host is this machine. It tries to listen there, because Android does not let programs list the
+// machine's addresses.
 func Local(ctx context.Context, host string) bool {
 	conn, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
 	if err != nil {
@@ -120,13 +118,13 @@ func Local(ctx context.Context, host string) bool {
 	return true
 }
 
-// HasKey reports whether the secret key of a node is in the folder of the file's certificates.
+// HasKey reports whether a node's private key is in the certificate directory of c.
 func HasKey(c *configs.Config, name string) bool {
 	_, err := os.Stat(filepath.Join(c.TLSFolder(), name+".key"))
 	return c.TLS != "" && err == nil
 }
 
-// file looks at what the cluster file says.
+// file checks the cluster file.
 func (m *Machine) file() (list []Finding) {
 	if _, err := m.Config.Map(); err != nil {
 		return []Finding{{"file", Bad, err.Error(), "make the rules cover every key: dht rules shows the gap"}}
@@ -155,7 +153,7 @@ func names(nodes []configs.Node) (list []string) {
 	return list
 }
 
-// listed writes names as in a sentence: a, b and c.
+// listed joins names as in a sentence: a, b and c.
 func listed(names []string) string {
 	last := len(names) - 1
 	if last < 1 {

@@ -4,8 +4,7 @@ package doctor
 
 import "syscall"
 
-// openFiles is how many files a process may have open. The runtime has raised that to what the system allows, as it
-// does in a node.
+// openFiles returns the open file limit. As in a node, the Go runtime has already raised it to the hard limit.
 func openFiles() (n uint64, limited bool) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

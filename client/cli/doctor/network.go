@@ -16,7 +16,7 @@ import (
 	"dht/events"
 )
 
-// each runs try for all of list at once, and returns their errors in its order.
+// each calls try concurrently for every item, and returns the errors in the order of list.
 func each(list []string, try func(text string) error) []error {
 	failures := make([]error, len(list))
 	var wait sync.WaitGroup
@@ -27,7 +27,7 @@ func each(list []string, try func(text string) error) []error {
 	return failures
 }
 
-// names looks up the hosts that the file calls by a name.
+// names checks that the host names in the file resolve.
 func (m *Machine) names(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, m.Within)
 	defer cancel()
@@ -38,7 +38,7 @@ func (m *Machine) names(ctx context.Context) []Finding {
 	}), m.NoDNS)
 }
 
-// hostsOf are the names in a file that somebody has to know.
+// hostsOf returns the hosts in c that need a DNS lookup.
 func hostsOf(c *configs.Config) (hosts []string) {
 	add := func(host string) {
 		if host != "" && host != "localhost" && net.ParseIP(host) == nil && !slices.Contains(hosts, host) {
@@ -80,7 +80,7 @@ func named(hosts []string, failures []error, noDNS bool) (list []Finding) {
 	return list
 }
 
-// ports looks whether this machine's nodes can listen.
+// ports checks whether this machine's nodes can listen.
 func (m *Machine) ports(ctx context.Context) (list []Finding) {
 	for _, n := range m.Nodes {
 		up := false
@@ -98,7 +98,7 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 			}
 			return l.Close()
 		})
-		if m.Silence != nil && !errors.Is(m.Silence, events.ErrUnreachable) { // nodes run, and do not say which
+		if m.Silence != nil && !errors.Is(m.Silence, events.ErrUnreachable) { // some nodes are running, but which is unknown
 			up = slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, syscall.EADDRINUSE) })
 		}
 		list = append(list, listening(n, up, failures)...)
@@ -106,7 +106,7 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 	return list
 }
 
-// listening says what became of listening on each of the node's addresses; up is whether the node runs.
+// listening evaluates the attempts to listen on each of a node's addresses. up is set if the node is running.
 func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 	const check = "ports"
 	free := 0
@@ -116,7 +116,7 @@ func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 		switch {
 		case err == nil:
 			free++
-		case up && !errors.Is(err, syscall.EADDRNOTAVAIL): // it does: another process would have kept it from starting
+		case up && !errors.Is(err, syscall.EADDRNOTAVAIL): // the node holds the port, or it could not have started
 		case errors.Is(err, syscall.EADDRINUSE):
 			list = append(list, Finding{check, Bad, says + "the port is in use",
 				"stop the other process, or choose another port"})
@@ -142,7 +142,7 @@ func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 	return list
 }
 
-// peers dials the nodes that run elsewhere, and NATS servers that are nobody's node.
+// peers dials the nodes on other machines, and external NATS servers.
 func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	var who []configs.Node // one for each address
 	var addrs []string
@@ -161,7 +161,7 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	onlyLeaves := len(m.Nodes) > 0 && !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf })
 	for _, n := range currentNodes(m.Config, m.Status) {
 		for _, a := range n.Reached().Listens() {
-			if onlyLeaves && a.Key != "hub" { // which is all that a leaf needs, and may be all that a router lets through
+			if onlyLeaves && a.Key != "hub" { // a leaf needs only this port, and a router may block the others
 				continue
 			}
 			if !isHere(n) && (!configs.Loopback(a.Addr) || m.oneMachine()) {
@@ -188,11 +188,10 @@ func (m *Machine) oneMachine() bool {
 	return !slices.ContainsFunc(m.Config.Nodes, func(n configs.Node) bool { return len(n.Exposed()) > 0 })
 }
 
-// dialled says what became of dialling each address. That a node cannot be reached which is up is worse than that one
-// is down.
+// dialled evaluates the attempts to dial each address. A failure is Bad if the node is up, and otherwise a warning.
 func dialled(who, addrs []string, failures []error, up map[string]bool) (list []Finding) {
 	const check = "peers"
-	same := map[string]int{} // which finding has the same to say of a node's other address
+	same := map[string]int{} // index in list by node and cause, to merge a node's addresses
 	for i, err := range failures {
 		if err == nil {
 			continue
@@ -216,7 +215,7 @@ func dialled(who, addrs []string, failures []error, up map[string]bool) (list []
 	return list
 }
 
-// unreached is why an address could not be dialled, and what to do.
+// unreached returns the cause of a dial error, and a suggested fix.
 func unreached(err error) (why, do string) {
 	var dns *net.DNSError
 	switch {

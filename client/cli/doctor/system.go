@@ -2,14 +2,14 @@ package doctor
 
 import "fmt"
 
-// A node takes a file for each client, each other node and each segment of its journal. With fewer than these it keeps
-// off clients, or does not get far.
+// A node needs a file descriptor for each client, peer and journal segment. Below fewFiles it may have to reject
+// clients, and below tooFewFiles it can barely run.
 const (
 	fewFiles    = 4096
 	tooFewFiles = 256
 )
 
-// System checks what needs no cluster file: what the system allows a node.
+// System checks the limits of the operating system. It needs no cluster file.
 func System(getenv func(string) string) (list []Finding) {
 	if n, limited := openFiles(); limited {
 		list = append(list, files(n))

@@ -75,7 +75,7 @@ func opOf(method string) events.Op {
 	return events.OpGet
 }
 
-// forMonitors restricts next to users with the [access.Monitor] permission.
+// forMonitors restricts next to users whose role includes [access.Monitor].
 func forMonitors(what string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := userOf(r).Require(access.Monitor, what); err != nil {

@@ -29,7 +29,7 @@ type Backend struct {
 	Ready  func() error       // returns an error if requests should not be sent here
 	Damage int                // number of damaged regions in the data directory, for metrics
 	NATS   http.Handler       // /varz, /connz and /routez of the embedded server, or nil
-	// AdmitWrite, if not nil, is called when a write arrives. The returned function fails once it is too late to send it.
+	// AdmitWrite, if not nil, is called when a write arrives. The returned check fails once it is too late to send it.
 	AdmitWrite func() (check func() error)
 	// Pages maps node names to the URLs of their web UIs, which are offered when this node is down.
 	Pages map[string]string
