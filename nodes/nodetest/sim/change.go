@@ -11,8 +11,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// change has one node begin to follow another cluster map: with a node more or less, with
-// other weights, or with another number of copies. The others hear of it.
+// change makes one node adopt a new cluster map, which adds or removes a node, or changes the rules or the number of
+// copies. The other nodes learn of it through the protocol.
 func (s *Simulation) change() {
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
 		l := m.life
@@ -58,7 +58,7 @@ func (s *Simulation) change() {
 	}
 }
 
-// member is the i-th machine, as it begins.
+// member returns the initial map entry of machine i.
 func (s *Simulation) member(i int) events.Member {
 	m := events.Member{Name: fmt.Sprint("n", i+1), Rule: "otherwise"}
 	if s.weather.least == 0 {
@@ -67,15 +67,15 @@ func (s *Simulation) member(i int) events.Member {
 	return m
 }
 
-// withoutGap has the last node take the keys that no rule claims.
+// withoutGap gives the last node the keys that no rule claims.
 func withoutGap(c *events.Cluster) {
 	if _, gap := lawOf(*c).Gap(); gap {
 		c.Nodes[len(c.Nodes)-1].Rule = "otherwise"
 	}
 }
 
-// inForce is the newest map that some node goes by. One that was decided is lost when the only
-// node that goes by it loses its disk before any other has heard of it.
+// inForce returns the newest map that a running node uses. A decided map is lost if the only node that adopted it
+// loses its disk before passing it on.
 func (s *Simulation) inForce() *placement.Map {
 	var newest *placement.Map
 	for _, m := range s.machines {
@@ -86,7 +86,7 @@ func (s *Simulation) inForce() *placement.Map {
 	return cmp.Or(newest, s.law)
 }
 
-// accept has the nodes accept what is to follow, as far as they are up: enough must.
+// accept simulates the vote on map c by storing it on the running nodes. It returns false if they are not a majority.
 func (s *Simulation) accept(c events.Cluster) bool {
 	value, err := json.Marshal(c)
 	if err != nil {
@@ -113,7 +113,7 @@ func (s *Simulation) join(c events.Cluster) {
 func lawOf(c events.Cluster) *placement.Map {
 	m, err := placement.Parse(c)
 	if err != nil {
-		panic(err) // the simulation has made it up
+		panic(err) // the simulation generates only valid maps
 	}
 	return m
 }

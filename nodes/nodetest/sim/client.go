@@ -12,33 +12,33 @@ import (
 	"dht/nodes/placement"
 )
 
-// client asks for one thing after the other.
+// client sends requests one at a time, and records them in the history.
 type client struct {
 	*Simulation
 	name   string
 	number int
 	watch  *watch
-	left   int // requests
+	left   int // requests left to send
 	asked  int
-	lost   int              // writes of which nobody knows whether they took effect
+	lost   int              // writes with an unknown outcome
 	seen   map[string]sight // by key
 	by     *placement.Map
-	clock  *events.Clock // by which it stamps, where a key has one copy
+	clock  *events.Clock // generates versions for keys with one copy
 
 	cutoffs *cutoff.Clock
 	clocks  map[string]*cutoff.Remote // of the nodes
 
-	// earlier says that it is of the version before: it stamps what it writes, and names moments by its own clock.
+	// earlier simulates an older release, which assigns versions itself and sends wall-clock deadlines.
 	earlier bool
 }
 
-// sight is a write that a client knows by its version.
+// sight is the last version and value of a key that a client has seen.
 type sight struct {
 	version events.Version
 	value   int64
 }
 
-// mix is how often of a hundred times a client asks for what.
+// mix is the percentage of each kind of request.
 type mix struct{ put, get, delete, add, create, release int }
 
 var mixes = []mix{
@@ -52,8 +52,8 @@ var mixes = []mix{
 
 const (
 	timeout = 2 * time.Second  // of a request
-	settled = 10 * time.Second // after an unknown outcome nothing of it is under way any more
-	looks   = 2                // of each client at each key, when the weather has cleared, and in the end
+	settled = 10 * time.Second // after this, a write with an unknown outcome is no longer in flight
+	looks   = 2                // reads per client and key, both when the faults stop and at the end
 )
 
 func (s *Simulation) newClient(number int) *client {
@@ -67,7 +67,7 @@ func (s *Simulation) newClient(number int) *client {
 	return c
 }
 
-// next asks for something, and for more when that is over.
+// next sends a random request, and schedules the next one when it completes.
 func (c *client) next() {
 	if c.left == 0 || c.now >= longest {
 		return
@@ -96,7 +96,7 @@ func (c *client) next() {
 	})
 }
 
-// look reads every key, when all is well again.
+// look ends the random requests and reads every key.
 func (c *client) look() {
 	c.left = 0
 	for k := range c.weather.keys {
@@ -134,7 +134,7 @@ func (c *client) nextID() []byte {
 	return fmt.Appendf(nil, "%s-%d", c.name, c.asked-1)
 }
 
-// request is what is sent for an operation, and under which name.
+// request builds the request for an operation.
 func (c *client) request(o *Operation) (events.Op, events.Request) {
 	value := strconv.AppendInt(nil, o.Value, 10)
 	r := events.Request{Key: []byte(o.Key), Map: c.by.ID(), ID: c.nextID()}
@@ -159,8 +159,8 @@ func (c *client) request(o *Operation) (events.Op, events.Request) {
 	return events.OpUpdate, r
 }
 
-// do brings one operation to its end, and notes it. A get asks all owners, or now and then
-// a coordinator, as it does behind a write.
+// do executes an operation and records it. A get usually goes to all owners, but sometimes to a coordinator, as it
+// does when it follows a write.
 func (c *client) do(o Operation, then func()) {
 	if o.Kind == Release {
 		if o.Value = c.seen[o.Key].value; c.seen[o.Key].version.IsZero() {
@@ -168,7 +168,7 @@ func (c *client) do(o Operation, then func()) {
 		}
 	}
 	op, r := c.request(&o)
-	sent := int64(1) // before: when does not matter
+	sent := int64(1) // any nonzero time marks a resend
 	if r.Left = c.weather.timeout().Milliseconds(); c.earlier {
 		r.Left, sent = 0, c.watch.time().UnixMilli()
 	}
@@ -214,8 +214,7 @@ func (c *client) do(o Operation, then func()) {
 	})
 }
 
-// coordinators are the owners of a key in the order in which requests name them: those
-// come first that are up, as far as the client knows.
+// coordinators returns the owners of a key, with those first that the client believes to be up.
 func (c *client) coordinators(key []byte) (names []string) {
 	var down []string
 	for _, name := range c.by.Names(c.by.Owners(key, nil)) {
@@ -228,7 +227,7 @@ func (c *client) coordinators(key []byte) (names []string) {
 	return append(names, down...)
 }
 
-// send sends a request to the node that it names; now and then all nodes hear it.
+// send sends a request to r.To, and sometimes to all other nodes too.
 func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) {
 	message := c.message(c.withCutoffs(r, r.To))
 	all := c.chance(0.2)
@@ -244,7 +243,7 @@ func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) 
 	}
 }
 
-// message is a request as the client sends it.
+// message encodes a request in the format of the client's release.
 func (c *client) message(r events.Request) []byte {
 	message := events.AppendRequests(nil, r)
 	if !c.earlier {
@@ -253,16 +252,16 @@ func (c *client) message(r events.Request) []byte {
 	return append(fmt.Appendf(nil, `{"deadline":%d,`, c.watch.time().Add(timeout).UnixMilli()), message[1:]...)
 }
 
-// isRefused reports whether a request has come to nothing, or nobody knows to what, though it makes sense.
+// isRefused reports whether a valid request failed or had an unknown outcome.
 func isRefused(a *events.Answer) bool {
 	return a.Code != "" && a.Code != events.ErrNotFound && a.Code != events.ErrRefused
 }
 
-// harmless are the conditions that say that nothing was done.
+// harmless lists the errors that guarantee that a request had no effect.
 var harmless = []events.Code{events.ErrOwnerOffline, events.ErrBusy, events.ErrRefused, events.ErrLate,
 	events.ErrStaleMap, events.ErrSuperseded, events.ErrClockAhead, events.ErrUnreachable}
 
-// note adds an operation to the history. What surely had no effect is left out.
+// note adds an operation to the history, unless it certainly had no effect.
 func (c *client) note(o *Operation, a *events.Answer) {
 	value, _ := strconv.ParseInt(string(a.Value), 10, 64)
 	if a.Code == events.ErrStaleMap {
@@ -277,7 +276,7 @@ func (c *client) note(o *Operation, a *events.Answer) {
 	case slices.Contains(harmless, a.Code):
 		c.log(c.name, "%v: nothing was done: %s", o, a.Error)
 		return
-	case a.Code != "": // which one copy would never answer
+	case a.Code != "": // the model never gives this answer, so the check fails
 		o.Answer = Answer{Status: a.Status}
 	case a.Status == events.StatusDeleted && o.Kind == Get:
 		o.Answer.Status = events.StatusAbsent

@@ -7,26 +7,26 @@ import (
 	"dht/events/cutoff"
 )
 
-// watch is the clock of a machine, or of a client. Its wall clock is set now and then; for how long it has run no
-// setting changes.
+// watch simulates the wall clock and the monotonic clock of a machine or client. Setting the wall clock does not
+// affect the monotonic one.
 type watch struct {
 	*Simulation
-	name  string           // whose it is
-	early [2]time.Duration // how far the wall clock is ahead, when the run begins and when it ends
-	off   time.Duration    // and how far it was set off
-	turn  int              // counts how often it was
-	node  bool             // it is a machine's
+	name  string           // of the machine or client
+	early [2]time.Duration // the wall clock's skew at the start and at the end of the run
+	off   time.Duration    // additional offset from setting the wall clock
+	turn  int              // how often it was set
+	node  bool             // it belongs to a machine
 
 	slept     time.Duration // in total; the monotonic clock has missed it
 	overslept time.Duration // in total; counted as sleep by mistake
-	paused    time.Duration // in total; all clocks have missed it, but somebody may have set the wall clock since
+	paused    time.Duration // in total; all clocks have missed it, but the wall clock may have been set since
 	wrong     time.Duration // until when the wall clock was off
 }
 
-// maxSkew is how far a wall clock is from the right time that nobody has set.
+// maxSkew is the largest error of a wall clock that has not been set wrong.
 const maxSkew = 200 * time.Millisecond
 
-// noon is when every run begins.
+// noon is the start of every run, in Unix milliseconds.
 const noon = 1_790_000_000_000
 
 func (s *Simulation) newWatch(name string, node bool) *watch {
@@ -37,7 +37,7 @@ func (s *Simulation) newWatch(name string, node bool) *watch {
 	return w
 }
 
-// time is what it shows.
+// time is the simulated [time.Now].
 func (w *watch) time() time.Time {
 	drift := time.Duration(float64(w.early[1]-w.early[0]) * min(1, w.now.Seconds()/longest.Seconds()))
 	return reading(time.UnixMilli(noon).Add(w.now+w.early[0]+drift+w.off), w.monotonic())
@@ -52,10 +52,10 @@ func (w *watch) newCutoffClock() *cutoff.Clock {
 	return cutoff.NewSimulated(w.time, w.sleep, w.processes<<32)
 }
 
-// monotonic is the time for which the machine has been running.
+// monotonic returns the time for which the machine has been running.
 func (w *watch) monotonic() time.Duration { return w.now - w.slept - w.paused }
 
-// setOff sets the wall clock off the right time by so much.
+// setOff sets the wall clock's offset from the true time.
 func (w *watch) setOff(off time.Duration) {
 	if w.off != 0 {
 		w.wrong = w.now
@@ -66,11 +66,11 @@ func (w *watch) setOff(off time.Duration) {
 	w.noteWrongClocks()
 }
 
-// right is the right time.
+// right returns the true time.
 func (s *Simulation) right() time.Time { return time.UnixMilli(noon).Add(s.now) }
 
-// reading is a time as [time.Now] gives it: beside the wall clock's it has a monotonic one, by which times are
-// compared. Nothing but the package itself can put the two together.
+// reading returns a time with both a wall and a monotonic reading, like [time.Now]. It needs unsafe, because package
+// time has no such constructor.
 func reading(wall time.Time, monotonic time.Duration) (t time.Time) {
 	const hasMonotonic, secondBits, from1885 = 1 << 63, 30, 2_682_288_000 // seconds until 1970
 	inside := (*struct {
@@ -88,7 +88,7 @@ const (
 	year = 365*day + 6*time.Hour
 )
 
-// set sets wall clocks off, all alike, and maybe right again within a while.
+// set gives some wall clocks the same random offset, and corrects them later with probability rightAgain.
 func (s *Simulation) set(watches []*watch, rightAgain float64, within time.Duration) {
 	off := pick(s, time.Second, 3*time.Second, 30*time.Second, 2*time.Hour, 90*day, 73*year)
 	if s.chance(0.5) {
@@ -108,7 +108,7 @@ func (s *Simulation) set(watches []*watch, rightAgain float64, within time.Durat
 	}
 }
 
-// step sets some clocks, and plans the next time.
+// step sets some clocks wrong, and reschedules itself.
 func (s *Simulation) step() {
 	if s.weather.steps == 0 {
 		return

@@ -30,7 +30,7 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	return s.live()
 }
 
-// freeze stops a node's process or lets its machine sleep, and plans the next time.
+// freeze stops a node's process or lets its machine sleep, and reschedules itself.
 func (s *Simulation) freeze() {
 	if s.now >= longest {
 		return

@@ -11,7 +11,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// disk is what a machine keeps when its node ends.
+// disk is the state that survives a restart of a node.
 type disk struct {
 	records  map[string]events.Record
 	newest   events.Version
@@ -23,7 +23,7 @@ type disk struct {
 	maps     []events.Cluster
 	next     events.Record
 	removals map[string]events.Removal
-	file     events.Cluster // which its machine was started with
+	file     events.Cluster // the map in the machine's cluster file
 }
 
 func newDisk(filled bool, file events.Cluster) *disk {
@@ -35,11 +35,11 @@ func newDisk(filled bool, file events.Cluster) *disk {
 	return d
 }
 
-// isWhole reports whether it has what it should: a new one is filled, and after a change of the map owners may still
-// lack what only one other node has.
+// isWhole reports whether the disk is complete: it has been refilled, and no change of the map is in progress, during
+// which some records may exist on only one node.
 func (d *disk) isWhole() bool { return d.filled && len(d.maps) < 2 }
 
-// laws are the cluster map in force and those before it, as far as the disk knows.
+// laws returns the current and earlier cluster maps stored on the disk.
 func (d *disk) laws() (m *placement.Map, earlier []*placement.Map) {
 	if len(d.maps) == 0 {
 		return lawOf(d.file), nil
@@ -51,26 +51,26 @@ func (d *disk) laws() (m *placement.Map, earlier []*placement.Map) {
 	return m, earlier
 }
 
-// store is a node's store for one life. Like the journal it decides what waits as one
-// batch, writes it with one sync, and then shows it and says so.
+// store simulates the store of one process. Like the journal, it decides all queued requests as one batch and writes
+// them with one sync. Changes become visible and are acknowledged only after that sync.
 type store struct {
-	nodes.Store // List, Stats and the like: nobody asks for them here
+	nodes.Store // nil; the simulation does not call the remaining methods
 	*disk
 	life    *life
 	waiting []request
-	batch   []entry // what is being written
-	next    func()  // what is done when the disk has done its part; nil: nothing is under way
-	turn    int     // counts what next was
+	batch   []entry // being written
+	next    func()  // runs when the pending disk operation completes; nil if idle
+	turn    int     // changes with next, to invalidate its timer
 	closing bool
-	forgets events.Version // tombstones up to there may go
-	past    *events.Past   // of newest
+	forgets events.Version // tombstones up to this version may be dropped
+	past    *events.Past   // history of newest
 }
 
 func newStore(d *disk, l *life) *store {
 	return &store{disk: d, life: l, past: events.NewPast(l.machine.weather.keepDeleted())}
 }
 
-// request is what one call wants to have written.
+// request is one queued call.
 type request struct {
 	changes []events.Change
 	reserve *events.Version
@@ -78,7 +78,7 @@ type request struct {
 	done    func(error)
 }
 
-// entry is one line of a batch: a record, or how far versions are reserved.
+// entry is one item of a batch: a record, a version reservation or an expiry watermark.
 type entry struct {
 	record  events.Record
 	reserve *events.Version
@@ -86,19 +86,18 @@ type entry struct {
 }
 
 func (s *store) Apply(changes []events.Change, done func(error)) {
-	if len(changes) == 0 { // somebody waits until all is shown
+	if len(changes) == 0 { // a barrier: all earlier writes must become visible
 		s.finish()
 		done(nil)
 		return
 	}
 	s.add(request{changes: changes, done: done})
-	if r := s.life.repairs; r != nil && r.runs && !r.asks { // it waits without letting others go on
+	if r := s.life.repairs; r != nil && r.runs && !r.asks { // repair blocks without yielding to the event loop
 		s.finish()
 	}
 }
 
-// Reserve is done at once where the node stands still until then: before it takes part, and
-// when it ends.
+// Reserve completes immediately during refill and shutdown, when the node blocks on it.
 func (s *store) Reserve(v events.Version, done func(error)) {
 	if !s.filled || s.closing {
 		s.reserved = v
@@ -115,7 +114,7 @@ func (s *store) add(r request) {
 	}
 }
 
-// after lets the disk take some time for what is next.
+// after schedules next, as the completion of a disk operation that takes d.
 func (s *store) after(d time.Duration, next func()) {
 	s.turn++
 	s.next = next
@@ -134,8 +133,7 @@ func (s *store) goOn() {
 	next()
 }
 
-// close finishes what is under way. What the node still wants is done at once, as it waits
-// for it.
+// close completes the pending writes. Later reservations complete immediately, because the node blocks on them.
 func (s *store) close() {
 	s.finish()
 	s.closing = true
@@ -147,7 +145,7 @@ func (s *store) finish() {
 	}
 }
 
-// commit decides what waits and writes it.
+// commit decides the queued requests and starts writing them.
 func (s *store) commit() {
 	requests := s.waiting
 	s.waiting = nil
@@ -181,8 +179,7 @@ func (s *store) decide(c *events.Change) {
 	s.batch = append(s.batch, entry{record: next})
 }
 
-// current is what stands for a change, with what this batch has written. The value is
-// read only for who wants it.
+// current returns the record that c applies to, including this batch's writes. A blind change reads no stored value.
 func (s *store) current(c *events.Change) events.Record {
 	for _, e := range slices.Backward(s.batch) {
 		if bytes.Equal(e.record.Key, c.Key) {
@@ -206,7 +203,7 @@ func (s *store) synced(requests []request) {
 	}
 }
 
-// write makes the first n entries of the batch durable, and forgets the others.
+// write makes the first n entries of the batch durable, and discards the others.
 func (s *store) write(n int) {
 	for _, e := range s.batch[:n] {
 		if e.reserve != nil {
@@ -217,7 +214,7 @@ func (s *store) write(n int) {
 			s.ended = slices.MaxFunc([]time.Time{s.ended, e.ended}, time.Time.Compare)
 			continue
 		}
-		if !e.record.Known() { // it is dropped
+		if !e.record.Known() { // the record is dropped without a tombstone
 			delete(s.records, string(e.record.Key))
 			continue
 		}
@@ -229,7 +226,7 @@ func (s *store) write(n int) {
 	s.batch = nil
 }
 
-// crash keeps what was synced, and maybe the beginning of what was just being written.
+// crash keeps the synced data and a random prefix of the batch being written.
 func (s *store) crash() { s.write(s.life.machine.IntN(len(s.batch) + 1)) }
 
 func (s *store) Get(key []byte) (events.Record, error) { return s.records[string(key)], nil }
@@ -287,17 +284,16 @@ func (s *store) Origin() events.Origin { return s.origin }
 
 func (s *store) Reserved() events.Version { return s.reserved }
 
-// keepDeleted is how long a tombstone stays that is older than anything elsewhere: a write
-// that was sent before may come that late.
+// keepDeleted is how long a tombstone stays even if no node needs it, because an earlier write may arrive that late.
 const keepDeleted = 5 * time.Second
 
-// Forget drops at once what a journal drops when it merges.
+// Forget immediately drops the tombstones that a journal would drop in its next merge.
 func (s *store) Forget(v events.Version) {
 	s.forgets = v
 	s.merge()
 }
 
-// merge drops what may go by now.
+// merge drops the tombstones and expired records that are no longer needed.
 func (s *store) merge() {
 	now, upTo := s.life.clock.Now(), s.forgets
 	if oldest := s.past.At(now.Add(-s.life.machine.weather.keepDeleted())); oldest.Compare(upTo) < 0 {

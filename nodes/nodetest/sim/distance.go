@@ -54,13 +54,14 @@ func RunStalls(seed uint64, trace io.Writer) Result {
 		s.oneCopy(w)
 	}
 	w.stall, w.late, w.loss, w.lent, w.entered = netlink.MaxWait, pick(s, 0.01, 0.03, 0.1), 0, 0, 0.5
-	w.twice = 0 // a node that clients ask alone does what it hears
+	w.twice = 0 // an entry node does not deduplicate requests
 	w.clients, w.keys, w.requests, w.unknown, w.within = 8, 3, 10, 1, longest/3
 	w.think = w.within / 10
 	return s.live()
 }
 
-// readAcrossStalls stalls the links from each client to some nodes, and lets the client read a key by the newest map.
+// readAcrossStalls stalls the links from each client to some nodes, and lets the client read a key using the newest
+// map.
 func (s *Simulation) readAcrossStalls() {
 	for _, c := range s.clients {
 		for _, m := range s.machines {
@@ -102,5 +103,5 @@ func (s *Simulation) isLate() func() bool {
 	return func() bool { return s.now-begun > quorum.MaxMovingRead }
 }
 
-// keepDeleted returns the least age of a tombstone that a store drops.
+// keepDeleted returns the minimum age of a tombstone that a store drops.
 func (w *weather) keepDeleted() time.Duration { return max(keepDeleted, w.stall) }

@@ -9,21 +9,21 @@ import (
 	"dht/events"
 )
 
-// lent is a value that ends. It is put once, under a key of its own: whoever has seen that it is gone must not see it
-// again, whatever clocks say.
+// lent is a value with a TTL, written once under its own key. After any client has found it expired, it must never be
+// read again, regardless of clocks.
 type lent struct {
 	key    string
 	ttl    time.Duration
-	put    time.Duration // when it was asked for
-	stored int64         // when that was answered
-	gone   int64         // when somebody was first told so
+	put    time.Duration // when the put was sent
+	stored int64         // the step at which the put was acknowledged
+	gone   int64         // the step at which a get first found it expired
 	acked  time.Duration // the time of stored
 	unsure bool          // a machine that had not noticed its pause may have computed its expiry time
 }
 
 const lentKey = "e"
 
-// lend puts a value that ends, and has clients look at it until the run is over.
+// lend puts a value with a TTL, and has clients poll it.
 func (s *Simulation) lend() {
 	ttl := pick(s, 200*time.Millisecond, time.Second, 5*time.Second, 20*time.Second)
 	l := &lent{key: fmt.Sprint(lentKey, len(s.lents)), ttl: ttl, put: s.now, unsure: s.now < s.pausedTo}
@@ -34,11 +34,11 @@ func (s *Simulation) lend() {
 }
 
 func (s *Simulation) lookAt(l *lent) {
-	if end := s.quietUntil(); s.now > longest+looked && s.now < end || s.now > end+afterwards/2 { // see tombstones
+	if end := s.quietUntil(); s.now > longest+looked && s.now < end || s.now > end+afterwards/2 { // reads can write, so pause them before tombstones are counted
 		return
 	}
 	pause := min(s.about(l.ttl/2), 5*time.Second)
-	if l.gone > 0 { // it may come back whenever a node starts
+	if l.gone > 0 { // a bug could revive it at any restart
 		pause = s.upTo(5 * time.Second)
 	}
 	s.after(pause, func() {
@@ -47,14 +47,14 @@ func (s *Simulation) lookAt(l *lent) {
 	})
 }
 
-// lookAtLent has somebody look at all of them once more.
+// lookAtLent resumes polling all values with a TTL.
 func (s *Simulation) lookAtLent() {
 	for _, l := range s.lents {
 		s.lookAt(l)
 	}
 }
 
-// isLent reports whether an operation is about a value that ends, and notes what it was answered.
+// isLent reports whether o concerns a value with a TTL, and if so checks the answer.
 func (s *Simulation) isLent(o *Operation, a *events.Answer) bool {
 	if !strings.HasPrefix(o.Key, lentKey) {
 		return false
@@ -67,7 +67,7 @@ func (s *Simulation) isLent(o *Operation, a *events.Answer) bool {
 			l.stored, l.acked = o.Return, s.now
 			l.unsure = l.unsure || s.now < s.pausedTo
 		}
-	case l.stored == 0 || o.Call < l.stored: // it may have been on its way
+	case l.stored == 0 || o.Call < l.stored: // the put may still have been in flight
 	case a.Status == events.StatusFound && l.gone > 0 && o.Call > l.gone:
 		s.again = append(s.again, l.key)
 	case a.Status == events.StatusFound:
@@ -93,8 +93,8 @@ func (s *Simulation) lentAs(key string) *lent {
 	return nil
 }
 
-// tolerance is how far the expiry clocks of two nodes may differ: nodes that begin without hearing each other differ as
-// their wall clocks do, and a node without a usable wall clock is behind by the age of the report that it began with.
+// tolerance returns how far the expiry clocks of two nodes may differ. Nodes that start in isolation differ as their
+// wall clocks do, and a node without a usable wall clock lags by the age of the report that it started from.
 func (s *Simulation) tolerance() time.Duration {
 	d := 25 * time.Millisecond
 	if s.weather.skew {
@@ -109,10 +109,10 @@ func (s *Simulation) tolerance() time.Duration {
 	return d
 }
 
-// noteWrongClocks ends the checks of expiry times when half of the nodes' wall clocks have been wrong recently: nothing
-// can tell those from the right ones.
+// noteWrongClocks disables the checks of expiry times if at least half of the nodes' wall clocks were wrong recently,
+// since the correct ones cannot be identified then.
 func (s *Simulation) noteWrongClocks() {
-	const remembered = 30 * time.Second // for so long a node counts a reading of another's clock
+	const remembered = 30 * time.Second // how long a node uses a reading of another node's clock
 	wrong := 0
 	for _, m := range s.machines {
 		if m.watch.off != 0 || m.watch.wrong > 0 && s.now-m.watch.wrong < remembered {
@@ -122,7 +122,7 @@ func (s *Simulation) noteWrongClocks() {
 	s.misled = s.misled || 2*wrong >= s.fewestNodes
 }
 
-// begins calls f, and notes what the node had to go by if its expiry clock begins in f.
+// begins calls f. If that starts the node's expiry clock, it records whether wrong wall clocks were involved.
 func (l *life) begins(f func()) {
 	hadBegun := !l.calendar.Begun().IsZero()
 	if f(); hadBegun || l.calendar.Begun().IsZero() {
@@ -131,7 +131,7 @@ func (l *life) begins(f func()) {
 	m := l.machine
 	m.log(m.name, "its expiry clock begins at %v", l.calendar.Now().Sub(m.right()))
 	m.blurred = m.blurred || m.watch.off != 0
-	if !l.heardDate { // only wall clocks, and maybe very few
+	if !l.heardDate { // it started from wall clocks alone, and maybe very few
 		m.misled = m.misled || slices.ContainsFunc(m.machines, func(m *machine) bool {
 			return m.watch.off != 0 || m.watch.wrong > l.begun
 		})

@@ -12,18 +12,18 @@ import (
 	"dht/nodes/txn"
 )
 
-// gateway is what a node does for clients that ask it alone, as over TCP, whoever owns the key.
+// gateway serves clients that send all requests to one entry node, as over TCP, regardless of the key's owner.
 type gateway struct {
 	life         *life
 	shared       *coordinator.Coordinator
 	transactions *txn.Manager
-	routines     []*routine // what clients wait for
-	runs         *routine   // at the moment
-	served       int        // requests
+	routines     []*routine // requests in progress
+	runs         *routine   // the routine that is running
+	served       int        // number of requests
 	waits        []*wait
 }
 
-// wait is what a routine waits for.
+// wait is a routine blocked on an event.
 type wait struct {
 	event <-chan struct{}
 	then  func()
@@ -37,14 +37,14 @@ func newGateway(l *life) *gateway {
 	return g
 }
 
-// errEnded unwinds what a life has left undone.
+// errEnded unwinds the routines of a process that has stopped.
 var errEnded = errors.New("the life has ended")
 
-// serve completes one request, as that of the library or as that of a Redis client.
+// serve completes one request from the Go client or from a Redis client.
 func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*events.Answer)) {
 	if !redis {
 		g.shared.Do(op, r, 0, func(a events.Answer, err error) {
-			if a.Status == "" { // nobody has anything
+			if a.Status == "" { // no node has a record
 				a.Status = events.StatusAbsent
 			}
 			reply(answer(quorum.Outcome{Winner: a, Err: err}))
@@ -62,7 +62,7 @@ func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*
 // outcome returns the outcome of item i as one node's answer.
 func outcome(b *coordinator.Batch, i int) *events.Answer {
 	a, err := b.Outcome(i)
-	if a.Status == "" { // nobody has anything
+	if a.Status == "" { // no node has a record
 		a.Status = events.StatusAbsent
 	}
 	return answer(quorum.Outcome{Winner: a, Err: err})
@@ -85,7 +85,7 @@ func (g *gateway) run(serve func(*coordinator.Batch)) {
 	self.resume()
 }
 
-// await lets other things happen until something has, or for a while at most.
+// await yields to the event loop until event fires, or until atMost has passed if it is positive.
 func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
 	self := g.runs
 	err := self.await(func(then func()) {
@@ -101,7 +101,7 @@ func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
 	g.runs = self
 }
 
-// wake lets those go on for whom something has happened.
+// wake resumes the routines whose event has fired.
 func (g *gateway) wake() {
 	for i := 0; i < len(g.waits); i++ {
 		select {
@@ -126,8 +126,8 @@ func (g *gateway) stop() {
 	}
 }
 
-// enter asks some node that serves, and reports whether there is one. It stamps what it is asked
-// to write, and finds the owner.
+// enter sends a request to a random entry node, which assigns the version and finds the owner. It returns false if
+// that node is not serving.
 func (c *client) enter(op events.Op, r events.Request, passDeadline func(), end func(*events.Answer)) bool {
 	m := c.machines[c.IntN(len(c.machines))]
 	l := m.life
@@ -150,7 +150,7 @@ func (c *client) enter(op events.Op, r events.Request, passDeadline func(), end 
 		}
 		l.do(func() {
 			l.gateway.serve(op, asked, redis, func(a *events.Answer) {
-				passDeadline() // whatever the node has forwarded is over
+				passDeadline() // the requests that the node forwarded are over too
 				c.network.carry(m.name, c.name, func() { end(a) })
 			})
 		})

@@ -42,7 +42,7 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	return r
 }
 
-// outage takes a machine away or partitions the network, and plans the next time.
+// outage takes a machine away or partitions the network, and reschedules itself.
 func (s *Simulation) outage() {
 	if s.now >= longest {
 		return
@@ -85,11 +85,11 @@ func (s *Simulation) partition(some, others []int, d time.Duration) {
 	s.cutLinks(links, d)
 }
 
-// witness is what a life has really seen of the others. The nodes' own counts are judged by it.
+// witness is the ground truth about which nodes a process could reach. The healer's decisions are checked against it.
 type witness struct {
 	heard  map[string]time.Duration // when a message from each node last arrived
 	silent map[string]time.Duration // for how long it has been awake and in a majority since then
-	// agreed lists, by the node that this life has asked last, the nodes that were really overdue for it then.
+	// agreed holds, for each queried node, the nodes that were really overdue for it at the last query.
 	agreed map[string][]string
 }
 
@@ -99,7 +99,7 @@ func (w *witness) hear(from string, now time.Duration) {
 	}
 }
 
-// observe advances the true counts.
+// observe advances the downtime counts of all witnesses.
 func (s *Simulation) observe() {
 	const every, recently = 250 * time.Millisecond, 3 * time.Second
 	s.after(every, s.observe)
@@ -122,7 +122,8 @@ func (s *Simulation) observe() {
 	}
 }
 
-// overdue lists the nodes that the life may agree to remove. One step of its count may reach into a time of isolation.
+// overdue lists the nodes that the process may agree to remove. The margin allows for one tick of the healer's count
+// to overlap a period of isolation.
 func (l *life) overdue() (names []string) {
 	for name, d := range l.witness.silent {
 		if name != l.machine.name && d >= l.machine.weather.healAfter-3*time.Second {
@@ -132,7 +133,7 @@ func (l *life) overdue() (names []string) {
 	return names
 }
 
-// startHealer runs package heal in a life, as the host of a real node does.
+// startHealer runs package heal in a process, as the host of a real node does.
 func (l *life) startHealer() {
 	m := l.machine
 	l.witness = witness{map[string]time.Duration{}, map[string]time.Duration{}, map[string][]string{}}
@@ -186,7 +187,7 @@ func (l *life) askInfo(_ context.Context, name string) (info events.Info, err er
 	return info, errors.Join(err, ended)
 }
 
-// proposeMap makes next the newest map, unless another one was decided first, and judges a removal.
+// proposeMap makes next the newest map, unless another one was decided first, and checks any removal.
 func (l *life) proposeMap(_ context.Context, member string, next events.Cluster) error {
 	s := l.machine.Simulation
 	via := s.machine(member).life

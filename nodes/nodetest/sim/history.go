@@ -6,44 +6,44 @@ import (
 	"dht/events"
 )
 
-// Kind is what a client asks for.
+// Kind is the type of an [Operation].
 type Kind string
 
 const (
 	Put     Kind = "put"
 	Get     Kind = "get"
 	Delete  Kind = "delete"
-	Add     Kind = "add"     // to the number that stands
-	Create  Kind = "create"  // put, if nothing stands
-	Replace Kind = "replace" // put, if a certain write stands
-	Release Kind = "release" // delete, if a certain write stands: with create this is a lock
+	Add     Kind = "add"     // add to the current number
+	Create  Kind = "create"  // put if absent
+	Replace Kind = "replace" // put if the current value is a given one
+	Release Kind = "release" // delete if the current value is a given one; with Create, a lock
 
 	Transact Kind = "transact" // change several keys, if all are as they were read
 )
 
-// Operation is one request of a client and what it was answered. Values are numbers that
-// no two writes of a run have in common, so that each names the writes behind it.
+// Operation is a client's request and its answer. Written values are unique within a run, so a value that is read
+// identifies the writes that produced it.
 type Operation struct {
 	Client int
 	Key    string
 	Kind   Kind
-	Value  int64  // that is put, added or created; of release: of the write that must stand
-	Stands int64  // replace: of the write that must stand
-	Old    bool   // create: the answer gives what stood
+	Value  int64  // the value to write or add; for Release, the expected value
+	Stands int64  // for Replace, the expected value
+	Old    bool   // for Create, return the existing value
 	Parts  []Part // of a transaction
 
-	Call, Return int64 // when: two things never happen at once
-	Unknown      bool  // it may have taken effect, or may still do so, or never
-	Settled      int64 // when what is unknown could not take effect any more; 0: it still could in the end
+	Call, Return int64 // logical times; no two events share one
+	Unknown      bool  // it may have taken effect, may do so later, or may never
+	Settled      int64 // when an unknown write could no longer take effect; 0 if it always could
 	Deadline     int64 // an unknown write cannot replace one that is called after this; 0 if it can
-	Again        bool  // delete: it was sent twice, and nobody knows whether anything stood the first time
+	Again        bool  // a Delete was sent twice, so its answer does not show whether the key existed
 	Answer
 }
 
-// Answer is what came back.
+// Answer is the response to an [Operation].
 type Answer struct {
 	Status events.Status // stored, found, deleted, absent, unchanged
-	Value  int64         // that stands, or stood
+	Value  int64         // the current or previous value
 }
 
 func (o Operation) String() string {
@@ -57,14 +57,13 @@ func (o Operation) String() string {
 	return fmt.Sprintf("%7d … %7d  c%d  %s %s %d: %s", o.Call, o.Return, o.Client, o.Kind, o.Key, o.Value, answer)
 }
 
-// State is what stands under a key; the zero State is nothing.
+// State is the current value of a key. The zero State is an absent key.
 type State struct {
 	Live  bool
 	Value int64
 }
 
-// Apply says what an operation makes of a state where there is one copy only, and what
-// it is answered.
+// Apply is the sequential specification: it returns the state after o, and the expected answer.
 func (o *Operation) Apply(s State) (State, Answer) {
 	switch o.Kind {
 	case Put:

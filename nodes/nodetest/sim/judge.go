@@ -84,7 +84,7 @@ func (r *register) apply(o *Operation) bool {
 	return o.Unknown || o.Again || answer == o.Answer
 }
 
-// oneCopy is one copy of each key, which answers one request after the other.
+// oneCopy returns the model in which each key is an independent register.
 func oneCopy() porcupine.Model {
 	return porcupine.Model{
 		Partition: byKey,
@@ -101,7 +101,7 @@ func oneCopy() porcupine.Model {
 // maxKeys is how many keys a history with transactions has.
 const maxKeys = 3
 
-// oneTable is one copy of all keys together: transactions tie their histories to each other.
+// oneTable returns the model of all keys together, which is needed when transactions link their histories.
 func oneTable() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(all []porcupine.Operation) [][]porcupine.Operation { return [][]porcupine.Operation{all} },
@@ -141,12 +141,11 @@ func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 	return parts
 }
 
-// judgeWithin is how long a history is looked at. Most take a few milliseconds.
+// judgeWithin is the timeout for checking a history. Most take a few milliseconds.
 const judgeWithin = 5 * time.Minute
 
-// Judge says whether one copy of each key could have answered so; where it could not, why
-// gets which answers it could have given, and which it then could not. An unknown write may
-// take effect at any later time or never, but not after a write that was called after its deadline.
+// Judge checks whether a history is linearizable. If not, it writes an explanation to why, which may be nil. An
+// unknown write may take effect at any later time or never, but not after a write that was called after its deadline.
 func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
 	history = withEnds(withoutImpliedGets(history))
 	operations := make([]porcupine.Operation, len(history))
@@ -173,8 +172,7 @@ func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
 	return verdict
 }
 
-// explain prints the longest order of operations on one key that one copy could have
-// answered, and what is left.
+// explain prints the longest partial linearization, and the operations that do not fit it.
 func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, why io.Writer) {
 	var longest []porcupine.Operation
 	for _, orders := range info.PartialLinearizationsOperations() {
@@ -198,15 +196,15 @@ func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, why 
 	}
 }
 
-// Outdated are the gets that returned what had been replaced before they began, by a write that was
-// acknowledged. It is for keys that are put and deleted by one client at a time. What is unknown may be
-// seen, or not, until it is replaced as well.
+// Outdated returns the stale gets: those whose result an acknowledged write had replaced before they began. It
+// requires that one client at a time puts or deletes a key. An unknown write may or may not be seen until it too is
+// replaced.
 func Outdated(history []Operation) (old []Operation) {
 	for _, get := range history {
 		if get.Kind != Get {
 			continue
 		}
-		made := func(o *Operation) bool { // what was read
+		made := func(o *Operation) bool { // o could have produced the result
 			return o.Key == get.Key && o.Call < get.Return && (o.Kind == Put && get.Status == events.StatusFound &&
 				o.Value == get.Answer.Value || o.Kind == Delete && get.Status == events.StatusAbsent)
 		}
@@ -221,7 +219,7 @@ func Outdated(history []Operation) (old []Operation) {
 	return old
 }
 
-// replaced reports whether another write of the same key was acknowledged by then, and begun after o was over.
+// replaced reports whether another write of the same key began after o was over, and was acknowledged before by.
 func replaced(history []Operation, o *Operation, by int64) bool {
 	over := o.Return
 	if o.Unknown {
@@ -232,7 +230,7 @@ func replaced(history []Operation, o *Operation, by int64) bool {
 	})
 }
 
-// certain reports whether the last write of a key was acknowledged, and nothing else may have come after it.
+// certain reports whether the last write of a key was acknowledged, and no unknown write can have followed it.
 func (s *Simulation) certain(key string) bool {
 	for _, o := range slices.Backward(s.history) {
 		if o.Key == key && o.Kind != Get {

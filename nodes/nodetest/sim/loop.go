@@ -8,30 +8,29 @@ import (
 	"time"
 )
 
-// loop is virtual time, and the only thing that runs: it takes what is to happen one
-// after the other, and no time passes but between two of them.
+// loop is the event loop that drives a simulation. It runs one event at a time, and virtual time advances only between
+// events.
 type loop struct {
-	*rand.Rand // everything that is left to chance
+	*rand.Rand // the source of all randomness
 	seed       uint64
 	now        time.Duration
-	steps      int64 // how much has happened
+	steps      int64 // events run so far; the logical time of the history
 	queue      queue
-	trace      io.Writer // nil: none
+	trace      io.Writer // may be nil
 }
 
-// event is something that is to happen. Of those of one moment the one that was
-// planned first comes first.
+// event is a scheduled function. Events with the same time run in the order in which they were scheduled.
 type event struct {
 	at    time.Duration
 	order int64
-	do    func() // nil: it was stopped
+	do    func() // nil once run or stopped
 }
 
 func newLoop(seed uint64, trace io.Writer) *loop {
 	return &loop{Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed, trace: trace}
 }
 
-// after plans something; stop reports whether it had not happened yet.
+// after schedules do. The stop function cancels it, and reports whether it was still pending.
 func (l *loop) after(d time.Duration, do func()) (stop func() bool) {
 	l.queue.planned++
 	e := &event{at: l.now + max(d, 0), order: l.queue.planned, do: do}
@@ -43,7 +42,7 @@ func (l *loop) after(d time.Duration, do func()) (stop func() bool) {
 	}
 }
 
-// run lets time pass until a moment, or until there is nothing left to happen.
+// run executes all events up to the given time.
 func (l *loop) run(until time.Duration) {
 	for len(l.queue.events) > 0 && l.queue.events[0].at <= until {
 		e := heap.Pop(&l.queue).(*event)
@@ -57,15 +56,15 @@ func (l *loop) run(until time.Duration) {
 	l.now = until
 }
 
-// chance is true so often.
+// chance returns true with probability p.
 func (l *loop) chance(p float64) bool { return p > 0 && l.Float64() < p }
 
-// about is a random time around d, seldom much longer.
+// about returns an exponentially distributed duration with mean d.
 func (l *loop) about(d time.Duration) time.Duration {
 	return time.Duration(l.ExpFloat64() * float64(d))
 }
 
-// upTo is a random time below d.
+// upTo returns a uniformly distributed duration below d.
 func (l *loop) upTo(d time.Duration) time.Duration { return time.Duration(l.Int64N(int64(d))) }
 
 // log writes a line of the trace.

@@ -13,7 +13,7 @@ import (
 	"dht/nodes/members"
 )
 
-// machine is a disk, a clock, and a node that runs most of the time.
+// machine has a disk and a clock, which survive restarts, and runs at most one node process at a time.
 type machine struct {
 	*Simulation
 	name  string
@@ -21,12 +21,13 @@ type machine struct {
 	watch *watch
 	life  *life // nil while the node is down
 
-	absent    time.Duration // it is not started before
+	absent    time.Duration // the node cannot start before this time
 	suspended time.Duration // when it last fell asleep or was paused
-	wakes     time.Duration // until then it sleeps or is paused
+	wakes     time.Duration // when the sleep or pause ends
 }
 
-// life is a node from its start to its end.
+// life is one run of a node, from start to stop or crash. Its timers and messages go through do, so that none is
+// handled while it is suspended or after it has ended.
 type life struct {
 	machine      *machine
 	clock        *events.Clock
@@ -35,26 +36,26 @@ type life struct {
 	rounds       *coordinator.Proposer
 	node         *nodes.Node
 	begun        time.Duration
-	resumes      time.Duration // until then it answers nothing
-	asleep       time.Duration // until then nothing happens in it
+	resumes      time.Duration // it answers no requests before this time
+	asleep       time.Duration // its events are delayed until this time
 	serves       bool
-	deaf         bool // it is about to end
-	amongLegacy  bool // to this life, the other nodes seem to run release 0.2.0
-	heardDate    bool // of another node's expiry clock
+	deaf         bool // it is shutting down, and ignores requests
+	amongLegacy  bool // to this process, the other nodes seem to run release 0.2.0
+	heardDate    bool // it has received a reading of another node's expiry clock
 	repairs      *routine
 	cancelRepair context.CancelFunc
-	healer       *heal.Healer // nil unless the weather has healing
+	healer       *heal.Healer // nil unless healAfter is set
 	heals        *routine
 	witness      witness
-	gateway      *gateway // for clients that ask this node alone
+	gateway      *gateway
 }
 
-// start begins a life over what is on the disk, unless there is one.
+// start starts the node from its disk, unless it is running or must stay down.
 func (m *machine) start() {
 	if m.life != nil || m.now < m.absent {
 		return
 	}
-	if m.weather.steps > 0 && !m.weather.right && m.chance(0.3) { // a machine without a battery, or that another system has set
+	if m.weather.steps > 0 && !m.weather.right && m.chance(0.3) { // no clock battery, or another system has set the clock
 		m.set([]*watch{m.watch}, 3./4, 20*time.Second)
 	}
 	l := &life{machine: m, begun: m.now, resumes: m.now}
@@ -95,7 +96,7 @@ func (m *machine) start() {
 	m.log(m.name, "starts")
 }
 
-// beat says each second that the node is up, to itself, too. Its store merges as often.
+// beat sends a heartbeat to all nodes including this one, merges the store, and reschedules itself.
 func (l *life) beat() {
 	if l.setAsideIfRemoved() {
 		return
@@ -122,8 +123,8 @@ func (l *life) beat() {
 	l.after(events.BeatEvery, l.beat)
 }
 
-// hearBeat takes another node's beat, and asks it about itself where something is new, and now
-// and then all the same: it may be of no map that this one knows.
+// hearBeat handles a heartbeat, and requests the sender's info if something has changed. It sometimes does so anyway,
+// because the sender may be in no map that this node knows.
 func (l *life) hearBeat(b events.Beat, from *machine) {
 	l.witness.hear(from.name, l.machine.now)
 	isNew := l.node.HandleHeartbeat(b, events.PathNATS) || l.machine.chance(0.1)
@@ -133,7 +134,7 @@ func (l *life) hearBeat(b events.Beat, from *machine) {
 	l.identify(from)
 }
 
-// identify asks another node about itself.
+// identify requests and handles another node's info.
 func (l *life) identify(from *machine) {
 	network, asked := l.machine.network, l.clock.Now()
 	network.carry(l.machine.name, from.name, func() {
@@ -171,24 +172,24 @@ func (l *life) probe() {
 }
 
 func (l *life) note(err error) {
-	if errors.Is(err, members.ErrOlder) { // its host sets the folder aside
+	if errors.Is(err, members.ErrOlder) { // a real host sets the data directory aside
 		l.machine.lose()
 		l.machine.after(0, l.machine.start)
 		return
 	}
 	if err != nil {
-		panic(err) // all have their own names, and follow one another's maps
+		panic(err) // names are unique and maps never conflict
 	}
 }
 
-// crash ends a life at once.
+// crash kills the node.
 func (m *machine) crash() {
 	m.log(m.name, "crashes")
 	m.life.store.crash()
 	m.end()
 }
 
-// stop ends a life in good order: it hears nothing more, answers what it can, and closes.
+// stop shuts the node down gracefully, and restarts it later. It ignores new requests and completes pending writes.
 func (m *machine) stop() {
 	l := m.life
 	m.log(m.name, "stops")
@@ -200,7 +201,7 @@ func (m *machine) stop() {
 	})
 }
 
-// lose ends a life, and what it has stored.
+// lose kills the node and erases its disk.
 func (m *machine) lose() {
 	m.crash()
 	m.log(m.name, "has lost its disk")
@@ -217,7 +218,7 @@ func (m *machine) end() {
 	m.life = nil
 }
 
-// do lets something happen in a life, unless it has ended.
+// do runs f in the process: immediately, after it wakes, or never if it has ended.
 func (l *life) do(f func()) {
 	switch m := l.machine; {
 	case m.life != l:
@@ -246,7 +247,7 @@ func (l *life) after(d time.Duration, f func()) (stop func() bool) {
 	return func() bool { return cancel() }
 }
 
-// hear answers a message, as the host of a real node does.
+// hear handles a request, as the host of a real node does.
 func (l *life) hear(op events.Op, message []byte, reply func([]byte)) {
 	l.do(func() {
 		if l.deaf || !l.serves {
@@ -255,11 +256,11 @@ func (l *life) hear(op events.Op, message []byte, reply func([]byte)) {
 		buffer := bytes.Clone(message)
 		reqs, err := events.DecodeRequestsOf(op, buffer)
 		if err != nil {
-			panic(err) // what the simulation sends is well-formed
+			panic(err) // the simulation sends only well-formed messages
 		}
 		l.rounds.Do(op, reqs, func(answers []events.Answer) {
 			answer := events.AppendAnswers(nil, answers...)
-			clear(buffer) // it is used again
+			clear(buffer) // a real host reuses the buffer
 			reply(answer)
 		})
 	})

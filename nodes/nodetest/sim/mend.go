@@ -11,15 +11,14 @@ import (
 	"dht/nodes/repair"
 )
 
-// routine runs what is written as one thing after the other, and waits in between. It runs
-// only when what it waits for has come, so that nothing ever happens at once.
+// routine runs blocking code as a coroutine of the event loop, so that nothing runs concurrently.
 type routine struct {
 	resume func()
 	stop   func()
 	yield  func(struct{}) bool
 	ended  bool
-	runs   bool // at the moment
-	asks   bool // its own node
+	runs   bool // currently running
+	asks   bool // currently sending a request to its own node
 }
 
 func newRoutine(run func()) *routine {
@@ -37,7 +36,7 @@ func newRoutine(run func()) *routine {
 	return r
 }
 
-// await lets other things happen until then was called, which plan gets.
+// await calls plan, and yields to the event loop until then is called. It fails if the routine is stopped.
 func (r *routine) await(plan func(then func())) error {
 	if r.ended {
 		return context.Canceled
@@ -55,8 +54,7 @@ func (r *routine) await(plan func(then func())) error {
 	return nil
 }
 
-// newRepair returns what keeps a life's records as they should be, as the host of a real
-// node runs it.
+// newRepair sets up the node's repair, as the host of a real node does.
 func (l *life) newRepair() *repair.Repair {
 	l.amongLegacy = l.machine.chance(0.15)
 	ask := func(_ context.Context, to string, op events.Op, reqs []events.Request) (answers []events.Answer, err error) {
@@ -79,13 +77,13 @@ func (l *life) newRepair() *repair.Repair {
 	}
 	failed := func(err error) { l.machine.log(l.machine.name, "cannot repair: %v", err) }
 	every := l.machine.weather.compare
-	every += l.machine.upTo(every) // so that nodes do not keep in step
+	every += l.machine.upTo(every) // jitter, so that nodes do not run in lockstep
 	return repair.New(repair.Options{Node: l.node, Ask: ask, Wait: wait, Failed: failed, Every: every,
 		Page: l.machine.pageSize(), Batch: pick(l.machine.Simulation, 0, 1, 64),
 		Resolve: func(keys ...[]byte) { l.after(0, func() { l.rounds.Resolve(keys...) }) }})
 }
 
-// self is a node that asks itself.
+// self is the peer through which a node sends requests to itself.
 type self struct{ *life }
 
 // Send implements [coordinator.Peer].
@@ -95,7 +93,7 @@ func (s self) Send(op events.Op, reqs []events.Request, done func([]events.Answe
 	s.repairs.asks = false
 }
 
-// peer is a node as this one asks it.
+// peer returns this node's connection to the named one.
 func (l *life) peer(name string) coordinator.Peer {
 	if name == l.machine.name {
 		return self{l}

@@ -8,25 +8,24 @@ import (
 	"dht/nodes/coordinator"
 )
 
-// network carries messages: some it loses, some it brings twice or late. Those of a client
-// keep their order, as on a connection, so that none overtakes its first copy; those
-// between nodes do not.
+// network delivers messages, and loses, duplicates or delays some. A client's messages normally stay in order, as on a
+// connection, so that a resend cannot overtake the original. Messages between nodes may be reordered.
 type network struct {
 	*Simulation
 	cuts map[link]bool
-	last map[link]time.Duration // when the last one of a client arrives
+	last map[link]time.Duration // arrival time of a client's latest message
 
 	// tap, if set, sees each request and answer as it is sent. It may cut links or crash machines.
 	tap func(l link, op events.Op, request, answer []byte)
 }
 
-// link is the way from one party to another.
+// link is one direction between two parties, which are machines or clients.
 type link struct{ from, to string }
 
-// latest bounds how late a message comes, unless it stalls.
+// latest is the maximum delay of a message, unless it stalls.
 const latest = 3 * time.Second
 
-// carry brings something from one party to another, if all goes well.
+// carry sends a message, and calls bring for each copy that arrives.
 func (n *network) carry(from, to string, bring func()) {
 	w := &n.weather
 	if n.cuts[link{from, to}] || n.chance(w.loss) {
@@ -53,8 +52,8 @@ func (n *network) carry(from, to string, bring func()) {
 	}
 }
 
-// ask sends a message to a machine, and hands over what comes back. Only one life of its
-// node ever hears it: what a broker or a connection holds for a node ends with it.
+// ask sends a request to a machine and passes its answers to reply. Duplicates never reach a restarted node, because
+// the buffers of a real broker or connection do not outlive the process.
 func (n *network) ask(from string, to *machine, op events.Op, message []byte, reply func([]byte)) {
 	n.log(from, "→ %s %s %s", to.name, op, message)
 	if n.tap != nil {
@@ -79,7 +78,7 @@ func (n *network) ask(from string, to *machine, op events.Op, message []byte, re
 	})
 }
 
-// peer is another node, as a life of one asks it.
+// peer is a process's connection to another node.
 type peer struct {
 	life *life
 	to   *machine
@@ -93,7 +92,7 @@ func (p peer) timeout(reqs []events.Request) time.Duration {
 	switch w, members := coordinator.WaitFor(reqs), p.life.node.Members(); {
 	case w.HasDeadlines:
 		return w.Longest
-	case p.life.machine.weather.stall > 0: // as behind a long message
+	case p.life.machine.weather.stall > 0: // as if queued behind a large message
 		return p.life.machine.weather.stall
 	case w.Coordinated:
 		return members.Timeout(patience, p.life.clock.Now())

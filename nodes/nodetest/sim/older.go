@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// RunOldFolder is [Run] where nothing goes wrong, but that one node's folder is put back from a copy that is some
-// seconds old, while another node has missed what was written since and the third is down.
+// RunOldFolder is like [Run] with a single fault: one node's data directory is restored from a backup that is some
+// seconds old, while a second node has missed the latest writes and the third is down.
 func RunOldFolder(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
@@ -21,14 +21,14 @@ func RunOldFolder(seed uint64, trace io.Writer) Result {
 	return s.live()
 }
 
-// putBack copies a node's disk, and later starts it over that copy.
+// putBack copies a node's disk, and later restarts the node from that copy.
 func (s *Simulation) putBack() {
 	s.Shuffle(len(s.machines), func(i, j int) { s.machines[i], s.machines[j] = s.machines[j], s.machines[i] })
 	old, behind, down := s.machines[0], s.machines[1], s.machines[2]
 	folder := *old.disk
 	folder.records = maps.Clone(folder.records)
 	s.log(old.name, "has its folder copied")
-	s.after(12*time.Second+s.upTo(time.Second), func() { // the others have written down how far it is by then
+	s.after(12*time.Second+s.upTo(time.Second), func() { // by then the others have saved its newest version
 		behind.crash()
 		s.after(s.upTo(5*time.Second), func() {
 			s.log(old.name, "gets the copy back")
@@ -36,7 +36,7 @@ func (s *Simulation) putBack() {
 			down.crash()
 			old.disk = &folder
 			s.after(s.upTo(time.Second), behind.start)
-			s.after(2*time.Second, old.start) // who is up before all others learns of it a moment after it has met them
+			s.after(2*time.Second, old.start) // a node that starts first detects the rollback only just after it meets the others
 			s.after(s.upTo(10*time.Second), down.start)
 		})
 	})

@@ -9,8 +9,7 @@ import (
 	"dht/events/quorum"
 )
 
-// call is a request as package client brings it to its end where each key has one copy: all
-// nodes hear it, and its owner decides.
+// call executes a request as package client does with one copy: it is broadcast, and the key's owner decides.
 type call struct {
 	*client
 	operation *Operation
@@ -20,10 +19,10 @@ type call struct {
 	end       func(*events.Answer)
 	attempts  int  // calls of begin
 	again     bool // it was sent twice
-	partly    bool // some owner may have done it, and another one has refused
+	partly    bool // one owner may have executed it while another refused
 }
 
-// begin asks by the map that the client knows.
+// begin starts an attempt with the client's current map.
 func (c *call) begin() {
 	if c.attempts++; c.attempts > 1 && c.r.Map == c.by.ID() { // the old ID would get the old refusal
 		c.r.ID = c.nextID()
@@ -35,7 +34,7 @@ func (c *call) begin() {
 		Map: c.by.ID(), Broadcast: true, Late: c.isLate()}, c.r))
 }
 
-// ask brings the operation to its end. What is not answered is sent again, where twice is as good as once.
+// ask completes the operation. It resends an unanswered request if that is idempotent.
 func (c *call) ask(o *quorum.Operation) {
 	op, left := o.Ask().Op, c.until-c.now
 	again := c.gather(o, left, isEnough, func() {
@@ -71,20 +70,20 @@ func (c *call) allowRepetition(firstSent time.Duration) {
 	})
 }
 
-// isEnough reports whether no other answer is wanted. To a get that has found nothing all are: others may
-// still know a newer map.
+// isEnough reports whether no more answers are needed. A get that found nothing waits for all nodes, since one may
+// have a newer map.
 func isEnough(t *quorum.Tally) bool {
 	return t.Certain() && !(errors.Is(t.Outcome().Err, events.ErrNotFound) && len(t.Silent()) > 0)
 }
 
-// finish ends the call, or begins anew where it was refused without effect.
+// finish completes the call, or retries it if it was refused without effect.
 func (c *call) finish(o quorum.Outcome) {
 	c.partly = c.partly || c.op.Writes() && errors.Is(o.Err, events.ErrUnknown)
 	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
 	a := answer(o)
 	switch {
 	case o.Err == nil, errors.Is(o.Err, events.ErrNotFound):
-	case c.again: // nobody knows what became of it the first time
+	case c.again: // the outcome of the first attempt is unknown
 		a.Code = events.ErrUnknown
 	case c.learn(o) && c.now < c.until:
 		c.after(c.about(c.weather.delay), c.begin)
@@ -95,7 +94,7 @@ func (c *call) finish(o quorum.Outcome) {
 	c.end(a)
 }
 
-// learn takes what a refusal teaches, and reports whether to ask anew.
+// learn updates the client's map after a stale-map error, and reports whether to retry.
 func (c *client) learn(o quorum.Outcome) bool {
 	if !errors.Is(o.Err, events.ErrStaleMap) {
 		return false

@@ -8,8 +8,7 @@ import (
 	"dht/events/quorum"
 )
 
-// read is a get as package client brings it to its end: all nodes hear it, and where the
-// owners do not agree a coordinator finds out.
+// read executes a get as package client does: it is broadcast, and goes to a coordinator if the owners disagree.
 func (c *client) read(r events.Request, end func(*events.Answer)) {
 	owners := c.by.Names(c.by.Owners(r.Key, nil))
 	c.ask(quorum.Begin(quorum.Question{Op: events.OpGet, Nodes: c.by.Names(nil), Owners: owners, Map: c.by.ID(),
@@ -17,10 +16,10 @@ func (c *client) read(r events.Request, end func(*events.Answer)) {
 		Late: c.isLate()}, r), end)
 }
 
-// patienceShare of its timeout is what a client waits for owners that do not agree.
+// A client waits 1/patienceShare of its timeout for the owners to agree.
 const patienceShare = 4
 
-// ask brings an operation to its end.
+// ask completes an operation.
 func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
 	c.gather(o, c.weather.timeout()/patienceShare, (*quorum.Tally).Certain, func() {
 		if o.Next() {
@@ -31,8 +30,8 @@ func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
 	})
 }
 
-// gather sends what an operation asks at the moment to all nodes, and goes on when enough have answered, or
-// after a while. Until then again sends it once more; it reports whether it has.
+// gather broadcasts the current request of o, and calls next once enough nodes have answered or within has passed. The
+// returned function resends the request if it is still pending, and reports whether it did.
 func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*quorum.Tally) bool,
 	next func()) (again func() bool) {
 	begun := c.now
@@ -69,7 +68,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 	return send
 }
 
-// answer is an outcome as one node would answer it.
+// answer converts an outcome to the answer that a single node would give.
 func answer(o quorum.Outcome) *events.Answer {
 	a := o.Winner
 	switch {

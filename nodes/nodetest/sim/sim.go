@@ -1,10 +1,9 @@
-// Package sim runs whole clusters in one thread and in virtual time: what a seed says
-// happens again and again, to the last message.
+// Package sim runs whole clusters deterministically, in one thread and in virtual time. A seed reproduces a run down
+// to the last message.
 //
-// What runs is the real code of nodes and coordinators. Simulated is what it stands on:
-// clocks, disks, the network, and who kills nodes. Clients note what they asked and what
-// they were answered; the tests have Porcupine judge whether one copy of each key could
-// have answered so. It is imported by nobody.
+// Nodes and coordinators are the real code. Clocks, disks, the network and crashes are simulated. Clients record their
+// requests and answers, and the tests check that history for linearizability with Porcupine. The package is used only
+// for testing.
 package sim
 
 import (
@@ -17,79 +16,81 @@ import (
 	"dht/nodes/placement"
 )
 
-// Simulation is one run.
+// Simulation is one run. It injects faults for a fixed time, lets the cluster recover, and inspects the final state.
+//
+// To keep runs reproducible, all code runs on the event loop, all randomness derives from the seed, and nothing may
+// depend on real time or on map iteration order.
 type Simulation struct {
 	*loop
 	weather   weather
-	law       *placement.Map // the newest
+	law       *placement.Map // the newest decided map
 	machines  []*machine
 	network   *network
 	clients   []*client
 	history   []Operation
 	distances map[string]time.Duration // of the parties so far; nil if all links are equal
-	writing   map[string]bool          // keys that some client writes
+	writing   map[string]bool          // keys with a write in progress
 
-	processes   uint64 // that have started
+	processes   uint64 // number started so far
 	fewestNodes int    // in any map so far
 
 	deadlines         map[operationID]int64 // see [Operation.Deadline]
 	cutoffsWrongUntil time.Duration         // see distortCutoffs
 
-	removed int      // nodes, by healing
+	removed int      // nodes removed by healing
 	wronged []string // see [Result]
 
-	forgotten int // tombstones
+	forgotten int // tombstones dropped
 	lents     []*lent
-	again     []string      // of them, that were seen after they had ended
-	early     []string      // of them, that have ended too soon
-	late      []string      // of them, that were seen long after their time
-	misled    bool          // wrong wall clocks had a say in the date; see noteWrongClocks
-	blurred   bool          // a node with a wrong wall clock took the date from a message of unknown age
+	again     []string      // keys read after they were found expired
+	early     []string      // keys that expired too soon
+	late      []string      // keys read long after their expiry time
+	misled    bool          // wrong wall clocks influenced the expiry clock; see noteWrongClocks
+	blurred   bool          // a node with a wrong wall clock set its expiry clock from a message of unknown age
 	pausedTo  time.Duration // until then a paused machine may not have noticed it
-	calmFrom  time.Duration // a while after the last fault
+	calmFrom  time.Duration // when the effects of the last fault are over
 	reordered []string      // keys for which a pipeline returned a newer version before an older one
-	blocked   []string      // requests for which nothing but clocks was in the way
+	blocked   []string      // see [Result]
 }
 
 const (
-	longest    = 30 * time.Second // that bad things happen
-	looked     = 25 * time.Second // afterwards, that values are looked at that end: that may write
-	quiet      = 95 * time.Second // afterwards, until all is looked at again: a tombstone goes within 70 s
+	longest    = 30 * time.Second // how long faults are injected
+	looked     = 25 * time.Second // how long after that expiring values are polled, which may cause writes
+	quiet      = 95 * time.Second // from the last fault to the final reads; a tombstone is dropped within 70 s
 	afterwards = 5 * time.Second
-	settles    = 5 * time.Second // after something was wrong, until nobody notices any more
+	settles    = 5 * time.Second // how long the effects of a fault last
 )
 
-// Result is what has become of a run.
+// Result is the outcome of a run.
 type Result struct {
-	History []Operation // what the clients have seen
-	Blocked []string    // requests that were refused, or took long, though every node and link was well
-	Again   []string    // values that were seen after they had ended
-	Lent    int         // values that were to end
+	History []Operation // the clients' requests and answers
+	Blocked []string    // requests that failed or were slow although all nodes and links were healthy
+	Again   []string    // keys that were read after they had been found expired
+	Lent    int         // number of values with a TTL
 	Early   []string    // those that expired before their TTL had passed, though most clocks were right
 	Late    []string    // those that were read after it had passed, though most clocks were right
-	Apart   []string    // keys of which the owners hold different records in the end
-	Unclean []string    // nodes that may still hold what others need
+	Apart   []string    // keys that are misplaced at the end, or whose owners disagree
+	Unclean []string    // nodes that have not completed the last change of the map
 
 	Reordered []string // keys for which a pipeline returned a newer version before an older one
 
-	Removed int      // nodes, by healing
+	Removed int      // nodes removed by healing
 	Wronged []string // removals without a majority, and removed nodes that have not rejoined
 
-	Apiece    bool // owners decided each for itself, and did not always all answer: see [Outdated]
+	Apiece    bool // owners decided independently under faults, so check with [Outdated]
 	Forgotten int  // tombstones that nodes have dropped
-	Intents   int  // that nodes still held when nothing had been written for long
-	Left      int  // tombstones, at that time
+	Intents   int  // intents left after the quiet period
+	Left      int  // tombstones left after the quiet period
 }
 
-// Run lets a cluster live through what the seed says. The trace says everything that
-// happened; it may be nil.
+// Run simulates a cluster with the workload and faults that seed selects. It logs every event to trace, if not nil.
 func Run(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
 	return s.live()
 }
 
-// RunOneCopy is [Run] where each key has one copy, at first at least, and the cluster map changes.
+// RunOneCopy is like [Run], but keys start with one copy, and the cluster map changes.
 func RunOneCopy(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
@@ -97,8 +98,7 @@ func RunOneCopy(seed uint64, trace io.Writer) Result {
 	return s.live()
 }
 
-// RunClocks is [Run] where nothing is wrong but clocks, at one copy and at several: then nobody is kept from
-// anything.
+// RunClocks is like [Run], with one copy or several, but wrong clocks are the only fault. They must block no request.
 func RunClocks(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
@@ -106,18 +106,16 @@ func RunClocks(seed uint64, trace io.Writer) Result {
 	return s.live()
 }
 
-// RunEveryMatch is [RunOneCopy] where each rule acts alone: every node that claims a key keeps it, and
-// decides for itself. That promises less than one copy or several do, and only for a key that one client at a
-// time writes:
+// RunEveryMatch is like [RunOneCopy], but every node whose rule matches a key stores it and decides independently. The
+// guarantees are weaker, and apply only to a key with one writer at a time:
 //
-//   - As long as all owners answer, clients see one copy, through all changes of the map.
-//   - Where owners are away or messages are lost, a get never returns what was replaced by a write that was
-//     acknowledged before. A write that only some owners have done is unknown; gets may return it, or not, until
-//     another one is acknowledged.
-//   - In the end nothing is recorded where it does not belong, the change is over for every node, and all owners
-//     of a key have the value that was written last, if that was acknowledged.
+//   - While all owners answer, the history is linearizable across all changes of the map.
+//   - If owners are down or messages are lost, a get never returns a value that an acknowledged write had replaced. A
+//     write that only some owners executed is unknown: gets may or may not return it until another is acknowledged.
+//   - At the end no record is misplaced, every node has completed the change, and all owners of a key have the last
+//     value written, if that write was acknowledged.
 //
-// Half of the runs are of the first kind, the others of the second.
+// Half of the runs test the first case, and half the second.
 func RunEveryMatch(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
@@ -148,7 +146,7 @@ func (s *Simulation) live() Result {
 	}
 	s.run(longest)
 	s.clear()
-	if !s.chance(s.weather.transactions) { // intents must go though nobody meets them
+	if !s.chance(s.weather.transactions) { // intents must be resolved even if no read encounters them
 		s.look()
 	}
 	end := s.quietUntil()
@@ -170,8 +168,8 @@ func (s *Simulation) live() Result {
 		Reordered: s.reordered, Forgotten: s.forgotten, Left: left, Intents: intents}
 }
 
-// isWell reports whether nothing is wrong but clocks: all nodes are up, and were for long enough that the others know
-// it; all go by one map; no link loses anything, or is so slow that a node is taken for silent.
+// isWell reports whether the cluster is healthy apart from its clocks: all nodes have been up long enough for the
+// others to know, all use the same map, and no link is lossy or slow enough to make a node seem unresponsive.
 func (s *Simulation) isWell() bool {
 	w := &s.weather
 	if w.loss+w.late+w.wrong+w.transactions > 0 || w.delay > 2*time.Millisecond || w.stall > 0 || s.hasFarParties() ||
@@ -195,7 +193,7 @@ func (s *Simulation) look() {
 	}
 }
 
-// tombstones counts those on all disks.
+// tombstones counts the deleted and expired records on all disks.
 func (s *Simulation) tombstones() (n int) {
 	for _, m := range s.machines {
 		for _, r := range m.disk.records {
@@ -207,14 +205,14 @@ func (s *Simulation) tombstones() (n int) {
 	return n
 }
 
-// apart lists the keys of which owners hold different records. Where each stamps for itself it is
-// the values that count.
+// apart lists the keys whose owners hold different versions, or different values if each owner assigns its own
+// version.
 func (s *Simulation) apart() (keys []string) {
 	each := s.law.Copies() == events.EveryMatch
 	held := func(owner int, key string) string {
 		r := s.machine(s.law.NodeName(owner)).disk.records[key]
 		switch {
-		case !r.Live(s.right()): // one may have forgotten what another still knows
+		case !r.Live(s.right()): // one owner may already have dropped the tombstone
 			return ""
 		case each:
 			return string(r.Value)
@@ -232,7 +230,7 @@ func (s *Simulation) apart() (keys []string) {
 	return keys
 }
 
-// astray lists what is recorded where it does not belong.
+// astray lists the records on nodes that do not own them.
 func (s *Simulation) astray() (keys []string) {
 	for _, m := range s.machines {
 		for _, k := range slices.Sorted(maps.Keys(m.disk.records)) {
@@ -254,12 +252,11 @@ func (s *Simulation) unclean() (names []string) {
 	return names
 }
 
-// machine is the one called name.
 func (s *Simulation) machine(name string) *machine {
 	return s.machines[slices.IndexFunc(s.machines, func(m *machine) bool { return m.name == name })]
 }
 
-// found starts a cluster of which each key has as many copies as the weather says.
+// found creates and starts the initial cluster.
 func (s *Simulation) found() {
 	cluster := events.Cluster{Name: "sim", Epoch: 1, Copies: events.Copies(s.weather.copies)}
 	for i := range s.weather.nodes {

@@ -23,7 +23,7 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	return s.live()
 }
 
-// interrupt suspends or restarts a machine, and plans the next time.
+// interrupt suspends or restarts a machine, and reschedules itself.
 func (s *Simulation) interrupt() {
 	const longestSleep = 20 * time.Second
 	if s.now >= longest {

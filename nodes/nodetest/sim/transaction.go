@@ -11,7 +11,7 @@ import (
 	"dht/nodes/txn"
 )
 
-// RunTransactions is [Run] where clients also change several keys in one step.
+// RunTransactions is like [Run], but clients also run transactions on several keys.
 func RunTransactions(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
@@ -19,8 +19,8 @@ func RunTransactions(seed uint64, trace io.Writer) Result {
 	return s.live()
 }
 
-// RunAcrossOwners is [RunTransactions] with more nodes than copies, so that the keys of a transaction have different
-// owners, and some of them can be reached while others cannot.
+// RunAcrossOwners is like [RunTransactions] with more nodes than copies, so that the keys of a transaction have
+// different owners, and some of them can be reached while others cannot.
 func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.weather = s.forecast()
@@ -34,14 +34,14 @@ func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 
 func (s *Simulation) withTransactions(w *weather) {
 	w.keys, w.transactions = maxKeys, pick(s, 0.3, 0.7)
-	w.twice = 0 // no connection brings a message twice
+	w.twice = 0 // connections do not duplicate messages
 	w.lent, w.unknown = 0, 1
 }
 
-// Part is what a transaction does with one key.
+// Part is a transaction's effect on one key.
 type Part struct {
 	Key           string
-	Owners        string // when it was read, in the order of their names
+	Owners        string // at the time of the read, sorted by name
 	Before, After State
 	Written       bool // it was put or deleted, even if that changed nothing
 }
@@ -70,7 +70,7 @@ func (c *client) transact(then func()) {
 	}
 	t.Do = func(v *txn.View) error {
 		if !waits {
-			return errEnded // the history has the attempt before
+			return errEnded // the history already has the previous attempt
 		}
 		o.Parts = nil
 		for _, key := range t.Keys {
@@ -125,7 +125,7 @@ func (c *client) noteTransaction(o Operation, err error) {
 	}
 }
 
-// intents counts those on all disks.
+// intents counts the intents on all disks.
 func (s *Simulation) intents() (n int) {
 	for _, m := range s.machines {
 		for _, r := range m.disk.records {

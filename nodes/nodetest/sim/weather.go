@@ -9,54 +9,54 @@ import (
 	"dht/events"
 )
 
-// weather is what a run is like. Each seed draws its own: some faults show only where
-// there are few others.
+// weather holds the workload and fault rates of a run. Each seed draws its own, because some bugs show only when other
+// faults are rare.
 type weather struct {
 	nodes, copies, clients, keys int
 
-	loss, twice, late float64       // of messages
+	loss, twice, late float64       // probabilities that a message is lost, duplicated or late
 	overtakes         bool          // a client's late message does not hold up its next ones, as after a reconnect
-	hadLate           bool          // late was above 0 before the weather cleared
-	delay             time.Duration // of most of them
-	stall             time.Duration // longest delay of a late message, and wait for an answer; 0: as usual
-	sync              time.Duration // of a disk
+	hadLate           bool          // late was above 0 before the faults stopped
+	delay             time.Duration // mean delay of a message
+	stall             time.Duration // if not 0, the longest delay of a message, and the timeout for answers
+	sync              time.Duration // mean time to sync a disk
 	skew              bool
-	steps             time.Duration // between two times that clocks are set; 0: nobody sets them
-	earlier           float64       // clients of the version before
-	right             bool          // only clients' clocks are set
-	lent              int           // values that end
+	steps             time.Duration // mean time between clock jumps; 0 for none
+	earlier           float64       // fraction of clients that run an older release
+	right             bool          // only the clients' clocks jump
+	lent              int           // number of values with a TTL
 
-	calm    time.Duration // between two strikes; 0: none
-	fresh   bool          // all disks are new when it begins
-	losses  float64       // strikes by which a disk is lost, one at a time
-	down    time.Duration // for which a node that has ended is
-	absence time.Duration // of one node, early on; 0: none
-	crashes float64       // of the others: crashes; what remains cuts links, or stops a node for a while
-	wrong   float64       // how often a client is wrong about who is up
+	calm    time.Duration // mean time between faults; 0 for none
+	fresh   bool          // all disks start empty and unfilled
+	losses  float64       // probability that a fault erases a disk, if all disks are complete
+	down    time.Duration // mean time until a node restarts
+	absence time.Duration // length of one node's outage early in the run; 0 for none
+	crashes float64       // probability that another fault is a crash, not a cut link or a pause
+	wrong   float64       // probability that a client is wrong about whether a node is up
 
-	compare time.Duration // between two comparisons of a node with another
-	changes int           // of the cluster map
-	within  time.Duration // all of them happen
-	rules   []string      // that nodes get
-	least   int           // copies, after a change; 0: every node whose rule claims a key keeps it
+	compare time.Duration // minimum interval between repair comparisons
+	changes int           // number of changes of the cluster map
+	within  time.Duration // the period in which they happen
+	rules   []string      // placement rules to choose from
+	least   int           // bounds the copies after a change; 0 allows EveryMatch
 	most    int
-	apart   time.Duration // for which links are cut
-	entered float64       // requests that one node brings to an end, as over TCP
-	alone   time.Duration // so long one client at a time writes a key, and then nobody; 0: all do
-	mild    bool          // nothing goes wrong, but that the cluster map changes
+	apart   time.Duration // mean time for which links stay cut
+	entered float64       // fraction of requests sent to an entry node, as over TCP
+	alone   time.Duration // if not 0, a key has one writer at a time until then, and none afterwards
+	mild    bool          // no faults, only changes of the map
 
-	healAfter time.Duration // 0: nodes run no healer
+	healAfter time.Duration // 0 disables healing
 
-	transactions float64 // of the requests
-	batches      float64 // of the requests, which are pipelines of gets
+	transactions float64 // fraction of requests
+	batches      float64 // fraction of requests that are pipelines of gets
 
-	requests int // of a client
-	unknown  int // writes of a client, until it only reads: each may double the work of judging
+	requests int // per client
+	unknown  int // unknown writes after which a client only reads; each may double the checker's work
 	mix      mix
-	think    time.Duration // between two requests of a client
+	think    time.Duration // mean pause between a client's requests
 }
 
-// forecast draws the weather.
+// forecast draws the parameters of a run.
 func (s *Simulation) forecast() (w weather) {
 	w = weather{nodes: 3 + s.IntN(3), clients: 2 + s.IntN(3), keys: 1, mix: mixes[s.IntN(len(mixes))]}
 	w.requests, w.unknown = 20, 2
@@ -90,11 +90,10 @@ func (s *Simulation) forecast() (w weather) {
 
 func pick[T any](s *Simulation, from ...T) T { return from[s.IntN(len(from))] }
 
-// oneCopy makes it a run in which each key begins with one copy, and the cluster map changes while
-// clients are busy.
+// oneCopy configures a run in which keys start with one copy, and the cluster map changes under load.
 func (s *Simulation) oneCopy(w *weather) {
-	w.copies, w.losses = 1, 0 // what is on a lost disk is lost for good
-	w.twice = 0               // no connection brings a message twice, and an owner does what it hears
+	w.copies, w.losses = 1, 0 // a lost disk would lose data
+	w.twice = 0               // connections do not duplicate messages, and an owner executes all that it receives
 	w.changes, w.within = 1+s.IntN(5), pick(s, time.Second, 5*time.Second)
 	w.keys, w.requests = 1+s.IntN(3), 60
 	w.think = w.within / 60
@@ -103,7 +102,7 @@ func (s *Simulation) oneCopy(w *weather) {
 	w.entered = 0.5
 }
 
-// onlyClocks makes it a run in which nothing else is wrong.
+// onlyClocks configures a run in which wrong clocks are the only fault.
 func (s *Simulation) onlyClocks(w *weather) {
 	w.copies = pick(s, 1, min(w.nodes, 3))
 	w.least, w.changes = min(w.copies, 2), 0
@@ -113,24 +112,24 @@ func (s *Simulation) onlyClocks(w *weather) {
 	w.requests, w.unknown = 60, 60
 }
 
-// everyMatch makes it a run in which each rule acts alone, so that a key has one, two or more owners.
+// everyMatch configures a run in which every matching node owns a key, so that the number of owners varies.
 func (s *Simulation) everyMatch(w *weather) {
 	s.oneCopy(w)
 	w.copies, w.least = int(events.EveryMatch), 0
 	w.rules = []string{"md5 % 2 == 1", "sha1 % 3 == 0", "sha1 % 3 in 1..2", "sha256 % 2 == 0", "xxh3 % 4 in 0..2",
 		`prefix "a"`, `prefix "b"`, "otherwise", "otherwise weight 100"}
 	s.Shuffle(len(w.rules), func(i, j int) { w.rules[i], w.rules[j] = w.rules[j], w.rules[i] })
-	w.alone = pick(s, w.within/8, w.within/2, longest) // what nobody writes any more shows who lacks it
+	w.alone = pick(s, w.within/8, w.within/2, longest) // further writes would hide a missing copy
 	if w.mild = s.chance(0.5); w.mild {
 		w.loss, w.late, w.calm, w.absence = 0, 0, 0, 0
 		w.mix = mix{put: 25, get: 40, delete: 15, add: 10, create: 10}
 		return
 	}
 	w.mix = mix{put: 35, get: 50, delete: 15}
-	w.unknown = w.requests // see Outdated: it looks for no order
+	w.unknown = w.requests // Outdated does no search, so unknown writes are cheap
 }
 
-// weights are rules by which nodes share all keys.
+// weights returns an "otherwise" rule for each weight.
 func weights(all ...int) (rules []string) {
 	for _, w := range all {
 		rules = append(rules, fmt.Sprint("otherwise weight ", w))
@@ -138,7 +137,7 @@ func weights(all ...int) (rules []string) {
 	return rules
 }
 
-// leave has one node away for long, in which the others go on.
+// leave takes one node down for a long time, while the others continue.
 func (s *Simulation) leave() {
 	if m := s.machines[s.IntN(len(s.machines))]; s.weather.absence > 0 && m.life != nil {
 		m.crash()
@@ -147,7 +146,7 @@ func (s *Simulation) leave() {
 	}
 }
 
-// strike lets something bad happen, and plans the next time.
+// strike injects a random fault, and reschedules itself.
 func (s *Simulation) strike() {
 	if s.weather.calm == 0 || s.now >= longest {
 		return
@@ -209,7 +208,7 @@ func (s *Simulation) cutLinks(links []link, d time.Duration) {
 	})
 }
 
-// clear ends all that is bad: what clients see from then on is what is left.
+// clear ends the faults of the network and starts all nodes, so that the cluster can recover.
 func (s *Simulation) clear() {
 	s.log("weather", "it clears")
 	s.calmFrom = s.now + settles
