@@ -98,7 +98,7 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 			}
 			return l.Close()
 		})
-		if m.Silence != nil && !errors.Is(m.Silence, events.ErrUnreachable) { // some nodes are running, but which is unknown
+		if m.Silence != nil && !errors.Is(m.Silence, events.ErrUnreachable) { // any node may be running
 			up = slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, syscall.EADDRINUSE) })
 		}
 		list = append(list, listening(n, up, failures)...)

@@ -34,7 +34,8 @@ func (s *Simulation) lend() {
 }
 
 func (s *Simulation) lookAt(l *lent) {
-	if end := s.quietUntil(); s.now > longest+looked && s.now < end || s.now > end+afterwards/2 { // reads can write, so pause them before tombstones are counted
+	// A read can cause a write, so polling pauses before tombstones are counted.
+	if end := s.quietUntil(); s.now > longest+looked && s.now < end || s.now > end+afterwards/2 {
 		return
 	}
 	pause := min(s.about(l.ttl/2), 5*time.Second)

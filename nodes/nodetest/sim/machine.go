@@ -55,7 +55,7 @@ func (m *machine) start() {
 	if m.life != nil || m.now < m.absent {
 		return
 	}
-	if m.weather.steps > 0 && !m.weather.right && m.chance(0.3) { // no clock battery, or another system has set the clock
+	if m.weather.steps > 0 && !m.weather.right && m.chance(0.3) { // no clock battery, or set by another system
 		m.set([]*watch{m.watch}, 3./4, 20*time.Second)
 	}
 	l := &life{machine: m, begun: m.now, resumes: m.now}

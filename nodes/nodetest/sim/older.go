@@ -36,7 +36,8 @@ func (s *Simulation) putBack() {
 			down.crash()
 			old.disk = &folder
 			s.after(s.upTo(time.Second), behind.start)
-			s.after(2*time.Second, old.start) // a node that starts first detects the rollback only just after it meets the others
+			// A node that starts first detects the rollback only shortly after it has met the others.
+			s.after(2*time.Second, old.start)
 			s.after(s.upTo(10*time.Second), down.start)
 		})
 	})
