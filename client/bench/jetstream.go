@@ -38,24 +38,24 @@ func (j JetStream) Close(ctx context.Context) error {
 // Put stores a value.
 func (j JetStream) Put(ctx context.Context, key, value []byte) error {
 	_, err := j.bucket.Put(ctx, string(key), value)
-	return asked(err)
+	return wrapJetStream(err)
 }
 
 // Get returns a value.
 func (j JetStream) Get(ctx context.Context, key []byte) ([]byte, error) {
 	entry, err := j.bucket.Get(ctx, string(key))
 	if err != nil {
-		return nil, asked(err)
+		return nil, wrapJetStream(err)
 	}
 	return entry.Value(), nil
 }
 
 // Delete removes a key.
 func (j JetStream) Delete(ctx context.Context, key []byte) error {
-	return asked(j.bucket.Delete(ctx, string(key)))
+	return wrapJetStream(j.bucket.Delete(ctx, string(key)))
 }
 
-func asked(err error) error {
+func wrapJetStream(err error) error {
 	if err == nil {
 		return nil
 	}

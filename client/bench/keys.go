@@ -75,8 +75,8 @@ func NewKeys(count, size int) *Keys {
 }
 
 const (
-	// atOnce is the concurrency of Fill and Delete, which are not measured.
-	atOnce = 64
+	// setupConcurrency is the concurrency of Fill and Delete, which are not measured.
+	setupConcurrency = 64
 	// maxTries limits their attempts per key. Large values or a slow link can cause timeouts.
 	maxTries = 10
 )
@@ -93,7 +93,7 @@ func (k *Keys) Delete(ctx context.Context, s Store, done func()) error {
 
 func (k *Keys) each(ctx context.Context, done func(), do func(ctx context.Context, key []byte) error) error {
 	group, inner := errgroup.WithContext(ctx)
-	group.SetLimit(atOnce)
+	group.SetLimit(setupConcurrency)
 	for _, key := range k.names {
 		if inner.Err() != nil {
 			break

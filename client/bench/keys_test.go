@@ -15,7 +15,7 @@ type slow struct {
 
 func (s *slow) Put(context.Context, []byte, []byte) error {
 	if s.late.Add(-1) >= 0 {
-		return asked(context.DeadlineExceeded)
+		return wrapJetStream(context.DeadlineExceeded)
 	}
 	return nil
 }

@@ -42,21 +42,21 @@ func (m Measured) At(percent float64) time.Duration {
 }
 
 const (
-	longest = time.Hour // longer latencies are recorded as this
-	digits  = 3         // significant digits of each latency
-	// lateness is the delay of a timer in an idle process. It is not charged to the store.
-	lateness = time.Millisecond
-	lookEach = 100 * time.Millisecond
+	maxLatency = time.Hour // longer latencies are recorded as this
+	digits     = 3         // significant digits of each latency
+	// timerSlack is the delay of a timer in an idle process. It is not charged to the store.
+	timerSlack    = time.Millisecond
+	progressEvery = 100 * time.Millisecond
 )
 
 // Run calls do for each request, with a unique number, until the load is complete or ctx is done. Requests that are in
-// flight when ctx is done are not counted. If look is not nil, it periodically receives the number completed.
-func (l Load) Run(ctx context.Context, do func(ctx context.Context, i int) error, look func(done int)) Measured {
-	r := run{Load: l, start: time.Now(), measured: Measured{Took: hdrhistogram.New(1, int64(longest), digits)}}
-	var callers, looking sync.WaitGroup
+// flight when ctx is done are not counted. If progress is not nil, it periodically receives the count so far.
+func (l Load) Run(ctx context.Context, do func(ctx context.Context, i int) error, progress func(done int)) Measured {
+	r := run{Load: l, start: time.Now(), measured: Measured{Took: hdrhistogram.New(1, int64(maxLatency), digits)}}
+	var callers, reporter sync.WaitGroup
 	over := make(chan struct{})
-	if look != nil {
-		looking.Go(func() { r.watch(over, look) })
+	if progress != nil {
+		reporter.Go(func() { r.reportProgress(over, progress) })
 	}
 	for range l.Callers {
 		callers.Go(func() {
@@ -75,7 +75,7 @@ func (l Load) Run(ctx context.Context, do func(ctx context.Context, i int) error
 	}
 	callers.Wait()
 	close(over)
-	looking.Wait()
+	reporter.Wait()
 	r.measured.Elapsed = time.Since(r.start)
 	return r.measured
 }
@@ -115,7 +115,7 @@ func (r *run) next(ctx context.Context) (i int, begun time.Time, more bool) {
 		case <-ctx.Done():
 			return i, due, false
 		}
-		if now = time.Now(); now.Sub(due) < lateness {
+		if now = time.Now(); now.Sub(due) < timerSlack {
 			due = now
 		}
 	}
@@ -131,11 +131,11 @@ func (r *run) add(took time.Duration, err error) {
 		}
 		return
 	}
-	_ = r.measured.Took.RecordValue(int64(min(took, longest))) // fails only for values out of range
+	_ = r.measured.Took.RecordValue(int64(min(took, maxLatency))) // fails only for values out of range
 }
 
-func (r *run) watch(over <-chan struct{}, look func(done int)) {
-	tick := time.NewTicker(lookEach)
+func (r *run) reportProgress(over <-chan struct{}, progress func(done int)) {
+	tick := time.NewTicker(progressEvery)
 	defer tick.Stop()
 	for {
 		select {
@@ -145,7 +145,7 @@ func (r *run) watch(over <-chan struct{}, look func(done int)) {
 			r.mu.Lock()
 			done := int(r.measured.Took.TotalCount()) + r.measured.Failed
 			r.mu.Unlock()
-			look(done)
+			progress(done)
 		}
 	}
 }

@@ -86,7 +86,7 @@ func TestLoad_EndsWithItsContext(t *testing.T) {
 			t.Errorf("%d requests in %v", n, got.Elapsed)
 		}
 		if looked != 0 {
-			t.Errorf("it looked %d times in less than %v", looked, lookEach)
+			t.Errorf("it looked %d times in less than %v", looked, progressEvery)
 		}
 	})
 }

@@ -23,7 +23,7 @@ type Raw struct {
 	conn    *nats.Conn
 	subject string
 	owner   func(key []byte) string
-	ask     map[Op][]byte
+	payload map[Op][]byte
 	value   []byte
 	timeout time.Duration
 	inbox   string // includes the trailing dot
@@ -36,7 +36,7 @@ type Raw struct {
 
 var _ Store = (*Raw)(nil)
 
-var errSilent = errors.New("no answer from a responder")
+var errNoAnswer = errors.New("no answer from a responder")
 
 // NewRaw captures sample messages by putting and getting a key. It returns one responder per node. The caller must
 // start them and then call [Raw.Meet].
@@ -49,22 +49,23 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	everybody := b.Client.Share(client.Options{Route: client.RouteBroadcast, Timeout: b.Timeout})
-	defer everybody.Close()
-	key, through := k.names[0], Cluster{everybody}
-	put, err := b.listen(ctx, Put, key, func() error { return through.Put(ctx, key, k.value) })
+	broadcaster := b.Client.Share(client.Options{Route: client.RouteBroadcast, Timeout: b.Timeout})
+	defer broadcaster.Close()
+	key, through := k.names[0], Cluster{broadcaster}
+	put, err := b.sample(ctx, Put, key, func() error { return through.Put(ctx, key, k.value) })
 	if err != nil {
 		return nil, nil, err
 	}
-	get, err := b.listen(ctx, Get, key, func() error { _, err := through.Get(ctx, key); return err })
+	get, err := b.sample(ctx, Get, key, func() error { _, err := through.Get(ctx, key); return err })
 	if err != nil {
 		return nil, nil, err
 	}
 	r := &Raw{conn: b.Conn, subject: "bench-" + strings.ToLower(rand.Text()[:8]), value: k.value, timeout: b.Timeout,
-		ask: map[Op][]byte{Put: put.ask, Get: get.ask}, inbox: b.Conn.NewInbox() + ".", calls: map[uint64]chan struct{}{},
+		payload: map[Op][]byte{Put: put.payload, Get: get.payload}, inbox: b.Conn.NewInbox() + ".",
+		calls: map[uint64]chan struct{}{},
 		owner: func(key []byte) string {
-			var room [1]int
-			return m.NodeName(m.Owners(key, room[:0])[0])
+			var buf [1]int
+			return m.NodeName(m.Owners(key, buf[:0])[0])
 		}}
 	if r.sub, err = b.Conn.Subscribe(r.inbox+"*", r.receive); err != nil {
 		return nil, nil, fmt.Errorf("subscribe to an inbox: %w", err)
@@ -84,9 +85,9 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 // Meet waits until every responder answers. Subscriptions take a moment to propagate between servers.
 func (r *Raw) Meet(ctx context.Context, responders []Responder) error {
 	for _, node := range responders {
-		err := errSilent
-		for end := time.Now().Add(r.timeout); errors.Is(err, errSilent) && time.Now().Before(end); {
-			err = r.send(ctx, Get, node.Node, meetEach)
+		err := errNoAnswer
+		for end := time.Now().Add(r.timeout); errors.Is(err, errNoAnswer) && time.Now().Before(end); {
+			err = r.send(ctx, Get, node.Node, meetTimeout)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", node.Node, err)
@@ -95,7 +96,7 @@ func (r *Raw) Meet(ctx context.Context, responders []Responder) error {
 	return nil
 }
 
-const meetEach = 50 * time.Millisecond
+const meetTimeout = 50 * time.Millisecond
 
 // Close unsubscribes. It leaves the client's connection open.
 func (r *Raw) Close() error { return r.sub.Unsubscribe() }
@@ -128,7 +129,7 @@ func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Durati
 		r.mu.Unlock()
 	}()
 	err := r.conn.PublishMsg(&nats.Msg{Subject: r.subject + "." + string(op) + "." + owner,
-		Reply: r.inbox + strconv.FormatUint(id, 36), Data: r.ask[op]})
+		Reply: r.inbox + strconv.FormatUint(id, 36), Data: r.payload[op]})
 	if err != nil {
 		return fmt.Errorf("request to the responders: %w", err)
 	}
@@ -136,7 +137,7 @@ func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Durati
 	case <-answered:
 		return nil
 	case <-time.After(timeout):
-		return errSilent
+		return errNoAnswer
 	case <-ctx.Done():
 		return ctx.Err()
 	}

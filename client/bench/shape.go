@@ -22,39 +22,39 @@ type Bus struct {
 }
 
 // shape holds samples of the cluster's messages for one operation.
-type shape struct{ ask, reply, refusal []byte }
+type shape struct{ payload, reply, refusal []byte }
 
-// answersWithin is how long to wait for the nodes that do not own a key, which may not answer at all.
-const answersWithin = 250 * time.Millisecond
+// refusalWait is how long to wait for the nodes that do not own a key, which may not answer at all.
+const refusalWait = 250 * time.Millisecond
 
-// listen captures the request that do sends for key, and replays it to capture the answers. Using real messages keeps
+// sample captures the request that do sends for key, and replays it to capture the answers. Using real messages keeps
 // the baseline accurate when the protocol changes.
-func (b *Bus) listen(ctx context.Context, op Op, key []byte, do func() error) (s shape, err error) {
+func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s shape, err error) {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	subject := b.Subjects.Broadcast(events.Op(op))
-	asked, err := b.Conn.SubscribeSync(subject)
+	requests, err := b.Conn.SubscribeSync(subject)
 	if err != nil {
 		return s, fmt.Errorf("subscribe to %s: %w", subject, err)
 	}
-	defer func() { err = errors.Join(err, asked.Unsubscribe()) }()
+	defer func() { err = errors.Join(err, requests.Unsubscribe()) }()
 	if err := do(); err != nil {
 		return s, err
 	}
-	for !bytes.Contains(s.ask, key) { // skip the requests of other clients
-		m, err := asked.NextMsgWithContext(ctx)
+	for !bytes.Contains(s.payload, key) { // skip the requests of other clients
+		m, err := requests.NextMsgWithContext(ctx)
 		if err != nil {
 			return s, fmt.Errorf("subscribe to %s: %w", subject, err)
 		}
-		s.ask = m.Data
+		s.payload = m.Data
 	}
 	inbox := b.Conn.NewInbox()
 	answers, err := b.Conn.SubscribeSync(inbox)
 	if err == nil {
 		defer func() { err = errors.Join(err, answers.Unsubscribe()) }()
-		err = b.Conn.PublishRequest(subject, inbox, s.ask)
+		err = b.Conn.PublishRequest(subject, inbox, s.payload)
 	}
-	for end := time.Now().Add(answersWithin); err == nil && (s.reply == nil || s.refusal == nil); {
+	for end := time.Now().Add(refusalWait); err == nil && (s.reply == nil || s.refusal == nil); {
 		wait := time.Until(end)
 		if s.reply == nil { // the owner may be far away
 			wait += b.Timeout

@@ -27,7 +27,7 @@ func Summarize(rounds []Measured) Summary {
 
 // Merge combines rounds into one.
 func Merge(rounds []Measured) Measured {
-	all := Measured{Took: hdrhistogram.New(1, int64(longest), digits)}
+	all := Measured{Took: hdrhistogram.New(1, int64(maxLatency), digits)}
 	for _, m := range rounds {
 		all.Took.Merge(m.Took)
 		all.Elapsed += m.Elapsed

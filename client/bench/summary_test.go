@@ -11,7 +11,7 @@ import (
 // measured is a second with n requests that took so long each.
 func measured(t *testing.T, n int, took time.Duration) Measured {
 	t.Helper()
-	m := Measured{Took: hdrhistogram.New(1, int64(longest), digits), Elapsed: time.Second}
+	m := Measured{Took: hdrhistogram.New(1, int64(maxLatency), digits), Elapsed: time.Second}
 	if err := m.Took.RecordValues(int64(took), int64(n)); err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// patience is how long to wait for a node's answer before showing the node as silent.
-	patience = time.Second
-	// overtaking is how far messages may be reordered, since those of different nodes pass through different servers.
-	overtaking = 50 * time.Millisecond
+	// answerTimeout is how long to wait for a node's answer before showing the node as silent.
+	answerTimeout = time.Second
+	// reorderWindow is how far messages may be reordered, since those of different nodes use different servers.
+	reorderWindow = 50 * time.Millisecond
 	// maxOpen bounds the entries that wait for answers.
 	maxOpen = 16_384
 )
@@ -62,7 +62,7 @@ func (c *Correlator) unpublished(e events.Event) {
 	}
 	for _, open := range c.open {
 		if !open.hasAnswer(e.Node) && slices.Contains(c.expected(open), e.Node) {
-			open.cut = append(open.cut, e.Node)
+			open.unpublished = append(open.unpublished, e.Node)
 		}
 	}
 }
@@ -81,14 +81,14 @@ func (c *Correlator) request(s Sight) {
 		return
 	}
 	id := identity{string(s.ID), s.Op, string(s.Key)}
-	e := c.pending(id, func(e *entry) bool { return !e.asked })
+	e := c.pending(id, func(e *entry) bool { return !e.requestSeen })
 	if e == nil {
 		e = c.begin(id, s.Time)
 	}
 	if e == nil {
 		return
 	}
-	e.line, e.asked, e.until, e.trusted = line, true, s.Time.Add(patience), c.publishers.trusted(s.Time)
+	e.line, e.requestSeen, e.deadline, e.trusted = line, true, s.Time.Add(answerTimeout), c.publishers.trusted(s.Time)
 	e.hidden = s.Feed // older nodes answer it like a listing, and the entry absorbs those answers
 	switch {
 	case s.Any: // no particular node has to answer
@@ -112,7 +112,7 @@ func (c *Correlator) answer(s Sight) {
 	if e == nil {
 		return
 	}
-	e.answered(v, s.Time)
+	e.addAnswer(v, s.Time)
 	c.finishIfComplete(e, s.Time)
 }
 
@@ -140,7 +140,7 @@ func lineOf(s Sight) Line {
 // Tick finishes the entries whose deadline has passed, and reports losses.
 func (c *Correlator) Tick(now time.Time) {
 	for _, e := range c.open {
-		if !e.done && !now.Before(e.until) {
+		if !e.done && !now.Before(e.deadline) {
 			c.finish(e, e.trusted)
 		}
 	}
@@ -165,7 +165,7 @@ func (c *Correlator) Leased(i events.Info, at time.Time) { c.publishers.leased(i
 
 // Missed records that messages were missed. No node is shown as silent until the leases have been renewed.
 func (c *Correlator) Missed() {
-	c.publishers.forget()
+	c.publishers.reset()
 	for _, e := range c.open {
 		e.trusted = false
 	}
@@ -174,10 +174,10 @@ func (c *Correlator) Missed() {
 // begin opens an empty entry. If too many are open, it counts a loss and returns nil.
 func (c *Correlator) begin(id identity, at time.Time) *entry {
 	if len(c.open) >= maxOpen {
-		c.losses.unfollowed++
+		c.losses.dropped++
 		return nil
 	}
-	e := &entry{id: id, line: Line{Time: at, Op: id.op, Key: []byte(id.key)}, until: at.Add(overtaking)}
+	e := &entry{id: id, line: Line{Time: at, Op: id.op, Key: []byte(id.key)}, deadline: at.Add(reorderWindow)}
 	c.index[id] = append(c.index[id], e)
 	c.open = append(c.open, e)
 	return e
@@ -198,11 +198,11 @@ func (c *Correlator) pending(id identity, waits func(*entry) bool) (oldest *entr
 // finishIfComplete finishes e once every node that is expected to publish an answer has done so.
 func (c *Correlator) finishIfComplete(e *entry, now time.Time) {
 	expected := c.expected(e)
-	if !e.asked || len(expected) == 0 || len(e.answers) == 0 {
+	if !e.requestSeen || len(expected) == 0 || len(e.answers) == 0 {
 		return
 	}
 	if e.anyOwner && e.id.op == events.OpGet && len(e.answers) < c.publishers.quorum {
-		e.until = now.Add(overtaking) // other owners were probably read too
+		e.deadline = now.Add(reorderWindow) // other owners were probably read too
 		return
 	}
 	for _, name := range expected {
@@ -230,9 +230,9 @@ func (c *Correlator) finish(e *entry, silence bool) {
 	c.forget(e)
 	switch {
 	case e.hidden:
-	case !e.asked:
-		c.finishUnasked(e)
-	case !slices.ContainsFunc(e.cut, func(name string) bool { return !e.hasAnswer(name) }):
+	case !e.requestSeen:
+		c.finishOrphan(e)
+	case !slices.ContainsFunc(e.unpublished, func(name string) bool { return !e.hasAnswer(name) }):
 		line := e.complete(c.expected(e), silence)
 		line.Took = max(line.Took, e.last.Sub(line.Time))
 		c.show(line)
@@ -249,9 +249,9 @@ func (c *Correlator) forget(e *entry) {
 	c.index[e.id] = list
 }
 
-// finishUnasked shows answers whose request was not observed. During the warm-up they are not attributed to TCP,
+// finishOrphan shows answers whose request was not observed. During the warm-up they are not attributed to TCP,
 // because the request may have been sent before the monitor started.
-func (c *Correlator) finishUnasked(e *entry) {
+func (c *Correlator) finishOrphan(e *entry) {
 	overTCP := true
 	e.answers = slices.DeleteFunc(e.answers, func(a Answer) bool {
 		subject := c.filter.subjects.Event(a.Node, events.EventAnswer)

@@ -17,24 +17,24 @@ type identity struct {
 
 // entry collects the answers to one request, which may itself not have been observed.
 type entry struct {
-	id       identity
-	line     Line // from the request; without one, Time is that of the first answer
-	answers  []Answer
-	result   Line      // fields that come from the answers
-	stored   []string  // owners that stored the write, according to its coordinator
-	last     time.Time // when the last answer was seen
-	asked    bool      // the request was seen
-	hidden   bool      // never shown
-	trusted  bool      // a missing answer means that the node did not respond
-	cut      []string  // nodes that skipped publishing answers while this entry waited for theirs
-	expected []string  // nodes that should answer; nil means all
-	anyOwner bool      // any owner may answer in place of the expected node
-	until    time.Time
-	done     bool
+	id          identity
+	line        Line // from the request; without one, Time is that of the first answer
+	answers     []Answer
+	result      Line      // fields that come from the answers
+	stored      []string  // owners that stored the write, according to its coordinator
+	last        time.Time // when the last answer was seen
+	requestSeen bool      // the request was seen
+	hidden      bool      // never shown
+	trusted     bool      // a missing answer means that the node did not respond
+	unpublished []string  // nodes that skipped publishing answers while this entry waited for theirs
+	expected    []string  // nodes that should answer; nil means all
+	anyOwner    bool      // any owner may answer in place of the expected node
+	deadline    time.Time
+	done        bool
 }
 
-// answered adds a node's answer.
-func (e *entry) answered(v events.Event, at time.Time) {
+// addAnswer adds a node's answer.
+func (e *entry) addAnswer(v events.Event, at time.Time) {
 	if v.Op == events.OpKeys && v.Status == "" {
 		v.Status = events.StatusListed
 	}

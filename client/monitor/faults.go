@@ -20,7 +20,7 @@ func Faults(cards []Card) (list []string) {
 		}
 	}
 	if len(down) > 0 {
-		list = append(list, absence(cards, down))
+		list = append(list, describeOutage(cards, down))
 	}
 	for _, c := range cards {
 		if c.Unready != "" {
@@ -30,8 +30,8 @@ func Faults(cards []Card) (list []string) {
 			list = append(list, fmt.Sprintf("%s serves, but %s.", c.Name, c.Warning))
 		}
 	}
-	list = append(append(list, endings(cards, time.Now())...), wrongClocks(cards)...)
-	list = slices.Concat(list, healings(cards), lowDisks(cards))
+	list = append(append(list, expiringCertificates(cards, time.Now())...), wrongClocks(cards)...)
+	list = slices.Concat(list, healingFaults(cards), lowDisks(cards))
 	list = append(list, brokenLinks(cards, down)...)
 	list = append(list, streamFaults(cards)...)
 	for _, c := range cards {
@@ -45,21 +45,21 @@ func Faults(cards []Card) (list []string) {
 			list = append(list, fmt.Sprintf("Copies to be repaired by %s: %d.", c.Name, left))
 		}
 	}
-	list = append(list, unlike(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
+	list = append(list, outliers(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
 	list = append(list, UserFaults(cards)...)
-	return append(list, unlike(cards, "a different build", release)...)
+	return append(list, outliers(cards, "a different build", release)...)
 }
 
 // UserFaults reports the nodes whose users differ from those of most nodes.
 func UserFaults(cards []Card) []string {
-	return unlike(cards, "different users", func(c Card) string { return c.Users })
+	return outliers(cards, "different users", func(c Card) string { return c.Users })
 }
 
 // EndsSoon is how long before its expiry a certificate is reported.
 const EndsSoon = 30 * 24 * time.Hour
 
-// endings reports the certificates that have expired or expire soon.
-func endings(cards []Card, now time.Time) (list []string) {
+// expiringCertificates reports the certificates that have expired or expire soon.
+func expiringCertificates(cards []Card, now time.Time) (list []string) {
 	for _, c := range cards {
 		left := c.CertificateEnds.Sub(now)
 		switch day := c.CertificateEnds.Format(time.DateOnly); {
@@ -94,8 +94,8 @@ func RenewalWarning(cards []Card) string {
 		"The first expires on %s: run dht certs in the four months before.", first.Format(time.DateOnly))
 }
 
-// absence describes which keys are unavailable while the given nodes are down.
-func absence(cards []Card, down []string) string {
+// describeOutage describes which keys are unavailable while the given nodes are down.
+func describeOutage(cards []Card, down []string) string {
 	is, its := "is", "its"
 	if len(down) > 1 {
 		is, its = "are", "their"
@@ -127,25 +127,25 @@ func brokenLinks(cards []Card, down []string) (list []string) {
 			if l.State != events.LinkDown || slices.Contains(down, l.To) {
 				continue
 			}
-			said := fmt.Sprintf("%s could not reach %s over TCP when it last tried.", c.Name, l.To)
+			text := fmt.Sprintf("%s could not reach %s over TCP when it last tried.", c.Name, l.To)
 			switch l.Path {
 			case events.PathNATS:
-				said = fmt.Sprintf("%s has lost its NATS server, %s.", c.Name, l.To)
+				text = fmt.Sprintf("%s has lost its NATS server, %s.", c.Name, l.To)
 			case events.PathRoute:
 				ends := []string{c.Name, l.To} // both report it
 				slices.Sort(ends)
-				said = fmt.Sprintf("The route between %s and %s is down.", ends[0], ends[1])
+				text = fmt.Sprintf("The route between %s and %s is down.", ends[0], ends[1])
 			}
-			if !slices.Contains(list, said) {
-				list = append(list, said)
+			if !slices.Contains(list, text) {
+				list = append(list, text)
 			}
 		}
 	}
 	return list
 }
 
-// unlike reports the running nodes whose value differs from the most common one. Empty values are ignored.
-func unlike(cards []Card, what string, of func(Card) string) (list []string) {
+// outliers reports the running nodes whose value differs from the most common one. Empty values are ignored.
+func outliers(cards []Card, what string, of func(Card) string) (list []string) {
 	count, usual := map[string]int{}, ""
 	for _, c := range cards {
 		if c.Up && of(c) != "" {

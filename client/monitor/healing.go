@@ -19,11 +19,11 @@ func Unacknowledged(info events.Info) []events.Removal {
 	})
 }
 
-// healings reports which nodes the cluster is going to remove, which it cannot remove, and which it has removed.
-func healings(cards []Card) (list []string) {
+// healingFaults reports which nodes the cluster is going to remove, which it cannot remove, and which it has removed.
+func healingFaults(cards []Card) (list []string) {
 	var reported []string
 	for _, c := range cards {
-		if text := prospect(cards, c.Name); text != "" {
+		if text := healingPlan(cards, c.Name); text != "" {
 			list = append(list, text)
 		}
 		for _, r := range c.Healing.Removals {
@@ -36,8 +36,8 @@ func healings(cards []Card) (list []string) {
 	return list
 }
 
-// prospect describes what healing will do about a node. It returns "" if no node with heal_after finds it down.
-func prospect(cards []Card, name string) string {
+// healingPlan describes what healing will do about a node. It returns "" if no node with heal_after finds it down.
+func healingPlan(cards []Card, name string) string {
 	var blocked string
 	var longest events.Healing
 	for _, c := range cards {

@@ -11,7 +11,7 @@ const lossEvery = time.Second
 
 // losses counts the requests and answers that could not be shown.
 type losses struct {
-	unfollowed  int64            // entries dropped because of maxOpen
+	dropped     int64            // entries dropped because of maxOpen
 	unpublished map[string]int64 // answers not published, by node
 	shown       time.Time
 }
@@ -28,8 +28,8 @@ func (l *losses) show(now time.Time, show func(Line)) {
 		show(Line{Time: now, Lost: l.unpublished[node], Detail: node + " answered more requests than it could report"})
 	}
 	clear(l.unpublished)
-	if l.unfollowed > 0 {
-		show(Line{Time: now, Lost: l.unfollowed, Detail: "more events than the monitor can keep up with"})
-		l.unfollowed = 0
+	if l.dropped > 0 {
+		show(Line{Time: now, Lost: l.dropped, Detail: "more events than the monitor can keep up with"})
+		l.dropped = 0
 	}
 }

@@ -14,8 +14,8 @@ const (
 	// while some node has not confirmed its lease.
 	warmUp     = 500 * time.Millisecond
 	longWarmUp = 2 * time.Second
-	// leaseHolds is how long a node is assumed to publish after confirming a lease.
-	leaseHolds = 3 * time.Second
+	// leaseValidity is how long a node is assumed to publish after confirming a lease.
+	leaseValidity = 3 * time.Second
 )
 
 // publishers tracks the nodes that have confirmed a lease to publish their answers, and their cluster maps.
@@ -74,14 +74,14 @@ func (p *publishers) isNode(name string) bool {
 // publishes reports whether a node's lease is valid at the given time.
 func (p *publishers) publishes(name string, at time.Time) bool {
 	seen, ok := p.seen[name]
-	return ok && at.Sub(seen) < leaseHolds
+	return ok && at.Sub(seen) < leaseValidity
 }
 
 // left records that a node is shutting down.
 func (p *publishers) left(name string) { delete(p.seen, name) }
 
-// forget discards all leases and restarts the warm-up.
-func (p *publishers) forget() {
+// reset discards all leases and restarts the warm-up.
+func (p *publishers) reset() {
 	p.since = time.Time{}
 	clear(p.seen)
 }

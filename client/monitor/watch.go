@@ -16,12 +16,12 @@ import (
 const (
 	// lease is the interval between requests to the nodes to keep publishing their answers.
 	lease = events.WatchFor * 2 / 5
-	// interval is how often the deadlines of open entries are checked.
-	interval = 25 * time.Millisecond
-	// suspended is the gap between ticks above which the process is reported as paused.
-	suspended = 2 * time.Second
-	// maxShown is how many lines may wait to be shown.
-	maxShown = 16_384
+	// tickInterval is how often the deadlines of open entries are checked.
+	tickInterval = 25 * time.Millisecond
+	// pauseThreshold is the gap between ticks above which the process is reported as paused.
+	pauseThreshold = 2 * time.Second
+	// maxQueuedLines is how many lines may wait to be shown.
+	maxQueuedLines = 16_384
 	// maxMessages and maxBytes limit the unread messages of each subscription.
 	maxMessages = 65_536
 	maxBytes    = 64 << 20
@@ -37,7 +37,7 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w := &watcher{conn: conn, filter: f, lease: events.AppendRequests(nil, events.Request{Limit: rate}),
-		messages: make(chan *nats.Msg), infos: make(chan *nats.Msg, 64), lines: make(chan Line, maxShown)}
+		messages: make(chan *nats.Msg), infos: make(chan *nats.Msg, 64), lines: make(chan Line, maxQueuedLines)}
 	w.correlator = NewCorrelator(f, w.queue)
 	if err := w.subscribe(ctx); err != nil {
 		w.unsubscribe()
@@ -49,7 +49,7 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 		defer close(w.lines)
 		defer w.unsubscribe()
 		ended = w.run(ctx)
-		w.end()
+		w.finish()
 	})
 	for line := range w.lines {
 		if failed == nil {
@@ -84,7 +84,7 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	w.inbox = events.NewInbox(w.conn.Opts.InboxPrefix)
 	w.status = w.conn.StatusChanged(nats.RECONNECTING, nats.CONNECTED, nats.CLOSED)
 	for _, subject := range w.filter.Subjects() {
-		if err := w.hear(ctx, subject); err != nil {
+		if err := w.forward(ctx, subject); err != nil {
 			return err
 		}
 	}
@@ -92,7 +92,7 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	if w.infoSub, err = w.conn.ChanSubscribe(w.inbox, w.infos); err != nil {
 		return fmt.Errorf("watch %s: %w", w.filter, err)
 	}
-	w.ask()
+	w.renewLease()
 	answers := []string{w.inbox, w.filter.subjects.Broadcast(events.OpWatch)}
 	for _, t := range events.EventTypes() {
 		answers = append(answers, w.filter.subjects.Event("*", t))
@@ -110,8 +110,8 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	return nil
 }
 
-// hear forwards the messages of one subject to w.messages. As on the bus, there is no order across subjects.
-func (w *watcher) hear(ctx context.Context, subject string) error {
+// forward passes the messages of one subject to w.messages. As on the bus, there is no order across subjects.
+func (w *watcher) forward(ctx context.Context, subject string) error {
 	sub, err := w.conn.Subscribe(subject, func(m *nats.Msg) {
 		select {
 		case w.messages <- m:
@@ -136,7 +136,7 @@ func (w *watcher) unsubscribe() {
 }
 
 func (w *watcher) run(ctx context.Context) error {
-	again, tick := time.NewTicker(lease), time.NewTicker(interval)
+	again, tick := time.NewTicker(lease), time.NewTicker(tickInterval)
 	defer again.Stop()
 	defer tick.Stop()
 	last := time.Now()
@@ -145,7 +145,7 @@ func (w *watcher) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case m := <-w.messages:
-			w.take(m)
+			w.handleMessage(m)
 		case m := <-w.infos:
 			if info, err := events.DecodeInfo(m.Data); err == nil {
 				w.correlator.Leased(info, time.Now())
@@ -154,13 +154,13 @@ func (w *watcher) run(ctx context.Context) error {
 			if s == nats.CLOSED {
 				return fmt.Errorf("%w: the connection to the bus was closed", events.ErrUnreachable)
 			}
-			w.moved(s)
+			w.reportStatus(s)
 		case <-again.C:
-			w.ask()
+			w.renewLease()
 		case <-tick.C:
 			now := time.Now()
-			if asleep := now.Sub(last); asleep > suspended {
-				w.woke(now, asleep)
+			if asleep := now.Sub(last); asleep > pauseThreshold {
+				w.reportPause(now, asleep)
 			}
 			last = now
 			w.correlator.Tick(now)
@@ -169,39 +169,39 @@ func (w *watcher) run(ctx context.Context) error {
 	}
 }
 
-// ask requests or renews the lease. A failure during a reconnect is ignored, since the next renewal follows soon.
-func (w *watcher) ask() {
+// renewLease requests or renews the lease. A failure during a reconnect is ignored, since a renewal follows soon.
+func (w *watcher) renewLease() {
 	if w.filter.answers() {
 		_ = w.conn.PublishRequest(w.filter.subjects.Broadcast(events.OpWatch), w.inbox, w.lease)
 	}
 }
 
-func (w *watcher) take(m *nats.Msg) {
+func (w *watcher) handleMessage(m *nats.Msg) {
 	for _, s := range NewReader(w.filter.subjects).Read(m.Subject, m.Reply, m.Data, time.Now()) {
 		w.correlator.Add(s)
 		if s.Event.Type == events.EventUp {
-			w.ask()
+			w.renewLease()
 		}
 	}
 }
 
-// moved reports a disconnect or a reconnect.
-func (w *watcher) moved(s nats.Status) {
+// reportStatus reports a disconnect or a reconnect.
+func (w *watcher) reportStatus(s nats.Status) {
 	if s == nats.RECONNECTING {
 		w.correlator.Missed()
 		w.queue(Line{Time: time.Now(), Detail: "disconnected: events are being missed"})
 		return
 	}
 	w.queue(Line{Time: time.Now(), Detail: "reconnected to " + client.Addresses(w.conn.ConnectedUrl())})
-	w.ask()
+	w.renewLease()
 }
 
-// woke reports that this process was paused. NATS may have dropped messages meanwhile.
-func (w *watcher) woke(now time.Time, asleep time.Duration) {
+// reportPause reports that this process was paused. NATS may have dropped messages meanwhile.
+func (w *watcher) reportPause(now time.Time, asleep time.Duration) {
 	w.correlator.Missed()
 	w.queue(Line{Time: now,
 		Detail: fmt.Sprintf("paused for %v: some events may have been missed", asleep.Round(time.Second))})
-	w.ask()
+	w.renewLease()
 }
 
 // queue queues a line for display, or counts it as lost if the queue is full.
@@ -241,8 +241,8 @@ func (w *watcher) loss() Line {
 	return Line{Time: time.Now(), Lost: w.lost, Detail: "this monitor is too slow"}
 }
 
-// end flushes the open entries, and blocks until the last report of losses is queued.
-func (w *watcher) end() {
+// finish flushes the open entries, and blocks until the last report of losses is queued.
+func (w *watcher) finish() {
 	w.correlator.Close(time.Now())
 	if w.countLoss() > 0 {
 		w.lines <- w.loss()

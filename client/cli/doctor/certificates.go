@@ -32,22 +32,22 @@ func (m *Machine) certificates() (list []Finding) {
 	if m.Config.TLS == "" {
 		return nil
 	}
-	folder := m.Config.TLSFolder()
+	dir := m.Config.TLSFolder()
 	failed := func(name string, err error) Finding {
-		return Finding{"tls", Bad, configs.InWords(filepath.Join(folder, name), err).Error(),
+		return Finding{"tls", Bad, configs.InWords(filepath.Join(dir, name), err).Error(),
 			"copy this node's files here again; dht certs creates missing ones on the machine that has ca.key"}
 	}
-	ca, err := configs.ReadFile(filepath.Join(folder, "ca.pem"))
+	ca, err := configs.ReadFile(filepath.Join(dir, "ca.pem"))
 	if err != nil {
 		return []Finding{failed("ca.pem", err)}
 	}
 	for _, n := range m.Nodes {
 		p := pair{name: n.Name}
-		if p.cert, err = configs.ReadFile(filepath.Join(folder, n.Name+".pem")); err != nil {
+		if p.cert, err = configs.ReadFile(filepath.Join(dir, n.Name+".pem")); err != nil {
 			list = append(list, failed(n.Name+".pem", err))
 			continue
 		}
-		key := filepath.Join(folder, n.Name+".key")
+		key := filepath.Join(dir, n.Name+".key")
 		if p.key, err = configs.ReadFile(key); err != nil {
 			list = append(list, failed(n.Name+".key", err))
 			continue
@@ -56,13 +56,13 @@ func (m *Machine) certificates() (list []Finding) {
 			p.mode = info.Mode()
 		}
 		now := time.Now()
-		if files, err := certs.OpenWith(certs.Options{Dir: folder, Node: n.Name, Data: m.Config.DataFolder(n)}); err == nil {
+		if files, err := certs.OpenWith(certs.Options{Dir: dir, Node: n.Name, Data: m.Config.DataFolder(n)}); err == nil {
 			now = files.Now() // the time that the node uses for verification
 			if c := files.Certificate(); !bytes.Contains(p.cert, encoded(c)) {
 				p.cert = encoded(c) // renewed into the data directory
 			}
 		}
-		list = append(list, certified(ca, p, now))
+		list = append(list, checkCertificate(ca, p, now))
 	}
 	return list
 }
@@ -71,8 +71,8 @@ func encoded(c *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
 }
 
-// certified checks a node's certificate and key against the CA, at the given time.
-func certified(ca []byte, p pair, now time.Time) Finding {
+// checkCertificate checks a node's certificate and key against the CA, at the given time.
+func checkCertificate(ca []byte, p pair, now time.Time) Finding {
 	const check, renew = "tls", "create a new one: dht certs"
 	const copyBoth = "copy both from the machine where you ran dht certs"
 	roots, err := parse(ca)

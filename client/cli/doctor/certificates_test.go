@@ -105,7 +105,7 @@ func TestCertified(t *testing.T) {
 		{brief, brief.pair("linux", year), 49 * day, "warn: the certificate authority expires on 2026-02-20"},
 		{signer{pem: []byte("no")}, linux, day, "bad: ca.pem: no certificate in PEM"},
 	} {
-		if got := lines([]Finding{certified(test.ca.pem, test.pair, begin.Add(test.after))}); got != test.want {
+		if got := lines([]Finding{checkCertificate(test.ca.pem, test.pair, begin.Add(test.after))}); got != test.want {
 			t.Errorf("%s, want %s", got, test.want)
 		}
 	}
@@ -114,20 +114,20 @@ func TestCertified(t *testing.T) {
 // TestMachine_Certificates finds them beside the cluster file.
 func TestMachine_Certificates(t *testing.T) {
 	c := load(t, 1, oneMachine)
-	folder := t.TempDir()
-	c.File, c.TLS = filepath.Join(folder, "x.toml"), "tls"
+	dir := t.TempDir()
+	c.File, c.TLS = filepath.Join(dir, "x.toml"), "tls"
 	m := Machine{Config: c, Nodes: c.Nodes[:1]}
-	if got := lines(m.certificates()); got != "bad: there is no "+filepath.Join(folder, "tls", "ca.pem") {
+	if got := lines(m.certificates()); got != "bad: there is no "+filepath.Join(dir, "tls", "ca.pem") {
 		t.Error(got)
 	}
 	end := time.Now().Add(365 * 24 * time.Hour)
 	ca := newAuthority(t, end)
 	linux := ca.pair("linux", end)
-	if err := os.Mkdir(filepath.Join(folder, "tls"), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, "tls"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string][]byte{"ca.pem": ca.pem, "linux.pem": linux.cert, "linux.key": linux.key} {
-		if err := os.WriteFile(filepath.Join(folder, "tls", name), text, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "tls", name), text, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -135,7 +135,7 @@ func TestMachine_Certificates(t *testing.T) {
 	if got := lines(m.certificates()); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	if err := os.Chmod(filepath.Join(folder, "tls", "linux.key"), 0o644); err != nil {
+	if err := os.Chmod(filepath.Join(dir, "tls", "linux.key"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	got := lines(m.certificates())

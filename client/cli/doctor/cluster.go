@@ -17,13 +17,13 @@ import (
 )
 
 // cluster compares the file with the running cluster. Local nodes may be down, since they may be about to start.
-func cluster(c *configs.Config, here []string, status []client.NodeStatus, silence error) (list []Finding) {
+func cluster(c *configs.Config, here []string, status []client.NodeStatus, statusErr error) (list []Finding) {
 	const check = "cluster"
 	switch {
-	case errors.Is(silence, events.ErrUnreachable):
-		return []Finding{{check, Warn, silence.Error(), "start the nodes, or see below why none can be reached"}}
-	case silence != nil:
-		return []Finding{{check, Bad, silence.Error(), ""}}
+	case errors.Is(statusErr, events.ErrUnreachable):
+		return []Finding{{check, Warn, statusErr.Error(), "start the nodes, or see below why none can be reached"}}
+	case statusErr != nil:
+		return []Finding{{check, Bad, statusErr.Error(), ""}}
 	}
 	newest, remembered := newestMap(status)
 	up, state := 0, "match the file"
@@ -44,10 +44,10 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, silen
 			list = append(list, Finding{check, Warn, n.Name + " serves, but " + n.Info.Warning, ""})
 		}
 	}
-	if waiting := placeless(here, status); len(waiting) > 0 {
+	if waiting := notInMap(here, status); len(waiting) > 0 {
 		list = append(list, Finding{check, Warn, "the cluster map does not yet include " + strings.Join(waiting, " and "),
 			"start it, and then: dht apply " + c.File})
-	} else if differences := inForce(c, newest); len(differences) > 0 && remembered && c.Epoch < newest.Epoch {
+	} else if differences := compareMap(c, newest); len(differences) > 0 && remembered && c.Epoch < newest.Epoch {
 		state = fmt.Sprintf("remember the changes up to epoch %d, which the file lacks", newest.Epoch)
 	} else {
 		list = append(list, differences...)
@@ -107,16 +107,16 @@ func currentNodes(c *configs.Config, status []client.NodeStatus) (list []configs
 	return list
 }
 
-// placeless returns the local nodes that are not in the cluster map.
-func placeless(here []string, status []client.NodeStatus) []string {
+// notInMap returns the local nodes that are not in the cluster map.
+func notInMap(here []string, status []client.NodeStatus) []string {
 	return slices.DeleteFunc(slices.Clone(here), func(name string) bool {
 		return slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Name == name })
 	})
 }
 
-// inForce reports how the file differs from the current map. A lower epoch alone is not reported, because dht apply
+// compareMap reports how the file differs from the current map. A lower epoch alone is not reported, because dht apply
 // raises the cluster's epoch without changing any file.
-func inForce(c *configs.Config, newest events.MapID) []Finding {
+func compareMap(c *configs.Config, newest events.MapID) []Finding {
 	const check = "cluster"
 	m, err := c.Map()
 	if err != nil { // already reported by the file check
@@ -171,8 +171,8 @@ func clocks(status []client.NodeStatus) (list []Finding) {
 		return []Finding{{check, Warn,
 			fmt.Sprintf("this machine's clock is %s those of most nodes", monitor.Ahead(here)), monitor.SetClock}}
 	case list == nil:
-		says := fmt.Sprintf("the nodes' clocks differ by less than %v from this machine's", clockOff)
-		return []Finding{{check, OK, says, ""}}
+		text := fmt.Sprintf("the nodes' clocks differ by less than %v from this machine's", clockOff)
+		return []Finding{{check, OK, text, ""}}
 	}
 	return list
 }
@@ -180,12 +180,12 @@ func clocks(status []client.NodeStatus) (list []Finding) {
 // ahead returns the smallest offset that explains the time that a node reported. The node may have read its clock at
 // any point between request and response, and latency must not look like a wrong clock.
 func ahead(n client.NodeStatus) time.Duration {
-	said := time.UnixMilli(n.Info.Time)
+	reported := time.UnixMilli(n.Info.Time)
 	switch {
-	case said.After(n.Heard):
-		return said.Sub(n.Heard)
-	case said.Before(n.Asked):
-		return said.Sub(n.Asked)
+	case reported.After(n.Heard):
+		return reported.Sub(n.Heard)
+	case reported.Before(n.Asked):
+		return reported.Sub(n.Asked)
 	}
 	return 0
 }

@@ -27,9 +27,9 @@ func (m *Machine) disks() (list []Finding) {
 		if m.Config.InStream(n) {
 			continue
 		}
-		folder := m.Config.DataFolder(n)
-		d, err := measure(folder)
-		list = append(list, kept(n.Name, folder, d, err))
+		dir := m.Config.DataFolder(n)
+		d, err := measure(dir)
+		list = append(list, checkDisk(n.Name, dir, d, err))
 	}
 	return list
 }
@@ -42,17 +42,17 @@ const (
 )
 
 // measure times writes to a data directory, or to its nearest existing parent. It creates no directory.
-func measure(folder string) (d disk, err error) {
+func measure(dir string) (d disk, err error) {
 	for {
-		if _, err = os.Stat(folder); err == nil || !errors.Is(err, fs.ErrNotExist) || filepath.Dir(folder) == folder {
+		if _, err = os.Stat(dir); err == nil || !errors.Is(err, fs.ErrNotExist) || filepath.Dir(dir) == dir {
 			break
 		}
-		folder = filepath.Dir(folder)
+		dir = filepath.Dir(dir)
 	}
 	if err != nil {
 		return d, err
 	}
-	f, err := os.CreateTemp(folder, ".dht-doctor-*")
+	f, err := os.CreateTemp(dir, ".dht-doctor-*")
 	if err != nil {
 		return d, err
 	}
@@ -70,20 +70,20 @@ func measure(folder string) (d disk, err error) {
 	}
 	slices.Sort(took)
 	d.synced = took[len(took)/2]
-	u := storedisk.Measure(folder)
+	u := storedisk.Measure(dir)
 	d.free, d.remote, d.known = uint64(u.Free), u.Remote, u.Size > 0
 	return d, nil
 }
 
-// kept evaluates the measurements of a node's data directory.
-func kept(name, folder string, d disk, err error) Finding {
+// checkDisk evaluates the measurements of a node's data directory.
+func checkDisk(name, dir string, d disk, err error) Finding {
 	const check = "disk"
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
 		return Finding{check, Bad, "the disk of " + name + " is full", "free some space, or set data to another directory"}
 	case err != nil:
 		return Finding{check, Bad, fmt.Sprintf("%s cannot write to its data directory: %v",
-			name, configs.InWords(folder, err)),
+			name, configs.InWords(dir, err)),
 			"give the node's user write access, or set data to another directory"}
 	case d.known && d.free < noSpace:
 		return Finding{check, Bad, fmt.Sprintf("%s has %d MB left", name, d.free>>20), "free some space on that disk"}
@@ -93,14 +93,14 @@ func kept(name, folder string, d disk, err error) Finding {
 		return Finding{check, Warn, fmt.Sprintf("%s keeps its keys on %s", name, d.remote),
 			"set data to a directory on a local disk: shared storage may lose acknowledged writes"}
 	case d.synced > slowSync:
-		return Finding{check, Warn, fmt.Sprintf("%s takes %v to sync each write to disk", name, rounded(d.synced)),
+		return Finding{check, Warn, fmt.Sprintf("%s takes %v to sync each write to disk", name, millis(d.synced)),
 			"use a faster disk, or check what else writes to it"}
 	}
-	says := fmt.Sprintf("%s takes %v to sync a write", name, rounded(d.synced))
+	text := fmt.Sprintf("%s takes %v to sync a write", name, millis(d.synced))
 	if d.known {
-		says += fmt.Sprintf(", and has %.1f GB left", float64(d.free)/1e9)
+		text += fmt.Sprintf(", and has %.1f GB left", float64(d.free)/1e9)
 	}
-	return Finding{check, OK, says, ""}
+	return Finding{check, OK, text, ""}
 }
 
-func rounded(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }
+func millis(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }

@@ -143,7 +143,7 @@ func (m *Machine) file() (list []Finding) {
 		return list
 	}
 	return []Finding{{"file", OK, fmt.Sprintf("%s, epoch %d: every key has an owner; on this machine: %s",
-		m.Config.Name, m.Config.Epoch, listed(names(m.Nodes))), ""}}
+		m.Config.Name, m.Config.Epoch, joinNames(names(m.Nodes))), ""}}
 }
 
 func names(nodes []configs.Node) (list []string) {
@@ -153,8 +153,8 @@ func names(nodes []configs.Node) (list []string) {
 	return list
 }
 
-// listed joins names as in a sentence: a, b and c.
-func listed(names []string) string {
+// joinNames joins names as in a sentence: a, b and c.
+func joinNames(names []string) string {
 	last := len(names) - 1
 	if last < 1 {
 		return strings.Join(names, "")

@@ -120,11 +120,11 @@ func TestCluster(t *testing.T) {
 		return client.NodeStatus{Name: name, Up: id != events.MapID{}, Info: events.Info{Map: id}}
 	}
 	for _, test := range []struct {
-		epoch    int
-		linux    events.MapID
-		mac      events.MapID
-		silence  error
-		contains string // all that is wrong
+		epoch     int
+		linux     events.MapID
+		mac       events.MapID
+		statusErr error
+		contains  string // all that is wrong
 	}{
 		{2, id, id, nil, "ok: 2 of 2 nodes are up and match the file"},
 		{2, id, events.MapID{}, nil, "warn: mac does not answer"},
@@ -137,7 +137,7 @@ func TestCluster(t *testing.T) {
 		{2, id, id, fmt.Errorf("%w: x", events.ErrWrongCluster), "bad: wrong cluster: x"},
 	} {
 		status := []client.NodeStatus{node("linux", test.linux), node("mac", test.mac)}
-		if got := lines(cluster(load(t, test.epoch, hosts), nil, status, test.silence)); got != test.contains {
+		if got := lines(cluster(load(t, test.epoch, hosts), nil, status, test.statusErr)); got != test.contains {
 			t.Errorf("%+v:\n%s", test, got)
 		}
 	}
@@ -161,8 +161,8 @@ func TestCluster(t *testing.T) {
 func TestClocks(t *testing.T) {
 	asked := time.UnixMilli(1_700_000_000_000)
 	for _, test := range []struct {
-		said, heard time.Duration // after asked
-		want        string
+		reported, heard time.Duration // after asked
+		want            string
 	}{
 		{20 * time.Millisecond, 40 * time.Millisecond, "ok: "},
 		{0, 900 * time.Millisecond, "ok: "},
@@ -172,10 +172,10 @@ func TestClocks(t *testing.T) {
 		{700 * time.Millisecond, 10 * time.Millisecond, "warn: the clock of mac is 690ms ahead of this machine's"},
 		{-time.Hour, time.Second, "warn: the clock of mac is 1h0m0s behind this machine's"},
 	} {
-		mac := client.NodeStatus{Name: "mac", Up: true, Info: events.Info{Time: asked.Add(test.said).UnixMilli()},
+		mac := client.NodeStatus{Name: "mac", Up: true, Info: events.Info{Time: asked.Add(test.reported).UnixMilli()},
 			Asked: asked, Heard: asked.Add(test.heard)}
 		if got := lines(clocks([]client.NodeStatus{mac, {Name: "down"}})); !strings.HasPrefix(got, test.want) {
-			t.Errorf("%v, heard after %v: %s, want %s", test.said, test.heard, got, test.want)
+			t.Errorf("%v, heard after %v: %s, want %s", test.reported, test.heard, got, test.want)
 		}
 	}
 	at := func(name string, off time.Duration) client.NodeStatus {
@@ -199,14 +199,14 @@ func TestNames(t *testing.T) {
 	if got := strings.Join(names, " "); got != "bus.lan linux.lan" {
 		t.Fatalf("the file has the names %s", got)
 	}
-	list := named(names, []error{nil, &net.DNSError{}}, true)
+	list := checkLookups(names, []error{nil, &net.DNSError{}}, true)
 	if got := lines(list); got != "bad: cannot resolve the host linux.lan" || !strings.Contains(list[0].Do, "--dns") {
 		t.Errorf("%+v", list)
 	}
-	if list = named(names, []error{nil, &net.DNSError{}}, false); strings.Contains(list[0].Do, "--dns") {
+	if list = checkLookups(names, []error{nil, &net.DNSError{}}, false); strings.Contains(list[0].Do, "--dns") {
 		t.Errorf("where the system has a DNS server: %+v", list)
 	}
-	if got := lines(named(names, []error{nil, nil}, false)); got != "ok: bus.lan and linux.lan can be resolved" {
+	if got := lines(checkLookups(names, []error{nil, nil}, false)); got != "ok: bus.lan and linux.lan can be resolved" {
 		t.Error(got)
 	}
 }
@@ -229,23 +229,23 @@ func TestListening(t *testing.T) {
 		{false, []error{syscall.EACCES, nil},
 			"bad: linux cannot listen on 127.0.0.1:7401 (tcp): ports below 1024 need privileges"},
 	} {
-		if got := lines(listening(n, test.up, test.failures)); got != test.want {
+		if got := lines(checkListens(n, test.up, test.failures)); got != test.want {
 			t.Errorf("up %v, %v: %s, want %s", test.up, test.failures, got, test.want)
 		}
 	}
 }
 
 func TestDialled(t *testing.T) {
-	who := []string{"linux", "linux", "linux", "mac", "pi"}
+	targets := []string{"linux", "linux", "linux", "mac", "pi"}
 	addrs := []string{"l:1", "l:2", "l:3", "m:1", "p:1"}
-	got := lines(dialled(who, addrs, []error{syscall.ECONNREFUSED, nil, syscall.ECONNREFUSED, syscall.EHOSTUNREACH,
+	got := lines(checkDials(targets, addrs, []error{syscall.ECONNREFUSED, nil, syscall.ECONNREFUSED, syscall.EHOSTUNREACH,
 		fmt.Errorf("dial: %w", context.DeadlineExceeded)}, map[string]bool{"linux": true}))
 	if want := "bad: linux cannot be reached at l:1, l:3: connection refused\n" +
 		"warn: mac cannot be reached at m:1: no route to host\n" +
 		"warn: pi cannot be reached at p:1: no answer in time"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	if got := lines(dialled(who, addrs, make([]error, len(who)), nil)); got != "ok: linux, mac and pi can be reached" {
+	if got := lines(checkDials(targets, addrs, make([]error, len(targets)), nil)); got != "ok: linux, mac and pi can be reached" {
 		t.Error(got)
 	}
 }
@@ -297,13 +297,13 @@ func TestMachine_Ports(t *testing.T) {
 	defer l.Close()
 	c := load(t, 1, oneMachine)
 	c.Nodes[0].Bus = l.Addr().String()
-	for silence, want := range map[error]string{
+	for statusErr, want := range map[error]string{
 		events.ErrUnreachable: "bad: linux cannot listen on " + l.Addr().String() + " (bus): the port is in use",
 		events.ErrRefused:     "ok: linux is listening on its ports",
 	} {
-		m := Machine{Config: c, Nodes: c.Nodes[:1], Silence: silence}
+		m := Machine{Config: c, Nodes: c.Nodes[:1], Silence: statusErr}
 		if got := lines(m.ports(t.Context())); got != want {
-			t.Errorf("%v: %s, want %s", silence, got, want)
+			t.Errorf("%v: %s, want %s", statusErr, got, want)
 		}
 	}
 }
@@ -327,7 +327,7 @@ func TestKept(t *testing.T) {
 		{disk{}, &fs.PathError{Err: syscall.EACCES}, "bad: linux cannot write to its data directory: permission denied for x: " +
 			"check its permissions and those of its directories"},
 	} {
-		if got := lines([]Finding{kept("linux", "x", test.disk, test.err)}); got != test.want {
+		if got := lines([]Finding{checkDisk("linux", "x", test.disk, test.err)}); got != test.want {
 			t.Errorf("%s, want %s", got, test.want)
 		}
 	}
@@ -335,15 +335,15 @@ func TestKept(t *testing.T) {
 
 // TestMeasure: a data folder is left as it was, also where there is none yet.
 func TestMeasure(t *testing.T) {
-	folder := t.TempDir()
-	d, err := measure(filepath.Join(folder, "x", "linux"))
+	dir := t.TempDir()
+	d, err := measure(filepath.Join(dir, "x", "linux"))
 	if err != nil || d.synced <= 0 {
 		t.Errorf("%+v, %v", d, err)
 	}
-	if left, err := os.ReadDir(folder); err != nil || len(left) > 0 {
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("it leaves %v, %v", left, err)
 	}
-	file := filepath.Join(folder, "file")
+	file := filepath.Join(dir, "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func (m *Machine) names(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, m.Within)
 	defer cancel()
 	hosts := hostsOf(m.Config)
-	return named(hosts, each(hosts, func(host string) error {
+	return checkLookups(hosts, each(hosts, func(host string) error {
 		_, err := net.DefaultResolver.LookupHost(ctx, host)
 		return err
 	}), m.NoDNS)
@@ -59,7 +59,7 @@ func hostsOf(c *configs.Config) (hosts []string) {
 	return hosts
 }
 
-func named(hosts []string, failures []error, noDNS bool) (list []Finding) {
+func checkLookups(hosts []string, failures []error, noDNS bool) (list []Finding) {
 	const check = "names"
 	do := "fix the name, or use an IP address"
 	if noDNS {
@@ -75,7 +75,7 @@ func named(hosts []string, failures []error, noDNS bool) (list []Finding) {
 	case len(hosts) == 0:
 		list = []Finding{{check, OK, "the file has only IP addresses", ""}}
 	default:
-		list = []Finding{{check, OK, listed(hosts) + " can be resolved", ""}}
+		list = []Finding{{check, OK, joinNames(hosts) + " can be resolved", ""}}
 	}
 	return list
 }
@@ -101,32 +101,32 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 		if m.Silence != nil && !errors.Is(m.Silence, events.ErrUnreachable) { // any node may be running
 			up = slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, syscall.EADDRINUSE) })
 		}
-		list = append(list, listening(n, up, failures)...)
+		list = append(list, checkListens(n, up, failures)...)
 	}
 	return list
 }
 
-// listening evaluates the attempts to listen on each of a node's addresses. up is set if the node is running.
-func listening(n configs.Node, up bool, failures []error) (list []Finding) {
+// checkListens evaluates the attempts to listen on each of a node's addresses. up is set if the node is running.
+func checkListens(n configs.Node, up bool, failures []error) (list []Finding) {
 	const check = "ports"
 	free := 0
 	for i, a := range n.Listens() {
-		says := fmt.Sprintf("%s cannot listen on %s (%s): ", n.Name, a.Addr, a.Key)
+		text := fmt.Sprintf("%s cannot listen on %s (%s): ", n.Name, a.Addr, a.Key)
 		err := failures[i]
 		switch {
 		case err == nil:
 			free++
 		case up && !errors.Is(err, syscall.EADDRNOTAVAIL): // the node holds the port, or it could not have started
 		case errors.Is(err, syscall.EADDRINUSE):
-			list = append(list, Finding{check, Bad, says + "the port is in use",
+			list = append(list, Finding{check, Bad, text + "the port is in use",
 				"stop the other process, or choose another port"})
 		case errors.Is(err, syscall.EADDRNOTAVAIL):
-			list = append(list, Finding{check, Bad, says + "this machine has no such address",
+			list = append(list, Finding{check, Bad, text + "this machine has no such address",
 				"listen on 0.0.0.0, and set advertise to the address that others dial"})
 		case errors.Is(err, fs.ErrPermission):
-			list = append(list, Finding{check, Bad, says + "ports below 1024 need privileges", "choose a higher port"})
+			list = append(list, Finding{check, Bad, text + "ports below 1024 need privileges", "choose a higher port"})
 		default:
-			list = append(list, Finding{check, Bad, says + err.Error(), ""})
+			list = append(list, Finding{check, Bad, text + err.Error(), ""})
 		}
 	}
 	switch {
@@ -144,7 +144,7 @@ func listening(n configs.Node, up bool, failures []error) (list []Finding) {
 
 // peers dials the nodes on other machines, and external NATS servers.
 func (m *Machine) peers(ctx context.Context) (list []Finding) {
-	var who []configs.Node // one for each address
+	var targets []configs.Node // one for each address
 	var addrs []string
 	for _, server := range m.Config.NATS {
 		if u, err := url.Parse(server); err == nil {
@@ -152,7 +152,8 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 			if port == "" {
 				port = "4222"
 			}
-			who, addrs = append(who, configs.Node{Name: "the NATS server"}), append(addrs, net.JoinHostPort(u.Hostname(), port))
+			targets = append(targets, configs.Node{Name: "the NATS server"})
+			addrs = append(addrs, net.JoinHostPort(u.Hostname(), port))
 		}
 	}
 	isHere := func(n configs.Node) bool {
@@ -165,7 +166,7 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 				continue
 			}
 			if !isHere(n) && (!configs.Loopback(a.Addr) || m.oneMachine()) {
-				who, addrs = append(who, n), append(addrs, a.Addr)
+				targets, addrs = append(targets, n), append(addrs, a.Addr)
 			}
 		}
 	}
@@ -180,7 +181,7 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	for _, s := range m.Status {
 		up[s.Name] = s.Up
 	}
-	return dialled(names(who), addrs, failures, up)
+	return checkDials(names(targets), addrs, failures, up)
 }
 
 // oneMachine reports whether no node can be reached from another machine.
@@ -188,35 +189,36 @@ func (m *Machine) oneMachine() bool {
 	return !slices.ContainsFunc(m.Config.Nodes, func(n configs.Node) bool { return len(n.Exposed()) > 0 })
 }
 
-// dialled evaluates the attempts to dial each address. A failure is Bad if the node is up, and otherwise a warning.
-func dialled(who, addrs []string, failures []error, up map[string]bool) (list []Finding) {
+// checkDials evaluates the attempts to dial each address. A failure is Bad if the node is up, and otherwise a warning.
+func checkDials(targets, addrs []string, failures []error, up map[string]bool) (list []Finding) {
 	const check = "peers"
 	same := map[string]int{} // index in list by node and cause, to merge a node's addresses
 	for i, err := range failures {
 		if err == nil {
 			continue
 		}
-		why, do := unreached(err)
-		if at, said := same[who[i]+why]; said {
+		why, do := explainDialError(err)
+		if at, reported := same[targets[i]+why]; reported {
 			head, tail, _ := strings.Cut(list[at].Says, ": ")
 			list[at].Says = head + ", " + addrs[i] + ": " + tail
 			continue
 		}
 		level := Warn
-		if up[who[i]] {
+		if up[targets[i]] {
 			level = Bad
 		}
-		same[who[i]+why] = len(list)
-		list = append(list, Finding{check, level, fmt.Sprintf("%s cannot be reached at %s: %s", who[i], addrs[i], why), do})
+		same[targets[i]+why] = len(list)
+		list = append(list, Finding{check, level,
+			fmt.Sprintf("%s cannot be reached at %s: %s", targets[i], addrs[i], why), do})
 	}
 	if list == nil && len(addrs) > 0 {
-		list = []Finding{{check, OK, listed(slices.Compact(slices.Clone(who))) + " can be reached", ""}}
+		list = []Finding{{check, OK, joinNames(slices.Compact(slices.Clone(targets))) + " can be reached", ""}}
 	}
 	return list
 }
 
-// unreached returns the cause of a dial error, and a suggested fix.
-func unreached(err error) (why, do string) {
+// explainDialError returns the cause of a dial error, and a suggested fix.
+func explainDialError(err error) (why, do string) {
 	var dns *net.DNSError
 	switch {
 	case errors.As(err, &dns):

@@ -16,20 +16,20 @@ import (
 
 // details describes the selected node in at most half the screen's height.
 func (m Model) details(cards []monitor.Card) []string {
-	if m.folded || m.height < low || len(cards) == 0 {
+	if m.folded || m.height < minFullHeight || len(cards) == 0 {
 		return nil
 	}
 	c := cards[m.cursor(cards)]
-	lines := []string{m.caption(c), "rule      " + c.Rule + dim(rulesSay(c))}
+	lines := []string{m.caption(c), "rule      " + c.Rule + dim(shareNote(c))}
 	if c.Up {
 		lines = append(lines, facts(c, m.width)...)
 	} else if last, seen := m.seen[c.Name]; seen {
 		lines = append(lines, fmt.Sprintf("had       %s, at %s", holds(last.card), last.at.Format(time.TimeOnly)),
 			"ran       "+runs(last.card))
 	}
-	if room := m.height / 2; len(lines) > room {
-		lines = append(lines[:room-1],
-			dim(fmt.Sprintf("          … %d more lines on a taller screen", len(lines)-room+1)))
+	if space := m.height / 2; len(lines) > space {
+		lines = append(lines[:space-1],
+			dim(fmt.Sprintf("          … %d more lines on a taller screen", len(lines)-space+1)))
 	}
 	return lines
 }
@@ -37,14 +37,14 @@ func (m Model) details(cards []monitor.Card) []string {
 func (m Model) caption(c monitor.Card) string {
 	text := "── " + bold(c.Name) + " ── "
 	if c.Up {
-		text += "up for " + lasting(time.Duration(c.UptimeMS)*time.Millisecond)
+		text += "up for " + duration(time.Duration(c.UptimeMS)*time.Millisecond)
 	} else {
-		text += red(m.absence(c))
+		text += red(m.downtime(c))
 	}
 	return text + " " + dim(strings.Repeat("─", max(0, m.width-ansi.StringWidth(text)-1)))
 }
 
-func rulesSay(c monitor.Card) string {
+func shareNote(c monitor.Card) string {
 	if c.Pinned {
 		return "  (a prefix rule has no expected share)"
 	}
@@ -91,8 +91,8 @@ func linksOver(c monitor.Card, path events.LinkPath, width int) (text string) {
 	for i, l := range list {
 		next := l.To + " " + paintLink(l.State)
 		rest := fmt.Sprintf(" and %d more", len(list)-i)
-		room := width - ansi.StringWidth(text) - ansi.StringWidth(next) - 2
-		if i > 0 && room < len(rest) && i < len(list)-1 || room < 0 {
+		space := width - ansi.StringWidth(text) - ansi.StringWidth(next) - 2
+		if i > 0 && space < len(rest) && i < len(list)-1 || space < 0 {
 			return text + dim(rest)
 		}
 		if i > 0 {

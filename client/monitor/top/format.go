@@ -58,8 +58,8 @@ func latency(micros float64) string {
 	return strconv.FormatFloat(micros/1e6, 'f', 1, 64) + "s"
 }
 
-// lasting formats a duration with its two largest units: 12s, 3m12s, 5h3m, 2d4h.
-func lasting(d time.Duration) string {
+// duration formats a duration with its two largest units: 12s, 3m12s, 5h3m, 2d4h.
+func duration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
 	case d < time.Minute:
@@ -115,11 +115,11 @@ func padLeft(text string, width int) string {
 	return strings.Repeat(" ", width-ansi.StringWidth(text)) + text
 }
 
-// apart puts one text at each end of a line. If they do not both fit, it drops the right one.
-func apart(left, right string, width int) string {
-	room := width - ansi.StringWidth(left) - ansi.StringWidth(right)
-	if room < 2 {
+// justify puts one text at each end of a line. If they do not both fit, it drops the right one.
+func justify(left, right string, width int) string {
+	space := width - ansi.StringWidth(left) - ansi.StringWidth(right)
+	if space < 2 {
 		return fit(left, width)
 	}
-	return left + strings.Repeat(" ", room) + right
+	return left + strings.Repeat(" ", space) + right
 }

@@ -81,7 +81,7 @@ func (m Model) press(key tea.KeyPressMsg) (tea.Model, tea.Cmd) {
 		return m, tea.Quit
 	}
 	if m.typing {
-		return m.write(key), nil
+		return m.editFilter(key), nil
 	}
 	const end = 1 << 30
 	switch key.String() {
@@ -115,9 +115,9 @@ func (m Model) press(key tea.KeyPressMsg) (tea.Model, tea.Cmd) {
 	return m, nil
 }
 
-// write edits the filter. The text input of the bubbles library would add 0.4 MB to the program, and make every
+// editFilter edits the filter. The text input of the bubbles library would add 0.4 MB to the program, and make every
 // command search the PATH for clipboard tools at startup.
-func (m Model) write(key tea.KeyPressMsg) Model {
+func (m Model) editFilter(key tea.KeyPressMsg) Model {
 	switch key.String() {
 	case "enter":
 		m.typing = false

@@ -32,9 +32,9 @@ const (
 	ruleColumn      = "RULE"
 	misplacedColumn = "MISPLACED"
 
-	expendable  = 9  // the lowest rank of columns that are dropped before a rule is cut
-	extra       = 10 // the lowest rank of columns for wide terminals
-	shortestCut = 14 // the minimum width of a truncated name or rule
+	expendable   = 9  // the lowest rank of columns that are dropped before a rule is cut
+	extra        = 10 // the lowest rank of columns for wide terminals
+	minTruncated = 14 // the minimum width of a truncated name or rule
 )
 
 func columns(cards []monitor.Card) []column {
@@ -48,7 +48,7 @@ func columns(cards []monitor.Card) []column {
 	misplaced := func(c monitor.Card) string { return fmt.Sprint(c.Misplaced) }
 	repair := func(c monitor.Card) string { return fmt.Sprint(c.Repair.Left) }
 	data := func(c monitor.Card) string { return humanize.Bytes(uint64(c.Bytes)) }
-	upFor := func(c monitor.Card) string { return lasting(time.Duration(c.UptimeMS) * time.Millisecond) }
+	upFor := func(c monitor.Card) string { return duration(time.Duration(c.UptimeMS) * time.Millisecond) }
 	list := []column{
 		{title: nodeColumn, width: 5, left: true, order: byName, cell: func(c monitor.Card) string { return c.Name }},
 		{title: "", rank: 1, left: true, width: len("down"), cell: state, paint: paintState},
@@ -196,7 +196,7 @@ func (t table) squeeze(width int) bool {
 // slack returns the number of cells by which c can shrink.
 func (c column) slack() int {
 	if c.title == nodeColumn || c.title == ruleColumn {
-		return max(0, c.width-shortestCut)
+		return max(0, c.width-minTruncated)
 	}
 	return 0
 }
@@ -258,9 +258,9 @@ func (t table) row(c monitor.Card, note string, selected bool) string {
 	case c.Up:
 		return t.cells(c, true)
 	case selected:
-		return bar().Foreground(lipgloss.Red).Render(pad(t.lost(c, note), t.width()))
+		return bar().Foreground(lipgloss.Red).Render(pad(t.downRow(c, note), t.width()))
 	}
-	return red(strings.TrimRight(t.lost(c, note), " "))
+	return red(strings.TrimRight(t.downRow(c, note), " "))
 }
 
 func (t table) cells(c monitor.Card, painted bool) (text string) {
@@ -274,8 +274,8 @@ func (t table) cells(c monitor.Card, painted bool) (text string) {
 	return text
 }
 
-// lost returns the line of a node that is down, without colour.
-func (t table) lost(c monitor.Card, note string) (text string) {
+// downRow returns the line of a node that is down, without colour.
+func (t table) downRow(c monitor.Card, note string) (text string) {
 	for i, column := range t.columns {
 		if !column.left {
 			break

@@ -25,25 +25,25 @@ type Look struct {
 
 // Model is the live screen, a [tea.Model]. It is immutable: Update returns a new one.
 type Model struct {
-	ask   func() Look
+	poll  func() Look
 	every time.Duration
 
 	width, height int
 	now           time.Time
-	asking        bool
+	polling       bool
 
-	last    monitor.Snapshot // from the last successful poll
-	pace    monitor.Pace
-	moving  *monitor.Progress // nil when no change of the map is under way
-	looks   int
-	cluster events.Cluster
-	cards   []monitor.Card // in map order
-	sum     monitor.Sum
-	err     error     // from the last poll
-	heard   time.Time // when a node last responded
-	seen    map[string]sighting
-	reads   []float64 // per second, oldest first
-	writes  []float64
+	last         monitor.Snapshot // from the last successful poll
+	pace         monitor.Pace
+	moving       *monitor.Progress // nil when no change of the map is under way
+	polls        int
+	cluster      events.Cluster
+	cards        []monitor.Card // in map order
+	sum          monitor.Sum
+	err          error     // from the last poll
+	lastResponse time.Time // when a node last responded
+	seen         map[string]sighting
+	reads        []float64 // per second, oldest first
+	writes       []float64
 
 	order    order
 	reverse  bool
@@ -59,21 +59,21 @@ type sighting struct {
 	card monitor.Card
 }
 
-// remembered is how many rates are kept: as many as a wide screen shows.
-const remembered = 200
+// maxSamples is how many rates are kept: as many as a wide screen shows.
+const maxSamples = 200
 
 // New returns a screen that polls a cluster at the given interval. The function may block: it runs in its own
 // goroutine, one call at a time.
-func New(ask func() Look, every time.Duration) Model {
-	return Model{ask: ask, every: every, asking: true, seen: map[string]sighting{}}
+func New(poll func() Look, every time.Duration) Model {
+	return Model{poll: poll, every: every, polling: true, seen: map[string]sighting{}}
 }
 
 type tick time.Time
 
 // Init starts the first poll.
-func (m Model) Init() tea.Cmd { return tea.Batch(m.look, m.wait()) }
+func (m Model) Init() tea.Cmd { return tea.Batch(m.pollMsg, m.wait()) }
 
-func (m Model) look() tea.Msg { return m.ask() }
+func (m Model) pollMsg() tea.Msg { return m.poll() }
 
 func (m Model) wait() tea.Cmd {
 	return tea.Tick(m.every, func(t time.Time) tea.Msg { return tick(t) })
@@ -86,13 +86,13 @@ func (m Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		m.width, m.height = msg.Width, msg.Height
 	case tick:
 		m.now = time.Time(msg)
-		if m.asking {
+		if m.polling {
 			return m, m.wait()
 		}
-		m.asking = true
-		return m, tea.Batch(m.look, m.wait())
+		m.polling = true
+		return m, tea.Batch(m.pollMsg, m.wait())
 	case Look:
-		return m.take(msg), nil
+		return m.applyPoll(msg), nil
 	case tea.KeyPressMsg:
 		return m.press(msg)
 	case tea.PasteMsg:
@@ -103,14 +103,14 @@ func (m Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	return m, nil
 }
 
-func (m Model) take(l Look) Model {
-	m.asking, m.now, m.err, m.moving = false, l.At, l.Err, nil
+func (m Model) applyPoll(l Look) Model {
+	m.polling, m.now, m.err, m.moving = false, l.At, l.Err, nil
 	if l.Err != nil {
-		m.cards = silenced(m.cards)
+		m.cards = allDown(m.cards)
 		m.sum = monitor.Sum{Nodes: len(m.cards)}
 		return m
 	}
-	m.last, m.heard = m.last.Next(l.Nodes), l.At
+	m.last, m.lastResponse = m.last.Next(l.Nodes), l.At
 	if len(l.Moving.Left) > 0 {
 		m.moving = new(monitor.Progress)
 		*m.moving, m.pace = m.pace.Next(l.Moving, l.At)
@@ -123,21 +123,21 @@ func (m Model) take(l Look) Model {
 			m.cluster = l.Nodes[i].Info.Cluster
 		}
 	}
-	if m.looks++; m.looks > 1 { // the first poll's rates are averages since the nodes started
-		m.reads, m.writes = remember(m.reads, m.sum.Reads), remember(m.writes, m.sum.Writes)
+	if m.polls++; m.polls > 1 { // the first poll's rates are averages since the nodes started
+		m.reads, m.writes = appendSample(m.reads, m.sum.Reads), appendSample(m.writes, m.sum.Writes)
 	}
 	return m
 }
 
-// silenced returns the cards with every node marked as down.
-func silenced(cards []monitor.Card) (down []monitor.Card) {
+// allDown returns the cards with every node marked as down.
+func allDown(cards []monitor.Card) (down []monitor.Card) {
 	for _, c := range cards {
 		down = append(down, monitor.Card{Name: c.Name, Rule: c.Rule, Expected: c.Expected, Pinned: c.Pinned})
 	}
 	return down
 }
 
-func remember(values []float64, v float64) []float64 {
+func appendSample(values []float64, v float64) []float64 {
 	values = append(values[:len(values):len(values)], v)
-	return values[max(0, len(values)-remembered):]
+	return values[max(0, len(values)-maxSamples):]
 }

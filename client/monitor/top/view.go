@@ -29,24 +29,24 @@ func (m Model) render() string {
 	cards := m.shown()
 	lines := m.heading()
 	details := m.details(cards)
-	lines = append(lines, m.nodes(cards, m.room(len(details)))...)
+	lines = append(lines, m.nodes(cards, m.tableHeight(len(details)))...)
 	for len(lines)+len(details)+1 < m.height {
 		lines = append(lines, "")
 	}
 	lines = append(lines, details...)
-	lines = append(lines[:min(len(lines), m.height-1)], m.foot(cards))
+	lines = append(lines[:min(len(lines), m.height-1)], m.footer(cards))
 	for i := range lines {
 		lines[i] = fit(lines[i], m.width)
 	}
 	return strings.Join(lines, "\n")
 }
 
-// low is the minimum screen height for showing rates and details.
-const low = 12
+// minFullHeight is the minimum screen height for showing rates and details.
+const minFullHeight = 12
 
 // heading returns the lines that summarize the cluster.
 func (m Model) heading() []string {
-	if m.height < low || m.looks == 0 {
+	if m.height < minFullHeight || m.polls == 0 {
 		return []string{m.title(), m.health()}
 	}
 	lines := []string{m.title(), m.rates(), m.totals(), m.health()}
@@ -56,13 +56,13 @@ func (m Model) heading() []string {
 	return lines
 }
 
-// room returns the number of lines available for the rows of the table.
-func (m Model) room(details int) int {
+// tableHeight returns the number of lines available for the rows of the table.
+func (m Model) tableHeight(details int) int {
 	return max(1, m.height-len(m.heading())-1-details-1)
 }
 
 // page returns the number of rows that Page Up and Page Down move.
-func (m Model) page() int { return max(1, m.room(len(m.details(m.shown())))-1) }
+func (m Model) page() int { return max(1, m.tableHeight(len(m.details(m.shown())))-1) }
 
 func (m Model) title() string {
 	if m.cluster.Name == "" {
@@ -75,11 +75,11 @@ func (m Model) title() string {
 	name, clock := bold(m.cluster.Name), dim("  "+m.now.Format(time.TimeOnly))
 	kind := dim(fmt.Sprintf("  epoch %d, %s", m.cluster.Epoch, copies(m.cluster.Copies)))
 	for _, left := range []string{name + kind, name} {
-		if line := apart(left, up+clock, m.width); ansi.StringWidth(line) == m.width {
+		if line := justify(left, up+clock, m.width); ansi.StringWidth(line) == m.width {
 			return line
 		}
 	}
-	return apart(name, up, m.width)
+	return justify(name, up, m.width)
 }
 
 func copies(c events.Copies) string {
@@ -99,9 +99,9 @@ func (m Model) rates() string {
 		rate("writes/s", m.sum.Writes, m.writes, m.width-half)
 }
 
-func rate(name string, now float64, lately []float64, width int) string {
+func rate(name string, now float64, recent []float64, width int) string {
 	text := fmt.Sprintf("%-8s %5s ", name, short(now))
-	return text + green(sparkline(lately, width-len(text)-2))
+	return text + green(sparkline(recent, width-len(text)-2))
 }
 
 func (m Model) totals() string {
@@ -113,22 +113,22 @@ func (m Model) totals() string {
 		short(float64(m.sum.Keys)), humanize.Bytes(uint64(m.sum.Bytes)),
 		latency(m.sum.P50US), latency(m.sum.P99US))
 	over := "over " + m.every.String()
-	if m.looks < 2 {
+	if m.polls < 2 {
 		over = "since the nodes' start"
 	}
-	return apart(text, dim(over), m.width)
+	return justify(text, dim(over), m.width)
 }
 
 // health summarizes the cluster's problems in one line.
 func (m Model) health() string {
 	faults := monitor.Faults(m.cards)
 	switch {
-	case m.err != nil && m.looks == 0:
+	case m.err != nil && m.polls == 0:
 		return red(fit(fmt.Sprintf("Trying again: %v", m.err), m.width))
 	case m.err != nil:
 		return red(fit(fmt.Sprintf("No response for %s, trying again: %v",
-			lasting(m.now.Sub(m.heard)), m.err), m.width))
-	case m.looks == 0:
+			duration(m.now.Sub(m.lastResponse)), m.err), m.width))
+	case m.polls == 0:
 		return dim("querying the nodes …")
 	case len(faults) == 0:
 		return green("All is well.")
@@ -145,16 +145,16 @@ func (m Model) health() string {
 }
 
 // nodes returns the table's heading and the rows that fit around the selected node.
-func (m Model) nodes(cards []monitor.Card, room int) []string {
-	if m.looks == 0 {
+func (m Model) nodes(cards []monitor.Card, space int) []string {
+	if m.polls == 0 {
 		return nil
 	}
 	t := layOut(m.cards, m.width, m.order, m.reverse)
 	lines := []string{t.head()}
 	at := m.cursor(cards)
-	first := max(0, min(at-room/2, len(cards)-room))
-	for i := first; i < min(first+room, len(cards)); i++ {
-		lines = append(lines, t.row(cards[i], m.absence(cards[i]), i == at))
+	first := max(0, min(at-space/2, len(cards)-space))
+	for i := first; i < min(first+space, len(cards)); i++ {
+		lines = append(lines, t.row(cards[i], m.downtime(cards[i]), i == at))
 	}
 	if len(cards) == 0 {
 		lines = append(lines, dim(fmt.Sprintf("No node matches %q.", m.filter)))
@@ -162,17 +162,17 @@ func (m Model) nodes(cards []monitor.Card, room int) []string {
 	return lines
 }
 
-// absence describes how long a node has been down.
-func (m Model) absence(c monitor.Card) string {
+// downtime describes how long a node has been down.
+func (m Model) downtime(c monitor.Card) string {
 	last, seen := m.seen[c.Name]
 	if !seen {
 		return "does not answer"
 	}
-	return "down for " + lasting(m.now.Sub(last.at))
+	return "down for " + duration(m.now.Sub(last.at))
 }
 
-// foot returns the help, or the filter that is being typed.
-func (m Model) foot(cards []monitor.Card) string {
+// footer returns the help, or the filter that is being typed.
+func (m Model) footer(cards []monitor.Card) string {
 	if m.typing {
 		return "filter: " + m.filter + bar().Render(" ") + dim("  enter keeps it, esc clears it")
 	}
@@ -189,7 +189,7 @@ func (m Model) foot(cards []monitor.Card) string {
 	}
 	for _, text := range help {
 		if ansi.StringWidth(text)+2+len(position) <= m.width {
-			return dim(apart(text, position, m.width))
+			return dim(justify(text, position, m.width))
 		}
 	}
 	return dim(fit(help[len(help)-1], m.width))

@@ -11,16 +11,16 @@ import (
 	"dht/events"
 )
 
-// An upload must sustain bodyPace bytes per second, after a grace period of bodyPatience.
+// An upload must sustain minUploadRate bytes per second, after a grace period of uploadGrace.
 const (
-	bodyPatience = 5 * time.Second
-	bodyPace     = 16 << 10
-	bodyStep     = 4 << 10 // the initial buffer size
+	uploadGrace   = 5 * time.Second
+	minUploadRate = 16 << 10
+	minBodyBuffer = 4 << 10 // the initial buffer size
 )
 
 // body is a value being uploaded. It reserves memory as data arrives, so a large Content-Length alone costs nothing.
 type body struct {
-	held  share
+	held  budget
 	taken int64
 	value []byte
 }
@@ -37,7 +37,7 @@ func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 	}
 	from := connectionOf(r)
 	err := b.readAll(w, r, from)
-	if err == nil && !from.work(false) {
+	if err == nil && !from.markBusy(false) {
 		err = fmt.Errorf("%w: too many requests in progress", events.ErrBusy)
 	}
 	return err
@@ -49,8 +49,8 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 		if err := b.grow(r); err != nil {
 			return err
 		}
-		_ = control.SetReadDeadline(begun.Add(bodyPatience + time.Duration(len(b.value))*time.Second/bodyPace))
-		from.moves()
+		_ = control.SetReadDeadline(begun.Add(uploadGrace + time.Duration(len(b.value))*time.Second/minUploadRate))
+		from.markProgress()
 		n, err := r.Body.Read(b.value[len(b.value):cap(b.value)])
 		b.value = b.value[:len(b.value)+n]
 		switch {
@@ -59,7 +59,7 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 			return fmt.Errorf("%w: a value can be at most %d bytes", events.ErrTooLarge, events.MaxValue)
 		case errors.Is(err, io.EOF):
 			_ = control.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
-			_ = control.SetWriteDeadline(time.Now().Add(writeWithin))
+			_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
 			return nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return fmt.Errorf("%w: the upload is too slow: received %d bytes in %v",
@@ -70,7 +70,7 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 	}
 }
 
-// errSlow reports an upload that is slower than bodyPace.
+// errSlow reports an upload that is slower than minUploadRate.
 var errSlow = fmt.Errorf("%w for a request", events.ErrLate)
 
 // grow enlarges the buffer if it is full.
@@ -78,7 +78,7 @@ func (b *body) grow(r *http.Request) error {
 	if len(b.value) < cap(b.value) {
 		return nil
 	}
-	more := min(max(bodyStep, len(b.value)), events.MaxValue+1-len(b.value))
+	more := min(max(minBodyBuffer, len(b.value)), events.MaxValue+1-len(b.value))
 	if err := b.held.take(r.Context(), int64(more)); err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (s *site) watch(ctx context.Context, v *viewer, o client.WatchOptions, resu
 		release()
 		return nil, err
 	}
-	send, advice := func(text []byte) { s.hub.give(v, text) }, "read the keys again"
+	send, advice := func(text []byte) { s.hub.enqueue(v, text) }, "read the keys again"
 	if o.Current { // never drop: the watch falls behind instead, and catches up later
 		advice, send = "the current values follow, and replace all earlier ones", func(text []byte) {
 			select {
@@ -113,11 +113,11 @@ func lostFrame(count int64, why string) []byte {
 	return frame("lost", monitor.Line{Time: time.Now(), Lost: count, Detail: why})
 }
 
-// give queues text for one viewer, or counts it as lost if the queue is full.
-func (h *hub) give(v *viewer, text []byte) {
+// enqueue queues text for one viewer, or counts it as lost if the queue is full.
+func (h *hub) enqueue(v *viewer, text []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if v.full() || !h.wait(text) {
+	if v.full() || !h.reserve(text) {
 		v.lost.Add(1)
 		return
 	}

@@ -45,10 +45,10 @@ func TestConnections_CutsOff(t *testing.T) {
 		if err := errors.Join(client.Handshake(), <-shaken); err != nil {
 			t.Fatal(err)
 		}
-		c := newConnections(leastConns * filesShare)
-		c.enter(t.Context(), deaf)
+		c := newConnections(minConns * filesShare)
+		c.register(t.Context(), deaf)
 		began := time.Now()
-		c.spare()
+		c.evict()
 		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("everybody waits for it for %v", took)
 		}

@@ -57,15 +57,15 @@ func (w *jsonErrors) Write(text []byte) (int, error) {
 // text, without calling a handler. Under TLS they are encrypted, and pass through unchanged.
 type wireConn struct {
 	*net.TCPConn
-	answers *atomic.Bool // set while a handler responds: its output may be a stored value, which must not change
+	responding *atomic.Bool // set while a handler responds: its output may be a stored value, which must not change
 }
 
 // Write implements [net.Conn].
 func (c wireConn) Write(text []byte) (int, error) {
-	if c.answers.Load() {
+	if c.responding.Load() {
 		return c.TCPConn.Write(text)
 	}
-	refusal := inJSON(text)
+	refusal := asJSON(text)
 	if refusal == nil {
 		return c.TCPConn.Write(text)
 	}
@@ -73,11 +73,11 @@ func (c wireConn) Write(text []byte) (int, error) {
 	return len(text), err
 }
 
-// inJSON converts net/http's response to a malformed request into JSON. It returns nil for any other text.
-func inJSON(text []byte) []byte {
-	const inWords = "Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"
+// asJSON converts net/http's response to a malformed request into JSON. It returns nil for any other text.
+func asJSON(text []byte) []byte {
+	const plainText = "Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"
 	line, rest, _ := bytes.Cut(text, []byte("\r\n"))
-	why, found := bytes.CutPrefix(rest, []byte(inWords))
+	why, found := bytes.CutPrefix(rest, []byte(plainText))
 	if !found || !bytes.HasPrefix(line, []byte("HTTP/1.")) {
 		return nil
 	}
@@ -89,6 +89,6 @@ func inJSON(text []byte) []byte {
 	if err != nil {
 		return nil
 	}
-	const inJSON = "%s\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s\n"
-	return fmt.Appendf(nil, inJSON, line, len(body)+1, body)
+	const asJSON = "%s\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s\n"
+	return fmt.Appendf(nil, asJSON, line, len(body)+1, body)
 }

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	maxViewers = 100
-	lookEvery  = time.Second
-	watchAgain = time.Second // after a watch that failed
+	maxViewers      = 100
+	pollEvery       = time.Second
+	watchRetryDelay = time.Second // after a watch that failed
 
 	// MaxRate is the maximum number of requests shown per second, and so the most answers that a node needs to
 	// publish. More would be unreadable, and would slow the browser down.
@@ -25,31 +25,31 @@ const (
 	// maxWaiting limits the bytes queued for all viewers. A line counts once for each queue that it is in.
 	maxWaiting = 32 << 20
 
-	// restAfter is how long the hub keeps running after the last viewer has left, in case that viewer reconnects.
-	restAfter = 10 * time.Second
+	// hubLinger is how long the hub keeps running after the last viewer has left, in case that viewer reconnects.
+	hubLinger = 10 * time.Second
 )
 
-// hub polls the cluster and watches the bus once on behalf of all viewers. It runs from the first join until restAfter
+// hub polls the cluster and watches the bus once on behalf of all viewers. It runs from the first join until hubLinger
 // after the last leave.
 //
 // The hub never blocks on a viewer: a line that does not fit the queue is counted as lost. Every queued line is
 // accounted for in waiting until it is written or its viewer leaves.
 type hub struct {
-	look    func(context.Context, seen) (Status, seen)
-	watch   func(ctx context.Context, show func(monitor.Line) error) error // nil without a bus
-	done    chan struct{}                                                  // closed by close
-	running sync.WaitGroup                                                 // the poll and tail goroutines
+	fetchStatus func(context.Context, seen) (Status, seen)
+	watch       func(ctx context.Context, show func(monitor.Line) error) error // nil without a bus
+	done        chan struct{}                                                  // closed by close
+	running     sync.WaitGroup                                                 // the poll and tail goroutines
 
-	mu      sync.Mutex // guards the fields below
-	viewers map[*viewer]struct{}
-	last    *Status
-	past    past
-	stop    context.CancelFunc // nil while nothing runs
-	rest    *time.Timer        // calls stop; nil until a viewer has left
-	closed  bool
-	waiting atomic.Int64 // bytes queued for all viewers
-	second  time.Time    // start of the rate limit's current window
-	shown   int          // lines in that window
+	mu        sync.Mutex // guards the fields below
+	viewers   map[*viewer]struct{}
+	last      *Status
+	history   history
+	stop      context.CancelFunc // nil while nothing runs
+	idleTimer *time.Timer        // calls stop; nil until a viewer has left
+	closed    bool
+	waiting   atomic.Int64 // bytes queued for all viewers
+	second    time.Time    // start of the rate limit's current window
+	shown     int          // lines in that window
 }
 
 // join adds a viewer, and starts the hub if necessary.
@@ -66,7 +66,7 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 		h.begin()
 	}
 	v := newViewer(user)
-	v.from = h.past.last
+	v.from = h.history.last
 	if h.last != nil {
 		v.setStatus(frame("status", h.last.forUser(user)))
 	}
@@ -78,7 +78,7 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 func (h *hub) begin() {
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(context.Background())
-	h.last, h.past = nil, newPast(time.Now())
+	h.last, h.history = nil, newHistory(time.Now())
 	again := make(chan struct{}, 1)
 	h.running.Go(func() { h.poll(ctx, again) })
 	if h.watch != nil {
@@ -92,27 +92,27 @@ func (h *hub) leave(v *viewer) {
 	defer h.mu.Unlock()
 	delete(h.viewers, v)
 	for _, line := range v.missed {
-		h.taken(line)
+		h.release(line)
 	}
 	for range len(v.lines) {
-		h.taken(<-v.lines)
+		h.release(<-v.lines)
 	}
 	if len(h.viewers) > 0 || h.closed {
 		return
 	}
-	if h.rest != nil {
-		h.rest.Stop()
+	if h.idleTimer != nil {
+		h.idleTimer.Stop()
 	}
-	h.rest = time.AfterFunc(restAfter, h.restUnseen)
+	h.idleTimer = time.AfterFunc(hubLinger, h.stopIfIdle)
 }
 
-// restUnseen stops the goroutines if there is still no viewer.
-func (h *hub) restUnseen() {
+// stopIfIdle stops the goroutines if there is still no viewer.
+func (h *hub) stopIfIdle() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.viewers) == 0 && h.stop != nil {
 		h.stop()
-		h.stop, h.past = nil, past{}
+		h.stop, h.history = nil, history{}
 	}
 }
 
@@ -126,32 +126,32 @@ func (h *hub) close() {
 	if h.stop != nil {
 		h.stop()
 	}
-	if h.rest != nil {
-		h.rest.Stop()
+	if h.idleTimer != nil {
+		h.idleTimer.Stop()
 	}
 	h.mu.Unlock()
 	h.running.Wait()
 }
 
-// wait accounts for a line that is about to be queued. It returns false if that would exceed maxWaiting.
-func (h *hub) wait(line []byte) bool {
+// reserve accounts for a line that is about to be queued. It returns false if that would exceed maxWaiting.
+func (h *hub) reserve(line []byte) bool {
 	if h.waiting.Add(int64(len(line))) > maxWaiting {
-		h.taken(line)
+		h.release(line)
 		return false
 	}
 	return true
 }
 
-// taken accounts for a line that has left a queue.
-func (h *hub) taken(line []byte) { h.waiting.Add(-int64(len(line))) }
+// release accounts for a line that has left a queue.
+func (h *hub) release(line []byte) { h.waiting.Add(-int64(len(line))) }
 
-// poll fetches the status immediately, then every lookEvery and on each signal from again.
+// poll fetches the status immediately, then every pollEvery and on each signal from again.
 func (h *hub) poll(ctx context.Context, again <-chan struct{}) {
 	var last seen
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {
-		status, next := h.look(ctx, last)
+		status, next := h.fetchStatus(ctx, last)
 		last = next
 		h.whileViewed(ctx, func() { h.setStatus(&status) })
 		select {
@@ -180,7 +180,7 @@ func (h *hub) tail(ctx context.Context, again chan<- struct{}) {
 			h.whileViewed(ctx, func() { h.show(monitor.Line{Time: time.Now(), Lost: 1, Detail: err.Error()}) })
 		}
 		select {
-		case <-time.After(watchAgain):
+		case <-time.After(watchRetryDelay):
 		case <-ctx.Done():
 		}
 	}
@@ -218,19 +218,19 @@ func (h *hub) show(l monitor.Line) {
 		h.setStatus(h.last.without(l.Node)) // the next poll would first wait for that node
 	}
 	var text []byte
-	h.past.last++
+	h.history.last++
 	if l.Op == "" || !h.overRate(time.Now()) {
 		kind := "line"
 		if l.Lost > 0 {
 			kind = "lost"
 		}
-		text = fmt.Appendf(nil, "id: %s\n%s", h.past.id(), frame(kind, l))
-		h.past.keep(l.Key, text)
+		text = fmt.Appendf(nil, "id: %s\n%s", h.history.id(), frame(kind, l))
+		h.history.keep(l.Key, text)
 	}
 	for v := range h.viewers {
 		switch {
 		case len(l.Key) > 0 && !v.user.Owns(l.Key):
-		case text == nil || v.full() || !h.wait(text):
+		case text == nil || v.full() || !h.reserve(text):
 			v.lost.Add(max(1, l.Lost))
 		default:
 			v.lines <- text

@@ -16,7 +16,7 @@ import (
 // one who leaves, does not count any more.
 func TestHub_WaitingIsBounded(t *testing.T) {
 	t.Parallel()
-	h := &hub{look: func(context.Context, seen) (Status, seen) {
+	h := &hub{fetchStatus: func(context.Context, seen) (Status, seen) {
 		return Status{}, seen{}
 	}, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	defer h.close()
@@ -42,7 +42,7 @@ func TestHub_WaitingIsBounded(t *testing.T) {
 	if waiting > maxWaiting || waiting < maxWaiting/2 || int64(held)+lost != maxViewers*queue || lost == 0 {
 		t.Errorf("%d bytes in %d lines wait, %d are not shown", waiting, held, lost)
 	}
-	if err := viewers[0].write(io.Discard, nil, h.taken); err != nil || viewers[0].lost.Load() != 0 {
+	if err := viewers[0].write(io.Discard, nil, h.release); err != nil || viewers[0].lost.Load() != 0 {
 		t.Errorf("%v, %d lines still count as lost", err, viewers[0].lost.Load())
 	}
 	for _, v := range viewers {

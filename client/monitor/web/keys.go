@@ -74,12 +74,12 @@ func (s *site) get(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 		return
 	}
-	if err := s.work.take(r.Context(), workOfRead); err != nil {
+	if err := s.work.take(r.Context(), readCost); err != nil {
 		fail(w, err)
 		return
 	}
 	result, err := s.Client.Get(r.Context(), key, opts...)
-	s.work.Release(workOfRead - int64(len(result.Value)))
+	s.work.Release(readCost - int64(len(result.Value)))
 	defer s.work.Release(int64(len(result.Value)))
 	if err != nil {
 		fail(w, err)
@@ -98,7 +98,7 @@ func found(w http.ResponseWriter, r *http.Request, result client.Result, wants p
 		h.Set("Dht-Expires", strconv.FormatInt(result.Expires, 10))
 	}
 	switch {
-	case wants.match != nil && !wants.match.name(result.Version, false):
+	case wants.match != nil && !wants.match.matches(result.Version, false):
 		preconditionFailed(w, result.Version,
 			fmt.Errorf("%w: the current version is %s", events.ErrRefused, result.Version))
 	case !wants.allows(result.Version):
@@ -181,7 +181,7 @@ func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
 // answerWrite executes a put or delete, and responds with the result.
 func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 	wants precondition, size int64, do func(...client.Option) (client.Result, error)) {
-	work := workOfWrite + size
+	work := writeCost + size
 	if err := s.work.take(r.Context(), work); err != nil {
 		fail(w, err)
 		return
@@ -216,16 +216,16 @@ func (s *site) explain(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 		return
 	}
-	if err := s.work.take(r.Context(), workOfRead); err != nil {
+	if err := s.work.take(r.Context(), readCost); err != nil {
 		fail(w, err)
 		return
 	}
-	defer s.work.Release(workOfRead)
+	defer s.work.Release(readCost)
 	e, err := s.Client.Explain(r.Context(), key)
 	if e.Owners == nil {
 		fail(w, err)
 		return
 	}
-	connectionOf(r).moves()
+	connectionOf(r).markProgress()
 	reply(w, http.StatusOK, e.Report(client.FromCluster))
 }

@@ -28,8 +28,8 @@ type Silent struct {
 }
 
 const (
-	pageDefault = 100
-	pageMost    = 1000
+	defaultPage = 100
+	maxPage     = 1000
 )
 
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
@@ -48,11 +48,11 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		forbid(w, err)
 		return
 	}
-	if err := s.work.take(r.Context(), workOfListing); err != nil {
+	if err := s.work.take(r.Context(), listingCost); err != nil {
 		fail(w, err)
 		return
 	}
-	defer s.work.Release(workOfListing)
+	defer s.work.Release(listingCost)
 	listing := client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
 		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit}
 	var page client.Page
@@ -67,7 +67,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	connectionOf(r).moves() // from here on, the server waits for the client
+	connectionOf(r).markProgress() // from here on, the server waits for the client
 	reply(w, http.StatusOK, newListing(page, subtrees))
 }
 
@@ -87,12 +87,12 @@ func newListing(page client.Page, subtrees [][]byte) Listing {
 
 func limitOf(values url.Values) (int, error) {
 	if !values.Has("limit") {
-		return pageDefault, nil
+		return defaultPage, nil
 	}
 	n, err := strconv.Atoi(values.Get("limit"))
 	if err != nil || n < 1 {
 		return 0, fmt.Errorf("%w: limit %q: use a number from 1 to %d",
-			events.ErrBadRequest, values.Get("limit"), pageMost)
+			events.ErrBadRequest, values.Get("limit"), maxPage)
 	}
-	return min(n, pageMost), nil
+	return min(n, maxPage), nil
 }

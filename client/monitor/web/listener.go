@@ -12,13 +12,13 @@ import (
 	"golang.org/x/time/rate"
 )
 
-const acceptAgain = 50 * time.Millisecond
+const acceptRetryDelay = 50 * time.Millisecond
 
 // listener keeps accepting when the process runs out of file descriptors. It evicts one of the server's connections,
 // and logs a warning at most once a minute.
 type listener struct {
 	net.Listener
-	spare func()
+	evict func()
 	log   *slog.Logger
 	done  chan struct{}
 	once  sync.Once
@@ -37,9 +37,9 @@ func (l *listener) Accept() (net.Conn, error) {
 			return conn, err
 		}
 		l.warn(err)
-		l.spare()
+		l.evict()
 		select {
-		case <-time.After(acceptAgain):
+		case <-time.After(acceptRetryDelay):
 		case <-l.done:
 		}
 	}

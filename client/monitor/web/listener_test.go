@@ -34,7 +34,7 @@ func TestListener_OutOfFiles(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	spared := 0
-	l := &listener{Listener: &short{left: 3}, spare: func() { spared++ }, log: slog.New(slog.NewTextHandler(&log, nil)),
+	l := &listener{Listener: &short{left: 3}, evict: func() { spared++ }, log: slog.New(slog.NewTextHandler(&log, nil)),
 		done: make(chan struct{}), logging: rate.Sometimes{Interval: time.Minute}}
 	if _, err := l.Accept(); !errors.Is(err, errDone) {
 		t.Errorf("%v", err)
@@ -54,20 +54,20 @@ func TestListener_OutOfFiles(t *testing.T) {
 func TestConnections_FewFiles(t *testing.T) {
 	for files, want := range map[uint64]int{0: 8, 64: 8, 256: 32, 1 << 20: 1024, 1<<64 - 1: 1024} {
 		c := newConnections(files)
-		if c.most != want {
-			t.Errorf("with %d files there may be %d connections, want %d", files, c.most, want)
+		if c.limit != want {
+			t.Errorf("with %d files there may be %d connections, want %d", files, c.limit, want)
 		}
 		admitted := 0
-		for range c.most {
-			if (&connection{all: c}).work(false) {
+		for range c.limit {
+			if (&connection{all: c}).markBusy(false) {
 				admitted++
 			}
 		}
-		if want := c.most - max(1, c.most/8); admitted != want {
-			t.Errorf("of %d connections %d may be at work, want %d", c.most, admitted, want)
+		if want := c.limit - max(1, c.limit/8); admitted != want {
+			t.Errorf("of %d connections %d may be at work, want %d", c.limit, admitted, want)
 		}
-		if !(&connection{all: c}).work(true) {
-			t.Errorf("of %d connections none is left for health", c.most)
+		if !(&connection{all: c}).markBusy(true) {
+			t.Errorf("of %d connections none is left for health", c.limit)
 		}
 	}
 }

@@ -32,9 +32,9 @@ func harden(h http.Header) {
 
 // admit rejects cross-origin requests, and host names that could be used for DNS rebinding.
 func (s *Server) admit(r *http.Request) error {
-	if !s.ours(r.Host) && (s.loopback || !forMachines(r.URL.Path)) {
+	if !s.isSafeHost(r.Host) && (s.loopback || !isHealthOrMetrics(r.URL.Path)) {
 		return fmt.Errorf("%w: host %q is not allowed, to prevent DNS rebinding; %s",
-			events.ErrRefused, r.Host, s.instead())
+			events.ErrRefused, r.Host, s.hostAdvice())
 	}
 	if s.viaProxy(r) {
 		return nil
@@ -42,7 +42,7 @@ func (s *Server) admit(r *http.Request) error {
 	if err := s.foreign.Check(r); err != nil {
 		return fmt.Errorf("%w: %w", events.ErrRefused, err)
 	}
-	if strings.HasPrefix(r.URL.Path, "/v1/") && fromElsewhere(r) {
+	if strings.HasPrefix(r.URL.Path, "/v1/") && isCrossOrigin(r) {
 		return fmt.Errorf("%w: cross-origin requests to the API are not allowed", events.ErrRefused)
 	}
 	return nil
@@ -67,9 +67,9 @@ func (s *Server) isListed(host string) bool {
 	return host != "" && slices.ContainsFunc(s.Hosts, func(name string) bool { return strings.EqualFold(host, name) })
 }
 
-// ours reports whether a Host header is safe from DNS rebinding, in which a foreign site points its own name at this
-// server to become same-origin. An empty header is safe, because browsers always send one.
-func (s *Server) ours(host string) bool {
+// isSafeHost reports whether a Host header is safe from DNS rebinding, in which a foreign site points its own name at
+// this server to become same-origin. An empty header is safe, because browsers always send one.
+func (s *Server) isSafeHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
@@ -92,22 +92,22 @@ func notPublic(name string) bool {
 		slices.ContainsFunc([]string{".local", ".localhost", ".internal", ".home.arpa", ".lan"}, reserved)
 }
 
-// instead returns the advice for a rejected host name.
-func (s *Server) instead() string {
+// hostAdvice returns the advice for a rejected host name.
+func (s *Server) hostAdvice() string {
 	if s.loopback {
 		return "use localhost, or add the name to http_hosts in the cluster file"
 	}
 	return "use the IP address, or add the name to http_hosts in the cluster file"
 }
 
-// forMachines reports whether path is meant for supervisors or Prometheus, which may use any host name.
-func forMachines(path string) bool {
+// isHealthOrMetrics reports whether path is meant for supervisors or Prometheus, which may use any host name.
+func isHealthOrMetrics(path string) bool {
 	return path == "/healthz" || path == "/readyz" || path == "/metrics"
 }
 
-// fromElsewhere reports whether a browser has marked r as cross-origin. To a remote address without TLS, browsers send
+// isCrossOrigin reports whether a browser has marked r as cross-origin. To a remote address without TLS, browsers send
 // Origin but not Sec-Fetch-Site.
-func fromElsewhere(r *http.Request) bool {
+func isCrossOrigin(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "cross-site", "same-site":
 		return true

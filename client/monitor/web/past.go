@@ -9,8 +9,8 @@ import (
 	"dht/client/monitor"
 )
 
-// past holds the most recent events, so that a viewer that reconnects can resume after the last one it received.
-type past struct {
+// history holds the most recent events, so that a viewer that reconnects can resume after the last one it received.
+type history struct {
 	run    string // identifies an uninterrupted run of the hub; numbers are valid only within it
 	last   uint64 // number of the newest line, shown or not
 	events []event
@@ -25,20 +25,20 @@ type event struct {
 }
 
 const (
-	pastEvents = 4096
-	pastBytes  = 4 << 20
+	maxHistoryEvents = 4096
+	maxHistoryBytes  = 4 << 20
 )
 
-func newPast(now time.Time) past { return past{run: strconv.FormatInt(now.UnixNano(), 36)} }
+func newHistory(now time.Time) history { return history{run: strconv.FormatInt(now.UnixNano(), 36)} }
 
 // id returns the event ID of the newest line.
-func (p *past) id() string { return fmt.Sprintf("%s-%d", p.run, p.last) }
+func (p *history) id() string { return fmt.Sprintf("%s-%d", p.run, p.last) }
 
 // keep appends an event, and drops the oldest ones that exceed the limits.
-func (p *past) keep(key, text []byte) {
+func (p *history) keep(key, text []byte) {
 	p.events = append(p.events, event{p.last, key, text})
 	p.bytes += len(text)
-	for p.bytes > pastBytes || len(p.events) > pastEvents {
+	for p.bytes > maxHistoryBytes || len(p.events) > maxHistoryEvents {
 		p.bytes -= len(p.events[0].text)
 		p.events[0] = event{}
 		p.events = p.events[1:]
@@ -47,7 +47,7 @@ func (p *past) keep(key, text []byte) {
 
 // since returns the events after id up to the number until, and how many in that range are no longer available. For an
 // unknown id, lost is 1.
-func (p *past) since(id string, until uint64) (events []event, lost int64) {
+func (p *history) since(id string, until uint64) (events []event, lost int64) {
 	run, text, _ := strings.Cut(id, "-")
 	seen, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || run != p.run || seen > until {
@@ -69,13 +69,13 @@ func (h *hub) catchUp(v *viewer, id string) {
 	var events []event
 	var lost int64
 	if id != "" {
-		events, lost = h.past.since(id, v.from)
+		events, lost = h.history.since(id, v.from)
 	}
 	var missed [][]byte
 	for _, e := range events {
 		switch {
 		case len(e.key) > 0 && !v.user.Owns(e.key):
-		case !h.wait(e.text):
+		case !h.reserve(e.text):
 			lost++
 		default:
 			missed = append(missed, e.text)
@@ -85,15 +85,15 @@ func (h *hub) catchUp(v *viewer, id string) {
 		if !v.user.Owns(nil) {
 			lost = 1 // do not reveal the activity of other users
 		}
-		v.miss(h, frame("lost", monitor.Line{Time: time.Now(), Lost: lost,
+		v.replay(h, frame("lost", monitor.Line{Time: time.Now(), Lost: lost,
 			Detail: "events sent while the stream was disconnected are no longer available"}))
 	}
 	v.missed = append(v.missed, missed...)
-	v.miss(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.past.run, v.from))
+	v.replay(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.history.run, v.from))
 }
 
-func (v *viewer) miss(h *hub, text []byte) {
-	if h.wait(text) {
+func (v *viewer) replay(h *hub, text []byte) {
+	if h.reserve(text) {
 		v.missed = append(v.missed, text)
 	}
 }

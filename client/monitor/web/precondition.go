@@ -50,7 +50,7 @@ func parseTags(h http.Header, field string) (*tags, error) {
 		return &tags{any: true}, nil
 	}
 	t := &tags{}
-	for rest := strings.TrimLeft(text, noMember); rest != ""; {
+	for rest := strings.TrimLeft(text, listSeparators); rest != ""; {
 		one, after, ok := nextTag(rest)
 		if !ok {
 			return nil, fmt.Errorf(`%w: %s: %q is neither * nor a list of entity tags like "VERSION", with their quotes`,
@@ -64,8 +64,8 @@ func parseTags(h http.Header, field string) (*tags, error) {
 	return t, nil
 }
 
-// noMember holds the characters that separate list members. Empty members are ignored (RFC 9110, 5.6.1).
-const noMember = ", \t"
+// listSeparators holds the characters that separate list members. Empty members are ignored (RFC 9110, 5.6.1).
+const listSeparators = ", \t"
 
 // nextTag consumes one entity tag and the separators after it.
 func nextTag(text string) (t tag, rest string, ok bool) {
@@ -77,29 +77,29 @@ func nextTag(text string) (t tag, rest string, ok bool) {
 		strings.ContainsFunc(t.text, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 		return t, "", false
 	}
-	next := strings.TrimLeft(rest, noMember)
+	next := strings.TrimLeft(rest, listSeparators)
 	return t, next, next == "" || strings.Contains(rest[:len(rest)-len(next)], ",")
 }
 
 // allows reports whether p holds for the current version, which is zero if the key does not exist.
-func (p precondition) allows(stands events.Version) bool {
-	if p.match != nil && !p.match.name(stands, false) {
+func (p precondition) allows(current events.Version) bool {
+	if p.match != nil && !p.match.matches(current, false) {
 		return false
 	}
-	return p.noneMatch == nil || !p.noneMatch.name(stands, true)
+	return p.noneMatch == nil || !p.noneMatch.matches(current, true)
 }
 
-// name reports whether one of the tags matches the current version.
-func (t *tags) name(stands events.Version, weakToo bool) bool {
-	if stands.IsZero() {
+// matches reports whether one of the tags matches the current version.
+func (t *tags) matches(current events.Version, weakToo bool) bool {
+	if current.IsZero() {
 		return false
 	}
 	return t.any ||
-		slices.ContainsFunc(t.list, func(t tag) bool { return t.text == stands.String() && (weakToo || !t.weak) })
+		slices.ContainsFunc(t.list, func(t tag) bool { return t.text == current.String() && (weakToo || !t.weak) })
 }
 
-// alone returns the single write condition that is equivalent to p, or nil if there is none.
-func (p precondition) alone() client.Option {
+// asCondition returns the single write condition that is equivalent to p, or nil if there is none.
+func (p precondition) asCondition() client.Option {
 	switch {
 	case p.noneMatch == nil && p.match.any:
 		return client.IfPresent()
@@ -109,12 +109,12 @@ func (p precondition) alone() client.Option {
 	return nil
 }
 
-// precisely returns the condition that the key has the given version, or is absent if that is zero.
-func precisely(stands events.Version) client.Option {
-	if stands.IsZero() {
+// ifCurrent returns the condition that the key has the given version, or is absent if that is zero.
+func ifCurrent(current events.Version) client.Option {
+	if current.IsZero() {
 		return client.IfAbsent()
 	}
-	return client.IfVersion(stands)
+	return client.IfVersion(current)
 }
 
 // maxTries limits the attempts at a write while concurrent writes change the version but still satisfy its
@@ -128,23 +128,23 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 	if p.match == nil && p.noneMatch == nil {
 		return do()
 	}
-	if condition := p.alone(); condition != nil {
+	if condition := p.asCondition(); condition != nil {
 		return do(condition)
 	}
-	stands, err := s.guess(ctx, key, p)
+	current, err := s.guess(ctx, key, p)
 	if err != nil {
 		return client.Result{}, err
 	}
 	for range maxTries {
-		if !p.allows(stands) {
-			return client.Result{Key: key, Status: events.StatusUnchanged, Before: stands},
+		if !p.allows(current) {
+			return client.Result{Key: key, Status: events.StatusUnchanged, Before: current},
 				fmt.Errorf("%w: precondition failed", events.ErrRefused)
 		}
-		result, err := do(precisely(stands))
+		result, err := do(ifCurrent(current))
 		if result.Status != events.StatusUnchanged {
 			return result, err
 		}
-		stands = result.Before
+		current = result.Before
 	}
 	return client.Result{}, fmt.Errorf("%w: the key keeps changing; nothing was written, try again", events.ErrBusy)
 }
@@ -164,9 +164,9 @@ func (s *site) guess(ctx context.Context, key []byte, p precondition) (events.Ve
 }
 
 // preconditionFailed responds with status 412 and the current version.
-func preconditionFailed(w http.ResponseWriter, stands events.Version, err error) {
-	if !stands.IsZero() {
-		w.Header().Set("ETag", tagOf(stands))
+func preconditionFailed(w http.ResponseWriter, current events.Version, err error) {
+	if !current.IsZero() {
+		w.Header().Set("ETag", tagOf(current))
 	}
 	failWith(w, http.StatusPreconditionFailed, err)
 }

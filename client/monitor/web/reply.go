@@ -37,21 +37,21 @@ func failWith(w http.ResponseWriter, status int, err error) {
 }
 
 const (
-	sendStep = 64 << 10
-	sendFor  = 5 * time.Second // for each chunk
+	sendChunk   = 64 << 10
+	sendTimeout = 5 * time.Second // for each chunk
 )
 
 // send writes a value in chunks, each with a deadline, so that a slow client cannot hold its memory indefinitely.
 func send(w http.ResponseWriter, r *http.Request, value []byte) {
 	from, control := connectionOf(r), http.NewResponseController(w)
-	for step := range slices.Chunk(value, sendStep) {
-		from.moves()
-		_ = control.SetWriteDeadline(time.Now().Add(sendFor))
+	for step := range slices.Chunk(value, sendChunk) {
+		from.markProgress()
+		_ = control.SetWriteDeadline(time.Now().Add(sendTimeout))
 		if _, err := w.Write(step); err != nil {
 			return // the client is gone
 		}
 	}
-	_ = control.SetWriteDeadline(time.Now().Add(sendFor)) // for the final flush
+	_ = control.SetWriteDeadline(time.Now().Add(sendTimeout)) // for the final flush
 }
 
 // health responds to a health check with word, or with status 503 and the error.

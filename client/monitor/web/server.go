@@ -61,10 +61,10 @@ type Server struct {
 }
 
 const (
-	readWithin  = 30 * time.Second // for a request
-	writeWithin = 30 * time.Second // for a response; event streams set their own deadlines
-	idleFor     = 2 * time.Minute
-	maxHeader   = 32 << 10 // a key of 1,024 bytes takes 3 KB
+	readTimeout  = 30 * time.Second // for a request
+	writeTimeout = 30 * time.Second // for a response; event streams set their own deadlines
+	idleTimeout  = 2 * time.Minute
+	maxHeader    = 32 << 10 // a key of 1,024 bytes takes 3 KB
 )
 
 // Listen starts a server on addr (host:port). Until [Server.Serve] is called, only /healthz succeeds.
@@ -82,18 +82,18 @@ func Listen(addr string, o Options) (*Server, error) {
 	s.http = &http.Server{
 		Handler:           s,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ConnContext:       s.conns.enter,
-		ConnState:         s.conns.watch,
-		ReadHeaderTimeout: readWithin / 3,
-		ReadTimeout:       readWithin,
-		WriteTimeout:      writeWithin,
-		IdleTimeout:       idleFor,
+		ConnContext:       s.conns.register,
+		ConnState:         s.conns.stateChanged,
+		ReadHeaderTimeout: readTimeout / 3,
+		ReadTimeout:       readTimeout,
+		WriteTimeout:      writeTimeout,
+		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          log.New(httpErrors{o.Logger.With("part", "http")}, "", 0),
 	}
 	go func() {
 		defer close(s.serving)
-		accept := net.Listener(&listener{Listener: tcpListener, spare: s.conns.spare, log: o.Logger,
+		accept := net.Listener(&listener{Listener: tcpListener, evict: s.conns.evict, log: o.Logger,
 			logging: rate.Sometimes{Interval: time.Minute}, done: make(chan struct{})})
 		if o.TLS != nil {
 			accept = tls.NewListener(redirectListener{accept, s.admit}, o.TLS)
@@ -138,7 +138,7 @@ func (s *Server) URL() string {
 // ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	harden(w.Header())
-	connectionOf(r).answers.Store(true)
+	connectionOf(r).responding.Store(true)
 	if !s.begin() {
 		w.Header().Set("Connection", "close")
 		fail(w, events.ErrStopped)
@@ -155,12 +155,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	from := connectionOf(r)
-	if !from.work(forMachines(r.URL.Path)) {
+	if !from.markBusy(isHealthOrMetrics(r.URL.Path)) {
 		w.Header().Set("Connection", "close")
 		fail(w, fmt.Errorf("%w: too many requests in progress", events.ErrBusy))
 		return
 	}
-	defer from.rest()
+	defer from.markIdle()
 	switch site := s.site.Load(); {
 	case r.URL.Path == "/healthz":
 		health(w, "ok", nil)
@@ -182,14 +182,14 @@ func (s *Server) begin() bool {
 	return !s.closing
 }
 
-// drainFor is how long Close waits before it cancels running requests.
-const drainFor = time.Second
+// drainTimeout is how long Close waits before it cancels running requests.
+const drainTimeout = time.Second
 
 // Close stops listening, ends event streams, and gives running requests a second to finish. It is idempotent.
 func (s *Server) Close() (err error) {
 	s.closed.Do(func() {
-		s.leave()
-		ctx, cancel := context.WithTimeout(context.Background(), drainFor)
+		s.beginShutdown()
+		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 		defer cancel()
 		if s.http.Shutdown(ctx) != nil {
 			s.stop()
@@ -202,8 +202,8 @@ func (s *Server) Close() (err error) {
 	return err
 }
 
-// leave rejects new requests, and closes the event streams and unused connections that would block a shutdown.
-func (s *Server) leave() {
+// beginShutdown rejects new requests, and closes the event streams and unused connections that would block a shutdown.
+func (s *Server) beginShutdown() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closing = true

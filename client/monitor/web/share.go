@@ -12,46 +12,46 @@ import (
 
 // The memory limits for all clients together, and the amounts that one request reserves, in bytes.
 const (
-	forBodies = 64 << 20 // uploads in progress
-	forWork   = 128 << 20
+	uploadMemory  = 64 << 20 // uploads in progress
+	requestMemory = 128 << 20
 
-	workOfWrite   = 64 << 10 // plus the size of the value
-	workOfRead    = events.MaxValue
-	workOfListing = 4 << 20 // a page from each node
+	writeCost   = 64 << 10 // plus the size of the value
+	readCost    = events.MaxValue
+	listingCost = 4 << 20 // a page from each node
 )
 
-// A request waits up to waitForShare for memory. Meanwhile, stalled transfers are evicted every relieveAgain.
+// A request waits up to maxBudgetWait for memory. Meanwhile, stalled transfers are evicted every evictEvery.
 const (
-	waitForShare = 2 * time.Second
-	relieveAgain = 250 * time.Millisecond
+	maxBudgetWait = 2 * time.Second
+	evictEvery    = 250 * time.Millisecond
 )
 
-// share is a memory limit that applies to all clients together.
-type share struct {
+// budget is a memory limit that applies to all clients together.
+type budget struct {
 	*semaphore.Weighted
-	what    string
-	relieve func()
+	what         string
+	evictStalled func()
 }
 
-func newShare(bytes int64, what string, relieve func()) share {
-	return share{semaphore.NewWeighted(bytes), what, relieve}
+func newBudget(bytes int64, what string, evictStalled func()) budget {
+	return budget{semaphore.NewWeighted(bytes), what, evictStalled}
 }
 
-// take reserves bytes, which the caller must release. It returns ErrBusy after waitForShare.
-func (s share) take(ctx context.Context, bytes int64) error {
+// take reserves bytes, which the caller must release. It returns ErrBusy after maxBudgetWait.
+func (s budget) take(ctx context.Context, bytes int64) error {
 	if s.TryAcquire(bytes) {
 		return nil
 	}
-	for begun := time.Now(); time.Since(begun) < waitForShare && ctx.Err() == nil; {
-		s.relieve()
-		if s.acquireWithin(ctx, relieveAgain, bytes) {
+	for begun := time.Now(); time.Since(begun) < maxBudgetWait && ctx.Err() == nil; {
+		s.evictStalled()
+		if s.acquireWithin(ctx, evictEvery, bytes) {
 			return nil
 		}
 	}
 	return fmt.Errorf("%w: too many %s in progress", events.ErrBusy, s.what)
 }
 
-func (s share) acquireWithin(ctx context.Context, d time.Duration, bytes int64) bool {
+func (s budget) acquireWithin(ctx context.Context, d time.Duration, bytes int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	return s.Acquire(ctx, bytes) == nil

@@ -19,20 +19,21 @@ type site struct {
 	scheme  string        // of the web UI on all nodes
 	mux     *http.ServeMux
 	hub     *hub
-	bodies  share // memory for uploads
-	work    share // memory for API requests, each of which may hold a value
+	bodies  budget // memory for uploads
+	work    budget // memory for API requests, each of which may hold a value
 	broker  chan struct{}
 	current chan struct{} // one token for each event stream with the parameter current
 }
 
-// maxOfBroker limits concurrent requests to the embedded NATS server.
-const maxOfBroker = 4
+// maxBrokerRequests limits concurrent requests to the embedded NATS server.
+const maxBrokerRequests = 4
 
 func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	s := &site{Backend: b, users: o.Users, scheme: o.scheme(), mux: http.NewServeMux(),
-		bodies: newShare(forBodies, "uploads", conns.relieve), work: newShare(forWork, "requests", conns.relieve),
-		broker: make(chan struct{}, maxOfBroker), current: make(chan struct{}, maxCurrentStreams)}
-	s.hub = &hub{look: s.look, watch: b.Watch, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
+		bodies: newBudget(uploadMemory, "uploads", conns.evictStalled),
+		work:   newBudget(requestMemory, "requests", conns.evictStalled),
+		broker: make(chan struct{}, maxBrokerRequests), current: make(chan struct{}, maxCurrentStreams)}
+	s.hub = &hub{fetchStatus: s.fetchStatus, watch: b.Watch, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	if err := mountAssets(s.mux); err != nil {
 		return nil, fmt.Errorf("mount the web UI: %w", err)
 	}
@@ -61,7 +62,7 @@ func (s *site) ready() error {
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.EscapedPath()
 	if strings.HasPrefix(path, "/v1/") {
-		if refused := understood(r); refused != nil {
+		if refused := checkSupported(r); refused != nil {
 			refused.answer(w)
 			return
 		}
@@ -127,6 +128,6 @@ func (s *site) nats(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.broker }()
 		http.StripPrefix("/nats", s.NATS).ServeHTTP(w, r)
 	default:
-		fail(w, fmt.Errorf("%w: %d requests to the NATS server are in progress", events.ErrBusy, maxOfBroker))
+		fail(w, fmt.Errorf("%w: %d requests to the NATS server are in progress", events.ErrBusy, maxBrokerRequests))
 	}
 }

@@ -52,13 +52,13 @@ func (s *site) status(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	if err := s.work.take(r.Context(), workOfRead); err != nil {
+	if err := s.work.take(r.Context(), readCost); err != nil {
 		fail(w, err)
 		return
 	}
-	defer s.work.Release(workOfRead)
-	status, _ := s.look(r.Context(), seen{})
-	connectionOf(r).moves()
+	defer s.work.Release(readCost)
+	status, _ := s.fetchStatus(r.Context(), seen{})
+	connectionOf(r).markProgress()
 	reply(w, http.StatusOK, status.forUser(userOf(r)))
 }
 
@@ -68,8 +68,8 @@ type seen struct {
 	pace  monitor.Pace
 }
 
-// look polls all nodes. It returns the status, and the state for the next call.
-func (s *site) look(ctx context.Context, before seen) (Status, seen) {
+// fetchStatus polls all nodes. It returns the status, and the state for the next call.
+func (s *site) fetchStatus(ctx context.Context, before seen) (Status, seen) {
 	info := s.Info()
 	status := Status{Cluster: info.Cluster.Name, Epoch: info.Cluster.Epoch, Copies: info.Cluster.Copies, Map: info.Map,
 		Node: info.Node, Build: info.Build, Pages: map[string]string{}}

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	queue     = 256              // lines queued per viewer; further ones are dropped
-	heartbeat = 15 * time.Second // keeps an idle stream open
-	takeFor   = 10 * time.Second // the deadline for each write to a viewer
+	queue              = 256              // lines queued per viewer; further ones are dropped
+	heartbeat          = 15 * time.Second // keeps an idle stream open
+	streamWriteTimeout = 10 * time.Second // the deadline for each write to a viewer
 )
 
 // viewer is one open stream.
@@ -144,20 +144,20 @@ var errUserChanged = fmt.Errorf("%w: the user has been changed or removed: log i
 func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Time{}) // the stream outlives the read timeout
-	beat := time.NewTicker(heartbeat)
-	defer beat.Stop()
+	keepAlive := time.NewTicker(heartbeat)
+	defer keepAlive.Stop()
 	changed, err := s.checkUser(v.user)
 	for text := []byte("retry: 1000\n\n"); err == nil; {
-		_ = control.SetWriteDeadline(time.Now().Add(takeFor))
-		if v.write(w, text, s.hub.taken) != nil || control.Flush() != nil {
+		_ = control.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
+		if v.write(w, text, s.hub.release) != nil || control.Flush() != nil {
 			return
 		}
 		select {
 		case text = <-v.status:
 		case text = <-v.lines:
-			s.hub.taken(text)
+			s.hub.release(text)
 		case text = <-v.changes:
-		case <-beat.C:
+		case <-keepAlive.C:
 			text = []byte(": still here\n\n")
 		case <-changed:
 			text = nil
@@ -169,7 +169,7 @@ func (s *site) stream(w http.ResponseWriter, r *http.Request, v *viewer) {
 			return
 		}
 	}
-	_ = control.SetWriteDeadline(time.Now().Add(takeFor))
+	_ = control.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
 	_, _ = w.Write(frame("error", Failure{err.Error(), events.CodeOf(err)}))
 }
 

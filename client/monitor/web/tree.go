@@ -71,7 +71,7 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 			page.More = batch.More
 			return page, subtrees, nil
 		}
-		l.Limit = min(pageMost, max(minBatch, 2*used))
+		l.Limit = min(maxPage, max(minBatch, 2*used))
 	}
 }
 

@@ -84,7 +84,7 @@ func TestTree_SkipsSubtrees(t *testing.T) {
 	for i := range 100_000 {
 		s.keys = append(s.keys, fmt.Sprintf("%02d/%04d", i/2000, i%2000))
 	}
-	if got := s.level(t, "", "/", pageDefault); len(got) != 50 || s.fetched > pageDefault+50*minBatch {
+	if got := s.level(t, "", "/", defaultPage); len(got) != 50 || s.fetched > defaultPage+50*minBatch {
 		t.Errorf("fetched %d keys for %d subtrees", s.fetched, len(got))
 	}
 }

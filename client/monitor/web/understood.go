@@ -19,9 +19,9 @@ func refuse(status int, format string, args ...any) *refusal {
 	return &refusal{status, fmt.Errorf("%w: "+format, append([]any{events.ErrBadRequest}, args...)...)}
 }
 
-// understood rejects an API request with an unsupported header or body that would change its meaning. Ignoring that
+// checkSupported rejects an API request with an unsupported header or body that would change its meaning. Ignoring that
 // part would execute something other than the client intended.
-func understood(r *http.Request) *refusal {
+func checkSupported(r *http.Request) *refusal {
 	for _, field := range []string{"X-Http-Method-Override", "X-Http-Method", "X-Method-Override"} {
 		if r.Header.Get(field) != "" {
 			return refuse(http.StatusBadRequest,
@@ -43,19 +43,19 @@ func understood(r *http.Request) *refusal {
 	}
 	switch r.Method {
 	case http.MethodPut, http.MethodDelete:
-		return understoodWrite(r)
+		return checkSupportedWrite(r)
 	}
 	return nil // RFC 9110 allows ignoring the other headers of a read
 }
 
-// unkept lists the headers that request integrity checks, which this server does not perform.
-var unkept = []string{"Content-Digest", "Content-Md5", "Digest", "Repr-Digest", "Signature-Input"}
+// integrityHeaders lists the headers that request integrity checks, which this server does not perform.
+var integrityHeaders = []string{"Content-Digest", "Content-Md5", "Digest", "Repr-Digest", "Signature-Input"}
 
-func understoodWrite(r *http.Request) *refusal {
+func checkSupportedWrite(r *http.Request) *refusal {
 	h := r.Header
 	for field := range h {
 		condition := field == "If" || strings.HasPrefix(field, "If-") && field != "If-Match" && field != "If-None-Match"
-		if condition || slices.Contains(unkept, field) {
+		if condition || slices.Contains(integrityHeaders, field) {
 			return refuse(http.StatusNotImplemented,
 				"%s is not supported; the supported conditions are If-Match and If-None-Match", field)
 		}

@@ -11,22 +11,22 @@ import (
 // have one copy, and clients run transactions on those of one owner.
 func RunBatches(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
+	s.params = s.drawParams()
+	w := &s.params
 	if s.chance(0.3) {
 		s.oneCopy(w)
 		s.withTransactions(w)
 		w.requests = 30
 	}
-	w.keys, w.batches, w.lent = maxKeys, 0.4, 0
-	return s.live()
+	w.keys, w.batches, w.expiring = maxKeys, 0.4, 0
+	return s.simulate()
 }
 
 // getMany sends two to four gets, often of the same key, to some node as one pipeline.
 func (c *client) getMany(then func()) {
 	m := c.machines[c.IntN(len(c.machines))]
-	l := m.life
-	if l == nil || l.deaf || c.now < l.resumes {
+	p := m.process
+	if p == nil || p.stopping || c.now < p.resumes {
 		then()
 		return
 	}
@@ -50,10 +50,10 @@ func (c *client) getMany(then func()) {
 		for i := range gets {
 			answers = append(answers, outcome(b, i))
 		}
-		c.network.carry(m.name, c.name, func() { end(answers) })
+		c.network.deliver(m.name, c.name, func() { end(answers) })
 	}
 	c.after(timeout, func() { end(nil) })
-	c.network.carry(c.name, m.name, func() { l.do(func() { l.gateway.run(serve) }) })
+	c.network.deliver(c.name, m.name, func() { p.do(func() { p.gateway.run(serve) }) })
 }
 
 // noteGets adds the gets of a pipeline to the history. They are concurrent there, so their order is checked here.

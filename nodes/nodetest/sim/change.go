@@ -15,25 +15,25 @@ import (
 // copies. The other nodes learn of it through the protocol.
 func (s *Simulation) change() {
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
-		l := m.life
-		return l != nil && !l.deaf && s.now >= l.asleep && s.now >= l.resumes &&
-			s.law.Index(m.name) >= 0 && l.node.Map().ID() == s.law.ID()
+		p := m.process
+		return p != nil && !p.stopping && s.now >= p.asleep && s.now >= p.resumes &&
+			s.latestMap.Index(m.name) >= 0 && p.node.Map().ID() == s.latestMap.ID()
 	})
 	if i < 0 {
 		return
 	}
-	c := s.law.Cluster()
+	c := s.latestMap.Cluster()
 	c.Epoch++
 	switch s.IntN(4) {
 	case 0:
 		c.Nodes = append(c.Nodes, s.member(len(s.machines)))
 	case 1:
 		for i := range c.Nodes {
-			c.Nodes[i].Rule = pick(s, s.weather.rules...)
+			c.Nodes[i].Rule = pick(s, s.params.rules...)
 		}
 	case 2:
-		least := s.weather.least
-		c.Copies = events.Copies(least + s.IntN(min(s.weather.most, len(c.Nodes))+1-least))
+		minCopies := s.params.minCopies
+		c.Copies = events.Copies(minCopies + s.IntN(min(s.params.maxCopies, len(c.Nodes))+1-minCopies))
 		if c.Copies == 0 {
 			c.Copies = events.EveryMatch
 		}
@@ -45,11 +45,11 @@ func (s *Simulation) change() {
 	if withoutGap(&c); !s.accept(c) {
 		return
 	}
-	s.law, s.fewestNodes = lawOf(c), min(s.fewestNodes, len(c.Nodes))
+	s.latestMap, s.fewestNodes = mustParseMap(c), min(s.fewestNodes, len(c.Nodes))
 	s.noteWrongClocks()
-	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.law.ID(), c.Copies, c.Nodes)
-	s.machines[i].life.note(s.machines[i].life.node.AdoptMap(s.law, []*placement.Map{}))
-	if s.weather.stall > 0 {
+	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.latestMap.ID(), c.Copies, c.Nodes)
+	s.machines[i].process.handleError(s.machines[i].process.node.AdoptMap(s.latestMap, []*placement.Map{}))
+	if s.params.stall > 0 {
 		s.after(s.upTo(time.Second), s.readAcrossStalls)
 	}
 	last := c.Nodes[len(c.Nodes)-1].Name
@@ -61,29 +61,29 @@ func (s *Simulation) change() {
 // member returns the initial map entry of machine i.
 func (s *Simulation) member(i int) events.Member {
 	m := events.Member{Name: fmt.Sprint("n", i+1), Rule: "otherwise"}
-	if s.weather.least == 0 {
-		m.Rule = s.weather.rules[i%len(s.weather.rules)]
+	if s.params.minCopies == 0 {
+		m.Rule = s.params.rules[i%len(s.params.rules)]
 	}
 	return m
 }
 
 // withoutGap gives the last node the keys that no rule claims.
 func withoutGap(c *events.Cluster) {
-	if _, gap := lawOf(*c).Gap(); gap {
+	if _, gap := mustParseMap(*c).Gap(); gap {
 		c.Nodes[len(c.Nodes)-1].Rule = "otherwise"
 	}
 }
 
-// inForce returns the newest map that a running node uses. A decided map is lost if the only node that adopted it
+// mapInUse returns the newest map that a running node uses. A decided map is lost if the only node that adopted it
 // loses its disk before passing it on.
-func (s *Simulation) inForce() *placement.Map {
+func (s *Simulation) mapInUse() *placement.Map {
 	var newest *placement.Map
 	for _, m := range s.machines {
-		if m.life != nil && (newest == nil || m.life.node.Map().Epoch() > newest.Epoch()) {
-			newest = m.life.node.Map()
+		if m.process != nil && (newest == nil || m.process.node.Map().Epoch() > newest.Epoch()) {
+			newest = m.process.node.Map()
 		}
 	}
-	return cmp.Or(newest, s.law)
+	return cmp.Or(newest, s.latestMap)
 }
 
 // accept simulates the vote on map c by storing it on the running nodes. It returns false if they are not a majority.
@@ -92,8 +92,8 @@ func (s *Simulation) accept(c events.Cluster) bool {
 	if err != nil {
 		panic(err)
 	}
-	up := slices.DeleteFunc(s.law.Names(nil), func(name string) bool { return s.machine(name).life == nil })
-	if len(up) <= s.law.Len()/2 {
+	up := slices.DeleteFunc(s.latestMap.Names(nil), func(name string) bool { return s.machine(name).process == nil })
+	if len(up) <= s.latestMap.Len()/2 {
 		return false
 	}
 	for _, name := range up {
@@ -105,12 +105,12 @@ func (s *Simulation) accept(c events.Cluster) bool {
 // join starts a new machine with the newest file.
 func (s *Simulation) join(c events.Cluster) {
 	name := c.Nodes[len(c.Nodes)-1].Name
-	m := &machine{Simulation: s, name: name, disk: newDisk(false, c), watch: s.newWatch(name, true)}
+	m := &machine{Simulation: s, name: name, disk: newDisk(false, c), sysClock: s.newSysClock(name, true)}
 	s.machines = append(s.machines, m)
-	s.after(s.about(s.weather.down), m.start)
+	s.after(s.about(s.params.down), m.start)
 }
 
-func lawOf(c events.Cluster) *placement.Map {
+func mustParseMap(c events.Cluster) *placement.Map {
 	m, err := placement.Parse(c)
 	if err != nil {
 		panic(err) // the simulation generates only valid maps

@@ -15,25 +15,25 @@ import (
 // client sends requests one at a time, and records them in the history.
 type client struct {
 	*Simulation
-	name   string
-	number int
-	watch  *watch
-	left   int // requests left to send
-	asked  int
-	lost   int              // writes with an unknown outcome
-	seen   map[string]sight // by key
-	by     *placement.Map
-	clock  *events.Clock // generates versions for keys with one copy
+	name       string
+	number     int
+	sysClock   *sysClock
+	left       int // requests left to send
+	lastID     int
+	lost       int                    // writes with an unknown outcome
+	seen       map[string]observation // by key
+	clusterMap *placement.Map
+	clock      *events.Clock // generates versions for keys with one copy
 
 	cutoffs *cutoff.Clock
 	clocks  map[string]*cutoff.Remote // of the nodes
 
-	// earlier simulates an older release, which assigns versions itself and sends wall-clock deadlines.
-	earlier bool
+	// legacy simulates an older release, which assigns versions itself and sends wall-clock deadlines.
+	legacy bool
 }
 
-// sight is the last version and value of a key that a client has seen.
-type sight struct {
+// observation is the last version and value of a key that a client has seen.
+type observation struct {
 	version events.Version
 	value   int64
 }
@@ -51,56 +51,56 @@ var mixes = []mix{
 }
 
 const (
-	timeout = 2 * time.Second  // of a request
-	settled = 10 * time.Second // after this, a write with an unknown outcome is no longer in flight
-	looks   = 2                // reads per client and key, both when the faults stop and at the end
+	timeout    = 2 * time.Second  // of a request
+	settled    = 10 * time.Second // after this, a write with an unknown outcome is no longer in flight
+	finalReads = 2                // reads per client and key, both when the faults stop and at the end
 )
 
 func (s *Simulation) newClient(number int) *client {
 	name := fmt.Sprint("c", number+1)
-	c := &client{Simulation: s, name: name, number: number + 1, watch: s.newWatch(name, false),
-		left: s.weather.requests,
-		seen: map[string]sight{}, by: s.law}
-	c.clock, c.earlier = events.NewSeededClock(c.watch.time, c.Uint64), c.chance(s.weather.earlier)
-	c.cutoffs, c.clocks = c.watch.newCutoffClock(), map[string]*cutoff.Remote{}
-	c.after(c.about(c.weather.think), c.next)
+	c := &client{Simulation: s, name: name, number: number + 1, sysClock: s.newSysClock(name, false),
+		left: s.params.requests,
+		seen: map[string]observation{}, clusterMap: s.latestMap}
+	c.clock, c.legacy = events.NewSeededClock(c.sysClock.time, c.Uint64), c.chance(s.params.legacy)
+	c.cutoffs, c.clocks = c.sysClock.newCutoffClock(), map[string]*cutoff.Remote{}
+	c.after(c.about(c.params.think), c.next)
 	return c
 }
 
 // next sends a random request, and schedules the next one when it completes.
 func (c *client) next() {
-	if c.left == 0 || c.now >= longest {
+	if c.left == 0 || c.now >= faultPeriod {
 		return
 	}
 	c.left--
-	if c.chance(c.weather.transactions) {
-		c.transact(func() { c.after(c.about(c.weather.think), c.next) })
+	if c.chance(c.params.transactions) {
+		c.transact(func() { c.after(c.about(c.params.think), c.next) })
 		return
 	}
-	if c.chance(c.weather.batches) {
-		c.getMany(func() { c.after(c.about(c.weather.think), c.next) })
+	if c.chance(c.params.batches) {
+		c.getMany(func() { c.after(c.about(c.params.think), c.next) })
 		return
 	}
 	o := Operation{Client: c.number, Key: c.key(), Kind: c.kind(), Value: 1 + c.Int64N(1e9), Old: c.chance(0.5)}
-	if c.lost >= c.weather.unknown {
+	if c.lost >= c.params.unknown {
 		o.Kind = Get
 	}
-	if c.weather.alone > 0 && (c.writing[o.Key] || c.now > c.weather.alone) {
+	if c.params.oneWriterUntil > 0 && (c.writing[o.Key] || c.now > c.params.oneWriterUntil) {
 		o.Kind = Get
 	}
 	writes := o.Kind != Get
 	c.writing[o.Key] = c.writing[o.Key] || writes
 	c.do(o, func() {
 		c.writing[o.Key] = c.writing[o.Key] && !writes
-		c.after(c.about(c.weather.think), c.next)
+		c.after(c.about(c.params.think), c.next)
 	})
 }
 
-// look ends the random requests and reads every key.
-func (c *client) look() {
+// readAll ends the random requests and reads every key.
+func (c *client) readAll() {
 	c.left = 0
-	for k := range c.weather.keys {
-		again := looks
+	for k := range c.params.keys {
+		again := finalReads
 		var next func()
 		next = func() {
 			if again--; again >= 0 {
@@ -113,10 +113,10 @@ func (c *client) look() {
 
 func key(i int) string { return string(rune('a' + i)) }
 
-func (c *client) key() string { return key(c.IntN(c.weather.keys)) }
+func (c *client) key() string { return key(c.IntN(c.params.keys)) }
 
 func (c *client) kind() Kind {
-	m := &c.weather.mix
+	m := &c.params.mix
 	n := c.IntN(100)
 	for _, k := range []struct {
 		kind  Kind
@@ -130,19 +130,19 @@ func (c *client) kind() Kind {
 }
 
 func (c *client) nextID() []byte {
-	c.asked++
-	return fmt.Appendf(nil, "%s-%d", c.name, c.asked-1)
+	c.lastID++
+	return fmt.Appendf(nil, "%s-%d", c.name, c.lastID-1)
 }
 
 // request builds the request for an operation.
 func (c *client) request(o *Operation) (events.Op, events.Request) {
 	value := strconv.AppendInt(nil, o.Value, 10)
-	r := events.Request{Key: []byte(o.Key), Map: c.by.ID(), ID: c.nextID()}
+	r := events.Request{Key: []byte(o.Key), Map: c.clusterMap.ID(), ID: c.nextID()}
 	switch o.Kind {
 	case Put:
-		if r.Value = value; strings.HasPrefix(o.Key, lentKey) {
-			ttl := c.lentAs(o.Key).ttl
-			r.TTL, r.Expires = ttl.Milliseconds(), c.watch.time().Add(ttl).UnixMilli()
+		if r.Value = value; strings.HasPrefix(o.Key, expiringPrefix) {
+			ttl := c.expiringByKey(o.Key).ttl
+			r.TTL, r.Expires = ttl.Milliseconds(), c.sysClock.time().Add(ttl).UnixMilli()
 		}
 		return events.OpPut, r
 	case Get:
@@ -169,16 +169,16 @@ func (c *client) do(o Operation, then func()) {
 	}
 	op, r := c.request(&o)
 	sent := int64(1) // any nonzero time marks a resend
-	if r.Left = c.weather.timeout().Milliseconds(); c.earlier {
-		r.Left, sent = 0, c.watch.time().UnixMilli()
+	if r.Left = c.params.timeout().Milliseconds(); c.legacy {
+		r.Left, sent = 0, c.sysClock.time().UnixMilli()
 	}
 	o.Call = c.steps
-	begun, waits, well := c.now, true, c.isWell() && c.by.ID() == c.law.ID()
+	begun, waits, well := c.now, true, c.isHealthy() && c.clusterMap.ID() == c.latestMap.ID()
 	end := func(a *events.Answer) {
 		if waits {
 			waits = false
 			o.Return = c.steps
-			if well && c.isWell() && (c.now-begun > time.Second || isRefused(a)) {
+			if well && c.isHealthy() && (c.now-begun > time.Second || isRefused(a)) {
 				c.log(c.name, "is blocked: %v", &o)
 				c.blocked = append(c.blocked, fmt.Sprintf("%v after %v: %s %s", &o, c.now-begun, a.Code, a.Error))
 			}
@@ -187,20 +187,20 @@ func (c *client) do(o Operation, then func()) {
 		}
 	}
 	passDeadline := c.deadlineOf(&o)
-	if op.Writes() && !c.earlier {
-		r.Cutoff = c.cutoffs.Now().Add(c.weather.timeout())
+	if op.Writes() && !c.legacy {
+		r.Cutoff = c.cutoffs.Now().Add(c.params.timeout())
 	}
-	if c.chance(c.weather.entered) && c.enter(op, r, passDeadline, end) {
+	if c.chance(c.params.viaEntry) && c.sendViaEntry(op, r, passDeadline, end) {
 		return
 	}
 	if r.Cutoff != 0 {
-		c.after(c.weather.timeout(), passDeadline)
+		c.after(c.params.timeout(), passDeadline)
 	}
-	if c.by.Copies() < 2 {
-		(&call{client: c, operation: &o, op: op, r: r, until: c.now + c.weather.timeout(), end: end}).begin()
+	if c.clusterMap.Copies() < 2 {
+		(&call{client: c, operation: &o, op: op, r: r, until: c.now + c.params.timeout(), end: end}).begin()
 		return
 	}
-	c.after(c.weather.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
+	c.after(c.params.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
 	if o.Kind == Get && !c.chance(0.2) {
 		c.read(r, end)
 		return
@@ -217,8 +217,8 @@ func (c *client) do(o Operation, then func()) {
 // coordinators returns the owners of a key, with those first that the client believes to be up.
 func (c *client) coordinators(key []byte) (names []string) {
 	var down []string
-	for _, name := range c.by.Names(c.by.Owners(key, nil)) {
-		if m := c.machine(name); (m.life != nil) != c.chance(c.weather.wrong) {
+	for _, name := range c.clusterMap.Names(c.clusterMap.Owners(key, nil)) {
+		if m := c.machine(name); (m.process != nil) != c.chance(c.params.wrong) {
 			names = append(names, m.name)
 		} else {
 			down = append(down, m.name)
@@ -235,7 +235,7 @@ func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) 
 		if m.name != r.To && !all {
 			continue
 		}
-		c.network.ask(c.name, m, op, message, func(answer []byte) {
+		c.network.request(c.name, m, op, message, func(answer []byte) {
 			if answers, err := events.AnswersOf(r.To, op, answer, 1); err == nil {
 				end(&answers[0])
 			}
@@ -246,10 +246,10 @@ func (c *client) send(op events.Op, r events.Request, end func(*events.Answer)) 
 // message encodes a request in the format of the client's release.
 func (c *client) message(r events.Request) []byte {
 	message := events.AppendRequests(nil, r)
-	if !c.earlier {
+	if !c.legacy {
 		return message
 	}
-	return append(fmt.Appendf(nil, `{"deadline":%d,`, c.watch.time().Add(timeout).UnixMilli()), message[1:]...)
+	return append(fmt.Appendf(nil, `{"deadline":%d,`, c.sysClock.time().Add(timeout).UnixMilli()), message[1:]...)
 }
 
 // isRefused reports whether a valid request failed or had an unknown outcome.
@@ -265,9 +265,9 @@ var harmless = []events.Code{events.ErrOwnerOffline, events.ErrBusy, events.ErrR
 func (c *client) note(o *Operation, a *events.Answer) {
 	value, _ := strconv.ParseInt(string(a.Value), 10, 64)
 	if a.Code == events.ErrStaleMap {
-		c.by = c.inForce()
+		c.clusterMap = c.mapInUse()
 	}
-	if c.isLent(o, a) {
+	if c.checkExpiring(o, a) {
 		return
 	}
 	switch {
@@ -291,12 +291,12 @@ func (c *client) note(o *Operation, a *events.Answer) {
 	if o.Unknown {
 		c.lost++
 		i := len(c.history) - 1
-		c.after(settled+3*c.weather.stall, func() { c.history[i].Settled = c.steps })
+		c.after(settled+3*c.params.stall, func() { c.history[i].Settled = c.steps })
 	}
 	switch a.Status {
 	case events.StatusStored:
-		c.seen[o.Key] = sight{a.Version, max(o.Value, value)}
+		c.seen[o.Key] = observation{a.Version, max(o.Value, value)}
 	case events.StatusFound:
-		c.seen[o.Key] = sight{a.Version, value}
+		c.seen[o.Key] = observation{a.Version, value}
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"dht/events/cutoff"
 )
 
-// watch simulates the wall clock and the monotonic clock of a machine or client. Setting the wall clock does not
+// sysClock simulates the wall clock and the monotonic clock of a machine or client. Setting the wall clock does not
 // affect the monotonic one.
-type watch struct {
+type sysClock struct {
 	*Simulation
 	name  string           // of the machine or client
 	early [2]time.Duration // the wall clock's skew at the start and at the end of the run
@@ -26,48 +26,48 @@ type watch struct {
 // maxSkew is the largest error of a wall clock that has not been set wrong.
 const maxSkew = 200 * time.Millisecond
 
-// noon is the start of every run, in Unix milliseconds.
-const noon = 1_790_000_000_000
+// startMS is the start of every run, in Unix milliseconds.
+const startMS = 1_790_000_000_000
 
-func (s *Simulation) newWatch(name string, node bool) *watch {
-	w := &watch{Simulation: s, name: name, node: node}
-	if s.weather.skew {
-		w.early = [2]time.Duration{s.upTo(2*maxSkew) - maxSkew, s.upTo(2*maxSkew) - maxSkew}
+func (s *Simulation) newSysClock(name string, node bool) *sysClock {
+	c := &sysClock{Simulation: s, name: name, node: node}
+	if s.params.skew {
+		c.early = [2]time.Duration{s.upTo(2*maxSkew) - maxSkew, s.upTo(2*maxSkew) - maxSkew}
 	}
-	return w
+	return c
 }
 
 // time is the simulated [time.Now].
-func (w *watch) time() time.Time {
-	drift := time.Duration(float64(w.early[1]-w.early[0]) * min(1, w.now.Seconds()/longest.Seconds()))
-	return reading(time.UnixMilli(noon).Add(w.now+w.early[0]+drift+w.off), w.monotonic())
+func (c *sysClock) time() time.Time {
+	drift := time.Duration(float64(c.early[1]-c.early[0]) * min(1, c.now.Seconds()/faultPeriod.Seconds()))
+	return reading(time.UnixMilli(startMS).Add(c.now+c.early[0]+drift+c.off), c.monotonic())
 }
 
 // sleep returns how long the machine believes that it has slept.
-func (w *watch) sleep() time.Duration { return w.slept + w.overslept }
+func (c *sysClock) sleep() time.Duration { return c.slept + c.overslept }
 
 // newCutoffClock returns the cutoff clock of a process that starts now. Its origin is far from all others.
-func (w *watch) newCutoffClock() *cutoff.Clock {
-	w.processes++
-	return cutoff.NewSimulated(w.time, w.sleep, w.processes<<32)
+func (c *sysClock) newCutoffClock() *cutoff.Clock {
+	c.processes++
+	return cutoff.NewSimulated(c.time, c.sleep, c.processes<<32)
 }
 
 // monotonic returns the time for which the machine has been running.
-func (w *watch) monotonic() time.Duration { return w.now - w.slept - w.paused }
+func (c *sysClock) monotonic() time.Duration { return c.now - c.slept - c.paused }
 
 // setOff sets the wall clock's offset from the true time.
-func (w *watch) setOff(off time.Duration) {
-	if w.off != 0 {
-		w.wrong = w.now
+func (c *sysClock) setOff(off time.Duration) {
+	if c.off != 0 {
+		c.wrong = c.now
 	}
-	w.off = off
-	w.turn++
-	w.log(w.name, "its clock is set to %v", w.time().UTC())
-	w.noteWrongClocks()
+	c.off = off
+	c.turn++
+	c.log(c.name, "its clock is set to %v", c.time().UTC())
+	c.noteWrongClocks()
 }
 
-// right returns the true time.
-func (s *Simulation) right() time.Time { return time.UnixMilli(noon).Add(s.now) }
+// trueTime returns the true time.
+func (s *Simulation) trueTime() time.Time { return time.UnixMilli(startMS).Add(s.now) }
 
 // reading returns a time with both a wall and a monotonic reading, like [time.Now]. It needs unsafe, because package
 // time has no such constructor.
@@ -88,48 +88,48 @@ const (
 	year = 365*day + 6*time.Hour
 )
 
-// set gives some wall clocks the same random offset, and corrects them later with probability rightAgain.
-func (s *Simulation) set(watches []*watch, rightAgain float64, within time.Duration) {
+// offsetClocks gives some wall clocks the same random offset, and corrects them later with probability rightAgain.
+func (s *Simulation) offsetClocks(clocks []*sysClock, rightAgain float64, within time.Duration) {
 	off := pick(s, time.Second, 3*time.Second, 30*time.Second, 2*time.Hour, 90*day, 73*year)
 	if s.chance(0.5) {
-		off = -min(off, noon*time.Millisecond-time.Minute) // to 1970 at the earliest
+		off = -min(off, startMS*time.Millisecond-time.Minute) // to 1970 at the earliest
 	}
 	right := s.upTo(within)
 	isSetRight := s.chance(rightAgain)
-	for _, w := range watches {
-		w.setOff(off)
-		if turn := w.turn; isSetRight {
+	for _, c := range clocks {
+		c.setOff(off)
+		if turn := c.turn; isSetRight {
 			s.after(right, func() {
-				if turn == w.turn {
-					w.setOff(0)
+				if turn == c.turn {
+					c.setOff(0)
 				}
 			})
 		}
 	}
 }
 
-// step sets some clocks wrong, and reschedules itself.
-func (s *Simulation) step() {
-	if s.weather.steps == 0 {
+// jumpClocks sets some clocks wrong, and reschedules itself.
+func (s *Simulation) jumpClocks() {
+	if s.params.steps == 0 {
 		return
 	}
-	s.after(s.about(s.weather.steps), s.step)
-	var watches []*watch
+	s.after(s.about(s.params.steps), s.jumpClocks)
+	var clocks []*sysClock
 	for _, m := range s.machines {
-		if !s.weather.right {
-			watches = append(watches, m.watch)
+		if !s.params.clientJumpsOnly {
+			clocks = append(clocks, m.sysClock)
 		}
 	}
 	for _, c := range s.clients {
-		watches = append(watches, c.watch)
+		clocks = append(clocks, c.sysClock)
 	}
-	s.Shuffle(len(watches), func(i, j int) { watches[i], watches[j] = watches[j], watches[i] })
-	watches = watches[:pick(s, 1, 1+s.IntN(len(watches)), len(watches))]
+	s.Shuffle(len(clocks), func(i, j int) { clocks[i], clocks[j] = clocks[j], clocks[i] })
+	clocks = clocks[:pick(s, 1, 1+s.IntN(len(clocks)), len(clocks))]
 	if s.chance(0.5) {
-		s.set(watches, 2./3, 10*time.Second)
+		s.offsetClocks(clocks, 2./3, 10*time.Second)
 		return
 	}
-	for i := range watches {
-		s.set(watches[i:i+1], 2./3, 10*time.Second)
+	for i := range clocks {
+		s.offsetClocks(clocks[i:i+1], 2./3, 10*time.Second)
 	}
 }

@@ -12,33 +12,33 @@ import (
 // Keys have one copy or three, and some runs have transactions.
 func RunFreezes(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
-	if w.copies = 3; s.chance(0.4) {
-		s.oneCopy(w)
-		w.changes = pick(s, 0, 0, 1)
+	s.params = s.drawParams()
+	p := &s.params
+	if p.copies = 3; s.chance(0.4) {
+		s.oneCopy(p)
+		p.changes = pick(s, 0, 0, 1)
 	}
-	w.keys, w.unknown = 1, 3
+	p.keys, p.unknown = 1, 3
 	if s.chance(0.4) {
-		s.withTransactions(w)
-		w.unknown = 2
+		s.withTransactions(p)
+		p.unknown = 2
 	}
-	w.twice, w.calm, w.absence, w.earlier, w.lent, w.entered = 0, 0, 0, 0, 0, 0.6
-	w.clients, w.requests, w.think, w.overtakes = 3, 60, pick(s, 50*time.Millisecond, longest/60), true
-	w.mix = pick(s, mixes[0], mixes[4], mixes[5])
+	p.duplicate, p.faultEvery, p.absence, p.legacy, p.expiring, p.viaEntry = 0, 0, 0, 0, 0, 0.6
+	p.clients, p.requests, p.think, p.overtakes = 3, 60, pick(s, 50*time.Millisecond, faultPeriod/60), true
+	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
 	s.after(time.Second, s.freeze)
-	return s.live()
+	return s.simulate()
 }
 
 // freeze stops a node's process or lets its machine sleep, and reschedules itself.
 func (s *Simulation) freeze() {
-	if s.now >= longest {
+	if s.now >= faultPeriod {
 		return
 	}
-	d := min(s.upTo(8*time.Second), longest-s.now)
+	d := min(s.upTo(8*time.Second), faultPeriod-s.now)
 	s.after(d+s.about(time.Second), s.freeze)
 	switch m := s.machines[s.IntN(len(s.machines))]; {
-	case m.life == nil || !m.life.serves || s.now < m.wakes:
+	case m.process == nil || !m.process.serves || s.now < m.wakes:
 	case s.chance(0.5):
 		m.sleep(d)
 	default:
@@ -79,7 +79,7 @@ func (m *machine) willNoticePause() bool {
 func (m *machine) sendClockToClients(reading events.Instant) {
 	for _, c := range m.clients {
 		if !m.network.cuts[link{m.name, c.name}] {
-			m.after(m.weather.delay+m.distance(m.name)+m.distance(c.name), func() {
+			m.after(m.params.delay+m.distance(m.name)+m.distance(c.name), func() {
 				c.clockOf(m.name).Observe(reading, c.cutoffs.Now())
 			})
 		}

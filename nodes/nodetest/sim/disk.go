@@ -35,18 +35,18 @@ func newDisk(filled bool, file events.Cluster) *disk {
 	return d
 }
 
-// isWhole reports whether the disk is complete: it has been refilled, and no change of the map is in progress, during
-// which some records may exist on only one node.
-func (d *disk) isWhole() bool { return d.filled && len(d.maps) < 2 }
+// isComplete reports whether the disk is complete: it has been refilled, and no change of the map is in progress,
+// during which some records may exist on only one node.
+func (d *disk) isComplete() bool { return d.filled && len(d.maps) < 2 }
 
-// laws returns the current and earlier cluster maps stored on the disk.
-func (d *disk) laws() (m *placement.Map, earlier []*placement.Map) {
+// storedMaps returns the current and earlier cluster maps stored on the disk.
+func (d *disk) storedMaps() (m *placement.Map, earlier []*placement.Map) {
 	if len(d.maps) == 0 {
-		return lawOf(d.file), nil
+		return mustParseMap(d.file), nil
 	}
-	m, earlier = lawOf(d.maps[0]), []*placement.Map{}
+	m, earlier = mustParseMap(d.maps[0]), []*placement.Map{}
 	for _, c := range d.maps[1:] {
-		earlier = append(earlier, lawOf(c))
+		earlier = append(earlier, mustParseMap(c))
 	}
 	return m, earlier
 }
@@ -56,7 +56,7 @@ func (d *disk) laws() (m *placement.Map, earlier []*placement.Map) {
 type store struct {
 	nodes.Store // nil; the simulation does not call the remaining methods
 	*disk
-	life    *life
+	process *process
 	waiting []request
 	batch   []entry // being written
 	next    func()  // runs when the pending disk operation completes; nil if idle
@@ -66,8 +66,8 @@ type store struct {
 	past    *events.Past   // history of newest
 }
 
-func newStore(d *disk, l *life) *store {
-	return &store{disk: d, life: l, past: events.NewPast(l.machine.weather.keepDeleted())}
+func newStore(d *disk, p *process) *store {
+	return &store{disk: d, process: p, past: events.NewPast(p.machine.params.keepDeleted())}
 }
 
 // request is one queued call.
@@ -92,7 +92,7 @@ func (s *store) Apply(changes []events.Change, done func(error)) {
 		return
 	}
 	s.add(request{changes: changes, done: done})
-	if r := s.life.repairs; r != nil && r.runs && !r.asks { // repair blocks without yielding to the event loop
+	if r := s.process.repairs; r != nil && r.runs && !r.callsSelf { // repair blocks without yielding to the event loop
 		s.finish()
 	}
 }
@@ -119,14 +119,14 @@ func (s *store) after(d time.Duration, next func()) {
 	s.turn++
 	s.next = next
 	turn := s.turn
-	s.life.after(d, func() {
+	s.process.after(d, func() {
 		if s.turn == turn {
-			s.goOn()
+			s.complete()
 		}
 	})
 }
 
-func (s *store) goOn() {
+func (s *store) complete() {
 	next := s.next
 	s.next = nil
 	s.turn++
@@ -141,7 +141,7 @@ func (s *store) close() {
 
 func (s *store) finish() {
 	for s.next != nil {
-		s.goOn()
+		s.complete()
 	}
 }
 
@@ -162,7 +162,7 @@ func (s *store) commit() {
 	}
 	took := time.Duration(0)
 	if len(s.batch) > 0 {
-		took = s.life.machine.about(s.life.machine.weather.sync)
+		took = s.process.machine.about(s.process.machine.params.sync)
 	}
 	s.after(took, func() { s.synced(requests) })
 }
@@ -227,7 +227,7 @@ func (s *store) write(n int) {
 }
 
 // crash keeps the synced data and a random prefix of the batch being written.
-func (s *store) crash() { s.write(s.life.machine.IntN(len(s.batch) + 1)) }
+func (s *store) crash() { s.write(s.process.machine.IntN(len(s.batch) + 1)) }
 
 func (s *store) Get(key []byte) (events.Record, error) { return s.records[string(key)], nil }
 
@@ -295,16 +295,16 @@ func (s *store) Forget(v events.Version) {
 
 // merge drops the tombstones and expired records that are no longer needed.
 func (s *store) merge() {
-	now, upTo := s.life.clock.Now(), s.forgets
-	if oldest := s.past.At(now.Add(-s.life.machine.weather.keepDeleted())); oldest.Compare(upTo) < 0 {
+	now, upTo := s.process.clock.Now(), s.forgets
+	if oldest := s.past.At(now.Add(-s.process.machine.params.keepDeleted())); oldest.Compare(upTo) < 0 {
 		upTo = oldest
 	}
 	s.past.Note(now, s.newest)
 	for _, key := range slices.Sorted(maps.Keys(s.records)) {
 		r := s.records[key]
-		if r.Gone(upTo, s.life.calendar.Agreed()) {
-			s.life.machine.log(s.life.machine.name, "forgets the tombstone %s of %s", r.Version, key)
-			s.life.machine.forgotten++
+		if r.Gone(upTo, s.process.expiryClock.Agreed()) {
+			s.process.machine.log(s.process.machine.name, "forgets the tombstone %s of %s", r.Version, key)
+			s.process.machine.forgotten++
 			delete(s.records, key)
 		}
 	}

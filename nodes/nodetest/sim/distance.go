@@ -32,7 +32,7 @@ func (s *Simulation) distance(party string) time.Duration {
 func (m *machine) connectTime() time.Duration {
 	var roundTrips []time.Duration
 	for _, other := range m.machines {
-		if other != m && other.life != nil {
+		if other != m && other.process != nil {
 			roundTrips = append(roundTrips, 2*(m.distance(m.name)+m.distance(other.name)))
 		}
 	}
@@ -48,16 +48,16 @@ func (s *Simulation) hasFarParties() bool { return s.distances != nil && s.seed%
 // answers. Keys move, disks are lost and tombstones are purged meanwhile.
 func RunStalls(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
+	s.params = s.drawParams()
+	p := &s.params
 	if s.chance(0.4) {
-		s.oneCopy(w)
+		s.oneCopy(p)
 	}
-	w.stall, w.late, w.loss, w.lent, w.entered = netlink.MaxWait, pick(s, 0.01, 0.03, 0.1), 0, 0, 0.5
-	w.twice = 0 // an entry node does not deduplicate requests
-	w.clients, w.keys, w.requests, w.unknown, w.within = 8, 3, 10, 1, longest/3
-	w.think = w.within / 10
-	return s.live()
+	p.stall, p.late, p.loss, p.expiring, p.viaEntry = netlink.MaxWait, pick(s, 0.01, 0.03, 0.1), 0, 0, 0.5
+	p.duplicate = 0 // an entry node does not deduplicate requests
+	p.clients, p.keys, p.requests, p.unknown, p.within = 8, 3, 10, 1, faultPeriod/3
+	p.think = p.within / 10
+	return s.simulate()
 }
 
 // readAcrossStalls stalls the links from each client to some nodes, and lets the client read a key using the newest
@@ -66,10 +66,10 @@ func (s *Simulation) readAcrossStalls() {
 	for _, c := range s.clients {
 		for _, m := range s.machines {
 			if l := (link{c.name, m.name}); s.chance(0.3) {
-				s.network.last[l] = max(s.network.last[l], s.now+s.upTo(s.weather.stall))
+				s.network.last[l] = max(s.network.last[l], s.now+s.upTo(s.params.stall))
 			}
 		}
-		c.by = s.inForce()
+		c.clusterMap = s.mapInUse()
 		c.do(Operation{Client: c.number, Key: c.key(), Kind: Get}, func() {})
 	}
 }
@@ -77,9 +77,9 @@ func (s *Simulation) readAcrossStalls() {
 // quietUntil returns the time by which repair must have finished. In some runs it copies one record per round trip, so
 // a far node needs longer.
 func (s *Simulation) quietUntil() time.Duration {
-	end := longest + quiet + 4*s.weather.stall
+	end := faultPeriod + quietPeriod + 4*s.params.stall
 	if s.hasFarParties() {
-		end += quiet / 2
+		end += quietPeriod / 2
 	}
 	return end
 }
@@ -89,13 +89,13 @@ func (s *Simulation) quietUntil() time.Duration {
 func (s *Simulation) pageSize() int {
 	size := pick(s, 0, 1, 2, 100)
 	if s.hasFarParties() {
-		size *= 1 + s.weather.lent/10
+		size *= 1 + s.params.expiring/10
 	}
 	return size
 }
 
 // timeout returns how long a client waits for a request.
-func (w *weather) timeout() time.Duration { return max(timeout, w.stall) }
+func (p *params) timeout() time.Duration { return max(timeout, p.stall) }
 
 // isLate returns the function for [quorum.Question.Late], for a read that begins now.
 func (s *Simulation) isLate() func() bool {
@@ -104,4 +104,4 @@ func (s *Simulation) isLate() func() bool {
 }
 
 // keepDeleted returns the minimum age of a tombstone that a store drops.
-func (w *weather) keepDeleted() time.Duration { return max(keepDeleted, w.stall) }
+func (p *params) keepDeleted() time.Duration { return max(keepDeleted, p.stall) }

@@ -9,9 +9,9 @@ import (
 	"dht/events"
 )
 
-// lent is a value with a TTL, written once under its own key. After any client has found it expired, it must never be
-// read again, regardless of clocks.
-type lent struct {
+// expiring is a value with a TTL, written once under its own key. After any client has found it expired, it must never
+// be read again, regardless of clocks.
+type expiring struct {
 	key    string
 	ttl    time.Duration
 	put    time.Duration // when the put was sent
@@ -21,74 +21,74 @@ type lent struct {
 	unsure bool          // a machine that had not noticed its pause may have computed its expiry time
 }
 
-const lentKey = "e"
+const expiringPrefix = "e"
 
-// lend puts a value with a TTL, and has clients poll it.
-func (s *Simulation) lend() {
+// putExpiring puts a value with a TTL, and has clients poll it.
+func (s *Simulation) putExpiring() {
 	ttl := pick(s, 200*time.Millisecond, time.Second, 5*time.Second, 20*time.Second)
-	l := &lent{key: fmt.Sprint(lentKey, len(s.lents)), ttl: ttl, put: s.now, unsure: s.now < s.pausedTo}
-	s.lents = append(s.lents, l)
+	v := &expiring{key: fmt.Sprint(expiringPrefix, len(s.ttlValues)), ttl: ttl, put: s.now, unsure: s.now < s.pausedTo}
+	s.ttlValues = append(s.ttlValues, v)
 	c := s.clients[s.IntN(len(s.clients))]
-	c.do(Operation{Client: c.number, Key: l.key, Kind: Put, Value: 1 + s.Int64N(1e9)}, func() {})
-	s.lookAt(l)
+	c.do(Operation{Client: c.number, Key: v.key, Kind: Put, Value: 1 + s.Int64N(1e9)}, func() {})
+	s.poll(v)
 }
 
-func (s *Simulation) lookAt(l *lent) {
+func (s *Simulation) poll(v *expiring) {
 	// A read can cause a write, so polling pauses before tombstones are counted.
-	if end := s.quietUntil(); s.now > longest+looked && s.now < end || s.now > end+afterwards/2 {
+	if end := s.quietUntil(); s.now > faultPeriod+pollPeriod && s.now < end || s.now > end+finalPeriod/2 {
 		return
 	}
-	pause := min(s.about(l.ttl/2), 5*time.Second)
-	if l.gone > 0 { // a bug could revive it at any restart
+	pause := min(s.about(v.ttl/2), 5*time.Second)
+	if v.gone > 0 { // a bug could revive it at any restart
 		pause = s.upTo(5 * time.Second)
 	}
 	s.after(pause, func() {
 		c := s.clients[s.IntN(len(s.clients))]
-		c.do(Operation{Client: c.number, Key: l.key, Kind: Get}, func() { s.lookAt(l) })
+		c.do(Operation{Client: c.number, Key: v.key, Kind: Get}, func() { s.poll(v) })
 	})
 }
 
-// lookAtLent resumes polling all values with a TTL.
-func (s *Simulation) lookAtLent() {
-	for _, l := range s.lents {
-		s.lookAt(l)
+// pollExpiring resumes polling all values with a TTL.
+func (s *Simulation) pollExpiring() {
+	for _, v := range s.ttlValues {
+		s.poll(v)
 	}
 }
 
-// isLent reports whether o concerns a value with a TTL, and if so checks the answer.
-func (s *Simulation) isLent(o *Operation, a *events.Answer) bool {
-	if !strings.HasPrefix(o.Key, lentKey) {
+// checkExpiring reports whether o concerns a value with a TTL, and if so checks the answer.
+func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
+	if !strings.HasPrefix(o.Key, expiringPrefix) {
 		return false
 	}
-	l := s.lentAs(o.Key)
+	v := s.expiringByKey(o.Key)
 	switch {
 	case a.Code != "" && a.Code != events.ErrNotFound:
 	case o.Kind == Put:
 		if a.Status == events.StatusStored {
-			l.stored, l.acked = o.Return, s.now
-			l.unsure = l.unsure || s.now < s.pausedTo
+			v.stored, v.acked = o.Return, s.now
+			v.unsure = v.unsure || s.now < s.pausedTo
 		}
-	case l.stored == 0 || o.Call < l.stored: // the put may still have been in flight
-	case a.Status == events.StatusFound && l.gone > 0 && o.Call > l.gone:
-		s.again = append(s.again, l.key)
+	case v.stored == 0 || o.Call < v.stored: // the put may still have been in flight
+	case a.Status == events.StatusFound && v.gone > 0 && o.Call > v.gone:
+		s.again = append(s.again, v.key)
 	case a.Status == events.StatusFound:
-		if called := s.now - timeout; called > l.acked+l.ttl+s.tolerance() && !s.misled && called > s.pausedTo {
-			s.late = append(s.late, l.key)
+		if called := s.now - timeout; called > v.acked+v.ttl+s.tolerance() && !s.misled && called > s.pausedTo {
+			s.late = append(s.late, v.key)
 		}
-	case l.gone == 0:
-		l.gone = o.Return
-		if s.now-l.put < l.ttl-s.tolerance() && !s.misled && !l.unsure {
-			s.early = append(s.early, l.key)
+	case v.gone == 0:
+		v.gone = o.Return
+		if s.now-v.put < v.ttl-s.tolerance() && !s.misled && !v.unsure {
+			s.early = append(s.early, v.key)
 		}
 	}
 	s.log("ending", "%s: %s %s", o, a.Status, a.Code)
 	return true
 }
 
-func (s *Simulation) lentAs(key string) *lent {
-	for _, l := range s.lents {
-		if l.key == key {
-			return l
+func (s *Simulation) expiringByKey(key string) *expiring {
+	for _, v := range s.ttlValues {
+		if v.key == key {
+			return v
 		}
 	}
 	return nil
@@ -98,12 +98,12 @@ func (s *Simulation) lentAs(key string) *lent {
 // wall clocks do, and a node without a usable wall clock lags by the age of the report that it started from.
 func (s *Simulation) tolerance() time.Duration {
 	d := 25 * time.Millisecond
-	if s.weather.skew {
+	if s.params.skew {
 		d += 2 * maxSkew
 	}
 	switch {
-	case s.blurred && s.weather.hadLate:
-		d += latest
+	case s.blurred && s.params.hadLate:
+		d += maxDelay
 	case s.blurred:
 		d += probeFor
 	}
@@ -116,25 +116,25 @@ func (s *Simulation) noteWrongClocks() {
 	const remembered = 30 * time.Second // how long a node uses a reading of another node's clock
 	wrong := 0
 	for _, m := range s.machines {
-		if m.watch.off != 0 || m.watch.wrong > 0 && s.now-m.watch.wrong < remembered {
+		if m.sysClock.off != 0 || m.sysClock.wrong > 0 && s.now-m.sysClock.wrong < remembered {
 			wrong++
 		}
 	}
 	s.misled = s.misled || 2*wrong >= s.fewestNodes
 }
 
-// begins calls f. If that starts the node's expiry clock, it records whether wrong wall clocks were involved.
-func (l *life) begins(f func()) {
-	hadBegun := !l.calendar.Begun().IsZero()
-	if f(); hadBegun || l.calendar.Begun().IsZero() {
+// trackExpiryStart calls f. If that starts the node's expiry clock, it records whether wrong wall clocks were involved.
+func (p *process) trackExpiryStart(f func()) {
+	hadBegun := !p.expiryClock.Begun().IsZero()
+	if f(); hadBegun || p.expiryClock.Begun().IsZero() {
 		return
 	}
-	m := l.machine
-	m.log(m.name, "its expiry clock begins at %v", l.calendar.Now().Sub(m.right()))
-	m.blurred = m.blurred || m.watch.off != 0
-	if !l.heardDate { // it started from wall clocks alone, and maybe very few
+	m := p.machine
+	m.log(m.name, "its expiry clock begins at %v", p.expiryClock.Now().Sub(m.trueTime()))
+	m.blurred = m.blurred || m.sysClock.off != 0
+	if !p.sawExpiryClock { // it started from wall clocks alone, and maybe very few
 		m.misled = m.misled || slices.ContainsFunc(m.machines, func(m *machine) bool {
-			return m.watch.off != 0 || m.watch.wrong > l.begun
+			return m.sysClock.off != 0 || m.sysClock.wrong > p.begun
 		})
 	}
 }

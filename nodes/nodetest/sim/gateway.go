@@ -14,7 +14,7 @@ import (
 
 // gateway serves clients that send all requests to one entry node, as over TCP, regardless of the key's owner.
 type gateway struct {
-	life         *life
+	process      *process
 	shared       *coordinator.Coordinator
 	transactions *txn.Manager
 	routines     []*routine // requests in progress
@@ -29,10 +29,10 @@ type wait struct {
 	then  func()
 }
 
-func newGateway(l *life) *gateway {
-	g := &gateway{life: l}
-	g.shared = coordinator.New(coordinator.Options{Context: context.Background(), Node: l.node, Peer: l.peer,
-		Proposer: l.rounds, Await: g.await})
+func newGateway(p *process) *gateway {
+	g := &gateway{process: p}
+	g.shared = coordinator.New(coordinator.Options{Context: context.Background(), Node: p.node, Peer: p.peer,
+		Proposer: p.proposer, Await: g.await})
 	g.transactions = txn.NewManager(g.shared)
 	return g
 }
@@ -52,7 +52,7 @@ func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*
 		return
 	}
 	g.run(func(b *coordinator.Batch) {
-		b.Cutoff = g.life.node.Cutoffs.UntilPause()
+		b.Cutoff = g.process.node.Cutoffs.UntilPause()
 		b.Submit(op, r)
 		b.Wait()
 		reply(outcome(b, 0))
@@ -92,7 +92,7 @@ func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
 		w := &wait{event, then}
 		g.waits = append(g.waits, w)
 		if atMost > 0 {
-			g.life.after(atMost, func() { g.end(w) })
+			g.process.after(atMost, func() { g.end(w) })
 		}
 	})
 	if err != nil {
@@ -126,32 +126,32 @@ func (g *gateway) stop() {
 	}
 }
 
-// enter sends a request to a random entry node, which assigns the version and finds the owner. It returns false if
-// that node is not serving.
-func (c *client) enter(op events.Op, r events.Request, passDeadline func(), end func(*events.Answer)) bool {
+// sendViaEntry sends a request to a random entry node, which assigns the version and finds the owner. It returns false
+// if that node is not serving.
+func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(), end func(*events.Answer)) bool {
 	m := c.machines[c.IntN(len(c.machines))]
-	l := m.life
-	if l == nil || l.deaf || c.now < l.resumes {
+	p := m.process
+	if p == nil || p.stopping || c.now < p.resumes {
 		return false
 	}
-	c.after(c.weather.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
+	c.after(c.params.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
 	asked := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
-	l.gateway.served++
-	redis := l.gateway.served%2 == 1
+	p.gateway.served++
+	redis := p.gateway.served%2 == 1
 	if !redis && r.Cutoff != 0 {
 		asked.Cutoff = c.withCutoffs(r, m.name).Cutoff
-		c.after(c.weather.timeout(), passDeadline)
+		c.after(c.params.timeout(), passDeadline)
 	}
-	c.network.carry(c.name, m.name, func() {
+	c.network.deliver(c.name, m.name, func() {
 		if asked.Cutoff == 0 && m.willNoticePause() {
 			passDeadline()
 		}
-		l.do(func() {
-			l.gateway.serve(op, asked, redis, func(a *events.Answer) {
+		p.do(func() {
+			p.gateway.serve(op, asked, redis, func(a *events.Answer) {
 				passDeadline() // the requests that the node forwarded are over too
-				c.network.carry(m.name, c.name, func() { end(a) })
+				c.network.deliver(m.name, c.name, func() { end(a) })
 			})
 		})
 	})

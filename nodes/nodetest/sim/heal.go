@@ -23,19 +23,19 @@ import (
 // removing a node.
 func RunHealing(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
+	s.params = s.drawParams()
+	w := &s.params
 	w.nodes, w.copies, w.keys = 4+s.IntN(2), 3, 1+s.IntN(3)
 	w.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
-	w.changes, w.losses, w.absence, w.fresh, w.lent = 0, 0, 0, false, 0
-	w.calm, w.loss = pick(s, 0, 0, 5*time.Second), min(w.loss, 0.05)
-	w.requests, w.think = 40, longest/40
+	w.changes, w.diskLoss, w.absence, w.fresh, w.expiring = 0, 0, 0, false, 0
+	w.faultEvery, w.loss = pick(s, 0, 0, 5*time.Second), min(w.loss, 0.05)
+	w.requests, w.think = 40, faultPeriod/40
 	s.after(s.upTo(3*time.Second), s.outage)
 	s.after(0, s.observe)
-	r := s.live()
+	r := s.simulate()
 	r.Removed, r.Wronged = s.removed, s.wronged
 	for _, m := range s.machines {
-		if s.law.Index(m.name) < 0 {
+		if s.latestMap.Index(m.name) < 0 {
 			r.Wronged = append(r.Wronged, m.name+" has not rejoined")
 		}
 	}
@@ -44,16 +44,16 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 
 // outage takes a machine away or partitions the network, and reschedules itself.
 func (s *Simulation) outage() {
-	if s.now >= longest {
+	if s.now >= faultPeriod {
 		return
 	}
 	s.after(s.about(12*time.Second), s.outage)
-	d := min(s.weather.healAfter/2+s.upTo(2*s.weather.healAfter), longest-s.now)
-	s.calmFrom = max(s.calmFrom, s.now+d+settles)
+	d := min(s.params.healAfter/2+s.upTo(2*s.params.healAfter), faultPeriod-s.now)
+	s.healthyFrom = max(s.healthyFrom, s.now+d+recoveryTime)
 	order := s.Perm(len(s.machines))
 	m := s.machines[order[0]]
 	switch kind := s.IntN(5); {
-	case m.life == nil || !m.life.serves || s.now < m.wakes:
+	case m.process == nil || !m.process.serves || s.now < m.wakes:
 	case kind == 0:
 		m.crash()
 		m.absent = s.now + d
@@ -69,7 +69,7 @@ func (s *Simulation) outage() {
 		for i := 1; i < len(order); i++ {
 			s.partition(order[i:i+1], order[i+1:], d)
 		}
-		s.partition(order[:1], order[1:], d+s.upTo(s.weather.healAfter))
+		s.partition(order[:1], order[1:], d+s.upTo(s.params.healAfter))
 	}
 }
 
@@ -93,7 +93,7 @@ type witness struct {
 	agreed map[string][]string
 }
 
-func (w *witness) hear(from string, now time.Duration) {
+func (w *witness) received(from string, now time.Duration) {
 	if w.heard != nil {
 		w.heard[from], w.silent[from] = now, 0
 	}
@@ -104,19 +104,19 @@ func (s *Simulation) observe() {
 	const every, recently = 250 * time.Millisecond, 3 * time.Second
 	s.after(every, s.observe)
 	for _, m := range s.machines {
-		l := m.life
-		if l == nil || s.now < m.wakes {
+		p := m.process
+		if p == nil || s.now < m.wakes {
 			continue
 		}
-		names, heard := l.node.Map().Names(nil), 0
+		names, heard := p.node.Map().Names(nil), 0
 		for _, name := range names {
-			if at, ever := l.witness.heard[name]; name == m.name || ever && s.now-at <= recently {
+			if at, ever := p.witness.heard[name]; name == m.name || ever && s.now-at <= recently {
 				heard++
 			}
 		}
 		if heard > len(names)/2 {
 			for _, name := range names {
-				l.witness.silent[name] += every
+				p.witness.silent[name] += every
 			}
 		}
 	}
@@ -124,9 +124,9 @@ func (s *Simulation) observe() {
 
 // overdue lists the nodes that the process may agree to remove. The margin allows for one tick of the healer's count
 // to overlap a period of isolation.
-func (l *life) overdue() (names []string) {
-	for name, d := range l.witness.silent {
-		if name != l.machine.name && d >= l.machine.weather.healAfter-3*time.Second {
+func (p *process) overdue() (names []string) {
+	for name, d := range p.witness.silent {
+		if name != p.machine.name && d >= p.machine.params.healAfter-3*time.Second {
 			names = append(names, name)
 		}
 	}
@@ -134,36 +134,36 @@ func (l *life) overdue() (names []string) {
 }
 
 // startHealer runs package heal in a process, as the host of a real node does.
-func (l *life) startHealer() {
-	m := l.machine
-	l.witness = witness{map[string]time.Duration{}, map[string]time.Duration{}, map[string][]string{}}
-	l.healer = heal.New(heal.Options{Node: l.node, After: m.weather.healAfter, Log: slog.New(slog.DiscardHandler),
-		Listens: func(string) bool { return true }, Ask: l.askInfo, Propose: l.proposeMap,
+func (p *process) startHealer() {
+	m := p.machine
+	p.witness = witness{map[string]time.Duration{}, map[string]time.Duration{}, map[string][]string{}}
+	p.healer = heal.New(heal.Options{Node: p.node, After: m.params.healAfter, Log: slog.New(slog.DiscardHandler),
+		Listens: func(string) bool { return true }, Ask: p.askInfo, Propose: p.proposeMap,
 		Removals: m.disk.listRemovals,
 		Save:     func(r events.Removal) error { m.disk.saveRemovals(r); return nil },
 		Wait: func(context.Context) error {
-			return l.heals.await(func(then func()) { l.after(events.BeatEvery, then) })
+			return p.heals.await(func(then func()) { p.after(events.BeatEvery, then) })
 		}})
-	l.heals = newRoutine(func() { l.healer.Run(context.Background()) })
-	l.heals.resume()
+	p.heals = newRoutine(func() { p.healer.Run(context.Background()) })
+	p.heals.resume()
 }
 
 // describe completes the node's info.
-func (l *life) describe(info *events.Info) {
-	if l.healer != nil {
-		info.Healing, info.Disk = l.healer.Report(), events.Disk{Free: 1 << 30, Size: 1 << 30}
+func (p *process) describe(info *events.Info) {
+	if p.healer != nil {
+		info.Healing, info.Disk = p.healer.Report(), events.Disk{Free: 1 << 30, Size: 1 << 30}
 	}
 }
 
-func (l *life) askInfo(_ context.Context, name string) (info events.Info, err error) {
-	m, to := l.machine, l.machine.machine(name)
-	delete(l.witness.agreed, name)
+func (p *process) askInfo(_ context.Context, name string) (info events.Info, err error) {
+	m, to := p.machine, p.machine.machine(name)
+	delete(p.witness.agreed, name)
 	if to == m {
-		l.witness.agreed[name] = l.overdue()
-		return l.node.Info(), nil
+		p.witness.agreed[name] = p.overdue()
+		return p.node.Info(), nil
 	}
 	err = errors.New("no answer in time")
-	ended := l.heals.await(func(then func()) {
+	ended := p.heals.await(func(then func()) {
 		waits := true
 		end := func(f func()) {
 			if waits {
@@ -172,13 +172,13 @@ func (l *life) askInfo(_ context.Context, name string) (info events.Info, err er
 				then()
 			}
 		}
-		l.after(patience, func() { end(func() {}) })
-		m.network.carry(m.name, name, func() {
-			if other := to.life; other != nil && other.serves {
+		p.after(peerTimeout, func() { end(func() {}) })
+		m.network.deliver(m.name, name, func() {
+			if other := to.process; other != nil && other.serves {
 				other.do(func() {
 					answer, overdue := other.node.Info(), other.overdue()
-					m.network.carry(name, m.name, func() {
-						l.do(func() { end(func() { info, err, l.witness.agreed[name] = answer, nil, overdue }) })
+					m.network.deliver(name, m.name, func() {
+						p.do(func() { end(func() { info, err, p.witness.agreed[name] = answer, nil, overdue }) })
 					})
 				})
 			}
@@ -188,38 +188,38 @@ func (l *life) askInfo(_ context.Context, name string) (info events.Info, err er
 }
 
 // proposeMap makes next the newest map, unless another one was decided first, and checks any removal.
-func (l *life) proposeMap(_ context.Context, member string, next events.Cluster) error {
-	s := l.machine.Simulation
-	via := s.machine(member).life
-	if l.heals.ended || via == nil || s.now < via.asleep || via.node.Map().ID() != s.law.ID() ||
-		next.Epoch != s.law.Epoch()+1 || !s.accept(next) {
+func (p *process) proposeMap(_ context.Context, member string, next events.Cluster) error {
+	s := p.machine.Simulation
+	via := s.machine(member).process
+	if p.heals.ended || via == nil || s.now < via.asleep || via.node.Map().ID() != s.latestMap.ID() ||
+		next.Epoch != s.latestMap.Epoch()+1 || !s.accept(next) {
 		return events.ErrUnknown
 	}
-	before := s.law
-	s.law, s.fewestNodes = lawOf(next).After(before), min(s.fewestNodes, len(next.Nodes))
+	before := s.latestMap
+	s.latestMap, s.fewestNodes = mustParseMap(next).After(before), min(s.fewestNodes, len(next.Nodes))
 	s.noteWrongClocks()
-	s.log(member, "begins with map %s for %s: %v", s.law.ID(), l.machine.name, next.Nodes)
+	s.log(member, "begins with map %s for %s: %v", s.latestMap.ID(), p.machine.name, next.Nodes)
 	for _, name := range before.Names(nil) {
-		if s.law.Index(name) >= 0 {
+		if s.latestMap.Index(name) >= 0 {
 			continue
 		}
 		s.removed++
 		agreed := slices.DeleteFunc(before.Names(nil), func(n string) bool {
-			return !slices.Contains(l.witness.agreed[n], name)
+			return !slices.Contains(p.witness.agreed[n], name)
 		})
 		if len(agreed) <= before.Len()/2 {
 			s.wronged = append(s.wronged, fmt.Sprintf("%s was removed, but only %v had missed it", name, agreed))
 		}
 	}
-	return via.node.AdoptMap(s.law, []*placement.Map{})
+	return via.node.AdoptMap(s.latestMap, []*placement.Map{})
 }
 
 // setAsideIfRemoved restarts a node with an empty disk once it has learned of its removal. It reports whether it did.
-func (l *life) setAsideIfRemoved() bool {
+func (p *process) setAsideIfRemoved() bool {
 	select {
-	case err := <-l.node.Obsolete():
-		m := l.machine
-		m.lose()
+	case err := <-p.node.Obsolete():
+		m := p.machine
+		m.loseDisk()
 		if obsolete, ok := errors.AsType[*members.ObsoleteError](err); ok {
 			m.disk.maps = obsolete.Maps
 		}

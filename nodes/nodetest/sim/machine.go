@@ -16,139 +16,139 @@ import (
 // machine has a disk and a clock, which survive restarts, and runs at most one node process at a time.
 type machine struct {
 	*Simulation
-	name  string
-	disk  *disk
-	watch *watch
-	life  *life // nil while the node is down
+	name     string
+	disk     *disk
+	sysClock *sysClock
+	process  *process // nil while the node is down
 
 	absent    time.Duration // the node cannot start before this time
 	suspended time.Duration // when it last fell asleep or was paused
 	wakes     time.Duration // when the sleep or pause ends
 }
 
-// life is one run of a node, from start to stop or crash. Its timers and messages go through do, so that none is
+// process is one run of a node, from start to stop or crash. Its timers and messages go through do, so that none is
 // handled while it is suspended or after it has ended.
-type life struct {
-	machine      *machine
-	clock        *events.Clock
-	calendar     *events.Calendar
-	store        *store
-	rounds       *coordinator.Proposer
-	node         *nodes.Node
-	begun        time.Duration
-	resumes      time.Duration // it answers no requests before this time
-	asleep       time.Duration // its events are delayed until this time
-	serves       bool
-	deaf         bool // it is shutting down, and ignores requests
-	amongLegacy  bool // to this process, the other nodes seem to run release 0.2.0
-	heardDate    bool // it has received a reading of another node's expiry clock
-	repairs      *routine
-	cancelRepair context.CancelFunc
-	healer       *heal.Healer // nil unless healAfter is set
-	heals        *routine
-	witness      witness
-	gateway      *gateway
+type process struct {
+	machine        *machine
+	clock          *events.Clock
+	expiryClock    *events.Calendar
+	store          *store
+	proposer       *coordinator.Proposer
+	node           *nodes.Node
+	begun          time.Duration
+	resumes        time.Duration // it answers no requests before this time
+	asleep         time.Duration // its events are delayed until this time
+	serves         bool
+	stopping       bool // it is shutting down, and ignores requests
+	amongLegacy    bool // to this process, the other nodes seem to run release 0.2.0
+	sawExpiryClock bool // it has received a reading of another node's expiry clock
+	repairs        *routine
+	cancelRepair   context.CancelFunc
+	healer         *heal.Healer // nil unless healAfter is set
+	heals          *routine
+	witness        witness
+	gateway        *gateway
 }
 
 // start starts the node from its disk, unless it is running or must stay down.
 func (m *machine) start() {
-	if m.life != nil || m.now < m.absent {
+	if m.process != nil || m.now < m.absent {
 		return
 	}
-	if m.weather.steps > 0 && !m.weather.right && m.chance(0.3) { // no clock battery, or set by another system
-		m.set([]*watch{m.watch}, 3./4, 20*time.Second)
+	if m.params.steps > 0 && !m.params.clientJumpsOnly && m.chance(0.3) { // no clock battery, or set by another system
+		m.offsetClocks([]*sysClock{m.sysClock}, 3./4, 20*time.Second)
 	}
-	l := &life{machine: m, begun: m.now, resumes: m.now}
-	l.clock, l.calendar = events.NewSeededClock(m.watch.time, m.Uint64),
-		events.NewCalendarWithSleep(m.watch.time, m.watch.sleep)
-	l.store = newStore(m.disk, l)
-	m.life = l
-	law, earlier := m.disk.laws()
-	node, err := nodes.New(nodes.Options{Map: law, Earlier: earlier, Name: m.name, Store: l.store, Clock: l.clock,
-		Calendar: l.calendar, Cutoffs: m.watch.newCutoffClock(), Describe: l.describe})
+	p := &process{machine: m, begun: m.now, resumes: m.now}
+	p.clock, p.expiryClock = events.NewSeededClock(m.sysClock.time, m.Uint64),
+		events.NewCalendarWithSleep(m.sysClock.time, m.sysClock.sleep)
+	p.store = newStore(m.disk, p)
+	m.process = p
+	current, earlier := m.disk.storedMaps()
+	node, err := nodes.New(nodes.Options{Map: current, Earlier: earlier, Name: m.name, Store: p.store, Clock: p.clock,
+		Calendar: p.expiryClock, Cutoffs: m.sysClock.newCutoffClock(), Describe: p.describe})
 	if err != nil {
 		panic(err) // the map is wrong
 	}
-	l.node = node
-	l.resumes += probeFor + m.connectTime()
-	l.probe()
-	r := l.newRepair()
+	p.node = node
+	p.resumes += probeFor + m.connectTime()
+	p.probe()
+	r := p.newRepair()
 	ctx, cancel := context.WithCancel(context.Background())
-	l.repairs, l.cancelRepair = newRoutine(func() { _ = r.Run(ctx) }), cancel
-	l.rounds = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, After: l.after, Random: m.Int64N, Peer: l.peer,
-		Missed: r.Disagree})
-	l.gateway = newGateway(l)
-	l.after(l.resumes-m.now, func() {
+	p.repairs, p.cancelRepair = newRoutine(func() { _ = r.Run(ctx) }), cancel
+	p.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, After: p.after, Random: m.Int64N,
+		Peer: p.peer, Missed: r.Disagree})
+	p.gateway = newGateway(p)
+	p.after(p.resumes-m.now, func() {
 		var wait time.Duration
-		l.begins(func() { wait = l.node.StartExpiryClock() })
-		l.resumes = m.now + wait
-		l.after(wait, func() {
-			l.serves = true
-			if l.beat(); m.life != l {
+		p.trackExpiryStart(func() { wait = p.node.StartExpiryClock() })
+		p.resumes = m.now + wait
+		p.after(wait, func() {
+			p.serves = true
+			if p.heartbeat(); m.process != p {
 				return
 			}
-			l.repairs.resume()
-			if m.weather.healAfter > 0 {
-				l.startHealer()
+			p.repairs.resume()
+			if m.params.healAfter > 0 {
+				p.startHealer()
 			}
 		})
 	})
 	m.log(m.name, "starts")
 }
 
-// beat sends a heartbeat to all nodes including this one, merges the store, and reschedules itself.
-func (l *life) beat() {
-	if l.setAsideIfRemoved() {
+// heartbeat sends a heartbeat to all nodes including this one, merges the store, and reschedules itself.
+func (p *process) heartbeat() {
+	if p.setAsideIfRemoved() {
 		return
 	}
-	l.store.merge()
-	b, removals := l.node.Heartbeat(), l.machine.disk.listRemovals()
-	l.node.Cutoffs.Tick(events.BeatEvery)
-	l.machine.sendClockToClients(b.Clock)
-	for _, m := range l.machine.machines {
+	p.store.merge()
+	b, removals := p.node.Heartbeat(), p.machine.disk.listRemovals()
+	p.node.Cutoffs.Tick(events.BeatEvery)
+	p.machine.sendClockToClients(b.Clock)
+	for _, m := range p.machine.machines {
 		hear := func() {
-			if other := m.life; other != nil {
+			if other := m.process; other != nil {
 				other.do(func() {
 					m.disk.saveRemovals(removals...)
-					other.hearBeat(b, l.machine)
+					other.handleHeartbeat(b, p.machine)
 				})
 			}
 		}
-		if m == l.machine {
+		if m == p.machine {
 			hear()
 		} else {
-			l.machine.network.carry(l.machine.name, m.name, hear)
+			p.machine.network.deliver(p.machine.name, m.name, hear)
 		}
 	}
-	l.after(events.BeatEvery, l.beat)
+	p.after(events.BeatEvery, p.heartbeat)
 }
 
-// hearBeat handles a heartbeat, and requests the sender's info if something has changed. It sometimes does so anyway,
-// because the sender may be in no map that this node knows.
-func (l *life) hearBeat(b events.Beat, from *machine) {
-	l.witness.hear(from.name, l.machine.now)
-	isNew := l.node.HandleHeartbeat(b, events.PathNATS) || l.machine.chance(0.1)
-	if !isNew || from == l.machine {
+// handleHeartbeat handles a heartbeat, and requests the sender's info if something has changed. It sometimes does so
+// anyway, because the sender may be in no map that this node knows.
+func (p *process) handleHeartbeat(b events.Beat, from *machine) {
+	p.witness.received(from.name, p.machine.now)
+	isNew := p.node.HandleHeartbeat(b, events.PathNATS) || p.machine.chance(0.1)
+	if !isNew || from == p.machine {
 		return
 	}
-	l.identify(from)
+	p.identify(from)
 }
 
 // identify requests and handles another node's info.
-func (l *life) identify(from *machine) {
-	network, asked := l.machine.network, l.clock.Now()
-	network.carry(l.machine.name, from.name, func() {
-		if other := from.life; other != nil {
+func (p *process) identify(from *machine) {
+	network, asked := p.machine.network, p.clock.Now()
+	network.deliver(p.machine.name, from.name, func() {
+		if other := from.process; other != nil {
 			other.do(func() {
 				info := other.node.Info()
-				info.HashTags = !l.amongLegacy
-				network.carry(from.name, l.machine.name, func() {
-					l.do(func() {
+				info.HashTags = !p.amongLegacy
+				network.deliver(from.name, p.machine.name, func() {
+					p.do(func() {
 						var err error
-						l.node.Members().Link(info.Node).Observe(asked, l.clock.Now())
-						l.heardDate = l.heardDate || info.Date != 0
-						l.begins(func() { err = l.node.HandlePeerInfo(info, events.PathNATS) })
-						l.note(err)
+						p.node.Members().Link(info.Node).Observe(asked, p.clock.Now())
+						p.sawExpiryClock = p.sawExpiryClock || info.Date != 0
+						p.trackExpiryStart(func() { err = p.node.HandlePeerInfo(info, events.PathNATS) })
+						p.handleError(err)
 					})
 				})
 			})
@@ -159,22 +159,22 @@ func (l *life) identify(from *machine) {
 // probeFor is how long a node on a fast link queries the others before it serves, as in package bus.
 const probeFor = 250 * time.Millisecond
 
-func (l *life) probe() {
-	if l.machine.now >= l.resumes {
+func (p *process) probe() {
+	if p.machine.now >= p.resumes {
 		return
 	}
-	for _, m := range l.machine.machines {
-		if m != l.machine {
-			l.identify(m)
+	for _, m := range p.machine.machines {
+		if m != p.machine {
+			p.identify(m)
 		}
 	}
-	l.after(probeFor/5, l.probe)
+	p.after(probeFor/5, p.probe)
 }
 
-func (l *life) note(err error) {
+func (p *process) handleError(err error) {
 	if errors.Is(err, members.ErrOlder) { // a real host sets the data directory aside
-		l.machine.lose()
-		l.machine.after(0, l.machine.start)
+		p.machine.loseDisk()
+		p.machine.after(0, p.machine.start)
 		return
 	}
 	if err != nil {
@@ -185,72 +185,72 @@ func (l *life) note(err error) {
 // crash kills the node.
 func (m *machine) crash() {
 	m.log(m.name, "crashes")
-	m.life.store.crash()
+	m.process.store.crash()
 	m.end()
 }
 
 // stop shuts the node down gracefully, and restarts it later. It ignores new requests and completes pending writes.
 func (m *machine) stop() {
-	l := m.life
+	p := m.process
 	m.log(m.name, "stops")
-	l.deaf = true
-	l.after(m.about(m.weather.delay), func() {
-		l.store.close()
+	p.stopping = true
+	p.after(m.about(m.params.delay), func() {
+		p.store.close()
 		m.end()
-		m.after(m.about(m.weather.down), m.start)
+		m.after(m.about(m.params.down), m.start)
 	})
 }
 
-// lose kills the node and erases its disk.
-func (m *machine) lose() {
+// loseDisk kills the node and erases its disk.
+func (m *machine) loseDisk() {
 	m.crash()
 	m.log(m.name, "has lost its disk")
 	m.disk = newDisk(false, m.disk.file)
 }
 
 func (m *machine) end() {
-	m.life.cancelRepair()
-	m.life.repairs.stop()
-	if m.life.heals != nil {
-		m.life.heals.stop()
+	m.process.cancelRepair()
+	m.process.repairs.stop()
+	if m.process.heals != nil {
+		m.process.heals.stop()
 	}
-	m.life.gateway.stop()
-	m.life = nil
+	m.process.gateway.stop()
+	m.process = nil
 }
 
 // do runs f in the process: immediately, after it wakes, or never if it has ended.
-func (l *life) do(f func()) {
-	switch m := l.machine; {
-	case m.life != l:
-	case m.now < l.asleep:
-		m.after(l.asleep-m.now, func() { l.do(f) })
+func (p *process) do(f func()) {
+	switch m := p.machine; {
+	case m.process != p:
+	case m.now < p.asleep:
+		m.after(p.asleep-m.now, func() { p.do(f) })
 	default:
 		f()
-		l.gateway.wake()
+		p.gateway.wake()
 	}
 }
 
 // after is a timer of the node. It runs on the machine's monotonic clock.
-func (l *life) after(d time.Duration, f func()) (stop func() bool) {
-	watch := l.machine.watch
-	due := watch.monotonic() + d
+func (p *process) after(d time.Duration, f func()) (stop func() bool) {
+	sysClock := p.machine.sysClock
+	due := sysClock.monotonic() + d
 	var cancel func() bool
 	var fire func()
 	fire = func() {
-		if left := due - watch.monotonic(); left > 0 {
-			cancel = l.machine.after(left, fire)
+		if left := due - sysClock.monotonic(); left > 0 {
+			cancel = p.machine.after(left, fire)
 			return
 		}
-		l.do(f)
+		p.do(f)
 	}
-	cancel = l.machine.after(d, fire)
+	cancel = p.machine.after(d, fire)
 	return func() bool { return cancel() }
 }
 
-// hear handles a request, as the host of a real node does.
-func (l *life) hear(op events.Op, message []byte, reply func([]byte)) {
-	l.do(func() {
-		if l.deaf || !l.serves {
+// handleRequest handles a request, as the host of a real node does.
+func (p *process) handleRequest(op events.Op, message []byte, reply func([]byte)) {
+	p.do(func() {
+		if p.stopping || !p.serves {
 			return
 		}
 		buffer := bytes.Clone(message)
@@ -258,7 +258,7 @@ func (l *life) hear(op events.Op, message []byte, reply func([]byte)) {
 		if err != nil {
 			panic(err) // the simulation sends only well-formed messages
 		}
-		l.rounds.Do(op, reqs, func(answers []events.Answer) {
+		p.proposer.Do(op, reqs, func(answers []events.Answer) {
 			answer := events.AppendAnswers(nil, answers...)
 			clear(buffer) // a real host reuses the buffer
 			reply(answer)

@@ -13,12 +13,12 @@ import (
 
 // routine runs blocking code as a coroutine of the event loop, so that nothing runs concurrently.
 type routine struct {
-	resume func()
-	stop   func()
-	yield  func(struct{}) bool
-	ended  bool
-	runs   bool // currently running
-	asks   bool // currently sending a request to its own node
+	resume    func()
+	stop      func()
+	yield     func(struct{}) bool
+	ended     bool
+	runs      bool // currently running
+	callsSelf bool // currently sending a request to its own node
 }
 
 func newRoutine(run func()) *routine {
@@ -55,14 +55,14 @@ func (r *routine) await(plan func(then func())) error {
 }
 
 // newRepair sets up the node's repair, as the host of a real node does.
-func (l *life) newRepair() *repair.Repair {
-	l.amongLegacy = l.machine.chance(0.15)
+func (p *process) newRepair() *repair.Repair {
+	p.amongLegacy = p.machine.chance(0.15)
 	ask := func(_ context.Context, to string, op events.Op, reqs []events.Request) (answers []events.Answer, err error) {
-		if l.amongLegacy && to != l.machine.name && op == events.OpDigest && reconcile.IsRequest(reqs[0].Value) {
+		if p.amongLegacy && to != p.machine.name && op == events.OpDigest && reconcile.IsRequest(reqs[0].Value) {
 			reqs[0].Value = []byte("another digest")
 		}
-		ended := l.repairs.await(func(then func()) {
-			l.peer(to).Send(op, reqs, func(a []events.Answer, e error) {
+		ended := p.repairs.await(func(then func()) {
+			p.peer(to).Send(op, reqs, func(a []events.Answer, e error) {
 				answers, err = a, e
 				then()
 			})
@@ -73,30 +73,30 @@ func (l *life) newRepair() *repair.Repair {
 		return answers, err
 	}
 	wait := func(_ context.Context, d time.Duration) error {
-		return l.repairs.await(func(then func()) { l.after(d, then) })
+		return p.repairs.await(func(then func()) { p.after(d, then) })
 	}
-	failed := func(err error) { l.machine.log(l.machine.name, "cannot repair: %v", err) }
-	every := l.machine.weather.compare
-	every += l.machine.upTo(every) // jitter, so that nodes do not run in lockstep
-	return repair.New(repair.Options{Node: l.node, Ask: ask, Wait: wait, Failed: failed, Every: every,
-		Page: l.machine.pageSize(), Batch: pick(l.machine.Simulation, 0, 1, 64),
-		Resolve: func(keys ...[]byte) { l.after(0, func() { l.rounds.Resolve(keys...) }) }})
+	failed := func(err error) { p.machine.log(p.machine.name, "cannot repair: %v", err) }
+	every := p.machine.params.compare
+	every += p.machine.upTo(every) // jitter, so that nodes do not run in lockstep
+	return repair.New(repair.Options{Node: p.node, Ask: ask, Wait: wait, Failed: failed, Every: every,
+		Page: p.machine.pageSize(), Batch: pick(p.machine.Simulation, 0, 1, 64),
+		Resolve: func(keys ...[]byte) { p.after(0, func() { p.proposer.Resolve(keys...) }) }})
 }
 
 // self is the peer through which a node sends requests to itself.
-type self struct{ *life }
+type self struct{ *process }
 
 // Send implements [coordinator.Peer].
 func (s self) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	s.repairs.asks = true
-	s.rounds.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done(answers, nil) })
-	s.repairs.asks = false
+	s.repairs.callsSelf = true
+	s.proposer.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done(answers, nil) })
+	s.repairs.callsSelf = false
 }
 
 // peer returns this node's connection to the named one.
-func (l *life) peer(name string) coordinator.Peer {
-	if name == l.machine.name {
-		return self{l}
+func (p *process) peer(name string) coordinator.Peer {
+	if name == p.machine.name {
+		return self{p}
 	}
-	return peer{l, l.machine.machine(name)}
+	return peer{p, p.machine.machine(name)}
 }

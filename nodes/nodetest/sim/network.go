@@ -22,12 +22,12 @@ type network struct {
 // link is one direction between two parties, which are machines or clients.
 type link struct{ from, to string }
 
-// latest is the maximum delay of a message, unless it stalls.
-const latest = 3 * time.Second
+// maxDelay is the maximum delay of a message, unless it stalls.
+const maxDelay = 3 * time.Second
 
-// carry sends a message, and calls bring for each copy that arrives.
-func (n *network) carry(from, to string, bring func()) {
-	w := &n.weather
+// deliver sends a message, and calls bring for each copy that arrives.
+func (n *network) deliver(from, to string, arrive func()) {
+	w := &n.params
 	if n.cuts[link{from, to}] || n.chance(w.loss) {
 		n.log(from, "→ %s is lost", to)
 		return
@@ -35,12 +35,12 @@ func (n *network) carry(from, to string, bring func()) {
 	for copies := 1; copies > 0; copies-- {
 		late := n.about(w.delay)
 		if n.chance(w.late) {
-			late = n.upTo(latest)
+			late = n.upTo(maxDelay)
 		}
-		if n.chance(w.twice) {
+		if n.chance(w.duplicate) {
 			copies++
 		}
-		late = min(late+n.distance(from)+n.distance(to), latest)
+		late = min(late+n.distance(from)+n.distance(to), maxDelay)
 		if w.stall > 0 && n.chance(w.late/2) {
 			late = n.upTo(w.stall)
 		}
@@ -48,68 +48,68 @@ func (n *network) carry(from, to string, bring func()) {
 			late = max(late, n.last[l]-n.now)
 			n.last[l] = n.now + late
 		}
-		n.after(late, bring)
+		n.after(late, arrive)
 	}
 }
 
-// ask sends a request to a machine and passes its answers to reply. Duplicates never reach a restarted node, because
-// the buffers of a real broker or connection do not outlive the process.
-func (n *network) ask(from string, to *machine, op events.Op, message []byte, reply func([]byte)) {
+// request sends a request to a machine and passes its answers to reply. Duplicates never reach a restarted node,
+// because the buffers of a real broker or connection do not outlive the process.
+func (n *network) request(from string, to *machine, op events.Op, message []byte, reply func([]byte)) {
 	n.log(from, "→ %s %s %s", to.name, op, message)
 	if n.tap != nil {
 		n.tap(link{from, to.name}, op, message, nil)
 	}
-	var hears *life
-	n.carry(from, to.name, func() {
-		l := to.life
-		if hears == nil {
-			hears = l
+	var receiver *process
+	n.deliver(from, to.name, func() {
+		l := to.process
+		if receiver == nil {
+			receiver = l
 		}
-		if l == nil || l != hears {
+		if l == nil || l != receiver {
 			return
 		}
-		l.hear(op, message, func(answer []byte) {
+		l.handleRequest(op, message, func(answer []byte) {
 			n.log(to.name, "→ %s answers %s", from, answer)
 			if n.tap != nil {
 				n.tap(link{to.name, from}, op, message, answer)
 			}
-			n.carry(to.name, from, func() { reply(answer) })
+			n.deliver(to.name, from, func() { reply(answer) })
 		})
 	})
 }
 
 // peer is a process's connection to another node.
 type peer struct {
-	life *life
-	to   *machine
+	process *process
+	to      *machine
 }
 
-// patience is how long a node waits for an answer on a fast link.
-const patience = 2 * time.Second
+// peerTimeout is how long a node waits for an answer on a fast link.
+const peerTimeout = 2 * time.Second
 
 // timeout returns how long a node waits for the answer to reqs, as package bus does.
 func (p peer) timeout(reqs []events.Request) time.Duration {
-	switch w, members := coordinator.WaitFor(reqs), p.life.node.Members(); {
+	switch w, members := coordinator.WaitFor(reqs), p.process.node.Members(); {
 	case w.HasDeadlines:
 		return w.Longest
-	case p.life.machine.weather.stall > 0: // as if queued behind a large message
-		return p.life.machine.weather.stall
+	case p.process.machine.params.stall > 0: // as if queued behind a large message
+		return p.process.machine.params.stall
 	case w.Coordinated:
-		return members.Timeout(patience, p.life.clock.Now())
+		return members.Timeout(peerTimeout, p.process.clock.Now())
 	default:
-		return members.Link(p.to.name).Timeout(patience)
+		return members.Link(p.to.name).Timeout(peerTimeout)
 	}
 }
 
 // Reliable implements [coordinator.Reliable]. A cut link is reported by a timeout, as over TCP.
 func (p peer) Reliable() bool {
-	w := &p.life.machine.weather
-	return w.twice == 0 && w.loss == 0
+	w := &p.process.machine.params
+	return w.duplicate == 0 && w.loss == 0
 }
 
 // Send implements [coordinator.Peer].
 func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	from := p.life.machine
+	from := p.process.machine
 	waits := true
 	end := func(answers []events.Answer, err error) {
 		if waits {
@@ -117,11 +117,11 @@ func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answe
 			done(answers, err)
 		}
 	}
-	stop := p.life.after(p.timeout(reqs), func() {
+	stop := p.process.after(p.timeout(reqs), func() {
 		end(nil, &coordinator.NoAnswer{Sent: true, Overdue: true, Cause: errors.New("no answer in time")})
 	})
-	from.network.ask(from.name, p.to, op, events.AppendRequests(nil, reqs...), func(message []byte) {
-		p.life.do(func() {
+	from.network.request(from.name, p.to, op, events.AppendRequests(nil, reqs...), func(message []byte) {
+		p.process.do(func() {
 			if answers, err := events.AnswersOf(p.to.name, op, message, len(reqs)); err == nil {
 				stop()
 				end(answers, nil)

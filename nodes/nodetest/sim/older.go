@@ -11,22 +11,22 @@ import (
 // seconds old, while a second node has missed the latest writes and the third is down.
 func RunOldFolder(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
-	w.nodes, w.copies, w.changes, w.fresh = 3, 3, 0, false
-	w.loss, w.twice, w.late, w.wrong, w.calm, w.absence, w.steps = 0, 0, 0, 0, 0, 0, 0
-	w.delay, w.sync = min(w.delay, 2*time.Millisecond), min(w.sync, time.Millisecond)
-	w.requests, w.unknown, w.think = 100, math.MaxInt, longest/100
-	s.after(s.upTo(time.Second), s.putBack)
-	return s.live()
+	s.params = s.drawParams()
+	p := &s.params
+	p.nodes, p.copies, p.changes, p.fresh = 3, 3, 0, false
+	p.loss, p.duplicate, p.late, p.wrong, p.faultEvery, p.absence, p.steps = 0, 0, 0, 0, 0, 0, 0
+	p.delay, p.sync = min(p.delay, 2*time.Millisecond), min(p.sync, time.Millisecond)
+	p.requests, p.unknown, p.think = 100, math.MaxInt, faultPeriod/100
+	s.after(s.upTo(time.Second), s.restoreBackup)
+	return s.simulate()
 }
 
-// putBack copies a node's disk, and later restarts the node from that copy.
-func (s *Simulation) putBack() {
+// restoreBackup copies a node's disk, and later restarts the node from that copy.
+func (s *Simulation) restoreBackup() {
 	s.Shuffle(len(s.machines), func(i, j int) { s.machines[i], s.machines[j] = s.machines[j], s.machines[i] })
 	old, behind, down := s.machines[0], s.machines[1], s.machines[2]
-	folder := *old.disk
-	folder.records = maps.Clone(folder.records)
+	backup := *old.disk
+	backup.records = maps.Clone(backup.records)
 	s.log(old.name, "has its folder copied")
 	s.after(12*time.Second+s.upTo(time.Second), func() { // by then the others have saved its newest version
 		behind.crash()
@@ -34,7 +34,7 @@ func (s *Simulation) putBack() {
 			s.log(old.name, "gets the copy back")
 			old.crash()
 			down.crash()
-			old.disk = &folder
+			old.disk = &backup
 			s.after(s.upTo(time.Second), behind.start)
 			// A node that starts first detects the rollback only shortly after it has met the others.
 			s.after(2*time.Second, old.start)

@@ -24,14 +24,15 @@ type call struct {
 
 // begin starts an attempt with the client's current map.
 func (c *call) begin() {
-	if c.attempts++; c.attempts > 1 && c.r.Map == c.by.ID() { // the old ID would get the old refusal
+	if c.attempts++; c.attempts > 1 && c.r.Map == c.clusterMap.ID() { // the old ID would get the old refusal
 		c.r.ID = c.nextID()
 	}
-	if c.r.Map = c.by.ID(); c.earlier && (c.op == events.OpPut || c.op == events.OpDelete) {
+	if c.r.Map = c.clusterMap.ID(); c.legacy && (c.op == events.OpPut || c.op == events.OpDelete) {
 		c.r.Version = c.clock.Next()
 	}
-	c.ask(quorum.Begin(quorum.Question{Op: c.op, Nodes: c.by.Names(nil), Owners: c.by.Names(c.by.Owners(c.r.Key, nil)),
-		Map: c.by.ID(), Broadcast: true, Late: c.isLate()}, c.r))
+	c.ask(quorum.Begin(quorum.Question{Op: c.op, Nodes: c.clusterMap.Names(nil),
+		Owners: c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil)),
+		Map:    c.clusterMap.ID(), Broadcast: true, Late: c.isLate()}, c.r))
 }
 
 // ask completes the operation. It resends an unanswered request if that is idempotent.
@@ -58,12 +59,12 @@ func (c *call) ask(o *quorum.Operation) {
 // allowRepetition accounts for a documented limit. A client of 0.1.0 does not mark a resend, so an owner that has
 // restarted since the first attempt executes it as a new write. The history gets that write, with an unknown outcome.
 func (c *call) allowRepetition(firstSent time.Duration) {
-	if !c.earlier {
+	if !c.legacy {
 		return
 	}
-	resend, owners := *c.operation, c.by.Names(c.by.Owners(c.r.Key, nil))
-	c.after(max(latest, c.weather.stall), func() {
-		restarted := func(name string) bool { l := c.machine(name).life; return l == nil || l.begun > firstSent }
+	resend, owners := *c.operation, c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil))
+	c.after(max(maxDelay, c.params.stall), func() {
+		restarted := func(name string) bool { p := c.machine(name).process; return p == nil || p.begun > firstSent }
 		if slices.ContainsFunc(owners, restarted) {
 			c.note(&resend, &events.Answer{Status: events.StatusError, Code: events.ErrUnknown})
 		}
@@ -86,7 +87,7 @@ func (c *call) finish(o quorum.Outcome) {
 	case c.again: // the outcome of the first attempt is unknown
 		a.Code = events.ErrUnknown
 	case c.learn(o) && c.now < c.until:
-		c.after(c.about(c.weather.delay), c.begin)
+		c.after(c.about(c.params.delay), c.begin)
 		return
 	case c.partly:
 		a.Code = events.ErrUnknown
@@ -99,6 +100,6 @@ func (c *client) learn(o quorum.Outcome) bool {
 	if !errors.Is(o.Err, events.ErrStaleMap) {
 		return false
 	}
-	c.by = c.inForce()
-	return c.by.Copies() < 2
+	c.clusterMap = c.mapInUse()
+	return c.clusterMap.Copies() < 2
 }

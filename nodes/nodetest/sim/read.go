@@ -10,18 +10,19 @@ import (
 
 // read executes a get as package client does: it is broadcast, and goes to a coordinator if the owners disagree.
 func (c *client) read(r events.Request, end func(*events.Answer)) {
-	owners := c.by.Names(c.by.Owners(r.Key, nil))
-	c.ask(quorum.Begin(quorum.Question{Op: events.OpGet, Nodes: c.by.Names(nil), Owners: owners, Map: c.by.ID(),
+	owners := c.clusterMap.Names(c.clusterMap.Owners(r.Key, nil))
+	c.ask(quorum.Begin(quorum.Question{Op: events.OpGet, Nodes: c.clusterMap.Names(nil), Owners: owners,
+		Map:  c.clusterMap.ID(),
 		Need: quorum.Needed(r.Level, len(owners)), Coordinators: c.coordinators(r.Key), Broadcast: true,
 		Late: c.isLate()}, r), end)
 }
 
-// A client waits 1/patienceShare of its timeout for the owners to agree.
-const patienceShare = 4
+// A client waits 1/agreementShare of its timeout for the owners to agree.
+const agreementShare = 4
 
 // ask completes an operation.
 func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
-	c.gather(o, c.weather.timeout()/patienceShare, (*quorum.Tally).Certain, func() {
+	c.gather(o, c.params.timeout()/agreementShare, (*quorum.Tally).Certain, func() {
 		if o.Next() {
 			c.ask(o, end)
 		} else {
@@ -47,13 +48,13 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 		if !waits {
 			return false
 		}
-		if sent && ask.Op.Writes() && !c.earlier {
+		if sent && ask.Op.Writes() && !c.legacy {
 			r.Resend(1, c.now-begun)
 		}
 		sent = true
 		message := c.message(c.withCutoffs(r, ask.Nodes...))
 		for _, m := range c.machines {
-			c.network.ask(c.name, m, ask.Op, message, func(reply []byte) {
+			c.network.request(c.name, m, ask.Op, message, func(reply []byte) {
 				if answers, err := events.AnswersOf(m.name, ask.Op, reply, 1); err == nil && waits {
 					if tally.Add(answers[0]); enough(tally) {
 						end()

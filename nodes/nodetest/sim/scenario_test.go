@@ -20,18 +20,18 @@ type scenario struct {
 
 func newScenario(t *testing.T, nodes, copies int) *scenario {
 	s := &scenario{Simulation: &Simulation{loop: newLoop(1, nil),
-		weather: weather{nodes: nodes, copies: copies, least: 2, compare: 5 * time.Second, sync: time.Millisecond}}}
+		params: params{nodes: nodes, copies: copies, minCopies: 2, compare: 5 * time.Second, sync: time.Millisecond}}}
 	s.network = &network{Simulation: s.Simulation, cuts: map[link]bool{}, last: map[link]time.Duration{}}
-	s.found()
+	s.bootstrap()
 	t.Cleanup(func() {
 		for _, m := range s.machines {
-			if m.life != nil {
+			if m.process != nil {
 				m.end()
 			}
 		}
 	})
 	find := func(letter byte) (key []byte) {
-		for len(key) == 0 || !slices.Equal(s.law.Owners(key, nil), []int{0, 1, 2}[:copies]) {
+		for len(key) == 0 || !slices.Equal(s.latestMap.Owners(key, nil), []int{0, 1, 2}[:copies]) {
 			key = append(key, letter)
 		}
 		return key
@@ -44,7 +44,7 @@ func newScenario(t *testing.T, nodes, copies int) *scenario {
 // do sends a request for the key to a node, and waits for longer than its timeout.
 func (s *scenario) do(node string, op events.Op, r events.Request) (a events.Answer) {
 	r.Key = s.key
-	s.network.ask("c1", s.machine(node), op, events.AppendRequests(nil, r), func(text []byte) {
+	s.network.request("c1", s.machine(node), op, events.AppendRequests(nil, r), func(text []byte) {
 		_, _ = events.NextAnswer(text, &a)
 	})
 	s.run(s.now + 4*time.Second)
@@ -70,13 +70,13 @@ func (s *scenario) isolate(name string) {
 
 // removeFirstNode changes the map while n2 is cut off. The other three nodes are a majority.
 func (s *scenario) removeFirstNode() {
-	c := s.law.Cluster()
+	c := s.latestMap.Cluster()
 	c.Epoch, c.Nodes = c.Epoch+1, c.Nodes[1:]
 	s.accept(c)
 	s.machine("n2").disk.next = events.Record{}
-	s.law = lawOf(c)
-	n3 := s.machine("n3").life
-	n3.note(n3.node.AdoptMap(s.law, []*placement.Map{}))
+	s.latestMap = mustParseMap(c)
+	n3 := s.machine("n3").process
+	n3.handleError(n3.node.AdoptMap(s.latestMap, []*placement.Map{}))
 	s.run(s.now + 5*time.Second)
 }
 
@@ -86,7 +86,7 @@ func TestScenario_StrandedAccept(t *testing.T) {
 	s := newScenario(t, 4, 3)
 	s.add("n1", "100")
 	n1 := s.machine("n1")
-	n1.watch.off = time.Minute
+	n1.sysClock.off = time.Minute
 	s.network.cuts[link{"n1", "n3"}] = true
 	s.network.tap = func(l link, op events.Op, _, _ []byte) {
 		if op == events.OpAccept && l == (link{"n1", "n2"}) {
@@ -121,11 +121,11 @@ func TestScenario_StrandedAccept(t *testing.T) {
 // move their clocks past it for afterwards.
 func TestScenario_PromiseOfEarlierOwner(t *testing.T) {
 	s := newScenario(t, 4, 3)
-	promised := events.LastAt(s.right().Add(time.Hour))
+	promised := events.LastAt(s.trueTime().Add(time.Hour))
 	s.isolate("n2")
 	s.do("n1", events.OpPrepare, events.Request{Version: promised})
 	s.removeFirstNode()
-	if next := s.machine("n3").life.clock.Next(); next.Compare(promised) < 0 {
+	if next := s.machine("n3").process.clock.Next(); next.Compare(promised) < 0 {
 		t.Errorf("the next ballot of n3 is %s, below the promised %s", next, promised)
 	}
 	lower := events.Request{Version: promised.Earlier(1)}
@@ -185,7 +185,7 @@ func TestScenario_TransactionDeletesAbsentKey(t *testing.T) {
 
 // transact runs a transaction on a node, with a cutoff half a second away.
 func (s *scenario) transact(node string, t *txn.Txn) error {
-	l, err := s.machine(node).life, errEnded
+	l, err := s.machine(node).process, errEnded
 	l.gateway.run(func(b *coordinator.Batch) {
 		b.Cutoff = l.node.Cutoffs.Now().Add(500 * time.Millisecond)
 		err = l.gateway.transactions.Run(b, events.LevelQuorum, t)

@@ -22,8 +22,8 @@ import (
 // depend on real time or on map iteration order.
 type Simulation struct {
 	*loop
-	weather   weather
-	law       *placement.Map // the newest decided map
+	params    params
+	latestMap *placement.Map // the newest decided map
 	machines  []*machine
 	network   *network
 	clients   []*client
@@ -40,25 +40,25 @@ type Simulation struct {
 	removed int      // nodes removed by healing
 	wronged []string // see [Result]
 
-	forgotten int // tombstones dropped
-	lents     []*lent
-	again     []string      // keys read after they were found expired
-	early     []string      // keys that expired too soon
-	late      []string      // keys read long after their expiry time
-	misled    bool          // wrong wall clocks influenced the expiry clock; see noteWrongClocks
-	blurred   bool          // a node with a wrong wall clock set its expiry clock from a message of unknown age
-	pausedTo  time.Duration // until then a paused machine may not have noticed it
-	calmFrom  time.Duration // when the effects of the last fault are over
-	reordered []string      // keys for which a pipeline returned a newer version before an older one
-	blocked   []string      // see [Result]
+	forgotten   int // tombstones dropped
+	ttlValues   []*expiring
+	again       []string      // keys read after they were found expired
+	early       []string      // keys that expired too soon
+	late        []string      // keys read long after their expiry time
+	misled      bool          // wrong wall clocks influenced the expiry clock; see noteWrongClocks
+	blurred     bool          // a node with a wrong wall clock set its expiry clock from a message of unknown age
+	pausedTo    time.Duration // until then a paused machine may not have noticed it
+	healthyFrom time.Duration // when the effects of the last fault are over
+	reordered   []string      // keys for which a pipeline returned a newer version before an older one
+	blocked     []string      // see [Result]
 }
 
 const (
-	longest    = 30 * time.Second // how long faults are injected
-	looked     = 25 * time.Second // how long after that expiring values are polled, which may cause writes
-	quiet      = 95 * time.Second // from the last fault to the final reads; a tombstone is dropped within 70 s
-	afterwards = 5 * time.Second
-	settles    = 5 * time.Second // how long the effects of a fault last
+	faultPeriod  = 30 * time.Second // how long faults are injected
+	pollPeriod   = 25 * time.Second // how long after that expiring values are polled, which may cause writes
+	quietPeriod  = 95 * time.Second // from the last fault to the final reads; a tombstone is dropped within 70 s
+	finalPeriod  = 5 * time.Second
+	recoveryTime = 5 * time.Second // how long the effects of a fault last
 )
 
 // Result is the outcome of a run.
@@ -86,24 +86,24 @@ type Result struct {
 // Run simulates a cluster with the workload and faults that seed selects. It logs every event to trace, if not nil.
 func Run(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	return s.live()
+	s.params = s.drawParams()
+	return s.simulate()
 }
 
 // RunOneCopy is like [Run], but keys start with one copy, and the cluster map changes.
 func RunOneCopy(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	s.oneCopy(&s.weather)
-	return s.live()
+	s.params = s.drawParams()
+	s.oneCopy(&s.params)
+	return s.simulate()
 }
 
 // RunClocks is like [Run], with one copy or several, but wrong clocks are the only fault. They must block no request.
 func RunClocks(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	s.onlyClocks(&s.weather)
-	return s.live()
+	s.params = s.drawParams()
+	s.onlyClocks(&s.params)
+	return s.simulate()
 }
 
 // RunEveryMatch is like [RunOneCopy], but every node whose rule matches a key stores it and decides independently. The
@@ -118,44 +118,44 @@ func RunClocks(seed uint64, trace io.Writer) Result {
 // Half of the runs test the first case, and half the second.
 func RunEveryMatch(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	s.everyMatch(&s.weather)
-	r := s.live()
-	r.Apiece = !s.weather.mild
+	s.params = s.drawParams()
+	s.everyMatch(&s.params)
+	r := s.simulate()
+	r.Apiece = !s.params.faultless
 	return r
 }
 
-func (s *Simulation) live() Result {
-	s.writing, s.fewestNodes = map[string]bool{}, s.weather.nodes
+func (s *Simulation) simulate() Result {
+	s.writing, s.fewestNodes = map[string]bool{}, s.params.nodes
 	s.distances, s.deadlines = map[string]time.Duration{}, map[operationID]int64{}
-	s.weather.hadLate = s.weather.late > 0
-	s.log("weather", "%+v", s.weather)
+	s.params.hadLate = s.params.late > 0
+	s.log("weather", "%+v", s.params)
 	s.network = &network{Simulation: s, cuts: map[link]bool{}, last: map[link]time.Duration{}}
-	s.found()
-	for i := range s.weather.clients {
+	s.bootstrap()
+	for i := range s.params.clients {
 		s.clients = append(s.clients, s.newClient(i))
 	}
-	s.after(s.weather.calm, s.strike)
-	s.after(s.upTo(longest/3), s.leave)
-	s.after(s.about(s.weather.steps), s.step)
-	for range s.weather.lent {
-		s.after(s.upTo(longest), s.lend)
+	s.after(s.params.faultEvery, s.injectFault)
+	s.after(s.upTo(faultPeriod/3), s.longOutage)
+	s.after(s.about(s.params.steps), s.jumpClocks)
+	for range s.params.expiring {
+		s.after(s.upTo(faultPeriod), s.putExpiring)
 	}
-	for range s.weather.changes {
-		s.after(s.upTo(s.weather.within), s.change)
+	for range s.params.changes {
+		s.after(s.upTo(s.params.within), s.change)
 	}
-	s.run(longest)
-	s.clear()
-	if !s.chance(s.weather.transactions) { // intents must be resolved even if no read encounters them
-		s.look()
+	s.run(faultPeriod)
+	s.stopFaults()
+	if !s.chance(s.params.transactions) { // intents must be resolved even if no read encounters them
+		s.readAll()
 	}
 	end := s.quietUntil()
 	s.run(end)
 	left, intents := s.tombstones(), s.intents()
-	s.look()
-	s.lookAtLent()
-	s.run(end + afterwards + s.weather.stall)
-	s.law = s.inForce()
+	s.readAll()
+	s.pollExpiring()
+	s.run(end + finalPeriod + s.params.stall)
+	s.latestMap = s.mapInUse()
 	unclean := s.unclean()
 	for _, m := range s.machines {
 		m.end()
@@ -163,33 +163,33 @@ func (s *Simulation) live() Result {
 	for i, o := range s.history {
 		s.history[i].Deadline = s.deadlines[operationID{o.Client, o.Call}]
 	}
-	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.lents),
-		Early: s.early, Late: s.late, Apart: slices.Concat(s.apart(), s.astray()), Unclean: unclean,
+	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.ttlValues),
+		Early: s.early, Late: s.late, Apart: slices.Concat(s.diverged(), s.misplaced()), Unclean: unclean,
 		Reordered: s.reordered, Forgotten: s.forgotten, Left: left, Intents: intents}
 }
 
-// isWell reports whether the cluster is healthy apart from its clocks: all nodes have been up long enough for the
+// isHealthy reports whether the cluster is healthy apart from its clocks: all nodes have been up long enough for the
 // others to know, all use the same map, and no link is lossy or slow enough to make a node seem unresponsive.
-func (s *Simulation) isWell() bool {
-	w := &s.weather
+func (s *Simulation) isHealthy() bool {
+	w := &s.params
 	if w.loss+w.late+w.wrong+w.transactions > 0 || w.delay > 2*time.Millisecond || w.stall > 0 || s.hasFarParties() ||
-		len(s.network.cuts) > 0 || s.now < s.calmFrom {
+		len(s.network.cuts) > 0 || s.now < s.healthyFrom {
 		return false
 	}
 	return !slices.ContainsFunc(s.machines, func(m *machine) bool {
-		l := m.life
-		if l == nil || l.deaf || s.now < l.asleep || s.now < l.begun+settles || l.node.Refilling() {
+		p := m.process
+		if p == nil || p.stopping || s.now < p.asleep || s.now < p.begun+recoveryTime || p.node.Refilling() {
 			return true
 		}
-		v := l.node.Members().View()
-		return v.Map.ID() != s.law.ID() || !v.Over()
+		v := p.node.Members().View()
+		return v.Map.ID() != s.latestMap.ID() || !v.Over()
 	})
 }
 
-// look has every client read every key.
-func (s *Simulation) look() {
+// readAll has every client read every key.
+func (s *Simulation) readAll() {
 	for _, c := range s.clients {
-		c.look()
+		c.readAll()
 	}
 }
 
@@ -197,7 +197,7 @@ func (s *Simulation) look() {
 func (s *Simulation) tombstones() (n int) {
 	for _, m := range s.machines {
 		for _, r := range m.disk.records {
-			if !r.Live(s.right()) {
+			if !r.Live(s.trueTime()) {
 				n++
 			}
 		}
@@ -205,23 +205,23 @@ func (s *Simulation) tombstones() (n int) {
 	return n
 }
 
-// apart lists the keys whose owners hold different versions, or different values if each owner assigns its own
+// diverged lists the keys whose owners hold different versions, or different values if each owner assigns its own
 // version.
-func (s *Simulation) apart() (keys []string) {
-	each := s.law.Copies() == events.EveryMatch
+func (s *Simulation) diverged() (keys []string) {
+	each := s.latestMap.Copies() == events.EveryMatch
 	held := func(owner int, key string) string {
-		r := s.machine(s.law.NodeName(owner)).disk.records[key]
+		r := s.machine(s.latestMap.NodeName(owner)).disk.records[key]
 		switch {
-		case !r.Live(s.right()): // one owner may already have dropped the tombstone
+		case !r.Live(s.trueTime()): // one owner may already have dropped the tombstone
 			return ""
 		case each:
 			return string(r.Value)
 		}
 		return r.Version.String()
 	}
-	for k := range s.weather.keys {
+	for k := range s.params.keys {
 		key := key(k)
-		owners := s.law.Owners([]byte(key), nil)
+		owners := s.latestMap.Owners([]byte(key), nil)
 		differs := func(owner int) bool { return held(owner, key) != held(owners[0], key) }
 		if slices.ContainsFunc(owners, differs) && (!each || s.certain(key)) {
 			keys = append(keys, key)
@@ -230,11 +230,11 @@ func (s *Simulation) apart() (keys []string) {
 	return keys
 }
 
-// astray lists the records on nodes that do not own them.
-func (s *Simulation) astray() (keys []string) {
+// misplaced lists the records on nodes that do not own them.
+func (s *Simulation) misplaced() (keys []string) {
 	for _, m := range s.machines {
 		for _, k := range slices.Sorted(maps.Keys(m.disk.records)) {
-			if s.law.Ordinal(s.law.Index(m.name), []byte(k)) == 0 {
+			if s.latestMap.Ordinal(s.latestMap.Index(m.name), []byte(k)) == 0 {
 				keys = append(keys, k+" on "+m.name)
 			}
 		}
@@ -245,7 +245,7 @@ func (s *Simulation) astray() (keys []string) {
 // unclean lists the nodes for which the last change of the map is not over.
 func (s *Simulation) unclean() (names []string) {
 	for _, m := range s.machines {
-		if n := m.life.node; n.Map().ID() != s.law.ID() || !n.Clean() || !n.Members().View().Over() {
+		if n := m.process.node; n.Map().ID() != s.latestMap.ID() || !n.Clean() || !n.Members().View().Over() {
 			names = append(names, m.name)
 		}
 	}
@@ -256,19 +256,20 @@ func (s *Simulation) machine(name string) *machine {
 	return s.machines[slices.IndexFunc(s.machines, func(m *machine) bool { return m.name == name })]
 }
 
-// found creates and starts the initial cluster.
-func (s *Simulation) found() {
-	cluster := events.Cluster{Name: "sim", Epoch: 1, Copies: events.Copies(s.weather.copies)}
-	for i := range s.weather.nodes {
+// bootstrap creates and starts the initial cluster.
+func (s *Simulation) bootstrap() {
+	cluster := events.Cluster{Name: "sim", Epoch: 1, Copies: events.Copies(s.params.copies)}
+	for i := range s.params.nodes {
 		cluster.Nodes = append(cluster.Nodes, s.member(i))
 	}
 	withoutGap(&cluster)
-	s.law = lawOf(cluster)
-	for _, name := range s.law.Names(nil) {
-		m := &machine{Simulation: s, name: name, disk: newDisk(!s.weather.fresh, cluster), watch: s.newWatch(name, true)}
+	s.latestMap = mustParseMap(cluster)
+	for _, name := range s.latestMap.Names(nil) {
+		m := &machine{Simulation: s, name: name, disk: newDisk(!s.params.fresh, cluster),
+			sysClock: s.newSysClock(name, true)}
 		s.machines = append(s.machines, m)
 	}
 	for _, m := range s.machines {
-		s.after(s.about(s.weather.delay), m.start)
+		s.after(s.about(s.params.delay), m.start)
 	}
 }

@@ -9,47 +9,47 @@ import (
 // copy or three. Messages are not lost, so that the expiry clocks must agree closely.
 func RunSleep(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
-	if w.copies = 3; s.chance(0.5) {
-		s.oneCopy(w)
+	s.params = s.drawParams()
+	p := &s.params
+	if p.copies = 3; s.chance(0.5) {
+		s.oneCopy(p)
 	}
-	w.changes, w.within = pick(s, 0, 0, 1), longest
-	w.loss, w.twice, w.late, w.calm, w.absence, w.fresh = 0, 0, 0, 0, 0, false
-	w.delay, w.sync = min(w.delay, 2*time.Millisecond), min(w.sync, time.Millisecond)
-	w.skew, w.steps = s.chance(0.2), pick(s, 0, 0, 20*time.Second)
-	w.requests, w.think, w.lent, w.entered = 60, longest/60, 20, 0.5
+	p.changes, p.within = pick(s, 0, 0, 1), faultPeriod
+	p.loss, p.duplicate, p.late, p.faultEvery, p.absence, p.fresh = 0, 0, 0, 0, 0, false
+	p.delay, p.sync = min(p.delay, 2*time.Millisecond), min(p.sync, time.Millisecond)
+	p.skew, p.steps = s.chance(0.2), pick(s, 0, 0, 20*time.Second)
+	p.requests, p.think, p.expiring, p.viaEntry = 60, faultPeriod/60, 20, 0.5
 	s.after(time.Second, s.interrupt)
-	return s.live()
+	return s.simulate()
 }
 
 // interrupt suspends or restarts a machine, and reschedules itself.
 func (s *Simulation) interrupt() {
 	const longestSleep = 20 * time.Second
-	if s.now >= longest {
+	if s.now >= faultPeriod {
 		return
 	}
 	s.after(s.about(3*time.Second), s.interrupt)
 	m := s.machines[s.IntN(len(s.machines))]
-	if m.life == nil || !m.life.serves || s.now < m.wakes || s.now < s.pausedTo {
+	if m.process == nil || !m.process.serves || s.now < m.wakes || s.now < s.pausedTo {
 		return
 	}
-	switch d := min(s.upTo(longestSleep), longest-s.now); {
+	switch d := min(s.upTo(longestSleep), faultPeriod-s.now); {
 	case s.chance(0.4):
 		m.sleep(d)
-	case s.chance(0.3) && s.isWell():
+	case s.chance(0.3) && s.isHealthy():
 		m.pause(d)
 	default:
 		m.crash()
 		s.after(s.upTo(200*time.Millisecond), m.start)
-		s.calmFrom = max(s.calmFrom, s.now+settles)
+		s.healthyFrom = max(s.healthyFrom, s.now+recoveryTime)
 	}
 }
 
 // suspend stops the machine for d. Its timers do not run meanwhile, and messages wait for it.
 func (m *machine) suspend(d time.Duration) {
-	m.suspended, m.wakes, m.life.asleep = m.now, m.now+d, m.now+d
-	m.calmFrom = max(m.calmFrom, m.wakes+settles)
+	m.suspended, m.wakes, m.process.asleep = m.now, m.now+d, m.now+d
+	m.healthyFrom = max(m.healthyFrom, m.wakes+recoveryTime)
 }
 
 // sleep suspends a machine whose hardware clock keeps running. If that clock is changed meanwhile, as by another system
@@ -57,11 +57,11 @@ func (m *machine) suspend(d time.Duration) {
 func (m *machine) sleep(d time.Duration) {
 	m.log(m.name, "sleeps for %v", d)
 	m.suspend(d)
-	m.watch.slept += d
-	if m.weather.steps > 0 && m.chance(0.3) {
+	m.sysClock.slept += d
+	if m.params.steps > 0 && m.chance(0.3) {
 		excess := m.upTo(time.Minute)
-		m.watch.overslept += excess
-		m.watch.setOff(m.watch.off + excess)
+		m.sysClock.overslept += excess
+		m.sysClock.setOff(m.sysClock.off + excess)
 		m.misled = true
 		m.distortCutoffs()
 	}
@@ -73,8 +73,8 @@ func (m *machine) pause(d time.Duration) {
 	m.log(m.name, "is paused for %v", d)
 	m.suspend(d)
 	m.distortCutoffs()
-	m.watch.paused += d
-	m.watch.setOff(m.watch.off - d)
-	m.after(d+m.upTo(10*time.Second), func() { m.watch.setOff(0) })
+	m.sysClock.paused += d
+	m.sysClock.setOff(m.sysClock.off - d)
+	m.after(d+m.upTo(10*time.Second), func() { m.sysClock.setOff(0) })
 	m.pausedTo = m.wakes + 1100*time.Millisecond
 }

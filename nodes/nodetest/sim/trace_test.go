@@ -64,7 +64,7 @@ func traceRepeatedPut(t *tracer) {
 }
 
 func traceCompetition(t *tracer) {
-	t.machine("n2").watch.off = 5 * time.Millisecond // so that its ballot is the higher one
+	t.machine("n2").sysClock.off = 5 * time.Millisecond // so that its ballot is the higher one
 	t.note("Two clients name different coordinators for one key, and both start with a prepare.")
 	t.note("The higher ballot wins. The loser backs off, and starts again above the ballot that it has seen.")
 	t.put("c1", "n1", "red", "put-1")
@@ -97,22 +97,22 @@ func traceTransaction(t *tracer) {
 	}}
 	transaction.Add(keys...)
 	t.after(0, func() {
-		g := t.machine("n1").life.gateway
+		g := t.machine("n1").process.gateway
 		g.run(func(b *coordinator.Batch) { _ = g.transactions.Run(b, events.LevelQuorum, transaction) })
 	})
 	t.crashBefore = func(r *events.Request) bool { return string(r.Value) == "paid" }
 	t.settle()
 	t.note("The commit is on a quorum, but both keys are still locked. A request that has waited a second for %s", keys[1])
 	t.note("makes its coordinator resolve the intent: it finds the primary committed, and completes the write.")
-	survivor := t.machine("n2").life
+	survivor := t.machine("n2").process
 	for _, name := range []string{"n2", "n3"} {
-		l := t.machine(name).life
+		l := t.machine(name).process
 		l.node.Members().Unanswered("n1", l.clock.Now(), l.clock.Now())
 	}
-	survivor.rounds.Resolve(keys[1])
+	survivor.proposer.Resolve(keys[1])
 	t.settle()
 	t.note("The primary is released last, because it is the proof of the commit.")
-	survivor.rounds.Resolve(keys[0])
+	survivor.proposer.Resolve(keys[0])
 	t.settle()
 }
 
@@ -127,15 +127,15 @@ type tracer struct {
 }
 
 func newTracer(t *testing.T) *tracer {
-	s := &Simulation{loop: newLoop(1, nil), weather: weather{nodes: 3, copies: 3, least: 2, compare: time.Hour}}
+	s := &Simulation{loop: newLoop(1, nil), params: params{nodes: 3, copies: 3, minCopies: 2, compare: time.Hour}}
 	s.network = &network{Simulation: s, cuts: map[link]bool{}, last: map[link]time.Duration{}}
-	s.found()
+	s.bootstrap()
 	s.run(2400 * time.Millisecond) // between two heartbeats
 	tr := &tracer{Simulation: s, t: t, versions: map[string]bool{}}
 	s.network.tap = tr.record
 	t.Cleanup(func() {
 		for _, m := range s.machines {
-			if m.life != nil {
+			if m.process != nil {
 				m.end()
 			}
 		}
@@ -167,13 +167,13 @@ func (t *tracer) put(client, coordinator, value, id string) {
 }
 
 func (t *tracer) send(client string, op events.Op, r events.Request) {
-	t.network.ask(client, t.machine(r.To), op, events.AppendRequests(nil, r), func([]byte) {})
+	t.network.request(client, t.machine(r.To), op, events.AppendRequests(nil, r), func([]byte) {})
 }
 
 // keysInOrder returns the first two keys of one letter whose owners are n1, n2 and n3, in that order.
 func (t *tracer) keysInOrder() (keys [][]byte) {
 	for letter := byte('a'); len(keys) < 2; letter++ {
-		if key := []byte{letter}; slices.IsSorted(t.law.Owners(key, nil)) {
+		if key := []byte{letter}; slices.IsSorted(t.latestMap.Owners(key, nil)) {
 			keys = append(keys, key)
 		}
 	}

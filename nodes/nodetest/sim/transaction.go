@@ -14,28 +14,28 @@ import (
 // RunTransactions is like [Run], but clients also run transactions on several keys.
 func RunTransactions(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	s.withTransactions(&s.weather)
-	return s.live()
+	s.params = s.drawParams()
+	s.withTransactions(&s.params)
+	return s.simulate()
 }
 
 // RunAcrossOwners is like [RunTransactions] with more nodes than copies, so that the keys of a transaction have
 // different owners, and some of them can be reached while others cannot.
 func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	s.weather = s.forecast()
-	w := &s.weather
+	s.params = s.drawParams()
+	w := &s.params
 	s.withTransactions(w)
 	w.copies = pick(s, 2, 3, 3)
-	w.nodes, w.most = max(4, w.copies+1+s.IntN(3)), 3
+	w.nodes, w.maxCopies = max(4, w.copies+1+s.IntN(3)), 3
 	w.requests = 40
-	return s.live()
+	return s.simulate()
 }
 
-func (s *Simulation) withTransactions(w *weather) {
+func (s *Simulation) withTransactions(w *params) {
 	w.keys, w.transactions = maxKeys, pick(s, 0.3, 0.7)
-	w.twice = 0 // connections do not duplicate messages
-	w.lent, w.unknown = 0, 1
+	w.duplicate = 0 // connections do not duplicate messages
+	w.expiring, w.unknown = 0, 1
 }
 
 // Part is a transaction's effect on one key.
@@ -48,12 +48,12 @@ type Part struct {
 
 // transact runs a transaction on two or three keys at some node.
 func (c *client) transact(then func()) {
-	l := c.machines[c.IntN(len(c.machines))].life
+	p := c.machines[c.IntN(len(c.machines))].process
 	t := &txn.Txn{}
 	for _, k := range c.Perm(maxKeys)[c.IntN(2):] {
 		t.Add([]byte(key(k)))
 	}
-	if l == nil || l.deaf || c.now < l.resumes || !l.gateway.transactions.CanCommit(t.Keys) {
+	if p == nil || p.stopping || c.now < p.resumes || !p.gateway.transactions.CanCommit(t.Keys) {
 		then()
 		return
 	}
@@ -79,20 +79,20 @@ func (c *client) transact(then func()) {
 		return nil
 	}
 	// The cutoff is that of a transaction which another node has delegated.
-	cutoff := c.clockOf(l.machine.name).Translate(c.cutoffs.Now().Add(2 * timeout))
+	cutoff := c.clockOf(p.machine.name).Translate(c.cutoffs.Now().Add(2 * timeout))
 	c.after(2*timeout, c.deadlineOf(&o))
 	c.after(2*timeout, func() { end(events.ErrUnknown) })
-	l.after(c.about(c.weather.delay), func() {
-		l.gateway.run(func(b *coordinator.Batch) {
+	p.after(c.about(c.params.delay), func() {
+		p.gateway.run(func(b *coordinator.Batch) {
 			b.Cutoff = cutoff
-			end(l.gateway.transactions.Run(b, events.LevelQuorum, t))
+			end(p.gateway.transactions.Run(b, events.LevelQuorum, t))
 		})
 	})
 }
 
 // change reads a key within a transaction, and at random writes or deletes it.
 func (c *client) change(v *txn.View, key []byte) Part {
-	owners := slices.Sorted(slices.Values(c.law.Names(c.law.Owners(key, nil))))
+	owners := slices.Sorted(slices.Values(c.latestMap.Names(c.latestMap.Owners(key, nil))))
 	part := Part{Key: string(key), Owners: strings.Join(owners, ",")}
 	v.Submit(events.OpGet, events.Request{Key: key})
 	if read, _ := v.Outcome(v.Len() - 1); read.Status == events.StatusFound {
@@ -100,7 +100,7 @@ func (c *client) change(v *txn.View, key []byte) Part {
 		part.Before = State{true, value}
 	}
 	switch {
-	case c.lost >= c.weather.unknown || c.chance(0.3):
+	case c.lost >= c.params.unknown || c.chance(0.3):
 		part.After = part.Before
 		return part
 	case c.chance(0.2):
@@ -117,7 +117,7 @@ func (c *client) change(v *txn.View, key []byte) Part {
 func (c *client) noteTransaction(o Operation, err error) {
 	o.Return, o.Unknown = c.steps, err != nil && events.CodeOf(err) == events.ErrUnknown
 	c.log(c.name, "%v: %v", o, err)
-	if err == nil || o.Unknown && c.lost < c.weather.unknown {
+	if err == nil || o.Unknown && c.lost < c.params.unknown {
 		c.history = append(c.history, o)
 	}
 	if o.Unknown {
