@@ -58,7 +58,7 @@ func TestCode_OfEveryStatusThatIsAnError(t *testing.T) {
 	fine := []events.Status{events.StatusStored, events.StatusNotStored, events.StatusFound, events.StatusAbsent, events.StatusDeleted,
 		events.StatusUnchanged, events.StatusLeft, events.StatusListed, events.StatusSilent,
 		events.StatusError} // the last one comes with a code
-	for _, name := range constants(t, "words.go", "Status") {
+	for _, name := range constants(t, "op.go", "Status") {
 		s := events.Status(name)
 		code := s.Code()
 		switch {

@@ -82,7 +82,7 @@ var variants = []variant{
 
 // apiece are rules for owners that decide each for itself.
 var apiece = []variant{
-	{"a new owner gets nothing from those before", "nodes/repair/home.go",
+	{"a new owner gets nothing from those before", "nodes/repair/handover.go",
 		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "102"},
 	{"a write is undone where one owner refuses it", "events/quorum/quorum.go",
 		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "568"},
@@ -118,7 +118,7 @@ var sleeping = []variant{
 
 // ages are rules for what "a while ago" means then.
 var ages = []variant{
-	{"a tombstone's age is that by the wall clock", "nodes/repair/forget.go",
+	{"a tombstone's age is that by the wall clock", "nodes/repair/purge.go",
 		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "14"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
 		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "9"},
@@ -126,7 +126,7 @@ var ages = []variant{
 
 // single are rules for keys that have one copy.
 var single = []variant{
-	{"an old copy is dropped before its owner has it", "nodes/repair/home.go",
+	{"an old copy is dropped before its owner has it", "nodes/repair/handover.go",
 		"if !ok {", "if !ok && false {", "43"},
 	{"an owner knows no write again", "nodes/coordinator/dedup.go",
 		"if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {", "if true {", "64"},
