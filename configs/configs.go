@@ -31,7 +31,7 @@ type Config struct {
 	// HashTags places a key by its {tag}, see [events.Cluster].
 	HashTags bool
 	Prefix   string   // first token of every subject
-	NATS     []string // outside servers; empty: each node embeds one
+	NATS     []string // external servers; empty: each node embeds one
 	// Journal is the default storage of the nodes: a data directory, or [InJetStream].
 	Journal  string
 	Replicas int               // of each stream; 0 is 1
@@ -44,7 +44,7 @@ type Config struct {
 	// RedisView is the scope of KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB: the cluster, or with [NodeView] the
 	// connected node.
 	RedisView string
-	// HealAfter is how long a node may be down before the cluster removes it; 0 is for ever.
+	// HealAfter is how long a node may be down before the cluster removes it; 0 disables removal.
 	HealAfter time.Duration
 	Nodes     []Node
 

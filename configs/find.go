@@ -81,7 +81,7 @@ func LoadExample() (*Config, error) {
 	return Parse(Default, text)
 }
 
-// SaveExample lets [LoadExample] return c, until [ForgetExample].
+// SaveExample makes [LoadExample] return c until [ForgetExample] is called.
 func SaveExample(c *Config) error {
 	text, err := c.Text()
 	if err == nil {

@@ -9,9 +9,10 @@ import (
 
 // Calendar is the expiry clock: a value has expired when this clock has reached its expiry time.
 //
-// Once it has begun, it never goes back, so that an expired value cannot return. It measures elapsed time, including
-// sleep, and does not follow the machine's wall clock, which may be set to anything. Two things correct it: the expiry
-// clocks of other nodes ([Calendar.Follow]) and the wall clocks of at least half of the nodes ([Calendar.Hear]).
+// Its readings are called dates, to distinguish them from wall-clock times. Once it has begun, it never goes back, so
+// that an expired value cannot return. It measures elapsed time, including sleep, and does not follow the machine's
+// wall clock, which may be set to anything. Two things correct it: the expiry clocks of other nodes
+// ([Calendar.Follow]) and the wall clocks of at least half of the nodes ([Calendar.Hear]).
 //
 // It is safe for concurrent use.
 type Calendar struct {
@@ -72,7 +73,7 @@ func NewCalendarWithSleep(now func() time.Time, slept func() time.Duration) *Cal
 // Slept returns how long the machine has slept since the clock was created.
 func (c *Calendar) Slept() time.Duration { return c.update(func(*anchor) {}).slept }
 
-// Now returns the date.
+// Now returns the current time on the expiry clock.
 func (c *Calendar) Now() time.Time { return c.At(c.now()) }
 
 // At is like [Calendar.Now] for a caller that has just read the machine's clock.

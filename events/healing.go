@@ -8,17 +8,17 @@ type Disk struct {
 	Size int64 `json:"size"`
 }
 
-// Healing is a node's part in removing nodes that stay down.
+// Healing is a node's state in the automatic removal of nodes that stay down.
 type Healing struct {
 	AfterMS int64 `json:"after_ms,omitempty"` // its heal_after setting; 0: off
-	// DownMS is for how long it has seen other nodes down, without the time for which it was asleep or cut off.
+	// DownMS is how long each other node has been down, excluding the time that this node was asleep or cut off.
 	DownMS map[string]int64 `json:"down_ms,omitempty"`
 	// Blocked holds the reason for each node that is down but cannot be removed.
 	Blocked  map[string]string `json:"blocked,omitempty"`
 	Removals []Removal         `json:"removals,omitempty"`
 }
 
-// Removal records that the cluster removes a node by itself. It is written before the map changes; see [Removal.Done].
+// Removal records the automatic removal of a node. It is written before the map changes; see [Removal.Done].
 type Removal struct {
 	Node         string    `json:"node"`
 	Rule         string    `json:"rule"`

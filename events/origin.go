@@ -1,7 +1,7 @@
 package events
 
-// Origin is metadata in a node's store that distinguishes an empty store that was created by mistake, as on a disk
-// that is not mounted, from the store that holds its keys.
+// Origin identifies a node's store. It distinguishes the store that holds the node's keys from an empty one that was
+// created by mistake, for example because a disk was not mounted.
 type Origin struct {
 	// ID is given to a store that is created empty. It is zero for a store that is known to be the right one, and for
 	// that of an earlier release.
@@ -9,7 +9,7 @@ type Origin struct {
 	// Missing is the newest version that other nodes remember in a different store of this node.
 	Missing Version `json:"missing,omitzero"`
 	// RestoredUpTo is the newest version that the store held when other nodes showed it to be an older copy. Later
-	// writes do not change it. RestoredAt precedes the writes since that was last found out.
+	// writes do not change it. RestoredAt precedes the writes made since the latest such detection.
 	RestoredUpTo Version `json:"restored_up_to,omitzero"`
 	RestoredAt   Version `json:"restored_at,omitzero"`
 	// Peers has, for each other node, the ID of the store in which it first reported records.

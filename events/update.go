@@ -47,7 +47,7 @@ func (r *Request) CheckValue() error {
 	return nil
 }
 
-// Unwritten is older than the version of any write. As [Request.Since] it lets every tombstone count.
+// Unwritten returns a version older than that of any write. As [Request.Since], it matches every tombstone.
 func Unwritten() Version { return newVersion(0, 0) }
 
 // Condition is a precondition on the current record. It is checked atomically with the update.

@@ -23,7 +23,7 @@ func (v Version) Compare(w Version) int { return bytes.Compare(v[:], w[:]) }
 // IsZero reports whether v is no version at all.
 func (v Version) IsZero() bool { return v == Version{} }
 
-// Time is when v was stamped, by its writer's clock, to the millisecond.
+// Time returns when v was issued according to its writer's clock, to the millisecond.
 func (v Version) Time() time.Time { return time.UnixMilli(int64(v.tick() >> counterBits)) }
 
 // String is the canonical text of the UUID.
@@ -97,7 +97,7 @@ func newVersion(tick, random uint64) (v Version) {
 
 // Limits on clients' clocks. Older releases refuse versions outside them.
 const (
-	// MaxAhead is how far a version may be ahead of such a node's clock.
+	// MaxAhead is how far a version may be ahead of the clock of an older node.
 	MaxAhead = 500 * time.Millisecond
 	// MaxAge is how far a version may be behind that clock.
 	MaxAge = time.Minute

@@ -14,7 +14,7 @@ import (
 type Change struct {
 	Exact bool
 	Nodes []NodeChange // in the order of the new map, then those that leave
-	Moves []Move       // of all keys first, then prefix by prefix, then the tagged ones; the largest first
+	Moves []Move       // general moves, then those by prefix, then tagged ones; each group largest first
 	// Stranded lists departing nodes that may hold the only copy of a record, and so must hand off their data first.
 	Stranded []NodeShare
 	// Prefixes lists the prefixes in the rules of both maps. The number of keys with each depends on the data; see
@@ -26,14 +26,13 @@ type Change struct {
 	before, after *Map
 }
 
-// NodeChange is one node in both maps: nil where a map does not have it.
+// NodeChange is a node's share before and after a change. Either is nil if the node is not in that map.
 type NodeChange struct {
 	Name          string
 	Before, After *NodeShare
 }
 
-// Move is a copy that one node gives up and another one gets. From is empty where keys
-// get more copies than they had, To where they get fewer.
+// Move is the transfer of a copy between nodes. From is empty if keys gain a copy, and To if they lose one.
 type Move struct {
 	// Prefix restricts the move to keys whose longest matching rule prefix is this one. It is empty for keys that
 	// match none.

@@ -22,7 +22,7 @@ type keyCopy struct {
 	node int
 }
 
-// Listed is a key, and where it is.
+// Listed is a key and the nodes that hold it.
 type Listed struct {
 	events.KeyInfo       // the newest
 	Nodes          []int // holders of the key, by newest version and then by owner rank

@@ -160,7 +160,7 @@ func (m *Map) gapError(key string) error {
 		events.ErrConfig, key)
 }
 
-// ID names the map by its epoch and a hash of all that is in it.
+// ID returns the map's epoch and a hash of its content.
 func (m *Map) ID() events.MapID { return m.id }
 
 // Name is the cluster's name.

@@ -24,8 +24,9 @@ type ownerGroup struct {
 	spare       int // how many owners may be down
 }
 
-// Needs returns what the keys with prefix need. earlier holds the maps under which keys may still be stored or written.
-// It is empty if no change is in progress. If it is nil, those maps are unknown, and every node is needed.
+// Needs returns the nodes that a listing or watch of prefix needs. earlier holds the maps under which keys may still
+// be stored or written. It is empty if no change is in progress. If it is nil, those maps are unknown, and every node
+// is needed.
 func (m *Map) Needs(prefix []byte, earlier []*Map) Needs {
 	n := Needs{groups: m.ownerGroups(string(prefix)), unknown: earlier == nil && m.epoch > 1}
 	for _, e := range earlier {

@@ -18,8 +18,8 @@ import (
 //	prefix "TEXT"            prefix "eu/"
 //	otherwise                otherwise weight 2
 //
-// HASH is one of [Hashes]; TEXT is quoted as in Go. Blanks between the parts
-// are free. An error is [events.ErrConfig] and points at the column.
+// HASH is one of [Hashes]; TEXT is quoted as in Go. Spaces between the parts are ignored. An error is
+// [events.ErrConfig] and points at the column.
 func ParseRule(text string) (Rule, error) {
 	p := parser{text: text}
 	p.next()

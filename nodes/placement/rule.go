@@ -26,10 +26,10 @@ const (
 // MaxWeight is the largest weight of an otherwise rule.
 const MaxWeight = 1000
 
-// IsOtherwise reports whether the rule takes what no other rule claims.
+// IsOtherwise reports whether the rule takes the keys that no other rule claims.
 func (r Rule) IsOtherwise() bool { return r.kind == otherwise }
 
-// IsPrefix reports whether the rule pins keys by how they begin.
+// IsPrefix reports whether the rule selects keys by prefix.
 func (r Rule) IsPrefix() bool { return r.kind == prefix }
 
 // Hash is the hash function the rule uses, if it uses one.

@@ -29,9 +29,9 @@ func (m *Map) hashed(key []byte) []byte {
 	return key
 }
 
-// NeedHashTags returns the nodes that must be known to support hash tags before the map after can follow m.
-// Those are all nodes of both maps if after turns hash tags on, otherwise the nodes that join while hash tags are in
-// use. Nodes that after gives up are exempt.
+// NeedHashTags returns the nodes that must be known to support hash tags before the map after can follow m. Those are
+// all nodes of both maps if after turns hash tags on, otherwise the nodes that join while hash tags are in use. Nodes
+// that after declares lost are exempt.
 func (m *Map) NeedHashTags(after *Map) []string {
 	joining := without(after.Names(nil), m.Names(nil))
 	switch {

@@ -109,7 +109,7 @@ func (r *Repair) align(ctx context.Context, keys []string, delay reconcile.Delay
 	return again
 }
 
-// alignWith makes this node and o hold the same of keys, and returns those of which o had a newer record.
+// alignWith synchronizes keys with o, and returns those for which o had a newer record.
 func (r *Repair) alignWith(ctx context.Context, o *other, keys [][]byte, delay reconcile.Delay) ([][]byte, error) {
 	theirs, err := r.heads(ctx, o, keys)
 	if err != nil {

@@ -39,7 +39,7 @@ type pass struct {
 	cells     int    // size of the next page's first sketch
 }
 
-// compare makes this node and o hold the same of what both own. It resumes an interrupted comparison.
+// compare makes this node and o agree on the keys that both own. It resumes an interrupted comparison.
 func (r *Repair) compare(ctx context.Context, o *other, d direction) error {
 	if o.pass == nil {
 		o.pass, o.due = &pass{with: o, since: o.since(), begun: r.Node.Clock.Now()}, false

@@ -18,7 +18,7 @@ type transfer struct {
 	delay    reconcile.Delay
 }
 
-// outcome counts what has become of some records.
+// outcome counts the results of copying records.
 type outcome struct {
 	stored  int
 	bytes   int64 // of their keys and values

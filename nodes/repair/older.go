@@ -8,17 +8,17 @@ import (
 	"dht/nodes/reconcile"
 )
 
-// anew are nodes that began with an empty folder when this one did: that they lack a record does not mean that it
-// was deleted.
+// anew is the set of nodes that started with an empty data directory when this one did. A record that they lack was
+// not necessarily deleted.
 type anew map[string]bool
 
-// note takes what a node has answered last when it was asked for all its records.
+// note processes the last answer of a node's listing of all its records.
 func (a anew) note(name string, last *events.Answer, run events.Version) {
 	a[name] = a[name] || last.Status == events.StatusAbsent || last.Version.Compare(run) > 0
 }
 
-// bringBack takes from the older copy of this node's folder, which was set aside, what nobody else can have any more:
-// the other owners had older copies, too, as after a backup of each machine was put back.
+// bringBack restores records from this node's set-aside data directory if no other node can have them. That happens
+// when the other owners were outdated too, as after every machine was restored from a backup.
 func (r *Repair) bringBack(ctx context.Context, others anew) error {
 	if r.Older == nil || r.by.Copies() < 2 {
 		return nil

@@ -10,7 +10,7 @@ const (
 	rate     = 32 << 20 // bytes that are copied per second, at most
 	restEach = 1 << 20  // bytes after which the rate is enforced
 
-	restShare    = 8 // times as long as it has worked, the repair rests: several nodes may share a machine
+	restShare    = 8 // ratio of rest to work; several nodes may share a machine
 	shortestRest = time.Millisecond
 	longestRest  = 50 * time.Millisecond // so that repair also ends on a slow machine
 
@@ -22,7 +22,7 @@ const (
 	busyBatchTime = 100 * time.Millisecond
 )
 
-// pace is what decides when the repair rests.
+// pace holds the state that throttles the repair.
 type pace struct {
 	moved    int       // bytes since the rate was last enforced
 	rested   time.Time // when the last rest ended

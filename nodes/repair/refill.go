@@ -92,9 +92,9 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 	}
 }
 
-// takeAll takes what the others hold. It returns up to where this node may have promised something in an
-// earlier life: how far the others' clocks are, for they have asked for it; zero where there was none: nobody
-// takes part in anything alone, and so some other would have promised something.
+// takeAll copies this node's records from the others. It returns an upper bound on the ballots that it may have
+// promised before losing its disk: the others' clocks, since they issued those ballots. The bound is zero if no other
+// node has promised anything, because no node votes alone.
 func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Version, err error) {
 	lost, since, run := false, map[string]events.Version{}, r.Node.Info().ID
 	for _, name := range r.others() {
@@ -108,7 +108,7 @@ func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Vers
 			others.note(name, &last, run)
 		}
 		lost = lost || last.Status != events.StatusAbsent
-		if last.Before.IsZero() { // it is of an earlier version, and takes nothing that is further ahead
+		if last.Before.IsZero() { // an older release, which accepts no version further ahead
 			last.Before = events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead))
 		}
 		promised = later(promised, last.Before)

@@ -227,7 +227,7 @@ func (r *Repair) Round(ctx context.Context) {
 	r.endRound(&r.settling, true)
 }
 
-// replicate makes this node and the other owners of its keys hold the same.
+// replicate synchronizes this node with the other owners of its keys.
 func (r *Repair) replicate(ctx context.Context) {
 	r.catchUp(ctx)
 	whole := true
