@@ -30,8 +30,8 @@ type handover struct {
 
 func newHandover() handover { return handover{offered: map[*other]bool{}, doubtful: map[*other]bool{}} }
 
-// bringHome copies the records of other nodes' keys to their owners, and drops them once no read can need them here.
-func (r *Repair) bringHome(ctx context.Context) error {
+// handOff copies the records of other nodes' keys to their owners, and drops them once no read can need them here.
+func (r *Repair) handOff(ctx context.Context) error {
 	if r.Node.MisplacedRecords() == 0 {
 		return nil
 	}

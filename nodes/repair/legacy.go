@@ -38,7 +38,7 @@ func (r *Repair) compareLegacy(ctx context.Context, p *pass, after, upTo []byte,
 			return err
 		}
 		o.forgotten(a[0].Version)
-		r.hearClock(o, a[0].Before)
+		r.noteClock(o, a[0].Before)
 		switch {
 		case a[0].Status == events.StatusUnchanged:
 		case size == legacyPart:

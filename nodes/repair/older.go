@@ -17,9 +17,9 @@ func (a anew) note(name string, last *events.Answer, run events.Version) {
 	a[name] = a[name] || last.Status == events.StatusAbsent || last.Version.Compare(run) > 0
 }
 
-// bringBack restores records from this node's set-aside data directory if no other node can have them. That happens
+// salvage restores records from this node's set-aside data directory if no other node can have them. That happens
 // when the other owners were outdated too, as after every machine was restored from a backup.
-func (r *Repair) bringBack(ctx context.Context, others anew) error {
+func (r *Repair) salvage(ctx context.Context, others anew) error {
 	if r.Older == nil || r.by.Copies() < 2 {
 		return nil
 	}

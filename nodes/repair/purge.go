@@ -47,9 +47,9 @@ func (r *Repair) forget() {
 // forgotten notes that one of the two nodes may have purged tombstones up to v.
 func (o *other) forgotten(v events.Version) { o.gone = later(o.gone, v) }
 
-// hearClock records another node's clock watermark. A node of an earlier release reports none, and then nothing is
+// noteClock records another node's clock watermark. A node of an earlier release reports none, and then nothing is
 // purged.
-func (r *Repair) hearClock(o *other, v events.Version) {
+func (r *Repair) noteClock(o *other, v events.Version) {
 	o.clock = v
 	all := r.Node.ClockWatermark()
 	for _, o := range r.nodes {

@@ -42,7 +42,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			pause = min(pause+pause/4, maxRefillPause)
 			continue
 		}
-		if err := r.bringBack(ctx, others); err != nil {
+		if err := r.salvage(ctx, others); err != nil {
 			r.Failed(fmt.Errorf("recover records from the older data directory: %w", err))
 		}
 		if err := r.Node.FinishRefill(promised); err != nil {

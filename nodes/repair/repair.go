@@ -65,7 +65,7 @@ type Repair struct {
 	passed *events.Past      // by the clocks of all nodes
 	purge  purge
 
-	sharing, moving handover // see share and bringHome
+	sharing, moving handover // see share and handOff
 
 	refused  map[string]struct{}        // keys whose record an owner has not accepted; see settle
 	settling retries                    // of settle
@@ -116,7 +116,7 @@ func New(o Options) *Repair {
 	r := &Repair{Options: o, self: &other{name: o.Node.Name}, apart: map[string]struct{}{},
 		refused: map[string]struct{}{}, delayed: map[string]reconcile.Delay{},
 		settling: retries{what: "repair through coordinators"}, pace: pace{rested: o.Node.Clock.Now()}}
-	r.goBy(o.Node.Map())
+	r.useMap(o.Node.Map())
 	if newest := o.Node.Store.Newest(); !newest.IsZero() {
 		r.absent = true
 		for _, other := range r.nodes {
@@ -127,8 +127,8 @@ func New(o Options) *Repair {
 	return r
 }
 
-// goBy starts over with a map, under which it is unknown which node holds what.
-func (r *Repair) goBy(m *placement.Map) {
+// useMap starts over with a map, under which it is unknown which node holds what.
+func (r *Repair) useMap(m *placement.Map) {
 	before := r.nodes
 	r.by, r.nodes, r.purge = m, map[string]*other{}, purge{}
 	r.sharing, r.moving = newHandover(), newHandover()
@@ -157,7 +157,7 @@ func (r *Repair) follow(ctx context.Context) error {
 		if err := r.survey(ctx); err != nil {
 			return fmt.Errorf("find misplaced keys under map %s: %w", m.ID(), err)
 		}
-		r.goBy(m)
+		r.useMap(m)
 	}
 	if m.Epoch() == 1 || !r.Node.Members().View().Over() {
 		return nil
@@ -219,7 +219,7 @@ func (r *Repair) Round(ctx context.Context) {
 	default:
 		r.replicate(ctx)
 	}
-	r.note(r.bringHome(ctx))
+	r.note(r.handOff(ctx))
 	for _, name := range r.others() {
 		o := r.nodes[name]
 		r.endRound(&o.retries, r.isUp(o))

@@ -101,7 +101,7 @@ func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *rec
 		return nil, fmt.Errorf("request to %s: %w", o.name, errDeclined)
 	case q.Kind == reconcile.Summarize:
 		o.forgotten(a.Version)
-		r.hearClock(o, a.Before)
+		r.noteClock(o, a.Before)
 	case len(q.Places) == 0: // otherwise most of the time is spent on scanning
 		r.measure(o, len(outer.Value)+len(a.Value), r.Node.Clock.Now().Sub(begun))
 	}
