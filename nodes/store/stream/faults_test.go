@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats-server/v2/server/ats"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -306,65 +308,70 @@ func TestOpen_Standby(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	t.Parallel()
+	stream.UseGoClock(t)
+	ats.Register() // JetStream's global clock goroutine would keep virtual time from advancing, so start it outside
+	defer ats.Unregister()
 	for _, cutOff := range []bool{false, true} {
 		t.Run(fmt.Sprint("cutOff=", cutOff), func(t *testing.T) {
-			conn, standby := serve(t), make(chan *store.Journal)
-			own, err := nats.Connect(conn.ConnectedUrl())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer own.Close()
-			o := options(own, "linux", store.Options{})
-			o.Lease = 0 // the usual
-			active, err := stream.Open(t.Context(), o)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer active.Close()
-			h := storetest.NewHarness(t, active)
-			want := []events.Record{h.Put("before", "1")}
-			o = options(conn, "linux", store.Options{Memory: 1})
-			o.Standby, o.Lease = true, 0
-			go func() {
-				j, err := stream.Open(t.Context(), o)
+			needs.VirtualTime(t, func(t *testing.T) {
+				s, conn := run(t, server.Options{DontListen: true})
+				standby := make(chan *store.Journal)
+				own, err := nats.Connect("", nats.InProcessServer(s))
 				if err != nil {
-					t.Error(err)
+					t.Fatal(err)
 				}
-				standby <- j.Journal
-			}()
-			for i := range 100 {
-				want = append(want, h.Put(fmt.Sprint("k", i%70), strings.Repeat("v", i)))
-				if i == 50 {
-					deleteConsumers(t, conn) // the one that follows gets another one
+				defer own.Close()
+				o := options(own, "linux", store.Options{})
+				o.Lease = 0 // the usual
+				active, err := stream.Open(t.Context(), o)
+				if err != nil {
+					t.Fatal(err)
 				}
-			}
-			want = want[len(want)-70:]
-			select {
-			case <-standby:
-				t.Fatal("there are two")
-			default:
-			}
-			begun := time.Now()
-			if cutOff {
-				own.Close()
-			} else if err := active.Close(); err != nil {
-				t.Fatal(err)
-			}
-			h.Store = <-standby
-			if took := time.Since(begun); took > 5*time.Second {
-				t.Errorf("it took %v", took)
-			}
-			for _, r := range want {
-				h.Want(r)
-			}
-			h.Want(h.Put("k1", "after"))
-			if _, err := active.Get([]byte("k1")); err == nil {
-				t.Error("the old one answers")
-			}
-			if err := h.Store.Close(); err != nil {
-				t.Fatal(err)
-			}
+				defer active.Close()
+				h := storetest.NewHarness(t, active)
+				want := []events.Record{h.Put("before", "1")}
+				o = options(conn, "linux", store.Options{Memory: 1})
+				o.Standby, o.Lease = true, 0
+				go func() {
+					j, err := stream.Open(t.Context(), o)
+					if err != nil {
+						t.Error(err)
+					}
+					standby <- j.Journal
+				}()
+				for i := range 100 {
+					want = append(want, h.Put(fmt.Sprint("k", i%70), strings.Repeat("v", i)))
+					if i == 50 {
+						deleteConsumers(t, conn) // the one that follows gets another one
+					}
+				}
+				want = want[len(want)-70:]
+				select {
+				case <-standby:
+					t.Fatal("there are two")
+				default:
+				}
+				begun := time.Now()
+				if cutOff {
+					own.Close()
+				} else if err := active.Close(); err != nil {
+					t.Fatal(err)
+				}
+				h.Store = <-standby
+				if took := time.Since(begun); took > 5*time.Second {
+					t.Errorf("it took %v", took)
+				}
+				for _, r := range want {
+					h.Want(r)
+				}
+				h.Want(h.Put("k1", "after"))
+				if _, err := active.Get([]byte("k1")); err == nil {
+					t.Error("the old one answers")
+				}
+				if err := h.Store.Close(); err != nil {
+					t.Fatal(err)
+				}
+			})
 		})
 	}
 }

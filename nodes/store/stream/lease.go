@@ -51,12 +51,12 @@ type lease struct {
 	key      string
 	self     Holder
 	lasts    time.Duration
-	clock    uptime.Clock  // counts sleep: another process may become the node meanwhile
-	revision uint64        // of the key, as this process wrote it last
-	sent     time.Duration // when that write was sent; all times are from [lease.now]
-	sure     bool          // no other process can have written to the stream since this process read it
-	from     atomic.Int64  // when the previous holder's term ends; 0 if there is none
-	until    atomic.Int64  // 0: it is not held
+	now      func() time.Duration // counts sleep: another process may become the node meanwhile
+	revision uint64               // of the key, as this process wrote it last
+	sent     time.Duration        // when that write was sent; all times are from the clock above
+	sure     bool                 // no other process can have written to the stream since this process read it
+	from     atomic.Int64         // when the previous holder's term ends; 0 if there is none
+	until    atomic.Int64         // 0: it is not held
 	other    sight
 }
 
@@ -66,13 +66,13 @@ type sight struct {
 	at       time.Duration
 }
 
-// now reads the lease clock.
-func (l *lease) now() time.Duration { return l.clock.Elapsed() }
+// newLeaseClock starts a clock for a lease. Tests in virtual time replace it.
+var newLeaseClock = func() func() time.Duration { return uptime.New().Elapsed }
 
 // openLease finds the bucket in which a cluster keeps leases, or makes it.
 func openLease(ctx context.Context, js jetstream.JetStream, bucket string, o Options) (*lease, error) {
 	l := &lease{js: js, name: bucket, replicas: o.Replicas, key: o.Owner.Node, self: newHolder(), lasts: o.Lease,
-		clock: uptime.New()}
+		now: newLeaseClock()}
 	var err error
 	if l.bucket, err = l.find(ctx); err == nil {
 		l.stream, err = js.Stream(ctx, "KV_"+bucket)

@@ -48,6 +48,9 @@ func run(t testing.TB, o server.Options, how ...nats.Option) (*server.Server, *n
 	if !s.ReadyForConnections(20 * time.Second) {
 		t.Fatal("the NATS server does not start")
 	}
+	if o.DontListen {
+		how = append(how, nats.InProcessServer(s))
+	}
 	conn, err := nats.Connect(s.ClientURL(), how...)
 	if err != nil {
 		t.Fatal(err)
