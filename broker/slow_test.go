@@ -107,6 +107,9 @@ func TestRoutes_Hung(t *testing.T) {
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{link.Addr()}})
 	var heard atomic.Int64
 	for _, s := range []*broker.Broker{a, b} {
+		if err := s.TolerateUnansweredPings(); err != nil {
+			t.Fatal(err)
+		}
 		nc := connect(t, s, s.InProcess())
 		if _, err := nc.Subscribe("beat", func(*nats.Msg) { heard.Add(1) }); err != nil {
 			t.Fatal(err)
@@ -126,10 +129,6 @@ func TestRoutes_Hung(t *testing.T) {
 	}
 	needs.Until(t, "they have heard each other for long", func() bool { return heard.Load() > 4*5*8 })
 	link.Cut()
-	begun := time.Now()
 	needs.Until(t, "the route is given up", func() bool { return len(a.Joined()) == 0 || len(b.Joined()) == 0 })
 	arrive(t, a, b, 1)
-	if took := time.Since(begun); took > 25*time.Second { // by pings alone more than 30
-		t.Errorf("it took %v", took)
-	}
 }

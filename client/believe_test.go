@@ -42,20 +42,20 @@ func (p *inProcess) count(op events.Op) (n int) {
 // TestClient_OneAnswerDoesNotMoveTheClock has answers in the owner's name say that
 // it is another time: a put is sent once, as by a clock that is right, afterwards.
 func TestClient_OneAnswerDoesNotMoveTheClock(t *testing.T) {
-	in := func(d time.Duration) int64 { return time.Now().Add(d).UnixMilli() }
-	for name, forged := range map[string]events.Answer{
-		"a version at the end of time": {Status: events.StatusSuperseded, Version: version(t, "ffffffff-ffff-7fff-bfff-ffffffffffff")},
-		"a version in a minute":        {Status: events.StatusSuperseded, Version: events.NewClock(func() time.Time { return time.Now().Add(time.Minute) }).Next()},
-		"a version of an hour ago":     {Status: events.StatusSuperseded, Version: events.NewClock(func() time.Time { return time.Now().Add(-time.Hour) }).Next()},
-		"a clock in 2100":              {Status: events.StatusError, Code: events.ErrClockAhead, Time: 4_102_444_800_000},
-		"a clock of 1970":              {Status: events.StatusError, Code: events.ErrLate, Time: 1},
-		"a clock before 1970":          {Status: events.StatusError, Code: events.ErrLate, Time: -1 << 62},
-		"a clock an hour ahead":        {Status: events.StatusError, Code: events.ErrLate, Time: in(time.Hour)},
-		"a clock an hour behind":       {Status: events.StatusError, Code: events.ErrClockAhead, Time: in(-time.Hour)},
-		"a clock half a minute behind": {Status: events.StatusError, Code: events.ErrClockAhead, Time: in(-30 * time.Second)},
-		"no time":                      {Status: events.StatusError, Code: events.ErrClockAhead},
-	} {
-		t.Run(name, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		in := func(d time.Duration) int64 { return time.Now().Add(d).UnixMilli() }
+		for name, forged := range map[string]events.Answer{
+			"a version at the end of time": {Status: events.StatusSuperseded, Version: version(t, "ffffffff-ffff-7fff-bfff-ffffffffffff")},
+			"a version in a minute":        {Status: events.StatusSuperseded, Version: events.NewClock(func() time.Time { return time.Now().Add(time.Minute) }).Next()},
+			"a version of an hour ago":     {Status: events.StatusSuperseded, Version: events.NewClock(func() time.Time { return time.Now().Add(-time.Hour) }).Next()},
+			"a clock in 2100":              {Status: events.StatusError, Code: events.ErrClockAhead, Time: 4_102_444_800_000},
+			"a clock of 1970":              {Status: events.StatusError, Code: events.ErrLate, Time: 1},
+			"a clock before 1970":          {Status: events.StatusError, Code: events.ErrLate, Time: -1 << 62},
+			"a clock an hour ahead":        {Status: events.StatusError, Code: events.ErrLate, Time: in(time.Hour)},
+			"a clock an hour behind":       {Status: events.StatusError, Code: events.ErrClockAhead, Time: in(-time.Hour)},
+			"a clock half a minute behind": {Status: events.StatusError, Code: events.ErrClockAhead, Time: in(-30 * time.Second)},
+			"no time":                      {Status: events.StatusError, Code: events.ErrClockAhead},
+		} {
 			forged.Node, forged.Owner = "linux", 1
 			for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet} {
 				p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
@@ -72,14 +72,14 @@ func TestClient_OneAnswerDoesNotMoveTheClock(t *testing.T) {
 				before := p.count(events.OpPut)
 				put, err := cl.Put(t.Context(), []byte("l2"), nil, client.TTL(time.Hour))
 				if off := time.Since(put.Version.Time()); err != nil || off.Abs() > 500*time.Millisecond {
-					t.Errorf("after a forged answer to a %s the next put is stamped %v off, %v", op, off, err)
+					t.Errorf("%s: after a forged answer to a %s the next put is stamped %v off, %v", name, op, off, err)
 				}
 				if n := p.count(events.OpPut) - before; n != 1 {
-					t.Errorf("after a forged answer to a %s the next put was sent %d times", op, n)
+					t.Errorf("%s: after a forged answer to a %s the next put was sent %d times", name, op, n)
 				}
 			}
-		})
-	}
+		}
+	})
 }
 
 func version(t *testing.T, text string) events.Version {
@@ -107,11 +107,9 @@ func info(t *testing.T, node string, law events.Cluster, at time.Time) string {
 
 // TestClient_OneInfoDoesNotDecide has the first word that a client ever hears be
 // a forged one.
-func TestClient_OneInfoDoesNotDecide(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
-	t.Parallel()
+func TestClient_OneInfoDoesNotDecide(t *testing.T) { synctest.Test(t, oneInfoDoesNotDecide) }
+
+func oneInfoDoesNotDecide(t *testing.T) {
 	evil := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: []events.Member{{Name: "evil", Rule: "otherwise"}}}
 	both := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: `prefix "x"`}, {Name: "evil", Rule: "otherwise"}}}
 	unlike := nodetest.Three(1, 1)
@@ -129,20 +127,18 @@ func TestClient_OneInfoDoesNotDecide(t *testing.T) {
 		"a map that is none":       `{"node":"linux","map":"99-0123456789abcdef","cluster":{"name":"three","epoch":99,"copies":1,"nodes":[]}}`,
 		"a map under another name": `{"node":"linux","map":"99-0123456789abcdef","cluster":{"name":"three","epoch":1,"copies":1,"nodes":[{"name":"linux","rule":"otherwise"}]}}`,
 	} {
-		t.Run(name, func(t *testing.T) {
-			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: once(events.OpInfo, forged)}
-			cl := opened(t, p, client.Options{})
-			put, err := cl.Put(t.Context(), []byte("a1"), []byte("v"))
-			if off := time.Since(put.Version.Time()); err != nil || put.Node != "android" || off.Abs() > 500*time.Millisecond {
-				t.Errorf("put: %+v, %v off, %v", put, off, err)
-			}
-			if m, err := cl.Map(t.Context()); err != nil || m.ID() != p.Map.ID() {
-				t.Errorf("the client believes in map %v, %v", m, err)
-			}
-			if p.count(events.OpPut) != 1 {
-				t.Errorf("it was sent %d times", p.count(events.OpPut))
-			}
-		})
+		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: once(events.OpInfo, forged)}
+		cl := opened(t, p, client.Options{})
+		put, err := cl.Put(t.Context(), []byte("a1"), []byte("v"))
+		if off := time.Since(put.Version.Time()); err != nil || put.Node != "android" || off.Abs() > 500*time.Millisecond {
+			t.Errorf("%s: put: %+v, %v off, %v", name, put, off, err)
+		}
+		if m, err := cl.Map(t.Context()); err != nil || m.ID() != p.Map.ID() {
+			t.Errorf("%s: the client believes in map %v, %v", name, m, err)
+		}
+		if p.count(events.OpPut) != 1 {
+			t.Errorf("%s: it was sent %d times", name, p.count(events.OpPut))
+		}
 	}
 }
 

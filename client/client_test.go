@@ -16,6 +16,7 @@ import (
 	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 )
 
 func TestClient_PutGetDelete(t *testing.T) {
@@ -108,28 +109,24 @@ func TestClient_OwnerOffline(t *testing.T) {
 	c.put(c.client(), online, "x")
 	c.kill("android")
 	c.allHoldForDown("android")
-	cl := c.client(func(o *client.Options) { o.Timeout = time.Minute })
+	cl := c.client(func(o *client.Options) { o.Timeout = never })
 	check := func() {
 		t.Helper()
-		begun := time.Now()
-		if _, err := cl.Get(t.Context(), []byte(offline)); !errors.Is(err, events.ErrOwnerOffline) || !strings.Contains(err.Error(), "android") {
+		if _, err := cl.Get(watchdog(t), []byte(offline)); !errors.Is(err, events.ErrOwnerOffline) || !strings.Contains(err.Error(), "android") {
 			t.Errorf("get of the dead node's key: %v", err)
 		}
-		if _, err := cl.Put(t.Context(), []byte(offline), nil); !errors.Is(err, events.ErrOwnerOffline) ||
+		if _, err := cl.Put(watchdog(t), []byte(offline), nil); !errors.Is(err, events.ErrOwnerOffline) ||
 			!strings.Contains(err.Error(), "nothing was done") {
 			t.Errorf("put of the dead node's key: %v", err)
 		}
-		if _, err := cl.Delete(t.Context(), []byte(offline)); !errors.Is(err, events.ErrOwnerOffline) {
+		if _, err := cl.Delete(watchdog(t), []byte(offline)); !errors.Is(err, events.ErrOwnerOffline) {
 			t.Errorf("delete of the dead node's key: %v", err)
 		}
 		if got := c.get(cl, online); got != "x" {
 			t.Errorf("the other's key is %q", got)
 		}
-		if _, err := cl.Get(t.Context(), []byte(c.keyOf("mac", 2))); !errors.Is(err, events.ErrNotFound) {
+		if _, err := cl.Get(watchdog(t), []byte(c.keyOf("mac", 2))); !errors.Is(err, events.ErrNotFound) {
 			t.Errorf("get of a key that is not there: %v", err)
-		}
-		if took := time.Since(begun); took > 30*time.Second {
-			t.Errorf("a node that is down is waited for, %v", took)
 		}
 	}
 	check()
@@ -283,11 +280,10 @@ func TestClient_ManyWritersOfOneKey(t *testing.T) {
 
 // TestClient_ContextIsHonoured waits for the map of a cluster that is not there.
 func TestClient_ContextIsHonoured(t *testing.T) {
-	cl, err := client.Connect(client.Options{Servers: []string{standalone(t).URL()}, Timeout: 10 * time.Second})
+	cl, err := client.Connect(client.Options{Servers: []string{standalone(t).URL()}, Timeout: never})
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
 	var askers sync.WaitGroup
 	for range 2 {
 		askers.Go(func() {
@@ -298,12 +294,11 @@ func TestClient_ContextIsHonoured(t *testing.T) {
 			}
 		})
 	}
-	askers.Wait()
-	if err := cl.Close(); err != nil {
+	closed := make(chan error, 1)
+	go func() { askers.Wait(); closed <- cl.Close() }()
+	needs.Until(t, "Get or Close waits for the client's timeout", func() bool { return len(closed) > 0 })
+	if err := <-closed; err != nil {
 		t.Error(err)
-	}
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("it took %v", took)
 	}
 }
 
@@ -622,8 +617,8 @@ func TestClient_Scatter(t *testing.T) {
 		t.Errorf("%d keys are kept, want 100", len(kept))
 	}
 	c.kill("android")
-	short := c.client(func(o *client.Options) { o.Timeout = 200 * time.Millisecond })
-	s, err = short.Scatter(t.Context(), 10, func() {})
+	c.allHoldForDown("android")
+	s, err = c.client().Scatter(t.Context(), 10, func() {})
 	if err != nil || s.Stored+s.Missing != 10 || s.Missing == 0 && s.ByNode["android"] > 0 {
 		t.Errorf("with android away: %+v, %v", s, err)
 	}

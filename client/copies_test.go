@@ -94,7 +94,7 @@ func TestCopies_Survive(t *testing.T) {
 		t.Run(fmt.Sprint("copies = ", tt.copies), func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, example(1, tt.copies))
-			cl := c.client(func(o *client.Options) { o.Timeout = time.Second })
+			cl := c.client()
 			c.eachUp(cl)
 			s, err := cl.Scatter(t.Context(), 100, func() {})
 			if err != nil || s.Stored != 100 {

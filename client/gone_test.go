@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -176,16 +177,18 @@ func TestClient_GoneWhileItAsked(t *testing.T) {
 // TestClient_DeadlineOfTheCaller is over before the client's own timeout: that
 // nobody answered until then is true as well.
 func TestClient_DeadlineOfTheCaller(t *testing.T) {
-	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
-	cl := opened(t, p, client.Options{Timeout: time.Minute})
-	for call, ask := range map[events.Code]func(context.Context) error{
-		events.ErrOwnerOffline: func(ctx context.Context) error { _, err := cl.Get(ctx, []byte("l1")); return err },
-		events.ErrUnknown:      func(ctx context.Context) error { _, err := cl.Put(ctx, []byte("l1"), nil); return err },
-	} {
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		if err := ask(ctx); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, call) {
-			t.Errorf("%v, want %s and that the deadline is over", err, call)
+	synctest.Test(t, func(t *testing.T) {
+		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
+		cl := opened(t, p, client.Options{Timeout: time.Minute})
+		for call, ask := range map[events.Code]func(context.Context) error{
+			events.ErrOwnerOffline: func(ctx context.Context) error { _, err := cl.Get(ctx, []byte("l1")); return err },
+			events.ErrUnknown:      func(ctx context.Context) error { _, err := cl.Put(ctx, []byte("l1"), nil); return err },
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			if err := ask(ctx); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, call) {
+				t.Errorf("%v, want %s and that the deadline is over", err, call)
+			}
+			cancel()
 		}
-		cancel()
-	}
+	})
 }

@@ -54,7 +54,7 @@ func TestClient_JetStreamOnEverything(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cl := c.client(func(o *client.Options) { o.Timeout = time.Second })
+	cl := c.client()
 	c.eachUp(cl)
 	for i := range 30 {
 		c.put(cl, fmt.Sprint("k", i), "v")
@@ -75,6 +75,7 @@ func TestClient_JetStreamOnEverything(t *testing.T) {
 		t.Errorf("scatter: %+v, %v", s, err)
 	}
 	c.kill("android")
+	c.allHoldForDown("android")
 	if _, _, err := count(); !errors.Is(err, events.ErrOwnerOffline) || !strings.Contains(err.Error(), "android") {
 		t.Errorf("without android: %v", err)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	"dht/client"
 	"dht/events"
@@ -63,7 +62,8 @@ func TestClient_PageWithoutNode(t *testing.T) {
 	c := newCluster(t, example(1, 1))
 	c.put(c.client(), c.keyOf("linux", 1), "v")
 	c.kill("mac")
-	cl := c.client(func(o *client.Options) { o.Timeout = 500 * time.Millisecond })
+	c.allHoldForDown("mac")
+	cl := c.client()
 	page, err := cl.Page(t.Context(), client.Listing{Limit: 10})
 	if err != nil || len(page.Keys) != 1 || page.More || len(page.Faults) != 1 ||
 		page.Faults[0].Node != "mac" || !errors.Is(page.Faults[0].Err, events.ErrOwnerOffline) {

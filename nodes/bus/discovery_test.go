@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // discover asks as the nats command does, and reads as many answers as there
@@ -147,7 +148,7 @@ func TestServer_IsFoundAfterAnAsyncError(t *testing.T) {
 	discover[micro.Ping](t, other, "$SRV.PING.dht", 1)
 	discover[micro.Stats](t, other, "$SRV.STATS.dht", 1)
 	server.Close()
-	if _, err := other.Request("$SRV.PING.dht", nil, time.Second); err != nats.ErrNoResponders {
+	if _, err := other.Request("$SRV.PING.dht", nil, needs.Patience); err != nats.ErrNoResponders {
 		t.Errorf("a closed node answers, %v", err)
 	}
 }

@@ -13,28 +13,30 @@ import (
 
 // One entry of a message cannot be done, as mac is cut off: the other's answer does not wait for it.
 func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
-	c := nodetest.NewCluster(t, nodetest.Three(1, 2))
-	cut := map[string]*atomic.Bool{"linux": {}, "mac": {}, "android": {}}
-	cut["mac"].Store(true)
-	rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 500 * time.Millisecond,
-		Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], cut[name]} }})
-	reqs := []events.Request{
-		{Key: []byte("m"), To: "android"}, // mac's, too
-		{Key: []byte("l"), To: "android"}, // linux's, too
-	}
-	parts, whole := make(chan []events.Answer, 100), make(chan []events.Answer, 1)
-	rounds.DoInParts(events.OpPut, reqs, "", func(a []events.Answer) { parts <- a }, func(a []events.Answer) { whole <- a })
-	select {
-	case a := <-parts:
-		if a[0].Status != events.StatusLeft || a[0].To != "android" || a[1].Status != events.StatusStored {
-			t.Errorf("after a while: %+v", a)
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.NewCluster(t, nodetest.Three(1, 2))
+		cut := map[string]*atomic.Bool{"linux": {}, "mac": {}, "android": {}}
+		cut["mac"].Store(true)
+		rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 500 * time.Millisecond,
+			Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], cut[name]} }})
+		reqs := []events.Request{
+			{Key: []byte("m"), To: "android"}, // mac's, too
+			{Key: []byte("l"), To: "android"}, // linux's, too
 		}
-	case a := <-whole:
-		t.Errorf("all at once: %+v", a)
-	}
-	if a := <-whole; a[0].Code != events.ErrOwnerOffline || a[1].Status != events.StatusStored {
-		t.Errorf("in the end: %+v", a)
-	}
+		parts, whole := make(chan []events.Answer, 100), make(chan []events.Answer, 1)
+		rounds.DoInParts(events.OpPut, reqs, "", func(a []events.Answer) { parts <- a }, func(a []events.Answer) { whole <- a })
+		select {
+		case a := <-parts:
+			if a[0].Status != events.StatusLeft || a[0].To != "android" || a[1].Status != events.StatusStored {
+				t.Errorf("after a while: %+v", a)
+			}
+		case a := <-whole:
+			t.Errorf("all at once: %+v", a)
+		}
+		if a := <-whole; a[0].Code != events.ErrOwnerOffline || a[1].Status != events.StatusStored {
+			t.Errorf("in the end: %+v", a)
+		}
+	})
 }
 
 // An owner without which there are too few is known to be down: nobody waits for it as long as for others.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -89,19 +90,23 @@ func TestServer_SilentOwnerOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	const timeout = 500 * time.Millisecond
-	silent := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { <-ended })
+	var waits atomic.Int64 // connections: repeated timeouts make mac reconnect
+	silent := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { waits.Add(1); <-ended })
 	server := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Timeout: timeout, Peers: map[string]string{"linux": silent}})
 	v := connect(t, server.Addr().String())
 	const rounds = 20
-	begun := time.Now()
-	v.send(strings.Repeat("SET l1 x\r\nGET l1\r\n", rounds))
-	for i := range 2 * rounds {
+	v.send(strings.Repeat("SET l1 x\r\nGET l1\r\nCLIENT SETNAME x\r\n", rounds)) // CLIENT waits for what precedes it
+	for i := range 3 * rounds {
+		if i%3 == 2 {
+			v.reply()
+			continue
+		}
 		if got := v.reply(); !strings.Contains(got, "linux") || !strings.HasPrefix(got, "-OWNEROFFLINE ") && !strings.HasPrefix(got, "-UNKNOWN ") {
 			t.Errorf("reply %d is %q", i, got)
 		}
 	}
-	if took := time.Since(begun); took > rounds*timeout/2 {
-		t.Errorf("it took %v", took)
+	if n := waits.Load(); n > 2 { // reads and writes time out separately
+		t.Errorf("linux was waited for on %d connections", n)
 	}
 }
 

@@ -239,7 +239,6 @@ func TestKeys_OwnerOffline(t *testing.T) {
 	}
 	t.Parallel()
 	c := newCluster(t)
-	c.timeout = 500 * time.Millisecond
 	p := c.page()
 	p.ask("PUT", "/v1/keys/mirror", []byte("v"))
 	c.stop("mac")

@@ -1,0 +1,18 @@
+package monitor
+
+import (
+	"testing"
+	"time"
+)
+
+// The cost of matching an answer does not grow with the number of answered requests for the same key.
+func TestCorrelator_PendingSkipsAnsweredEntries(t *testing.T) {
+	c, id := NewCorrelator(Filter{}, nil), identity{key: "k"}
+	for range 1000 {
+		c.begin(id, time.Time{})
+	}
+	waiting, visited := c.begin(id, time.Time{}), 0
+	if got := c.pending(id, func(e *entry) bool { visited++; return e == waiting }); got != waiting || visited > 2 {
+		t.Errorf("found the waiting entry: %t, after visiting %d", got == waiting, visited)
+	}
+}
