@@ -49,6 +49,13 @@ func (t *Table) HasMet(name string, run events.Version) bool {
 	return m != nil && m.run == run && m.answered[events.PathNATS]
 }
 
+// HeardOnBus reports whether any message of a member has arrived on the bus.
+func (t *Table) HeardOnBus(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.members[name].sentSince(events.PathNATS, time.Time{})
+}
+
 // Leaves returns the other members that are known to be leaves.
 func (t *Table) Leaves() []string {
 	return t.filter(func(m *member) bool { return m != nil && m.beatInterval.Duration() > events.BeatEvery })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/client"
+	"dht/events"
 )
 
 const (
@@ -136,7 +138,11 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 	}
 	probeTCP := func(peer string) bool { return n.pool != nil && n.pool.Beat(peer) }
 	routes := &routeSupervisor{self: n.self, dialable: n.dialable, node: n.node, log: n.log, broker: n.broker,
-		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP}
+		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP,
+		connected: func(peer string) bool {
+			return n.isOnBus(peer) || n.pool != nil &&
+				slices.Contains(n.pool.Links(), events.Link{To: peer, Path: events.PathTCP, State: events.LinkUp})
+		}}
 	if !n.self.Leaf {
 		return []func(context.Context){routes.watch, routes.redial}
 	}

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"time"
 )
 
@@ -8,4 +9,24 @@ import (
 func PollingEvery(d time.Duration, o Options) Options {
 	o.pollEvery = d
 	return o
+}
+
+// DelayVerb makes an idle node answer a verb only once release is closed.
+func DelayVerb(n *Node, verb string, release <-chan struct{}) {
+	handler := n.verbs.handlers[verb]
+	n.verbs.handle(verb, func(body []byte) ([]byte, error) {
+		<-release
+		return handler(body)
+	})
+}
+
+// SendVerb sends a verb without a body from n to a peer.
+func SendVerb(ctx context.Context, n *Node, peer, verb string) error {
+	_, err := n.verbs.send(ctx, peer, verb, nil)
+	return err
+}
+
+// KnownAbsent reports whether n lets its bus server start without waiting for a peer.
+func KnownAbsent(n *Node, peer string) bool {
+	return !n.bus.Connecting() && n.bus.Absent != nil && n.bus.Absent(peer)
 }

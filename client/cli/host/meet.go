@@ -3,12 +3,14 @@ package host
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"dht/events"
+	"dht/nodes/coordinator"
 )
 
 const (
@@ -17,6 +19,8 @@ const (
 	// meetTimeout is how long a starting node waits for unresponsive peers. It does not wait for peers that are known
 	// to be down, and longer for distant ones.
 	meetTimeout = 10 * time.Second
+	// subscribeTimeout is for how long after its start a node expects the peers on a fast link to appear on the bus.
+	subscribeTimeout = 2 * time.Second
 )
 
 // Filled waits until the node participates in the cluster, which requires contact with all peers that are up. If keys
@@ -62,6 +66,38 @@ func (n *Node) greet(names []string) {
 func (n *Node) probePeers() {
 	for _, other := range n.node.Map().Names(nil) {
 		n.pool.Beat(other)
+	}
+}
+
+// isOnBus reports whether a request on the bus can reach a peer. External NATS servers do not reveal their
+// subscriptions, so there it is false only for a node of the map that has never sent a message.
+func (n *Node) isOnBus(peer string) bool {
+	if n.broker == nil {
+		return n.node.Members().HeardOnBus(peer) || n.node.Map().Index(peer) < 0
+	}
+	return n.broker.Interest(events.NewSubjects(n.config.Prefix).Node(peer, events.OpApply))
+}
+
+// awaitPath returns an error if a request to a peer would be lost, because only the bus leads there and the peer has
+// not subscribed. A node that has just started waits for a peer that it has not met, which may be starting too.
+func (n *Node) awaitPath(ctx context.Context, peer string) error {
+	const pause = 10 * time.Millisecond
+	timeout := n.timeout(peer, subscribeTimeout)
+	starting := func() bool { return n.node.Clock.Now().Sub(n.openedAt).Abs() < timeout }
+	if p, ok := n.peer(peer).(coordinator.Reliable); ok && p.Reliable() || n.broker == nil && !starting() {
+		return nil
+	}
+	for waited := time.Duration(0); ; waited += pause {
+		switch met := n.node.Members().HeardOnBus(peer); {
+		case n.isOnBus(peer):
+			return nil
+		case met, !starting(), waited >= timeout:
+			n.handleTimeout(peer, n.node.Clock.Now().Add(-timeout))
+			return &coordinator.NoAnswer{Cause: errors.New("it is not connected to the bus")}
+		}
+		if err := sleep(ctx, pause); err != nil {
+			return err
+		}
 	}
 }
 

@@ -2,74 +2,85 @@ package host_test
 
 import (
 	"errors"
-	"fmt"
-	"net"
-	"sync/atomic"
+	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"dht/broker"
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
 	"dht/client"
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
+	"dht/configs"
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/coordinator"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/settings"
 )
 
-// TestReady_MeetsTheOthers: a node is ready when it has met the others that are up, and a write
-// is not in vain. Who is down is not waited for.
-func TestReady_MeetsTheOthers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
+// stoppedCluster prepares the nodes linux, mac and android in virtual time. They have users, and have run before,
+// because a node with a new data directory waits for all others.
+func stoppedCluster(t *testing.T, copies events.Copies) (start func(name string) *host.Node, bus nats.Option) {
+	t.Helper()
+	s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoSystemAccount: true})
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Parallel()
+	s.Start()
+	t.Cleanup(s.Shutdown)
+	bus = nats.InProcessServer(s)
+	config := hosttest.Config(events.Cluster{Name: "three", Epoch: 1, Copies: copies, Nodes: []events.Member{
+		{Name: "linux", Rule: "md5 % 2 == 0"}, {Name: "mac", Rule: "sha1 % 3 == 0"},
+		{Name: "android", Rule: "otherwise"}}}, "nats://in-process", t.TempDir())
+	config.Users = filepath.Join(t.TempDir(), "users.toml")
+	if err := configs.SaveUsers(config.UsersFile(), nil); err != nil {
+		t.Fatal(err)
+	}
+	f := hosttest.New(t)
+	start = func(name string) *host.Node {
+		self, _ := config.Node(name)
+		f.Start(host.Options{Config: config, Node: self, NATS: []nats.Option{bus, nats.SkipHostLookup()}})
+		return f.Nodes[name]
+	}
+	for _, self := range config.Nodes {
+		start(self.Name)
+	}
+	f.AwaitFilled()
+	for _, self := range config.Nodes {
+		f.Stop(self.Name)
+	}
+	return start, bus
+}
+
+// A node is ready when it has met the others that are up, so that a write succeeds. It does not wait for the rest.
+func TestReady_MeetsTheOthers(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3} {
-		t.Run("copies = "+copies.String(), func(t *testing.T) { meetsTheOthers(t, copies) })
+		t.Run("copies = "+copies.String(), func(t *testing.T) {
+			needs.VirtualTime(t, func(t *testing.T) { meetsTheOthers(t, copies) })
+		})
 	}
 }
 
 func meetsTheOthers(t *testing.T, copies events.Copies) {
-	b, err := broker.Open(t.Context(), broker.Options{Name: "bus", Listen: "127.0.0.1:0"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Close()
-	config := hosttest.Config(events.Cluster{Name: "three", Epoch: 1, Copies: copies, Nodes: []events.Member{
-		{Name: "linux", Rule: "md5 % 2 == 0"}, {Name: "mac", Rule: "sha1 % 3 == 0"},
-		{Name: "android", Rule: "otherwise"}}}, b.URL(), t.TempDir())
-	nodes, err := hosttest.Start(t.Context(), config) // a new folder wants all others anyway
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range nodes {
-		hosttest.Close(t, n)
-	}
-	begun, later := time.Now(), atomic.Int64{}
-	start := func(i int) *host.Node {
-		n, err := host.Open(t.Context(), host.Options{Config: config, Node: config.Nodes[i],
-			Now: func() time.Time { return begun.Add(time.Duration(later.Load())) }})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { hosttest.Close(t, n) })
-		return n
-	}
-	linux := start(0)
+	start, bus := stoppedCluster(t, copies)
+	begun, linux := time.Now(), start("linux")
 	if err := linux.Ready(); !errors.Is(err, events.ErrUnreachable) {
-		t.Fatalf("alone it says %v, want %v", err, events.ErrUnreachable)
+		t.Fatalf("alone, Ready() = %v, want %v", err, events.ErrUnreachable)
 	}
-	mac := start(1)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for linux.Ready() != nil || mac.Ready() != nil { // android does not come
-		<-tick.C
-		later.Add(int64(20 * time.Millisecond))
+	needs.Eventually(t, start("mac").Ready)
+	needs.Eventually(t, linux.Ready)
+	if waited := time.Since(begun); waited > 3*time.Second {
+		t.Errorf("ready after %v: they waited for android, which is down", waited)
 	}
-	if waited := time.Duration(later.Load()); waited > 9*time.Second {
-		t.Errorf("they are ready after %v: who is down was waited for", waited)
+	conn, err := nats.Connect("", bus)
+	if err != nil {
+		t.Fatal(err)
 	}
-	c, err := client.Connect(client.Options{Servers: []string{b.URL()}})
+	defer conn.Close()
+	c, err := client.Connect(client.Options{Conn: conn})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,31 +90,56 @@ func meetsTheOthers(t *testing.T, copies events.Copies) {
 	}
 }
 
+// No node sends a request before its peer has subscribed, and then waits for the timeout.
+func TestReady_SoonAfterStartingTogether(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		start, _ := stoppedCluster(t, 3)
+		begun := time.Now()
+		for _, n := range []*host.Node{start("linux"), start("mac"), start("android")} {
+			needs.Eventually(t, n.Ready)
+		}
+		if waited := time.Since(begun); waited > time.Second {
+			t.Errorf("ready after %v, want at most 1s", waited)
+		}
+	})
+}
+
 // A node that waits for the users of a hanging peer accepts no logins yet, and so is not ready.
 func TestReady_NotWhileLoginsAreHeld(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		start, _ := stoppedCluster(t, 3)
+		peers, release := []*host.Node{start("mac"), start("android")}, make(chan struct{})
+		for _, n := range peers {
+			needs.Eventually(t, n.Ready)
+		}
+		synctest.Wait()
+		for _, n := range peers {
+			host.DelayVerb(n, settings.VerbOffer, release)
+		}
+		linux := start("linux")
+		time.Sleep(time.Second)
+		if err := linux.Ready(); !errors.Is(err, access.ErrHeld) {
+			t.Errorf("Ready() = %v, want %v", err, access.ErrHeld)
+		}
+		close(release)
+		synctest.Wait()
+		if err := linux.Ready(); err != nil {
+			t.Errorf("after the peers have answered, Ready() = %v", err)
+		}
+	})
+}
+
+func TestNode_SendsNothingToAbsentLeaf(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	t.Parallel()
 	ms := newMachines(t)
-	ms.stop("a", "b", "c", "phone")
-	hanging, err := net.Listen("tcp", ms.all["c"].self.TCP)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer hanging.Close()
-	a := ms.all["a"]
-	needs.Eventually(t, func() error { // on a busy machine the wait may be over before the check
-		ms.stop("a")
-		ms.start("a")
-		if conn, err := hanging.Accept(); err == nil {
-			defer conn.Close()
-		}
-		a.offset.Add(int64(2 * time.Minute)) // it has given up on meeting the others
-		if err := a.Ready(); !errors.Is(err, access.ErrHeld) {
-			return fmt.Errorf("Ready() = %v, want %v", err, access.ErrHeld)
-		}
-		return nil
+	send := func() error { return host.SendVerb(t.Context(), ms.all["a"].Node, "phone", settings.VerbRead) }
+	needs.Eventually(t, send)
+	ms.stop("phone")
+	needs.Until(t, "requests to a stopped leaf wait for their timeout", func() bool {
+		failure, ok := errors.AsType[*coordinator.NoAnswer](send())
+		return ok && !failure.Sent
 	})
-	needs.Eventually(t, a.Ready)
 }

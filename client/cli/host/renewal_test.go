@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -42,6 +43,7 @@ func (m *machine) now() time.Time { return time.Now().Add(time.Duration(m.offset
 type machines struct {
 	t   *testing.T
 	all map[string]*machine
+	log *slog.Logger
 }
 
 // newMachines starts the listening nodes a, b and c, and the leaf phone.
@@ -56,7 +58,7 @@ func newMachines(t *testing.T) machines {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ms := machines{t, map[string]*machine{}}
+	ms := machines{t, map[string]*machine{}, needs.Logger(t)}
 	for _, self := range c.Nodes {
 		m := &machine{config: c, self: self}
 		if self.Name != "a" {
@@ -80,7 +82,7 @@ func (ms machines) start(names ...string) {
 	for i, name := range names {
 		m := ms.all[name]
 		wg.Go(func() {
-			o := host.Options{Config: m.config, Node: m.self, Now: m.now}
+			o := host.Options{Config: m.config, Node: m.self, Now: m.now, Logger: ms.log.With("self", name)}
 			m.Node, errs[i] = host.Open(ms.t.Context(), host.PollingEvery(20*time.Millisecond, o))
 		})
 	}
@@ -91,12 +93,16 @@ func (ms machines) start(names ...string) {
 }
 
 func (ms machines) stop(names ...string) {
+	var wg sync.WaitGroup
 	for _, name := range names {
 		if m := ms.all[name]; m.Node != nil {
-			hosttest.Close(ms.t, m.Node)
-			m.Node = nil
+			wg.Go(func() {
+				hosttest.Close(ms.t, m.Node)
+				m.Node = nil
+			})
 		}
 	}
+	wg.Wait()
 }
 
 // waitReady waits until the nodes are ready, and have working links to each other.
@@ -270,11 +276,12 @@ func TestRevoke_ClosesConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer admin.Close()
-	// Revoke both at once: a second change would first wait for the status of the revoked leaf.
-	if err := app.ChangeSettings(t.Context(), admin, func(s *settings.Store) error {
-		return errors.Join(s.RevokeKey("phone", s.Keys("phone")[0]), s.RevokeKey("c", s.Keys("c")[0]))
-	}); err != nil {
-		t.Fatal(err)
+	for _, name := range []string{"phone", "c"} {
+		if err := app.ChangeSettings(t.Context(), admin, func(s *settings.Store) error {
+			return s.RevokeKey(name, s.Keys(name)[0])
+		}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	alone := func() error {
 		if up, err := ms.up("a"); fmt.Sprint(up) != "[a b]" {

@@ -3,7 +3,9 @@ package host
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"math/bits"
+	"slices"
 	"time"
 
 	"dht/configs"
@@ -29,6 +31,7 @@ type routeSupervisor struct {
 	}
 	probeTCP       func(peer string) bool // sends a heartbeat over TCP, if that is possible
 	answersOverTCP func(peer string) bool
+	connected      func(peer string) bool // on the bus, through any server, or over TCP
 }
 
 // maxRedials is how many routes may be missing for a node to redial them. More suggest an overloaded machine, on which
@@ -43,6 +46,7 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 	joined, remaining := peersOf(s.broker.Joined()), 0
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
+	var absent []string
 	for {
 		select {
 		case <-ctx.Done():
@@ -52,13 +56,43 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 		case <-timer.C:
 			now := peersOf(s.broker.Joined())
 			s.logRoutes(joined, now)
+			if !s.self.Leaf || len(joined) > 0 && maps.Equal(joined, now) { // a new hub has yet to send its subscriptions
+				absent = s.markAbsent(absent)
+			}
 			joined = now
+		case <-time.After(s.node.UntilHeartbeat()):
+			if !s.self.Leaf || len(joined) > 0 && remaining == 0 {
+				absent = s.markAbsent(absent)
+			}
+			continue
 		}
 		if remaining > 0 {
 			timer.Reset(delays[len(delays)-remaining])
 			remaining--
 		}
 	}
+}
+
+// markAbsent marks the disconnected leaves as down and returns them, and probes those in before that are back. Only its
+// hub sees a leaf's route close, and missing heartbeats take half a minute to show. A leaf receives heartbeats just as
+// rarely, so it checks all its peers.
+func (s *routeSupervisor) markAbsent(before []string) (absent []string) {
+	table, now := s.node.Members(), s.node.Clock.Now()
+	peers := table.Leaves()
+	if s.self.Leaf {
+		peers = slices.DeleteFunc(table.View().Names(), func(name string) bool { return !table.HeardOnBus(name) })
+	}
+	for _, peer := range peers {
+		if !s.connected(peer) {
+			if absent = append(absent, peer); table.Up(peer, now) {
+				table.Unanswered(peer, now, now)
+				s.probeTCP(peer)
+			}
+		} else if slices.Contains(before, peer) {
+			s.bus.Probe(peer)
+		}
+	}
+	return absent
 }
 
 func peersOf(servers []string) map[string]bool {

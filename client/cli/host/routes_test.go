@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,15 +18,19 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// recordingBroker stands in for the NATS server, and records what a supervisor does to it.
+// recordingBroker stands in for the NATS server and the bus, and records what a supervisor does to them.
 type recordingBroker struct {
 	joined, calls []string
+	news          chan struct{}
 }
 
 func (b *recordingBroker) Joined() []string      { return b.joined }
-func (b *recordingBroker) News() <-chan struct{} { return nil }
+func (b *recordingBroker) News() <-chan struct{} { return b.news }
 func (b *recordingBroker) SentToHub() int64      { return 0 }
 func (b *recordingBroker) Rejoin()               { b.calls = append(b.calls, "rejoin") }
+func (b *recordingBroker) Probe(peer string)     { b.calls = append(b.calls, "probe "+peer) }
+func (b *recordingBroker) ProbeAll()             { b.calls = append(b.calls, "probe all") }
+func (b *recordingBroker) SendHeartbeat()        { b.calls = append(b.calls, "heartbeat") }
 func (b *recordingBroker) Dial(on bool) error {
 	b.calls = append(b.calls, fmt.Sprint("dial ", on))
 	return nil
@@ -65,6 +70,60 @@ func TestRouteSupervisor_RedialsWithBackoff(t *testing.T) {
 			if !slices.Equal(b.calls, want) {
 				t.Errorf("peer alive = %v: dialed %v, want %v", alive, b.calls, want)
 			}
+		})
+	}
+}
+
+// Peer b disconnects and returns.
+func TestRouteSupervisor_Watch(t *testing.T) {
+	const leaf = events.LeafInterval
+	for name, tt := range map[string]struct {
+		self, peer      events.BeatInterval
+		direct, overTCP bool // a has a route to b; it can probe b over TCP
+		within          time.Duration
+		wantUp          bool
+		wantCalls       string
+	}{
+		"route":          {direct: true, within: 150 * time.Millisecond, wantCalls: "[probe b]"},
+		"route and TCP":  {direct: true, overTCP: true, within: time.Second, wantUp: true, wantCalls: "[probe b]"},
+		"own hub":        {self: leaf, direct: true, within: time.Second, wantCalls: "[heartbeat probe all]"},
+		"another's leaf": {peer: leaf, within: events.BeatEvery, wantCalls: "[probe b]"},
+		"behind the hub": {self: leaf, within: leaf.Duration(), wantCalls: "[probe b]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var connected atomic.Bool
+				b, n := &recordingBroker{news: make(chan struct{})}, lonelyNode(t, tt.self)
+				s := &routeSupervisor{self: configs.Node{Name: "a", Leaf: tt.self == leaf}, node: n, broker: b, bus: b,
+					log: slog.New(slog.DiscardHandler), probeTCP: func(string) bool { return tt.overTCP },
+					connected: func(string) bool { return connected.Load() }}
+				route := []string{serverName("c")}
+				if tt.direct {
+					route = []string{serverName("b")}
+				}
+				connect := func(on bool, joined []string) (up bool) {
+					if connected.Store(on); tt.direct {
+						b.joined = joined
+						b.news <- struct{}{}
+					}
+					time.Sleep(tt.within)
+					synctest.Wait()
+					return n.Members().Up("b", time.Now())
+				}
+				b.joined = route
+				n.Members().Hear(events.Info{Node: "b", BeatInterval: tt.peer}, events.PathNATS, time.Now())
+				go s.watch(t.Context())
+				synctest.Wait()
+				if !connect(true, route) {
+					t.Error("a connected peer counts as down")
+				}
+				if up := connect(false, nil); up != tt.wantUp {
+					t.Errorf("%v after the loss, up = %v, want %v", tt.within, up, tt.wantUp)
+				}
+				if connect(true, route); fmt.Sprint(b.calls) != tt.wantCalls {
+					t.Errorf("after the return, calls = %v, want %s", b.calls, tt.wantCalls)
+				}
+			})
 		})
 	}
 }
