@@ -343,7 +343,9 @@ func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
 	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.proposer,
 		Coordinator: c, InDoubt: n.inDoubt, Users: n.users}
 	if n.broker != nil {
-		o.Interest, o.Connecting = n.broker.Interest, n.broker.Connecting
+		o.Interest = n.broker.Interest
+		// No server accepts an expired certificate, and waiting for one would delay the renewal.
+		o.Connecting = func() bool { return n.broker.Connecting() && n.certificate.check() == nil }
 	}
 	if n.broker != nil && !n.self.Leaf { // a leaf connects to only one other server
 		o.Absent = n.routeRefused

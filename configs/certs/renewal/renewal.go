@@ -100,7 +100,7 @@ func (r *Renewer) Run(ctx context.Context) {
 		}
 		pause := r.UntilPoll(now)
 		if r.Check() != nil {
-			pause = time.Second
+			pause = min(pause, time.Second)
 		}
 		select {
 		case <-ctx.Done():
