@@ -1,7 +1,6 @@
 package host_test
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // listen gives node i of c a port of its own.
@@ -70,19 +70,15 @@ func TestNode_MovesToAnotherPort(t *testing.T) {
 		t.Errorf("it says that it is at %s, and is at %s", said, mac.TCPAddr())
 	}
 	for _, n := range others {
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
-		c, err := client.ConnectTCP(ctx, n.TCPAddr().String(), client.Options{Timeout: 5 * time.Second})
+		c, err := client.ConnectTCP(t.Context(), n.TCPAddr().String(), client.Options{Timeout: 5 * time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
 		key := fmt.Append(nil, "m of ", n.Info().Node)
-		for _, err = c.Put(ctx, key, nil); err != nil && ctx.Err() == nil; {
-			_, err = c.Put(ctx, key, nil)
-		}
-		if err != nil {
-			t.Errorf("%s does not reach it: %v", n.Info().Node, err)
-		}
+		needs.Eventually(t, func() error {
+			_, err := c.Put(t.Context(), key, nil)
+			return err
+		})
 	}
 }

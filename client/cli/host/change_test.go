@@ -89,23 +89,14 @@ func (c *changing) change(first string, law events.Cluster) {
 	if err != nil {
 		c.Fatal(err)
 	}
-	until := time.NewTimer(time.Minute)
-	defer until.Stop()
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
-	for left := "all"; left != ""; {
-		select {
-		case <-look.C:
-		case <-until.C:
-			c.Fatalf("the change to map %s is not over at %s", m.ID(), left)
-		}
-		left = ""
+	needs.Eventually(c, func() error {
 		for name, n := range c.nodes {
 			if v := n.node.Members().View(); v.Map.ID() != m.ID() || !v.Over() || len(n.store.Maps()) != 1 {
-				left += name + " "
+				return fmt.Errorf("the change to map %s is not over at %s", m.ID(), name)
 			}
 		}
-	}
+		return nil
+	})
 }
 
 // TestNode_FollowsWhileItServes changes the rules, lets a node join, raises the copies, and

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"dht/configs"
 	"dht/nodes/nodetest/needs"
@@ -95,16 +94,12 @@ func TestNode_FullDisk(t *testing.T) {
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	again := time.NewTicker(20 * time.Millisecond)
-	defer again.Stop()
-	for tries := 0; ; tries++ {
-		<-again.C
-		if status, text := ask("GET", "readyz", ""); status == 200 {
-			break
-		} else if tries == 1000 {
-			t.Fatalf("with room again: %d %s", status, text)
+	needs.Eventually(t, func() error {
+		if status, text := ask("GET", "readyz", ""); status != 200 {
+			return fmt.Errorf("with free space again: %d %s", status, text)
 		}
-	}
+		return nil
+	})
 	if status, text := ask("PUT", "v1/keys/k", "v"); status != 200 {
 		t.Errorf("a put with room again: %d %s", status, text)
 	}

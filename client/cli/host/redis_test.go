@@ -146,13 +146,10 @@ func awaitRoutes(t *testing.T, nodes map[string]*host.Node) {
 		}
 		defer conn.Close()
 		for to := range nodes {
-			for until := time.Now().Add(time.Minute); ; <-time.After(10 * time.Millisecond) {
-				if _, err = conn.Request("dht.node."+to+".info", nil, time.Second); err == nil {
-					break
-				} else if time.Now().After(until) {
-					t.Fatalf("%s does not reach %s: %v", from, to, err)
-				}
-			}
+			needs.Until(t, from+" does not reach "+to, func() bool {
+				_, err := conn.Request("dht.node."+to+".info", nil, time.Second)
+				return err == nil
+			})
 		}
 	}
 }
@@ -332,11 +329,14 @@ func applyRules(t *testing.T, n *host.Node, rules ...string) {
 	for i, rule := range rules {
 		next.Nodes[i].Rule = rule
 	}
-	for err = c.Apply(ctx, next); err == nil; <-time.After(50 * time.Millisecond) {
-		var moving client.Moving
-		if moving, err = c.Moving(ctx); err == nil && moving.Map.Epoch == next.Epoch && len(moving.Left) == 0 {
-			return
-		}
+	if err := c.Apply(ctx, next); err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal(err)
+	needs.Until(t, "keys are still moving", func() bool {
+		moving, err := c.Moving(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return moving.Map.Epoch == next.Epoch && len(moving.Left) == 0
+	})
 }

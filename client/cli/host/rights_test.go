@@ -1,7 +1,6 @@
 package host_test
 
 import (
-	"context"
 	"os"
 	"slices"
 	"testing"
@@ -10,6 +9,7 @@ import (
 	"dht/client"
 	"dht/configs"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestAccess_RightsChange: a client goes on when its user may use all keys from now on, and when he may use only some.
@@ -26,17 +26,11 @@ func TestAccess_RightsChange(t *testing.T) {
 	}
 	defer c.Close()
 	use := func(key string) {
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		defer cancel()
-		for again := time.Tick(50 * time.Millisecond); ; <-again {
-			_, err := c.Put(ctx, []byte(key), []byte("1"))
-			if err == nil {
-				return
-			}
-			if ctx.Err() != nil {
-				t.Fatalf("%s: %v", key, err)
-			}
-		}
+		t.Helper()
+		needs.Eventually(t, func() error {
+			_, err := c.Put(t.Context(), []byte(key), []byte("1"))
+			return err
+		})
 	}
 	use("alice/x")
 	users, err := configs.LoadUsers(l.config.UsersFile())

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,14 +44,16 @@ func (l secured) slowClients(t testing.TB) []slowClient {
 	}
 }
 
-// stayConnected connects, and again when the node has had enough, until ctx ends. It says when it is there.
-func (c slowClient) stayConnected(ctx context.Context, there func()) {
+// stayConnected connects, and again whenever the node closes the connection, until ctx is done. It calls there after
+// the first connection is made, and closed after each has ended.
+func (c slowClient) stayConnected(ctx context.Context, there, closed func()) {
 	for ctx.Err() == nil {
 		if conn, err := c.dial(ctx, "tcp", c.addr); err == nil {
 			there()
 			there = func() {}
 			c.dribble(ctx, conn)
 			_ = conn.Close()
+			closed()
 		}
 	}
 }
@@ -137,15 +140,20 @@ func (l secured) visits(t testing.TB) map[string]func() error {
 	}
 }
 
-// crowd opens 1,000 connections that take their time, and come back when they are cut off.
-func (l secured) crowd(t testing.TB) (leave func()) {
+// crowd opens 1,000 connections that take their time, and come back when they are cut off. cutOff counts how often
+// that has happened on the ports that the visits use.
+func (l secured) crowd(t testing.TB, cutOff *atomic.Int64) (leave func()) {
 	const slow = 1000
 	clients := l.slowClients(t)
 	ctx, stop := context.WithCancel(t.Context())
 	var there, gone sync.WaitGroup
 	there.Add(slow)
 	for i := range slow {
-		gone.Go(func() { clients[i%len(clients)].stayConnected(ctx, there.Done) })
+		c, closed := clients[i%len(clients)], func() { cutOff.Add(1) }
+		if strings.HasSuffix(l.NATSAddr(), c.addr) {
+			closed = func() {}
+		}
+		gone.Go(func() { c.stayConnected(ctx, there.Done, closed) })
 	}
 	there.Wait()
 	return func() { stop(); gone.Wait() }
@@ -183,7 +191,8 @@ func TestAccess_SlowConnections(t *testing.T) {
 	needs.Speed(t)
 	needs.Time(t)
 	l := newSecured(t)
-	defer l.crowd(t)()
+	var cutOff atomic.Int64
+	defer l.crowd(t, &cutOff)()
 	began := time.Now()
 	visits := l.visits(t)
 	if err := visits["SET"](); err != nil {
@@ -195,8 +204,8 @@ func TestAccess_SlowConnections(t *testing.T) {
 				t.Fatalf("%s: %v", name, err)
 			}
 		}
-		if took := time.Since(began); round == 0 && took > cutOffAfter/2 {
-			t.Errorf("the first visits wait for %v", took)
+		if n := cutOff.Load(); round == 0 && n > 0 {
+			t.Errorf("the first visits ended only after %d slow connections were cut off", n)
 		}
 		<-time.After(100 * time.Millisecond)
 	}
@@ -208,7 +217,7 @@ func BenchmarkSlowConnections(b *testing.B) {
 	visits := l.visits(b)
 	for b.Loop() {
 		alone := p99s(b, visits)
-		leave := l.crowd(b)
+		leave := l.crowd(b, new(atomic.Int64))
 		for name, beside := range p99s(b, visits) {
 			b.ReportMetric(float64(beside)/float64(alone[name]), strings.ReplaceAll(name, " ", "-")+"/alone")
 		}

@@ -37,17 +37,16 @@ func startAlone(tb testing.TB, c *configs.Config) time.Duration {
 	return took
 }
 
-// TestOpen_WaitsForNobodyWhoIsAbsent: a node that listened for others as long as it may would take
-// 250 ms every time, however idle the machine.
+// A node recognizes the peers whose routes refuse connections. The tests of package bus show that it then does not wait
+// for them.
 func TestOpen_WaitsForNobodyWhoIsAbsent(t *testing.T) {
 	t.Parallel()
-	c, took := routed(t), time.Duration(0)
-	for range 50 {
-		if took = startAlone(t, c); took < 250*time.Millisecond {
-			return
-		}
+	c := routed(t)
+	f := hosttest.New(t)
+	f.Start(host.Options{Config: c, Node: c.Nodes[0]})
+	for _, peer := range c.Nodes[1:] {
+		needs.Until(t, "it would wait for "+peer.Name, func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
 	}
-	t.Errorf("the first node takes %v to start, again and again", took)
 }
 
 // BenchmarkOpen starts a node whose peers are not there.
