@@ -11,9 +11,7 @@ import (
 // TestUp_FirstProcess runs dht up as the first process of a container: it reaps
 // the orphans that come to it, and ends as its processes do.
 func TestUp_FirstProcess(t *testing.T) {
-	if out, err := exec.Command("unshare", "-Urpf", "--mount-proc", "true").CombinedOutput(); err != nil {
-		t.Skipf("this system lets nobody make a process namespace: %v, %s", err, out)
-	}
+	needPIDNamespace(t)
 	w := newWorkplace(t)
 	const orphans = `#!/bin/sh
 for i in 1 2 3 4 5; do (sh -c true & sh -c true &); done
@@ -32,5 +30,24 @@ exit 7
 	if !strings.Contains(string(out), "none is left") || !strings.Contains(string(out), "dht: one: exit status 7") ||
 		cmd.ProcessState.ExitCode() != 1 {
 		t.Errorf("exit status %d, %s", cmd.ProcessState.ExitCode(), out)
+	}
+}
+
+func needPIDNamespace(t *testing.T) {
+	t.Helper()
+	if out, err := exec.Command("unshare", "-Urpf", "--mount-proc", "true").CombinedOutput(); err != nil {
+		t.Skipf("this system lets nobody make a process namespace: %v, %s", err, out)
+	}
+}
+
+// In a container the session's leader may be invisible, which makes the session's ID 0.
+func TestLock_SparesDaemonsInContainer(t *testing.T) {
+	needPIDNamespace(t)
+	c := newLockCluster(t)
+	cmd := exec.Command("unshare", "-Urpf", "--mount-proc", filepath.Join(c.folder, "dht"), "lock", "k", "--", "sh", "-c",
+		`setsid sh -c 'touch daemon; sleep 600' > /dev/null 2>&1 & until test -e daemon; do sleep 0.05; done`)
+	cmd.Dir, cmd.Env = c.folder, c.env
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "in another session") {
+		t.Errorf("the daemon was not spared: %v: %q", err, out)
 	}
 }

@@ -20,7 +20,7 @@ type Tree struct {
 	Reaper  Process   // the process that adopts the orphans; zero if there is none
 	Foreign []Process // its descendants from before the job
 	Marker  string    // an entry of the environment that is unique to the job
-	Session int       // if not 0, processes in other sessions are spared
+	Session *int      // if set, other sessions are spared; it is 0 if its leader is outside the PID namespace
 
 	known map[Process]bool
 }
@@ -95,7 +95,7 @@ func (t *Tree) scan() []processInfo {
 	}
 	return slices.DeleteFunc(found, func(p processInfo) bool {
 		session, err := unix.Getsid(p.ID)
-		return t.Session != 0 && err == nil && session != t.Session
+		return t.Session != nil && err == nil && session != *t.Session
 	})
 }
 
@@ -113,7 +113,9 @@ func (t *Tree) Complete() bool { return t.Reaper.ID != 0 }
 
 // SpareDaemons excludes the processes that have left this process's session, and returns their IDs.
 func (t *Tree) SpareDaemons() (ids []int) {
-	t.Session, _ = unix.Getsid(0)
+	if session, err := unix.Getsid(0); err == nil {
+		t.Session = &session
+	}
 	others := t.scan()
 	for p := range t.known {
 		if !slices.ContainsFunc(others, func(other processInfo) bool { return other.Process == p }) {
