@@ -192,8 +192,7 @@ func (s *Server) Close() (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 		defer cancel()
 		if s.http.Shutdown(ctx) != nil {
-			s.stop()
-			err = s.http.Close()
+			err = s.http.Close() // first, or a canceled request would be answered with an internal error
 		}
 		s.stop()
 		<-s.serving
