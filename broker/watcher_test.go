@@ -7,7 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 func TestTooDeaf(t *testing.T) {
@@ -94,12 +95,7 @@ func TestReadersOf(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	limit := time.Now().Add(30 * time.Second)
-	for len(readersOf(b.server)) == 0 {
-		if time.Now().After(limit) {
-			t.Fatal("nothing waits")
-		}
-	}
+	needs.Until(t, "no client has a backlog", func() bool { return len(readersOf(b.server)) > 0 })
 	if got := readersOf(b.server); len(got) != 1 {
 		t.Errorf("%v, want the one with a socket", got)
 	}

@@ -135,21 +135,8 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// eventually asks until something holds, and reports whether it did within half a minute.
-func eventually(holds func() bool) bool {
-	for began := time.Now(); !holds(); <-time.After(pollPause(time.Since(began))) {
-		if time.Since(began) > 30*time.Second {
-			return false
-		}
-	}
-	return true
-}
-
-// pollPause grows with the time that has been waited, because most questions start a process, which takes the
-// processors from the nodes that are waited for.
-func pollPause(waited time.Duration) time.Duration {
-	return min(max(250*time.Millisecond, waited/4), time.Second)
-}
+// eventually reports whether cond becomes true within half a minute.
+func eventually(cond func() bool) bool { return needs.Poll(30*time.Second, cond) }
 
 // gone KEY waits until a key is not found any more.
 func gone(ts *testscript.TestScript, _ bool, args []string) {
@@ -230,9 +217,10 @@ func substitute(ts *testscript.TestScript, _ bool, files []string) {
 func during(ts *testscript.TestScript, _ bool, args []string) {
 	lasting, err := time.ParseDuration(args[0])
 	ts.Check(err)
-	for began := time.Now(); time.Since(began) < lasting; <-time.After(pollPause(time.Since(began))) {
+	needs.Poll(lasting, func() bool {
 		ts.Check(ts.Exec(args[1], args[2:]...))
-	}
+		return false
+	})
 }
 
 // sees FILE PATTERN [COMMAND…] waits until a line of the file, which something

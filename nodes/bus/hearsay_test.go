@@ -228,11 +228,8 @@ func TestServer_HearsayMutesNobody(t *testing.T) {
 		t.Errorf("it answers %+v", got)
 	}
 	mac.Close() // now nobody says the opposite
-	server.ProbeAll()
-	for deadline := time.Now().Add(20 * time.Second); putLamp(t, conn).Status != "not-stored"; {
-		if time.Now().After(deadline) {
-			t.Fatal("it does not follow a newer map that is confirmed")
-		}
+	needs.Until(t, "the node does not adopt a newer map that is confirmed", func() bool {
 		server.ProbeAll()
-	}
+		return putLamp(t, conn).Status == "not-stored"
+	})
 }

@@ -2,11 +2,11 @@ package bus_test
 
 import (
 	"testing"
-	"time"
 
 	"dht/broker"
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestServer_FollowsANewerMap: nodes that run on with an older file hear, and confirm, that a
@@ -55,11 +55,8 @@ func waiter(t *testing.T, b *broker.Broker) func(name, want string) {
 	conn := connect(t, b)
 	return func(name, want string) {
 		t.Helper()
-		deadline := time.Now().Add(20 * time.Second)
-		for batchInterval(t, conn, "dht.node."+name+".get", `{"key":"pi"}`, 1)[name].Status != want {
-			if time.Now().After(deadline) {
-				t.Fatalf("%s does not answer %s", name, want)
-			}
-		}
+		needs.Until(t, name+" does not answer "+want, func() bool {
+			return batchInterval(t, conn, "dht.node."+name+".get", `{"key":"pi"}`, 1)[name].Status == want
+		})
 	}
 }

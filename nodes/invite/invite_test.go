@@ -10,13 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
 
 	"dht/configs/certs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp/resp"
 )
 
@@ -128,9 +128,10 @@ func TestRelay_CannotUseTheToken(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { reply, err = relay.Forward(t.Context(), "192.0.2.7:1", message) })
 		var pending []Pending
-		for ; len(pending) == 0; runtime.Gosched() {
+		needs.Until(t, "the request is not relayed", func() bool {
 			pending = poll(t, relay, Poll{ID: token.ID()})
-		}
+			return len(pending) > 0
+		})
 		answer := token.Answer(pending[0], func(Request) (Grant, error) { granted++; return Grant{CA: ca}, nil })
 		poll(t, relay, Poll{ID: token.ID(), Replies: []Reply{answer, answer}})
 		wg.Wait()

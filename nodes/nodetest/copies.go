@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // replicated returns the cases for keys with several copies.
@@ -122,28 +123,16 @@ func levelOne(p *probe) {
 		p.Errorf("stored by %v", stored.Owners)
 	}
 	for _, name := range []string{"mac", "android"} {
-		p.until(func() bool {
+		needs.Until(p, name+" did not get it", func() bool {
 			a := p.ask(name, events.OpGet, request("l1"))
 			return len(a) == 1 && a[0].Version == stored.Version && string(a[0].Value) == "v"
-		}, name+" did not get it")
+		})
 	}
 	r = add("l2", "")
 	r.Level = events.LevelOne
 	for i := range 5 {
 		if a := p.update("linux", r, events.StatusStored, ""); string(a.Value) != fmt.Sprint(i+1) {
 			p.Errorf("counted to %s, want %d", a.Value, i+1)
-		}
-	}
-}
-
-// until polls condition, and fails the test if it does not become true in time.
-func (p *probe) until(condition func() bool, otherwise string) {
-	p.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for begun := time.Now(); !condition(); <-tick.C {
-		if time.Since(begun) > patience {
-			p.Fatal(otherwise)
 		}
 	}
 }

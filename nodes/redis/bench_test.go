@@ -147,16 +147,13 @@ func startRedis(b *testing.B, fsync string) (addr string) {
 
 func awaitListener(tb testing.TB, addr string) {
 	tb.Helper()
-	for end := time.Now().Add(5 * time.Second); ; {
+	needs.Eventually(tb, func() error {
 		conn, err := net.Dial("tcp", addr)
-		if err == nil {
-			conn.Close()
-			return
+		if err != nil {
+			return err
 		}
-		if time.Now().After(end) {
-			tb.Fatalf("nobody listens on %s: %v", addr, err)
-		}
-	}
+		return conn.Close()
+	})
 }
 
 // startPair starts two nodes, of which the first owns every key that

@@ -10,6 +10,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/pubsub"
 	"dht/nodes/redis/redistest"
 )
@@ -34,10 +35,12 @@ func (s *servers) keyWithout(name string) string {
 // stopAndTell stops a node, and waits until another one knows it.
 func (s *servers) stopAndTell(name, other string) {
 	s.Stop(name)
-	for members := s.cluster.Nodes[other].Members(); members.Up(name, s.cluster.Now()); time.Sleep(time.Millisecond) {
+	members := s.cluster.Nodes[other].Members()
+	needs.Until(s.tb, other+" counts "+name+" as up", func() bool {
 		s.cluster.Advance(time.Millisecond)
 		members.Gone(name, s.cluster.Now(), s.cluster.Now())
-	}
+		return !members.Up(name, s.cluster.Now())
+	})
 }
 
 // Deleting an absent key renews its tombstone. A transaction must not take that for another client's write.

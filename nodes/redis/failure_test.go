@@ -17,6 +17,7 @@ import (
 	"dht/events"
 	"dht/nodes"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
@@ -56,11 +57,7 @@ func TestServer_LinksHeal(t *testing.T) {
 			links := s.byName["mac"].Links()
 			return links[slices.IndexFunc(links, func(l events.Link) bool { return l.To == "linux" })].State
 		}
-		for end := time.Now().Add(10 * time.Second); state() != want; v.want("PING", "+PONG\r\n") {
-			if time.Now().After(end) {
-				t.Fatalf("the link to linux is %s, want %s", state(), want)
-			}
-		}
+		needs.Until(t, "the link to linux is not "+string(want), func() bool { return state() == want })
 	}
 	await(events.LinkUp)
 	addr := s.addr("linux")

@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -43,18 +44,13 @@ func TestServer_BeatsOverTCP(t *testing.T) {
 	serve(t, c, redistest.Options{Meet: true})
 	for range 3 { // by their own clocks, which stand still in between
 		c.Advance(2 * events.BeatEvery)
-		for end := time.Now().Add(20 * time.Second); ; {
+		needs.Until(t, "some nodes receive no heartbeats", func() bool {
 			silent := 0
 			for _, n := range c.Nodes {
 				silent += len(n.Members().Silent(events.PathTCP, c.Now()))
 			}
-			if silent == 0 {
-				break
-			}
-			if time.Now().After(end) {
-				t.Fatal("some do not hear each other")
-			}
-		}
+			return silent == 0
+		})
 	}
 }
 

@@ -185,11 +185,7 @@ func TestMonitor_Ends(t *testing.T) {
 	}
 	v.want("MONITOR", "-ERR 16 clients are already monitoring this node\r\n")
 	watchers[0].Close()
-	for end := time.Now().Add(5 * time.Second); v.ask("MONITOR") != "+OK\r\n"; {
-		if time.Now().After(end) {
-			t.Fatal("a client that left is counted")
-		}
-	}
+	needs.Until(t, "a client that left is counted", func() bool { return v.ask("MONITOR") == "+OK\r\n" })
 	s.Stop("linux")
 	for _, watcher := range append(watchers[1:], v) {
 		for {

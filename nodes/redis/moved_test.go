@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -30,12 +31,7 @@ func TestServer_PeerSeenElsewhere(t *testing.T) {
 	_, port, _ := net.SplitHostPort(moved.Addr().String())
 	connect(t, s.addr("mac")).ask(
 		fmt.Sprintf(`DHT HELLO '{"cluster":"three","node":"linux","to":"mac","tcp":"127.0.0.2:%s"}'`, port))
-	got := ""
-	for end := time.Now().Add(10 * time.Second); got != "$1\r\nv\r\n"; got = v.ask("GET l1") {
-		if time.Now().After(end) {
-			t.Fatalf("it is answered %q", got)
-		}
-	}
+	needs.Until(t, "mac does not use the new address", func() bool { return v.ask("GET l1") == "$1\r\nv\r\n" })
 }
 
 // Where a node does not answer on one connection, nobody waits in vain on another one: all may lead to an address

@@ -106,20 +106,14 @@ func TestEvents_StatusAndLines(t *testing.T) {
 		t.Errorf("the status is %+v", status)
 	}
 	// Putting goes on until the watch has begun.
-	seen := make(chan string)
+	seen := make(chan string, 1)
 	go func() {
 		seen <- s.find("line", `"op":"put"`, `"key":"lamp\u003cb\u003e"`, `"node":"linux","status":"stored"`, `"status":"not-stored"`)
 	}()
-	for again := time.NewTicker(20 * time.Millisecond); ; {
-		select {
-		case <-again.C:
-			p.ask("PUT", "/v1/keys/"+escape("lamp<b>"), []byte("on"))
-			continue
-		case <-seen:
-			again.Stop()
-		}
-		break
-	}
+	needs.Until(t, "no put is shown", func() bool {
+		p.ask("PUT", "/v1/keys/"+escape("lamp<b>"), []byte("on"))
+		return len(seen) > 0
+	})
 	s.find("status", `{"name":"linux","up":true,"rule":"prefix \"l\"","keys":1`)
 	c.stop("mac")
 	s.find("line", `"event":"down","node":"mac"`)
@@ -174,18 +168,12 @@ func TestEvents_NodeGoesDownAtOnce(t *testing.T) {
 	s.find("status")
 	// In this test it still answers: the next look, which may come before the
 	// viewer was sent, says so.
-	seen := make(chan string)
+	seen := make(chan string, 1)
 	go func() { seen <- s.find("status", `{"name":"android","up":false`) }()
-	for again := time.NewTicker(20 * time.Millisecond); ; {
+	needs.Until(t, "android is not shown as down", func() bool {
 		must(t, show(monitor.Line{Event: events.EventDown, Node: "android"}))
-		select {
-		case <-again.C:
-			continue
-		case <-seen:
-			again.Stop()
-		}
-		break
-	}
+		return len(seen) > 0
+	})
 	s.find("status", `{"name":"android","up":true`)
 }
 

@@ -223,16 +223,11 @@ func (c *cluster) awaitReady(i int) {
 	}
 }
 
-// eventually looks again and again until f is true, or the time is over.
+// eventually is like [needs.Poll], but gives f a context that ends at the limit.
 func eventually(t *testing.T, within time.Duration, f func(context.Context) bool) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), within)
 	defer cancel()
-	for !f(ctx) {
-		if !pause(ctx, lookEvery) {
-			return false
-		}
-	}
-	return true
+	return needs.Poll(within, func() bool { return f(ctx) })
 }
 
 // pause waits, and reports whether ctx still goes on.

@@ -9,14 +9,17 @@ import (
 const Patience = time.Minute
 
 // Poll calls cond until it returns true, and reports whether it did within limit. The pause between calls grows with
-// the time waited, so that polling does not starve the code under test. Poll also works in a synctest bubble.
+// the time waited, and further if cond is slow, as when it starts a process. Polling would otherwise starve the code
+// under test. Poll also works in a synctest bubble.
 func Poll(limit time.Duration, cond func() bool) bool {
-	for start := time.Now(); !cond(); {
+	start := time.Now()
+	for called := start; !cond(); called = time.Now() {
 		waited := time.Since(start)
 		if waited > limit {
 			return false
 		}
-		time.Sleep(min(time.Millisecond+waited/8, 50*time.Millisecond))
+		backoff := min(3*time.Since(called), waited/2, time.Second)
+		time.Sleep(max(backoff, min(time.Millisecond+waited/8, 50*time.Millisecond)))
 	}
 	return true
 }
