@@ -59,6 +59,7 @@ func (p process) end() {
 func deploy(t *testing.T, containers []container) *deployment {
 	t.Helper()
 	d := &deployment{t: t, folder: t.TempDir(), addresses: map[string]string{}}
+	needs.PrintLogFiles(t)
 	t.Cleanup(func() {
 		for _, p := range d.running {
 			p.end()
@@ -87,10 +88,7 @@ func (d *deployment) start(c container) {
 		}
 		p.Env = append(p.Env, key+"="+inside.Replace(value))
 	}
-	log, err := os.OpenFile(filepath.Join(d.t.ArtifactDir(), c.host+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		d.t.Fatal(err)
-	}
+	log := needs.LogFile(d.t, c.host)
 	defer log.Close()
 	p.Stdout, p.Stderr = log, log
 	if c.first {
@@ -206,7 +204,7 @@ func (d *deployment) count(path string) (n int) {
 
 func (d *deployment) eventually(what string, holds func() bool) {
 	d.t.Helper()
-	needs.Until(d.t, "want that "+what+" (go test -artifacts keeps the logs)", holds)
+	needs.Until(d.t, "want that "+what, holds)
 }
 
 // service is one of a compose.yaml.

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"dht/nodes/nodetest/needs"
+
 	"github.com/creack/pty"
 )
 
@@ -172,8 +174,12 @@ type clusterProcess struct {
 func newClusterProcess(t *testing.T) *clusterProcess {
 	t.Helper()
 	c := &clusterProcess{newWorkplace(t), map[string]*exec.Cmd{}}
+	needs.PrintLogFiles(t)
 	for _, name := range []string{"linux", "mac", "android"} {
+		log := needs.LogFile(t, name)
+		defer log.Close()
 		c.nodes[name] = c.command("node", name)
+		c.nodes[name].Stdout, c.nodes[name].Stderr = log, log
 		if err := c.nodes[name].Start(); err != nil {
 			t.Fatal(err)
 		}

@@ -30,7 +30,7 @@ func serveAlone(t *testing.T, conn *nats.Conn, o nodes.Options) (*bus.Server, *n
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := serverOf(conn, node, bus.NewPublisher("one", "linux", o.Clock), func(o *bus.Options) {
+	s := serverOf(needs.Logger(t), conn, node, bus.NewPublisher("one", "linux", o.Clock), func(o *bus.Options) {
 		o.Coordinator = coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Proposer: o.Proposer})
 	})
 	t.Cleanup(func() { s.Close() })

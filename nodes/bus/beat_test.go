@@ -187,7 +187,7 @@ func TestServer_Rests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		android := serverOf(dial(), resting, p)
+		android := serverOf(needs.Logger(t), dial(), resting, p)
 		t.Cleanup(func() { android.Close() })
 		begin(t, mac, android)
 		const asked = 4700 * time.Millisecond // several times; the next one is two seconds later

@@ -13,6 +13,7 @@ import (
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 )
 
 // path leads over the bus, by the addressed subjects.
@@ -35,7 +36,7 @@ func openPath(t *testing.T, c *nodetest.Cluster) nodetest.Path {
 			t.Fatal(err)
 		}
 		p.conns[name], p.peers = conn, append(p.peers, peers)
-		p.servers[name] = serverOf(conn, node, bus.NewPublisher(c.Map.Name(), name, node.Clock), func(o *bus.Options) {
+		p.servers[name] = serverOf(needs.Logger(t), conn, node, bus.NewPublisher(c.Map.Name(), name, node.Clock), func(o *bus.Options) {
 			o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return peers.Peer(other) })
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/url"
 	"os"
@@ -324,7 +325,7 @@ func (s spec) run(parts *closers) (p process, err error) {
 	if err != nil {
 		return p, err
 	}
-	server := serverOf(conn, node, publisher, func(o *bus.Options) {
+	server := serverOf(slog.New(slog.DiscardHandler), conn, node, publisher, func(o *bus.Options) {
 		o.Subjects, o.Interest = events.NewSubjects(s.Name), interest
 	})
 	if err := server.Serve(context.Background()); err != nil {

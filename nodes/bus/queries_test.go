@@ -96,7 +96,7 @@ func newLeaf(t *testing.T, b *broker.Broker, m *placement.Map, name string) *nod
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := serverOf(connect(t, b), node, p)
+	server := serverOf(needs.Logger(t), connect(t, b), node, p)
 	t.Cleanup(func() { server.Close() })
 	begin(t, server)
 	return node

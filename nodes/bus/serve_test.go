@@ -14,13 +14,15 @@ import (
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 	"dht/nodes/store/storetest"
 )
 
-// serverOf makes the server of a node as tests want it: silent, and with change.
-func serverOf(conn *nats.Conn, node *nodes.Node, p *bus.Publisher, change ...func(*bus.Options)) *bus.Server {
-	o := bus.Options{Subjects: events.NewSubjects(""), Logger: slog.New(slog.DiscardHandler),
+// serverOf returns a server for node that does not serve yet.
+func serverOf(log *slog.Logger, conn *nats.Conn, node *nodes.Node, p *bus.Publisher,
+	change ...func(*bus.Options)) *bus.Server {
+	o := bus.Options{Subjects: events.NewSubjects(""), Logger: log,
 		Proposer: coordinator.NewProposer(coordinator.ProposerOptions{Node: node})} // at one copy they ask nobody
 	for _, f := range change {
 		f(&o)
@@ -47,7 +49,7 @@ func newServerAt(t testing.TB, now func() time.Time, conn *nats.Conn, m *placeme
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := serverOf(conn, node, p, change...)
+	server := serverOf(needs.Logger(t), conn, node, p, change...)
 	t.Cleanup(func() { server.Close() })
 	return server, node
 }

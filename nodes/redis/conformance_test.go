@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -36,6 +37,7 @@ func serveEach(tb testing.TB, c *nodetest.Cluster, o redistest.Options, own func
 	tb.Helper()
 	s := &servers{tb: tb, byName: map[string]*redistest.Server{}, cluster: c}
 	o.Peers = map[string]string{}
+	given, log := o.Logger, needs.Logger(tb)
 	listeners := map[string]net.Listener{}
 	for _, name := range c.Map.Names(nil) {
 		l, err := net.Listen("tcp", needs.Addr(tb)) // tests stop a node, and listen there again
@@ -46,6 +48,7 @@ func serveEach(tb testing.TB, c *nodetest.Cluster, o redistest.Options, own func
 	}
 	for name, l := range listeners {
 		o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return s.byName[name].Peer(other) })
+		o.Logger = cmp.Or(given, log.With("self", name))
 		own(&o)
 		s.byName[name] = redistest.New(l, c.Nodes[name], o)
 	}

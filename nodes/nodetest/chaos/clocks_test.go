@@ -64,7 +64,7 @@ func newClocked(t *testing.T, program string, copies int) *clocked {
 	c := &clocked{cluster: &cluster{t: t, program: program, folder: t.TempDir(), first: needs.Ports(t, ports)}}
 	c.writeFiles(1, copies, alike[:len(c.keys)])
 	c.links.open(t, c.first)
-	c.printLogsOnFailure()
+	needs.PrintLogFiles(t)
 	t.Cleanup(c.endAll)
 	c.setAll(0)
 	c.run(0, 1, 2)

@@ -91,7 +91,7 @@ func (c *cluster) found(copies int, rules ...[]string) {
 		c.writeFiles(i+1, copies, rules[i])
 	}
 	c.links.open(c.t, c.first)
-	c.printLogsOnFailure()
+	needs.PrintLogFiles(c.t)
 	c.t.Cleanup(func() {
 		c.endAll()
 		c.wantNoRaces()
@@ -102,18 +102,6 @@ func (c *cluster) found(copies int, rules ...[]string) {
 	c.startAll(0, len(rules[0]))
 	c.program = cmp.Or(c.newcomers, c.program)
 	c.startAll(len(rules[0]), nodes) // who is new finds a cluster that runs
-}
-
-// printLogsOnFailure makes the test print the end of each node's log if it fails.
-func (c *cluster) printLogsOnFailure() {
-	dir := c.t.ArtifactDir() // created first, so that it is removed after the cleanup below
-	c.t.Cleanup(func() {
-		for i := 0; i < nodes && c.t.Failed(); i++ {
-			if log, err := os.ReadFile(filepath.Join(dir, name(i)+".log")); err == nil {
-				c.t.Logf("the log of %s ends with:\n%s", name(i), log[max(0, len(log)-4000):])
-			}
-		}
-	})
 }
 
 func name(i int) string { return string(rune('a' + i)) }
@@ -155,10 +143,7 @@ func (c *cluster) addr(k kind, from, to int) string {
 // start runs a node that does not run. What it says is appended to its log.
 func (c *cluster) start(i int) {
 	c.t.Helper()
-	log, err := os.OpenFile(filepath.Join(c.t.ArtifactDir(), name(i)+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	log := needs.LogFile(c.t, name(i))
 	defer log.Close()
 	c.nodes[i] = exec.Command(c.program, "-c", c.files[i], "node", name(i))
 	c.nodes[i].Stdout, c.nodes[i].Stderr = log, log

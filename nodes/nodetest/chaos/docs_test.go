@@ -120,10 +120,7 @@ func (m machine) run(t *testing.T, command, path string) (said string) {
 		}
 		return out.String()
 	}
-	log, err := os.Create(filepath.Join(t.ArtifactDir(), filepath.Base(m.folder)+".log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	log := needs.LogFile(t, filepath.Base(m.folder))
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := m.Do(cmd.Start); err != nil {

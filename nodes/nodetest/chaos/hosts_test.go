@@ -152,7 +152,6 @@ func newHosts(t *testing.T, ipv6 bool) *cluster {
 	network, err := openNetwork(t, ipv6), error(nil)
 	c := &cluster{t: t, program: "dht", folder: t.TempDir(), network: network}
 	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.folder, "data")}
-	c.printLogsOnFailure()
 	t.Cleanup(c.endAll)
 	for i := range c.machines {
 		if c.machines[i], err = network.Add(); err != nil {
@@ -167,6 +166,7 @@ func newHosts(t *testing.T, ipv6 bool) *cluster {
 // openNetwork makes one that ends with the test, where that can be made.
 func openNetwork(t *testing.T, ipv6 bool) *hosts.Network {
 	t.Helper()
+	needs.PrintLogFiles(t)
 	network, err := hosts.Open(ipv6, rand.Uint64())
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip(err)

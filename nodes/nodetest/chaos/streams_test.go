@@ -161,6 +161,7 @@ func natsServer() {
 func newStreams(t *testing.T) *streams {
 	t.Helper()
 	c := &streams{t: t, folder: t.TempDir(), first: needs.Ports(t, ports)}
+	needs.PrintLogFiles(t)
 	t.Cleanup(func() {
 		for i, p := range c.run {
 			if p != nil {
@@ -224,10 +225,7 @@ func (c *streams) start(i int) {
 		what, program = fmt.Sprint(name(node/2), node%2), "dht"
 		args = []string{"-c", filepath.Join(c.folder, fmt.Sprint(node, ".toml")), "node", name(node / 2), "--standby"}
 	}
-	log, err := os.OpenFile(filepath.Join(c.t.ArtifactDir(), what+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	log := needs.LogFile(c.t, what)
 	defer log.Close()
 	c.run[i] = exec.Command(program, args...)
 	c.run[i].Stdout, c.run[i].Stderr = log, log

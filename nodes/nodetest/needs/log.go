@@ -2,6 +2,8 @@ package needs
 
 import (
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 )
@@ -35,4 +37,28 @@ func (w *logTail) Write(p []byte) (int, error) {
 	w.text = append(w.text, p...)
 	w.text = w.text[max(0, len(w.text)-maxLog):]
 	return len(p), nil
+}
+
+// LogFile opens the log of the named process for appending. The caller closes it. go test -artifacts keeps the file.
+func LogFile(tb testing.TB, name string) *os.File {
+	tb.Helper()
+	f, err := os.OpenFile(filepath.Join(tb.ArtifactDir(), name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return f
+}
+
+// PrintLogFiles prints the end of each [LogFile] if the test fails. Like [Logger], call it before other cleanups.
+func PrintLogFiles(tb testing.TB) {
+	dir := tb.ArtifactDir()
+	tb.Cleanup(func() {
+		files, _ := os.ReadDir(dir)
+		for _, f := range files {
+			if tb.Failed() && filepath.Ext(f.Name()) == ".log" {
+				text, _ := os.ReadFile(filepath.Join(dir, f.Name()))
+				tb.Logf("%s ends with:\n%s", f.Name(), text[max(0, len(text)-maxLog/len(files)):])
+			}
+		}
+	})
 }

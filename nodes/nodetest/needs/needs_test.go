@@ -39,8 +39,13 @@ func TestLogger(t *testing.T) {
 			log := Logger(r)
 			log.Info("first" + strings.Repeat(".", maxLog))
 			log.Info("last")
+			PrintLogFiles(r)
+			file := LogFile(r, "linux")
+			defer file.Close()
+			fmt.Fprint(file, "first", strings.Repeat(".", maxLog), "exited")
 		})
-		if strings.Contains(r.output, "last") != failed || strings.Contains(r.output, "first") {
+		if strings.Contains(r.output, "last") != failed || strings.Contains(r.output, "exited") != failed ||
+			strings.Contains(r.output, "first") {
 			t.Errorf("failed=%v: printed %.100q", failed, r.output)
 		}
 	}
