@@ -204,10 +204,10 @@ func TestTCP_OwnerOffline(t *testing.T) {
 		t.Errorf("put on another node: %v", err)
 	}
 	c.start("linux")
+	needs.Until(t, "mac counts linux as down", func() bool { // these servers have no readiness check
+		return c.Nodes["mac"].Members().Up("linux", c.Now())
+	})
 	got, err := cl.Get(ctx, []byte("l1"))
-	for end := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(end); { // mac hears of it in a moment
-		got, err = cl.Get(ctx, []byte("l1"))
-	}
 	if err != nil || string(got.Value) != "v" {
 		t.Errorf("the owner is back, get is %+v, %v", got, err)
 	}

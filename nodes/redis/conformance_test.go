@@ -108,9 +108,17 @@ func (s *servers) Ask(ctx context.Context, to string, op events.Op, message []by
 	return reply.Text, err
 }
 
+// Stop closes a server, and returns when the others have seen their connections to it close. A write sent before
+// that has an unknown outcome.
 func (s *servers) Stop(name string) {
 	s.byName[name].Close()
 	s.stopped = append(s.stopped, name)
+	open := events.Link{To: name, Path: events.PathTCP, State: events.LinkUp}
+	for peer, server := range s.byName {
+		needs.Until(s.tb, peer+" stays connected to "+name, func() bool {
+			return slices.Contains(s.stopped, peer) || !slices.Contains(server.Links(), open)
+		})
+	}
 }
 
 // Close closes all together: each lets the others finish first.

@@ -34,12 +34,8 @@ func TestRollingRestart(t *testing.T) {
 	}
 }
 
-const (
-	// heardWithin is how long others may take to hear that a node is back: who has missed its
-	// first beat hears the next one.
-	heardWithin = events.BeatEvery
-	between     = heardWithin + 500*time.Millisecond // from one restart to the next
-)
+// between is the time from one restart to the next, during which no request may fail.
+const between = 1500 * time.Millisecond
 
 // restartEach restarts every node, the next one a moment after the last one is ready.
 func (c *cluster) restartEach(begun time.Time) (restarts []fault) {
@@ -49,7 +45,7 @@ func (c *cluster) restartEach(begun time.Time) (restarts []fault) {
 	return restarts
 }
 
-// restartGently restarts one node, when the others have had time to hear the last one.
+// restartGently restarts one node, after a period without faults.
 func (c *cluster) restartGently(i int, begun time.Time) fault {
 	pause(c.t.Context(), between)
 	restart := fault{what: name(i) + " is restarted", from: time.Since(begun)}
@@ -72,7 +68,7 @@ func (l *load) spares(c *cluster, copies int, restarts []fault) {
 		offline := errors.Is(o.why, events.ErrOwnerOffline)
 		excused := false
 		for i, f := range restarts {
-			meanwhile := time.Duration(o.Call) < f.to+heardWithin && time.Duration(o.Return) > f.from
+			meanwhile := time.Duration(o.Call) < f.to && time.Duration(o.Return) > f.from
 			excused = excused || meanwhile && (!offline || copies == 1 && owner == name(i))
 		}
 		switch {
