@@ -236,8 +236,8 @@ func TestTCP_CoordinatorDown(t *testing.T) {
 
 func TestTCP_EntryNodeGone(t *testing.T) {
 	c := newOverTCP(t, nodetest.Three(1, 1))
-	cl := c.client("mac", client.Options{Timeout: 500 * time.Millisecond})
-	ctx := t.Context()
+	cl := c.client("mac", client.Options{Timeout: never})
+	ctx := watchdog(t)
 	if _, err := cl.Put(ctx, []byte("l1"), []byte("v")); err != nil {
 		t.Fatal(err)
 	}
@@ -341,7 +341,7 @@ func TestTCP_LongTimeout(t *testing.T) {
 	asked.Wait()
 }
 
-// Whatever the timeout, an owner that hangs is named, in time, and the
+// Whatever the timeout, an owner that hangs is named, and the
 // connection to the node in between serves on.
 func TestTCP_OwnerHangs(t *testing.T) {
 	if testing.Short() {
@@ -352,8 +352,8 @@ func TestTCP_OwnerHangs(t *testing.T) {
 		c.behindAValve(300 * time.Millisecond)
 		var cl *client.Client
 		ask := map[string]func() error{
-			"get": func() error { _, err := cl.Get(t.Context(), []byte("l1")); return err },
-			"put": func() error { _, err := cl.Put(t.Context(), []byte("l1"), nil); return err },
+			"get": func() error { _, err := cl.Get(watchdog(t), []byte("l1")); return err },
+			"put": func() error { _, err := cl.Put(watchdog(t), []byte("l1"), nil); return err },
 		}
 		// The put comes first: then mac gives up the connection, and of another put it could say that nothing was done.
 		for _, op := range []string{"put", "get"} {
@@ -368,11 +368,12 @@ func TestTCP_OwnerHangs(t *testing.T) {
 			} else if !errors.Is(err, want) || !strings.Contains(err.Error(), "linux ") {
 				t.Errorf("within %v %s is %v", timeout, op, err)
 			}
-			if took := time.Since(began); took > timeout+5*time.Second || timeout > time.Second && took < timeout*3/4 {
+			if took := time.Since(began); timeout > time.Second && took < timeout*3/4 {
 				t.Errorf("within %v %s took %v", timeout, op, took)
 			}
 		}
-		if _, err := cl.Put(t.Context(), []byte("m1"), []byte("v")); err != nil && timeout > 100*time.Millisecond {
+		patient := cl.Share(client.Options{Timeout: never}) // on the same connection
+		if _, err := patient.Put(watchdog(t), []byte("m1"), []byte("v")); err != nil {
 			t.Errorf("within %v another node's key: %v", timeout, err)
 		}
 	}

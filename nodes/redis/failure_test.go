@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -258,33 +259,35 @@ func TestServer_SlowClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{ClientTimeout: 300 * time.Millisecond})
-	idle := connect(t, s.addr("linux"))
-	idle.want("SET l1 "+strings.Repeat("v", 1000), "+OK\r\n")
-	slow := connect(t, s.addr("linux"))
-	began := time.Now()
-	for _, c := range "*2\r\n$3\r\nGET\r\n$2\r\nl1\r\n" {
-		if _, err := io.WriteString(slow.Conn, string(c)); err != nil {
-			break
+	synctest.Test(t, func(t *testing.T) {
+		l := serveInMemory(t, redistest.Options{ClientTimeout: 300 * time.Millisecond})
+		idle := l.connect(t)
+		idle.want("SET l1 "+strings.Repeat("v", 1000), "+OK\r\n")
+		slow := l.connect(t)
+		began := time.Now()
+		for _, c := range "*2\r\n$3\r\nGET\r\n$2\r\nl1\r\n" {
+			if _, err := io.WriteString(slow.Conn, string(c)); err != nil {
+				break
+			}
+			if _, err := io.ReadAll(timeoutReader{slow.Conn, 50 * time.Millisecond}); err == nil {
+				break // closed by the server
+			}
 		}
-		if _, err := io.ReadAll(timeoutReader{slow.Conn, 50 * time.Millisecond}); err == nil {
-			break // closed by the server
+		if took := time.Since(began); took < 250*time.Millisecond || took > 400*time.Millisecond {
+			t.Errorf("the slow client was served for %v", took)
 		}
-	}
-	if took := time.Since(began); took < 250*time.Millisecond || took > 3*time.Second {
-		t.Errorf("the slow client was served for %v", took)
-	}
-	deaf := connect(t, s.addr("linux"))
-	_ = deaf.SetDeadline(time.Now().Add(10 * time.Second))
-	for asked := 0; asked < 1<<20; asked++ { // until the server has left
-		if _, err := io.WriteString(deaf.Conn, "GET l1\r\n"); err != nil {
-			break
+		deaf := l.connect(t)
+		_ = deaf.SetDeadline(time.Now().Add(10 * time.Second))
+		for asked := 0; asked < 1<<20; asked++ { // until the server has left
+			if _, err := io.WriteString(deaf.Conn, "GET l1\r\n"); err != nil {
+				break
+			}
 		}
-	}
-	if _, err := io.Copy(io.Discard, deaf.Conn); err != nil && strings.Contains(err.Error(), "timeout") {
-		t.Error("a client that never reads is served for ever")
-	}
-	idle.want("STRLEN l1", ":1000\r\n")
+		if _, err := io.Copy(io.Discard, deaf.Conn); err != nil && strings.Contains(err.Error(), "timeout") {
+			t.Error("a client that never reads is served for ever")
+		}
+		idle.want("STRLEN l1", ":1000\r\n")
+	})
 }
 
 // timeoutReader reads until nothing has come for a while.
@@ -299,26 +302,24 @@ func (r timeoutReader) Read(b []byte) (int, error) {
 }
 
 func TestServer_ManyIdleConnections(t *testing.T) {
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{MaxConns: 1001})
-	for range 1000 {
-		conn, err := net.Dial("tcp", s.addr("linux"))
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		l := serveInMemory(t, redistest.Options{MaxConns: 1001})
+		for range 1000 {
+			l.connect(t)
 		}
-		defer conn.Close()
-	}
-	v := connect(t, s.addr("linux"))
-	began := time.Now()
-	for i := range 1000 {
-		v.want(fmt.Sprintf("SET l%d v", i), "+OK\r\n")
-	}
-	if took := time.Since(began); took > 10*time.Second {
-		t.Errorf("1000 puts beside 1000 idle connections took %v", took)
-	}
-	turned := connect(t, s.addr("linux"))
-	if got := turned.reply(); got != "-ERR max number of clients reached\r\n" {
-		t.Errorf("one too many is answered %q", got)
-	}
+		v := l.connect(t)
+		began := time.Now()
+		for i := range 1000 {
+			v.want(fmt.Sprintf("SET l%d v", i), "+OK\r\n")
+		}
+		if took := time.Since(began); took > 0 {
+			t.Errorf("1000 puts beside 1000 idle connections took %v", took)
+		}
+		turned := l.connect(t)
+		if got := turned.reply(); got != "-ERR max number of clients reached\r\n" {
+			t.Errorf("one too many is answered %q", got)
+		}
+	})
 }
 
 // Close answers what is in flight, then closes, and leaves nothing behind.
@@ -362,19 +363,19 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 // A client that streams commands without end is not slow, though one of them is
 // always only half there.
 func TestServer_StreamingIsNotSlow(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long")
-	}
-	const slow = 200 * time.Millisecond
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{ClientTimeout: slow})
-	v := connect(t, s.addr("linux"))
-	v.send("SET l1 ")
-	for began := time.Now(); time.Since(began) < 3*slow; {
-		v.send("v\r\nSET l1 ")
-		if got := v.reply(); got != "+OK\r\n" {
-			t.Fatal(got)
+	synctest.Test(t, func(t *testing.T) {
+		const slow = 200 * time.Millisecond
+		l := serveInMemory(t, redistest.Options{ClientTimeout: slow})
+		v := l.connect(t)
+		v.send("SET l1 ")
+		for began := time.Now(); time.Since(began) < 3*slow; {
+			time.Sleep(slow / 2)
+			v.send("v\r\nSET l1 ")
+			if got := v.reply(); got != "+OK\r\n" {
+				t.Fatal(got)
+			}
 		}
-	}
+	})
 }
 
 // What no node would take is refused where it arrives, and costs no other
@@ -416,15 +417,30 @@ func TestServer_CloseHasABound(t *testing.T) {
 	}
 	silent := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { <-ended })
 	server := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
-		redistest.Options{Peers: map[string]string{"linux": silent}, Timeout: 500 * time.Millisecond})
+		redistest.Options{Peers: map[string]string{"linux": silent}, Timeout: 500 * time.Millisecond,
+			ClientTimeout: time.Hour})
 	waiting := connect(t, server.Addr().String())
-	waiting.send(strings.Repeat("GET l1\r\n", 700))
+	waiting.send(strings.Repeat("GET l1\r\nCLIENT ID\r\n", 700)) // CLIENT waits for what precedes it
 	deaf := connect(t, server.Addr().String())
 	deaf.send("SET m1 " + strings.Repeat("v", 100_000) + "\r\n" + strings.Repeat("GET m1\r\n", 500))
 	deaf.reply()
-	began := time.Now()
-	server.Close()
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("Close took %v", took)
-	}
+	closed := make(chan error, 1)
+	go func() { closed <- server.Close() }()
+	needs.Until(t, "Close waits for the peer or the client", func() bool { return len(closed) > 0 })
+}
+
+// Close gives a client that reads nothing about as long as a peer may take.
+func TestServer_CloseWaitsOnePeerTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := make(inMemory)
+		node := nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"]
+		server := serveOn(t, l, node, redistest.Options{Timeout: time.Second})
+		l.connect(t).send("GET l1\r\n")
+		synctest.Wait()
+		began := time.Now()
+		server.Close()
+		if took := time.Since(began); took > 1100*time.Millisecond {
+			t.Errorf("Close took %v", took)
+		}
+	})
 }

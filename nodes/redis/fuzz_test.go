@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"bufio"
 	"bytes"
 	"io"
 	"net"
@@ -47,6 +48,21 @@ func FuzzServer(f *testing.F) {
 			t.Fatalf("after %q the node answers %q", in, got)
 		}
 	})
+}
+
+// serveInMemory serves linux without sockets or peers, so it works in virtual time.
+func serveInMemory(t *testing.T, o redistest.Options) inMemory {
+	l := make(inMemory)
+	serveOn(t, l, nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"], o)
+	return l
+}
+
+func (l inMemory) connect(t *testing.T) *rawClient {
+	here, there := net.Pipe()
+	t.Cleanup(func() { here.Close() })
+	_ = here.SetDeadline(time.Now().Add(time.Minute))
+	l <- there
+	return &rawClient{t, here, bufio.NewReader(here)}
 }
 
 // talk sends in over a connection of its own and returns everything that is

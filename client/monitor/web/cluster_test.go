@@ -35,10 +35,9 @@ func TestMain(m *testing.M) {
 
 // cluster is nodes on one bus.
 type cluster struct {
-	t       *testing.T
-	broker  *broker.Broker
-	nodes   map[string]*host.Node
-	timeout time.Duration // of the page's client
+	t      *testing.T
+	broker *broker.Broker
+	nodes  map[string]*host.Node
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -51,7 +50,7 @@ func newClusterOf(t *testing.T, law events.Cluster) *cluster {
 	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
 	must(t, err)
 	t.Cleanup(func() { b.Close() })
-	return &cluster{t, b, hosttest.Cluster(t, law, b.URL()), 5 * time.Second}
+	return &cluster{t, b, hosttest.Cluster(t, law, b.URL())}
 }
 
 func must(t testing.TB, err error) {
@@ -76,7 +75,7 @@ func (c *cluster) page(change ...func(*web.Backend)) *page {
 	conn, err := client.Dial(client.Options{NATS: []nats.Option{c.broker.InProcess()}})
 	must(c.t, err)
 	c.t.Cleanup(conn.Close)
-	cl, err := client.Connect(client.Options{Conn: conn, Timeout: c.timeout, Route: client.RouteBroadcast})
+	cl, err := client.Connect(client.Options{Conn: conn, Timeout: 5 * time.Second, Route: client.RouteBroadcast})
 	must(c.t, err)
 	c.t.Cleanup(func() { cl.Close() })
 	everything, err := monitor.NewFilter(events.NewSubjects(""), "")
