@@ -56,7 +56,7 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 		case <-timer.C:
 			now := peersOf(s.broker.Joined())
 			s.logRoutes(joined, now)
-			if !s.self.Leaf || len(joined) > 0 && maps.Equal(joined, now) { // a new hub has yet to send its subscriptions
+			if !s.self.Leaf || len(joined) > 0 && maps.Equal(joined, now) { // a new hub's subscriptions come later
 				absent = s.markAbsent(absent)
 			}
 			joined = now

@@ -45,7 +45,7 @@ func TestOpen_WaitsForNobodyWhoIsAbsent(t *testing.T) {
 	f := hosttest.New(t)
 	f.Start(host.Options{Config: c, Node: c.Nodes[0]})
 	for _, peer := range c.Nodes[1:] {
-		needs.Until(t, "it would wait for "+peer.Name, func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
+		needs.Until(t, "it awaits "+peer.Name, func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
 	}
 }
 
