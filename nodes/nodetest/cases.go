@@ -35,7 +35,7 @@ func notTheOwner(p *probe) {
 	p.one("linux", events.OpGet, request("l1"), events.StatusDeleted, "")
 	p.one("linux", events.OpGet, request("l2"), events.StatusAbsent, "")
 	p.update("linux", events.Request{Key: []byte("m1"), Update: events.UpdateDelete}, events.StatusNotStored, "")
-	if got := listed(p.ask("android", events.OpKeys, events.Request{})); got != "" {
+	if got := listed(p.send("android", events.OpKeys, events.Request{})); got != "" {
 		p.Errorf("android lists %s", got)
 	}
 }
@@ -114,12 +114,12 @@ func severalEntries(p *probe) {
 		gets = append(gets, p.coordinated(string(key)))
 	}
 	puts[7].Key, gets[7].Key = []byte("m"), []byte("m")
-	for i, a := range p.ask("linux", events.OpPut, puts...) {
+	for i, a := range p.send("linux", events.OpPut, puts...) {
 		if want := a.Status == events.StatusStored; want == (i == 7) {
 			p.Errorf("entry %d is %s", i, a.Status)
 		}
 	}
-	answers := p.ask("linux", events.OpGet, gets...)
+	answers := p.send("linux", events.OpGet, gets...)
 	if len(answers) != len(gets) {
 		p.Fatalf("%d answers to %d entries", len(answers), len(gets))
 	}
@@ -139,19 +139,19 @@ func listing(p *probe) {
 		everywhere(events.OpPut, fmt.Sprintf("m%d", i), "", events.StatusStored)
 	}
 	everywhere(events.OpDelete, "l2", "", events.StatusDeleted)
-	page := p.ask("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Limit: 3})
+	page := p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Limit: 3})
 	if got := listed(page); got != "l0:0 l1:1 l3:3 more" {
 		p.Errorf("first page %s", got)
 	}
-	page = p.ask("linux", events.OpKeys, events.Request{Prefix: []byte("l"), After: []byte("l3")})
+	page = p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), After: []byte("l3")})
 	if got := listed(page); got != "l4:4" {
 		p.Errorf("second page %s", got)
 	}
-	page = p.ask("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Scan: events.ScanPlace([]byte("l1"))})
+	page = p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Scan: events.ScanPlace([]byte("l1"))})
 	if got := listed(page); !strings.HasPrefix(got, "l1:1") {
 		p.Errorf("from the place of l1 on it lists %s", got)
 	}
-	page = p.ask("linux", events.OpKeys, events.Request{Head: true})
+	page = p.send("linux", events.OpKeys, events.Request{Head: true})
 	if got := page[len(page)-1].Bytes; len(page) != 1 || got < 4 {
 		p.Errorf("%d keys are counted in %d answers", got, len(page))
 	}
@@ -183,8 +183,8 @@ func garbage(p *probe) {
 	}
 }
 
-// alienFields checks that a request with an unsupported field has no effect, and that the error names the field.
-func alienFields(p *probe) {
+// unsupportedFields checks that a request with an unsupported field has no effect, and that the error names the field.
+func unsupportedFields(p *probe) {
 	p.put("l1", "stays")
 	for message, field := range map[string]string{
 		`put {"key":"l1","value":"v","ttl":60}`:                                           "ttl",
@@ -274,7 +274,7 @@ func newerMap(p *probe) {
 		}
 	}
 	p.get("m1", "two")
-	if got := listed(p.ask("linux", events.OpKeys, events.Request{})); got != "l1:3" {
+	if got := listed(p.send("linux", events.OpKeys, events.Request{})); got != "l1:3" {
 		p.Errorf("linux lists %s", got)
 	}
 }

@@ -12,18 +12,18 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// replicated returns the cases for keys with several copies.
-func replicated() map[string]func(*probe) {
+// replicatedCases returns the cases for keys with several copies.
+func replicatedCases() map[string]func(*probe) {
 	return map[string]func(*probe){
-		"who coordinates":    whoCoordinates,
-		"not to be asked":    notToBeAsked,
-		"sent again":         sentAgain,
-		"sent to two lives":  sentToTwoLives,
+		"who coordinates":    choiceOfCoordinator,
+		"not to be asked":    misaddressed,
+		"sent again":         resend,
+		"sent to two lives":  resendAfterRestart,
 		"level one":          levelOne,
 		"levels":             levels,
 		"too few owners":     tooFewOwners,
 		"reads among writes": readsAmongWrites,
-		"conditions at once": conditionsAtOnce,
+		"conditions at once": concurrentIfAbsent,
 		"other coordinators": otherCoordinators,
 	}
 }
@@ -32,8 +32,8 @@ func add(key, id string) events.Request {
 	return events.Request{Key: []byte(key), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte(id)}
 }
 
-// whoCoordinates checks that only the node named in a write executes it, or the first owner if none is named.
-func whoCoordinates(p *probe) {
+// choiceOfCoordinator checks that only the node named in a write executes it, or the first owner if none is named.
+func choiceOfCoordinator(p *probe) {
 	owners := p.cluster.Map.Names(p.cluster.Map.Owners([]byte("l1"), nil))
 	for _, to := range append([]string{""}, owners...) {
 		runs := owners[0]
@@ -61,8 +61,8 @@ func whoCoordinates(p *probe) {
 	}
 }
 
-// notToBeAsked checks that a request is refused without effect if no node can execute it as addressed.
-func notToBeAsked(p *probe) {
+// misaddressed checks that a request is refused without effect if no node can execute it as addressed.
+func misaddressed(p *probe) {
 	p.put("l1", "stays")
 	to := events.Request{Key: []byte("l1"), Value: []byte("x"), To: "windows"}
 	a := p.one("linux", events.OpPut, to, events.StatusError, events.ErrBadRequest)
@@ -84,8 +84,8 @@ func notToBeAsked(p *probe) {
 	}
 }
 
-// sentAgain checks that a resent write is executed once, and gets the same answer each time.
-func sentAgain(p *probe) {
+// resend checks that a resent write is executed once, and gets the same answer each time.
+func resend(p *probe) {
 	p.cluster.Advance(2 * time.Minute) // or the node might have executed it before a restart
 	r := add("l1", "r1")
 	first := p.update("linux", r, events.StatusStored, "")
@@ -105,8 +105,8 @@ func sentAgain(p *probe) {
 	}
 }
 
-// sentToTwoLives checks that a write resent across a restart is not executed again, and has an unknown outcome.
-func sentToTwoLives(p *probe) {
+// resendAfterRestart checks that a write resent across a restart is not executed again, and has an unknown outcome.
+func resendAfterRestart(p *probe) {
 	r := add("l1", "r1")
 	p.update("linux", r, events.StatusStored, "")
 	r.Sent = p.cluster.Now().UnixMilli()
@@ -124,7 +124,7 @@ func levelOne(p *probe) {
 	}
 	for _, name := range []string{"mac", "android"} {
 		needs.Until(p, name+" did not get it", func() bool {
-			a := p.ask(name, events.OpGet, request("l1"))
+			a := p.send(name, events.OpGet, request("l1"))
 			return len(a) == 1 && a[0].Version == stored.Version && string(a[0].Value) == "v"
 		})
 	}
@@ -137,8 +137,8 @@ func levelOne(p *probe) {
 	}
 }
 
-// hurry restarts the cluster with a short coordinator timeout.
-func (p *probe) hurry() {
+// shortenTimeout restarts the cluster with a short coordinator timeout.
+func (p *probe) shortenTimeout() {
 	p.Helper()
 	if testing.Short() {
 		p.Skip("a coordinator waits for who is down")
@@ -149,7 +149,7 @@ func (p *probe) hurry() {
 
 // levels checks that, with one owner down, every level succeeds except LevelAll.
 func levels(p *probe) {
-	p.hurry()
+	p.shortenTimeout()
 	p.put("l1", "old")
 	p.path.Stop("mac")
 	at := func(level events.Level) events.Request {
@@ -172,7 +172,7 @@ func levels(p *probe) {
 
 // tooFewOwners checks that, without a majority, requests fail and report that they had no effect, except at LevelOne.
 func tooFewOwners(p *probe) {
-	p.hurry()
+	p.shortenTimeout()
 	p.put("l1", "old")
 	p.path.Stop("mac")
 	p.path.Stop("android")
@@ -196,7 +196,7 @@ func readsAmongWrites(p *probe) {
 	moved := events.Request{Key: []byte("l2"), Update: events.UpdateRead}
 	got := ""
 	one := add("l1", "")
-	for _, a := range p.ask("linux", events.OpUpdate, read, one, read, one, rename, read, moved, one, read) {
+	for _, a := range p.send("linux", events.OpUpdate, read, one, read, one, rename, read, moved, one, read) {
 		got += fmt.Sprintf("%s %s, ", a.Status, a.Value)
 	}
 	if want := "absent , stored 1, found 1, stored 2, stored , deleted , found 2, stored 1, found 1, "; got != want {
@@ -204,8 +204,8 @@ func readsAmongWrites(p *probe) {
 	}
 }
 
-// conditionsAtOnce checks that only one of several concurrent IfAbsent writes wins, even at different coordinators.
-func conditionsAtOnce(p *probe) {
+// concurrentIfAbsent checks that only one of several concurrent IfAbsent writes wins, even at different coordinators.
+func concurrentIfAbsent(p *probe) {
 	names := p.cluster.Map.Names(nil)
 	for round := range 10 {
 		answers := make(chan events.Answer, len(names))
@@ -213,7 +213,7 @@ func conditionsAtOnce(p *probe) {
 			go func() {
 				r := events.Request{Key: fmt.Appendf(nil, "l%d", round), Value: []byte(name), To: name,
 					Update: events.UpdateSet, If: events.IfAbsent}
-				answers <- p.ask(name, events.OpUpdate, r)[0]
+				answers <- p.send(name, events.OpUpdate, r)[0]
 			}()
 		}
 		won, unknown := 0, 0
@@ -242,7 +242,7 @@ func otherCoordinators(p *probe) {
 		for range 100 {
 			r := add("l1", "")
 			r.To = "mac"
-			switch a := p.ask("mac", events.OpUpdate, r); {
+			switch a := p.send("mac", events.OpUpdate, r); {
 			case len(a) == 1 && a[0].Status == events.StatusStored:
 				n++
 			case len(a) == 1 && a[0].Code == events.ErrUnknown:
@@ -254,7 +254,7 @@ func otherCoordinators(p *probe) {
 	moved, certain := 0, true
 	take := func() {
 		rename := events.Request{Key: []byte("l1"), Other: []byte("m1"), To: "linux", Update: events.UpdateRename}
-		a := p.ask("linux", events.OpUpdate, rename)
+		a := p.send("linux", events.OpUpdate, rename)
 		switch {
 		case len(a) == 1 && a[0].Status == events.StatusAbsent:
 			return

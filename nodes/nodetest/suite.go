@@ -24,8 +24,8 @@ type Path interface {
 
 // Test runs the conformance suite. It calls open for each cluster, and again after each change of its map.
 func Test(t *testing.T, open func(*testing.T, *Cluster) Path) {
-	for copies, tests := range map[events.Copies]map[string]func(*probe){1: alone(), 3: replicated()} {
-		maps.Copy(tests, everywhere())
+	for copies, tests := range map[events.Copies]map[string]func(*probe){1: singleOwnerCases(), 3: replicatedCases()} {
+		maps.Copy(tests, commonCases())
 		for name, test := range tests {
 			t.Run(fmt.Sprintf("%s at copies = %s", name, copies), func(t *testing.T) {
 				t.Parallel()
@@ -37,8 +37,8 @@ func Test(t *testing.T, open func(*testing.T, *Cluster) Path) {
 	}
 }
 
-// everywhere returns the cases for any number of copies.
-func everywhere() map[string]func(*probe) {
+// commonCases returns the cases for any number of copies.
+func commonCases() map[string]func(*probe) {
 	return map[string]func(*probe){
 		"put, get, delete": putGetDelete,
 		"any bytes":        anyBytes,
@@ -48,15 +48,15 @@ func everywhere() map[string]func(*probe) {
 		"several entries":  severalEntries,
 		"listing":          listing,
 		"garbage":          garbage,
-		"fields":           alienFields,
+		"fields":           unsupportedFields,
 		"updates":          updates,
 		"version seen":     versionSeen,
 		"rename":           rename,
 	}
 }
 
-// alone returns the cases in which an owner decides without a quorum.
-func alone() map[string]func(*probe) {
+// singleOwnerCases returns the cases in which an owner decides without a quorum.
+func singleOwnerCases() map[string]func(*probe) {
 	return map[string]func(*probe){
 		"not the owner":            notTheOwner,
 		"versions":                 versions,
@@ -94,8 +94,8 @@ func (p *probe) change(c events.Cluster) {
 
 const patience = 30 * time.Second // longer than Cluster.Patience
 
-// ask sends reqs to one node. It returns nil if the node does not respond.
-func (p *probe) ask(node string, op events.Op, reqs ...events.Request) []events.Answer {
+// send sends reqs to one node. It returns nil if the node does not respond.
+func (p *probe) send(node string, op events.Op, reqs ...events.Request) []events.Answer {
 	p.Helper()
 	ctx, cancel := context.WithTimeout(p.Context(), patience)
 	defer cancel()
@@ -113,7 +113,7 @@ func (p *probe) ask(node string, op events.Op, reqs ...events.Request) []events.
 // one sends a request to one node, and requires the given status and code.
 func (p *probe) one(node string, op events.Op, r events.Request, status events.Status, code events.Code) events.Answer {
 	p.Helper()
-	answers := p.ask(node, op, r)
+	answers := p.send(node, op, r)
 	if len(answers) != 1 {
 		p.Fatalf("%s of %q at %s: %d answers", op, r.Key, node, len(answers))
 	}
@@ -140,7 +140,7 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 	o := quorum.Begin(q, r)
 	for more := true; more; more = o.Next() {
 		for _, name := range q.Nodes {
-			for _, a := range p.ask(name, o.Ask().Op, *o.Ask().Request) {
+			for _, a := range p.send(name, o.Ask().Op, *o.Ask().Request) {
 				o.Tally().Add(a)
 			}
 		}
