@@ -341,7 +341,7 @@ func TestTCP_LongTimeout(t *testing.T) {
 	asked.Wait()
 }
 
-// Whatever the timeout, an owner that hangs is named, and the
+// Whatever the timeout, an owner that hangs is named, in time, and the
 // connection to the node in between serves on.
 func TestTCP_OwnerHangs(t *testing.T) {
 	if testing.Short() {
@@ -368,7 +368,7 @@ func TestTCP_OwnerHangs(t *testing.T) {
 			} else if !errors.Is(err, want) || !strings.Contains(err.Error(), "linux ") {
 				t.Errorf("within %v %s is %v", timeout, op, err)
 			}
-			if took := time.Since(began); timeout > time.Second && took < timeout*3/4 {
+			if took := time.Since(began); took > timeout+5*time.Second || timeout > time.Second && took < timeout*3/4 {
 				t.Errorf("within %v %s took %v", timeout, op, took)
 			}
 		}

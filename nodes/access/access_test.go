@@ -9,11 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestUser_May is the table of who may do what.
@@ -185,5 +187,31 @@ func TestUsers_ManyTries(t *testing.T) {
 	}
 	if others := tried.Load() - before; others > tries/2 {
 		t.Errorf("he waits for %d others", others)
+	}
+}
+
+// TestUsers_SaysNotWhoThereIs: a wrong password takes as long for a user whose hash is a quick one as for nobody.
+func TestUsers_SaysNotWhoThereIs(t *testing.T) {
+	slow, err := bcrypt.GenerateFromPassword([]byte("made up"), 8)
+	_, quick, errQuick := access.NewPassword()
+	if err := errors.Join(err, errQuick); err != nil {
+		t.Fatal(err)
+	}
+	users := access.NewUsers([]access.Account{
+		{User: access.User{Name: "alice", Role: access.Reader}, Hash: string(slow)},
+		{User: access.User{Name: "bob", Role: access.Reader}, Hash: quick}})
+	least := func(name string) time.Duration {
+		least := time.Hour
+		for range 3 {
+			began := needs.CPUTime()
+			if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", name, "wrong"); !errors.Is(err, events.ErrPermission) {
+				t.Fatalf("%s: %v", name, err)
+			}
+			least = min(least, needs.CPUTime()-began)
+		}
+		return least
+	}
+	if bob, nobody := least("bob"), least("nobody"); bob < nobody/3 {
+		t.Errorf("bob is refused after %v, nobody after %v", bob, nobody)
 	}
 }

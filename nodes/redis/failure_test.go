@@ -308,12 +308,12 @@ func TestServer_ManyIdleConnections(t *testing.T) {
 			l.connect(t)
 		}
 		v := l.connect(t)
-		began := time.Now()
+		began, before := time.Now(), needs.CPUTime()
 		for i := range 1000 {
 			v.want(fmt.Sprintf("SET l%d v", i), "+OK\r\n")
 		}
-		if took := time.Since(began); took > 0 {
-			t.Errorf("1000 puts beside 1000 idle connections took %v", took)
+		if waited, used := time.Since(began), needs.CPUTime()-before; waited > 0 || used > 10*time.Second {
+			t.Errorf("1000 puts beside 1000 idle connections waited for %v and computed for %v", waited, used)
 		}
 		turned := l.connect(t)
 		if got := turned.reply(); got != "-ERR max number of clients reached\r\n" {

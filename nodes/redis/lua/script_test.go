@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/tcp/resp"
 )
 
@@ -213,6 +214,28 @@ func TestDo_MemoryLimit(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrStopped) || allocated > 12<<20 {
 			t.Errorf("%s allocates %d bytes, and ends with %v", text, allocated, err)
+		}
+	}
+}
+
+// The time limit holds for scripts whose single steps are slow. Without it, each would run for minutes.
+func TestDo_TimeLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a second")
+	}
+	all := NewMachines(100 * time.Millisecond)
+	for _, text := range []string{
+		"local a,b=string.rep('x',3e7),string.rep('x',3e7) for i=1,1e6 do local less=a<b end",
+		"local s=string.rep('1',3e7) while true do tonumber(s) end",
+		"local t={} local s=string.rep('x',3e7) for i=1,1e4 do t[i]=s end table.sort(t)",
+		"return string.rep('a',1e6):find('['..string.rep('b',2e7)..']')",
+		"return cjson.decode('1'..string.rep('e',1e7))",
+		"local s=string.rep('x',3e7) coroutine.wrap(function() while true do pcall(function() return s<s end) end end)()",
+	} {
+		begun := needs.CPUTime()
+		_, err := run(t, all, text)
+		if took := needs.CPUTime() - begun; !errors.Is(err, ErrStopped) || took > 15*time.Second {
+			t.Errorf("%s ends after %v with %v", text, took, err)
 		}
 	}
 }
