@@ -78,7 +78,7 @@ var allowed = map[string][]string{
 		"dht/events", "dht/nodes/tcp/resp"},
 	"dht/nodes/tcp/resp":  {},
 	"dht/nodes/redis/lua": {"dht/nodes/tcp/resp"},
-	"dht/nodes/nodetest": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator",
+	"dht/nodes/nodetest": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator", "dht/nodes/nodetest/needs",
 		"dht/nodes/placement", "dht/nodes/store/storetest"},
 	"dht/nodes/nodetest/sim": {"dht/events/cutoff", "dht/events/link", "dht/nodes/reconcile",
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator",
