@@ -113,6 +113,7 @@ func TestEvents_StatusAndLines(t *testing.T) {
 		p.ask("PUT", "/v1/keys/"+escape("lamp<b>"), []byte("on"))
 		return len(seen) > 0
 	})
+	<-seen
 	s.find("status", `{"name":"linux","up":true,"rule":"prefix \"l\"","keys":1`)
 	c.stop("mac")
 	s.find("line", `"event":"down","node":"mac"`)
@@ -173,6 +174,7 @@ func TestEvents_NodeGoesDownAtOnce(t *testing.T) {
 		must(t, show(monitor.Line{Event: events.EventDown, Node: "android"}))
 		return len(seen) > 0
 	})
+	<-seen
 	s.find("status", `{"name":"android","up":true`)
 }
 
