@@ -216,7 +216,8 @@ func (t *Bus) request(ctx context.Context, to string, m Message, take func([]byt
 func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error, m Message,
 	announced *atomic.Bool) (sent int, err error) {
 	for first := time.Now(); ; {
-		text, next := m.next(sent), resend{reconnected: t.nextReconnect(), announced: announced}
+		next := resend{reconnected: t.nextReconnect(), reconnects: t.Conn.Stats().Reconnects, announced: announced}
+		text := m.next(sent)
 		switch expired := ctx.Err() != nil; {
 		case expired && sent == 0: // the caller has given up
 			m.unsent(sent)
@@ -261,6 +262,7 @@ func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error,
 // resend says when a message should be sent again. The zero value means never.
 type resend struct {
 	reconnected <-chan struct{}
+	reconnects  uint64 // the reconnect count before the message was sent
 	after       time.Duration
 	announced   *atomic.Bool
 	unsent      bool // the message is certainly not in flight
@@ -280,7 +282,10 @@ func (t *Bus) awaitReplies(ctx context.Context, done <-chan error, r resend) (ag
 		case <-ctx.Done():
 			return false, nil
 		case <-r.reconnected:
-			return true, nil
+			// The notification is asynchronous, so it may be for the connection that already carried the message.
+			if r.reconnected = t.nextReconnect(); r.unsent || t.Conn.Stats().Reconnects != r.reconnects {
+				return true, nil
+			}
 		case <-due:
 			if r.unsent {
 				return true, nil
