@@ -183,6 +183,8 @@ type logger struct {
 	news    chan struct{}
 	refused sync.Map     // addresses that refused a connection
 	errors  atomic.Int64 // the server logs the first failed attempt for each address as one
+
+	collisions collisions
 }
 
 var _ server.Logger = (*logger)(nil)
@@ -191,12 +193,15 @@ func newLogger(log *slog.Logger) *logger {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &logger{log: log.With("part", "nats"), fatal: make(chan error, 1), news: make(chan struct{}, 1)}
+	return &logger{log: log.With("part", "nats"), fatal: make(chan error, 1), news: make(chan struct{}, 1),
+		collisions: collisions{last: map[string]time.Time{}}}
 }
 
 // Noticef logs at debug level, because the server emits many notices at startup.
 func (l *logger) Noticef(format string, v ...any) {
-	l.log.Debug(fmt.Sprintf(format, v...))
+	notice := fmt.Sprintf(format, v...)
+	l.log.Debug(notice)
+	l.collisions.observe(notice, time.Now())
 	l.hint()
 }
 func (l *logger) Debugf(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }

@@ -294,21 +294,22 @@ func (c *cluster) client(change ...func(*client.Options)) *client.Client {
 	return cl
 }
 
-// eachUp waits until every node that was started answers cl, and the others count it as up. Readiness does not imply
-// that: two nodes whose route comes up late may give up on each other first.
+// eachUp waits until every node that was started answers cl, and is ready unless it is refilling.
 func (c *cluster) eachUp(cl *client.Client) {
 	c.t.Helper()
 	c.until(func() bool {
 		status, err := cl.Status(c.t.Context())
 		up := 0
 		for _, n := range status {
-			missesIt := func(other client.NodeStatus) bool { return other.Up && slices.Contains(other.Info.Down, n.Name) }
-			if n.Up && (n.Info.Filling || !slices.ContainsFunc(status, missesIt)) {
+			if n.Up {
 				up++
 			}
 		}
 		return err == nil && up == len(c.up)
 	}, "the nodes did not all answer")
+	for name, n := range c.up {
+		c.until(func() bool { return n.Info().Filling || n.Ready() == nil }, name+" is not ready")
+	}
 }
 
 // allHoldForDown waits until all nodes that are up do.

@@ -19,6 +19,8 @@ type Introduction struct {
 	Refilling func() bool
 	// Greet sends a heartbeat to the named nodes and requests their infos. It must not block.
 	Greet func(names []string)
+	// Connecting reports whether a node is known to be running, although no message may have arrived from it yet.
+	Connecting func(name string) bool
 
 	done atomic.Bool
 }
@@ -39,7 +41,7 @@ func (in *Introduction) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		switch waiting := in.Table.unconfirmed(in.Now()); {
+		switch waiting := in.unconfirmed(); {
 		case in.Refilling(): // it does not count as up yet
 			begun, pause = time.Now(), min(pause+firstGreeting, events.BeatEvery)
 		case len(waiting) == 0:
@@ -56,17 +58,20 @@ func (in *Introduction) Err() error {
 	if in.done.Load() {
 		return nil
 	}
-	if waiting := in.Table.unconfirmed(in.Now()); len(waiting) > 0 {
+	if waiting := in.unconfirmed(); len(waiting) > 0 {
 		return fmt.Errorf("%w: it has just started, and is not yet known to %s", events.ErrUnreachable,
 			strings.Join(waiting, " and "))
 	}
 	return nil
 }
 
-// unconfirmed returns the other nodes of the map that are up, and have not reported that they count this process as up.
-func (t *Table) unconfirmed(now time.Time) []string {
-	return slices.DeleteFunc(t.filter(func(m *member) bool { return m == nil || !m.confirmed }),
-		func(name string) bool { return !t.Up(name, now) || t.View().Map.Index(name) < 0 })
+// unconfirmed returns the other nodes of the map that are up or connecting, and have not reported that they count this
+// process as up.
+func (in *Introduction) unconfirmed() []string {
+	t, now := in.Table, in.Now()
+	return slices.DeleteFunc(t.filter(func(m *member) bool { return m == nil || !m.confirmed }), func(name string) bool {
+		return t.View().Map.Index(name) < 0 || !t.Up(name, now) && !in.Connecting(name)
+	})
 }
 
 // Overlooks reports whether this node has yet to learn that the given process of a member serves requests.

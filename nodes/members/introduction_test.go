@@ -20,7 +20,8 @@ func TestIntroduction(t *testing.T) {
 			linux := nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"]
 			table.Gone("android", time.Now(), time.Now())
 			greetings, begun := 0, time.Now()
-			in := &members.Introduction{Table: table, Now: time.Now, Refilling: func() bool { return false }}
+			in := &members.Introduction{Table: table, Now: time.Now, Refilling: func() bool { return false },
+				Connecting: func(string) bool { return false }}
 			in.Greet = func(names []string) {
 				if in.Err() == nil || !slices.Equal(names, []string{"mac"}) {
 					t.Errorf("it greets %v while its error is %v", names, in.Err())

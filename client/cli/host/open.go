@@ -80,7 +80,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
 	n.expiries.attach(n.node)
 	n.intro = &members.Introduction{Table: n.node.Members(), Now: n.node.Clock.Now, Refilling: n.node.Refilling,
-		Greet: n.greet}
+		Greet: n.greet, Connecting: func(name string) bool { return n.broker != nil && peersOf(n.broker.Collided())[name] }}
 	n.opened.Store(n.node)
 	n.openHealer()
 	n.verbs.handle(verbHeard, n.handleHeard)
