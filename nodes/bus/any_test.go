@@ -111,7 +111,7 @@ func TestQueueGroup_DeniedDoesNotStopANode(t *testing.T) {
 	outside, _ := guarded(t, &server.Permissions{Publish: all(), Subscribe: without("dht.any.>")})
 	s, _ := serveAlone(t, login(t, outside), nodes.Options{})
 	conn := login(t, outside)
-	if got := batchInterval(t, conn, "dht.put", `{"key":"k"}`, 1)["linux"]; got.Status != "stored" || s.Ready() != nil {
+	if got := repliesByNode(t, conn, "dht.put", `{"key":"k"}`, 1)["linux"]; got.Status != "stored" || s.Ready() != nil {
 		t.Errorf("got %+v; ready: %v", got, s.Ready())
 	}
 	if isMember(t, conn) {

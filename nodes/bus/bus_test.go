@@ -49,8 +49,8 @@ func read(t *testing.T, m *nats.Msg) head {
 	return h
 }
 
-// batchInterval asks as `nats req SUBJECT TEXT --replies N` does.
-func batchInterval(t *testing.T, conn *nats.Conn, subject, text string, n int) map[string]head {
+// repliesByNode asks as `nats req SUBJECT TEXT --replies N` does.
+func repliesByNode(t *testing.T, conn *nats.Conn, subject, text string, n int) map[string]head {
 	t.Helper()
 	inbox := conn.NewRespInbox()
 	sub, err := conn.SubscribeSync(inbox)
@@ -79,7 +79,7 @@ func TestServer_ByHandWithOneLineOfJSON(t *testing.T) {
 	}
 	t.Parallel()
 	conn, _ := three(t)
-	put := batchInterval(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
+	put := repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	if put["linux"].Status != "stored" || put["linux"].Owner != 1 {
 		t.Errorf("linux answers %+v", put["linux"])
 	}
@@ -90,21 +90,21 @@ func TestServer_ByHandWithOneLineOfJSON(t *testing.T) {
 	if android := put["android"]; android.Reason != "linux comes first" || android.Owner != 0 {
 		t.Errorf("android answers %+v", android)
 	}
-	get := batchInterval(t, conn, "dht.get", `{"key":"lamp"}`, 3)
+	get := repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	if get["linux"].Status != "found" || get["linux"].value != "hello" || *get["linux"].Size != 5 {
 		t.Errorf("linux answers %+v", get["linux"])
 	}
 	if get["mac"].Status != "not-stored" {
 		t.Errorf("mac answers %+v", get["mac"])
 	}
-	keys := batchInterval(t, conn, "dht.node.linux.keys", "", 1)
+	keys := repliesByNode(t, conn, "dht.node.linux.keys", "", 1)
 	if keys[""].Key != "lamp" {
 		t.Errorf("keys: %+v", keys)
 	}
-	if deleted := batchInterval(t, conn, "dht.delete", `{"key":"lamp"}`, 3); deleted["linux"].Status != "deleted" {
+	if deleted := repliesByNode(t, conn, "dht.delete", `{"key":"lamp"}`, 3); deleted["linux"].Status != "deleted" {
 		t.Errorf("linux answers %+v", deleted["linux"])
 	}
-	if addressed := batchInterval(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1); addressed["linux"].Status != "deleted" {
+	if addressed := repliesByNode(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1); addressed["linux"].Status != "deleted" {
 		t.Errorf("linux answers %+v", addressed)
 	}
 }
@@ -116,7 +116,7 @@ func TestServer_InfoOfEverybody(t *testing.T) {
 	t.Parallel()
 	conn, _ := three(t)
 	for _, text := range []string{"", "{}"} {
-		for name, h := range batchInterval(t, conn, "dht.info", text, 3) {
+		for name, h := range repliesByNode(t, conn, "dht.info", text, 3) {
 			if name == "" || !strings.HasPrefix(h.Map, "1-") {
 				t.Errorf("%q is answered %+v", text, h)
 			}
@@ -141,13 +141,13 @@ func TestServer_MalformedIsAnsweredAndChangesNothing(t *testing.T) {
 	conn, _ := three(t)
 	for _, text := range []string{"", "hello", `{"key":"lamp"`, "{\"key\":\"lamp\",\"size\":3}\nab",
 		"{\"key\":\"lamp\",\"value\":\"x\"}\n{\"key\":\"light\",\"value64\":\"%\"}"} {
-		for name, h := range batchInterval(t, conn, "dht.put", text, 3) {
+		for name, h := range repliesByNode(t, conn, "dht.put", text, 3) {
 			if h.Status != "error" || h.Code != "bad-request" || h.Error == "" {
 				t.Errorf("%s answers %q with %+v", name, text, h)
 			}
 		}
 	}
-	if got := batchInterval(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1)["linux"]; got.Status != "absent" {
+	if got := repliesByNode(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1)["linux"]; got.Status != "absent" {
 		t.Errorf("lamp is %s: part of a malformed message was carried out", got.Status)
 	}
 }
@@ -159,7 +159,7 @@ func TestServer_ManyEntriesOneMessage(t *testing.T) {
 	t.Parallel()
 	conn, _ := three(t)
 	const put = "{\"key\":\"l1\",\"size\":3}\none{\"key\":\"m1\",\"size\":3}\ntwo{\"key\":\"l2\"}\nthree"
-	batchInterval(t, conn, "dht.put", put, 3)
+	repliesByNode(t, conn, "dht.put", put, 3)
 	m, err := conn.Request("dht.node.linux.get",
 		[]byte("{\"key\":\"l1\",\"size\":0}\n{\"key\":\"m1\",\"size\":0}\n{\"key\":\"l2\"}"), 5*time.Second)
 	if err != nil {
@@ -182,7 +182,7 @@ func TestServer_AnswersThatDoNotFitAreRefused(t *testing.T) {
 	var ask []events.Request
 	for i := range 2 {
 		key := fmt.Sprint("l", i)
-		batchInterval(t, conn, "dht.put", `{"key":"`+key+`","value":"`+value+`"}`, 3)
+		repliesByNode(t, conn, "dht.put", `{"key":"`+key+`","value":"`+value+`"}`, 3)
 		ask = append(ask, events.Request{Key: []byte(key)})
 	}
 	m, err := conn.Request("dht.node.linux.get", events.AppendRequests(nil, ask...), 5*time.Second)
@@ -203,7 +203,7 @@ func TestServer_OldValuesAreNotLost(t *testing.T) {
 	}
 	t.Parallel()
 	conn, _ := three(t)
-	batchInterval(t, conn, "dht.put", `{"key":"l0","value":"zero"}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":"l0","value":"zero"}`, 3)
 	old := func(key string) events.Request {
 		return events.Request{Key: []byte(key), Update: events.UpdateDelete, Old: true}
 	}

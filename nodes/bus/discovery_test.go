@@ -49,9 +49,9 @@ func TestServer_IsAMicroService(t *testing.T) {
 	}
 	t.Parallel()
 	conn, _ := three(t)
-	batchInterval(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
-	batchInterval(t, conn, "dht.get", `{"key":"lamp"}`, 3)
-	batchInterval(t, conn, "dht.put", `{"key":""}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
+	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":""}`, 3)
 	ids := map[string]string{}
 	for _, ping := range discover[micro.Ping](t, conn, "$SRV.PING.dht", 3) {
 		if ping.Type != micro.PingResponseType || ping.Name != "dht" || ids[ping.ID] != "" {

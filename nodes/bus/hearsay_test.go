@@ -62,7 +62,7 @@ func await[T any](t *testing.T, what string, c <-chan T) (v T) {
 // putLamp asks linux alone to store something.
 func putLamp(t *testing.T, conn *nats.Conn) head {
 	t.Helper()
-	return batchInterval(t, conn, "dht.node.linux.put", `{"key":"lamp","value":"x"}`, 1)["linux"]
+	return repliesByNode(t, conn, "dht.node.linux.put", `{"key":"lamp","value":"x"}`, 1)["linux"]
 }
 
 // TestServer_HearsayEndsNobody has somebody answer in a node's place, in every

@@ -16,14 +16,14 @@ func TestServer_AnswersNameTheirRequest(t *testing.T) {
 	t.Parallel()
 	conn, _ := three(t)
 	heard := listen(t, conn)
-	batchInterval(t, conn, "dht.put", `{"key":"lamp","value":"unwatched"}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"unwatched"}`, 3)
 	if _, e := heard.next(); e.Type != events.EventPut || len(e.Request) > 0 {
 		t.Errorf("while nobody watches: %s of the request %q", e.Type, e.Request)
 	}
-	batchInterval(t, conn, "dht.watch", "", 3)
+	repliesByNode(t, conn, "dht.watch", "", 3)
 	ids := map[string]bool{}
 	for _, request := range []string{`{"key":"lamp","value":"a"}`, `{"key":"lamp","value":"b"}`, `{"key":"lamp","value":"c","id":"mine"}`} {
-		batchInterval(t, conn, "dht.put", request, 3)
+		repliesByNode(t, conn, "dht.put", request, 3)
 		_, first := heard.next()
 		id := string(first.Request)
 		if id == "" || ids[id] {

@@ -56,7 +56,7 @@ func waiter(t *testing.T, b *broker.Broker) func(name, want string) {
 	return func(name, want string) {
 		t.Helper()
 		needs.Until(t, name+" does not answer "+want, func() bool {
-			return batchInterval(t, conn, "dht.node."+name+".get", `{"key":"pi"}`, 1)[name].Status == want
+			return repliesByNode(t, conn, "dht.node."+name+".get", `{"key":"pi"}`, 1)[name].Status == want
 		})
 	}
 }

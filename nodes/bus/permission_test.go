@@ -90,7 +90,7 @@ func TestServer_NeedsNotAll(t *testing.T) {
 	s, _ := guarded(t, &server.Permissions{Publish: all(),
 		Subscribe: &server.SubjectPermission{Allow: []string{"dht.>", "_INBOX.>"}}})
 	node := serveOn(t, login(t, s), onlyLinux(t), "linux")
-	got := batchInterval(t, login(t, s), "dht.node.linux.put", `{"key":"lamp","value":"x"}`, 1)["linux"]
+	got := repliesByNode(t, login(t, s), "dht.node.linux.put", `{"key":"lamp","value":"x"}`, 1)["linux"]
 	if got.Status != "stored" {
 		t.Errorf("it answers %+v", got)
 	}
@@ -121,7 +121,7 @@ func TestServer_NotReadyWhileDenied(t *testing.T) {
 		node.ProbeAll()
 		return node.Ready() == nil
 	})
-	if got := batchInterval(t, login(t, s), "dht.put", `{"key":"lamp","value":"x"}`, 1)["linux"]; got.Status != "stored" {
+	if got := repliesByNode(t, login(t, s), "dht.put", `{"key":"lamp","value":"x"}`, 1)["linux"]; got.Status != "stored" {
 		t.Errorf("it answers %+v", got)
 	}
 }
@@ -159,7 +159,7 @@ func heard(t *testing.T, conn *nats.Conn, b *broker.Broker, node *nodes.Node) {
 	t.Helper()
 	heard := listen(t, connect(t, b))
 	heard.ups = true
-	batchInterval(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1)
+	repliesByNode(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1)
 	if err := heard.sub.SetPendingLimits(-1, -1); err != nil {
 		t.Fatal(err)
 	}

@@ -52,10 +52,10 @@ func TestServer_PublishesChanges(t *testing.T) {
 	t.Parallel()
 	conn, servers := three(t)
 	heard := listen(t, conn)
-	batchInterval(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
-	batchInterval(t, conn, "dht.get", `{"key":"lamp"}`, 3)
-	batchInterval(t, conn, "dht.get", `{"key":"lamp","map":"7-0123456789abcdef"}`, 3)
-	batchInterval(t, conn, "dht.delete", `{"key":"lamp"}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
+	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
+	repliesByNode(t, conn, "dht.get", `{"key":"lamp","map":"7-0123456789abcdef"}`, 3)
+	repliesByNode(t, conn, "dht.delete", `{"key":"lamp"}`, 3)
 	servers[0].Close()
 	mismatches := map[string]bool{}
 	for _, want := range []string{"put lamp 5", "delete lamp 0", "drain  0", "down  0"} {
@@ -86,10 +86,10 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 	t.Parallel()
 	conn, _ := three(t)
 	heard := listen(t, conn)
-	batchInterval(t, conn, "dht.get", `{"key":"before"}`, 3)
-	batchInterval(t, conn, "dht.watch", "", 3)
-	batchInterval(t, conn, "dht.get", string(events.AppendRequests(nil, nodes.Ping())), 3) // which nobody is to hear of
-	batchInterval(t, conn, "dht.get", `{"key":"lamp"}`, 3)
+	repliesByNode(t, conn, "dht.get", `{"key":"before"}`, 3)
+	repliesByNode(t, conn, "dht.watch", "", 3)
+	repliesByNode(t, conn, "dht.get", string(events.AppendRequests(nil, nodes.Ping())), 3) // which nobody is to hear of
+	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	seen := map[string]string{}
 	for range 3 {
 		_, e := heard.next()
@@ -109,7 +109,7 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 	if seen["linux"] != want["linux"] {
 		t.Errorf("linux is said to have answered %q", seen["linux"])
 	}
-	batchInterval(t, conn, "dht.put", `{"key":"lamp","value":"hello","version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello","version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`, 3)
 	var stored, answered events.Version // as its owner has stamped it
 	for range 4 {
 		switch _, e := heard.next(); {
@@ -134,7 +134,7 @@ func TestServer_PublishesOnlyTheFirstRoundOfAGet(t *testing.T) {
 	server, node := newServer(t, connect(t, b), m, "linux")
 	begin(t, server)
 	heard := listen(t, conn)
-	batchInterval(t, conn, "dht.watch", "", 1)
+	repliesByNode(t, conn, "dht.watch", "", 1)
 	node.Do(events.OpGet, []events.Request{
 		{Key: []byte("coordinated"), To: "linux"},
 		{Key: []byte("raw"), Raw: true},

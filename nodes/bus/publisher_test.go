@@ -21,13 +21,13 @@ func TestServer_PublishesToWhoComesLater(t *testing.T) {
 	t.Parallel()
 	conn, _ := three(t)
 	for round := range 5 {
-		batchInterval(t, conn, "dht.put", `{"key":"l nobody hears"}`, 3)
+		repliesByNode(t, conn, "dht.put", `{"key":"l nobody hears"}`, 3)
 		sub, err := conn.SubscribeSync("dht.event.linux.put")
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range 20 {
-			batchInterval(t, conn, "dht.node.linux.put", fmt.Sprintf(`{"key":"l%d %d"}`, round, i), 1)
+			repliesByNode(t, conn, "dht.node.linux.put", fmt.Sprintf(`{"key":"l%d %d"}`, round, i), 1)
 		}
 		for i := range 20 {
 			e := next(t, sub)
@@ -95,7 +95,7 @@ func TestServer_PublishesWhatWasLost(t *testing.T) {
 	begin(t, server)
 	other := connect(t, b)
 	heard := listen(t, other)
-	batchInterval(t, other, "dht.put", `{"key":"first"}`, 1)
+	repliesByNode(t, other, "dht.put", `{"key":"first"}`, 1)
 	if _, e := heard.next(); string(e.Key) != "first" {
 		t.Fatalf("heard of %q", e.Key)
 	}
@@ -104,7 +104,7 @@ func TestServer_PublishesWhatWasLost(t *testing.T) {
 	for range many {
 		node.Notify(events.Event{Type: events.EventPut, Key: []byte("one of many")})
 	}
-	batchInterval(t, other, "dht.put", `{"key":"in between"}`, 1)
+	repliesByNode(t, other, "dht.put", `{"key":"in between"}`, 1)
 	g.shut.Unlock()
 	count, lost := 0, 0
 	for done := false; !done; {
