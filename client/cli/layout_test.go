@@ -128,7 +128,7 @@ var allowed = map[string][]string{
 	"dht/client/cli/internal/clustercmd": {"dht/nodes/heal", "dht/nodes/settings", "dht/nodes/store/disk",
 		"dht/client", "dht/client/cli/internal/app", "dht/client/cli/term",
 		"dht/client/monitor", "dht/client/monitor/top", "dht/configs", "dht/events", "dht/nodes/placement",
-		"dht/client/cli/internal/proc",
+		"dht/client/cli/internal/proc", "dht/configs/certs",
 		"dht/configs/setup", "dht/nodes/access", "dht/nodes/invite", "dht/nodes/settings"},
 	"dht/client/cli/internal/keycmd": {"dht/client/internal/importer",
 		"dht/client", "dht/client/cli/host", "dht/client/cli/internal/app",

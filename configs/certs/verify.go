@@ -18,8 +18,11 @@ import (
 var ErrRevoked = errors.New("the key was revoked")
 
 // KeyID identifies the public key of c, which renewals keep. It is the SHA-256 hash of the key in hexadecimal.
-func KeyID(c *x509.Certificate) string {
-	sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
+func KeyID(c *x509.Certificate) string { return PublicKeyID(c.RawSubjectPublicKeyInfo) }
+
+// PublicKeyID is like [KeyID] for a public key in PKIX form.
+func PublicKeyID(key []byte) string {
+	sum := sha256.Sum256(key)
 	return hex.EncodeToString(sum[:])
 }
 

@@ -86,7 +86,11 @@ func isInvited(c *configs.Config, node string) bool {
 
 // forgetInvited undoes the mark, for a name that is now set up with files.
 func forgetInvited(c *configs.Config, node string) error {
-	if err := os.Remove(invitedFile(c, node)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	err := os.Remove(invitedFile(c, node))
+	if err == nil { // the key of an earlier certificate was revoked when the name was invited
+		err = os.Remove(filepath.Join(c.TLSFolder(), node+".pem"))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -105,10 +109,13 @@ func Record(path string, n configs.Node, certificate []byte, live *placement.Map
 			return "", errors.New("its nodes are not written as [[node]] tables")
 		}
 		if i := slices.IndexFunc(c.Nodes, func(old configs.Node) bool { return old.Name == n.Name }); i >= 0 {
-			text = text[:at[i][0]] + text[at[i][1]:]
+			n.Data, text = c.Nodes[i].Data, text[:at[i][0]]+text[at[i][1]:]
+			c.Nodes, at = slices.Delete(c.Nodes, i, i+1), tables.FindAllStringIndex(text, -1)
 		}
-		if live.Index(n.Name) == 0 {
-			return text[:at[0][0]] + nodeTable(n) + "\n" + text[at[0][0]:], nil
+		for i, next := range c.Nodes {
+			if live.Index(next.Name) > live.Index(n.Name) {
+				return text[:at[i][0]] + nodeTable(n) + "\n" + text[at[i][0]:], nil
+			}
 		}
 		return strings.TrimRight(text, "\r\n") + "\n\n" + nodeTable(n), nil
 	})
@@ -163,6 +170,9 @@ func nodeTable(n configs.Node) string {
 	if n.Advertise != "" {
 		text += fmt.Sprintf(address, "advertise", n.Advertise)
 	}
+	if n.Data != "" {
+		text += fmt.Sprintf(address, "data", n.Data)
+	}
 	for _, l := range n.Listens() {
 		text += fmt.Sprintf(address, l.Key, l.Addr)
 	}
@@ -203,6 +213,11 @@ func (c Credentials) Save(dir string) error {
 	if c.Node != "" {
 		files[filepath.Join(tlsFolder, c.Node+".key")] = c.Key
 		files[filepath.Join(tlsFolder, c.Node+".pem")] = c.Certificate
+	}
+	if HasCAKey(dir, c.CA) {
+		delete(files, "login") // it is the admin's
+	} else if err := retireCAKey(filepath.Join(dir, tlsFolder)); err != nil {
+		return err
 	}
 	for name, text := range files {
 		if err := configs.WriteFile(filepath.Join(dir, name), text); err != nil {

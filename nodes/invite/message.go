@@ -33,8 +33,9 @@ type Grant struct {
 
 	// For a node:
 	Certificate []byte           `json:"certificate,omitempty"`
-	Users       []access.Account `json:"users,omitempty"` // with the hashes of their passwords
-	Maps        []events.Cluster `json:"maps,omitempty"`  // the current map, then earlier ones still in use
+	Users       []access.Account `json:"users,omitempty"`    // with the hashes of their passwords
+	Maps        []events.Cluster `json:"maps,omitempty"`     // the current map, then earlier ones still in use
+	OldKeys     []string         `json:"old_keys,omitempty"` // the IDs of the keys that the name has had
 }
 
 // envelope authenticates a request or a grant.

@@ -33,6 +33,17 @@ func (s *Store) Keys(node string) []string { return s.suffixes(keyPrefix + node 
 // RevokeKey denies a public key of a node.
 func (s *Store) RevokeKey(node, id string) error { return s.Set(revokedPrefix+id, node) }
 
+// ReplaceKeys records the current public key of a node, and denies the other ones in old.
+func (s *Store) ReplaceKeys(node string, old []string, current string) (err error) {
+	s.AddKey(node, current, false)
+	for _, id := range old {
+		if id != current && err == nil {
+			err = s.RevokeKey(node, id)
+		}
+	}
+	return err
+}
+
 // RevokedKeys returns the IDs of the denied keys.
 func (s *Store) RevokedKeys() []string { return s.suffixes(revokedPrefix) }
 

@@ -33,6 +33,10 @@ A machine that the other nodes cannot dial becomes a leaf. A node's machine also
 gets the login machine-NAME, a writer, for the commands that are run there. With
 --user, the machine runs no node and gets only a login.
 
+If NAME is a member that is down, as after its machine was reinstalled, it keeps
+its place and gets new credentials. The old ones are revoked when the token is
+used. It keeps the data that it still has, and copies the rest from other nodes.
+
 The new node is added to your cluster file, if that is writable. Once three
 machines listen, the command offers to keep three copies of each key.`
 
@@ -47,6 +51,9 @@ type inviteOptions struct {
 	copies int // 0: unchanged, unless the user accepts the offer
 	user   string
 	role   string
+	yes    bool
+
+	ruleGiven bool
 }
 
 // Invite returns the invite command.
@@ -78,12 +85,14 @@ func Invite(a *app.App) *cobra.Command {
 	cmd.Flags().IntVar(&o.copies, "copies", 0, "keep `N` copies of each key once the node has joined")
 	cmd.Flags().StringVar(&o.user, "user", "", "set up a client with the login `NAME` instead of a node")
 	cmd.Flags().StringVar(&o.role, "role", "", "the login's `ROLE` (default writer, or reader with --user)")
+	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
 // check validates the command line, and returns whom it invites.
 func (o *inviteOptions) check(cmd *cobra.Command, args []string) (kind invite.Kind, name string, err error) {
 	given := cmd.Flags().Changed
+	o.ruleGiven = given("rule")
 	switch {
 	case (o.user == "") == (len(args) == 0):
 		return 0, "", fmt.Errorf("%wname either a node, as in dht invite pi, or a user with --user", app.ErrUsage)
@@ -155,13 +164,16 @@ func (i *inviter) checkName(ctx context.Context) error {
 		}
 		return err
 	}
-	m, err := i.client.Map(ctx)
-	switch {
-	case err != nil:
+	nodes, m, err := i.status(ctx)
+	if err != nil {
 		return err
+	}
+	if i.created.IsZero() { // the token's purpose is fixed once it is printed
+		i.returning = m.Index(i.token.Name) >= 0
+	}
+	switch {
 	case m.Index(i.token.Name) >= 0:
-		return fmt.Errorf("%w: %s has a node %s already: choose another name, or run dht drain %[3]s",
-			events.ErrNameTaken, m.Name(), i.token.Name)
+		return i.checkReturn(nodes, m)
 	case i.o.copies > m.Len()+1:
 		return fmt.Errorf("%w--copies %d: there will be only %d nodes", app.ErrUsage, i.o.copies, m.Len()+1)
 	}
@@ -171,6 +183,9 @@ func (i *inviter) checkName(ctx context.Context) error {
 
 // run prints the token, waits for the newcomer, and completes its join.
 func (i *inviter) run(ctx context.Context) error {
+	if err := i.confirmReturn(ctx); err != nil {
+		return err
+	}
 	closeRelays, err := i.openRelays(ctx)
 	if err != nil {
 		return err
@@ -195,6 +210,8 @@ func (i *inviter) run(ctx context.Context) error {
 	case i.token.Kind == invite.ForUser:
 		i.a.Notef("%s is set up as %s.", i.token.Name, access.Role(i.o.role).WithArticle())
 		return nil
+	case i.returning:
+		return i.finishReturn(ctx, m)
 	}
 	return i.finish(ctx, m)
 }
@@ -208,7 +225,7 @@ func (i *inviter) warnUnfinishedRemoval(ctx context.Context) {
 	}
 }
 
-// await waits until the client is set up, or returns the first map that includes the node.
+// await waits until the client is set up, or returns the map once the node is a member and up.
 func (i *inviter) await(ctx context.Context) (*placement.Map, error) {
 	for !i.expired() {
 		select {
@@ -221,7 +238,7 @@ func (i *inviter) await(ctx context.Context) (*placement.Map, error) {
 		if i.token.Kind != invite.ForNode || !i.isUsed() {
 			continue
 		}
-		if _, m, err := i.status(ctx); err == nil && m.Index(i.token.Name) >= 0 {
+		if nodes, m, err := i.status(ctx); err == nil && m.Index(i.token.Name) >= 0 && statusOf(nodes, i.token.Name).Up {
 			return m, nil
 		}
 	}
@@ -256,10 +273,18 @@ func (i *inviter) finish(ctx context.Context, m *placement.Map) error {
 			i.a.Err.Warn("Warning:"), m.Len())
 	}
 	copies, err := i.chooseCopies(ctx, m, listening)
-	if err != nil || copies == 0 {
+	if err != nil {
 		return err
 	}
-	err = changeMap(ctx, i.a, changeOptions{yes: true}, func(before *placement.Map) (events.Cluster, error) {
+	return i.changeCopies(ctx, copies)
+}
+
+// changeCopies changes the number of copies, unless copies is 0.
+func (i *inviter) changeCopies(ctx context.Context, copies int) error {
+	if copies == 0 {
+		return nil
+	}
+	err := changeMap(ctx, i.a, changeOptions{yes: true}, func(before *placement.Map) (events.Cluster, error) {
 		wanted := before.Cluster()
 		wanted.Copies = events.Copies(copies)
 		return wanted, nil
@@ -283,7 +308,7 @@ func (i *inviter) chooseCopies(ctx context.Context, m *placement.Map, listening 
 	switch {
 	case listening < offeredCopies || i.node.Leaf:
 		return 0, nil
-	case !i.a.CanPrompt():
+	case i.o.yes || !i.a.CanPrompt():
 		i.a.Notef("There are now enough machines for three copies: write copies = 3 in %s, and run dht apply %[1]s.",
 			i.config.File)
 		return 0, nil

@@ -15,6 +15,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/certs"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/access"
@@ -39,6 +40,8 @@ type inviter struct {
 	token   invite.Token
 	created time.Time
 	done    chan struct{} // receives when a client has saved its grant
+
+	returning bool // the name was a member when it was invited
 
 	mu          sync.Mutex      // serializes requests, and guards what follows until the relays are closed
 	holder      *invite.Request // the request that used the token; nil while it is unused
@@ -65,7 +68,7 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	if up := len(app.NodeAddresses(nodes)); i.token.Kind == invite.ForNode && 2*up <= len(nodes) {
+	if up := len(app.NodeAddresses(nodes)); i.token.Kind == invite.ForNode && !i.returning && 2*up <= len(nodes) {
 		i.a.Notef("%s Only %d of %d nodes are up. The join will wait for a majority.", i.a.Err.Warn("Warning:"), up,
 			len(nodes))
 	}
@@ -160,10 +163,11 @@ func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g i
 		i.holder = &r // from here on, a failure may leave the login behind
 		err = app.ChangeSettings(ctx, i.client, func(s *settings.Store) error {
 			s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.o.role)}, Hash: r.Hash})
-			if i.token.Kind == invite.ForNode {
-				g.Users = s.Users()
+			if i.token.Kind != invite.ForNode {
+				return nil
 			}
-			return nil
+			g.Users = s.Users()
+			return s.ReplaceKeys(i.token.Name, g.OldKeys, certs.PublicKeyID(r.Key))
 		})
 	}
 	if err != nil {
@@ -193,6 +197,10 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 		if g, err = i.admit(ctx, r, from, nodes, m); err != nil {
 			return g, err
 		}
+		if !statusOf(nodes, i.token.Name).Up { // a drained node may still be handing over its keys
+			g.OldKeys = append(certs.IssuedKeys(i.config.TLSFolder(), i.token.Name), store.Keys(i.token.Name)...)
+		}
+		file.Nodes = slices.DeleteFunc(file.Nodes, func(n configs.Node) bool { return n.Name == i.token.Name })
 		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
 	}
 	g.CA = i.ca

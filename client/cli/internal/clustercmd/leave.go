@@ -34,6 +34,7 @@ func Drain(a *app.App) *cobra.Command {
 				if len(c.Nodes) < int(before.Copies()) {
 					err = fmt.Errorf("%w: copies = %s needs at least that many nodes: add one before %s leaves, "+
 						"or apply a file with fewer copies", events.ErrRefused, before.Copies(), args[0])
+					err = fmt.Errorf("%w\nif its machine was reinstalled or replaced, run: dht invite %s", err, args[0])
 				}
 				return c, err
 			})

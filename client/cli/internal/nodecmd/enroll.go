@@ -16,7 +16,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"dht/client/cli/host"
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
@@ -36,6 +35,9 @@ type enrollment struct {
 
 	token invite.Token
 	dir   string // of the cluster file
+	// besideCA is set once this process has saved a grant in the directory with the CA key. dht invite updates the
+	// cluster file there.
+	besideCA bool
 }
 
 // enroll gets a grant for the token and saves the credentials, unless an earlier run has done so.
@@ -78,6 +80,10 @@ func (e *enrollment) file() string { return filepath.Join(e.dir, "join-"+e.token
 
 // chooseDir selects the directory of the default cluster file, unless that has the files of another cluster or login.
 func (e *enrollment) chooseDir() {
+	e.dir = defaultDir()
+	if _, err := os.Stat(e.file()); err == nil {
+		return
+	}
 	e.dir = filepath.Dir(configs.UserFile())
 	ca, user, used := setup.Identity(e.dir)
 	if _, err := os.Stat(e.file()); err != nil && used && (e.token.FindCA(ca) == nil || user != e.token.Login()) {
@@ -149,12 +155,18 @@ func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 	c := setup.Credentials{CA: g.CA, User: e.token.Login(), Password: e.Password}
 	if e.token.Kind == invite.ForNode {
 		c.Node, c.Certificate, c.Key, c.Users = e.token.Name, g.Certificate, e.Key, g.Users
+		if err := errors.Join(e.reuseDir(g), e.keepDataDir(&g)); err != nil {
+			return err
+		}
 		if err := e.checkData(g, log); err != nil {
 			return err
 		}
 	}
 	earlier, _ := filepath.Glob(filepath.Join(e.dir, "join-*.json"))
-	for _, path := range append(earlier, setup.File(e.dir)) {
+	if e.besideCA = setup.HasCAKey(e.dir, g.CA); !e.besideCA {
+		earlier = append(earlier, setup.File(e.dir))
+	}
+	for _, path := range earlier {
 		if path == e.file() {
 			continue
 		}
@@ -167,23 +179,6 @@ func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 	}
 	e.Grant, e.Password, e.Key, g.Users = &g, "", nil, nil
 	return e.save()
-}
-
-// checkData refuses a data directory with keys from an earlier membership, or sets it aside if they were declared lost.
-func (e *enrollment) checkData(g invite.Grant, log *slog.Logger) error {
-	r, self, err := e.cluster(&g)
-	if err != nil {
-		return err
-	}
-	givenUp, err := r.checkJoin(self.Name, r.file.DataFolder(self))
-	if err != nil || !givenUp {
-		return err
-	}
-	aside, err := host.SetAside(r.file, self)
-	if err == nil {
-		log.Warn(startsAsNew, "old data kept as", aside)
-	}
-	return err
 }
 
 // cluster returns the cluster as it was when g was granted, and the new node.

@@ -27,6 +27,9 @@ and saves them in dht in your configuration directory. It then runs the node
 until interrupted, as dht node does. The node takes its share of the keys. Start
 it again with dht node, or with the same dht join command.
 
+On a machine that has been this node before, the new credentials replace the old
+ones, and the data stays. Stop its node first.
+
 A token of dht invite --user sets up a client only, and the command exits.
 
 An interrupted join can be repeated. Without TOKEN, or with -, the token is read

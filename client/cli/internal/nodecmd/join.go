@@ -35,6 +35,7 @@ type joiner struct {
 	log       *slog.Logger
 	rejoining bool // the node has joined before and saved a cluster file
 	invited   bool // the node joins by token
+	keepFile  bool // another process updates the cluster file
 	joined    bool // this process has been a member, and does not request membership again after a removal
 }
 
@@ -267,7 +268,7 @@ func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, op
 	}
 	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
-	if reflect.DeepEqual(next, opts.Config) {
+	if j.keepFile || !j.invited && reflect.DeepEqual(next, opts.Config) { // an invited node has no file yet
 		return nil
 	}
 	return next.Save()

@@ -25,8 +25,8 @@ ones. A node that is off learns of it from its peers when it starts. The login
 that dht join gave the machine is removed. This cannot be undone, but the name
 can be invited again with a new key.
 
-The node stays in the cluster map, and counts as down until you replace or
-remove it. Draining or replacing a node does not revoke its key.`
+The node stays in the cluster map, and counts as down until you invite it again
+or remove it. Draining or replacing a node does not revoke its key.`
 
 const revokeExample = `  dht revoke laptop`
 
@@ -105,6 +105,7 @@ func reportRevocation(a *app.App, name string, nodes []client.NodeStatus, missed
 		switch {
 		case n.Name == name:
 			a.Notef("It is still in the cluster map: replace or remove it.")
+			a.Notef("To give its place to a new or reinstalled machine, run: dht invite %s", name)
 			if n.Info.CAKey == events.CAKeyPresent {
 				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA.")
 			}

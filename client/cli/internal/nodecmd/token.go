@@ -44,7 +44,7 @@ func Join(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if file := setup.File(e.dir); file != configs.UserFile() {
+			if file := setup.File(e.dir); e.dir != defaultDir() {
 				a.Notef("You have a default cluster file already. For this cluster, pass -c %s.", file)
 			}
 			if token.Kind == invite.ForUser {
@@ -108,13 +108,13 @@ const minJoinTimeout = 5 * time.Second
 // runInvited runs the node. It has a cluster file only once it is a member; until then it starts from its grant.
 func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options) (err error) {
 	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger}
-	if _, err = os.Stat(setup.File(e.dir)); err == nil {
+	if _, err = os.Stat(setup.File(e.dir)); err == nil && !e.besideCA {
 		a.SetConfig(setup.File(e.dir))
 		if opts.Config, err = a.LoadConfig(); err == nil {
 			opts.Node, err = opts.Config.Node(e.token.Name)
 		}
 	} else {
-		join.invited = true
+		join.invited, join.keepFile = true, e.besideCA
 		err = e.prepare(&opts)
 	}
 	if err != nil {

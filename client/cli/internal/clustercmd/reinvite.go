@@ -1,0 +1,104 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/client"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// A member that is down can be invited again, as after its machine was reinstalled. It gets new credentials and keeps
+// its place in the map, so no majority is needed.
+
+// statusOf returns the status of the named node. A node that is not listed is down.
+func statusOf(nodes []client.NodeStatus, name string) client.NodeStatus {
+	if k := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Name == name }); k >= 0 {
+		return nodes[k]
+	}
+	return client.NodeStatus{}
+}
+
+// checkReturn returns an error unless the invited name, which is in m, may get new credentials.
+func (i *inviter) checkReturn(nodes []client.NodeStatus, m *placement.Map) error {
+	name := i.token.Name
+	rule := m.Cluster().Nodes[m.Index(name)].Rule
+	switch {
+	case statusOf(nodes, name).Up:
+		return fmt.Errorf("%w: %s has a node %s already, and it is running: choose another name, or stop it first",
+			events.ErrNameTaken, m.Name(), name)
+	case !i.returning:
+		return fmt.Errorf("%w: another machine has joined as %s meanwhile", events.ErrNameTaken, name)
+	case i.o.ruleGiven && !sameRule(i.o.rule, rule):
+		return fmt.Errorf("%w: %s is a member with the rule %s: omit --rule, and change it later with dht apply FILE",
+			events.ErrRefused, name, rule)
+	case i.o.copies > m.Len():
+		return fmt.Errorf("%w: --copies %d: there are only %d nodes", events.ErrUsage, i.o.copies, m.Len())
+	}
+	i.o.rule = rule
+	return nil
+}
+
+func sameRule(a, b string) bool {
+	x, errX := placement.ParseRule(a)
+	y, errY := placement.ParseRule(b)
+	return errX == nil && errY == nil && x.String() == y.String()
+}
+
+// confirmReturn explains what the token will do to a member, and asks for confirmation at a terminal.
+func (i *inviter) confirmReturn(ctx context.Context) error {
+	if !i.returning {
+		return nil
+	}
+	i.a.Notef("%s is a member, and is down. The machine that uses the token takes its place, "+
+		"and the old key and login of %[1]s are then revoked.", i.token.Name)
+	if i.o.yes || !i.a.CanPrompt() {
+		return nil
+	}
+	if yes, err := i.a.Confirm(ctx, "invite "+i.token.Name+" again? [y/N] "); !yes {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed", events.ErrRefused))
+	}
+	return nil
+}
+
+// finishReturn records the new addresses of a member of m, and waits until it serves or needs help.
+func (i *inviter) finishReturn(ctx context.Context, m *placement.Map) error {
+	name := i.token.Name
+	i.a.Notef("%s is back with a new key, and its old one is revoked.", name)
+	i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, m))
+	for {
+		if nodes, err := i.client.Status(ctx); err == nil {
+			if outcome := describeReturn(nodes, name); outcome != "" {
+				i.a.Notef("%s", outcome)
+				return i.changeCopies(ctx, i.o.copies)
+			}
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// describeReturn returns the state of a member that has returned, or "" while it is worth waiting for.
+func describeReturn(nodes []client.NodeStatus, name string) string {
+	n := statusOf(nodes, name)
+	down := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return !n.Up })
+	switch {
+	case !n.Up: // it restarts if its old data is obsolete
+		return ""
+	case n.Info.Unavailable:
+		return "It does not serve yet: " + n.Info.Unready
+	case n.Info.Filling && down >= 0:
+		return fmt.Sprintf("It is copying its keys from the other nodes, and may need %s, which is down.", nodes[down].Name)
+	case n.Info.Filling || n.Info.Unready != "":
+		return ""
+	}
+	return name + " serves again."
+}
