@@ -27,15 +27,16 @@ import (
 // Broker is a running NATS server. It never handles signals or exits the process, and it limits the total output
 // pending for clients. It is safe for concurrent use.
 type Broker struct {
-	server   *server.Server
-	settings *settings // a pointer, so that Broker stays comparable
-	log      *logger
-	auth     *authenticator // nil without access control
-	watcher  *watcher       // nil before the server is ready
-	resting  atomic.Bool    // a leaf's dialing is paused
-	dials    int            // how many other servers it dials at its start
-	redials  atomic.Int64   // calls of Redial
-	close    sync.Once
+	server     *server.Server
+	settings   *settings // a pointer, so that Broker stays comparable
+	log        *logger
+	auth       *authenticator // nil without access control
+	watcher    *watcher       // nil before the server is ready
+	resting    atomic.Bool    // a leaf's dialing is paused
+	dials      int            // how many other servers it dials at its start
+	redials    atomic.Int64   // calls of Redial
+	probePolls atomic.Int32   // how many more polls ProbeRoutes is in effect for
+	close      sync.Once
 }
 
 const readyWithin = 10 * time.Second

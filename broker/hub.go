@@ -1,6 +1,10 @@
 package broker
 
-import "github.com/nats-io/nats-server/v2/server"
+import (
+	"reflect"
+
+	"github.com/nats-io/nats-server/v2/server"
+)
 
 // Dial sets whether a disconnected leaf dials its hubs. By default it does so several times a second, which drains a
 // phone's battery if none is reachable.
@@ -17,6 +21,26 @@ func (b *Broker) Dial(on bool) error {
 		b.resting.Store(!on)
 	}
 	return err
+}
+
+// SetHubs replaces [Options.Hubs] of a leaf, which drops its connection and dials hubs in their order.
+func (b *Broker) SetHubs(hubs []string) error {
+	if len(hubs) == 0 {
+		return nil
+	}
+	err := b.change(func(o *server.Options) {
+		for _, hub := range o.LeafNode.Remotes {
+			if urls := (Options{Hubs: hubs, Nodes: hub.TLSConfig}).hubs(); !reflect.DeepEqual(urls, hub.URLs) {
+				hub.URLs, hub.NoRandomize = urls, true
+			}
+			hub.Disabled = true // see setLeaves
+		}
+	})
+	if err != nil {
+		return err
+	}
+	b.resting.Store(true)
+	return b.Dial(true)
 }
 
 // Rejoin makes a leaf drop its hub connection and redial. Use it when the network path has failed silently.

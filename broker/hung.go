@@ -72,6 +72,10 @@ func (w *watcher) checkRoutes(now time.Time) {
 			return w.traffic[r.Rid].silent >= silentPolls && !w.alive(r.RemoteName)
 		})
 	}
+	if w.broker.probePolls.Load() > 0 {
+		w.broker.probePolls.Add(-1)
+		silent = !w.large
+	}
 	if silent == w.hasty {
 		return
 	}

@@ -21,3 +21,26 @@ func (b *Broker) Redial(routes ...string) error {
 		}
 	})
 }
+
+// Forget stops dialing routes, and closes those that are connected.
+func (b *Broker) Forget(routes ...string) error {
+	if len(routes) == 0 {
+		return nil
+	}
+	return b.change(func(o *server.Options) {
+		o.Routes = slices.DeleteFunc(slices.Clone(o.Routes), func(u *url.URL) bool { return slices.Contains(routes, u.Host) })
+	})
+}
+
+// Advertise replaces [Options.Advertise] for clients and routes. The server cannot change it for leaves.
+func (b *Broker) Advertise(host string) error {
+	return b.change(func(o *server.Options) {
+		moved := Options{Advertise: host}
+		o.ClientAdvertise = moved.advertised(o.Host, o.Port)
+		o.Cluster.Advertise = moved.advertised(o.Cluster.Host, o.Cluster.Port)
+	})
+}
+
+// ProbeRoutes closes the routes that do not answer their next ping, even if [Options.Alive] vouches for the server.
+// Call it when an address has changed: a server rejects a new route while it has a dead one to the same peer.
+func (b *Broker) ProbeRoutes() { b.probePolls.Store(int32(2*routePing/listenEvery) + 1) }

@@ -55,7 +55,8 @@ func (n *Node) AdoptMapAsNonMember(info events.Info) bool {
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
 	before := n.Map()
-	mayBeAhead := !n.adopted && before.Index(n.Name) >= 0 // otherwise an older map comes from a node that lags
+	// Unless the map is from a file, an older one comes from a node that lags.
+	mayBeAhead := !n.adopted && before.Index(n.Name) >= 0 && len(before.Cluster().Changes) == 0
 	if !mayBeAhead && before.Epoch() >= m.Epoch() {
 		return before.ID() == m.ID()
 	}

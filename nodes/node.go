@@ -129,6 +129,8 @@ type Options struct {
 	CAKey             func() string       // likewise
 	Addresses         events.Addresses    // where other nodes reach this one
 	BeatInterval      events.BeatInterval // between heartbeats
+
+	Authenticated bool // no client can pose as a node
 }
 
 // maxInFlight limits the writes that wait for the disk, for callers that cannot apply backpressure.
@@ -236,7 +238,8 @@ func New(o Options) (*Node, error) {
 		}
 	}
 	self := members.Self{Name: o.Name, Run: n.id, Started: n.started, Leased: o.Stream != nil, BeatInterval: o.BeatInterval,
-		Missing: n.missing.Load, Remembered: o.Store.PeerVersions(), Origins: o.Store.Origin().Peers}
+		Missing: n.missing.Load, Remembered: o.Store.PeerVersions(), Origins: o.Store.Origin().Peers,
+		Authenticated: o.Authenticated}
 	if !n.Refilling() && o.Stream == nil {
 		self.Newest = o.Store.Newest
 	}

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"dht/events"
+	"dht/nodes/members"
+	"dht/nodes/placement"
 )
 
 // A node cannot tell from an empty store that its keys are absent: the disk may not be mounted. So each node remembers
@@ -74,6 +77,18 @@ func (n *Node) checkStore(peer *events.Info) {
 	case storeOlder:
 		n.markRestored(peer.Node, held)
 	}
+}
+
+// checkSkippedRefill returns a [*members.ObsoleteError] if the store has replaced a lost one without a refill, because
+// the node started from an old cluster file with one copy. m and earlier are the maps of peer.
+func (n *Node) checkSkippedRefill(peer *events.Info, m *placement.Map, earlier []*placement.Map) error {
+	single := func(m *placement.Map) bool { return m.Copies() < 2 }
+	if !single(n.Map()) || single(m) || slices.ContainsFunc(earlier, single) || n.Stream != nil || n.missing.Load() ||
+		m.Lost(n.Name) > n.Map().Epoch() || compareStore(n.Name, n.Store.Origin(), n.Store.Newest(), peer) != storeMissing {
+		return nil
+	}
+	return &members.ObsoleteError{Maps: clusters(m, earlier), Reason: fmt.Sprintf(
+		"the data directory of %s is new, and %s remembers an earlier one", n.Name, peer.Node)}
 }
 
 // markRestored records that the store is an older copy, because peer remembers writes up to held.

@@ -169,7 +169,7 @@ func commandGroups(a *app.App) []group {
 			nodecmd.Fsck(a), nodecmd.Journal(a),
 		}},
 		{cobra.Group{ID: "machines", Title: "Setup:"}, false, []*cobra.Command{
-			nodecmd.Init(a), clustercmd.Invite(a), nodecmd.Join(a),
+			nodecmd.Init(a), clustercmd.Invite(a), nodecmd.Join(a), nodecmd.Reconnect(a),
 			nodecmd.Doctor(a), nodecmd.Certs(a), nodecmd.Revoke(a), nodecmd.Users(a),
 		}},
 	}

@@ -1,5 +1,7 @@
-// Package remembered keeps what a node knows about its cluster in settings.json in its data directory, and lays that
-// knowledge over the cluster file, so that no machine needs a new file when members or addresses change.
+// Package remembered keeps what a machine knows about its cluster, and lays that knowledge over the cluster file, so
+// that no machine needs a new file when members or addresses change.
+//
+// A node saves its [State] in its data directory. Commands and dialers get members and addresses from [Known].
 package remembered
 
 import (
@@ -8,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"slices"
 
 	"dht/configs"
 	"dht/events"
@@ -54,43 +55,4 @@ func (s State) Save(dir string) error {
 		return fmt.Errorf("save the settings: %w", err)
 	}
 	return nil
-}
-
-// Local returns the most recent state among the nodes of c that have a data directory on this machine. It is empty if
-// none can be read, as when the nodes run as another user.
-func Local(c *configs.Config) (newest State) {
-	for _, n := range c.Nodes {
-		if s, err := Load(c.DataFolder(n)); err == nil && s.Epoch > newest.Epoch {
-			newest = s
-		}
-	}
-	return newest
-}
-
-// Dialable returns a copy of c that lists every address worth dialing. It lacks the nodes that have left the cluster
-// since c was written, and has those that have joined. A node that has moved to another host is listed twice, first as
-// in c, because either c or the state may be out of date.
-func (s State) Dialable(c *configs.Config) *configs.Config {
-	dialable := *c
-	dialable.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n configs.Node) bool {
-		return s.Epoch > c.Epoch && !slices.Contains(s.Members, n.Name)
-	})
-	for _, name := range s.Members {
-		published, ok := s.node(name)
-		configured, _ := c.Node(name)
-		if ok && !slices.Equal(published.Hosts(), configured.Hosts()) {
-			dialable.Nodes = append(dialable.Nodes, published)
-		}
-	}
-	return &dialable
-}
-
-// node returns what the named node has published about itself.
-func (s State) node(name string) (_ configs.Node, ok bool) {
-	var n settings.Node
-	if json.Unmarshal(s.Entries[settings.NodePrefix+name].Value, &n) != nil {
-		return configs.Node{}, false
-	}
-	return configs.Node{Name: name, Advertise: n.Advertise, Leaf: n.Leaf,
-		TCP: n.TCP, Bus: n.Bus, Route: n.Route, Hub: n.Hub, HTTP: n.HTTP}, true
 }

@@ -14,7 +14,7 @@ import (
 	"dht/nodes/settings"
 )
 
-func TestDialable(t *testing.T) {
+func TestKnown(t *testing.T) {
 	store := settings.New(time.Now)
 	for name, host := range map[string]string{"a": "10.0.0.1", "moved": "10.0.0.9", "left": "10.0.0.3", "new": "10.0.0.4"} {
 		if err := store.Set(settings.NodePrefix+name, settings.Node{Advertise: host, Bus: host + ":4222"}); err != nil {
@@ -30,9 +30,9 @@ func TestDialable(t *testing.T) {
 		{Name: "moved", Advertise: "10.0.0.2", Bus: "0.0.0.0:4222", Data: t.TempDir()},
 		{Name: "left", Advertise: "10.0.0.3", Bus: "0.0.0.0:4222", Data: t.TempDir()},
 	}}
-	for epoch, want := range map[uint64]string{1: "1 2 9 4", 4: "1 2 3 9 4"} { // a newer file may add "left" again
+	for epoch, want := range map[uint64]string{1: "1 9 2 4", 4: "1 9 2 3 4"} { // a newer file may add "left" again
 		c.Epoch = epoch
-		servers := strings.Join(remembered.Local(c).Dialable(c).Servers(), " ")
+		servers := strings.Join(remembered.Known(c).Candidates(c).Servers(), " ")
 		if got := strings.NewReplacer("nats://10.0.0.", "", ":4222", "").Replace(servers); got != want {
 			t.Errorf("a file of epoch %d: servers = %s, want hosts %s", epoch, servers, want)
 		}

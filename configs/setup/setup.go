@@ -69,6 +69,9 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 	if _, err := Certify(c); err != nil {
 		return nil, err
 	}
+	if err := recordOwnAddresses(c); err != nil {
+		return nil, err
+	}
 	if err := configs.WriteFile(path, text); err != nil { // last, because it marks the directory as complete
 		return nil, fmt.Errorf("write the cluster file: %w", err)
 	}

@@ -63,9 +63,9 @@ const (
 // other more often than that.
 const doubtFor = time.Minute
 
-// Yield records a newer map of the same cluster, which the sender of info has confirmed. Any client can pose as a node
-// outside this map, so such a report only makes absent keys uncertain. A superseded map stays so until it is replaced,
-// because the nodes with the newer one may merely be unreachable.
+// Yield records a newer map of the same cluster, which the sender of info has confirmed. Unless [Self.Authenticated] is
+// set, any client can pose as a node outside this map, so such a report only makes absent keys uncertain. A superseded
+// map stays so until it is replaced, because the nodes with the newer one may merely be unreachable.
 func (t *Table) Yield(info events.Info, now time.Time) Effect {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +74,8 @@ func (t *Table) Yield(info events.Info, now time.Time) Effect {
 		return Unchanged
 	}
 	defer t.publish()
-	if current.Index(info.Node) < 0 {
+	// Only a map that was voted for has a history; any other comes from a file that may not have been applied.
+	if trusted := t.self.Authenticated && len(info.Cluster.Changes) > 0; current.Index(info.Node) < 0 && !trusted {
 		t.doubt(info.ID, now)
 		return Doubted
 	}

@@ -24,6 +24,8 @@ type Self struct {
 	Started      time.Time      // by its own clock
 	Leased       bool           // a lease selects the active process, so a duplicate exits by itself
 	BeatInterval events.BeatInterval
+	// Authenticated reports that no client can pose as a node.
+	Authenticated bool
 	// Newest returns the newest version in the node's store. It is nil if the store is new.
 	Newest func() events.Version
 	// Missing reports whether the node knows that its store is the wrong one. It may be nil.

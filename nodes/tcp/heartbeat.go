@@ -104,7 +104,7 @@ func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 	silent, lost := members.Silent("", now.Add(-maxSilence)), []*peer(nil)
 	for _, name := range pl.Others() {
 		switch p := pl.peer(name); {
-		case p.status.state() == events.LinkDown:
+		case p.status.state() == events.LinkDown && p.hasAddress():
 			lost = append(lost, p)
 		case slices.Contains(silent, name):
 			pl.Beat(name)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -25,7 +26,8 @@ import (
 )
 
 var (
-	errClosing = errors.New("this node is closing")
+	errClosing   = errors.New("this node is closing")
+	errNoAddress = errors.New("the cluster file gives it no tcp address")
 )
 
 // Peer is another node, to which this one sends requests on behalf of its clients. It is safe for concurrent use.
@@ -41,8 +43,8 @@ type Peer interface {
 type peer struct {
 	pool     *Pool
 	name     string
-	addr     string // from the cluster file; may be empty
-	fallback Peer   // may be nil
+	location atomic.Pointer[Location] // never nil
+	fallback Peer                     // may be nil
 	status   connStatus
 
 	buffers sync.Pool // of *[]byte, for encoding requests
@@ -69,9 +71,9 @@ type certifiedConn struct {
 }
 
 func newPeer(pl *Pool, name string) *peer {
-	p := &peer{pool: pl, name: name, addr: pl.Peers[name],
-		buffers: sync.Pool{New: func() any { return new([]byte) }}}
-	if pl.FallbackPeer != nil && p.addr == "" {
+	p := &peer{pool: pl, name: name, buffers: sync.Pool{New: func() any { return new([]byte) }}}
+	p.location.Store(pl.locationOf(name))
+	if pl.FallbackPeer != nil {
 		p.fallback = pl.FallbackPeer(name)
 	}
 	return p
@@ -79,7 +81,8 @@ func newPeer(pl *Pool, name string) *peer {
 
 // hasAddress reports whether any address of the peer is known.
 func (p *peer) hasAddress() bool {
-	return p.addr != "" || len(p.addresses()) > 0
+	l := p.location.Load()
+	return !l.Leaf && (len(l.Addrs) > 0 || len(p.addresses()) > 0)
 }
 
 // replyFunc receives a peer's reply, or a *[mux.Error].
@@ -186,7 +189,7 @@ func (p *peer) connection(l *lane) (*mux.Conn, error) {
 	case conn != nil:
 		return conn, nil
 	case !hasAddress:
-		return nil, errors.New("the cluster file gives it no tcp address")
+		return nil, errNoAddress
 	case p.pool.ctx.Err() != nil:
 		return nil, errClosing
 	}
@@ -298,7 +301,7 @@ func (p *peer) recordDialResult(err error) {
 	case reason == "":
 		p.pool.Logger.Info("reached a node again", "node", p.name, "addr", addr)
 	default:
-		p.pool.Logger.Warn("cannot reach a node", "node", p.name, "addr", p.addr, "err", err)
+		p.pool.Logger.Warn("cannot reach a node", "node", p.name, "addr", strings.Join(p.addresses(), " "), "err", err)
 	}
 }
 
@@ -306,6 +309,9 @@ func (p *peer) recordDialResult(err error) {
 // the others.
 func (p *peer) connect(l *lane) (conn net.Conn, ordered bool, err error) {
 	addrs := p.addresses()
+	if len(addrs) == 0 {
+		return nil, false, errNoAddress
+	}
 	for _, addr := range addrs {
 		conn, ordered, dialErr := p.dial(l, addr, p.pool.Timeout/time.Duration(len(addrs)))
 		switch {
@@ -323,12 +329,12 @@ func (p *peer) connect(l *lane) (conn net.Conn, ordered bool, err error) {
 	return nil, false, err
 }
 
-// addresses returns the addresses to try: the last one that worked, the configured one, the advertised one and, after a
+// addresses returns the addresses to try: the last one that worked, the known ones, the advertised one and, after a
 // failed dial, the observed one.
 func (p *peer) addresses() (list []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := []string{p.lastAddr, p.addr, p.pool.address(p.name)}
+	all := slices.Concat([]string{p.lastAddr}, p.location.Load().Addrs, []string{p.pool.address(p.name)})
 	if p.lastErr != "" {
 		all = append(all, p.pool.observedAddress(p.name))
 	}

@@ -27,7 +27,7 @@ import (
 // Options configure a [Pool]. The zero value of each field is valid.
 type Options struct {
 	// Peers has the addresses of the other nodes by name, as far as they are known in advance. A node that joins later
-	// announces its own.
+	// announces its own. See also [Pool.SetLocations].
 	Peers map[string]string
 	// FallbackPeer reaches a node by another path while its address is unknown. If it is nil, such requests fail.
 	FallbackPeer func(name string) Peer
@@ -61,6 +61,7 @@ type Pool struct {
 
 	peersMu    sync.Mutex // guards what follows
 	peers      map[string]*peer
+	locations  map[string]Location
 	advertised map[string]advertisedAddr // of nodes that have connected to this one
 }
 
@@ -187,6 +188,31 @@ func (pl *Pool) peer(name string) *peer {
 		pl.peers[name] = p
 	}
 	return p
+}
+
+// Location says how to reach a node.
+type Location struct {
+	Addrs []string // the most likely one first
+	Leaf  bool     // it cannot be dialed, whatever addresses it had before
+}
+
+// SetLocations replaces the known addresses of the other nodes, by name. The caller must not modify them afterwards.
+func (pl *Pool) SetLocations(locations map[string]Location) {
+	pl.peersMu.Lock()
+	defer pl.peersMu.Unlock()
+	pl.locations = locations
+	for name, p := range pl.peers {
+		p.location.Store(pl.locationOf(name))
+	}
+}
+
+// locationOf returns the known addresses of a node. The caller holds peersMu.
+func (pl *Pool) locationOf(name string) *Location {
+	l, known := pl.locations[name]
+	if !known && pl.Peers[name] != "" {
+		l.Addrs = []string{pl.Peers[name]}
+	}
+	return &l
 }
 
 // maxAdvertised bounds Pool.advertised, whose names need not be in any map.

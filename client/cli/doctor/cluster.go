@@ -1,10 +1,8 @@
 package doctor
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -77,32 +75,6 @@ func differentUsers(status []client.NodeStatus) (list []Finding) {
 	for _, fault := range monitor.UserFaults(cards) {
 		list = append(list, Finding{"cluster", Warn, strings.TrimSuffix(fault, "."),
 			"compare the machines' users files, then run dht users add or remove for each user that differs"})
-	}
-	return list
-}
-
-// currentNodes returns the nodes of c as the running cluster knows them: with those that have joined, without those
-// that have left, and at the host to which they have moved.
-func currentNodes(c *configs.Config, status []client.NodeStatus) (list []configs.Node) {
-	newest, _ := newestMap(status)
-	for _, n := range c.Nodes {
-		i := slices.IndexFunc(status, func(s client.NodeStatus) bool { return s.Name == n.Name })
-		if i < 0 && newest.Epoch > c.Epoch {
-			continue
-		}
-		if i >= 0 && n.Advertise != "" {
-			at := status[i].Info.Addresses
-			if host, _, err := net.SplitHostPort(cmp.Or(at.Route, at.TCP)); err == nil {
-				n.Advertise = host
-			}
-		}
-		list = append(list, n)
-	}
-	for _, s := range status {
-		if _, err := c.Node(s.Name); err != nil {
-			at := s.Info.Addresses
-			list = append(list, configs.Node{Name: s.Name, TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP})
-		}
 	}
 	return list
 }

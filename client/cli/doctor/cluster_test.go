@@ -9,18 +9,20 @@ import (
 	"dht/events"
 )
 
-func TestCurrentNodes(t *testing.T) {
+func TestMembers(t *testing.T) {
 	c := &configs.Config{Epoch: 1, Nodes: []configs.Node{
 		{Name: "moved", Advertise: "10.0.0.1", TCP: "0.0.0.0:7401"},
 		{Name: "left", Advertise: "10.0.0.2", TCP: "0.0.0.0:7401"},
 		{Name: "down", Advertise: "10.0.0.3", TCP: "0.0.0.0:7401"},
 	}}
+	cluster := events.Cluster{Nodes: []events.Member{{Name: "moved"}, {Name: "down"}, {Name: "new"}}}
 	up := func(name, addr string) client.NodeStatus {
 		return client.NodeStatus{Name: name, Up: true,
-			Info: events.Info{Map: events.MapID{Epoch: 3}, Addresses: events.Addresses{TCP: addr}}}
+			Info: events.Info{Node: name, Map: events.MapID{Epoch: 3}, Cluster: cluster, Addresses: events.Addresses{TCP: addr}}}
 	}
 	got := ""
-	for _, n := range currentNodes(c, []client.NodeStatus{up("moved", "10.0.0.9:7401"), {Name: "down"}, up("new", "10.0.0.4:7402")}) {
+	status := []client.NodeStatus{up("moved", "10.0.0.9:7401"), {Name: "down"}, up("new", "10.0.0.4:7402")}
+	for _, n := range Members(c, status).Current(c).Nodes {
 		got += fmt.Sprintln(n.Name, n.Reached().TCP)
 	}
 	if want := "moved 10.0.0.9:7401\ndown 10.0.0.3:7401\nnew 10.0.0.4:7402\n"; got != want {

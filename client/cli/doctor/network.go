@@ -12,7 +12,9 @@ import (
 	"sync"
 	"syscall"
 
+	"dht/client"
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/events"
 )
 
@@ -142,6 +144,17 @@ func checkListens(n configs.Node, up bool, failures []error) (list []Finding) {
 	return list
 }
 
+// Members returns the members and addresses that this machine knows, updated by the status of the running cluster.
+func Members(c *configs.Config, status []client.NodeStatus) remembered.Members {
+	var infos []events.Info
+	for _, n := range status {
+		if n.Up {
+			infos = append(infos, n.Info)
+		}
+	}
+	return remembered.Known(c).Observe(infos)
+}
+
 // peers dials the nodes on other machines, and external NATS servers.
 func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	var targets []configs.Node // one for each address
@@ -160,7 +173,8 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 		return slices.ContainsFunc(m.Nodes, func(here configs.Node) bool { return here.Name == n.Name })
 	}
 	onlyLeaves := len(m.Nodes) > 0 && !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf })
-	for _, n := range currentNodes(m.Config, m.Status) {
+	candidates := Members(m.Config, m.Status).Candidates(m.Config).Nodes
+	for _, n := range slices.CompactFunc(candidates, func(a, b configs.Node) bool { return a.Name == b.Name }) {
 		for _, a := range n.Reached().Listens() {
 			if onlyLeaves && a.Key != "hub" { // a leaf needs only this port, and a router may block the others
 				continue
@@ -181,7 +195,32 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	for _, s := range m.Status {
 		up[s.Name] = s.Up
 	}
-	return checkDials(names(targets), addrs, failures, up)
+	list = checkDials(names(targets), addrs, failures, up)
+	if len(m.Config.NATS) > 0 || m.oneMachine() {
+		return list
+	}
+	return append(list, checkIsolation(names(targets), failures, up)...)
+}
+
+// checkIsolation advises dht reconnect if nodes may have moved, given the attempts to dial them. A refused connection
+// more likely comes from the right machine, whose node is stopped.
+func checkIsolation(targets []string, failures []error, up map[string]bool) []Finding {
+	var down []string
+	for _, name := range slices.Compact(slices.Clone(targets)) {
+		if !up[name] {
+			down = append(down, name)
+		}
+	}
+	refused := !slices.ContainsFunc(failures, func(err error) bool { return !errors.Is(err, syscall.ECONNREFUSED) })
+	if len(down) == 0 {
+		return nil
+	}
+	f := Finding{"peers", Warn, "this machine has no contact with " + joinNames(down),
+		"if such a node is running at a new address HOST, run: dht reconnect HOST"}
+	if !refused && !slices.ContainsFunc(targets, func(name string) bool { return up[name] }) {
+		f.Level = Bad
+	}
+	return []Finding{f}
 }
 
 // oneMachine reports whether no node can be reached from another machine.

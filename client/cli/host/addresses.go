@@ -1,12 +1,9 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"net"
-	"slices"
 	"strings"
-	"sync/atomic"
 
 	"dht/configs"
 	"dht/events"
@@ -16,8 +13,7 @@ import (
 // recallAddresses lays the members and addresses that the node remembers over the cluster file.
 func (n *Node) recallAddresses() {
 	n.followAddress()
-	n.book = &addressBook{self: n.self, config: n.config, settings: n.settings}
-	n.dialable = n.settingsFile.saved.Dialable(n.config)
+	n.book = newAddressBook(n.config, n.self, n.settings, n.settingsFile.saved)
 }
 
 // reclaimAddresses acts if another process has published its addresses under this member's name. It dials that process,
@@ -45,7 +41,7 @@ func (n *Node) addresses(self configs.Node, listening net.Addr) (a events.Addres
 		a.TCP = advertisedAddr(at.TCP, listening.String())
 	}
 	if n.broker != nil {
-		a.Bus = advertisedAddr(at.Bus, n.broker.URL())
+		a.Bus, a.Hub = advertisedAddr(at.Bus, n.broker.URL()), at.Hub
 		if route := n.broker.RouteAddr(); route != nil {
 			a.Route = advertisedAddr(at.Route, route.String())
 		}
@@ -63,55 +59,4 @@ func advertisedAddr(configured, listening string) string {
 	}
 	port := strings.TrimSuffix(listening[strings.LastIndexByte(listening, ':')+1:], "/")
 	return net.JoinHostPort(host, port)
-}
-
-// addressBook publishes this node's addresses in the settings, and looks up those of others. What a node has published
-// takes precedence over the cluster file.
-type addressBook struct {
-	self      configs.Node
-	config    *configs.Config
-	settings  *settings.Store
-	published atomic.Pointer[settings.Node] // this process's addresses
-}
-
-// publish records in the settings where others reach this node.
-func (b *addressBook) publish(self configs.Node, a events.Addresses) {
-	b.published.Store(&settings.Node{Advertise: self.Advertise, Leaf: self.Leaf,
-		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: self.Reached().Hub, HTTP: a.HTTP})
-	b.restore()
-}
-
-// restore makes the settings name this process's addresses. A clone of its disk may have published others.
-func (b *addressBook) restore() {
-	_ = b.settings.Set(settings.NodePrefix+b.self.Name, b.published.Load()) // strings always encode
-}
-
-// ownHosts returns the hosts at which the node is reached, including an address that has changed while it runs.
-func (b *addressBook) ownHosts() []string {
-	var published settings.Node
-	b.settings.Get(settings.NodePrefix+b.self.Name, &published)
-	return append(b.self.Hosts(), published.Advertise)
-}
-
-// tcpAddrs returns the TCP addresses at which a peer may be, given the one that it has announced, if any.
-func (b *addressBook) tcpAddrs(peer, announced string) []string {
-	var published settings.Node
-	b.settings.Get(settings.NodePrefix+peer, &published)
-	addrs := []string{cmp.Or(announced, published.TCP)}
-	for _, other := range b.config.Nodes {
-		if other.Name == peer {
-			addrs = append(addrs, other.Reached().TCP)
-		}
-	}
-	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == "" })
-}
-
-// listens reports whether a node is known not to be a leaf, from what it has published or else from the cluster file.
-func (b *addressBook) listens(name string) bool {
-	var published settings.Node
-	if b.settings.Get(settings.NodePrefix+name, &published) {
-		return !published.Leaf
-	}
-	configured, err := b.config.Node(name)
-	return err == nil && !configured.Leaf
 }

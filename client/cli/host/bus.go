@@ -137,16 +137,19 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 		return nil
 	}
 	probeTCP := func(peer string) bool { return n.pool != nil && n.pool.Beat(peer) }
-	routes := &routeSupervisor{self: n.self, dialable: n.dialable, node: n.node, log: n.log, broker: n.broker,
+	routes := &routeSupervisor{self: n.self, route: n.book.route, node: n.node, log: n.log, broker: n.broker,
 		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP,
 		connected: func(peer string) bool {
 			return n.isOnBus(peer) || n.pool != nil &&
 				slices.Contains(n.pool.Links(), events.Link{To: peer, Path: events.PathTCP, State: events.LinkUp})
 		}}
 	if !n.self.Leaf {
-		return []func(context.Context){routes.watch, routes.redial}
+		follower := &routeFollower{self: n.self.Name, broker: n.broker}
+		return []func(context.Context){routes.watch, routes.redial,
+			func(ctx context.Context) { follower.run(ctx, n.book, n.node.UntilHeartbeat, n.log) }}
 	}
 	hub := &hubSupervisor{name: n.self.Name, node: n.node, log: n.log, broker: n.broker, peerNames: n.peerNames,
-		probeTCP: probeTCP, send: n.verbs.send}
+		probeTCP: probeTCP, send: n.verbs.send, dialed: hubAddrs(n.book.initial, n.self),
+		hubs: func() []string { return hubAddrs(n.book.dialable.Load(), n.self) }}
 	return []func(context.Context){routes.watch, hub.run}
 }

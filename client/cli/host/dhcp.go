@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"dht/configs"
+	"dht/configs/setup"
 	"dht/events"
 )
 
@@ -23,8 +24,9 @@ func localPrefixes() (list []netip.Prefix) {
 }
 
 // currentAddress returns the address to advertise in place of configured, given the machine's addresses: configured if
-// the machine has it, or else the machine's first address in the same network. It returns "" if there is neither.
-func currentAddress(configured string, local []netip.Prefix) (current string) {
+// the machine has it, or else the machine's first address in the same network, or else the first of preferred in the
+// same family. It returns "" if there is none.
+func currentAddress(configured string, local []netip.Prefix, preferred func() []netip.Addr) (current string) {
 	addr, err := netip.ParseAddr(configured)
 	if err != nil || addr.IsLoopback() {
 		return ""
@@ -35,6 +37,13 @@ func currentAddress(configured string, local []netip.Prefix) (current string) {
 			return configured
 		case current == "" && prefix.Contains(addr):
 			current = prefix.Addr().String()
+		}
+	}
+	if current == "" {
+		for _, other := range preferred() {
+			if other.Is4() == addr.Is4() {
+				return other.String()
+			}
 		}
 	}
 	return current
@@ -55,8 +64,9 @@ const newAddress = "this machine has a new address, which the node advertises"
 // only if the machine has had the configured address, which may otherwise be that of a router or a container's host.
 func (n *Node) followAddress() {
 	configured, r := n.o.Node.Advertise, &n.settingsFile
-	switch current := currentAddress(configured, localPrefixes()); {
-	case configured == "" || current != configured && r.saved.OwnAddress != configured:
+	wasOwn := r.saved.OwnAddress == configured || n.config.Machine(n.self.Name).OwnAddress == configured
+	switch current := currentAddress(configured, localPrefixes(), setup.Addresses); {
+	case configured == "" || current != configured && !wasOwn:
 	case current == configured || current == "":
 		r.own = configured
 	default:
@@ -73,7 +83,7 @@ func (n *Node) watchAddress(ctx context.Context) {
 	}
 	const every = 4 * events.BeatEvery // and then the next heartbeat, when the machine is awake anyway
 	for self := n.self; sleep(ctx, every+n.node.BeatInterval.UntilBeat(n.o.Now().Add(every))) == nil; {
-		current := currentAddress(n.o.Node.Advertise, localPrefixes())
+		current := currentAddress(n.o.Node.Advertise, localPrefixes(), setup.Addresses)
 		if current == "" || current == self.Advertise {
 			continue
 		}
@@ -82,5 +92,11 @@ func (n *Node) watchAddress(ctx context.Context) {
 		addresses := n.addresses(self, n.TCPAddr())
 		n.node.SetAddresses(addresses)
 		n.book.publish(self, addresses)
+		if n.broker == nil {
+			continue
+		}
+		if err := n.broker.Advertise(current); err != nil {
+			n.log.Warn("the NATS server still advertises the old address", "err", err)
+		}
 	}
 }

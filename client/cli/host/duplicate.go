@@ -22,6 +22,9 @@ const (
 // run before this process listens. The bus does not detect duplicates that run on different machines.
 func (n *Node) checkDuplicate(ctx context.Context) error {
 	addr := n.self.Reached().TCP
+	if n.settingsFile.saved.OwnAddress == "" { // only the configuration was copied here, perhaps by mistake
+		addr = n.o.Node.Reached().TCP
+	}
 	if n.certs == nil || n.o.TCP != nil || addr == "" || n.config.InStream(n.self) {
 		return nil
 	}

@@ -78,7 +78,6 @@ type Node struct {
 	verbs        *verbRouter
 	background   []func(context.Context) // the watchers of optional parts
 	book         *addressBook
-	dialable     *configs.Config // config with the members and addresses that the node remembered when it started
 	parts        []part
 	broker       *broker.Broker // nil with external NATS servers
 	conn         *nats.Conn     // nil without a bus
@@ -152,6 +151,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 		return nil, err
 	default:
 	}
+	recordMachine(n.config, n.self, n.settingsFile.own, n.log)
 	n.watch()
 	return n, nil
 }
@@ -284,6 +284,7 @@ func (n *Node) watch() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.background = append(n.background, n.brokerWatchers()...)
+	n.watchers.Go(func() { n.book.follow(ctx, n.node, n.pool, n.log) })
 	for _, watcher := range append(n.background,
 		n.watchMap, n.watchSettings, n.syncSettings,
 		n.watchAddress, n.node.DetectPauses, n.finishCommits,

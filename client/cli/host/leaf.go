@@ -71,8 +71,11 @@ type hubSupervisor struct {
 		Joined() []string
 		SentToHub() int64
 		Dial(on bool) error
+		SetHubs(hubs []string) error
 		Rejoin()
 	}
+	hubs      func() []string // their current addresses
+	dialed    []string        // those that the server has
 	peerNames func() []string
 	probeTCP  func(peer string) bool // sends a heartbeat over TCP, if that is possible
 	send      func(ctx context.Context, peer, verb string, body []byte) ([]byte, error)
@@ -86,6 +89,7 @@ func (s *hubSupervisor) run(ctx context.Context) {
 	checked := s.node.Clock.Now()
 	lastReply, sentBefore := checked, int64(0) // about when a node was last heard; the bytes that have certainly left
 	for alone := false; sleep(ctx, s.node.UntilHeartbeat()) == nil; {
+		s.followHubs()
 		s.setDialing(true)
 		begun, sent := s.node.Clock.Now(), s.broker.SentToHub()
 		heard := s.awaitReplies(ctx, hub, begun)
@@ -103,6 +107,7 @@ func (s *hubSupervisor) run(ctx context.Context) {
 		switch silence := checked.Sub(lastReply); {
 		case alone:
 			s.setDialing(!wasAlone) // it may just have lost its hub
+			s.followHubs()
 			sentBefore = 0
 		case !s.isolated(begun):
 			sentBefore = sent
@@ -110,9 +115,32 @@ func (s *hubSupervisor) run(ctx context.Context) {
 		default:
 			s.log.Warn("no node answers through the hub: reconnecting")
 			s.broker.Rejoin()
+			s.followHubs()
 			sentBefore = 0
 		}
 	}
+}
+
+// followHubs gives a disconnected server the current addresses of the hubs. New ones come first, because an attempt at
+// a dead address takes most of the time for which the leaf dials.
+func (s *hubSupervisor) followHubs() {
+	hubs := s.hubs()
+	if slices.Equal(hubs, s.dialed) || len(s.broker.Joined()) > 0 {
+		return
+	}
+	var added, kept []string
+	for _, hub := range hubs {
+		if slices.Contains(s.dialed, hub) {
+			kept = append(kept, hub)
+		} else {
+			added = append(added, hub)
+		}
+	}
+	if err := s.broker.SetHubs(append(added, kept...)); err != nil {
+		s.log.Debug("cannot change the hubs", "err", err) // retried at the next heartbeat
+		return
+	}
+	s.dialed = hubs
 }
 
 // awaitReplies waits for the replies to the heartbeat that was sent at the given time. If there is none at half time,

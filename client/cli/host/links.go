@@ -35,17 +35,15 @@ func (n *Node) links() (links []events.Link) {
 	return links
 }
 
-// routeLinks describes the routes to the other nodes' NATS servers, given the names of the connected ones. A route that
-// is not configured is listed only while it is up. That applies to nodes that joined after this one
-// started, and to all routes of a leaf.
+// routeLinks describes the routes to the other nodes' NATS servers, given the names of the connected ones. A route
+// without a known address is listed only while it is up, as are all routes of a leaf.
 func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	for i := range joined {
 		joined[i] = nodeOf(joined[i])
 	}
 	for _, name := range n.node.Members().View().Names() {
 		isJoined := slices.Contains(joined, name)
-		configured, _ := n.dialable.Node(name)
-		if direct := configured.Route != "" && !n.self.Leaf; name == n.self.Name || !direct && !isJoined {
+		if direct := n.book.route(name) != "" && !n.self.Leaf; name == n.self.Name || !direct && !isJoined {
 			continue
 		}
 		l := events.Link{To: name, Path: events.PathRoute, State: events.LinkDown}
@@ -59,8 +57,7 @@ func (n *Node) routeLinks(joined []string) (links []events.Link) {
 
 // routeRefused reports whether another node's route address has refused the connection.
 func (n *Node) routeRefused(name string) bool {
-	configured, _ := n.dialable.Node(name)
-	return n.broker.Refused(configured.Reached().Route)
+	return n.broker.Refused(n.book.route(name))
 }
 
 func externalLink(connected bool, url string, servers []string) events.Link {

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,6 +94,7 @@ func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
 		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
 		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
 		Settings: n.settings.Digest, PeerSettings: n.replicator.NoteDigest, Users: n.usersDigest}
+	o.Authenticated = n.config.Secured() && len(n.config.NATS) == 0
 	if n.certs != nil {
 		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.certificate.caKey
 	}
@@ -106,6 +106,7 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 	n.repair = n.newRepair()
 	if listener != nil {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
+		n.pool.SetLocations(n.book.locations())
 	}
 	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
 		Missed: n.repair.Disagree, Manage: n.verbs.serve})
@@ -249,9 +250,9 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		Listen:    self.Bus,
 		Advertise: self.Advertise,
 		Route:     self.Route,
-		Routes:    routeAddrs(n.dialable, self),
+		Routes:    routeAddrs(n.book.initial, self),
 		Hub:       self.Hub,
-		Hubs:      hubAddrs(n.dialable, self),
+		Hubs:      hubAddrs(n.book.initial, self),
 		PollEvery: beatInterval(self).Duration(),
 		Alive:     func(server string) bool { return n.answersOverTCP(nodeOf(server)) },
 		Logger:    n.log,
@@ -305,10 +306,7 @@ func (n *Node) listen() (net.Listener, error) {
 }
 
 func (n *Node) poolOptions() tcp.Options {
-	o := tcp.Options{Peers: map[string]string{}, Meet: n.o.NoBus, Logger: n.log}
-	for _, other := range n.dialable.Nodes {
-		o.Peers[other.Name] = cmp.Or(o.Peers[other.Name], other.Reached().TCP)
-	}
+	o := tcp.Options{Meet: n.o.NoBus, Logger: n.log}
 	if n.certs != nil {
 		o.Dial = n.certs.Client()
 	}

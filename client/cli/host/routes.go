@@ -15,11 +15,10 @@ import (
 
 // routeSupervisor supervises the routes of a node's NATS server to those of its peers.
 type routeSupervisor struct {
-	self     configs.Node
-	dialable *configs.Config
-	node     *nodes.Node
-	log      *slog.Logger
-	broker   interface {
+	self   configs.Node
+	node   *nodes.Node
+	log    *slog.Logger
+	broker interface {
 		Joined() []string
 		News() <-chan struct{}
 		Redial(routes ...string) error
@@ -29,7 +28,8 @@ type routeSupervisor struct {
 		ProbeAll()
 		SendHeartbeat()
 	}
-	probeTCP       func(peer string) bool // sends a heartbeat over TCP, if that is possible
+	route          func(peer string) string // its most likely address, or ""
+	probeTCP       func(peer string) bool   // sends a heartbeat over TCP, if that is possible
 	answersOverTCP func(peer string) bool
 	connected      func(peer string) bool // on the bus, through any server, or over TCP
 }
@@ -140,8 +140,8 @@ func (s *routeSupervisor) redial(ctx context.Context) {
 		before := missing
 		missing = map[string]int{}
 		for _, name := range s.node.Members().WithoutHeartbeat(s.node.Clock.Now().Add(-2 * events.BeatEvery)) {
-			other, _ := s.dialable.Node(name)
-			if name < s.self.Name || other.Route == "" || !s.answersOverTCP(name) {
+			route := s.route(name)
+			if name < s.self.Name || route == "" || !s.answersOverTCP(name) {
 				continue
 			}
 			if joined == nil {
@@ -151,7 +151,7 @@ func (s *routeSupervisor) redial(ctx context.Context) {
 				continue
 			}
 			if missing[name] = before[name] + 1; isRedialDue(missing[name]) {
-				due = append(due, other.Reached().Route)
+				due = append(due, route)
 			}
 		}
 		if len(due) == 0 || len(missing) > maxRedials {

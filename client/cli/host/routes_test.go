@@ -40,6 +40,18 @@ func (b *recordingBroker) Redial(routes ...string) error {
 	return nil
 }
 
+func (b *recordingBroker) ProbeRoutes() { b.calls = append(b.calls, "probe routes") }
+func (b *recordingBroker) Forget(routes ...string) error {
+	for _, route := range routes {
+		b.calls = append(b.calls, "forget "+route)
+	}
+	return nil
+}
+func (b *recordingBroker) SetHubs(hubs []string) error {
+	b.calls = append(b.calls, fmt.Sprint("hubs ", hubs))
+	return nil
+}
+
 // lonelyNode returns node a, which never receives anything from its peer b.
 func lonelyNode(t *testing.T, interval events.BeatInterval) *nodes.Node {
 	m, err := placement.Parse(events.Cluster{Name: "two", Epoch: 1, Copies: 1,
@@ -62,7 +74,7 @@ func TestRouteSupervisor_RedialsWithBackoff(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := &recordingBroker{}
 			s := &routeSupervisor{self: configs.Node{Name: "a"}, node: lonelyNode(t, 0), broker: b,
-				dialable:       &configs.Config{Nodes: []configs.Node{{Name: "b", Route: "b:1"}}},
+				route:          func(peer string) string { return peer + ":1" },
 				answersOverTCP: func(string) bool { return alive }}
 			ctx, cancel := context.WithTimeout(t.Context(), 60*events.BeatEvery)
 			defer cancel()
@@ -135,7 +147,8 @@ func TestHubSupervisor_UnresponsiveOrAbsentHub(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := &recordingBroker{joined: joined}
-			s := &hubSupervisor{name: "a", node: lonelyNode(t, events.LeafInterval), broker: b,
+			s := &hubSupervisor{hubs: func() []string { return nil },
+				name: "a", node: lonelyNode(t, events.LeafInterval), broker: b,
 				log: slog.New(slog.DiscardHandler), peerNames: func() []string { return []string{"b"} },
 				probeTCP: func(string) bool { return false }}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*events.LeafInterval.Duration())

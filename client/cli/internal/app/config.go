@@ -3,10 +3,10 @@ package app
 import (
 	"context"
 	"os"
+	"slices"
 
 	"dht/client/cli/doctor"
 	"dht/configs"
-	"dht/configs/remembered"
 )
 
 // ExampleConfig is the value of -c or DHT_CONFIG that selects the built-in cluster file, even if another would be
@@ -53,15 +53,17 @@ func (g *Flags) loadClientConfig() (*configs.Config, error) {
 	return g.LoadConfig()
 }
 
-// dialable returns c with the members and addresses that a node on this machine remembers.
-func dialable(c *configs.Config) *configs.Config {
-	return remembered.Local(c).Dialable(c)
-}
-
 // LocalNodes returns the nodes of c that belong on this machine.
 func (a *App) LocalNodes(ctx context.Context, c *configs.Config) []configs.Node {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	return doctor.Here(c, func(name string) bool { return doctor.HasKey(c, name) },
+	local := doctor.Here(c, func(name string) bool { return doctor.HasKey(c, name) },
 		func(host string) bool { return doctor.Local(ctx, host) })
+	if len(local) > 0 {
+		return local
+	}
+	// The machine may have a new address.
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n configs.Node) bool {
+		return n.Advertise == "" || c.Machine(n.Name).OwnAddress != n.Advertise
+	})
 }

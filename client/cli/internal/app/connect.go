@@ -42,9 +42,9 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 		return client.ConnectTCP(ctx, g.TCP, o)
 	}
 	if len(o.Servers) == 0 { // a cluster without a bus
-		return connectAny(ctx, dialable(c), o)
+		return connectAny(ctx, Dialable(c), o)
 	}
-	conn, err := client.Connect(o)
+	conn, err := g.connectBus(ctx, c, o)
 	return conn, g.adviseUnreachable(err)
 }
 
@@ -63,7 +63,7 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 	if optionsErr != nil {
 		return nil, optionsErr
 	}
-	if conn, tcpErr := connectAny(ctx, dialable(c), o); tcpErr == nil {
+	if conn, tcpErr := connectAny(ctx, Dialable(c), o); tcpErr == nil {
 		return conn, nil
 	}
 	return nil, err
@@ -150,7 +150,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 		servers = []string{url}
 	}
 	if len(servers) == 0 {
-		servers = dialable(c).Servers()
+		servers = Dialable(c).Servers()
 	}
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}

@@ -16,6 +16,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/access"
@@ -192,7 +193,7 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 	if err != nil {
 		return g, err
 	}
-	file := currentConfig(i.config, m, store)
+	file := remembered.Published(m.Epoch(), m.Names(nil), store.Entries()).Current(i.config.Under(m.Cluster(), nil))
 	if i.token.Kind == invite.ForNode {
 		if g, err = i.admit(ctx, r, from, nodes, m); err != nil {
 			return g, err
@@ -206,19 +207,6 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 	g.CA = i.ca
 	g.Cluster, err = setup.ForNewcomer(*file)
 	return g, err
-}
-
-// currentConfig returns c with the members of m, at the addresses that they have published.
-func currentConfig(c *configs.Config, m *placement.Map, store *settings.Store) *configs.Config {
-	c = c.Under(m.Cluster(), nil)
-	for k := range c.Nodes {
-		var at settings.Node
-		if n := &c.Nodes[k]; store.Get(settings.NodePrefix+n.Name, &at) {
-			n.Advertise, n.Leaf = at.Advertise, at.Leaf
-			n.TCP, n.Bus, n.Route, n.Hub, n.HTTP = at.TCP, at.Bus, at.Route, at.Hub, at.HTTP
-		}
-	}
-	return c
 }
 
 // admit decides how the new node is reached, and signs its key.

@@ -12,7 +12,6 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/configs/certs"
-	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/invite"
 	"dht/nodes/settings"
@@ -83,7 +82,7 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 
 // connectAvoiding prefers the NATS servers of other nodes, because that of the named one is about to be cut off.
 func connectAvoiding(ctx context.Context, a *app.App, config *configs.Config, name string) (*client.Client, error) {
-	named := remembered.Local(config).Dialable(config)
+	named := app.Dialable(config)
 	named.Nodes = slices.DeleteFunc(named.Nodes, func(n configs.Node) bool { return n.Name != name })
 	o, err := a.ClientOptions(config)
 	o.Servers = slices.DeleteFunc(slices.Clone(o.Servers), func(url string) bool {

@@ -1,0 +1,138 @@
+package host
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"dht/configs"
+	"dht/configs/remembered"
+	"dht/events"
+	"dht/nodes"
+	"dht/nodes/settings"
+	"dht/nodes/tcp"
+)
+
+// addressBook publishes this node's addresses in the settings, and tracks those of the others: what they have
+// published, what dht reconnect has saved, and what the cluster file says. All of the node's dialers consult it.
+type addressBook struct {
+	self      configs.Node
+	config    *configs.Config
+	settings  *settings.Store
+	files     []string                       // see [remembered.Places]
+	initial   *configs.Config                // the candidates with which the NATS server starts
+	published atomic.Pointer[settings.Node]  // this process's addresses
+	dialable  atomic.Pointer[configs.Config] // see [remembered.Members.Candidates]; never nil
+}
+
+func newAddressBook(c *configs.Config, self configs.Node, s *settings.Store, saved remembered.State) *addressBook {
+	b := &addressBook{self: self, config: c, settings: s, files: remembered.Places(c, self)}
+	b.refresh(saved.Epoch, saved.Members)
+	b.initial = b.dialable.Load()
+	return b
+}
+
+// refresh reads the addresses of the named members of a map.
+func (b *addressBook) refresh(epoch uint64, names []string) remembered.Members {
+	m := remembered.Published(epoch, names, b.settings.Entries()).Merge(remembered.Read(b.config, b.files...))
+	b.dialable.Store(m.Candidates(b.config))
+	return m
+}
+
+// follow keeps the book and pool current until ctx is done. pool may be nil. It copies what the node learns to the
+// configuration directory, where it survives the data directory.
+func (b *addressBook) follow(ctx context.Context, node *nodes.Node, pool *tcp.Pool, log *slog.Logger) {
+	file := b.config.StateFile(remembered.MembersFile)
+	for learned := true; ; {
+		changed, mapChanged := b.settings.Changed(), node.MapChanged()
+		modified, names := b.modTimes(), node.Members().View().Names()
+		m := b.refresh(node.Map().Epoch(), names)
+		if pool != nil {
+			pool.SetLocations(b.locations())
+		}
+		if learned && file != "" { // not after another's write: nodes that share the file would take turns for ever
+			if err := m.Write(b.config, file); err != nil {
+				log.Debug("cannot save the members beside the cluster file", "err", err)
+			}
+		}
+		for learned = false; !learned && slices.Equal(modified, b.modTimes()); {
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+				learned = true
+			case <-mapChanged:
+				learned = true
+			case <-time.After(node.UntilHeartbeat()):
+				learned = !slices.Equal(names, node.Members().View().Names()) // a node has finished leaving
+			}
+		}
+	}
+}
+
+func (b *addressBook) modTimes() (times []int64) {
+	for _, file := range b.files {
+		times = append(times, modTime(file))
+	}
+	return times
+}
+
+// publish records in the settings where others reach this node.
+func (b *addressBook) publish(self configs.Node, a events.Addresses) {
+	b.published.Store(&settings.Node{Advertise: self.Advertise, Leaf: self.Leaf,
+		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: a.Hub, HTTP: a.HTTP})
+	b.restore()
+}
+
+// restore makes the settings name this process's addresses. A clone of its disk may have published others.
+func (b *addressBook) restore() {
+	_ = b.settings.Set(settings.NodePrefix+b.self.Name, b.published.Load()) // strings always encode
+}
+
+// ownHosts returns the hosts at which the node is reached, including an address that has changed while it runs.
+func (b *addressBook) ownHosts() []string {
+	var published settings.Node
+	b.settings.Get(settings.NodePrefix+b.self.Name, &published)
+	return append(b.self.Hosts(), published.Advertise)
+}
+
+// locations returns the TCP addresses of the nodes, by name.
+func (b *addressBook) locations() map[string]tcp.Location {
+	all := map[string]tcp.Location{}
+	for _, n := range b.dialable.Load().Nodes {
+		l, listed := all[n.Name]
+		if addr := n.Reached().TCP; addr != "" {
+			l.Addrs = append(l.Addrs, addr)
+		}
+		l.Leaf = n.Leaf && !listed
+		all[n.Name] = l
+	}
+	return all
+}
+
+// tcpAddrs returns the TCP addresses at which a peer may be, given the one that it has announced, if any.
+func (b *addressBook) tcpAddrs(peer, announced string) []string {
+	addrs := b.locations()[peer].Addrs
+	if announced != "" && !slices.Contains(addrs, announced) {
+		addrs = append(addrs, announced)
+	}
+	return addrs
+}
+
+// route returns the most likely route address of a node, or "".
+func (b *addressBook) route(name string) string {
+	n, _ := b.dialable.Load().Node(name)
+	return n.Reached().Route
+}
+
+// listens reports whether a node is known not to be a leaf, from what it has published or else from the cluster file.
+func (b *addressBook) listens(name string) bool {
+	var published settings.Node
+	if b.settings.Get(settings.NodePrefix+name, &published) {
+		return !published.Leaf
+	}
+	configured, err := b.config.Node(name)
+	return err == nil && !configured.Leaf
+}

@@ -1,0 +1,79 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"dht/configs"
+)
+
+// routeFollower gives a NATS server the addresses of peers that have moved or joined since it started. The server
+// itself redials only the addresses that it has dialed before.
+type routeFollower struct {
+	self   string
+	broker interface {
+		Joined() []string
+		Redial(routes ...string) error
+		Forget(routes ...string) error
+		ProbeRoutes()
+	}
+	// Route addresses by node: those that the server dials, and those of the last step.
+	dialed, seen map[string][]string
+}
+
+// routesOf returns the route addresses in c by node.
+func routesOf(c *configs.Config) map[string][]string {
+	routes := map[string][]string{}
+	for _, n := range c.Nodes {
+		if route := n.Reached().Route; route != "" {
+			routes[n.Name] = append(routes[n.Name], route)
+		}
+	}
+	return routes
+}
+
+// run follows the book at each heartbeat until ctx is done.
+func (f *routeFollower) run(ctx context.Context, book *addressBook, untilBeat func() time.Duration, log *slog.Logger) {
+	f.dialed, f.seen = routesOf(book.initial), routesOf(book.initial)
+	for sleep(ctx, untilBeat()) == nil {
+		if err := f.step(routesOf(book.dialable.Load())); err != nil {
+			log.Warn("cannot dial the new address of a peer", "err", err)
+		}
+	}
+}
+
+// step dials the peers whose routes have changed. It leaves a peer alone while it is connected.
+func (f *routeFollower) step(routes map[string][]string) error {
+	var due, stale []string
+	var joined map[string]bool
+	for name, addrs := range routes {
+		if old := f.seen[name]; old != nil && old[0] != addrs[0] {
+			f.broker.ProbeRoutes()
+		}
+		if name == f.self || slices.Equal(addrs, f.dialed[name]) {
+			continue
+		}
+		if joined == nil {
+			joined = peersOf(f.broker.Joined())
+		}
+		if joined[name] {
+			continue
+		}
+		for i, addr := range addrs {
+			if i == 0 || !slices.Contains(f.dialed[name], addr) {
+				due = append(due, addr)
+			}
+		}
+		stale, f.dialed[name] = append(stale, f.dialed[name]...), addrs
+	}
+	if f.seen = routes; len(due) == 0 {
+		return nil
+	}
+	inUse := slices.Concat(slices.Collect(maps.Values(routes))...) // DHCP may have given the address to another peer
+	stale = slices.DeleteFunc(stale, func(addr string) bool { return slices.Contains(inUse, addr) })
+	return errors.Join(f.broker.Forget(stale...), f.broker.Redial(due...))
+}

@@ -1,0 +1,74 @@
+package app
+
+import (
+	"context"
+	"net"
+	"slices"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
+	"dht/client/cli/doctor"
+	"dht/configs"
+	"dht/configs/remembered"
+)
+
+// Dialable returns c with every address that a command should try. This machine's nodes come first, at a loopback
+// address, which works without a network.
+func Dialable(c *configs.Config) *configs.Config {
+	all := remembered.Known(c).Candidates(c)
+	withKey := slices.DeleteFunc(slices.Clone(c.Nodes), func(n configs.Node) bool { return !doctor.HasKey(c, n.Name) })
+	for _, n := range c.Nodes {
+		local := OverLoopback(n)
+		if _, err := all.Node(n.Name); err != nil || local.TCP == n.Reached().TCP && local.Bus == n.Reached().Bus {
+			continue
+		}
+		if c.HasData(n) || len(withKey) == 1 && withKey[0] == n {
+			all.Nodes = slices.Insert(all.Nodes, 0, local)
+		}
+	}
+	return all
+}
+
+// OverLoopback returns the addresses at which clients on its own machine reach n.
+func OverLoopback(n configs.Node) configs.Node {
+	local := configs.Node{Name: n.Name, TCP: n.TCP, Bus: n.Bus}
+	for _, addr := range []*string{&local.TCP, &local.Bus} {
+		if host, port, err := net.SplitHostPort(*addr); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+			*addr = net.JoinHostPort("127.0.0.1", port) // Go's wildcard listeners serve both IP versions
+		}
+	}
+	return local
+}
+
+// connectBus connects to a NATS server. If its greeting lists a server that this machine does not know, connectBus
+// saves the current members, so that the machine can outlive those in its cluster file.
+func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
+	if !c.Secured() || len(c.NATS) > 0 || g.serversGiven() {
+		return client.Connect(o)
+	}
+	hasNews := make(chan bool, 1)
+	o.NATS = append(o.NATS, nats.ConnectHandler(func(conn *nats.Conn) {
+		select {
+		case hasNews <- len(conn.DiscoveredServers()) > 0:
+		default:
+		}
+	}))
+	conn, err := client.Connect(o)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.Timeout)
+	defer cancel()
+	select {
+	case <-ctx.Done():
+	case news := <-hasNews:
+		if !news {
+			break
+		}
+		if status, err := conn.Status(ctx); err == nil {
+			_ = doctor.Members(c, status).Save(c) // the command works without it, and the next one tries again
+		}
+	}
+	return conn, nil
+}

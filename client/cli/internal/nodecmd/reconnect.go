@@ -1,0 +1,163 @@
+package nodecmd
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/doctor"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/events"
+)
+
+const reconnectHelp = `Find the cluster again after its machines have got new addresses.
+
+Nodes follow a new address by themselves while they can reach any other node.
+Use this when all addresses have changed at once, as behind a new router, or
+while this machine was off. HOST is the current address of another machine whose
+node is running. Add :PORT if this machine does not know that node's tcp port.
+
+The command saves the addresses that it learns there. This machine's commands
+and its node use them without a restart. It needs no admin login.`
+
+// Reconnect returns the reconnect command.
+func Reconnect(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "reconnect HOST",
+		Short:             "Find the cluster again at new addresses",
+		Long:              reconnectHelp,
+		Example:           "  dht reconnect 192.168.1.20\n  dht reconnect nas.local:7402",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE:              func(cmd *cobra.Command, args []string) error { return reconnect(cmd.Context(), a, args[0]) },
+	}
+}
+
+func reconnect(ctx context.Context, a *app.App, target string) error {
+	c, err := a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	if a.IsExample() {
+		return fmt.Errorf("%w: no cluster file: pass one with -c, or join a cluster with dht join", events.ErrConfig)
+	}
+	addrs := tcpAddrsAt(target, app.Dialable(c))
+	if err := configs.CheckAddress(addrs[0]); err != nil || strings.HasPrefix(addrs[0], ":") {
+		return fmt.Errorf("%w%q is not a host: pass an address such as 192.168.1.20", app.ErrUsage, target)
+	}
+	q := nodeQuery{a: a, config: c, local: a.LocalNodes(ctx, c)}
+	var peer string
+	var status []client.NodeStatus
+	for _, addr := range addrs {
+		if peer, status, err = q.status(ctx, addr); err == nil {
+			break
+		}
+	}
+	switch {
+	case err != nil:
+		return app.WithAdvice(err, "check that a node of "+c.Name+" is running there, and that its tcp port is open")
+	case len(q.local) == 1 && q.local[0].Name == peer:
+		return fmt.Errorf("%w%s is this machine's node %s: pass the address of another machine", app.ErrUsage, target, peer)
+	}
+	host, _, _ := net.SplitHostPort(addrs[0])
+	if err := doctor.Members(c, status).ReachedAt(peer, host).Save(c); err != nil {
+		return err
+	}
+	a.Notef("Found %s at %s, and saved the addresses of its running nodes.", c.Name, target)
+	if len(q.local) == 1 && peer != "" {
+		return q.awaitContact(ctx, q.local[0], peer)
+	}
+	return nil
+}
+
+// tcpAddrsAt returns target if it has a port, and otherwise target with each tcp port in c and the default one.
+func tcpAddrsAt(target string, c *configs.Config) (addrs []string) {
+	if _, _, err := net.SplitHostPort(target); err == nil {
+		return []string{target}
+	}
+	for _, n := range append(c.Nodes, configs.Node{TCP: ":7401"}) {
+		_, port, err := net.SplitHostPort(n.TCP)
+		if addr := net.JoinHostPort(strings.Trim(target, "[]"), port); err == nil && !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
+}
+
+// nodeQuery asks single nodes for their view of the cluster.
+type nodeQuery struct {
+	a      *app.App
+	config *configs.Config
+	local  []configs.Node
+}
+
+// status returns the status according to the node at addr and, with TLS, that node's name. If the login is rejected,
+// because either machine has old files, it presents the certificate of this machine's node.
+func (q nodeQuery) status(ctx context.Context, addr string) (node string, _ []client.NodeStatus, err error) {
+	o, err := q.a.ClientOptions(q.config)
+	if err != nil {
+		return "", nil, err
+	}
+	node, status, err := statusAt(ctx, addr, o)
+	if errors.Is(err, events.ErrPermission) && o.TLS != nil && len(q.local) > 0 {
+		own := certs.Options{Dir: q.config.TLSFolder(), Node: q.local[0].Name, Data: q.config.DataFolder(q.local[0])}
+		if files, noKey := certs.OpenWith(own); noKey == nil {
+			o.TLS, o.User, o.Password = files.Client(), "", ""
+			return statusAt(ctx, addr, o)
+		}
+	}
+	return node, status, err
+}
+
+func statusAt(ctx context.Context, addr string, o client.Options) (node string, _ []client.NodeStatus, _ error) {
+	if o.TLS != nil {
+		var first sync.Once // the client may go on to connect to other nodes
+		o.TLS.VerifyConnection = func(s tls.ConnectionState) error {
+			first.Do(func() { node = s.PeerCertificates[0].Subject.CommonName })
+			return nil
+		}
+	}
+	conn, err := client.ConnectTCP(ctx, addr, o)
+	if err != nil {
+		return "", nil, err
+	}
+	defer conn.Close()
+	status, err := conn.Status(ctx)
+	return node, status, err
+}
+
+// contactTimeout allows for three heartbeats of a leaf, and for a connection.
+const contactTimeout = 40 * time.Second
+
+// awaitContact waits until the node self, if it is running, has reached peer.
+func (q nodeQuery) awaitContact(ctx context.Context, self configs.Node, peer string) error {
+	for begun, running := time.Now(), false; time.Since(begun) < contactTimeout; running = true {
+		_, status, err := q.status(ctx, app.OverLoopback(self).TCP)
+		switch {
+		case err != nil && !running:
+			q.a.Notef("%s does not answer here. It uses them once it runs.", self.Name)
+			return nil
+		case slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Name == peer && n.Up }):
+			q.a.Notef("%s has reached %s.", self.Name, peer)
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return events.ErrInterrupted
+		case <-time.After(events.BeatEvery / 2):
+		}
+	}
+	return app.WithAdvice(fmt.Errorf("%w: %s has not reached %s", events.ErrUnreachable, self.Name, peer),
+		"if it runs as another user, repeat this as that user; otherwise run dht doctor")
+}

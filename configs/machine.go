@@ -1,0 +1,64 @@
+package configs
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"strings"
+)
+
+// IDFile holds the identity of a cluster, both beside the cluster file and in each data directory.
+const IDFile = "cluster.id"
+
+// StateFile returns the path of a file that dht maintains in the configuration directory. It returns "" for a cluster
+// without TLS, whose cluster file need not have a directory of its own.
+func (c *Config) StateFile(name string) string {
+	if c.TLS == "" {
+		return ""
+	}
+	file := Find(c.File)
+	if file == "" { // dht init and dht join write it last
+		if file = c.File; filepath.Base(file) != fileName {
+			return ""
+		}
+	}
+	return filepath.Join(filepath.Dir(file), name)
+}
+
+// ID returns the identity that distinguishes the cluster from others of its name, or "" if it has none.
+func (c *Config) ID() string {
+	text, _ := ReadText(c.StateFile(IDFile))
+	return strings.TrimSpace(string(text))
+}
+
+// Machine is what the configuration directory records about the machine of a node. It outlives the data directory.
+type Machine struct {
+	Cluster string `json:"cluster"`
+	Data    string `json:"data,omitempty"` // the data directory of the node's last run
+	// OwnAddress is the address that the cluster file advertises for the node, if the machine has ever had it.
+	OwnAddress string `json:"own_address,omitempty"`
+}
+
+func (c *Config) machineFile(node string) string { return c.StateFile("machine-" + node + ".json") }
+
+// Machine returns the record of a node. It is empty if none can be read.
+func (c *Config) Machine(node string) (m Machine) {
+	text, _ := ReadFile(c.machineFile(node))
+	if json.Unmarshal(text, &m) != nil || m.Cluster != c.Name {
+		return Machine{}
+	}
+	return m
+}
+
+// SaveMachine replaces the record of a node. It does nothing where there is no [Config.StateFile].
+func (c *Config) SaveMachine(node string, m Machine) error {
+	if m.Cluster = c.Name; c.machineFile(node) == "" || m == c.Machine(node) {
+		return nil
+	}
+	text, _ := json.Marshal(m) // strings always encode
+	return WriteFile(c.machineFile(node), append(text, '\n'))
+}
+
+// HasData reports whether node n has a data directory on this machine that it has used.
+func (c *Config) HasData(n Node) bool { return isUsed(c.DataFolder(n)) }
+
+func isUsed(dir string) bool { return exists(filepath.Join(dir, "node.json")) }

@@ -1,0 +1,92 @@
+package remembered
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+
+	"github.com/adrg/xdg"
+
+	"dht/configs"
+)
+
+// MembersFile is the name of the file in which a machine keeps [Members] apart from any node's settings: for a client,
+// for a node that loses its data directory, and to pass a new address to a running node.
+const MembersFile = "members.json"
+
+// membersFile is the contents of that file.
+type membersFile struct {
+	Cluster string `json:"cluster"`
+	ID      string `json:"id,omitempty"`
+	Members
+}
+
+// Known returns the members and addresses that this machine knows. It skips files that it cannot read, as when the
+// nodes run as another user.
+func Known(c *configs.Config) Members {
+	var newest State
+	for _, n := range c.Nodes {
+		if s, err := Load(c.DataFolder(n)); err == nil && s.Epoch > newest.Epoch {
+			newest = s
+		}
+	}
+	return Published(newest.Epoch, newest.Members, newest.Entries).Merge(Read(c, Places(c, c.Nodes...)...))
+}
+
+// Places returns the paths that a [MembersFile] may have, in order of preference: in the configuration directory and,
+// because that may be read-only, in the data directories of nodes and among the user's state.
+func Places(c *configs.Config, nodes ...configs.Node) (paths []string) {
+	if path := c.StateFile(MembersFile); path != "" {
+		paths = append(paths, path)
+	}
+	for _, n := range nodes {
+		paths = append(paths, filepath.Join(c.DataFolder(n), MembersFile))
+	}
+	return append(paths, userFile(c))
+}
+
+func userFile(c *configs.Config) string {
+	file, _ := filepath.Abs(configs.Find(c.File))
+	return filepath.Join(xdg.StateHome, "dht", fmt.Sprintf("%.8x-%s", sha256.Sum256([]byte(file)), MembersFile))
+}
+
+// Read merges the files at paths. It skips those that are missing, damaged or of another cluster.
+func Read(c *configs.Config, paths ...string) (m Members) {
+	for _, path := range paths {
+		var f membersFile
+		text, _ := configs.ReadFile(path)
+		switch {
+		case json.Unmarshal(text, &f) != nil || f.Cluster != c.Name || f.ID != c.ID():
+		case f.Epoch > m.Epoch:
+			m = f.Merge(m)
+		default:
+			m = m.Merge(f.Members)
+		}
+	}
+	return m
+}
+
+// Write replaces the file at path, unless it holds m already.
+func (m Members) Write(c *configs.Config, path string) error {
+	if reflect.DeepEqual(m, Read(c, path)) {
+		return nil
+	}
+	text, _ := json.MarshalIndent(membersFile{c.Name, c.ID(), m}, "", "  ") // strings and numbers always encode
+	return configs.WriteFile(path, append(text, '\n'))
+}
+
+// Save writes m to the first of [Places] that is writable.
+func (m Members) Save(c *configs.Config) (err error) {
+	for _, path := range Places(c, c.Nodes...) {
+		if path == userFile(c) {
+			_ = os.MkdirAll(filepath.Dir(path), 0o700) // Write reports the failure
+		}
+		if err = m.Write(c, path); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("save the addresses of the members: %w", err)
+}

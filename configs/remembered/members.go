@@ -1,0 +1,157 @@
+package remembered
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"net"
+	"slices"
+
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/settings"
+)
+
+// Members are the nodes of a cluster and their addresses. Its methods do not modify it.
+type Members struct {
+	Epoch uint64            `json:"epoch"` // of the newest map that Nodes reflects
+	Nodes map[string]Member `json:"nodes"`
+}
+
+// Member says where a node is reached. The zero value means that only the cluster file knows.
+type Member struct {
+	settings.Node
+	// Version is that of the node's entry in the settings. An observed change adds one, so that it outranks what was
+	// known before, and the node's next entry outranks it, whatever this machine's clock says.
+	Version int64 `json:"version"`
+	// Via is a host at which this machine has reached the node, although the node does not advertise it.
+	Via string `json:"via,omitempty"`
+}
+
+// Published returns the named members of a map, at the addresses in the settings.
+func Published(epoch uint64, names []string, entries settings.Entries) Members {
+	m := Members{epoch, map[string]Member{}}
+	for _, name := range names {
+		var member Member
+		if e := entries[settings.NodePrefix+name]; json.Unmarshal(e.Value, &member.Node) == nil {
+			member.Version = e.Version
+		}
+		m.Nodes[name] = member
+	}
+	return m
+}
+
+func (m Members) clone() Members {
+	clone := Members{m.Epoch, map[string]Member{}}
+	maps.Copy(clone.Nodes, m.Nodes)
+	return clone
+}
+
+// Merge returns m with the newer addresses of other and, if that knows a newer map, its further members.
+func (m Members) Merge(other Members) Members {
+	m = m.clone()
+	for name, theirs := range other.Nodes {
+		ours, listed := m.Nodes[name]
+		if !listed && other.Epoch <= m.Epoch {
+			continue
+		}
+		if theirs.Version > ours.Version {
+			ours, theirs = theirs, ours
+		}
+		if ours.Advertise == theirs.Advertise || theirs.Version == 0 {
+			ours.Via = cmp.Or(ours.Via, theirs.Via)
+		}
+		m.Nodes[name] = ours
+	}
+	m.Epoch = max(m.Epoch, other.Epoch)
+	return m
+}
+
+// Observe returns m with the members and addresses that running nodes have just reported.
+func (m Members) Observe(infos []events.Info) Members {
+	m = m.clone()
+	for _, info := range infos {
+		if known := m; info.Map.Epoch >= m.Epoch {
+			m = Members{info.Map.Epoch, map[string]Member{}}
+			for _, n := range info.Cluster.Nodes {
+				m.Nodes[n.Name] = known.Nodes[n.Name]
+			}
+		}
+	}
+	for _, info := range infos {
+		old, listed := m.Nodes[info.Node]
+		at := info.Addresses
+		now := settings.Node{TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP, Hub: cmp.Or(at.Hub, old.Hub)}
+		if addr := cmp.Or(at.Route, at.TCP); addr == "" {
+			now.Leaf = info.BeatInterval.Duration() > events.BeatEvery
+		} else if !configs.Loopback(addr) {
+			now.Advertise, _, _ = net.SplitHostPort(addr)
+		}
+		if listed && (now.TCP != old.TCP || now.Route != old.Route || now.Bus != old.Bus || now.Leaf != old.Leaf) {
+			m.Nodes[info.Node] = Member{Node: now, Version: old.Version + 1}
+		}
+	}
+	return m
+}
+
+// ReachedAt returns m with the fact that the named node has answered at host.
+func (m Members) ReachedAt(name, host string) Members {
+	m = m.clone()
+	if member, listed := m.Nodes[name]; listed && member.Advertise != host {
+		member.Via = host
+		m.Nodes[name] = member
+	}
+	return m
+}
+
+// Current returns a copy of c with each member at its latest address. It lacks the nodes that have left the cluster
+// since c was written, and has those that have joined.
+func (m Members) Current(c *configs.Config) *configs.Config {
+	current := *c
+	current.Nodes = nil
+	joined := maps.Clone(m.Nodes)
+	for _, n := range c.Nodes {
+		member, listed := m.Nodes[n.Name]
+		if delete(joined, n.Name); listed || m.Epoch <= c.Epoch {
+			current.Nodes = append(current.Nodes, member.over(n))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(joined)) {
+		current.Nodes = append(current.Nodes, joined[name].over(configs.Node{Name: name}))
+	}
+	return &current
+}
+
+// over returns n with the member's addresses if it has moved. Without an advertised host, other ports on the same host
+// are no move: the cluster file may name a tunnel.
+func (m Member) over(n configs.Node) configs.Node {
+	moved := n
+	moved.Advertise, moved.Leaf = m.Advertise, m.Leaf
+	moved.TCP, moved.Bus, moved.Route, moved.HTTP = m.TCP, m.Bus, m.Route, m.HTTP
+	if moved.Hub = m.Hub; m.Hub == "" && m.Advertise != "" { // v0.3.0 does not report it
+		moved.Hub = n.Hub
+	}
+	if m.Version == 0 || moved.Leaf == n.Leaf && slices.Equal(moved.Hosts(), n.Hosts()) &&
+		(n.Advertise == "" || moved.Reached() == n.Reached()) {
+		return n
+	}
+	return moved
+}
+
+// Candidates is like [Members.Current], but lists a node once for each host that is worth dialing, the most likely one
+// first. That includes the host in c, which may have been corrected by hand.
+func (m Members) Candidates(c *configs.Config) *configs.Config {
+	all := *c
+	all.Nodes = nil
+	for _, n := range m.Current(c).Nodes {
+		if via := n; m.Nodes[n.Name].Via != "" && !n.Leaf {
+			via.Advertise = m.Nodes[n.Name].Via
+			all.Nodes = append(all.Nodes, via)
+		}
+		all.Nodes = append(all.Nodes, n)
+		if configured, err := c.Node(n.Name); err == nil && configured != n && !n.Leaf {
+			all.Nodes = append(all.Nodes, configured)
+		}
+	}
+	return &all
+}

@@ -1,0 +1,95 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
+)
+
+// awaitNodesUp waits until dht status succeeds on the machine, and shows n nodes as up.
+func (m machine) awaitNodesUp(t *testing.T, n int) {
+	t.Helper()
+	if !eventually(t, 2*startsWithin, func(context.Context) bool {
+		p := m.start(t, "dht status --json")
+		<-p.exited
+		return p.cmd.ProcessState.Success() && strings.Count(p.output(), `"up":true`) == n
+	}) {
+		t.Fatalf("%s does not see %d nodes", m.folder, n)
+	}
+}
+
+func (m machine) changeAddress(t *testing.T) {
+	t.Helper()
+	if err := m.Move(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// inviteMachine runs dht invite with args, and returns the newcomer's dht join.
+func (m machine) inviteMachine(t *testing.T, newcomer machine, args string) *process {
+	t.Helper()
+	invite := m.start(t, "dht invite "+args)
+	join := newcomer.start(t, "dht join "+invite.token())
+	invite.wait(true)
+	return join
+}
+
+// TestMove_WhileRunning moves the first machine, which has dialed no other, and then all machines at once.
+func TestMove_WhileRunning(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi", "laptop")
+	linux, pi, laptop := machines["linux"], machines["pi"], machines["laptop"]
+	linux.found(t)
+	linux.inviteMachine(t, laptop, "--user alice").wait(true)
+	linux.inviteMachine(t, pi, "pi").await(readyPattern)
+	laptop.awaitNodesUp(t, 2)
+	linux.changeAddress(t)
+	laptop.awaitNodesUp(t, 2) // its cluster file has only the old address of linux
+
+	linux.changeAddress(t)
+	pi.changeAddress(t)
+	pi.start(t, "dht doctor").wait(false).await("(?s)pi is listening.*run: dht reconnect HOST")
+	pi.start(t, "dht reconnect "+pi.Addr().String()).wait(false).await("another machine")
+	for _, m := range []machine{pi, laptop} {
+		m.start(t, "dht reconnect "+linux.Addr().String()).wait(true)
+		m.awaitNodesUp(t, 2)
+	}
+}
+
+// TestMove_RestoredFirstMachine restores a backup from before the others joined, at another address. Then a drained
+// node returns as a leaf.
+func TestMove_RestoredFirstMachine(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi", "phone")
+	linux, pi, phone := machines["linux"], machines["pi"], machines["phone"]
+	linux.start(t, "dht init home").wait(true)
+	linux.start(t, "cp -r home backup").wait(true)
+	node := linux.start(t, "dht node")
+	node.await(readyPattern)
+	linux.inviteMachine(t, pi, "pi --copies 2")
+	linux.start(t, "dht put greeting hello").wait(true)
+	drained := linux.inviteMachine(t, phone, "phone")
+	linux.start(t, "dht drain phone --yes").wait(true)
+	drained.stop()
+	node.stop()
+
+	linux.start(t, "rm -r home .local").wait(true)
+	linux.start(t, "mv backup home").wait(true)
+	linux.changeAddress(t)
+	node = linux.start(t, "dht node")
+	node.await(readyPattern)
+	linux.start(t, "dht reconnect "+pi.Addr().String()).wait(true)
+	node.await("(?s)fetching the keys.*" + readyPattern)
+	linux.start(t, "dht get greeting").wait(true).await("^hello$")
+
+	phone.start(t, "rm -r .config .local").wait(true)
+	phone.Set(hosts.Link{DialsOnly: true})
+	linux.inviteMachine(t, phone, "phone").await(readyPattern)
+}
