@@ -14,6 +14,7 @@ import (
 	"github.com/adrg/xdg"
 
 	"dht/events"
+	"dht/events/safefile"
 )
 
 // fileName is the name of a cluster file in the default locations.
@@ -50,7 +51,7 @@ func MakeFound(path string) (string, error) {
 	}
 	target, err := filepath.Abs(path)
 	if err == nil {
-		err = os.MkdirAll(filepath.Dir(place), 0o700)
+		err = safefile.MkdirAll(filepath.Dir(place))
 	}
 	if err == nil {
 		if err = os.Remove(place); errors.Is(err, fs.ErrNotExist) { // remove a dangling link
@@ -85,7 +86,7 @@ func LoadExample() (*Config, error) {
 func SaveExample(c *Config) error {
 	text, err := c.Text()
 	if err == nil {
-		err = os.MkdirAll(filepath.Dir(exampleFile()), 0o700)
+		err = safefile.MkdirAll(filepath.Dir(exampleFile()))
 	}
 	if err == nil {
 		err = WriteFile(exampleFile(), text)

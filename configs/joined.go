@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"dht/events"
+	"dht/events/safefile"
 )
 
 // Kept is the name of the cluster file that a node saves in its data directory if it joined without one.
@@ -118,23 +118,11 @@ func (c *Config) Text() ([]byte, error) {
 	return toml.Marshal(f)
 }
 
-// WriteFile replaces a file that only its owner may read. A crash leaves the old one or the new one.
+// WriteFile replaces a file, and keeps its owner and permissions. A crash leaves the old one or the new one. A new file
+// is readable only by its owner; if root creates it, that is the owner of the directory.
 func WriteFile(path string, text []byte) error {
-	next := path + ".new"
-	f, err := os.OpenFile(next, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) // a server's password may be in it
-	if err != nil {
-		return InWords(next, err)
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return InWords(next, err)
-	}
-	if err := os.Rename(next, path); err != nil || runtime.GOOS == "windows" { // Windows cannot sync directories
-		return err
-	}
-	folder, err := os.Open(filepath.Dir(path))
-	if err != nil {
+	if err := safefile.Write(path, text, 0o600); err != nil {
 		return InWords(path, err)
 	}
-	return errors.Join(folder.Sync(), folder.Close())
+	return nil
 }

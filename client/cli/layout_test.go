@@ -15,11 +15,12 @@ import (
 
 // allowed says which of our packages each package may import: nothing imports
 // upward. A package that is not listed here may not exist. Tests of packages from
-// client on may import client/cli/host, which runs whole nodes, too.
+// client on may import client/cli/host, which runs whole nodes, too. Every package may import events/safefile.
 var allowed = map[string][]string{
 	"dht":                       {"dht/client/cli"},
 	"dht/events":                {"dht/events/jsontext"},
 	"dht/events/jsontext":       {},
+	"dht/events/safefile":       {},
 	"dht/events/textfile":       {},
 	"dht/events/uptime":         {},
 	"dht/events/link":           {"dht/events/cutoff"},
@@ -205,7 +206,7 @@ func TestLayout_NothingImportsUpward(t *testing.T) {
 		}
 		for _, imported := range p.Imports {
 			ours := imported == "dht" || strings.HasPrefix(imported, "dht/")
-			if ours && !slices.Contains(mayImport, imported) {
+			if ours && imported != "dht/events/safefile" && !slices.Contains(mayImport, imported) {
 				t.Errorf("%s may not import %s", p.ImportPath, imported)
 			}
 		}

@@ -15,9 +15,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"time"
+
+	"dht/events/safefile"
 )
 
 const (
@@ -51,7 +52,7 @@ func OpenAuthority(dir, cluster string) (*Authority, error) {
 	if _, err := os.Stat(a.path(caFile)); err == nil {
 		return nil, fmt.Errorf("sign certificates in %s: %w", dir, errNoKey)
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := safefile.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	now := a.Now()
@@ -162,32 +163,11 @@ func (a *Authority) create(template *x509.Certificate, certificateFile, keyFile 
 	certificate = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})
 	secret = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 	// Write the certificate last: readers reload both files when its modification time changes.
-	if err := replace(a.path(keyFile), secret, 0o600); err != nil {
+	if err := safefile.Write(a.path(keyFile), secret, 0o600); err != nil {
 		return pair, err
 	}
-	if err := replace(a.path(certificateFile), certificate, 0o644); err != nil {
+	if err := safefile.Write(a.path(certificateFile), certificate, 0o644); err != nil {
 		return pair, err
 	}
 	return tls.X509KeyPair(certificate, secret)
-}
-
-// replace writes a file atomically and durably, so that a crash cannot leave a certificate without its key.
-func replace(path string, text []byte, mode os.FileMode) error {
-	next := path + ".new"
-	f, err := os.OpenFile(next, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, mode)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(next, path); err != nil || runtime.GOOS == "windows" { // Windows cannot sync directories
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

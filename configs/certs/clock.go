@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"dht/events/safefile"
 )
 
 // Now returns the time at which certificates are verified: the latest of the machine's clock, the start of the CA and
@@ -76,5 +78,5 @@ func (f *Files) store(now time.Time) error {
 		return nil
 	}
 	text := now.UTC().Format(time.RFC3339) + "\n"
-	return wrapped("store the time", replace(filepath.Join(f.data, timeFile), []byte(text), 0o600))
+	return wrapped("store the time", safefile.Write(filepath.Join(f.data, timeFile), []byte(text), 0o600))
 }

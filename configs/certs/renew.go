@@ -16,6 +16,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"dht/events/safefile"
 )
 
 const (
@@ -163,8 +165,8 @@ func (f *Files) Install(text []byte) (saved bool, err error) {
 	}
 	f.pair = &tls.Certificate{Certificate: [][]byte{c.Raw}, PrivateKey: f.pair.PrivateKey, Leaf: c}
 	path, fallback := f.path(f.node+".pem"), filepath.Join(f.data, renewedFile)
-	if replace(path, text, 0o644) != nil {
-		return f.data != "" && replace(fallback, text, 0o644) == nil, nil
+	if safefile.Write(path, text, 0o644) != nil {
+		return f.data != "" && safefile.Write(fallback, text, 0o644) == nil, nil
 	}
 	if f.data != "" {
 		_ = os.Remove(fallback) // usually absent

@@ -15,6 +15,7 @@ import (
 	"dht/configs"
 	"dht/configs/certs"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/access"
 	"dht/nodes/placement"
 )
@@ -203,7 +204,7 @@ type Credentials struct {
 
 // Save writes the files into dir, where the cluster file of [ForNewcomer] expects them.
 func (c Credentials) Save(dir string) error {
-	if err := os.MkdirAll(filepath.Join(dir, tlsFolder), 0o700); err != nil {
+	if err := safefile.MkdirAll(filepath.Join(dir, tlsFolder)); err != nil {
 		return fmt.Errorf("create the certificate directory: %w", err)
 	}
 	files := map[string][]byte{

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/safefile"
 )
 
 // namesFile, in the TLS directory, lists the hosts that every node's certificate has besides its own, one per line.
@@ -36,7 +36,7 @@ func AddNames(c *configs.Config, names []string) error {
 			all = append(all, name)
 		}
 	}
-	if err := os.MkdirAll(c.TLSFolder(), 0o700); err != nil {
+	if err := safefile.MkdirAll(c.TLSFolder()); err != nil {
 		return fmt.Errorf("create the certificate directory: %w", err)
 	}
 	return configs.WriteFile(filepath.Join(c.TLSFolder(), namesFile), []byte(strings.Join(all, "\n")+"\n"))

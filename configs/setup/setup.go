@@ -25,6 +25,7 @@ import (
 	"dht/configs"
 	"dht/configs/certs"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/access"
 )
 
@@ -236,7 +237,7 @@ func hostFolder(c *configs.Config, node string) string {
 
 func distribute(c *configs.Config, node string) (changed bool, err error) {
 	from, to := filepath.Dir(c.LoginFile()), hostFolder(c, node)
-	if err := os.MkdirAll(filepath.Join(to, c.TLS), 0o700); err != nil {
+	if err := safefile.MkdirAll(filepath.Join(to, c.TLS)); err != nil {
 		return false, err
 	}
 	names := []string{filepath.Base(c.File), filepath.Base(c.LoginFile()), c.Users}
@@ -251,7 +252,7 @@ func distribute(c *configs.Config, node string) (changed bool, err error) {
 		if old, err := os.ReadFile(filepath.Join(to, name)); err == nil && bytes.Equal(old, text) {
 			continue
 		}
-		if err := os.WriteFile(filepath.Join(to, name), text, 0o600); err != nil {
+		if err := configs.WriteFile(filepath.Join(to, name), text); err != nil {
 			return changed, err
 		}
 		changed = true

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/store/segment"
 )
 
@@ -266,6 +267,7 @@ func Move(dir, to string) (err error) {
 	if err := os.Mkdir(to, 0o700); err != nil {
 		return err
 	}
+	safefile.Adopt(to)
 	names := []string{ownerName} // first, so that a part of the segments cannot pass for the journal
 	for _, n := range segments {
 		names = append(names, segment.Name(n))

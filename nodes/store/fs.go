@@ -6,6 +6,7 @@ import (
 	"os"
 	"syscall"
 
+	"dht/events/safefile"
 	"dht/nodes/store/segment"
 )
 
@@ -50,12 +51,9 @@ func OS() FS { return osFS{} }
 
 type osFS struct{}
 
-const (
-	dirMode  = 0o700
-	fileMode = 0o600
-)
+const fileMode = 0o600
 
-func (osFS) MkdirAll(dir string) error    { return os.MkdirAll(dir, dirMode) }
+func (osFS) MkdirAll(dir string) error    { return safefile.MkdirAll(dir) }
 func (osFS) Rename(from, to string) error { return rename(from, to) }
 func (osFS) Remove(name string) error     { return os.Remove(name) }
 
@@ -63,6 +61,7 @@ func (osFS) Create(name string) (File, error) {
 	if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+	defer safefile.Adopt(name)
 	return openFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"dht/events"
+	"dht/events/safefile"
 )
 
 // Lock takes a lock that is released when the process exits: an advisory flock(2) on Unix, and LockFileEx on Windows,
@@ -23,6 +24,7 @@ func (osFS) Lock(name string) (Handle, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w: another process holds %s", events.ErrLocked, name)
 	}
+	safefile.Adopt(name)
 	id, err := identify(l)
 	if err == nil {
 		err = finishRenames(filepath.Dir(name))

@@ -10,6 +10,7 @@ import (
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/store"
 )
 
@@ -40,7 +41,7 @@ func keepOwnAddress(from, to string) error {
 	if old.OwnAddress == "" {
 		return nil
 	}
-	if err := os.Mkdir(to, 0o700); err != nil {
+	if err := safefile.MkdirAll(to); err != nil {
 		return fmt.Errorf("create the new data directory: %w", err)
 	}
 	return remembered.State{OwnAddress: old.OwnAddress}.Save(to)

@@ -12,6 +12,7 @@ import (
 	"dht/broker"
 	"dht/client/monitor/web"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/events/uptime"
 	"dht/nodes"
 	"dht/nodes/bus"
@@ -177,7 +178,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 
 func (n *Node) openDirectory(o store.Options) (err error) {
 	dir := n.config.DataFolder(n.self)
-	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+	if err := safefile.MkdirAll(filepath.Dir(dir)); err != nil {
 		return fmt.Errorf("create data directory of node %s: %w", n.self.Name, err)
 	}
 	o.ReserveSpace = true

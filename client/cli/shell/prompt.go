@@ -16,6 +16,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"dht/events/safefile"
+
 	"github.com/adrg/xdg"
 	"github.com/peterh/liner"
 )
@@ -85,7 +87,7 @@ const historyLines = liner.HistoryLimit
 // openHistory reads what was kept. That there can be no history is no reason to
 // refuse a prompt.
 func (p *Prompt) openHistory(path string) {
-	if os.MkdirAll(filepath.Dir(path), 0o700) != nil {
+	if safefile.MkdirAll(filepath.Dir(path)) != nil {
 		return
 	}
 	kept, _ := os.ReadFile(path)
@@ -97,6 +99,7 @@ func (p *Prompt) openHistory(path string) {
 		p.lines.AppendHistory(lines.Text())
 	}
 	p.history, _ = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	safefile.Adopt(path)
 }
 
 // Remember offers line again in this shell, and kept in later ones; an empty one

@@ -19,6 +19,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/access"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
@@ -113,7 +114,7 @@ func (e *enrollment) save() error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(e.dir, 0o700); err != nil {
+	if err := safefile.MkdirAll(e.dir); err != nil {
 		return fmt.Errorf("create the configuration directory: %w", err)
 	}
 	return configs.WriteFile(e.file(), text)

@@ -1,0 +1,98 @@
+// Package safefile writes files atomically, and in such a way that their users keep access to them.
+//
+// A replaced file keeps its owner, group and permissions. What root creates belongs to the owner of the parent
+// directory, so that a command run with sudo does not lock out a service. Both are done on a best-effort basis, because
+// some file systems have neither owners nor permissions.
+package safefile
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Write replaces the file at path with data. A crash leaves the old file or the new one. perm applies to a new file.
+func Write(path string, data []byte, perm fs.FileMode) error {
+	defer lockDir(filepath.Dir(path))() // a node and a command may write the same file
+	temp := path + ".new"
+	if info, err := os.Lstat(temp); err == nil && !info.IsDir() {
+		_ = os.Remove(temp) // left by a crash, perhaps with another owner
+	}
+	f, err := os.OpenFile(temp, os.O_CREATE|os.O_EXCL|os.O_WRONLY, perm)
+	if err != nil {
+		return err
+	}
+	Adopt(temp)
+	return replace(path, f, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
+}
+
+// WritePrivate is like [Write] for the output of write, which may take long. A new file is readable only by the caller,
+// even if that is root.
+func WritePrivate(path string, write func(io.Writer) error) error {
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*.tmp")
+	if err != nil {
+		return &fs.PathError{Op: "write", Path: filepath.Dir(path), Err: errors.Unwrap(err)} // hide the temporary name
+	}
+	return replace(path, f, write)
+}
+
+// replace fills and closes the temporary file f, and renames it to path.
+func replace(path string, f *os.File, write func(io.Writer) error) error {
+	inherit(f, path)
+	err := write(f)
+	if err == nil {
+		err = f.Sync()
+	}
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		_ = os.Remove(f.Name())
+		return err
+	}
+	return syncDir(filepath.Dir(path))
+}
+
+// inherit gives f the owner, group and permissions of the file at path, if there is one.
+func inherit(f *os.File, path string) {
+	old, err := os.Stat(path)
+	if err != nil {
+		return
+	}
+	if uid, gid := Owner(old); f.Chown(uid, gid) != nil {
+		_ = f.Chown(-1, gid) // only root can change the owner
+	}
+	_ = f.Chmod(old.Mode().Perm())
+}
+
+// Adopt gives a file that root has just created to the owner of its directory. For other users it does nothing.
+func Adopt(path string) {
+	if os.Geteuid() != 0 {
+		return
+	}
+	if dir, err := os.Stat(filepath.Dir(path)); err == nil {
+		if uid, gid := Owner(dir); uid != 0 {
+			_ = os.Lchown(path, uid, gid)
+		}
+	}
+}
+
+// MkdirAll creates a private directory and its missing parents, and calls [Adopt] for each.
+func MkdirAll(dir string) error {
+	dir = filepath.Clean(dir)
+	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir {
+		if err := MkdirAll(filepath.Dir(dir)); err != nil {
+			return err
+		}
+		defer Adopt(dir)
+	}
+	return os.MkdirAll(dir, 0o700)
+}
