@@ -80,7 +80,7 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	drained.stop()
 	node.stop()
 
-	linux.start(t, "rm -r home .local").wait(true)
+	linux.start(t, "rm -r home dht").wait(true)
 	linux.start(t, "mv backup home").wait(true)
 	linux.changeAddress(t)
 	node = linux.start(t, "dht node")
@@ -89,7 +89,7 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	node.await("(?s)fetching the keys.*" + readyPattern)
 	linux.start(t, "dht get greeting").wait(true).await("^hello$")
 
-	phone.start(t, "rm -r .config .local").wait(true)
+	phone.start(t, "rm -r .config dht").wait(true)
 	phone.Set(hosts.Link{DialsOnly: true})
 	linux.inviteMachine(t, phone, "phone").await(readyPattern)
 }
