@@ -56,11 +56,27 @@ func OpenAuthority(dir, cluster string) (*Authority, error) {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	now := a.Now()
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: "dht " + cluster}, IsCA: true, MaxPathLenZero: true,
-		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
-		NotBefore: now.Add(-maxClockSkew), NotAfter: now.Add(caLifetime)}
-	a.pair, err = a.create(template, caFile, caKeyFile)
+	a.pair, err = a.create(caTemplate(cluster, now.Add(-maxClockSkew), now.Add(caLifetime)), caFile, caKeyFile)
 	return a, wrapped("create the cluster's CA", err)
+}
+
+// ReplaceAuthority creates a CA with a new key in the place of the one in dir. It starts when the old one did, so that
+// a wrong clock does no harm, and expires later, which identifies it as the successor.
+func ReplaceAuthority(dir, cluster string) error {
+	files, err := Open(dir, "")
+	if err != nil {
+		return err
+	}
+	old, a := files.ca.Load(), &Authority{dir: dir}
+	end := later(files.Now().Add(caLifetime), old.notAfter).Add(maxClockSkew)
+	_, err = a.create(caTemplate(cluster, old.notBefore, end), caFile, caKeyFile)
+	return wrapped("create a new CA", err)
+}
+
+func caTemplate(cluster string, start, end time.Time) *x509.Certificate {
+	return &x509.Certificate{Subject: pkix.Name{CommonName: "dht " + cluster}, IsCA: true, MaxPathLenZero: true,
+		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+		NotBefore: start, NotAfter: end}
 }
 
 // LoadAuthority returns the CA in dir. The error matches [fs.ErrNotExist] if its key is not there.
@@ -102,7 +118,7 @@ func (a *Authority) signAt(now time.Time, node string, hosts []string, pub crypt
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate of node %s: %w", node, err)
 	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), nil
+	return append(encode(der), a.chain()...), nil
 }
 
 func nodeTemplate(node string, hosts []string, now time.Time) *x509.Certificate {
@@ -125,6 +141,12 @@ func namesOf(hosts []string) (names []string, addresses []net.IP) {
 		}
 	}
 	return names, addresses
+}
+
+// AddedNames returns the host names in c, except those that every certificate lists.
+func AddedNames(c *x509.Certificate) []string {
+	always, _ := namesOf(nil)
+	return slices.DeleteFunc(slices.Clone(c.DNSNames), func(name string) bool { return slices.Contains(always, name) })
 }
 
 // isCurrent reports whether a node's certificate need not be replaced.
@@ -160,7 +182,9 @@ func (a *Authority) create(template *x509.Certificate, certificateFile, keyFile 
 	if err != nil {
 		return pair, err
 	}
-	certificate = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})
+	if certificate = encode(certificate); !template.IsCA {
+		certificate = append(certificate, a.chain()...)
+	}
 	secret = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 	// Write the certificate last: readers reload both files when its modification time changes.
 	if err := safefile.Write(a.path(keyFile), secret, 0o600); err != nil {

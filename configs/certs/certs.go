@@ -12,11 +12,11 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -40,21 +40,21 @@ type Options struct {
 
 // Files are the certificates in a directory, as one node or a client uses them. It is safe for concurrent use.
 //
-// The node's certificate is always signed by the CA and names the node, but may have expired. The CA is read only
-// once, and a revoked key stays revoked.
+// The node's certificate is always signed by the CA and names the node, but may have expired. The CA's key never
+// changes, and a revoked key stays revoked.
 type Files struct {
-	dir, node, data     string
-	wall                func() time.Time
-	authority           *x509.CertPool
-	caPEM               []byte
-	notBefore, notAfter time.Time // of the CA; the earliest if there are several
-	reloaded, newKey    chan struct{}
+	dir, node, data  string
+	wall             func() time.Time
+	ca               atomic.Pointer[trust]
+	adopting         sync.Mutex // orders the changes of ca
+	reloaded, newKey chan struct{}
 
 	mu      sync.Mutex // guards what follows
 	pair    *tls.Certificate
 	modTime time.Time // modification time of the certificate file when it was read
 	checked time.Time
 	stored  time.Time         // see [Files.Now]
+	future  time.Time         // the start of a certificate of the node that was signed by a clock that was ahead
 	seen    map[string]string // node names by key ID
 	revoked map[string]bool   // by key ID
 }
@@ -67,7 +67,7 @@ func Open(dir, node string) (*Files, error) { return OpenWith(Options{Dir: dir, 
 
 // OpenWith is like [Open], with further options. It accepts an expired certificate, so that the node can renew it.
 func OpenWith(o Options) (*Files, error) {
-	f := &Files{dir: o.Dir, node: o.Node, data: o.Data, wall: o.Now, authority: x509.NewCertPool(),
+	f := &Files{dir: o.Dir, node: o.Node, data: o.Data, wall: o.Now,
 		reloaded: make(chan struct{}, 1), newKey: make(chan struct{}, 1),
 		seen: map[string]string{}, revoked: map[string]bool{}}
 	if f.wall == nil {
@@ -77,11 +77,9 @@ func OpenWith(o Options) (*Files, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's CA: %w", err)
 	}
-	if !f.authority.AppendCertsFromPEM(text) {
+	if f.ca.Store(newTrust(text)); len(f.ca.Load().roots) == 0 {
 		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(caFile))
 	}
-	f.caPEM = text
-	f.notBefore, f.notAfter = validity(text)
 	f.LoadTime(o.Data)
 	if o.Node == "" {
 		return f, nil
@@ -92,29 +90,13 @@ func OpenWith(o Options) (*Files, error) {
 	return f, nil
 }
 
-// validity returns the earliest start and the earliest expiry of the certificates in text.
-func validity(text []byte) (start, end time.Time) {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			continue
-		}
-		if start.IsZero() || c.NotBefore.Before(start) {
-			start = c.NotBefore
-		}
-		if end.IsZero() || c.NotAfter.Before(end) {
-			end = c.NotAfter
-		}
-	}
-	return start, end
-}
-
 // Ends returns the time at which the node's certificate expires, or the CA's if that is earlier.
 func (f *Files) Ends() time.Time {
-	if pair := f.certificate(); pair != nil && pair.Leaf.NotAfter.Before(f.notAfter) {
+	pair, end := f.certificate(), f.ca.Load().notAfter
+	if pair != nil && pair.Leaf.NotAfter.Before(end) {
 		return pair.Leaf.NotAfter
 	}
-	return f.notAfter
+	return end
 }
 
 // Certificate returns the certificate that the node presents. It must not be called for a client.
@@ -234,14 +216,15 @@ func (f *Files) External() *tls.Config {
 	if err != nil {
 		roots = x509.NewCertPool()
 	}
-	roots.AppendCertsFromPEM(f.caPEM)
+	roots.AppendCertsFromPEM(f.CA())
 	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
 }
 
 // config replaces the verification of crypto/tls with [Files.verifyPeer], so VerifiedChains is always empty. The
 // standard verification rejects a certificate that was issued after the time of a clock that is behind.
 func (f *Files) config() *tls.Config {
-	c := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: anyNode, RootCAs: f.authority, ClientCAs: f.authority,
+	pool := f.ca.Load().pool
+	c := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: anyNode, RootCAs: pool, ClientCAs: pool,
 		Time: f.Now, InsecureSkipVerify: true, VerifyPeerCertificate: f.verifyPeer}
 	if f.node != "" {
 		c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return f.certificate(), nil }

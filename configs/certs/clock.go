@@ -3,6 +3,7 @@ package certs
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,8 +26,8 @@ func (f *Files) Clock() time.Time {
 func (f *Files) floor() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	floor := later(f.notBefore, f.stored)
-	if f.pair != nil {
+	floor := later(f.ca.Load().notBefore, f.stored)
+	if f.pair != nil && !f.pair.Leaf.NotBefore.Equal(f.future) {
 		floor = later(floor, f.pair.Leaf.NotBefore)
 	}
 	return floor
@@ -61,13 +62,26 @@ func (f *Files) StoreTime() error {
 	return nil
 }
 
-// ConfirmTime takes the [Files.Clock] of another node. If the machine's clock agrees with it, a later stored time came
-// from a clock that was ahead, and is replaced.
-func (f *Files) ConfirmTime(other time.Time) error {
-	if now := f.wall(); f.Clock().IsZero() && now.Sub(other).Abs() < maxClockSkew {
-		return f.store(now)
+// MayHaveBeenAhead reports whether the machine's clock seems to be behind, but shows a time in the life of the cluster.
+// It may then be right, and have been ahead before.
+func (f *Files) MayHaveBeenAhead() bool {
+	return f.Clock().IsZero() && f.wall().After(f.ca.Load().notBefore)
+}
+
+// ConfirmTime takes the clocks of other nodes. If the machine's clock agrees with all of them, a later stored time or
+// start of the node's certificate came from a clock that was ahead, and no longer counts.
+func (f *Files) ConfirmTime(others ...time.Time) error {
+	now := f.wall()
+	differs := func(other time.Time) bool { return now.Sub(other).Abs() >= maxClockSkew }
+	if !f.MayHaveBeenAhead() || slices.ContainsFunc(others, differs) {
+		return nil
 	}
-	return nil
+	f.mu.Lock()
+	if f.pair != nil && now.Before(f.pair.Leaf.NotBefore) {
+		f.future = f.pair.Leaf.NotBefore
+	}
+	f.mu.Unlock()
+	return f.store(now)
 }
 
 func (f *Files) store(now time.Time) error {

@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
@@ -31,7 +30,14 @@ const (
 type Renewal struct {
 	Certificate *x509.Certificate // the current one, which may have expired
 	addresses   []net.IP
-	clock       time.Time
+	clock, ca   time.Time
+}
+
+// ExtendedBy reports whether a certificate in PEM expires after the current one, and has started by the node's clock.
+func (r *Renewal) ExtendedBy(text []byte) bool {
+	list := decode(text)
+	return list != nil && list[0].NotAfter.After(r.Certificate.NotAfter) &&
+		(r.clock.IsZero() || r.clock.After(list[0].NotBefore))
 }
 
 // renewalBody is what a node signs to request a certificate.
@@ -39,6 +45,8 @@ type renewalBody struct {
 	Certificate []byte    `json:"certificate"`
 	Addresses   []net.IP  `json:"addresses"`
 	Clock       time.Time `json:"clock,omitzero"`
+	// CA is the expiry time of the last certificate in the node's chain. Nodes of v0.3.0 omit it.
+	CA time.Time `json:"ca,omitzero"`
 }
 
 type signedRenewal struct {
@@ -55,10 +63,12 @@ func (s signedRenewal) digest() []byte {
 // RenewAt returns the time at which two thirds of the life of c have passed.
 func RenewAt(c *x509.Certificate) time.Time { return c.NotAfter.Add(-c.NotAfter.Sub(c.NotBefore) / 3) }
 
-// NeedsRenewal reports whether the node's certificate is due, or lacks an IP address among hosts.
+// NeedsRenewal reports whether the node's certificate is due, starts in the future, or lacks an IP address among
+// hosts.
 func (f *Files) NeedsRenewal(hosts []string) bool {
-	c := f.Certificate()
-	return !f.Now().Before(RenewAt(c)) || !covers(c, addressStrings(addressesIn(hosts)))
+	c, now := f.Certificate(), f.Now()
+	return !now.Before(RenewAt(c)) || now.Before(c.NotBefore) || f.ca.Load().notAfter.Sub(now) < renewBefore ||
+		!covers(c, addressStrings(addressesIn(hosts)))
 }
 
 func addressesIn(hosts []string) (list []net.IP) {
@@ -87,8 +97,12 @@ func (f *Files) RequestRenewal(hosts []string) (_ []byte, err error) {
 	if !ok {
 		return nil, fmt.Errorf("the key of node %s was not created by dht: renew its certificate yourself", f.node)
 	}
+	last, err := x509.ParseCertificate(pair.Certificate[len(pair.Certificate)-1])
+	if err != nil {
+		return nil, err
+	}
 	var s signedRenewal
-	if s.Body, err = json.Marshal(renewalBody{pair.Leaf.Raw, addressesIn(hosts), f.Clock()}); err != nil {
+	if s.Body, err = json.Marshal(renewalBody{pair.Leaf.Raw, addressesIn(hosts), f.Clock(), last.NotAfter}); err != nil {
 		return nil, err
 	}
 	if s.Signature, err = ecdsa.SignASN1(rand.Reader, key, s.digest()); err != nil {
@@ -116,28 +130,38 @@ func (f *Files) VerifyRenewal(request []byte) (*Renewal, error) {
 	if key, ok := c.PublicKey.(*ecdsa.PublicKey); !ok || !ecdsa.VerifyASN1(key, s.digest(), s.Signature) {
 		return nil, errors.New("the renewal request is not signed with the key of its certificate")
 	}
-	return &Renewal{c, body.Addresses, body.Clock}, f.admit(c)
+	return &Renewal{c, body.Addresses, body.Clock, body.CA}, f.admit(c)
 }
 
-// Renew returns a new certificate in PEM for the same key, or nil if the current one is not due and lacks no host.
-// It keeps the current hosts, and adds hosts and the requested addresses.
+// Renew returns a new certificate in PEM for the same key, or nil if the current one is not due and lacks nothing.
+// It renews the CA's certificate first, if that is due. It keeps the current hosts, and adds hosts and the requested
+// addresses.
 //
 // clock is the signer's [Files.Clock]. The certificate is dated by the earlier of both machines' clocks, so that one
-// that is ahead cannot date it in the future. It never expires before the current one.
+// that is ahead cannot date it in the future. It never expires before the current one, unless that starts in the
+// future by both clocks.
 func (a *Authority) Renew(r *Renewal, hosts []string, clock time.Time) ([]byte, error) {
+	old := r.Certificate
+	future := !r.clock.IsZero() && later(clock, r.clock).Before(old.NotBefore)
 	if clock.IsZero() || !r.clock.IsZero() && r.clock.Before(clock) {
 		clock = r.clock
 	}
-	old := r.Certificate
-	now := later(clock, old.NotBefore.Add(maxClockSkew))
+	now := clock
+	if !future {
+		now = later(clock, old.NotBefore.Add(maxClockSkew))
+	}
+	if extended, err := a.Extend(now); err != nil && !extended { // one that cannot be saved is still in the chain
+		return nil, err
+	}
+	lacksCA := a.chain() != nil && !r.ca.IsZero() && a.pair.Leaf.NotAfter.Sub(r.ca) > caLifetime/3
 	hosts = slices.Concat(hosts, addressStrings(r.addresses))
-	if now.Before(RenewAt(old)) && covers(old, hosts) {
+	if now.Before(RenewAt(old)) && covers(old, hosts) && !future && !lacksCA {
 		return nil, nil
 	}
 	switch end := a.pair.Leaf.NotAfter; {
 	case now.After(end):
 		return nil, fmt.Errorf("the CA expired on %s: create a new one", end.Format(time.DateOnly))
-	case now.Add(nodeLifetime).Before(old.NotAfter):
+	case now.Add(nodeLifetime).Before(old.NotAfter) && !future:
 		return nil, fmt.Errorf("a new certificate for %s would expire before its current one", old.Subject.CommonName)
 	}
 	hosts = slices.Concat(hosts, old.DNSNames, addressStrings(old.IPAddresses))
@@ -147,11 +171,14 @@ func (a *Authority) Renew(r *Renewal, hosts []string, clock time.Time) ([]byte, 
 // Install makes a renewed certificate the node's own. It saves it in the certificate directory or, failing that, in
 // the data directory. If neither is writable, saved is false and the certificate lasts until the process exits.
 func (f *Files) Install(text []byte) (saved bool, err error) {
-	block, _ := pem.Decode(text)
-	if block == nil {
+	var chain [][]byte
+	for _, c := range decode(text) {
+		chain = append(chain, c.Raw)
+	}
+	if chain == nil {
 		return false, errors.New("the renewed certificate is not in PEM")
 	}
-	c, err := f.verifyChain([][]byte{block.Bytes}, time.Time{})
+	c, err := f.verifyChain(chain, time.Time{})
 	if err != nil {
 		return false, err
 	}
@@ -160,10 +187,10 @@ func (f *Files) Install(text []byte) (saved bool, err error) {
 	switch old := f.pair.Leaf; {
 	case c.Subject.CommonName != f.node || !bytes.Equal(c.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo):
 		return false, fmt.Errorf("the renewed certificate is not for the key of %s", f.node)
-	case c.NotAfter.Before(old.NotAfter):
+	case c.NotAfter.Before(old.NotAfter) && !old.NotBefore.Equal(f.future):
 		return false, fmt.Errorf("the renewed certificate of %s expires before the current one", f.node)
 	}
-	f.pair = &tls.Certificate{Certificate: [][]byte{c.Raw}, PrivateKey: f.pair.PrivateKey, Leaf: c}
+	f.pair = &tls.Certificate{Certificate: chain, PrivateKey: f.pair.PrivateKey, Leaf: c}
 	path, fallback := f.path(f.node+".pem"), filepath.Join(f.data, renewedFile)
 	if safefile.Write(path, text, 0o644) != nil {
 		return f.data != "" && safefile.Write(fallback, text, 0o644) == nil, nil

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,14 +28,20 @@ func PublicKeyID(key []byte) string {
 // IssuedKeys returns the [KeyID] of each certificate for node that is in dir.
 func IssuedKeys(dir, node string) (ids []string) {
 	for _, suffix := range []string{".pem", ".invited"} {
-		text, _ := os.ReadFile(filepath.Join(dir, node+suffix))
-		if block, _ := pem.Decode(text); block != nil {
-			if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.Subject.CommonName == node {
-				ids = append(ids, KeyID(c))
-			}
+		if c := Read(filepath.Join(dir, node+suffix)); c != nil && c.Subject.CommonName == node {
+			ids = append(ids, KeyID(c))
 		}
 	}
 	return ids
+}
+
+// Read returns the first certificate in a PEM file without verifying it, or nil.
+func Read(path string) *x509.Certificate {
+	text, _ := os.ReadFile(path)
+	if list := decode(text); list != nil {
+		return list[0]
+	}
+	return nil
 }
 
 // verifyPeer accepts the certificate of a node unless it has expired or was revoked. The chain is empty only for a
@@ -55,8 +60,8 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 // verifyChain checks that the CA has signed a node's certificate, and that it has not expired at now. A start after now
 // is accepted: the CA does not sign in advance, so it only shows that the local clock is behind.
 func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
-	o := x509.VerifyOptions{Roots: f.authority, Intermediates: x509.NewCertPool(), DNSName: anyNode,
-		CurrentTime: later(now, f.notBefore)}
+	o := x509.VerifyOptions{Intermediates: x509.NewCertPool(), DNSName: anyNode,
+		CurrentTime: later(now, f.ca.Load().notBefore)}
 	chain := make([]*x509.Certificate, len(raw))
 	for i, der := range raw {
 		c, err := x509.ParseCertificate(der)
@@ -64,10 +69,12 @@ func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, err
 			return nil, err
 		}
 		if chain[i] = c; i > 0 {
+			f.adopt(c)
 			o.Intermediates.AddCert(c)
 		}
 		o.CurrentTime = later(o.CurrentTime, c.NotBefore)
 	}
+	o.Roots = f.ca.Load().pool
 	if _, err := chain[0].Verify(o); err != nil {
 		return nil, &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
 	}

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,4 +35,9 @@ func retireCAKey(dir string) error {
 		return fmt.Errorf("set the key of the old CA aside: %w", err)
 	}
 	return nil
+}
+
+// InvitedCertificate returns a certificate for the key of a node that has joined by token, or nil.
+func InvitedCertificate(c *configs.Config, node string) *x509.Certificate {
+	return certs.Read(invitedFile(c, node))
 }

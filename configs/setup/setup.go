@@ -35,7 +35,8 @@ const (
 	tlsFolder   = "tls"
 	hostsFolder = "hosts"
 
-	firstAdmin = "admin"
+	// FirstAdmin is the user that dht init and dht recover create.
+	FirstAdmin = "admin"
 )
 
 // File returns the path of the cluster file in a directory made by [Create].
@@ -57,14 +58,7 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return nil, fmt.Errorf("create the cluster's directory: %w", err)
 	}
-	password, hash, err := access.NewPassword()
-	if err == nil {
-		err = AddUser(c, access.Account{User: access.User{Name: firstAdmin, Role: access.Admin}, Hash: hash})
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err := saveLogin(c, firstAdmin, password); err != nil {
+	if err := NewLogin(c, access.User{Name: FirstAdmin, Role: access.Admin}); err != nil {
 		return nil, err
 	}
 	if _, err := Certify(c); err != nil {

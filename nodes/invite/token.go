@@ -33,6 +33,9 @@ type Kind byte
 const (
 	ForNode Kind = 'n' // a node, and a login for the commands on its machine
 	ForUser Kind = 'u' // only a login
+	// ForRecovery moves the machines of a cluster to a new CA. It names the node that has the CA key, which answers
+	// requests itself. It admits no new machine, and works any number of times.
+	ForRecovery Kind = 'r'
 )
 
 const (
@@ -82,10 +85,10 @@ func (t Token) Encode() string {
 }
 
 // ParseToken is the inverse of [Token.Encode]. It ignores white space, which terminals and mail programs insert, and
-// the words "dht join" in front. Its errors do not quote the text.
+// the words "dht join" or "dht recover" in front. Its errors do not quote the text.
 func ParseToken(text string) (t Token, err error) {
 	text = strings.TrimPrefix(strings.ToLower(strings.Join(strings.Fields(text), "")), "dhtjoin")
-	text, ok := strings.CutPrefix(text, tokenPrefix)
+	text, ok := strings.CutPrefix(strings.TrimPrefix(text, "dhtrecover"), tokenPrefix)
 	if !ok {
 		return t, fmt.Errorf("%w: this is not a token: tokens begin with %s, and dht invite prints them",
 			events.ErrUsage, tokenPrefix)
@@ -98,7 +101,7 @@ func ParseToken(text string) (t Token, err error) {
 		return t, damaged
 	}
 	words := strings.Fields(string(b[headerSize:end]))
-	if t.Kind = Kind(b[0]); t.Kind != ForNode && t.Kind != ForUser || len(words) < 2 ||
+	if t.Kind = Kind(b[0]); !slices.Contains([]Kind{ForNode, ForUser, ForRecovery}, t.Kind) || len(words) < 2 ||
 		placement.CheckName("node", words[0]) != nil {
 		return Token{}, damaged
 	}

@@ -9,8 +9,9 @@ const (
 )
 
 const (
-	keyPrefix     = "key/"     // key/NODE/ID: a node has presented this public key
-	revokedPrefix = "revoked/" // revoked/ID: the name of the node whose key is denied
+	keyPrefix     = "key/"         // key/NODE/ID: a node has presented this public key
+	revokedPrefix = "revoked/"     // revoked/ID: the name of the node whose key is denied
+	depositPrefix = "certificate/" // certificate/ID: a renewed certificate for the key, in PEM
 )
 
 // AddKey records the ID of a public key that a node has presented, unless it is known. Every node that sees the key
@@ -30,6 +31,16 @@ func (s *Store) AddKey(node, id string, seenByAll bool) {
 // Keys returns the IDs of all public keys that a node has presented.
 func (s *Store) Keys(node string) []string { return s.suffixes(keyPrefix + node + "/") }
 
+// KeyOwner returns the node that has presented a public key, or "" if the key is unknown or revoked.
+func (s *Store) KeyOwner(id string) string {
+	for _, name := range s.suffixes(keyPrefix) {
+		if node, ok := strings.CutSuffix(name, "/"+id); ok && !s.Get(revokedPrefix+id, new(string)) {
+			return node
+		}
+	}
+	return ""
+}
+
 // RevokeKey denies a public key of a node.
 func (s *Store) RevokeKey(node, id string) error { return s.Set(revokedPrefix+id, node) }
 
@@ -46,6 +57,17 @@ func (s *Store) ReplaceKeys(node string, old []string, current string) (err erro
 
 // RevokedKeys returns the IDs of the denied keys.
 func (s *Store) RevokedKeys() []string { return s.suffixes(revokedPrefix) }
+
+// Deposit leaves a certificate for a public key, whose node can then fetch it from any other.
+func (s *Store) Deposit(id string, certificate []byte) error {
+	return s.Set(depositPrefix+id, certificate)
+}
+
+// Deposited returns the certificate that was left for a public key, or nil.
+func (s *Store) Deposited(id string) (certificate []byte) {
+	s.Get(depositPrefix+id, &certificate)
+	return certificate
+}
 
 func (s *Store) suffixes(prefix string) (list []string) {
 	for _, name := range s.Names(prefix) {

@@ -28,7 +28,7 @@ type pair struct {
 }
 
 // certificates checks the certificates of this machine's nodes.
-func (m *Machine) certificates() (list []Finding) {
+func (m *Machine) certificates(s standing) (list []Finding) {
 	if m.Config.TLS == "" {
 		return nil
 	}
@@ -62,7 +62,7 @@ func (m *Machine) certificates() (list []Finding) {
 				p.cert = encoded(c) // renewed into the data directory
 			}
 		}
-		list = append(list, checkCertificate(ca, p, now))
+		list = append(list, checkCertificate(ca, p, now, s))
 	}
 	return list
 }
@@ -72,7 +72,7 @@ func encoded(c *x509.Certificate) []byte {
 }
 
 // checkCertificate checks a node's certificate and key against the CA, at the given time.
-func checkCertificate(ca []byte, p pair, now time.Time) Finding {
+func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 	const check, renew = "tls", "create a new one: dht certs"
 	const copyBoth = "copy both from the machine where you ran dht certs"
 	roots, err := parse(ca)
@@ -101,9 +101,9 @@ func checkCertificate(ca []byte, p pair, now time.Time) Finding {
 			whose, chain[0].NotBefore.Format(time.DateOnly)),
 			"check this machine's clock"}
 	case now.After(end):
-		return Finding{check, Bad, fmt.Sprintf("%s expired on %s", whose, end.Format(time.DateOnly)), renew}
+		return Finding{check, Bad, fmt.Sprintf("%s expired on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name)}
 	case end.Sub(now) < renewBefore:
-		return Finding{check, Warn, fmt.Sprintf("%s expires on %s", whose, end.Format(time.DateOnly)), renew}
+		return Finding{check, Warn, fmt.Sprintf("%s expires on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name)}
 	}
 	return Finding{check, OK, fmt.Sprintf("%s is valid until %s", whose, end.Format(time.DateOnly)), ""}
 }

@@ -105,7 +105,8 @@ func TestCertified(t *testing.T) {
 		{brief, brief.pair("linux", year), 49 * day, "warn: the certificate authority expires on 2026-02-20"},
 		{signer{pem: []byte("no")}, linux, day, "bad: ca.pem: no certificate in PEM"},
 	} {
-		if got := lines([]Finding{checkCertificate(test.ca.pem, test.pair, begin.Add(test.after))}); got != test.want {
+		got := lines([]Finding{checkCertificate(test.ca.pem, test.pair, begin.Add(test.after), standing{})})
+		if got != test.want {
 			t.Errorf("%s, want %s", got, test.want)
 		}
 	}
@@ -117,7 +118,7 @@ func TestMachine_Certificates(t *testing.T) {
 	dir := t.TempDir()
 	c.File, c.TLS = filepath.Join(dir, "x.toml"), "tls"
 	m := Machine{Config: c, Nodes: c.Nodes[:1]}
-	if got := lines(m.certificates()); got != "bad: there is no "+filepath.Join(dir, "tls", "ca.pem") {
+	if got := lines(m.certificates(standing{})); got != "bad: there is no "+filepath.Join(dir, "tls", "ca.pem") {
 		t.Error(got)
 	}
 	end := time.Now().Add(365 * 24 * time.Hour)
@@ -132,13 +133,13 @@ func TestMachine_Certificates(t *testing.T) {
 		}
 	}
 	want := "ok: the certificate of linux is valid until " + end.UTC().Format(time.DateOnly)
-	if got := lines(m.certificates()); got != want {
+	if got := lines(m.certificates(standing{})); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	if err := os.Chmod(filepath.Join(dir, "tls", "linux.key"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	got := lines(m.certificates())
+	got := lines(m.certificates(standing{}))
 	if runtime.GOOS != "windows" && got != "bad: other users of this machine can read linux.key" {
 		t.Error(got)
 	}

@@ -2,11 +2,14 @@ package host
 
 import (
 	"context"
-	"errors"
-	"os"
-	"path/filepath"
+	"fmt"
 
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/configs/setup"
+	"dht/events"
 	"dht/nodes/invite"
+	"dht/nodes/settings"
 )
 
 // openRelay returns the handler of DHT JOIN, or nil if the cluster cannot invite. Without a message the handler returns
@@ -15,18 +18,48 @@ func (n *Node) openRelay() func(ctx context.Context, from string, message []byte
 	if !n.config.Secured() {
 		return nil
 	}
-	relay := new(invite.Relay)
+	relay, recovery := new(invite.Relay), recoverer{n.config, n.certs, n.settings}
 	n.verbs.handle(invite.PollVerb, relay.Poll)
 	n.verbs.handle(invite.ProbeVerb, invite.HandleProbe)
 	return func(ctx context.Context, from string, message []byte) ([]byte, error) {
-		if len(message) > 0 {
-			return relay.Forward(ctx, from, message)
+		if len(message) == 0 {
+			return n.certs.CA(), nil
 		}
-		ca, err := os.ReadFile(filepath.Join(n.config.TLSFolder(), "ca.pem"))
-		if err != nil {
-			n.log.Warn("cannot send the CA's certificate to a joining machine", "err", err)
-			return nil, errors.New("the node cannot read its CA's certificate") // the client must not learn the path
+		if reply := recovery.answer(message); reply != nil {
+			return reply, nil
 		}
-		return invite.OnlyCertificates(ca), nil
+		return relay.Forward(ctx, from, message)
 	}
+}
+
+// recoverer signs the keys of the other nodes after dht recover has created a new CA on this machine.
+type recoverer struct {
+	config   *configs.Config
+	files    *certs.Files
+	settings *settings.Store
+}
+
+// answer returns the reply to a message that was made with this machine's recovery token, and otherwise nil.
+func (r recoverer) answer(message []byte) []byte {
+	text, _ := configs.ReadText(setup.RecoveryFile(r.config))
+	token, err := invite.ParseToken(string(text))
+	if err != nil || !r.files.HasAuthorityKey() {
+		return nil
+	}
+	return token.Answer(invite.Pending{Message: message}, r.grant).Message
+}
+
+// grant signs only a key that the node has presented before, so the certificate is useless to any other machine.
+func (r recoverer) grant(request invite.Request) (g invite.Grant, err error) {
+	g.CA = r.files.CA()
+	if request.Key == nil {
+		return g, nil
+	}
+	node := r.settings.KeyOwner(certs.PublicKeyID(request.Key))
+	if node == "" {
+		return g, fmt.Errorf("%w: this node's key is revoked or unknown: on the machine with the new CA, run dht invite NAME",
+			events.ErrRefused)
+	}
+	g.Certificate, err = setup.SignKnown(r.config, node, request.Key)
+	return g, err
 }

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,8 +10,13 @@ import (
 	"dht/configs/certs/renewal"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/nodes/heal"
 	"dht/nodes/settings"
 )
+
+// ErrCAReplaced is delivered by [Node.Failed] when the certificate directory holds a new CA, as after dht recover. The
+// caller should close the node and open it again.
+var ErrCAReplaced = errors.New("the cluster's CA was replaced")
 
 // openCertificates reads the node's certificate, which may have expired.
 func (n *Node) openCertificates(dir string) (err error) {
@@ -46,13 +52,25 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		Addrs:          func(peer string) []string { return n.book.tcpAddrs(peer, n.node.Members().Addresses(peer).TCP) },
 		UntilPoll:      n.untilPoll,
 		CanStore:       func() bool { return n.stream == nil && n.directoryInPlace() },
-		Members:        func() []string { return n.node.Members().View().Names() },
+		Members:        func() []string { return withHealed(n.node.Members().View().Names(), n.settings) },
+		Replaced:       func() { n.fail(ErrCAReplaced) },
+		Deposited:      n.settings.Deposited,
 		CertifiedHosts: func(name string) ([]string, error) { return setup.CertifiedHosts(n.config, name) },
 		Signers: func() []string {
 			return slices.DeleteFunc(n.node.Members().Signers(), func(name string) bool {
 				return !n.node.Members().Up(name, n.node.Clock.Now()) || !n.book.listens(name)
 			})
 		}}
+}
+
+// withHealed returns members and the nodes that healing has removed, unless they must not rejoin.
+func withHealed(members []string, s *settings.Store) []string {
+	for _, r := range heal.Removals(s) {
+		if !r.Closed && !slices.Contains(members, r.Node) {
+			members = append(slices.Clip(members), r.Node)
+		}
+	}
+	return members
 }
 
 func (n *Node) disconnectRevoked() {

@@ -2,12 +2,14 @@ package host
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"reflect"
 	"slices"
 	"sync"
 	"time"
 
+	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/settings"
@@ -18,6 +20,21 @@ type settingsFile struct {
 	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
 	saved  remembered.State // what the file holds
 	own    string           // see [remembered.State.OwnAddress]
+
+	backedUp string // the digest of the settings at the last attempt to back them up
+	noBackup bool   // that attempt failed
+}
+
+// backUp copies changed settings to the directory with the CA key. saveMu must be held.
+func (f *settingsFile) backUp(c *configs.Config, node string, s *settings.Store, log *slog.Logger) {
+	if digest := s.Digest(); digest != f.backedUp {
+		err := remembered.BackUp(c, node, s.Entries())
+		if err != nil && !f.noBackup {
+			log.Warn("the directory with the CA key lacks the current users and revocations: "+
+				"back up the data directory too", "err", err)
+		}
+		f.backedUp, f.noBackup = digest, err != nil
+	}
 }
 
 // loadSettings reads the settings from the data directory. A node with a journal in a stream has none, and starts with
@@ -32,6 +49,9 @@ func (n *Node) loadSettings() (err error) {
 	}
 	if n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now); err != nil {
 		return err
+	}
+	if err := remembered.MergeBackup(n.config, n.self.Name, n.settings); err != nil {
+		n.log.Warn("ignoring the copy of the settings beside the cluster file", "err", err)
 	}
 	n.replicator = settings.NewReplicator(settings.ReplicatorOptions{
 		Store: n.settings, Peers: n.peerNames, Send: n.verbs.send, Logger: n.log,
@@ -48,6 +68,7 @@ func (n *Node) settleSettings() error {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	n.applyUsers()
+	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
 		Members: n.node.Members().View().Names(), OwnAddress: r.own}
 	if n.stream != nil || reflect.DeepEqual(state, r.saved) || !n.directoryInPlace() {

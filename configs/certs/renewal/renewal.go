@@ -4,14 +4,11 @@ package renewal
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -24,25 +21,17 @@ const Verb = "renew"
 
 const (
 	renewalTimeout = 5 * time.Second // on a fast link
-	maxRenewalSize = 32 << 10
 	// A node also sends a request when it sees no need, because its clock may be wrong or a shared name may be new.
 	firstRoutineRenewal = time.Minute
 	routineRenewalEvery = 24 * time.Hour
 	maxRenewalDelay     = time.Hour
 	maxUrgentDelay      = 5 * time.Second
+	maxClockDelay       = 15 * time.Second
 	storeTimeEvery      = time.Hour
 )
 
 // errNoSigner means that no node that has answered has the CA key.
 var errNoSigner = errors.New("no node with the CA key can be reached")
-
-// renewalReply answers a request from [certs.Files.RequestRenewal].
-type renewalReply struct {
-	Clock       time.Time `json:"clock,omitzero"`        // see [certs.Files.Clock]
-	Signer      bool      `json:"signer,omitempty"`      // the node has the CA key
-	Certificate []byte    `json:"certificate,omitempty"` // in PEM; empty if the current one is good
-	Error       string    `json:"error,omitempty"`
-}
 
 // Renewer requests and signs renewals for one node. It signs only for members, and only for the key that they already
 // have. All fields must be set before its first use, and not modified afterwards.
@@ -58,7 +47,10 @@ type Renewer struct {
 	CanStore  func() bool                       // reports whether the data directory may be written
 	Hosts     func() []string                   // the hosts at which the node is reached
 
-	Members        func() []string
+	Replaced  func()                    // called when the directory holds another CA
+	Deposited func(keyID string) []byte // a certificate that dht certs has left for a key, or nil
+
+	Members        func() []string                     // including those that may rejoin by themselves
 	Signers        func() []string                     // the reachable peers that have the CA key
 	Addrs          func(peer string) []string          // the TCP addresses at which a peer may be
 	CertifiedHosts func(node string) ([]string, error) // the hosts that a node's certificate must list
@@ -80,21 +72,22 @@ func (r *Renewer) Run(ctx context.Context) {
 	routine := timer{r.Now().Round(0), firstRoutineRenewal}
 	var retry, store timer
 	var logged string // the last failure
-	for {
+	for !r.Files.Replaced() {
 		now, needed := r.Now().Round(0), r.Files.NeedsRenewal(r.Hosts())
 		if store.due(now) && r.CanStore() {
 			store = timer{now, storeTimeEvery}
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
 		if routine.due(now) || retry.due(now) && (needed || r.Files.Clock().IsZero()) {
-			before := r.Files.Certificate()
-			if err := r.renew(ctx); err != nil && needed && ctx.Err() == nil && err.Error() != logged {
+			before, behind := r.Files.Certificate(), r.Files.Clock().IsZero()
+			err := r.renew(ctx)
+			if err != nil && (needed || errors.Is(err, certs.ErrRevoked)) && ctx.Err() == nil && err.Error() != logged {
 				logged = err.Error()
 				r.Logger.Warn("cannot renew this node's certificate", "err", err,
 					"expires", r.Files.Ends().Format(time.DateOnly))
 			}
 			routine, retry = timer{now, routineRenewalEvery}, timer{now, r.renewalBackoff(retry.wait)}
-			if r.Files.Certificate() != before {
+			if r.Files.Certificate() != before || behind && !r.Files.Clock().IsZero() {
 				retry, logged = timer{}, ""
 			}
 		}
@@ -110,6 +103,7 @@ func (r *Renewer) Run(ctx context.Context) {
 		case <-time.After(pause):
 		}
 	}
+	r.Replaced()
 }
 
 // renewalBackoff returns the pause that follows one of last.
@@ -117,6 +111,8 @@ func (r *Renewer) renewalBackoff(last time.Duration) time.Duration {
 	limit := maxRenewalDelay
 	if r.Check() != nil {
 		limit = maxUrgentDelay // the node is out of service until it succeeds
+	} else if r.Files.MayHaveBeenAhead() {
+		limit = maxClockDelay // it may take the certificates of its peers for expired
 	}
 	return min(max(2*last, time.Second), limit)
 }
@@ -129,17 +125,25 @@ func (r *Renewer) renew(ctx context.Context) error {
 		return err
 	}
 	var peersClock time.Time
+	var walls []time.Time
 	err = errNoSigner
 	for reply := range r.requestRenewals(ctx, request) {
+		if reply.Revoked {
+			return fmt.Errorf("%w: on the machine with the CA key, run dht invite %s", certs.ErrRevoked, r.Name)
+		}
+		walls = append(walls, reply.Wall)
 		if reply.Clock.After(peersClock) {
 			peersClock = reply.Clock
 		}
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
-		if reply.Signer {
-			if err = r.accept(reply); err == nil {
+		if reply.Signer || reply.Certificate != nil {
+			if err = r.accept(reply); err == nil && !r.Files.MayHaveBeenAhead() {
 				return nil
 			}
 		}
+	}
+	if len(walls) >= r.countListeningPeers() { // all clocks may have been ahead together, or there is no other
+		_ = r.Files.ConfirmTime(walls...)
 	}
 	// The request carries this node's clock, and the earlier of both counts.
 	if reply := r.signAt(request, peersClock); reply.Signer && ctx.Err() == nil {
@@ -148,9 +152,18 @@ func (r *Renewer) renew(ctx context.Context) error {
 	return err
 }
 
+func (r *Renewer) countListeningPeers() (n int) {
+	for _, name := range r.Members() {
+		if name != r.Name && len(r.Addrs(name)) > 0 {
+			n++
+		}
+	}
+	return n
+}
+
 // requestRenewals sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
 // had enough, to all others. It yields the replies as they arrive. A node whose clock is behind asks all at once.
-func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func(renewalReply) bool) {
+func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func(Reply) bool) {
 	var signers []string
 	if !r.Files.Clock().IsZero() {
 		signers = r.Signers()
@@ -159,7 +172,7 @@ func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func
 	others := slices.DeleteFunc(slices.Clone(r.Members()), func(name string) bool {
 		return name == r.Name || slices.Contains(signers, name)
 	})
-	return func(yield func(renewalReply) bool) {
+	return func(yield func(Reply) bool) {
 		if r.requestRenewalsOf(ctx, signers, request, yield) {
 			r.requestRenewalsOf(ctx, others, request, yield)
 		}
@@ -168,12 +181,12 @@ func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func
 
 // requestRenewalsOf sends a request to peers concurrently. It reports whether yield wants more replies.
 func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request []byte,
-	yield func(renewalReply) bool) bool {
+	yield func(Reply) bool) bool {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	replies := make(chan *renewalReply, len(peers))
+	replies := make(chan *Reply, len(peers))
 	for _, peer := range peers {
 		wg.Go(func() { replies <- r.requestRenewal(ctx, peer, request) })
 	}
@@ -187,8 +200,8 @@ func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request
 
 // requestRenewal returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
 // leaf, and then the renewal service, which an expired certificate can use.
-func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byte) *renewalReply {
-	var reply renewalReply
+func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byte) *Reply {
+	var reply Reply
 	timeout := r.Timeout(peer, renewalTimeout)
 	if r.Check() == nil {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -198,52 +211,33 @@ func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byt
 		}
 	}
 	for _, addr := range r.Addrs(peer) {
-		if r.callRenewalService(ctx, addr, timeout, request, &reply) == nil {
+		if call(ctx, r.Files, addr, timeout, request, &reply) == nil {
 			return &reply
 		}
 	}
 	return nil
 }
 
-func (r *Renewer) callRenewalService(ctx context.Context, addr string, timeout time.Duration, request []byte,
-	reply *renewalReply) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	dialer := tls.Dialer{Config: r.Files.RenewalClient()}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	// The line break makes an older node reject the request as a Redis command.
-	if _, err := conn.Write(slices.Concat(request, []byte("\r\n"))); err != nil {
-		return err
-	}
-	return json.NewDecoder(io.LimitReader(conn, maxRenewalSize)).Decode(reply)
-}
-
-// Serve answers one request on a connection to [certs.RenewalService].
-func (r *Renewer) Serve(conn net.Conn) {
-	var request json.RawMessage
-	if json.NewDecoder(io.LimitReader(conn, maxRenewalSize)).Decode(&request) == nil {
-		_ = json.NewEncoder(conn).Encode(r.sign(request)) // the peer repeats its request
-	}
-}
-
 // Handle answers a request that was sent with [Verb].
 func (r *Renewer) Handle(request []byte) ([]byte, error) { return json.Marshal(r.sign(request)) }
 
-func (r *Renewer) sign(request []byte) renewalReply { return r.signAt(request, r.Files.Clock()) }
+func (r *Renewer) sign(request []byte) Reply { return r.signAt(request, r.Files.Clock()) }
 
 // signAt answers a renewal request. See [certs.Authority.Renew] for clock.
-func (r *Renewer) signAt(request []byte, clock time.Time) renewalReply {
+func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 	authority, err := certs.LoadAuthority(r.Dir)
-	reply := renewalReply{Clock: r.Files.Clock(), Signer: !errors.Is(err, fs.ErrNotExist)}
-	if err == nil {
-		reply.Certificate, err = r.renewMember(authority, request, clock)
-	} else {
+	reply := Reply{Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(err, fs.ErrNotExist)}
+	switch renewal, invalid := r.Files.VerifyRenewal(request); {
+	case invalid != nil:
+		err, reply.Revoked = invalid, errors.Is(invalid, certs.ErrRevoked)
+	case !reply.Signer:
+		if text := r.Deposited(certs.KeyID(renewal.Certificate)); renewal.ExtendedBy(text) {
+			reply.Certificate = text
+		}
+	case err != nil:
 		err = errors.New("cannot read the CA key") // anybody may send a request, so reveal no path
+	default:
+		reply.Certificate, err = r.renewMember(authority, renewal, clock)
 	}
 	if err != nil && reply.Signer {
 		reply.Error = fmt.Sprintf("%s: %v", r.Name, err)
@@ -251,11 +245,7 @@ func (r *Renewer) signAt(request []byte, clock time.Time) renewalReply {
 	return reply
 }
 
-func (r *Renewer) renewMember(authority *certs.Authority, request []byte, clock time.Time) ([]byte, error) {
-	renewal, err := r.Files.VerifyRenewal(request)
-	if err != nil {
-		return nil, err
-	}
+func (r *Renewer) renewMember(authority *certs.Authority, renewal *certs.Renewal, clock time.Time) ([]byte, error) {
 	name := renewal.Certificate.Subject.CommonName
 	if !slices.Contains(r.Members(), name) {
 		return nil, fmt.Errorf("%s is not a member of the cluster", name)
@@ -268,7 +258,7 @@ func (r *Renewer) renewMember(authority *certs.Authority, request []byte, clock 
 }
 
 // accept installs the certificate in a signer's reply, if there is one.
-func (r *Renewer) accept(reply renewalReply) error {
+func (r *Renewer) accept(reply Reply) error {
 	switch {
 	case reply.Error != "":
 		return errors.New(reply.Error)

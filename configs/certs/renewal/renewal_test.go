@@ -33,6 +33,7 @@ func newPair(t *testing.T, members ...string) (a, b *Renewer) {
 			Check:          func() error { return nil },
 			CanStore:       func() bool { return false },
 			Hosts:          func() []string { return nil },
+			Deposited:      func(string) []byte { return nil },
 			Members:        func() []string { return members },
 			Signers:        func() []string { return []string{"a"} },
 			Addrs:          func(string) []string { return nil },

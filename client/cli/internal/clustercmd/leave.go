@@ -153,3 +153,22 @@ func ConfirmLoss(a *app.App) *cobra.Command {
 		},
 	}
 }
+
+// warnCAKeyLeaves warns if after lacks every running node that has the CA key.
+func warnCAKeyLeaves(a *app.App, nodes []client.NodeStatus, after *placement.Map) {
+	leaving := ""
+	for _, n := range nodes {
+		if n.Info.CAKey != events.CAKeyPresent {
+			continue
+		}
+		if after.Index(n.Name) >= 0 {
+			return
+		}
+		leaving = n.Name
+	}
+	if leaving != "" {
+		a.Notef("%s %s is the only node with the CA key. Without it, certificates do not renew themselves and no other "+
+			"machine can invite. Keep its cluster directory, and copy tls/ca.key and login from there to a machine that stays.",
+			a.Err.Warn("Warning:"), leaving)
+	}
+}

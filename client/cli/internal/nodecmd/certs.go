@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -12,6 +15,8 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/configs/certs/renewal"
+	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/settings"
@@ -33,13 +38,23 @@ func Certs(a *app.App) *cobra.Command {
 				if err := setup.AddNames(c, names); err != nil {
 					return err
 				}
-				// Deliver first: new files have new keys, which a node on this machine might load midway.
-				if authority, err := certs.LoadAuthority(c.TLSFolder()); err == nil && !offline {
-					undelivered = deliverCertificates(cmd.Context(), a, c, authority)
+				if authority, err := certs.LoadAuthority(c.TLSFolder()); err == nil {
+					if extended, err := authority.Extend(time.Now()); err != nil {
+						return err
+					} else if extended {
+						a.Notef("renewed the CA's certificate: give the new ca.pem to browsers and other programs")
+					}
+					if !offline { // first: new files have new keys, which a node on this machine might load midway
+						undelivered = (&courier{App: a, config: c, authority: authority}).run(cmd.Context())
+					}
 				}
 				made, err := setup.Certify(c)
+				none := "all certificates are valid for 60 days or more"
+				if slices.ContainsFunc(c.Nodes, func(n configs.Node) bool { return setup.InvitedCertificate(c, n.Name) != nil }) {
+					none = "created no files: nodes that joined by token get their certificates over the network"
+				}
 				if err == nil {
-					a.Notef("%s", listOrNone(made, "created certificates for ", "all certificates are valid for 60 days or more"))
+					a.Notef("%s", listOrNone(made, "created certificates for ", none))
 				}
 				return err
 			})
@@ -51,66 +66,125 @@ func Certs(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// deliverCertificates renews the certificates of the running nodes. It is no error if the cluster is not running.
-func deliverCertificates(ctx context.Context, a *app.App, config *configs.Config, authority *certs.Authority) error {
-	files, err := certs.Open(config.TLSFolder(), "")
-	if err != nil {
+// courier renews the certificates of nodes over the network.
+type courier struct {
+	*app.App
+	config    *configs.Config
+	authority *certs.Authority
+	files     *certs.Files
+}
+
+// run renews the certificates that need it. It is no error if the cluster is not running.
+func (d *courier) run(ctx context.Context) (err error) {
+	if d.files, err = certs.Open(d.config.TLSFolder(), ""); err != nil {
 		return err
 	}
-	c, err := a.ClientWithFallback(ctx)
+	revived, failed := d.deliverToExpired(ctx)
+	if len(revived) > 0 {
+		d.Notef("renewed the expired certificates of %s", strings.Join(revived, ", "))
+	}
+	c, err := d.ClientWithFallback(ctx)
 	var nodes []client.NodeStatus
 	if err == nil {
 		defer c.Close()
 		nodes, err = c.Status(ctx)
 	}
 	if err != nil {
-		a.Notef("delivered nothing over the network: %s", app.UserMessage(err))
-		return nil
+		d.Notef("cannot check the certificates of the running nodes: %s", app.UserMessage(err))
+		return failed
 	}
 	var renewed, missed []string
-	var failed error
 	for _, n := range nodes {
-		if !n.Up || n.Info.CAKey == "" { // down, or of an older release
-			missed = append(missed, n.Name)
+		if slices.Contains(revived, n.Name) {
 			continue
 		}
-		hosts, err := setup.CertifiedHosts(config, n.Name)
-		if err != nil {
-			return err
-		}
-		if delivered, err := deliverCertificate(ctx, c, n.Name, hosts, files, authority); err != nil {
+		if !n.Up || n.Info.CAKey == "" { // down, or of an older release
+			missed = append(missed, n.Name)
+		} else if delivered, err := d.deliver(ctx, c, n.Name); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("renew the certificate of %s: %w", n.Name, err))
 		} else if delivered {
 			renewed = append(renewed, n.Name)
 		}
 	}
-	a.Notef("%s", listOrNone(renewed, "delivered certificates to ", "no running node needs a new certificate"))
-	if len(missed) > 0 {
-		a.Notef("could not deliver to %s: down, or v0.2.0 or older", strings.Join(missed, ", "))
+	if len(renewed) > 0 || len(revived) == 0 {
+		d.Notef("%s", listOrNone(renewed, "delivered certificates to ", "no running node needs a new certificate"))
+	}
+	for _, name := range missed {
+		failed = errors.Join(failed, d.deposit(ctx, c, name))
 	}
 	return failed
 }
 
-// deliverCertificate signs the renewal request of a node, and sends it the certificate if it needs one.
-func deliverCertificate(ctx context.Context, c *client.Client, node string, hosts []string, files *certs.Files,
-	authority *certs.Authority) (delivered bool, err error) {
+// deliverToExpired renews the certificates of listening nodes that no client can connect to, and returns their names.
+func (d *courier) deliverToExpired(ctx context.Context) (names []string, err error) {
+	nodes := remembered.Known(d.config).Candidates(d.config).Nodes
+	names, errs := make([]string, len(nodes)), make([]error, len(nodes))
+	var wg sync.WaitGroup
+	var signing sync.Mutex
+	for i, n := range nodes {
+		sign := func(request []byte) ([]byte, error) {
+			signing.Lock()
+			defer signing.Unlock()
+			return d.sign(n.Name, request)
+		}
+		wg.Go(func() {
+			if ok, err := renewal.Deliver(ctx, d.files, n.Reached().TCP, max(d.Timeout, minJoinTimeout), sign); ok {
+				names[i] = n.Name
+			} else if err != nil {
+				errs[i] = fmt.Errorf("renew the certificate of %s: %w", n.Name, err)
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), errors.Join(errs...)
+}
+
+// deliver sends a node that is up a new certificate, if it needs one.
+func (d *courier) deliver(ctx context.Context, c *client.Client, node string) (delivered bool, err error) {
 	request, err := c.Manage(ctx, node, settings.VerbRequestRenewal, nil)
 	if err != nil {
 		return false, err
 	}
-	renewal, err := files.VerifyRenewal(request)
-	if err != nil {
-		return false, err
-	}
-	if name := renewal.Certificate.Subject.CommonName; name != node {
-		return false, fmt.Errorf("%w: it has sent the request of %s", events.ErrRefused, name)
-	}
-	text, err := authority.Renew(renewal, hosts, files.Clock())
-	if err != nil || text == nil {
+	text, err := d.sign(node, request)
+	if text == nil {
 		return false, err
 	}
 	_, err = c.Manage(ctx, node, settings.VerbInstallCertificate, text)
 	return err == nil, err
+}
+
+// sign answers the renewal request of a node. It returns nil if the current certificate is good.
+func (d *courier) sign(node string, request []byte) ([]byte, error) {
+	r, err := d.files.VerifyRenewal(request)
+	if err != nil {
+		return nil, err
+	}
+	if name := r.Certificate.Subject.CommonName; name != node {
+		return nil, fmt.Errorf("%w: it has sent the request of %s", events.ErrRefused, name)
+	}
+	hosts, err := setup.CertifiedHosts(d.config, node)
+	if err != nil {
+		return nil, err
+	}
+	return d.authority.Renew(r, hosts, d.files.Clock())
+}
+
+// deposit leaves a certificate with the other nodes for one that has joined by token and cannot be reached.
+func (d *courier) deposit(ctx context.Context, c *client.Client, node string) error {
+	first := setup.InvitedCertificate(d.config, node)
+	if first == nil {
+		d.Notef("could not deliver to %s: down, or v0.2.0 or older", node)
+		return nil
+	}
+	text, err := setup.SignKnown(d.config, node, first.RawSubjectPublicKeyInfo)
+	if err == nil {
+		err = app.ChangeSettings(ctx, c, func(s *settings.Store) error { return s.Deposit(certs.KeyID(first), text) })
+	}
+	if err != nil {
+		return fmt.Errorf("renew the certificate of %s: %w", node, err)
+	}
+	d.Notef("%s does not answer: it will fetch its new certificate from the other nodes", node)
+	return nil
 }
 
 func listOrNone(names []string, some, none string) string {

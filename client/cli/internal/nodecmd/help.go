@@ -109,6 +109,9 @@ certificates renew themselves, and you need this command only to add a name.
 
 Each running node gets a new certificate over the network if its own lacks a
 name or is in the last third of its life. Its private key stays on its machine.
+That includes a node whose certificate has expired. A node that has joined by
+token and cannot be reached fetches its own from the others. The CA's
+certificate is renewed in the last third of its life, with the same key.
 
 The command also writes files to the directory that the tls setting names, for
 each node of the cluster file that has none there, or one that expires within 60

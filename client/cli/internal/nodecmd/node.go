@@ -158,10 +158,11 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 	}
 }
 
-// canReopen reports whether a node starts over after err: its missing data directory has returned, or it has lost its
-// lease and is to stand by.
+// canReopen reports whether a node starts over after err: its missing data directory has returned, its CA was
+// replaced, or it has lost its lease and is to stand by.
 func canReopen(opts host.Options, err error) bool {
-	return errors.Is(err, host.ErrDataReturned) || opts.Standby && stream.IsReplaced(err)
+	return errors.Is(err, host.ErrDataReturned) || errors.Is(err, host.ErrCAReplaced) ||
+		opts.Standby && stream.IsReplaced(err)
 }
 
 // runNodeOnce opens a node and runs it until it fails or ctx is done. On a signal from reload, the node rereads its

@@ -76,6 +76,7 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 	if err != nil {
 		return err
 	}
+	a.BackUpSettings(ctx, c, config, name)
 	reportRevocation(a, name, nodes, missed, hadLogin)
 	return nil
 }
@@ -106,7 +107,7 @@ func reportRevocation(a *app.App, name string, nodes []client.NodeStatus, missed
 			a.Notef("It is still in the cluster map: replace or remove it.")
 			a.Notef("To give its place to a new or reinstalled machine, run: dht invite %s", name)
 			if n.Info.CAKey == events.CAKeyPresent {
-				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA.")
+				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA with dht recover.")
 			}
 		case n.Up && n.Info.CAKey == "":
 			older = append(older, n.Name)

@@ -1,0 +1,150 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/configs/certs/renewal"
+	"dht/configs/remembered"
+	"dht/events"
+)
+
+// standing is what the nodes report about this machine's credentials. They report it without a login.
+type standing struct {
+	node     string // on this machine; empty for a client or for several
+	invited  bool   // the machine has joined by token
+	hasCAKey bool
+	noLogin  bool // the nodes reject this machine's login
+
+	signer   string   // a running node with the CA key
+	answered bool     // a node with this machine's CA has replied
+	missing  bool     // a node has not
+	revoked  bool     // the key of node
+	newerCA  []string // nodes with a successor of this machine's CA
+	olderCA  []string // nodes with a predecessor
+}
+
+// queryStanding queries the renewal service of every node.
+func (m *Machine) queryStanding(ctx context.Context) (s standing) {
+	o := certs.Options{Dir: m.Config.TLSFolder()}
+	if len(m.Nodes) == 1 && HasKey(m.Config, m.Nodes[0].Name) {
+		o.Node, o.Data = m.Nodes[0].Name, m.Config.DataFolder(m.Nodes[0])
+	}
+	files, err := certs.OpenWith(o)
+	if m.Config.TLS == "" || err != nil { // the check of the certificates reports it
+		return s
+	}
+	var request []byte
+	if o.Node != "" {
+		request, _ = files.RequestRenewal(nil)
+	}
+	user, _, _ := configs.LoadLogin(m.Config.LoginFile())
+	s = standing{node: o.Node, invited: strings.HasPrefix(user, "machine-"), hasCAKey: files.HasAuthorityKey(),
+		noLogin: errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
+	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
+	replies, errs := make([]renewal.Reply, len(nodes)), make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		wg.Go(func() { replies[i], errs[i] = renewal.Query(ctx, files, n.Reached().TCP, m.Within, request) })
+	}
+	wg.Wait()
+	ca := certs.Read(filepath.Join(o.Dir, "ca.pem"))
+	for i, n := range nodes {
+		s.note(n.Name, replies[i], errs[i], ca)
+	}
+	for _, n := range m.Status {
+		if s.missing = s.missing || !n.Up && n.Name != s.node; n.Up && n.Info.CAKey == events.CAKeyPresent {
+			s.signer = n.Name
+		}
+	}
+	return s
+}
+
+// note records the outcome of a query to a peer. ca is this machine's.
+func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Certificate) {
+	s.answered, s.revoked = s.answered || err == nil, s.revoked || reply.Revoked
+	if reply.Signer {
+		s.signer = peer
+	}
+	rejected, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if !ok || ca == nil || peer == s.node || !errors.As(err, new(x509.UnknownAuthorityError)) {
+		return
+	}
+	switch chain := rejected.UnverifiedCertificates; {
+	case chain[0].Subject.CommonName != peer || chain[0].Issuer.CommonName != ca.Subject.CommonName:
+	case len(chain) > 1 && chain[1].NotAfter.After(ca.NotAfter):
+		s.newerCA = append(s.newerCA, peer)
+	default:
+		s.olderCA = append(s.olderCA, peer)
+	}
+}
+
+const (
+	ifCALost  = "if the machine with the CA key is lost and has no backup, run: dht recover --yes"
+	withToken = "with the token that dht recover prints on the machine with the new CA, "
+)
+
+// atCA returns advice to run a command on the machine with the CA key.
+func (s standing) atCA(command string) string {
+	if s.hasCAKey {
+		return "run: " + command
+	}
+	return "run on " + cmp.Or(s.signer, "the machine with the CA key") + ": " + command
+}
+
+// renewAdvice says how to renew a certificate of a node.
+func (s standing) renewAdvice(node string) string {
+	advice := "if it is stopped, run: dht node " + node + "; if it is running, " + s.atCA("dht certs")
+	if s.signer == "" && !s.hasCAKey {
+		return advice + "; " + ifCALost
+	}
+	return advice + "; if it has left the cluster, " + s.atCA("dht invite "+node)
+}
+
+// findings reports the states that need new credentials.
+func (s standing) findings() (list []Finding) {
+	const check = "tls"
+	for _, peer := range slices.Compact(slices.Sorted(slices.Values(s.olderCA))) {
+		list = append(list, Finding{check, Bad, peer + " still uses an earlier CA",
+			withToken + "run on " + peer + ": dht recover TOKEN"})
+	}
+	switch {
+	case len(s.newerCA) > 0:
+		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
+			withToken + "run: dht recover TOKEN"}}
+	case s.revoked:
+		return []Finding{{check, Bad, "the key of " + s.node + " was revoked",
+			"stop its node, then " + s.atCA("dht invite "+s.node)}}
+	case s.noLogin && s.hasCAKey:
+		list = append(list, Finding{check, Bad, "this machine has the CA key, but not the admin's password",
+			"run: dht recover --yes"})
+	case s.noLogin && s.invited && s.node != "":
+		list = append(list, Finding{check, Bad, "the login of this machine was removed",
+			"stop its node, then " + s.atCA("dht invite "+s.node)})
+	case s.hasCAKey || s.signer != "" || !s.answered || !s.invited:
+		// A cluster that was made from files usually keeps its CA key away from the nodes.
+	case s.missing:
+		list = append(list, Finding{check, Bad, "no running node has the CA key", ifCALost})
+	default:
+		list = append(list, Finding{check, Warn, "no node has the CA key, so certificates do not renew themselves", ifCALost})
+	}
+	return list
+}
+
+// credentials checks this machine's certificates, and whether the other nodes accept them.
+func (m *Machine) credentials(ctx context.Context) []Finding {
+	s := m.queryStanding(ctx)
+	if s.revoked || len(s.newerCA) > 0 {
+		return s.findings()
+	}
+	return append(m.certificates(s), s.findings()...)
+}

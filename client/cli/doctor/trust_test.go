@@ -1,0 +1,30 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestStanding_NamesACommand(t *testing.T) {
+	for _, test := range []struct {
+		s     standing
+		level Level
+		do    string
+	}{
+		{standing{node: "pi", revoked: true, signer: "linux"}, Bad, "run on linux: dht invite pi"},
+		{standing{node: "pi", revoked: true, hasCAKey: true}, Bad, "run: dht invite pi"},
+		{standing{newerCA: []string{"mac"}}, Bad, "run: dht recover TOKEN"},
+		{standing{olderCA: []string{"pi", "pi"}, hasCAKey: true}, Bad, "run on pi: dht recover TOKEN"},
+		{standing{noLogin: true, hasCAKey: true}, Bad, "run: dht recover --yes"},
+		{standing{invited: true, answered: true, missing: true}, Bad, "run: dht recover --yes"},
+		{standing{invited: true, answered: true}, Warn, "run: dht recover --yes"},
+		{standing{invited: true, answered: true, missing: true, signer: "linux"}, "", ""},
+		{standing{invited: true}, "", ""},
+		{standing{answered: true}, "", ""},
+	} {
+		list := test.s.findings()
+		if got := append(list, Finding{})[0]; len(list) > 1 || got.Level != test.level || !strings.HasSuffix(got.Do, test.do) {
+			t.Errorf("%+v: %v, want %s with %q", test.s, list, test.level, test.do)
+		}
+	}
+}

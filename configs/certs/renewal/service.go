@@ -1,0 +1,118 @@
+package renewal
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"dht/configs/certs"
+)
+
+// The renewal service takes one message per connection, from clients without a login or a valid certificate.
+
+const maxMessageSize = 32 << 10
+
+// Reply answers a request from [certs.Files.RequestRenewal].
+type Reply struct {
+	Clock       time.Time `json:"clock,omitzero"`        // see [certs.Files.Clock]
+	Wall        time.Time `json:"wall,omitzero"`         // the machine's clock, even if it seems to be behind
+	Signer      bool      `json:"signer,omitempty"`      // the node has the CA key
+	Revoked     bool      `json:"revoked,omitempty"`     // the key of the request is revoked
+	Certificate []byte    `json:"certificate,omitempty"` // in PEM; empty if the current one is good
+	Error       string    `json:"error,omitempty"`
+}
+
+// delivery is a message of [Deliver]. It needs no login: the node installs only what the CA has signed for its key.
+type delivery struct {
+	Deliver     bool   `json:"deliver"`
+	Certificate []byte `json:"certificate,omitempty"` // in PEM; empty to fetch the node's request
+}
+
+type deliveryReply struct {
+	Request []byte `json:"request,omitempty"`
+	Error   string `json:"error,omitempty"`
+}
+
+// Serve answers one message on a connection to [certs.RenewalService].
+func (r *Renewer) Serve(conn net.Conn) {
+	var message json.RawMessage
+	var d delivery
+	switch {
+	case json.NewDecoder(io.LimitReader(conn, maxMessageSize)).Decode(&message) != nil:
+	case json.Unmarshal(message, &d) == nil && d.Deliver:
+		_ = json.NewEncoder(conn).Encode(r.receive(d))
+	default:
+		_ = json.NewEncoder(conn).Encode(r.sign(message)) // the peer repeats its request
+	}
+}
+
+// receive handles a delivery, unless the node's certificate is valid: then it can be reached with a login.
+func (r *Renewer) receive(d delivery) (reply deliveryReply) {
+	var err error
+	switch {
+	case r.Now().Before(r.Files.Ends()):
+	case d.Certificate == nil:
+		reply.Request, err = r.Files.RequestRenewal(r.Hosts())
+	default:
+		err = r.Install(d.Certificate)
+	}
+	if err != nil {
+		reply.Error = err.Error()
+	}
+	return reply
+}
+
+// Deliver renews the certificate of the node at addr with sign, if that node is running with an expired one.
+func Deliver(ctx context.Context, files *certs.Files, addr string, timeout time.Duration,
+	sign func(request []byte) ([]byte, error)) (delivered bool, err error) {
+	var reply deliveryReply
+	send := func(certificate []byte) error {
+		message, _ := json.Marshal(delivery{true, certificate}) // cannot fail
+		return call(ctx, files, addr, timeout, message, &reply)
+	}
+	if send(nil) != nil || reply.Request == nil {
+		return false, nil
+	}
+	text, err := sign(reply.Request)
+	if text == nil {
+		return false, err
+	}
+	if err = send(text); err == nil && reply.Error != "" {
+		err = errors.New(reply.Error)
+	}
+	return err == nil, err
+}
+
+// Query sends a renewal request to the node at addr, and returns the reply without acting on it. For a nil request, the
+// reply describes only that node.
+func Query(ctx context.Context, files *certs.Files, addr string, timeout time.Duration,
+	request []byte) (reply Reply, err error) {
+	if request == nil {
+		request = []byte("{}")
+	}
+	err = call(ctx, files, addr, timeout, request, &reply)
+	return reply, err
+}
+
+func call(ctx context.Context, files *certs.Files, addr string, timeout time.Duration, message []byte,
+	reply any) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	dialer := tls.Dialer{Config: files.RenewalClient()}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	// The line break makes an older node reject the message as a Redis command.
+	if _, err := conn.Write(slices.Concat(message, []byte("\r\n"))); err != nil {
+		return err
+	}
+	return json.NewDecoder(io.LimitReader(conn, maxMessageSize)).Decode(reply)
+}

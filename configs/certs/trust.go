@@ -1,0 +1,149 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"dht/events/safefile"
+)
+
+// The CA's certificate is renewed with the same key. Node certificates that are signed afterwards carry it in their
+// chain, from which peers and clients adopt it. A certificate with another key is trusted only if it is in ca.pem.
+
+// trust is the parsed contents of ca.pem. It is immutable.
+type trust struct {
+	text                []byte
+	roots               []*x509.Certificate
+	pool                *x509.CertPool
+	notBefore, notAfter time.Time // the earliest if there are several roots
+}
+
+func newTrust(text []byte) *trust {
+	t := &trust{text: text, roots: decode(text), pool: x509.NewCertPool()}
+	for i, c := range t.roots {
+		t.pool.AddCert(c)
+		if i == 0 || c.NotBefore.Before(t.notBefore) {
+			t.notBefore = c.NotBefore
+		}
+		if i == 0 || c.NotAfter.Before(t.notAfter) {
+			t.notAfter = c.NotAfter
+		}
+	}
+	return t
+}
+
+// decode returns the certificates in a PEM file, and skips everything else.
+func decode(text []byte) (list []*x509.Certificate) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+func encode(der []byte) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+}
+
+func sameCA(a, b *x509.Certificate) bool {
+	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo) && bytes.Equal(a.RawSubject, b.RawSubject)
+}
+
+// renews reports whether c is a later certificate for the CA of root, signed with that CA's key.
+func renews(c, root *x509.Certificate) bool {
+	return c.IsCA && sameCA(c, root) && c.NotAfter.After(root.NotAfter) && !c.NotBefore.After(root.NotBefore) &&
+		c.CheckSignatureFrom(root) == nil
+}
+
+// withRenewed returns a PEM file with c in the place of the certificate that it renews, if there is one.
+func withRenewed(text []byte, c *x509.Certificate) (next []byte, changed bool) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if root, err := x509.ParseCertificate(block.Bytes); err == nil && renews(c, root) {
+			block.Bytes, changed = c.Raw, true
+		}
+		next = append(next, pem.EncodeToMemory(block)...)
+	}
+	return next, changed
+}
+
+// saveRenewed applies [withRenewed] to a file.
+func saveRenewed(path string, c *x509.Certificate) error {
+	text, err := os.ReadFile(path)
+	if text, changed := withRenewed(text, c); changed {
+		return safefile.Write(path, text, 0o644)
+	}
+	return err
+}
+
+// adopt trusts c from now on if it renews the CA's certificate.
+func (f *Files) adopt(c *x509.Certificate) {
+	f.adopting.Lock()
+	defer f.adopting.Unlock()
+	if t := f.ca.Load(); slices.ContainsFunc(t.roots, func(root *x509.Certificate) bool { return renews(c, root) }) {
+		text, _ := withRenewed(t.text, c)
+		f.ca.Store(newTrust(text))
+		_ = saveRenewed(f.path(caFile), c) // if the file is read-only, each process adopts c anew
+	}
+}
+
+// CA returns the trusted certificates in PEM.
+func (f *Files) CA() (text []byte) {
+	for _, root := range f.ca.Load().roots {
+		text = append(text, encode(root.Raw)...)
+	}
+	return text
+}
+
+// Replaced reports whether the directory now holds another CA, and a certificate of that CA for the node. The caller
+// must open the files again to use them.
+func (f *Files) Replaced() bool {
+	t := f.ca.Load()
+	text, err := os.ReadFile(f.path(caFile))
+	if err != nil || bytes.Equal(text, t.text) {
+		return false
+	}
+	for _, c := range decode(text) {
+		if slices.ContainsFunc(t.roots, func(root *x509.Certificate) bool { return sameCA(c, root) }) {
+			f.adopt(c)
+			return false
+		}
+	}
+	_, err = Open(f.dir, f.node)
+	return err == nil
+}
+
+// Extend renews the CA's certificate if two thirds of its life have passed at now, and reports whether it did. The
+// start stays the same, so a wrong clock does no harm. A certificate from another issuer is left alone.
+func (a *Authority) Extend(now time.Time) (bool, error) {
+	old := a.pair.Leaf
+	if old.NotAfter.Sub(now) > min(old.NotAfter.Sub(old.NotBefore), caLifetime)/3 || old.CheckSignatureFrom(old) != nil {
+		return false, nil
+	}
+	template := *old
+	template.SerialNumber, template.NotAfter = nil, now.Add(caLifetime+maxClockSkew)
+	der, err := x509.CreateCertificate(rand.Reader, &template, &template, old.PublicKey, a.pair.PrivateKey)
+	var c *x509.Certificate
+	if err == nil {
+		c, err = x509.ParseCertificate(der)
+	}
+	if err != nil {
+		return false, fmt.Errorf("renew the CA's certificate: %w", err)
+	}
+	a.pair.Leaf = c
+	return true, wrapped("save the CA's renewed certificate", saveRenewed(a.path(caFile), c))
+}
+
+// chain returns what follows a node's certificate, in PEM: the CA's own, unless that is the cluster's first.
+func (a *Authority) chain() []byte {
+	if c := a.pair.Leaf; c.NotAfter.Sub(c.NotBefore) > caLifetime+maxClockSkew {
+		return encode(c.Raw)
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package setup
+
+import (
+	"crypto/x509"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/events"
+	"dht/nodes/access"
+)
+
+// RecoveryFile returns the path of the file that holds the token of dht recover.
+func RecoveryFile(c *configs.Config) string { return filepath.Join(c.TLSFolder(), "recovery-token") }
+
+// NodeCertificate returns the certificate of a node on this machine, whichever CA has signed it.
+func NodeCertificate(c *configs.Config, node string) (*x509.Certificate, error) {
+	path := filepath.Join(c.TLSFolder(), node+".pem")
+	if certificate := certs.Read(path); certificate != nil {
+		return certificate, nil
+	}
+	return nil, fmt.Errorf("%w: cannot read a certificate in %s", events.ErrConfig, path)
+}
+
+// SignKnown is like [Sign] for a member and its public key in PKIX form. If the member is not in the cluster file, its
+// first renewal adds its addresses.
+func SignKnown(c *configs.Config, node string, key []byte) ([]byte, error) {
+	pub, err := x509.ParsePKIXPublicKey(key)
+	if err != nil {
+		return nil, fmt.Errorf("parse the key of %s: %w", node, err)
+	}
+	n, _ := c.Node(node)
+	n.Name = node
+	text, err := Sign(c, n, pub)
+	if err == nil {
+		_ = configs.WriteFile(invitedFile(c, node), text) // a service may not be allowed to; only dht certs reads it
+	}
+	return text, err
+}
+
+// ReplaceCA creates a new CA on the machine of self, and keeps the names that all certificates share.
+func ReplaceCA(c *configs.Config, self configs.Node) error {
+	old, err := NodeCertificate(c, self.Name)
+	if err != nil {
+		return err
+	}
+	shared := slices.DeleteFunc(certs.AddedNames(old), func(name string) bool { return slices.Contains(self.Hosts(), name) })
+	if err := AddNames(c, shared); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes { // all keep their keys, so Certify must create none
+		if err := configs.WriteFile(invitedFile(c, n.Name), nil); err != nil {
+			return err
+		}
+	}
+	if err := retireCAKey(c.TLSFolder()); err != nil {
+		return err
+	}
+	return certs.ReplaceAuthority(c.TLSFolder(), c.Name)
+}
+
+// TrustCA makes this machine use the CA with the certificate ca, and gives its nodes their certificates from that CA.
+func TrustCA(c *configs.Config, ca []byte, certificates map[string][]byte) error {
+	dir := c.TLSFolder()
+	for node, text := range certificates {
+		if err := configs.WriteFile(filepath.Join(dir, node+".pem"), text); err != nil {
+			return err
+		}
+	}
+	if err := configs.WriteFile(filepath.Join(dir, caFile), ca); err != nil {
+		return err
+	}
+	if _, err := certs.LoadAuthority(dir); err != nil {
+		return retireCAKey(dir)
+	}
+	return nil
+}
+
+// NewLogin gives a user a new password in the users file, and makes it the login of this machine's commands.
+func NewLogin(c *configs.Config, user access.User) error {
+	password, hash, err := access.NewPassword()
+	if err == nil {
+		err = AddUser(c, access.Account{User: user, Hash: hash})
+	}
+	if err != nil {
+		return err
+	}
+	return saveLogin(c, user.Name, password)
+}

@@ -1,0 +1,85 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// admit invites another machine from m, and returns that machine's process and the finished invitation.
+func (m machine) admit(t *testing.T, other machine, args string) (node, invite *process) {
+	t.Helper()
+	invite = m.start(t, "dht invite "+args)
+	node = other.start(t, "dht join "+invite.token())
+	return node, invite.wait(true)
+}
+
+// TestInvite_MemberReturns uses two machines, so no map can change while one is down.
+func TestInvite_MemberReturns(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi", "new")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.found(t)
+	node, _ := linux.admit(t, pi, "pi --copies 2")
+	linux.start(t, "dht put greeting hello").wait(true)
+	node.stop()
+
+	linux.start(t, `dht invite pi --rule 'prefix "x"'`).wait(false).await("omit --rule")
+	unused := linux.start(t, "dht invite pi")
+	token := unused.token()
+	node = pi.start(t, "dht node")
+	node.await(readyPattern)
+	machines["new"].start(t, "dht join "+token).wait(false).await("it is running")
+	unused.stop()
+	pi.start(t, "dht get greeting").wait(true)
+	node.stop()
+
+	node, invite := linux.admit(t, machines["new"], "pi")
+	invite.await("pi serves again")
+	machines["new"].start(t, "dht put greeting bye").wait(true)
+	pi.start(t, "dht doctor").wait(false).await("the key of pi was revoked.*dht invite pi")
+	node.stop()
+
+	linux.admit(t, pi, "pi") // with its old files, and outdated data
+	pi.start(t, "dht get greeting").wait(true).await("^bye$")
+	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings, at epoch 3")
+}
+
+func TestRecover_WithoutBackup(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "mac", "pi", "laptop")
+	linux, mac, pi, laptop := machines["linux"], machines["mac"], machines["pi"], machines["laptop"]
+	linux.start(t, "dht init home linux="+linux.Addr().String()).wait(true).await("Back up the directory home")
+	first := linux.start(t, "dht node")
+	first.await(readyPattern)
+	linux.admit(t, mac, "mac")
+	linux.start(t, "dht drain linux --dry-run").wait(true).await("only node with the CA key")
+	linux.admit(t, pi, "pi --copies 3")
+	linux.admit(t, laptop, "--user alice")
+	linux.start(t, "dht put greeting hello").wait(true)
+	mac.start(t, "dht recover --yes").wait(false).await("linux is running and has the CA key")
+	oldLogin, err := os.ReadFile(linux.folder + "/home/login")
+	if err != nil {
+		t.Fatal(err)
+	}
+	first.stop()
+
+	mac.start(t, "dht doctor").wait(false).await("run: dht recover --yes")
+	token := mac.start(t, "dht recover --yes").wait(true).token()
+	pi.start(t, "dht doctor").wait(false).await("run: dht recover TOKEN")
+	pi.start(t, "dht recover "+token).wait(true)
+	laptop.start(t, "dht recover "+token).wait(true)
+	mac.start(t, "env NATS_USER=admin NATS_PASSWORD="+strings.Fields(string(oldLogin))[1]+" dht status").wait(false)
+	mac.start(t, "dht revoke linux").wait(true)
+	linux.start(t, "dht recover "+token).wait(false).await("revoked or unknown")
+	mac.admit(t, linux, "linux")
+	for _, m := range machines {
+		m.start(t, "dht get greeting").wait(true).await("^hello$")
+	}
+}
