@@ -111,7 +111,7 @@ func (d *discovery) statusOf(m *placement.Map) (list []NodeStatus) {
 //   - [events.ErrSuperseded]: a competing change was decided first.
 //   - [events.ErrStaleMap]: next is not the successor of the current map.
 //   - [events.ErrBusy]: a node is handling a competing change.
-//   - [events.ErrRefused]: next uses hash tags, and a node does not support them.
+//   - [events.ErrRefused]: next uses hash tags or confines a node, and a node does not support that.
 func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 	value, err := json.Marshal(next)
 	if err != nil {
@@ -122,10 +122,10 @@ func (c *Client) Apply(ctx context.Context, next events.Cluster) error {
 		return err
 	}
 	defer c.invalidateMap(m)
-	if err := c.checkHashTags(ctx, m, next); err != nil {
+	if err := c.checkSupport(ctx, m, next); err != nil {
 		return err
 	}
-	names := m.Names(nil)
+	names := m.Voters()
 	for _, node := range c.upFirst(names) {
 		ctx, cancel := context.WithTimeout(ctx, c.applyTimeout())
 		answer, answered, err := c.applyAt(ctx, node, events.AppendRequests(nil, events.Request{Value: value}))
@@ -171,12 +171,18 @@ func (c *Client) Answers(ctx context.Context, node string) (answers bool) {
 	return info != nil && !info.Unavailable
 }
 
-// checkHashTags refuses next if a node might ignore its hash tags. The nodes check this too, but a node of an older
-// release would drop the setting from the proposal and report success.
-func (c *Client) checkHashTags(ctx context.Context, m *placement.Map, next events.Cluster) error {
+// checkSupport refuses next if it uses a feature that a node lacks. The nodes check this too, but a node of an older
+// release would drop hash_tags from the proposal and report success.
+func (c *Client) checkSupport(ctx context.Context, m *placement.Map, next events.Cluster) error {
 	after, err := placement.Parse(next)
 	if err != nil {
 		return nil // the node reports that
+	}
+	for _, name := range m.NeedConfinement(after) {
+		if info := c.fetchInfo(ctx, name); info != nil && !info.Confines {
+			return fmt.Errorf(`%w: %s runs a release without "nothing" and "only" in rules (v0.3.0 or older): `+
+				"upgrade it first; nothing was changed", events.ErrRefused, name)
+		}
 	}
 	for _, name := range m.NeedHashTags(after) {
 		if m.Index(name) < 0 && busOf(c.transport) == nil {
@@ -302,7 +308,9 @@ func moveProgress(newest events.Info, infos []events.Info) Moving {
 	for _, name := range involvedNodes(newest) {
 		info := infoOf(infos, name)
 		if info == nil {
-			change.Left = append(change.Left, Leaving{Node: name})
+			if !isUnaffected(newest, name) {
+				change.Left = append(change.Left, Leaving{Node: name})
+			}
 			continue
 		}
 		all.add(info)
@@ -319,6 +327,13 @@ func moveProgress(newest events.Info, infos []events.Info) Moving {
 		change.Bytes = all.bytes / int64(all.keys) * int64(change.Keys)
 	}
 	return change
+}
+
+// isUnaffected reports whether the change to the map of i does not wait for the named node.
+func isUnaffected(i events.Info, name string) bool {
+	m, err := placement.Parse(i.Cluster)
+	earlier, _ := placement.ParseAll(i.Earlier) // nil counts as unknown
+	return err == nil && m.Unaffected(name, earlier)
 }
 
 // keyCounts sums the key counts of several nodes.

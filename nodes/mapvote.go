@@ -8,7 +8,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// voteOnMap handles a prepare or accept for the next cluster map. That is decided like a write among all nodes of the
+// voteOnMap handles a prepare or accept for the next cluster map. That is decided like a write among the voters of the
 // current map, so that only one of two concurrent changes wins. The vote is stored as a record without a key.
 func (b *batch) voteOnMap(r *events.Request) {
 	n := b.node
@@ -71,6 +71,10 @@ func (n *snapshot) admitSuccessor(encoded []byte) error {
 	}
 	next, err := placement.Parse(c)
 	if err != nil {
+		return err
+	}
+	// The proposer has checked the members that this node has not met.
+	if err := n.members.CheckSupport(next, false); err != nil {
 		return err
 	}
 	return n.members.View().CheckSuccessor(next)

@@ -143,7 +143,7 @@ var allowed = map[string][]string{
 		"dht/client/cli/internal/app", "dht/client/cli/term", "dht/configs", "dht/configs/setup", "dht/events",
 		"dht/configs/certs", "dht/configs/remembered",
 		"dht/events/textfile", "dht/nodes/access", "dht/nodes/members", "dht/nodes/placement", "dht/nodes/store",
-		"dht/nodes/store/stream", "dht/nodes/settings",
+		"dht/nodes/store/stream", "dht/nodes/settings", "dht/nodes/store/disk",
 		"dht/nodes/invite"},
 	"dht/client/cli/internal/proc": {},
 	"dht/client/cli/internal/upcmd": {"dht/client", "dht/client/cli/internal/app", "dht/client/cli/internal/proc",

@@ -13,14 +13,17 @@ import (
 
 // Faults describes a cluster's problems in sentences, the worst first. It returns nil for a healthy cluster.
 func Faults(cards []Card) (list []string) {
-	var down []string
+	var down, holders []string
 	for _, c := range cards {
 		if !c.Up {
 			down = append(down, c.Name)
 		}
+		if !c.Up && !c.StoresNothing() {
+			holders = append(holders, c.Name)
+		}
 	}
-	if len(down) > 0 {
-		list = append(list, describeOutage(cards, down))
+	if len(holders) > 0 {
+		list = append(list, describeOutage(cards, holders))
 	}
 	for _, c := range cards {
 		if c.Unready != "" {

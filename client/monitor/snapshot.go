@@ -53,6 +53,9 @@ type Card struct {
 	P99US  float64 `json:"p99_us"`
 }
 
+// StoresNothing reports whether the node is meant to own no keys, so that its absence is not a fault.
+func (c Card) StoresNothing() bool { return c.Rule == "nothing" && c.Expected == 0 }
+
 // Sum holds the totals of a cluster.
 type Sum struct {
 	Nodes, Up       int

@@ -42,7 +42,7 @@ func NewNode(h Host, rule string, offset int) configs.Node {
 // MapWith returns the successor of m that includes a new node.
 func MapWith(m *placement.Map, node, rule string) (events.Cluster, error) {
 	next, at := m.Cluster(), m.Len()
-	if parsed, err := placement.ParseRule(rule); err == nil && !parsed.IsOtherwise() {
+	if parsed, err := placement.ParseRule(rule); err == nil && !parsed.IsOtherwise() && parsed.String() != "nothing" {
 		at = 0 // go first, or earlier rules would claim its keys
 	}
 	next.Epoch++

@@ -112,22 +112,3 @@ func rank(i net.Interface, ip netip.Addr, hasDefaultRoute bool) int {
 	}
 	return n
 }
-
-// Survival describes which failures a cluster with these nodes and copies survives.
-func Survival(copies int, nodes []string) string {
-	switch {
-	case len(nodes) == 1:
-		return fmt.Sprintf("With one copy, the keys are unavailable while %s is down, and lost if its disk fails.", nodes[0])
-	case copies == 1:
-		return "With one copy, a machine's keys are unavailable while it is down or asleep, and lost if its disk fails."
-	case copies == 2 && len(nodes) == 2:
-		return fmt.Sprintf("Two copies survive a failed disk, but every key is unavailable while either %s or %s is "+
-			"down or asleep. Three copies on three machines avoid that.", nodes[0], nodes[1])
-	case copies == 2:
-		return "Two copies survive a failed disk, but a machine's keys are unavailable while it is down or asleep. " +
-			"Three copies avoid that."
-	case copies < 5:
-		return fmt.Sprintf("With %d copies, every key stays available while any one machine is down.", copies)
-	}
-	return fmt.Sprintf("With %d copies, every key stays available while any %d machines are down.", copies, (copies-1)/2)
-}

@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -30,5 +31,32 @@ func TestRounds_ChangeToHashTags(t *testing.T) {
 	hear("")
 	if m, err := r.rounds["linux"].ChangeMap(next); err != nil || !m.HashTags() {
 		t.Errorf("after its upgrade: map %s, %v", m.ID(), err)
+	}
+}
+
+// Beside an older release, both the proposer and a voter refuse to confine a node.
+func TestRounds_ConfineBesideOlderNode(t *testing.T) {
+	for _, supported := range []bool{false, true} {
+		r := newReplicas(t, 1)
+		linux := r.Nodes["linux"]
+		for _, n := range r.Nodes {
+			info := n.Info()
+			info.Confines = supported
+			if err := linux.HandlePeerInfo(info, events.PathNATS); err != nil {
+				t.Fatal(err)
+			}
+		}
+		next := r.Map.Cluster()
+		next.Epoch, next.Nodes[1].Rule = 2, "nothing"
+		value, _ := json.Marshal(next)
+		votes := make(chan events.Answer, 1)
+		linux.Do(events.OpAccept, []events.Request{{Value: value, Map: r.Map.ID(), Version: linux.Clock.Next()}},
+			func(a []events.Answer) { votes <- a[0] })
+		if vote := <-votes; (vote.Status == events.StatusStored) != supported {
+			t.Errorf("supported is %t, and the vote is %+v", supported, vote)
+		}
+		if m, err := r.rounds["linux"].ChangeMap(next); m.Confined("mac") != supported {
+			t.Errorf("supported is %t: map %s, %v", supported, m.ID(), err)
+		}
 	}
 }

@@ -9,13 +9,13 @@ import (
 	"dht/nodes/placement"
 )
 
-// isMapKey reports whether key is the empty key, under which the next cluster map is decided. All nodes of the current
-// map own it.
+// isMapKey reports whether key is the empty key, under which the next cluster map is decided. The voters of the
+// current map own it.
 func isMapKey(key []byte) bool { return len(key) == 0 }
 
 func ownersOf(m *placement.Map, key []byte) []string {
 	if isMapKey(key) {
-		return m.Names(nil)
+		return m.Voters()
 	}
 	var buf [8]int
 	return m.Names(m.Owners(key, buf[:0]))
@@ -62,7 +62,7 @@ func (c *Proposer) propose(value []byte) (events.MapID, error) {
 	before := c.Node.Map()
 	m, err := c.ChangeMap(next)
 	if m.ID() != before.ID() {
-		c.announce(m.ID(), before.Names(nil))
+		c.announce(m.ID(), before.Voters())
 	}
 	return m.ID(), err
 }
@@ -77,7 +77,7 @@ func (c *Proposer) announce(decided events.MapID, voters []string) {
 	}
 }
 
-// ChangeMap proposes next as the successor of the current map, and adopts the map that wins. A majority of the nodes
+// ChangeMap proposes next as the successor of the current map, and adopts the map that wins. A majority of the voters
 // must be up. It returns the map that is current afterwards, with [events.ErrSuperseded] if a different proposal has
 // won. After [events.ErrUnknown] the proposal may still win; it is safe to repeat.
 func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
@@ -92,6 +92,10 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if m.Index(c.Node.Name) < 0 {
 		return m, fmt.Errorf("%w: %s is not a member of the cluster", events.ErrRefused, c.Node.Name)
 	}
+	if m.Confined(c.Node.Name) {
+		return m, fmt.Errorf("%w: %s has no vote on the map: send the change to %s", events.ErrRefused, c.Node.Name,
+			m.Voters()[0])
+	}
 	if err := checkSuccessor(wanted, m); err != nil {
 		return m, err
 	}
@@ -99,12 +103,8 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if err := c.Node.Members().View().CheckSuccessor(wanted); err != nil {
 		return m, err
 	}
-	for _, name := range m.NeedHashTags(wanted) {
-		// Nodes that join are not in the table. The client checks those.
-		if m.Index(name) >= 0 && !c.Node.Members().SupportsHashTags(name) {
-			return m, fmt.Errorf("%w: hash_tags needs support from every node, and %s is down or runs an older release",
-				events.ErrRefused, name)
-		}
+	if err := c.Node.Members().CheckSupport(wanted, true); err != nil {
+		return m, err
 	}
 	decided, err := c.decideMap(m, wanted.After(m))
 	if err != nil {
@@ -130,7 +130,7 @@ func checkSuccessor(next, m *placement.Map) error {
 	return nil
 }
 
-// decideMap runs Paxos among all nodes of m, and returns the successor that wins.
+// decideMap runs Paxos among the voters of m, and returns the successor that wins.
 func (c *Proposer) decideMap(m, next *placement.Map) (*placement.Map, error) {
 	value, err := json.Marshal(next.Cluster())
 	if err != nil {

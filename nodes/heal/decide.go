@@ -16,7 +16,7 @@ const minCopies = 3
 
 // without returns the successor of m that gives the named node up, or why m does not allow that.
 func without(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
-	remaining := slices.DeleteFunc(m.Names(nil), func(n string) bool { return n == name || !listens(n) })
+	remaining := slices.DeleteFunc(m.Voters(), func(n string) bool { return n == name || !listens(n) })
 	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })
 	switch {
 	case m.Index(name) < 0:
@@ -65,9 +65,10 @@ func (s survey) allows(next *placement.Map, name string, listens func(string) bo
 	if len(s.older) > 0 {
 		return fmt.Errorf("%s runs an older release, which reports neither downtime nor free space", s.older[0])
 	}
-	if agree := s.count(func(i *events.Info) bool { return isOverdue(i.Healing, name) }); !isMajority(agree, s.m.Len()) {
+	voters := len(s.m.Voters())
+	if agree := s.count(func(i *events.Info) bool { return isOverdue(i.Healing, name) }); !isMajority(agree, voters) {
 		return fmt.Errorf("only %d of %d nodes have heal_after set and have seen it down for that long",
-			agree, s.m.Len())
+			agree, voters)
 	}
 	if i := slices.IndexFunc(s.absent, listens); i >= 0 {
 		return errAlsoDown(s.absent[i])
@@ -119,9 +120,10 @@ func (s survey) fits(next *placement.Map, name string) error {
 	return nil
 }
 
+// count returns the number of voters whose info matches.
 func (s survey) count(is func(*events.Info) bool) (n int) {
 	for i := range s.infos {
-		if is(&s.infos[i]) {
+		if !s.m.Confined(s.infos[i].Node) && is(&s.infos[i]) {
 			n++
 		}
 	}
@@ -131,5 +133,5 @@ func (s survey) count(is func(*events.Info) bool) (n int) {
 // majorityHas reports whether a majority of the nodes has a matching record.
 func (s survey) majorityHas(matches func(events.Removal) bool) bool {
 	has := func(i *events.Info) bool { return slices.ContainsFunc(i.Healing.Removals, matches) }
-	return isMajority(s.count(has), s.m.Len())
+	return isMajority(s.count(has), len(s.m.Voters()))
 }

@@ -11,7 +11,7 @@ type downtime struct {
 	counts map[string]time.Duration
 }
 
-// advance records which nodes have sent nothing during the current step. nodes is the size of the map.
+// advance records which nodes have sent nothing during the current step. nodes is the number of voters.
 func (d *downtime) advance(now time.Time, silent []string, nodes int, maxStep time.Duration) {
 	step := now.Sub(d.since)
 	switch {

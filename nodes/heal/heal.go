@@ -103,13 +103,14 @@ func (h *Healer) Run(ctx context.Context) {
 // count advances the downtime of the unresponsive nodes.
 func (h *Healer) count(m *placement.Map) {
 	interval := events.BeatInterval(0)
-	if slices.ContainsFunc(m.Names(nil), func(name string) bool { return !h.Listens(name) }) {
+	if slices.ContainsFunc(m.Voters(), func(name string) bool { return !h.Listens(name) }) {
 		interval = events.LeafInterval // the majority may depend on a leaf's heartbeat
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := h.Node.Clock.Now()
-	h.downtime.advance(now, h.Node.Members().Silent("", h.downtime.since), m.Len(), presence.UpFor(interval))
+	silent := slices.DeleteFunc(h.Node.Members().Silent("", h.downtime.since), m.Confined)
+	h.downtime.advance(now, silent, len(m.Voters()), presence.UpFor(interval))
 }
 
 // maxPause is the longest time between two attempts to remove a node or to rejoin.
@@ -119,7 +120,7 @@ const maxPause = time.Minute
 func (h *Healer) check(ctx context.Context, m *placement.Map) {
 	own, now := h.Report(), h.Node.Clock.Now()
 	down := slices.Sorted(maps.Keys(own.DownMS))
-	if !h.Listens(h.Node.Name) ||
+	if !h.Listens(h.Node.Name) || m.Confined(h.Node.Name) ||
 		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After/10, maxPause) {
 		return
 	}
@@ -161,11 +162,11 @@ func (h *Healer) remove(ctx context.Context, m, next *placement.Map, name string
 	return nil
 }
 
-// survey requests the infos of all nodes of m but one.
+// survey requests the infos of all nodes of m but one, and but those that store nothing.
 func (h *Healer) survey(ctx context.Context, m *placement.Map, except string) survey {
 	s := survey{m: m}
 	for _, name := range m.Names(nil) {
-		if name == except {
+		if name == except || m.StoresNothing(name) {
 			continue
 		}
 		switch info, err := h.Ask(ctx, name); {

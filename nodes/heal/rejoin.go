@@ -27,7 +27,8 @@ func (h *Healer) rejoin(ctx context.Context, m *placement.Map) {
 	if !ok {
 		return
 	}
-	if err := h.Propose(ctx, s.infos[0].Node, next); err != nil {
+	voter := slices.IndexFunc(s.infos, func(i events.Info) bool { return !m.Confined(i.Node) })
+	if err := h.Propose(ctx, s.infos[voter].Node, next); err != nil {
 		h.Log.Warn("cannot rejoin the cluster yet", "err", err)
 		return
 	}

@@ -22,6 +22,9 @@ type Request struct {
 	Host   string `json:"host,omitempty"`   // its own end of the connection
 	Offset int    `json:"offset,omitempty"` // its ports are this much above the default ones
 	Nonce  string `json:"nonce,omitempty"`  // what [ServeProbes] sends on those ports
+
+	Disk     events.Disk `json:"disk,omitzero"`      // on which its data will be
+	Confines bool        `json:"confines,omitempty"` // see [events.Info.Confines]
 }
 
 // Grant is the inviter's reply.

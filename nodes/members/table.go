@@ -7,6 +7,7 @@ package members
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -68,6 +69,7 @@ type member struct {
 	noIntents    bool                     // its release lacks them
 	confirmed    bool                     // it has reported that it counts this process as up
 	hashTags     bool                     // it supports them
+	confines     bool                     // see [events.Info.Confines]
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
 	clock        reading // its wall clock
@@ -82,9 +84,10 @@ type View struct {
 	// Earlier are the previous maps under which some node may still hold records, newest first. It is nil if they are
 	// unknown.
 	Earlier []*placement.Map
-	// Unclean are the other nodes of all these maps that have not reported being free of such records.
+	// Unclean are the other nodes of all these maps that have not reported being free of such records, except
+	// those that cannot have any; see [placement.Map.Unaffected].
 	Unclean []string
-	// Behind are the unclean nodes that have not reported adopting the current map.
+	// Behind are the nodes that have not reported adopting the current map, while a change is in progress.
 	Behind []string
 	clean  bool // this node holds no such records
 	self   string
@@ -185,6 +188,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.date.observe(info.ID, info.Date, now)
 	t.observeHolding(info.Node, info.Newest, info.Origin, info.Filling)
 	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
+	m.confines = info.Confines
 	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
 	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
@@ -217,11 +221,14 @@ func (t *Table) member(name string) *member {
 // publish replaces the view. The caller holds mu.
 func (t *Table) publish() {
 	view := t.next
-	view.Unclean = slices.Clip(t.unclean())
+	view.Unclean = t.unclean()
 	view.Behind = slices.DeleteFunc(slices.Clone(view.Unclean), func(name string) bool {
 		m := t.members[name]
 		return m != nil && m.held.Epoch >= view.Map.Epoch()
 	})
+	view.Unclean = slices.Clip(slices.DeleteFunc(view.Unclean, func(name string) bool {
+		return view.Map.Unaffected(name, view.Earlier)
+	}))
 	for _, m := range t.members {
 		view.WithoutIntents = view.WithoutIntents || m.noIntents
 	}
@@ -239,12 +246,26 @@ func (t *Table) unclean() []string {
 	})
 }
 
-// SupportsHashTags reports whether a node was last seen running a release that has hash tags.
-func (t *Table) SupportsHashTags(name string) bool {
+// CheckSupport returns [events.ErrRefused] if next uses a feature that a member's release lacks. If strict is set, a
+// member that has never described itself counts as lacking it. Nodes that join are not in the table; the client checks
+// those.
+func (t *Table) CheckSupport(next *placement.Map, strict bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	m := t.members[name]
-	return name == t.self.Name || m != nil && m.hashTags
+	current := t.next.Map
+	check := func(feature string, names []string, supports func(*member) bool) error {
+		for _, name := range names {
+			m := t.members[name]
+			known := m != nil && len(m.answered) > 0
+			if name != t.self.Name && current.Index(name) >= 0 && (known && !supports(m) || !known && strict) {
+				return fmt.Errorf("%w: %s needs support from every node, and %s is down or runs an older release",
+					events.ErrRefused, feature, name)
+			}
+		}
+		return nil
+	}
+	return cmp.Or(check("hash_tags", current.NeedHashTags(next), func(m *member) bool { return m.hashTags }),
+		check(`a rule with "nothing" or "only"`, current.NeedConfinement(next), func(m *member) bool { return m.confines }))
 }
 
 // IsLegacy reports whether a node has described itself as one of release 0.2.0 or earlier. Only that may select a

@@ -52,6 +52,8 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 			case slices.Contains(claimed, first+i), n.rule.IsPrefix() && strings.HasPrefix(begin, n.rule.prefix):
 				group = claiming
 				c.owners[side][claiming] = append(c.owners[side][claiming], n.name)
+			case n.confined:
+				continue
 			}
 			size[group]++
 			at, _ := slices.BinarySearch(t.names, n.name)

@@ -28,6 +28,7 @@ type Map struct {
 	changes []events.MapChange // the last ones; no part of the id
 
 	claiming, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
+	fillers          []int // those of claiming that take further copies
 
 	classCache *hashClasses
 }
@@ -36,6 +37,8 @@ type node struct {
 	name  string
 	rule  Rule
 	seeds []uint64 // one for each unit of weight, see score
+
+	confined bool // see [Map.Confined]
 
 	// Precomputed Owners and Reason of the Verdict for a key that only this node owns.
 	alone []string
@@ -76,6 +79,7 @@ func Parse(c events.Cluster) (*Map, error) {
 	if err := m.check(); err != nil {
 		return nil, err
 	}
+	m.confine()
 	m.id = events.MapID{Epoch: m.epoch, Hash: m.hash()}
 	return m, nil
 }

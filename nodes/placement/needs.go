@@ -116,14 +116,15 @@ func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 
 // boundingGroup returns a superset of the owners of the keys that pinned claim, regardless of the hash rules.
 func (m *Map) boundingGroup(pinned []int) ownerGroup {
-	g := ownerGroup{pool: m.hashClasses().all, draw: max(1, int(m.copies))}
-	if len(pinned) >= g.draw {
-		g.pool = m.sortedNames(slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool {
-			outranked := m.copies != events.EveryMatch && i > pinned[g.draw-1]
-			return outranked || m.nodes[i].rule.IsPrefix() && !slices.Contains(pinned, i)
-		}))
-	}
-	return g
+	draw := max(1, int(m.copies))
+	pool := slices.DeleteFunc(slices.Concat(m.takers, m.claiming), func(i int) bool {
+		mayClaim := m.nodes[i].rule.kind == residue || slices.Contains(pinned, i)
+		if len(pinned) < draw {
+			return !mayClaim && m.nodes[i].confined
+		}
+		return !mayClaim || m.copies != events.EveryMatch && i > pinned[draw-1]
+	})
+	return ownerGroup{pool: m.sortedNames(pool), draw: draw}
 }
 
 // owning returns those of a key's claimants, given in map order, that own it.
@@ -147,13 +148,13 @@ func (m *Map) sortedNames(places []int) []string {
 type hashClasses struct {
 	once        sync.Once
 	claimants   [][]int  // each set of hash rules that can come first for a key; nil if there are too many
-	takers, all []string // the otherwise nodes, and all nodes; sorted
+	takers, all []string // the otherwise nodes, and all that are not confined; sorted
 }
 
 func (m *Map) hashClasses() *hashClasses {
 	h := m.classCache
 	h.once.Do(func() {
-		h.takers, h.all = m.sortedNames(m.takers), m.sortedNames(slices.Concat(m.takers, m.claiming))
+		h.takers, h.all = m.sortedNames(m.takers), m.sortedNames(slices.Concat(m.takers, m.fillers))
 		cells, exact := m.count()
 		if !exact {
 			return

@@ -68,7 +68,7 @@ func TestNeeds_AgreesWithBruteForce(t *testing.T) {
 				hash = fmt.Sprintf("md5 %% %d in 0..50000", 100_000+i)
 			}
 			pin := fmt.Sprintf("prefix %q", stems[1+random.IntN(len(stems)-1)])
-			rules[i] = []string{"otherwise", hash, hash, pin, pin}[random.IntN(5)]
+			rules[i] = []string{"otherwise", hash, hash, pin, pin, "nothing", hash + " only", pin + " only"}[random.IntN(8)]
 		}
 		copies := events.Copies(random.IntN(len(rules) + 1))
 		if copies == 0 {

@@ -17,6 +17,9 @@ import (
 //	HASH % M in A..B         sha256 % 100 in 0..24
 //	prefix "TEXT"            prefix "eu/"
 //	otherwise                otherwise weight 2
+//	nothing
+//
+// A hash or prefix rule may end in "only"; see [Map.Confined].
 //
 // HASH is one of [Hashes]; TEXT is quoted as in Go. Spaces between the parts are ignored. An error is
 // [events.ErrConfig] and points at the column.
@@ -24,6 +27,10 @@ func ParseRule(text string) (Rule, error) {
 	p := parser{text: text}
 	p.next()
 	r, err := p.rule()
+	if err == nil && p.token == "only" && (r.kind == residue || r.kind == prefix) {
+		r.only = true
+		p.next()
+	}
 	if err == nil && p.token != "" {
 		err = p.expected("the end of the rule")
 	}
@@ -98,6 +105,9 @@ func (p *parser) rule() (Rule, error) {
 	case "otherwise":
 		p.next()
 		return p.otherwise()
+	case "nothing":
+		p.next()
+		return Rule{kind: nothing, only: true}, nil
 	case "prefix":
 		p.next()
 		return p.prefix()

@@ -9,9 +9,14 @@ import (
 )
 
 // Preference returns the indexes of all nodes, ordered for key: those whose rule claims it, in map order; then the
-// otherwise nodes, then all others, both by their rendezvous score, highest first.
+// otherwise nodes, then all others, both by their rendezvous score, highest first. Confined nodes that do not
+// claim the key come last.
 func (m *Map) Preference(key []byte) []int {
-	return m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
+	list := m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
+	if len(list) < len(m.nodes) {
+		list = m.ranked(m.hashed(key), list, len(m.nodes), m.claiming, list)
+	}
+	return list
 }
 
 // Owners appends to dst the owners of key, the first owner first. It does not allocate when dst has enough capacity.
@@ -41,7 +46,7 @@ func (m *Map) preferred(d *digests, dst []int, n int) []int {
 		dst = m.ranked(d.hashed, dst, end, m.takers, nil)
 	}
 	if len(dst) < end {
-		dst = m.ranked(d.hashed, dst, end, m.claiming, claimed)
+		dst = m.ranked(d.hashed, dst, end, m.fillers, claimed)
 	}
 	return dst
 }

@@ -13,6 +13,7 @@ type Rule struct {
 	lo, hi uint64 // residue: lo <= hi < mod
 	prefix string // prefix
 	weight int    // otherwise: at least 1
+	only   bool   // the node declines further copies; always set for nothing, never for otherwise
 }
 
 type kind uint8
@@ -21,6 +22,7 @@ const (
 	residue   kind = iota + 1 // HASH % M == R, HASH % M in A..B
 	prefix                    // prefix "TEXT"
 	otherwise                 // otherwise, otherwise weight W
+	nothing                   // nothing
 )
 
 // MaxWeight is the largest weight of an otherwise rule.
@@ -32,12 +34,21 @@ func (r Rule) IsOtherwise() bool { return r.kind == otherwise }
 // IsPrefix reports whether the rule selects keys by prefix.
 func (r Rule) IsPrefix() bool { return r.kind == prefix }
 
+// Confines reports whether the rule is "nothing" or ends in "only"; see [Map.Confined].
+func (r Rule) Confines() bool { return r.only }
+
 // Hash is the hash function the rule uses, if it uses one.
 func (r Rule) Hash() (h Hash, ok bool) { return r.hash, r.kind == residue }
 
 // String is the rule's text in its normal form.
 func (r Rule) String() string {
+	if r.only && r.kind != nothing {
+		r.only = false
+		return r.String() + " only"
+	}
 	switch r.kind {
+	case nothing:
+		return "nothing"
 	case residue:
 		if r.lo == r.hi {
 			return fmt.Sprintf("%s %% %d == %d", r.hash, r.mod, r.lo)
@@ -76,6 +87,9 @@ func (r *Rule) refusal(d *digests) string {
 		b = strconv.AppendUint(b, r.mod, 10)
 		b = append(b, " == "...)
 		return string(strconv.AppendUint(b, d.residue(r.hash, r.mod), 10))
+	}
+	if r.kind == nothing {
+		return "claims nothing"
 	}
 	return "does not begin with " + strconv.Quote(r.prefix)
 }

@@ -117,9 +117,14 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	}
 }
 
-// rank gives keys to n of the nodes that are neither claimants nor otherwise nodes.
+// rank gives keys to n of the fillers that are not claimants.
 func (t *tally) rank(claimants []int, n int, keys *big.Int) {
-	group := len(t.m.nodes) - len(t.takers) - len(claimants)
+	group := len(t.m.fillers)
+	for _, i := range claimants {
+		if !t.m.nodes[i].confined {
+			group--
+		}
+	}
 	if group == 0 {
 		return
 	}
@@ -131,7 +136,7 @@ func (t *tally) rank(claimants []int, n int, keys *big.Int) {
 		switch {
 		case next < len(claimants) && claimants[next] == i:
 			next++
-		case !t.m.nodes[i].rule.IsOtherwise():
+		case !t.m.nodes[i].rule.IsOtherwise() && !t.m.nodes[i].confined:
 			t.ranked[group][i].Add(t.ranked[group][i], times)
 		}
 	}

@@ -32,12 +32,14 @@ func (m *Map) hashed(key []byte) []byte {
 // NeedHashTags returns the nodes that must be known to support hash tags before the map after can follow m. Those are
 // all nodes of both maps if after turns hash tags on, otherwise the nodes that join while hash tags are in use. Nodes
 // that after declares lost are exempt.
-func (m *Map) NeedHashTags(after *Map) []string {
+func (m *Map) NeedHashTags(after *Map) []string { return m.needSupport(after, (*Map).HashTags) }
+
+func (m *Map) needSupport(after *Map, uses func(*Map) bool) []string {
 	joining := without(after.Names(nil), m.Names(nil))
 	switch {
-	case m.hashTags:
+	case uses(m):
 		return joining
-	case after.hashTags:
+	case uses(after):
 		return slices.DeleteFunc(append(m.Names(nil), joining...), after.GaveUp)
 	}
 	return nil

@@ -25,8 +25,8 @@ func (r *Repair) forget() {
 	}
 	now, p := r.Node.Clock.Now(), &r.purge
 	first := now
-	for _, o := range r.nodes {
-		if o.compared.Before(first) {
+	for _, name := range r.partners() {
+		if o := r.nodes[name]; o.compared.Before(first) {
 			first = o.compared
 		}
 	}
@@ -52,8 +52,8 @@ func (o *other) forgotten(v events.Version) { o.gone = later(o.gone, v) }
 func (r *Repair) noteClock(o *other, v events.Version) {
 	o.clock = v
 	all := r.Node.ClockWatermark()
-	for _, o := range r.nodes {
-		if o.clock.Compare(all) < 0 {
+	for _, name := range r.partners() {
+		if o := r.nodes[name]; o.clock.Compare(all) < 0 {
 			all = o.clock
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"dht/events"
 )
 
-// Refill copies the node's records from the others, if its data directory is new. It needs them all, because one that
-// is down may hold what the rest lacks.
+// Refill copies the node's records from the others, if its data directory is new. It needs all partners, because
+// one that is down may hold what the rest lacks.
 //
 // If any node has ever promised a ballot, this one may have lost a disk, and with it votes that are still being
 // counted. It then fences those rounds, and copies what they have stored meanwhile.
@@ -63,7 +63,7 @@ const (
 // fenceOthers makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
 // disk then gains no more votes.
 func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
-	open, begun := r.others(), r.Node.Clock.Now()
+	open, begun := r.partners(), r.Node.Clock.Now()
 	for {
 		var unconfirmed []string
 		for _, name := range open {
@@ -97,12 +97,13 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 // node has promised anything, because no node votes alone.
 func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Version, err error) {
 	lost, since, run := false, map[string]events.Version{}, r.Node.Info().ID
-	for _, name := range r.others() {
+	partners := r.partners()
+	for _, name := range partners {
 		since[name] = events.Version{}
 	}
 	r.expect(ctx, since)
 	defer r.expectNothing()
-	for _, name := range r.others() {
+	for _, name := range partners {
 		last, failed := r.take(ctx, name, events.Version{})
 		if err = cmp.Or(err, failed); failed == nil {
 			others.note(name, &last, run)

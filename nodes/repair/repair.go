@@ -231,7 +231,7 @@ func (r *Repair) Round(ctx context.Context) {
 func (r *Repair) replicate(ctx context.Context) {
 	r.catchUp(ctx)
 	whole := true
-	for _, name := range r.others() {
+	for _, name := range r.partners() {
 		whole = r.with(ctx, r.nodes[name]) && whole
 	}
 	whole = r.agree(ctx) && whole
@@ -277,6 +277,15 @@ func (r *Repair) note(err error) {
 // others returns the names of the other nodes of the map.
 func (r *Repair) others() []string {
 	return slices.DeleteFunc(r.by.Names(nil), func(name string) bool { return name == r.Node.Name })
+}
+
+// partners returns the other nodes of the map that may have records or votes for this node's keys. Only owners issue
+// ballots, so the remaining ones do not matter to comparisons, purges and refills.
+func (r *Repair) partners() []string {
+	v := r.Node.Members().View()
+	return slices.DeleteFunc(r.others(), func(name string) bool {
+		return v.Map.ID() == r.by.ID() && r.by.SharesNothing(name) && !slices.Contains(v.Unclean, name)
+	})
 }
 
 // otherOwners returns the owners of key, except this node.

@@ -136,7 +136,7 @@ var single = []variant{
 var folders = []variant{
 	{"an older folder votes", "nodes/members/conflict.go", "case current.Copies() > 1:", "case false:", "2"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range r.others() {\n\t\tlast, failed", "range r.others()[:1] {\n\t\tlast, failed", "97"},
+		"range partners {\n\t\tlast, failed", "range partners[:1] {\n\t\tlast, failed", "97"},
 }
 
 // transactions are rules by which several keys change in one step.
@@ -194,7 +194,7 @@ var scenarios = []variant{
 
 // healing are rules for removing a node that stays down.
 var healing = []variant{
-	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, s.m.Len())", "agree == 0", "1"},
+	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, voters)", "agree == 0", "1"},
 	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
 		"case !isMajority(nodes-len(silent), nodes):", "case false:", "22"},
 }

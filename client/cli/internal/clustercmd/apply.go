@@ -25,15 +25,23 @@ type changeOptions struct {
 	dryRun   bool // only show the change
 	now      bool // do not wait for a change in progress
 	loseKeys bool // abandon keys stored only on removed nodes that are down
+	offered  bool // the user has agreed without seeing the change, so ask again if it will not fit
+	hasFlags bool // the command has --now
 
 	ifEpoch uint64          // required current epoch; 0 means any
 	file    *configs.Config // the file to apply; nil if the change edits the current map
 }
 
-func (o *changeOptions) register(cmd *cobra.Command) {
+// registerCommon registers the flags that every change of the map may advise.
+func (o *changeOptions) registerCommon(cmd *cobra.Command) {
+	o.hasFlags = true
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "only show what would change")
 	cmd.Flags().BoolVar(&o.now, "now", false, "do not wait for a change in progress")
+}
+
+func (o *changeOptions) register(cmd *cobra.Command) {
+	o.registerCommon(cmd)
 	cmd.Flags().BoolVar(&o.loseKeys, "lose-keys", false, "abandon keys stored only on removed nodes that are down")
 	cmd.Flags().Uint64Var(&o.ifEpoch, "if-epoch", 0,
 		"refuse the change unless the current epoch is `N`")
@@ -162,6 +170,11 @@ func previewChange(ctx context.Context, a *app.App, c *client.Client, o changeOp
 	before, after *placement.Map) error {
 	change := placement.Compare(before, after)
 	now := measureUsage(ctx, c, nodes, before, &change)
+	for _, n := range change.Nodes {
+		if n.Before == nil && len(change.Moves) > 0 {
+			now.disks[n.Name] = joiningDisk(ctx, c, n.Name)
+		}
+	}
 	if err := showChange(a, before, after, change, now); err != nil {
 		return err
 	}
@@ -195,7 +208,11 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 		if err != nil || len(change.Left) == 0 {
 			return nodes, before, after, err
 		}
-		a.Notef("Waiting for the change to epoch %d to finish. To skip the wait, pass --now.", before.Epoch())
+		advice := ""
+		if o.hasFlags {
+			advice = " To skip the wait, pass --now."
+		}
+		a.Notef("Waiting for the change to epoch %d to finish.%s", before.Epoch(), advice)
 		if err := watchChange(ctx, a, c); err != nil {
 			return nil, nil, nil, err
 		}

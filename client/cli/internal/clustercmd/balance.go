@@ -32,12 +32,12 @@ func Balance(a *app.App) *cobra.Command {
 			if o.yes && !apply {
 				return fmt.Errorf("%w--yes needs --apply", app.ErrUsage)
 			}
-			o.dryRun = !apply
+			o.dryRun = o.dryRun || !apply
 			return balance(cmd.Context(), a, o)
 		},
 	}
 	cmd.Flags().BoolVar(&apply, "apply", false, "apply the proposed weights")
-	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
+	o.registerCommon(cmd)
 	return cmd
 }
 
@@ -135,7 +135,7 @@ func idleWeights(m *placement.Map) string {
 	})
 	sameShare := func(a, b placement.NodeShare) bool { return a.Share.Cmp(b.Share) == 0 }
 	switch {
-	case int(m.Copies()) >= m.Len():
+	case int(m.Copies()) >= len(m.Voters()):
 		return "weights have no effect, because every node stores every key"
 	case slices.EqualFunc(even.Shares().Nodes, uneven.Shares().Nodes, sameShare):
 		return `weights have no effect, because no two "otherwise" nodes compete for a copy`

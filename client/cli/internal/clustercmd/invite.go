@@ -29,9 +29,13 @@ that machine, and shows the keys moving to it.
 The token is for this name only and works once. It expires after an hour, or
 when this command ends. Anybody who has it can join: pass it on like a password.
 
-A machine that the other nodes cannot dial becomes a leaf. A node's machine also
-gets the login machine-NAME, a writer, for the commands that are run there. With
---user, the machine runs no node and gets only a login.
+Pass --leaf for a phone, or another machine that is often away. A leaf dials the
+others, and stores only what its --rule claims: by default nothing. It takes
+further copies only while the other nodes are too few. A machine that the nodes
+cannot dial becomes a leaf too; at a terminal, the command asks first.
+
+A node's machine also gets the login machine-NAME, a writer, for the commands
+that are run there. With --user, the machine runs no node and gets only a login.
 
 If NAME is a member that is down, as after its machine was reinstalled, it keeps
 its place and gets new credentials. The old ones are revoked when the token is
@@ -42,12 +46,14 @@ machines listen, the command offers to keep three copies of each key.`
 
 const inviteExample = `  dht invite pi
   dht invite nas --copies 3
-  dht invite phone --rule 'prefix "phone/"'
+  dht invite tablet --leaf
+  dht invite phone --leaf --rule 'prefix "phone/"'
   dht invite --user alice --role reader`
 
 // inviteOptions holds the flags of dht invite.
 type inviteOptions struct {
-	rule   string
+	rule   string // as given; see nodeRule
+	leaf   bool
 	copies int // 0: unchanged, unless the user accepts the offer
 	user   string
 	role   string
@@ -81,7 +87,8 @@ func Invite(a *app.App) *cobra.Command {
 			return i.run(ctx)
 		},
 	}
-	cmd.Flags().StringVar(&o.rule, "rule", "otherwise", "the node's placement `RULE`")
+	cmd.Flags().StringVar(&o.rule, "rule", "", "placement `RULE` (default otherwise; for a leaf, nothing)")
+	cmd.Flags().BoolVar(&o.leaf, "leaf", false, "add a machine that is often away, such as a phone")
 	cmd.Flags().IntVar(&o.copies, "copies", 0, "keep `N` copies of each key once the node has joined")
 	cmd.Flags().StringVar(&o.user, "user", "", "set up a client with the login `NAME` instead of a node")
 	cmd.Flags().StringVar(&o.role, "role", "", "the login's `ROLE` (default writer, or reader with --user)")
@@ -96,8 +103,8 @@ func (o *inviteOptions) check(cmd *cobra.Command, args []string) (kind invite.Ki
 	switch {
 	case (o.user == "") == (len(args) == 0):
 		return 0, "", fmt.Errorf("%wname either a node, as in dht invite pi, or a user with --user", app.ErrUsage)
-	case o.user != "" && (given("rule") || given("copies")):
-		return 0, "", fmt.Errorf("%w--rule and --copies are for a node, and --user sets up a client", app.ErrUsage)
+	case o.user != "" && (given("rule") || given("copies") || o.leaf):
+		return 0, "", fmt.Errorf("%w--leaf, --rule and --copies are for a node, and --user sets up a client", app.ErrUsage)
 	case given("copies") && o.copies < 1:
 		return 0, "", fmt.Errorf("%w--copies must be at least 1", app.ErrUsage)
 	case o.role != "" && !slices.Contains(access.Roles(), access.Role(o.role)):
@@ -108,7 +115,7 @@ func (o *inviteOptions) check(cmd *cobra.Command, args []string) (kind invite.Ki
 	case args[0] == "ca":
 		return 0, "", fmt.Errorf("%wthe name ca belongs to the certificate authority: choose another", app.ErrUsage)
 	}
-	if _, err := placement.ParseRule(o.rule); err != nil {
+	if _, err := placement.ParseRule(o.nodeRule()); err != nil {
 		return 0, "", fmt.Errorf("--rule: %w", err)
 	}
 	o.role = cmp.Or(o.role, string(access.Writer))
@@ -177,7 +184,7 @@ func (i *inviter) checkName(ctx context.Context) error {
 	case i.o.copies > m.Len()+1:
 		return fmt.Errorf("%w--copies %d: there will be only %d nodes", app.ErrUsage, i.o.copies, m.Len()+1)
 	}
-	_, err = setup.MapWith(m, i.token.Name, i.o.rule)
+	_, err = setup.MapWith(m, i.token.Name, i.o.nodeRule())
 	return err
 }
 
@@ -202,6 +209,9 @@ func (i *inviter) run(ctx context.Context) error {
 		m, err = i.await(ctx)
 	}
 	closeRelays()
+	if err == nil && i.node.Leaf {
+		defer i.describeLeaf(ctx) // under the final map
+	}
 	switch {
 	case err != nil && i.holder != nil:
 		return app.WithAdvice(err, i.token.Name+" has its credentials, and can still finish with the same dht join command")
@@ -235,6 +245,7 @@ func (i *inviter) await(ctx context.Context) (*placement.Map, error) {
 			return nil, context.Cause(ctx)
 		case <-time.After(pollInterval):
 		}
+		i.askAboutLeaf(ctx)
 		if i.token.Kind != invite.ForNode || !i.isUsed() {
 			continue
 		}
@@ -264,13 +275,9 @@ func (i *inviter) finish(ctx context.Context, m *placement.Map) error {
 	}
 	listening := 0
 	for _, n := range append(i.members, i.node) {
-		if !n.Leaf {
+		if !n.Leaf && !m.Confined(n.Name) {
 			listening++
 		}
-	}
-	if 2*listening <= m.Len() {
-		i.a.Notef("%s Changes of the cluster need a majority of its %d nodes, so they now need a leaf to be awake.",
-			i.a.Err.Warn("Warning:"), m.Len())
 	}
 	copies, err := i.chooseCopies(ctx, m, listening)
 	if err != nil {
@@ -284,14 +291,15 @@ func (i *inviter) changeCopies(ctx context.Context, copies int) error {
 	if copies == 0 {
 		return nil
 	}
-	err := changeMap(ctx, i.a, changeOptions{yes: true}, func(before *placement.Map) (events.Cluster, error) {
+	o := changeOptions{yes: true, offered: i.o.copies == 0}
+	err := changeMap(ctx, i.a, o, func(before *placement.Map) (events.Cluster, error) {
 		wanted := before.Cluster()
 		wanted.Copies = events.Copies(copies)
 		return wanted, nil
 	})
 	if _, m, statusErr := i.status(context.WithoutCancel(ctx)); statusErr == nil && int(m.Copies()) == copies {
 		i.noteRecorded(setup.RecordCopies(i.config.File, m))
-		i.a.Notef("%s", setup.Survival(copies, m.Names(nil)))
+		i.a.Notef("%s", setup.Survival(m, nil))
 	}
 	return err
 }
@@ -304,7 +312,7 @@ func (i *inviter) chooseCopies(ctx context.Context, m *placement.Map, listening 
 	if i.o.copies != 0 || m.Copies() == events.EveryMatch || m.Copies() >= offeredCopies {
 		return i.o.copies, nil
 	}
-	i.a.Notef("%s", setup.Survival(int(m.Copies()), m.Names(nil)))
+	i.a.Notef("%s", setup.Survival(m, nil))
 	switch {
 	case listening < offeredCopies || i.node.Leaf:
 		return 0, nil

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/json"
@@ -48,6 +49,7 @@ type inviter struct {
 	holder      *invite.Request // the request that used the token; nil while it is unused
 	node        configs.Node    // as last granted
 	certificate []byte
+	leaf        leafQuestion
 	members     []configs.Node // the other nodes at that time
 }
 
@@ -65,13 +67,14 @@ func (i *inviter) isUsed() bool {
 // openRelays opens the invitation at a few nodes, adds their addresses to the token, and serves requests until stop is
 // called.
 func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
-	nodes, err := i.client.Status(ctx)
-	if err != nil {
+	nodes, m, err := i.status(ctx)
+	if err := cmp.Or(err, checkRuleSupport(i.o.nodeRule(), nodes)); err != nil {
 		return nil, err
 	}
-	if up := len(app.NodeAddresses(nodes)); i.token.Kind == invite.ForNode && !i.returning && 2*up <= len(nodes) {
+	voters := slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool { return m.Confined(n.Name) })
+	if up := len(app.NodeAddresses(voters)); i.token.Kind == invite.ForNode && !i.returning && 2*up <= len(voters) {
 		i.a.Notef("%s Only %d of %d nodes are up. The join will wait for a majority.", i.a.Err.Warn("Warning:"), up,
-			len(nodes))
+			len(voters))
 	}
 	var relays []string
 	failure := fmt.Errorf("%w: no running node has a tcp address that another machine could dial", events.ErrConfig)
@@ -171,7 +174,7 @@ func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g i
 			return s.ReplaceKeys(i.token.Name, g.OldKeys, certs.PublicKeyID(r.Key))
 		})
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errAskingAboutLeaf) {
 		i.a.Notef("Could not answer the machine at %s, which may try again: %s", from, app.UserMessage(err))
 	}
 	g.Time = time.Now()
@@ -228,16 +231,22 @@ func (i *inviter) admit(ctx context.Context, r invite.Request, from string, node
 	i.node = setup.NewNode(setup.Host{Node: i.token.Name}, i.o.rule, r.Offset)
 	for _, host := range slices.Compact([]string{r.Host, from}) { // they differ behind NAT, which may forward the ports
 		n := setup.NewNode(setup.Host{Node: i.token.Name, Address: host}, i.o.rule, r.Offset)
-		if net.ParseIP(host) != nil && i.canDial(ctx, nodes, n, r.Nonce) {
+		if !i.o.leaf && net.ParseIP(host) != nil && i.canDial(ctx, nodes, n, r.Nonce) {
 			i.node = n
 			break
 		}
+	}
+	if err := i.chooseRule(r, from, nodes); err != nil {
+		return g, err
+	}
+	if err := i.checkSpace(ctx, r.Disk, nodes, m); err != nil {
+		return g, err
 	}
 	if i.certificate, err = setup.Sign(i.config, i.node, key); err != nil {
 		return g, err
 	}
 	if i.node.Leaf {
-		i.a.Notef("%s is joining from %s. Not all nodes can dial it there, so it becomes a leaf.", i.node.Name, from)
+		i.a.Notef("%s is joining from %s, as a leaf.", i.node.Name, from)
 	} else {
 		i.a.Notef("%s is joining at %s.", i.node.Name, i.node.Reached().TCP)
 	}

@@ -110,9 +110,11 @@ func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys b
 	if len(gone) == 0 {
 		return after, nil
 	}
-	if enough := before.Majority(); len(gone) >= enough && !loseKeys {
+	holders := slices.DeleteFunc(slices.Clone(gone), before.StoresNothing)
+	if len(holders) >= before.Majority() && !loseKeys {
 		const text = "%w: about %s may exist only on %s (down): restart first, or pass --lose-keys"
-		return nil, fmt.Errorf(text, events.ErrRefused, app.Plural(estimateLostKeys(keys, share), "key"), app.JoinNames(gone))
+		return nil, fmt.Errorf(text, events.ErrRefused, app.Plural(estimateLostKeys(keys, share), "key"),
+			app.JoinNames(holders))
 	}
 	next := after.Cluster()
 	next.Lost = maps.Clone(next.Lost)

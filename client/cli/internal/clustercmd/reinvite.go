@@ -34,7 +34,7 @@ func (i *inviter) checkReturn(nodes []client.NodeStatus, m *placement.Map) error
 			events.ErrNameTaken, m.Name(), name)
 	case !i.returning:
 		return fmt.Errorf("%w: another machine has joined as %s meanwhile", events.ErrNameTaken, name)
-	case i.o.ruleGiven && !sameRule(i.o.rule, rule):
+	case i.o.ruleGiven && !sameRule(i.o.rule, rule) && !sameRule(leafRule(i.o.rule), rule):
 		return fmt.Errorf("%w: %s is a member with the rule %s: omit --rule, and change it later with dht apply FILE",
 			events.ErrRefused, name, rule)
 	case i.o.copies > m.Len():
@@ -75,6 +75,9 @@ func (i *inviter) finishReturn(ctx context.Context, m *placement.Map) error {
 		if nodes, err := i.client.Status(ctx); err == nil {
 			if outcome := describeReturn(nodes, name); outcome != "" {
 				i.a.Notef("%s", outcome)
+				if err := i.confineReturned(ctx, nodes, m); err != nil {
+					return err
+				}
 				return i.changeCopies(ctx, i.o.copies)
 			}
 		}

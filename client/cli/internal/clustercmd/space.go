@@ -9,6 +9,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/heal"
 	"dht/nodes/placement"
@@ -20,6 +21,11 @@ type shortage struct {
 	Node  string `json:"node"`
 	Needs int64  `json:"needs"` // bytes, estimated
 	Free  int64  `json:"free"`
+}
+
+func (s shortage) sizes() string {
+	return fmt.Sprintf("it needs about %s, and has %s free", humanize.Bytes(uint64(s.Needs)),
+		humanize.Bytes(uint64(s.Free)))
 }
 
 // shortages lists the nodes on which a change will not fit. Keys that leave a node free no space in time, because they
@@ -57,14 +63,39 @@ func joiningDisk(ctx context.Context, c *client.Client, name string) events.Disk
 // confirmSpace warns of a change that will not fit, and asks for confirmation.
 func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []shortage) error {
 	for _, s := range list {
-		fmt.Fprintf(a.Err, "%s: it needs about %s, and has %s free.\n", a.Err.Warn("The keys will not fit on "+s.Node),
-			humanize.Bytes(uint64(s.Needs)), humanize.Bytes(uint64(s.Free)))
+		fmt.Fprintf(a.Err, "%s: %s.\n", a.Err.Warn("The keys will not fit on "+s.Node), s.sizes())
 	}
-	if len(list) == 0 || o.yes || o.dryRun {
+	if len(list) == 0 || o.yes && !o.offered || o.dryRun {
 		return nil
 	}
 	if sure, err := a.Confirm(ctx, "move them anyway? [y/N] "); err != nil || !sure {
 		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; free some space, or run dht balance", events.ErrRefused))
+	}
+	return nil
+}
+
+// checkSpace refuses a new node if its keys will not fit on its disk d, or the further copies on the other nodes.
+func (i *inviter) checkSpace(ctx context.Context, d events.Disk, nodes []client.NodeStatus, m *placement.Map) error {
+	if m.Index(i.node.Name) >= 0 { // a returning member may still have its keys
+		return nil
+	}
+	next, err := setup.MapWith(m, i.node.Name, i.node.Rule)
+	if err != nil {
+		return err
+	}
+	next.Copies = cmp.Or(events.Copies(i.o.copies), next.Copies)
+	after, err := placement.New(next)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*client.DefaultTimeout) // the new machine is waiting
+	defer cancel()
+	change := placement.Compare(m, after)
+	u := measureUsage(ctx, i.client, nodes, m, &change)
+	u.disks[i.node.Name] = d
+	if list := u.shortages(change); len(list) > 0 {
+		return fmt.Errorf("%w: the keys will not fit on %s: %s; free some space and run dht join again, "+
+			"or run dht invite with a --rule that claims less", events.ErrRefused, list[0].Node, list[0].sizes())
 	}
 	return nil
 }

@@ -14,7 +14,9 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/monitor"
 	"dht/client/monitor/top"
+	"dht/configs/setup"
 	"dht/events"
+	"dht/nodes/placement"
 )
 
 // Status returns the status command.
@@ -40,7 +42,11 @@ func Status(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := showStatus(a, cards, over); err != nil {
+			m, err := c.Map(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if err := showStatus(a, cards, survival(m, nodes), over); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
@@ -93,6 +99,7 @@ func availabilityError(cards []monitor.Card) error {
 	var down, idle []string
 	for _, c := range cards {
 		switch {
+		case c.StoresNothing():
 		case !c.Up:
 			down = append(down, c.Name)
 		case c.ServesNothing:
@@ -126,7 +133,22 @@ func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) (
 	return list, first.Next(list).Cards, err
 }
 
-func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
+// survival describes which nodes may fail now. It returns "" if some keys are unavailable.
+func survival(m *placement.Map, nodes []client.NodeStatus) string {
+	var down []string
+	for _, n := range nodes {
+		if !n.Up || n.Info.Filling {
+			down = append(down, n.Name)
+		}
+	}
+	text := setup.Survival(m, down)
+	if text != "" && slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return len(n.Info.Earlier) > 0 }) {
+		text += " That holds once the keys have moved."
+	}
+	return text
+}
+
+func showStatus(a *app.App, cards []monitor.Card, survives string, over time.Duration) error {
 	if a.JSON {
 		for _, card := range cards {
 			if err := a.PrintJSON(card); err != nil {
@@ -140,6 +162,9 @@ func showStatus(a *app.App, cards []monitor.Card, over time.Duration) error {
 	}
 	if a.Quiet {
 		return nil
+	}
+	if survives != "" {
+		fmt.Fprintln(a.Out, survives)
 	}
 	since := "since each node's start"
 	if over > 0 {

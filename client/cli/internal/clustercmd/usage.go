@@ -42,15 +42,11 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 		}
 	}
 	isDown := func(name string) bool { return u.nodes[name] == nil }
-	down := slices.DeleteFunc(before.Names(nil), func(name string) bool { return !isDown(name) })
+	down := slices.DeleteFunc(before.Names(nil),
+		func(name string) bool { return !isDown(name) || before.StoresNothing(name) })
 	u.incomplete = len(down) >= max(1, int(before.Copies()))
 	if len(change.Moves) == 0 {
 		return u
-	}
-	for _, n := range change.Nodes {
-		if n.Before == nil {
-			u.disks[n.Name] = joiningDisk(ctx, c, n.Name)
-		}
 	}
 	prefixes := change.Prefixes
 	if change.Tagged { // a tag can be anywhere in a key

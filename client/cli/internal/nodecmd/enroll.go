@@ -23,6 +23,7 @@ import (
 	"dht/nodes/access"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
+	"dht/nodes/store/disk"
 )
 
 // enrollment is the progress of dht join with one token. It is saved before the request, so that a repeated join
@@ -60,7 +61,7 @@ func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollm
 	}
 	var grant invite.Grant
 	mayBeGranted := !isNew
-	err = e.eachNode(ctx, func(conn *invite.Conn) (err error) {
+	err = e.eachNodeWhileBusy(ctx, log, func(conn *invite.Conn) (err error) {
 		grant, err = e.request(ctx, conn)
 		mayBeGranted = mayBeGranted || !errors.Is(err, events.ErrRefused)
 		return err
@@ -128,6 +129,7 @@ func (e *enrollment) request(ctx context.Context, conn *invite.Conn) (invite.Gra
 	r := invite.Request{Hash: e.Hash}
 	if e.token.Kind == invite.ForNode {
 		r.Key, r.Host, r.Nonce = e.PublicKey, conn.LocalHost(), rand.Text()
+		r.Disk, r.Confines = dataDisk(), true
 		stop, err := serveProbes(&r)
 		if err != nil {
 			return invite.Grant{}, err
@@ -135,6 +137,31 @@ func (e *enrollment) request(ctx context.Context, conn *invite.Conn) (invite.Gra
 		defer stop()
 	}
 	return conn.Request(ctx, r)
+}
+
+// dataDisk measures the file system on which a default data directory is created.
+func dataDisk() events.Disk {
+	for dir := new(configs.Config).DataFolder(configs.Node{}); ; dir = filepath.Dir(dir) {
+		if u := disk.Measure(dir); u.Size > 0 || dir == filepath.Dir(dir) {
+			return events.Disk{Free: u.Free, Size: u.Size}
+		}
+	}
+}
+
+// eachNodeWhileBusy repeats eachNode while the inviter is not ready to answer.
+func (e *enrollment) eachNodeWhileBusy(ctx context.Context, log *slog.Logger, f func(*invite.Conn) error) error {
+	const pause = 7 * time.Second // nodes allow ten attempts a minute
+	for {
+		err := e.eachNode(ctx, f)
+		if !errors.Is(err, events.ErrBusy) {
+			return err
+		}
+		log.Warn("cannot join yet; retrying", "err", err)
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done(): // eachNode reports that
+		}
+	}
 }
 
 // serveProbes listens on the first set of ports that are all free, and sets r.Offset.

@@ -92,20 +92,31 @@ func initCluster(ctx context.Context, a *app.App, name, dir string, copies int, 
 	} else if err := printNextSteps(a, c, c.Nodes, ""); err != nil {
 		return err
 	}
-	if survival := setup.Survival(copies, names); copies == 2 {
-		a.Notef("%s %s", a.Err.Warn("Warning:"), survival)
-	} else {
-		a.Notef("%s", survival)
+	m, err := c.Map()
+	switch {
+	case err != nil:
+	case copies == 1:
+		a.Notef("%s %s", setup.Survival(m, nil), oneCopyRisk)
+	case copies == 2:
+		a.Notef("%s %s %s", a.Err.Warn("Warning:"), setup.Survival(m, nil), twoCopiesRisk)
+	default:
+		a.Notef("%s", setup.Survival(m, nil))
 	}
-	return nil
+	return err
 }
+
+const (
+	oneCopyRisk   = "A single copy is unavailable while its machine is down or asleep, and lost if the disk fails."
+	twoCopiesRisk = "Two copies survive a failed disk, but a key is unavailable while either of its machines is down " +
+		"or asleep. Three copies on three machines avoid that."
+)
 
 // chooseCopies returns the default number of copies. For two nodes neither choice is good, so it asks at a terminal.
 func chooseCopies(ctx context.Context, a *app.App, nodes []string) (int, error) {
 	if len(nodes) != 2 || !a.CanPrompt() {
 		return min(len(nodes), defaultCopies), nil
 	}
-	a.Notef("%s\n%s", setup.Survival(2, nodes), setup.Survival(1, nodes))
+	a.Notef("%s\n%s", twoCopiesRisk, oneCopyRisk)
 	one, err := a.Confirm(ctx, "keep one copy instead of two? [y/N] ")
 	if one {
 		return 1, err

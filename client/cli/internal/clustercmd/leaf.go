@@ -1,0 +1,153 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"dht/client"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/invite"
+	"dht/nodes/placement"
+)
+
+// leafRule returns the rule under which a leaf stores only what the given one claims. That may be empty.
+func leafRule(given string) string {
+	if rule, err := placement.ParseRule(given + " only"); err == nil {
+		return rule.String()
+	}
+	return cmp.Or(given, "nothing")
+}
+
+// nodeRule returns the rule that the flags ask for.
+func (o *inviteOptions) nodeRule() string {
+	if o.leaf {
+		return leafRule(o.rule)
+	}
+	return cmp.Or(o.rule, "otherwise")
+}
+
+// checkRuleSupport returns an error if rule confines a node, and one of the nodes runs a release that cannot.
+func checkRuleSupport(rule string, nodes []client.NodeStatus) error {
+	older := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.Confines })
+	if parsed, _ := placement.ParseRule(rule); older < 0 || !parsed.Confines() {
+		return nil
+	}
+	return fmt.Errorf("%w: %s runs a release without the rule %#q (v0.3.0 or older): upgrade it first",
+		events.ErrRefused, nodes[older].Name, rule)
+}
+
+var errAskingAboutLeaf = fmt.Errorf("%w: the nodes cannot dial this machine, and dht invite asks whether to add it as "+
+	"a leaf: answer there", events.ErrBusy)
+
+// leafQuestion is the state of the question whether a machine that cannot be dialed may become a leaf.
+type leafQuestion int
+
+const (
+	leafUnasked leafQuestion = iota
+	leafPending
+	leafAccepted
+	leafDeclined
+)
+
+// chooseRule sets the rule of the new node, once it is known whether that is a leaf. The caller holds mu.
+func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus) error {
+	nodes = append(slices.Clip(nodes),
+		client.NodeStatus{Name: i.node.Name, Up: true, Info: events.Info{Confines: r.Confines}})
+	if !i.returning { // a member keeps its rule until confineReturned
+		i.node.Rule = i.o.nodeRule()
+	}
+	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || !i.node.Leaf || i.o.leaf {
+		return err
+	}
+	if !i.returning && checkRuleSupport(leafRule(i.o.rule), nodes) == nil { // otherwise describeLeaf warns
+		i.node.Rule = leafRule(i.o.rule)
+	}
+	if i.leaf == leafUnasked {
+		i.a.Notef("%s Not all nodes can dial %s at %s, so it becomes a leaf, with the rule %#q. "+
+			"That suits a phone, but a server should open its ports.", i.a.Err.Warn("Warning:"), i.node.Name, from,
+			i.node.Rule)
+		if i.leaf = leafAccepted; !i.o.yes && i.a.CanPrompt() {
+			i.leaf = leafPending
+		}
+	}
+	switch i.leaf {
+	case leafPending:
+		return errAskingAboutLeaf
+	case leafDeclined:
+		return fmt.Errorf("%w: the nodes cannot dial %s: open its ports, and run the same command again",
+			events.ErrRefused, from)
+	}
+	return nil
+}
+
+// askAboutLeaf asks the pending question, if there is one. Meanwhile the new machine repeats its request.
+func (i *inviter) askAboutLeaf(ctx context.Context) {
+	i.mu.Lock()
+	pending := i.leaf == leafPending
+	i.mu.Unlock()
+	if !pending {
+		return
+	}
+	yes, _ := i.a.Confirm(ctx, "add it as a leaf? [y/N] ") // it fails only if ctx is done
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.leaf = leafDeclined; yes {
+		i.leaf = leafAccepted
+	}
+}
+
+// confineReturned gives a member that has returned with --leaf the rule of a leaf, if the map can change now.
+func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus, m *placement.Map) error {
+	at := m.Index(i.node.Name)
+	rule := m.NodeRule(at)
+	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
+	if !i.o.leaf || rule.Confines() || rule.IsOtherwise() && i.o.ruleGiven || slices.ContainsFunc(nodes, isMissed) {
+		return nil // describeLeaf warns
+	}
+	if i.node.Rule = "nothing"; !rule.IsOtherwise() {
+		i.node.Rule = leafRule(rule.String())
+	}
+	wanted := m.Cluster()
+	wanted.Nodes[at].Rule = i.node.Rule
+	err := changeMap(ctx, i.a, changeOptions{yes: true, ifEpoch: m.Epoch()},
+		func(*placement.Map) (events.Cluster, error) { return wanted, nil })
+	if _, now, statusErr := i.status(ctx); err == nil && statusErr == nil {
+		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, now))
+	}
+	return err
+}
+
+// describeLeaf reports what the absence of the new leaf means.
+func (i *inviter) describeLeaf(ctx context.Context) {
+	_, m, err := i.status(ctx)
+	if err != nil {
+		return
+	}
+	name, warning := i.node.Name, i.a.Err.Warn("Warning:")
+	switch at := m.Index(name); {
+	case at < 0:
+	case m.StoresNothing(name):
+		i.a.Notef("%s stores no keys, so nothing waits for it while it is away.", name)
+	case m.SharesNothing(name):
+		i.a.Notef("%s stores only the keys that its rule claims. No others depend on it.", name)
+	case m.Confined(name):
+		i.a.Notef("%s stores only the keys that its rule claims. A node that has lost its disk waits for it.", name)
+	case m.NodeRule(at).Confines():
+		i.a.Notef("%s The other nodes are too few for %s copies. Until another joins, %s stores copies too, and counts "+
+			"as a failed node while it is away.", warning, m.Copies(), name)
+	default:
+		i.a.Notef("%s %s stores a share of all keys, and counts as a failed node while it is away. To avoid that, "+
+			"give it the rule `nothing` with dht apply, once no node runs v0.3.0 or older.", warning, name)
+	}
+	listening := slices.DeleteFunc(slices.Clone(i.members), func(n configs.Node) bool {
+		return n.Leaf || n.Name == name || m.Confined(n.Name)
+	})
+	if voters := len(m.Voters()); 2*len(listening) <= voters {
+		i.a.Notef("%s Changes of the cluster need a majority of %d nodes, so they now need a leaf to be awake.",
+			warning, voters)
+	}
+}

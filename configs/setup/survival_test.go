@@ -1,0 +1,37 @@
+package setup_test
+
+import (
+	"strings"
+	"testing"
+
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+func TestSurvival(t *testing.T) {
+	const three, halves = "otherwise,otherwise,otherwise", "md5 % 2 == 0,md5 % 2 == 1"
+	for _, tt := range []struct {
+		copies            events.Copies
+		rules, down, want string
+	}{
+		{1, halves + ",otherwise", "", "With one copy, a and b may not fail; no key depends on c."},
+		{2, three, "", "With 2 copies, a, b and c may not fail."},
+		{3, three + ",nothing", "d", "With 3 copies, any one node may fail; no key depends on d."},
+		{3, halves + "," + halves + "," + halves, "a", "With 3 copies and a out of service, c and e may not fail."},
+		{3, three, "a b", ""},
+		{5, three + "," + three, "", "With 5 copies, any 2 nodes may fail."},
+	} {
+		c := events.Cluster{Name: "c", Epoch: 1, Copies: tt.copies}
+		for i, rule := range strings.Split(tt.rules, ",") {
+			c.Nodes = append(c.Nodes, events.Member{Name: string(rune('a' + i)), Rule: rule})
+		}
+		m, err := placement.New(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := setup.Survival(m, strings.Fields(tt.down)); got != tt.want {
+			t.Errorf("got %q, want %q", got, tt.want)
+		}
+	}
+}

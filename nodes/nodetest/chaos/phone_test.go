@@ -1,0 +1,40 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// TestJoin_PhoneIsAway grows and shrinks a cluster while its second member, a phone, is away.
+func TestJoin_PhoneIsAway(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "phone", "mac", "pi")
+	linux := machines["linux"]
+	linux.found(t)
+	join := func(name, flags, report string) *process {
+		invite := linux.start(t, "dht invite "+name+" "+flags)
+		node := machines[name].start(t, "dht join "+invite.token())
+		invite.wait(true).await(report)
+		node.await(readyPattern)
+		return node
+	}
+	linux.start(t, "dht put greeting hello").wait(true)
+	join("phone", "--leaf", "phone stores no keys").stop()
+	join("mac", "", " and mac may not fail")
+	pi := join("pi", "--copies 3", "any one node may fail")
+	linux.start(t, "dht status").wait(true).await("no key depends on phone")
+	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
+	pi.stop()
+	for _, command := range []string{"dht get --prefix g", "dht keys", "dht dump"} {
+		linux.start(t, command).wait(true).await("greeting")
+	}
+	phone := machines["phone"].start(t, "dht node phone")
+	phone.await(readyPattern)
+	machines["phone"].start(t, "dht get greeting").wait(true).await("^hello$")
+	phone.stop()
+	linux.start(t, "dht drain phone --yes").await("now at epoch")
+}

@@ -1,0 +1,78 @@
+package placement
+
+import (
+	"slices"
+	"strings"
+)
+
+// Confined reports whether the named node stores only the keys that its rule claims, and has no vote on the next map.
+// That is so if [Rule.Confines], unless the other nodes are too few for all copies. In that case the first such nodes
+// in the map make up the number, as ordinary nodes.
+func (m *Map) Confined(name string) bool {
+	i := m.Index(name)
+	return i >= 0 && m.nodes[i].confined
+}
+
+// confine decides which nodes are confined.
+func (m *Map) confine() {
+	surplus := len(m.nodes) - max(1, int(m.copies))
+	for _, i := range slices.Backward(m.claiming) {
+		if surplus > 0 && m.nodes[i].rule.only {
+			m.nodes[i].confined = true
+			surplus--
+		}
+	}
+	m.fillers = slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool { return m.nodes[i].confined })
+}
+
+// Voters returns the nodes whose majority decides on the next map: all that are not confined, in map order.
+func (m *Map) Voters() (names []string) {
+	for i := range m.nodes {
+		if !m.nodes[i].confined {
+			names = append(names, m.nodes[i].name)
+		}
+	}
+	return names
+}
+
+// StoresNothing reports whether the named node is confined, and claims no key.
+func (m *Map) StoresNothing(name string) bool {
+	return m.Confined(name) && m.nodes[m.Index(name)].rule.kind == nothing
+}
+
+// SharesNothing reports whether the named node is confined, and owns no key together with another node.
+func (m *Map) SharesNothing(name string) bool {
+	return m.StoresNothing(name) || m.copies == 1 && m.Confined(name)
+}
+
+// Unaffected reports whether the named node is confined and can have nothing to hand over in the change from the
+// earlier maps to m, which therefore need not wait for it. earlier is nil if those maps are unknown.
+func (m *Map) Unaffected(name string, earlier []*Map) bool {
+	if earlier == nil || !m.SharesNothing(name) {
+		return false
+	}
+	i := m.Index(name)
+	return !slices.ContainsFunc(earlier, func(e *Map) bool {
+		at := e.Index(name)
+		if at < 0 || e.StoresNothing(name) {
+			return false
+		}
+		return !e.SharesNothing(name) || e.nodes[at].rule != m.nodes[i].rule || !m.leadsPrefix(i)
+	})
+}
+
+// leadsPrefix reports whether node i has a prefix rule, and no node before it can claim one of those keys.
+func (m *Map) leadsPrefix(i int) bool {
+	own := &m.nodes[i].rule
+	return own.IsPrefix() && !slices.ContainsFunc(m.nodes[:i], func(n node) bool {
+		overlaps := strings.HasPrefix(own.prefix, n.rule.prefix) || strings.HasPrefix(n.rule.prefix, own.prefix)
+		return n.rule.kind == residue || n.rule.IsPrefix() && overlaps
+	})
+}
+
+// NeedConfinement is like [Map.NeedHashTags], for the rules that confine a node.
+func (m *Map) NeedConfinement(after *Map) []string {
+	return m.needSupport(after, func(m *Map) bool {
+		return slices.ContainsFunc(m.nodes, func(n node) bool { return n.rule.only })
+	})
+}
