@@ -219,3 +219,14 @@ func awaitJoined(t *testing.T, b *broker.Broker) {
 	t.Helper()
 	needs.Until(t, "no server has joined", func() bool { return len(b.Joined()) > 0 })
 }
+
+func TestBroker_SetHubs(t *testing.T) {
+	t.Parallel()
+	nodes, moved := certificates(t), needs.Addr(t)
+	open(t, broker.Options{Name: "hub", Hub: moved, Nodes: nodes.Nodes()})
+	leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{needs.Addr(t)}, Nodes: nodes.Nodes()})
+	if err := leaf.SetHubs([]string{moved}); err != nil {
+		t.Fatal(err)
+	}
+	awaitJoined(t, leaf)
+}

@@ -1,7 +1,9 @@
 package configs
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,12 +16,22 @@ import (
 	"dht/events"
 )
 
-// DataFolder returns the data directory of node n.
+// DataFolder returns the data directory of node n. The default depends on HOME and XDG_DATA_HOME, so unless it holds
+// data, a node keeps the directory of its last run as long as that exists; see [Machine].
 func (c *Config) DataFolder(n Node) string {
-	if n.Data == "" {
-		return filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
+	if n.Data != "" {
+		return c.path(n.Data)
 	}
-	return c.path(n.Data)
+	dir := filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
+	if c.TLS == "" || isUsed(dir) {
+		return dir
+	}
+	if last := c.Machine(n.Name).Data; last != "" {
+		if _, err := os.Stat(last); err == nil || errors.Is(err, fs.ErrPermission) {
+			return last
+		}
+	}
+	return dir
 }
 
 // TLSFolder returns the certificate directory, or "" without TLS.

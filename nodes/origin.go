@@ -16,9 +16,9 @@ import (
 // the newest version that every other has held, and in which store. With several copies a node with the wrong store is
 // refilled by the others. With one copy it serves nothing until the store is back or an operator confirms the loss.
 
-// initOrigin gives a store that was just created its ID.
+// initOrigin gives a store that was just created empty its ID.
 func (n *Node) initOrigin() error {
-	if n.Store.IsNew() && n.Store.Origin().ID.IsZero() {
+	if n.Store.IsNew() && n.Store.Origin().ID.IsZero() && n.Store.Newest().IsZero() {
 		return n.changeOrigin(func(o *events.Origin) { o.ID = n.id })
 	}
 	n.missing.Store(isMissing(n.Store.Origin()))

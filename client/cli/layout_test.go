@@ -38,7 +38,7 @@ var allowed = map[string][]string{
 		"dht/nodes/reconcile", "dht/events/cutoff"},
 	"dht/nodes/reconcile":     {"dht/events"},
 	"dht/nodes/settings":      {"dht/events", "dht/nodes/access"},
-	"dht/configs/remembered":  {"dht/configs", "dht/events", "dht/nodes/settings"},
+	"dht/configs/remembered":  {"dht/nodes/access", "dht/configs", "dht/events", "dht/nodes/settings"},
 	"dht/nodes/feed":          {"dht/events", "dht/nodes/placement"},
 	"dht/nodes/feed/natsfeed": {"dht/events", "dht/events/uptime", "dht/nodes/feed", "dht/nodes/placement"},
 	"dht/nodes/invite":        {"dht/events", "dht/nodes/access", "dht/nodes/placement", "dht/nodes/tcp/resp"},

@@ -29,7 +29,8 @@ type membersFile struct {
 func Known(c *configs.Config) Members {
 	var newest State
 	for _, n := range c.Nodes {
-		if s, err := Load(c.DataFolder(n)); err == nil && s.Epoch > newest.Epoch {
+		dir := c.DataFolder(n)
+		if s, err := Load(dir); err == nil && s.Epoch > newest.Epoch && CheckIdentity(c, dir) == nil {
 			newest = s
 		}
 	}

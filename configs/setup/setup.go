@@ -4,6 +4,7 @@
 // The files are in one directory, which the operator keeps:
 //
 //	cluster.toml     the cluster file, the same on every machine
+//	cluster.id       what distinguishes the cluster from others of its name
 //	users.toml       users, their roles and their password hashes
 //	login            the name and password of an admin
 //	tls/             the CA with its key, and each node's certificate
@@ -15,6 +16,7 @@ package setup
 import (
 	"bytes"
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -64,7 +66,7 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 	if _, err := Certify(c); err != nil {
 		return nil, err
 	}
-	if err := recordOwnAddresses(c); err != nil {
+	if err := errors.Join(saveID(folder, rand.Text()), recordOwnAddresses(c)); err != nil {
 		return nil, err
 	}
 	if err := configs.WriteFile(path, text); err != nil { // last, because it marks the directory as complete
@@ -72,6 +74,11 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 	}
 	_, err = Distribute(c)
 	return c, err
+}
+
+// saveID writes the cluster's identity, which is empty for a cluster that v0.3.0 or older has created.
+func saveID(folder, id string) error {
+	return configs.WriteFile(filepath.Join(folder, configs.IDFile), []byte(id+"\n"))
 }
 
 // Add appends nodes to a cluster file, and creates their certificates and directories. Running nodes are unaffected
@@ -235,6 +242,9 @@ func distribute(c *configs.Config, node string) (changed bool, err error) {
 		return false, err
 	}
 	names := []string{filepath.Base(c.File), filepath.Base(c.LoginFile()), c.Users}
+	if _, err := os.Stat(filepath.Join(from, configs.IDFile)); err == nil {
+		names = append(names, configs.IDFile)
+	}
 	for _, name := range []string{"ca.pem", node + ".pem", node + ".key"} {
 		names = append(names, filepath.Join(c.TLS, name))
 	}

@@ -121,7 +121,7 @@ func (f *dataDir) readOwner() (w Ownership, err error) {
 		return w, fmt.Errorf("read %s: %w", f.path(ownerName), err)
 	}
 	if err != nil {
-		return w, fmt.Errorf("%w: read %s: %v", events.ErrCorrupt, f.path(ownerName), err)
+		return w, fmt.Errorf("%w: read %s: %v: run dht fsck --repair %s", ErrOwnerDamaged, f.path(ownerName), err, f.dir)
 	}
 	return w, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"dht/events"
 	"dht/nodes/store/segment"
 )
 
@@ -24,6 +25,30 @@ func Repair(dir string, o Options) (r Report, err error) {
 		return r, fmt.Errorf("repair %s: %w", dir, err)
 	}
 	return r, nil
+}
+
+// ErrOwnerDamaged reports that node.json cannot be parsed. It wraps [events.ErrCorrupt].
+var ErrOwnerDamaged = fmt.Errorf("%w", events.ErrCorrupt)
+
+// RebuildOwner replaces a damaged node.json in dir, which must not be in use, and keeps the old one as a .bad file. The
+// node's promises were in it, so the journal keeps its records but counts as new; see [Journal.IsNew].
+func RebuildOwner(dir string, owner Owner, maps []events.Cluster) (err error) {
+	f, err := lockDir(osFS{}, dir, false)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.release()) }()
+	if _, err := f.readOwner(); !errors.Is(err, ErrOwnerDamaged) {
+		return err
+	}
+	damaged, err := f.readFile(ownerName)
+	if err == nil && len(damaged) > 0 {
+		err = f.replaceFile(f.path(ownerName+badTail), damaged)
+	}
+	if err != nil {
+		return fmt.Errorf("set %s aside: %w", f.path(ownerName), err)
+	}
+	return f.writeOwner(Ownership{Owner: owner, Maps: maps, New: true})
 }
 
 func (f *files) repair() error {

@@ -7,8 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
+
+	"dht/configs/remembered"
 
 	"dht/configs"
 	storedisk "dht/nodes/store/disk"
@@ -28,6 +31,11 @@ func (m *Machine) disks() (list []Finding) {
 			continue
 		}
 		dir := m.Config.DataFolder(n)
+		if err := remembered.CheckIdentity(m.Config, dir); err != nil {
+			says, do, _ := strings.Cut(err.Error(), m.Config.File+": ")
+			list = append(list, Finding{"disk", Bad, says + m.Config.File, do})
+			continue
+		}
 		d, err := measure(dir)
 		list = append(list, checkDisk(n.Name, dir, d, err))
 	}

@@ -199,12 +199,13 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	if len(m.Config.NATS) > 0 || m.oneMachine() {
 		return list
 	}
-	return append(list, checkIsolation(names(targets), failures, up)...)
+	return append(list, checkIsolation(names(targets), failures, up, len(m.Nodes) > 0 && m.Silence != nil)...)
 }
 
 // checkIsolation advises dht reconnect if nodes may have moved, given the attempts to dial them. A refused connection
-// more likely comes from the right machine, whose node is stopped.
-func checkIsolation(targets []string, failures []error, up map[string]bool) []Finding {
+// more likely comes from the right machine, whose node is not running. If this machine's node is stopped, the cluster
+// may not have been started yet.
+func checkIsolation(targets []string, failures []error, up map[string]bool, stopped bool) []Finding {
 	var down []string
 	for _, name := range slices.Compact(slices.Clone(targets)) {
 		if !up[name] {
@@ -217,7 +218,7 @@ func checkIsolation(targets []string, failures []error, up map[string]bool) []Fi
 	}
 	f := Finding{"peers", Warn, "this machine has no contact with " + joinNames(down),
 		"if such a node is running at a new address HOST, run: dht reconnect HOST"}
-	if !refused && !slices.ContainsFunc(targets, func(name string) bool { return up[name] }) {
+	if !refused && !stopped && !slices.ContainsFunc(targets, func(name string) bool { return up[name] }) {
 		f.Level = Bad
 	}
 	return []Finding{f}

@@ -1,17 +1,45 @@
 package host
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 
 	"dht/configs"
+	"dht/configs/remembered"
+	"dht/events"
 )
+
+// chooseDataDir returns self with a fixed data directory, and checks that this belongs to the cluster.
+func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (configs.Node, error) {
+	if c.InStream(self) {
+		return self, nil
+	}
+	dir, last := c.DataFolder(self), c.Machine(self.Name).Data
+	if _, err := os.ReadDir(dir); self.Data == "" && dir == last && errors.Is(err, fs.ErrPermission) {
+		return self, fmt.Errorf("%w: %s last ran with its data in %s, which this user cannot read: "+
+			"run it as the same user, or move the data and pass --data", events.ErrWrongFolder, self.Name, dir)
+	}
+	if last != "" && !c.HasData(self) {
+		log.Warn("this node has run before, but starts with an empty data directory", "was", last, "now", dir)
+	}
+	if filepath.IsAbs(dir) {
+		self.Data = dir
+	}
+	return self, remembered.CheckIdentity(c, dir)
+}
 
 // recordMachine notes in the configuration directory where the node runs, unless that directory is read-only.
 func recordMachine(c *configs.Config, self configs.Node, ownAddress string, log *slog.Logger) {
 	m := configs.Machine{OwnAddress: ownAddress}
 	if !c.InStream(self) {
 		m.Data, _ = filepath.Abs(c.DataFolder(self))
+		if err := remembered.SaveIdentity(c, m.Data); err != nil {
+			log.Warn("cannot record the cluster's identity in the data directory", "err", err)
+		}
 	}
 	if err := c.SaveMachine(self.Name, m); err != nil {
 		log.Debug("cannot record the data directory beside the cluster file", "err", err)

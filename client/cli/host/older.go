@@ -37,12 +37,12 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 // keepOwnAddress carries [remembered.State.OwnAddress] over to a new data directory. Without it, a machine whose
 // address has changed would advertise the old one, which another machine may have.
 func keepOwnAddress(from, to string) error {
+	if err := safefile.MkdirAll(to); err != nil { // always, or the node could fall back to the default directory
+		return fmt.Errorf("create the new data directory: %w", err)
+	}
 	old, _ := remembered.Load(from) // damaged settings are fetched from the other nodes
 	if old.OwnAddress == "" {
 		return nil
-	}
-	if err := safefile.MkdirAll(to); err != nil {
-		return fmt.Errorf("create the new data directory: %w", err)
 	}
 	return remembered.State{OwnAddress: old.OwnAddress}.Save(to)
 }

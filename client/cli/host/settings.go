@@ -70,7 +70,7 @@ func (n *Node) settleSettings() error {
 	n.applyUsers()
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
-		Members: n.node.Members().View().Names(), OwnAddress: r.own}
+		Members: n.node.Members().View().Names(), OwnAddress: r.own, Node: n.self.Name, Maps: n.store.Maps()}
 	if n.stream != nil || reflect.DeepEqual(state, r.saved) || !n.directoryInPlace() {
 		return nil
 	}

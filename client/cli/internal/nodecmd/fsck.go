@@ -9,7 +9,9 @@ import (
 
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
+	"dht/configs/remembered"
 	"dht/events"
+	"dht/nodes/placement"
 	"dht/nodes/store"
 )
 
@@ -82,6 +84,12 @@ func fsck(a *app.App, dirs []string, repair bool) error {
 			examine = store.Repair
 		}
 		report, err := examine(dir, store.Options{})
+		if repair && errors.Is(err, store.ErrOwnerDamaged) {
+			if err = rebuildOwner(a, dir); err == nil {
+				report, err = examine(dir, store.Options{})
+				report.Damage = append(report.Damage, store.Damage{File: "node.json", Line: 1, Reason: ownerRebuilt})
+			}
+		}
 		if err == nil {
 			damaged += len(report.Damage)
 			err = printFsckReport(a, dir, report, repair)
@@ -93,6 +101,40 @@ func fsck(a *app.App, dirs []string, repair bool) error {
 			events.ErrCorrupt, app.Plural(damaged, "place")))
 	}
 	return app.OneLine(failures)
+}
+
+const ownerRebuilt = "unreadable, and rebuilt; with several copies, the node serves once it has reached all others"
+
+// rebuildOwner replaces the node.json in dir from the settings beside it, or else from the cluster file.
+func rebuildOwner(a *app.App, dir string) error {
+	state, _ := remembered.Load(dir) // the same accident may have damaged it
+	if len(state.Maps) > 0 {
+		if m, err := placement.Parse(state.Maps[0]); err == nil {
+			return store.RebuildOwner(dir, store.Owner{Cluster: m.Name(), Node: state.Node, Map: m.ID()}, state.Maps)
+		}
+	}
+	c, err := a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	m, err := c.Map()
+	if err != nil {
+		return err
+	}
+	given, _ := os.Stat(dir)
+	for _, n := range c.Nodes {
+		if own, err := os.Stat(c.DataFolder(n)); err != nil || !os.SameFile(own, given) {
+			continue
+		}
+		// An older map could have fewer copies, and a newer one could hide that the node was declared lost.
+		if state.Epoch > m.Epoch() || m.Lost(n.Name) > state.Epoch {
+			return fmt.Errorf("%w: %s does not have the map of %s: pass a file with the rules and epoch of "+
+				"dht rules --live, or move the directory away", events.ErrConfig, c.File, dir)
+		}
+		return store.RebuildOwner(dir, store.Owner{Cluster: c.Name, Node: n.Name, Map: m.ID()}, nil)
+	}
+	return fmt.Errorf("%w: the node.json in %s is damaged, and no node of %s has that directory: "+
+		"pass its cluster file with -c", events.ErrConfig, dir, c.File)
 }
 
 func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) error {
@@ -109,7 +151,7 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) erro
 		verdict = a.Out.Bad("damaged")
 	}
 	keys := app.Plural(r.Keys, "key")
-	if len(r.Damage) > 0 { // a damaged line may hide a newer value of any earlier key
+	if len(r.Damage) > 0 && r.Damage[0].Reason != ownerRebuilt { // a damaged line may hide a newer value of any earlier key
 		keys += " written after the damage"
 	}
 	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(dir), term.Visible(r.Owner.Node),

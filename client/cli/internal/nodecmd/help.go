@@ -54,7 +54,8 @@ that has one on this machine. It lists every damaged record, and the exit
 status is 1 if there is any.
 
 A node reports keys that the damage may affect as corrupt, never as not found.
---repair moves the damaged records aside, and reports what may have been lost.`
+--repair moves the damaged records aside, and reports what may have been lost.
+It also rebuilds an empty or damaged node.json, and keeps the records.`
 
 const fsckExample = `  dht fsck
   dht fsck /var/lib/dht/linux --repair`

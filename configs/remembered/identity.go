@@ -1,0 +1,45 @@
+package remembered
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/access"
+)
+
+// CheckIdentity returns [events.ErrWrongFolder] if the data directory dir is from another cluster than c, which may
+// have had the same name.
+func CheckIdentity(c *configs.Config, dir string) error {
+	if want, has := c.ID(), idIn(dir); want == "" || has == want || has == "" && !hasOtherUsers(c, dir) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s belongs to another cluster than %s: restore that cluster's configuration directory; "+
+		"or, to start without its keys, run: mv %[2]s %[2]s.old", events.ErrWrongFolder, dir, c.File)
+}
+
+func idIn(dir string) string {
+	text, _ := configs.ReadText(filepath.Join(dir, configs.IDFile))
+	return strings.TrimSpace(string(text))
+}
+
+// hasOtherUsers recognizes a foreign directory of v0.3.0, which has no identity: it shares no password with c.
+func hasOtherUsers(c *configs.Config, dir string) bool {
+	state, _ := Load(dir)
+	accounts, err := configs.LoadUsers(c.UsersFile())
+	return err == nil && len(state.Imported) > 0 && !slices.ContainsFunc(accounts, func(a access.Account) bool {
+		old, known := state.Imported[a.Name]
+		return known && old.Hash == a.Hash
+	})
+}
+
+// SaveIdentity marks the data directory dir as one of c, unless it is marked or c has no identity.
+func SaveIdentity(c *configs.Config, dir string) error {
+	if c.ID() == "" || idIn(dir) != "" {
+		return nil
+	}
+	return configs.WriteFile(filepath.Join(dir, configs.IDFile), []byte(c.ID()+"\n"))
+}

@@ -1,0 +1,15 @@
+package setup
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+)
+
+func TestRank_PrefersDefaultRoute(t *testing.T) {
+	ip, flags := netip.MustParseAddr("10.0.0.5"), net.FlagUp|net.FlagRunning
+	wire, bridge := net.Interface{Name: "eth0", Flags: flags}, net.Interface{Name: "br-lan", Flags: flags}
+	if rank(bridge, ip, true) <= rank(wire, ip, false) || rank(wire, ip, false) <= rank(bridge, ip, false) {
+		t.Error("want the default route first, then physical networks, then bridges")
+	}
+}
