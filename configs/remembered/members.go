@@ -88,7 +88,10 @@ func (m Members) Observe(infos []events.Info) Members {
 			now.Advertise, _, _ = net.SplitHostPort(addr)
 		}
 		if listed && (now.TCP != old.TCP || now.Route != old.Route || now.Bus != old.Bus || now.Leaf != old.Leaf) {
-			m.Nodes[info.Node] = Member{Node: now, Version: old.Version + 1}
+			if old.Version > 0 { // it has moved
+				old.Via = ""
+			}
+			m.Nodes[info.Node] = Member{Node: now, Version: old.Version + 1, Via: old.Via}
 		}
 	}
 	return m

@@ -195,6 +195,7 @@ func ForNewcomer(c configs.Config) ([]byte, error) {
 // Credentials are the files of a machine that joins by token, other than its cluster file.
 type Credentials struct {
 	CA             []byte
+	ID             string // see [configs.Config.ID]
 	User, Password string
 
 	Node             string // empty for a client
@@ -206,6 +207,9 @@ type Credentials struct {
 func (c Credentials) Save(dir string) error {
 	if err := safefile.MkdirAll(filepath.Join(dir, tlsFolder)); err != nil {
 		return fmt.Errorf("create the certificate directory: %w", err)
+	}
+	if err := saveID(dir, c.ID); err != nil {
+		return err
 	}
 	files := map[string][]byte{
 		filepath.Join(tlsFolder, caFile): c.CA,

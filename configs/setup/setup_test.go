@@ -70,7 +70,7 @@ func TestCreate_HostsFolders(t *testing.T) {
 			}
 			return err
 		})
-		want := []string{"cluster.toml", "login", "tls/" + node + ".key", "tls/" + node + ".pem", "tls/ca.pem", "users.toml"}
+		want := []string{"cluster.id", "cluster.toml", "login", "tls/" + node + ".key", "tls/" + node + ".pem", "tls/ca.pem", "users.toml"}
 		slices.Sort(want)
 		slices.Sort(found)
 		if err != nil || !slices.Equal(found, want) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net"
 	"strings"
 	"time"
@@ -49,6 +50,47 @@ func Dial(ctx context.Context, t Token, addr string) (*Conn, error) {
 		return nil, err
 	}
 	return c, nil
+}
+
+// headStart is how long an address has to respond before the next one is dialed too.
+const headStart = time.Second
+
+// DialEach yields the result of [Dial] for each of the token's addresses. It does not wait for an unresponsive address
+// before it tries the next. The caller closes the connections that it receives.
+func DialEach(ctx context.Context, t Token) iter.Seq2[*Conn, error] {
+	type result struct {
+		conn *Conn
+		err  error
+	}
+	return func(yield func(*Conn, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		results, addrs, wanted := make(chan result), t.Addrs, true
+		for running := 0; running > 0 || wanted && len(addrs) > 0; {
+			if wanted && len(addrs) > 0 {
+				go func(addr string) {
+					conn, err := Dial(ctx, t, addr)
+					results <- result{conn, err}
+				}(addrs[0])
+				addrs, running = addrs[1:], running+1
+			}
+			select {
+			case <-time.After(headStart):
+			case r := <-results:
+				if running--; !wanted && r.err == nil {
+					r.conn.Close()
+				} else if wanted = wanted && yield(r.conn, r.err); !wanted {
+					cancel()
+				}
+			}
+		}
+	}
+}
+
+// Peer returns the name of the node, and the host at which it was dialed.
+func (c *Conn) Peer() (node, host string) {
+	host, _, _ = net.SplitHostPort(c.addr)
+	return c.conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Subject.CommonName, host
 }
 
 // verify reports whether caPEM has the token's CA, and that has signed the node's certificate. It ignores the local

@@ -32,9 +32,11 @@ type Grant struct {
 	Error   string    `json:"error,omitempty"` // why the request was refused; if set, all else is empty
 	Time    time.Time `json:"time,omitzero"`   // the inviter's clock
 	CA      []byte    `json:"ca,omitempty"`
+	ID      string    `json:"id,omitempty"`      // of the cluster
 	Cluster []byte    `json:"cluster,omitempty"` // a cluster file; for a node, it includes that node
 
 	// For a node:
+	Closed      []string         `json:"closed,omitempty"` // its ports that some node cannot dial
 	Certificate []byte           `json:"certificate,omitempty"`
 	Users       []access.Account `json:"users,omitempty"`    // with the hashes of their passwords
 	Maps        []events.Cluster `json:"maps,omitempty"`     // the current map, then earlier ones still in use

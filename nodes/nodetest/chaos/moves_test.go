@@ -91,5 +91,5 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 
 	phone.start(t, "rm -r .config dht").wait(true)
 	phone.Set(hosts.Link{DialsOnly: true})
-	linux.inviteMachine(t, phone, "phone").await(readyPattern)
+	linux.inviteMachine(t, phone, "phone").await("(?s)7401, 6222.*" + readyPattern)
 }

@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,7 +30,7 @@ import (
 
 const (
 	tokenLifetime     = time.Hour
-	maxRelays         = 3 // each makes the token longer
+	maxRelays         = 8 // each makes the token longer
 	relayPollInterval = 250 * time.Millisecond
 )
 
@@ -93,6 +95,11 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 	if len(relays) == 0 {
 		return nil, failure
 	}
+	for _, n := range i.a.LocalNodes(ctx, i.config) {
+		if slices.Contains(relays, n.Name) {
+			i.token.Addrs = appendOwnAddrs(i.token.Addrs, n.TCP, setup.Addresses())
+		}
+	}
 	i.created = time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -100,6 +107,20 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 		wg.Go(func() { i.serve(ctx, name) })
 	}
 	return func() { cancel(); wg.Wait() }, nil
+}
+
+// appendOwnAddrs appends the further addresses at which a listener on this machine is reached, as over a VPN.
+func appendOwnAddrs(addrs []string, listen string, own []netip.Addr) []string {
+	host, port, _ := net.SplitHostPort(listen)
+	if host != "" && !net.ParseIP(host).IsUnspecified() {
+		return addrs
+	}
+	for _, ip := range own[:min(len(own), maxRelays)] {
+		if addr := net.JoinHostPort(ip.String(), port); !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
 }
 
 func (i *inviter) poll(ctx context.Context, node string, p invite.Poll) (pending []invite.Pending, err error) {
@@ -207,7 +228,7 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 		file.Nodes = slices.DeleteFunc(file.Nodes, func(n configs.Node) bool { return n.Name == i.token.Name })
 		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
 	}
-	g.CA = i.ca
+	g.CA, g.ID = i.ca, i.config.ID()
 	g.Cluster, err = setup.ForNewcomer(*file)
 	return g, err
 }
@@ -231,12 +252,15 @@ func (i *inviter) admit(ctx context.Context, r invite.Request, from string, node
 	i.node = setup.NewNode(setup.Host{Node: i.token.Name}, i.o.rule, r.Offset)
 	for _, host := range slices.Compact([]string{r.Host, from}) { // they differ behind NAT, which may forward the ports
 		n := setup.NewNode(setup.Host{Node: i.token.Name, Address: host}, i.o.rule, r.Offset)
-		if !i.o.leaf && net.ParseIP(host) != nil && i.canDial(ctx, nodes, n, r.Nonce) {
+		if i.o.leaf || net.ParseIP(host) == nil {
+			continue
+		}
+		if g.Closed = i.closedPorts(ctx, nodes, n, r.Nonce); len(g.Closed) == 0 {
 			i.node = n
 			break
 		}
 	}
-	if err := i.chooseRule(r, from, nodes); err != nil {
+	if err := i.chooseRule(r, from+" on port "+strings.Join(g.Closed, " and "), nodes); err != nil {
 		return g, err
 	}
 	if err := i.checkSpace(ctx, r.Disk, nodes, m); err != nil {
@@ -254,10 +278,24 @@ func (i *inviter) admit(ctx context.Context, r invite.Request, from string, node
 	return g, nil
 }
 
-// canDial reports whether the running nodes reach the ports of n that they need. Nodes that do not reply are ignored,
-// but one must.
-func (i *inviter) canDial(ctx context.Context, nodes []client.NodeStatus, n configs.Node, nonce string) bool {
-	probe := invite.Probe{Addrs: []string{n.Reached().TCP, n.Reached().Route}, Nonce: nonce}
+// closedPorts returns the ports of n that the running nodes need and do not reach.
+func (i *inviter) closedPorts(ctx context.Context, nodes []client.NodeStatus, n configs.Node, nonce string) []string {
+	addrs := []string{n.Reached().TCP, n.Reached().Route}
+	closed := make([]string, len(addrs))
+	var wg sync.WaitGroup
+	for k, addr := range addrs {
+		wg.Go(func() {
+			if !i.canDial(ctx, nodes, invite.Probe{Addrs: []string{addr}, Nonce: nonce}) {
+				_, closed[k], _ = net.SplitHostPort(addr)
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(closed, func(port string) bool { return port == "" })
+}
+
+// canDial reports whether the probe succeeds on the running nodes. Nodes that do not reply are ignored, but one must.
+func (i *inviter) canDial(ctx context.Context, nodes []client.NodeStatus, probe invite.Probe) bool {
 	reached, failed := make([]bool, len(nodes)), make([]bool, len(nodes))
 	var wg sync.WaitGroup
 	for k, other := range nodes {

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -25,4 +26,13 @@ func TestInviter_TokenExpires(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAppendOwnAddrs(t *testing.T) {
+	own := []netip.Addr{netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("fd00::5")}
+	for listen, want := range map[string]string{"0.0.0.0:1": "10.0.0.5:1 [fd00::5]:1", "10.0.0.5:1": "10.0.0.5:1"} {
+		if got := strings.Join(appendOwnAddrs([]string{"10.0.0.5:1"}, listen, own), " "); got != want {
+			t.Errorf("listening on %s: got %s, want %s", listen, got, want)
+		}
+	}
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/events/safefile"
@@ -60,8 +61,10 @@ func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollm
 		return e, nil
 	}
 	var grant invite.Grant
+	var relay, relayHost string
 	mayBeGranted := !isNew
 	err = e.eachNodeWhileBusy(ctx, log, func(conn *invite.Conn) (err error) {
+		relay, relayHost = conn.Peer()
 		grant, err = e.request(ctx, conn)
 		mayBeGranted = mayBeGranted || !errors.Is(err, events.ErrRefused)
 		return err
@@ -75,7 +78,10 @@ func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollm
 	if offset := time.Since(grant.Time); offset.Abs() > maxClockOffset {
 		log.Warn("this machine's clock differs from the cluster's: set it", "by", offset.Round(time.Second).String())
 	}
-	return e, e.accept(grant, log)
+	if err := e.accept(grant, log); err != nil {
+		return nil, err
+	}
+	return e, e.checkPaths(ctx, relay, relayHost, log)
 }
 
 func (e *enrollment) file() string { return filepath.Join(e.dir, "join-"+e.token.ID()+".json") }
@@ -180,7 +186,7 @@ func serveProbes(r *invite.Request) (stop func(), err error) {
 
 // accept saves the credentials and the grant, in place of those from an earlier token.
 func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
-	c := setup.Credentials{CA: g.CA, User: e.token.Login(), Password: e.Password}
+	c := setup.Credentials{CA: g.CA, ID: g.ID, User: e.token.Login(), Password: e.Password}
 	if e.token.Kind == invite.ForNode {
 		c.Node, c.Certificate, c.Key, c.Users = e.token.Name, g.Certificate, e.Key, g.Users
 		if err := errors.Join(e.reuseDir(g), e.keepDataDir(&g)); err != nil {
@@ -191,6 +197,7 @@ func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 		}
 	}
 	earlier, _ := filepath.Glob(filepath.Join(e.dir, "join-*.json"))
+	earlier = append(earlier, filepath.Join(e.dir, remembered.MembersFile))
 	if e.besideCA = setup.HasCAKey(e.dir, g.CA); !e.besideCA {
 		earlier = append(earlier, setup.File(e.dir))
 	}

@@ -14,6 +14,7 @@ import (
 	"dht/client/cli/doctor"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
 )
@@ -85,6 +86,7 @@ func initCluster(ctx context.Context, a *app.App, name, dir string, copies int, 
 	if err != nil {
 		return err
 	}
+	warnOldData(a, c)
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	if len(hosts) == 1 && doctor.Local(ctx, hosts[0].Address) {
@@ -110,6 +112,15 @@ const (
 	twoCopiesRisk = "Two copies survive a failed disk, but a key is unavailable while either of its machines is down " +
 		"or asleep. Three copies on three machines avoid that."
 )
+
+// warnOldData names the data directories of an earlier cluster that are in the way of the new cluster c.
+func warnOldData(a *app.App, c *configs.Config) {
+	for _, n := range c.Nodes {
+		if err := remembered.CheckIdentity(c, c.DataFolder(n)); err != nil {
+			a.Notef("%s %s will not start: %s", a.Err.Warn("Warning:"), n.Name, app.UserMessage(err))
+		}
+	}
+}
 
 // chooseCopies returns the default number of copies. For two nodes neither choice is good, so it asks at a terminal.
 func chooseCopies(ctx context.Context, a *app.App, nodes []string) (int, error) {

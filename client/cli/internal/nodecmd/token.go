@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -146,8 +147,7 @@ const maxClockOffset = time.Minute
 // eachNode calls f with a connection to each node of the token, until it succeeds. It prefers an error that a node has
 // sent to one about an unreachable node.
 func (e *enrollment) eachNode(ctx context.Context, f func(*invite.Conn) error) (failure error) {
-	for _, addr := range e.token.Addrs {
-		conn, err := invite.Dial(ctx, e.token, addr)
+	for conn, err := range invite.DialEach(ctx, e.token) {
 		if err == nil {
 			err = f(conn)
 			conn.Close()
@@ -162,7 +162,8 @@ func (e *enrollment) eachNode(ctx context.Context, f func(*invite.Conn) error) (
 		}
 	}
 	if errors.Is(failure, events.ErrUnreachable) {
-		return app.WithAdvice(failure, "check that this machine can reach that port, then run the same command again")
+		return app.WithAdvice(failure, "check that no firewall blocks "+strings.Join(e.token.Addrs, " or ")+
+			", then run the same command again")
 	}
 	return failure
 }

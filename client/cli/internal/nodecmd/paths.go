@@ -1,0 +1,74 @@
+package nodecmd
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/configs"
+	"dht/configs/remembered"
+	"dht/configs/setup"
+	"dht/nodes/invite"
+)
+
+// portTimeout is how long a port has to accept a connection. It allows for a lost packet on a slow link.
+const portTimeout = 2500 * time.Millisecond
+
+// checkPaths warns of the closed ports between this machine and the cluster. The node relay has answered at host, which
+// checkPaths saves if the node advertises another.
+func (e *enrollment) checkPaths(ctx context.Context, relay, host string, log *slog.Logger) error {
+	c, err := configs.Parse(setup.File(e.dir), e.Grant.Cluster)
+	if err != nil {
+		return err
+	}
+	if len(e.Grant.Closed) > 0 {
+		log.Warn("this machine becomes a leaf, because the other nodes cannot dial it",
+			"closed ports", strings.Join(e.Grant.Closed, ", "))
+	}
+	needed := []string{"tcp", "bus"}
+	if self, err := c.Node(e.token.Name); err == nil && e.token.Kind == invite.ForNode {
+		if needed[1] = "route"; self.Leaf {
+			needed[1] = "hub"
+		}
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, n := range c.Nodes {
+		if n.Name == relay && !slices.Contains(n.Hosts(), host) {
+			n.Advertise = host
+			err = remembered.Published(c.Epoch, []string{relay}, nil).ReachedAt(relay, host).Save(c)
+		}
+		wg.Go(func() {
+			if closed := closedPorts(ctx, n, needed); len(closed) > 0 && len(closed) < len(needed) { // or it is down
+				log.Warn("a node's port is closed to this machine: open it in that node's firewall",
+					"node", n.Name, "closed", strings.Join(closed, ", "))
+			}
+		})
+	}
+	return err
+}
+
+// closedPorts returns those addresses of n that have one of the given keys, and accept no connection.
+func closedPorts(ctx context.Context, n configs.Node, keys []string) []string {
+	listens := n.Reached().Listens()
+	closed := make([]string, len(listens))
+	var wg sync.WaitGroup
+	for i, l := range listens {
+		if !slices.Contains(keys, l.Key) {
+			continue
+		}
+		wg.Go(func() {
+			if conn, err := (&net.Dialer{Timeout: portTimeout}).DialContext(ctx, "tcp", l.Addr); err != nil {
+				closed[i] = l.Addr + " (" + l.Key + ")"
+			} else {
+				conn.Close()
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(closed, func(addr string) bool { return addr == "" })
+}
