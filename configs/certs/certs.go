@@ -6,7 +6,7 @@
 // 1.3 is used. A renewal keeps the node's key, and a revocation denies that key.
 // See docs/guides/security.md.
 //
-// The package imports only the standard library, and opens no connection.
+// The package opens no connection.
 package certs
 
 import (

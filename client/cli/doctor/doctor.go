@@ -57,7 +57,7 @@ func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 	list = append(list, m.ports(ctx)...)
 	list = append(list, m.peers(ctx)...)
 	list = append(list, m.disks()...)
-	list = append(list, m.credentials(ctx)...)
+	list = m.withCredentials(ctx, list)
 	return append(list, System(m.Getenv)...)
 }
 

@@ -29,6 +29,7 @@ type standing struct {
 	answered bool     // a node with this machine's CA has replied
 	missing  bool     // a node has not
 	revoked  bool     // the key of node
+	expired  []string // other nodes whose certificates have expired
 	newerCA  []string // nodes with a successor of this machine's CA
 	olderCA  []string // nodes with a predecessor
 }
@@ -75,6 +76,9 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	if reply.Signer {
 		s.signer = peer
 	}
+	if reply.Expired && peer != s.node && !slices.Contains(s.expired, peer) {
+		s.expired = append(s.expired, peer)
+	}
 	rejected, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	if !ok || ca == nil || peer == s.node || !errors.As(err, new(x509.UnknownAuthorityError)) {
 		return
@@ -117,6 +121,10 @@ func (s standing) findings() (list []Finding) {
 		list = append(list, Finding{check, Bad, peer + " still uses an earlier CA",
 			withToken + "run on " + peer + ": dht recover TOKEN"})
 	}
+	for _, peer := range s.expired {
+		list = append(list, Finding{check, Bad, "the certificate of " + peer + " has expired, by its clock",
+			"if that clock is right, " + s.atCA("dht certs")})
+	}
 	switch {
 	case len(s.newerCA) > 0:
 		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
@@ -140,11 +148,13 @@ func (s standing) findings() (list []Finding) {
 	return list
 }
 
-// credentials checks this machine's certificates, and whether the other nodes accept them.
-func (m *Machine) credentials(ctx context.Context) []Finding {
+// withCredentials adds the findings about certificates to list. If the other nodes reject this machine's credentials,
+// it drops the findings that merely follow from that, because their advice would not help.
+func (m *Machine) withCredentials(ctx context.Context, list []Finding) []Finding {
 	s := m.queryStanding(ctx)
-	if s.revoked || len(s.newerCA) > 0 {
-		return s.findings()
+	if s.revoked || len(s.newerCA) > 0 || s.noLogin && s.hasCAKey {
+		list = slices.DeleteFunc(list, func(f Finding) bool { return f.Check == "cluster" || f.Check == "peers" })
+		return append(list, s.findings()...)
 	}
-	return append(m.certificates(s), s.findings()...)
+	return slices.Concat(list, m.certificates(s), s.findings())
 }

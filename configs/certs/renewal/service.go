@@ -22,6 +22,7 @@ type Reply struct {
 	Clock       time.Time `json:"clock,omitzero"`        // see [certs.Files.Clock]
 	Wall        time.Time `json:"wall,omitzero"`         // the machine's clock, even if it seems to be behind
 	Signer      bool      `json:"signer,omitempty"`      // the node has the CA key
+	Expired     bool      `json:"expired,omitempty"`     // its own certificate has expired
 	Revoked     bool      `json:"revoked,omitempty"`     // the key of the request is revoked
 	Certificate []byte    `json:"certificate,omitempty"` // in PEM; empty if the current one is good
 	Error       string    `json:"error,omitempty"`

@@ -209,6 +209,9 @@ func (i *inviter) run(ctx context.Context) error {
 		m, err = i.await(ctx)
 	}
 	closeRelays()
+	if err == nil {
+		i.a.BackUpSettings(ctx, i.client, i.config)
+	}
 	if err == nil && i.node.Leaf {
 		defer i.describeLeaf(ctx) // under the final map
 	}
