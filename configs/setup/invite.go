@@ -55,7 +55,8 @@ func MapWith(m *placement.Map, node, rule string) (events.Cluster, error) {
 func ReadCA(c *configs.Config) ([]byte, error) {
 	key := filepath.Join(c.TLSFolder(), caKeyFile)
 	if _, err := os.Stat(key); err != nil {
-		return nil, fmt.Errorf("%w: %w: run this on the machine where dht init created the cluster",
+		return nil, fmt.Errorf("%w: %w: run this on the machine where dht init created the cluster; "+
+			"if that is lost, restore its backup, or run dht recover",
 			events.ErrConfig, configs.InWords(key, err))
 	}
 	return configs.ReadFile(filepath.Join(c.TLSFolder(), caFile))
@@ -71,10 +72,18 @@ func Sign(c *configs.Config, n configs.Node, key any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	files, err := certs.Open(c.TLSFolder(), "")
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range c.Nodes {
+		files.LoadTime(c.DataFolder(n))
+	}
+	authority.Now = files.Now // by a clock that is behind, the certificate would have expired already
 	return authority.Sign(n.Name, append(n.Hosts(), shared...), key)
 }
 
-// invitedFile marks, in the TLS directory, a node that has joined by token. It holds the node's first certificate.
+// invitedFile marks, in the TLS directory, a node that has joined by token. It holds a certificate for its key.
 func invitedFile(c *configs.Config, node string) string {
 	return filepath.Join(c.TLSFolder(), node+".invited")
 }

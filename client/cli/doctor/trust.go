@@ -10,7 +10,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"dht/client"
+	"dht/client/monitor"
 	"dht/configs"
 	"dht/configs/certs"
 	"dht/configs/certs/renewal"
@@ -25,6 +28,8 @@ type standing struct {
 	hasCAKey bool
 	noLogin  bool // the nodes reject this machine's login
 
+	stuck    bool     // node is running with an expired certificate
+	skewed   string   // a node that is out of contact, and whose clock is far from this machine's
 	signer   string   // a running node with the CA key
 	answered bool     // a node with this machine's CA has replied
 	missing  bool     // a node has not
@@ -61,6 +66,10 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	ca := certs.Read(filepath.Join(o.Dir, "ca.pem"))
 	for i, n := range nodes {
 		s.note(n.Name, replies[i], errs[i], ca)
+		up := slices.ContainsFunc(m.Status, func(n client.NodeStatus) bool { return n.Up && n.Name == nodes[i].Name })
+		if wall := replies[i].Wall; !up && !wall.IsZero() && time.Since(wall).Abs() > renewBefore {
+			s.skewed = n.Name
+		}
 	}
 	for _, n := range m.Status {
 		if s.missing = s.missing || !n.Up && n.Name != s.node; n.Up && n.Info.CAKey == events.CAKeyPresent {
@@ -76,7 +85,9 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	if reply.Signer {
 		s.signer = peer
 	}
-	if reply.Expired && peer != s.node && !slices.Contains(s.expired, peer) {
+	if peer == s.node {
+		s.stuck = s.stuck || reply.Expired
+	} else if reply.Expired && !slices.Contains(s.expired, peer) {
 		s.expired = append(s.expired, peer)
 	}
 	rejected, ok := errors.AsType[*tls.CertificateVerificationError](err)
@@ -107,7 +118,10 @@ func (s standing) atCA(command string) string {
 
 // renewAdvice says how to renew a certificate of a node.
 func (s standing) renewAdvice(node string) string {
-	advice := "if it is stopped, run: dht node " + node + "; if it is running, " + s.atCA("dht certs")
+	advice := s.atCA("dht certs")
+	if !s.stuck {
+		advice = "if it is stopped, run: dht node " + node + "; if it is running, " + advice
+	}
 	if s.signer == "" && !s.hasCAKey {
 		return advice + "; " + ifCALost
 	}
@@ -122,8 +136,7 @@ func (s standing) findings() (list []Finding) {
 			withToken + "run on " + peer + ": dht recover TOKEN"})
 	}
 	for _, peer := range s.expired {
-		list = append(list, Finding{check, Bad, "the certificate of " + peer + " has expired, by its clock",
-			"if that clock is right, " + s.atCA("dht certs")})
+		list = append(list, Finding{check, Bad, "the certificate of " + peer + " has expired", s.atCA("dht certs")})
 	}
 	switch {
 	case len(s.newerCA) > 0:
@@ -132,6 +145,9 @@ func (s standing) findings() (list []Finding) {
 	case s.revoked:
 		return []Finding{{check, Bad, "the key of " + s.node + " was revoked",
 			"stop its node, then " + s.atCA("dht invite "+s.node)}}
+	case s.skewed != "":
+		return []Finding{{check, Bad, "the clocks of " + s.skewed + " and this machine differ by more than a month, " +
+			"so certificates may seem to have expired", monitor.SetClock}}
 	case s.noLogin && s.hasCAKey:
 		list = append(list, Finding{check, Bad, "this machine has the CA key, but not the admin's password",
 			"run: dht recover --yes"})
@@ -143,7 +159,8 @@ func (s standing) findings() (list []Finding) {
 	case s.missing:
 		list = append(list, Finding{check, Bad, "no running node has the CA key", ifCALost})
 	default:
-		list = append(list, Finding{check, Warn, "no node has the CA key, so certificates do not renew themselves", ifCALost})
+		list = append(list, Finding{check, Warn, "no running node has the CA key, so certificates do not renew themselves",
+			ifCALost})
 	}
 	return list
 }
@@ -152,8 +169,13 @@ func (s standing) findings() (list []Finding) {
 // it drops the findings that merely follow from that, because their advice would not help.
 func (m *Machine) withCredentials(ctx context.Context, list []Finding) []Finding {
 	s := m.queryStanding(ctx)
-	if s.revoked || len(s.newerCA) > 0 || s.noLogin && s.hasCAKey {
-		list = slices.DeleteFunc(list, func(f Finding) bool { return f.Check == "cluster" || f.Check == "peers" })
+	rejected := s.revoked || len(s.newerCA) > 0 || s.noLogin && s.hasCAKey
+	if rejected || s.stuck || len(s.expired) > 0 && m.Silence != nil {
+		list = slices.DeleteFunc(list, func(f Finding) bool {
+			return f.Check == "cluster" || f.Check == "peers" || f.Check == "ports"
+		})
+	}
+	if rejected {
 		return append(list, s.findings()...)
 	}
 	return slices.Concat(list, m.certificates(s), s.findings())

@@ -3,6 +3,8 @@ package doctor
 import (
 	"strings"
 	"testing"
+
+	"dht/client/monitor"
 )
 
 func TestStanding_NamesACommand(t *testing.T) {
@@ -14,6 +16,7 @@ func TestStanding_NamesACommand(t *testing.T) {
 		{standing{node: "pi", revoked: true, signer: "linux"}, Bad, "run on linux: dht invite pi"},
 		{standing{node: "pi", revoked: true, hasCAKey: true}, Bad, "run: dht invite pi"},
 		{standing{expired: []string{"pi"}, hasCAKey: true}, Bad, "run: dht certs"},
+		{standing{expired: []string{"pi"}, skewed: "pi"}, Bad, monitor.SetClock},
 		{standing{newerCA: []string{"mac"}}, Bad, "run: dht recover TOKEN"},
 		{standing{olderCA: []string{"pi", "pi"}, hasCAKey: true}, Bad, "run on pi: dht recover TOKEN"},
 		{standing{noLogin: true, hasCAKey: true}, Bad, "run: dht recover --yes"},

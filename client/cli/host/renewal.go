@@ -56,6 +56,9 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		Replaced:       func() { n.fail(ErrCAReplaced) },
 		Deposited:      n.settings.Deposited,
 		CertifiedHosts: func(name string) ([]string, error) { return setup.CertifiedHosts(n.config, name) },
+		Known: func(name string) bool { // with a journal in a stream, the settings may have been lost
+			return n.settings.Get(settings.NodePrefix+name, new(settings.Node)) || n.stream != nil
+		},
 		Signers: func() []string {
 			return slices.DeleteFunc(n.node.Members().Signers(), func(name string) bool {
 				return !n.node.Members().Up(name, n.node.Clock.Now()) || !n.book.listens(name)

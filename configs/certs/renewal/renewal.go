@@ -33,8 +33,8 @@ const (
 // errNoSigner means that no node that has answered has the CA key.
 var errNoSigner = errors.New("no node with the CA key can be reached")
 
-// Renewer requests and signs renewals for one node. It signs only for members, and only for the key that they already
-// have. All fields must be set before its first use, and not modified afterwards.
+// Renewer requests and signs renewals for one node. It signs only for the key that a node already has, and not for
+// nodes that have left. All fields must be set before its first use, and not modified afterwards.
 type Renewer struct {
 	Name   string // of the node
 	Dir    string // the certificate directory
@@ -51,6 +51,7 @@ type Renewer struct {
 	Deposited func(keyID string) []byte // a certificate that dht certs has left for a key, or nil
 
 	Members        func() []string                     // including those that may rejoin by themselves
+	Known          func(node string) bool              // reports whether a node is or was a member, as far as this one knows
 	Signers        func() []string                     // the reachable peers that have the CA key
 	Addrs          func(peer string) []string          // the TCP addresses at which a peer may be
 	CertifiedHosts func(node string) ([]string, error) // the hosts that a node's certificate must list
@@ -248,7 +249,7 @@ func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 
 func (r *Renewer) renewMember(authority *certs.Authority, renewal *certs.Renewal, clock time.Time) ([]byte, error) {
 	name := renewal.Certificate.Subject.CommonName
-	if !slices.Contains(r.Members(), name) {
+	if !slices.Contains(r.Members(), name) && r.Known(name) { // else this node is from a backup older than the join
 		return nil, fmt.Errorf("%s is not a member of the cluster", name)
 	}
 	hosts, err := r.CertifiedHosts(name)

@@ -34,6 +34,7 @@ func newPair(t *testing.T, members ...string) (a, b *Renewer) {
 			CanStore:       func() bool { return false },
 			Hosts:          func() []string { return nil },
 			Deposited:      func(string) []byte { return nil },
+			Known:          func(string) bool { return true },
 			Members:        func() []string { return members },
 			Signers:        func() []string { return []string{"a"} },
 			Addrs:          func(string) []string { return nil },

@@ -77,3 +77,12 @@ func TestDeliver_OnlyToExpired(t *testing.T) {
 		}
 	}
 }
+
+func TestRenewer_SignerFromOldBackup(t *testing.T) {
+	a, b := newPair(t, "a")
+	a.Known = func(string) bool { return false }
+	reboot(t, a.Dir, twoYears, a, b)
+	if err := b.renew(t.Context()); err != nil || b.Files.NeedsRenewal(nil) {
+		t.Errorf("the certificate expires on %v: %v", b.Files.Ends(), err)
+	}
+}

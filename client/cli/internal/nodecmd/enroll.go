@@ -45,6 +45,9 @@ type enrollment struct {
 
 // enroll gets a grant for the token and saves the credentials, unless an earlier run has done so.
 func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollment, error) {
+	if token.Kind == invite.ForRecovery {
+		return nil, fmt.Errorf("%w: this token is for a recovery: run dht recover TOKEN", events.ErrUsage)
+	}
 	e := &enrollment{token: token}
 	e.chooseDir()
 	saved, err := os.ReadFile(e.file())

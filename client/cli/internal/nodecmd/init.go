@@ -94,6 +94,7 @@ func initCluster(ctx context.Context, a *app.App, name, dir string, copies int, 
 	} else if err := printNextSteps(a, c, c.Nodes, ""); err != nil {
 		return err
 	}
+	a.Notef("%s", backupAdvice(c))
 	m, err := c.Map()
 	switch {
 	case err != nil:
