@@ -14,7 +14,7 @@ import (
 	"dht/nodes/settings"
 )
 
-func TestKnown(t *testing.T) {
+func TestDialable(t *testing.T) {
 	store := settings.New(time.Now)
 	for name, host := range map[string]string{"a": "10.0.0.1", "moved": "10.0.0.9", "left": "10.0.0.3", "new": "10.0.0.4"} {
 		if err := store.Set(settings.NodePrefix+name, settings.Node{Advertise: host, Bus: host + ":4222"}); err != nil {

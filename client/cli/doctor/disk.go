@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,6 +35,11 @@ func (m *Machine) disks() (list []Finding) {
 		if err := remembered.CheckIdentity(m.Config, dir); err != nil {
 			says, do, _ := strings.Cut(err.Error(), m.Config.File+": ")
 			list = append(list, Finding{"disk", Bad, says + m.Config.File, do})
+			continue
+		}
+		if text, err := os.ReadFile(filepath.Join(dir, "node.json")); err == nil && !json.Valid(text) {
+			list = append(list, Finding{"disk", Bad, "the node.json of " + n.Name + " is damaged",
+				"run: dht fsck --repair " + dir})
 			continue
 		}
 		d, err := measure(dir)

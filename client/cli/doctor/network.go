@@ -199,6 +199,10 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	if len(m.Config.NATS) > 0 || m.oneMachine() {
 		return list
 	}
+	if len(m.Status) == 1 && len(m.Nodes) == 1 && m.Status[0].Info.Keys == 0 && !Local(ctx, m.Nodes[0].Advertise) {
+		list = append(list, Finding{"peers", Warn, m.Nodes[0].Name + " is at a new address, without keys or peers",
+			"if it was restored from a backup, and another machine is at HOST, run: dht reconnect HOST"})
+	}
 	return append(list, checkIsolation(names(targets), failures, up, len(m.Nodes) > 0 && m.Silence != nil)...)
 }
 

@@ -32,7 +32,7 @@ func TestDataDirectory_StaysWithItsCluster(t *testing.T) {
 	for _, files := range []string{"dht/home/a/node.json", "dht/home/a/node.json && rm dht/home/a/settings.json"} {
 		run("sh -c 'cp /dev/null " + files + "'")
 		m.start(t, "dht node").wait(false).await("dht fsck --repair")
-		run("dht fsck --repair").await("repaired")
+		run(m.start(t, "dht doctor").wait(false).await(`dht fsck --repair \S+`)).await("repaired")
 		serve("", "dht get greeting", "^hello$")
 	}
 

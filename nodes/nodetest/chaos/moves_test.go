@@ -85,6 +85,7 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	linux.changeAddress(t)
 	node = linux.start(t, "dht node")
 	node.await(readyPattern)
+	linux.start(t, "dht doctor").await("run: dht reconnect HOST")
 	linux.start(t, "dht reconnect "+pi.Addr().String()).wait(true)
 	node.await("(?s)fetching the keys.*" + readyPattern)
 	linux.start(t, "dht get greeting").wait(true).await("^hello$")

@@ -62,13 +62,17 @@ func closedPorts(ctx context.Context, n configs.Node, keys []string) []string {
 			continue
 		}
 		wg.Go(func() {
-			if conn, err := (&net.Dialer{Timeout: portTimeout}).DialContext(ctx, "tcp", l.Addr); err != nil {
+			if !accepts(ctx, l.Addr) {
 				closed[i] = l.Addr + " (" + l.Key + ")"
-			} else {
-				conn.Close()
 			}
 		})
 	}
 	wg.Wait()
 	return slices.DeleteFunc(closed, func(addr string) bool { return addr == "" })
+}
+
+// accepts reports whether addr accepts a TCP connection.
+func accepts(ctx context.Context, addr string) bool {
+	conn, err := (&net.Dialer{Timeout: portTimeout}).DialContext(ctx, "tcp", addr)
+	return err == nil && conn.Close() == nil
 }

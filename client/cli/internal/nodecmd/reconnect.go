@@ -57,13 +57,7 @@ func reconnect(ctx context.Context, a *app.App, target string) error {
 		return fmt.Errorf("%w%q is not a host: pass an address such as 192.168.1.20", app.ErrUsage, target)
 	}
 	q := nodeQuery{a: a, config: c, local: a.LocalNodes(ctx, c)}
-	var peer string
-	var status []client.NodeStatus
-	for _, addr := range addrs {
-		if peer, status, err = q.status(ctx, addr); err == nil {
-			break
-		}
-	}
+	peer, status, err := q.find(ctx, addrs)
 	switch {
 	case err != nil:
 		return app.WithAdvice(err, "check that a node of "+c.Name+" is running there, and that its tcp port is open")
@@ -100,6 +94,30 @@ type nodeQuery struct {
 	a      *app.App
 	config *configs.Config
 	local  []configs.Node
+}
+
+// startupTimeout outlasts the ten seconds for which a node that starts without its peers admits no logins.
+const startupTimeout = 15 * time.Second
+
+// find returns the result of [nodeQuery.status] for the first of addrs that answers. It retries while a node may be
+// starting there.
+func (q nodeQuery) find(ctx context.Context, addrs []string) (node string, status []client.NodeStatus, err error) {
+	for begun, starting := time.Now(), true; starting && time.Since(begun) < startupTimeout; {
+		starting = false
+		for _, addr := range addrs {
+			if node, status, err = q.status(ctx, addr); err == nil {
+				return node, status, nil
+			}
+			late := errors.Is(err, events.ErrUnreachable) || errors.Is(err, events.ErrBusy)
+			starting = starting || late && accepts(ctx, addr)
+		}
+		select {
+		case <-ctx.Done():
+			return "", nil, events.ErrInterrupted
+		case <-time.After(events.BeatEvery / 2):
+		}
+	}
+	return "", nil, err
 }
 
 // status returns the status according to the node at addr and, with TLS, that node's name. If the login is rejected,
@@ -142,13 +160,14 @@ const contactTimeout = 40 * time.Second
 
 // awaitContact waits until the node self, if it is running, has reached peer.
 func (q nodeQuery) awaitContact(ctx context.Context, self configs.Node, peer string) error {
-	for begun, running := time.Now(), false; time.Since(begun) < contactTimeout; running = true {
-		_, status, err := q.status(ctx, app.OverLoopback(self).TCP)
-		switch {
-		case err != nil && !running:
-			q.a.Notef("%s does not answer here. It uses them once it runs.", self.Name)
-			return nil
-		case slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Name == peer && n.Up }):
+	addr := app.OverLoopback(self).TCP
+	if !accepts(ctx, addr) {
+		q.a.Notef("%s is not running here. It uses them when it starts.", self.Name)
+		return nil
+	}
+	for begun := time.Now(); time.Since(begun) < contactTimeout; {
+		_, status, _ := q.status(ctx, addr) // it may be starting
+		if slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Name == peer && n.Up }) {
 			q.a.Notef("%s has reached %s.", self.Name, peer)
 			return nil
 		}
